@@ -127,7 +127,7 @@ impl Attachment {
         let tenure = volume.tenure();
         match named(&self.means.meta, &self.name).await {
             Ok(row) if row.id != tenure.volume => Some("it was deleted, and another one has its name".to_owned()),
-            Ok(row) if row.epoch > tenure.epoch && row.session != 0 && !row.is_tended && !row.is_abandoned => {
+            Ok(row) if row.epoch > tenure.epoch && row.session != 0 && !row.is_maintained && !row.is_abandoned => {
                 (self.volume().epoch() == tenure.epoch).then(|| format!("{} has taken it", row.owner))
             }
             Err(VolumeError::NotFound(text)) => Some(text),

@@ -49,7 +49,7 @@ impl ChunkService {
                 | Request::Read(_)
                 | Request::Delete(_)
                 | Request::ListShards(_)
-                | Request::Census(_)
+                | Request::Inventory(_)
         );
         if !is_ours {
             return None;
@@ -114,7 +114,7 @@ async fn carry_out(store: &Store, call: Call) -> Result<Reply, StoreError> {
             let more = shards.len() == LIST_MAX;
             Reply::of(Answer::ShardList(ShardList { shards, more }))
         }
-        Request::Census(ask) => Reply::of(Answer::CensusPage(store.census(ask))),
+        Request::Inventory(ask) => Reply::of(Answer::InventoryPage(store.census(ask))),
         _ => return Err(StoreError::BadRequest("not a request to a chunkserver")),
     })
 }

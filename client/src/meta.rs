@@ -22,7 +22,7 @@ use rpc::call::{CallError, Reply};
 use rpc::peers::Peers;
 use thiserror::Error;
 use types::ids::{Partition, RequestId, StoreId};
-use types::redundancy::{Filling, Redundancy};
+use types::redundancy::{ChunkPolicy, Redundancy};
 
 use crate::disks::Avoid;
 use crate::volume::Owned;
@@ -337,7 +337,7 @@ impl MetaClient {
     pub async fn grant(
         &self,
         partition: Partition,
-        filling: Filling,
+        filling: ChunkPolicy,
         count: usize,
         reserve: bool,
         avoid: Avoid,
@@ -347,7 +347,7 @@ impl MetaClient {
             let ticket = self.ticket().await?;
             let ask = GrantRequest {
                 redundancy: RedundancyRow::from(filling.policy),
-                becomes: filling.becomes.map(RedundancyRow::from),
+                target_redundancy: filling.target_redundancy.map(RedundancyRow::from),
                 count: count as u32,
                 session: ticket.session,
                 sequence: ticket.sequence,

@@ -14,21 +14,22 @@
 #![allow(clippy::disallowed_methods)]
 
 mod allocator;
+pub mod blocking_pool;
 pub mod buffer;
 pub mod clock;
+pub mod connection_limiter;
 pub mod disk;
 pub mod fault;
-pub mod lane;
+pub mod injected;
 pub mod local_socket;
 pub mod net;
-pub mod planted;
 pub mod random;
-pub mod room;
 pub mod signal;
 pub mod sim;
 pub mod stop;
 pub mod tasks;
 pub mod tls;
+pub mod worker;
 
 use std::cell::OnceCell;
 use std::future::Future;
@@ -36,16 +37,17 @@ use std::path::Path;
 use std::rc::Rc;
 use std::sync::OnceLock;
 
+use blocking_pool::BlockingPool;
 use clock::Clock;
 use disk::real::Engine;
 use disk::uring::Ring;
 use disk::{Disk, DiskError};
-use lane::Lane;
+use injected::{InjectedBug, InjectedBugs};
 use net::Net;
-use planted::{Planted, PlantedBug};
 use random::Random;
 use sim::world::Process;
-use tasks::Tasks;
+use tasks::{TaskHandle, Tasks};
+use worker::{Worker, WorkerStatus, Workers};
 
 /// A handle on the machine (or on one process of a simulated cluster). Cheap to clone, bound to its thread.
 #[derive(Clone)]
@@ -57,8 +59,9 @@ struct Inner {
     clock: Clock,
     random: Random,
     tasks: Tasks,
+    workers: Workers,
     net: Net,
-    lane: Lane,
+    blocking_pool: BlockingPool,
     machine: Machine,
 }
 
@@ -94,14 +97,24 @@ impl Platform {
         &self.inner.tasks
     }
 
+    /// Runs `worker` step by step until it is done or its task is aborted. The first step begins at once.
+    pub fn spawn_worker(&self, worker: impl Worker) -> TaskHandle<()> {
+        self.tasks().spawn(self.inner.workers.run(self.clock().clone(), worker))
+    }
+
+    /// The workers of this process, in the order in which they were started.
+    pub fn workers(&self) -> Vec<WorkerStatus> {
+        self.inner.workers.list()
+    }
+
     /// Byte streams between processes.
     pub fn net(&self) -> &Net {
         &self.inner.net
     }
 
     /// Threads for calls that block.
-    pub fn lane(&self) -> &Lane {
-        &self.inner.lane
+    pub fn blocking_pool(&self) -> &BlockingPool {
+        &self.inner.blocking_pool
     }
 
     /// Opens the directory `path` as a disk and makes it (mode 0700) if absent. Takes no lock: see [`Disk::try_lock`].
@@ -113,15 +126,15 @@ impl Platform {
     }
 
     /// Whether the simulation was asked to make this mistake. False on a real machine.
-    pub fn planted(&self, bug: PlantedBug) -> bool {
-        self.all_planted().has(bug)
+    pub fn injected(&self, bug: InjectedBug) -> bool {
+        self.injected_bugs().has(bug)
     }
 
     /// The mistakes that the simulation was asked to make. None on a real machine.
-    pub fn all_planted(&self) -> Planted {
+    pub fn injected_bugs(&self) -> InjectedBugs {
         match &self.inner.machine {
-            Machine::Real { .. } => Planted::default(),
-            Machine::Simulated(process) => process.world.planted,
+            Machine::Real { .. } => InjectedBugs::default(),
+            Machine::Simulated(process) => process.world.injected,
         }
     }
 
@@ -135,9 +148,9 @@ impl Platform {
 
     /// Says that something rare and interesting has just happened. A simulation counts it and may stop
     /// the process here; a real machine does nothing.
-    pub fn reached(&self, what: &'static str) {
+    pub fn cover(&self, what: &'static str) {
         if let Machine::Simulated(process) = &self.inner.machine {
-            process.world.note_reached(process.host, what);
+            process.world.note_coverage(process.host, what);
         }
     }
 
@@ -154,8 +167,9 @@ impl Platform {
             clock: Clock::simulated(process.clone()),
             random: Random::simulated(process.random.clone()),
             tasks: Tasks::simulated(process.clone()),
+            workers: Workers::default(),
             net: Net::simulated(process.clone()),
-            lane: Lane::simulated(process.clone()),
+            blocking_pool: BlockingPool::simulated(process.clone()),
             machine: Machine::Simulated(process),
         };
         Platform { inner: Rc::new(inner) }
@@ -181,8 +195,9 @@ pub fn run_with<F: Future>(options: RunOptions, make: impl FnOnce(Platform) -> F
     let inner = Inner {
         random: Random::real(),
         tasks: Tasks::real(),
+        workers: Workers::default(),
         net: Net::real(),
-        lane: Lane::real(lane::THREADS),
+        blocking_pool: BlockingPool::real(blocking_pool::THREADS),
         machine: Machine::Real { engine: options.engine, ring: OnceCell::new() },
         clock,
     };

@@ -14,11 +14,11 @@
 //! options and driver give the same [`Simulation::trace_hash`]; a crashed process does nothing any more, not
 //! even while its tasks are dropped; the driver's own platform never sees faults.
 
+mod coverage;
 mod device;
 pub(crate) mod disk;
 pub(crate) mod executor;
 pub(crate) mod network;
-mod reached;
 pub(crate) mod stream;
 mod timers;
 mod trace;
@@ -33,7 +33,7 @@ use std::time::Duration;
 use crate::Platform;
 use crate::clock::Instant;
 use crate::fault::DiskFault;
-use crate::planted::PlantedBug;
+use crate::injected::InjectedBug;
 pub use crate::sim::device::DiskImage;
 use crate::sim::executor::Step;
 use crate::sim::network::nanoseconds;
@@ -77,8 +77,8 @@ pub struct SimOptions {
     pub lose_write: f64,
     /// Size of each disk in bytes. Default 64 GiB; only what is written takes memory.
     pub disk_capacity: u64,
-    /// Deliberate mistakes that [`Platform::planted`] tells of.
-    pub planted: Vec<PlantedBug>,
+    /// Deliberate mistakes that [`Platform::injected`] tells of.
+    pub injected: Vec<InjectedBug>,
     /// How many events [`Simulation::trace`] keeps. Default 1000; 0 keeps none.
     pub trace_events: usize,
 }
@@ -102,7 +102,7 @@ impl Default for SimOptions {
             flush_fails: 0.0,
             lose_write: 0.0,
             disk_capacity: 64 << 30,
-            planted: Vec::new(),
+            injected: Vec::new(),
             trace_events: 1000,
         }
     }
@@ -364,14 +364,14 @@ impl Simulation {
         self.world.disk(host, path.as_ref()).restore_files(image, chosen);
     }
 
-    /// How often each place that calls [`Platform::reached`] was reached.
-    pub fn reached(&self) -> BTreeMap<&'static str, u64> {
-        self.world.reached.counts()
+    /// How often each place that calls [`Platform::coverage`] was reached.
+    pub fn coverage(&self) -> BTreeMap<&'static str, u64> {
+        self.world.coverage.counts()
     }
 
     /// Waits until the process of `node` reaches `what`, and stops it there (see [`Simulation::pause`]).
     pub async fn trap(&self, node: &str, what: &'static str) {
-        self.world.reached.set_trap(self.world.host(node), what).await;
+        self.world.coverage.set_trap(self.world.host(node), what).await;
     }
 
     /// A hash over everything that happened: equal for equal runs.

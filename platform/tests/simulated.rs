@@ -13,7 +13,7 @@ use platform::Platform;
 use platform::buffer::BLOCK;
 use platform::disk::{DiskError, Open};
 use platform::fault::DiskFault;
-use platform::planted::PlantedBug;
+use platform::injected::InjectedBug;
 use platform::sim::{SimError, SimOptions, Simulation};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
@@ -317,12 +317,12 @@ fn runs_that_cannot_end_say_why() {
 
 #[test]
 fn bugs_are_planted_on_request_only() {
-    assert!(!calm(1).node("m1").planted(PlantedBug::AckBeforeFlush));
-    let options = SimOptions { planted: vec![PlantedBug::AckBeforeFlush], ..SimOptions::default() };
+    assert!(!calm(1).node("m1").injected(InjectedBug::AckBeforeFlush));
+    let options = SimOptions { injected: vec![InjectedBug::AckBeforeFlush], ..SimOptions::default() };
     let simulation = Simulation::new(1, options);
-    assert!(simulation.node("m1").planted(PlantedBug::AckBeforeFlush));
-    assert!(!simulation.node("m1").planted(PlantedBug::SealWithoutFence));
-    assert!(!platform::run(|platform| async move { platform.planted(PlantedBug::AckBeforeFlush) }));
+    assert!(simulation.node("m1").injected(InjectedBug::AckBeforeFlush));
+    assert!(!simulation.node("m1").injected(InjectedBug::SealWithoutFence));
+    assert!(!platform::run(|platform| async move { platform.injected(InjectedBug::AckBeforeFlush) }));
 }
 
 /// A little cluster under faults: clients ask servers, which write and flush before they answer.

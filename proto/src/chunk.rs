@@ -128,7 +128,7 @@ pub struct ShardList {
 /// Asks what a store holds of a range of chunks, which shards it has found damaged, and how far
 /// its scrub is.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
-pub struct Census {
+pub struct Inventory {
     /// Chunks above this one.
     #[prost(uint64, tag = "1")]
     pub after: u64,
@@ -147,9 +147,9 @@ pub struct HeldShard {
     pub len: u64,
 }
 
-/// Answer to [`Census`].
+/// Answer to [`Inventory`].
 #[derive(Clone, PartialEq, Eq, Message)]
-pub struct CensusPage {
+pub struct InventoryPage {
     /// The shards of chunks up to `upto`, by chunk.
     #[prost(message, repeated, tag = "1")]
     pub shards: Vec<HeldShard>,

@@ -45,7 +45,7 @@ pub const KEEPS_REPLACED: u64 = 7;
 /// From this level on who had a volume before gets that one again, and no other of its name.
 pub const SAME_VOLUME: u64 = 7;
 /// From this level on a volume can be attached only to keep it in order, and whoever wants it takes it.
-pub const TENDED: u64 = 8;
+pub const IDLE_MAINTENANCE: u64 = 8;
 /// From this level on uploads that nobody goes on with are removed.
 pub const UPLOADS_EXPIRE: u64 = 9;
 /// From this level on the loss of a disk and the end of a session change their chunks by pages, not in one command.

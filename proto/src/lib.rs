@@ -3,7 +3,6 @@
 //! Leaves to others: when to write, where to send. Nothing here does IO; decoders answer an error
 //! for foreign bytes and never panic.
 
-pub mod ballot;
 pub mod checkpoint;
 pub mod chunk;
 pub mod error;
@@ -24,6 +23,7 @@ pub mod rows;
 pub mod service;
 pub mod trash;
 pub mod volume;
+pub mod vote_state;
 
 /// The largest message part of a frame, bytes; protects a receiver before it allocates.
 pub const MESSAGE_LEN_MAX: usize = 16 << 20;

@@ -218,7 +218,7 @@ pub struct GrantChunks {
     pub chunks: Vec<PlannedChunk>,
     /// What they are turned into after their seal.
     #[prost(message, optional, tag = "6")]
-    pub becomes: Option<RedundancyRow>,
+    pub target_redundancy: Option<RedundancyRow>,
 }
 
 /// Raises a chunk's epoch before it is fenced.
@@ -257,7 +257,7 @@ pub struct StartMove {
     pub shards: Vec<ShardRow>,
     /// The chunk is laid out anew by this policy: they are all of its shards then.
     #[prost(message, optional, tag = "3")]
-    pub becomes: Option<RedundancyRow>,
+    pub target_redundancy: Option<RedundancyRow>,
 }
 
 /// Commits or aborts a move.

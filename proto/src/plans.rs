@@ -83,7 +83,7 @@ pub struct GrantRequest {
     pub reserve: bool,
     /// What the chunks are turned into after their seal.
     #[prost(message, optional, tag = "10")]
-    pub becomes: Option<RedundancyRow>,
+    pub target_redundancy: Option<RedundancyRow>,
 }
 
 /// Chunks with their layouts.
@@ -162,7 +162,7 @@ pub struct MetaState {
     pub name: String,
     /// It may have forgotten something and takes no part.
     #[prost(bool, tag = "7")]
-    pub in_doubt: bool,
+    pub is_recovering: bool,
     /// The feature level that it knows, 0 = the first.
     #[prost(uint64, tag = "8")]
     pub level: u64,

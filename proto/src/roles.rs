@@ -88,7 +88,7 @@ impl Request {
         match self {
             // Only a metaserver fences and deletes: it alone decides when a right to write moves
             // and when a placement dies.
-            Request::Fence(_) | Request::Delete(_) | Request::ListShards(_) | Request::Census(_) => Roles::META,
+            Request::Fence(_) | Request::Delete(_) | Request::ListShards(_) | Request::Inventory(_) => Roles::META,
             Request::Append(_) | Request::Read(_) => READERS_AND_WRITERS,
             // A repair seals the shard it has rebuilt.
             Request::Seal(_) => Roles::META.and(Roles::CHUNK),
@@ -123,7 +123,7 @@ impl Request {
             | Request::Read(_)
             | Request::Delete(_)
             | Request::ListShards(_)
-            | Request::Census(_)
+            | Request::Inventory(_)
             | Request::AddDisk(_) => Roles::CHUNK,
             Request::Propose(_)
             | Request::Query(_)

@@ -1,8 +1,8 @@
 //! Rows: the values of the metaserver's tables, as protobuf. Unknown fields are kept out of
 //! decisions, so later versions may add fields.
 
-use prost::Message;
 use prost::bytes::Bytes;
+use prost::{Enumeration, Message};
 
 /// Redundancy as stored: parity 0 and `copies` > 0, or data and parity.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
@@ -63,20 +63,21 @@ pub struct MoveRow {
     pub shards: Vec<ShardRow>,
     /// The chunk is laid out anew: all its shards are replaced by these, of this policy.
     #[prost(message, optional, tag = "3")]
-    pub becomes: Option<RedundancyRow>,
+    pub target_redundancy: Option<RedundancyRow>,
     /// Bytes of each of them then.
     #[prost(uint64, tag = "4")]
     pub sealed_len: u64,
 }
 
-/// Values of [`ChunkRow::state`].
-pub mod chunk_state {
+/// Where a chunk is in its life cycle; read with [`ChunkRow::state()`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Enumeration)]
+pub enum ChunkState {
     /// A session may append.
-    pub const OPEN: u32 = 0;
-    /// Length fixed.
-    pub const SEALED: u32 = 1;
-    /// No references, no writer: its shards are being deleted.
-    pub const CONDEMNED: u32 = 2;
+    Open = 0,
+    /// Its length is final.
+    Sealed = 1,
+    /// Marked for deletion: it has no references and no writer, and its shards are being deleted.
+    Deleting = 2,
 }
 
 /// A chunk.
@@ -94,9 +95,9 @@ pub struct ChunkRow {
     /// The chunk's own epoch.
     #[prost(uint64, tag = "4")]
     pub epoch: u64,
-    /// See [`chunk_state`].
-    #[prost(uint32, tag = "5")]
-    pub state: u32,
+    /// 0 open, 1 sealed, 2 marked for deletion.
+    #[prost(enumeration = "ChunkState", tag = "5")]
+    pub state: i32,
     /// Bytes of each *shard* when sealed.
     #[prost(uint64, tag = "6")]
     pub sealed_len: u64,
@@ -120,18 +121,19 @@ pub struct ChunkRow {
     pub pending_move: Option<MoveRow>,
     /// The policy it is to have in the end, if that is another one.
     #[prost(message, optional, tag = "13")]
-    pub becomes: Option<RedundancyRow>,
+    pub target_redundancy: Option<RedundancyRow>,
     /// It is in a volume's journal: its redundancy is the volume's, whatever the cluster's is.
     #[prost(bool, tag = "14")]
     pub of_volume: bool,
 }
 
-/// Values of [`DiskRow::state`].
-pub mod disk_state {
+/// Whether a disk's shards count; read with [`DiskRow::state()`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Enumeration)]
+pub enum DiskState {
     /// In use.
-    pub const IN: u32 = 0;
-    /// Its data is gone: directory returned without its store id, failed flush, or declared.
-    pub const LOST: u32 = 1;
+    In = 0,
+    /// Its data is gone: the directory came back without its store id, a flush failed, or an operator said so.
+    Lost = 1,
 }
 
 /// A disk of the pool.
@@ -152,9 +154,9 @@ pub struct DiskRow {
     /// The directory, for people and for "same place, other store".
     #[prost(string, tag = "5")]
     pub path: String,
-    /// See [`disk_state`].
-    #[prost(uint32, tag = "6")]
-    pub state: u32,
+    /// 0 in use, 1 lost.
+    #[prost(enumeration = "DiskState", tag = "6")]
+    pub state: i32,
     /// It takes no new shards, and those it has are moved away. It is in use all the same.
     #[prost(bool, tag = "7")]
     pub draining: bool,

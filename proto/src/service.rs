@@ -24,7 +24,7 @@ pub enum Request {
     #[prost(message, tag = "6")]
     ListShards(chunk::ListShards),
     #[prost(message, tag = "7")]
-    Census(chunk::Census),
+    Inventory(chunk::Inventory),
     /// To a chunkserver's process: take one more directory into the pool.
     #[prost(message, tag = "8")]
     AddDisk(chunk::AddDisk),
@@ -88,7 +88,7 @@ impl Request {
             Request::Read(_) => "read",
             Request::Delete(_) => "delete",
             Request::ListShards(_) => "list-shards",
-            Request::Census(_) => "census",
+            Request::Inventory(_) => "census",
             Request::AddDisk(_) => "add-disk",
             Request::Propose(_) => "propose",
             Request::Query(_) => "query",
@@ -126,7 +126,7 @@ pub enum Answer {
     #[prost(message, tag = "5")]
     ShardList(chunk::ShardList),
     #[prost(message, tag = "6")]
-    CensusPage(chunk::CensusPage),
+    InventoryPage(chunk::InventoryPage),
     #[prost(message, tag = "7")]
     DiskAdded(chunk::DiskAdded),
     #[prost(message, tag = "20")]

@@ -99,7 +99,7 @@ pub struct VolumeRow {
     pub is_untidy: bool,
     /// `session` only keeps it in order and serves nobody: whoever wants the volume takes it.
     #[prost(bool, tag = "30")]
-    pub is_tended: bool,
+    pub is_maintained: bool,
 }
 
 /// A smaller size that the owner is asked for, and what it answers.
@@ -349,7 +349,7 @@ pub struct AttachVolume {
     pub only_volume: u64,
     /// Only to keep it in order, and only if it was given up.
     #[prost(bool, tag = "6")]
-    pub tends: bool,
+    pub for_maintenance: bool,
 }
 
 /// The owner gives the volume up.

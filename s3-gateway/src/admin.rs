@@ -35,8 +35,8 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use platform::Platform;
+use platform::connection_limiter::{ConnectionLimiter, Permit};
 use platform::net::{Listener, NetError, Stream};
-use platform::room::{Room, Seat};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -105,25 +105,25 @@ pub async fn serve(
         hooks,
         requests: Cell::new(0),
     });
-    let room = Room::new(connections_max);
+    let limiter = ConnectionLimiter::new(connections_max);
     loop {
         let stream = listener.accept().await?;
-        if let Some(seat) = room.enter(admin.platform.clock().now()) {
-            admin.platform.tasks().spawn(serve_connection(admin.clone(), stream, seat)).detach();
+        if let Some(permit) = limiter.enter(admin.platform.clock().now()) {
+            admin.platform.tasks().spawn(serve_connection(admin.clone(), stream, permit)).detach();
         }
     }
 }
 
-async fn serve_connection(admin: Rc<Admin>, stream: Stream, seat: Seat) {
+async fn serve_connection(admin: Rc<Admin>, stream: Stream, permit: Permit) {
     let clock = admin.platform.clock().clone();
-    let seat = Rc::new(seat);
-    let (service_admin, service_seat) = (admin, seat.clone());
+    let permit = Rc::new(permit);
+    let (service_admin, service_permit) = (admin, permit.clone());
     let service = service_fn(move |request| {
-        let (admin, seat) = (service_admin.clone(), service_seat.clone());
+        let (admin, permit) = (service_admin.clone(), service_permit.clone());
         async move {
-            seat.works();
+            permit.works();
             let response = answer(&admin, request).await;
-            seat.waits(admin.platform.clock().now());
+            permit.waits(admin.platform.clock().now());
             Ok::<_, Infallible>(response)
         }
     });
@@ -134,7 +134,7 @@ async fn serve_connection(admin: Rc<Admin>, stream: Stream, seat: Seat) {
     let silence = async {
         loop {
             let now = clock.now();
-            match seat.waiting_since().map(|since| since + IDLE) {
+            match permit.waiting_since().map(|since| since + IDLE) {
                 Some(end) if end <= now => return,
                 end => clock.sleep_until(end.unwrap_or(now + IDLE)).await,
             }
@@ -147,7 +147,7 @@ async fn serve_connection(admin: Rc<Admin>, stream: Stream, seat: Seat) {
         }
     };
     // Neither its end nor its eviction says anything that was not said.
-    let _ = seat.unless_evicted(clock.timeout(LIFETIME, served)).await;
+    let _ = permit.unless_evicted(clock.timeout(LIFETIME, served)).await;
 }
 
 /// What is sent back: a status and JSON or text.

@@ -11,7 +11,7 @@ use http::HeaderValue;
 use http::request::Parts;
 use hyper::body::Incoming;
 use platform::Platform;
-use platform::room::Room;
+use platform::connection_limiter::ConnectionLimiter;
 use platform::stop::Stop;
 use types::ids::RequestId;
 use types::names::{BucketName, ObjectKey};
@@ -48,7 +48,7 @@ pub struct Gateway {
     /// Counts.
     pub metrics: Metrics,
     /// Its connections.
-    pub room: Room,
+    pub limiter: ConnectionLimiter,
     /// The end of the process.
     pub stop: Stop,
     /// Whether the process can serve; what a load balancer is told.
@@ -70,7 +70,7 @@ impl Gateway {
             platform: platform.clone(),
             objects,
             verifier: Verifier::new(&config.region),
-            room: Room::new(config.connections_max),
+            limiter: ConnectionLimiter::new(config.connections_max),
             stop,
             is_ready: Rc::new(Cell::new(true)),
             config,
@@ -119,7 +119,7 @@ impl Gateway {
         let sum = self.held_bytes.get() + bytes;
         if sum > self.config.memory_budget_bytes.unwrap_or(BUDGET_DEFAULT) {
             // The client comes again in a moment, and finds what the pause held.
-            self.room.end_a_pause();
+            self.limiter.end_a_pause();
             return Err(Code::SlowDown.into());
         }
         self.held_bytes.set(sum);

@@ -13,7 +13,7 @@ use metaserver::server::MetaServer;
 use metaserver::store::StateStore;
 use metaserver::store::memory::MemoryStore;
 use platform::clock::Instant;
-use platform::planted::PlantedBug;
+use platform::injected::InjectedBug;
 use platform::sim::Simulation;
 use proto::level;
 use proto::rows::{ClusterRow, RedundancyRow};
@@ -452,7 +452,7 @@ impl Cluster {
     }
 
     /// Whether the code was asked to make this mistake.
-    pub fn planted(&self, bug: PlantedBug) -> bool {
-        self.shape.machine.planted.contains(&bug)
+    pub fn injected(&self, bug: InjectedBug) -> bool {
+        self.shape.machine.injected.contains(&bug)
     }
 }

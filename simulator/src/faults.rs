@@ -25,7 +25,7 @@ use client::object::Objects;
 use futures_util::future::{Either, select};
 use metaserver::server::MetaServer;
 use platform::sim::Simulation;
-use proto::rows::chunk_state;
+use proto::rows::ChunkState;
 
 use self::metadata::Copied;
 use crate::cluster::{Cluster, Node};
@@ -304,7 +304,7 @@ impl Faults {
         let leader = self.cluster.leader()?;
         let open: Vec<u64> = inspect::chunks(&leader)
             .into_iter()
-            .filter(|(_, row)| row.state == chunk_state::OPEN)
+            .filter(|(_, row)| row.state() == ChunkState::Open)
             .map(|(chunk, _)| chunk)
             .collect();
         if open.is_empty() {

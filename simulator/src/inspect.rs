@@ -7,7 +7,7 @@ use metaserver::server::MetaServer;
 use proto::chunk::ShardState;
 use proto::keys::{self, table};
 use proto::rows::{
-    BlobRow, BodyRow, ChunkRow, DeleteRow, DiskRow, ObjectRow, PartRow, ShardRow, TrashRow, chunk_state, disk_state,
+    BlobRow, BodyRow, ChunkRow, ChunkState, DeleteRow, DiskRow, DiskState, ObjectRow, PartRow, ShardRow, TrashRow,
 };
 use proto::volume::VolumeChunkRow;
 use types::ids::PlacementId;
@@ -90,7 +90,7 @@ pub fn can_spare(cluster: &Cluster, indexes: &[usize]) -> bool {
         .into_iter()
         .filter(|(_, row)| {
             let alive = stores.iter().flatten().any(|other| other.id().0 == row.store && !other.is_failed());
-            row.state == disk_state::IN && !spared.contains(&row.store) && alive
+            row.state() == DiskState::In && !spared.contains(&row.store) && alive
         })
         .map(|(disk, _)| disk)
         .collect();
@@ -142,7 +142,7 @@ fn open_shards(cluster: &Cluster, index: usize) -> Option<Vec<OpenShard>> {
     };
     let state = |shard: &ShardRow| stores[home(shard)?].as_ref()?.shard(PlacementId(shard.placement));
     let mut found = Vec::new();
-    for row in chunks(&leader).values().filter(|row| row.state == chunk_state::OPEN) {
+    for row in chunks(&leader).values().filter(|row| row.state() == ChunkState::Open) {
         let Some(own) = row.shards.iter().find(|shard| home(shard) == Some(index)) else { continue };
         let others = row.shards.iter().filter(|shard| home(shard) != Some(index)).filter_map(state).collect();
         let needed = row.redundancy.policy()?.needed();
@@ -154,7 +154,7 @@ fn open_shards(cluster: &Cluster, index: usize) -> Option<Vec<OpenShard>> {
 /// Whether a chunk is open, as far as anybody can tell.
 pub fn is_open(cluster: &Cluster, chunk: u64) -> bool {
     let Some(leader) = cluster.leader() else { return true };
-    chunks(&leader).get(&chunk).is_some_and(|row| row.state == chunk_state::OPEN)
+    chunks(&leader).get(&chunk).is_some_and(|row| row.state() == ChunkState::Open)
 }
 
 /// Open chunks that have a shard on that chunkserver.
@@ -164,7 +164,7 @@ pub fn open_on(cluster: &Cluster, index: usize) -> Vec<u64> {
     };
     let disks = disks(&leader);
     let here = |shard: &ShardRow| disks.get(&shard.disk).is_some_and(|row| row.store == store.id().0);
-    let open = chunks(&leader).into_iter().filter(|(_, row)| row.state == chunk_state::OPEN);
+    let open = chunks(&leader).into_iter().filter(|(_, row)| row.state() == ChunkState::Open);
     open.filter(|(_, row)| row.shards.iter().any(here)).map(|(chunk, _)| chunk).collect()
 }
 
@@ -182,8 +182,8 @@ fn lacking(meta: &MetaServer, store: &Store) -> Vec<String> {
     let here = |shard: &&ShardRow| disks.get(&shard.disk).is_some_and(|row| row.store == store.id().0);
     let mut out = Vec::new();
     for (chunk, row) in chunks(meta) {
-        let due = match (row.state, row.redundancy.policy()) {
-            (chunk_state::SEALED, _) => row.sealed_len,
+        let due = match (row.state(), row.redundancy.policy()) {
+            (ChunkState::Sealed, _) => row.sealed_len,
             (_, Some(policy)) => row.committed_len / policy.needed() as u64,
             (_, None) => 0,
         };
@@ -204,7 +204,7 @@ pub fn unsettled(cluster: &Cluster, meta: &MetaServer) -> Vec<String> {
     let alive: BTreeSet<u64> = disks(meta)
         .into_iter()
         .filter(|(_, row)| {
-            row.state == disk_state::IN
+            row.state() == DiskState::In
                 && stores.iter().flatten().any(|store| store.id().0 == row.store && !store.is_failed())
         })
         .map(|(disk, _)| disk)
@@ -212,7 +212,7 @@ pub fn unsettled(cluster: &Cluster, meta: &MetaServer) -> Vec<String> {
     for (chunk, row) in chunks(meta) {
         let wanted = row.redundancy.policy().map_or(0, |policy| policy.shards());
         let present = row.shards.iter().filter(|shard| alive.contains(&shard.disk)).count();
-        let has_bytes = row.state == chunk_state::OPEN || row.sealed_len > 0;
+        let has_bytes = row.state() == ChunkState::Open || row.sealed_len > 0;
         if present < wanted && has_bytes {
             out.push(format!("chunk {chunk:x} has {present} of {wanted} shards, state {}", row.state));
         }
@@ -225,9 +225,9 @@ pub fn unsettled(cluster: &Cluster, meta: &MetaServer) -> Vec<String> {
     }
     for (disk, row) in disks(meta) {
         let holds = |row: &ChunkRow| row.shards.iter().any(|shard| shard.disk == disk);
-        let needed = |row: &ChunkRow| holds(row) && (row.state == chunk_state::OPEN || row.sealed_len > 0);
+        let needed = |row: &ChunkRow| holds(row) && (row.state() == ChunkState::Open || row.sealed_len > 0);
         let left = chunks(meta).values().filter(|row| needed(row)).count();
-        if row.draining && row.state == disk_state::IN && left > 0 {
+        if row.draining && row.state() == DiskState::In && left > 0 {
             out.push(format!("disk {disk} is drained and holds shards of {left} chunks"));
         }
     }
@@ -255,7 +255,7 @@ pub fn strays(cluster: &Cluster, meta: &MetaServer) -> Vec<String> {
         named.insert((row.disk, keys::last_u64(&key).unwrap_or(0)));
     }
     let mut out = Vec::new();
-    for (disk, row) in disks(meta).into_iter().filter(|(_, row)| row.state == disk_state::IN) {
+    for (disk, row) in disks(meta).into_iter().filter(|(_, row)| row.state() == DiskState::In) {
         let stores = cluster.stores();
         let Some(store) = stores.iter().flatten().find(|store| store.id().0 == row.store) else { continue };
         let held = store.list(PlacementId(0), usize::MAX).into_iter();

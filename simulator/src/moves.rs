@@ -7,8 +7,8 @@ use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 
 use metaserver::server::MetaServer;
-use proto::chunk::Census;
-use proto::rows::{ChunkRow, ShardRow, chunk_state, disk_state};
+use proto::chunk::Inventory;
+use proto::rows::{ChunkRow, ChunkState, DiskState, ShardRow};
 
 use crate::checkers::Checker;
 use crate::cluster::Cluster;
@@ -33,7 +33,7 @@ impl Moves {
             return;
         }
         let rows: BTreeMap<u64, ChunkRow> =
-            inspect::chunks(&leader).into_iter().filter(|(_, row)| row.state == chunk_state::SEALED).collect();
+            inspect::chunks(&leader).into_iter().filter(|(_, row)| row.state() == ChunkState::Sealed).collect();
         let mut known = self.named.borrow_mut();
         known.retain(|chunk, _| rows.contains_key(chunk));
         for (chunk, row) in rows {
@@ -53,11 +53,11 @@ impl Moves {
 /// Whether the disk holds the whole shard; yes also if nobody can tell now.
 fn is_there(cluster: &Cluster, leader: &MetaServer, chunk: u64, row: &ChunkRow, shard: &ShardRow) -> bool {
     let disks = inspect::disks(leader);
-    let Some(disk) = disks.get(&shard.disk).filter(|disk| disk.state == disk_state::IN) else { return true };
+    let Some(disk) = disks.get(&shard.disk).filter(|disk| disk.state() == DiskState::In) else { return true };
     let stores = cluster.stores();
     let Some(store) = stores.iter().flatten().find(|store| store.id().0 == disk.store && !store.is_failed()) else {
         return true;
     };
-    let held = store.census(Census { after: chunk - 1, upto: chunk });
+    let held = store.census(Inventory { after: chunk - 1, upto: chunk });
     held.shards.iter().any(|held| held.name.placement == shard.placement && held.len >= row.sealed_len)
 }

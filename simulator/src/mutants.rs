@@ -6,14 +6,14 @@ use std::fmt::Write as _;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
-use platform::planted::PlantedBug;
+use platform::injected::InjectedBug;
 
 use crate::checkers::Checker;
 use crate::seed::{self, Options};
 
 /// What became of a mistake.
 struct Hunt {
-    bug: PlantedBug,
+    bug: InjectedBug,
     /// Seeds tried, the last of which found it, and who found it.
     found: Option<(u64, Checker, String)>,
     /// The same seed and faults without the mistake pass.
@@ -22,7 +22,7 @@ struct Hunt {
 
 /// Hunts every mistake in at most `seeds_max` seeds each, on `jobs` threads. Answers the report and
 /// whether all is as it should be.
-pub fn hunt_all(bugs: &[PlantedBug], seeds_max: u64, jobs: usize) -> (String, bool) {
+pub fn hunt_all(bugs: &[InjectedBug], seeds_max: u64, jobs: usize) -> (String, bool) {
     let hunts: Mutex<Vec<Hunt>> = Mutex::default();
     let next = AtomicUsize::new(0);
     let tried = AtomicU64::new(0);
@@ -48,12 +48,12 @@ pub fn hunt_all(bugs: &[PlantedBug], seeds_max: u64, jobs: usize) -> (String, bo
     (report(&hunts, seeds_max), good)
 }
 
-fn hunt(bug: PlantedBug, seeds_max: u64, tried: &AtomicU64) -> Hunt {
+fn hunt(bug: InjectedBug, seeds_max: u64, tried: &AtomicU64) -> Hunt {
     for seed in 1..=seeds_max {
         tried.fetch_add(1, Ordering::Relaxed);
-        let report = seed::run(seed, &Options::planted(bug));
+        let report = seed::run(seed, &Options::injected(bug));
         let Some(first) = report.violations.first() else { continue };
-        let honest = Options { planted: Vec::new(), ..Options::planted(bug) };
+        let honest = Options { injected: Vec::new(), ..Options::injected(bug) };
         let honest = seed::run(seed, &honest).violations.is_empty();
         return Hunt { bug, found: Some((seed, first.checker, first.what.clone())), honest };
     }

@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use clap::Parser;
-use platform::planted::PlantedBug;
+use platform::injected::InjectedBug;
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::FormatTime;
 
@@ -41,11 +41,11 @@ struct Args {
     #[arg(long, default_value_t = 2)]
     jobs: usize,
     /// Switch a deliberate mistake on, by its name in docs/planted-bugs.md.
-    #[arg(long, value_parser = planted)]
-    planted: Vec<PlantedBug>,
+    #[arg(long, alias = "planted", value_parser = injected)]
+    injected: Vec<InjectedBug>,
     /// Turn up the faults that uncover this mistake without making it.
-    #[arg(long, value_parser = planted)]
-    profile: Option<PlantedBug>,
+    #[arg(long, value_parser = injected)]
+    profile: Option<InjectedBug>,
     /// Work on volumes in every seed, and less of the other.
     #[arg(long)]
     volumes: bool,
@@ -72,18 +72,18 @@ struct Args {
     log: String,
 }
 
-fn planted(text: &str) -> Result<PlantedBug, String> {
-    let known = PlantedBug::ALL.iter().copied();
+fn injected(text: &str) -> Result<InjectedBug, String> {
+    let known = InjectedBug::ALL.iter().copied();
     known.clone().find(|bug| bug.name() == text).ok_or_else(|| {
-        let names: Vec<&str> = known.map(PlantedBug::name).collect();
+        let names: Vec<&str> = known.map(InjectedBug::name).collect();
         format!("one of {}", names.join(", "))
     })
 }
 
 impl Args {
     fn options(&self, trace_events: usize) -> Options {
-        let profile = self.profile.or(self.planted.first().copied());
-        Options { planted: self.planted.clone(), profile, trace_events, volumes: self.volumes }
+        let profile = self.profile.or(self.injected.first().copied());
+        Options { injected: self.injected.clone(), profile, trace_events, volumes: self.volumes }
     }
 }
 
@@ -134,7 +134,7 @@ pub fn main() -> ! {
 /// Hunts planted mistakes.
 fn hunt(args: &Args, seeds_max: u64) -> i32 {
     std::panic::set_hook(Box::new(|_| {}));
-    let bugs = if args.planted.is_empty() { PlantedBug::ALL.to_vec() } else { args.planted.clone() };
+    let bugs = if args.injected.is_empty() { InjectedBug::ALL.to_vec() } else { args.injected.clone() };
     let (report, good) = mutants::hunt_all(&bugs, seeds_max, args.jobs);
     if let Some(path) = &args.report
         && let Err(error) = std::fs::write(path, &report)
@@ -260,8 +260,8 @@ fn tell_failure(report: &Report, args: &Args) {
     let more = if args.volumes { " VOLUMES=1" } else { "" };
     let target = if REVISION.get().is_some() { "sim-mixed" } else { "sim" };
     println!("seed {} failed; replay it with: make {target} SEEDS=1 SEED={}{more}", report.seed, report.seed);
-    if !args.planted.is_empty() {
-        println!("  (with the planted mistakes {:?})", args.planted);
+    if !args.injected.is_empty() {
+        println!("  (with the planted mistakes {:?})", args.injected);
     }
     println!("  drawn: {}", report.summary);
     for violation in report.violations.iter().take(6) {
@@ -310,8 +310,11 @@ fn finish(sum: &Sum, took: Duration, args: &Args) -> i32 {
     }
     println!("{line}");
     // Some situations need the objects that seeds of volumes have little of.
-    let enough =
-        sum.seeds < SEEDS_FOR_ALL || never == 0 || !args.planted.is_empty() || args.volumes || REVISION.get().is_some();
+    let enough = sum.seeds < SEEDS_FOR_ALL
+        || never == 0
+        || !args.injected.is_empty()
+        || args.volumes
+        || REVISION.get().is_some();
     i32::from(!sum.failed.is_empty() || !enough)
 }
 

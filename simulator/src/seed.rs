@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use platform::planted::PlantedBug;
+use platform::injected::InjectedBug;
 use platform::sim::Simulation;
 use proto::meta::Body;
 use proto::query::{Ask, AskAll};
@@ -61,9 +61,9 @@ pub struct Report {
 #[derive(Clone, Debug, Default)]
 pub struct Options {
     /// Deliberate mistakes that are switched on.
-    pub planted: Vec<PlantedBug>,
+    pub injected: Vec<InjectedBug>,
     /// Faults are turned up as for finding this mistake.
-    pub profile: Option<PlantedBug>,
+    pub profile: Option<InjectedBug>,
     /// Events of the machine to keep.
     pub trace_events: usize,
     /// There is work on volumes in any case, and less of the other.
@@ -72,14 +72,14 @@ pub struct Options {
 
 impl Options {
     /// The mistake, switched on, among the faults that uncover it.
-    pub fn planted(bug: PlantedBug) -> Options {
-        Options { planted: vec![bug], profile: Some(bug), ..Options::default() }
+    pub fn injected(bug: InjectedBug) -> Options {
+        Options { injected: vec![bug], profile: Some(bug), ..Options::default() }
     }
 }
 
 /// Runs a seed.
 pub fn run(seed: u64, options: &Options) -> Report {
-    let shape = Shape::draw_with(seed, &options.planted, options.profile, options.trace_events, options.volumes);
+    let shape = Shape::draw_with(seed, &options.injected, options.profile, options.trace_events, options.volumes);
     tracing::info!("{shape:#?}");
     // The owner stays here: everything in the simulation ends with it.
     let simulation = Simulation::new(seed, shape.machine.clone());
@@ -122,7 +122,7 @@ pub fn run_twice(seed: u64, options: &Options) -> Report {
 fn reached(cluster: &Cluster) -> BTreeMap<&'static str, u64> {
     let mut counts: BTreeMap<&'static str, u64> =
         situations::PLACES.iter().chain(situations::VOLUMES).chain(situations::FAULTS).map(|name| (*name, 0)).collect();
-    let found = cluster.simulation.reached().into_iter().chain(cluster.counts.kinds.borrow().clone());
+    let found = cluster.simulation.coverage().into_iter().chain(cluster.counts.kinds.borrow().clone());
     for (name, count) in found {
         match counts.get_mut(name) {
             Some(known) => *known += count,

@@ -13,7 +13,7 @@ use proto::keys;
 use proto::members::RemoveDisk;
 use proto::meta::Body;
 use proto::query::{Ask as Query, AskAll, DiskEntry};
-use proto::rows::{ChunkRow, chunk_state, disk_state};
+use proto::rows::{ChunkRow, ChunkState, DiskState};
 use types::ids::Partition;
 use types::redundancy::Redundancy;
 
@@ -154,7 +154,7 @@ async fn give_up_exchanged(cluster: &Cluster, layers: &Layers) {
             return cluster.violated(Checker::Service, format!("disks are not listed without faults: {error}"));
         }
     };
-    let in_use = || known.iter().filter(|entry| entry.row.state == disk_state::IN);
+    let in_use = || known.iter().filter(|entry| entry.row.state() == DiskState::In);
     for gone in in_use().filter(|entry| !entry.alive) {
         let is_exchanged =
             |other: &DiskEntry| other.alive && (&other.row.node, &other.row.path) == (&gone.row.node, &gone.row.path);
@@ -172,7 +172,7 @@ async fn give_up_exchanged(cluster: &Cluster, layers: &Layers) {
 async fn remove_drained(cluster: &Cluster, layers: &Layers) {
     let Some(leader) = cluster.leader() else { return };
     for (disk, row) in inspect::disks(&leader) {
-        if !row.draining || row.state != disk_state::IN {
+        if !row.draining || row.state() != DiskState::In {
             continue;
         }
         let body = Body::RemoveDisk(RemoveDisk { disk, lost: false });
@@ -209,7 +209,7 @@ async fn check_shards(cluster: &Cluster, layers: &Layers) {
         let mut left = LOOKS;
         loop {
             let row = cluster.leader().and_then(|leader| inspect::chunks(&leader).remove(&chunk));
-            let Some(row) = row.filter(|row| row.state == chunk_state::SEALED) else { break };
+            let Some(row) = row.filter(|row| row.state() == ChunkState::Sealed) else { break };
             // One that was sealed a moment ago may have dropped some.
             let wanted = row.redundancy.policy().map_or(0, |policy| policy.shards());
             if row.sealed_len > 0 && row.shards.len() < wanted && clock.now() < patience {
@@ -303,7 +303,7 @@ pub async fn all_vote(cluster: &Cluster, clock: &Clock) {
         if voters != present || present.len() != METAS {
             return Err(format!("{voters:x?} vote, {present:x?} are there"));
         }
-        if metas.iter().any(|meta| meta.replica().is_in_doubt()) {
+        if metas.iter().any(|meta| meta.replica().is_recovering()) {
             return Err("a replica is in doubt for ever".into());
         }
         Ok(())

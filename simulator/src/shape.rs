@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use metaserver::server::ServerTimes;
-use platform::planted::PlantedBug;
+use platform::injected::InjectedBug;
 use platform::sim::SimOptions;
 use proto::level;
 use types::redundancy::Redundancy;
@@ -171,7 +171,7 @@ fn rate(draw: &Draw, likely: f64, low_s: u64, high_s: u64) -> Option<Duration> {
     draw.chance(likely).then_some(mean)
 }
 
-fn machine(draw: &Draw, planted: &[PlantedBug], events: usize) -> SimOptions {
+fn machine(draw: &Draw, injected: &[InjectedBug], events: usize) -> SimOptions {
     let us = Duration::from_micros;
     let rough = |likely: f64, high: f64| {
         let p = draw.fraction() * high;
@@ -188,7 +188,7 @@ fn machine(draw: &Draw, planted: &[PlantedBug], events: usize) -> SimOptions {
         disk_write: (us(30), us(*draw.pick(&[60, 120, 2000]))),
         disk_flush: (us(30), us(*draw.pick(&[100, 300, 5000, 30_000]))),
         disk_slow: rough(0.4, 0.01),
-        planted: planted.to_vec(),
+        injected: injected.to_vec(),
         trace_events: events,
         ..SimOptions::default()
     }
@@ -255,15 +255,15 @@ fn times(draw: &Draw) -> ServerTimes {
 
 impl Shape {
     /// What `seed` draws. `planted` are switched on; `profile` turns up the faults that uncover it.
-    pub fn draw(seed: u64, planted: &[PlantedBug], profile: Option<PlantedBug>, trace_events: usize) -> Shape {
-        Shape::draw_with(seed, planted, profile, trace_events, false)
+    pub fn draw(seed: u64, injected: &[InjectedBug], profile: Option<InjectedBug>, trace_events: usize) -> Shape {
+        Shape::draw_with(seed, injected, profile, trace_events, false)
     }
 
     /// The same; with `volumes` there is work on volumes in any case, and less of the other.
     pub fn draw_with(
         seed: u64,
-        planted: &[PlantedBug],
-        profile: Option<PlantedBug>,
+        injected: &[InjectedBug],
+        profile: Option<InjectedBug>,
         trace_events: usize,
         volumes: bool,
     ) -> Shape {
@@ -299,7 +299,7 @@ impl Shape {
             older: Vec::new(),
             damages: DAMAGES.to_vec(),
             scrub: Duration::from_secs(meta.between(8, 30)),
-            machine: machine(&draw, planted, trace_events),
+            machine: machine(&draw, injected, trace_events),
         };
         // Most seeds move an eighth of the bytes, in as many operations and chunks.
         if Draw::new(seed ^ 0x7369_7a65).chance(0.85) {

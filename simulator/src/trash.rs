@@ -195,7 +195,7 @@ impl Trasher {
             }
         }
         self.objects.restore_bucket(bucket.id, Some(other)).await?;
-        self.platform.reached("bucket is restored");
+        self.platform.cover("bucket is restored");
         Ok(())
     }
 

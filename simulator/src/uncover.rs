@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use platform::planted::PlantedBug;
+use platform::injected::InjectedBug;
 use types::redundancy::Redundancy;
 
 use crate::draw::Draw;
@@ -16,29 +16,29 @@ const fn often(seconds: u64) -> Option<Duration> {
 }
 
 /// Turns up what uncovers `bug`.
-pub fn uncover(shape: &mut Shape, bug: PlantedBug) {
+pub fn uncover(shape: &mut Shape, bug: InjectedBug) {
     let (rates, work) = (&mut shape.rates, &mut shape.work);
     let busy = Duration::from_millis(20);
     match bug {
-        PlantedBug::AckBeforeFlush => {
+        InjectedBug::AckBeforeFlush => {
             rates.power_cut = often(8);
             rates.crash_chunk = often(4);
             shape.machine.disk_flush.1 = Duration::from_millis(30);
         }
-        PlantedBug::SealWithoutFence
-        | PlantedBug::AckAfterFence
-        | PlantedBug::EpochNotChecked
-        | PlantedBug::SealTakesLongest => {
+        InjectedBug::SealWithoutFence
+        | InjectedBug::AckAfterFence
+        | InjectedBug::EpochNotChecked
+        | InjectedBug::SealTakesLongest => {
             // Appends that are under way in the moment of the seal.
             rates.seal = Some(Duration::from_millis(500));
             (work.journals, work.journal) = (2, busy);
             shape.machine.disk_flush.1 = Duration::from_millis(30);
         }
-        PlantedBug::EpochLostAtRestart => {
+        InjectedBug::EpochLostAtRestart => {
             rates.dark = often(1);
             (work.journals, work.journal) = (2, Duration::from_millis(150));
         }
-        PlantedBug::AckWithoutOne => {
+        InjectedBug::AckWithoutOne => {
             rates.seal = often(1);
             rates.crash_chunk = often(3);
             rates.write_fails = often(4);
@@ -46,65 +46,65 @@ pub fn uncover(shape: &mut Shape, bug: PlantedBug) {
             (work.journals, work.journal) = (2, busy);
             shape.policy = Redundancy::Copies(3);
         }
-        PlantedBug::ParityWrong => {
+        InjectedBug::ParityWrong => {
             (work.journals, work.journal) = (2, busy);
             shape.policy = Redundancy::Erasure { data: 2, parity: 1 };
         }
-        PlantedBug::ShardCutAtRot => {
+        InjectedBug::ShardCutAtRot => {
             rates.rot_open = often(2);
             rates.crash_client = None;
             // So few records that those of the rotten chunk are still remembered in the end.
             (work.journals, work.journal) = (2, Duration::from_millis(400));
             shape.checkpoint_records = 20_000;
         }
-        PlantedBug::FullForEver => rates.full_disk = often(2),
-        PlantedBug::DiskIsBelieved => {
+        InjectedBug::FullForEver => rates.full_disk = often(2),
+        InjectedBug::DiskIsBelieved => {
             rates.old_disk = often(2);
             rates.rot_open = often(4);
             rates.crash_client = None;
             (work.journals, work.journal) = (2, Duration::from_millis(150));
         }
-        PlantedBug::NameNotChecked => {
+        InjectedBug::NameNotChecked => {
             // Records of one length, on disks whose writes go astray. Of copies two others remember a chunk.
             *rates = Rates { rot: often(1), ..Rates::default() };
             (work.journals, work.journal) = (2, Duration::from_millis(200));
             (work.mix[2], shape.cache_bytes) = (8.0, 0);
             shape.policy = Redundancy::Copies(3);
         }
-        PlantedBug::ReadNotVerified => {
+        InjectedBug::ReadNotVerified => {
             rates.rot = often(1);
             rates.crash_chunk = often(4);
         }
-        PlantedBug::DeleteByChunk => {
+        InjectedBug::DeleteByChunk => {
             rates.crash_chunk = often(3);
             rates.write_fails = often(3);
             rates.seal = often(1);
             rates.lose_disk = often(10);
         }
-        PlantedBug::CommitOfEndedSession => {
+        InjectedBug::CommitOfEndedSession => {
             rates.pause = often(3);
             rates.partition = often(6);
             shape.times.session_silent = Duration::from_secs(4);
             shape.inline_max = 0;
             work.think /= 3;
         }
-        PlantedBug::ReclaimOfLiveSession => {
+        InjectedBug::ReclaimOfLiveSession => {
             rates.seal = often(1);
             (work.journals, work.journal) = (2, Duration::from_millis(100));
         }
-        PlantedBug::RetryAppliedTwice => {
+        InjectedBug::RetryAppliedTwice => {
             rates.crash_meta = often(3);
             rates.one_way = often(5);
             shape.machine.cut = 0.005;
             work.registers = 2;
         }
-        PlantedBug::ApplyLooksAtClock => rates.clock_jump = often(5),
-        PlantedBug::ConditionBeforeLog => {
+        InjectedBug::ApplyLooksAtClock => rates.clock_jump = often(5),
+        InjectedBug::ConditionBeforeLog => {
             work.registers = 1;
             work.mix = [0.5, 6.0, 1.0, 1.5, 0.0, 0.0, 0.0, 0.0];
             work.think /= 4;
         }
-        PlantedBug::MoveNotPending => {
+        InjectedBug::MoveNotPending => {
             rates.write_fails = often(4);
             rates.crash_chunk = often(4);
             rates.stall = often(1);
@@ -113,37 +113,37 @@ pub fn uncover(shape: &mut Shape, bug: PlantedBug) {
             shape.machine.disk_flush.1 = Duration::from_millis(30);
             shape.machine.disk_write.1 = Duration::from_millis(2);
         }
-        PlantedBug::StraysKept => {
+        InjectedBug::StraysKept => {
             // A disk comes back as it was before some of its shards went elsewhere.
             *rates = Rates { old_disk: often(2), drain: often(4), seal: often(1), ..Rates::default() };
             (work.journals, work.journal) = (2, Duration::from_millis(100));
         }
-        PlantedBug::ReferencesKept => {}
-        PlantedBug::ListingSkipsKey => {
+        InjectedBug::ReferencesKept => {}
+        InjectedBug::ListingSkipsKey => {
             work.mix[4] = 4.0;
             work.registers = 6;
         }
-        PlantedBug::StaleRead => {
+        InjectedBug::StaleRead => {
             // An old leader and a new one, and nothing else that keeps the others from electing it.
             *rates = Rates { split: often(3), ..Rates::default() };
             (work.registers, work.mix) = (2, [3.0, 1.0, 6.0, 1.0, 0.0, 0.0, 0.0, 0.0]);
             work.think /= 4;
         }
-        PlantedBug::VoteNotWritten | PlantedBug::LogNotFlushed => {
+        InjectedBug::VoteNotWritten | InjectedBug::LogNotFlushed => {
             rates.power_cut = often(6);
             rates.crash_meta = often(2);
             rates.meta_trap = often(3);
             shape.machine.disk_write.1 = Duration::from_millis(2);
         }
-        PlantedBug::TrimBeforeFlush => {
+        InjectedBug::TrimBeforeFlush => {
             rates.power_cut = often(8);
             (shape.flush_entries, shape.keep_entries, shape.segment_size) = (20, 2, 16 << 10);
         }
-        PlantedBug::SnapshotWithoutSessions => {
+        InjectedBug::SnapshotWithoutSessions => {
             rates.meta_damage = often(5);
             shape.damages = vec![Damage::Emptied];
         }
-        PlantedBug::LogCutAtRot => {
+        InjectedBug::LogCutAtRot => {
             // Its state is old, one of the others is often behind, and the leader is cut off from both.
             rates.meta_damage = often(2);
             rates.crash_meta = often(2);
@@ -151,21 +151,21 @@ pub fn uncover(shape: &mut Shape, bug: PlantedBug) {
             (shape.flush_entries, shape.keep_entries) = (1_000_000, 1_000_000);
             shape.damages = vec![Damage::RotInLog];
         }
-        PlantedBug::DoubtIgnored => {
+        InjectedBug::DoubtIgnored => {
             rates.meta_damage = often(3);
             rates.crash_meta = often(2);
             shape.damages = vec![Damage::RotAtEnd, Damage::OldLog];
         }
-        PlantedBug::EmptiedVotes => {
+        InjectedBug::EmptiedVotes => {
             rates.meta_damage = often(3);
             rates.crash_meta = often(2);
             shape.damages = vec![Damage::Emptied, Damage::OnlyState];
         }
-        PlantedBug::VolumeMoveUnchecked => volumes(shape, |work| {
+        InjectedBug::VolumeMoveUnchecked => volumes(shape, |work| {
             work.pace.period = Duration::from_millis(60);
             work.think = Duration::from_millis(20);
         }),
-        PlantedBug::VolumeReplayDisorder | PlantedBug::VolumeTrimmedEarly => {
+        InjectedBug::VolumeReplayDisorder | InjectedBug::VolumeTrimmedEarly => {
             shape.rates.owner = often(2);
             shape.rates.seal = Some(Duration::from_millis(500));
             volumes(shape, |work| {
@@ -173,7 +173,7 @@ pub fn uncover(shape: &mut Shape, bug: PlantedBug) {
                 work.hold = Duration::from_secs(2);
             });
         }
-        PlantedBug::VolumeFreezeLate => {
+        InjectedBug::VolumeFreezeLate => {
             shape.rates.owner = often(2);
             volumes(shape, |work| {
                 work.pace.period = Duration::from_secs(3);
@@ -181,7 +181,7 @@ pub fn uncover(shape: &mut Shape, bug: PlantedBug) {
                 work.people = Duration::from_millis(500);
             });
         }
-        PlantedBug::VolumeReadUnconfirmed => {
+        InjectedBug::VolumeReadUnconfirmed => {
             // Owners that do not hear of others, while the shards still answer their readers.
             shape.rates = Rates { split_owner: often(3), ..Rates::default() };
             volumes(shape, |work| {

@@ -81,7 +81,7 @@ async fn flushed_writes(platform: &Platform, directory: &Path, size: usize) -> O
     let start = clock.now();
     let mut count = 0u32;
     while clock.now().saturating_since(start) < WINDOW {
-        let job = platform.lane().run(move || {
+        let job = platform.blocking_pool().run(move || {
             let result = file.write_all(&vec![0x5a; size.max(1)]).and_then(|()| file.sync_data());
             result.map(|()| file)
         });

@@ -83,7 +83,7 @@ fn complete(left: u64) -> Result<(), Failure> {
 }
 
 async fn write(s3: &S3, mut out: File, piece: Bytes) -> Result<File, std::io::Error> {
-    s3.platform().lane().run(move || out.write_all(&piece).map(|()| out)).await
+    s3.platform().blocking_pool().run(move || out.write_all(&piece).map(|()| out)).await
 }
 
 /// A file that is written beside its target, and takes its place when it is whole.

@@ -38,7 +38,7 @@ pub async fn file(s3: &S3, path: &Path, bucket: &str, key: &str, progress: &Prog
     let failed = |error: std::io::Error| Failure::failed(format!("cannot read {}: {error}", path.display()));
     let opening = path.to_owned();
     // To open a pipe waits for who writes to it.
-    let opened = s3.platform().lane().run(move || File::open(&opening)).await;
+    let opened = s3.platform().blocking_pool().run(move || File::open(&opening)).await;
     let source = Arc::new(opened.map_err(failed)?);
     let about = source.metadata().map_err(failed)?;
     let len = about.len();
@@ -100,7 +100,7 @@ async fn to_its_end(s3: &S3, source: Arc<File>, bucket: &str, key: &str, progres
 /// Up to `part_len` bytes; none at the end.
 async fn read_part(s3: &S3, source: &Arc<File>, part_len: u64) -> Result<Bytes, Failure> {
     let source = source.clone();
-    let read = s3.platform().lane().run(move || {
+    let read = s3.platform().blocking_pool().run(move || {
         let mut bytes = Vec::new();
         (&*source).take(part_len).read_to_end(&mut bytes).map(|_| bytes)
     });
@@ -185,13 +185,13 @@ pub async fn finish(
 /// A body that reads `len` bytes of the file at `offset` as the network takes them.
 fn piece_by_piece(s3: &S3, source: Arc<File>, offset: u64, len: u64) -> RequestBody {
     let (send, pieces) = mpsc::channel(1);
-    let lane = s3.platform().lane().clone();
+    let blocking_pool = s3.platform().blocking_pool().clone();
     let task = async move {
         let (mut offset, end) = (offset, offset + len);
         while offset < end {
             let piece_len = PIECE_LEN.min(usize::try_from(end - offset).unwrap_or(PIECE_LEN));
             let source = source.clone();
-            let read = lane.run(move || {
+            let read = blocking_pool.run(move || {
                 let mut piece = vec![0; piece_len];
                 source.read_exact_at(&mut piece, offset).map(|()| piece)
             });

@@ -188,7 +188,7 @@ async fn keep_pass(platform: Platform, admin: Admin, host: String, meta: MetaCli
 
 /// What the machine is called.
 async fn host_name(platform: &Platform) -> String {
-    let read = platform.lane().run(|| std::fs::read_to_string("/proc/sys/kernel/hostname")).await;
+    let read = platform.blocking_pool().run(|| std::fs::read_to_string("/proc/sys/kernel/hostname")).await;
     read.map_or_else(|_| "host".to_owned(), |name| name.trim().to_owned())
 }
 

@@ -304,7 +304,7 @@ async fn copy_out(
     }
     let Rest { pieces, file_len } = writer.finish();
     let file = write(platform, file, pieces).await.map_err(|error| cannot("write", path, &error))?;
-    let kept = platform.lane().run(move || file.set_len(file_len).and_then(|()| file.sync_all())).await;
+    let kept = platform.blocking_pool().run(move || file.set_len(file_len).and_then(|()| file.sync_all())).await;
     kept.map_err(|error| cannot("write", path, &error))?;
     Ok(moved)
 }
@@ -319,7 +319,7 @@ async fn write(platform: &Platform, file: File, pieces: Vec<Piece>) -> Result<Fi
         }
         Ok(file)
     };
-    platform.lane().run(all).await
+    platform.blocking_pool().run(all).await
 }
 
 /// Makes a volume of an image, or applies one.

@@ -23,7 +23,7 @@ use platform::clock::Instant;
 use proto::members::{ExchangeAuthority, exchange};
 use proto::query::{Ask, AskAll};
 use proto::roles::Roles;
-use proto::rows::{DiskRow, disk_state};
+use proto::rows::{DiskRow, DiskState};
 use proto::service::{Answer, Failure, Request, class, code};
 use rpc::call::{CallError, Reply};
 use rpc::peers::split_address;
@@ -134,7 +134,7 @@ impl Inside {
     /// Where the nodes of the cluster are reached, in order.
     async fn nodes(&self) -> Result<BTreeSet<String>, NodeError> {
         let disks = self.meta.query(Ask::Disks(AskAll {})).await.map_err(|error| NodeError::new(error.to_string()))?;
-        let in_use = |row: &DiskRow| row.state == disk_state::IN;
+        let in_use = |row: &DiskRow| row.state() == DiskState::In;
         let present: BTreeSet<String> =
             disks.disks.iter().filter(|disk| in_use(&disk.row)).map(|disk| disk.row.node.clone()).collect();
         // Of a node that has been off for so long that all its disks count as lost it is not known whether it comes back.

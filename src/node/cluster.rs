@@ -26,7 +26,7 @@ use platform::tls::MutualTls;
 use proto::members::{JoinNode, NodeJoined};
 use proto::query::{Ask, AskAll};
 use proto::roles::{Roles, member_name};
-use proto::rows::disk_state;
+use proto::rows::DiskState;
 use proto::service::{Answer, Failure, Request, class, code};
 use rpc::call::{Call, Handler, Reply};
 use rpc::peers::Peers;
@@ -402,7 +402,7 @@ impl Inside {
         let file = NodeFile { name: ask.name.clone(), ..self.file.clone() };
         file.check().map_err(|error| refused(code::BAD_REQUEST, error.text))?;
         let disks = self.meta.query(Ask::Disks(AskAll {})).await.map_err(|error| other(&error))?.disks;
-        let is_taken = disks.iter().any(|disk| disk.row.node == ask.name && disk.row.state == disk_state::IN);
+        let is_taken = disks.iter().any(|disk| disk.row.node == ask.name && disk.row.state() == DiskState::In);
         if (is_taken || ask.name == self.file.name) && !ask.renews {
             return Err(refused(code::CONFLICT, format!("there is a node {} already; give --name", ask.name)));
         }

@@ -12,7 +12,7 @@ use proto::chunk::ListShards;
 use proto::level;
 use proto::query::{Ask, AskAll};
 use proto::roles::Roles;
-use proto::rows::{DiskRow, disk_state};
+use proto::rows::{DiskRow, DiskState};
 use proto::service::Request;
 use rpc::call::CallError;
 use rpc::peers::Peers;
@@ -185,7 +185,7 @@ pub async fn node_file(
 /// Another machine serves disks under the node's name.
 pub async fn is_only_one(meta: &MetaClient, own: &NodeFile) -> Result<(), NodeError> {
     let disks = meta.query(Ask::Disks(AskAll {})).await.map_err(|error| NodeError::new(error.to_string()))?.disks;
-    let is_other = |row: &DiskRow| row.node == own.name && row.state == disk_state::IN && row.address != own.internal;
+    let is_other = |row: &DiskRow| row.node == own.name && row.state() == DiskState::In && row.address != own.internal;
     let peers = meta.peers();
     let asked = disks.into_iter().map(|entry| entry.row).filter(is_other).map(|row| async move {
         let ask = Request::ListShards(ListShards { after: u64::MAX });

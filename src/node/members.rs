@@ -14,7 +14,7 @@ use proto::members::{
 use proto::meta::{Body, refusal};
 use proto::plans::LogEnd;
 use proto::query::{Ask, AskAll, DiskEntry};
-use proto::rows::{RedundancyRow, disk_state};
+use proto::rows::{DiskState, RedundancyRow};
 use proto::service::{Answer, Request, code};
 use rpc::call::CallError;
 use rpc::peers::split_address;
@@ -103,12 +103,12 @@ async fn remove_node(meta: &MetaClient, node: &str, lost: bool) -> Result<Value,
     if own.is_empty() {
         return Err(Denied::not_found(format!("there is no node {node}")));
     }
-    let is_other = |entry: &&DiskEntry| entry.row.node != node && entry.row.state == disk_state::IN;
+    let is_other = |entry: &&DiskEntry| entry.row.node != node && entry.row.state() == DiskState::In;
     if !all.iter().any(|entry| is_other(&entry)) {
         return Err(Denied::conflict(format!("{node} is the only node with disks in use")));
     }
     let in_pool: Vec<u64> = own.iter().filter(|entry| !entry.row.removed).map(|entry| entry.disk).collect();
-    let in_use = own.iter().find(|entry| entry.row.state == disk_state::IN && !entry.row.draining);
+    let in_use = own.iter().find(|entry| entry.row.state() == DiskState::In && !entry.row.draining);
     if let Some(entry) = in_use.filter(|_| !lost) {
         return Err(Denied::conflict(format!("disk {} of {node} is in use; drain the node first", entry.disk)));
     }
@@ -195,7 +195,7 @@ async fn entries(meta: &MetaClient) -> Result<Vec<DiskEntry>, Denied> {
 async fn drain(meta: &MetaClient, mut disks: Vec<u64>, node: &str, draining: bool) -> Result<Value, Denied> {
     if !node.is_empty() {
         let all = entries(meta).await?;
-        let own = all.iter().filter(|entry| entry.row.node == node && entry.row.state == disk_state::IN);
+        let own = all.iter().filter(|entry| entry.row.node == node && entry.row.state() == DiskState::In);
         disks.extend(own.map(|entry| entry.disk));
         if disks.is_empty() {
             return Err(Denied::not_found(format!("there is no node {node} with disks in use")));

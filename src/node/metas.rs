@@ -15,7 +15,7 @@ use metaserver::server::{MetaServer, ServerTimes};
 use metaserver::store::StateStore;
 use metaserver::store::rocks::RocksStore;
 use platform::Platform;
-use platform::planted::Planted;
+use platform::injected::InjectedBugs;
 use proto::level;
 use rpc::peers::Peers;
 
@@ -141,7 +141,7 @@ async fn start_once(start: &Start) -> Result<MetaServer, NodeError> {
     }
     // It blocks while it reads; replicas and stores start side by side.
     let state_dir = path.clone();
-    let (opened, state_damaged) = match platform.lane().run(move || RocksStore::open(&state_dir)).await {
+    let (opened, state_damaged) = match platform.blocking_pool().run(move || RocksStore::open(&state_dir)).await {
         Ok(opened) => (opened, None),
         // Peers can fill an empty one; without peers the start fails with the reason.
         Err(fault) => (RocksStore::open_beside(&path).map_err(|error| failed(&error))?, Some(fault.to_string())),
@@ -154,7 +154,7 @@ async fn start_once(start: &Start) -> Result<MetaServer, NodeError> {
         machines: group.machines.clone(),
         replaces: group.replaces,
         founding: identity::is_founding(home).await?,
-        planted: Planted::default(),
+        injected: InjectedBugs::default(),
         state_damaged,
         store: identity.store,
         level: level::CURRENT,

@@ -16,7 +16,7 @@ use metaserver::server::MetaServer;
 use metaserver::server::keyring::Keyring;
 use platform::Platform;
 use proto::query::{Ask, AskAll};
-use proto::rows::disk_state;
+use proto::rows::DiskState;
 use rpc::peers::{Peers, split_address};
 
 use super::cluster::Naming;
@@ -231,7 +231,7 @@ impl Replicas {
             let store = home.identity.as_ref().map(|own| own.store.0);
             disks.disks.iter().map(|disk| &disk.row).find(|row| Some(row.store) == store)
         };
-        let stays = |home: &&Home| row(home).is_some_and(|row| row.state == disk_state::IN && !row.draining);
+        let stays = |home: &&Home| row(home).is_some_and(|row| row.state() == DiskState::In && !row.draining);
         let leaves = |home: &&Home| row(home).is_some_and(|row| row.draining && !row.removed);
         let raft_id = |home: &Home| self.raft_id_in(home);
         let group = self.known();

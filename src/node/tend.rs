@@ -9,7 +9,7 @@ use client::meta::MetaClient;
 use platform::clock::Instant;
 use proto::plans::{LogEnd, LogEndRequest};
 use proto::query::{Ask, AskAll, DiskEntry};
-use proto::rows::disk_state;
+use proto::rows::DiskState;
 use proto::service::{Answer, Request};
 use rpc::peers::split_address;
 use types::ids::StoreId;
@@ -166,7 +166,7 @@ impl Tender {
     async fn disks(&self) -> Result<Disks, NodeError> {
         let view = self.meta.query(Ask::Disks(AskAll {})).await.map_err(|error| NodeError::new(error.to_string()))?;
         let (used, unused): (Vec<_>, Vec<_>) =
-            view.disks.into_iter().partition(|disk| disk.row.state == disk_state::IN);
+            view.disks.into_iter().partition(|disk| disk.row.state() == DiskState::In);
         let (mut nodes, mut staying): (BTreeMap<String, Node>, BTreeSet<u64>) = Default::default();
         let number = |disk: &DiskEntry| split_address(&disk.row.replica).1;
         let mut gone: BTreeSet<u64> = unused.iter().map(number).collect();

@@ -8,7 +8,7 @@ use client::meta::MetaClient;
 use client::volume::{self, CHUNK_LEN as VOLUME_CHUNK, VolumeError};
 use crypto::suite::Suite;
 use proto::query::{Ask, AskAll, AskChunks};
-use proto::rows::chunk_state;
+use proto::rows::ChunkState;
 use proto::volume::{Qos, SnapshotRow, VolumeChunk, VolumeRow};
 use s3_gateway::admin::members::Denied;
 use s3_gateway::admin::volumes::{self as asks, AskedVolume, DATA_MAX, Told};
@@ -280,7 +280,7 @@ pub(super) async fn held(
         for entry in view.map_err(|error| Denied::unavailable(error.to_string()))?.chunks {
             let Some(policy) = entry.row.redundancy.policy() else { continue };
             let needed = policy.needed() as u64;
-            let is_open = entry.row.state == chunk_state::OPEN;
+            let is_open = entry.row.state() == ChunkState::Open;
             let shard = match is_open {
                 true if !filled.is_empty() => filled.get(&entry.chunk).map_or(0, |bytes| bytes.div_ceil(needed)),
                 true if std::mem::take(&mut is_first_open) => entry.row.capacity.min(VOLUME_CHUNK) / needed,
@@ -297,7 +297,7 @@ pub(super) async fn held(
 
 /// Who has the volume; nobody if that one died, or only keeps it in order.
 fn attached_by(row: &VolumeRow) -> Option<&str> {
-    (row.session != 0 && !row.is_abandoned && !row.is_tended).then_some(row.owner.as_str())
+    (row.session != 0 && !row.is_abandoned && !row.is_maintained).then_some(row.owner.as_str())
 }
 
 pub(super) fn tree(row: &VolumeRow) -> Value {

@@ -77,7 +77,7 @@ impl Certificate {
 
 async fn read(platform: &Platform, cert: &Path, key: &Path) -> Result<Pem, NodeError> {
     let (cert, key) = (cert.to_owned(), key.to_owned());
-    platform.lane().run(move || Ok((named_file(&cert)?, named_file(&key)?))).await
+    platform.blocking_pool().run(move || Ok((named_file(&cert)?, named_file(&key)?))).await
 }
 
 /// A file that an operator names.

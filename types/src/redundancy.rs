@@ -27,16 +27,16 @@ pub const COPIES_MAX: u8 = 9;
 
 /// How a chunk is filled, and what it is turned into after its seal.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub struct Filling {
+pub struct ChunkPolicy {
     /// Its redundancy while it is written.
     pub policy: Redundancy,
     /// Its redundancy in the end; none = the same.
-    pub becomes: Option<Redundancy>,
+    pub target_redundancy: Option<Redundancy>,
 }
 
-impl From<Redundancy> for Filling {
-    fn from(policy: Redundancy) -> Filling {
-        Filling { policy, becomes: None }
+impl From<Redundancy> for ChunkPolicy {
+    fn from(policy: Redundancy) -> ChunkPolicy {
+        ChunkPolicy { policy, target_redundancy: None }
     }
 }
 
@@ -85,11 +85,11 @@ impl Redundancy {
     }
 
     /// What small data of this policy is stored as: copies that survive as many losses, and stripes later.
-    pub fn small(self) -> Filling {
+    pub fn small(self) -> ChunkPolicy {
         match self {
             Redundancy::Copies(_) => self.into(),
             Redundancy::Erasure { parity, .. } => {
-                Filling { policy: Redundancy::Copies(parity + 1), becomes: Some(self) }
+                ChunkPolicy { policy: Redundancy::Copies(parity + 1), target_redundancy: Some(self) }
             }
         }
     }
@@ -131,7 +131,7 @@ impl FromStr for Redundancy {
 
 #[cfg(test)]
 mod tests {
-    use super::{Filling, Redundancy};
+    use super::{ChunkPolicy, Redundancy};
 
     #[test]
     fn text_round_trips_and_nonsense_is_refused() {
@@ -157,7 +157,7 @@ mod tests {
     fn small_data_survives_as_many_losses() {
         let stripes = Redundancy::Erasure { data: 4, parity: 2 };
         let small = stripes.small();
-        assert_eq!(small, Filling { policy: Redundancy::Copies(3), becomes: Some(stripes) });
+        assert_eq!(small, ChunkPolicy { policy: Redundancy::Copies(3), target_redundancy: Some(stripes) });
         assert_eq!(small.policy.parity(), stripes.parity());
         assert_eq!(Redundancy::Copies(2).small(), Redundancy::Copies(2).into());
     }

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
 use platform::Platform;
+use platform::connection_limiter::{ConnectionLimiter, Permit};
 use platform::net::{Listener, Stream};
-use platform::room::{Room, Seat};
 use platform::stop::Stop;
 use platform::tls::ServerTls;
 use tokio::io::AsyncWriteExt;
@@ -51,7 +51,7 @@ async fn accept(
     connections_max: usize,
     stop: Stop,
 ) {
-    let room = Room::new(connections_max);
+    let limiter = ConnectionLimiter::new(connections_max);
     loop {
         let accepted = tokio::select! {
             biased;
@@ -67,7 +67,7 @@ async fn accept(
             }
         };
         // Who has not agreed on a volume yet makes room; who uses one does not.
-        let Some(seat) = room.enter(platform.clock().now()) else {
+        let Some(permit) = limiter.enter(platform.clock().now()) else {
             tracing::warn!(peer = stream.peer_addr(), "a client was turned away: {connections_max} use volumes");
             continue;
         };
@@ -75,7 +75,7 @@ async fn accept(
         let (stop, working) = (stop.clone(), stop.work());
         platform.tasks().spawn(async move {
             let peer = stream.peer_addr();
-            let served = serve_client(&inner, stream, tls.as_ref(), &registry, only.as_deref(), (&seat, &stop)).await;
+            let served = serve_client(&inner, stream, tls.as_ref(), &registry, only.as_deref(), (&permit, &stop)).await;
             if let Err(error) = served {
                 tracing::debug!(peer, %error, "a connection ended");
             }
@@ -90,7 +90,7 @@ async fn serve_client(
     tls: Option<&ServerTls>,
     exports: &dyn Exports,
     only: Option<&str>,
-    (seat, stop): (&Seat, &Stop),
+    (permit, stop): (&Permit, &Stop),
 ) -> io::Result<()> {
     let agreeing = async {
         match tls {
@@ -98,7 +98,7 @@ async fn serve_client(
             None => agree(stream, exports, only).await,
         }
     };
-    let agreeing = seat.unless_evicted(in_time(platform, agreeing));
+    let agreeing = permit.unless_evicted(in_time(platform, agreeing));
     let agreed = tokio::select! {
         biased;
         () = stop.begun() => return Ok(()),
@@ -108,7 +108,7 @@ async fn serve_client(
         return Err(io::Error::new(io::ErrorKind::ConnectionAborted, "it made room for others"));
     };
     let Some((stream, agreed)) = agreed? else { return Ok(()) };
-    seat.works();
+    permit.works();
     transmission::run(platform, stream, agreed, stop).await
 }
 

@@ -95,7 +95,7 @@ impl Server {
             requests,
         };
         // Who dropped the server does not want to know how it ended.
-        platform.lane().start_thread("vhost-user", move || _ = end.send(worker.run()))?;
+        platform.blocking_pool().start_thread("vhost-user", move || _ = end.send(worker.run()))?;
         platform.tasks().spawn(perform::watch(platform.clone(), Rc::downgrade(&device), Arc::clone(&shared)));
         platform.tasks().spawn(perform::run(platform.clone(), device, queue));
         Ok(Server { shared, ended })

@@ -1,6 +1,6 @@
 //! What a store tells the metaserver of itself: shards held, shards damaged, progress of the scrub.
 
-use proto::chunk::{Census, CensusPage, HeldShard, ScrubState, ShardName};
+use proto::chunk::{HeldShard, Inventory, InventoryPage, ScrubState, ShardName};
 
 use super::Store;
 use super::shard::Shard;
@@ -12,11 +12,11 @@ const DAMAGED_MAX: usize = 500;
 
 impl Store {
     /// Answers a census.
-    pub fn census(&self, ask: Census) -> CensusPage {
+    pub fn census(&self, ask: Inventory) -> InventoryPage {
         self.census_page(ask, PAGE_MAX)
     }
 
-    fn census_page(&self, ask: Census, max: usize) -> CensusPage {
+    fn census_page(&self, ask: Inventory, max: usize) -> InventoryPage {
         let state = self.0.state.borrow();
         let wanted = |shard: &&Shard| shard.chunk.0 > ask.after && shard.chunk.0 <= ask.upto;
         let mut shards: Vec<HeldShard> = state.shards.values().filter(wanted).map(held).collect();
@@ -29,7 +29,7 @@ impl Store {
         }
         let damaged = state.damaged.iter().filter_map(|placement| state.shards.get(placement));
         let damaged = damaged.take(DAMAGED_MAX).map(|shard| held(shard).name).collect();
-        CensusPage { shards, upto, damaged, scrub: self.0.scrub.get() }
+        InventoryPage { shards, upto, damaged, scrub: self.0.scrub.get() }
     }
 
     /// How far the scrub is.
@@ -50,7 +50,7 @@ fn held(shard: &Shard) -> HeldShard {
 
 #[cfg(test)]
 mod tests {
-    use proto::chunk::Census;
+    use proto::chunk::Inventory;
     use types::ids::{ChunkId, PlacementId, RequestId};
     use types::ids::{Epoch, ShardIndex};
 
@@ -73,7 +73,7 @@ mod tests {
             for max in [3, 4, 100] {
                 let (mut after, mut told) = (0, Vec::new());
                 while after < 50 {
-                    let page = store.census_page(Census { after, upto: 50 }, max);
+                    let page = store.census_page(Inventory { after, upto: 50 }, max);
                     assert!(page.upto > after, "no progress with pages of {max}");
                     told.extend(page.shards.iter().map(|shard| shard.name.placement));
                     after = page.upto;
@@ -91,7 +91,7 @@ mod tests {
             let store = open(&platform).await;
             append(&platform, &store, 1, 1, 0, &pattern(1, 90_000)).await.expect("append");
             append(&platform, &store, 2, 1, 0, &pattern(2, 90_000)).await.expect("append");
-            let nothing = Census { after: 0, upto: 0 };
+            let nothing = Inventory { after: 0, upto: 0 };
             assert!(store.census(nothing).damaged.is_empty());
             sim.rot((1 << 20) + 4096 + 7);
             assert!(matches!(store.read(target(2), 0, 90_000).await, Err(StoreError::Rot { offset: 0 })));

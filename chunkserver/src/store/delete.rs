@@ -12,7 +12,7 @@ use std::rc::Rc;
 
 use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
-use platform::planted::PlantedBug;
+use platform::injected::InjectedBug;
 use proto::record::{RecordHeader, RecordKind};
 use types::ids::{PlacementId, RequestId};
 
@@ -70,7 +70,7 @@ impl Store {
     /// The disk failed: the shards serve no one any more, but a restart may bring them back.
     #[boxed(?Send)]
     pub async fn delete(&self, placements: &[PlacementId]) -> Result<(), StoreError> {
-        let more = self.planted_deletes(placements);
+        let more = self.injected_deletes(placements);
         let placements: &[PlacementId] = if more.is_empty() { placements } else { &more };
         {
             let mut state = self.0.state.borrow_mut();
@@ -99,8 +99,8 @@ impl Store {
     }
 
     /// A planted mistake: with each placement the others of its chunk.
-    fn planted_deletes(&self, placements: &[PlacementId]) -> Vec<PlacementId> {
-        if !self.0.platform.planted(PlantedBug::DeleteByChunk) {
+    fn injected_deletes(&self, placements: &[PlacementId]) -> Vec<PlacementId> {
+        if !self.0.platform.injected(InjectedBug::DeleteByChunk) {
             return Vec::new();
         }
         let state = self.0.state.borrow();

@@ -8,7 +8,7 @@ use std::path::Path;
 use platform::Platform;
 use platform::fault::DiskFault;
 use proto::checkpoint::Checkpoint;
-use proto::chunk::Census;
+use proto::chunk::Inventory;
 use proto::record::{BLOCK, HEADER_LEN, RecordHeader, RecordKind, blocks, payload_start};
 use types::ids::{Epoch, PlacementId, RequestId, StoreId};
 
@@ -91,7 +91,7 @@ async fn look(platform: &Platform, acked: &Acked, what: &str) -> Seen {
         }
         readable.push(read.is_ok());
     }
-    let page = store.census(Census { after: 0, upto: u64::MAX });
+    let page = store.census(Inventory { after: 0, upto: u64::MAX });
     let census = page.shards.iter().map(|shard| (shard.name.placement, shard.len)).collect();
     let damaged = store.damaged_count();
     for placement in [OLD, SEALED, FENCED] {

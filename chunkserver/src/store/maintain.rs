@@ -7,7 +7,7 @@ use async_recursion::async_recursion as boxed;
 use futures_util::future::join;
 use platform::buffer::{BLOCK, Buffer};
 use platform::disk::{DiskError, Space};
-use platform::planted::PlantedBug;
+use platform::injected::InjectedBug;
 use proto::checkpoint::{Checkpoint, ShardEntry, SlotEntry};
 use proto::chunk::ShardName;
 
@@ -92,7 +92,7 @@ impl Store {
         let Ok(space) = self.0.disk.space() else { return };
         let mut state = self.0.state.borrow_mut();
         let was_full = state.space.available <= self.0.config.reserve_bytes;
-        if !(was_full && self.0.platform.planted(PlantedBug::FullForEver)) {
+        if !(was_full && self.0.platform.injected(InjectedBug::FullForEver)) {
             let available =
                 (space.available + self.0.disk.reserve()).saturating_sub(state.slots.promised(self.0.config.slot_size));
             state.space = Space { available, ..space };

@@ -6,7 +6,7 @@ use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt};
 use platform::buffer::Buffer;
-use platform::planted::PlantedBug;
+use platform::injected::InjectedBug;
 use proto::record::{BLOCK, RecordHeader, RecordKind, is_inline, payload_start, verify_blocks};
 
 use super::shard::RecordRef;
@@ -179,7 +179,7 @@ impl Store {
                 && header.shard == target.index
                 && header.offset == record.offset
                 && header.payload_len == record.len;
-            is_named || self.0.platform.planted(PlantedBug::NameNotChecked)
+            is_named || self.0.platform.injected(InjectedBug::NameNotChecked)
         });
         if fits { Ok(()) } else { Err(StoreError::Rot { offset: record.offset }) }
     }
@@ -193,7 +193,7 @@ impl Store {
         data: Bytes,
         range: (usize, usize),
     ) -> Result<Bytes, StoreError> {
-        if self.0.platform.planted(PlantedBug::ReadNotVerified) {
+        if self.0.platform.injected(InjectedBug::ReadNotVerified) {
             return Ok(data.slice(range.0 - first * BLOCK..range.1 - first * BLOCK));
         }
         verify_blocks(header, record.len as usize, first, &data)

@@ -10,7 +10,7 @@ use futures_util::{StreamExt, stream};
 use platform::Platform;
 use platform::buffer::Buffer;
 use platform::disk::{Disk, DiskError, File, Open, Space};
-use platform::planted::PlantedBug;
+use platform::injected::InjectedBug;
 use proto::checkpoint::{Checkpoint, ShardEntry};
 use proto::chunk::ScrubState;
 use proto::record::{BLOCK, RecordHeader};
@@ -90,7 +90,7 @@ impl Store {
             }),
         };
         let file_len = file.len().await.map_err(io)?;
-        let cut_at_rot = platform.planted(PlantedBug::ShardCutAtRot);
+        let cut_at_rot = platform.injected(InjectedBug::ShardCutAtRot);
         let recovery = Recovery { file: &file, store: id, slot_size: config.slot_size, file_len, cut_at_rot };
         let count = file_len.div_ceil(config.slot_size);
         let scrubbed = (PlacementId(checkpoint.scrubbed), checkpoint.scrub_began_ms);
@@ -105,7 +105,7 @@ impl Store {
                 (shard.cut, shard.broken) = (true, true);
             }
         }
-        if platform.planted(PlantedBug::EpochLostAtRestart) {
+        if platform.injected(InjectedBug::EpochLostAtRestart) {
             shards.values_mut().filter(|shard| !shard.sealed).for_each(|shard| shard.epoch = Epoch(1));
         }
         let damaged = shards.values().filter(|shard| shard.has_holes).map(|shard| shard.placement).collect();
@@ -291,7 +291,7 @@ mod tests {
 
     use platform::fault::DiskFault;
     use platform::sim::{SimOptions, Simulation};
-    use proto::chunk::Census;
+    use proto::chunk::Inventory;
     use types::ids::{Epoch, RequestId};
 
     use crate::store::StoreError;
@@ -543,7 +543,7 @@ mod tests {
             sim.rot(4096 + 4 * 4096 + 9);
             sim.crash();
             let store = open(&sim.node()).await;
-            let damaged = store.census(Census { after: 0, upto: 0 }).damaged;
+            let damaged = store.census(Inventory { after: 0, upto: 0 }).damaged;
             assert_eq!(damaged.iter().map(|name| name.placement).collect::<Vec<_>>(), [1]);
             let state = store.fence(target(1), Epoch(2), RequestId(1)).await.expect("fence");
             assert_eq!((state.len, state.cut), (27_000, false));

@@ -201,12 +201,12 @@ fn rate(total: u64, cycle: Duration) -> u64 {
 mod tests {
     use std::time::Duration;
 
-    use proto::chunk::Census;
+    use proto::chunk::Inventory;
 
     use super::rate;
     use crate::store::tests::{append, open, pattern, simulated};
 
-    const NOTHING: Census = Census { after: 0, upto: 0 };
+    const NOTHING: Inventory = Inventory { after: 0, upto: 0 };
     const HOUR: Duration = Duration::from_secs(3600);
 
     #[test]

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use platform::buffer::Buffer;
 use platform::clock::Instant;
 use platform::disk::DiskError;
-use platform::planted::PlantedBug;
+use platform::injected::InjectedBug;
 use proto::chunk::ShardState;
 use proto::record::{BLOCK, PAYLOAD_MAX, RecordHeader, RecordKind, is_inline, record_len};
 use types::checksum::crc64;
@@ -100,7 +100,7 @@ impl Store {
         }
         let len = payload.len() as u64;
         let checksum = crc64(&payload);
-        let epoch = self.planted_epoch(target, epoch);
+        let epoch = self.injected_epoch(target, epoch);
         loop {
             let changed = self.0.changed.notified();
             match self.judge(target, epoch, offset, len, checksum)? {
@@ -126,8 +126,8 @@ impl Store {
     }
 
     /// The epoch that the shard has stored, if the check is to be left out.
-    fn planted_epoch(&self, target: Target, epoch: Epoch) -> Epoch {
-        if !self.0.platform.planted(PlantedBug::EpochNotChecked) {
+    fn injected_epoch(&self, target: Target, epoch: Epoch) -> Epoch {
+        if !self.0.platform.injected(InjectedBug::EpochNotChecked) {
             return epoch;
         }
         self.0.state.borrow().shards.get(&target.placement).map_or(epoch, |shard| shard.epoch.max(epoch))
@@ -213,7 +213,7 @@ impl Store {
         let mut at = 0;
         // A flush serves all records that are under way; a record that is alone needs none: it is written through.
         let is_alone = pieces.len() == 1 && self.0.writing.get() == 0 && self.0.flusher.is_idle();
-        let is_alone = is_alone && !self.0.platform.planted(PlantedBug::AckBeforeFlush);
+        let is_alone = is_alone && !self.0.platform.injected(InjectedBug::AckBeforeFlush);
         self.0.writing.set(self.0.writing.get() + 1);
         let mut written = Ok(());
         for piece in pieces {
@@ -252,7 +252,7 @@ impl Store {
         self.write_came_back(target.placement);
         let outcome = match written {
             Ok(()) if is_alone => Ok(()),
-            Ok(()) if self.0.platform.planted(PlantedBug::AckBeforeFlush) => Ok(()),
+            Ok(()) if self.0.platform.injected(InjectedBug::AckBeforeFlush) => Ok(()),
             Ok(()) => self.0.flusher.flush(&self.0.file).await,
             Err(error) => Err(Rc::new(error)),
         };
@@ -303,7 +303,7 @@ impl Store {
             {
                 let state = self.0.state.borrow();
                 let shard = state.shards.get(&target.placement).ok_or(StoreError::NoShard)?;
-                if shard.epoch != epoch && !self.0.platform.planted(PlantedBug::AckAfterFence) {
+                if shard.epoch != epoch && !self.0.platform.injected(InjectedBug::AckAfterFence) {
                     return Err(StoreError::Fenced { stored: shard.epoch });
                 }
                 if shard.broken {
@@ -375,7 +375,7 @@ impl Store {
             repeated
         };
         self.0.changed.notify_waiters();
-        if !repeated && !self.0.platform.planted(PlantedBug::AckAfterFence) {
+        if !repeated && !self.0.platform.injected(InjectedBug::AckAfterFence) {
             self.control_record(target, epoch, RecordKind::Fence, request).await?;
         }
         self.state_of(target)

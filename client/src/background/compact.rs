@@ -8,7 +8,7 @@ use proto::meta::{Body, ChunkEntry, ExtentMove, MoveExtents};
 use proto::plans::LiveExtent;
 use proto::rows::{ChunkRow, ExtentRow};
 use types::ids::ChunkId;
-use types::redundancy::{Filling, Redundancy};
+use types::redundancy::{ChunkPolicy, Redundancy};
 
 use super::steps::Steps;
 use crate::chunk::reader::{ChunkReader, READ_MAX};
@@ -69,10 +69,16 @@ impl Compactor {
     }
 
     /// How the new chunk is filled, bytes of one append, and what every extent must be a multiple of.
-    async fn unit(&self, chunk: ChunkId, policy: Redundancy, row: &ChunkRow) -> Result<(Filling, usize, u64), String> {
+    async fn unit(
+        &self,
+        chunk: ChunkId,
+        policy: Redundancy,
+        row: &ChunkRow,
+    ) -> Result<(ChunkPolicy, usize, u64), String> {
         let stripe = self.writer.stripe_len(chunk.partition(), policy).await.map_err(|error| error.to_string())?;
         let most = APPEND_MAX * policy.needed();
-        let filling = Filling { policy, becomes: row.becomes.and_then(|becomes| becomes.policy()) };
+        let filling =
+            ChunkPolicy { policy, target_redundancy: row.target_redundancy.and_then(|target| target.policy()) };
         Ok((filling, (most / stripe).max(1) * stripe, stripe as u64))
     }
 
@@ -90,7 +96,7 @@ impl Compactor {
     async fn append(
         &self,
         chunk: ChunkId,
-        filling: Filling,
+        filling: ChunkPolicy,
         batch: &mut Batch,
         moves: &mut [ExtentMove],
     ) -> Result<Pin, String> {

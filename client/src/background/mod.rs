@@ -92,10 +92,10 @@ async fn carry_out(transcoder: &Transcoder, entry: ChunkEntry) -> FinishMove {
     let chunk = ChunkId(entry.chunk);
     let pending = entry.row.pending_move.clone().unwrap_or_default();
     let Transcoder { meta, steps, reader, .. } = transcoder;
-    if pending.becomes.is_some() {
+    if pending.target_redundancy.is_some() {
         let done = transcoder.transcode(chunk, &entry.row, &pending).await;
         match &done {
-            Ok(()) => meta.platform().reached("chunk is transcoded"),
+            Ok(()) => meta.platform().cover("chunk is transcoded"),
             Err(why) => tracing::warn!(%chunk, %why, "chunk could not be transcoded"),
         }
         return FinishMove { chunk: entry.chunk, id: pending.id, commit: done.is_ok() };
@@ -107,7 +107,7 @@ async fn carry_out(transcoder: &Transcoder, entry: ChunkEntry) -> FinishMove {
             finish.commit = false;
             break;
         }
-        meta.platform().reached("shard is rebuilt");
+        meta.platform().cover("shard is rebuilt");
     }
     finish
 }

@@ -28,7 +28,7 @@ pub(super) struct Transcoder {
 impl Transcoder {
     /// Builds all shards of the move.
     pub(super) async fn transcode(&self, chunk: ChunkId, row: &ChunkRow, pending: &MoveRow) -> Result<(), String> {
-        let then = pending.becomes.and_then(|becomes| becomes.policy());
+        let then = pending.target_redundancy.and_then(|target| target.policy());
         let (Some(now), Some(then)) = (row.redundancy.policy(), then) else { return Err("no such policy".into()) };
         let logical = row.sealed_len * now.needed() as u64;
         let cell = row.cell_size.max(1);

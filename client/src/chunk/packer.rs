@@ -11,7 +11,7 @@ use rpc::request;
 use tokio::sync::oneshot;
 use types::extent::Extent;
 use types::ids::{Partition, RequestId};
-use types::redundancy::Filling;
+use types::redundancy::ChunkPolicy;
 
 use super::writer::{APPEND_MAX, ChunkWriter, Pin, WriteError};
 
@@ -34,7 +34,7 @@ struct Queue {
 }
 
 /// One queue for each kind of chunk.
-type Queues = BTreeMap<(Partition, Filling), Rc<Queue>>;
+type Queues = BTreeMap<(Partition, ChunkPolicy), Rc<Queue>>;
 
 /// Packs small payloads. Cheap to clone.
 #[derive(Clone)]
@@ -54,7 +54,7 @@ impl Packer {
     /// # Errors
     /// See [`WriteError`].
     #[boxed(?Send)]
-    pub async fn append(&self, partition: Partition, filling: Filling, data: Bytes) -> Answer {
+    pub async fn append(&self, partition: Partition, filling: ChunkPolicy, data: Bytes) -> Answer {
         assert!(!data.is_empty() && data.len() <= APPEND_MAX, "packed payload out of bounds");
         let queue = Rc::clone(self.queues.borrow_mut().entry((partition, filling)).or_default());
         let (sender, receiver) = oneshot::channel();
@@ -75,7 +75,7 @@ impl Packer {
         }
     }
 
-    async fn append_group(&self, partition: Partition, filling: Filling, group: Vec<Waiting>) {
+    async fn append_group(&self, partition: Partition, filling: ChunkPolicy, group: Vec<Waiting>) {
         let data = match group.as_slice() {
             [only] => only.data.clone(),
             _ => {

@@ -12,7 +12,7 @@ use erasure::Coder;
 use erasure::kernel::Kernel;
 use platform::Platform;
 use platform::buffer::Buffer;
-use platform::planted::PlantedBug;
+use platform::injected::InjectedBug;
 use types::redundancy::Redundancy;
 
 use super::layout::gather;
@@ -60,7 +60,7 @@ impl Parity {
             let at = platform.random().below((len - WINDOW) as u64 + 1) as usize;
             at..at + WINDOW
         };
-        if platform.planted(PlantedBug::ParityWrong) {
+        if platform.injected(InjectedBug::ParityWrong) {
             columns[k][0] ^= 1;
         } else if !is_right(&plain, number, &columns, window) {
             self.wrong.set(self.wrong.get() + 1);

@@ -12,7 +12,7 @@ use futures_util::stream::FuturesUnordered;
 use platform::buffer::Buffer;
 use proto::meta::ChunkEntry;
 use proto::query::{Ask, AskBlob, AskChunks};
-use proto::rows::{BlobRow, ChunkRow, ShardRow, chunk_state};
+use proto::rows::{BlobRow, ChunkRow, ChunkState, ShardRow};
 use thiserror::Error;
 use types::ids::{ChunkId, Partition};
 use types::redundancy::Redundancy;
@@ -135,7 +135,7 @@ impl ChunkReader {
     /// It is gone, or no leader answers in time.
     pub async fn sealed(&self, chunk: ChunkId) -> Result<Option<SealedChunk>, ReadError> {
         let row = self.layout(chunk, true).await?;
-        Ok((row.state != chunk_state::OPEN).then(|| SealedChunk::of(&row)))
+        Ok((row.state() != ChunkState::Open).then(|| SealedChunk::of(&row)))
     }
 
     /// The disks as seen here.

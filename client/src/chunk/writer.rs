@@ -18,7 +18,7 @@ use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use platform::clock::Instant;
-use platform::planted::PlantedBug;
+use platform::injected::InjectedBug;
 use proto::meta::ChunkEntry;
 use proto::rows::ShardRow;
 use proto::service::code;
@@ -28,7 +28,7 @@ use thiserror::Error;
 use tokio::sync::Notify;
 use types::extent::Extent;
 use types::ids::{ChunkId, Partition};
-use types::redundancy::{Filling, Redundancy};
+use types::redundancy::{ChunkPolicy, Redundancy};
 
 use super::farewell::Farewells;
 use super::parity::Parity;
@@ -103,7 +103,7 @@ impl Failed {
 /// A chunk granted to this process.
 struct OpenChunk {
     chunk: u64,
-    filling: Filling,
+    filling: ChunkPolicy,
     epoch: u64,
     session: u64,
     cell: usize,
@@ -135,7 +135,7 @@ pub struct Pin(#[expect(dead_code, reason = "held for its drop")] Rc<OpenChunk>)
 /// One line of chunks: same partition, same policy now and in the end.
 struct Line {
     partition: Partition,
-    filling: Filling,
+    filling: ChunkPolicy,
     current: RefCell<Option<Rc<OpenChunk>>>,
     ahead: RefCell<VecDeque<Rc<OpenChunk>>>,
     granting: Cell<bool>,
@@ -180,7 +180,7 @@ struct Inner {
     claim: Option<(Claim, u64)>,
     meta: MetaClient,
     shards: Shards,
-    lines: RefCell<BTreeMap<(Partition, Filling), Rc<Line>>>,
+    lines: RefCell<BTreeMap<(Partition, ChunkPolicy), Rc<Line>>>,
     parity: Parity,
     farewells: Farewells,
     /// Chunks that were granted, for as long as anything is or may be appended to them.
@@ -234,7 +234,7 @@ impl ChunkWriter {
     }
 
     /// Those of them that are filled like this.
-    pub fn open_chunks_of(&self, filling: Filling) -> Vec<u64> {
+    pub fn open_chunks_of(&self, filling: ChunkPolicy) -> Vec<u64> {
         let open = self.0.open.borrow();
         open.values()
             .filter_map(Weak::upgrade)
@@ -265,7 +265,7 @@ impl ChunkWriter {
     /// Gives back the chunks that are kept open for other policies than this one: when the cluster's
     /// redundancy changes they are sealed, and laid out anew.
     pub fn keep_only(&self, policy: Redundancy) {
-        let kept = [Filling::from(policy), policy.small()];
+        let kept = [ChunkPolicy::from(policy), policy.small()];
         // Dropped outside the borrow: the last holder of a chunk says farewell.
         let mut gone = Vec::new();
         self.0.lines.borrow_mut().retain(|(_, filling), line| {
@@ -282,7 +282,11 @@ impl ChunkWriter {
     ///
     /// # Errors
     /// No chunk can be had.
-    pub async fn shape_from_reserve(&self, partition: Partition, filling: Filling) -> Result<(u64, u64), WriteError> {
+    pub async fn shape_from_reserve(
+        &self,
+        partition: Partition,
+        filling: ChunkPolicy,
+    ) -> Result<(u64, u64), WriteError> {
         let chunk = self.chunk_at_any_rate(&self.line(partition, filling), 1).await?;
         let stripe = match filling.policy {
             Redundancy::Copies(_) => 1,
@@ -314,7 +318,7 @@ impl ChunkWriter {
     pub async fn append(
         &self,
         partition: Partition,
-        filling: impl Into<Filling>,
+        filling: impl Into<ChunkPolicy>,
         data: Bytes,
     ) -> Result<(Extent, Pin), WriteError> {
         self.append_with(partition, filling.into(), data, self.0.reserve).await
@@ -327,7 +331,7 @@ impl ChunkWriter {
     pub async fn append_from_reserve(
         &self,
         partition: Partition,
-        filling: Filling,
+        filling: ChunkPolicy,
         data: Bytes,
     ) -> Result<(Extent, Pin), WriteError> {
         self.append_with(partition, filling, data, true).await
@@ -337,7 +341,7 @@ impl ChunkWriter {
     async fn append_with(
         &self,
         partition: Partition,
-        filling: Filling,
+        filling: ChunkPolicy,
         data: Bytes,
         reserve: bool,
     ) -> Result<(Extent, Pin), WriteError> {
@@ -429,7 +433,7 @@ impl ChunkWriter {
         let (all, mut errors) = (acks.len(), acks.into_iter().filter_map(Result::err));
         let first = errors.next();
         let one_alone = errors.next().is_none() && all > 2;
-        first.filter(|_| !(one_alone && self.platform().planted(PlantedBug::AckWithoutOne)))
+        first.filter(|_| !(one_alone && self.platform().injected(InjectedBug::AckWithoutOne)))
     }
 
     fn give_up(&self, line: &Line, open: &Rc<OpenChunk>) {
@@ -441,7 +445,7 @@ impl ChunkWriter {
         }
     }
 
-    fn line(&self, partition: Partition, filling: Filling) -> Rc<Line> {
+    fn line(&self, partition: Partition, filling: ChunkPolicy) -> Rc<Line> {
         let mut lines = self.0.lines.borrow_mut();
         let line = lines.entry((partition, filling)).or_insert_with(|| {
             Rc::new(Line {
@@ -642,7 +646,7 @@ impl ChunkWriter {
     }
 
     /// `slow` = disks that it was known with: it may lie on them, for lack of others.
-    fn open(&self, entry: ChunkEntry, filling: Filling, slow: &[u64]) -> Rc<OpenChunk> {
+    fn open(&self, entry: ChunkEntry, filling: ChunkPolicy, slow: &[u64]) -> Rc<OpenChunk> {
         let open = Rc::new(OpenChunk {
             chunk: entry.chunk,
             filling,

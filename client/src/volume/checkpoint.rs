@@ -75,7 +75,7 @@ impl Volume {
                 return Ok(());
             }
             self.save_pages().await?;
-            self.0.platform.reached("volume index is half stored");
+            self.0.platform.cover("volume index is half stored");
             let (root, used) = self.0.map.index.borrow().root();
             let (is_alone, borrowed) = (self.is_alone(), self.borrowed());
             let root = self.save_root(&proto::encode(&root)).await?;

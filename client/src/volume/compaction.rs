@@ -18,7 +18,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use platform::buffer::Buffer;
 use platform::clock::Instant;
-use platform::planted::PlantedBug;
+use platform::injected::InjectedBug;
 use platform::tasks::TaskHandle;
 use proto::journal::{ENTRIES_MAX, ENTRY_LEN, Entry, EntryKind, HEAD_LEN, record_kind};
 use types::ids::ChunkId;
@@ -110,7 +110,7 @@ impl Volume {
                 return Ok(false);
             }
             tracing::info!(volume = %self.0.name, chunk = %ChunkId(*chunk), "a chunk of the journal was compacted");
-            self.0.platform.reached("volume chunk is compacted");
+            self.0.platform.cover("volume chunk is compacted");
         }
         Ok(!emptied.is_empty())
     }
@@ -154,7 +154,7 @@ impl Volume {
                 at += len;
             }
         }
-        self.0.platform.reached("volume chunk is copied out");
+        self.0.platform.cover("volume chunk is copied out");
         Ok(true)
     }
 
@@ -213,7 +213,7 @@ impl Volume {
         let calm = self.0.platform.clock().now().saturating_since(self.0.changed.get());
         match self.0.journal.is_striped() {
             true => Waste::Stripes,
-            false if self.0.tends => Waste::Calm,
+            false if self.0.for_maintenance => Waste::Calm,
             false if calm >= self.0.pace.idle * CALM => Waste::Calm,
             false => Waste::Copies,
         }
@@ -383,9 +383,9 @@ impl Volume {
         // The chunk counts as open until the index names it: else a checkpoint might give it back.
         let mut index = self.0.map.index.borrow_mut();
         for ((from, entries), start) in moved.into_iter().zip(starts) {
-            let from = if self.0.platform.planted(PlantedBug::VolumeMoveUnchecked) { 0 } else { from };
+            let from = if self.0.platform.injected(InjectedBug::VolumeMoveUnchecked) { 0 } else { from };
             if carry_out(&mut index, &entries, from, chunk, offset + start) > 0 {
-                self.0.platform.reached("volume write wins over a move");
+                self.0.platform.cover("volume write wins over a move");
             }
         }
         Ok(())

@@ -13,7 +13,7 @@ use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
 use platform::Platform;
 use platform::clock::Instant;
-use platform::planted::PlantedBug;
+use platform::injected::InjectedBug;
 use proto::journal::{ENTRIES_MAX, Entry, EntryKind, record_kind};
 use thiserror::Error;
 use tokio::sync::oneshot;
@@ -166,7 +166,7 @@ pub(super) struct Inner {
     pub id: u64,
     pub epoch: u64,
     /// It is only kept in order, and nobody reads or writes.
-    pub tends: bool,
+    pub for_maintenance: bool,
     pub end: End,
     pub limiter: RefCell<Limiter>,
     /// The limits are others than those that requests wait for.
@@ -256,7 +256,7 @@ impl Volume {
             name: row.name.clone(),
             id: row.id,
             epoch: row.epoch,
-            tends: row.is_tended,
+            for_maintenance: row.is_maintained,
             end: End::new(row),
             limiter: RefCell::new(Limiter::of(row.qos.unwrap_or_default())),
             limits_changed: tokio::sync::Notify::new(),
@@ -622,7 +622,7 @@ impl Volume {
 
     /// Chunks of a lower order hold no record that is not in the index yet.
     pub(super) fn replay_order(&self) -> u64 {
-        if self.0.platform.planted(PlantedBug::VolumeTrimmedEarly) {
+        if self.0.platform.injected(InjectedBug::VolumeTrimmedEarly) {
             return self.0.orders.borrow().values().max().map_or(0, |order| order + 1);
         }
         // One that was begun later can be through in an earlier chunk, when that chunk failed meanwhile; or under way there, when
@@ -638,7 +638,7 @@ impl Volume {
     /// shards of a chunk that another owner would have sealed.
     pub(super) async fn confirm(&self) -> Result<(), VolumeError> {
         let is_fresh = || self.0.platform.clock().now().saturating_since(self.0.confirmed.get()) < LEASE;
-        if is_fresh() || self.0.platform.planted(PlantedBug::VolumeReadUnconfirmed) {
+        if is_fresh() || self.0.platform.injected(InjectedBug::VolumeReadUnconfirmed) {
             return Ok(());
         }
         self.pass().await

@@ -187,7 +187,7 @@ impl Volume {
             together.push((Entry { kind, start, len: len as u32 }, data));
         }
         let waits = self.enter_together(together, hold).await?;
-        self.0.platform.reached("volume change that failed is settled");
+        self.0.platform.cover("volume change that failed is settled");
         all(waits).await
     }
 
@@ -219,7 +219,7 @@ impl Volume {
                     bytes[place] = *byte;
                 }
             }
-            self.0.platform.reached("volume edge is encrypted anew");
+            self.0.platform.cover("volume edge is encrypted anew");
         }
         cipher.encrypt(from, &mut bytes);
         let waits = self.put(from, &bytes.freeze(), Some(&hold)).await?;

@@ -45,7 +45,7 @@ impl Volume {
         }
         moving.finish().await?;
         upto.set(next);
-        self.0.platform.reached("clone is flattened in part");
+        self.0.platform.cover("clone is flattened in part");
         self.checkpoint().await?;
         Ok(is_any)
     }

@@ -12,7 +12,7 @@ use proto::meta::Body;
 use proto::volume::{TakeChunks, VolumeRow};
 use types::extent::Extent;
 use types::ids::Partition;
-use types::redundancy::{Filling, Redundancy};
+use types::redundancy::{ChunkPolicy, Redundancy};
 
 use super::counts::Counts;
 use super::device::VolumeError;
@@ -35,7 +35,7 @@ pub(super) type Ended = Rc<RefCell<Option<VolumeError>>>;
 pub(super) struct Journal {
     writer: ChunkWriter,
     partition: Partition,
-    filling: Filling,
+    filling: ChunkPolicy,
     volume: u64,
     epoch: u64,
     record_max: usize,
@@ -105,7 +105,7 @@ impl Journal {
 
     /// Whether full chunks become stripes.
     pub(super) fn is_striped(&self) -> bool {
-        self.filling.becomes.is_some()
+        self.filling.target_redundancy.is_some()
     }
 
     /// Bytes of data of one record at most.
@@ -158,7 +158,7 @@ impl Journal {
     /// # Errors
     /// No chunk can be had.
     pub(super) async fn moving(&self) -> Result<MovingAs, WriteError> {
-        if let Some(policy) = self.filling.becomes {
+        if let Some(policy) = self.filling.target_redundancy {
             match self.writer.shape_from_reserve(self.partition, policy.into()).await {
                 Ok((stripe, capacity)) if stripe <= capacity / 2 => {
                     let unit = (MOVED_MAX.min(capacity / 2) / stripe).max(1) * stripe;
@@ -168,7 +168,7 @@ impl Journal {
                 Err(error) => tracing::debug!(%error, "no chunk of stripes can be had, bytes are moved to copies"),
             }
         }
-        let filling = Filling::from(self.filling.policy);
+        let filling = ChunkPolicy::from(self.filling.policy);
         let (stripe, capacity) = self.writer.shape_from_reserve(self.partition, filling).await?;
         Ok(MovingAs { filling, stripe, room: MOVED_MAX.min(capacity / 2) })
     }
@@ -241,7 +241,7 @@ impl Journal {
 /// How moved bytes are appended.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct MovingAs {
-    filling: Filling,
+    filling: ChunkPolicy,
     /// An append is a multiple of so many bytes.
     stripe: u64,
     /// Bytes of the records of one append at most.

@@ -12,11 +12,11 @@ use std::time::Duration;
 use async_recursion::async_recursion as boxed;
 use futures_util::future::try_join_all;
 use platform::clock::Instant;
-use platform::planted::PlantedBug;
+use platform::injected::InjectedBug;
 use proto::journal::record_kind;
 use proto::meta::{Body, ChunkEntry, refusal};
 use proto::query::{Ask, AskChunks};
-use proto::rows::chunk_state;
+use proto::rows::ChunkState;
 use proto::volume::{AttachVolume, PageRow, SnapshotRow, VolumeRow};
 use types::ids::ChunkId;
 
@@ -60,7 +60,7 @@ pub struct Claim<'a> {
     /// Only if nobody has had it since that owner.
     pub since: Option<Tenure>,
     /// Only to keep it in order, and only if it was given up: whoever wants the volume takes it away.
-    pub tends: bool,
+    pub for_maintenance: bool,
     /// How the volume is looked after.
     pub pace: Pace,
 }
@@ -82,7 +82,7 @@ impl Volume {
         force: bool,
         since: Option<Tenure>,
     ) -> Result<Volume, VolumeError> {
-        let claim = Claim { owner, force, since, tends: false, pace: Pace::default() };
+        let claim = Claim { owner, force, since, for_maintenance: false, pace: Pace::default() };
         Volume::attach_as(meta, shards, reader, name, claim).await
     }
 
@@ -123,7 +123,7 @@ impl Volume {
                 if (now.id, now.epoch) == (id, epoch) {
                     return Err(VolumeError::Damaged(text));
                 }
-                meta.platform().reached("volume is taken over while it is attached");
+                meta.platform().cover("volume is taken over while it is attached");
                 Err(VolumeError::Fenced(format!("volume {name} was attached by {} meanwhile", now.owner)))
             }
             other => other,
@@ -145,7 +145,7 @@ async fn recover(
     let clock = meta.platform().clock().clone();
     let orders: Orders = Rc::default();
     let ended: Ended = Rc::default();
-    if !row.is_tended {
+    if !row.is_maintained {
         meta.owned().note(row.id, &ended);
     }
     let mut all = chunks(meta, row.id).await?;
@@ -159,7 +159,7 @@ async fn recover(
     let ends: BTreeMap<u64, SealedChunk> =
         sealed.iter().map(|entry| (entry.chunk, SealedChunk::of(&entry.row))).collect();
     reader.learn(sealed);
-    meta.platform().reached("volume journal is sealed");
+    meta.platform().cover("volume journal is sealed");
     let mut index = match row.base_to_read() {
         Some(base) => {
             let gone = || VolumeError::Damaged(format!("{}, of which it was cloned, is gone", base.name));
@@ -178,8 +178,8 @@ async fn recover(
     // One of the same name may have died before it had waited for another; who had that epoch itself knows.
     // Somebody may have had it in between, who took it after it was looked up here.
     // Who only keeps it in order reads nothing for anybody, and has it from somebody who gave it up.
-    let was_read = before.session != 0 && !before.is_tended || row.epoch != before.epoch + 1;
-    let was_other = was_read && claim.since.is_none() && !claim.tends;
+    let was_read = before.session != 0 && !before.is_maintained || row.epoch != before.epoch + 1;
+    let was_other = was_read && claim.since.is_none() && !claim.for_maintenance;
     let waited = clock.now().saturating_since(sealed_at);
     if was_other && waited < LEASE_OVER {
         clock.sleep(LEASE_OVER - waited).await;
@@ -188,7 +188,7 @@ async fn recover(
     let found = Found { since, index, sequence, order, cipher };
     let volume = Volume::new(meta.clone(), reader.clone(), journal, &row, orders, ended, found, pace);
     tracing::info!(volume = name, epoch = row.epoch, chunks = all.len(), sequence, "volume is attached");
-    if !claim.tends {
+    if !claim.for_maintenance {
         meta.platform().tasks().spawn(Volume::tend(Rc::downgrade(&volume.0))).detach();
     }
     meta.platform().tasks().spawn(Volume::watch(Rc::downgrade(&volume.0))).detach();
@@ -202,9 +202,9 @@ async fn become_owner(
     name: &str,
     claim: &Claim<'_>,
 ) -> Result<(VolumeRow, VolumeRow, Instant, Option<Cipher>), VolumeError> {
-    let Claim { owner, force, since, tends, .. } = *claim;
+    let Claim { owner, force, since, for_maintenance, .. } = *claim;
     let clock = meta.platform().clock();
-    let deadline = if tends { clock.now() } else { clock.now() + OWNER_PATIENCE };
+    let deadline = if for_maintenance { clock.now() } else { clock.now() + OWNER_PATIENCE };
     loop {
         let before = named(meta, name).await?;
         if let Some(since) = since
@@ -219,7 +219,14 @@ async fn become_owner(
         let take_over = force || before.owner == owner;
         let asked = clock.now();
         let (only_epoch, only_volume) = since.map_or((0, 0), |since| (since.epoch, since.volume));
-        let body = AttachVolume { name: name.into(), owner: owner.into(), take_over, only_epoch, only_volume, tends };
+        let body = AttachVolume {
+            name: name.into(),
+            owner: owner.into(),
+            take_over,
+            only_epoch,
+            only_volume,
+            for_maintenance,
+        };
         match meta.command(partition_of(before.id), Body::AttachVolume(body)).await {
             Ok(outcome) => {
                 let row = outcome.volume.ok_or_else(|| VolumeError::Damaged("attached to nothing".into()))?;
@@ -252,7 +259,7 @@ async fn seal_all(meta: &MetaClient, wanted: &[u64]) -> Result<Vec<ChunkEntry>, 
 }
 
 async fn seal(meta: &MetaClient, entry: ChunkEntry) -> Result<ChunkEntry, VolumeError> {
-    if entry.row.state != chunk_state::OPEN && entry.row.released {
+    if entry.row.state() != ChunkState::Open && entry.row.released {
         return Ok(entry);
     }
     let clock = meta.platform().clock();
@@ -318,20 +325,20 @@ async fn replay(
     let mut moments = moments.into_iter().peekable();
     let freeze = |index: &mut Index, sequence| index.freeze(Moment { sequence, from_order: row.from_order });
     let mut records: Vec<(u64, (u64, Lying))> = records.into_iter().collect();
-    if reader.platform().planted(PlantedBug::VolumeReplayDisorder) {
+    if reader.platform().injected(InjectedBug::VolumeReplayDisorder) {
         records.sort_by_key(|(number, (chunk, _))| {
             (std::cmp::Reverse(wanted.iter().position(|one| one == chunk)), *number)
         });
     }
     for (number, (chunk, record)) in records {
-        if reader.platform().planted(PlantedBug::VolumeFreezeLate) {
+        if reader.platform().injected(InjectedBug::VolumeFreezeLate) {
             carry_out(index, &record.entries, record.head.moved_from, chunk, record.data_at);
             sequence = number;
             continue;
         }
         while let Some(moment) = moments.next_if(|moment| *moment < number) {
             freeze(index, moment);
-            reader.platform().reached("volume replay goes on behind a snapshot");
+            reader.platform().cover("volume replay goes on behind a snapshot");
         }
         carry_out(index, &record.entries, record.head.moved_from, chunk, record.data_at);
         sequence = number;

@@ -137,7 +137,7 @@ impl Volume {
         }
         // Also if nothing is there: whoever reads the journal again may find a change that failed.
         self.clear_range(size, was.next_multiple_of(BLOCK) - size).await?;
-        self.0.platform.reached("volume is cleared behind its new end");
+        self.0.platform.cover("volume is cleared behind its new end");
         Ok(())
     }
 

@@ -68,7 +68,7 @@ impl Volume {
             taking.swap_remove(at);
         }
         let outcome = taken.map_err(told)?;
-        self.0.platform.reached("volume snapshot is taken");
+        self.0.platform.cover("volume snapshot is taken");
         outcome.snapshot.ok_or_else(|| VolumeError::Damaged("a snapshot was taken, and is not told of".into()))
     }
 

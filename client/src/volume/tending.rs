@@ -67,7 +67,7 @@ impl Tender {
             self.remember(&rows, &mut forgotten).await;
             // A tender may have gone without giving it up, this process too.
             let is_left = |row: &VolumeRow| row.is_abandoned || row.session == self.meta.session();
-            let is_free = |row: &VolumeRow| row.session == 0 || row.is_tended && is_left(row);
+            let is_free = |row: &VolumeRow| row.session == 0 || row.is_maintained && is_left(row);
             rows.retain(|row| (row.is_untidy || row.is_flattening) && is_free(row));
             let patience = self.pace.idle * LATER;
             tried.retain(|_, (_, since)| clock.now().saturating_since(*since) < patience);
@@ -94,7 +94,7 @@ impl Tender {
     async fn remember(&self, rows: &[VolumeRow], forgotten: &mut BTreeMap<u64, (u64, Instant)>) {
         let (now, session) = (self.meta.platform().clock().now(), self.meta.session());
         let is_forgotten = |row: &&VolumeRow| {
-            session != 0 && row.session == session && !row.is_tended && !self.meta.owned().is_held(row.id)
+            session != 0 && row.session == session && !row.is_maintained && !self.meta.owned().is_held(row.id)
         };
         let found: BTreeMap<u64, &VolumeRow> = rows.iter().filter(is_forgotten).map(|row| (row.id, row)).collect();
         forgotten.retain(|id, (epoch, _)| found.get(id).is_some_and(|row| row.epoch == *epoch));
@@ -104,14 +104,14 @@ impl Tender {
                 continue;
             }
             let since = Some(Tenure { volume: id, epoch });
-            let claim = Claim { owner: &row.owner, force: false, since, tends: false, pace: self.pace };
+            let claim = Claim { owner: &row.owner, force: false, since, for_maintenance: false, pace: self.pace };
             let attached = Volume::attach_as(&self.meta, &self.shards, &self.reader, &row.name, claim).await;
             let given_up = match attached {
                 Ok(volume) => volume.detach().await,
                 Err(error) => Err(error),
             };
             match given_up {
-                Ok(()) => self.meta.platform().reached("forgotten volume is given up"),
+                Ok(()) => self.meta.platform().cover("forgotten volume is given up"),
                 Err(error) => {
                     tracing::warn!(volume = %row.name, %error, "a volume that nobody uses here is not given up yet");
                     forgotten.insert(id, (epoch, now));
@@ -122,20 +122,20 @@ impl Tender {
 
     /// Answers the row's revision if there is still something to do that cannot be done now.
     async fn tend(&self, row: &VolumeRow) -> Result<Option<u64>, VolumeError> {
-        if level_of(&self.meta).await? < level::TENDED {
+        if level_of(&self.meta).await? < level::IDLE_MAINTENANCE {
             // A leader of an older version would take this for a client.
             return Ok(Some(row.revision));
         }
-        let claim = Claim { owner: &self.owner, force: false, since: None, tends: true, pace: self.pace };
+        let claim = Claim { owner: &self.owner, force: false, since: None, for_maintenance: true, pace: self.pace };
         let volume = Volume::attach_as(&self.meta, &self.shards, &self.reader, &row.name, claim).await?;
         let done = volume.put_in_order().await;
         if volume.ended().is_some() {
-            self.meta.platform().reached("volume is taken from its tender");
+            self.meta.platform().cover("volume is taken from its tender");
             return Ok(None);
         }
         volume.detach().await?;
         done?;
-        self.meta.platform().reached("volume was tended");
+        self.meta.platform().cover("volume was tended");
         let now = named(&self.meta, &row.name).await?;
         Ok((now.is_untidy || now.is_flattening).then_some(now.revision))
     }

@@ -1,6 +1,6 @@
 //! Chunks: grant, fence, seal, move, delete (ARCHITECTURE 4, rules 5 to 9).
 
-use platform::planted::PlantedBug;
+use platform::injected::InjectedBug;
 use proto::chunk::ShardName;
 use proto::keys::{self, Counter};
 use proto::level;
@@ -9,7 +9,7 @@ use proto::meta::{
     SealChunk, StartMove, refusal,
 };
 use proto::rows::{
-    ChunkRow, CounterRow, DeleteRow, DiskRow, MoveRow, RedundancyRow, SessionRow, ShardRow, chunk_state, disk_state,
+    ChunkRow, ChunkState, CounterRow, DeleteRow, DiskRow, DiskState, MoveRow, RedundancyRow, SessionRow, ShardRow,
 };
 use types::ids::{ChunkId, DiskId, Partition, PlacementId, SessionId};
 
@@ -37,19 +37,19 @@ pub(super) fn live_session(txn: &Txn<'_>, session: SessionId) -> Result<(), Stop
 
 fn in_use(txn: &Txn<'_>, disk: u64) -> Result<bool, Stop> {
     let row = txn.get::<DiskRow>(&keys::disk(DiskId(disk)))?;
-    Ok(row.is_some_and(|row| row.state == disk_state::IN))
+    Ok(row.is_some_and(|row| row.state() == DiskState::In))
 }
 
 /// Whether a new shard may go there.
 fn takes_shards(txn: &Txn<'_>, disk: u64) -> Result<bool, Stop> {
     let row = txn.get::<DiskRow>(&keys::disk(DiskId(disk)))?;
-    Ok(row.is_some_and(|row| row.state == disk_state::IN && !row.draining))
+    Ok(row.is_some_and(|row| row.state() == DiskState::In && !row.draining))
 }
 
 pub(super) fn grant(txn: &mut Txn<'_>, env: &Env, body: &GrantChunks) -> Applied {
     live_session(txn, SessionId(body.session))?;
     let Some(policy) = body.redundancy.policy() else { return refuse(refusal::MALFORMED, "no such redundancy") };
-    if body.becomes.is_some_and(|becomes| becomes.policy().is_none()) {
+    if body.target_redundancy.is_some_and(|target| target.policy().is_none()) {
         return refuse(refusal::MALFORMED, "no such redundancy to become");
     }
     if body.chunks.is_empty() || body.chunks.len() > GRANT_MAX || body.capacity == 0 {
@@ -76,10 +76,10 @@ pub(super) fn grant(txn: &mut Txn<'_>, env: &Env, body: &GrantChunks) -> Applied
             cell_size: body.cell_size,
             capacity: body.capacity,
             epoch: 1,
-            state: chunk_state::OPEN,
+            state: ChunkState::Open.into(),
             session: body.session,
             shards,
-            becomes: body.becomes,
+            target_redundancy: body.target_redundancy,
             ..ChunkRow::default()
         };
         for shard in &row.shards {
@@ -134,7 +134,7 @@ pub(super) fn release(txn: &mut Txn<'_>, body: &ReleaseChunks) -> Applied {
 
 pub(super) fn raise_epoch(txn: &mut Txn<'_>, body: &RaiseEpoch) -> Applied {
     let mut row = chunk_row(txn, body.chunk)?;
-    if row.state != chunk_state::OPEN {
+    if row.state() != ChunkState::Open {
         return Ok(Outcome {
             refusal: refusal::CHUNK,
             text: "not open".into(),
@@ -150,7 +150,7 @@ pub(super) fn raise_epoch(txn: &mut Txn<'_>, body: &RaiseEpoch) -> Applied {
 pub(super) fn seal(txn: &mut Txn<'_>, body: &SealChunk) -> Applied {
     let chunk = ChunkId(body.chunk);
     let mut row = chunk_row(txn, body.chunk)?;
-    if row.state != chunk_state::OPEN {
+    if row.state() != ChunkState::Open {
         row.released |= body.release;
         let entry = settle(txn, chunk, row)?;
         return Ok(Outcome { chunks: vec![entry], ..Outcome::default() });
@@ -175,7 +175,7 @@ pub(super) fn seal(txn: &mut Txn<'_>, body: &SealChunk) -> Applied {
             format!("seal at {logical} is below a committed extent ending at {}", row.committed_len),
         );
     }
-    row.state = chunk_state::SEALED;
+    row.set_state(ChunkState::Sealed);
     row.sealed_len = body.len;
     row.released |= body.release;
     row.shards = kept;
@@ -203,9 +203,9 @@ fn forget_shard(txn: &mut Txn<'_>, chunk: ChunkId, remaining: &[ShardRow], shard
 /// move is under way.
 pub(super) fn settle(txn: &mut Txn<'_>, chunk: ChunkId, mut row: ChunkRow) -> Result<ChunkEntry, Stop> {
     let shards_wanted = row.redundancy.policy().map_or(0, |policy| policy.shards());
-    let released = row.released || txn.planted(PlantedBug::ReclaimOfLiveSession);
-    if row.state == chunk_state::SEALED && released && row.live_bytes == 0 {
-        row.state = chunk_state::CONDEMNED;
+    let released = row.released || txn.injected(InjectedBug::ReclaimOfLiveSession);
+    if row.state() == ChunkState::Sealed && released && row.live_bytes == 0 {
+        row.set_state(ChunkState::Deleting);
         let mut gone = std::mem::take(&mut row.shards);
         if let Some(pending) = row.pending_move.take() {
             gone.extend(pending.shards);
@@ -215,16 +215,16 @@ pub(super) fn settle(txn: &mut Txn<'_>, chunk: ChunkId, mut row: ChunkRow) -> Re
         }
     }
     // Listed until it is released: the end of the session must find it.
-    if row.state != chunk_state::OPEN && row.released {
+    if row.state() != ChunkState::Open && row.released {
         txn.delete(keys::open_chunk(SessionId(row.session), chunk));
     }
-    if row.state == chunk_state::CONDEMNED {
+    if row.state() == ChunkState::Deleting {
         txn.delete(keys::missing(chunk));
         txn.delete(keys::chunk(chunk));
     } else {
         // A chunk without bytes has nothing to rebuild; it goes when its writer releases it.
         let good = row.shards.iter().filter(|shard| !shard.bad).count();
-        let lacks = row.state == chunk_state::SEALED && row.sealed_len > 0 && good < shards_wanted;
+        let lacks = row.state() == ChunkState::Sealed && row.sealed_len > 0 && good < shards_wanted;
         if lacks || row.pending_move.is_some() {
             txn.put_bytes(keys::missing(chunk), Vec::new());
         } else {
@@ -239,7 +239,7 @@ pub(super) fn settle(txn: &mut Txn<'_>, chunk: ChunkId, mut row: ChunkRow) -> Re
 pub(super) fn drop_disk(txn: &mut Txn<'_>, chunk: ChunkId, disk: u64) -> Result<(), Stop> {
     txn.delete(keys::disk_chunk(DiskId(disk), chunk));
     let Some(mut row) = txn.get::<ChunkRow>(&keys::chunk(chunk))? else { return Ok(()) };
-    if row.state == chunk_state::OPEN {
+    if row.state() == ChunkState::Open {
         // Before the seal shards are only dropped by the seal itself; the leader seals it soon.
         return Ok(());
     }
@@ -257,14 +257,14 @@ pub(super) fn drop_disk(txn: &mut Txn<'_>, chunk: ChunkId, disk: u64) -> Result<
 
 pub(super) fn start_move(txn: &mut Txn<'_>, body: &StartMove) -> Applied {
     let mut row = chunk_row(txn, body.chunk)?;
-    if row.state != chunk_state::SEALED || row.pending_move.is_some() || body.shards.is_empty() {
+    if row.state() != ChunkState::Sealed || row.pending_move.is_some() || body.shards.is_empty() {
         return refuse(refusal::CHUNK, "not sealed, or a move is pending");
     }
-    let laid_out = match &body.becomes {
-        Some(becomes) => Some(laid_out_anew(&row, becomes, &body.shards)?),
+    let laid_out = match &body.target_redundancy {
+        Some(target_redundancy) => Some(laid_out_anew(&row, target_redundancy, &body.shards)?),
         None => None,
     };
-    let policy = laid_out.map(|(becomes, _)| becomes).unwrap_or(row.redundancy).policy();
+    let policy = laid_out.map(|(target_redundancy, _)| target_redundancy).unwrap_or(row.redundancy).policy();
     let count = policy.map_or(0, |policy| policy.shards());
     let mut shards = Vec::new();
     for shard in &body.shards {
@@ -279,7 +279,7 @@ pub(super) fn start_move(txn: &mut Txn<'_>, body: &StartMove) -> Applied {
     row.pending_move = Some(MoveRow {
         id,
         shards,
-        becomes: laid_out.map(|(becomes, _)| becomes),
+        target_redundancy: laid_out.map(|(target_redundancy, _)| target_redundancy),
         sealed_len: laid_out.map_or(0, |(_, len)| len),
     });
     let entry = settle(txn, ChunkId(body.chunk), row)?;
@@ -288,8 +288,12 @@ pub(super) fn start_move(txn: &mut Txn<'_>, body: &StartMove) -> Applied {
 
 /// The policy that a chunk is laid out anew by, and how long its shards are then. Its writer has
 /// given it back, and `shards` are all of the new ones.
-fn laid_out_anew(row: &ChunkRow, becomes: &RedundancyRow, shards: &[ShardRow]) -> Result<(RedundancyRow, u64), Stop> {
-    let policies = row.redundancy.policy().zip(becomes.policy());
+fn laid_out_anew(
+    row: &ChunkRow,
+    target_redundancy: &RedundancyRow,
+    shards: &[ShardRow],
+) -> Result<(RedundancyRow, u64), Stop> {
+    let policies = row.redundancy.policy().zip(target_redundancy.policy());
     let Some((now, then)) = policies.filter(|_| row.released && row.sealed_len > 0) else {
         return refuse(refusal::CHUNK, "not to be laid out anew, or not released");
     };
@@ -303,7 +307,7 @@ fn laid_out_anew(row: &ChunkRow, becomes: &RedundancyRow, shards: &[ShardRow]) -
 pub(super) fn finish_move(txn: &mut Txn<'_>, body: &FinishMove) -> Applied {
     let chunk = ChunkId(body.chunk);
     let mut row = chunk_row(txn, body.chunk)?;
-    let any = txn.planted(PlantedBug::MoveNotPending);
+    let any = txn.injected(InjectedBug::MoveNotPending);
     let Some(pending) = row.pending_move.take_if(|pending| pending.id == body.id || any) else {
         return refuse(refusal::CHUNK, "that move is not pending");
     };
@@ -313,11 +317,11 @@ pub(super) fn finish_move(txn: &mut Txn<'_>, body: &FinishMove) -> Applied {
             return refuse(refusal::CHUNK, "a disk of that move was lost meanwhile");
         }
     }
-    let gone: Vec<ShardRow> = if let Some(becomes) = pending.becomes.filter(|_| body.commit) {
+    let gone: Vec<ShardRow> = if let Some(target_redundancy) = pending.target_redundancy.filter(|_| body.commit) {
         // Extents name logical bytes, which stay where they are.
-        row.redundancy = becomes;
+        row.redundancy = target_redundancy;
         row.sealed_len = pending.sealed_len;
-        row.becomes = None;
+        row.target_redundancy = None;
         std::mem::replace(&mut row.shards, pending.shards)
     } else if body.commit {
         let moved = |shard: &ShardRow| pending.shards.iter().any(|new| new.index == shard.index);

@@ -4,7 +4,7 @@ use proto::keys::{self, Counter};
 use proto::level;
 use proto::members::{DrainDisks, RaiseLevel, RemoveDisk, SetRedundancy};
 use proto::meta::{DropShards, Outcome, RegisterSession, refusal};
-use proto::rows::{ChunkRow, ClusterRow, DiskRow, SessionRow, chunk_state, disk_state};
+use proto::rows::{ChunkRow, ChunkState, ClusterRow, DiskRow, DiskState, SessionRow};
 use types::ids::{ChunkId, DiskId, Partition, SessionId};
 
 use super::txn::Txn;
@@ -77,7 +77,7 @@ pub(super) fn register_disk(txn: &mut Txn<'_>, env: &Env, row: &DiskRow) -> Appl
             if old.removed {
                 return refuse(refusal::DISK, "this disk was removed; wipe the directory to join anew");
             }
-            if old.state == disk_state::LOST {
+            if old.state() == DiskState::Lost {
                 return refuse(refusal::DISK, "this store was declared lost; wipe the directory to join anew");
             }
             // What was decided about it is not for the process to say.
@@ -88,7 +88,7 @@ pub(super) fn register_disk(txn: &mut Txn<'_>, env: &Env, row: &DiskRow) -> Appl
             return Ok(Outcome { number, ..Outcome::default() });
         }
         let is_lost = env.level < level::KEEPS_REPLACED;
-        if is_lost && old.node == row.node && old.path == row.path && old.state == disk_state::IN {
+        if is_lost && old.node == row.node && old.path == row.path && old.state() == DiskState::In {
             lost.push(number);
         }
     }
@@ -96,7 +96,7 @@ pub(super) fn register_disk(txn: &mut Txn<'_>, env: &Env, row: &DiskRow) -> Appl
         lose_disk(txn, env, disk)?;
     }
     let number = txn.next(ROOT, Counter::Disk)?;
-    let new = DiskRow { state: disk_state::IN, draining: false, removed: false, ..row.clone() };
+    let new = DiskRow { state: DiskState::In.into(), draining: false, removed: false, ..row.clone() };
     txn.put(keys::disk(DiskId(number)), &new);
     Ok(Outcome { number, ..Outcome::default() })
 }
@@ -105,7 +105,7 @@ pub(super) fn register_disk(txn: &mut Txn<'_>, env: &Env, row: &DiskRow) -> Appl
 pub(super) fn drain(txn: &mut Txn<'_>, body: &DrainDisks) -> Applied {
     for disk in &body.disks {
         let key = keys::disk(DiskId(*disk));
-        let row = txn.get::<DiskRow>(&key)?.filter(|row| row.state == disk_state::IN);
+        let row = txn.get::<DiskRow>(&key)?.filter(|row| row.state() == DiskState::In);
         let Some(row) = row else { return refuse(refusal::NO_DISK, format!("there is no disk {disk} in use")) };
         txn.put(key, &DiskRow { draining: body.draining, ..row });
     }
@@ -118,7 +118,7 @@ pub(super) fn remove(txn: &mut Txn<'_>, env: &Env, body: &RemoveDisk) -> Applied
     let Some(row) = txn.get::<DiskRow>(&key)? else {
         return refuse(refusal::NO_DISK, format!("there is no disk {}", body.disk));
     };
-    if row.state == disk_state::IN && !body.lost {
+    if row.state() == DiskState::In && !body.lost {
         let mut needed = 0;
         for (key, _) in txn.scan_prefix(&keys::disk_chunks(DiskId(body.disk)), usize::MAX)? {
             let chunk = keys::last_u64(&key).unwrap_or(0);
@@ -142,17 +142,17 @@ pub(super) fn remove(txn: &mut Txn<'_>, env: &Env, body: &RemoveDisk) -> Applied
 pub(crate) fn is_needed(row: &ChunkRow, disk: u64) -> bool {
     let pending = row.pending_move.iter().flat_map(|pending| &pending.shards);
     let is_there = row.shards.iter().chain(pending).any(|shard| shard.disk == disk);
-    is_there && (row.state == chunk_state::OPEN || row.sealed_len > 0)
+    is_there && (row.state() == ChunkState::Open || row.sealed_len > 0)
 }
 
 /// Declares a disk's content lost: every chunk drops its shards there, from [`level::PAGES`] on by and by.
 pub(super) fn lose_disk(txn: &mut Txn<'_>, env: &Env, disk: u64) -> Applied {
     let key = keys::disk(DiskId(disk));
     let Some(mut row) = txn.get::<DiskRow>(&key)? else { return refuse(refusal::DISK, "no such disk") };
-    if row.state == disk_state::LOST {
+    if row.state() == DiskState::Lost {
         return Ok(Outcome::default());
     }
-    row.state = disk_state::LOST;
+    row.set_state(DiskState::Lost);
     txn.put(key, &row);
     if env.level < level::PAGES {
         drop_some(txn, disk, usize::MAX)?;
@@ -163,7 +163,7 @@ pub(super) fn lose_disk(txn: &mut Txn<'_>, env: &Env, disk: u64) -> Applied {
 /// The next page of what a lost disk held.
 pub(super) fn drop_shards(txn: &mut Txn<'_>, body: &DropShards) -> Applied {
     let row = txn.get::<DiskRow>(&keys::disk(DiskId(body.disk)))?;
-    if row.is_none_or(|row| row.state != disk_state::LOST) {
+    if row.is_none_or(|row| row.state() != DiskState::Lost) {
         return refuse(refusal::DISK, "the disk is not lost");
     }
     let number = drop_some(txn, body.disk, body.most as usize)?;

@@ -18,7 +18,7 @@ mod uploads;
 pub(crate) mod volumes;
 
 use bytes::Bytes;
-use platform::planted::PlantedBug;
+use platform::injected::InjectedBug;
 use proto::keys;
 use proto::meta::{Body, Command, Outcome, refusal};
 use proto::rows::{ClusterRow, OutcomeRow, SessionRow};
@@ -93,7 +93,7 @@ fn once(txn: &mut Txn<'_>, env: &Env, command: &Command) -> Applied {
         Some(session) => session,
         None => return refuse(refusal::NO_SESSION, format!("session {} is unknown", env.session)),
     };
-    if session.ended && !txn.planted(PlantedBug::CommitOfEndedSession) {
+    if session.ended && !txn.injected(InjectedBug::CommitOfEndedSession) {
         return refuse(refusal::NO_SESSION, format!("session {} has ended", env.session));
     }
     if command.sequence <= session.floor {
@@ -104,7 +104,8 @@ fn once(txn: &mut Txn<'_>, env: &Env, command: &Command) -> Applied {
     }
     let body_hash = body_hash(command);
     let outcome_key = keys::outcome(Partition(0), env.session, command.sequence);
-    if let Some(first) = txn.get::<OutcomeRow>(&outcome_key)?.filter(|_| !txn.planted(PlantedBug::RetryAppliedTwice)) {
+    if let Some(first) = txn.get::<OutcomeRow>(&outcome_key)?.filter(|_| !txn.injected(InjectedBug::RetryAppliedTwice))
+    {
         if first.body_hash != body_hash {
             return refuse(refusal::OTHER_BODY, "this sequence number was used for another command");
         }

@@ -1,6 +1,6 @@
 //! Objects: put and delete, with their conditions.
 
-use platform::planted::PlantedBug;
+use platform::injected::InjectedBug;
 use proto::keys;
 use proto::meta::{Conditions, DeleteObject, Outcome, PutObject, refusal};
 use proto::rows::ObjectRow;
@@ -12,7 +12,7 @@ use super::{Applied, Env, Stop, references, refuse};
 
 /// Decides `If-None-Match` and `If-Match` against what is there.
 pub(super) fn check(txn: &Txn<'_>, conditions: &Conditions, old: Option<&ObjectRow>) -> Result<(), Stop> {
-    if txn.planted(PlantedBug::ConditionBeforeLog) {
+    if txn.injected(InjectedBug::ConditionBeforeLog) {
         return Ok(());
     }
     if conditions.absent && old.is_some() {

@@ -1,9 +1,9 @@
 //! References from blobs to chunks: they appear and go in the same batch as what needs them.
 
-use platform::planted::PlantedBug;
+use platform::injected::InjectedBug;
 use proto::keys::{self, Counter};
 use proto::meta::{MoveExtents, NewBody, Outcome, refusal};
-use proto::rows::{BlobRef, BlobRow, BodyRow, ExtentRow, chunk_state};
+use proto::rows::{BlobRef, BlobRow, BodyRow, ChunkState, ExtentRow};
 use types::ids::{BlobId, ChunkId};
 
 use super::chunks::{chunk_row, live_session, settle};
@@ -32,7 +32,7 @@ pub(super) fn take(txn: &mut Txn<'_>, env: &Env, new: &NewBody) -> Result<BodyRo
     if !new.inline.is_empty() || new.extents.len() > EXTENTS_MAX {
         return refuse(refusal::MALFORMED, "both inline bytes and extents, or too many");
     }
-    if !txn.planted(PlantedBug::CommitOfEndedSession) {
+    if !txn.injected(InjectedBug::CommitOfEndedSession) {
         live_session(txn, env.session)?;
     }
     let mut at = 0;
@@ -60,16 +60,16 @@ fn refer(txn: &mut Txn<'_>, env: &Env, blob: BlobId, extent: &ExtentRow) -> Resu
     if chunk.partition() != env.partition {
         return refuse(refusal::CHUNK, "chunk of another partition");
     }
-    if txn.planted(PlantedBug::CommitOfEndedSession) && txn.get_bytes(&keys::chunk(chunk))?.is_none() {
+    if txn.injected(InjectedBug::CommitOfEndedSession) && txn.get_bytes(&keys::chunk(chunk))?.is_none() {
         txn.put_bytes(keys::reference(chunk, extent.offset, blob), Vec::new());
         return Ok(());
     }
     let mut row = chunk_row(txn, extent.chunk)?;
     let end = extent.offset.saturating_add(extent.len);
     let needed = row.redundancy.policy().map_or(1, |policy| policy.needed()) as u64;
-    let sealed_below = row.state == chunk_state::SEALED && end > row.sealed_len.saturating_mul(needed);
-    let released = row.released && !txn.planted(PlantedBug::CommitOfEndedSession);
-    if row.session != env.session.0 || released || row.state == chunk_state::CONDEMNED || sealed_below {
+    let sealed_below = row.state() == ChunkState::Sealed && end > row.sealed_len.saturating_mul(needed);
+    let released = row.released && !txn.injected(InjectedBug::CommitOfEndedSession);
+    if row.session != env.session.0 || released || row.state() == ChunkState::Deleting || sealed_below {
         return refuse(refusal::CHUNK, format!("chunk {chunk} cannot be referred to by this session at {end}"));
     }
     row.committed_len = row.committed_len.max(end);
@@ -130,7 +130,7 @@ pub(super) fn move_extents(txn: &mut Txn<'_>, env: &Env, body: &MoveExtents) -> 
 /// extents there were.
 pub(super) fn release(txn: &mut Txn<'_>, env: &Env, body: &BodyRow) -> Result<usize, Stop> {
     let mut extents = 0;
-    if txn.planted(PlantedBug::ReferencesKept) {
+    if txn.injected(InjectedBug::ReferencesKept) {
         return Ok(extents);
     }
     for part in &body.blobs {

@@ -10,7 +10,7 @@
 use proto::keys::{self, Counter};
 use proto::level;
 use proto::meta::{Outcome, refusal};
-use proto::rows::{ExtentRow, chunk_state};
+use proto::rows::{ChunkState, ExtentRow};
 use proto::volume::{
     Base, Checkpoint, CloneVolume, DeleteSnapshot, FlattenVolume, RollBack, SnapshotRow, SweepRow, SweepVolume,
     TakeSnapshot, VolumeChunkRow, VolumeRow, WantSnapshot,
@@ -176,8 +176,8 @@ pub(super) fn drop_chunk(
     let key = keys::volume_chunk(volume, chunk);
     let row = chunk_row(txn, chunk.0)?;
     // It was taken ahead and never used.
-    let is_empty = row.state != chunk_state::OPEN && row.sealed_len == 0;
-    let snapshots = if is_empty && env.level >= level::TENDED { &[] } else { snapshots };
+    let is_empty = row.state() != ChunkState::Open && row.sealed_len == 0;
+    let snapshots = if is_empty && env.level >= level::IDLE_MAINTENANCE { &[] } else { snapshots };
     match txn.get::<VolumeChunkRow>(&key)? {
         Some(taken) if taken.dropped == 0 && snapshots.iter().any(|snapshot| snapshot.needs(taken.born, 0)) => {
             txn.put(key, &VolumeChunkRow { dropped: now.max(1), ..taken });
@@ -203,7 +203,7 @@ pub(super) fn delete(txn: &mut Txn<'_>, env: &Env, body: &DeleteSnapshot) -> App
         txn.delete(key);
         has_to_sweep(txn, env.partition, row.id);
         // What was left alone for it may be put in order now.
-        row.is_untidy |= env.level >= level::TENDED;
+        row.is_untidy |= env.level >= level::IDLE_MAINTENANCE;
     }
     save(txn, env, &mut row);
     told(row, snapshot)

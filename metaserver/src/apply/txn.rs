@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
-use platform::planted::{Planted, PlantedBug};
+use platform::injected::{InjectedBug, InjectedBugs};
 use prost_free::Row;
 use proto::keys::{self, Counter};
 use types::ids::Partition;
@@ -69,23 +69,23 @@ pub struct Txn<'a> {
     changes: BTreeMap<Vec<u8>, Change>,
     /// What each change since the savepoint replaced, newest last.
     undo: Option<Vec<(Vec<u8>, Option<Change>)>>,
-    planted: Planted,
+    injected: InjectedBugs,
 }
 
 impl<'a> Txn<'a> {
     /// A transaction without changes.
     pub fn new(store: &'a StateStore) -> Txn<'a> {
-        Txn { store, changes: BTreeMap::new(), undo: None, planted: Planted::default() }
+        Txn { store, changes: BTreeMap::new(), undo: None, injected: InjectedBugs::default() }
     }
 
     /// Makes these mistakes.
-    pub fn with_mistakes(self, planted: Planted) -> Txn<'a> {
-        Txn { planted, ..self }
+    pub fn with_mistakes(self, injected: InjectedBugs) -> Txn<'a> {
+        Txn { injected, ..self }
     }
 
     /// Whether a mistake is to be made.
-    pub fn planted(&self, bug: PlantedBug) -> bool {
-        self.planted.has(bug)
+    pub fn injected(&self, bug: InjectedBug) -> bool {
+        self.injected.has(bug)
     }
 
     /// A row.

@@ -7,7 +7,7 @@
 use proto::keys::{self, Counter};
 use proto::level;
 use proto::meta::{Outcome, refusal};
-use proto::rows::{ExtentRow, SessionRow, chunk_state};
+use proto::rows::{ChunkState, ExtentRow, SessionRow};
 use proto::volume::{
     AttachVolume, Checkpoint, CreateVolume, DeleteVolume, DetachVolume, PurgeVolume, RenameVolume, ResizeVolume,
     SetQos, TakeChunks, VolumeChunkRow, VolumeRow, WantSize,
@@ -100,12 +100,12 @@ fn is_held(txn: &Txn<'_>, row: &VolumeRow) -> Result<bool, StoreFault> {
 
 /// Whether somebody lives who serves the volume.
 pub(super) fn is_attached(txn: &Txn<'_>, row: &VolumeRow) -> Result<bool, StoreFault> {
-    Ok(!row.is_tended && is_held(txn, row)?)
+    Ok(!row.is_maintained && is_held(txn, row)?)
 }
 
 /// Whoever only keeps the volume in order has it no more.
 fn without_tender(row: VolumeRow) -> VolumeRow {
-    if row.is_tended { VolumeRow { session: 0, is_tended: false, clean: false, ..row } } else { row }
+    if row.is_maintained { VolumeRow { session: 0, is_maintained: false, clean: false, ..row } } else { row }
 }
 
 /// The volume's row as it is told to whoever asks.
@@ -234,11 +234,11 @@ pub(super) fn attach(txn: &mut Txn<'_>, env: &Env, body: &AttachVolume) -> Appli
     if env.level >= level::SAME_VOLUME && body.only_volume > 0 && row.id != body.only_volume {
         return refuse(refusal::VOLUME_FENCED, format!("volume {} is another one now", row.name));
     }
-    let is_free = match body.tends {
+    let is_free = match body.for_maintenance {
         // Who is gone without giving it up may come back, and finds it as it was.
         true => {
             let is_left = row.session == env.session.0 || !is_held(txn, &row)?;
-            row.session == 0 || row.is_tended && is_left
+            row.session == 0 || row.is_maintained && is_left
         }
         false => body.take_over || row.session == env.session.0 || !is_attached(txn, &row)?,
     };
@@ -252,8 +252,8 @@ pub(super) fn attach(txn: &mut Txn<'_>, env: &Env, body: &AttachVolume) -> Appli
     row.epoch += 1;
     row.session = env.session.0;
     row.clean = false;
-    row.is_tended = body.tends;
-    if !body.tends {
+    row.is_maintained = body.for_maintenance;
+    if !body.for_maintenance {
         row.owner = body.owner.clone();
     }
     // It was asked of the owner before, perhaps long ago.
@@ -271,7 +271,7 @@ pub(super) fn detach(txn: &mut Txn<'_>, env: &Env, body: &DetachVolume) -> Appli
         }
     }
     row.session = 0;
-    row.is_tended = false;
+    row.is_maintained = false;
     row.is_untidy = body.is_untidy;
     row.clean = env.level >= level::SNAPSHOTS && row.sequence == body.sequence;
     row.wanted.clear();
@@ -291,7 +291,7 @@ pub(super) fn take_chunks(txn: &mut Txn<'_>, env: &Env, body: &TakeChunks) -> Ap
         let mut chunk = chunk_row(txn, *chunk)?;
         let key = keys::volume_chunk(row.id, id);
         let is_free = chunk.session == env.session.0 && !chunk.released && chunk.live_bytes == 0;
-        if !is_free || chunk.state != chunk_state::OPEN || txn.get_bytes(&key)?.is_some() {
+        if !is_free || chunk.state() != ChunkState::Open || txn.get_bytes(&key)?.is_some() {
             return refuse(refusal::CHUNK, format!("chunk {id} is not this session's, or in use"));
         }
         // The volume knows what of it is alive; to everybody else all of it is.

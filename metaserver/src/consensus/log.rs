@@ -16,7 +16,7 @@ use bytes::Bytes;
 use platform::Platform;
 use platform::buffer::{BLOCK, Buffer};
 use platform::disk::{Disk, DiskError, File, Open};
-use platform::planted::{Planted, PlantedBug};
+use platform::injected::{InjectedBug, InjectedBugs};
 use proto::log_record::{LogKind, LogRecord, record_len};
 use thiserror::Error;
 use types::ids::StoreId;
@@ -110,7 +110,7 @@ pub struct LogConfig {
     /// Bytes of a segment.
     pub segment_size: u64,
     /// Mistakes to make.
-    pub planted: Planted,
+    pub injected: InjectedBugs,
 }
 
 struct Segment {
@@ -191,14 +191,14 @@ impl LogWriter {
     /// # Errors
     /// `Rot` when flushed records are damaged, `Foreign` when they are of somebody else; the disk.
     pub async fn open(disk: Disk, config: LogConfig) -> Result<(LogWriter, Recovered), LogError> {
-        let LogConfig { store, first_segment, segment_size, planted } = config;
+        let LogConfig { store, first_segment, segment_size, injected } = config;
         let names = disk.list().await?;
         let mut numbers: Vec<u64> = names.iter().filter_map(|name| number_of(name)).collect();
         let ahead = Rc::new(Ahead { ready: Cell::new(names.iter().any(|name| name == AHEAD)), ..Ahead::default() });
         numbers.sort_unstable();
         let next = numbers.last().map_or(1, |last| last + 1).max(first_segment);
         numbers.retain(|number| *number >= first_segment);
-        let mut scan = Scan::new(store, planted.has(PlantedBug::LogCutAtRot));
+        let mut scan = Scan::new(store, injected.has(InjectedBug::LogCutAtRot));
         for number in &numbers {
             scan.segment(&disk, *number).await?;
         }
@@ -235,7 +235,7 @@ impl LogWriter {
             segments,
             last_index,
             ahead,
-            unflushed: planted.has(PlantedBug::LogNotFlushed),
+            unflushed: injected.has(InjectedBug::LogNotFlushed),
         };
         Ok((writer, found.recovered))
     }
@@ -365,7 +365,7 @@ impl LogWriter {
                 }
                 false => self.disk.remove(&old).await?,
             }
-            platform.reached("log segment removed");
+            platform.cover("log segment removed");
         }
         Ok(())
     }

@@ -198,7 +198,7 @@ impl Replica {
         let join = JoinReplica {
             raft_id: self.0.config.raft_id,
             address: self.0.config.address.clone(),
-            replaces: self.0.ballot.get().replaces,
+            replaces: self.0.vote_state.get().replaces,
         };
         if self.is_leader() && self.belongs() {
             return self.admit(join.raft_id, &join.address, 0);

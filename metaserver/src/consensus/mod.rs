@@ -5,11 +5,11 @@
 //!                                               ^ persisted <- write + flush (one at a time, grouped)
 //! ```
 
-mod doubt;
 pub(crate) mod likeness;
 pub mod log;
 mod membership;
 mod persist;
+mod recovery;
 pub mod replica;
 mod snapshot;
 mod start;

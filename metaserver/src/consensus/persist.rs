@@ -8,16 +8,16 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join;
-use platform::planted::PlantedBug;
-use proto::ballot::{Ballot, Phase};
+use platform::injected::InjectedBug;
 use proto::service::Request;
+use proto::vote_state::{Phase, VoteState};
 use raft::prelude::{Message, MessageType};
 use types::ids::StoreId;
 
 use super::log::{LogError, LogWriter};
 use super::replica::{Core, Input, Replica, ToPersist};
 use super::snapshot::OFFER_MAX;
-use super::start::BALLOT;
+use super::start::VOTE_STATE;
 use super::transport;
 
 /// Bytes of entries kept at most before the state is flushed.
@@ -54,15 +54,15 @@ impl Replica {
                 group.returns.extend(next.returns);
             }
         }
-        if self.0.platform.planted(PlantedBug::VoteNotWritten) && !group.has_snapshot {
+        if self.0.platform.injected(InjectedBug::VoteNotWritten) && !group.has_snapshot {
             group.vote = None;
         }
-        let ballot = self.ballot_with(&group);
-        self.0.ballot.set(ballot);
+        let vote_state = self.vote_state_with(&group);
+        self.0.vote_state.set(vote_state);
         // A life that nobody has let in yet leaves no trace.
-        let ballot_due = self.0.kept.get().is_some_and(|kept| kept != ballot);
+        let vote_state_due = self.0.kept.get().is_some_and(|kept| kept != vote_state);
         let nothing = group.vote.is_none() && group.cut.is_none() && group.entries.is_empty();
-        if nothing && !ballot_due {
+        if nothing && !vote_state_due {
             self.written(group);
             return;
         }
@@ -70,7 +70,7 @@ impl Replica {
         self.0.writing.set(Some(self.0.platform.clock().now()));
         let this = self.clone();
         self.0.platform.tasks().spawn(async move {
-            let outcome = this.write(&mut writer, &group, nothing, ballot).await;
+            let outcome = this.write(&mut writer, &group, nothing, vote_state).await;
             *this.0.writer.borrow_mut() = Some(writer);
             this.0.writing.set(None);
             match outcome {
@@ -84,13 +84,13 @@ impl Replica {
     }
 
     /// The ballot that goes with a group of records.
-    fn ballot_with(&self, group: &ToPersist) -> Ballot {
-        let mut ballot = self.0.ballot.get();
+    fn vote_state_with(&self, group: &ToPersist) -> VoteState {
+        let mut vote_state = self.0.vote_state.get();
         if let Some(vote) = group.vote {
-            ballot.term = vote.term;
-            ballot.vote = vote.vote;
+            vote_state.term = vote.term;
+            vote_state.vote = vote.vote;
         }
-        ballot
+        vote_state
     }
 
     /// Writes records and ballot. A new life begins with its ballot: before that the directory is
@@ -100,27 +100,27 @@ impl Replica {
         writer: &mut LogWriter,
         group: &ToPersist,
         nothing: bool,
-        ballot: Ballot,
+        vote_state: VoteState,
     ) -> Result<(), LogError> {
         if self.0.kept.get().is_none() {
-            self.keep(ballot).await?;
+            self.keep(vote_state).await?;
         }
         if !nothing {
             let writing = writer.append(group.vote, group.cut, &group.entries);
-            let under_way = async { self.0.platform.reached("log write under way") };
+            let under_way = async { self.0.platform.cover("log write under way") };
             join(writing, under_way).await.0?;
         }
-        if self.0.kept.get() != Some(ballot) {
-            self.keep(ballot).await?;
+        if self.0.kept.get() != Some(vote_state) {
+            self.keep(vote_state).await?;
         }
         Ok(())
     }
 
-    async fn keep(&self, ballot: Ballot) -> Result<(), LogError> {
-        self.0.platform.reached("log written, ballot not");
-        self.0.disk.write_file(BALLOT, &ballot.encode()).await?;
-        self.0.platform.reached("ballot written");
-        self.0.kept.set(Some(ballot));
+    async fn keep(&self, vote_state: VoteState) -> Result<(), LogError> {
+        self.0.platform.cover("log written, ballot not");
+        self.0.disk.write_file(VOTE_STATE, &vote_state.encode()).await?;
+        self.0.platform.cover("ballot written");
+        self.0.kept.set(Some(vote_state));
         Ok(())
     }
 
@@ -146,7 +146,7 @@ impl Replica {
                 self.send(core, to, messages);
             }
         }
-        if core.raw.has_ready() || core.doubt.is_some() {
+        if core.raw.has_ready() || core.recovery.is_some() {
             self.0.work.notify_one();
         }
     }
@@ -216,32 +216,32 @@ impl Replica {
     /// Has the ballot say how far the log goes, so that an older log is known as such.
     fn mark(&self) {
         let Some(sequence) = self.0.writer.borrow().as_ref().map(LogWriter::durable_sequence) else { return };
-        let mut ballot = self.0.ballot.get();
+        let mut vote_state = self.0.vote_state.get();
         // In a life that has not begun there is nothing to lose.
-        if ballot.sequence != sequence && self.0.kept.get().is_some() {
-            ballot.sequence = sequence;
-            self.0.ballot.set(ballot);
+        if vote_state.sequence != sequence && self.0.kept.get().is_some() {
+            vote_state.sequence = sequence;
+            self.0.vote_state.set(vote_state);
             self.0.work.notify_one();
         }
     }
 
     /// A replica that joined and votes now is a member; what its earlier life left can go.
     async fn settle_in(&self) -> Result<(), LogError> {
-        let mut ballot = self.0.ballot.get();
-        if ballot.phase != Phase::Joining || !self.voters().contains(&self.0.config.raft_id) {
+        let mut vote_state = self.0.vote_state.get();
+        if vote_state.phase != Phase::Joining || !self.voters().contains(&self.0.config.raft_id) {
             return Ok(());
         }
         let writer = self.0.writer.borrow_mut().take();
         if let Some(writer) = writer {
             self.0.writing.set(Some(self.0.platform.clock().now()));
-            let removed = writer.remove_earlier_lives(ballot.first_segment).await;
+            let removed = writer.remove_earlier_lives(vote_state.first_segment).await;
             *self.0.writer.borrow_mut() = Some(writer);
             self.0.writing.set(None);
             removed?;
-            ballot.phase = Phase::Member;
-            self.0.ballot.set(ballot);
+            vote_state.phase = Phase::Member;
+            self.0.vote_state.set(vote_state);
             self.0.work.notify_one();
-            self.0.platform.reached("joined replica votes");
+            self.0.platform.cover("joined replica votes");
             tracing::info!(replica = format!("{:x}", self.0.config.raft_id), "joined replica votes");
         }
         Ok(())
@@ -251,7 +251,7 @@ impl Replica {
         if let Err(error) = self.0.disk.make_room(FLUSH_BYTES).await {
             tracing::debug!(%error, "no room is made for the state");
         }
-        if !self.0.platform.planted(PlantedBug::TrimBeforeFlush)
+        if !self.0.platform.injected(InjectedBug::TrimBeforeFlush)
             && let Err(fault) = self.0.store.flush(&self.0.platform).await
         {
             self.stop(fault.to_string());
@@ -270,7 +270,7 @@ impl Replica {
         let writer = self.0.writer.borrow_mut().take();
         if let Some(mut writer) = writer {
             self.0.writing.set(Some(self.0.platform.clock().now()));
-            self.0.platform.reached("state flushed");
+            self.0.platform.cover("state flushed");
             let trimmed = writer.trim(keep_from, &self.0.platform).await;
             *self.0.writer.borrow_mut() = Some(writer);
             self.0.writing.set(None);

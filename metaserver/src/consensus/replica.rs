@@ -11,10 +11,10 @@ use bytes::Bytes;
 use platform::Platform;
 use platform::clock::Instant;
 use platform::disk::Disk;
-use platform::planted::{Planted, PlantedBug};
-use proto::ballot::Ballot;
+use platform::injected::{InjectedBug, InjectedBugs};
 use proto::meta::{Command, Outcome};
 use proto::plans::{LogEnd, LogEndRequest};
+use proto::vote_state::VoteState;
 use raft::eraftpb::ConfChangeV2;
 use raft::prelude::{Message, MessageType};
 use raft::{ProgressState, RawNode, StateRole};
@@ -23,9 +23,9 @@ use thiserror::Error;
 use tokio::sync::{Notify, oneshot};
 use types::ids::StoreId;
 
-use super::doubt::Doubting;
 use super::likeness::Hashed;
 use super::log::{Ahead, LogEntry, LogError, LogWriter, Vote};
+use super::recovery::Recovering;
 use super::storage::SharedMem;
 use super::transport;
 use crate::store::{StateStore, StoreFault};
@@ -57,7 +57,7 @@ pub struct ReplicaConfig {
     /// Why the applied state cannot be used, if it cannot.
     pub state_damaged: Option<String>,
     /// Mistakes to make; set by the start.
-    pub planted: Planted,
+    pub injected: InjectedBugs,
     /// The store it lies in.
     pub store: StoreId,
     /// The highest feature level that the program knows.
@@ -168,7 +168,7 @@ pub(super) struct Core {
     /// by the old members, who may be gone.
     pub(super) note_commit: bool,
     /// Set while it may have forgotten something.
-    pub(super) doubt: Option<Doubting>,
+    pub(super) recovery: Option<Recovering>,
     /// The latest round of hashes that a command belonged to, 0 = none was seen.
     pub(super) hash_round: u64,
     /// When each member was heard last.
@@ -215,8 +215,8 @@ pub(super) struct Inner {
     /// The start had much to replay: the next one must not have it again.
     pub(super) flush_soon: Cell<bool>,
     /// What the ballot file should say, and what it says.
-    pub(super) ballot: Cell<Ballot>,
-    pub(super) kept: Cell<Option<Ballot>>,
+    pub(super) vote_state: Cell<VoteState>,
+    pub(super) kept: Cell<Option<VoteState>>,
     /// Random number of this start.
     pub(super) start_number: u64,
     /// Snapshots installed since the start.
@@ -241,7 +241,7 @@ impl Replica {
         let mut core = self.0.core.borrow_mut();
         // A replica that is not let in yet must not ask for votes (raft-rs would panic), nor one that
         // may have forgotten something.
-        if core.raw.raft.promotable() && core.doubt.is_none() {
+        if core.raw.raft.promotable() && core.recovery.is_none() {
             // Refusing is Raft's right; the timeout comes anyway.
             let _ = core.raw.campaign();
         }
@@ -271,7 +271,7 @@ impl Replica {
     #[boxed(?Send)]
     pub async fn read_barrier(&self) -> Result<(), ReplicaError> {
         self.check()?;
-        if self.0.platform.planted(PlantedBug::StaleRead) && self.is_leader() {
+        if self.0.platform.injected(InjectedBug::StaleRead) && self.is_leader() {
             return Ok(());
         }
         let (sender, receiver) = oneshot::channel();
@@ -463,8 +463,8 @@ impl Replica {
     }
 
     /// Whether it may have forgotten something, and so neither votes nor counts.
-    pub fn is_in_doubt(&self) -> bool {
-        self.0.core.borrow().doubt.is_some()
+    pub fn is_recovering(&self) -> bool {
+        self.0.core.borrow().recovery.is_some()
     }
 
     /// A number that rises whenever rows of disks may have changed in the state: by an applied

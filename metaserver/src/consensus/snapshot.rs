@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use platform::planted::PlantedBug;
+use platform::injected::InjectedBug;
 use proto::keys;
 use proto::service::{Answer, Request};
 use raft::prelude::{Message, Snapshot};
@@ -37,7 +37,7 @@ impl Replica {
     pub(super) fn make_snapshot(&self, core: &mut Core) {
         let mut pages = Vec::new();
         let mut page = Vec::new();
-        let forgets = self.0.platform.planted(PlantedBug::SnapshotWithoutSessions);
+        let forgets = self.0.platform.injected(InjectedBug::SnapshotWithoutSessions);
         let scanned = self.0.store.scan(&[], None, &mut |key, value| {
             if forgets && matches!(key.first(), Some(&keys::table::SESSION | &keys::table::OUTCOME)) {
                 return true;
@@ -72,7 +72,7 @@ impl Replica {
             match self.0.platform.clock().timeout(OFFER_QUIET, &mut call).await {
                 Ok(answer) => return answer.is_ok(),
                 Err(_elapsed) if self.0.pages_asked.get() == asked => {
-                    self.0.platform.reached("offer of a snapshot made anew");
+                    self.0.platform.cover("offer of a snapshot made anew");
                     return false;
                 }
                 Err(_elapsed) => {}
@@ -105,7 +105,7 @@ impl Replica {
         for page in 0..count {
             pages.push(self.fetch_page(&address, StoreId(message.from), index, page).await?);
         }
-        self.0.platform.reached("snapshot fetched");
+        self.0.platform.cover("snapshot fetched");
         Some(pages)
     }
 
@@ -140,7 +140,7 @@ impl Replica {
         rows.push(own);
         self.0.store.replace(&rows)?;
         self.disks_changed();
-        self.0.platform.reached("snapshot in place");
+        self.0.platform.cover("snapshot in place");
         core.mem.0.borrow_mut().reset(metadata.index, metadata.term, metadata.get_conf_state().clone());
         core.applied = metadata.index;
         core.applied_term = metadata.term;

@@ -21,24 +21,24 @@ use std::rc::Rc;
 use async_recursion::async_recursion as boxed;
 use platform::Platform;
 use platform::disk::Disk;
-use platform::planted::PlantedBug;
+use platform::injected::InjectedBug;
 use prost_old::Message as _;
-use proto::ballot::{Ballot, Doubt, Phase};
 use proto::keys;
+use proto::vote_state::{Phase, Recovery, VoteState};
 use raft::prelude::{ConfState, Entry, HardState};
 use raft::{Config, RawNode};
 use rpc::peers::Peers;
 use tokio::sync::Notify;
 use types::ids::StoreId;
 
-use super::doubt::Doubting;
 use super::log::{Ahead, LogConfig, LogEntry, LogError, LogWriter, Recovered, Tail, Vote, keep_ahead};
+use super::recovery::Recovering;
 use super::replica::{Core, Inner, Replica, ReplicaConfig, StartError};
 use super::storage::SharedMem;
 use crate::store::{StateStore, StoreFault};
 
 /// The file beside the log (`proto::ballot`).
-pub(super) const BALLOT: &str = "ballot";
+pub(super) const VOTE_STATE: &str = "ballot";
 /// A start that replays more entries than this is followed by a flush.
 const REPLAY_MAX: usize = 1000;
 /// Segments smaller than this (tests) are not written ahead.
@@ -88,9 +88,9 @@ fn decode_applied(bytes: &[u8]) -> Result<(u64, u64, ConfState), StoreFault> {
 
 /// What a replica goes on from.
 struct Opened {
-    ballot: Ballot,
+    vote_state: VoteState,
     /// What the ballot file says; `None` for a new life that has left no trace yet.
-    kept: Option<Ballot>,
+    kept: Option<VoteState>,
     writer: LogWriter,
     applied: (u64, u64),
     conf: ConfState,
@@ -117,18 +117,18 @@ impl Replica {
     ) -> Result<Replica, StartError> {
         let mut members = config.contacts.clone();
         members.extend(config.founders.clone());
-        config.planted = platform.all_planted();
-        config.founding |= config.planted.has(PlantedBug::EmptiedVotes);
+        config.injected = platform.injected_bugs();
+        config.founding |= config.injected.has(InjectedBug::EmptiedVotes);
         let opened = match open(&disk, &store, &config).await {
             Err(StartError::Damaged(why)) if members.values().any(|address| *address != config.address) => {
                 tracing::error!(replica = format!("{:x}", config.raft_id), %why, "the others must fill this replica anew");
-                platform.reached("replica begins a new life");
+                platform.cover("replica begins a new life");
                 new_life(&platform, &disk, &config).await?
             }
             other => other?,
         };
-        let Opened { ballot, kept, writer, applied, conf, snapshot, is_old, hard_state, entries } = opened;
-        config.raft_id = ballot.raft_id;
+        let Opened { vote_state, kept, writer, applied, conf, snapshot, is_old, hard_state, entries } = opened;
+        config.raft_id = vote_state.raft_id;
         let ahead = writer.ahead();
         // Addresses are as good from a state of an earlier life.
         let prefix = vec![keys::table::APPLIED, 1];
@@ -154,13 +154,13 @@ impl Replica {
         }
         let raw = raw_node(&platform, &config, applied.0, mem.clone())?;
         let alone = voters == [config.raft_id];
-        let forgets = config.planted.has(PlantedBug::DoubtIgnored) || config.planted.has(PlantedBug::LogCutAtRot);
-        let doubt = (ballot.doubt != Doubt::None && !alone && !forgets).then(|| {
-            platform.reached(match ballot.doubt {
-                Doubt::Torn => "log ended in a torn write",
+        let forgets = config.injected.has(InjectedBug::DoubtIgnored) || config.injected.has(InjectedBug::LogCutAtRot);
+        let recovery = (vote_state.recovery != Recovery::None && !alone && !forgets).then(|| {
+            platform.cover(match vote_state.recovery {
+                Recovery::Torn => "log ended in a torn write",
                 _ => "log has lost its end",
             });
-            Doubting::new(ballot.doubt, platform.clock().now(), (applied.0, voters))
+            Recovering::new(vote_state.recovery, platform.clock().now(), (applied.0, voters))
         });
         let core = Core {
             raw,
@@ -184,7 +184,7 @@ impl Replica {
             found: BTreeMap::new(),
             // An old log names its snapshot at once: nothing else would tell that the state was lost.
             note_commit: is_old,
-            doubt,
+            recovery,
             hash_round: 0,
             heard: BTreeMap::new(),
         };
@@ -208,7 +208,7 @@ impl Replica {
             read_term: Cell::new(0),
             became_leader: Notify::new(),
             flush_soon: Cell::new(backlog > REPLAY_MAX),
-            ballot: Cell::new(ballot),
+            vote_state: Cell::new(vote_state),
             kept: Cell::new(kept),
             installed: Cell::new(0),
             stranger: Cell::new(false),
@@ -233,8 +233,8 @@ impl Replica {
         tasks.spawn(self.clone().tick());
         tasks.spawn(self.clone().flush_now_and_then());
         tasks.spawn(self.clone().keep_in_touch());
-        if self.is_in_doubt() {
-            tasks.spawn(self.clone().resolve_doubt());
+        if self.is_recovering() {
+            tasks.spawn(self.clone().resolve_recovery());
         }
         if inner.config.segment_size >= WRITE_AHEAD_MIN {
             let (platform, disk) = (inner.platform.clone(), inner.disk.clone());
@@ -275,16 +275,16 @@ fn raw_node(
 /// Reads ballot, log and state and holds them against each other.
 async fn open(disk: &Disk, store: &StateStore, config: &ReplicaConfig) -> Result<Opened, StartError> {
     let damaged = |why: String| StartError::Damaged(why);
-    let kept = match disk.read_file(BALLOT).await.map_err(LogError::from)? {
-        Some(bytes) => Some(Ballot::decode(&bytes).map_err(|error| damaged(error.to_string()))?),
+    let kept = match disk.read_file(VOTE_STATE).await.map_err(LogError::from)? {
+        Some(bytes) => Some(VoteState::decode(&bytes).map_err(|error| damaged(error.to_string()))?),
         None => None,
     };
-    let mut ballot = identify(kept, LogWriter::exists(disk).await?, config)?;
+    let mut vote_state = identify(kept, LogWriter::exists(disk).await?, config)?;
     if let Some(why) = &config.state_damaged {
         return Err(damaged(why.clone()));
     }
-    let State { applied, conf, snapshot } = state_of(store, &ballot, config)?;
-    let opened = LogWriter::open(disk.clone(), log_config(&ballot, config)).await;
+    let State { applied, conf, snapshot } = state_of(store, &vote_state, config)?;
+    let opened = LogWriter::open(disk.clone(), log_config(&vote_state, config)).await;
     let (mut writer, mut recovered) = match opened {
         Err(error @ (LogError::Rot { .. } | LogError::Foreign { .. })) => return Err(damaged(error.to_string())),
         other => other?,
@@ -300,42 +300,42 @@ async fn open(disk: &Disk, store: &StateStore, config: &ReplicaConfig) -> Result
     // A founder's log begins behind index 1 (see `state_of`); logs made before that rule, at 1.
     let old_log = recovered.entries.first().is_some_and(|first| first.index == 1);
     let applied = if applied == (1, 1) && old_log { (0, 0) } else { applied };
-    ballot.doubt = ballot.doubt.max(doubt_of(&ballot, &recovered, applied.0, snapshot));
-    ballot.sequence = recovered.sequence;
-    if conf.voters == [ballot.raft_id] {
+    vote_state.recovery = vote_state.recovery.max(doubt_of(&vote_state, &recovered, applied.0, snapshot));
+    vote_state.sequence = recovered.sequence;
+    if conf.voters == [vote_state.raft_id] {
         // There is nobody who could know better.
-        ballot.doubt = Doubt::None;
+        vote_state.recovery = Recovery::None;
     }
     let said = &recovered.vote;
-    match said.term.cmp(&ballot.term) {
+    match said.term.cmp(&vote_state.term) {
         Ordering::Less => {}
         Ordering::Equal if said.vote == 0 => {}
-        Ordering::Equal | Ordering::Greater => (ballot.term, ballot.vote) = (said.term, said.vote),
+        Ordering::Equal | Ordering::Greater => (vote_state.term, vote_state.vote) = (said.term, said.vote),
     }
     let is_old = recovered.sequence > 0 && recovered.vote.snapshot.is_none();
-    let (hard_state, entries) = resume(&ballot, &recovered, applied)?;
+    let (hard_state, entries) = resume(&vote_state, &recovered, applied)?;
     let HardState { term, vote, commit, .. } = hard_state;
     writer.begin_with(Vote { term, vote, commit, snapshot: Some(snapshot) });
-    if kept != Some(ballot) {
-        disk.write_file(BALLOT, &ballot.encode()).await.map_err(LogError::from)?;
+    if kept != Some(vote_state) {
+        disk.write_file(VOTE_STATE, &vote_state.encode()).await.map_err(LogError::from)?;
     }
-    Ok(Opened { ballot, kept: Some(ballot), writer, applied, conf, snapshot, is_old, hard_state, entries })
+    Ok(Opened { vote_state, kept: Some(vote_state), writer, applied, conf, snapshot, is_old, hard_state, entries })
 }
 
-fn log_config(ballot: &Ballot, config: &ReplicaConfig) -> LogConfig {
+fn log_config(vote_state: &VoteState, config: &ReplicaConfig) -> LogConfig {
     LogConfig {
-        store: ballot.store,
-        first_segment: ballot.first_segment,
+        store: vote_state.store,
+        first_segment: vote_state.first_segment,
         segment_size: config.segment_size,
-        planted: config.planted,
+        injected: config.injected,
     }
 }
 
 /// Who the replica is, by its ballot or for want of one.
-fn identify(kept: Option<Ballot>, has_log: bool, config: &ReplicaConfig) -> Result<Ballot, StartError> {
-    let newborn = Ballot {
+fn identify(kept: Option<VoteState>, has_log: bool, config: &ReplicaConfig) -> Result<VoteState, StartError> {
+    let newborn = VoteState {
         phase: if config.founders.is_empty() { Phase::Joining } else { Phase::Member },
-        doubt: Doubt::None,
+        recovery: Recovery::None,
         raft_id: config.raft_id,
         store: config.store,
         first_segment: 0,
@@ -345,12 +345,12 @@ fn identify(kept: Option<Ballot>, has_log: bool, config: &ReplicaConfig) -> Resu
         sequence: 0,
     };
     match kept {
-        Some(ballot) if !has_log && (ballot.sequence > 0 || ballot.term > 0) => {
+        Some(vote_state) if !has_log && (vote_state.sequence > 0 || vote_state.term > 0) => {
             Err(StartError::Damaged("its log is gone".into()))
         }
-        Some(ballot) => Ok(ballot),
+        Some(vote_state) => Ok(vote_state),
         // Somebody removed the ballot, or the log is from before there was one.
-        None if has_log => Ok(Ballot { doubt: Doubt::Forgot, ..newborn }),
+        None if has_log => Ok(VoteState { recovery: Recovery::Forgot, ..newborn }),
         None if config.founding => Ok(newborn),
         None => Err(StartError::Damaged("its directory was emptied".into())),
     }
@@ -366,21 +366,21 @@ struct State {
     snapshot: u64,
 }
 
-fn state_of(store: &StateStore, ballot: &Ballot, config: &ReplicaConfig) -> Result<State, StartError> {
+fn state_of(store: &StateStore, vote_state: &VoteState, config: &ReplicaConfig) -> Result<State, StartError> {
     let damaged = |fault: StoreFault| StartError::Damaged(fault.to_string());
     let life = store.get(&life_key()).map_err(damaged)?.as_deref().and_then(decode_life);
     let (ours, snapshot) = match life {
-        Some((life, index)) => (life == ballot.raft_id, index),
-        None => (ballot.first_segment == 0, 0),
+        Some((life, index)) => (life == vote_state.raft_id, index),
+        None => (vote_state.first_segment == 0, 0),
     };
-    if !ours && ballot.phase == Phase::Member {
+    if !ours && vote_state.phase == Phase::Member {
         return Err(StartError::Damaged("its state is that of another life".into()));
     }
     if let Some(bytes) = store.get(&applied_key()).map_err(damaged)?.filter(|_| ours) {
         let (index, term, conf) = decode_applied(&bytes).map_err(damaged)?;
         return Ok(State { applied: (index, term), conf, snapshot });
     }
-    if ballot.first_segment > 0 || config.founders.is_empty() {
+    if vote_state.first_segment > 0 || config.founders.is_empty() {
         return Ok(State { applied: (0, 0), conf: ConfState::default(), snapshot: 0 });
     }
     // Founders begin as if they had installed a snapshot at index 1: their membership is in no log
@@ -390,22 +390,26 @@ fn state_of(store: &StateStore, ballot: &Ballot, config: &ReplicaConfig) -> Resu
 }
 
 /// What the replica may have forgotten, by how its log compares with ballot and state.
-fn doubt_of(ballot: &Ballot, recovered: &Recovered, applied: u64, snapshot: u64) -> Doubt {
+fn doubt_of(vote_state: &VoteState, recovered: &Recovered, applied: u64, snapshot: u64) -> Recovery {
     let Vote { term, vote, commit, .. } = recovered.vote;
-    let newer_ballot = ballot.term > term || ballot.term == term && ballot.vote != 0 && vote == 0;
+    let newer_ballot = vote_state.term > term || vote_state.term == term && vote_state.vote != 0 && vote == 0;
     let end = recovered.entries.last().map_or(0, |last| last.index);
     // A snapshot may be in place of which the log does not tell yet; founders hold index 1 like one.
     let newer_state = applied > end.max(commit) && applied > snapshot.max(1);
     match recovered.tail {
-        _ if newer_ballot || newer_state || ballot.sequence > recovered.sequence => Doubt::Forgot,
-        Tail::Bad => Doubt::Forgot,
-        Tail::Torn => Doubt::Torn,
-        Tail::Whole => Doubt::None,
+        _ if newer_ballot || newer_state || vote_state.sequence > recovered.sequence => Recovery::Forgot,
+        Tail::Bad => Recovery::Forgot,
+        Tail::Torn => Recovery::Torn,
+        Tail::Whole => Recovery::None,
     }
 }
 
 /// What Raft goes on from.
-fn resume(ballot: &Ballot, recovered: &Recovered, applied: (u64, u64)) -> Result<(HardState, Vec<Entry>), StartError> {
+fn resume(
+    vote_state: &VoteState,
+    recovered: &Recovered,
+    applied: (u64, u64),
+) -> Result<(HardState, Vec<Entry>), StartError> {
     let (applied, applied_term) = applied;
     let mut entries: Vec<Entry> =
         recovered.entries.iter().filter(|entry| entry.index > applied).map(raft_entry).collect();
@@ -420,8 +424,8 @@ fn resume(ballot: &Ballot, recovered: &Recovered, applied: (u64, u64)) -> Result
     // them: none of them was acknowledged by this replica then (clamp).
     let last = entries.last().map_or(applied, |entry| entry.index);
     let hard_state = HardState {
-        term: ballot.term.max(applied_term),
-        vote: if ballot.term >= applied_term { ballot.vote } else { 0 },
+        term: vote_state.term.max(applied_term),
+        vote: if vote_state.term >= applied_term { vote_state.vote } else { 0 },
         commit: recovered.vote.commit.max(applied).min(last),
     };
     Ok((hard_state, entries))
@@ -429,13 +433,13 @@ fn resume(ballot: &Ballot, recovered: &Recovered, applied: (u64, u64)) -> Result
 
 /// A life that begins with nothing: the others let it in under a new Raft id, which never voted.
 async fn new_life(platform: &Platform, disk: &Disk, config: &ReplicaConfig) -> Result<Opened, StartError> {
-    let earlier = match disk.read_file(BALLOT).await.map_err(LogError::from)? {
-        Some(bytes) => Ballot::decode(&bytes).map_or(config.raft_id, |ballot| ballot.raft_id),
+    let earlier = match disk.read_file(VOTE_STATE).await.map_err(LogError::from)? {
+        Some(bytes) => VoteState::decode(&bytes).map_or(config.raft_id, |vote_state| vote_state.raft_id),
         None => config.raft_id,
     };
-    let ballot = Ballot {
+    let vote_state = VoteState {
         phase: Phase::Joining,
-        doubt: Doubt::None,
+        recovery: Recovery::None,
         raft_id: platform.random().next_u64() | 1,
         store: StoreId(platform.random().next_u64() | 1),
         first_segment: LogWriter::next_segment(disk).await?,
@@ -444,10 +448,10 @@ async fn new_life(platform: &Platform, disk: &Disk, config: &ReplicaConfig) -> R
         vote: 0,
         sequence: 0,
     };
-    let opened = LogWriter::open(disk.clone(), log_config(&ballot, config)).await;
+    let opened = LogWriter::open(disk.clone(), log_config(&vote_state, config)).await;
     let (writer, _) = opened?;
     Ok(Opened {
-        ballot,
+        vote_state,
         kept: None,
         writer,
         applied: (0, 0),

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use platform::planted::PlantedBug;
+use platform::injected::InjectedBug;
 use proto::keys;
 use proto::meta::{Command, Outcome};
 use raft::eraftpb::EntryType;
@@ -37,7 +37,7 @@ impl Replica {
                 let mut core = self.0.core.borrow_mut();
                 if self.is_stuck() && !leads_alone(&core) {
                     self.make_way(&mut core);
-                } else if core.doubt.is_some() {
+                } else if core.recovery.is_some() {
                     // It must not campaign, but it must see that a leader is silent.
                     core.raw.raft.election_elapsed += 1;
                 } else {
@@ -241,8 +241,8 @@ impl Replica {
     /// Applies entries up to the next one behind which the state is hashed; answers whether there was one.
     fn apply_some(&self, core: &mut Core, entries: &mut std::vec::IntoIter<Entry>) -> Result<bool, StoreFault> {
         let (mut last_index, mut last_term, mut is_hash_due) = (core.applied, core.applied_term, false);
-        let planted = self.0.platform.all_planted();
-        let mut txn = Txn::new(&self.0.store).with_mistakes(planted);
+        let injected = self.0.platform.injected_bugs();
+        let mut txn = Txn::new(&self.0.store).with_mistakes(injected);
         let mut told: Vec<(Waiter, Box<Outcome>)> = Vec::new();
         while !is_hash_due && let Some(entry) = entries.next() {
             (last_index, last_term) = (entry.index, entry.term);
@@ -251,7 +251,7 @@ impl Replica {
                 EntryType::EntryNormal => {
                     let mut command: Command =
                         proto::decode(&entry.data).map_err(|error| StoreFault(error.to_string()))?;
-                    if planted.has(PlantedBug::ApplyLooksAtClock) {
+                    if injected.has(InjectedBug::ApplyLooksAtClock) {
                         command.now_ms = self.0.platform.clock().unix_ms();
                     }
                     is_hash_due = self.is_hash_due(core, command.now_ms);
@@ -293,7 +293,7 @@ impl Replica {
 
     /// What follows from a turn: doubts that are over, reads that may be answered, leadership, proposals that are lost.
     fn after(&self, core: &mut Core) {
-        self.look_at_doubt(core);
+        self.look_at_recovery(core);
         let leads = core.raw.raft.state == StateRole::Leader;
         while core.reads_at.front().is_some_and(|(index, _)| *index <= core.applied) {
             if leads {

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use platform::clock::Instant;
 use proto::keys;
-use proto::rows::{ChunkRow, DiskRow, chunk_state, disk_state};
+use proto::rows::{ChunkRow, ChunkState, DiskRow, DiskState};
 
 use super::{MetaServer, Trouble};
 use crate::apply::txn::Txn;
@@ -115,7 +115,7 @@ impl MetaServer {
         for (key, _) in txn.scan_prefix(&[keys::table::OPEN_CHUNK], usize::MAX)? {
             let Some(chunk) = keys::last_u64(&key) else { continue };
             let Some(row) = self.chunk(chunk)? else { continue };
-            if row.state != chunk_state::OPEN {
+            if row.state() != ChunkState::Open {
                 continue;
             }
             if row.released || self.has_lost_a_shard(&row, &disks, now) {
@@ -132,7 +132,7 @@ impl MetaServer {
     fn has_lost_a_shard(&self, row: &ChunkRow, disks: &BTreeMap<u64, DiskRow>, now: Instant) -> bool {
         let liveness = self.0.liveness.borrow();
         row.shards.iter().any(|shard| {
-            let leaves = |row: &DiskRow| row.state == disk_state::LOST || row.draining;
+            let leaves = |row: &DiskRow| row.state() == DiskState::Lost || row.draining;
             let lost = shard.bad || disks.get(&shard.disk).is_none_or(leaves);
             let silence = liveness.disk_silence(shard.disk, now);
             lost || silence.is_some_and(|silence| silence > self.0.times.disk_silent * 4)

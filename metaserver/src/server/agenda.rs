@@ -11,7 +11,7 @@ use std::time::Duration;
 use platform::clock::Instant;
 use proto::keys;
 use proto::members::{PlanTotal, PlanView, PlannedMove, why};
-use proto::rows::{ChunkRow, disk_state};
+use proto::rows::{ChunkRow, DiskState};
 use types::ids::{ChunkId, DiskId};
 
 use super::planner::{Pool, Step, why_pending};
@@ -247,7 +247,7 @@ impl MetaServer {
         let liveness = self.0.liveness.borrow();
         let disks = self.disks()?;
         let live = disks.iter().filter(|(disk, row)| {
-            row.state == disk_state::IN && liveness.disk(**disk, now, self.0.times.disk_silent).is_some()
+            row.state() == DiskState::In && liveness.disk(**disk, now, self.0.times.disk_silent).is_some()
         });
         Ok(live.map(|(_, row)| row.node.as_str()).collect::<BTreeSet<&str>>().len() as u64)
     }
@@ -289,7 +289,7 @@ fn planned(step: &Step) -> PlannedMove {
 
 fn under_way(chunk: u64, row: &ChunkRow, pool: &Pool) -> PlannedMove {
     let pending = row.pending_move.iter().flat_map(|pending| &pending.shards);
-    let laid_out_anew = row.pending_move.as_ref().filter(|pending| pending.becomes.is_some());
+    let laid_out_anew = row.pending_move.as_ref().filter(|pending| pending.target_redundancy.is_some());
     let moved = |index: u32| laid_out_anew.is_some() || pending.clone().any(|shard| shard.index == index);
     let shard_len = laid_out_anew.map_or(row.sealed_len, |pending| pending.sealed_len);
     PlannedMove {

@@ -16,12 +16,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use platform::clock::Instant;
-use platform::planted::PlantedBug;
-use proto::chunk::{Census, CensusPage, HeldShard, ScrubState, ShardName};
+use platform::injected::InjectedBug;
+use proto::chunk::{HeldShard, Inventory, InventoryPage, ScrubState, ShardName};
 use proto::keys;
 use proto::meta::{Body, DiskShards};
 use proto::plans::{CheckDisk, Difference, DiskChecked, difference};
-use proto::rows::{ChunkRow, DiskRow, ShardRow, chunk_state, disk_state};
+use proto::rows::{ChunkRow, ChunkState, DiskRow, DiskState, ShardRow};
 use proto::service::{Answer, Request, class, code};
 use types::ids::{ChunkId, DiskId};
 
@@ -126,8 +126,8 @@ fn marked(disk: u64, chunks: &BTreeMap<u64, ChunkRow>, upto: u64) -> Vec<ShardNa
 /// Bytes that every shard of the chunk must hold: all of it when sealed, what was committed while
 /// it is open (each append was acknowledged by every shard).
 fn bytes_due(row: &ChunkRow) -> u64 {
-    match (row.state, row.redundancy.policy()) {
-        (chunk_state::SEALED, _) => row.sealed_len,
+    match (row.state(), row.redundancy.policy()) {
+        (ChunkState::Sealed, _) => row.sealed_len,
         (_, Some(policy)) => row.committed_len / policy.needed() as u64,
         (_, None) => 0,
     }
@@ -156,7 +156,7 @@ impl MetaServer {
             let liveness = self.0.liveness.borrow();
             let alive =
                 |disk: u64| liveness.disk(disk, now, self.0.times.disk_silent).is_some_and(|heard| !heard.failed);
-            let usable = disks.iter().filter(|(disk, row)| row.state == disk_state::IN && alive(**disk));
+            let usable = disks.iter().filter(|(disk, row)| row.state() == DiskState::In && alive(**disk));
             usable.map(|(disk, _)| *disk).collect()
         };
         let due = {
@@ -182,11 +182,11 @@ impl MetaServer {
         let checked = if compared {
             self.check_page(disk, disks, after).await?
         } else {
-            let page = self.ask_census(disks, disk, Census { after: 0, upto: 0 }).await?;
+            let page = self.ask_census(disks, disk, Inventory { after: 0, upto: 0 }).await?;
             DiskChecked { differences: self.damaged(disk, &page)?, upto: after, expected: 0 }
         };
         let now = self.0.platform.clock().now();
-        let quarantine = match self.0.platform.planted(PlantedBug::StraysKept) {
+        let quarantine = match self.0.platform.injected(InjectedBug::StraysKept) {
             true => Duration::MAX,
             false => self.0.times.quarantine,
         };
@@ -257,7 +257,7 @@ impl MetaServer {
     async fn check_page(&self, disk: u64, disks: &BTreeMap<u64, DiskRow>, after: u64) -> Result<DiskChecked, Trouble> {
         self.0.replica.read_barrier().await?;
         let (chunks, upto) = self.chunks_on(disk, after)?;
-        let page = self.ask_census(disks, disk, Census { after, upto }).await?;
+        let page = self.ask_census(disks, disk, Inventory { after, upto }).await?;
         let found = compare(disk, &chunks, &page.shards, page.upto);
         let mut differences = self.damaged(disk, &page)?;
         if !found.is_empty() {
@@ -316,7 +316,7 @@ impl MetaServer {
     }
 
     /// What a store's readers have found, of what is still in use.
-    fn damaged(&self, disk: u64, page: &CensusPage) -> Result<Vec<Difference>, Trouble> {
+    fn damaged(&self, disk: u64, page: &InventoryPage) -> Result<Vec<Difference>, Trouble> {
         let mut out = Vec::new();
         for name in &page.damaged {
             if self.shard_row(disk, name)?.is_some() {
@@ -341,15 +341,15 @@ impl MetaServer {
         &self,
         disks: &BTreeMap<u64, DiskRow>,
         disk: u64,
-        ask: Census,
-    ) -> Result<CensusPage, Trouble> {
+        ask: Inventory,
+    ) -> Result<InventoryPage, Trouble> {
         let Some((address, store)) = Self::address_of(disks, disk) else {
             return Err(Trouble::new(class::GIVE_UP, code::OTHER, format!("no disk {}", DiskId(disk))));
         };
         let id = self.0.peers.new_request();
-        let called = self.0.peers.call(&address, store, id, Request::Census(ask), Bytes::new(), TIMEOUT).await;
+        let called = self.0.peers.call(&address, store, id, Request::Inventory(ask), Bytes::new(), TIMEOUT).await;
         let page = match called.map(|reply| reply.answer) {
-            Ok(Answer::CensusPage(page)) => page,
+            Ok(Answer::InventoryPage(page)) => page,
             Ok(_) => return Err(Trouble::new(class::RETRY, code::OTHER, "a store answered something else")),
             Err(error) => {
                 let text = format!("disk {} does not answer: {error}", DiskId(disk));
@@ -380,15 +380,15 @@ mod tests {
 
     use proto::chunk::{HeldShard, ShardName};
     use proto::plans::difference::{MISSING, SHORT, UNKNOWN};
-    use proto::rows::{ChunkRow, MoveRow, RedundancyRow, ShardRow, chunk_state};
+    use proto::rows::{ChunkRow, ChunkState, MoveRow, RedundancyRow, ShardRow};
     use types::redundancy::Redundancy;
 
     use super::{COMPARED_MAX, Instant, Rounds, Walk, compare};
 
-    fn row(state: u32, sealed_len: u64, committed_len: u64, placement: u64) -> ChunkRow {
+    fn row(state: ChunkState, sealed_len: u64, committed_len: u64, placement: u64) -> ChunkRow {
         ChunkRow {
             redundancy: RedundancyRow::from(Redundancy::Copies(2)),
-            state,
+            state: state.into(),
             sealed_len,
             committed_len,
             shards: vec![
@@ -405,8 +405,8 @@ mod tests {
 
     #[test]
     fn census_names_missing_short_and_unknown_shards_and_nothing_else() {
-        let sealed = |placement| row(chunk_state::SEALED, 100, 100, placement);
-        let open = |committed, placement| row(chunk_state::OPEN, 0, committed, placement);
+        let sealed = |placement| row(ChunkState::Sealed, 100, 100, placement);
+        let open = |committed, placement| row(ChunkState::Open, 0, committed, placement);
         let moving = ChunkRow {
             pending_move: Some(MoveRow {
                 id: 1,

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use proto::keys;
-use proto::rows::{DiskRow, disk_state};
+use proto::rows::{DiskRow, DiskState};
 use types::redundancy::Redundancy;
 
 use super::copysets::{Copysets, DOMAINS_MIN};
@@ -27,7 +27,7 @@ pub(super) struct DiskTable {
 impl DiskTable {
     pub(super) fn new(rows: BTreeMap<u64, DiskRow>) -> DiskTable {
         let domains = Domains::of(&rows).map(Rc::new);
-        let in_use = rows.values().filter(|row| row.state == disk_state::IN && !row.removed);
+        let in_use = rows.values().filter(|row| row.state() == DiskState::In && !row.removed);
         let nodes = in_use.map(|row| row.node.clone()).collect();
         DiskTable { rows: Rc::new(rows), nodes: Rc::new(nodes), domains }
     }
@@ -56,7 +56,7 @@ impl Domains {
         let (mut disks, mut domain_of) = (Vec::new(), Vec::new());
         for (disk, row) in kept() {
             let Ok(domain) = names.binary_search(&row.domain) else { continue };
-            if row.state == disk_state::IN && !row.draining {
+            if row.state() == DiskState::In && !row.draining {
                 disks_of[domain].push(*disk);
             }
             disks.push(*disk);

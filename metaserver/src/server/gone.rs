@@ -9,7 +9,7 @@ use proto::chunk::ShardName;
 use proto::keys;
 use proto::level;
 use proto::meta::{Body, DiskShards, DropShards, LoseDisk};
-use proto::rows::{ChunkRow, DiskRow, chunk_state, disk_state};
+use proto::rows::{ChunkRow, ChunkState, DiskRow, DiskState};
 use types::ids::{ChunkId, DiskId};
 
 use super::upkeep::PAGE;
@@ -35,7 +35,7 @@ impl Holding {
     fn add(&mut self, chunk: u64, row: &ChunkRow, disk: u64, answers: impl Fn(u64) -> bool) {
         let Some(policy) = row.redundancy.policy() else { return };
         let own = row.shards.iter().find(|shard| shard.disk == disk);
-        let is_open = row.state == chunk_state::OPEN;
+        let is_open = row.state() == ChunkState::Open;
         let Some(own) = own.filter(|_| is_open || row.sealed_len > 0) else { return };
         let others = row.shards.iter().filter(|shard| shard.disk != disk && !shard.bad && answers(shard.disk)).count();
         if others < policy.needed() {
@@ -51,10 +51,10 @@ impl MetaServer {
     pub(super) async fn lose_disks(&self) -> Result<(), Trouble> {
         let now = self.0.platform.clock().now();
         let disks = self.disks()?;
-        for (disk, row) in disks.iter().filter(|(_, row)| row.state == disk_state::IN) {
+        for (disk, row) in disks.iter().filter(|(_, row)| row.state() == DiskState::In) {
             let (disk, silent) = (*disk, self.0.times.disk_silent);
             let answers = |disk: u64| {
-                let in_use = disks.get(&disk).is_some_and(|row| row.state == disk_state::IN);
+                let in_use = disks.get(&disk).is_some_and(|row| row.state() == DiskState::In);
                 let liveness = self.0.liveness.borrow();
                 in_use && liveness.disk(disk, now, silent).is_some_and(|heard| !heard.failed)
             };
@@ -98,13 +98,13 @@ impl MetaServer {
         if self.level() < level::PAGES {
             return Ok(());
         }
-        for (disk, _) in self.disks()?.iter().filter(|(_, row)| row.state == disk_state::LOST) {
+        for (disk, _) in self.disks()?.iter().filter(|(_, row)| row.state() == DiskState::Lost) {
             if self.0.emptied_disks.borrow().contains(disk) {
                 continue;
             }
             let body = DropShards { disk: *disk, most: PAGE as u32 };
             while self.propose_own(Body::DropShards(body)).await?.number > 0 {
-                self.0.platform.reached("shards of a lost disk are dropped");
+                self.0.platform.cover("shards of a lost disk are dropped");
             }
             self.0.emptied_disks.borrow_mut().insert(*disk);
             self.0.repairs.borrow_mut().forget_order();
@@ -138,5 +138,5 @@ impl MetaServer {
 
 /// Whether a disk lies where the other one did: it was exchanged, or something is not mounted.
 fn is_place(row: &DiskRow, other: &DiskRow) -> bool {
-    other.state == disk_state::IN && (&other.node, &other.path) == (&row.node, &row.path)
+    other.state() == DiskState::In && (&other.node, &other.path) == (&row.node, &row.path)
 }

@@ -9,7 +9,7 @@ use proto::level;
 use proto::meta::Body;
 use proto::meta::{Command, GrantChunks, Outcome, PlannedChunk, refusal};
 use proto::plans::GrantRequest;
-use proto::rows::{DiskRow, disk_state};
+use proto::rows::{DiskRow, DiskState};
 use proto::service::{class, code};
 use types::redundancy::Redundancy;
 
@@ -49,7 +49,7 @@ pub(super) struct TooFew {
 
 impl View<'_> {
     fn can_take(&self, disk: u64, row: &DiskRow, avoid: &[u64], space_min: u64) -> bool {
-        row.state == disk_state::IN && !row.draining && !avoid.contains(&disk) && self.has_room(disk, space_min)
+        row.state() == DiskState::In && !row.draining && !avoid.contains(&disk) && self.has_room(disk, space_min)
     }
 
     /// Whether a disk lives and has so much room.
@@ -174,7 +174,7 @@ impl MetaServer {
             cell_size: cluster.cell_size,
             capacity: cluster.chunk_capacity,
             chunks: self.homes(&wanted, count)?,
-            becomes: ask.becomes.filter(|_| cluster.feature_level >= level::TRANSCODE),
+            target_redundancy: ask.target_redundancy.filter(|_| cluster.feature_level >= level::TRANSCODE),
         };
         let command = Command {
             session: ask.session,

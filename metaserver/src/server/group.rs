@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use proto::plans::{JoinReplica, LogEnd, LogEndRequest};
-use proto::rows::disk_state;
+use proto::rows::DiskState;
 use proto::service::{class, code};
 use rpc::peers::split_address;
 
@@ -49,7 +49,7 @@ impl MetaServer {
         }
         let mut own = disks.values().filter(|row| row.address == machine).peekable();
         let is_known = own.peek().is_some();
-        if is_known && !own.any(|row| row.state == disk_state::IN && !row.draining) {
+        if is_known && !own.any(|row| row.state() == DiskState::In && !row.draining) {
             return Ok(Some("the replica's node is drained or was removed"));
         }
         let has_another = group.iter().any(|(id, address)| split_address(address).0 == machine && *id != ask.replaces);

@@ -8,7 +8,7 @@ use proto::keys;
 use proto::members::why;
 use proto::meta::{Body, ChunkEntry, FinishMove, StartMove, refusal};
 use proto::plans::{Job, LeaseJobRequest, LiveExtent};
-use proto::rows::{BlobRow, ChunkRow, disk_state};
+use proto::rows::{BlobRow, ChunkRow, DiskState};
 use types::ids::{BlobId, ChunkId};
 
 use super::planner::{self, Pool, Step};
@@ -90,7 +90,8 @@ impl MetaServer {
         };
         drop((pool, near));
         self.note_chosen(step.targets.iter().map(|shard| shard.disk));
-        let start = StartMove { chunk: step.chunk, shards: step.targets.clone(), becomes: step.becomes };
+        let start =
+            StartMove { chunk: step.chunk, shards: step.targets.clone(), target_redundancy: step.target_redundancy };
         let being_begun = self.tell(step.clone());
         let outcome = self.propose_own(Body::StartMove(start)).await?;
         drop(being_begun);
@@ -325,7 +326,7 @@ impl MetaServer {
         for (disk, row) in self.disks()?.iter() {
             let is_silent =
                 liveness.disk_silence(*disk, now).is_some_and(|silence| silence > self.0.times.disk_silent * 2);
-            let nodes = if row.state == disk_state::LOST || is_silent { &mut dead } else { &mut alive };
+            let nodes = if row.state() == DiskState::Lost || is_silent { &mut dead } else { &mut alive };
             nodes.insert(row.node.clone());
         }
         dead.retain(|node| !alive.contains(node));

@@ -59,9 +59,9 @@ impl MetaServer {
             let verdict = judge(own.as_ref().copied().unwrap_or(0), &heard, replica.voters().len());
             match verdict {
                 Verdict::Open if looks < LOOKS => continue,
-                Verdict::Open | Verdict::Alike => self.0.platform.reached("states of replicas are compared"),
+                Verdict::Open | Verdict::Alike => self.0.platform.cover("states of replicas are compared"),
                 Verdict::Outvoted => {
-                    self.0.platform.reached("replica with another state begins anew");
+                    self.0.platform.cover("replica with another state begins anew");
                     let why =
                         own.map_or_else(|why| format!("cannot be read: {why}"), |_| "differs from the others'".into());
                     replica.drop_state(&format!("its state at entry {index} {why}"));

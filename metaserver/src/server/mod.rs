@@ -38,7 +38,7 @@ use std::time::Duration;
 use async_recursion::async_recursion as boxed;
 use platform::Platform;
 use platform::disk::Disk;
-use platform::planted::PlantedBug;
+use platform::injected::InjectedBug;
 use proto::keys;
 use proto::level;
 use proto::meta::{Body, Command, CompleteUpload, DeleteObject, Outcome, PutObject, refusal};
@@ -316,7 +316,7 @@ impl MetaServer {
             hashed_at,
             state_hash: hashed.unwrap_or(0),
             name: self.0.name.clone(),
-            in_doubt: replica.is_in_doubt(),
+            is_recovering: replica.is_recovering(),
             level: self.0.known_level,
         })
     }
@@ -340,7 +340,7 @@ impl MetaServer {
         if let Some(rule) = rule.filter(|rule| rule.level > level::FIRST) {
             self.needs_level(rule.level).await?;
         }
-        if self.0.platform.planted(PlantedBug::ConditionBeforeLog)
+        if self.0.platform.injected(InjectedBug::ConditionBeforeLog)
             && let Some(refusal) = crate::apply::too_early(&Txn::new(self.0.replica.store()), &command)?
         {
             return Ok(Box::new(refusal));
@@ -369,13 +369,13 @@ impl MetaServer {
                     // Older replicas would keep another hash of the command.
                     body.only_volume = 0;
                 }
-                if body.tends {
-                    self.needs_level(level::TENDED).await?;
+                if body.for_maintenance {
+                    self.needs_level(level::IDLE_MAINTENANCE).await?;
                 }
                 self.judge_owner(body)?;
             }
             // As above.
-            Some(Body::DetachVolume(body)) if self.level() < level::TENDED => {
+            Some(Body::DetachVolume(body)) if self.level() < level::IDLE_MAINTENANCE => {
                 body.is_untidy = false;
                 body.unused.clear();
             }

@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use proto::level;
 use proto::members::why;
-use proto::rows::{ChunkRow, DiskRow, RedundancyRow, ShardRow, chunk_state, disk_state};
+use proto::rows::{ChunkRow, ChunkState, DiskRow, DiskState, RedundancyRow, ShardRow};
 use types::redundancy::Redundancy;
 
 use super::disk_table::Domains;
@@ -54,7 +54,7 @@ pub(super) struct Step {
     /// Bytes of new shards.
     pub bytes: u64,
     /// The policy that they are of, if the chunk is laid out anew.
-    pub becomes: Option<RedundancyRow>,
+    pub target_redundancy: Option<RedundancyRow>,
 }
 
 impl Pool {
@@ -64,7 +64,7 @@ impl Pool {
         candidates: Vec<Candidate>,
         space: BTreeMap<u64, (u64, u64)>,
     ) -> Pool {
-        let used = || disks.iter().filter(|(_, row)| row.state == disk_state::IN);
+        let used = || disks.iter().filter(|(_, row)| row.state() == DiskState::In);
         let mut pool = Pool {
             domains: used().map(|(disk, row)| (*disk, row.domain.clone())).collect(),
             widths: Widths::of(used().map(|(_, row)| row.domain.as_str())),
@@ -105,7 +105,7 @@ impl Pool {
     /// The step of a chunk, `None` if all is well with it. With `live_bytes` hardly any, it is
     /// compacted instead of being spread or balanced.
     pub(super) fn step(&self, chunk: u64, row: &ChunkRow) -> Option<Step> {
-        if row.state != chunk_state::SEALED || row.sealed_len == 0 || row.pending_move.is_some() {
+        if row.state() != ChunkState::Sealed || row.sealed_len == 0 || row.pending_move.is_some() {
             return None;
         }
         let policy = row.redundancy.policy()?;
@@ -166,9 +166,16 @@ impl Pool {
     /// longer fits.
     fn transcode_step(&self, chunk: u64, row: &ChunkRow, leaves: bool) -> Option<Step> {
         let is_due = row.released && row.live_bytes > 0 && (leaves || !repairs::is_mostly_dead(row));
-        let (becomes, targets, bytes) = self.plan_transcode(row).filter(|_| is_due)?;
+        let (target_redundancy, targets, bytes) = self.plan_transcode(row).filter(|_| is_due)?;
         let sources = row.shards.iter().map(|shard| shard.disk).collect();
-        Some(Step { why: why::TRANSCODE, chunk, targets, sources, bytes, becomes: Some(RedundancyRow::from(becomes)) })
+        Some(Step {
+            why: why::TRANSCODE,
+            chunk,
+            targets,
+            sources,
+            bytes,
+            target_redundancy: Some(RedundancyRow::from(target_redundancy)),
+        })
     }
 
     /// The layout that a chunk is to have instead of its own, homes for all shards of it, and their bytes:
@@ -184,7 +191,7 @@ impl Pool {
         let bytes =
             |policy: Redundancy| policy.shard_len(logical, row.cell_size).saturating_mul(policy.shards() as u64);
         let wanted = self.policy.filter(|wanted| !row.of_volume && wanted.parity() != now.parity());
-        let then = match (wanted, row.becomes.and_then(|becomes| becomes.policy())) {
+        let then = match (wanted, row.target_redundancy.and_then(|target| target.policy())) {
             (Some(wanted), _) if is_full => wanted,
             (Some(wanted), _) => wanted.small().policy,
             (None, Some(then)) if is_full && bytes(then) < bytes(now) => then,
@@ -227,7 +234,7 @@ impl Pool {
             _ => row.shards.iter().filter(leaves).map(|shard| shard.disk).collect(),
         };
         let count = if targets.is_empty() { indexes.len() } else { targets.len() };
-        Step { why, chunk, bytes: row.sealed_len * count as u64, targets, sources, becomes: None }
+        Step { why, chunk, bytes: row.sealed_len * count as u64, targets, sources, target_redundancy: None }
     }
 
     /// Whether a step that was planned earlier is still what `now` asks for, with homes that may
@@ -236,7 +243,7 @@ impl Pool {
         let is_free = |shard: &ShardRow| self.candidates.iter().any(|at| at.disk == shard.disk);
         let indexes = |step: &Step| step.targets.iter().map(|shard| shard.index).collect::<Vec<u32>>();
         planned.why == now.why
-            && planned.becomes == now.becomes
+            && planned.target_redundancy == now.target_redundancy
             && planned.sources == now.sources
             && indexes(planned) == indexes(now)
             && planned.targets.iter().all(is_free)
@@ -283,7 +290,7 @@ impl Pool {
 /// Why a move that is under way was begun.
 pub(super) fn why_pending(row: &ChunkRow, draining: &BTreeSet<u64>) -> u32 {
     let Some(pending) = &row.pending_move else { return 0 };
-    if pending.becomes.is_some() {
+    if pending.target_redundancy.is_some() {
         return why::TRANSCODE;
     }
     let lacking = repairs::lacking_indexes(row);
@@ -305,7 +312,7 @@ mod tests {
     use std::collections::{BTreeMap, BTreeSet};
 
     use proto::members::why;
-    use proto::rows::{ChunkRow, DiskRow, MoveRow, RedundancyRow, ShardRow, chunk_state, disk_state};
+    use proto::rows::{ChunkRow, ChunkState, DiskRow, DiskState, MoveRow, RedundancyRow, ShardRow};
     use types::redundancy::Redundancy;
 
     use super::{Candidate, Pool, Step, why_pending};
@@ -317,7 +324,7 @@ mod tests {
         let row = |disk: u64| DiskRow {
             domain: format!("d{disk}"),
             draining: draining.contains(&disk),
-            state: disk_state::IN,
+            state: DiskState::In.into(),
             ..DiskRow::default()
         };
         let disks = (1..=count).map(|disk| (disk, row(disk))).collect();
@@ -337,7 +344,7 @@ mod tests {
         };
         ChunkRow {
             redundancy: RedundancyRow::from(policy),
-            state: chunk_state::SEALED,
+            state: ChunkState::Sealed.into(),
             sealed_len: 1000,
             shards: disks.iter().enumerate().map(shard).collect(),
             ..ChunkRow::default()
@@ -375,7 +382,7 @@ mod tests {
     fn drained_chunk_that_fits_nowhere_is_laid_out_anew_however_little_of_it_is_alive() {
         let full = ChunkRow { sealed_len: 64 << 20, live_bytes: 1000, released: true, ..ChunkRow::default() };
         let full = ChunkRow { shards: chunk(EC, &[1, 1, 2]).shards, redundancy: Redundancy::Copies(3).into(), ..full };
-        let full = ChunkRow { state: chunk_state::SEALED, capacity: 64 << 20, cell_size: 4096, ..full };
+        let full = ChunkRow { state: ChunkState::Sealed.into(), capacity: 64 << 20, cell_size: 4096, ..full };
         let step = pool(2, &[2]).step(9, &full).expect("it wants to go");
         assert_eq!((step.why, step.targets.len()), (why::DRAIN, 0));
         let single = Pool { policy: Some(Redundancy::Copies(1)), ..pool(2, &[2]) };
@@ -431,7 +438,7 @@ mod tests {
             cell_size: 10,
             live_bytes: 900,
             released: true,
-            becomes: Some(RedundancyRow::from(EC)),
+            target_redundancy: Some(RedundancyRow::from(EC)),
             ..chunk(Redundancy::Copies(3), &[1, 2, 3])
         };
         let step = pool(7, &[]).step(9, &full).expect("a step");
@@ -440,19 +447,22 @@ mod tests {
         assert_eq!((step.targets.len(), homes.len()), (6, 6));
         let is_left = |row: ChunkRow| pool(7, &[]).step(9, &row).is_none();
         assert!(is_left(ChunkRow { released: false, ..full.clone() }));
-        assert!(is_left(ChunkRow { becomes: None, ..full.clone() }));
+        assert!(is_left(ChunkRow { target_redundancy: None, ..full.clone() }));
         assert!(is_left(ChunkRow { capacity: 9000, ..full.clone() }), "hardly filled");
         assert!(is_left(ChunkRow { cell_size: 1000, ..full.clone() }), "six cells are more than three copies");
         // Whatever it costs, if the cluster asks for more by now.
         let raised = Pool { policy: Some(EC), ..pool(7, &[]) };
-        let single = ChunkRow { becomes: None, ..chunk(Redundancy::Copies(1), &[3]) };
+        let single = ChunkRow { target_redundancy: None, ..chunk(Redundancy::Copies(1), &[3]) };
         let single = ChunkRow { capacity: 1000, cell_size: 10, live_bytes: 900, released: true, ..single };
         let of_volume = ChunkRow { of_volume: true, ..single.clone() };
         assert!(raised.step(9, &of_volume).is_none(), "a volume has a redundancy of its own");
         let step = raised.step(9, &single).expect("a step");
-        assert_eq!((step.why, step.becomes, step.targets.len()), (why::TRANSCODE, Some(RedundancyRow::from(EC)), 6));
+        assert_eq!(
+            (step.why, step.target_redundancy, step.targets.len()),
+            (why::TRANSCODE, Some(RedundancyRow::from(EC)), 6)
+        );
         let step = raised.step(9, &ChunkRow { capacity: 90_000, ..single }).expect("a step");
-        assert_eq!((step.becomes, step.targets.len()), (Some(RedundancyRow::from(Redundancy::Copies(3))), 3));
+        assert_eq!((step.target_redundancy, step.targets.len()), (Some(RedundancyRow::from(Redundancy::Copies(3))), 3));
         // A shard that lacks is repaired first.
         let mut lacking = full;
         lacking.shards.remove(0);
@@ -486,7 +496,7 @@ mod tests {
         // Zones of three disks each: 1-3, 4-6, 7-9.
         let row = |disk: u64| DiskRow {
             domain: format!("zone-{}/host-{disk}", (disk - 1) / 3),
-            state: disk_state::IN,
+            state: DiskState::In.into(),
             ..DiskRow::default()
         };
         let disks: BTreeMap<u64, DiskRow> = (1..=9).map(|disk| (disk, row(disk))).collect();

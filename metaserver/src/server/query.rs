@@ -2,14 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use platform::planted::PlantedBug;
+use platform::injected::InjectedBug;
 use proto::keys;
 use proto::members::DiskLoad;
 use proto::meta::ChunkEntry;
 use proto::query::{Ask, DiskEntry, ListedAccessKey, ListedPart, Query, StatusView, View};
 use proto::rows::{
-    AccessKeyRow, BlobRef, BlobRow, BodyRow, BucketRow, ChunkRow, ObjectRow, PartRow, UploadRow, chunk_state,
-    disk_state,
+    AccessKeyRow, BlobRef, BlobRow, BodyRow, BucketRow, ChunkRow, ChunkState, DiskState, ObjectRow, PartRow, UploadRow,
 };
 use proto::service::{class, code};
 use proto::volume::VolumeRow;
@@ -67,7 +66,7 @@ impl MetaServer {
             }
             Some(Ask::Objects(ask)) => {
                 view = listing::objects(store, &ask)?;
-                if self.0.platform.planted(PlantedBug::ListingSkipsKey) && !ask.after.is_empty() {
+                if self.0.platform.injected(InjectedBug::ListingSkipsKey) && !ask.after.is_empty() {
                     view.listed.drain(..view.listed.len().min(1));
                 }
             }
@@ -180,7 +179,7 @@ impl MetaServer {
             .disk_entries()?
             .into_iter()
             .map(|entry| {
-                (entry.disk, (entry.row.domain, entry.alive && !entry.failed && entry.row.state == disk_state::IN))
+                (entry.disk, (entry.row.domain, entry.alive && !entry.failed && entry.row.state() == DiskState::In))
             })
             .collect();
         let widths = Widths::of(domains.values().filter(|(_, alive)| *alive).map(|(domain, _)| domain.as_str()));
@@ -245,7 +244,7 @@ fn bucket_of(ask: &Ask) -> Option<u64> {
 fn count(status: &mut StatusView, row: &ChunkRow, domains: &BTreeMap<u64, (String, bool)>, widths: &Widths) {
     let Some(policy) = row.redundancy.policy() else { return };
     // Where nothing was written nothing lacks; a chunk may have been sealed before its first byte.
-    let len = if row.state == chunk_state::OPEN { row.committed_len } else { row.sealed_len };
+    let len = if row.state() == ChunkState::Open { row.committed_len } else { row.sealed_len };
     if len == 0 {
         return;
     }
@@ -302,7 +301,7 @@ mod tests {
     use std::collections::BTreeMap;
 
     use proto::query::StatusView;
-    use proto::rows::{ChunkRow, RedundancyRow, ShardRow, chunk_state};
+    use proto::rows::{ChunkRow, ChunkState, RedundancyRow, ShardRow};
     use types::redundancy::Redundancy;
 
     use super::{Widths, count};
@@ -321,7 +320,7 @@ mod tests {
             count(&mut status, &row, &domains, &widths);
             (status.healthy, status.degraded, status.lost, status.survives)
         };
-        let (open, sealed) = (chunk_state::OPEN, chunk_state::SEALED);
+        let (open, sealed) = (ChunkState::Open, ChunkState::Sealed);
         for disks in [&[1, 2][..], &[1, 3], &[1], &[3], &[]] {
             assert_eq!(of(sealed, 0, 0, disks), (0, 0, 0, u32::MAX), "{disks:?}");
             assert_eq!(of(open, 0, 0, disks), (0, 0, 0, u32::MAX), "{disks:?}");

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use platform::clock::Instant;
-use proto::rows::{ChunkRow, ShardRow, chunk_state};
+use proto::rows::{ChunkRow, ChunkState, ShardRow};
 
 use super::placement::{self, Candidate, Widths};
 
@@ -186,7 +186,7 @@ impl Repairs {
 fn spare(row: &ChunkRow, live: impl Fn(u64) -> bool) -> Option<i64> {
     let policy = row.redundancy.policy()?;
     // What is left of a bad shard may be what is missing elsewhere, so it counts for the try.
-    if row.state != chunk_state::SEALED || row.pending_move.is_some() || row.shards.len() < policy.needed() {
+    if row.state() != ChunkState::Sealed || row.pending_move.is_some() || row.shards.len() < policy.needed() {
         return None;
     }
     let good = row.shards.iter().filter(|shard| !shard.bad && live(shard.disk)).count();
@@ -234,7 +234,7 @@ pub(super) fn plan_spread(
     widths: &Widths,
     candidates: &[Candidate],
 ) -> Option<Vec<ShardRow>> {
-    if row.state != chunk_state::SEALED || row.pending_move.is_some() || !lacking_indexes(row).is_empty() {
+    if row.state() != ChunkState::Sealed || row.pending_move.is_some() || !lacking_indexes(row).is_empty() {
         return None;
     }
     find_spread(row, domains, widths, candidates)
@@ -278,7 +278,7 @@ pub(super) fn plan_rebalance(
     candidates: &[Candidate],
     fill: &BTreeMap<u64, u64>,
 ) -> Option<Vec<ShardRow>> {
-    if row.state != chunk_state::SEALED || row.sealed_len == 0 || row.pending_move.is_some() {
+    if row.state() != ChunkState::Sealed || row.sealed_len == 0 || row.pending_move.is_some() {
         return None;
     }
     let (fullest, moved) =
@@ -301,7 +301,7 @@ pub(super) fn plan_rebalance(
 /// good, whole, and less than a quarter of it alive.
 pub(super) fn is_mostly_dead(row: &ChunkRow) -> bool {
     let stored = row.sealed_len.saturating_mul(row.redundancy.policy().map_or(1, |policy| policy.needed()) as u64);
-    row.state == chunk_state::SEALED
+    row.state() == ChunkState::Sealed
         && row.released
         && row.pending_move.is_none()
         && row.live_bytes > 0
@@ -323,7 +323,7 @@ mod tests {
     use std::collections::BTreeMap;
     use std::time::Duration;
 
-    use proto::rows::{ChunkRow, RedundancyRow, ShardRow, chunk_state};
+    use proto::rows::{ChunkRow, ChunkState, RedundancyRow, ShardRow};
     use types::redundancy::Redundancy;
 
     use super::{Candidate, Instant, Repairs, Widths, is_mostly_dead, plan, plan_rebalance, plan_spread};
@@ -335,7 +335,7 @@ mod tests {
             shards.iter().map(|(index, disk, bad)| ShardRow { index: *index, placement: 1, disk: *disk, bad: *bad });
         ChunkRow {
             redundancy: RedundancyRow::from(policy),
-            state: chunk_state::SEALED,
+            state: ChunkState::Sealed.into(),
             sealed_len: 1000,
             shards: shards.collect(),
             ..ChunkRow::default()

@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt as _};
-use proto::chunk::Census;
+use proto::chunk::Inventory;
 use proto::keys;
 use proto::level;
 use proto::members::{AskSafety, DrainDisks, RemoveDisk, Safety, SetRedundancy};
 use proto::plans::{JoinReplica, MetaState, MetaStateRequest};
-use proto::rows::{ChunkRow, DiskRow, chunk_state, disk_state};
+use proto::rows::{ChunkRow, ChunkState, DiskRow, DiskState};
 use proto::service::{Answer, Request, class, code};
 use types::ids::{ChunkId, StoreId};
 use types::redundancy::Redundancy;
@@ -76,7 +76,7 @@ impl Toll {
     /// Counts a chunk.
     fn add(&mut self, chunk: u64, row: &ChunkRow, of: impl Fn(u64) -> Standing) {
         // Until its writer has released it, a commit may name what is stored there already.
-        let is_open = row.state == chunk_state::OPEN;
+        let is_open = row.state() == ChunkState::Open;
         let is_needed = is_open || row.sealed_len > 0 && (row.live_bytes > 0 || !row.released);
         let leaving: Vec<u64> = row.shards.iter().map(|at| at.disk).filter(|disk| of(*disk).leaves).collect();
         let Some(policy) = row.redundancy.policy().filter(|_| is_needed && !leaving.is_empty()) else { return };
@@ -229,7 +229,7 @@ impl MetaServer {
     async fn silent_among(&self, disks: &BTreeMap<u64, DiskRow>, asked: &BTreeSet<u64>) -> BTreeSet<u64> {
         let clock = self.0.platform.clock();
         let asked = stream::iter(asked.iter().copied()).map(|disk| async move {
-            let ask = self.ask_census(disks, disk, Census { after: u64::MAX - 1, upto: u64::MAX });
+            let ask = self.ask_census(disks, disk, Inventory { after: u64::MAX - 1, upto: u64::MAX });
             (disk, matches!(clock.timeout(ASK_TIMEOUT, ask).await, Ok(Ok(_))))
         });
         let answers: Vec<(u64, bool)> = asked.buffer_unordered(DISKS_AT_ONCE).collect().await;
@@ -242,7 +242,7 @@ impl MetaServer {
         let clock = self.0.platform.clock();
         let deadline = clock.now() + ASK_TIMEOUT;
         let holds = |chunk: u64, dead: u64, disk: u64| async move {
-            let ask = self.ask_census(disks, disk, Census { after: chunk - 1, upto: chunk });
+            let ask = self.ask_census(disks, disk, Inventory { after: chunk - 1, upto: chunk });
             match clock.timeout(deadline.saturating_since(clock.now()), ask).await {
                 Ok(Ok(page)) => page.shards.iter().any(|held| held.len > dead),
                 _ => true,
@@ -268,7 +268,7 @@ impl MetaServer {
         let (now, disks) = (self.0.platform.clock().now(), self.disks()?);
         let liveness = self.0.liveness.borrow();
         let of = |disk: u64| {
-            let in_use = disks.get(&disk).is_some_and(|row| row.state == disk_state::IN);
+            let in_use = disks.get(&disk).is_some_and(|row| row.state() == DiskState::In);
             let heard = liveness.disk(disk, now, self.0.times.disk_silent).is_some_and(|heard| !heard.failed);
             let leaves = leaving.contains(&disk);
             Standing { good: in_use && heard && !leaves && !silent.contains(&disk), leaves, in_use }
@@ -329,7 +329,7 @@ impl MetaServer {
         let mut liveness = self.0.liveness.borrow_mut();
         liveness.begin(self.0.replica.term(), now);
         let leads = liveness.leading.map_or(Duration::ZERO, |(_, since)| now.saturating_since(since));
-        let in_use = |row: &DiskRow| row.state == disk_state::IN && !row.removed;
+        let in_use = |row: &DiskRow| row.state() == DiskState::In && !row.removed;
         let silent = |disk: u64| liveness.disk(disk, now, self.0.times.disk_silent).is_none();
         let unheard = self.disks()?.iter().any(|(disk, row)| in_use(row) && silent(*disk));
         if unheard && leads < self.0.times.disk_silent {
@@ -355,7 +355,7 @@ impl MetaServer {
         self.has_heard()?;
         let now = self.0.platform.clock().now();
         let liveness = self.0.liveness.borrow();
-        for (disk, row) in self.disks()?.iter().filter(|(_, row)| row.state == disk_state::IN) {
+        for (disk, row) in self.disks()?.iter().filter(|(_, row)| row.state() == DiskState::In) {
             let heard = liveness.disk(*disk, now, self.0.times.disk_silent);
             if heard.is_none_or(|heard| heard.level.max(level::FIRST) < wanted) {
                 return conflict(format!("disk {disk} of {} is silent or of an older version", row.node));
@@ -403,7 +403,7 @@ impl MetaServer {
     fn can_spare_shards(&self, disk: u64) -> Result<(), Trouble> {
         self.has_heard()?;
         let now = self.0.platform.clock().now();
-        let is_in = self.disks()?.get(&disk).is_some_and(|row| row.state == disk_state::IN);
+        let is_in = self.disks()?.get(&disk).is_some_and(|row| row.state() == DiskState::In);
         let answers = {
             let liveness = self.0.liveness.borrow();
             liveness.disk(disk, now, self.0.times.disk_silent).is_some_and(|heard| !heard.failed)
@@ -463,7 +463,7 @@ impl MetaServer {
         }
         // Its process has the last replica move to another directory.
         let is_home =
-            |other: &DiskRow| other.address == row.address && other.state == disk_state::IN && !other.draining;
+            |other: &DiskRow| other.address == row.address && other.state() == DiskState::In && !other.draining;
         if row.draining && votes.voters.len() < 3 && disks.values().any(is_home) {
             let text = "the metadata's replica in its directory is still moving to another one";
             return Err(Trouble::new(class::RETRY, code::OTHER, text));
@@ -484,7 +484,7 @@ impl MetaServer {
     fn whoever_stays(&self, without: &[u64]) -> Result<Vec<Candidate>, Trouble> {
         let disks = self.disks()?;
         let stays =
-            disks.iter().filter(|(disk, row)| row.state == disk_state::IN && !row.draining && !without.contains(disk));
+            disks.iter().filter(|(disk, row)| row.state() == DiskState::In && !row.draining && !without.contains(disk));
         Ok(stays.map(|(disk, row)| Candidate { disk: *disk, domain: row.domain.clone(), weight: 0, draw: 0 }).collect())
     }
 }
@@ -493,7 +493,7 @@ impl MetaServer {
 mod tests {
     use std::collections::BTreeSet;
 
-    use proto::rows::{ChunkRow, RedundancyRow, ShardRow, chunk_state};
+    use proto::rows::{ChunkRow, ChunkState, RedundancyRow, ShardRow};
     use types::redundancy::Redundancy;
 
     use super::{InDoubt, Standing, Toll, Votes, judge};
@@ -502,7 +502,7 @@ mod tests {
         let shard = |(index, disk): (usize, &u64)| ShardRow { index: index as u32, disk: *disk, ..ShardRow::default() };
         ChunkRow {
             redundancy: RedundancyRow::from(policy),
-            state: chunk_state::SEALED,
+            state: ChunkState::Sealed.into(),
             sealed_len: 1000,
             live_bytes: 3000,
             shards: disks.iter().enumerate().map(shard).collect(),
@@ -571,7 +571,7 @@ mod tests {
         assert_eq!(toll(&[elsewhere, empty, dead.clone()], &[1], &[9]), Toll::default());
         assert_eq!(judge(&Toll::default(), &all).reason, "no shard that is needed lies there");
         assert_eq!(toll(&[ChunkRow { released: false, ..dead }], &[1], &[]).chunks_lost, 1, "a commit may name it");
-        let open = ChunkRow { state: chunk_state::OPEN, ..chunk(Redundancy::Copies(2), &[1, 2]) };
+        let open = ChunkRow { state: ChunkState::Open.into(), ..chunk(Redundancy::Copies(2), &[1, 2]) };
         assert!(judge(&toll(std::slice::from_ref(&open), &[1], &[]), &all).safe);
         assert!(!judge(&toll(std::slice::from_ref(&open), &[1, 2], &[]), &all).safe, "commits name what is there");
         let dead = toll(&[ChunkRow { live_bytes: 0, committed_len: 70, ..open }], &[1, 2], &[]);

@@ -7,7 +7,7 @@ use std::time::Duration;
 use platform::clock::Instant;
 use proto::members::why;
 use proto::plans::Heartbeat;
-use proto::rows::{ChunkRow, DiskRow, ShardRow, disk_state};
+use proto::rows::{ChunkRow, DiskRow, DiskState, ShardRow};
 use types::redundancy::Redundancy;
 
 use super::disk_table::DiskTable;
@@ -68,7 +68,7 @@ impl Leader {
     pub fn lose(&mut self, lost: &[u64]) {
         let mut rows = (*self.table.rows).clone();
         for disk in lost {
-            rows.entry(*disk).and_modify(|row| row.state = disk_state::LOST);
+            rows.entry(*disk).and_modify(|row| row.set_state(DiskState::Lost));
         }
         self.table = DiskTable::new(rows);
     }

@@ -7,11 +7,11 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use platform::planted::PlantedBug;
+use platform::injected::InjectedBug;
 use proto::chunk::{Fence, Seal, ShardName, ShardState};
 use proto::keys;
 use proto::meta::{Body, ChunkEntry, Outcome, RaiseEpoch, SealChunk, refusal};
-use proto::rows::{ChunkRow, DiskRow, ShardRow, chunk_state, disk_state};
+use proto::rows::{ChunkRow, ChunkState, DiskRow, DiskState, ShardRow};
 use proto::service::{Answer, Request, class, code};
 use types::ids::ChunkId;
 use types::redundancy::Redundancy;
@@ -112,7 +112,7 @@ impl MetaServer {
                     ));
                 }
             };
-            if row.state != chunk_state::OPEN {
+            if row.state() != ChunkState::Open {
                 return self.release_sealed(chunk, row, release).await;
             }
             let disks = self.disks()?;
@@ -122,7 +122,7 @@ impl MetaServer {
                 // Every ack needs every shard, so less than what is committed proves a lost tail.
                 answer.cut |= answer.len.saturating_mul(needed) < row.committed_len;
             }
-            let lost = |shard: &ShardRow| disks.get(&shard.disk).is_none_or(|disk| disk.state == disk_state::LOST);
+            let lost = |shard: &ShardRow| disks.get(&shard.disk).is_none_or(|disk| disk.state() == DiskState::Lost);
             let answered = |shard: &ShardRow| answers.iter().any(|answer| answer.placement == shard.placement);
             let unanswered = row.shards.iter().filter(|shard| !answered(shard) && !lost(shard)).count();
             let Some(policy) = row.redundancy.policy() else {
@@ -136,7 +136,7 @@ impl MetaServer {
                 return Err(Trouble::new(class::RETRY, code::OTHER, text));
             }
             let decided = decided.map(|mut decision| {
-                if self.0.platform.planted(PlantedBug::SealTakesLongest) {
+                if self.0.platform.injected(InjectedBug::SealTakesLongest) {
                     decision.len = answers.iter().map(|answer| answer.len).max().unwrap_or(0);
                 }
                 decision
@@ -149,7 +149,7 @@ impl MetaServer {
             let outcome = self.propose_own(Body::SealChunk(seal)).await?;
             match (outcome.refusal, outcome.chunks.into_iter().next()) {
                 (refusal::NONE, Some(entry)) => {
-                    self.0.platform.reached("seal is committed");
+                    self.0.platform.cover("seal is committed");
                     if entry.row.shards.len() < policy.shards() {
                         // What it dropped is not to wait until chunks are counted again.
                         self.repair_also(chunk, &entry.row);
@@ -188,11 +188,11 @@ impl MetaServer {
 
     async fn fence_all(&self, chunk: u64, row: &ChunkRow, disks: &BTreeMap<u64, DiskRow>) -> Vec<Answered> {
         let mut epoch = row.epoch;
-        if self.0.platform.planted(PlantedBug::SealWithoutFence) {
+        if self.0.platform.injected(InjectedBug::SealWithoutFence) {
             epoch -= 1;
         }
         let asks = row.shards.iter().map(|shard| async move {
-            if disks.get(&shard.disk).is_none_or(|disk| disk.state == disk_state::LOST) {
+            if disks.get(&shard.disk).is_none_or(|disk| disk.state() == DiskState::Lost) {
                 return None;
             }
             let (address, store) = Self::address_of(disks, shard.disk)?;
@@ -203,7 +203,7 @@ impl MetaServer {
             match self.0.peers.call(&address, store, id, request, Bytes::new(), timeout).await {
                 Ok(reply) => match reply.answer {
                     Answer::Shard(ShardState { len, cut, from_disk, .. }) => {
-                        let from_disk = from_disk && !self.0.platform.planted(PlantedBug::DiskIsBelieved);
+                        let from_disk = from_disk && !self.0.platform.injected(InjectedBug::DiskIsBelieved);
                         Some(Answered { placement: shard.placement, len, cut, from_disk })
                     }
                     _ => None,

@@ -6,9 +6,9 @@ use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
-use platform::planted::Planted;
+use platform::injected::InjectedBugs;
 use platform::sim::{SimOptions, Simulation};
-use proto::chunk::{CensusPage, HeldShard, ScrubState, ShardName, ShardState};
+use proto::chunk::{HeldShard, InventoryPage, ScrubState, ShardName, ShardState};
 use proto::meta::{
     Body, Command, Conditions, CreateBucket, GrantChunks, NewBody, PlannedChunk, PutObject, RegisterSession,
 };
@@ -44,7 +44,7 @@ fn founder(raft_id: u64, address: &str) -> ReplicaConfig {
         machines: Vec::new(),
         replaces: 0,
         founding: true,
-        planted: Planted::default(),
+        injected: InjectedBugs::default(),
         state_damaged: None,
         store: StoreId(raft_id + 100),
         level: proto::level::CURRENT,
@@ -152,7 +152,8 @@ impl World {
         let bucket = CreateBucket { name: "bucket".into(), owner: "u".into(), kind: 0 };
         let bucket = self.command(1, Body::CreateBucket(bucket)).await.number;
         let chunks = vec![PlannedChunk { disks: vec![1, 2] }];
-        let grant = GrantChunks { session: 1, redundancy, cell_size: 4096, capacity: 1 << 20, chunks, becomes: None };
+        let grant =
+            GrantChunks { session: 1, redundancy, cell_size: 4096, capacity: 1 << 20, chunks, target_redundancy: None };
         self.chunk = self.command(2, Body::GrantChunks(grant)).await.chunks[0].chunk;
         for shard in self.row().shards {
             self.hold(shard.disk, shard.placement, self.chunk, 100);
@@ -208,9 +209,9 @@ fn answer(fakes: &Fakes, store: StoreId, request: Request) -> Reply {
         return Reply::failed(class::REFETCH, code::WRONG_TARGET, "no such store");
     };
     match request {
-        Request::Census(ask) => {
+        Request::Inventory(ask) => {
             let inside = |held: &&HeldShard| held.name.chunk > ask.after && held.name.chunk <= ask.upto;
-            Reply::of(Answer::CensusPage(CensusPage {
+            Reply::of(Answer::InventoryPage(InventoryPage {
                 shards: fake.held.iter().filter(inside).copied().collect(),
                 upto: ask.upto,
                 damaged: fake.damaged.clone(),

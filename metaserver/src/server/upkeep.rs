@@ -9,7 +9,7 @@ use proto::chunk::Delete;
 use proto::keys;
 use proto::level;
 use proto::meta::{Body, Deleted, EndSession, ReleaseChunks};
-use proto::rows::{DiskRow, SessionRow, disk_state};
+use proto::rows::{DiskRow, DiskState, SessionRow};
 use proto::service::Request;
 use types::ids::{Partition, SessionId, StoreId};
 
@@ -134,7 +134,7 @@ impl MetaServer {
         let disks = self.disks()?;
         let usable = |disk: u64, row: &DiskRow| {
             let alive = self.0.liveness.borrow().disk(disk, now, self.0.times.disk_silent).is_some();
-            alive && row.state == disk_state::IN
+            alive && row.state() == DiskState::In
         };
         let asks = disks.iter().filter(|(disk, row)| usable(**disk, row)).map(|(disk, row)| self.delete_on(*disk, row));
         futures_util::future::join_all(asks).await.into_iter().collect()

@@ -67,7 +67,7 @@ impl MetaServer {
             let outcome = self.propose(command).await?;
             if outcome.refusal == refusal::NONE {
                 tracing::info!(volume, name, "the time of a volume in the trash is over");
-                self.0.platform.reached("volume in the trash is given up");
+                self.0.platform.cover("volume in the trash is given up");
             }
         }
         Ok(())

@@ -139,7 +139,7 @@ impl StateStore {
         match self {
             StateStore::Disk(store) => {
                 let work = store.flusher();
-                platform.lane().run(work).await
+                platform.blocking_pool().run(work).await
             }
             StateStore::Memory(store) => {
                 store.check()?;

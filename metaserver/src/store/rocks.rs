@@ -210,7 +210,7 @@ impl DiskStore for RocksStore {
             }
             is_compacting.store(false, Ordering::Release);
         };
-        platform.lane().start_thread("state-tidy", job).map_err(|error| {
+        platform.blocking_pool().start_thread("state-tidy", job).map_err(|error| {
             self.is_compacting.store(false, Ordering::Release);
             fault("compact", error)
         })
@@ -243,7 +243,7 @@ impl DiskStore for RocksStore {
             let _ = begun.send(());
             let _ = done.send(hash_of(&snapshot));
         };
-        platform.lane().start_thread("state-hash", job).map_err(|error| fault("hash", error))?;
+        platform.blocking_pool().start_thread("state-hash", job).map_err(|error| fault("hash", error))?;
         // The snapshot is of this moment: nobody writes until it is there, and that takes no reading.
         is_begun.recv().map_err(|error| fault("hash", error))?;
         Ok(hashing)
@@ -253,7 +253,7 @@ impl DiskStore for RocksStore {
         if let Some(db) = self.db.borrow_mut().take() {
             // It may write what it has in memory.
             let inner = platform.clone();
-            platform.tasks().spawn(async move { inner.lane().run(move || drop(db)).await });
+            platform.tasks().spawn(async move { inner.blocking_pool().run(move || drop(db)).await });
         }
         *self.hot.borrow_mut() = HotRows::default();
     }

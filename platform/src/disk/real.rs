@@ -19,6 +19,7 @@ use bytes::Bytes;
 use tokio::sync::Notify;
 
 use crate::Platform;
+use crate::blocking_pool::BlockingPool;
 use crate::buffer::{BLOCK, Buffer};
 use crate::disk::abilities::{Abilities, flush_directory, set_flag};
 use crate::disk::handover::{Debt, Target};
@@ -26,7 +27,6 @@ use crate::disk::parts;
 use crate::disk::plain;
 use crate::disk::uring::{Memory, Ring};
 use crate::disk::{Disk, DiskError, DiskKind, File, FileKind, LOCK_NAME, Open, Space, check_name};
-use crate::lane::Lane;
 
 /// Threads of a disk without a ring: its queue depth.
 const PLAIN_THREADS: usize = 4;
@@ -64,7 +64,7 @@ pub fn open(platform: &Platform, path: &Path, engine: Engine) -> Result<Disk, Di
         directory,
         abilities: Cell::new(Abilities::of(path)),
         ring,
-        lane: Lane::real(threads),
+        blocking_pool: BlockingPool::real(threads),
         debt: Debt::none(),
         poisoned: Cell::new(false),
         doubts: Cell::new(0),
@@ -80,7 +80,7 @@ pub(crate) struct RealDisk {
     directory: Arc<OsFile>,
     abilities: Cell<Abilities>,
     ring: Option<Rc<Ring>>,
-    lane: Lane,
+    blocking_pool: BlockingPool,
     debt: Rc<Debt>,
     poisoned: Cell<bool>,
     /// Failures of which it is not known yet whether they were a flush's.
@@ -176,7 +176,7 @@ impl RealDisk {
             self.check_poison("creating", &path)?;
         }
         let (target, directory, abilities) = (path.clone(), self.directory.clone(), self.abilities.get());
-        let file = self.lane.run(move || open_file(&target, &directory, mode, abilities)).await;
+        let file = self.blocking_pool.run(move || open_file(&target, &directory, mode, abilities)).await;
         let file = self.settle(&path, file)?;
         let file = RealFile { disk: self.clone(), path, target: Target::new(file, &self.debt) };
         Ok(File { kind: FileKind::Real(Rc::new(file)) })
@@ -184,7 +184,7 @@ impl RealDisk {
 
     pub(crate) async fn list(&self) -> Result<Vec<String>, DiskError> {
         let path = self.path.clone();
-        let names = self.lane.run(move || list_files(&path)).await;
+        let names = self.blocking_pool.run(move || list_files(&path)).await;
         names.map_err(|source| DiskError::from_io("listing", self.path.clone(), source))
     }
 
@@ -194,7 +194,7 @@ impl RealDisk {
         self.check_poison("removing", &path)?;
         let (target, directory) = (path.clone(), self.directory.clone());
         let done = self
-            .lane
+            .blocking_pool
             .run(move || {
                 std::fs::remove_file(&target).map_err(step("removing"))?;
                 flush_directory(&directory).map_err(flush_step("flushing the directory"))
@@ -210,7 +210,7 @@ impl RealDisk {
         self.check_poison("renaming", &path)?;
         let (source, target, directory) = (path.clone(), self.path.join(to), self.directory.clone());
         let done = self
-            .lane
+            .blocking_pool
             .run(move || {
                 std::fs::rename(&source, &target).map_err(step("renaming"))?;
                 flush_directory(&directory).map_err(flush_step("flushing the directory"))
@@ -223,7 +223,7 @@ impl RealDisk {
         check_name(name);
         let path = self.path.join(name);
         let target = path.clone();
-        match self.lane.run(move || std::fs::read(&target)).await {
+        match self.blocking_pool.run(move || std::fs::read(&target)).await {
             Ok(bytes) => Ok(Some(bytes)),
             Err(failure) if failure.kind() == io::ErrorKind::NotFound => Ok(None),
             Err(failure) => Err(DiskError::from_io("reading", path, failure)),
@@ -238,7 +238,7 @@ impl RealDisk {
         self.temporaries.set(number + 1);
         let temporary = self.path.join(format!(".{name}.{number}.tmp"));
         let (target, directory, bytes) = (path.clone(), self.directory.clone(), bytes.to_vec());
-        let done = self.lane.run(move || replace_file(&temporary, &target, &directory, &bytes)).await;
+        let done = self.blocking_pool.run(move || replace_file(&temporary, &target, &directory, &bytes)).await;
         self.settle(&path, done)
     }
 
@@ -320,7 +320,7 @@ impl RealFile {
     async fn read_once(&self, offset: u64, buffer: Buffer, skip: usize) -> (io::Result<usize>, Buffer) {
         let Some(ring) = &self.disk.ring else {
             let file = self.target.file.clone();
-            return self.disk.lane.run(move || plain::read(&file, offset, buffer, skip)).await;
+            return self.disk.blocking_pool.run(move || plain::read(&file, offset, buffer, skip)).await;
         };
         match ring.read(&self.target, offset, buffer, skip).await {
             (result, Memory::Read(buffer)) => (result, buffer),
@@ -390,7 +390,7 @@ impl RealFile {
     ) -> (io::Result<usize>, Vec<Bytes>) {
         let Some(ring) = &self.disk.ring else {
             let file = self.target.file.clone();
-            return self.disk.lane.run(move || plain::write(&file, offset, parts, skip, durability)).await;
+            return self.disk.blocking_pool.run(move || plain::write(&file, offset, parts, skip, durability)).await;
         };
         match ring.write(&self.target, offset, parts, skip, durability).await {
             (result, Memory::Write { parts, .. }) => (result, parts),
@@ -404,7 +404,7 @@ impl RealFile {
             Some(ring) => ring.flush(&self.target).await.0.map(|_| ()),
             None => {
                 let file = self.target.file.clone();
-                self.disk.lane.run(move || file.sync_data()).await
+                self.disk.blocking_pool.run(move || file.sync_data()).await
             }
         };
         if let Err(failure) = result {
@@ -422,20 +422,20 @@ impl RealFile {
     pub(crate) async fn set_len(&self, len: u64) -> Result<(), DiskError> {
         self.disk.check_poison("resizing", &self.path)?;
         let file = self.target.file.clone();
-        let done = self.disk.lane.run(move || resize(&file, len)).await;
+        let done = self.disk.blocking_pool.run(move || resize(&file, len)).await;
         done.map_err(|source| DiskError::from_io("resizing", self.path.clone(), source))
     }
 
     pub(crate) async fn written(&self) -> Result<Vec<Range<u64>>, DiskError> {
         let file = self.target.file.clone();
-        let found = self.disk.lane.run(move || written(&file)).await;
+        let found = self.disk.blocking_pool.run(move || written(&file)).await;
         found.map_err(|source| DiskError::from_io("looking for holes in", self.path.clone(), source))
     }
 
     pub(crate) async fn punch(&self, offset: u64, len: u64) -> Result<(), DiskError> {
         self.disk.check_poison("making a hole in", &self.path)?;
         let file = self.target.file.clone();
-        let done = self.disk.lane.run(move || punch(&file, offset, len)).await;
+        let done = self.disk.blocking_pool.run(move || punch(&file, offset, len)).await;
         done.map_err(|source| DiskError::from_io("making a hole in", self.path.clone(), source))
     }
 }

@@ -11,13 +11,13 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll};
 
-use crate::planted::Planted;
+use crate::injected::InjectedBugs;
 use crate::random::{Generator, mix};
 use crate::sim::SimOptions;
+use crate::sim::coverage::Coverage;
 use crate::sim::device::Device;
 use crate::sim::executor::{Executor, TaskKey};
 use crate::sim::network::Network;
-use crate::sim::reached::Reached;
 use crate::sim::timers::{TimerKey, Timers};
 use crate::sim::trace::{Trace, digest};
 
@@ -38,8 +38,8 @@ pub(crate) struct World {
     pub(crate) timers: RefCell<Timers>,
     pub(crate) network: Network,
     pub(crate) trace: Trace,
-    pub(crate) reached: Reached,
-    pub(crate) planted: Planted,
+    pub(crate) coverage: Coverage,
+    pub(crate) injected: InjectedBugs,
     pub(crate) steps: Cell<u64>,
     pub(crate) schedule: Generator,
     pub(crate) network_random: Generator,
@@ -80,8 +80,8 @@ impl World {
             timers: RefCell::default(),
             network: Network::default(),
             trace: Trace::new(options.trace_events),
-            reached: Reached::default(),
-            planted: Planted::of(&options.planted),
+            coverage: Coverage::default(),
+            injected: InjectedBugs::of(&options.injected),
             steps: Cell::new(0),
             schedule: stream(1),
             network_random: stream(2),
@@ -185,8 +185,8 @@ impl World {
     }
 
     /// The host's process has reached a place; stops it if a trap waits there.
-    pub(crate) fn note_reached(&self, host: HostId, what: &'static str) {
-        if self.reached.note(host, what) {
+    pub(crate) fn note_coverage(&self, host: HostId, what: &'static str) {
+        if self.coverage.note(host, what) {
             self.trace.event(self.now(), what, host, 0, 0);
             self.pause(host);
         }

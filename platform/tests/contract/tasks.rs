@@ -12,7 +12,7 @@ pub async fn holds(platform: Platform) {
     time_passes(&platform).await;
     tasks_return_and_are_cancelled(&platform).await;
     a_dropped_handle_detaches(&platform).await;
-    let doubled = platform.lane().run(|| 21 * 2).await;
+    let doubled = platform.blocking_pool().run(|| 21 * 2).await;
     assert_eq!(doubled, 42);
     let mut bytes = [0u8; 64];
     platform.random().fill(&mut bytes);

@@ -136,8 +136,8 @@ impl Md5Queue {
         let (done, answer) = oneshot::channel();
         if self.push(Md5Work { stream, pieces, done }) {
             // A task of its own: it goes on with others' works after ours, and when we are dropped.
-            let (queue, lane) = (self.clone(), platform.lane().clone());
-            platform.tasks().spawn(async move { lane.run(move || queue.work()).await });
+            let (queue, blocking_pool) = (self.clone(), platform.blocking_pool().clone());
+            platform.tasks().spawn(async move { blocking_pool.run(move || queue.work()).await });
         }
         answer.await.ok()
     }
@@ -254,7 +254,7 @@ impl HashPipeline {
                     pieces.iter().for_each(|piece| others.update(piece));
                     others
                 };
-                platform.lane().run(hash).await
+                platform.blocking_pool().run(hash).await
             };
             let (md5, others) = tokio::join!(side_by_side, alone);
             md5.map(|md5| Hashes { md5, others })

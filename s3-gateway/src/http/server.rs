@@ -53,7 +53,7 @@ const LAST_REQUEST: Duration = Duration::from_millis(300);
 /// The listener is broken.
 #[boxed(?Send)]
 pub async fn serve_s3(gateway: Rc<Gateway>, listener: Listener) -> Result<(), NetError> {
-    let room = gateway.room.clone();
+    let limiter = gateway.limiter.clone();
     loop {
         let stream = tokio::select! {
             biased;
@@ -62,13 +62,13 @@ pub async fn serve_s3(gateway: Rc<Gateway>, listener: Listener) -> Result<(), Ne
         };
         stream.allow_pauses();
         let now = gateway.platform.clock().now();
-        let Some(seat) = room.enter(now) else {
+        let Some(permit) = limiter.enter(now) else {
             tracing::debug!(peer = stream.peer_addr(), "a client was turned away: all connections are busy");
             continue;
         };
-        let watch = Rc::new(Watch::new(now, seat));
-        gateway.metrics.connections.set(room.taken() as u64);
-        let (task_gateway, task_room) = (gateway.clone(), room.clone());
+        let watch = Rc::new(Watch::new(now, permit));
+        gateway.metrics.connections.set(limiter.taken() as u64);
+        let (task_gateway, task_room) = (gateway.clone(), limiter.clone());
         let working = gateway.stop.work();
         let task = async move {
             serve_connection(&task_gateway, stream, watch).await;
@@ -128,7 +128,7 @@ async fn serve_connection(gateway: &Rc<Gateway>, stream: Stream, watch: Rc<Watch
                     break;
                 }
             },
-            () = watch.seat.evicted() => return,
+            () = watch.permit.evicted() => return,
             () = &mut stopping, if !is_told => {
                 is_told = true;
                 Pin::new(&mut connection).graceful_shutdown();

@@ -19,8 +19,8 @@ use std::time::Duration;
 use http::Request;
 use hyper::body::Incoming;
 use platform::clock::Instant;
+use platform::connection_limiter::Permit;
 use platform::net::Stream;
-use platform::room::Seat;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use types::ids::RequestId;
 
@@ -44,18 +44,18 @@ pub struct Watch {
     /// For so long that others may have its place.
     is_paused: Cell<bool>,
     /// Its place among the connections.
-    pub seat: Seat,
+    pub permit: Permit,
 }
 
 impl Watch {
     /// A connection that was just accepted: its first head is due.
-    pub fn new(now: Instant, seat: Seat) -> Watch {
+    pub fn new(now: Instant, permit: Permit) -> Watch {
         Watch {
             phase: Cell::new(Phase::Head),
             since: Cell::new(now),
             stalled: Cell::new(None),
             is_paused: Cell::new(false),
-            seat,
+            permit,
         }
     }
 
@@ -75,7 +75,7 @@ impl Watch {
         match (self.phase.get(), self.stalled.get()) {
             (Phase::InFlight, Some(since)) => {
                 self.is_paused.set(true);
-                self.seat.pauses(since);
+                self.permit.pauses(since);
                 false
             }
             _ => true,
@@ -86,9 +86,9 @@ impl Watch {
         self.phase.set(phase);
         self.since.set(now);
         if phase == Phase::InFlight {
-            self.seat.works();
+            self.permit.works();
         } else {
-            self.seat.waits(now);
+            self.permit.waits(now);
         }
     }
 }
@@ -112,7 +112,7 @@ impl WatchedStream {
             (Poll::Ready(_), Some(_)) => {
                 self.watch.stalled.set(None);
                 if self.watch.is_paused.replace(false) && self.watch.phase.get() == Phase::InFlight {
-                    self.watch.seat.works();
+                    self.watch.permit.works();
                 }
             }
             _ => {}

@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use proto::members::DrainDisks;
 use proto::meta::Body;
-use proto::rows::disk_state;
+use proto::rows::DiskState;
 use types::ids::Partition;
 
 use super::Faults;
@@ -20,10 +20,10 @@ impl Faults {
         let index = self.below(CHUNKS);
         let Some(Some(store)) = self.cluster.stores().get(index).cloned() else { return };
         let disks = inspect::disks(&leader);
-        if disks.values().any(|row| row.draining && row.state == disk_state::IN) {
+        if disks.values().any(|row| row.draining && row.state() == DiskState::In) {
             return;
         }
-        let own = disks.iter().find(|(_, row)| row.store == store.id().0 && row.state == disk_state::IN);
+        let own = disks.iter().find(|(_, row)| row.store == store.id().0 && row.state() == DiskState::In);
         let Some((disk, _)) = own else { return };
         self.cluster.fault("disk is drained", &format!("disk {disk} of {} is drained", Node::Chunk(index).name()));
         self.set_draining(*disk, true);

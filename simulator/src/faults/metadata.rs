@@ -10,12 +10,12 @@ use futures_util::future::{Either, select};
 use metaserver::server::MetaServer;
 use platform::fault::DiskFault;
 use platform::sim::DiskImage;
-use proto::ballot::Ballot;
 use proto::query::{Ask, AskAll};
+use proto::vote_state::VoteState;
 
 use super::Faults;
 use crate::cluster::Node;
-use crate::nodes::meta::{BALLOT, DIR};
+use crate::nodes::meta::{DIR, VOTE_STATE};
 use crate::shape::METAS;
 
 /// What happens to a directory while its replica is down.
@@ -28,11 +28,11 @@ pub enum Damage {
     /// The log is an older copy.
     OldLog,
     /// The ballot is an older copy.
-    OldBallot,
+    OldVoteState,
     /// The ballot is gone.
-    NoBallot,
+    NoVoteState,
     /// A bit flips in the ballot.
-    RottenBallot,
+    RottenVoteState,
     /// Everything is gone.
     Emptied,
     /// Everything but the applied state is gone.
@@ -48,9 +48,9 @@ pub const DAMAGES: &[Damage] = &[
     Damage::RotInLog,
     Damage::RotAtEnd,
     Damage::OldLog,
-    Damage::OldBallot,
-    Damage::NoBallot,
-    Damage::RottenBallot,
+    Damage::OldVoteState,
+    Damage::NoVoteState,
+    Damage::RottenVoteState,
     Damage::Emptied,
     Damage::OnlyState,
     Damage::NoState,
@@ -136,8 +136,10 @@ impl Faults {
     fn look_at_copies(&self) {
         for index in 0..METAS {
             let image = self.simulation().disk_image(&Node::Meta(index).name(), DIR);
-            let Some(ballot) = image.file(BALLOT).and_then(|bytes| Ballot::decode(&bytes).ok()) else { continue };
-            let said = (ballot.raft_id, ballot.sequence);
+            let Some(vote_state) = image.file(VOTE_STATE).and_then(|bytes| VoteState::decode(&bytes).ok()) else {
+                continue;
+            };
+            let said = (vote_state.raft_id, vote_state.sequence);
             let mut copies = self.copies.borrow_mut();
             match &mut copies[index] {
                 Some(copied) if copied.said.0 == said.0 && !self.cluster.draw.chance(0.03) => {
@@ -191,18 +193,18 @@ impl Faults {
                 simulation.restore_files(&name, DIR, &copied.image, |file| file.starts_with("log-"));
                 true
             }
-            Damage::OldBallot => {
+            Damage::OldVoteState => {
                 let Some(copied) = &copies[index] else { return false };
-                simulation.restore_files(&name, DIR, &copied.image, |file| file == BALLOT);
+                simulation.restore_files(&name, DIR, &copied.image, |file| file == VOTE_STATE);
                 true
             }
-            Damage::NoBallot => {
-                simulation.restore_files(&name, DIR, &DiskImage::default(), |file| file == BALLOT);
+            Damage::NoVoteState => {
+                simulation.restore_files(&name, DIR, &DiskImage::default(), |file| file == VOTE_STATE);
                 true
             }
-            Damage::RottenBallot => {
+            Damage::RottenVoteState => {
                 let (offset, bit) = (self.cluster.draw.below(72), self.cluster.draw.below(8) as u8);
-                simulation.disk_fault(&name, DIR, DiskFault::RotBit { file: BALLOT.into(), offset, bit });
+                simulation.disk_fault(&name, DIR, DiskFault::RotBit { file: VOTE_STATE.into(), offset, bit });
                 true
             }
             Damage::Emptied => {
@@ -264,7 +266,7 @@ impl Faults {
             meta.as_ref().is_some_and(|meta| meta.replica().stopped().is_none() && meta.replica().voters() == voters)
         };
         metas.iter().all(agreed)
-            && !replica.is_in_doubt()
+            && !replica.is_recovering()
             && voters.len() == METAS
             && voters.contains(&replica.raft_id())
             && replica.applied() >= leader.replica().applied()

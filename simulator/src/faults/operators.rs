@@ -6,7 +6,7 @@ use client::meta::MetaError;
 use proto::level;
 use proto::members::{RaiseLevel, SetRedundancy};
 use proto::meta::Body;
-use proto::rows::{RedundancyRow, disk_state};
+use proto::rows::{DiskState, RedundancyRow};
 use proto::service::code;
 use types::ids::Partition;
 use types::redundancy::Redundancy;
@@ -89,7 +89,7 @@ impl Faults {
         let is_in_use = |node: &Node| match *node {
             Node::Meta(index) => metas[index].as_ref().is_some_and(|meta| voters.contains(&meta.replica().raft_id())),
             Node::Chunk(index) => stores[index].as_ref().is_some_and(|store| {
-                disks.values().any(|row| row.store == store.id().0 && row.state == disk_state::IN)
+                disks.values().any(|row| row.store == store.id().0 && row.state() == DiskState::In)
             }),
             Node::Client(_) => false,
         };

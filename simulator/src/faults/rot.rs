@@ -4,7 +4,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use platform::fault::DiskFault;
-use proto::rows::{ShardRow, chunk_state};
+use proto::rows::{ChunkState, ShardRow};
 use types::ids::{ChunkId, Partition, PlacementId};
 
 use super::{CALM, Faults};
@@ -124,7 +124,7 @@ impl Faults {
         let mut found = Vec::new();
         for (chunk, row) in inspect::chunks(&leader) {
             let here = |shard: &&ShardRow| disks.get(&shard.disk).is_some_and(|disk| disk.store == store.id().0);
-            if row.state == chunk_state::OPEN
+            if row.state() == ChunkState::Open
                 && let Some(shard) = row.shards.iter().find(here)
             {
                 let records = store.records(PlacementId(shard.placement));

@@ -13,7 +13,7 @@ use metaserver::server::MetaServer;
 use metaserver::server::keyring::Keyring;
 use metaserver::store::StateStore;
 use platform::Platform;
-use platform::planted::Planted;
+use platform::injected::InjectedBugs;
 use proto::service::{class, code};
 use rpc::call::{Handler, Reply};
 use rpc::peers::Peers;
@@ -26,7 +26,7 @@ use crate::shape::METAS;
 /// The directory of a replica.
 pub const DIR: &str = "/meta";
 /// The file in it that says who the replica is.
-pub const BALLOT: &str = "ballot";
+pub const VOTE_STATE: &str = "ballot";
 
 fn raft_id(index: usize) -> u64 {
     index as u64 + 1
@@ -45,7 +45,7 @@ pub async fn run(cluster: Rc<Cluster>, platform: Platform, index: usize) {
         contacts: BTreeMap::new(),
         replaces: 0,
         founding: !cluster.has_started(index),
-        planted: Planted::default(),
+        injected: InjectedBugs::default(),
         state_damaged: None,
         store: StoreId(0x3e7a_0000 + raft_id(index)),
         level: cluster.level_of(node),
@@ -83,7 +83,7 @@ pub async fn run(cluster: Rc<Cluster>, platform: Platform, index: usize) {
         while !server.replica().let_go() {
             platform.clock().sleep(Duration::from_secs(1)).await;
         }
-        platform.reached("replica that stopped is started again");
+        platform.cover("replica that stopped is started again");
     }
 }
 

@@ -16,7 +16,7 @@ use std::time::Duration;
 use metaserver::server::scale::Leader;
 use platform::clock::Instant;
 use proto::plans::{DiskReport, Heartbeat};
-use proto::rows::{ChunkRow, RedundancyRow, ShardRow, chunk_state};
+use proto::rows::{ChunkRow, ChunkState, RedundancyRow, ShardRow};
 use types::redundancy::Redundancy;
 
 use self::map::Map;
@@ -128,7 +128,7 @@ fn sealed(policy: Redundancy, disks: &[u64], first_placement: u64) -> ChunkRow {
         cell_size: 64 << 10,
         capacity: CHUNK_BYTES,
         epoch: 1,
-        state: chunk_state::SEALED,
+        state: ChunkState::Sealed.into(),
         sealed_len: CHUNK_BYTES / policy.needed() as u64,
         session: 1,
         released: true,

@@ -43,7 +43,7 @@ impl Worker {
     /// Attaches a volume and notes that it has it.
     pub async fn attach(&self, line: usize, name: &str, force: bool) -> Option<Volume> {
         let pace = self.cluster.shape.work.volumes.as_ref().map(|work| work.pace).unwrap_or_default();
-        let claim = Claim { owner: &self.name, force, since: None, tends: false, pace };
+        let claim = Claim { owner: &self.name, force, since: None, for_maintenance: false, pace };
         let start = self.now();
         let layers = &self.layers;
         match Volume::attach_as(&layers.meta, &layers.shards, &layers.reader, name, claim).await {

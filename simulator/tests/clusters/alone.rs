@@ -14,7 +14,7 @@ use metaserver::store::StateStore;
 use metaserver::store::memory::MemoryStore;
 use platform::Platform;
 use platform::fault::DiskFault;
-use platform::planted::Planted;
+use platform::injected::InjectedBugs;
 use platform::sim::{SimOptions, Simulation};
 use proto::level;
 use proto::meta::{Body, Command, RegisterSession};
@@ -33,7 +33,7 @@ async fn start(platform: Platform, shape: Shape) -> MetaServer {
         contacts: BTreeMap::new(),
         replaces: 0,
         founding: true,
-        planted: Planted::default(),
+        injected: InjectedBugs::default(),
         state_damaged: None,
         store: StoreId(1),
         level: level::CURRENT,

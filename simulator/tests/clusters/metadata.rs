@@ -11,7 +11,7 @@ use simulator::cluster::{Cluster, Node};
 use simulator::faults::metadata::PLACES;
 use simulator::history::Ask;
 use simulator::nodes::client::Layers;
-use simulator::nodes::meta::{BALLOT, DIR};
+use simulator::nodes::meta::{DIR, VOTE_STATE};
 use simulator::shape::{CHUNKS, METAS, Rates, Shape};
 use simulator::workload::{Actor, bucket_name};
 use simulator::{seed, settle};
@@ -92,7 +92,7 @@ impl Scene {
     }
 
     /// Everybody votes and holds the same.
-    async fn becomes_whole(&self) {
+    async fn target_whole(&self) {
         let clock = self.actor.platform.clock();
         settle::all_vote(&self.cluster, clock).await;
         settle::agree(&self.cluster, clock).await;
@@ -113,7 +113,7 @@ impl Scene {
     }
 
     fn reached(&self, what: &str) -> u64 {
-        self.cluster.simulation.reached().get(what).copied().unwrap_or(0)
+        self.cluster.simulation.coverage().get(what).copied().unwrap_or(0)
     }
 }
 
@@ -127,7 +127,7 @@ fn replica_whose_log_rotted_is_filled_by_the_others_and_votes_again() {
             scene.cluster.crash(Node::Meta(victim));
             scene.rot(victim, 1);
             scene.cluster.boot(Node::Meta(victim));
-            scene.becomes_whole().await;
+            scene.target_whole().await;
             let after = scene.cluster.metas()[victim].as_ref().map(|meta| meta.replica().raft_id());
             assert_ne!(before, after, "a life that forgot its votes must not go on");
             scene.put(12..14).await;
@@ -151,7 +151,7 @@ fn emptied_replica_does_not_vote_before_it_is_let_in() {
         scene.wait(20).await;
         assert_eq!(scene.leader(), None, "{two} alone is no majority, and an emptied replica has no say");
         scene.cluster.boot(Node::Meta(leader));
-        scene.becomes_whole().await;
+        scene.target_whole().await;
         scene.check(0..5).await;
     });
 }
@@ -164,12 +164,12 @@ fn replica_whose_state_or_ballot_is_damaged_is_filled_by_the_others() {
         scene.cluster.crash(Node::Meta(one));
         scene.cluster.state(one).rot();
         scene.cluster.boot(Node::Meta(one));
-        scene.becomes_whole().await;
+        scene.target_whole().await;
         scene.cluster.crash(Node::Meta(two));
-        let rot = DiskFault::RotBit { file: BALLOT.into(), offset: 10, bit: 0 };
+        let rot = DiskFault::RotBit { file: VOTE_STATE.into(), offset: 10, bit: 0 };
         scene.cluster.simulation.disk_fault(&Scene::name(two), DIR, rot);
         scene.cluster.boot(Node::Meta(two));
-        scene.becomes_whole().await;
+        scene.target_whole().await;
         scene.check(0..5).await;
         scene.wait(2).await;
         assert_eq!(scene.reached("joined replica votes"), 2);
@@ -192,9 +192,9 @@ fn voter_that_lost_acknowledged_entries_votes_only_after_it_has_heard_everybody(
         scene.cluster.boot(Node::Meta(late));
         scene.wait(20).await;
         assert_eq!(scene.leader(), None, "the two do not know of everything that was acknowledged");
-        assert!(scene.cluster.metas()[victim].as_ref().is_some_and(|meta| meta.replica().is_in_doubt()));
+        assert!(scene.cluster.metas()[victim].as_ref().is_some_and(|meta| meta.replica().is_recovering()));
         scene.cluster.boot(Node::Meta(leader));
-        scene.becomes_whole().await;
+        scene.target_whole().await;
         scene.check(0..6).await;
     });
 }
@@ -217,7 +217,7 @@ fn older_copy_of_the_log_is_told_by_the_ballot() {
         scene.wait(20).await;
         assert_eq!(scene.leader(), None, "an older log must not count as the whole one");
         scene.cluster.boot(Node::Meta(leader));
-        scene.becomes_whole().await;
+        scene.target_whole().await;
         scene.check(0..6).await;
     });
 }
@@ -236,7 +236,7 @@ fn leader_does_not_count_on_what_a_follower_has_lost_without_a_trace() {
         simulation.restore_files(&Scene::name(victim), DIR, &image, |_| true);
         scene.cluster.boot(Node::Meta(victim));
         scene.put(5..8).await;
-        scene.becomes_whole().await;
+        scene.target_whole().await;
         scene.check(0..8).await;
     });
 }
@@ -253,7 +253,7 @@ fn failed_flush_stops_the_replica_and_the_others_go_on() {
         scene.cluster.crash(Node::Meta(leader));
         scene.cluster.simulation.disk_fault(&Scene::name(leader), DIR, DiskFault::Healthy);
         scene.cluster.boot(Node::Meta(leader));
-        scene.becomes_whole().await;
+        scene.target_whole().await;
         scene.check(0..6).await;
     });
 }
@@ -271,7 +271,7 @@ fn replica_whose_state_differs_without_a_trace_gives_it_up_and_is_filled_by_the_
                 scene.wait(10).await;
             }
             assert_eq!(scene.cluster.metas()[victim].as_ref().and_then(|meta| meta.replica().stopped()), None);
-            scene.becomes_whole().await;
+            scene.target_whole().await;
         }
         scene.check(0..8).await;
         assert_eq!(scene.reached("replica with another state begins anew"), 2);
@@ -313,7 +313,7 @@ fn power_cut_anywhere_in_snapshot_and_trim_leaves_a_replica_that_goes_on() {
             scene.cluster.crash(Node::Meta(victim));
             scene.cluster.boot(Node::Meta(victim));
             writes.await;
-            scene.becomes_whole().await;
+            scene.target_whole().await;
             scene.check(0..80).await;
         });
     }
@@ -329,14 +329,14 @@ fn replica_in_doubt_hears_those_that_took_the_others_places() {
             scene.cluster.crash(Node::Meta(damaged));
             scene.rot(damaged, 1);
             scene.cluster.boot(Node::Meta(damaged));
-            scene.becomes_whole().await;
+            scene.target_whole().await;
             scene.put(3..6).await;
         }
         scene.cluster.crash(Node::Meta(victim));
         let no_files = DiskImage::default();
-        scene.cluster.simulation.restore_files(&Scene::name(victim), DIR, &no_files, |file| file == BALLOT);
+        scene.cluster.simulation.restore_files(&Scene::name(victim), DIR, &no_files, |file| file == VOTE_STATE);
         scene.cluster.boot(Node::Meta(victim));
-        scene.becomes_whole().await;
+        scene.target_whole().await;
         scene.check(0..6).await;
         assert!(scene.reached("replica in doubt has heard the others") > 0);
     });

@@ -1,6 +1,6 @@
 //! Seeds, each a cluster with a load and faults of its own: what must pass, and what must be found.
 
-use platform::planted::PlantedBug;
+use platform::injected::InjectedBug;
 use simulator::seed::{Options, Report, run};
 
 /// Seeds that once found a bug.
@@ -32,8 +32,8 @@ fn volumes_show_what_they_may_in_six_seeds() {
 }
 
 #[test]
-fn planted_bug_is_found_volume_trimmed_early() {
-    is_found(PlantedBug::VolumeTrimmedEarly, 20);
+fn injected_bug_is_found_volume_trimmed_early() {
+    is_found(InjectedBug::VolumeTrimmedEarly, 20);
 }
 
 #[test]
@@ -54,19 +54,19 @@ fn seeds_that_found_bugs_pass() {
 }
 
 /// Within `seeds_max` seeds the planted bug must be found; the same faults without it find nothing.
-fn is_found(bug: PlantedBug, seeds_max: u64) {
-    let found = (0..seeds_max).find(|seed| !run(*seed, &Options::planted(bug)).violations.is_empty());
+fn is_found(bug: InjectedBug, seeds_max: u64) {
+    let found = (0..seeds_max).find(|seed| !run(*seed, &Options::injected(bug)).violations.is_empty());
     let Some(seed) = found else { panic!("{bug:?} was not found within {seeds_max} seeds") };
-    let honest = Options { planted: Vec::new(), ..Options::planted(bug) };
+    let honest = Options { injected: Vec::new(), ..Options::injected(bug) };
     passes(seed, &honest);
 }
 
 #[test]
-fn planted_bug_is_found_ack_before_flush() {
-    is_found(PlantedBug::AckBeforeFlush, 10);
+fn injected_bug_is_found_ack_before_flush() {
+    is_found(InjectedBug::AckBeforeFlush, 10);
 }
 
 #[test]
-fn planted_bug_is_found_seal_without_fence() {
-    is_found(PlantedBug::SealWithoutFence, 20);
+fn injected_bug_is_found_seal_without_fence() {
+    is_found(InjectedBug::SealWithoutFence, 20);
 }

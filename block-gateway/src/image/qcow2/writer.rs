@@ -43,7 +43,7 @@ impl Shape {
 const SECTOR: u64 = 512;
 
 /// A cluster of which not all was told yet.
-struct Filling {
+struct ChunkPolicy {
     /// Counted from the disk's first.
     cluster: u64,
     /// None: nothing but zeroes so far.
@@ -69,7 +69,7 @@ pub struct Writer {
     told: u64,
     /// Where the file's next cluster goes.
     end: u64,
-    filling: Option<Filling>,
+    filling: Option<ChunkPolicy>,
     table: Option<Table>,
     l1: Vec<u64>,
     /// A whole table of zero clusters: long trimmed ranges share its bytes.
@@ -187,11 +187,11 @@ impl Writer {
     }
 
     /// The cluster being filled, which becomes `cluster`.
-    fn filling(&mut self, cluster: u64) -> &mut Filling {
+    fn filling(&mut self, cluster: u64) -> &mut ChunkPolicy {
         if self.filling.as_ref().is_some_and(|filling| filling.cluster != cluster) {
             self.flush();
         }
-        self.filling.get_or_insert(Filling { cluster, bytes: None })
+        self.filling.get_or_insert(ChunkPolicy { cluster, bytes: None })
     }
 
     fn fill(&mut self, start: u64, part: &[u8]) {
@@ -205,8 +205,8 @@ impl Writer {
     /// Stores the cluster being filled.
     fn flush(&mut self) {
         match self.filling.take() {
-            Some(Filling { cluster, bytes: Some(bytes) }) => self.store(cluster, bytes.freeze()),
-            Some(Filling { cluster, bytes: None }) => self.clear(cluster, 1),
+            Some(ChunkPolicy { cluster, bytes: Some(bytes) }) => self.store(cluster, bytes.freeze()),
+            Some(ChunkPolicy { cluster, bytes: None }) => self.clear(cluster, 1),
             None => {}
         }
     }

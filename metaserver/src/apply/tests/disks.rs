@@ -5,7 +5,7 @@ use proto::members::{DrainDisks, RemoveDisk};
 use proto::meta::{
     Body, Conditions, DeleteObject, FinishMove, GrantChunks, PlannedChunk, SealChunk, StartMove, refusal,
 };
-use proto::rows::{DiskRow, ShardRow, disk_state};
+use proto::rows::{DiskRow, DiskState, ShardRow};
 use types::ids::DiskId;
 
 use super::{Txn, World, keys};
@@ -30,7 +30,7 @@ impl World {
         let row = self.row(chunk).expect("chunk");
         let index = row.shards.iter().find(|shard| shard.disk == from).expect("shard").index;
         let shards = vec![ShardRow { index, disk, ..ShardRow::default() }];
-        let started = self.bare(Body::StartMove(StartMove { chunk, shards, becomes: None }));
+        let started = self.bare(Body::StartMove(StartMove { chunk, shards, target_redundancy: None }));
         if started.refusal != refusal::NONE {
             return started.refusal;
         }
@@ -49,7 +49,7 @@ fn disk_is_removed_only_when_no_shard_there_is_needed() {
     assert_eq!(world.move_shard(chunk, 1, 3), refusal::NONE);
     assert_eq!(world.remove(1, false), refusal::NONE);
     let row = world.disk(1);
-    assert!(row.removed && !row.draining && row.state == disk_state::LOST);
+    assert!(row.removed && !row.draining && row.state() == DiskState::Lost);
     assert_eq!(world.deletes(), 0, "nothing there needs deleting any more");
     assert_eq!(world.row(chunk).expect("chunk").shards.len(), 2);
     assert!(!world.is_listed_as_missing(chunk));
@@ -66,7 +66,7 @@ fn open_chunk_and_pending_move_keep_a_disk_and_what_holds_no_bytes_does_not() {
     assert_eq!(world.move_shard(sealed, 1, 3), refusal::NONE);
     world.drain(&[1], false);
     let back = vec![ShardRow { index: 0, disk: 1, ..ShardRow::default() }];
-    let started = world.bare(Body::StartMove(StartMove { chunk: sealed, shards: back, becomes: None }));
+    let started = world.bare(Body::StartMove(StartMove { chunk: sealed, shards: back, target_redundancy: None }));
     assert_eq!(started.refusal, refusal::NONE);
     assert_eq!(world.remove(1, false), refusal::DISK, "a shard is on its way there");
     world.bare(Body::FinishMove(FinishMove { chunk: sealed, id: started.number, commit: false }));
@@ -99,7 +99,7 @@ fn drained_disk_takes_no_shards_until_it_is_taken_back() {
         cell_size: 4096,
         capacity: 1 << 20,
         chunks: vec![PlannedChunk { disks: vec![1, 3] }],
-        becomes: None,
+        target_redundancy: None,
     };
     let granted = world.command(1, Body::GrantChunks(grant));
     assert_eq!(granted.refusal, refusal::DISK, "the leader had chosen it before");
@@ -128,16 +128,16 @@ fn process_that_starts_again_does_not_take_its_disk_back() {
 
 #[test]
 fn another_store_at_a_path_does_not_make_the_old_one_lost() {
-    for (level, state) in [(level::KEEPS_REPLACED - 1, disk_state::LOST), (level::KEEPS_REPLACED, disk_state::IN)] {
+    for (level, state) in [(level::KEEPS_REPLACED - 1, DiskState::Lost), (level::KEEPS_REPLACED, DiskState::In)] {
         let mut world = World::of_level(level);
         let chunk = world.sealed_chunk();
         let other = DiskRow { store: 99, node: "n1".into(), path: "/d".into(), ..DiskRow::default() };
         assert_eq!(world.bare(Body::RegisterDisk(other)).number, 4);
         assert_eq!(world.disk(1).state, state);
         let holds = world.row(chunk).expect("chunk").shards.iter().any(|shard| shard.disk == 1);
-        assert_eq!(holds, state == disk_state::IN);
+        assert_eq!(holds, state == DiskState::In);
         let again = DiskRow { store: 1, node: "n1".into(), path: "/d".into(), ..DiskRow::default() };
-        assert_eq!(world.bare(Body::RegisterDisk(again)).refusal == refusal::NONE, state == disk_state::IN);
+        assert_eq!(world.bare(Body::RegisterDisk(again)).refusal == refusal::NONE, state == DiskState::In);
     }
 }
 

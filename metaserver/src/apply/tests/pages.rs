@@ -52,7 +52,7 @@ fn chunks_drop_a_lost_disk_by_pages_and_nothing_is_moved_there_meanwhile() {
     };
     let shards = vec![ShardRow { index: 1, disk: 3, ..ShardRow::default() }];
     let chunk = chunks[6];
-    let moving = world.bare(Body::StartMove(StartMove { chunk, shards, becomes: None })).number;
+    let moving = world.bare(Body::StartMove(StartMove { chunk, shards, target_redundancy: None })).number;
     world.bare(Body::LoseDisk(LoseDisk { disk: 3 }));
     let finish = |commit| world.bare(Body::FinishMove(FinishMove { chunk, id: moving, commit })).refusal;
     assert_eq!(finish(true), refusal::CHUNK, "what it was copied from would go");

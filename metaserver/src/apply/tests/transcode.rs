@@ -14,7 +14,7 @@ impl World {
             cell_size: 4096,
             capacity: 1 << 20,
             chunks: vec![PlannedChunk { disks: vec![1, 2] }],
-            becomes: Some(RedundancyRow::from(STRIPES)),
+            target_redundancy: Some(RedundancyRow::from(STRIPES)),
         };
         let chunk = self.command(1, Body::GrantChunks(grant)).chunks[0].chunk;
         let object = Body::PutObject(put(bucket, "key", extents(chunk, 5000, 5000)));
@@ -27,7 +27,7 @@ impl World {
     fn start_transcode(&mut self, chunk: u64, indexes: &[u32]) -> Outcome {
         let target = |index: &u32| ShardRow { index: *index, disk: u64::from(*index) + 1, ..ShardRow::default() };
         let shards = indexes.iter().map(target).collect();
-        self.bare(Body::StartMove(StartMove { chunk, shards, becomes: Some(RedundancyRow::from(STRIPES)) }))
+        self.bare(Body::StartMove(StartMove { chunk, shards, target_redundancy: Some(RedundancyRow::from(STRIPES)) }))
     }
 
     fn release(&mut self, chunk: u64) {
@@ -53,7 +53,7 @@ fn transcode_exchanges_layout_and_shards_at_once_and_extents_stay() {
     world.bare(Body::FinishMove(FinishMove { chunk, id: started.number, commit: true }));
     let after = world.row(chunk).expect("chunk");
     assert_eq!((after.redundancy.policy(), after.sealed_len), (Some(STRIPES), 8192));
-    assert_eq!((after.shards, after.becomes, after.pending_move), (pending.shards, None, None));
+    assert_eq!((after.shards, after.target_redundancy, after.pending_move), (pending.shards, None, None));
     assert_eq!((after.live_bytes, world.deletes()), (5000, 2), "both copies are deleted");
     assert!(!world.is_listed_as_missing(chunk));
     // The object's extent is given back from the stripes as from the copies.
@@ -72,7 +72,7 @@ fn transcode_that_is_given_up_leaves_the_copies() {
     assert_eq!(world.bare(Body::FinishMove(abort)).refusal, refusal::NONE);
     let row = world.row(chunk).expect("chunk");
     assert_eq!((row.redundancy.policy(), row.sealed_len), (Some(Redundancy::Copies(2)), 10_000));
-    assert_eq!((row.shards.len(), row.becomes.is_some(), world.deletes()), (2, true, 3));
+    assert_eq!((row.shards.len(), row.target_redundancy.is_some(), world.deletes()), (2, true, 3));
     // A disk that is lost under it ends it too.
     world.start_transcode(chunk, &[0, 1, 2]);
     world.lose(3);

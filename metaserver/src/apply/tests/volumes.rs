@@ -106,7 +106,8 @@ fn tender_has_only_what_was_given_up_and_loses_it_to_whoever_wants_it() {
     let mut world = World::new();
     let volume = world.volume("v");
     let tend = |world: &mut World| {
-        let body = AttachVolume { name: "v".into(), owner: "t".into(), tends: true, ..AttachVolume::default() };
+        let body =
+            AttachVolume { name: "v".into(), owner: "t".into(), for_maintenance: true, ..AttachVolume::default() };
         world.command(1, Body::AttachVolume(body))
     };
     world.attach("v", false);
@@ -125,11 +126,11 @@ fn tender_has_only_what_was_given_up_and_loses_it_to_whoever_wants_it() {
     assert!(world.row(ahead).is_none(), "it was never used");
 
     let tended = tend(&mut world).volume.expect("volume");
-    assert!(tended.is_tended && tended.owner == "o", "people ask who served it");
+    assert!(tended.is_maintained && tended.owner == "o", "people ask who served it");
     let tender = world.stranger(9);
     assert_eq!(tend(&mut world).refusal, refusal::VOLUME_BUSY, "one at a time");
     let taken = world.attach("v", false).volume.expect("without force");
-    assert!(!taken.is_tended && taken.epoch == tended.epoch + 1);
+    assert!(!taken.is_maintained && taken.epoch == tended.epoch + 1);
     let client = (world.session, world.sequence);
     (world.session, world.sequence) = tender;
     assert_eq!(world.checkpoint(&volume, tended.epoch, 1, 1, &[]), refusal::VOLUME_FENCED);
@@ -141,12 +142,12 @@ fn tender_has_only_what_was_given_up_and_loses_it_to_whoever_wants_it() {
     tend(&mut world);
     let to = Body::RenameVolume(RenameVolume { name: "v".into(), to: "w".into() });
     let renamed = world.command(1, to).volume.expect("renamed");
-    assert!(!renamed.is_tended && renamed.session == 0);
-    let body = AttachVolume { name: "w".into(), tends: true, ..AttachVolume::default() };
+    assert!(!renamed.is_maintained && renamed.session == 0);
+    let body = AttachVolume { name: "w".into(), for_maintenance: true, ..AttachVolume::default() };
     assert_eq!(world.command(1, Body::AttachVolume(body)).refusal, refusal::NONE);
     let trash = TrashVolume { name: "w".into(), keep_ms: 1000 };
     let row = world.command(1, Body::TrashVolume(trash)).trashed_volume.expect("in the trash");
-    assert!(row.volume.session == 0 && !row.volume.is_tended);
+    assert!(row.volume.session == 0 && !row.volume.is_maintained);
 }
 
 #[test]
@@ -391,7 +392,7 @@ fn snapshots_without_an_owner_and_wishes_to_one() {
     assert_eq!(journal.world.attach("u", false).refusal, refusal::NONE);
     let mut again = |only_epoch, only_volume| {
         let (name, owner) = ("u".into(), "o".into());
-        let again = AttachVolume { name, owner, take_over: true, only_epoch, only_volume, tends: false };
+        let again = AttachVolume { name, owner, take_over: true, only_epoch, only_volume, for_maintenance: false };
         journal.world.command(1, Body::AttachVolume(again))
     };
     let had = again(0, 0).volume.expect("attached");

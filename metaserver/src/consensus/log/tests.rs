@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use super::{AHEAD, AHEAD_UNFINISHED, LogConfig, LogEntry, LogError, LogWriter, StoreId, Tail, Vote, keep_ahead};
 use platform::fault::DiskFault;
-use platform::planted::Planted;
+use platform::injected::InjectedBugs;
 use platform::sim::{SimOptions, Simulation};
 
 fn entry(index: u64) -> LogEntry {
@@ -15,7 +15,7 @@ fn entry(index: u64) -> LogEntry {
 }
 
 pub(super) fn config(segment_size: u64) -> LogConfig {
-    LogConfig { store: StoreId(1), first_segment: 0, segment_size, planted: Planted::default() }
+    LogConfig { store: StoreId(1), first_segment: 0, segment_size, injected: InjectedBugs::default() }
 }
 
 pub(super) fn story<F: Future<Output = ()> + 'static>(make: impl FnOnce(Rc<Simulation>) -> F) {

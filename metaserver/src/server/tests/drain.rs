@@ -139,8 +139,14 @@ fn executor_is_given_what_is_built_beside_it() {
         let redundancy = world.row().redundancy;
         for sequence in 4..24 {
             let chunks = vec![PlannedChunk { disks: vec![1, 2] }];
-            let grant =
-                GrantChunks { session: 1, redundancy, cell_size: 4096, capacity: 1 << 20, chunks, becomes: None };
+            let grant = GrantChunks {
+                session: 1,
+                redundancy,
+                cell_size: 4096,
+                capacity: 1 << 20,
+                chunks,
+                target_redundancy: None,
+            };
             let chunk = world.command(sequence, Body::GrantChunks(grant)).await.chunks[0].clone();
             for shard in &chunk.row.shards {
                 world.hold(shard.disk, shard.placement, chunk.chunk, 100);
@@ -206,7 +212,8 @@ fn drained_disk_is_not_told_as_it_was_before() {
         assert_eq!(shards_on(3), 0);
         let redundancy = world.row().redundancy;
         let chunks = vec![PlannedChunk { disks: vec![1, 3] }];
-        let grant = GrantChunks { session: 1, redundancy, cell_size: 4096, capacity: 1 << 20, chunks, becomes: None };
+        let grant =
+            GrantChunks { session: 1, redundancy, cell_size: 4096, capacity: 1 << 20, chunks, target_redundancy: None };
         assert_eq!(world.asked(4, Body::GrantChunks(grant)).await, Ok(refusal::NONE));
         let drain = Body::DrainDisks(DrainDisks { disks: vec![3], draining: true });
         assert_eq!(world.asked(5, drain).await, Ok(refusal::NONE));
@@ -221,8 +228,14 @@ fn seal_that_leaves_nothing_to_spare_waits_for_the_other_shards_a_while() {
         let mut open = Vec::new();
         for sequence in [4, 5] {
             let chunks = vec![PlannedChunk { disks: vec![1, 2] }];
-            let grant =
-                GrantChunks { session: 1, redundancy, cell_size: 4096, capacity: 1 << 20, chunks, becomes: None };
+            let grant = GrantChunks {
+                session: 1,
+                redundancy,
+                cell_size: 4096,
+                capacity: 1 << 20,
+                chunks,
+                target_redundancy: None,
+            };
             open.push(world.command(sequence, Body::GrantChunks(grant)).await.chunks[0].chunk);
         }
         let shards = |entry: proto::meta::ChunkEntry| entry.row.shards.len();

@@ -148,8 +148,8 @@ fn log_of_a_release_that_named_no_snapshot_does_so_at_once() {
     let simulation = Rc::new(Simulation::new(6, SimOptions::default()));
     let world = Rc::clone(&simulation);
     let story = async move {
-        let ReplicaConfig { store, segment_size, planted, .. } = founder(1, "m1");
-        let config = || LogConfig { store, first_segment: 0, segment_size, planted };
+        let ReplicaConfig { store, segment_size, injected, .. } = founder(1, "m1");
+        let config = || LogConfig { store, first_segment: 0, segment_size, injected };
         let disk = || world.node("m1").open_disk(Path::new("/m")).expect("disk");
         let (mut log, _) = LogWriter::open(disk(), config()).await.expect("log");
         log.append(Some(Vote { term: 1, vote: 2, commit: 1, snapshot: None }), None, &[]).await.expect("append");

@@ -7,25 +7,25 @@ macro_rules! mistakes {
         /// A deliberate mistake.
         #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Hash)]
         #[non_exhaustive]
-        pub enum PlantedBug {
+        pub enum InjectedBug {
             $($(#[doc = $doc])+ $variant,)+
         }
 
-        impl PlantedBug {
+        impl InjectedBug {
             /// All of them.
-            pub const ALL: &[PlantedBug] = &[$(PlantedBug::$variant,)+];
+            pub const ALL: &[InjectedBug] = &[$(InjectedBug::$variant,)+];
 
             /// Its name on the command line.
             pub fn name(self) -> &'static str {
                 match self {
-                    $(PlantedBug::$variant => $name,)+
+                    $(InjectedBug::$variant => $name,)+
                 }
             }
 
             /// What it does wrong.
             pub fn about(self) -> &'static str {
                 match self {
-                    $(PlantedBug::$variant => concat!($($doc),+).trim_ascii(),)+
+                    $(InjectedBug::$variant => concat!($($doc),+).trim_ascii(),)+
                 }
             }
         }
@@ -110,31 +110,31 @@ mistakes! {
 
 /// The mistakes that are switched on.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Planted(u64);
+pub struct InjectedBugs(u64);
 
-impl Planted {
+impl InjectedBugs {
     /// Those of a list.
-    pub fn of(bugs: &[PlantedBug]) -> Planted {
-        Planted(bugs.iter().fold(0, |bits, bug| bits | 1 << *bug as u64))
+    pub fn of(bugs: &[InjectedBug]) -> InjectedBugs {
+        InjectedBugs(bugs.iter().fold(0, |bits, bug| bits | 1 << *bug as u64))
     }
 
     /// Whether the mistake is to be made.
-    pub fn has(self, bug: PlantedBug) -> bool {
+    pub fn has(self, bug: InjectedBug) -> bool {
         self.0 >> bug as u64 & 1 == 1
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Planted, PlantedBug};
+    use super::{InjectedBug, InjectedBugs};
 
     #[test]
     fn every_mistake_has_a_switch_and_a_name_of_its_own() {
-        for bug in PlantedBug::ALL {
-            let switched = Planted::of(&[*bug]);
-            assert!(PlantedBug::ALL.iter().all(|other| switched.has(*other) == (other == bug)), "{bug:?}");
-            assert_eq!(PlantedBug::ALL.iter().filter(|other| other.name() == bug.name()).count(), 1);
-            assert!(!Planted::default().has(*bug));
+        for bug in InjectedBug::ALL {
+            let switched = InjectedBugs::of(&[*bug]);
+            assert!(InjectedBug::ALL.iter().all(|other| switched.has(*other) == (other == bug)), "{bug:?}");
+            assert_eq!(InjectedBug::ALL.iter().filter(|other| other.name() == bug.name()).count(), 1);
+            assert!(!InjectedBugs::default().has(*bug));
         }
     }
 }

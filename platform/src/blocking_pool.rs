@@ -15,7 +15,7 @@ pub(crate) const THREADS: usize = 2;
 
 /// A handle on the lane; clones share its threads.
 #[derive(Clone)]
-pub struct Lane {
+pub struct BlockingPool {
     kind: Kind,
 }
 
@@ -48,15 +48,15 @@ struct State {
     closed: bool,
 }
 
-impl Lane {
-    pub(crate) fn real(threads_max: usize) -> Lane {
+impl BlockingPool {
+    pub(crate) fn real(threads_max: usize) -> BlockingPool {
         let state = State { jobs: VecDeque::new(), threads: 0, idle: 0, closed: false };
         let queue = Arc::new(Queue { state: Mutex::new(state), changed: Condvar::new() });
-        Lane { kind: Kind::Real(Rc::new(Owner { queue, threads_max })) }
+        BlockingPool { kind: Kind::Real(Rc::new(Owner { queue, threads_max })) }
     }
 
-    pub(crate) fn simulated(process: Rc<Process>) -> Lane {
-        Lane { kind: Kind::Simulated(process) }
+    pub(crate) fn simulated(process: Rc<Process>) -> BlockingPool {
+        BlockingPool { kind: Kind::Simulated(process) }
     }
 
     /// Runs `job` on a thread of the lane and gives back what it returns. A panic in it aborts the process.
@@ -158,8 +158,8 @@ mod tests {
         let sum = crate::run(|platform| async move {
             let mut handles = Vec::new();
             for number in 0..100u64 {
-                let lane = platform.lane().clone();
-                handles.push(platform.tasks().spawn(async move { lane.run(move || number * 2).await }));
+                let blocking_pool = platform.blocking_pool().clone();
+                handles.push(platform.tasks().spawn(async move { blocking_pool.run(move || number * 2).await }));
             }
             let mut sum = 0;
             for handle in handles {

@@ -37,7 +37,7 @@ pub enum Phase {
 
 /// What the replica may have forgotten.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum Doubt {
+pub enum Recovery {
     /// Nothing.
     None,
     /// What a disk that keeps its word never acknowledged.
@@ -48,11 +48,11 @@ pub enum Doubt {
 
 /// The file's content.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Ballot {
+pub struct VoteState {
     /// Whether it belongs to the group.
     pub phase: Phase,
     /// What it may have forgotten.
-    pub doubt: Doubt,
+    pub recovery: Recovery,
     /// Its Raft id in this life.
     pub raft_id: u64,
     /// The name that its log records carry.
@@ -69,7 +69,7 @@ pub struct Ballot {
     pub sequence: u64,
 }
 
-impl Ballot {
+impl VoteState {
     /// The file's bytes.
     pub fn encode(&self) -> Vec<u8> {
         let mut out = vec![0; LEN];
@@ -79,10 +79,10 @@ impl Ballot {
             Phase::Member => 1,
             Phase::Joining => 2,
         };
-        out[6] = match self.doubt {
-            Doubt::None => 0,
-            Doubt::Torn => 1,
-            Doubt::Forgot => 2,
+        out[6] = match self.recovery {
+            Recovery::None => 0,
+            Recovery::Torn => 1,
+            Recovery::Forgot => 2,
         };
         let fields =
             [self.raft_id, self.store.0, self.first_segment, self.replaces, self.term, self.vote, self.sequence];
@@ -98,7 +98,7 @@ impl Ballot {
     ///
     /// # Errors
     /// `CodecError` for damaged or foreign bytes: the replica no longer knows who it is.
-    pub fn decode(bytes: &[u8]) -> Result<Ballot, CodecError> {
+    pub fn decode(bytes: &[u8]) -> Result<VoteState, CodecError> {
         if bytes.len() != LEN {
             return Err(CodecError::Short { what: WHAT, have: bytes.len(), need: LEN });
         }
@@ -112,16 +112,16 @@ impl Ballot {
             return Err(CodecError::Version { what: WHAT, version: u64::from(bytes[4]) });
         }
         let out_of_bounds = |field, at: usize| CodecError::Bounds { what: WHAT, field, value: u64::from(bytes[at]) };
-        Ok(Ballot {
+        Ok(VoteState {
             phase: match bytes[5] {
                 1 => Phase::Member,
                 2 => Phase::Joining,
                 _ => return Err(out_of_bounds("phase", 5)),
             },
-            doubt: match bytes[6] {
-                0 => Doubt::None,
-                1 => Doubt::Torn,
-                2 => Doubt::Forgot,
+            recovery: match bytes[6] {
+                0 => Recovery::None,
+                1 => Recovery::Torn,
+                2 => Recovery::Forgot,
                 _ => return Err(out_of_bounds("doubt", 6)),
             },
             raft_id: u64_at(bytes, 8),
@@ -137,13 +137,13 @@ impl Ballot {
 
 #[cfg(test)]
 mod tests {
-    use super::{Ballot, Doubt, Phase, StoreId};
+    use super::{Phase, Recovery, StoreId, VoteState};
 
     #[test]
     fn round_trip_is_pinned_and_every_flipped_bit_is_seen() {
-        let ballot = Ballot {
+        let vote_state = VoteState {
             phase: Phase::Joining,
-            doubt: Doubt::Forgot,
+            recovery: Recovery::Forgot,
             raft_id: 1,
             store: StoreId(2),
             first_segment: 3,
@@ -152,14 +152,14 @@ mod tests {
             vote: 6,
             sequence: 7,
         };
-        let bytes = ballot.encode();
+        let bytes = vote_state.encode();
         assert_eq!(&bytes[..16], b"BXB1\x01\x02\x02\0\x01\0\0\0\0\0\0\0");
         assert_eq!(bytes[56], 7);
-        assert_eq!(Ballot::decode(&bytes), Ok(ballot));
+        assert_eq!(VoteState::decode(&bytes), Ok(vote_state));
         for bit in 0..bytes.len() * 8 {
             let mut bad = bytes.clone();
             bad[bit / 8] ^= 1 << (bit % 8);
-            assert!(Ballot::decode(&bad).is_err(), "bit {bit}");
+            assert!(VoteState::decode(&bad).is_err(), "bit {bit}");
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Places in the code that a run has reached, counted; and traps that stop a process in one of them.
 //!
-//! The code says `platform.reached("...")` where something rare and interesting has just happened. A
+//! The code says `platform.cover("...")` where something rare and interesting has just happened. A
 //! real machine forgets it at once. In a simulation it is counted, so that a run can tell which
 //! situations it never came into, and a test or a fault may wait for it there.
 
@@ -14,7 +14,7 @@ use std::task::{Context, Poll, Waker};
 use crate::sim::world::HostId;
 
 #[derive(Default)]
-pub(crate) struct Reached {
+pub(crate) struct Coverage {
     counts: RefCell<BTreeMap<&'static str, u64>>,
     traps: RefCell<Vec<Rc<State>>>,
 }
@@ -26,7 +26,7 @@ struct State {
     waker: RefCell<Option<Waker>>,
 }
 
-impl Reached {
+impl Coverage {
     /// Counts, and answers whether a trap of the host was waiting there.
     pub(crate) fn note(&self, host: HostId, what: &'static str) -> bool {
         *self.counts.borrow_mut().entry(what).or_default() += 1;
@@ -51,19 +51,19 @@ impl Reached {
     pub(crate) fn set_trap(&self, host: HostId, what: &'static str) -> Trap<'_> {
         let state = Rc::new(State { host, what, sprung: Cell::new(false), waker: RefCell::default() });
         self.traps.borrow_mut().push(state.clone());
-        Trap { reached: self, state }
+        Trap { coverage: self, state }
     }
 }
 
 /// Ready once the process has reached the place.
 pub(crate) struct Trap<'a> {
-    reached: &'a Reached,
+    coverage: &'a Coverage,
     state: Rc<State>,
 }
 
 impl Drop for Trap<'_> {
     fn drop(&mut self) {
-        self.reached.traps.borrow_mut().retain(|known| !Rc::ptr_eq(known, &self.state));
+        self.coverage.traps.borrow_mut().retain(|known| !Rc::ptr_eq(known, &self.state));
     }
 }
 

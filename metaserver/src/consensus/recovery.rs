@@ -20,10 +20,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use platform::clock::Instant;
-use platform::planted::PlantedBug;
-use proto::ballot::Doubt;
+use platform::injected::InjectedBug;
 use proto::plans::{LogEnd, LogEndRequest};
 use proto::service::{Answer, Request};
+use proto::vote_state::Recovery;
 use raft::StateRole;
 use raft::prelude::{Message, MessageType};
 use types::ids::StoreId;
@@ -38,8 +38,8 @@ const PAUSE: Duration = Duration::from_millis(100);
 const TORN_PATIENCE: Duration = Duration::from_secs(3);
 
 /// A doubt, from its discovery to its end.
-pub(super) struct Doubting {
-    level: Doubt,
+pub(super) struct Recovering {
+    level: Recovery,
     since: Instant,
     /// Who votes, as of which applied index: the newest that was heard of.
     voters: (u64, Vec<u64>),
@@ -47,10 +47,10 @@ pub(super) struct Doubting {
     floor: Option<(u64, u64)>,
 }
 
-impl Doubting {
-    pub(super) fn new(level: Doubt, now: Instant, voters: (u64, Vec<u64>)) -> Doubting {
+impl Recovering {
+    pub(super) fn new(level: Recovery, now: Instant, voters: (u64, Vec<u64>)) -> Recovering {
         tracing::warn!(?level, "this replica may have forgotten something and asks the others");
-        Doubting { level, since: now, voters, floor: None }
+        Recovering { level, since: now, voters, floor: None }
     }
 }
 
@@ -60,21 +60,21 @@ impl Replica {
         let last = core.raw.raft.raft_log.last_index();
         let kind = message.msg_type();
         let beyond = kind == MessageType::MsgHeartbeat && message.commit > last;
-        let planted = self.0.platform.all_planted();
-        if beyond && (planted.has(PlantedBug::DoubtIgnored) || planted.has(PlantedBug::LogCutAtRot)) {
+        let injected = self.0.platform.injected_bugs();
+        if beyond && (injected.has(InjectedBug::DoubtIgnored) || injected.has(InjectedBug::LogCutAtRot)) {
             message.commit = last;
             return true;
         }
-        if beyond && core.doubt.is_none() {
+        if beyond && core.recovery.is_none() {
             // It once acknowledged more than its log holds.
-            self.0.platform.reached("log is shorter than was acknowledged");
-            self.begin_doubt(core);
+            self.0.platform.cover("log is shorter than was acknowledged");
+            self.begin_recovery(core);
         }
-        let Some(doubt) = &core.doubt else { return true };
+        let Some(recovery) = &core.recovery else { return true };
         match kind {
             MessageType::MsgRequestVote | MessageType::MsgRequestPreVote => {
-                let enough = doubt.floor.is_some_and(|floor| (message.log_term, message.index) >= floor);
-                self.0.platform.reached(if enough { "vote in doubt" } else { "vote refused in doubt" });
+                let enough = recovery.floor.is_some_and(|floor| (message.log_term, message.index) >= floor);
+                self.0.platform.cover(if enough { "vote in doubt" } else { "vote refused in doubt" });
                 enough
             }
             MessageType::MsgAppend | MessageType::MsgHeartbeat | MessageType::MsgSnapshot => {
@@ -83,23 +83,23 @@ impl Replica {
                     // counted; an append finds them, for it says what it follows.
                     message.commit = 0;
                 }
-                doubt.floor.is_some()
+                recovery.floor.is_some()
             }
             _ => false,
         }
     }
 
-    fn begin_doubt(&self, core: &mut Core) {
+    fn begin_recovery(&self, core: &mut Core) {
         let voters = core.raw.raft.prs().conf().to_conf_state().voters;
-        core.doubt = Some(Doubting::new(Doubt::Forgot, self.0.platform.clock().now(), (core.applied, voters)));
-        let mut ballot = self.0.ballot.get();
-        ballot.doubt = Doubt::Forgot;
-        self.0.ballot.set(ballot);
-        self.0.platform.tasks().spawn(self.clone().resolve_doubt());
+        core.recovery = Some(Recovering::new(Recovery::Forgot, self.0.platform.clock().now(), (core.applied, voters)));
+        let mut vote_state = self.0.vote_state.get();
+        vote_state.recovery = Recovery::Forgot;
+        self.0.vote_state.set(vote_state);
+        self.0.platform.tasks().spawn(self.clone().resolve_recovery());
     }
 
     /// Asks the others until they have answered.
-    pub(super) async fn resolve_doubt(self) {
+    pub(super) async fn resolve_recovery(self) {
         loop {
             if self.stopped().is_some() || !self.has_open_doubt() {
                 return;
@@ -122,12 +122,14 @@ impl Replica {
     fn has_open_doubt(&self) -> bool {
         let core = &mut *self.0.core.borrow_mut();
         let now = self.0.platform.clock().now();
-        let torn = |doubt: &Doubting| doubt.level == Doubt::Torn && now.saturating_since(doubt.since) >= TORN_PATIENCE;
-        if core.doubt.as_ref().is_some_and(torn) {
-            self.0.platform.reached("torn log forgiven");
-            self.end_doubt(core, "a torn write is no reason to wait longer");
+        let torn = |recovery: &Recovering| {
+            recovery.level == Recovery::Torn && now.saturating_since(recovery.since) >= TORN_PATIENCE
+        };
+        if core.recovery.as_ref().is_some_and(torn) {
+            self.0.platform.cover("torn log forgiven");
+            self.end_recovery(core, "a torn write is no reason to wait longer");
         }
-        core.doubt.as_ref().is_some_and(|doubt| doubt.floor.is_none())
+        core.recovery.as_ref().is_some_and(|recovery| recovery.floor.is_none())
     }
 
     /// One answer of each other voter, in order; `None` if one is missing or if there turn out to be others.
@@ -170,34 +172,34 @@ impl Replica {
     /// it of changes.
     fn other_voters(&self) -> Option<Vec<u64>> {
         let core = &mut *self.0.core.borrow_mut();
-        let doubt = core.doubt.as_mut()?;
-        if core.applied > doubt.voters.0 {
-            doubt.voters = (core.applied, core.raw.raft.prs().conf().to_conf_state().voters);
+        let recovery = core.recovery.as_mut()?;
+        if core.applied > recovery.voters.0 {
+            recovery.voters = (core.applied, core.raw.raft.prs().conf().to_conf_state().voters);
         }
         let own = self.0.config.raft_id;
-        Some(doubt.voters.1.iter().copied().filter(|id| *id != own).collect())
+        Some(recovery.voters.1.iter().copied().filter(|id| *id != own).collect())
     }
 
     /// Takes over who votes if the answer knows it newer. Answers whether that changed anything.
     fn note_voters(&self, end: &LogEnd) -> bool {
         let core = &mut *self.0.core.borrow_mut();
-        let Some(doubt) = &mut core.doubt else { return false };
-        if end.voters.is_empty() || end.applied <= doubt.voters.0 {
+        let Some(recovery) = &mut core.recovery else { return false };
+        if end.voters.is_empty() || end.applied <= recovery.voters.0 {
             return false;
         }
-        let changed = doubt.voters.1.iter().collect::<BTreeSet<_>>() != end.voters.iter().collect();
-        doubt.voters = (end.applied, end.voters.clone());
+        let changed = recovery.voters.1.iter().collect::<BTreeSet<_>>() != end.voters.iter().collect();
+        recovery.voters = (end.applied, end.voters.clone());
         core.learn_members(end);
         changed
     }
 
     fn heard(&self, ends: &[LogEnd]) {
         let core = &mut *self.0.core.borrow_mut();
-        let Some(doubt) = &mut core.doubt else { return };
+        let Some(recovery) = &mut core.recovery else { return };
         let floor = ends.iter().map(|end| (end.last_term, end.last_index)).max().unwrap_or_default();
         let term = ends.iter().map(|end| end.term).max().unwrap_or_default();
-        doubt.floor = Some(floor);
-        self.0.platform.reached("replica in doubt has heard the others");
+        recovery.floor = Some(floor);
+        self.0.platform.cover("replica in doubt has heard the others");
         tracing::info!(?floor, term, "the others have been heard");
         let raft = &mut core.raw.raft;
         if term > raft.term || raft.state != StateRole::Follower {
@@ -212,21 +214,21 @@ impl Replica {
     }
 
     /// Ends the doubt once the log reaches as far as the others' did.
-    pub(super) fn look_at_doubt(&self, core: &mut Core) {
+    pub(super) fn look_at_recovery(&self, core: &mut Core) {
         let log = &core.raw.raft.raft_log;
         let end = (log.last_term(), log.last_index());
         let durable = log.persisted >= end.1;
-        if durable && core.doubt.as_ref().and_then(|doubt| doubt.floor).is_some_and(|floor| end >= floor) {
-            self.end_doubt(core, "the log reaches as far as the others' did");
+        if durable && core.recovery.as_ref().and_then(|recovery| recovery.floor).is_some_and(|floor| end >= floor) {
+            self.end_recovery(core, "the log reaches as far as the others' did");
         }
     }
 
-    fn end_doubt(&self, core: &mut Core, why: &str) {
+    fn end_recovery(&self, core: &mut Core, why: &str) {
         tracing::info!(why, "this replica takes part again");
-        core.doubt = None;
-        let mut ballot = self.0.ballot.get();
-        ballot.doubt = Doubt::None;
-        self.0.ballot.set(ballot);
+        core.recovery = None;
+        let mut vote_state = self.0.vote_state.get();
+        vote_state.recovery = Recovery::None;
+        self.0.vote_state.set(vote_state);
         self.0.work.notify_one();
     }
 }

@@ -15,12 +15,12 @@ use crate::clock::Instant;
 
 /// The seats of a door. Cheap to clone.
 #[derive(Clone)]
-pub struct Room(Rc<Inner>);
+pub struct ConnectionLimiter(Rc<Inner>);
 
 struct Inner {
     most: usize,
     entered: Cell<u64>,
-    seats: RefCell<BTreeMap<u64, Rc<Taken>>>,
+    permits: RefCell<BTreeMap<u64, Rc<Taken>>>,
 }
 
 #[derive(Default)]
@@ -32,48 +32,48 @@ struct Taken {
 }
 
 /// A connection's place, until it is dropped.
-pub struct Seat {
-    room: Room,
+pub struct Permit {
+    limiter: ConnectionLimiter,
     number: u64,
     taken: Rc<Taken>,
 }
 
-impl Room {
+impl ConnectionLimiter {
     /// With this many seats.
-    pub fn new(most: usize) -> Room {
-        Room(Rc::new(Inner { most, entered: Cell::new(0), seats: RefCell::default() }))
+    pub fn new(most: usize) -> ConnectionLimiter {
+        ConnectionLimiter(Rc::new(Inner { most, entered: Cell::new(0), permits: RefCell::default() }))
     }
 
     /// Seats that are taken.
     pub fn taken(&self) -> usize {
-        self.0.seats.borrow().len()
+        self.0.permits.borrow().len()
     }
 
     /// A seat for a connection that waits for its client from `now` on; `None` if all others are busy.
-    pub fn enter(&self, now: Instant) -> Option<Seat> {
-        let mut seats = self.0.seats.borrow_mut();
-        if seats.len() >= self.0.most && !evict_oldest(&mut seats, |_| true) {
+    pub fn enter(&self, now: Instant) -> Option<Permit> {
+        let mut permits = self.0.permits.borrow_mut();
+        if permits.len() >= self.0.most && !evict_oldest(&mut permits, |_| true) {
             return None;
         }
         let number = self.0.entered.get();
         self.0.entered.set(number + 1);
         let taken = Rc::new(Taken { waiting: Cell::new(Some(now)), ..Taken::default() });
-        seats.insert(number, Rc::clone(&taken));
-        Some(Seat { room: self.clone(), number, taken })
+        permits.insert(number, Rc::clone(&taken));
+        Some(Permit { limiter: self.clone(), number, taken })
     }
 
     /// Ends the connection that has paused longest in the middle of an answer, because its memory is needed.
     pub fn end_a_pause(&self) {
-        evict_oldest(&mut self.0.seats.borrow_mut(), |taken| taken.is_paused.get());
+        evict_oldest(&mut self.0.permits.borrow_mut(), |taken| taken.is_paused.get());
     }
 }
 
 /// Takes the seat of the one that has waited longest among those that `may_go`; false if none does.
-fn evict_oldest(seats: &mut BTreeMap<u64, Rc<Taken>>, may_go: impl Fn(&Taken) -> bool) -> bool {
-    let waiting = seats.iter().filter(|(_, taken)| may_go(taken));
+fn evict_oldest(permits: &mut BTreeMap<u64, Rc<Taken>>, may_go: impl Fn(&Taken) -> bool) -> bool {
+    let waiting = permits.iter().filter(|(_, taken)| may_go(taken));
     let oldest = waiting.filter_map(|(number, taken)| Some((taken.waiting.get()?, *number))).min();
     // It counts as gone at once: many may be accepted before its task runs again.
-    match oldest.and_then(|(_, number)| seats.remove(&number)) {
+    match oldest.and_then(|(_, number)| permits.remove(&number)) {
         Some(taken) => {
             taken.evicted.notify_one();
             true
@@ -82,7 +82,7 @@ fn evict_oldest(seats: &mut BTreeMap<u64, Rc<Taken>>, may_go: impl Fn(&Taken) ->
     }
 }
 
-impl Seat {
+impl Permit {
     /// The connection waits for its client from `now` on.
     pub fn waits(&self, now: Instant) {
         self.taken.waiting.set(Some(now));
@@ -120,9 +120,9 @@ impl Seat {
     }
 }
 
-impl Drop for Seat {
+impl Drop for Permit {
     fn drop(&mut self) {
-        self.room.0.seats.borrow_mut().remove(&self.number);
+        self.limiter.0.permits.borrow_mut().remove(&self.number);
     }
 }
 
@@ -130,38 +130,38 @@ impl Drop for Seat {
 mod tests {
     use futures_util::FutureExt;
 
-    use super::Room;
+    use super::ConnectionLimiter;
     use crate::clock::Instant;
 
     #[test]
     fn the_one_that_waited_longest_goes_and_the_busy_stay() {
-        let room = Room::new(2);
-        let (first, second) = (room.enter(Instant(1)).unwrap(), room.enter(Instant(2)).unwrap());
+        let limiter = ConnectionLimiter::new(2);
+        let (first, second) = (limiter.enter(Instant(1)).unwrap(), limiter.enter(Instant(2)).unwrap());
         first.waits(Instant(5));
-        let third = room.enter(Instant(6)).unwrap();
+        let third = limiter.enter(Instant(6)).unwrap();
         assert!(second.evicted().now_or_never().is_some() && first.evicted().now_or_never().is_none());
         assert_eq!(second.unless_evicted(std::future::ready(1)).now_or_never(), Some(Some(1)));
         first.works();
         third.works();
-        assert!(room.enter(Instant(7)).is_none() && room.taken() == 2);
+        assert!(limiter.enter(Instant(7)).is_none() && limiter.taken() == 2);
         drop(second);
-        assert_eq!(room.taken(), 2);
+        assert_eq!(limiter.taken(), 2);
         drop(first);
-        assert!(room.enter(Instant(8)).is_some() && room.taken() == 1);
+        assert!(limiter.enter(Instant(8)).is_some() && limiter.taken() == 1);
     }
 
     #[test]
     fn memory_is_taken_from_those_that_pause_and_not_from_those_that_are_idle() {
-        let room = Room::new(9);
-        let [idle, paused, later, busy] = [1, 2, 3, 4].map(|at| room.enter(Instant(at)).unwrap());
+        let limiter = ConnectionLimiter::new(9);
+        let [idle, paused, later, busy] = [1, 2, 3, 4].map(|at| limiter.enter(Instant(at)).unwrap());
         busy.works();
         later.pauses(Instant(6));
         paused.pauses(Instant(5));
-        room.end_a_pause();
-        let is_gone = |seat: &super::Seat| seat.evicted().now_or_never().is_some();
+        limiter.end_a_pause();
+        let is_gone = |permit: &super::Permit| permit.evicted().now_or_never().is_some();
         assert_eq!([&idle, &paused, &later, &busy].map(is_gone), [false, true, false, false]);
         later.works();
-        room.end_a_pause();
+        limiter.end_a_pause();
         assert!(!is_gone(&later));
     }
 }
