@@ -67,14 +67,14 @@ pub struct Checkpoint {
     /// When that round of the scrub began, milliseconds since 1970; 0 = none did yet.
     #[prost(uint64, tag = "4")]
     pub scrub_began_ms: u64,
-    /// When slots were found last whose first record is damaged so that nobody knows whose they are, milliseconds since
-    /// 1970; 0 = never. A shard that is not known may have been there.
+    /// When slots were last found whose first record is too damaged to name their shard, milliseconds since 1970; 0 =
+    /// never. A shard that is unknown now may have been there.
     #[prost(uint64, tag = "5")]
     pub orphans_ms: u64,
-    /// Placements deleted lately, in order, each as its distance from the one before: their shards must not begin anew.
+    /// Recently deleted placements, sorted and delta-encoded: a late append must not create their shards again.
     #[prost(uint64, repeated, tag = "6")]
     pub deleted: Vec<u64>,
-    /// Of those that were deleted before them the highest; 0 = there are none.
+    /// The highest placement among older deletions; 0 = there are none.
     #[prost(uint64, tag = "7")]
     pub forgotten: u64,
 }

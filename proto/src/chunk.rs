@@ -28,10 +28,10 @@ pub struct Append {
     /// Must equal the shard's length, bytes.
     #[prost(uint64, tag = "3")]
     pub offset: u64,
-    /// It serves to free space, and may take from what is kept for that.
+    /// The write serves to free space and may use the disk's reserve.
     #[prost(bool, tag = "4")]
     pub reserve: bool,
-    /// Nobody waits for it: it makes way for users.
+    /// Background work: it yields to clients' requests.
     #[prost(bool, tag = "5")]
     pub background: bool,
 }
@@ -73,7 +73,7 @@ pub struct Read {
     /// Bytes, at most 1 MiB.
     #[prost(uint32, tag = "3")]
     pub len: u32,
-    /// Nobody waits for it: it makes way for users.
+    /// Background work: it yields to clients' requests.
     #[prost(bool, tag = "4")]
     pub background: bool,
 }
@@ -101,7 +101,7 @@ pub struct ShardState {
     /// Sealed.
     #[prost(bool, tag = "4")]
     pub sealed: bool,
-    /// The length was read from the disk at a start and no append came since: what a disk has forgotten is not in it.
+    /// The length comes from recovery and no append has confirmed it since: it lacks any writes that the disk lost.
     #[prost(bool, tag = "5")]
     pub from_disk: bool,
 }
@@ -163,7 +163,7 @@ pub struct InventoryPage {
     pub scrub: ScrubState,
 }
 
-/// How far the reading of everything at rest is.
+/// Progress of the scrub.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct ScrubState {
     /// Time for all of it, seconds; 0 = it does not run.

@@ -56,7 +56,7 @@ pub struct FrameHeader {
     pub store: StoreId,
     /// Matches answers to requests on one connection.
     pub call: u64,
-    /// One id from the door to the disk.
+    /// One id for a request, from the gateway to the disk.
     pub request: RequestId,
     /// Milliseconds left; 0 = none.
     pub deadline_ms: u32,

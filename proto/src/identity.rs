@@ -1,4 +1,4 @@
-//! The identity file of a store: who it is and where it belongs. Written once, atomically.
+//! The identity file of a store: its id and its cluster. Written once, atomically.
 //!
 //! | bytes | field |
 //! |---|---|

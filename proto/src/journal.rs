@@ -60,7 +60,7 @@ pub mod record_kind {
     /// Bytes that are copied out of a chunk that goes: an entry holds only where the index still
     /// named that chunk when the record was carried out.
     pub const MOVED: u8 = 2;
-    /// Pages of the index or a piece of its root: nothing to carry out.
+    /// Pages of the index or a piece of its root: nothing to replay.
     pub const INDEX: u8 = 3;
 }
 

@@ -1,26 +1,26 @@
 //! Feature levels: what a cluster may write, so that versions can be mixed and rolled back.
 //!
-//! A new cluster begins at the level of the program that founds it. A newer program serves a cluster of a
-//! lower level and writes only what that level knows, until somebody says `bixi cluster finalize`; then
-//! the level rises in Raft, directories say so in their identity, and older programs refuse them.
+//! A new cluster begins at the level of the program that creates it. A newer program serves a cluster of a lower level
+//! and writes only what that level knows, until an operator runs `bixi cluster finalize`. Then the level rises in Raft,
+//! directories record it in their identity, and older programs refuse them.
 //!
 //! | level | since it |
 //! |---|---|
 //! | 1 | the first |
-//! | 2 | chunks are laid out anew (transcode), redundancy is changed; buckets go to the trash |
+//! | 2 | chunks are transcoded, redundancy is changed; buckets go to the trash |
 //! | 3 | there are volumes |
 //! | 4 | volumes have snapshots, clones and limits |
 //! | 5 | volumes can be encrypted |
 //! | 6 | volumes go to the trash; their owners are asked to make them smaller, and to flatten clones; no chunk is granted on a drained disk |
-//! | 7 | unfinished uploads go with their bucket; objects keep the checksums of their parts; writes can ask for another ETag than one; who attaches a volume again says which one; a disk is not lost because another one lies at its path |
-//! | 8 | volumes that nobody has are kept in order |
-//! | 9 | uploads that nobody goes on with are removed; chunks of a lost disk or an ended session are changed by pages |
+//! | 7 | unfinished uploads go with their bucket; objects keep the checksums of their parts; writes can ask for another ETag than one; a re-attach names the volume by number; a disk is not lost because another one lies at its path |
+//! | 8 | detached volumes are compacted |
+//! | 9 | idle uploads are removed; chunks of a lost disk or an ended session are changed by pages |
 
 /// The first level there was.
 pub const FIRST: u64 = 1;
 /// The level of this version.
 pub const CURRENT: u64 = 9;
-/// From this level on chunks are laid out anew, redundancy can be changed and buckets go to the trash.
+/// From this level on chunks are transcoded, redundancy can be changed and buckets go to the trash.
 pub const TRANSCODE: u64 = 2;
 /// From this level on there are volumes.
 pub const VOLUMES: u64 = 3;
@@ -42,11 +42,11 @@ pub const PART_CHECKSUMS: u64 = 7;
 pub const OTHER_ETAG: u64 = 7;
 /// From this level on a disk is not lost at once when another store registers at its node and path.
 pub const KEEPS_REPLACED: u64 = 7;
-/// From this level on who had a volume before gets that one again, and no other of its name.
+/// From this level on a re-attach gets the same volume, never another of its name.
 pub const SAME_VOLUME: u64 = 7;
-/// From this level on a volume can be attached only to keep it in order, and whoever wants it takes it.
+/// From this level on a volume can be attached for maintenance only, and any other attach takes it over.
 pub const IDLE_MAINTENANCE: u64 = 8;
-/// From this level on uploads that nobody goes on with are removed.
+/// From this level on idle uploads are removed.
 pub const UPLOADS_EXPIRE: u64 = 9;
 /// From this level on the loss of a disk and the end of a session change their chunks by pages, not in one command.
 pub const PAGES: u64 = 9;

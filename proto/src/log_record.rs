@@ -130,7 +130,7 @@ impl LogRecord {
         out[start + 72..start + 80].copy_from_slice(&crc.to_le_bytes());
     }
 
-    /// Reads the record at the start of `bytes` and tells how many bytes it takes.
+    /// Reads the record at the start of `bytes` and returns it with its length.
     ///
     /// # Errors
     /// `CodecError`, never a panic, for any bytes.
@@ -179,7 +179,7 @@ impl LogRecord {
     }
 }
 
-/// Tells a header that was damaged from one whose data is.
+/// Distinguishes a damaged header from damaged data.
 fn header_check(header: &[u8]) -> u32 {
     crc32(&header[..68]).max(1)
 }

@@ -1,10 +1,10 @@
-//! Disks and nodes that come and go: commands, and what the leader says of safety and of its plan.
+//! Adding and removing disks and nodes: commands, and the leader's answers on safety and planned moves.
 
 use prost::Message;
 
 use crate::rows::RedundancyRow;
 
-/// Has the shards of disks moved away, or no longer.
+/// Starts or cancels the drain of disks.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct DrainDisks {
     #[prost(uint64, repeated, tag = "1")]
@@ -19,7 +19,7 @@ pub struct DrainDisks {
 pub struct RemoveDisk {
     #[prost(uint64, tag = "1")]
     pub disk: u64,
-    /// Also if shards that are needed lie there: it will not come back.
+    /// Even if it holds shards that are needed: it will not come back.
     #[prost(bool, tag = "2")]
     pub lost: bool,
 }
@@ -42,7 +42,7 @@ pub struct JoinNode {
     pub renews: bool,
 }
 
-/// A step of the exchange of the cluster's certificate authority; every node takes each before anybody takes the next.
+/// A step in rotating the cluster's certificate authority. All nodes finish one step before any begins the next.
 #[derive(Clone, PartialEq, Eq, Message)]
 #[prost(skip_debug)]
 pub struct ExchangeAuthority {
@@ -62,7 +62,7 @@ impl std::fmt::Debug for ExchangeAuthority {
 
 /// Steps of the exchange of an authority.
 pub mod exchange {
-    /// Could you take part? Changes nothing.
+    /// Checks that the node can take part; changes nothing.
     pub const ASK: u32 = 0;
     /// Trust the new one besides the present one.
     pub const TRUST: u32 = 1;
@@ -105,7 +105,7 @@ pub struct RaiseLevel {
     pub level: u64,
 }
 
-/// Changes the redundancy of new data; what has less is laid out anew behind it.
+/// Changes the redundancy of new data; data with less is transcoded in the background.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct SetRedundancy {
     #[prost(message, required, tag = "1")]
@@ -148,7 +148,7 @@ pub struct Safety {
     pub replicas: u64,
     #[prost(uint64, tag = "9")]
     pub majority: u64,
-    /// One of the named that does not exist.
+    /// A named disk or node that does not exist.
     #[prost(string, tag = "10")]
     pub unknown: String,
 }
@@ -165,7 +165,7 @@ pub struct PlanView {
     /// Seconds until all is done; 0 = nothing to do.
     #[prost(uint64, tag = "3")]
     pub eta_s: u64,
-    /// The speed that this goes by, bytes of new shards a second.
+    /// The speed that the estimate assumes, bytes of new shards a second.
     #[prost(uint64, tag = "4")]
     pub bytes_per_s: u64,
 }
@@ -223,7 +223,7 @@ pub struct PlanTotal {
     pub blocked: u64,
 }
 
-/// What lies on a disk, by the metadata.
+/// What a disk holds according to the metadata.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct DiskLoad {
     #[prost(uint64, tag = "1")]

@@ -1,4 +1,4 @@
-//! Commands of the metaserver, and what comes of them.
+//! Commands of the metaserver and their outcomes.
 
 use prost::bytes::Bytes;
 use prost::{Message, Oneof};
@@ -21,13 +21,13 @@ pub struct Command {
     /// Rises by 1 per command of a session.
     #[prost(uint64, tag = "2")]
     pub sequence: u64,
-    /// Outcomes up to here have arrived; their rows go.
+    /// The client has received all outcomes up to this sequence number; their rows are deleted.
     #[prost(uint64, tag = "3")]
     pub floor: u64,
     /// The partition it touches.
     #[prost(uint32, tag = "4")]
     pub partition: u32,
-    /// Wall clock of the proposer, milliseconds since 1970: what timestamps are made of.
+    /// Wall clock of the proposer, milliseconds since 1970: the source of all timestamps.
     #[prost(uint64, tag = "5")]
     pub now_ms: u64,
     /// What to do.
@@ -179,7 +179,7 @@ pub struct LoseDisk {
     pub disk: u64,
 }
 
-/// Has the next chunks of a lost disk drop their shards there.
+/// Removes a lost disk's shards from the next page of its chunks.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct DropShards {
     #[prost(uint64, tag = "1")]
@@ -216,7 +216,7 @@ pub struct GrantChunks {
     pub capacity: u64,
     #[prost(message, repeated, tag = "5")]
     pub chunks: Vec<PlannedChunk>,
-    /// What they are turned into after their seal.
+    /// The redundancy they are transcoded to after their seal.
     #[prost(message, optional, tag = "6")]
     pub target_redundancy: Option<RedundancyRow>,
 }
@@ -255,7 +255,7 @@ pub struct StartMove {
     /// `placement` is filled in by apply.
     #[prost(message, repeated, tag = "2")]
     pub shards: Vec<ShardRow>,
-    /// The chunk is laid out anew by this policy: they are all of its shards then.
+    /// Set for a transcode to this redundancy; `shards` then holds every shard of the new layout.
     #[prost(message, optional, tag = "3")]
     pub target_redundancy: Option<RedundancyRow>,
 }
@@ -434,7 +434,7 @@ pub struct AbortUpload {
     pub upload: u64,
 }
 
-/// Drops an upload and its parts, unless something of it is younger.
+/// Drops an upload and its parts, unless it was created or got a part at `before_ms` or later.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct ExpireUpload {
     #[prost(uint64, tag = "1")]
@@ -448,17 +448,17 @@ pub struct ExpireUpload {
     pub before_ms: u64,
 }
 
-/// Points blobs at copies of their bytes, so that a mostly dead chunk can go.
+/// Compaction: points blobs at copies of their bytes, so that a mostly dead chunk can be deleted.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct MoveExtents {
-    /// The chunk that is left.
+    /// The chunk being emptied.
     #[prost(uint64, tag = "1")]
     pub chunk: u64,
     #[prost(message, repeated, tag = "2")]
     pub moves: Vec<ExtentMove>,
 }
 
-/// One extent and where its bytes are now as well. Skipped if the blob has the extent no more.
+/// One extent and the location of its copy. Skipped if the blob no longer has the extent.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct ExtentMove {
     #[prost(uint64, tag = "1")]
@@ -504,7 +504,7 @@ pub mod refusal {
     pub const PART_TOO_SMALL: u32 = 9;
     pub const PRECONDITION: u32 = 10;
     pub const NO_SESSION: u32 = 11;
-    /// The chunk is condemned, gone, or not what the command thinks.
+    /// The chunk is marked for deletion, gone, or not in the state that the command expects.
     pub const CHUNK: u32 = 12;
     pub const EPOCH: u32 = 13;
     pub const NO_ACCESS_KEY: u32 = 14;
@@ -519,19 +519,19 @@ pub mod refusal {
     /// A bucket or volume in the trash is not in a state for it.
     pub const TRASH: u32 = 30;
     pub const NO_VOLUME: u32 = 40;
-    /// Attached by somebody else.
+    /// Attached by another session.
     pub const VOLUME_BUSY: u32 = 41;
     /// Another owner has taken the volume over, or it was detached.
     pub const VOLUME_FENCED: u32 = 42;
 }
 
-/// What apply answers.
+/// The result of applying a command.
 #[derive(Clone, PartialEq, Message)]
 pub struct Outcome {
     /// See [`refusal`]; 0 = done.
     #[prost(uint32, tag = "1")]
     pub refusal: u32,
-    /// For people; also a part number for part refusals.
+    /// A readable reason; for refusals of a part, its number.
     #[prost(string, tag = "2")]
     pub text: String,
     /// A number given out (session, disk, bucket, upload, move, epoch).

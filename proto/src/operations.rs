@@ -1,5 +1,5 @@
-//! One row for each command and each query of the metadata: what it needs, who may send it, and whether it is taken when the disk of
-//! the metadata is nearly full. One without a row does not compile.
+//! One row for each command and each query of the metadata: its feature level, the roles that may send it, and whether
+//! it may use the reserved space of the metadata's disk. An operation without a row does not compile.
 
 use crate::level::{self, FIRST};
 use crate::meta::Body;
@@ -11,13 +11,13 @@ use crate::roles::Roles;
 pub struct Rule {
     /// The feature level since which the cluster knows it. Some of its fields may need a higher one.
     pub level: u64,
-    /// Who may send it.
+    /// The roles that may send it.
     pub callers: Roles,
     /// It makes the metadata larger, so it is refused while the disk of the metadata is nearly full.
     pub grows: bool,
 }
 
-/// Nobody but the leading metaserver itself.
+/// Only the leading metaserver itself.
 const LEADER: Roles = Roles::NONE;
 /// Servers of the S3 API, of volumes and of files.
 const GATEWAY: Roles = Roles::GATEWAY;
@@ -26,7 +26,7 @@ const MEMBERS: Roles = Roles::CHUNK.and(Roles::GATEWAY);
 /// These, and hosts of virtual machines, which may do to volumes what a device does and nothing else.
 const AND_HOSTS: Roles = MEMBERS.and(Roles::VOLUME);
 
-/// Whether a command is taken when there is hardly any room for the metadata.
+/// Whether a command is refused when the metadata's disk is nearly full.
 const GROWS: bool = true;
 const ALWAYS: bool = false;
 
@@ -123,7 +123,7 @@ rules! { Ask:
     UnfinishedUploads FIRST, MEMBERS, ALWAYS;
     Parts             FIRST, MEMBERS, ALWAYS;
     Blob              FIRST, MEMBERS, ALWAYS;
-    // They come with their secrets.
+    // The answers hold sealed secrets.
     AccessKey         FIRST, GATEWAY, ALWAYS;
     AccessKeys        FIRST, GATEWAY, ALWAYS;
     Chunks            FIRST, AND_HOSTS, ALWAYS;

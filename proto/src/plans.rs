@@ -1,4 +1,4 @@
-//! What leaders, nodes and replicas ask of each other: signs of life, grants, jobs, comparisons of disks and of replicas.
+//! Requests between leader, nodes and replicas: heartbeats, grants, jobs, inventory checks and state hash checks.
 
 use prost::Message;
 
@@ -6,7 +6,7 @@ use crate::chunk::ShardName;
 use crate::meta::{ChunkEntry, FinishMove};
 use crate::rows::{ExtentRow, RedundancyRow};
 
-/// A disk or session says it lives.
+/// The heartbeat of a process's disks and sessions.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Heartbeat {
     /// Sessions of this process.
@@ -40,18 +40,19 @@ pub struct DiskReport {
 /// Answer to a heartbeat.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct HeartbeatAck {
-    /// Sessions of the question that have ended.
+    /// Sessions of the heartbeat that have ended.
     #[prost(uint64, repeated, tag = "1")]
     pub ended: Vec<u64>,
     #[prost(uint64, tag = "2")]
     pub term: u64,
-    /// Disks of the question that were removed: their directories are given up.
+    /// Disks of the heartbeat that were removed from the pool: the process closes them.
     #[prost(uint64, repeated, tag = "3")]
     pub removed: Vec<u64>,
     /// The cluster's feature level.
     #[prost(uint64, tag = "4")]
     pub level: u64,
-    /// Changes with the authorities that the cluster trusts: who got its certificate from a node asks for another one.
+    /// Changes when the trusted certificate authorities change; a process that got its certificate from a node then
+    /// renews it.
     #[prost(uint64, tag = "5")]
     pub trust: u64,
 }
@@ -63,7 +64,7 @@ pub struct GrantRequest {
     pub redundancy: RedundancyRow,
     #[prost(uint32, tag = "2")]
     pub count: u32,
-    /// Of whom; the command built from it carries these.
+    /// The requesting session. The grant command carries it and the next three fields.
     #[prost(uint64, tag = "3")]
     pub session: u64,
     #[prost(uint64, tag = "4")]
@@ -78,10 +79,10 @@ pub struct GrantRequest {
     /// Disks the writer finds slow: taken only if the others are too few.
     #[prost(uint64, repeated, tag = "9")]
     pub slow: Vec<u64>,
-    /// For what frees space: nearly full disks are taken too.
+    /// The write serves to free space, so nearly full disks may be chosen too.
     #[prost(bool, tag = "8")]
     pub reserve: bool,
-    /// What the chunks are turned into after their seal.
+    /// The redundancy the chunks are transcoded to after their seal.
     #[prost(message, optional, tag = "10")]
     pub target_redundancy: Option<RedundancyRow>,
 }
@@ -126,12 +127,12 @@ pub struct Job {
     /// None = nothing to do.
     #[prost(message, optional, tag = "1")]
     pub chunk: Option<ChunkEntry>,
-    /// What is alive of a chunk that is mostly dead.
+    /// The live extents of a mostly dead chunk.
     #[prost(message, repeated, tag = "2")]
     pub live: Vec<LiveExtent>,
 }
 
-/// An extent and whose it is.
+/// An extent and its blob.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct LiveExtent {
     #[prost(uint64, tag = "1")]
@@ -154,19 +155,19 @@ pub struct MetaState {
     pub term: u64,
     #[prost(uint64, tag = "4")]
     pub applied: u64,
-    /// Hash of its state as it was behind the entry `hashed_at`, 0 = it could not be read.
+    /// Hash of its state after applying entry `hashed_at`; 0 = it could not be read.
     #[prost(uint64, tag = "5")]
     pub state_hash: u64,
-    /// Its name, for people.
+    /// Its name, for display.
     #[prost(string, tag = "6")]
     pub name: String,
-    /// It may have forgotten something and takes no part.
+    /// It may have lost votes or entries, and takes no part in Raft until it has recovered.
     #[prost(bool, tag = "7")]
     pub is_recovering: bool,
     /// The feature level that it knows, 0 = the first.
     #[prost(uint64, tag = "8")]
     pub level: u64,
-    /// The last entry behind which all replicas hash their states, 0 = none since its start.
+    /// The last entry at which all replicas hash their states; 0 = none since its start.
     #[prost(uint64, tag = "9")]
     pub hashed_at: u64,
 }
@@ -224,7 +225,7 @@ pub mod difference {
     pub const SHORT: u32 = 2;
     /// No chunk names it: left over from what was deleted.
     pub const UNKNOWN: u32 = 3;
-    /// Its numbers were never given out here.
+    /// Foreign: this cluster never allocated its numbers.
     pub const ALIEN: u32 = 4;
     /// Its bytes failed their checksum or could not be read.
     pub const DAMAGED: u32 = 5;
@@ -245,11 +246,11 @@ pub struct Difference {
     pub want: u64,
 }
 
-/// A replica that may have forgotten something asks another one how far its log goes, and says how
-/// far its own does: who leads must not count more of it as stored.
+/// A recovering replica asks for the end of another's log and reports its own, so that a leader does not count more
+/// entries as stored there than there are.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct LogEndRequest {
-    /// Who asks.
+    /// The asking replica.
     #[prost(uint64, tag = "1")]
     pub raft_id: u64,
     /// Index of the last entry that it holds durably.
@@ -260,7 +261,7 @@ pub struct LogEndRequest {
 /// How far a replica's log goes, what is not durable yet included.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct LogEnd {
-    /// Who answers.
+    /// The answering replica.
     #[prost(uint64, tag = "1")]
     pub raft_id: u64,
     /// Random number of its process start.
@@ -278,10 +279,10 @@ pub struct LogEnd {
     /// Highest index that it has applied.
     #[prost(uint64, tag = "6")]
     pub applied: u64,
-    /// Who votes, as of there.
+    /// The voters at that index.
     #[prost(uint64, repeated, tag = "7")]
     pub voters: Vec<u64>,
-    /// Addresses of all members as of there, in the order of `member_ids`.
+    /// Addresses of all members at that index, in the order of `member_ids`.
     #[prost(string, repeated, tag = "8")]
     pub members: Vec<String>,
     /// Raft ids of all members.

@@ -1,4 +1,4 @@
-//! Queries of the metaserver and what answers them.
+//! Queries of the metaserver and their answers.
 
 use prost::{Message, Oneof};
 
@@ -206,7 +206,7 @@ pub struct View {
     pub snapshots: Vec<volume::SnapshotRow>,
 }
 
-/// What the unfinished uploads of a bucket take.
+/// The space used by the unfinished uploads of a bucket.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct UnfinishedUploads {
     #[prost(uint64, tag = "1")]
@@ -266,14 +266,14 @@ pub struct ListedAccessKey {
     pub row: AccessKeyRow,
 }
 
-/// A disk with its number and what the leader hears of it.
+/// A disk with its number and its last heartbeat.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct DiskEntry {
     #[prost(uint64, tag = "1")]
     pub disk: u64,
     #[prost(message, required, tag = "2")]
     pub row: DiskRow,
-    /// Heard of within the last seconds.
+    /// It sent a heartbeat within the last seconds.
     #[prost(bool, tag = "3")]
     pub alive: bool,
     #[prost(uint64, tag = "4")]
@@ -343,13 +343,13 @@ pub struct StatusView {
     pub drain_bytes_per_s: u64,
     #[prost(uint64, tag = "20")]
     pub drain_eta_s: u64,
-    /// Voters that the leader heard a moment ago, and itself.
+    /// The leader and the voters that answered it recently.
     #[prost(uint64, repeated, tag = "21")]
     pub answering: Vec<u64>,
-    /// Something is stored, be it in the trash.
+    /// Any data is stored, the trash included.
     #[prost(bool, tag = "22")]
     pub is_used: bool,
-    /// The leader's disk is nearly full: only what frees space is taken.
+    /// The leader's disk is nearly full: only commands that free space are accepted.
     #[prost(bool, tag = "23")]
     pub is_full: bool,
 }

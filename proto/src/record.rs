@@ -233,7 +233,7 @@ pub fn table_len(payload_len: usize) -> usize {
 }
 
 /// Checks blocks `first..` of a payload against the table of its header block. `bytes` begins at
-/// payload byte `first * BLOCK`. Answers the index of the first bad block.
+/// payload byte `first * BLOCK`. Returns the index of the first bad block.
 ///
 /// # Errors
 /// The block index that does not fit its checksum.

@@ -1,4 +1,4 @@
-//! Who may send which request, by the roles in the caller's certificate. For commands and queries of the metadata see
+//! Which roles in the caller's certificate permit which request. For commands and queries of the metadata see
 //! [`operations`](crate::operations).
 //!
 //! A certificate names its holder's roles by URIs `bixi://CLUSTER/role/ROLE` (cluster: 16 hex
@@ -12,7 +12,7 @@ use crate::service::Request;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Roles(u8);
 
-/// All who read and write chunks.
+/// The roles that read and write chunks.
 const READERS_AND_WRITERS: Roles = Roles::CHUNK.and(Roles::GATEWAY).and(Roles::VOLUME);
 
 const NAMES: [(Roles, &str); 5] = [
@@ -30,9 +30,9 @@ impl Roles {
     pub const META: Roles = Roles(1);
     /// A chunkserver with its background executor.
     pub const CHUNK: Roles = Roles(2);
-    /// A door: S3, block, file.
+    /// A gateway: S3, block, file.
     pub const GATEWAY: Roles = Roles(4);
-    /// Who may ask to become a member, and nothing else.
+    /// A machine that may ask to become a member, and nothing else.
     pub const JOIN: Roles = Roles(8);
     /// A volume's device in the host of a virtual machine.
     pub const VOLUME: Roles = Roles(16);
@@ -95,21 +95,20 @@ impl Request {
             Request::Propose(command) => command.body.as_ref().map_or(READERS_AND_WRITERS, |body| body.rule().callers),
             Request::Query(query) => query.ask.as_ref().map_or(READERS_AND_WRITERS, |ask| ask.rule().callers),
             Request::Grant(_) | Request::SealChunk(_) => READERS_AND_WRITERS,
-            // Who encrypts and decrypts: a chunkserver has no use for it.
+            // Only processes that encrypt and decrypt; a chunkserver has no use for the key.
             Request::VolumeKey(_) => Roles::GATEWAY.and(Roles::VOLUME),
-            // `bixi fsck` asks through a door.
-            // So does `bixi disk add`.
+            // `bixi fsck` and `bixi disk add` ask through a gateway.
             Request::CheckDisk(_) | Request::AddDisk(_) => Roles::GATEWAY,
-            // A door keeps its session alive by it.
+            // Gateways keep their sessions alive with it.
             Request::Heartbeat(_) => READERS_AND_WRITERS,
             Request::LeaseJob(_) => Roles::CHUNK,
             Request::Raft(_) | Request::SnapshotPage(_) | Request::JoinReplica(_) | Request::LogEnd(_) => Roles::META,
             Request::MetaState(_) => Roles::ALL,
             // A member asks for its next certificate the same way.
             Request::JoinNode(_) => Roles::JOIN.and(Roles::META),
-            // Between nodes, which are all of it.
+            // Between nodes, each of which holds all member roles.
             Request::ExchangeAuthority(_) => Roles::META,
-            // A door passes on `bixi cluster remove`.
+            // A gateway forwards `bixi cluster remove`.
             Request::LeaveReplica(_) => Roles::META.and(Roles::GATEWAY),
         }
     }

@@ -61,7 +61,7 @@ pub struct MoveRow {
     /// The new shards.
     #[prost(message, repeated, tag = "2")]
     pub shards: Vec<ShardRow>,
-    /// The chunk is laid out anew: all its shards are replaced by these, of this policy.
+    /// The chunk is transcoded: all its shards are replaced by these, of this policy.
     #[prost(message, optional, tag = "3")]
     pub target_redundancy: Option<RedundancyRow>,
     /// Bytes of each of them then.
@@ -151,7 +151,7 @@ pub struct DiskRow {
     /// Address of the process for frames; empty when it is in this process.
     #[prost(string, tag = "4")]
     pub address: String,
-    /// The directory, for people and for "same place, other store".
+    /// The directory, for display and for "same place, other store".
     #[prost(string, tag = "5")]
     pub path: String,
     /// 0 in use, 1 lost.
@@ -160,7 +160,7 @@ pub struct DiskRow {
     /// It takes no new shards, and those it has are moved away. It is in use all the same.
     #[prost(bool, tag = "7")]
     pub draining: bool,
-    /// Somebody has taken it out of the pool for good; `state` is `LOST` then.
+    /// An operator has taken it out of the pool for good; `state` is `Lost` then.
     #[prost(bool, tag = "8")]
     pub removed: bool,
     /// Address of the metaserver replica that lives in the same directory; empty = none.
@@ -171,7 +171,7 @@ pub struct DiskRow {
 /// A session: one process start that may hold grants and send commands.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct SessionRow {
-    /// Process name, for people.
+    /// Process name, for display.
     #[prost(string, tag = "1")]
     pub name: String,
     /// Commands at or below are acknowledged by the client.
@@ -228,7 +228,7 @@ pub struct TrashRow {
     /// Until when it can be restored, milliseconds since 1970.
     #[prost(uint64, tag = "3")]
     pub keep_until_ms: u64,
-    /// It was given up: what it holds is being removed.
+    /// It was purged: what it holds is being removed.
     #[prost(bool, tag = "4")]
     pub purging: bool,
     /// Keys of objects and uploads below this one are gone.
@@ -349,7 +349,7 @@ pub struct ObjectRow {
     pub delete_marker: bool,
 }
 
-/// The part of an [`ObjectRow`] that a listing tells; the rest is skipped, not decoded.
+/// The part of an [`ObjectRow`] that a listing returns; the rest is skipped, not decoded.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct ObjectGlance {
     /// Bytes.
@@ -363,7 +363,7 @@ pub struct ObjectGlance {
     pub meta: MetaGlance,
 }
 
-/// The part of a [`MetaRow`] that a listing tells.
+/// The part of a [`MetaRow`] that a listing returns.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct MetaGlance {
     /// Without quotes.
@@ -462,7 +462,7 @@ pub struct ClusterRow {
     /// ClusterId.
     #[prost(uint64, tag = "1")]
     pub cluster: u64,
-    /// Behaviour hangs on it.
+    /// Decides which commands and fields may be written.
     #[prost(uint64, tag = "2")]
     pub feature_level: u64,
     /// Logical partitions, fixed.

@@ -34,7 +34,7 @@ pub enum Request {
     /// To the leader: a linearizable read.
     #[prost(message, tag = "21")]
     Query(query::Query),
-    /// To the leader: a disk says it lives.
+    /// To the leader: a heartbeat of disks and sessions.
     #[prost(message, tag = "22")]
     Heartbeat(plans::Heartbeat),
     /// To the leader: plan and grant chunks.
@@ -46,13 +46,13 @@ pub enum Request {
     /// To the leader: a job for a background executor.
     #[prost(message, tag = "25")]
     LeaseJob(plans::LeaseJobRequest),
-    /// Between replicas: Raft messages, opaque. If the call has a payload, what Raft says to them is the answer's.
+    /// Between replicas: Raft messages, opaque. If the call has a payload, Raft's replies come as the answer's payload.
     #[prost(bytes = "bytes", tag = "30")]
     Raft(Bytes),
-    /// To any replica: who leads?
+    /// To any replica: its state and the leader it knows.
     #[prost(message, tag = "31")]
     MetaState(plans::MetaStateRequest),
-    /// To the leader: let a new replica in. It answers with its log end, for the members in it.
+    /// To the leader: add a new replica. The answer is the leader's log end, which lists the members.
     #[prost(message, tag = "32")]
     JoinReplica(plans::JoinReplica),
     /// To the leader: compare what a disk holds with what it should.
@@ -64,7 +64,7 @@ pub enum Request {
     /// Between replicas: a page of a snapshot that was offered.
     #[prost(message, tag = "33")]
     SnapshotPage(plans::SnapshotPage),
-    /// Between replicas: how far does your log go?
+    /// Between replicas: the end of the callee's log.
     #[prost(message, tag = "34")]
     LogEnd(plans::LogEndRequest),
     /// To the leader: a replica leaves the group for good.
@@ -151,10 +151,10 @@ pub enum Answer {
     VolumeKey(volume::VolumeKey),
 }
 
-/// Nothing more to say, or only this.
+/// An acknowledgement without data.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct Done {
-    /// To background work: users' requests are served here too.
+    /// For background work: this disk is also serving clients.
     #[prost(bool, tag = "1")]
     pub busy: bool,
 }
@@ -174,7 +174,7 @@ pub mod class {
 /// Finer kinds of failure that callers tell apart.
 pub mod code {
     pub const OTHER: u32 = 0;
-    /// Not the leader; `hint` says who may be.
+    /// Not the leader; `hint` names the likely one.
     pub const NOT_LEADER: u32 = 1;
     /// Append under an older epoch than stored, or a newer one.
     pub const FENCED: u32 = 2;
@@ -202,7 +202,7 @@ pub mod code {
     pub const BAD_REQUEST: u32 = 13;
     /// The caller's certificate does not hold a role that may ask this.
     pub const NOT_PERMITTED: u32 = 14;
-    /// What is there stands against it.
+    /// The request conflicts with the current state.
     pub const CONFLICT: u32 = 15;
 }
 
@@ -215,7 +215,7 @@ pub struct Failure {
     /// See [`code`].
     #[prost(uint32, tag = "2")]
     pub code: u32,
-    /// For people.
+    /// A readable reason.
     #[prost(string, tag = "3")]
     pub text: String,
     /// Leader hint: raft id; wrong offset or fenced: the stored number.

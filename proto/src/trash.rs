@@ -1,4 +1,4 @@
-//! Buckets and volumes in the trash: commands, rows of volumes there, and what is told of them.
+//! Buckets and volumes in the trash: commands, rows and answers.
 
 use prost::Message;
 
@@ -26,7 +26,7 @@ pub struct RestoreBucket {
     pub name: String,
 }
 
-/// Gives a bucket in the trash up before its time.
+/// Purges a bucket in the trash before its retention ends.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct PurgeBucket {
     /// Its number.
@@ -34,8 +34,8 @@ pub struct PurgeBucket {
     pub bucket: u64,
 }
 
-/// Removes a page of what a bucket in the trash holds, if it was given up or its time is over; the
-/// last page removes the bucket.
+/// Removes one page of a trashed bucket's rows, if it was purged or its retention has ended. The last page removes the
+/// bucket.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct PurgePage {
     /// Its number.
@@ -67,12 +67,12 @@ pub struct TrashedVolumeRow {
     /// When it came here, milliseconds since 1970.
     #[prost(uint64, tag = "2")]
     pub trashed_ms: u64,
-    /// When it may be given up.
+    /// When its retention ends.
     #[prost(uint64, tag = "3")]
     pub keep_until_ms: u64,
 }
 
-/// Moves a volume that nobody has attached to the trash. Its name is free at once.
+/// Moves a detached volume to the trash. Its name is free at once.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct TrashVolume {
     #[prost(string, tag = "1")]
@@ -93,13 +93,13 @@ pub struct RestoreVolume {
     pub name: String,
 }
 
-/// Gives a volume in the trash up: it is deleted for good.
+/// Purges a volume in the trash: it is deleted for good.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct GiveUpVolume {
     /// Its number.
     #[prost(uint64, tag = "1")]
     pub volume: u64,
-    /// Only if its time is over.
+    /// Only if its retention has ended.
     #[prost(bool, tag = "2")]
     pub only_if_due: bool,
 }

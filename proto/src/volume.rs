@@ -1,9 +1,8 @@
 //! Volumes: their rows, and the commands that change them.
 //!
-//! A volume's bytes lie in a journal: chunks that its owner is granted, in the order in which it took
-//! them, each filled with records (`journal`). Where a byte lies now is in the index, which the owner
-//! keeps in memory and writes into the journal as pages; the row names the last whole index and the
-//! record from which the journal must be read again.
+//! A volume's bytes are stored in a journal: chunks granted to its owner, in the order it took them, each filled with
+//! records (`journal`). The index maps each byte to its current location; the owner keeps it in memory and writes it
+//! into the journal as pages. The row names the last complete index and the record at which replay begins.
 
 use prost::Message;
 
@@ -20,7 +19,7 @@ pub struct VolumeRow {
     /// Bytes.
     #[prost(uint64, tag = "3")]
     pub size: u64,
-    /// What sealed chunks of it become.
+    /// The target redundancy of its sealed chunks.
     #[prost(message, required, tag = "4")]
     pub redundancy: RedundancyRow,
     #[prost(uint64, tag = "5")]
@@ -31,10 +30,10 @@ pub struct VolumeRow {
     /// The owner's session, 0 = not attached.
     #[prost(uint64, tag = "7")]
     pub session: u64,
-    /// The owner's name, for people; also the last one of a volume that is not attached.
+    /// The owner's name, for display; also the last one of a volume that is not attached.
     #[prost(string, tag = "8")]
     pub owner: String,
-    /// Where the last whole index lies: pieces in order, `logical` counts from 0. Empty: nothing was written.
+    /// Location of the last complete index: pieces in order, `logical` counts from 0. Empty: nothing was written.
     #[prost(message, repeated, tag = "9")]
     pub root: Vec<ExtentRow>,
     /// Records up to this sequence number are in that index.
@@ -55,25 +54,25 @@ pub struct VolumeRow {
     /// Counts what happens to chunks and snapshots: the clock of [`VolumeChunkRow`] and [`SnapshotRow`].
     #[prost(uint64, tag = "15")]
     pub ticks: u64,
-    /// Rises with every change of this row: who watches it sees that something has happened.
+    /// Rises with every change of this row, so that a watcher notices it.
     #[prost(uint64, tag = "16")]
     pub revision: u64,
-    /// It was given up with everything in `root`: nothing is to be read again.
+    /// It was detached cleanly, with everything in `root`: there is nothing to replay.
     #[prost(bool, tag = "17")]
     pub clean: bool,
     /// Names of snapshots that the owner is asked for.
     #[prost(string, repeated, tag = "18")]
     pub wanted: Vec<String>,
-    /// A clone: what it read as when it was made, for as long as its index names chunks of that.
+    /// For a clone: its base snapshot, for as long as its index names chunks of that.
     #[prost(message, optional, tag = "19")]
     pub base: Option<Base>,
-    /// What clients may ask of it in a second.
+    /// Rate limits for its clients.
     #[prost(message, optional, tag = "20")]
     pub qos: Option<Qos>,
     /// The number of the snapshot made last.
     #[prost(uint64, tag = "21")]
     pub snapshots_made: u64,
-    /// Deleted, and only snapshots that clones need are left: nothing to give back before one of them goes.
+    /// It is deleted, and only snapshots that clones need are left: nothing can be freed until one of them goes.
     #[prost(bool, tag = "22")]
     pub parked: bool,
     /// How its bytes are encrypted; none: they are not.
@@ -91,13 +90,13 @@ pub struct VolumeRow {
     /// Bytes that it maps in chunks of `base`.
     #[prost(uint64, tag = "27")]
     pub borrowed: u64,
-    /// Told in answers, never stored: who had it attached last is gone without giving it back.
+    /// Only in answers, never stored: the last owner's session ended without detaching.
     #[prost(bool, tag = "28")]
     pub is_abandoned: bool,
-    /// Its chunks hold more than they should: whoever has time for it puts that in order.
+    /// Its chunks hold too much dead data; idle-volume maintenance should compact it.
     #[prost(bool, tag = "29")]
     pub is_untidy: bool,
-    /// `session` only keeps it in order and serves nobody: whoever wants the volume takes it.
+    /// `session` is a maintenance owner that serves no clients: any attach takes the volume from it.
     #[prost(bool, tag = "30")]
     pub is_maintained: bool,
 }
@@ -108,18 +107,18 @@ pub struct WantedSize {
     /// Bytes.
     #[prost(uint64, tag = "1")]
     pub size: u64,
-    /// What is stored behind that may go.
+    /// Data beyond the new size may be discarded.
     #[prost(bool, tag = "2")]
     pub discard: bool,
     /// The owner is at it.
     #[prost(bool, tag = "3")]
     pub is_begun: bool,
-    /// It is not done: so many bytes are stored there, and are not to go.
+    /// Refused: this many bytes are stored beyond the new size and may not be discarded.
     #[prost(uint64, tag = "4")]
     pub stored: u64,
 }
 
-/// How a volume's bytes are encrypted, and its key, wrapped. A clone has what the volume has that it was made of.
+/// A volume's cipher and wrapped key. A clone inherits both from its base.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Encryption {
     /// The cipher's number, see `crypto::suite`.
@@ -137,8 +136,8 @@ pub struct Encryption {
 }
 
 impl VolumeRow {
-    /// What a clone is read by for as long as it has no index of its own. An index may be empty, and its root
-    /// without a byte, once everything was cleared: by then records were written.
+    /// The base snapshot whose index serves a clone that has none of its own yet. An empty root alone does not show
+    /// that: a volume that was cleared entirely has one too, but has written records.
     pub fn base_to_read(&self) -> Option<&Base> {
         self.base.as_ref().filter(|_| self.root.is_empty() && self.sequence == 0)
     }
@@ -152,7 +151,7 @@ pub struct Base {
     /// The snapshot's number.
     #[prost(uint64, tag = "2")]
     pub snapshot: u64,
-    /// `VOLUME@SNAPSHOT` as it was, for people.
+    /// `VOLUME@SNAPSHOT` as it was, for display.
     #[prost(string, tag = "3")]
     pub name: String,
 }
@@ -166,7 +165,7 @@ pub struct Qos {
     /// Bytes a second.
     #[prost(uint64, tag = "2")]
     pub bytes: u64,
-    /// Seconds for which unused room is kept; 0 = one.
+    /// Seconds of unused rate that may be saved for a burst; 0 = one.
     #[prost(uint32, tag = "3")]
     pub burst_s: u32,
 }
@@ -209,7 +208,7 @@ pub struct SnapshotRow {
     /// Chunks of a lower order were there when it was taken.
     #[prost(uint64, tag = "13")]
     pub upto_order: u64,
-    /// Of a clone: its index names no chunk of what that was made of.
+    /// For a clone: its index names no chunk of its base.
     #[prost(bool, tag = "14")]
     pub is_alone: bool,
 }
@@ -221,7 +220,7 @@ impl SnapshotRow {
     }
 }
 
-/// A volume whose chunks are looked through for those that nothing needs any more.
+/// A volume whose chunks are scanned for those that nothing needs any more.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct SweepRow {
     /// Chunks up to this one were looked at.
@@ -276,7 +275,7 @@ pub struct AskVolumeKey {
     pub volume: u64,
 }
 
-/// A volume's key. Whoever takes `key` out overwrites it; what is sent is inside TLS.
+/// A volume's key. The receiver zeroes `key` after use; it is sent only inside TLS.
 #[derive(Clone, PartialEq, Eq, Message)]
 #[prost(skip_debug)]
 pub struct VolumeKey {
@@ -295,7 +294,7 @@ impl std::fmt::Debug for VolumeKey {
     }
 }
 
-/// Deletes a volume that nobody has attached.
+/// Deletes a detached volume.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct DeleteVolume {
     #[prost(string, tag = "1")]
@@ -309,7 +308,7 @@ pub struct PurgeVolume {
     pub volume: u64,
 }
 
-/// Changes the size. The owner (epoch above 0) may shrink: it has looked that nothing lies above.
+/// Changes the size. Only the owner (epoch above 0) may shrink, having checked that no data is beyond the new size.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct ResizeVolume {
     #[prost(string, tag = "1")]
@@ -320,7 +319,7 @@ pub struct ResizeVolume {
     pub epoch: u64,
 }
 
-/// Asks the owner for a smaller size, or withdraws that. With an epoch: the owner answers who has asked.
+/// Asks the owner for a smaller size, or withdraws the request. With an epoch: the owner's answer to it.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct WantSize {
     #[prost(string, tag = "1")]
@@ -341,13 +340,13 @@ pub struct AttachVolume {
     pub owner: String,
     #[prost(bool, tag = "3")]
     pub take_over: bool,
-    /// Above 0: only if nobody has had it since the owner of this epoch.
+    /// Above 0: only if it was not attached since this epoch.
     #[prost(uint64, tag = "4")]
     pub only_epoch: u64,
     /// Above 0: only the volume of this number; another one may have got its name.
     #[prost(uint64, tag = "5")]
     pub only_volume: u64,
-    /// Only to keep it in order, and only if it was given up.
+    /// Attach as a maintenance owner, and only if the volume is detached.
     #[prost(bool, tag = "6")]
     pub for_maintenance: bool,
 }
@@ -359,10 +358,10 @@ pub struct DetachVolume {
     pub volume: u64,
     #[prost(uint64, tag = "2")]
     pub epoch: u64,
-    /// The last record there is: if the index has it, nothing is to be read again.
+    /// The last record written: if the index covers it, there is nothing to replay.
     #[prost(uint64, tag = "3")]
     pub sequence: u64,
-    /// Chunks hold more than they should.
+    /// Its chunks hold too much dead data.
     #[prost(bool, tag = "4")]
     pub is_untidy: bool,
     /// Chunks that were taken, and to which nothing was ever appended.
@@ -397,10 +396,10 @@ pub struct Checkpoint {
     pub used: u64,
     #[prost(uint64, repeated, tag = "6")]
     pub drop: Vec<u64>,
-    /// The journal has to be read again from the chunk of this order on.
+    /// Replay begins at the chunk of this order.
     #[prost(uint64, tag = "7")]
     pub from_order: u64,
-    /// A clone whose index names no chunk of what it was made of.
+    /// A clone whose index names no chunk of its base.
     #[prost(bool, tag = "8")]
     pub is_alone: bool,
     /// Bytes that the index maps there.
@@ -419,8 +418,8 @@ pub struct WantSnapshot {
     pub withdraw: bool,
 }
 
-/// The volume as it is after the record of this sequence number is kept. From the owner; with epoch 0 of
-/// a volume that was given up clean.
+/// Keeps the volume as it is after the record of this sequence number. Sent by the owner, or with epoch 0 for a volume
+/// that was detached cleanly.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct TakeSnapshot {
     #[prost(string, tag = "1")]
@@ -476,7 +475,7 @@ pub struct RollBack {
     pub from_order: u64,
 }
 
-/// Asks the owner of a clone to copy what it reads of what it was made of, or to stop that.
+/// Asks the owner of a clone to copy the data it shares with its base, or to stop copying.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct FlattenVolume {
     #[prost(string, tag = "1")]
@@ -494,7 +493,7 @@ pub struct SetQos {
     pub qos: Option<Qos>,
 }
 
-/// Gives a volume that nobody has attached another name.
+/// Renames a detached volume.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct RenameVolume {
     #[prost(string, tag = "1")]
@@ -510,7 +509,7 @@ pub struct SweepVolume {
     pub volume: u64,
 }
 
-/// Asks for a volume's row when it is another revision than this one, or after a moment.
+/// A long poll: returns a volume's row once its revision differs from this one, or after a short wait.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct AskWatch {
     #[prost(string, tag = "1")]
@@ -554,7 +553,7 @@ pub struct IndexPage {
     /// Logical bytes of the chunk.
     #[prost(uint32, repeated, tag = "4")]
     pub offsets: Vec<u32>,
-    /// Where bytes lay when they were written, if they were moved since; chunk 0: they were not, or nobody knows.
+    /// Where bytes were first written, if they were moved since; chunk 0: not moved, or unknown.
     #[prost(uint64, repeated, tag = "5")]
     pub origin_chunks: Vec<u64>,
     #[prost(uint32, repeated, tag = "6")]

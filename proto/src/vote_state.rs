@@ -1,16 +1,16 @@
-//! The file `ballot`: what a metaserver replica keeps beside its log, so that a log that was cut or
-//! put back from an older copy is not taken for the whole truth. Replaced atomically.
+//! Vote state, in the file `ballot`: a metaserver replica keeps it beside its log to detect a log that was truncated or
+//! restored from an older copy. Replaced atomically.
 //!
 //! | bytes | field | meaning |
 //! |---|---|---|
 //! | 0..4 | magic | `BXB1` |
 //! | 4..5 | version | 1 |
 //! | 5..6 | phase | 1 member, 2 joining |
-//! | 6..7 | doubt | 0 none, 1 the log ended with a torn write, 2 acknowledged entries may be gone |
+//! | 6..7 | recovery | 0 none, 1 the log ended with a torn write, 2 acknowledged entries may be gone |
 //! | 7..8 | reserved | 0 |
-//! | 8..16 | raft_id | who the replica is in this life |
-//! | 16..24 | store | the name that its log records carry in this life |
-//! | 24..32 | first_segment | log segments below it are of an earlier life; 0 in the first one |
+//! | 8..16 | raft_id | the replica's id in this incarnation |
+//! | 16..24 | store | the name that its log records carry in this incarnation |
+//! | 24..32 | first_segment | log segments below it are of an earlier incarnation; 0 in the first one |
 //! | 32..40 | replaces | Raft id in whose place it joins, 0 for none |
 //! | 40..48 | term | as in the log's last hard state |
 //! | 48..56 | vote | likewise |
@@ -29,7 +29,7 @@ const WHAT: &str = "ballot file";
 /// Whether the replica belongs to the group.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Phase {
-    /// It does; what its log says counts.
+    /// It is a member, and its log counts.
     Member,
     /// It asks to be let in.
     Joining,
@@ -40,7 +40,7 @@ pub enum Phase {
 pub enum Recovery {
     /// Nothing.
     None,
-    /// What a disk that keeps its word never acknowledged.
+    /// A torn tail: only writes that a disk which honours flushes never acknowledged.
     Torn,
     /// Votes, or entries that it acknowledged.
     Forgot,
@@ -53,19 +53,19 @@ pub struct VoteState {
     pub phase: Phase,
     /// What it may have forgotten.
     pub recovery: Recovery,
-    /// Its Raft id in this life.
+    /// Its Raft id in this incarnation.
     pub raft_id: u64,
     /// The name that its log records carry.
     pub store: StoreId,
-    /// The first log segment of this life.
+    /// The first log segment of this incarnation.
     pub first_segment: u64,
     /// In whose place it joins.
     pub replaces: u64,
     /// The current term.
     pub term: u64,
-    /// Whom it voted for in it, 0 = nobody.
+    /// The replica it voted for in that term, 0 = none.
     pub vote: u64,
-    /// A record that the log has at least.
+    /// The log reaches at least this record.
     pub sequence: u64,
 }
 
@@ -97,7 +97,7 @@ impl VoteState {
     /// Reads the file.
     ///
     /// # Errors
-    /// `CodecError` for damaged or foreign bytes: the replica no longer knows who it is.
+    /// `CodecError` for damaged or foreign bytes: the replica's identity is lost.
     pub fn decode(bytes: &[u8]) -> Result<VoteState, CodecError> {
         if bytes.len() != LEN {
             return Err(CodecError::Short { what: WHAT, have: bytes.len(), need: LEN });
@@ -122,7 +122,7 @@ impl VoteState {
                 0 => Recovery::None,
                 1 => Recovery::Torn,
                 2 => Recovery::Forgot,
-                _ => return Err(out_of_bounds("doubt", 6)),
+                _ => return Err(out_of_bounds("recovery", 6)),
             },
             raft_id: u64_at(bytes, 8),
             store: StoreId(u64_at(bytes, 16)),

@@ -5,10 +5,11 @@ use proto::level;
 use proto::meta::{CreateBucket, DeleteAccessKey, DeleteBucket, Outcome, PutAccessKey, refusal};
 use proto::rows::{AccessKeyRow, BucketRow};
 
+use super::context::{Applied, Env, Stop, refuse};
+use super::trash;
 use super::txn::Txn;
-use super::{Applied, Env, Stop, refuse, trash};
 
-/// The bucket of a number, which must lie in the command's partition.
+/// The bucket of a number, which must be in the command's partition.
 pub(super) fn bucket_row(txn: &Txn<'_>, env: &Env, bucket: u64) -> Result<BucketRow, Stop> {
     let name = txn.get_bytes(&keys::bucket_number(env.partition, bucket))?;
     let row = match name.and_then(|name| String::from_utf8(name).ok()) {
@@ -30,7 +31,7 @@ pub(super) fn create(txn: &mut Txn<'_>, env: &Env, body: &CreateBucket) -> Appli
         let code = if row.owner == body.owner { refusal::BUCKET_YOURS } else { refusal::BUCKET_EXISTS };
         return Ok(Outcome { refusal: code, text: "bucket exists".into(), bucket: Some(row), ..Outcome::default() });
     }
-    // A bucket's number says its partition, as a chunk's does.
+    // A bucket's number holds its partition in the top bits, as a chunk's does.
     let id = (u64::from(env.partition.0) << 48) | txn.next(env.partition, Counter::Bucket)?;
     let row = BucketRow {
         id,
@@ -44,7 +45,7 @@ pub(super) fn create(txn: &mut Txn<'_>, env: &Env, body: &CreateBucket) -> Appli
     Ok(Outcome { number: id, bucket: Some(row), ..Outcome::default() })
 }
 
-/// The bucket of a name, which must lie in the command's partition.
+/// The bucket of a name, which must be in the command's partition.
 pub(super) fn named(txn: &Txn<'_>, env: &Env, name: &str) -> Result<BucketRow, Stop> {
     match txn.get::<BucketRow>(&keys::bucket(name))? {
         None => refuse(refusal::NO_BUCKET, "no such bucket"),
@@ -55,19 +56,19 @@ pub(super) fn named(txn: &Txn<'_>, env: &Env, name: &str) -> Result<BucketRow, S
     }
 }
 
-/// Makes the bucket found by its name and by its number.
+/// Writes the rows that find the bucket by name and by number.
 pub(super) fn remember(txn: &mut Txn<'_>, env: &Env, row: &BucketRow) {
     txn.put(keys::bucket(&row.name), row);
     txn.put_bytes(keys::bucket_number(env.partition, row.id), row.name.clone().into_bytes());
 }
 
-/// The bucket is found no more.
+/// Deletes the rows that find the bucket.
 pub(super) fn forget(txn: &mut Txn<'_>, env: &Env, row: &BucketRow) {
     txn.delete(keys::bucket(&row.name));
     txn.delete(keys::bucket_number(env.partition, row.id));
 }
 
-/// A bucket without objects goes, and unfinished uploads with it, as S3 has it.
+/// Deletes a bucket without objects. Unfinished uploads go with it, as in S3.
 pub(super) fn delete(txn: &mut Txn<'_>, env: &Env, body: &DeleteBucket) -> Applied {
     let row = named(txn, env, &body.name)?;
     let objects = keys::object(env.partition, row.id, "");
@@ -79,7 +80,7 @@ pub(super) fn delete(txn: &mut Txn<'_>, env: &Env, body: &DeleteBucket) -> Appli
         if env.level < level::UPLOADS_GO_ALONG {
             return refuse(refusal::BUCKET_NOT_EMPTY, "bucket holds objects or unfinished uploads");
         }
-        // Nobody finds them any more; what they hold is removed from the trash, page by page.
+        // The uploads are unreachable from now on; the trash removes them page by page.
         trash::give_up(txn, env, row);
         return Ok(Outcome::default());
     }

@@ -1,4 +1,4 @@
-//! Chunks: grant, fence, seal, move, delete (ARCHITECTURE 4, rules 5 to 9).
+//! Chunks: grant, fence, seal, move, delete. The invariants are listed in ARCHITECTURE.md.
 
 use platform::injected::InjectedBug;
 use proto::chunk::ShardName;
@@ -13,8 +13,8 @@ use proto::rows::{
 };
 use types::ids::{ChunkId, DiskId, Partition, PlacementId, SessionId};
 
+use super::context::{Applied, Env, Stop, refuse};
 use super::txn::Txn;
-use super::{Applied, Env, Stop, refuse};
 use crate::store::StoreFault;
 
 const ROOT: Partition = Partition(0);
@@ -105,8 +105,8 @@ pub(super) fn end_session(txn: &mut Txn<'_>, env: &Env, body: &EndSession) -> Ap
     for (key, _) in txn.scan_prefix(&prefix, usize::MAX)? {
         txn.delete(key);
     }
-    // Its open chunks stay listed as open: the leader fences and seals them; from now on no
-    // command of the session can name them. It releases them by pages since there are such.
+    // Its open chunks stay listed, so that the leader fences and seals them; no command of the session can name them
+    // any more. From `level::PAGES` on, later commands release them page by page.
     if env.level >= level::PAGES {
         return Ok(Outcome::default());
     }
@@ -198,9 +198,8 @@ fn forget_shard(txn: &mut Txn<'_>, chunk: ChunkId, remaining: &[ShardRow], shard
     Ok(())
 }
 
-/// Writes a chunk's row with everything that follows from it: condemned when nothing can refer to
-/// it any more, listed as missing shards when it has fewer good ones than its policy asks for or a
-/// move is under way.
+/// Writes a chunk's row and what follows from it: the chunk is marked for deletion when nothing can refer to it any
+/// more, and listed for repair when it has fewer good shards than its policy asks for or a move is under way.
 pub(super) fn settle(txn: &mut Txn<'_>, chunk: ChunkId, mut row: ChunkRow) -> Result<ChunkEntry, Stop> {
     let shards_wanted = row.redundancy.policy().map_or(0, |policy| policy.shards());
     let released = row.released || txn.injected(InjectedBug::ReclaimOfLiveSession);
@@ -260,11 +259,11 @@ pub(super) fn start_move(txn: &mut Txn<'_>, body: &StartMove) -> Applied {
     if row.state() != ChunkState::Sealed || row.pending_move.is_some() || body.shards.is_empty() {
         return refuse(refusal::CHUNK, "not sealed, or a move is pending");
     }
-    let laid_out = match &body.target_redundancy {
-        Some(target_redundancy) => Some(laid_out_anew(&row, target_redundancy, &body.shards)?),
+    let transcode = match &body.target_redundancy {
+        Some(target_redundancy) => Some(check_transcode(&row, target_redundancy, &body.shards)?),
         None => None,
     };
-    let policy = laid_out.map(|(target_redundancy, _)| target_redundancy).unwrap_or(row.redundancy).policy();
+    let policy = transcode.map(|(target_redundancy, _)| target_redundancy).unwrap_or(row.redundancy).policy();
     let count = policy.map_or(0, |policy| policy.shards());
     let mut shards = Vec::new();
     for shard in &body.shards {
@@ -279,16 +278,16 @@ pub(super) fn start_move(txn: &mut Txn<'_>, body: &StartMove) -> Applied {
     row.pending_move = Some(MoveRow {
         id,
         shards,
-        target_redundancy: laid_out.map(|(target_redundancy, _)| target_redundancy),
-        sealed_len: laid_out.map_or(0, |(_, len)| len),
+        target_redundancy: transcode.map(|(target_redundancy, _)| target_redundancy),
+        sealed_len: transcode.map_or(0, |(_, len)| len),
     });
     let entry = settle(txn, ChunkId(body.chunk), row)?;
     Ok(Outcome { number: id, chunks: vec![entry], ..Outcome::default() })
 }
 
-/// The policy that a chunk is laid out anew by, and how long its shards are then. Its writer has
-/// given it back, and `shards` are all of the new ones.
-fn laid_out_anew(
+/// Checks a transcode and returns the new redundancy and shard length. The writer must have released the chunk, and
+/// `shards` must be the whole new layout.
+fn check_transcode(
     row: &ChunkRow,
     target_redundancy: &RedundancyRow,
     shards: &[ShardRow],
@@ -312,7 +311,7 @@ pub(super) fn finish_move(txn: &mut Txn<'_>, body: &FinishMove) -> Applied {
         return refuse(refusal::CHUNK, "that move is not pending");
     };
     for shard in pending.shards.iter().filter(|_| body.commit) {
-        // What it was copied from would be deleted.
+        // Committing would delete the source of a copy that is gone.
         if !in_use(txn, shard.disk)? {
             return refuse(refusal::CHUNK, "a disk of that move was lost meanwhile");
         }

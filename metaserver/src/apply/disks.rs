@@ -7,8 +7,8 @@ use proto::meta::{DropShards, Outcome, RegisterSession, refusal};
 use proto::rows::{ChunkRow, ChunkState, ClusterRow, DiskRow, DiskState, SessionRow};
 use types::ids::{ChunkId, DiskId, Partition, SessionId};
 
+use super::context::{Applied, Env, Stop, refuse};
 use super::txn::Txn;
-use super::{Applied, Env, Stop, refuse};
 
 const ROOT: Partition = Partition(0);
 
@@ -41,7 +41,7 @@ pub(super) fn raise_level(txn: &mut Txn<'_>, env: &Env, body: &RaiseLevel) -> Ap
     Ok(Outcome::default())
 }
 
-/// Changes the redundancy of new data. What is there is laid out anew behind it, if it has less.
+/// Changes the redundancy of new data. Stored data with less is transcoded in the background.
 pub(super) fn set_redundancy(txn: &mut Txn<'_>, body: &SetRedundancy) -> Applied {
     if body.redundancy.policy().is_none() {
         return refuse(refusal::MALFORMED, "no such redundancy");
@@ -80,7 +80,7 @@ pub(super) fn register_disk(txn: &mut Txn<'_>, env: &Env, row: &DiskRow) -> Appl
             if old.state() == DiskState::Lost {
                 return refuse(refusal::DISK, "this store was declared lost; wipe the directory to join anew");
             }
-            // What was decided about it is not for the process to say.
+            // The registering process cannot change what the cluster decided about the disk.
             let new = DiskRow { state: old.state, draining: old.draining, removed: old.removed, ..row.clone() };
             if old != new {
                 txn.put(key, &new);
@@ -101,7 +101,7 @@ pub(super) fn register_disk(txn: &mut Txn<'_>, env: &Env, row: &DiskRow) -> Appl
     Ok(Outcome { number, ..Outcome::default() })
 }
 
-/// Has disks drained, or takes them back into use. All of them or none.
+/// Starts or cancels the drain of disks, all of them or none.
 pub(super) fn drain(txn: &mut Txn<'_>, body: &DrainDisks) -> Applied {
     for disk in &body.disks {
         let key = keys::disk(DiskId(*disk));
@@ -137,15 +137,16 @@ pub(super) fn remove(txn: &mut Txn<'_>, env: &Env, body: &RemoveDisk) -> Applied
     Ok(Outcome::default())
 }
 
-/// Whether a chunk has something on a disk, or is about to: only what was never written is not
-/// needed. An open chunk may hold bytes that nobody has committed yet.
+/// Whether a chunk has data on a disk or is about to. An open chunk counts: it may hold bytes that are not committed
+/// yet.
 pub(crate) fn is_needed(row: &ChunkRow, disk: u64) -> bool {
     let pending = row.pending_move.iter().flat_map(|pending| &pending.shards);
     let is_there = row.shards.iter().chain(pending).any(|shard| shard.disk == disk);
     is_there && (row.state() == ChunkState::Open || row.sealed_len > 0)
 }
 
-/// Declares a disk's content lost: every chunk drops its shards there, from [`level::PAGES`] on by and by.
+/// Declares a disk's content lost. Its chunks drop their shards there: at once, or from [`level::PAGES`] on in later
+/// commands.
 pub(super) fn lose_disk(txn: &mut Txn<'_>, env: &Env, disk: u64) -> Applied {
     let key = keys::disk(DiskId(disk));
     let Some(mut row) = txn.get::<DiskRow>(&key)? else { return refuse(refusal::DISK, "no such disk") };
@@ -170,7 +171,7 @@ pub(super) fn drop_shards(txn: &mut Txn<'_>, body: &DropShards) -> Applied {
     Ok(Outcome { number, ..Outcome::default() })
 }
 
-/// Answers how many rows there were.
+/// Returns how many rows there were.
 fn drop_some(txn: &mut Txn<'_>, disk: u64, most: usize) -> Result<u64, Stop> {
     let chunks = txn.scan_prefix(&keys::disk_chunks(DiskId(disk)), most)?;
     for (key, _) in &chunks {

@@ -1,12 +1,13 @@
 //! `apply(command) -> outcome`: the state machine. Deterministic, without IO beyond the state
 //! store, without clock or randomness: time is the command's `now_ms`.
 //!
-//! Exactly once (ARCHITECTURE 5): a command carries (session, sequence), the floor below which
-//! its client has all outcomes, and is known by the hash of its body. A retry returns the first
-//! outcome; anything below the floor, of an unknown or an ended session is refused.
+//! Exactly once: a command carries (session, sequence) and the floor up to which its client has all outcomes, and is
+//! recognised by the hash of its body. A retry returns the first outcome; a command below the floor, or of an unknown
+//! or ended session, is refused.
 
 mod buckets;
 pub(crate) mod chunks;
+pub(crate) mod context;
 pub(crate) mod disks;
 mod objects;
 mod references;
@@ -26,44 +27,12 @@ use proto::volume::{CreateVolume, Encryption};
 use types::checksum::crc64;
 use types::ids::{Partition, SessionId};
 
+use self::context::{Applied, Env, Stop, refuse};
 use self::txn::Txn;
 use crate::store::StoreFault;
 
 /// Outcomes a session may leave unacknowledged.
 const OUTSTANDING_MAX: u64 = 1024;
-
-/// Why a command is refused, with facts for people.
-pub(crate) struct Refused {
-    code: u32,
-    text: String,
-}
-
-/// A refusal, or a damaged store (which stops the replica).
-pub(crate) enum Stop {
-    Refused(Refused),
-    Fault(StoreFault),
-}
-
-impl From<StoreFault> for Stop {
-    fn from(fault: StoreFault) -> Stop {
-        Stop::Fault(fault)
-    }
-}
-
-pub(crate) type Applied = Result<Outcome, Stop>;
-
-pub(crate) fn refuse<T>(code: u32, text: impl Into<String>) -> Result<T, Stop> {
-    Err(Stop::Refused(Refused { code, text: text.into() }))
-}
-
-/// What apply knows beside the state: where and when the command was proposed.
-pub(crate) struct Env {
-    pub partition: Partition,
-    pub now_ms: u64,
-    pub session: SessionId,
-    /// The cluster's feature level; 0 before it is known.
-    pub level: u64,
-}
 
 /// Applies one command. The changes are in `txn`; a refusal changes nothing but that its outcome
 /// is remembered.
@@ -210,8 +179,8 @@ fn run(txn: &mut Txn<'_>, env: &Env, command: &Command) -> Applied {
     }
 }
 
-/// A planted mistake: whether the conditions of a command hold in a state that may be older than
-/// the one in which it is applied. Answers the refusal if they do not.
+/// For an injected bug: whether the conditions of a command hold in a state that may be older than
+/// the one in which it is applied. Returns the refusal if they do not.
 ///
 /// # Errors
 /// The store is damaged.

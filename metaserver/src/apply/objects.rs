@@ -7,8 +7,9 @@ use proto::rows::ObjectRow;
 use types::names::KEY_LEN_MAX;
 
 use super::buckets::bucket_row;
+use super::context::{Applied, Env, Stop, refuse};
+use super::references;
 use super::txn::Txn;
-use super::{Applied, Env, Stop, references, refuse};
 
 /// Decides `If-None-Match` and `If-Match` against what is there.
 pub(super) fn check(txn: &Txn<'_>, conditions: &Conditions, old: Option<&ObjectRow>) -> Result<(), Stop> {

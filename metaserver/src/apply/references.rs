@@ -7,8 +7,8 @@ use proto::rows::{BlobRef, BlobRow, BodyRow, ChunkState, ExtentRow};
 use types::ids::{BlobId, ChunkId};
 
 use super::chunks::{chunk_row, live_session, settle};
+use super::context::{Applied, Env, Stop, refuse};
 use super::txn::Txn;
-use super::{Applied, Env, Stop, refuse};
 
 /// The most bytes that ride inside a row.
 const INLINE_MAX: usize = 64 << 10;
@@ -16,7 +16,7 @@ const INLINE_MAX: usize = 64 << 10;
 const EXTENTS_MAX: usize = 100_000;
 
 /// Turns bytes that a writer has stored into a body: checks that its session lives and that none
-/// of its chunks is condemned or sealed below them, and notes the references.
+/// of its chunks is marked for deletion or sealed below them, and notes the references.
 pub(super) fn take(txn: &mut Txn<'_>, env: &Env, new: &NewBody) -> Result<BodyRow, Stop> {
     if new.extents.is_empty() {
         if new.inline.len() as u64 != new.size || new.inline.len() > INLINE_MAX {
@@ -54,7 +54,7 @@ pub(super) fn take(txn: &mut Txn<'_>, env: &Env, new: &NewBody) -> Result<BodyRo
 }
 
 /// Notes that a blob uses bytes that the session has stored: its chunk must be its own, not
-/// released, not condemned, and not sealed below them.
+/// released, not marked for deletion, and not sealed below them.
 fn refer(txn: &mut Txn<'_>, env: &Env, blob: BlobId, extent: &ExtentRow) -> Result<(), Stop> {
     let chunk = ChunkId(extent.chunk);
     if chunk.partition() != env.partition {
@@ -79,7 +79,7 @@ fn refer(txn: &mut Txn<'_>, env: &Env, blob: BlobId, extent: &ExtentRow) -> Resu
     Ok(())
 }
 
-/// Bytes of a chunk are used no more by a blob; a chunk nothing refers to is condemned.
+/// Bytes of a chunk are used no more by a blob; a chunk nothing refers to is marked for deletion.
 fn unrefer(txn: &mut Txn<'_>, blob: BlobId, extent: &ExtentRow) -> Result<(), Stop> {
     let chunk = ChunkId(extent.chunk);
     txn.delete(keys::reference(chunk, extent.offset, blob));
@@ -90,7 +90,7 @@ fn unrefer(txn: &mut Txn<'_>, blob: BlobId, extent: &ExtentRow) -> Result<(), St
 }
 
 /// Compaction: points blobs at copies of their bytes. Each move is a compare-and-set on the blob's
-/// extent: what was deleted or moved meanwhile is skipped, its copy is dead. Answers how many were
+/// extent: what was deleted or moved meanwhile is skipped, its copy is dead. Returns how many were
 /// moved.
 pub(super) fn move_extents(txn: &mut Txn<'_>, env: &Env, body: &MoveExtents) -> Applied {
     live_session(txn, env.session)?;
@@ -126,7 +126,7 @@ pub(super) fn move_extents(txn: &mut Txn<'_>, env: &Env, body: &MoveExtents) -> 
     Ok(Outcome { number: moved, ..Outcome::default() })
 }
 
-/// Gives a body's bytes back; chunks nothing refers to any more are condemned. Answers how many
+/// Gives a body's bytes back; chunks nothing refers to any more are marked for deletion. Returns how many
 /// extents there were.
 pub(super) fn release(txn: &mut Txn<'_>, env: &Env, body: &BodyRow) -> Result<usize, Stop> {
     let mut extents = 0;

@@ -1,11 +1,10 @@
 //! Snapshots and clones: which chunks of a journal stay for them.
 //!
-//! A snapshot is an index as it was after a record. Its row is there at once; its index is kept with a
-//! checkpoint behind it, before any later one. Chunks that the volume's own index no longer needs stay while
-//! a snapshot may need them, told by two ticks of each: a chunk lives from when it was taken until it was
-//! dropped, a snapshot needs what lived when it was taken, and what its index was written to until it was
-//! ready. A clone keeps the snapshot it was made of, under no name if that was deleted, and a deleted volume
-//! keeps the chunks of such snapshots.
+//! A snapshot is the index as it was after a record. Its row is written at once; its index is stored by the next
+//! checkpoint. Chunks that the volume's own index no longer needs stay while a snapshot may need them. Ticks decide
+//! that: a chunk lives from being taken until being dropped, and a snapshot needs the chunks that lived between its
+//! creation and the moment its index was stored. A clone keeps its base snapshot, nameless if that was deleted, and a
+//! deleted volume keeps the chunks of such snapshots.
 
 use proto::keys::{self, Counter};
 use proto::level;
@@ -19,10 +18,10 @@ use types::ids::{ChunkId, Partition};
 use types::volume::{SIZE_MAX, VolumeName};
 
 use super::chunks::chunk_row;
+use super::context::{Applied, Env, Stop, refuse};
 use super::txn::Txn;
 use super::txn::prost_free::Row;
 use super::volumes::{done, give_back, named, owned, save, tick};
-use super::{Applied, Env, Stop, refuse};
 use crate::store::StoreFault;
 
 /// Snapshots of a volume at most: each checkpoint looks at all of them.
@@ -127,8 +126,7 @@ pub(super) fn take(txn: &mut Txn<'_>, env: &Env, body: &TakeSnapshot) -> Applied
     told(row, snapshot)
 }
 
-/// The index that is kept for a volume, and the bytes that it maps: its own or, of a clone that has none yet,
-/// that of what it was made of.
+/// A volume's stored index and the bytes it maps; for a clone without an index yet, those of its base.
 fn index_of(txn: &Txn<'_>, row: &VolumeRow) -> Result<Option<(Vec<ExtentRow>, u64)>, Stop> {
     match row.base_to_read() {
         Some(base) => {
@@ -139,7 +137,7 @@ fn index_of(txn: &Txn<'_>, row: &VolumeRow) -> Result<Option<(Vec<ExtentRow>, u6
     }
 }
 
-/// Snapshots of the checkpoint's record have an index now. Answers all of the volume.
+/// Gives the snapshots taken at the checkpoint's record their index. Returns all snapshots of the volume.
 pub(super) fn checkpointed(
     txn: &mut Txn<'_>,
     env: &Env,
@@ -202,7 +200,7 @@ pub(super) fn delete(txn: &mut Txn<'_>, env: &Env, body: &DeleteSnapshot) -> App
     } else {
         txn.delete(key);
         has_to_sweep(txn, env.partition, row.id);
-        // What was left alone for it may be put in order now.
+        // Chunks that compaction spared for this snapshot may be compacted now.
         row.is_untidy |= env.level >= level::IDLE_MAINTENANCE;
     }
     save(txn, env, &mut row);
@@ -259,7 +257,7 @@ pub(super) fn flatten(txn: &mut Txn<'_>, env: &Env, body: &FlattenVolume) -> App
     done(row)
 }
 
-/// A volume has lost snapshots: perhaps the last that needed what it was made of.
+/// After snapshots were deleted: releases a clone's base if they were the last to need it.
 fn let_go_if_alone(txn: &mut Txn<'_>, env: &Env, volume: u64, snapshots: &[SnapshotRow]) -> Result<(), Stop> {
     let name = txn.get_bytes(&keys::volume_number(env.partition, volume))?;
     let Some(name) = name.and_then(|name| String::from_utf8(name).ok()) else { return Ok(()) };
@@ -271,7 +269,7 @@ fn let_go_if_alone(txn: &mut Txn<'_>, env: &Env, volume: u64, snapshots: &[Snaps
     Ok(())
 }
 
-/// A clone needs what it was made of no more.
+/// Releases a clone's base snapshot.
 pub(super) fn let_go(txn: &mut Txn<'_>, row: &mut VolumeRow) -> Result<(), Stop> {
     let Some(base) = row.base.take() else { return Ok(()) };
     (row.is_alone, row.is_flattening, row.borrowed) = (false, false, 0);
@@ -314,7 +312,7 @@ pub(super) fn roll_back(txn: &mut Txn<'_>, env: &Env, body: &RollBack) -> Applie
     told(row, snapshot)
 }
 
-/// Answers in `existed` whether there is more to look through.
+/// Returns in `existed` whether there is more to look through.
 pub(super) fn sweep(txn: &mut Txn<'_>, env: &Env, body: &SweepVolume) -> Applied {
     let key = keys::sweep(env.partition, body.volume);
     let deleted: Option<VolumeRow> = txn.get(&keys::deleted_volume(env.partition, body.volume))?;
@@ -361,8 +359,8 @@ pub(super) fn sweep(txn: &mut Txn<'_>, env: &Env, body: &SweepVolume) -> Applied
     more(false)
 }
 
-/// The snapshots of a deleted volume go, some of them, or only lose their names if clones need them. Answers
-/// whether there were any.
+/// Deletes a page of a deleted volume's snapshots; those that clones need only lose their names. Returns whether there
+/// were any.
 fn drop_snapshots(txn: &mut Txn<'_>, volume: u64, snapshots: &[SnapshotRow]) -> bool {
     let named: Vec<&SnapshotRow> = snapshots.iter().filter(|snapshot| !snapshot.hidden).take(PAGE).collect();
     for snapshot in &named {

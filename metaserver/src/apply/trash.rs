@@ -12,9 +12,10 @@ use proto::rows::{BucketRow, ObjectRow, PartRow, TrashRow};
 use proto::trash::{PurgeBucket, PurgePage, RestoreBucket, TrashBucket};
 use types::names::BucketName;
 
+use super::context::{Applied, Env, Stop, refuse};
 use super::txn::Txn;
 use super::txn::prost_free::Row;
-use super::{Applied, Env, Stop, buckets, references, refuse};
+use super::{buckets, references};
 
 /// The longest time a bucket or volume is kept: a hundred years.
 pub(super) const KEEP_MS_MAX: u64 = 36_525 * 86_400_000;
@@ -47,7 +48,7 @@ pub(super) fn put_in(txn: &mut Txn<'_>, env: &Env, body: &TrashBucket) -> Applie
     Ok(Outcome { number: row.bucket.id, trashed: Some(row), ..Outcome::default() })
 }
 
-/// Puts a bucket there that nobody can take out again.
+/// Moves a bucket to the trash for immediate purging: it cannot be restored.
 pub(super) fn give_up(txn: &mut Txn<'_>, env: &Env, bucket: BucketRow) {
     buckets::forget(txn, env, &bucket);
     let key = keys::trash(env.partition, bucket.id);
@@ -98,15 +99,15 @@ pub(super) fn purge_page(txn: &mut Txn<'_>, env: &Env, body: &PurgePage) -> Appl
     Ok(Outcome { number: body.bucket, existed: !is_gone, ..Outcome::default() })
 }
 
-/// What a page has done so far. Objects lie before uploads in the order of keys, so that one key
-/// tells how far it is: the rows before it are not looked at again.
+/// Progress of a page. Objects sort before uploads, so one key marks the position and earlier rows are not scanned
+/// again.
 struct Page {
     work: usize,
     upto: Bytes,
 }
 
 impl Page {
-    /// Removes objects; answers whether none is left.
+    /// Removes objects; returns whether none is left.
     fn objects(&mut self, txn: &mut Txn<'_>, env: &Env, bucket: u64) -> Result<bool, Stop> {
         let prefix = keys::object(env.partition, bucket, "");
         let rows = txn.scan_prefix_from(&prefix, &self.upto, PAGE_ROWS)?;
@@ -121,7 +122,7 @@ impl Page {
         Ok(is_last)
     }
 
-    /// Removes uploads with their parts; answers whether none is left.
+    /// Removes uploads with their parts; returns whether none is left.
     fn uploads(&mut self, txn: &mut Txn<'_>, env: &Env, bucket: u64) -> Result<bool, Stop> {
         let prefix = keys::uploads(env.partition, bucket);
         let rows = txn.scan_prefix_from(&prefix, &self.upto, PAGE_ROWS)?;

@@ -1,4 +1,4 @@
-//! Volumes in the trash: moved there whole, taken out again, or given up.
+//! Volumes in the trash: moved there whole, restored, or purged.
 //!
 //! A volume in the trash has neither a row by name nor one by number, so every command of an owner, and every
 //! question for its key, is refused like one for a volume that never was. Chunks and snapshots stay under its
@@ -10,10 +10,10 @@ use proto::meta::{Outcome, refusal};
 use proto::trash::{GiveUpVolume, RestoreVolume, TrashVolume, TrashedVolumeRow};
 use types::volume::VolumeName;
 
+use super::context::{Applied, Env, Stop, refuse};
 use super::trash::KEEP_MS_MAX;
 use super::txn::Txn;
 use super::volumes::{begin_to_delete, done, forget, free_to_delete, save};
-use super::{Applied, Env, Stop, refuse};
 
 fn trashed(txn: &Txn<'_>, env: &Env, volume: u64) -> Result<TrashedVolumeRow, Stop> {
     match txn.get(&keys::trashed_volume(env.partition, volume))? {
@@ -28,7 +28,7 @@ pub(super) fn put_in(txn: &mut Txn<'_>, env: &Env, body: &TrashVolume) -> Applie
     }
     let mut volume = free_to_delete(txn, env, &body.name)?;
     forget(txn, env, &volume);
-    // Nobody is there who could carry that out.
+    // There is no owner to carry out pending requests.
     volume.wanted.clear();
     let keep_until_ms = env.now_ms.saturating_add(body.keep_ms);
     let row = TrashedVolumeRow { volume, trashed_ms: env.now_ms, keep_until_ms };

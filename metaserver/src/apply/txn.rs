@@ -78,12 +78,12 @@ impl<'a> Txn<'a> {
         Txn { store, changes: BTreeMap::new(), undo: None, injected: InjectedBugs::default() }
     }
 
-    /// Makes these mistakes.
+    /// Switches these injected bugs on.
     pub fn with_mistakes(self, injected: InjectedBugs) -> Txn<'a> {
         Txn { injected, ..self }
     }
 
-    /// Whether a mistake is to be made.
+    /// Whether an injected bug is switched on.
     pub fn injected(&self, bug: InjectedBug) -> bool {
         self.injected.has(bug)
     }

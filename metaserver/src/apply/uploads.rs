@@ -9,10 +9,11 @@ use proto::rows::{BodyRow, ObjectRow, PartBound, PartRow, UploadRow};
 use types::names::KEY_LEN_MAX;
 
 use super::buckets::bucket_row;
+use super::context::{Applied, Env, Stop, refuse};
 use super::objects::{check, replace};
+use super::references;
 use super::txn::Txn;
 use super::txn::prost_free::Row;
-use super::{Applied, Env, Stop, references, refuse};
 
 /// The smallest part that is not the last, bytes.
 const PART_MIN: u64 = 5 << 20;
@@ -122,7 +123,7 @@ pub(super) fn complete(txn: &mut Txn<'_>, env: &Env, body: &CompleteUpload) -> A
     let row =
         ObjectRow { size, modified_ms: env.now_ms, version: 0, meta, body: object_body, parts, delete_marker: false };
     replace(txn, env, body.bucket, &body.key, &row, old)?;
-    // The outcome is kept for retries: 10,000 blobs and checksums need not be told twice.
+    // The outcome is stored for retries, so it leaves out up to 10,000 blobs and checksums.
     let mut told = row;
     told.body = BodyRow::default();
     told.parts.iter_mut().for_each(|part| part.checksum.clear());
@@ -139,7 +140,7 @@ pub(super) fn abort(txn: &mut Txn<'_>, env: &Env, body: &AbortUpload) -> Applied
     Ok(Outcome::default())
 }
 
-/// [`abort`] of one with which nobody went on for a while.
+/// [`abort`] for an upload that has been idle since `before_ms`.
 pub(super) fn expire(txn: &mut Txn<'_>, env: &Env, body: &ExpireUpload) -> Applied {
     let row = upload_row(txn, env, body.bucket, &body.key, body.upload)?;
     let mut last_ms = row.created_ms;
@@ -147,7 +148,7 @@ pub(super) fn expire(txn: &mut Txn<'_>, env: &Env, body: &ExpireUpload) -> Appli
         last_ms = last_ms.max(PartRow::from_bytes(&value)?.modified_ms);
     }
     if last_ms >= body.before_ms {
-        return refuse(refusal::NO_UPLOAD, "somebody goes on with this upload");
+        return refuse(refusal::NO_UPLOAD, "the upload is still in use");
     }
     abort(txn, env, &AbortUpload { bucket: body.bucket, key: body.key.clone(), upload: body.upload })
 }

@@ -1,4 +1,4 @@
-//! Volumes: who owns them, which chunks their journals have, where their index lies.
+//! Volumes: their owners, the chunks of their journals, and the location of their index.
 //!
 //! Invariants: what an owner of a lower epoch, or of another session, asks for is refused, so the journal
 //! of a volume has one writer; a chunk of a journal stays until its owner drops it or the volume is
@@ -16,10 +16,10 @@ use types::ids::{ChunkId, Partition, SessionId};
 use types::volume::{SIZE_MAX, VolumeName};
 
 use super::chunks::{chunk_row, live_session, settle};
+use super::context::{Applied, Env, Stop, refuse};
 use super::snapshots;
 use super::txn::Txn;
 use super::txn::prost_free::Row;
-use super::{Applied, Env, Stop, refuse};
 use crate::store::StoreFault;
 
 /// Chunks that one command gives back, takes or drops at most.
@@ -27,7 +27,7 @@ const PAGE: usize = 256;
 /// Pieces of an index's root at most.
 const ROOT_MAX: usize = 4096;
 
-/// The volume of a name, which must lie in the command's partition.
+/// The volume of a name, which must be in the command's partition.
 pub(super) fn named(txn: &Txn<'_>, env: &Env, name: &str) -> Result<VolumeRow, Stop> {
     match txn.get::<VolumeRow>(&keys::volume(name))? {
         None => refuse(refusal::NO_VOLUME, format!("there is no volume {name}")),
@@ -98,17 +98,17 @@ fn is_held(txn: &Txn<'_>, row: &VolumeRow) -> Result<bool, StoreFault> {
     Ok(row.session != 0 && session.is_some_and(|session| !session.ended))
 }
 
-/// Whether somebody lives who serves the volume.
+/// Whether a live session serves the volume.
 pub(super) fn is_attached(txn: &Txn<'_>, row: &VolumeRow) -> Result<bool, StoreFault> {
     Ok(!row.is_maintained && is_held(txn, row)?)
 }
 
-/// Whoever only keeps the volume in order has it no more.
-fn without_tender(row: VolumeRow) -> VolumeRow {
+/// Takes the volume from a maintenance owner.
+fn without_maintainer(row: VolumeRow) -> VolumeRow {
     if row.is_maintained { VolumeRow { session: 0, is_maintained: false, clean: false, ..row } } else { row }
 }
 
-/// The volume's row as it is told to whoever asks.
+/// The volume's row as queries return it.
 ///
 /// # Errors
 /// The store is damaged.
@@ -127,18 +127,19 @@ pub(super) fn free_to_delete(txn: &Txn<'_>, env: &Env, name: &str) -> Result<Vol
         let text = format!("a clone needs a snapshot of {} whose index is not kept yet: attach it once", row.name);
         return refuse(refusal::VOLUME_BUSY, text);
     }
-    Ok(without_tender(row))
+    Ok(without_maintainer(row))
 }
 
-/// Nobody reaches the volume any more, by name or by number.
+/// Deletes the rows that find the volume by name and by number.
 pub(super) fn forget(txn: &mut Txn<'_>, env: &Env, row: &VolumeRow) {
     txn.delete(keys::volume(&row.name));
     txn.delete(keys::volume_number(env.partition, row.id));
 }
 
-/// From now on the leader gives back what a volume holds that was forgotten.
+/// Queues an unreachable volume, so that the leader frees its chunks.
 pub(super) fn begin_to_delete(txn: &mut Txn<'_>, env: &Env, row: VolumeRow) -> VolumeRow {
-    // Without its key what its chunks hold is noise, whenever they go; clones have the key in rows of their own.
+    // Without the key its chunks are unreadable at once, however late they are freed. Clones hold their own copy of the
+    // key.
     let row = VolumeRow { deleting: true, encryption: None, ..row };
     txn.put(keys::deleted_volume(env.partition, row.id), &row);
     row
@@ -162,7 +163,7 @@ pub(super) fn rename(txn: &mut Txn<'_>, env: &Env, body: &RenameVolume) -> Appli
         return refuse(refusal::EXISTS, format!("there is a volume {}", body.to));
     }
     txn.delete(keys::volume(&row.name));
-    row = without_tender(row);
+    row = without_maintainer(row);
     row.name = body.to.clone();
     txn.put_bytes(keys::volume_number(env.partition, row.id), row.name.clone().into_bytes());
     save(txn, env, &mut row);
@@ -176,7 +177,7 @@ pub(super) fn set_qos(txn: &mut Txn<'_>, env: &Env, body: &SetQos) -> Applied {
     done(row)
 }
 
-/// Answers in `existed` whether something is left.
+/// Returns in `existed` whether something is left.
 pub(super) fn purge(txn: &mut Txn<'_>, env: &Env, body: &PurgeVolume) -> Applied {
     let key = keys::deleted_volume(env.partition, body.volume);
     if txn.get_bytes(&key)?.is_none() {
@@ -235,7 +236,7 @@ pub(super) fn attach(txn: &mut Txn<'_>, env: &Env, body: &AttachVolume) -> Appli
         return refuse(refusal::VOLUME_FENCED, format!("volume {} is another one now", row.name));
     }
     let is_free = match body.for_maintenance {
-        // Who is gone without giving it up may come back, and finds it as it was.
+        // An owner that vanished without detaching may come back and must find the volume unchanged.
         true => {
             let is_left = row.session == env.session.0 || !is_held(txn, &row)?;
             row.session == 0 || row.is_maintained && is_left
@@ -256,7 +257,7 @@ pub(super) fn attach(txn: &mut Txn<'_>, env: &Env, body: &AttachVolume) -> Appli
     if !body.for_maintenance {
         row.owner = body.owner.clone();
     }
-    // It was asked of the owner before, perhaps long ago.
+    // That request was meant for the previous owner and may be stale.
     row.wanted_size = None;
     save(txn, env, &mut row);
     done(row)
@@ -294,7 +295,7 @@ pub(super) fn take_chunks(txn: &mut Txn<'_>, env: &Env, body: &TakeChunks) -> Ap
         if !is_free || chunk.state() != ChunkState::Open || txn.get_bytes(&key)?.is_some() {
             return refuse(refusal::CHUNK, format!("chunk {id} is not this session's, or in use"));
         }
-        // The volume knows what of it is alive; to everybody else all of it is.
+        // Only the owner knows which bytes are live; for the metadata the whole chunk is.
         chunk.live_bytes = chunk.capacity;
         chunk.of_volume = true;
         txn.put(keys::chunk(id), &chunk);

@@ -1,4 +1,4 @@
-//! Promises of apply about what is changed page by page, and about uploads with which nobody goes on.
+//! Promises of apply about changes made page by page, and about idle uploads.
 
 use bytes::Bytes;
 use proto::level;

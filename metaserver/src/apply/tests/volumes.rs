@@ -102,19 +102,19 @@ fn what_an_older_owner_asks_for_is_refused() {
 }
 
 #[test]
-fn tender_has_only_what_was_given_up_and_loses_it_to_whoever_wants_it() {
+fn maintenance_owner_takes_only_detached_volumes_and_yields_to_any_attach() {
     let mut world = World::new();
     let volume = world.volume("v");
-    let tend = |world: &mut World| {
+    let maintain = |world: &mut World| {
         let body =
             AttachVolume { name: "v".into(), owner: "t".into(), for_maintenance: true, ..AttachVolume::default() };
         world.command(1, Body::AttachVolume(body))
     };
     world.attach("v", false);
-    assert_eq!(tend(&mut world).refusal, refusal::VOLUME_BUSY, "not even the process that serves it");
+    assert_eq!(maintain(&mut world).refusal, refusal::VOLUME_BUSY, "not even the process that serves it");
     world.end_session(&[]);
     world.stranger(8);
-    assert_eq!(tend(&mut world).refusal, refusal::VOLUME_BUSY, "who had it may come back");
+    assert_eq!(maintain(&mut world).refusal, refusal::VOLUME_BUSY, "who had it may come back");
     let epoch = world.attach("v", false).number;
     let ahead = world.chunk();
     world.take(&volume, epoch, ahead);
@@ -125,21 +125,21 @@ fn tender_has_only_what_was_given_up_and_loses_it_to_whoever_wants_it() {
     world.sealed(ahead);
     assert!(world.row(ahead).is_none(), "it was never used");
 
-    let tended = tend(&mut world).volume.expect("volume");
-    assert!(tended.is_maintained && tended.owner == "o", "people ask who served it");
-    let tender = world.stranger(9);
-    assert_eq!(tend(&mut world).refusal, refusal::VOLUME_BUSY, "one at a time");
+    let maintained = maintain(&mut world).volume.expect("volume");
+    assert!(maintained.is_maintained && maintained.owner == "o", "people ask who served it");
+    let maintainer = world.stranger(9);
+    assert_eq!(maintain(&mut world).refusal, refusal::VOLUME_BUSY, "one at a time");
     let taken = world.attach("v", false).volume.expect("without force");
-    assert!(!taken.is_maintained && taken.epoch == tended.epoch + 1);
+    assert!(!taken.is_maintained && taken.epoch == maintained.epoch + 1);
     let client = (world.session, world.sequence);
-    (world.session, world.sequence) = tender;
-    assert_eq!(world.checkpoint(&volume, tended.epoch, 1, 1, &[]), refusal::VOLUME_FENCED);
+    (world.session, world.sequence) = maintainer;
+    assert_eq!(world.checkpoint(&volume, maintained.epoch, 1, 1, &[]), refusal::VOLUME_FENCED);
     (world.session, world.sequence) = client;
     let detach = DetachVolume { volume: volume.id, epoch: taken.epoch, ..DetachVolume::default() };
     assert!(!world.command(1, Body::DetachVolume(detach)).volume.expect("volume").is_untidy);
 
-    // Who deletes it or gives it another name does not have to wait for a tender either.
-    tend(&mut world);
+    // Deleting or renaming does not wait for a maintenance owner either.
+    maintain(&mut world);
     let to = Body::RenameVolume(RenameVolume { name: "v".into(), to: "w".into() });
     let renamed = world.command(1, to).volume.expect("renamed");
     assert!(!renamed.is_maintained && renamed.session == 0);
@@ -287,7 +287,7 @@ fn clone_keeps_what_it_was_made_of_when_snapshot_and_volume_are_deleted() {
     assert_eq!(journal.world.command(1, clone("v", 0)).refusal, refusal::EXISTS);
     let made = journal.world.command(1, clone("c", 0)).volume.expect("cloned");
     assert_eq!((made.size, made.base.as_ref().map(|base| base.name.as_str())), (1 << 30, Some("v@s")));
-    // A snapshot of a clone that nobody has written to reads as what that was made of.
+    // A snapshot of an unwritten clone reads as the clone's base.
     let body = TakeSnapshot { name: "c".into(), snapshot: "t".into(), epoch: 0, sequence: 0 };
     let taken = journal.world.command(1, Body::TakeSnapshot(body)).snapshot.expect("taken");
     assert!(taken.ready && taken.root[0].chunk == root, "{taken:?}");
@@ -475,7 +475,7 @@ fn volume_goes_to_the_trash_whole_and_comes_back_as_it_was() {
     assert_eq!((row.volume.id, row.trashed_ms, row.keep_until_ms), (volume.id, 9, 9 + KEEP_MS));
     journal.world.sequence -= 1;
     assert_eq!(journal.discard("v"), trashed, "asked again, it is the same one");
-    // Nobody reaches it, whatever they knew of it.
+    // It is unreachable by name, number and epoch.
     assert_eq!(journal.discard("v").refusal, refusal::NO_VOLUME);
     assert_eq!(journal.world.attach("v", true).refusal, refusal::NO_VOLUME);
     assert_eq!(journal.checkpoint(root, 6, &[data]), refusal::NO_VOLUME);
@@ -483,7 +483,7 @@ fn volume_goes_to_the_trash_whole_and_comes_back_as_it_was() {
     assert_eq!(journal.forget("s"), refusal::NO_VOLUME);
     let fresh = journal.world.chunk();
     assert_eq!(journal.world.take(&volume, epoch, fresh).refusal, refusal::NO_VOLUME);
-    // Its name is free, and somebody takes it.
+    // Its name is free, and a new volume takes it.
     let other = journal.world.volume("v");
     assert_ne!(other.id, volume.id);
     assert_eq!(journal.restore("").refusal, refusal::EXISTS);

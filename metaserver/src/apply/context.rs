@@ -1,0 +1,39 @@
+//! What every function of apply takes and returns.
+
+use proto::meta::Outcome;
+use types::ids::{Partition, SessionId};
+
+use crate::store::StoreFault;
+
+/// Why a command is refused, with a readable reason.
+pub(crate) struct Refused {
+    pub code: u32,
+    pub text: String,
+}
+
+/// A refusal, or a damaged store (which stops the replica).
+pub(crate) enum Stop {
+    Refused(Refused),
+    Fault(StoreFault),
+}
+
+impl From<StoreFault> for Stop {
+    fn from(fault: StoreFault) -> Stop {
+        Stop::Fault(fault)
+    }
+}
+
+pub(crate) type Applied = Result<Outcome, Stop>;
+
+pub(crate) fn refuse<T>(code: u32, text: impl Into<String>) -> Result<T, Stop> {
+    Err(Stop::Refused(Refused { code, text: text.into() }))
+}
+
+/// What apply knows beside the state: where and when the command was proposed.
+pub(crate) struct Env {
+    pub partition: Partition,
+    pub now_ms: u64,
+    pub session: SessionId,
+    /// The cluster's feature level; 0 before it is known.
+    pub level: u64,
+}
