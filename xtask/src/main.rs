@@ -5,7 +5,7 @@
 //!
 //! What it leaves to others: tests and simulation (the Makefile).
 
-#![allow(clippy::disallowed_methods, reason = "a program of the top floor: it reads files and starts cargo")]
+#![allow(clippy::disallowed_methods, reason = "a program of the top layer: it reads files and starts cargo")]
 
 mod tidy;
 
@@ -16,7 +16,8 @@ const USAGE: &str = "usage: cargo xtask check | fix | tidy
 
   check   tidy, cargo fmt --check, cargo clippy with warnings as errors; never writes
   fix     cargo clippy --fix, cargo fmt
-  tidy    floors, doors, module headers, dead files, unfinished code, file lengths";
+  tidy    layers, foreign packages, import cycles, names, references in comments,
+          module headers, dead files, unfinished code, file lengths";
 
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
@@ -92,8 +93,8 @@ fn cargo(root: &Path, arguments: &[&str]) -> bool {
     }
 }
 
-/// What cargo tells a program that it runs about the program's own package. A build script that asks for one of
-/// these (ring's does) would be run again, with all that stands above it, whenever it differs from a person's shell.
+/// Whether cargo set this variable to describe xtask's own package. If it were passed on, a build script that reads it
+/// (ring's does) would see another value than in a shell and run again, and all its dependents would be rebuilt.
 fn is_of_this_package(variable: &str) -> bool {
     variable.starts_with("CARGO_MANIFEST_") || variable.starts_with("CARGO_PKG_")
 }

@@ -1,7 +1,10 @@
-//! Rules of the house that no compiler knows; there are no lists of exceptions.
+//! Project rules that the compiler does not check; there are no lists of exceptions.
 //!
-//! - `floors`: a crate depends only on crates of strictly lower floors;
-//! - `doors`: a foreign package is named only where its door is;
+//! - `layers`: a crate depends only on crates of strictly lower layers;
+//! - `packages`: each foreign package is used in one place;
+//! - `cycles`: no import cycle runs through more than two modules;
+//! - `words`: files and types carry standard terms;
+//! - `references`: comments point to no project page outside the repository;
 //! - `sources`: every file opens with a module header, holds no unfinished code, is not too long;
 //! - `reach`: every source file is reached from a program or a library.
 //!
@@ -11,9 +14,15 @@ mod workspace;
 
 mod syntax;
 
-mod floors;
+mod layers;
 
-mod doors;
+mod packages;
+
+mod cycles;
+
+mod words;
+
+mod references;
 
 mod sources;
 
@@ -74,8 +83,11 @@ impl fmt::Display for Report {
 pub fn run(root: &Path) -> Result<Report, workspace::LoadError> {
     let workspace = Workspace::load(root)?;
     let mut findings = Vec::new();
-    floors::check(&workspace, &mut findings);
-    doors::check(&workspace, &mut findings);
+    layers::check(&workspace, &mut findings);
+    packages::check(&workspace, &mut findings);
+    cycles::check(&workspace, &mut findings);
+    words::check(&workspace, &mut findings);
+    references::check(&workspace, &mut findings);
     sources::check(&workspace, &mut findings);
     reach::check(&workspace, &mut findings);
     findings.sort();

@@ -1,6 +1,6 @@
 //! No dead files: every source is a target's root or is reached from one through `mod` lines.
 //!
-//! Modules lie where their names say; `#[path]` is refused, because it breaks that.
+//! A module's file follows from its name; `#[path]` is refused, because it breaks that.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,7 +20,7 @@ pub fn check(workspace: &Workspace, findings: &mut Vec<Finding>) {
                 let begins = |at: usize, text: &str| matches(&source.tokens, position + at, text);
                 if begins(0, "[") && begins(1, "path") && begins(2, "=") {
                     let place = format!("{}:{}", source.path, source.tokens[position].line);
-                    findings.push(Finding::error(place, "`#[path]`: modules lie where their names say"));
+                    findings.push(Finding::error(place, "`#[path]`: a module's file must follow from its name"));
                 }
             }
         }
@@ -64,7 +64,7 @@ fn is_root(member: &Member, path: &str) -> bool {
     is_found || member.named_targets.iter().any(|target| target == path)
 }
 
-/// Folder in which the modules that a file declares lie.
+/// Folder of the modules that a file declares.
 fn child_folder(path: &str, is_root: bool) -> String {
     let (folder, name) = path.rsplit_once('/').unwrap_or(("", path));
     if is_root || name == "mod.rs" {

@@ -1,6 +1,6 @@
 //! Cuts Rust sources into the tokens the rules look at, and finds the paths named in them.
 //!
-//! Comments, strings, characters and lifetimes vanish, so that a rule never sees a word of prose.
+//! Comments, strings, characters and lifetimes vanish, so that rules about code never see prose.
 //! Not a parser: macros' bodies are read as if they were code.
 
 /// A word or a sign of the source.
@@ -23,13 +23,22 @@ pub struct NamedPath {
 
 /// All tokens of `text`.
 pub fn tokens(text: &str) -> Vec<Token> {
+    scan(text, |token, first| !is_prose(token, first))
+}
+
+/// All comments of `text`, each as one token.
+pub fn comments(text: &str) -> Vec<Token> {
+    scan(text, |token, _| token.starts_with("//") || token.starts_with("/*"))
+}
+
+fn scan(text: &str, keep: fn(&str, char) -> bool) -> Vec<Token> {
     let mut cursor = Cursor { rest: text, line: 1 };
     let mut found = Vec::new();
     while let Some(first) = cursor.rest.chars().next() {
         let line = cursor.line;
         let len = token_len(cursor.rest, first);
         let token = cursor.take(len);
-        if !is_prose(token, first) {
+        if keep(token, first) {
             found.push(Token { text: token.trim_start_matches("r#").to_string(), line });
         }
     }

@@ -84,38 +84,38 @@ fn a_tidy_tree_has_no_findings() {
 }
 
 #[test]
-fn a_dependency_must_lead_to_a_lower_floor() {
-    let tree = Tree::new("floor-up");
+fn a_dependency_must_lead_to_a_lower_layer() {
+    let tree = Tree::new("layer-up");
     tree.member("types", "[dev-dependencies]\nplatform.workspace = true\n");
-    tree.assert_one(&["types/Cargo.toml", "floor 0 depends on `platform` of floor 2"]);
-    let tree = Tree::new("floor-target");
+    tree.assert_one(&["types/Cargo.toml", "layer 0 depends on `platform` of layer 2"]);
+    let tree = Tree::new("layer-target");
     tree.member("platform", "[target.'cfg(unix)'.dependencies]\nclient = { path = '../client' }\n");
-    tree.assert_one(&["platform/Cargo.toml", "floor 2 depends on `client` of floor 4"]);
+    tree.assert_one(&["platform/Cargo.toml", "layer 2 depends on `client` of layer 4"]);
 }
 
 #[test]
-fn a_member_must_have_a_floor() {
-    let tree = Tree::new("no-floor");
+fn a_member_must_have_a_layer() {
+    let tree = Tree::new("no-layer");
     tree.member("common", "");
     let manifest = fs::read_to_string(tree.root.join("Cargo.toml")).unwrap();
     tree.write("Cargo.toml", &manifest.replace("'client']", "'client', 'common']"));
-    tree.assert_one(&["common/Cargo.toml", "has no floor"]);
+    tree.assert_one(&["common/Cargo.toml", "has no layer"]);
 }
 
 #[test]
-fn a_foreign_package_is_listed_only_by_its_door() {
-    let tree = Tree::new("door-manifest");
+fn a_foreign_package_is_listed_only_by_its_crate() {
+    let tree = Tree::new("package-manifest");
     tree.member("client", "ring.workspace = true\n");
-    tree.assert_one(&["client/Cargo.toml", "`ring` has its door in crypto/"]);
+    tree.assert_one(&["client/Cargo.toml", "`ring` may only be used in crypto/"]);
     tree.member("client", "tls.workspace = true\n");
-    tree.assert_one(&["client/Cargo.toml", "`tls` has its door in platform/"]);
+    tree.assert_one(&["client/Cargo.toml", "`tls` may only be used in platform/"]);
     tree.member("client", "prost-old.workspace = true\n");
-    tree.assert_one(&["client/Cargo.toml", "`prost-old` has its door in metaserver/src/consensus"]);
+    tree.assert_one(&["client/Cargo.toml", "`prost-old` may only be used in metaserver/src/consensus"]);
 }
 
 #[test]
-fn a_foreign_package_is_named_only_in_its_door() {
-    let tree = Tree::new("door-source");
+fn a_foreign_package_is_named_only_in_its_place() {
+    let tree = Tree::new("package-source");
     tree.member("platform", "ring.workspace = true\n");
     for (text, line) in [
         ("use ring::rand;\n", 2),
@@ -124,7 +124,7 @@ fn a_foreign_package_is_named_only_in_its_door() {
         ("use ::ring::rand;\n", 2),
     ] {
         tree.write("platform/src/lib.rs", &format!("//! P.\n{text}"));
-        tree.assert_one(&[&format!("platform/src/lib.rs:{line}: `ring` has its door in")]);
+        tree.assert_one(&[&format!("platform/src/lib.rs:{line}: `ring` may only be used in")]);
     }
     for text in ["use crate::ring;\nfn f() { ring::g(); }\n", "fn ring() {}\n", "/// ring::rand\nfn f() {}\n"] {
         tree.write("platform/src/lib.rs", &format!("//! P.\n{text}"));
@@ -137,16 +137,16 @@ fn a_foreign_package_is_named_only_in_its_door() {
 
 #[test]
 fn what_touches_the_machine_in_tokio_is_named_only_in_platform() {
-    let tree = Tree::new("door-tokio");
+    let tree = Tree::new("package-tokio");
     tree.write("client/src/lib.rs", "//! C.\nuse tokio::{sync::mpsc,\n    time::sleep};\n");
-    tree.assert_one(&["client/src/lib.rs:3: `tokio::time` has its door in platform/"]);
+    tree.assert_one(&["client/src/lib.rs:3: `tokio::time` may only be used in platform/"]);
     tree.write("client/src/lib.rs", "//! C.\nfn f() { tokio::spawn(g()); }\n");
-    tree.assert_one(&["client/src/lib.rs:2: `tokio::spawn` has its door in platform/"]);
-    let tree = Tree::new("door-program");
+    tree.assert_one(&["client/src/lib.rs:2: `tokio::spawn` may only be used in platform/"]);
+    let tree = Tree::new("package-program");
     tree.write("src/main.rs", "//! M.\nuse tokio::sync::Notify;\nuse tokio::time_util::X;\n");
     tree.assert_one(&["src/main.rs:3", "tokio::sync and tokio::io only, not tokio::time_util"]);
     tree.write("src/main.rs", "//! M.\nuse tokio::net::TcpStream;\n");
-    tree.assert_one(&["src/main.rs:2", "`tokio::net` has its door in platform/"]);
+    tree.assert_one(&["src/main.rs:2", "`tokio::net` may only be used in platform/"]);
 }
 
 #[test]
@@ -194,4 +194,72 @@ fn long_files_are_warned_of_and_very_long_ones_refused() {
     tree.write("types/src/lib.rs", &text(1101));
     tree.assert_one(&["types/src/lib.rs: 1101 lines"]);
     assert!(!tree.report().is_good());
+}
+
+#[test]
+fn two_modules_may_import_each_other_but_three_may_not_form_a_cycle() {
+    let tree = Tree::new("cycle");
+    tree.write("types/src/lib.rs", "//! T.\nmod a;\nmod b;\n");
+    tree.write("types/src/a.rs", "//! A.\nuse crate::b::B;\n");
+    tree.write("types/src/b/mod.rs", "//! B.\nmod c;\nuse super::a::A;\nfn f() { c::g(); }\n");
+    for code in [
+        "use super::B;",
+        "mod tests { use crate::a::A; }",
+        "use other::a::A; // crate::a",
+        "mod inline { use super::super::a; }",
+    ] {
+        tree.write("types/src/b/c.rs", &format!("//! C.\n{code}\n"));
+        assert_eq!(tree.findings(), Vec::<String>::new(), "{code}");
+    }
+    for code in ["use crate::{a::{self}};", "fn g() { super::super::a::f() }", "mod tests {} use crate::a::A;"] {
+        tree.write("types/src/b/c.rs", &format!("//! C.\n{code}\n"));
+        tree.assert_one(&["types/src/a.rs: import cycle: a.rs -> b/mod.rs -> b/c.rs -> a.rs"]);
+    }
+}
+
+#[test]
+fn a_cycle_through_the_root_of_a_program_is_found() {
+    let tree = Tree::new("cycle-root");
+    tree.write("src/main.rs", "//! M.\nmod a;\nmod b;\nuse a::A;\n");
+    tree.write("src/a.rs", "//! A.\nuse crate::b::B;\n");
+    tree.write("src/b.rs", "//! B.\nuse crate::Error;\n");
+    tree.assert_one(&["a.rs -> b.rs -> main.rs -> a.rs"]);
+}
+
+#[test]
+fn a_home_made_name_is_refused_with_its_standard_term() {
+    let tree = Tree::new("words");
+    for (code, advice) in [
+        ("struct Farewells;", "chunk release queue"),
+        ("pub enum NbdDoor {}", "gateway"),
+        ("type LaidOut = u8;", "restripe backlog"),
+        ("trait Inner {}", "too general"),
+    ] {
+        tree.write("types/src/lib.rs", &format!("//! T.\n{code}\n"));
+        tree.assert_one(&["types/src/lib.rs:2", advice]);
+    }
+    let allowed =
+        "struct LogEnd; struct Extender; const FILE: &str = \"ballot\"; impl Deref for A { type Target = B; }";
+    tree.write("types/src/lib.rs", &format!("//! T.\n{allowed}\nmod disk_census;\n"));
+    tree.write("types/src/disk_census/mod.rs", "//! C.\n");
+    tree.assert_one(&["types/src/disk_census/mod.rs: `disk_census`", "inventory check"]);
+}
+
+#[test]
+fn a_comment_may_not_point_outside_the_repository() {
+    let tree = Tree::new("references");
+    tree.write("docs/formats.md", "");
+    for (comment, reference) in [
+        ("/// Safe (ARCHITECTURE 4, rule 5).", "ARCHITECTURE"),
+        ("// See attack\n// list 48.", "attack list 48"),
+        ("fn f() {} /* Issue #3 */", "issue 3"),
+        ("// In `../design/formats.md`.", "../design/formats.md"),
+    ] {
+        tree.write("types/src/lib.rs", &format!("//! T.\n{comment}\n"));
+        tree.assert_one(&["types/src/lib.rs:2", reference, "points outside"]);
+    }
+    let allowed = "//! docs/formats.md, [x](../../docs/formats.md#keys), <https://a.example/b.md>, RFC 1321, `WORDS`.\n\
+                   // One decision: 3 copies.\nconst TEXT: &str = \"// issue 3\";\n";
+    tree.write("types/src/lib.rs", allowed);
+    assert_eq!(tree.findings(), Vec::<String>::new());
 }

@@ -1,7 +1,7 @@
 //! Reads the workspace: members, their manifests and their source files.
 //!
 //! A file belongs to the innermost member around it; the root package's own files are those that
-//! lie in no other member.
+//! are in no other member.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -19,12 +19,14 @@ const SKIPPED: [&str; 3] = ["target", "data", "node_modules"];
 #[derive(Debug)]
 pub struct Workspace {
     pub members: Vec<Member>,
+    /// Paths of all Markdown files, from the root.
+    pub pages: Vec<String>,
 }
 
 /// One package.
 #[derive(Debug)]
 pub struct Member {
-    /// Folder from the root, `.` for the root package. Also the name by which floors know it.
+    /// Folder from the root, `.` for the root package. Also the name by which layers know it.
     pub folder: String,
     /// `folder/Cargo.toml`.
     pub manifest_path: String,
@@ -80,18 +82,18 @@ impl Workspace {
             folders.push(".".to_string());
         }
         let mut sources = BTreeMap::new();
-        for path in rust_files(root, root)? {
-            let home = innermost(&folders, &path);
+        for path in files(root, root, ".rs")? {
+            let member = innermost(&folders, &path);
             let text = read(&root.join(&path))?;
             let source = Source { tokens: tokens(&text), path, text };
-            sources.entry(home).or_insert_with(Vec::new).push(source);
+            sources.entry(member).or_insert_with(Vec::new).push(source);
         }
         let mut members = Vec::new();
         for folder in &folders {
             let sources = sources.remove(folder).unwrap_or_default();
             members.push(load_member(root, folder, &shared, sources)?);
         }
-        Ok(Workspace { members })
+        Ok(Workspace { members, pages: files(root, root, ".md")? })
     }
 }
 
@@ -135,8 +137,8 @@ fn named_targets(folder: &str, manifest: &Table) -> Vec<String> {
     paths.map(|path| normal(&join(folder, path))).collect()
 }
 
-/// All `.rs` files below `folder`, as sorted paths from `root`.
-fn rust_files(root: &Path, folder: &Path) -> Result<Vec<String>, LoadError> {
+/// All files below `folder` whose names end in `suffix`, as sorted paths from `root`.
+fn files(root: &Path, folder: &Path, suffix: &str) -> Result<Vec<String>, LoadError> {
     let mut found = Vec::new();
     let entries = fs::read_dir(folder).map_err(|error| failure(folder, error))?;
     for entry in entries {
@@ -146,8 +148,8 @@ fn rust_files(root: &Path, folder: &Path) -> Result<Vec<String>, LoadError> {
             continue;
         }
         if path.is_dir() {
-            found.extend(rust_files(root, &path)?);
-        } else if name.ends_with(".rs") {
+            found.extend(files(root, &path, suffix)?);
+        } else if name.ends_with(suffix) {
             let inner = path.strip_prefix(root).unwrap_or(&path);
             found.push(inner.to_string_lossy().replace('\\', "/"));
         }

@@ -1,13 +1,13 @@
-//! A crate depends only on crates of strictly lower floors (ARCHITECTURE.md, section 1).
+//! A crate depends only on crates of strictly lower layers (see ARCHITECTURE.md).
 //!
-//! Dependencies of tests and build scripts count like all others: what a test may see, its author
-//! will lean on.
+//! Dependencies of tests and build scripts count like all others: otherwise tests come to rely
+//! on higher layers.
 
 use super::Finding;
 use super::workspace::Workspace;
 
-/// The floors, lowest first. A new crate is entered here, in the same change as it is made.
-const FLOORS: [&[&str]; 8] = [
+/// The layers, lowest first. A new crate is entered here, in the same change as it is made.
+const LAYERS: [&[&str]; 8] = [
     &["types"],
     &["proto", "erasure", "crypto"],
     &["platform"],
@@ -29,31 +29,31 @@ const FLOORS: [&[&str]; 8] = [
     &["tests/mixed"],
 ];
 
-/// Reports members without a floor and dependencies that do not lead down.
+/// Reports members without a layer and dependencies that do not lead down.
 pub fn check(workspace: &Workspace, findings: &mut Vec<Finding>) {
     for member in &workspace.members {
-        let Some(own) = floor(&member.folder) else {
+        let Some(own) = layer(&member.folder) else {
             findings.push(Finding::error(
                 &member.manifest_path,
-                format!("crate `{}` has no floor: enter it in xtask/src/tidy/floors.rs", member.folder),
+                format!("crate `{}` has no layer: enter it in xtask/src/tidy/layers.rs", member.folder),
             ));
             continue;
         };
         for dependency in &member.dependencies {
             let Some(folder) = &dependency.folder else { continue };
-            match floor(folder) {
+            match layer(folder) {
                 Some(below) if below < own => {}
                 Some(other) => findings.push(Finding::error(
                     &member.manifest_path,
-                    format!("floor {own} depends on `{folder}` of floor {other}, which is not lower"),
+                    format!("layer {own} depends on `{folder}` of layer {other}, which is not lower"),
                 )),
                 None => findings
-                    .push(Finding::error(&member.manifest_path, format!("depends on `{folder}`, which has no floor"))),
+                    .push(Finding::error(&member.manifest_path, format!("depends on `{folder}`, which has no layer"))),
             }
         }
     }
 }
 
-fn floor(folder: &str) -> Option<usize> {
-    FLOORS.iter().position(|crates| crates.contains(&folder))
+fn layer(folder: &str) -> Option<usize> {
+    LAYERS.iter().position(|crates| crates.contains(&folder))
 }
