@@ -16,7 +16,7 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use clap::Parser;
-use metaserver::server::copysets::SCATTER_WIDTH;
+use metaserver::server::placement::copysets::SCATTER_WIDTH;
 use metaserver::server::scale::Leader;
 use simulator::draw::Draw;
 use simulator::scale::loss::{self, Deaths};
@@ -222,7 +222,7 @@ fn grant(args: &Args, leader: &mut Leader, draw: &Draw) -> (Stored, Table) {
     table.row("time to gather the disks for jobs, once a second at most", format!("{gather:.1} ms"));
     let planner = repair::planner(leader, draw);
     let (well, took) =
-        timed(|| (0..stored.count()).filter(|chunk| planner.is_well(*chunk as u64, &stored.row(*chunk))).count());
+        timed(|| (0..stored.count()).filter(|chunk| planner.is_healthy(*chunk as u64, &stored.row(*chunk))).count());
     let each = micros(took) / stored.count() as f64;
     let text = format!("{:.1} s, {each:.1} us each; {well} need nothing", took.as_secs_f64());
     table.row("a look at every chunk (`bixi plan`)", text);

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use metaserver::server::ServerTimes;
+use metaserver::server::times::ServerTimes;
 use platform::injected::InjectedBug;
 use platform::sim::SimOptions;
 use proto::level;

@@ -10,8 +10,9 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use metaserver::consensus::replica::ReplicaConfig;
+use metaserver::server::MetaServer;
 use metaserver::server::keyring::Keyring;
-use metaserver::server::{MetaServer, ServerTimes};
+use metaserver::server::times::ServerTimes;
 use metaserver::store::StateStore;
 use metaserver::store::rocks::RocksStore;
 use platform::Platform;

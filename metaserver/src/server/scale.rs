@@ -1,5 +1,5 @@
-//! The door for `bixi-scale`: the leader's own code for heartbeats, grants and repairs, over disks and
-//! chunks that lie in memory. Nothing of it is Raft, network or store.
+//! The entry point for `bixi-scale`: the leader's own code for heartbeats, grants and repairs, run on disks and chunks
+//! in memory, without Raft, network or store.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,12 +10,12 @@ use proto::plans::Heartbeat;
 use proto::rows::{ChunkRow, DiskRow, DiskState, ShardRow};
 use types::redundancy::Redundancy;
 
-use super::disk_table::DiskTable;
-use super::grants::{View, Wanted};
-use super::heartbeat::Liveness;
-use super::placement;
-use super::planner::Pool;
-use super::repairs::Repairs;
+use super::placement::disk_table::DiskTable;
+use super::placement::liveness::Liveness;
+use super::placement::new_chunks::{DiskView, Requirements};
+use super::placement::planner::Pool;
+use super::placement::repair_queue::RepairQueue;
+use super::placement::topology;
 
 /// What a leader knows of disks.
 pub struct Leader {
@@ -39,9 +39,9 @@ impl Leader {
         self.now = now;
         self.liveness.begin(1, now);
         for session in beat.sessions {
-            self.liveness.hear_session(session, now);
+            self.liveness.record_session(session, now);
         }
-        self.liveness.hear_disks(beat.disks, &self.table.rows, now);
+        self.liveness.record_disks(beat.disks, &self.table.rows, now);
         true
     }
 
@@ -53,15 +53,15 @@ impl Leader {
 
     /// Homes for new chunks as one request is granted them; `None` if there are too few disks.
     pub fn grant(&mut self, policy: Redundancy, count: usize, draw: &mut dyn FnMut() -> u64) -> Option<Vec<Vec<u64>>> {
-        let view = View { table: &self.table, liveness: &self.liveness, now: self.now, silent: self.silent };
-        view.homes(&wanted(policy), count, &mut self.chosen, draw).ok()
+        let view = DiskView { table: &self.table, liveness: &self.liveness, now: self.now, silent: self.silent };
+        view.place_chunks(&wanted(policy), count, &mut self.chosen, draw).ok()
     }
 
     /// Homes for one chunk by a look at every disk, as where domains are few.
     pub fn grant_by_scan(&self, policy: Redundancy, draw: &mut dyn FnMut() -> u64) -> Option<Vec<u64>> {
-        let view = View { table: &self.table, liveness: &self.liveness, now: self.now, silent: self.silent };
-        let candidates = view.candidates(&[], placement::SPACE_MIN, &self.chosen, draw);
-        placement::plan(policy, &candidates)
+        let view = DiskView { table: &self.table, liveness: &self.liveness, now: self.now, silent: self.silent };
+        let candidates = view.candidates(&[], topology::SPACE_MIN, &self.chosen, draw);
+        topology::plan(policy, &candidates)
     }
 
     /// These disks are declared lost.
@@ -75,18 +75,18 @@ impl Leader {
 
     /// Gathers the disks as the planner of repairs sees them.
     pub fn planner(&self, draw: &mut dyn FnMut() -> u64) -> Planner {
-        let view = View { table: &self.table, liveness: &self.liveness, now: self.now, silent: self.silent };
+        let view = DiskView { table: &self.table, liveness: &self.liveness, now: self.now, silent: self.silent };
         let live = self.liveness.live_disks(self.now, self.silent);
         let space = live
             .map(|heard| (heard.disk, (heard.total_bytes.saturating_sub(heard.available_bytes), heard.total_bytes)));
-        let candidates = view.candidates(&[], placement::SPACE_MIN, &self.chosen, draw);
+        let candidates = view.candidates(&[], topology::SPACE_MIN, &self.chosen, draw);
         let pool = Pool::new(&self.table.rows, candidates, space.collect());
         Planner(pool.with_domains(self.table.domains.clone()))
     }
 }
 
-fn wanted(policy: Redundancy) -> Wanted<'static> {
-    Wanted { policy, avoid: &[], slow: &[], space_min: placement::SPACE_MIN }
+fn wanted(policy: Redundancy) -> Requirements<'static> {
+    Requirements { policy, avoid: &[], slow: &[], space_min: topology::SPACE_MIN }
 }
 
 /// The planner of background work.
@@ -95,20 +95,20 @@ pub struct Planner(Pool);
 impl Planner {
     /// The chunks that lack something, most urgent first.
     pub fn order<'a>(&self, lacking: impl Iterator<Item = (u64, &'a ChunkRow)>, now: Instant) -> Vec<u64> {
-        let mut repairs = Repairs::default();
+        let mut repairs = RepairQueue::default();
         repairs.set_order(lacking, |disk| self.0.space.contains_key(&disk), now);
         std::iter::from_fn(|| repairs.take(now)).collect()
     }
 
     /// The new shards of a chunk that lacks some; what is planned next goes rather elsewhere.
     pub fn repair(&mut self, chunk: u64, row: &ChunkRow) -> Option<Vec<ShardRow>> {
-        let step = self.0.step(chunk, row).filter(|step| step.why == why::REPAIR && !step.targets.is_empty())?;
-        self.0.note(&step);
-        Some(step.targets)
+        let job = self.0.job_for(chunk, row).filter(|job| job.why == why::REPAIR && !job.targets.is_empty())?;
+        self.0.note(&job);
+        Some(job.targets)
     }
 
     /// Whether there is nothing to do about a chunk.
-    pub fn is_well(&self, chunk: u64, row: &ChunkRow) -> bool {
-        self.0.step(chunk, row).is_none()
+    pub fn is_healthy(&self, chunk: u64, row: &ChunkRow) -> bool {
+        self.0.job_for(chunk, row).is_none()
     }
 }

@@ -1,28 +1,33 @@
-//! Sealing: raise the epoch in Raft, fence every shard, decide, commit (ARCHITECTURE 4, rules
-//! 4 to 6; the model `seal_with_replacement`).
+//! Sealing: raise the epoch in Raft, fence every shard, decide the length, commit it. The simulator's model
+//! `seal_with_replacement` checks that no acknowledged byte is lost.
 //!
-//! A crash anywhere leaves the chunk open under a higher epoch; whoever seals next begins anew.
+//! A crash at any point leaves the chunk open under a higher epoch; the next seal starts from the beginning.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::time::Duration;
 
 use bytes::Bytes;
+use platform::clock::Instant;
 use platform::injected::InjectedBug;
 use proto::chunk::{Fence, Seal, ShardName, ShardState};
-use proto::keys;
 use proto::meta::{Body, ChunkEntry, Outcome, RaiseEpoch, SealChunk, refusal};
 use proto::rows::{ChunkRow, ChunkState, DiskRow, DiskState, ShardRow};
 use proto::service::{Answer, Request, class, code};
 use types::ids::ChunkId;
 use types::redundancy::Redundancy;
 
-use super::abandoned::PAUSE_MAX;
-use super::{MetaServer, Trouble};
-use crate::apply::txn::Txn;
+use super::context::{Context, address_of};
+use super::error::MetaServerError;
+use super::scheduler::repairs::Repairs;
+
+/// The longest pause before the leader retries a failed seal.
+pub(crate) const RETRY_PAUSE_MAX: Duration = Duration::from_secs(30);
 
 /// What a fenced shard answered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Answered {
+pub struct FenceReply {
     /// The shard's placement.
     pub placement: u64,
     /// Its length, bytes.
@@ -51,7 +56,7 @@ pub struct Decision {
 /// With fewer nothing is decided before every shard that is not lost has answered; the length is then the
 /// longest prefix that at least `needed` of them hold. But for chunks that nobody came to: a store that never heard of a shard
 /// answers like one that has forgotten its beginning, and when all say so, more of them than are needed, it is the former.
-pub fn decide(policy: Redundancy, answers: &[Answered], unanswered: usize) -> Option<Decision> {
+pub fn decide(policy: Redundancy, answers: &[FenceReply], unanswered: usize) -> Option<Decision> {
     let needed = policy.needed();
     if answers.len() < needed || !policy.seal_is_safe(policy.shards(), answers.len()) {
         return None;
@@ -65,7 +70,7 @@ pub fn decide(policy: Redundancy, answers: &[Answered], unanswered: usize) -> Op
             return Some(Decision { len, keep });
         }
     }
-    let is_unknown = |answer: &Answered| answer.cut && answer.len == 0 && !answer.from_disk;
+    let is_unknown = |answer: &FenceReply| answer.cut && answer.len == 0 && !answer.from_disk;
     if answers.len() > needed && answers.iter().all(is_unknown) {
         return Some(Decision { len: 0, keep: answers.iter().map(|answer| answer.placement).collect() });
     }
@@ -79,33 +84,48 @@ pub fn decide(policy: Redundancy, answers: &[Answered], unanswered: usize) -> Op
     Some(Decision { len, keep })
 }
 
-impl MetaServer {
+/// Runs the seals of this leader.
+pub(crate) struct Sealer {
+    context: Rc<Context>,
+    repairs: Rc<Repairs>,
+    /// Chunks being sealed, so that one seal serves all who ask.
+    sealing: RefCell<BTreeMap<u64, Rc<tokio::sync::Notify>>>,
+    /// Chunks whose seal would leave no shard to spare, and since when their other shards are waited for.
+    short_seals: RefCell<BTreeMap<u64, Instant>>,
+}
+
+impl Sealer {
+    pub(crate) fn new(context: &Rc<Context>, repairs: &Rc<Repairs>) -> Sealer {
+        let (context, repairs) = (Rc::clone(context), Rc::clone(repairs));
+        Sealer { context, repairs, sealing: RefCell::default(), short_seals: RefCell::default() }
+    }
+
     /// Fences and seals a chunk; a sealed one is answered as it is. `release` = its writer will
     /// not name it again.
-    pub(super) async fn seal_chunk(&self, chunk: u64, release: bool) -> Result<ChunkEntry, Trouble> {
+    pub(crate) async fn seal_chunk(&self, chunk: u64, release: bool) -> Result<ChunkEntry, MetaServerError> {
         loop {
-            let wait = self.0.sealing.borrow().get(&chunk).cloned();
+            let wait = self.sealing.borrow().get(&chunk).cloned();
             match wait {
                 Some(notify) => {
                     let waiting = notify.notified();
-                    let _ = self.0.platform.clock().timeout(self.0.times.fence_timeout, waiting).await;
+                    let _ = self.context.platform.clock().timeout(self.context.times.fence_timeout, waiting).await;
                 }
                 None => break,
             }
         }
         let notify = Rc::new(tokio::sync::Notify::new());
-        self.0.sealing.borrow_mut().insert(chunk, Rc::clone(&notify));
-        let _guard = Guard { server: self, chunk, notify };
+        self.sealing.borrow_mut().insert(chunk, Rc::clone(&notify));
+        let _guard = SealInProgress { sealer: self, chunk, notify };
         self.seal_now(chunk, release).await
     }
 
-    async fn seal_now(&self, chunk: u64, release: bool) -> Result<ChunkEntry, Trouble> {
+    async fn seal_now(&self, chunk: u64, release: bool) -> Result<ChunkEntry, MetaServerError> {
         for _ in 0..4 {
-            let raised = self.propose_own(Body::RaiseEpoch(RaiseEpoch { chunk })).await?;
+            let raised = self.context.propose_own(Body::RaiseEpoch(RaiseEpoch { chunk })).await?;
             let row = match raised.chunks.into_iter().next() {
                 Some(entry) => entry.row,
                 None => {
-                    return Err(Trouble::new(
+                    return Err(MetaServerError::new(
                         class::GIVE_UP,
                         code::OTHER,
                         format!("chunk {}: {}", ChunkId(chunk), raised.text),
@@ -115,7 +135,7 @@ impl MetaServer {
             if row.state() != ChunkState::Open {
                 return self.release_sealed(chunk, row, release).await;
             }
-            let disks = self.disks()?;
+            let disks = self.context.disks()?;
             let mut answers = self.fence_all(chunk, &row, &disks).await;
             let needed = row.redundancy.policy().map_or(1, Redundancy::needed) as u64;
             for answer in &mut answers {
@@ -126,85 +146,86 @@ impl MetaServer {
             let answered = |shard: &ShardRow| answers.iter().any(|answer| answer.placement == shard.placement);
             let unanswered = row.shards.iter().filter(|shard| !answered(shard) && !lost(shard)).count();
             let Some(policy) = row.redundancy.policy() else {
-                return Err(Trouble::new(class::GIVE_UP, code::OTHER, "chunk without a policy"));
+                return Err(MetaServerError::new(class::GIVE_UP, code::OTHER, "chunk without a policy"));
             };
             let decided = decide(policy, &answers, unanswered);
             let kept = decided.as_ref().map_or(0, |decision| decision.keep.len());
             tracing::debug!(chunk = %ChunkId(chunk), ?row.shards, ?answers, unanswered, ?decided, "asked to seal");
             if unanswered > 0 && kept <= policy.needed() && self.is_too_soon(chunk) {
                 let text = format!("{} of {} shards answered, none to spare", answers.len(), row.shards.len());
-                return Err(Trouble::new(class::RETRY, code::OTHER, text));
+                return Err(MetaServerError::new(class::RETRY, code::OTHER, text));
             }
             let decided = decided.map(|mut decision| {
-                if self.0.platform.injected(InjectedBug::SealTakesLongest) {
+                if self.context.platform.injected(InjectedBug::SealTakesLongest) {
                     decision.len = answers.iter().map(|answer| answer.len).max().unwrap_or(0);
                 }
                 decision
             });
             let Some(decision) = decided else {
                 let text = format!("{} of {} shards answered, too few to seal", answers.len(), row.shards.len());
-                return Err(Trouble::new(class::RETRY, code::OTHER, text));
+                return Err(MetaServerError::new(class::RETRY, code::OTHER, text));
             };
             let seal = SealChunk { chunk, epoch: row.epoch, len: decision.len, keep: decision.keep, release };
-            let outcome = self.propose_own(Body::SealChunk(seal)).await?;
+            let outcome = self.context.propose_own(Body::SealChunk(seal)).await?;
             match (outcome.refusal, outcome.chunks.into_iter().next()) {
                 (refusal::NONE, Some(entry)) => {
-                    self.0.platform.cover("seal is committed");
+                    self.context.platform.cover("seal is committed");
                     if entry.row.shards.len() < policy.shards() {
                         // What it dropped is not to wait until chunks are counted again.
-                        self.repair_also(chunk, &entry.row);
+                        self.repairs.add(chunk, &entry.row);
                     }
-                    self.tell_sealed(&entry, row.epoch, &disks);
+                    self.notify_shards(&entry, row.epoch, &disks);
                     return Ok(entry);
                 }
                 (refusal::EPOCH, _) => continue,
-                _ => return Err(Trouble::new(class::RETRY, code::OTHER, outcome.text)),
+                _ => return Err(MetaServerError::new(class::RETRY, code::OTHER, outcome.text)),
             }
         }
-        Err(Trouble::new(class::RETRY, code::OTHER, "the chunk's epoch keeps rising"))
+        Err(MetaServerError::new(class::RETRY, code::OTHER, "the chunk's epoch keeps rising"))
     }
 
     /// A seal drops the shards that do not answer, which may be good ones and back in a moment; what is
     /// left may be rotten. So one that would leave nothing to spare waits for them, a while.
     fn is_too_soon(&self, chunk: u64) -> bool {
-        let now = self.0.platform.clock().now();
-        let mut short = self.0.short_seals.borrow_mut();
+        let now = self.context.platform.clock().now();
+        let mut short = self.short_seals.borrow_mut();
         // Whoever is not asked for any more was sealed, or will be asked for anew.
         // That must be sooner than this: whoever waits longer would always ask for the first time.
-        short.retain(|_, since| now.saturating_since(*since) < self.0.times.disk_silent * 8 + PAUSE_MAX * 2);
+        short
+            .retain(|_, since| now.saturating_since(*since) < self.context.times.disk_silent * 8 + RETRY_PAUSE_MAX * 2);
         let since = *short.entry(chunk).or_insert(now);
-        now.saturating_since(since) < self.0.times.disk_silent * 4
+        now.saturating_since(since) < self.context.times.disk_silent * 4
     }
 
-    async fn release_sealed(&self, chunk: u64, row: ChunkRow, release: bool) -> Result<ChunkEntry, Trouble> {
+    async fn release_sealed(&self, chunk: u64, row: ChunkRow, release: bool) -> Result<ChunkEntry, MetaServerError> {
         if !release || row.released {
             return Ok(ChunkEntry { chunk, row });
         }
         let seal = SealChunk { chunk, epoch: row.epoch, len: row.sealed_len, keep: Vec::new(), release };
-        let outcome = self.propose_own(Body::SealChunk(seal)).await?;
+        let outcome = self.context.propose_own(Body::SealChunk(seal)).await?;
         let Outcome { chunks, text, .. } = *outcome;
-        chunks.into_iter().next().ok_or_else(|| Trouble::new(class::GIVE_UP, code::OTHER, text))
+        chunks.into_iter().next().ok_or_else(|| MetaServerError::new(class::GIVE_UP, code::OTHER, text))
     }
 
-    async fn fence_all(&self, chunk: u64, row: &ChunkRow, disks: &BTreeMap<u64, DiskRow>) -> Vec<Answered> {
+    async fn fence_all(&self, chunk: u64, row: &ChunkRow, disks: &BTreeMap<u64, DiskRow>) -> Vec<FenceReply> {
         let mut epoch = row.epoch;
-        if self.0.platform.injected(InjectedBug::SealWithoutFence) {
+        if self.context.platform.injected(InjectedBug::SealWithoutFence) {
             epoch -= 1;
         }
         let asks = row.shards.iter().map(|shard| async move {
             if disks.get(&shard.disk).is_none_or(|disk| disk.state() == DiskState::Lost) {
                 return None;
             }
-            let (address, store) = Self::address_of(disks, shard.disk)?;
+            let (address, store) = address_of(disks, shard.disk)?;
             let name = ShardName { placement: shard.placement, chunk, index: shard.index };
             let request = Request::Fence(Fence { shard: name, epoch });
-            let id = self.0.peers.new_request();
-            let timeout = self.0.times.fence_timeout;
-            match self.0.peers.call(&address, store, id, request, Bytes::new(), timeout).await {
+            let id = self.context.peers.new_request();
+            let timeout = self.context.times.fence_timeout;
+            match self.context.peers.call(&address, store, id, request, Bytes::new(), timeout).await {
                 Ok(reply) => match reply.answer {
                     Answer::Shard(ShardState { len, cut, from_disk, .. }) => {
-                        let from_disk = from_disk && !self.0.platform.injected(InjectedBug::DiskIsBelieved);
-                        Some(Answered { placement: shard.placement, len, cut, from_disk })
+                        let from_disk = from_disk && !self.context.platform.injected(InjectedBug::DiskIsBelieved);
+                        Some(FenceReply { placement: shard.placement, len, cut, from_disk })
                     }
                     _ => None,
                 },
@@ -218,44 +239,40 @@ impl MetaServer {
     }
 
     /// Tells the shards, behind the answer: the seal is in Raft, so nothing depends on it.
-    fn tell_sealed(&self, entry: &ChunkEntry, epoch: u64, disks: &BTreeMap<u64, DiskRow>) {
+    fn notify_shards(&self, entry: &ChunkEntry, epoch: u64, disks: &BTreeMap<u64, DiskRow>) {
         for shard in &entry.row.shards {
-            let Some((address, store)) = Self::address_of(disks, shard.disk) else { continue };
+            let Some((address, store)) = address_of(disks, shard.disk) else { continue };
             let name = ShardName { placement: shard.placement, chunk: entry.chunk, index: shard.index };
             let request = Request::Seal(Seal { shard: name, epoch, len: entry.row.sealed_len });
-            let (peers, timeout) = (self.0.peers.clone(), self.0.times.fence_timeout);
-            self.0.platform.tasks().spawn(async move {
+            let (peers, timeout) = (self.context.peers.clone(), self.context.times.fence_timeout);
+            self.context.platform.tasks().spawn(async move {
                 let id = peers.new_request();
                 // A shard that does not hear it stays fenced, which is as good.
                 let _ = peers.call(&address, store, id, request, Bytes::new(), timeout).await;
             });
         }
     }
-
-    pub(crate) fn chunk(&self, chunk: u64) -> Result<Option<ChunkRow>, Trouble> {
-        Ok(Txn::new(self.0.replica.store()).get(&keys::chunk(ChunkId(chunk)))?)
-    }
 }
 
-struct Guard<'a> {
-    server: &'a MetaServer,
+struct SealInProgress<'a> {
+    sealer: &'a Sealer,
     chunk: u64,
     notify: Rc<tokio::sync::Notify>,
 }
 
-impl Drop for Guard<'_> {
+impl Drop for SealInProgress<'_> {
     fn drop(&mut self) {
-        self.server.0.sealing.borrow_mut().remove(&self.chunk);
+        self.sealer.sealing.borrow_mut().remove(&self.chunk);
         self.notify.notify_waiters();
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Answered, Decision, Redundancy, decide};
+    use super::{Decision, FenceReply, Redundancy, decide};
 
-    fn answer(placement: u64, len: u64, cut: bool) -> Answered {
-        Answered { placement, len, cut, from_disk: false }
+    fn answer(placement: u64, len: u64, cut: bool) -> FenceReply {
+        FenceReply { placement, len, cut, from_disk: false }
     }
 
     #[test]
@@ -283,7 +300,7 @@ mod tests {
 
     #[test]
     fn shard_that_its_disk_forgot_does_not_shorten_the_chunk() {
-        let old = |placement, len| Answered { from_disk: true, ..answer(placement, len, false) };
+        let old = |placement, len| FenceReply { from_disk: true, ..answer(placement, len, false) };
         let answers = [old(1, 5), answer(2, 9, false), answer(3, 9, false)];
         assert_eq!(decide(Redundancy::Copies(3), &answers, 0), Some(Decision { len: 9, keep: vec![2, 3] }));
         // What is missing on an honest disk was never acknowledged: nobody is dropped without need.
@@ -298,12 +315,12 @@ mod tests {
 
     #[test]
     fn chunk_that_nobody_wrote_to_is_sealed_without_the_node_that_died() {
-        let unknown = |placement| Answered { placement, len: 0, cut: true, from_disk: false };
+        let unknown = |placement| FenceReply { placement, len: 0, cut: true, from_disk: false };
         let (copies, two) = (Redundancy::Copies(3), Redundancy::Copies(2));
         assert_eq!(decide(copies, &[unknown(1), unknown(2)], 1), Some(Decision { len: 0, keep: vec![1, 2] }));
         // One alone may have forgotten, or have read from its disk that there is nothing; so may one beside another that has bytes.
         assert_eq!(decide(two, &[unknown(1)], 1), None);
-        assert_eq!(decide(copies, &[unknown(1), Answered { from_disk: true, ..unknown(2) }], 1), None);
-        assert_eq!(decide(copies, &[unknown(1), Answered { len: 9, ..unknown(2) }], 1), None);
+        assert_eq!(decide(copies, &[unknown(1), FenceReply { from_disk: true, ..unknown(2) }], 1), None);
+        assert_eq!(decide(copies, &[unknown(1), FenceReply { len: 9, ..unknown(2) }], 1), None);
     }
 }

@@ -20,11 +20,20 @@ use rpc::peers::Peers;
 use types::ids::{ClusterId, StoreId};
 use types::redundancy::Redundancy;
 
+use super::MetaServer;
 use super::keyring::Keyring;
-use super::{MetaServer, ServerTimes};
 use crate::consensus::replica::ReplicaConfig;
+use crate::server::context::Context;
+use crate::server::requests::heartbeat;
+use crate::server::times::ServerTimes;
 use crate::store::StateStore;
 use crate::store::memory::MemoryStore;
+
+impl MetaServer {
+    fn context(&self) -> &Context {
+        &self.parts.context
+    }
+}
 
 /// What a store says.
 #[derive(Default)]
@@ -122,7 +131,7 @@ impl World {
                     filesystem: 0,
                 };
                 let beat = Heartbeat { sessions: vec![1], disks: vec![report(1), report(2)] };
-                alive.heartbeat(beat).await.expect("heartbeat");
+                heartbeat::receive(alive.context(), beat).await.expect("heartbeat");
                 clock.sleep(Duration::from_secs(1)).await;
             }
         });
@@ -133,7 +142,7 @@ impl World {
 
     async fn fill(&mut self) {
         let redundancy = RedundancyRow::from(Redundancy::Copies(2));
-        self.server.propose_own(Body::InitCluster(two_copies())).await.expect("init");
+        self.server.context().propose_own(Body::InitCluster(two_copies())).await.expect("init");
         for disk in 1..=2 {
             self.fakes.borrow_mut().insert(disk, Fake::default());
             let (node, domain) = (format!("n{disk}"), format!("n{disk}"));
@@ -145,10 +154,10 @@ impl World {
                 path: "/d".into(),
                 ..DiskRow::default()
             };
-            self.server.propose_own(Body::RegisterDisk(row)).await.expect("disk");
+            self.server.context().propose_own(Body::RegisterDisk(row)).await.expect("disk");
         }
         let session = RegisterSession { name: "t".into(), nonce: 5 };
-        self.server.propose_own(Body::RegisterSession(session)).await.expect("session");
+        self.server.context().propose_own(Body::RegisterSession(session)).await.expect("session");
         let bucket = CreateBucket { name: "bucket".into(), owner: "u".into(), kind: 0 };
         let bucket = self.command(1, Body::CreateBucket(bucket)).await.number;
         let chunks = vec![PlannedChunk { disks: vec![1, 2] }];
@@ -167,12 +176,12 @@ impl World {
             conditions: Conditions::default(),
         };
         self.command(3, Body::PutObject(put)).await;
-        self.server.seal_chunk(self.chunk, true).await.expect("seal");
+        self.server.parts.sealer.seal_chunk(self.chunk, true).await.expect("seal");
     }
 
     async fn command(&self, sequence: u64, body: Body) -> proto::meta::Outcome {
         let command = Command { session: 1, sequence, body: Some(body), ..Command::default() };
-        let outcome = self.server.propose(command).await.expect("command");
+        let outcome = self.server.context().propose(command).await.expect("command");
         assert_eq!(outcome.refusal, 0, "{}", outcome.text);
         *outcome
     }
@@ -186,7 +195,7 @@ impl World {
     }
 
     fn row(&self) -> ChunkRow {
-        self.server.chunk(self.chunk).expect("state").expect("chunk")
+        self.server.context().chunk(self.chunk).expect("state").expect("chunk")
     }
 
     fn shard_on(&self, disk: u64) -> ShardRow {
@@ -194,11 +203,11 @@ impl World {
     }
 
     async fn wait(&self, seconds: u64) {
-        self.server.0.platform.clock().sleep(Duration::from_secs(seconds)).await;
+        self.server.context().platform.clock().sleep(Duration::from_secs(seconds)).await;
     }
 
     async fn differences(&self, disk: u64) -> Vec<(u64, u32)> {
-        let checked = self.server.check_disk(CheckDisk { disk, after: 0 }).await.expect("check");
+        let checked = self.server.parts.inventory.check_disk(CheckDisk { disk, after: 0 }).await.expect("check");
         checked.differences.iter().map(|found| (found.shard.placement, found.kind)).collect()
     }
 }
@@ -241,7 +250,7 @@ fn whole_disks_have_no_differences_and_tell_of_their_scrub() {
         assert!(world.row().shards.iter().all(|shard| !shard.bad));
         for disk in 1..=2 {
             assert_eq!(world.differences(disk).await, []);
-            assert_eq!(world.server.scrub_of(disk).cycle_s, 77);
+            assert_eq!(world.server.parts.inventory.findings(disk).scrub.cycle_s, 77);
         }
     });
 }
@@ -285,20 +294,20 @@ fn unknown_shard_is_quarantined_then_deleted_and_an_alien_one_never() {
         found.sort_unstable();
         assert_eq!(found, [(given_out, difference::UNKNOWN), (1_000_000, difference::ALIEN)]);
         world.wait(300).await;
-        assert_eq!(world.server.unknown_on(disk), 2);
+        assert_eq!(world.server.parts.inventory.findings(disk).unknown_shards, 2);
         assert!(world.fakes.borrow()[&disk].deleted.is_empty(), "left alone for now");
         world.wait(600).await;
         assert_eq!(world.fakes.borrow()[&disk].deleted, [given_out]);
-        assert_eq!(world.server.unknown_on(disk), 1);
+        assert_eq!(world.server.parts.inventory.findings(disk).unknown_shards, 1);
         assert!(world.row().shards.iter().all(|shard| !shard.bad));
     });
 }
 
+mod disk_failure;
 mod drain;
-mod forgotten;
-mod gone;
-mod group;
 mod level;
+mod lost_state;
+mod membership;
 mod moves;
 mod table;
 mod trash;

@@ -1,7 +1,7 @@
 //! A seal in steps, with sealers that die anywhere: what may happen to shards between the fence and the
 //! commit? The decision is the code's own.
 
-use metaserver::server::seal::{Answered, decide};
+use metaserver::server::seal::{FenceReply, decide};
 use types::redundancy::Redundancy;
 
 use super::{Found, search};
@@ -116,7 +116,7 @@ fn seal(state: &State, policy: Redundancy, rule: Rule, next: &mut Vec<(String, S
             sealer.answers.sort_unstable();
             next.push((format!("fence {shard}"), after));
         }
-        let answers: Vec<Answered> = sealer
+        let answers: Vec<FenceReply> = sealer
             .answers
             .iter()
             .map(|(shard, len)| {
@@ -128,7 +128,7 @@ fn seal(state: &State, policy: Redundancy, rule: Rule, next: &mut Vec<(String, S
                     Rule::DiskForgets => (false, had_more),
                     Rule::ReplaceFirst | Rule::CutIsSecret | Rule::ForgettingIsSecret => (false, false),
                 };
-                Answered { placement: *shard as u64, len: *len, cut, from_disk }
+                FenceReply { placement: *shard as u64, len: *len, cut, from_disk }
             })
             .collect();
         let forgets = matches!(rule, Rule::DiskForgets | Rule::ForgettingIsSecret);

@@ -54,7 +54,7 @@ fn lost_rack_is_repaired_widely_within_the_bounds_and_near_its_copysets() {
     let repaired = repair::plan(&mut planner, &encoded(&lacking), NOW);
     let repair = repair::weigh(&MAP, &stored, &lacking, &repaired);
     assert_eq!((repair.chunks, repair.blocked, repair.out_of_bounds), (lacking.len() as u64, 0, 0));
-    assert!(repaired.iter().all(|(chunk, row)| planner.is_well(*chunk, row)));
+    assert!(repaired.iter().all(|(chunk, row)| planner.is_healthy(*chunk, row)));
     let (targets, sources) = (repair::Repair::spread(&repair.written), repair::Repair::spread(&repair.read));
     assert!(targets > 80 && sources > 500, "{targets} targets, {sources} sources");
     let (_, over_mean) = repair::Repair::peak(&repair.written);

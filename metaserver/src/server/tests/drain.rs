@@ -6,8 +6,11 @@ use proto::plans::{DiskReport, Heartbeat, LeaseJobRequest};
 use proto::rows::DiskRow;
 use proto::service::{class, code};
 
-use super::super::heartbeat::Liveness;
 use super::{Fake, World, story};
+use crate::server::placement::liveness::Liveness;
+use crate::server::requests::heartbeat;
+use crate::server::requests::preconditions::can_drain;
+use crate::server::requests::removal;
 
 impl World {
     /// A disk that is not heard of, of a node that is named like it.
@@ -21,7 +24,7 @@ impl World {
             path: "/d".into(),
             ..DiskRow::default()
         };
-        self.server.propose_own(Body::RegisterDisk(row)).await.expect("disk");
+        self.server.context().propose_own(Body::RegisterDisk(row)).await.expect("disk");
     }
 
     async fn third_disk(&self) {
@@ -37,8 +40,8 @@ impl World {
     /// One that says whether it has failed.
     pub(super) async fn reported_disk(&self, disk: u64, failed: bool) {
         self.silent_disk(disk).await;
-        let (alive, clock) = (self.server.clone(), self.server.0.platform.clock().clone());
-        self.server.0.platform.tasks().spawn(async move {
+        let (alive, clock) = (self.server.clone(), self.server.context().platform.clock().clone());
+        self.server.context().platform.tasks().spawn(async move {
             loop {
                 let report = DiskReport {
                     disk,
@@ -48,7 +51,9 @@ impl World {
                     level: 0,
                     filesystem: 0,
                 };
-                alive.heartbeat(Heartbeat { sessions: vec![], disks: vec![report] }).await.expect("heartbeat");
+                heartbeat::receive(alive.context(), Heartbeat { sessions: vec![], disks: vec![report] })
+                    .await
+                    .expect("heartbeat");
                 clock.sleep(std::time::Duration::from_secs(1)).await;
             }
         });
@@ -56,8 +61,8 @@ impl World {
 
     pub(super) async fn asked(&self, sequence: u64, body: Body) -> Result<u32, u32> {
         let command = Command { session: 1, sequence, body: Some(body), ..Command::default() };
-        let outcome = self.server.propose_for(command.into()).await;
-        outcome.map(|outcome| outcome.refusal).map_err(|trouble| trouble.failure().code)
+        let outcome = self.server.requests.commands.propose(command.into()).await;
+        outcome.map(|outcome| outcome.refusal).map_err(|error| error.failure().code)
     }
 
     async fn lease(&self, done: Option<FinishMove>) -> proto::plans::Job {
@@ -66,7 +71,7 @@ impl World {
 
     async fn lease_by(&self, executor: &str, done: Option<FinishMove>) -> proto::plans::Job {
         let ask = LeaseJobRequest { executor: executor.into(), done, compacted: 0 };
-        self.server.lease_job(ask).await.expect("lease")
+        self.server.parts.scheduler.lease_job(ask).await.expect("lease")
     }
 
     /// Waits until an executor is given a move; answers its id, and after how many seconds that was.
@@ -109,14 +114,14 @@ fn move_of_an_executor_that_died_is_soon_carried_out_by_another() {
 fn repair_begins_at_once_when_a_disk_is_given_up() {
     story(|world| async move {
         world.third_disk().await;
-        let (asks, clock) = (world.server.clone(), world.server.0.platform.clock().clone());
+        let (asks, clock) = (world.server.clone(), world.server.context().platform.clock().clone());
         let (leased, began) = (std::rc::Rc::new(std::cell::Cell::new(None)), clock.now());
         let seen = std::rc::Rc::clone(&leased);
         // Work is asked for all the time, also in the middle of the command.
-        world.server.0.platform.tasks().spawn(async move {
+        world.server.context().platform.tasks().spawn(async move {
             while seen.get().is_none() {
                 let ask = LeaseJobRequest { executor: "n3".into(), done: None, compacted: 0 };
-                let job = asks.lease_job(ask).await.expect("lease");
+                let job = asks.parts.scheduler.lease_job(ask).await.expect("lease");
                 seen.set(job.chunk.map(|_| clock.now().saturating_since(began)));
                 clock.sleep(std::time::Duration::from_micros(20)).await;
             }
@@ -151,7 +156,7 @@ fn executor_is_given_what_is_built_beside_it() {
             for shard in &chunk.row.shards {
                 world.hold(shard.disk, shard.placement, chunk.chunk, 100);
             }
-            world.server.seal_chunk(chunk.chunk, false).await.map(|_| ()).map_err(|_| ()).expect("sealed");
+            world.server.parts.sealer.seal_chunk(chunk.chunk, false).await.map(|_| ()).map_err(|_| ()).expect("sealed");
         }
         assert_eq!(world.asked(24, Body::RemoveDisk(RemoveDisk { disk: 1, lost: true })).await, Ok(0));
         assert_eq!(world.lease_by("n1", None).await.chunk, None, "none of its disks is in use");
@@ -173,25 +178,25 @@ fn plan_tells_the_same_homes_while_a_move_is_being_begun() {
         let drain = Body::DrainDisks(DrainDisks { disks: vec![1], draining: true });
         assert_eq!(world.asked(4, drain).await, Ok(0));
         let told = || {
-            let plan = world.server.plan().expect("plan");
+            let plan = world.server.parts.scheduler.plan().expect("plan");
             plan.moves.into_iter().find(|one| one.chunk == world.chunk).map(|one| one.targets)
         };
-        let homes = told();
-        assert!(homes.is_some());
+        let targets = told();
+        assert!(targets.is_some());
         for _ in 0..60 {
             let asks = world.server.clone();
-            world.server.0.platform.tasks().spawn(async move {
+            world.server.context().platform.tasks().spawn(async move {
                 let ask = LeaseJobRequest { executor: "n2".into(), done: None, compacted: 0 };
-                asks.lease_job(ask).await.expect("lease");
+                asks.parts.scheduler.lease_job(ask).await.expect("lease");
             });
             for _ in 0..20_000 {
-                assert_eq!(told(), homes);
-                world.server.0.platform.clock().sleep(std::time::Duration::from_micros(50)).await;
+                assert_eq!(told(), targets);
+                world.server.context().platform.clock().sleep(std::time::Duration::from_micros(50)).await;
             }
             if let Some(pending) = world.row().pending_move {
                 assert_eq!(
                     Some(pending.shards.iter().map(|shard| shard.disk).collect()),
-                    homes,
+                    targets,
                     "that is what is done"
                 );
                 return;
@@ -206,7 +211,7 @@ fn drained_disk_is_not_told_as_it_was_before() {
     story(|world| async move {
         world.third_disk().await;
         let shards_on = |disk: u64| {
-            let status = world.server.status().expect("status");
+            let status = world.server.requests.queries.status.get(&world.server.parts).expect("status");
             status.loads.iter().find(|load| load.disk == disk).map_or(0, |load| load.shards)
         };
         assert_eq!(shards_on(3), 0);
@@ -241,14 +246,14 @@ fn seal_that_leaves_nothing_to_spare_waits_for_the_other_shards_a_while() {
         let shards = |entry: proto::meta::ChunkEntry| entry.row.shards.len();
         let gone = world.fakes.borrow_mut().remove(&2).expect("disk");
         for chunk in &open {
-            let refused = world.server.seal_chunk(*chunk, false).await.map(shards);
-            assert_eq!(refused.map_err(|trouble| trouble.failure().class), Err(class::RETRY));
+            let refused = world.server.parts.sealer.seal_chunk(*chunk, false).await.map(shards);
+            assert_eq!(refused.map_err(|error| error.failure().class), Err(class::RETRY));
         }
         world.fakes.borrow_mut().insert(2, gone);
-        assert_eq!(world.server.seal_chunk(open[0], false).await.map(shards).ok(), Some(2), "it is back");
+        assert_eq!(world.server.parts.sealer.seal_chunk(open[0], false).await.map(shards).ok(), Some(2), "it is back");
         let _gone = world.fakes.borrow_mut().remove(&2);
         world.wait(13).await;
-        assert_eq!(world.server.seal_chunk(open[1], false).await.map(shards).ok(), Some(1), "long enough");
+        assert_eq!(world.server.parts.sealer.seal_chunk(open[1], false).await.map(shards).ok(), Some(1), "long enough");
     });
 }
 
@@ -258,16 +263,18 @@ fn new_leader_does_not_say_which_disks_are_enough_before_it_has_heard_them() {
         world.third_disk().await;
         world.wait(10).await;
         let drain = || Body::DrainDisks(DrainDisks { disks: vec![1], draining: true });
-        *world.server.0.liveness.borrow_mut() = Liveness::default();
+        *world.server.context().liveness.borrow_mut() = Liveness::default();
         assert_eq!(world.asked(4, drain()).await, Err(code::OTHER), "ask again");
         let safety = || AskSafety { disks: vec![1], nodes: Vec::new() };
-        let told = world.server.safety(safety()).await.map_err(|trouble| trouble.failure().class);
+        let told = removal::safety(world.server.context(), &world.server.parts.inventory, safety())
+            .await
+            .map_err(|error| error.failure().class);
         assert_eq!(told.map(|_| ()), Err(class::RETRY));
         world.wait(2).await;
         assert_eq!(world.asked(5, drain()).await, Ok(0));
         // Who is still silent after a while is not waited for.
         world.silent_disk(4).await;
-        *world.server.0.liveness.borrow_mut() = Liveness::default();
+        *world.server.context().liveness.borrow_mut() = Liveness::default();
         world.wait(4).await;
         let drain = Body::DrainDisks(DrainDisks { disks: vec![1, 4], draining: false });
         assert_eq!(world.asked(6, drain).await, Ok(0));
@@ -278,11 +285,19 @@ fn new_leader_does_not_say_which_disks_are_enough_before_it_has_heard_them() {
 fn disks_that_fail_now_are_counted_when_others_are_drained() {
     story(|world| async move {
         world.third_disk().await;
-        let (now, disks) = (world.server.0.platform.clock().now(), world.server.disks().expect("disks"));
+        let (now, disks) =
+            (world.server.context().platform.clock().now(), world.server.context().disks().expect("disks"));
         let fails =
             |disk: u64| DiskReport { disk, total_bytes: 1, available_bytes: 1, failed: true, level: 0, filesystem: 0 };
-        world.server.0.liveness.borrow_mut().hear_disks(vec![fails(2), fails(3)], &disks, now);
-        let can = |disks: &[u64]| world.server.can_drain(&DrainDisks { disks: disks.to_vec(), draining: true }).is_ok();
+        world.server.context().liveness.borrow_mut().record_disks(vec![fails(2), fails(3)], &disks, now);
+        let can = |disks: &[u64]| {
+            can_drain(
+                world.server.context(),
+                &world.server.parts.allocator,
+                &DrainDisks { disks: disks.to_vec(), draining: true },
+            )
+            .is_ok()
+        };
         assert!(!can(&[2, 3]), "nothing can be written now, and nothing could be when they are well again");
         assert!(can(&[2]));
     });
@@ -294,9 +309,9 @@ fn drained_disk_is_emptied_as_it_was_planned_and_then_removed() {
         world.third_disk().await;
         let drain = |disks: &[u64]| Body::DrainDisks(DrainDisks { disks: disks.to_vec(), draining: true });
         assert_eq!(world.asked(4, drain(&[1, 2])).await, Err(code::CONFLICT), "two copies need two domains");
-        assert_eq!(world.server.plan().expect("plan").moves, []);
+        assert_eq!(world.server.parts.scheduler.plan().expect("plan").moves, []);
         assert_eq!(world.asked(5, drain(&[1])).await, Ok(0));
-        let plan = world.server.plan().expect("plan");
+        let plan = world.server.parts.scheduler.plan().expect("plan");
         let planned = &plan.moves[0];
         assert_eq!((plan.moves.len(), planned.why, planned.chunk), (1, why::DRAIN, world.chunk));
         assert_eq!((&planned.sources[..], &planned.targets[..]), (&[1][..], &[3][..]));
@@ -305,20 +320,28 @@ fn drained_disk_is_emptied_as_it_was_planned_and_then_removed() {
         let pending = job.row.pending_move.expect("a move");
         assert_eq!(pending.shards.iter().map(|shard| shard.disk).collect::<Vec<u64>>(), planned.targets);
         world.hold(3, pending.shards[0].placement, world.chunk, 100);
-        assert!(world.server.plan().expect("plan").moves[0].under_way);
+        assert!(world.server.parts.scheduler.plan().expect("plan").moves[0].under_way);
         assert_ne!(world.asked(6, Body::RemoveDisk(RemoveDisk { disk: 1, lost: false })).await, Ok(0));
         let done = FinishMove { chunk: world.chunk, id: pending.id, commit: true };
         assert_eq!(world.lease(Some(done)).await.chunk, None);
-        assert_eq!(world.server.plan().expect("plan").moves, []);
+        assert_eq!(world.server.parts.scheduler.plan().expect("plan").moves, []);
 
-        let safety = |disks: Vec<u64>| world.server.safety(AskSafety { disks, nodes: Vec::new() });
+        let safety = |disks: Vec<u64>| {
+            removal::safety(
+                world.server.context(),
+                &world.server.parts.inventory,
+                AskSafety { disks, nodes: Vec::new() },
+            )
+        };
         assert!(safety(vec![1]).await.expect("answer").safe);
         assert!(safety(vec![2]).await.expect("answer").safe, "the other copy is left");
         assert!(!safety(vec![2, 3]).await.expect("answer").safe);
         assert_eq!(safety(vec![9]).await.expect("answer").unknown, "disk 9");
         assert_eq!(world.asked(7, Body::RemoveDisk(RemoveDisk { disk: 1, lost: false })).await, Ok(0));
         let report = DiskReport { disk: 1, total_bytes: 1, available_bytes: 1, failed: false, level: 0, filesystem: 0 };
-        let ack = world.server.heartbeat(Heartbeat { sessions: vec![], disks: vec![report] }).await.expect("heartbeat");
+        let ack = heartbeat::receive(world.server.context(), Heartbeat { sessions: vec![], disks: vec![report] })
+            .await
+            .expect("heartbeat");
         assert_eq!(ack.removed, [1], "its process gives it up");
         assert!(world.row().shards.iter().all(|shard| shard.disk != 1 && !shard.bad));
     });

@@ -9,6 +9,7 @@ use proto::service::code;
 use types::redundancy::Redundancy;
 
 use super::story;
+use crate::server::requests::heartbeat;
 
 #[test]
 fn level_is_raised_only_when_everybody_knows_it() {
@@ -30,7 +31,7 @@ fn level_is_raised_only_when_everybody_knows_it() {
             filesystem: 0,
         };
         let beat = Heartbeat { sessions: vec![], disks: vec![report(1), report(2)] };
-        assert_eq!(world.server.heartbeat(beat).await.expect("heartbeat").level, level::FIRST);
+        assert_eq!(heartbeat::receive(world.server.context(), beat).await.expect("heartbeat").level, level::FIRST);
         for (sequence, next) in (7..).zip(level::FIRST + 1..=level::CURRENT) {
             assert_eq!(world.asked(sequence, raise(next)).await, Ok(0), "one after the other");
         }

@@ -11,8 +11,9 @@ use types::ids::ClusterId;
 
 use super::founder;
 use crate::consensus::replica::ReplicaConfig;
+use crate::server::MetaServer;
 use crate::server::keyring::Keyring;
-use crate::server::{MetaServer, ServerTimes};
+use crate::server::times::ServerTimes;
 use crate::store::StateStore;
 use crate::store::memory::MemoryStore;
 

@@ -22,15 +22,15 @@ impl World {
 #[test]
 fn disks_are_decoded_again_when_one_changes_and_only_then() {
     story(|world| async move {
-        let before = world.server.disks().expect("disks");
+        let before = world.server.context().disks().expect("disks");
         assert_eq!(*before, world.stored());
         let session = RegisterSession { name: "other".into(), nonce: 6 };
-        world.server.propose_own(Body::RegisterSession(session)).await.expect("session");
-        assert!(Rc::ptr_eq(&before, &world.server.disks().expect("disks")), "no disk has changed");
+        world.server.context().propose_own(Body::RegisterSession(session)).await.expect("session");
+        assert!(Rc::ptr_eq(&before, &world.server.context().disks().expect("disks")), "no disk has changed");
         for draining in [true, false] {
             let drain = DrainDisks { disks: vec![1], draining };
-            world.server.propose_own(Body::DrainDisks(drain)).await.expect("drain");
-            let now = world.server.disks().expect("disks");
+            world.server.context().propose_own(Body::DrainDisks(drain)).await.expect("drain");
+            let now = world.server.context().disks().expect("disks");
             assert_eq!((&*now, now[&1].draining), (&world.stored(), draining));
         }
     });

@@ -11,7 +11,7 @@ const DAY_MS: u64 = 86_400_000;
 
 impl World {
     async fn ask(&self, ask: Ask) -> View {
-        self.server.query(Query { ask: Some(ask) }).await.expect("query")
+        self.server.requests.queries.query(Query { ask: Some(ask) }).await.expect("query")
     }
 
     fn rows(&self, table: u8) -> usize {
@@ -34,7 +34,7 @@ fn bucket_is_kept_until_its_time_is_over_and_then_purged_with_its_chunk() {
         assert_eq!((world.rows(table::TRASH), world.rows(table::OBJECT)), (1, 1));
         world.wait(15).await;
         assert_eq!((world.rows(table::TRASH), world.rows(table::OBJECT), world.rows(table::BLOB)), (0, 0, 0));
-        assert!(world.server.chunk(world.chunk).expect("state").is_none());
+        assert!(world.server.context().chunk(world.chunk).expect("state").is_none());
         world.wait(2).await;
         assert_eq!(world.fakes.borrow().values().map(|fake| fake.deleted.len()).sum::<usize>(), 2);
     });

@@ -7,7 +7,9 @@ use proto::rows::{ClusterRow, PartRow, UploadRow};
 
 use super::{World, story};
 use crate::apply::txn::Txn;
-use crate::server::trash::partition_of;
+use crate::server::context::partition_of;
+use crate::server::maintenance::upload_expiry::old_uploads;
+use crate::server::requests::uploads::unfinished_uploads;
 
 impl World {
     async fn part(&self, sequence: u64, bucket: u64, upload: u64) {
@@ -24,13 +26,13 @@ impl World {
     }
 
     async fn uploads(&self) -> Vec<(u64, u64)> {
-        let found = self.server.unfinished_uploads().await.expect("store is sound");
+        let found = unfinished_uploads(self.server.context()).await.expect("store is sound");
         found.iter().map(|sum| (sum.uploads, sum.bytes)).collect()
     }
 
     /// Writes rows of uploads with a part each straight into the store.
     fn put_uploads(&self, bucket: u64, numbers: std::ops::Range<u64>) {
-        let store = self.server.0.replica.store();
+        let store = self.server.context().replica.store();
         let (partition, mut txn) = (partition_of(bucket), Txn::new(store));
         for upload in numbers {
             let row = UploadRow { key: "up".into(), created_ms: 1, ..UploadRow::default() };
@@ -53,9 +55,9 @@ fn an_upload_goes_when_its_last_part_is_old_and_not_soon_after_an_upgrade() {
         world.wait(500).await;
         assert_eq!(world.uploads().await, [(1, 4)], "somebody went on with it");
         // The level rises now: whoever had uploads lying there has as long to notice.
-        let store = world.server.0.replica.store();
+        let store = world.server.context().replica.store();
         let cluster: ClusterRow = Txn::new(store).get(&keys::cluster()).expect("store is sound").expect("cluster");
-        let raised_ms = world.server.0.platform.clock().unix_ms();
+        let raised_ms = world.server.context().platform.clock().unix_ms();
         let mut txn = Txn::new(store);
         txn.put(keys::cluster(), &ClusterRow { feature_level: level::UPLOADS_EXPIRE, raised_ms, ..cluster });
         store.write(&txn.into_batch()).expect("write");
@@ -76,13 +78,13 @@ fn many_uploads_are_counted_up_to_a_bound_and_all_of_them_go() {
         }
         world.put_uploads(buckets[0], 1_000..7_000);
         world.put_uploads(buckets[1], 7_000..7_002);
-        let found = world.server.unfinished_uploads().await.expect("store is sound");
+        let found = unfinished_uploads(world.server.context()).await.expect("store is sound");
         let told: Vec<_> = found.iter().map(|sum| (sum.bucket, sum.uploads, sum.bytes, sum.has_more)).collect();
         assert_eq!(told, [(buckets[0], 5_000, 20_000, true), (buckets[1], 2, 8, false)]);
         let (mut from, mut old) = (Some(Vec::new()), Vec::new());
         while let Some(start) = from {
             let page;
-            (page, from) = world.server.old_uploads(&start, 2).expect("store is sound");
+            (page, from) = old_uploads(world.server.context(), &start, 2).expect("store is sound");
             assert!(page.len() <= 5_000, "{}", page.len());
             old.extend(page.into_iter().map(|(_, expire)| expire.upload));
         }

@@ -1,0 +1,216 @@
+//! What every part of the service needs: the replica and its state, the platform, the network, and disk liveness.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use platform::Platform;
+use platform::clock::Instant;
+use proto::keys;
+use proto::meta::{Body, Command, Outcome};
+use proto::plans::{MetaState, MetaStateRequest};
+use proto::rows::{ChunkRow, ClusterRow, DiskRow, TrashRow};
+use proto::service::{Answer, Request, class, code};
+use proto::trash::TrashedVolumeRow;
+use rpc::peers::Peers;
+use types::ids::{ChunkId, Partition, StoreId};
+
+use super::error::MetaServerError;
+use super::placement::disk_table::DiskTable;
+use super::placement::liveness::Liveness;
+use super::times::ServerTimes;
+use crate::apply::txn::Txn;
+use crate::apply::txn::prost_free::Row;
+use crate::consensus::replica::{Replica, ReplicaError};
+use crate::store::StoreFault;
+
+/// How long another replica may take to report its state.
+const ASK_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Shared by all parts of one replica's service, on one thread.
+pub(crate) struct Context {
+    pub platform: Platform,
+    pub peers: Peers,
+    pub replica: Replica,
+    pub times: ServerTimes,
+    /// The highest feature level that the program knows.
+    pub known_level: u64,
+    /// The node's name, for messages.
+    pub name: String,
+    pub liveness: RefCell<Liveness>,
+    /// The decoded disk rows, and the value of `Replica::disk_changes` when they were read.
+    disk_table: RefCell<Option<(u64, DiskTable)>>,
+}
+
+impl Context {
+    pub(crate) fn new(
+        platform: Platform,
+        peers: Peers,
+        replica: Replica,
+        times: ServerTimes,
+        known_level: u64,
+        name: String,
+    ) -> Context {
+        let (liveness, disk_table) = (RefCell::default(), RefCell::default());
+        Context { platform, peers, replica, times, known_level, name, liveness, disk_table }
+    }
+
+    /// Stamps a command with the time, replicates it and returns its outcome.
+    pub(crate) async fn propose(&self, command: impl Into<Box<Command>>) -> Result<Box<Outcome>, MetaServerError> {
+        let mut command = command.into();
+        command.now_ms = self.platform.clock().unix_ms();
+        Ok(self.replica.propose(&command).await?)
+    }
+
+    /// A command of the leader itself.
+    pub(crate) async fn propose_own(&self, body: Body) -> Result<Box<Outcome>, MetaServerError> {
+        self.propose(Command { body: Some(body), ..Command::default() }).await
+    }
+
+    pub(crate) fn cluster(&self) -> Result<ClusterRow, MetaServerError> {
+        let row = Txn::new(self.replica.store()).get(&keys::cluster())?;
+        row.ok_or_else(|| MetaServerError::new(class::RETRY, code::OTHER, "the cluster is not initialised yet"))
+    }
+
+    /// The cluster's feature level in the applied state; 0 before its first command.
+    pub(crate) fn level(&self) -> u64 {
+        let row: Result<Option<ClusterRow>, StoreFault> = Txn::new(self.replica.store()).get(&keys::cluster());
+        row.ok().flatten().map_or(0, |row| row.feature_level)
+    }
+
+    /// What an older level does not know is not begun in it.
+    pub(crate) async fn needs_level(&self, level: u64) -> Result<(), MetaServerError> {
+        if self.level() < level {
+            // Only a leader that has applied everything knows: others are behind, or empty.
+            self.replica.read_barrier().await?;
+        }
+        let now = self.level();
+        if now < level {
+            let text = format!("the cluster is at feature level {now} and this needs {level}: bixi cluster finalize");
+            return Err(MetaServerError::new(class::GIVE_UP, code::CONFLICT, text));
+        }
+        Ok(())
+    }
+
+    /// The disks as the state has them now.
+    pub(crate) fn disk_table(&self) -> Result<DiskTable, MetaServerError> {
+        // The number first: a change in between makes what is kept here old, never too young.
+        let changes = self.replica.disk_changes();
+        if let Some((at, table)) = &*self.disk_table.borrow()
+            && *at == changes
+        {
+            return Ok(table.clone());
+        }
+        let mut rows = BTreeMap::new();
+        let txn = Txn::new(self.replica.store());
+        for (key, value) in txn.scan_prefix(&[keys::table::DISK], usize::MAX)? {
+            if let Some(disk) = keys::last_u64(&key) {
+                rows.insert(disk, DiskRow::from_bytes(&value)?);
+            }
+        }
+        let table = DiskTable::new(rows);
+        *self.disk_table.borrow_mut() = Some((changes, table.clone()));
+        Ok(table)
+    }
+
+    pub(crate) fn disks(&self) -> Result<Rc<BTreeMap<u64, DiskRow>>, MetaServerError> {
+        Ok(self.disk_table()?.rows)
+    }
+
+    /// Whether a disk is heard of and has not failed.
+    pub(crate) fn is_healthy(&self, disk: u64, now: Instant) -> bool {
+        let liveness = self.liveness.borrow();
+        liveness.disk(disk, now, self.times.disk_silent).is_some_and(|heard| !heard.failed)
+    }
+
+    pub(crate) fn chunk(&self, chunk: u64) -> Result<Option<ChunkRow>, MetaServerError> {
+        Ok(Txn::new(self.replica.store()).get(&keys::chunk(ChunkId(chunk)))?)
+    }
+
+    /// Visits every chunk, in order of its number.
+    pub(crate) fn for_each_chunk(&self, mut visit: impl FnMut(u64, ChunkRow)) -> Result<(), StoreFault> {
+        let (prefix, mut fault) = ([keys::table::CHUNK], None);
+        self.replica.store().scan(&prefix, keys::after_prefix(&prefix).as_deref(), &mut |key, value| {
+            match ChunkRow::from_bytes(value) {
+                Ok(row) => visit(keys::last_u64(key).unwrap_or(0), row),
+                Err(error) => fault = Some(error),
+            }
+            fault.is_none()
+        })?;
+        fault.map_or(Ok(()), Err)
+    }
+
+    /// The buckets in the trash, by number.
+    pub(crate) fn trashed_buckets(&self) -> Result<Vec<TrashRow>, StoreFault> {
+        let rows = Txn::new(self.replica.store()).scan_prefix(&[keys::table::TRASH], usize::MAX)?;
+        rows.iter().map(|(_, value)| TrashRow::from_bytes(value)).collect()
+    }
+
+    /// The volumes in the trash, by number.
+    pub(crate) fn trashed_volumes(&self) -> Result<Vec<TrashedVolumeRow>, StoreFault> {
+        let rows = Txn::new(self.replica.store()).scan_prefix(&[keys::table::TRASHED_VOLUME], usize::MAX)?;
+        rows.iter().map(|(_, value)| TrashedVolumeRow::from_bytes(value)).collect()
+    }
+
+    /// This replica's Raft position, state hash and known feature level.
+    pub(crate) fn meta_state(&self) -> Result<MetaState, MetaServerError> {
+        let replica = &self.replica;
+        if let Some(why) = replica.stopped() {
+            return Err(ReplicaError::Stopped(why).into());
+        }
+        let (hashed_at, hashed) = replica.hashed().unwrap_or((0, Ok(0)));
+        Ok(MetaState {
+            raft_id: replica.raft_id(),
+            leader: replica.leader(),
+            term: replica.term(),
+            applied: replica.applied(),
+            hashed_at,
+            state_hash: hashed.unwrap_or(0),
+            name: self.name.clone(),
+            is_recovering: replica.is_recovering(),
+            level: self.known_level,
+        })
+    }
+
+    /// What every member of the group says of itself; none that does not answer.
+    pub(crate) async fn ask_replicas(&self) -> BTreeMap<u64, Option<MetaState>> {
+        let asks = self.replica.members().into_iter().map(|(id, address)| async move {
+            if id == self.replica.raft_id() {
+                return (id, self.meta_state().ok());
+            }
+            let ask = Request::MetaState(MetaStateRequest {});
+            let request = self.peers.new_request();
+            let call = self.peers.call(&address, StoreId(0), request, ask, Bytes::new(), ASK_TIMEOUT);
+            match call.await.map(|reply| reply.answer) {
+                // Another one may listen at its address by now.
+                Ok(Answer::MetaState(state)) if state.raft_id == id => (id, Some(state)),
+                _ => (id, None),
+            }
+        });
+        futures_util::future::join_all(asks).await.into_iter().collect()
+    }
+}
+
+/// The network address and store id of a disk.
+pub(crate) fn address_of(disks: &BTreeMap<u64, DiskRow>, disk: u64) -> Option<(String, StoreId)> {
+    let row = disks.get(&disk)?;
+    Some((row.address.clone(), StoreId(row.store)))
+}
+
+/// A bucket's number says its partition.
+pub(crate) fn partition_of(bucket: u64) -> Partition {
+    Partition((bucket >> 48) as u16)
+}
+
+/// Whether there is a bucket of this number that is not in the trash.
+pub(crate) fn bucket_exists(txn: &Txn<'_>, bucket: u64) -> Result<bool, StoreFault> {
+    Ok(txn.get_bytes(&keys::bucket_number(partition_of(bucket), bucket))?.is_some())
+}
+
+/// The partition and the bucket in the key of an upload.
+pub(crate) fn bucket_of_upload(key: &[u8]) -> Option<(Partition, u64)> {
+    let partition = u16::from_be_bytes(key.get(1..3)?.try_into().ok()?);
+    Some((Partition(partition), u64::from_be_bytes(key.get(3..11)?.try_into().ok()?)))
+}

@@ -1,0 +1,48 @@
+//! The metaserver's background workers, one per file. `periodic` runs them and lists them for `bixi task list`.
+//!
+//! Workers are independent: each finds its work in the replicated state, so a slow or failing one delays no other, and
+//! a new leader continues where the old one stopped. Steps that must follow each other are in one worker.
+
+mod bucket_purge;
+mod disk_failure;
+mod inventory_check;
+mod move_expiry;
+mod orphaned_chunks;
+mod periodic;
+mod reserve;
+mod session_expiry;
+mod shard_deletion;
+mod state_hash_check;
+pub(super) mod upload_expiry;
+mod volume_purge;
+
+use platform::disk::Disk;
+
+use self::bucket_purge::BucketPurge;
+use self::disk_failure::DiskFailure;
+use self::inventory_check::InventoryCheck;
+use self::move_expiry::MoveExpiry;
+use self::orphaned_chunks::OrphanedChunks;
+use self::reserve::Reserve;
+use self::session_expiry::SessionExpiry;
+use self::shard_deletion::ShardDeletion;
+use self::state_hash_check::StateHashCheck;
+use self::upload_expiry::UploadExpiry;
+use self::volume_purge::VolumePurge;
+use super::parts::Parts;
+
+/// Starts the workers of a replica whose log and state are on `disk`. They end when the replica stops.
+pub(super) fn start(parts: &Parts, disk: Disk) {
+    let Parts { context, allocator, repairs, scheduler, sealer, inventory, is_full } = parts;
+    periodic::spawn(context, Reserve::new(disk, is_full));
+    periodic::spawn(context, SessionExpiry::default());
+    periodic::spawn(context, DiskFailure::new(repairs));
+    periodic::spawn(context, OrphanedChunks::new(allocator, sealer));
+    periodic::spawn(context, ShardDeletion::default());
+    periodic::spawn(context, MoveExpiry::new(allocator, scheduler));
+    periodic::spawn(context, InventoryCheck::new(inventory, repairs));
+    periodic::spawn(context, BucketPurge::default());
+    periodic::spawn(context, VolumePurge::default());
+    periodic::spawn(context, UploadExpiry::default());
+    periodic::spawn(context, StateHashCheck::default());
+}

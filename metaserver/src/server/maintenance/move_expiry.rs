@@ -1,0 +1,76 @@
+//! Aborts moves whose executor has died or whose lease has run out. Their new shards are then deleted.
+
+use std::collections::BTreeSet;
+use std::rc::Rc;
+
+use platform::clock::Instant;
+use proto::keys;
+use proto::rows::DiskState;
+use types::ids::ChunkId;
+
+use super::periodic::{Periodic, RunsOn};
+use crate::apply::txn::Txn;
+use crate::server::allocator::Allocator;
+use crate::server::context::Context;
+use crate::server::error::MetaServerError;
+use crate::server::placement::planner::why_pending;
+use crate::server::scheduler::Scheduler;
+
+/// Chunks looked at in one round of expiry.
+const SCAN_CHUNKS: usize = 256;
+
+pub(super) struct MoveExpiry {
+    allocator: Rc<Allocator>,
+    scheduler: Rc<Scheduler>,
+    /// The chunk at which the last search for moves of earlier leaders ended.
+    position: u64,
+}
+
+impl MoveExpiry {
+    pub(super) fn new(allocator: &Rc<Allocator>, scheduler: &Rc<Scheduler>) -> MoveExpiry {
+        MoveExpiry { allocator: Rc::clone(allocator), scheduler: Rc::clone(scheduler), position: 0 }
+    }
+}
+
+impl Periodic for MoveExpiry {
+    const NAME: &str = "move-expiry";
+    const RUNS_ON: RunsOn = RunsOn::ConfirmedLeader;
+
+    fn state(&self) -> String {
+        format!("{} moves leased", self.scheduler.lease_count())
+    }
+
+    async fn round(&mut self, context: &Context) -> Result<(), MetaServerError> {
+        let now = context.platform.clock().now();
+        let draining = self.allocator.pool()?.draining.clone();
+        let txn = Txn::new(context.replica.store());
+        // On from where the last look ended: chunks that stay damaged must not hide those behind them.
+        let from = keys::missing(ChunkId(self.position.saturating_add(1)));
+        let found = txn.scan_prefix_from(&[keys::table::MISSING], &from, SCAN_CHUNKS)?;
+        let last = found.last().and_then(|(key, _)| keys::last_u64(key));
+        self.position = last.filter(|_| found.len() == SCAN_CHUNKS).unwrap_or(0);
+        for (key, _) in found {
+            let Some(chunk) = keys::last_u64(&key) else { continue };
+            let Some(row) = context.chunk(chunk)? else { continue };
+            if let Some(pending) = &row.pending_move {
+                self.scheduler.adopt_move(pending.id, chunk, why_pending(&row, &draining), now);
+            }
+        }
+        self.scheduler.expire_leases(&dead_nodes(context, now)?, now).await
+    }
+}
+
+/// Nodes none of whose disks lives: what they had begun is not carried on. One that is only slow
+/// loses its work, and hears so when it reports it.
+fn dead_nodes(context: &Context, now: Instant) -> Result<BTreeSet<String>, MetaServerError> {
+    let liveness = context.liveness.borrow();
+    let (mut dead, mut alive) = (BTreeSet::new(), BTreeSet::new());
+    for (disk, row) in context.disks()?.iter() {
+        let is_silent =
+            liveness.disk_silence(*disk, now).is_some_and(|silence| silence > context.times.disk_silent * 2);
+        let nodes = if row.state() == DiskState::Lost || is_silent { &mut dead } else { &mut alive };
+        nodes.insert(row.node.clone());
+    }
+    dead.retain(|node| !alive.contains(node));
+    Ok(dead)
+}

@@ -1,0 +1,228 @@
+//! Seals open chunks that their writer should no longer fill, because only sealed chunks can be moved: the session has
+//! ended, a disk or shard is lost or draining, or shards are co-located without need.
+//!
+//! A few seals run at once, in tasks of their own. A chunk that cannot be sealed yet backs off exponentially.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use platform::clock::Instant;
+use proto::keys;
+use proto::rows::{ChunkRow, ChunkState, DiskRow, DiskState};
+
+use super::periodic::{Periodic, RunsOn};
+use crate::apply::txn::Txn;
+use crate::server::allocator::Allocator;
+use crate::server::context::Context;
+use crate::server::error::MetaServerError;
+use crate::server::seal::{RETRY_PAUSE_MAX, Sealer};
+
+/// Seals under way at once.
+const AT_ONCE: usize = 16;
+/// The first pause before a failed seal is retried.
+const RETRY_PAUSE_MIN: Duration = Duration::from_secs(1);
+/// How long an open chunk may be crowded for no reason that the leader sees: its writer may know one.
+const COLOCATED_MAX: Duration = Duration::from_secs(10);
+
+pub(super) struct OrphanedChunks {
+    allocator: Rc<Allocator>,
+    sealer: Rc<Sealer>,
+    /// Shared with the running seals, which report their result to it.
+    queue: Rc<RefCell<SealQueue>>,
+}
+
+impl Periodic for OrphanedChunks {
+    const NAME: &str = "orphaned-chunks";
+    const RUNS_ON: RunsOn = RunsOn::ConfirmedLeader;
+
+    fn state(&self) -> String {
+        format!("{} seals running or waiting for a retry", self.queue.borrow().tried.len())
+    }
+
+    async fn round(&mut self, context: &Context) -> Result<(), MetaServerError> {
+        let now = context.platform.clock().now();
+        let due = self.find(context, now)?;
+        let begin = self.queue.borrow_mut().next(&due, now);
+        for chunk in begin {
+            let (sealer, queue) = (Rc::clone(&self.sealer), Rc::clone(&self.queue));
+            let clock = context.platform.clock().clone();
+            context.platform.tasks().spawn(async move {
+                let sealed = sealer.seal_chunk(chunk, false).await;
+                queue.borrow_mut().ended(chunk, sealed.is_ok(), clock.now());
+                if let Err(error) = sealed {
+                    tracing::debug!(text = %error.failure().text, "an orphaned chunk is not sealed yet");
+                }
+            });
+        }
+        Ok(())
+    }
+}
+
+impl OrphanedChunks {
+    pub(super) fn new(allocator: &Rc<Allocator>, sealer: &Rc<Sealer>) -> OrphanedChunks {
+        OrphanedChunks { allocator: Rc::clone(allocator), sealer: Rc::clone(sealer), queue: Rc::default() }
+    }
+
+    /// Open chunks that nobody fills any more, in order.
+    fn find(&self, context: &Context, now: Instant) -> Result<Vec<u64>, MetaServerError> {
+        let disks = context.disks()?;
+        let pool = self.allocator.pool()?;
+        let (mut due, mut colocated) = (Vec::new(), Vec::new());
+        let txn = Txn::new(context.replica.store());
+        for (key, _) in txn.scan_prefix(&[keys::table::OPEN_CHUNK], usize::MAX)? {
+            let Some(chunk) = keys::last_u64(&key) else { continue };
+            let Some(row) = context.chunk(chunk)? else { continue };
+            if row.state() != ChunkState::Open {
+                continue;
+            }
+            if row.released || has_lost_a_shard(context, &row, &disks, now) {
+                due.push(chunk);
+            } else if pool.could_spread(&row) {
+                colocated.push(chunk);
+            }
+        }
+        due.extend(self.queue.borrow_mut().colocated_for_long(&colocated, now));
+        due.sort_unstable();
+        Ok(due)
+    }
+}
+
+fn has_lost_a_shard(context: &Context, row: &ChunkRow, disks: &BTreeMap<u64, DiskRow>, now: Instant) -> bool {
+    let liveness = context.liveness.borrow();
+    row.shards.iter().any(|shard| {
+        let leaves = |row: &DiskRow| row.state() == DiskState::Lost || row.draining;
+        let lost = shard.bad || disks.get(&shard.disk).is_none_or(leaves);
+        let silence = liveness.disk_silence(shard.disk, now);
+        lost || silence.is_some_and(|silence| silence > context.times.disk_silent * 4)
+    })
+}
+
+/// A chunk that was tried.
+#[derive(Clone, Copy, Debug)]
+enum Attempt {
+    Running,
+    /// In vain: not again before this moment.
+    BackingOff(Instant),
+}
+
+/// Whose turn it is. In memory; begins anew with each leader.
+#[derive(Default, Debug)]
+struct SealQueue {
+    /// The chunk that had the last turn: the next one begins behind it.
+    last: u64,
+    tried: BTreeMap<u64, Attempt>,
+    /// How long a chunk rested the last time.
+    pauses: BTreeMap<u64, Duration>,
+    /// Since when a chunk has been crowded though it need not be.
+    colocated: BTreeMap<u64, Instant>,
+}
+
+impl SealQueue {
+    /// Which of the chunks that are due (in order) begin now.
+    fn next(&mut self, due: &[u64], now: Instant) -> Vec<u64> {
+        self.tried.retain(|_, tried| match tried {
+            Attempt::Running => true,
+            Attempt::BackingOff(until) => *until > now,
+        });
+        self.pauses.retain(|chunk, _| due.contains(chunk));
+        let running = self.tried.values().filter(|tried| matches!(tried, Attempt::Running)).count();
+        let behind = due.partition_point(|chunk| *chunk <= self.last);
+        let order = due[behind..].iter().chain(&due[..behind]);
+        let free = order.copied().filter(|chunk| !self.tried.contains_key(chunk));
+        let begin: Vec<u64> = free.take(AT_ONCE.saturating_sub(running)).collect();
+        for chunk in &begin {
+            self.tried.insert(*chunk, Attempt::Running);
+            self.last = *chunk;
+        }
+        begin
+    }
+
+    /// Which of the chunks that are crowded now have been so for too long.
+    fn colocated_for_long(&mut self, now_colocated: &[u64], now: Instant) -> Vec<u64> {
+        self.colocated.retain(|chunk, _| now_colocated.contains(chunk));
+        let is_long = |chunk: &u64| {
+            let since = *self.colocated.entry(*chunk).or_insert(now);
+            now.saturating_since(since) >= COLOCATED_MAX
+        };
+        now_colocated.iter().copied().filter(is_long).collect()
+    }
+
+    fn ended(&mut self, chunk: u64, sealed: bool, now: Instant) {
+        self.tried.remove(&chunk);
+        if sealed {
+            self.pauses.remove(&chunk);
+            return;
+        }
+        let pause = self.pauses.get(&chunk).map_or(RETRY_PAUSE_MIN, |last| (*last * 2).min(RETRY_PAUSE_MAX));
+        self.pauses.insert(chunk, pause);
+        self.tried.insert(chunk, Attempt::BackingOff(now + pause));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+    use std::time::Duration;
+
+    use super::{AT_ONCE, Instant, SealQueue};
+
+    #[test]
+    fn chunks_that_cannot_be_sealed_do_not_hold_back_others() {
+        let mut queue = SealQueue::default();
+        let mut now = Instant(1);
+        // More than fit at once cannot be sealed; every round tells so at once.
+        let due: Vec<u64> = (1..=4 * AT_ONCE as u64).collect();
+        let stuck = |chunk: u64| chunk <= 3 * AT_ONCE as u64;
+        let mut left: BTreeSet<u64> = due.iter().copied().collect();
+        for _ in 0..5 {
+            let open: Vec<u64> = due.iter().copied().filter(|chunk| left.contains(chunk)).collect();
+            let begun = queue.next(&open, now);
+            assert!(begun.len() <= AT_ONCE);
+            for chunk in begun {
+                queue.ended(chunk, !stuck(chunk), now);
+                if !stuck(chunk) {
+                    left.remove(&chunk);
+                }
+            }
+            now = now + Duration::from_secs(1);
+        }
+        assert!(left.iter().all(|chunk| stuck(*chunk)), "{left:?}");
+    }
+
+    #[test]
+    fn hanging_seals_are_not_begun_twice_and_stuck_ones_come_again() {
+        let mut queue = SealQueue::default();
+        let mut now = Instant(1);
+        assert_eq!(queue.next(&[3, 5], now), [3, 5]);
+        assert_eq!(queue.next(&[3, 5], now), [] as [u64; 0]);
+        queue.ended(3, false, now);
+        queue.ended(5, false, now);
+        let mut tries = 0;
+        for _ in 0..300 {
+            now = now + Duration::from_secs(1);
+            for chunk in queue.next(&[3, 5], now) {
+                tries += 1;
+                queue.ended(chunk, false, now);
+            }
+        }
+        // At least every 30 seconds, and not every second.
+        assert!((20..60).contains(&tries), "{tries}");
+    }
+
+    #[test]
+    fn chunk_is_sealed_only_after_it_was_colocated_for_a_while_without_a_break() {
+        let mut queue = SealQueue::default();
+        let mut now = Instant(1);
+        let step = Duration::from_secs(4);
+        assert_eq!(queue.colocated_for_long(&[7], now), [] as [u64; 0]);
+        now = now + step;
+        assert_eq!(queue.colocated_for_long(&[], now), [] as [u64; 0]);
+        for _ in 0..3 {
+            assert_eq!(queue.colocated_for_long(&[7], now), [] as [u64; 0]);
+            now = now + step;
+        }
+        assert_eq!(queue.colocated_for_long(&[7, 9], now), [7]);
+    }
+}

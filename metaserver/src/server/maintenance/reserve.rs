@@ -1,0 +1,45 @@
+//! Reserves space for the log and the state, and notices when their disk is nearly full.
+
+use std::cell::Cell;
+use std::rc::Rc;
+
+use platform::disk::Disk;
+
+use super::periodic::{Periodic, RunsOn};
+use crate::server::context::Context;
+use crate::server::error::MetaServerError;
+
+/// With less than this left on its disk the metaserver takes only what frees space, bytes.
+const AVAILABLE_BYTES_MIN: u64 = 24 << 20;
+/// Bytes that the directory keeps for the log and the state, should others fill its file system.
+const RESERVE_BYTES: u64 = 32 << 20;
+
+pub(super) struct Reserve {
+    disk: Disk,
+    is_full: Rc<Cell<bool>>,
+}
+
+impl Reserve {
+    pub(super) fn new(disk: Disk, is_full: &Rc<Cell<bool>>) -> Reserve {
+        Reserve { disk, is_full: Rc::clone(is_full) }
+    }
+}
+
+impl Periodic for Reserve {
+    const NAME: &str = "metadata-reserve";
+    const RUNS_ON: RunsOn = RunsOn::EveryReplica;
+
+    fn state(&self) -> String {
+        if self.is_full.get() { "disk nearly full" } else { "enough space" }.to_owned()
+    }
+
+    async fn round(&mut self, _context: &Context) -> Result<(), MetaServerError> {
+        if let Err(error) = self.disk.fill_reserve(RESERVE_BYTES, AVAILABLE_BYTES_MIN).await {
+            tracing::debug!(%error, "the reserve does not grow");
+        }
+        if let Ok(space) = self.disk.space() {
+            self.is_full.set(space.available < AVAILABLE_BYTES_MIN);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,118 @@
+//! Compares this replica's state hash (`consensus::state_hash`) with those of the others. A replica that a majority
+//! contradicts drops its state and receives a snapshot.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use proto::plans::MetaState;
+
+use super::periodic::{Periodic, RunsOn};
+use crate::server::context::Context;
+use crate::server::error::MetaServerError;
+use crate::server::times::ServerTimes;
+
+/// Rounds to wait for replicas that have no hash of the same log index.
+const ATTEMPTS_MAX: u32 = 30;
+
+#[derive(Default)]
+pub(super) struct StateHashCheck {
+    /// The log index of the last hash that was compared.
+    checked_index: u64,
+    /// Rounds spent on the current hash.
+    attempts: u32,
+}
+
+impl Periodic for StateHashCheck {
+    const NAME: &str = "state-hash-check";
+    const RUNS_ON: RunsOn = RunsOn::EveryReplica;
+
+    fn period(_times: &ServerTimes) -> Duration {
+        Duration::from_secs(10)
+    }
+
+    fn state(&self) -> String {
+        format!("compared at log index {}", self.checked_index)
+    }
+
+    async fn round(&mut self, context: &Context) -> Result<(), MetaServerError> {
+        let replica = &context.replica;
+        let Some((index, own)) = replica.hashed().filter(|(index, _)| *index > self.checked_index) else {
+            return Ok(());
+        };
+        let said = context.ask_replicas().await;
+        let own_id = replica.raft_id();
+        let states = said.into_values().flatten().filter(|state| state.raft_id != own_id && state.hashed_at == index);
+        let heard: BTreeMap<String, u64> =
+            states.map(|MetaState { name, state_hash, .. }| (name, state_hash)).collect();
+        self.attempts += 1;
+        let verdict = judge(own.as_ref().copied().unwrap_or(0), &heard, replica.voters().len());
+        match verdict {
+            Verdict::Open if self.attempts < ATTEMPTS_MAX => return Ok(()),
+            Verdict::Open | Verdict::Equal => context.platform.cover("states of replicas are compared"),
+            Verdict::Outvoted => {
+                context.platform.cover("replica with another state begins anew");
+                let why =
+                    own.map_or_else(|why| format!("cannot be read: {why}"), |_| "differs from the others'".into());
+                replica.drop_state(&format!("its state at entry {index} {why}"));
+            }
+            Verdict::Others(names) => {
+                tracing::error!(
+                    index,
+                    ?names,
+                    "these metaservers have another state; they begin anew if they are fewer"
+                );
+            }
+        }
+        (self.checked_index, self.attempts) = (index, 0);
+        Ok(())
+    }
+}
+
+/// What a comparison says.
+#[derive(Clone, PartialEq, Eq, Debug)]
+enum Verdict {
+    /// Not all have been heard.
+    Open,
+    /// Nobody has another state.
+    Equal,
+    /// More than half of the voters have one other state.
+    Outvoted,
+    /// These have another state, or one that they cannot read.
+    Others(Vec<String>),
+}
+
+/// Judges the own hash (0: it could not be taken) by what `voters` replicas in all say of that moment.
+fn judge(own: u64, heard: &BTreeMap<String, u64>, voters: usize) -> Verdict {
+    let count = |hash: u64| heard.values().filter(|other| **other == hash).count() + usize::from(own == hash);
+    let is_outvoted = heard.values().any(|hash| *hash != 0 && *hash != own && count(*hash) * 2 > voters);
+    let others: Vec<String> = heard.iter().filter(|(_, hash)| **hash != own).map(|(name, _)| name.clone()).collect();
+    match others.is_empty() {
+        _ if is_outvoted => Verdict::Outvoted,
+        false => Verdict::Others(others),
+        true if heard.len() + 1 < voters => Verdict::Open,
+        true => Verdict::Equal,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Verdict, judge};
+
+    #[test]
+    fn fewer_give_way_to_more() {
+        let judged = |own: u64, others: &[u64], voters: usize| {
+            let heard = others.iter().enumerate().map(|(at, hash)| (format!("m{at}"), *hash)).collect();
+            judge(own, &heard, voters)
+        };
+        assert_eq!(judged(7, &[7, 7], 3), Verdict::Equal);
+        assert_eq!(judged(7, &[], 1), Verdict::Equal);
+        assert_eq!(judged(7, &[7], 3), Verdict::Open);
+        assert_eq!(judged(7, &[8, 8], 3), Verdict::Outvoted);
+        assert_eq!(judged(0, &[8, 8], 3), Verdict::Outvoted, "one that cannot be read");
+        assert_eq!(judged(7, &[8], 3), Verdict::Others(vec!["m0".into()]), "one against one");
+        assert_eq!(judged(7, &[8], 2), Verdict::Others(vec!["m0".into()]));
+        assert_eq!(judged(7, &[8, 7], 3), Verdict::Others(vec!["m0".into()]));
+        assert_eq!(judged(7, &[0, 0], 3), Verdict::Others(vec!["m0".into(), "m1".into()]), "nobody gives way to rot");
+        assert_eq!(judged(7, &[8, 8, 7, 7], 5), Verdict::Others(vec!["m0".into(), "m1".into()]));
+    }
+}

@@ -1,0 +1,105 @@
+//! Removes multipart uploads that have received no part for `ServerTimes::upload_life`.
+
+use std::time::Duration;
+
+use proto::meta::{Body, Command, ExpireUpload, refusal};
+use proto::rows::{PartRow, UploadRow};
+use proto::{keys, level};
+use types::ids::Partition;
+
+use super::periodic::{Periodic, RunsOn};
+use crate::apply::txn::Txn;
+use crate::apply::txn::prost_free::Row;
+use crate::server::context::{Context, bucket_exists, bucket_of_upload};
+use crate::server::error::MetaServerError;
+use crate::server::times::ServerTimes;
+use crate::store::StoreFault;
+
+/// Rounds per upload lifetime: one an hour for a week.
+const ROUNDS: u32 = 168;
+/// Rows of uploads and parts that are read before yielding to requests. The parts of one upload, at most as many, are
+/// read together.
+const ROWS_MAX: usize = 10_000;
+/// The pause after that many rows.
+const PAUSE: Duration = Duration::from_millis(5);
+
+/// An upload to remove, and its partition.
+type OldUpload = (Partition, ExpireUpload);
+
+#[derive(Default)]
+pub(super) struct UploadExpiry {
+    removed: u64,
+}
+
+impl Periodic for UploadExpiry {
+    const NAME: &str = "upload-expiry";
+    const RUNS_ON: RunsOn = RunsOn::Leader;
+
+    fn period(times: &ServerTimes) -> Duration {
+        times.upload_life / ROUNDS
+    }
+
+    fn state(&self) -> String {
+        format!("{} uploads removed", self.removed)
+    }
+
+    async fn round(&mut self, context: &Context) -> Result<(), MetaServerError> {
+        context.replica.read_barrier().await?;
+        let cluster = context.cluster()?;
+        let life_ms = u64::try_from(context.times.upload_life.as_millis()).unwrap_or(u64::MAX);
+        let before_ms = context.platform.clock().unix_ms().saturating_sub(life_ms);
+        // Earlier releases kept them for ever: whoever counted on that has as long to notice.
+        if cluster.feature_level < level::UPLOADS_EXPIRE || cluster.raised_ms > before_ms {
+            return Ok(());
+        }
+        let mut from = Some(vec![keys::table::UPLOAD]);
+        while let Some(start) = from {
+            let old;
+            (old, from) = old_uploads(context, &start, before_ms)?;
+            for (partition, body) in old {
+                let (bucket, key) = (body.bucket, body.key.clone());
+                let body = Some(Body::ExpireUpload(body));
+                let command = Command { partition: partition.0.into(), body, ..Command::default() };
+                if context.propose(command).await?.refusal == refusal::NONE {
+                    self.removed += 1;
+                    tracing::info!(bucket, key, "an upload that nobody went on with is removed with its parts");
+                }
+            }
+            context.platform.clock().sleep(PAUSE).await;
+        }
+        Ok(())
+    }
+}
+
+/// The old ones among the next uploads from a key on, and the key to go on from if there are more. Apply looks at
+/// their parts again: one may be on its way.
+pub(crate) fn old_uploads(
+    context: &Context,
+    from: &[u8],
+    before_ms: u64,
+) -> Result<(Vec<OldUpload>, Option<Vec<u8>>), StoreFault> {
+    let (txn, mut old, mut rows) = (Txn::new(context.replica.store()), Vec::new(), 0);
+    for (key, value) in txn.scan_prefix_from(&[keys::table::UPLOAD], from, ROWS_MAX + 1)? {
+        if rows >= ROWS_MAX {
+            return Ok((old, Some(key)));
+        }
+        rows += 1;
+        let (Some((partition, bucket)), Some(upload)) = (bucket_of_upload(&key), keys::upload_of(&key)) else {
+            continue;
+        };
+        let row = UploadRow::from_bytes(&value)?;
+        if row.created_ms >= before_ms || !bucket_exists(&txn, bucket)? {
+            continue;
+        }
+        let parts = txn.scan_prefix(&keys::parts(partition, upload), usize::MAX)?;
+        rows += parts.len();
+        let mut is_old = true;
+        for (_, value) in parts {
+            is_old &= PartRow::from_bytes(&value)?.modified_ms < before_ms;
+        }
+        if is_old {
+            old.push((partition, ExpireUpload { bucket, key: row.key, upload, before_ms }));
+        }
+    }
+    Ok((old, None))
+}

@@ -1,0 +1,88 @@
+//! Deletes volumes whose time in the trash has ended, then frees the chunks of deleted volumes and snapshots.
+
+use std::collections::BTreeSet;
+
+use proto::meta::{Body, Command, refusal};
+use proto::trash::GiveUpVolume;
+use proto::volume::{PurgeVolume, SweepVolume, VolumeRow};
+use proto::{keys, level};
+
+use super::periodic::{Periodic, RunsOn};
+use crate::apply::txn::Txn;
+use crate::apply::txn::prost_free::Row;
+use crate::server::context::Context;
+use crate::server::error::MetaServerError;
+
+/// Volumes, and pages of each, in one round.
+const PAGES: usize = 16;
+
+#[derive(Default)]
+pub(super) struct VolumePurge {
+    /// Volumes that the last round worked on.
+    swept: usize,
+}
+
+impl Periodic for VolumePurge {
+    const NAME: &str = "volume-purge";
+    const RUNS_ON: RunsOn = RunsOn::ConfirmedLeader;
+
+    fn state(&self) -> String {
+        format!("freeing space of {} volumes", self.swept)
+    }
+
+    async fn round(&mut self, context: &Context) -> Result<(), MetaServerError> {
+        expire_trashed(context).await?;
+        self.swept = sweep(context).await?;
+        Ok(())
+    }
+}
+
+/// Gives volumes up whose time in the trash is over.
+async fn expire_trashed(context: &Context) -> Result<(), MetaServerError> {
+    let now_ms = context.platform.clock().unix_ms();
+    for row in context.trashed_volumes()?.into_iter().filter(|row| now_ms >= row.keep_until_ms) {
+        let (volume, name) = (row.volume.id, row.volume.name);
+        let body = Body::GiveUpVolume(GiveUpVolume { volume, only_if_due: true });
+        let command = Command { partition: (volume >> 48) as u32, body: Some(body), ..Command::default() };
+        let outcome = context.propose(command).await?;
+        if outcome.refusal == refusal::NONE {
+            tracing::info!(volume, name, "the time of a volume in the trash is over");
+            context.platform.cover("volume in the trash is given up");
+        }
+    }
+    Ok(())
+}
+
+/// Frees a bounded part of the chunks of deleted volumes and snapshots. Returns how many volumes it worked on.
+async fn sweep(context: &Context) -> Result<usize, MetaServerError> {
+    let in_steps = context.level() >= level::SNAPSHOTS;
+    let mut volumes = BTreeSet::new();
+    {
+        let txn = Txn::new(context.replica.store());
+        for (_, value) in txn.scan_prefix(&[keys::table::DELETED_VOLUME], usize::MAX)? {
+            let row = VolumeRow::from_bytes(&value)?;
+            if !row.parked && volumes.len() < PAGES {
+                volumes.insert(row.id);
+            }
+        }
+        for (key, _) in txn.scan_prefix(&[keys::table::SWEEP], PAGES)? {
+            volumes.extend(keys::last_u64(&key));
+        }
+    }
+    for &volume in &volumes {
+        for _ in 0..PAGES {
+            let body = if in_steps {
+                Body::SweepVolume(SweepVolume { volume })
+            } else {
+                Body::PurgeVolume(PurgeVolume { volume })
+            };
+            let command = Command { partition: (volume >> 48) as u32, body: Some(body), ..Command::default() };
+            let outcome = context.propose(command).await?;
+            if outcome.refusal != refusal::NONE || !outcome.existed {
+                tracing::info!(volume, "what a deleted volume or snapshot held is given back");
+                break;
+            }
+        }
+    }
+    Ok(volumes.len())
+}

@@ -1,0 +1,35 @@
+//! The stateful parts that both requests and workers use, and how they depend on each other.
+
+use std::cell::Cell;
+use std::rc::Rc;
+
+use super::allocator::Allocator;
+use super::context::Context;
+use super::inventory::InventoryChecker;
+use super::scheduler::Scheduler;
+use super::scheduler::repairs::Repairs;
+use super::seal::Sealer;
+
+/// Handles to the shared parts. Each part keeps its own fields private.
+pub(crate) struct Parts {
+    pub context: Rc<Context>,
+    pub allocator: Rc<Allocator>,
+    pub repairs: Rc<Repairs>,
+    pub scheduler: Rc<Scheduler>,
+    pub sealer: Rc<Sealer>,
+    pub inventory: Rc<InventoryChecker>,
+    /// The metadata disk is nearly full, so commands that grow the state are refused. Set by `maintenance::reserve`.
+    pub is_full: Rc<Cell<bool>>,
+}
+
+impl Parts {
+    pub(crate) fn new(context: Context) -> Parts {
+        let context = Rc::new(context);
+        let allocator = Rc::new(Allocator::new(&context));
+        let repairs = Rc::new(Repairs::new(&context));
+        let scheduler = Rc::new(Scheduler::new(&context, &allocator, &repairs));
+        let sealer = Rc::new(Sealer::new(&context, &repairs));
+        let inventory = Rc::new(InventoryChecker::new(&context));
+        Parts { context, allocator, repairs, scheduler, sealer, inventory, is_full: Rc::default() }
+    }
+}

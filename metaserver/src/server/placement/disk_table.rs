@@ -1,0 +1,88 @@
+//! The decoded disk rows and, in large clusters, their failure domains by number. Heartbeats are in `liveness`.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+
+use proto::rows::{DiskRow, DiskState};
+use types::redundancy::Redundancy;
+
+use super::copysets::Copysets;
+use super::topology::DOMAINS_MIN;
+
+/// All disks there ever were, as of one moment.
+#[derive(Clone)]
+pub(crate) struct DiskTable {
+    pub rows: Rc<BTreeMap<u64, DiskRow>>,
+    /// Processes with a disk that is in use.
+    pub nodes: Rc<BTreeSet<String>>,
+    /// `None` where domains are few.
+    pub domains: Option<Rc<Domains>>,
+}
+
+impl DiskTable {
+    pub(crate) fn new(rows: BTreeMap<u64, DiskRow>) -> DiskTable {
+        let domains = Domains::of(&rows).map(Rc::new);
+        let in_use = rows.values().filter(|row| row.state() == DiskState::In && !row.removed);
+        let nodes = in_use.map(|row| row.node.clone()).collect();
+        DiskTable { rows: Rc::new(rows), nodes: Rc::new(nodes), domains }
+    }
+}
+
+/// The domains of all disks that were not removed, numbered as they are sorted, and their copysets.
+/// Lost disks count: what stands in their place later shall find the groups as they were.
+pub(crate) struct Domains {
+    names: Vec<String>,
+    /// Disks in order, and the domain of each.
+    disks: Vec<u64>,
+    domain_of: Vec<u32>,
+    disks_of: Vec<Vec<u64>>,
+    generated: RefCell<BTreeMap<Redundancy, Option<Rc<Copysets>>>>,
+}
+
+impl Domains {
+    fn of(rows: &BTreeMap<u64, DiskRow>) -> Option<Domains> {
+        let kept = || rows.iter().filter(|(_, row)| !row.removed);
+        let names: BTreeSet<&str> = kept().map(|(_, row)| row.domain.as_str()).collect();
+        if names.len() < DOMAINS_MIN {
+            return None;
+        }
+        let names: Vec<String> = names.into_iter().map(str::to_owned).collect();
+        let mut disks_of = vec![Vec::new(); names.len()];
+        let (mut disks, mut domain_of) = (Vec::new(), Vec::new());
+        for (disk, row) in kept() {
+            let Ok(domain) = names.binary_search(&row.domain) else { continue };
+            if row.state() == DiskState::In && !row.draining {
+                disks_of[domain].push(*disk);
+            }
+            disks.push(*disk);
+            domain_of.push(domain as u32);
+        }
+        Some(Domains { names, disks, domain_of, disks_of, generated: RefCell::default() })
+    }
+
+    /// The copysets of a policy, dealt when they are first asked for.
+    pub(crate) fn copysets(&self, policy: Redundancy) -> Option<Rc<Copysets>> {
+        let mut generated = self.generated.borrow_mut();
+        generated.entry(policy).or_insert_with(|| Copysets::generate(policy, &self.names).map(Rc::new)).clone()
+    }
+
+    pub(crate) fn domain_of(&self, disk: u64) -> Option<u32> {
+        self.position(disk).map(|at| self.domain_of[at])
+    }
+
+    /// Where a disk comes among all of them.
+    pub(crate) fn position(&self, disk: u64) -> Option<usize> {
+        self.disks.binary_search(&disk).ok()
+    }
+
+    /// How many disks there are.
+    pub(crate) fn disks_count(&self) -> usize {
+        self.disks.len()
+    }
+
+    /// Disks of a domain that take new shards when they live and have room.
+    pub(crate) fn disks_of(&self, domain: u32) -> &[u64] {
+        self.disks_of.get(domain as usize).map_or(&[], Vec::as_slice)
+    }
+}

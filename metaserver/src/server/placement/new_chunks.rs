@@ -1,0 +1,152 @@
+//! Disks for new chunks. Candidates are gathered once per request; with copysets, only a few groups are examined.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use platform::clock::Instant;
+use proto::rows::{DiskRow, DiskState};
+use types::redundancy::Redundancy;
+
+use super::copysets::{Colocation, Pick};
+use super::disk_table::DiskTable;
+use super::liveness::Liveness;
+use super::topology;
+use super::topology::Candidate;
+
+/// What the leader knows of disks when it looks for homes.
+pub(crate) struct DiskView<'a> {
+    pub table: &'a DiskTable,
+    pub liveness: &'a Liveness,
+    pub now: Instant,
+    /// After so much silence a disk gets no new shards.
+    pub silent: Duration,
+}
+
+/// What homes are wanted.
+pub(crate) struct Requirements<'a> {
+    pub policy: Redundancy,
+    /// Disks on which a write failed a moment ago.
+    pub avoid: &'a [u64],
+    /// Disks that are slow.
+    pub slow: &'a [u64],
+    /// Bytes that must be left on a disk.
+    pub space_min: u64,
+}
+
+/// No homes were found.
+pub(crate) struct TooFewDisks {
+    /// Disks that may take shards.
+    pub usable: usize,
+    /// There would be enough if there were room on them.
+    pub is_full: bool,
+}
+
+impl DiskView<'_> {
+    fn can_take(&self, disk: u64, row: &DiskRow, avoid: &[u64], space_min: u64) -> bool {
+        row.state() == DiskState::In && !row.draining && !avoid.contains(&disk) && self.has_room(disk, space_min)
+    }
+
+    /// Whether a disk lives and has so much room.
+    fn has_room(&self, disk: u64, space_min: u64) -> bool {
+        let heard = self.liveness.disk(disk, self.now, self.silent);
+        heard.is_some_and(|heard| !heard.failed && heard.available_bytes >= space_min)
+    }
+
+    /// Disks that may take a new shard now. `chosen` tells how often each was.
+    pub(crate) fn candidates(
+        &self,
+        avoid: &[u64],
+        space_min: u64,
+        chosen: &BTreeMap<u64, u64>,
+        draw: &mut dyn FnMut() -> u64,
+    ) -> Vec<Candidate> {
+        let rows = self.table.rows.iter();
+        let free = rows.filter(|(disk, row)| self.can_take(**disk, row, avoid, space_min));
+        let candidate = |(disk, row): (&u64, &DiskRow)| Candidate {
+            disk: *disk,
+            domain: row.domain.clone(),
+            weight: chosen.get(disk).copied().unwrap_or(0),
+            draw: draw(),
+        };
+        free.map(candidate).collect()
+    }
+
+    /// Homes for `count` chunks, each in order of shard index; `chosen` counts them.
+    pub(crate) fn place_chunks(
+        &self,
+        wanted: &Requirements<'_>,
+        count: usize,
+        chosen: &mut BTreeMap<u64, u64>,
+        draw: &mut dyn FnMut() -> u64,
+    ) -> Result<Vec<Vec<u64>>, TooFewDisks> {
+        let mut candidates = None;
+        let mut chunks = Vec::with_capacity(count);
+        for _ in 0..count {
+            let disks = match self.among_copysets(wanted, chosen, draw) {
+                Some(disks) => disks,
+                None => self.among_all(wanted, &mut candidates, chosen, draw)?,
+            };
+            for disk in &disks {
+                *chosen.entry(*disk).or_insert(0) += 1;
+            }
+            chunks.push(disks);
+        }
+        Ok(chunks)
+    }
+
+    /// From the groups of the copysets, if there are any.
+    pub(crate) fn among_copysets(
+        &self,
+        wanted: &Requirements<'_>,
+        chosen: &BTreeMap<u64, u64>,
+        draw: &mut dyn FnMut() -> u64,
+    ) -> Option<Vec<u64>> {
+        let domains = self.table.domains.as_ref()?;
+        let sets = domains.copysets(wanted.policy)?;
+        let pick = |domain: u32, avoid: &[u64], slow: &[u64]| {
+            let disks = domains.disks_of(domain).iter().filter(|disk| !slow.contains(disk) && !avoid.contains(disk));
+            let free = disks.filter(|disk| self.has_room(**disk, wanted.space_min));
+            free.map(|disk| Pick { weight: chosen.get(disk).copied().unwrap_or(0), draw: 0, disk: *disk }).min()
+        };
+        let around = |domain: u32| pick(domain, wanted.avoid, wanted.slow);
+        let some = |domain: u32| pick(domain, wanted.avoid, &[]);
+        // Better on a disk that failed a moment ago than out of bounds or nowhere.
+        let any = |domain: u32| pick(domain, &[], &[]);
+        let found = sets.choose(Colocation::AsGenerated, &around, draw);
+        let found = found.or_else(|| sets.choose(Colocation::WithinBounds, &some, draw));
+        if found.is_some() || wanted.avoid.is_empty() {
+            return found;
+        }
+        sets.choose(Colocation::WithinBounds, &any, draw)
+    }
+
+    /// From all disks. `candidates` keeps them from chunk to chunk.
+    fn among_all(
+        &self,
+        wanted: &Requirements<'_>,
+        candidates: &mut Option<Vec<Candidate>>,
+        chosen: &BTreeMap<u64, u64>,
+        draw: &mut dyn FnMut() -> u64,
+    ) -> Result<Vec<u64>, TooFewDisks> {
+        let candidates: &[Candidate] = match candidates {
+            Some(known) => {
+                for candidate in &mut *known {
+                    candidate.weight = chosen.get(&candidate.disk).copied().unwrap_or(0);
+                    candidate.draw = draw();
+                }
+                known
+            }
+            None => candidates.insert(self.candidates(wanted.avoid, wanted.space_min, chosen, draw)),
+        };
+        let planned = topology::plan_around(wanted.slow, wanted.policy, candidates);
+        // Better on a disk that failed a moment ago than nowhere.
+        let planned = planned.or_else(|| {
+            let all = self.candidates(&[], wanted.space_min, chosen, draw);
+            topology::plan(wanted.policy, &all)
+        });
+        planned.ok_or_else(|| {
+            let with_full = topology::plan(wanted.policy, &self.candidates(&[], 0, chosen, draw));
+            TooFewDisks { usable: candidates.len(), is_full: with_full.is_some() }
+        })
+    }
+}

@@ -1,0 +1,298 @@
+//! Which chunk is repaired next: the one with the fewest good shards to spare.
+//!
+//! The queue is built from a scan of the chunks with missing shards, and kept until it is old or invalidated.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use platform::clock::Instant;
+use proto::rows::{ChunkRow, ChunkState};
+
+use super::moves::missing_indexes;
+
+/// The order is made anew after this long.
+const AGE: Duration = Duration::from_secs(10);
+/// A repair that failed is tried again after this long, and after at most that long.
+const BACKOFF_MIN: Duration = Duration::from_secs(5);
+const BACKOFF_MAX: Duration = Duration::from_secs(60);
+/// Over how long the speed of repairs is measured.
+const SPEED_OVER: Duration = Duration::from_secs(60);
+
+/// A chunk's place in the order of repairs: good shards to spare (negative: fewer than a read needs), and the chunk.
+pub(crate) type QueueKey = (i64, u64);
+
+/// What is to be repaired, most urgent first. In memory; each leader begins anew.
+#[derive(Default)]
+pub(crate) struct RepairQueue {
+    order: BTreeSet<QueueKey>,
+    made: Option<Instant>,
+    /// Chunks whose repair failed or cannot be planned: until when they wait, and how long.
+    backoff: BTreeMap<u64, (Instant, Duration)>,
+    /// Bytes of new shards still to be written, when the order was made.
+    bytes_left: u64,
+    done: Speed,
+}
+
+/// Bytes of new shards written lately: when their moves began and ended.
+#[derive(Default)]
+pub(crate) struct Speed(Vec<(Instant, Instant, u64)>);
+
+impl Speed {
+    pub(crate) fn note(&mut self, bytes: u64, began: Instant, now: Instant) {
+        self.0.retain(|(_, ended, _)| now.saturating_since(*ended) < SPEED_OVER);
+        self.0.push((began, now, bytes));
+    }
+
+    /// Bytes a second over the last minute, or since the first of these moves began.
+    pub(crate) fn bytes_per_s(&self, now: Instant) -> u64 {
+        let recent = || self.0.iter().filter(|(_, ended, _)| now.saturating_since(*ended) < SPEED_OVER);
+        let Some(first) = recent().map(|(began, ..)| *began).min() else { return 0 };
+        let over = now.saturating_since(first).clamp(Duration::from_secs(1), SPEED_OVER);
+        let bytes: u64 = recent().map(|(.., bytes)| bytes).sum();
+        u64::try_from(u128::from(bytes) * 1000 / over.as_millis()).unwrap_or(u64::MAX)
+    }
+}
+
+/// What `bixi status` tells of repairs.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(crate) struct Progress {
+    pub chunks_left: u64,
+    pub bytes_left: u64,
+    pub bytes_per_s: u64,
+    /// Seconds until all is done at this speed; 0 = nothing is left or nothing is known.
+    pub eta_s: u64,
+}
+
+impl RepairQueue {
+    /// Whether the order must be made anew before it is asked.
+    pub(crate) fn is_old(&self, now: Instant) -> bool {
+        self.made.is_none_or(|made| now.saturating_since(made) > AGE)
+    }
+
+    /// Something happened that may change the order.
+    pub(crate) fn invalidate(&mut self) {
+        self.made = None;
+    }
+
+    /// Takes in the chunks that lack something.
+    pub(crate) fn set_order<'a>(
+        &mut self,
+        lacking: impl Iterator<Item = (u64, &'a ChunkRow)>,
+        live: impl Fn(u64) -> bool,
+        now: Instant,
+    ) {
+        self.made = Some(now);
+        self.order.clear();
+        self.bytes_left = 0;
+        for (chunk, row) in lacking {
+            if let Some(pending) = row.pending_move.as_ref().filter(|_| !missing_indexes(row).is_empty()) {
+                // Under way.
+                self.bytes_left += row.sealed_len * pending.shards.len() as u64;
+            }
+            if let Some(spare) = spare(row, &live) {
+                self.bytes_left += row.sealed_len * missing_indexes(row).len() as u64;
+                self.order.insert((spare, chunk));
+            }
+        }
+    }
+
+    /// A chunk lacks something since a moment ago.
+    pub(crate) fn add(&mut self, chunk: u64, row: &ChunkRow, live: impl Fn(u64) -> bool) {
+        if let Some(spare) = spare(row, live)
+            && self.order.insert((spare, chunk))
+        {
+            self.bytes_left += row.sealed_len * missing_indexes(row).len() as u64;
+        }
+    }
+
+    /// A chunk whose repair was given up has its place again. Its bytes are among those left still.
+    pub(crate) fn requeue(&mut self, chunk: u64, row: &ChunkRow, live: impl Fn(u64) -> bool) {
+        if let Some(spare) = spare(row, live) {
+            self.order.insert((spare, chunk));
+        }
+    }
+
+    /// Up to `most` chunks that are not put off: the most urgent one, and others that are as urgent.
+    pub(crate) fn next(&self, most: usize, now: Instant) -> Vec<QueueKey> {
+        let mut ready = self.order.iter().filter(|(_, chunk)| !self.is_backing_off(*chunk, now)).peekable();
+        let Some(urgency) = ready.peek().map(|(spare, _)| *spare) else { return Vec::new() };
+        ready.take_while(|(spare, _)| *spare == urgency).take(most).copied().collect()
+    }
+
+    /// A chunk is being repaired, or need not or cannot be now.
+    pub(crate) fn remove(&mut self, key: QueueKey) {
+        self.order.remove(&key);
+    }
+
+    /// The most urgent chunk, which leaves the order.
+    pub(crate) fn take(&mut self, now: Instant) -> Option<u64> {
+        let key = self.next(1, now).pop()?;
+        self.remove(key);
+        Some(key.1)
+    }
+
+    /// Whether a try with this chunk failed a moment ago.
+    pub(crate) fn is_backing_off(&self, chunk: u64, now: Instant) -> bool {
+        self.backoff.get(&chunk).is_some_and(|(until, _)| *until > now)
+    }
+
+    /// A move that was no repair went well.
+    pub(crate) fn clear_backoff(&mut self, chunk: u64) {
+        self.backoff.remove(&chunk);
+    }
+
+    /// The order number of a chunk that lacks something: the lowest comes first.
+    pub(crate) fn urgency(row: &ChunkRow, live: impl Fn(u64) -> bool) -> i64 {
+        spare(row, live).unwrap_or(i64::MAX)
+    }
+
+    /// A repair failed or cannot be planned now: the others must not wait for it.
+    pub(crate) fn failed(&mut self, chunk: u64, now: Instant) {
+        let pause = self.backoff.get(&chunk).map_or(BACKOFF_MIN, |(_, pause)| (*pause * 2).min(BACKOFF_MAX));
+        self.backoff.insert(chunk, (now + pause, pause));
+    }
+
+    /// A repair that wrote `bytes` since `began` is committed.
+    pub(crate) fn finished(&mut self, chunk: u64, bytes: u64, began: Instant, now: Instant) {
+        self.backoff.remove(&chunk);
+        self.bytes_left = self.bytes_left.saturating_sub(bytes);
+        self.done.note(bytes, began, now);
+    }
+
+    /// Disks or chunks are not what they were: whatever failed is worth another try.
+    pub(crate) fn retry_all(&mut self) {
+        self.backoff.clear();
+        self.made = None;
+    }
+
+    pub(crate) fn progress(&self, under_way: u64, now: Instant) -> Progress {
+        let chunks_left = self.order.len() as u64 + under_way;
+        if chunks_left == 0 {
+            return Progress::default();
+        }
+        let bytes_per_s = self.done.bytes_per_s(now);
+        let eta_s = self.bytes_left.checked_div(bytes_per_s).unwrap_or(0);
+        Progress { chunks_left, bytes_left: self.bytes_left, bytes_per_s, eta_s }
+    }
+}
+
+/// Good shards on live disks beyond those a read needs; `None` if the chunk cannot be repaired now.
+fn spare(row: &ChunkRow, live: impl Fn(u64) -> bool) -> Option<i64> {
+    let policy = row.redundancy.policy()?;
+    // What is left of a bad shard may be what is missing elsewhere, so it counts for the try.
+    if row.state() != ChunkState::Sealed || row.pending_move.is_some() || row.shards.len() < policy.needed() {
+        return None;
+    }
+    let good = row.shards.iter().filter(|shard| !shard.bad && live(shard.disk)).count();
+    Some(good as i64 - policy.needed() as i64)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use proto::rows::ShardRow;
+
+    use super::{Instant, RepairQueue};
+    use crate::server::placement::moves::tests::{EC, chunk};
+
+    const NOW: Instant = Instant(1);
+
+    #[test]
+    fn those_as_urgent_as_the_first_are_told_with_it() {
+        let (two, three) = ([(0, 1, false), (1, 2, false)], [(0, 1, false), (1, 2, false), (2, 3, false)]);
+        let lacking = [(1, chunk(EC, &two)), (2, chunk(EC, &three)), (3, chunk(EC, &two)), (4, chunk(EC, &two))];
+        let mut repairs = RepairQueue::default();
+        repairs.set_order(lacking.iter().map(|(chunk, row)| (*chunk, row)), |_| true, NOW);
+        let told =
+            |repairs: &RepairQueue, most| repairs.next(most, NOW).iter().map(|(_, chunk)| *chunk).collect::<Vec<_>>();
+        assert_eq!((told(&repairs, 9), told(&repairs, 2)), (vec![1, 3, 4], vec![1, 3]));
+        repairs.failed(1, NOW);
+        assert_eq!(told(&repairs, 9), [3, 4]);
+        let first = repairs.next(1, NOW)[0];
+        repairs.remove(first);
+        assert_eq!(told(&repairs, 9), [4]);
+        repairs.requeue(first.1, &chunk(EC, &two), |_| true);
+        assert_eq!(told(&repairs, 9), [3, 4], "it is to be done again");
+    }
+
+    #[test]
+    fn chunk_with_the_least_redundancy_left_is_repaired_first() {
+        let lacking = [
+            (1, chunk(EC, &[(0, 1, false), (1, 2, false), (2, 3, false)])),
+            (2, chunk(EC, &[(0, 1, false), (1, 2, false)])),
+            (3, chunk(EC, &[(0, 1, false), (1, 2, false), (2, 3, true)])),
+            (4, chunk(EC, &[(0, 1, false), (1, 9, false), (2, 3, false)])),
+            (5, chunk(EC, &[(0, 1, false), (1, 9, false), (2, 3, true)])),
+            (6, chunk(EC, &[(0, 1, false)])),
+        ];
+        let mut repairs = RepairQueue::default();
+        // Disk 9 is silent.
+        repairs.set_order(lacking.iter().map(|(chunk, row)| (*chunk, row)), |disk| disk != 9, NOW);
+        let order: Vec<u64> = std::iter::from_fn(|| repairs.take(NOW)).collect();
+        assert_eq!(order, [5, 2, 3, 4, 1], "6 cannot be rebuilt from one shard");
+    }
+
+    #[test]
+    fn chunk_that_has_just_lost_a_shard_has_its_place_in_the_order() {
+        let mut repairs = RepairQueue::default();
+        let lacking = [(1, chunk(EC, &[(0, 1, false), (1, 2, false), (2, 3, false)]))];
+        repairs.set_order(lacking.iter().map(|(chunk, row)| (*chunk, row)), |_| true, NOW);
+        let worse = chunk(EC, &[(0, 1, false), (1, 2, false)]);
+        repairs.add(2, &worse, |_| true);
+        repairs.add(2, &worse, |_| true);
+        assert_eq!(repairs.progress(0, NOW).bytes_left, 3000, "counted once");
+        assert_eq!([(); 3].map(|()| repairs.take(NOW)), [Some(2), Some(1), None]);
+    }
+
+    #[test]
+    fn repair_that_failed_waits_longer_each_time_and_holds_nobody_back() {
+        let lacking = [
+            (1, chunk(EC, &[(0, 1, false), (1, 2, false)])),
+            (2, chunk(EC, &[(0, 1, false), (1, 2, false), (2, 3, false)])),
+        ];
+        let mut repairs = RepairQueue::default();
+        let mut now = NOW;
+        let mut tries = 0;
+        for _ in 0..1000 {
+            repairs.set_order(lacking.iter().map(|(chunk, row)| (*chunk, row)), |_| true, now);
+            let next = repairs.take(now).expect("one is always free");
+            if next == 1 {
+                tries += 1;
+                repairs.failed(1, now);
+            }
+            now = now + Duration::from_secs(1);
+        }
+        assert!((15..=25).contains(&tries), "{tries}");
+        repairs.retry_all();
+        repairs.set_order(lacking.iter().map(|(chunk, row)| (*chunk, row)), |_| true, now);
+        assert_eq!(repairs.take(now), Some(1));
+    }
+
+    #[test]
+    fn progress_tells_what_is_left_and_when_it_is_done() {
+        let lacking = [
+            (1, chunk(EC, &[(0, 1, false), (1, 2, false)])),
+            (2, chunk(EC, &[(0, 1, false), (1, 2, false), (2, 3, false)])),
+        ];
+        let mut repairs = RepairQueue::default();
+        repairs.set_order(lacking.iter().map(|(chunk, row)| (*chunk, row)), |_| true, NOW);
+        assert_eq!(repairs.progress(0, NOW).bytes_left, 3000);
+        repairs.take(NOW);
+        let told = |repairs: &RepairQueue, now| {
+            let progress = repairs.progress(0, now);
+            (progress.chunks_left, progress.bytes_left, progress.bytes_per_s, progress.eta_s)
+        };
+        assert_eq!(told(&repairs, NOW), (1, 3000, 0, 0), "nobody knows yet");
+        let later = |seconds| NOW + Duration::from_secs(seconds);
+        repairs.finished(1, 600, NOW, later(2));
+        assert_eq!(told(&repairs, later(2)), (1, 2400, 300, 8), "as fast as it went, however short that was");
+        assert_eq!(told(&repairs, later(60)), (1, 2400, 10, 240));
+
+        let mut under_way = chunk(EC, &[(0, 1, false), (1, 2, false)]);
+        let moved = ShardRow { index: 2, disk: 5, ..ShardRow::default() };
+        under_way.pending_move = Some(proto::rows::MoveRow { shards: vec![moved], ..Default::default() });
+        repairs.set_order([(1, &under_way)].into_iter(), |_| true, NOW);
+        assert_eq!(repairs.progress(1, NOW).bytes_left, 1000, "what is under way is not done");
+    }
+}

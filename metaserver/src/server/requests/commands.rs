@@ -1,0 +1,139 @@
+//! Commands from clients: admission, checks that need the leader's soft state, the proposal, and its follow-up.
+//!
+//! Most commands need no code here: `proto::operations` holds their admission rule, and `apply` decides them.
+
+use std::rc::Rc;
+
+use platform::injected::InjectedBug;
+use proto::level;
+use proto::meta::{Body, Command, CompleteUpload, DeleteObject, Outcome, PutObject, refusal};
+use proto::service::{class, code};
+
+use super::membership::Membership;
+use super::preconditions::{can_drain, can_raise_level, can_set_redundancy};
+use super::removal::can_remove;
+use super::volume_keys::VolumeKeys;
+use super::volumes::{VolumeWatch, allow_takeover_if_silent};
+use crate::apply::txn::Txn;
+use crate::server::error::MetaServerError;
+use crate::server::parts::Parts;
+
+pub(crate) struct Commands {
+    parts: Rc<Parts>,
+    membership: Rc<Membership>,
+    volume_keys: Rc<VolumeKeys>,
+    volume_watch: Rc<VolumeWatch>,
+}
+
+impl Commands {
+    pub(super) fn new(
+        parts: &Rc<Parts>,
+        membership: &Rc<Membership>,
+        volume_keys: &Rc<VolumeKeys>,
+        volume_watch: &Rc<VolumeWatch>,
+    ) -> Commands {
+        Commands {
+            parts: Rc::clone(parts),
+            membership: Rc::clone(membership),
+            volume_keys: Rc::clone(volume_keys),
+            volume_watch: Rc::clone(volume_watch),
+        }
+    }
+
+    /// Checks a client's command, replicates it and returns its outcome.
+    pub(crate) async fn propose(&self, mut command: Box<Command>) -> Result<Box<Outcome>, MetaServerError> {
+        let Parts { context, scheduler, inventory, .. } = &*self.parts;
+        self.admit(&command).await?;
+        if context.platform.injected(InjectedBug::ConditionBeforeLog)
+            && let Some(refusal) = crate::apply::too_early(&Txn::new(context.replica.store()), &command)?
+        {
+            return Ok(Box::new(refusal));
+        }
+        let registers_session = matches!(command.body, Some(Body::RegisterSession(_)));
+        let registers_disk = matches!(command.body, Some(Body::RegisterDisk(_)));
+        let changes_disks =
+            matches!(command.body, Some(Body::RegisterDisk(_) | Body::DrainDisks(_) | Body::RemoveDisk(_)));
+        let _removal = match &command.body {
+            Some(Body::RemoveDisk(_)) => Some(self.membership.lock_removals().await),
+            _ => None,
+        };
+        self.prepare(&mut command).await?;
+        let outcome = context.propose(command).await?;
+        if changes_disks {
+            // Other chunks lack something, and repairs that found no place or no source may find them now. Not before: who
+            // asks for work meanwhile would have the order of repairs made from what was.
+            scheduler.retry_all();
+        }
+        if outcome.volume.is_some() || outcome.trashed_volume.is_some() {
+            self.volume_watch.notify();
+        }
+        if registers_disk && outcome.refusal == refusal::NONE {
+            inventory.note_restart(outcome.number);
+        }
+        if registers_session {
+            // Its first heartbeat comes a little later; until then this is its sign of life.
+            let now = context.platform.clock().now();
+            let mut liveness = context.liveness.borrow_mut();
+            liveness.begin(context.replica.term(), now);
+            liveness.record_session(outcome.number, now);
+        }
+        Ok(outcome)
+    }
+
+    /// Refuses a command without a session, one that grows a nearly full state, or one above the feature level.
+    async fn admit(&self, command: &Command) -> Result<(), MetaServerError> {
+        let Parts { context, is_full, .. } = &*self.parts;
+        let needs_no_session =
+            matches!(command.body, Some(Body::RegisterSession(_) | Body::RegisterDisk(_) | Body::InitCluster(_)));
+        if command.session == 0 && !needs_no_session {
+            return Err(MetaServerError::new(class::GIVE_UP, code::BAD_REQUEST, "command without a session"));
+        }
+        let rule = command.body.as_ref().map(Body::rule);
+        if is_full.get() && rule.is_some_and(|rule| rule.grows) {
+            return Err(MetaServerError::new(
+                class::RETRY,
+                code::FULL,
+                "the metaserver's disk is nearly full; delete something or add space",
+            ));
+        }
+        // The first commands come before there is a level.
+        if let Some(rule) = rule.filter(|rule| rule.level > level::FIRST) {
+            context.needs_level(rule.level).await?;
+        }
+        Ok(())
+    }
+
+    /// Checks and completes a command with what only the leader knows: liveness and the root key.
+    async fn prepare(&self, command: &mut Command) -> Result<(), MetaServerError> {
+        let Parts { context, allocator, .. } = &*self.parts;
+        match &mut command.body {
+            Some(Body::DrainDisks(body)) => can_drain(context, allocator, body)?,
+            Some(Body::RemoveDisk(body)) => can_remove(context, body).await?,
+            Some(Body::SetRedundancy(body)) => can_set_redundancy(context, allocator, body)?,
+            Some(Body::RaiseLevel(body)) => can_raise_level(context, body.level).await?,
+            Some(
+                Body::PutObject(PutObject { conditions, .. })
+                | Body::CompleteUpload(CompleteUpload { conditions, .. })
+                | Body::DeleteObject(DeleteObject { conditions, .. }),
+            ) if !conditions.not_etag.is_empty() => context.needs_level(level::OTHER_ETAG).await?,
+            Some(Body::CreateVolume(body)) => self.volume_keys.generate_key(body).await?,
+            Some(Body::AttachVolume(body)) => {
+                if context.level() < level::SAME_VOLUME {
+                    // Older replicas would keep another hash of the command.
+                    body.only_volume = 0;
+                }
+                if body.for_maintenance {
+                    context.needs_level(level::IDLE_MAINTENANCE).await?;
+                }
+                allow_takeover_if_silent(context, body)?;
+            }
+            // As above.
+            Some(Body::DetachVolume(body)) if context.level() < level::IDLE_MAINTENANCE => {
+                body.is_untidy = false;
+                body.unused.clear();
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,61 @@
+//! Grants of new chunks to a writer.
+
+use proto::level;
+use proto::meta::{Body, Command, GrantChunks, Outcome, refusal};
+use proto::plans::GrantRequest;
+use proto::service::{class, code};
+
+use crate::server::allocator::Allocator;
+use crate::server::context::Context;
+use crate::server::error::MetaServerError;
+use crate::server::placement::new_chunks::Requirements;
+use crate::server::placement::topology;
+
+/// Plans chunks for a writer and grants them in one command.
+pub(super) async fn grant(
+    context: &Context,
+    allocator: &Allocator,
+    ask: GrantRequest,
+) -> Result<Box<Outcome>, MetaServerError> {
+    context.replica.read_barrier().await?;
+    let cluster = context.cluster()?;
+    let Some(policy) = ask.redundancy.policy() else {
+        return Err(MetaServerError::new(class::GIVE_UP, code::BAD_REQUEST, "no such redundancy"));
+    };
+    let space_min = if ask.reserve { 0 } else { topology::SPACE_MIN };
+    let wanted = Requirements { policy, avoid: &ask.avoid, slow: &ask.slow, space_min };
+    let count = ask.count.clamp(1, 16) as usize;
+    let body = GrantChunks {
+        session: ask.session,
+        redundancy: ask.redundancy,
+        cell_size: cluster.cell_size,
+        capacity: cluster.chunk_capacity,
+        chunks: allocator.place_chunks(&wanted, count)?,
+        target_redundancy: ask.target_redundancy.filter(|_| cluster.feature_level >= level::TRANSCODE),
+    };
+    let command = Command {
+        session: ask.session,
+        sequence: ask.sequence,
+        floor: ask.floor,
+        partition: ask.partition,
+        now_ms: 0,
+        body: Some(Body::GrantChunks(body)),
+    };
+    let outcome = context.propose(command).await?;
+    if outcome.refusal == refusal::OTHER_BODY {
+        // A retry planned anew; the first plan's outcome is gone from this client's sight.
+        return Err(MetaServerError::new(
+            class::REFETCH,
+            code::OTHER,
+            "grant was planned twice; ask with a new sequence",
+        ));
+    }
+    if outcome.refusal == refusal::DISK {
+        return Err(MetaServerError::new(
+            class::REFETCH,
+            code::OTHER,
+            "a disk was drained since; ask with a new sequence",
+        ));
+    }
+    Ok(outcome)
+}

@@ -1,0 +1,36 @@
+//! Heartbeats of disks and sessions.
+
+use proto::plans::{Heartbeat, HeartbeatAck};
+use proto::rows::SessionRow;
+use types::ids::{Partition, SessionId};
+
+use crate::apply::txn::Txn;
+use crate::consensus::replica::ReplicaError;
+use crate::server::context::Context;
+use crate::server::error::MetaServerError;
+
+/// Records a heartbeat. The answer names the sender's ended sessions and removed disks.
+pub(crate) async fn receive(context: &Context, beat: Heartbeat) -> Result<HeartbeatAck, MetaServerError> {
+    if !context.replica.is_leader() {
+        return Err(ReplicaError::NotLeader(context.replica.leader()).into());
+    }
+    let now = context.platform.clock().now();
+    let term = context.replica.term();
+    let disks = context.disks()?;
+    let mut ended = Vec::new();
+    let removed = {
+        let mut liveness = context.liveness.borrow_mut();
+        liveness.begin(term, now);
+        let txn = Txn::new(context.replica.store());
+        for session in beat.sessions {
+            let key = proto::keys::session(Partition(0), SessionId(session));
+            match txn.get::<SessionRow>(&key)? {
+                Some(row) if !row.ended => liveness.record_session(session, now),
+                Some(_) => ended.push(session),
+                None => {}
+            }
+        }
+        liveness.record_disks(beat.disks, &disks, now)
+    };
+    Ok(HeartbeatAck { ended, term, removed, level: context.level(), trust: context.peers.trust() })
+}

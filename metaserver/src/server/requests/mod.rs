@@ -1,0 +1,110 @@
+//! Requests to a metaserver: this file dispatches them, and each kind has a file of its own.
+
+mod commands;
+mod grants;
+pub(super) mod heartbeat;
+mod listing;
+mod membership;
+pub(super) mod preconditions;
+mod queries;
+pub(super) mod removal;
+mod removal_impact;
+mod status;
+mod trash;
+pub(super) mod uploads;
+mod volume_keys;
+mod volumes;
+
+use std::rc::Rc;
+
+use proto::plans::{ChunkList, LogEnd, LogEndRequest};
+use proto::service::{Answer, Done, Request, class, code};
+use rpc::call::{Call, Reply};
+
+use self::commands::Commands;
+use self::membership::Membership;
+use self::queries::Queries;
+use self::volume_keys::VolumeKeys;
+use self::volumes::VolumeWatch;
+use super::context::Context;
+use super::error::MetaServerError;
+use super::keyring::Keyring;
+use super::parts::Parts;
+use crate::consensus::replica::ReplicaError;
+
+/// The request handlers that have state of their own.
+pub(super) struct Requests {
+    parts: Rc<Parts>,
+    pub commands: Commands,
+    pub queries: Queries,
+    pub membership: Rc<Membership>,
+    volume_keys: Rc<VolumeKeys>,
+}
+
+impl Requests {
+    pub(super) fn new(parts: &Rc<Parts>, keyring: Keyring) -> Requests {
+        let membership = Rc::new(Membership::new(&parts.context));
+        let volume_keys = Rc::new(VolumeKeys::new(&parts.context, keyring));
+        let volume_watch = Rc::new(VolumeWatch::default());
+        Requests {
+            parts: Rc::clone(parts),
+            commands: Commands::new(parts, &membership, &volume_keys, &volume_watch),
+            queries: Queries::new(parts, &volume_watch),
+            membership,
+            volume_keys,
+        }
+    }
+
+    /// Carries out one request; `None` if it is not meant for a metaserver.
+    pub(super) async fn handle(&self, call: Call) -> Option<Reply> {
+        let Parts { context, allocator, scheduler, sealer, inventory, .. } = &*self.parts;
+        let reply = match call.body {
+            Request::Propose(command) => {
+                self.commands.propose(command).await.map(|outcome| Reply::of(Answer::Outcome(outcome)))
+            }
+            Request::Query(query) => {
+                self.queries.query(query).await.map(|view| Reply::of(Answer::View(Box::new(view))))
+            }
+            Request::Heartbeat(beat) => {
+                heartbeat::receive(context, beat).await.map(|ack| Reply::of(Answer::HeartbeatAck(ack)))
+            }
+            Request::Grant(ask) => {
+                grants::grant(context, allocator, ask).await.map(|outcome| Reply::of(Answer::Outcome(outcome)))
+            }
+            Request::SealChunk(ask) => {
+                let sealed = sealer.seal_chunk(ask.chunk, ask.release).await;
+                sealed.map(|entry| Reply::of(Answer::Chunks(ChunkList { chunks: vec![entry] })))
+            }
+            Request::LeaseJob(ask) => scheduler.lease_job(ask).await.map(|job| Reply::of(Answer::Job(Box::new(job)))),
+            Request::CheckDisk(ask) => {
+                inventory.check_disk(ask).await.map(|checked| Reply::of(Answer::DiskChecked(checked)))
+            }
+            Request::VolumeKey(ask) => {
+                self.volume_keys.volume_key(ask.volume).await.map(|key| Reply::of(Answer::VolumeKey(key)))
+            }
+            Request::Raft(bytes) => match context.replica.receive(&bytes, !call.payload.is_empty()).await {
+                Some(payload) => Ok(Reply { answer: Answer::Done(Done::default()), payload }),
+                None => Err(MetaServerError::new(class::GIVE_UP, code::BAD_REQUEST, "not a raft message")),
+            },
+            Request::SnapshotPage(ask) => match context.replica.snapshot_page(ask.index, ask.page as usize) {
+                Some(payload) => Ok(Reply { answer: Answer::Data(Done::default()), payload }),
+                None => Err(MetaServerError::new(class::GIVE_UP, code::OTHER, "no such page")),
+            },
+            Request::LogEnd(ask) => log_end(context, ask).map(|end| Reply::of(Answer::LogEnd(end))),
+            Request::MetaState(_) => context.meta_state().map(|state| Reply::of(Answer::MetaState(state))),
+            Request::JoinReplica(ask) => self.membership.join(&ask).await.map(|end| Reply::of(Answer::LogEnd(end))),
+            Request::LeaveReplica(ask) => {
+                self.membership.leave(ask.raft_id).await.map(|()| Reply::of(Answer::Done(Done::default())))
+            }
+            _ => return None,
+        };
+        Some(reply.unwrap_or_else(|error| Reply::of(Answer::Failed(error.failure()))))
+    }
+}
+
+fn log_end(context: &Context, ask: LogEndRequest) -> Result<LogEnd, MetaServerError> {
+    match context.replica.stopped() {
+        Some(why) => Err(ReplicaError::Stopped(why).into()),
+        None => Ok(context.replica.log_end(ask)),
+    }
+}

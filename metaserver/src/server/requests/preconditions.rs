@@ -1,0 +1,106 @@
+//! Checks of operators' commands that depend on which disks and replicas are alive, which `apply` cannot know.
+
+use std::time::Duration;
+
+use proto::level;
+use proto::members::{DrainDisks, SetRedundancy};
+use proto::rows::{DiskRow, DiskState};
+use proto::service::{class, code};
+use types::redundancy::Redundancy;
+
+use crate::consensus::replica::ReplicaError;
+use crate::server::allocator::Allocator;
+use crate::server::context::Context;
+use crate::server::error::MetaServerError;
+use crate::server::placement::topology;
+use crate::server::placement::topology::Candidate;
+
+/// Everybody must know a feature level before it is raised: who does not would be shut out.
+pub(crate) async fn can_raise_level(context: &Context, wanted: u64) -> Result<(), MetaServerError> {
+    let conflict = |text: String| Err(MetaServerError::new(class::GIVE_UP, code::CONFLICT, text));
+    if wanted > context.known_level {
+        return conflict(format!("this version knows feature levels up to {}", context.known_level));
+    }
+    for (id, state) in context.ask_replicas().await {
+        let known = state.as_ref().map(|state| state.level.max(level::FIRST));
+        if known.is_none_or(|known| known < wanted) {
+            let name = state.map_or_else(|| format!("{id:x}"), |state| state.name);
+            return conflict(format!("metaserver replica {name} is silent or of an older version"));
+        }
+    }
+    require_heartbeats(context)?;
+    let now = context.platform.clock().now();
+    let liveness = context.liveness.borrow();
+    for (disk, row) in context.disks()?.iter().filter(|(_, row)| row.state() == DiskState::In) {
+        let heard = liveness.disk(*disk, now, context.times.disk_silent);
+        if heard.is_none_or(|heard| heard.level.max(level::FIRST) < wanted) {
+            return conflict(format!("disk {disk} of {} is silent or of an older version", row.node));
+        }
+    }
+    Ok(())
+}
+
+/// The disks must be enough for a redundancy.
+pub(crate) fn can_set_redundancy(
+    context: &Context,
+    allocator: &Allocator,
+    body: &SetRedundancy,
+) -> Result<(), MetaServerError> {
+    let Some(policy) = body.redundancy.policy() else { return Ok(()) };
+    require_heartbeats(context)?;
+    let disks = allocator.candidates(&[])?;
+    // Stripes may have two shards on a disk and survive the loss of it; a second copy there is of no use.
+    let copies = if let Redundancy::Copies(copies) = policy { usize::from(copies) } else { 0 };
+    if copies > disks.len() || topology::plan(policy, &disks).is_none() {
+        let text =
+            format!("the {} disks that can be written now are too few for {policy}; add some first", disks.len());
+        return Err(MetaServerError::new(class::GIVE_UP, code::CONFLICT, text));
+    }
+    Ok(())
+}
+
+/// Draining must leave disks to write on.
+pub(crate) fn can_drain(context: &Context, allocator: &Allocator, body: &DrainDisks) -> Result<(), MetaServerError> {
+    let Some(policy) = context.cluster()?.redundancy.policy() else { return Ok(()) };
+    require_heartbeats(context)?;
+    if !body.draining {
+        return Ok(());
+    }
+    // Those that answer now; and all of them, for who is silent comes back, and drained disks stay drained.
+    let now = (allocator.candidates(&[])?, allocator.candidates(&body.disks)?);
+    let later = (remaining_disks(context, &[])?, remaining_disks(context, &body.disks)?);
+    for (before, left) in [now, later] {
+        if topology::plan(policy, &before).is_some() && topology::plan(policy, &left).is_none() {
+            let text = format!("the {} disks that would be left are too few for {policy}; add one first", left.len());
+            return Err(MetaServerError::new(class::GIVE_UP, code::CONFLICT, text));
+        }
+    }
+    Ok(())
+}
+
+/// Who judges by which disks answer must have had the time to hear them: a leader begins with none.
+pub(crate) fn require_heartbeats(context: &Context) -> Result<(), MetaServerError> {
+    if !context.replica.is_leader() {
+        return Err(ReplicaError::NotLeader(context.replica.leader()).into());
+    }
+    let now = context.platform.clock().now();
+    let mut liveness = context.liveness.borrow_mut();
+    liveness.begin(context.replica.term(), now);
+    let leads = liveness.leading.map_or(Duration::ZERO, |(_, since)| now.saturating_since(since));
+    let in_use = |row: &DiskRow| row.state() == DiskState::In && !row.removed;
+    let silent = |disk: u64| liveness.disk(disk, now, context.times.disk_silent).is_none();
+    let unheard = context.disks()?.iter().any(|(disk, row)| in_use(row) && silent(*disk));
+    if unheard && leads < context.times.disk_silent {
+        let text = "the metadata has a new leader, which has not heard all disks yet";
+        return Err(MetaServerError::new(class::RETRY, code::OTHER, text));
+    }
+    Ok(())
+}
+
+/// The disks that take new shards when they answer and have room.
+fn remaining_disks(context: &Context, without: &[u64]) -> Result<Vec<Candidate>, MetaServerError> {
+    let disks = context.disks()?;
+    let stays =
+        disks.iter().filter(|(disk, row)| row.state() == DiskState::In && !row.draining && !without.contains(disk));
+    Ok(stays.map(|(disk, row)| Candidate { disk: *disk, domain: row.domain.clone(), weight: 0, draw: 0 }).collect())
+}

@@ -1,0 +1,220 @@
+//! Whether disks and nodes can be removed right now: gathers which disks and replicas respond, and has
+//! `removal_impact` count the consequences. Whatever cannot be verified counts as unsafe.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use futures_util::stream::{self, StreamExt as _};
+use proto::chunk::Inventory;
+use proto::members::{AskSafety, RemoveDisk, Safety};
+use proto::plans::MetaState;
+use proto::rows::{DiskRow, DiskState};
+use proto::service::{class, code};
+
+use super::membership::BEING_REPLACED;
+use super::preconditions::require_heartbeats;
+use super::removal_impact::{DiskStanding, RemovalImpact, UnverifiedChunk, Votes, judge};
+use crate::server::context::Context;
+use crate::server::error::MetaServerError;
+use crate::server::inventory::InventoryChecker;
+
+/// How long disks may take to answer a probe or to report their shards of open chunks.
+const ASK_TIMEOUT: Duration = Duration::from_secs(1);
+/// Open chunks that disks are asked for at once.
+const ASKED_AT_ONCE: usize = 16;
+/// Disks that are asked at once whether they answer.
+const DISKS_AT_ONCE: usize = 64;
+
+/// Answers `bixi safe-to-remove`.
+pub(crate) async fn safety(
+    context: &Context,
+    inventory: &InventoryChecker,
+    ask: AskSafety,
+) -> Result<Safety, MetaServerError> {
+    let replicas = context.ask_replicas().await;
+    // They were asked for a while: as of now again.
+    context.replica.read_barrier().await?;
+    require_heartbeats(context)?;
+    let disks = context.disks()?;
+    let unknown = |name: String| Ok(Safety { unknown: name, ..Safety::default() });
+    let mut leaving: BTreeSet<u64> = ask.disks.iter().copied().collect();
+    if let Some(disk) = leaving.iter().find(|disk| !disks.contains_key(disk)) {
+        return unknown(format!("disk {disk}"));
+    }
+    let members = context.replica.members();
+    let mut votes = Votes { voters: context.replica.voters().into_iter().collect(), ..Votes::default() };
+    for node in &ask.nodes {
+        let own = disks.iter().filter(|(_, row)| row.node == *node && !row.removed).map(|(disk, _)| *disk);
+        let before = leaving.len() + votes.leaving.len();
+        let named = |id: &&u64| {
+            let state = replicas.get(id).and_then(Option::as_ref);
+            state.is_some_and(|state| state.name == *node) || members.get(id) == Some(node)
+        };
+        let own_replicas: Vec<u64> = members.keys().filter(named).copied().collect();
+        // One whose disks were removed is a node still.
+        let found = disks.values().any(|row| row.node == *node) || !own_replicas.is_empty();
+        leaving.extend(own);
+        votes.leaving.extend(own_replicas);
+        if !found && before == leaving.len() + votes.leaving.len() {
+            return unknown(format!("node {node}"));
+        }
+    }
+    let beside = |address: &str| leaving.iter().any(|disk| disks.get(disk).is_some_and(|row| row.replica == address));
+    votes.leaving.extend(members.iter().filter(|(_, address)| beside(address)).map(|(id, _)| *id));
+    let takes_part = |state: &Option<MetaState>| state.as_ref().is_some_and(|state| !state.is_recovering);
+    votes.answering = replicas.iter().filter(|(_, state)| takes_part(state)).map(|(id, _)| *id).collect();
+    let mut impact = impact_of(context, &leaving, &BTreeSet::new())?;
+    let silent = silent_among(context, inventory, &disks, &impact.relied).await;
+    if !silent.is_empty() {
+        impact = impact_of(context, &leaving, &silent)?;
+    }
+    verify_open_chunks(context, inventory, &disks, &mut impact).await;
+    Ok(judge(&impact, &votes))
+}
+
+/// Those of the disks that do not answer now: one that died a moment ago is not missed by its heartbeats yet.
+async fn silent_among(
+    context: &Context,
+    inventory: &InventoryChecker,
+    disks: &BTreeMap<u64, DiskRow>,
+    asked: &BTreeSet<u64>,
+) -> BTreeSet<u64> {
+    let clock = context.platform.clock();
+    let asked = stream::iter(asked.iter().copied()).map(|disk| async move {
+        let ask = inventory.list_shards(disks, disk, Inventory { after: u64::MAX - 1, upto: u64::MAX });
+        (disk, matches!(clock.timeout(ASK_TIMEOUT, ask).await, Ok(Ok(_))))
+    });
+    let answers: Vec<(u64, bool)> = asked.buffer_unordered(DISKS_AT_ONCE).collect().await;
+    answers.into_iter().filter(|(_, answers)| !answers).map(|(disk, _)| disk).collect()
+}
+
+/// Asks the disks that leave for what they hold of open chunks: one that holds nothing takes nothing along. Who does
+/// not say so is taken to hold something.
+async fn verify_open_chunks(
+    context: &Context,
+    inventory: &InventoryChecker,
+    disks: &BTreeMap<u64, DiskRow>,
+    impact: &mut RemovalImpact,
+) {
+    let clock = context.platform.clock();
+    let deadline = clock.now() + ASK_TIMEOUT;
+    let holds = |chunk: u64, dead: u64, disk: u64| async move {
+        let ask = inventory.list_shards(disks, disk, Inventory { after: chunk - 1, upto: chunk });
+        match clock.timeout(deadline.saturating_since(clock.now()), ask).await {
+            Ok(Ok(page)) => page.shards.iter().any(|held| held.len > dead),
+            _ => true,
+        }
+    };
+    let unverified = std::mem::take(&mut impact.unverified);
+    let asked = stream::iter(unverified).map(|open| async move {
+        let answers = open.leaving.iter().map(|disk| holds(open.chunk, open.dead, *disk));
+        (futures_util::future::join_all(answers).await.contains(&true), open)
+    });
+    let asked: Vec<(bool, UnverifiedChunk)> = asked.buffered(ASKED_AT_ONCE).collect().await;
+    for (is_held, open) in asked {
+        if is_held {
+            impact.lose(open.chunk, 0, open.left, open.needed);
+        } else {
+            impact.chunks_empty += 1;
+        }
+    }
+}
+
+/// What it would do to the chunks if disks left now. Those that are `silent` do not count, whenever they were heard.
+fn impact_of(
+    context: &Context,
+    leaving: &BTreeSet<u64>,
+    silent: &BTreeSet<u64>,
+) -> Result<RemovalImpact, MetaServerError> {
+    let (now, disks) = (context.platform.clock().now(), context.disks()?);
+    let liveness = context.liveness.borrow();
+    let of = |disk: u64| {
+        let in_use = disks.get(&disk).is_some_and(|row| row.state() == DiskState::In);
+        let heard = liveness.disk(disk, now, context.times.disk_silent).is_some_and(|heard| !heard.failed);
+        let leaves = leaving.contains(&disk);
+        DiskStanding { good: in_use && heard && !leaves && !silent.contains(&disk), leaves, in_use }
+    };
+    let mut impact = RemovalImpact::default();
+    context.for_each_chunk(|chunk, row| impact.add(chunk, &row, of))?;
+    Ok(impact)
+}
+
+/// The replica of the metadata in a disk's directory stops with the disk: the others must be enough without it.
+/// One removal is judged and carried out at a time.
+pub(crate) async fn can_remove(context: &Context, body: &RemoveDisk) -> Result<(), MetaServerError> {
+    can_spare_replica(context, body).await?;
+    if body.lost { can_spare_shards(context, body.disk) } else { Ok(()) }
+}
+
+async fn can_spare_replica(context: &Context, body: &RemoveDisk) -> Result<(), MetaServerError> {
+    let replicas = context.ask_replicas().await;
+    // They were asked for a while: as of now again.
+    context.replica.read_barrier().await?;
+    let disks = context.disks()?;
+    let Some(row) = disks.get(&body.disk).filter(|row| !row.replica.is_empty()) else { return Ok(()) };
+    let group = context.replica.group();
+    let voters: BTreeSet<u64> = context.replica.voters().into_iter().collect();
+    let beside = |of: &dyn Fn(&DiskRow) -> bool| -> BTreeSet<u64> {
+        let holds = |address: &String| disks.values().any(|row| row.replica == *address && of(row));
+        let held = group.iter().filter(|(id, address)| voters.contains(id) && holds(address));
+        held.map(|(id, _)| *id).collect()
+    };
+    let own = beside(&|other| other.replica == row.replica);
+    if own.is_empty() {
+        return Ok(());
+    }
+    if context.replica.is_changing() {
+        return Err(MetaServerError::new(class::RETRY, code::OTHER, "a replica of the metadata is coming or leaving"));
+    }
+    // Replicas of disks that were removed a moment ago stop as well.
+    let before = beside(&|other| other.removed);
+    let takes_part = |state: &Option<MetaState>| state.as_ref().is_some_and(|state| !state.is_recovering);
+    let answering = replicas.iter().filter(|(_, state)| takes_part(state)).map(|(id, _)| *id).collect();
+    let votes = Votes { voters, answering, leaving: own.union(&before).copied().collect() };
+    if votes.left() >= votes.majority() {
+        return Ok(());
+    }
+    if !before.is_subset(&own) {
+        return Err(MetaServerError::new(class::RETRY, code::OTHER, BEING_REPLACED));
+    }
+    // Its process has the last replica move to another directory.
+    let is_home = |other: &DiskRow| other.address == row.address && other.state() == DiskState::In && !other.draining;
+    if row.draining && votes.voters.len() < 3 && disks.values().any(is_home) {
+        let text = "the metadata's replica in its directory is still moving to another one";
+        return Err(MetaServerError::new(class::RETRY, code::OTHER, text));
+    }
+    let text = format!(
+        "the directory of disk {} holds a replica of the metadata that cannot be spared: {} of {} would answer, {} are \
+             needed; if it is the only one, bixi disk replace {} DIR has it move to another directory",
+        body.disk,
+        votes.left(),
+        votes.voters.len(),
+        votes.majority(),
+        body.disk
+    );
+    Err(MetaServerError::new(class::GIVE_UP, code::CONFLICT, text))
+}
+
+/// A disk that answers is not lost: what only it holds must not be given up by a wrong number.
+fn can_spare_shards(context: &Context, disk: u64) -> Result<(), MetaServerError> {
+    require_heartbeats(context)?;
+    let now = context.platform.clock().now();
+    let is_in = context.disks()?.get(&disk).is_some_and(|row| row.state() == DiskState::In);
+    let answers = {
+        let liveness = context.liveness.borrow();
+        liveness.disk(disk, now, context.times.disk_silent).is_some_and(|heard| !heard.failed)
+    };
+    if !is_in || !answers {
+        return Ok(());
+    }
+    // An open chunk that is empty now may be written to, and be named by a commit, before the disk is gone.
+    let impact = impact_of(context, &BTreeSet::from([disk]), &BTreeSet::new())?;
+    let given_up = impact.chunks_lost - impact.chunks_damaged + impact.unverified.len() as u64;
+    if given_up == 0 {
+        return Ok(());
+    }
+    let text = format!(
+        "disk {disk} answers, and {given_up} chunks could not be read without it: bixi disk drain {disk} moves them"
+    );
+    Err(MetaServerError::new(class::GIVE_UP, code::CONFLICT, text))
+}

@@ -1,0 +1,44 @@
+//! The list of buckets in the trash.
+
+use proto::keys;
+use proto::rows::{ObjectGlance, TrashRow};
+use proto::trash::TrashEntry;
+
+use crate::apply::txn::prost_free::Row;
+use crate::server::context::{Context, partition_of};
+use crate::store::StoreFault;
+
+/// Objects of a bucket that are counted for a list.
+const COUNT_MAX: u64 = 10_000;
+
+/// The buckets in the trash, with what they hold, counted up to a bound.
+pub(super) fn list_trash(context: &Context) -> Result<Vec<TrashEntry>, StoreFault> {
+    context.trashed_buckets()?.into_iter().map(|row| counted(context, row)).collect()
+}
+
+fn counted(context: &Context, row: TrashRow) -> Result<TrashEntry, StoreFault> {
+    let prefix = keys::object(partition_of(row.bucket.id), row.bucket.id, "");
+    let start = prefix.as_slice().max(&row.purged_upto);
+    let (mut objects, mut bytes, mut more, mut fault) = (0, 0, false, None);
+    context.replica.store().scan(start, keys::after_prefix(&prefix).as_deref(), &mut |_, value| {
+        if objects == COUNT_MAX {
+            more = true;
+            return false;
+        }
+        match ObjectGlance::from_bytes(value) {
+            Ok(glance) => {
+                objects += 1;
+                bytes += glance.size;
+                true
+            }
+            Err(error) => {
+                fault = Some(error);
+                false
+            }
+        }
+    })?;
+    match fault {
+        Some(fault) => Err(fault),
+        None => Ok(TrashEntry { row, objects, bytes, more }),
+    }
+}

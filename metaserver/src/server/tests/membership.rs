@@ -1,0 +1,94 @@
+//! Replicas of one process leave the group while directories are removed.
+
+use std::path::Path;
+use std::rc::Rc;
+use std::time::Duration;
+
+use platform::Platform;
+use platform::sim::{SimOptions, Simulation};
+use proto::members::RemoveDisk;
+use proto::meta::Body;
+use proto::rows::DiskRow;
+use proto::service::{class, code};
+use rpc::call::Reply;
+use rpc::peers::Peers;
+use types::ids::ClusterId;
+
+use super::{founder, two_copies};
+use crate::server::MetaServer;
+use crate::server::error::MetaServerError;
+use crate::server::keyring::Keyring;
+use crate::server::times::ServerTimes;
+use crate::store::StateStore;
+use crate::store::memory::MemoryStore;
+
+fn address(raft_id: u64) -> String {
+    format!("local-{raft_id}")
+}
+
+async fn replica(platform: &Platform, peers: &Peers, raft_id: u64) -> MetaServer {
+    let mut config = founder(raft_id, &address(raft_id));
+    config.founders = (1..=3).map(|id| (id, address(id))).collect();
+    let disk = platform.open_disk(Path::new(&format!("/{raft_id}"))).expect("disk");
+    let state = StateStore::Memory(MemoryStore::default());
+    let (platform, peers, name) = (platform.clone(), peers.clone(), "n".to_owned());
+    let times = ServerTimes::default();
+    let started = MetaServer::start(platform, disk, state, peers.clone(), name, config, times, Keyring::default());
+    let server = started.await.expect("start");
+    let answers = server.clone();
+    peers.register_local(
+        &address(raft_id),
+        Rc::new(move |call| {
+            let answers = answers.clone();
+            Box::pin(async move {
+                let reply = answers.handle(call).await;
+                reply.unwrap_or_else(|| Reply::failed(class::GIVE_UP, code::BAD_REQUEST, "not for a metaserver"))
+            })
+        }),
+    );
+    server
+}
+
+/// The replica in a directory that was removed stops as soon as its process hears of it: it does not count for who leaves next.
+#[test]
+fn replica_stays_while_another_ones_directory_was_removed() {
+    let simulation = Rc::new(Simulation::new(5, SimOptions::default()));
+    let world = Rc::clone(&simulation);
+    let story = async move {
+        let platform = world.node("n");
+        let peers = Peers::new(platform.clone(), ClusterId(1), b"secret".to_vec());
+        let mut servers = Vec::new();
+        for raft_id in 1..=3 {
+            servers.push(replica(&platform, &peers, raft_id).await);
+        }
+        let leader = loop {
+            platform.clock().sleep(Duration::from_millis(100)).await;
+            if let Some(leader) = servers.iter().find(|server| server.replica().is_leader()) {
+                break leader.clone();
+            }
+        };
+        leader.context().propose_own(Body::InitCluster(two_copies())).await.expect("init");
+        for disk in 1..=3 {
+            let replica = address(disk);
+            let row =
+                DiskRow { store: disk, replica, address: "stores".into(), path: "/d".into(), ..DiskRow::default() };
+            leader.context().propose_own(Body::RegisterDisk(row)).await.expect("disk");
+        }
+        let mut others = (1..=3).filter(|id| *id != leader.replica().raft_id());
+        let (removed, other) = (others.next().expect("one"), others.next().expect("another"));
+        leader
+            .context()
+            .propose_own(Body::RemoveDisk(RemoveDisk { disk: removed, lost: true }))
+            .await
+            .expect("removed");
+        let refused = leader.requests.membership.leave(other).await.map_err(MetaServerError::failure);
+        assert!(refused.is_err_and(|failure| failure.class == class::RETRY && failure.text.contains("replaced")));
+        assert_eq!(leader.replica().voters().len(), 3);
+        // Its own leaving mends it, and then the other one may go as well.
+        for (leaving, left) in [(removed, 2), (other, 1)] {
+            assert!(leader.requests.membership.leave(leaving).await.is_ok());
+            assert_eq!(leader.replica().voters().len(), left);
+        }
+    };
+    simulation.run(story, Duration::from_secs(600)).expect("story ends");
+}

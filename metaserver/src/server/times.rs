@@ -1,0 +1,36 @@
+//! Timeouts and retention periods of the metaserver's leader.
+
+use std::time::Duration;
+
+/// Times the leader goes by. None of them decides about loss.
+#[derive(Clone, Copy, Debug)]
+pub struct ServerTimes {
+    /// A disk that is silent for this long gets no new shards.
+    pub disk_silent: Duration,
+    /// A disk that is silent for this long is declared lost.
+    pub disk_lost: Duration,
+    /// A session that is silent for this long ends.
+    pub session_silent: Duration,
+    /// How long the seal of a chunk waits for a shard.
+    pub fence_timeout: Duration,
+    /// A repair that has not finished by then is given to somebody else.
+    pub job_lease: Duration,
+    /// A shard that no chunk names is deleted when that is still so after this long.
+    pub quarantine: Duration,
+    /// An upload is removed so long after its last part came.
+    pub upload_life: Duration,
+}
+
+impl Default for ServerTimes {
+    fn default() -> ServerTimes {
+        ServerTimes {
+            disk_silent: Duration::from_secs(3),
+            disk_lost: Duration::from_secs(600),
+            session_silent: Duration::from_secs(30),
+            fence_timeout: Duration::from_secs(1),
+            job_lease: Duration::from_secs(120),
+            quarantine: Duration::from_secs(600),
+            upload_life: Duration::from_secs(7 * 24 * 3600),
+        }
+    }
+}
