@@ -12,7 +12,7 @@ use proto::service::{Answer, Done, Failure, Request, class, code};
 use rpc::call::{Call, Reply};
 use types::ids::{ChunkId, Epoch, PlacementId, ShardIndex, StoreId};
 
-use crate::store::write::Target;
+use crate::store::shard::ShardKey;
 use crate::store::{Store, StoreError};
 
 /// Shards listed in one answer.
@@ -65,12 +65,12 @@ impl ChunkService {
     }
 }
 
-fn target(name: ShardName) -> Result<Target, StoreError> {
+fn target(name: ShardName) -> Result<ShardKey, StoreError> {
     let index = u8::try_from(name.index).map_err(|_| StoreError::BadRequest("shard index"))?;
     if name.placement == 0 || name.chunk == 0 {
         return Err(StoreError::BadRequest("no placement"));
     }
-    Ok(Target { chunk: ChunkId(name.chunk), placement: PlacementId(name.placement), index: ShardIndex(index) })
+    Ok(ShardKey { chunk: ChunkId(name.chunk), placement: PlacementId(name.placement), index: ShardIndex(index) })
 }
 
 async fn carry_out(store: &Store, call: Call) -> Result<Reply, StoreError> {
@@ -80,7 +80,7 @@ async fn carry_out(store: &Store, call: Call) -> Result<Reply, StoreError> {
             let (target, epoch) = (target(append.shard)?, Epoch(append.epoch));
             let (offset, payload, deadline) = (append.offset, call.payload, call.deadline);
             if !append.background {
-                store.user_comes();
+                store.note_foreground_request();
             }
             let appended = if append.reserve {
                 Box::pin(store.append_from_reserve(target, epoch, offset, payload, request, deadline)).await
@@ -99,10 +99,10 @@ async fn carry_out(store: &Store, call: Call) -> Result<Reply, StoreError> {
         }
         Request::Read(read) => {
             if !read.background {
-                store.user_comes();
+                store.note_foreground_request();
             }
             let payload = store.read(target(read.shard)?, read.offset, read.len as usize).await?;
-            Reply { answer: Answer::Data(Done { busy: read.background && store.serves_users() }), payload }
+            Reply { answer: Answer::Data(Done { busy: read.background && store.has_foreground_load() }), payload }
         }
         Request::Delete(delete) => {
             let placements: Vec<PlacementId> = delete.placements.into_iter().map(PlacementId).collect();
@@ -114,7 +114,7 @@ async fn carry_out(store: &Store, call: Call) -> Result<Reply, StoreError> {
             let more = shards.len() == LIST_MAX;
             Reply::of(Answer::ShardList(ShardList { shards, more }))
         }
-        Request::Inventory(ask) => Reply::of(Answer::InventoryPage(store.census(ask))),
+        Request::Inventory(ask) => Reply::of(Answer::InventoryPage(store.inventory(ask))),
         _ => return Err(StoreError::BadRequest("not a request to a chunkserver")),
     })
 }

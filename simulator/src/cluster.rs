@@ -12,6 +12,7 @@ use client::object::Objects;
 use metaserver::server::MetaServer;
 use metaserver::store::StateStore;
 use metaserver::store::memory::MemoryStore;
+use platform::Platform;
 use platform::clock::Instant;
 use platform::injected::InjectedBug;
 use platform::sim::Simulation;
@@ -22,10 +23,8 @@ use types::ids::ClusterId;
 use crate::checkers::{Checker, Violation};
 use crate::draw::Draw;
 use crate::history::History;
-use crate::moves::Moves;
-use crate::nodes;
 use crate::previous::{Previous, REVISION};
-use crate::shape::{CHUNKS, METAS, Shape};
+use crate::shape::{CHUNKS, METAS, Node, Shape};
 use crate::volumes::history::Volumes;
 
 /// The cluster's id.
@@ -36,38 +35,23 @@ pub const SECRET: [u8; 32] = [0x5e; 32];
 pub const BUCKET: &str = "bucket";
 
 /// After there is room again, an operation that began before may still fail for the lack of it.
-const TOLD_LATE: Duration = Duration::from_secs(20);
-
-/// A process of the cluster.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum Node {
-    /// A metaserver replica.
-    Meta(usize),
-    /// A chunkserver.
-    Chunk(usize),
-    /// A client.
-    Client(usize),
-}
-
-impl Node {
-    /// Its name on the network.
-    pub fn name(self) -> String {
-        match self {
-            Node::Meta(index) => format!("m{}", index + 1),
-            Node::Chunk(index) => format!("k{}", index + 1),
-            Node::Client(index) => format!("c{}", index + 1),
-        }
-    }
-
-    /// Where it listens.
-    pub fn address(self) -> String {
-        format!("{}:7000", self.name())
-    }
-}
+const NO_SPACE_GRACE: Duration = Duration::from_secs(20);
 
 /// Addresses of the metaserver replicas.
 pub fn meta_addresses() -> Vec<String> {
     (0..METAS).map(|index| Node::Meta(index).address()).collect()
+}
+
+/// Spawns the main task of a node's process: `nodes::start`.
+pub type StartProcess = fn(Rc<Cluster>, Platform, Node);
+
+/// What was seen at the last look.
+#[derive(Default)]
+pub struct SeenPlacements {
+    /// Placements of sealed chunks.
+    pub named: RefCell<BTreeMap<u64, BTreeSet<u64>>>,
+    /// The leader's applied index: who takes himself for the leader may be behind.
+    pub applied: Cell<u64>,
 }
 
 /// What is counted over a seed.
@@ -130,7 +114,7 @@ pub struct Cluster {
     /// Values that somebody saw last, by key: what conditions are made of.
     pub seen: RefCell<BTreeMap<u32, u64>>,
     /// Watches what moves put into chunks.
-    pub moves: Moves,
+    pub moves: SeenPlacements,
     /// What was asked of volumes.
     pub volumes: Volumes,
     /// Nodes whose program is of the version before.
@@ -139,6 +123,7 @@ pub struct Cluster {
     previous: Option<Box<dyn Previous>>,
     /// The feature level may rise: nobody goes back to the program before any more.
     pub finalizing: Cell<bool>,
+    start_process: StartProcess,
     states: Vec<MemoryStore>,
     /// Metaservers that were started once: an empty directory of theirs was emptied.
     started: RefCell<BTreeSet<usize>>,
@@ -151,11 +136,12 @@ pub struct Cluster {
 
 impl Cluster {
     /// A cluster none of whose processes has started.
-    pub fn new(shape: Shape, simulation: Simulation) -> Cluster {
+    pub fn new(shape: Shape, simulation: Simulation, start_process: StartProcess) -> Cluster {
         let clients = shape.work.clients;
         Cluster {
             previous: REVISION.get().map(|revision| (revision.program)(&shape, &simulation)),
             simulation,
+            start_process,
             draw: Draw::new(shape.seed ^ 0x7a5e),
             older: RefCell::new(shape.older.iter().copied().collect()),
             finalizing: Cell::new(false),
@@ -168,7 +154,7 @@ impl Cluster {
             once_keys: Cell::new(0),
             trash_buckets: Cell::new(0),
             seen: RefCell::default(),
-            moves: Moves::default(),
+            moves: SeenPlacements::default(),
             volumes: Volumes::default(),
             states: (0..METAS).map(|_| MemoryStore::default()).collect(),
             started: RefCell::default(),
@@ -217,12 +203,7 @@ impl Cluster {
             self.crash(node);
         }
         let platform = self.simulation.node(&node.name());
-        let tasks = platform.tasks().clone();
-        match node {
-            Node::Meta(index) => tasks.spawn(nodes::meta::run(self.clone(), platform, index)).detach(),
-            Node::Chunk(index) => tasks.spawn(nodes::chunk::run(self.clone(), platform, index)).detach(),
-            Node::Client(index) => tasks.spawn(nodes::client::run(self.clone(), platform, index)).detach(),
-        }
+        (self.start_process)(self.clone(), platform, node);
     }
 
     /// Cuts the node's power.
@@ -400,8 +381,8 @@ impl Cluster {
 
     /// The promises broken so far.
     pub fn violations(&self) -> Vec<Violation> {
-        let told = self.previous.iter().flat_map(|previous| previous.violations());
-        let of_previous = told.map(|what| Violation { checker: Checker::Replicas, at: self.seconds(), what });
+        let reported = self.previous.iter().flat_map(|previous| previous.violations());
+        let of_previous = reported.map(|what| Violation { checker: Checker::Replicas, at: self.seconds(), what });
         self.violations.borrow().iter().cloned().chain(of_previous).collect()
     }
 
@@ -434,7 +415,7 @@ impl Cluster {
 
     /// Disks are full for so long.
     pub fn lacks_room_for(&self, lasts: Duration) {
-        let until = self.simulation.now() + lasts + TOLD_LATE;
+        let until = self.simulation.now() + lasts + NO_SPACE_GRACE;
         self.lacks_room_until.set(until.max(self.lacks_room_until.get()));
     }
 
@@ -444,7 +425,7 @@ impl Cluster {
     }
 
     /// Somebody was told that there is no space: an answer to be had only while disks are full.
-    pub fn is_told_of_lack(&self, what: &str, error: &dyn std::fmt::Display) {
+    pub fn check_no_space_error(&self, what: &str, error: &dyn std::fmt::Display) {
         if !self.lacks_room() {
             self.violated(Checker::Answers, format!("{what} was told, though no disk was full: {error}"));
         }

@@ -5,13 +5,14 @@
 //! while a node is away goes on with fewer shards. So a disk is lost only at a calm moment, when the
 //! metadata says that every chunk can spare it.
 
+pub mod damage;
 mod drains;
 mod full;
 mod leaders;
-mod lies;
 pub mod metadata;
 mod operators;
 mod rot;
+mod silent_loss;
 mod volumes;
 pub mod zones;
 
@@ -28,12 +29,13 @@ use platform::sim::Simulation;
 use proto::rows::ChunkState;
 
 use self::metadata::Copied;
-use crate::cluster::{Cluster, Node};
+use crate::cluster::Cluster;
 use crate::draw::Draw;
 use crate::inspect;
+use crate::layers::Layers;
+use crate::moves;
 use crate::nodes::chunk;
-use crate::nodes::client::Layers;
-use crate::shape::{CHUNKS, METAS};
+use crate::shape::{CHUNKS, METAS, Node};
 
 /// How long it is calm before a disk is lost, and after.
 const CALM: Duration = Duration::from_secs(5);
@@ -63,7 +65,7 @@ pub struct Faults {
 
 /// What a disk can have for a while.
 #[derive(Clone, Copy, Debug)]
-enum Passing {
+enum TransientFault {
     Slow,
     ReadFails,
     WriteFails,
@@ -94,9 +96,9 @@ impl Faults {
         faults.every(rates.partition, |this| this.partition(true));
         faults.every(rates.one_way, |this| this.partition(false));
         faults.every(rates.pause, Faults::pause);
-        faults.every(rates.slow_disk, |this| this.passing(Passing::Slow));
-        faults.every(rates.read_fails, |this| this.passing(Passing::ReadFails));
-        faults.every(rates.write_fails, |this| this.passing(Passing::WriteFails));
+        faults.every(rates.slow_disk, |this| this.passing(TransientFault::Slow));
+        faults.every(rates.read_fails, |this| this.passing(TransientFault::ReadFails));
+        faults.every(rates.write_fails, |this| this.passing(TransientFault::WriteFails));
         faults.every(rates.clock_jump, Faults::clock_jump);
         faults.every(rates.seal, |this| drop(this.seal()));
         faults.every(rates.dark, Faults::dark);
@@ -260,18 +262,18 @@ impl Faults {
         self.later(after, move |this| this.simulation().resume(&name));
     }
 
-    fn passing(self: &Rc<Faults>, what: Passing) {
+    fn passing(self: &Rc<Faults>, what: TransientFault) {
         use platform::fault::DiskFault;
-        let (node, index, dir) = if matches!(what, Passing::Slow) && self.cluster.draw.chance(0.3) {
+        let (node, index, dir) = if matches!(what, TransientFault::Slow) && self.cluster.draw.chance(0.3) {
             (Node::Meta(self.below(METAS)), None, crate::nodes::meta::DIR)
         } else {
             let index = self.below(CHUNKS);
             (Node::Chunk(index), Some(index), chunk::DIR)
         };
         let fault = match what {
-            Passing::Slow => DiskFault::SlowBy(self.cluster.draw.between(5, 200) as u32),
-            Passing::ReadFails => DiskFault::ReadFails,
-            Passing::WriteFails => DiskFault::WriteFails,
+            TransientFault::Slow => DiskFault::SlowBy(self.cluster.draw.between(5, 200) as u32),
+            TransientFault::ReadFails => DiskFault::ReadFails,
+            TransientFault::WriteFails => DiskFault::WriteFails,
         };
         self.cluster.fault("disk is passing bad", &format!("disk of {}: {what:?}", node.name()));
         self.simulation().disk_fault(&node.name(), dir, fault);
@@ -365,7 +367,7 @@ impl Faults {
                 this.cluster
                     .fault("executor stalls with a rebuilt shard", &format!("{name} stalls with a rebuilt shard"));
                 let before = this.moves_under_way();
-                this.cluster.moves.look(&this.cluster);
+                moves::check(&this.cluster);
                 this.wait(this.cluster.shape.times.job_lease).await;
                 // Best in the moment in which somebody else has begun.
                 for _ in 0..500 {
@@ -383,7 +385,7 @@ impl Faults {
             this.simulation().resume(&name);
             for millis in [5, 10, 20, 40] {
                 this.wait(Duration::from_millis(millis)).await;
-                this.cluster.moves.look(&this.cluster);
+                moves::check(&this.cluster);
             }
         });
     }

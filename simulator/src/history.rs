@@ -37,7 +37,7 @@ pub enum Ask {
 
 /// What the client was told.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Told {
+pub enum Response {
     /// A put went well.
     Done,
     /// A delete went well; whether there was anything.
@@ -64,7 +64,7 @@ pub struct Operation {
     /// When the answer came; `None` = never, it may have happened or may still happen.
     pub end: Option<Instant>,
     /// The answer.
-    pub told: Option<Told>,
+    pub response: Option<Response>,
 }
 
 /// A number by which an operation is ended.
@@ -101,16 +101,16 @@ impl History {
     /// An operation begins.
     pub fn start(&self, worker: u32, key: u32, ask: Ask, now: Instant) -> Handle {
         let mut operations = self.operations.borrow_mut();
-        operations.push(Operation { worker, key, ask, start: now, end: None, told: None });
+        operations.push(Operation { worker, key, ask, start: now, end: None, response: None });
         Handle(operations.len() - 1)
     }
 
     /// It was answered.
-    pub fn end(&self, handle: Handle, told: Told, now: Instant) {
+    pub fn end(&self, handle: Handle, response: Response, now: Instant) {
         let mut operations = self.operations.borrow_mut();
         let operation = &mut operations[handle.0];
         operation.end = Some(now);
-        operation.told = Some(told);
+        operation.response = Some(response);
     }
 
     /// An operation that began and ended (rows of listings, final reads).
@@ -131,8 +131,9 @@ impl History {
     /// The operations on one key that say something: all but unanswered reads.
     pub fn of_key(&self, key: u32) -> Vec<Operation> {
         let operations = self.operations.borrow();
-        let says =
-            |operation: &&Operation| operation.key == key && (operation.told.is_some() || operation.ask != Ask::Read);
+        let says = |operation: &&Operation| {
+            operation.key == key && (operation.response.is_some() || operation.ask != Ask::Read)
+        };
         operations.iter().filter(says).cloned().collect()
     }
 

@@ -17,7 +17,7 @@ use types::redundancy::Redundancy;
 use crate::checkers::Checker;
 use crate::cluster::{Cluster, Running};
 use crate::content::{content, difference};
-use crate::nodes::client::Layers;
+use crate::layers::Layers;
 use crate::workload::bucket_name;
 
 /// Records remembered by a process.

@@ -20,6 +20,7 @@ pub mod faults;
 pub mod history;
 pub mod inspect;
 pub mod journal;
+pub mod layers;
 pub mod linear;
 pub mod models;
 pub mod moves;

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::history::{Ask, Operation, Told};
+use crate::history::{Ask, Operation, Response};
 
 /// What the search says.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -23,18 +23,18 @@ pub enum Verdict {
 /// answer does not fit. Without an answer: `None` if it would change nothing.
 fn step(operation: &Operation, state: u64) -> Option<u64> {
     let fits = |fits: bool, next: u64| fits.then_some(next);
-    match (operation.ask, operation.told) {
-        (Ask::Put { value }, Some(Told::Done)) => Some(value),
-        (Ask::PutAbsent { value }, Some(Told::Done)) => fits(state == 0, value),
-        (Ask::PutAbsent { .. }, Some(Told::Precondition)) => fits(state != 0, state),
-        (Ask::PutMatch { value, expected }, Some(Told::Done)) => fits(state == expected, value),
-        (Ask::DeleteMatch { expected }, Some(Told::Existed(true))) => fits(state == expected, 0),
-        (Ask::PutMatch { expected, .. } | Ask::DeleteMatch { expected }, Some(Told::Precondition)) => {
+    match (operation.ask, operation.response) {
+        (Ask::Put { value }, Some(Response::Done)) => Some(value),
+        (Ask::PutAbsent { value }, Some(Response::Done)) => fits(state == 0, value),
+        (Ask::PutAbsent { .. }, Some(Response::Precondition)) => fits(state != 0, state),
+        (Ask::PutMatch { value, expected }, Some(Response::Done)) => fits(state == expected, value),
+        (Ask::DeleteMatch { expected }, Some(Response::Existed(true))) => fits(state == expected, 0),
+        (Ask::PutMatch { expected, .. } | Ask::DeleteMatch { expected }, Some(Response::Precondition)) => {
             fits(state != expected && state != 0, state)
         }
-        (Ask::PutMatch { .. } | Ask::DeleteMatch { .. }, Some(Told::NoKey)) => fits(state == 0, 0),
-        (Ask::Delete, Some(Told::Existed(existed))) => fits(existed == (state != 0), 0),
-        (Ask::Read, Some(Told::Value(value))) => fits(value.unwrap_or(0) == state, state),
+        (Ask::PutMatch { .. } | Ask::DeleteMatch { .. }, Some(Response::NoKey)) => fits(state == 0, 0),
+        (Ask::Delete, Some(Response::Existed(existed))) => fits(existed == (state != 0), 0),
+        (Ask::Read, Some(Response::Value(value))) => fits(value.unwrap_or(0) == state, state),
         (_, Some(_)) => None,
         (Ask::Put { value }, None) => Some(value),
         (Ask::PutAbsent { value }, None) => fits(state == 0, value),
@@ -133,19 +133,19 @@ pub fn check(operations: &[Operation], steps_max: u64) -> Verdict {
 
 #[cfg(test)]
 mod tests {
-    use super::{Ask, Operation, Told, Verdict, check};
+    use super::{Ask, Operation, Response, Verdict, check};
     use platform::clock::Instant;
 
-    fn op(start: u64, end: u64, ask: Ask, told: Told) -> Operation {
-        Operation { worker: 0, key: 0, ask, start: Instant(start), end: Some(Instant(end)), told: Some(told) }
+    fn op(start: u64, end: u64, ask: Ask, response: Response) -> Operation {
+        Operation { worker: 0, key: 0, ask, start: Instant(start), end: Some(Instant(end)), response: Some(response) }
     }
 
     fn lost(start: u64, ask: Ask) -> Operation {
-        Operation { worker: 0, key: 0, ask, start: Instant(start), end: None, told: None }
+        Operation { worker: 0, key: 0, ask, start: Instant(start), end: None, response: None }
     }
 
     fn read(start: u64, end: u64, value: u64) -> Operation {
-        op(start, end, Ask::Read, Told::Value((value > 0).then_some(value)))
+        op(start, end, Ask::Read, Response::Value((value > 0).then_some(value)))
     }
 
     fn fine(operations: &[Operation]) -> bool {
@@ -154,7 +154,7 @@ mod tests {
 
     #[test]
     fn acked_write_must_be_read_afterwards() {
-        let put = op(0, 10, Ask::Put { value: 1 }, Told::Done);
+        let put = op(0, 10, Ask::Put { value: 1 }, Response::Done);
         assert!(fine(&[put.clone(), read(11, 12, 1)]));
         assert!(!fine(&[put.clone(), read(11, 12, 0)]));
         assert!(fine(&[put.clone(), read(5, 12, 0)]));
@@ -167,19 +167,19 @@ mod tests {
         assert!(fine(&[put.clone(), read(11, 12, 0), read(100, 101, 1)]));
         assert!(fine(&[put.clone(), read(11, 12, 0)]));
         assert!(!fine(&[put.clone(), read(11, 12, 1), read(13, 14, 0)]));
-        let over = op(20, 21, Ask::Put { value: 2 }, Told::Done);
+        let over = op(20, 21, Ask::Put { value: 2 }, Response::Done);
         assert!(!fine(&[put.clone(), read(11, 12, 1), over.clone(), read(30, 31, 1)]));
         assert!(fine(&[put, over, read(30, 31, 1)]));
     }
 
     #[test]
     fn of_two_conditional_winners_one_is_a_lie() {
-        let one = op(0, 10, Ask::PutAbsent { value: 1 }, Told::Done);
-        let two = op(0, 10, Ask::PutAbsent { value: 2 }, Told::Done);
+        let one = op(0, 10, Ask::PutAbsent { value: 1 }, Response::Done);
+        let two = op(0, 10, Ask::PutAbsent { value: 2 }, Response::Done);
         assert!(!fine(&[one.clone(), two.clone()]));
         let lost_delete = lost(5, Ask::Delete);
         assert!(fine(&[one.clone(), two, lost_delete]));
-        let refused = op(0, 10, Ask::PutAbsent { value: 2 }, Told::Precondition);
+        let refused = op(0, 10, Ask::PutAbsent { value: 2 }, Response::Precondition);
         assert!(fine(&[one, refused.clone()]));
         assert!(!fine(&[refused]));
     }
@@ -195,8 +195,8 @@ mod tests {
 
     #[test]
     fn delete_tells_whether_there_was_anything() {
-        let put = op(0, 1, Ask::Put { value: 1 }, Told::Done);
-        let delete = |existed| op(2, 3, Ask::Delete, Told::Existed(existed));
+        let put = op(0, 1, Ask::Put { value: 1 }, Response::Done);
+        let delete = |existed| op(2, 3, Ask::Delete, Response::Existed(existed));
         assert!(fine(&[put.clone(), delete(true), read(4, 5, 0)]));
         assert!(!fine(&[put, delete(false)]));
     }

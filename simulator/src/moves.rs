@@ -3,7 +3,6 @@
 //! It looks behind the leader's back, now and then and when a move is likely to have gone wrong. What is
 //! rebuilt later does not excuse a chunk that named what was not there.
 
-use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 
 use metaserver::server::MetaServer;
@@ -14,37 +13,28 @@ use crate::checkers::Checker;
 use crate::cluster::Cluster;
 use crate::inspect;
 
-/// What was seen at the last look.
-#[derive(Default)]
-pub struct Moves {
-    /// Placements of sealed chunks.
-    named: RefCell<BTreeMap<u64, BTreeSet<u64>>>,
-    /// The leader's applied index: who takes himself for the leader may be behind.
-    applied: Cell<u64>,
-}
-
-impl Moves {
-    /// Looks at the shards that came since the last look.
-    pub fn look(&self, cluster: &Cluster) {
-        // Before it has read, a new leader may not know what earlier ones committed.
-        let Some(leader) = cluster.leader().filter(|leader| leader.replica().has_read()) else { return };
-        let applied = leader.replica().applied();
-        if applied < self.applied.replace(applied.max(self.applied.get())) {
-            return;
-        }
-        let rows: BTreeMap<u64, ChunkRow> =
-            inspect::chunks(&leader).into_iter().filter(|(_, row)| row.state() == ChunkState::Sealed).collect();
-        let mut known = self.named.borrow_mut();
-        known.retain(|chunk, _| rows.contains_key(chunk));
-        for (chunk, row) in rows {
-            let named: BTreeSet<u64> = row.shards.iter().map(|shard| shard.placement).collect();
-            let Some(before) = known.insert(chunk, named) else { continue };
-            for shard in row.shards.iter().filter(|shard| !shard.bad && !before.contains(&shard.placement)) {
-                if !is_there(cluster, &leader, chunk, &row, shard) {
-                    let what = format!("chunk {chunk:x} names shard {} on disk {}", shard.index, shard.disk);
-                    cluster
-                        .violated(Checker::Moves, format!("{what}, placement {}, that is not there", shard.placement));
-                }
+/// Looks at the shards that came since the last look.
+pub fn check(cluster: &Cluster) {
+    // Before it has read, a new leader may not know what earlier ones committed.
+    let Some(leader) = cluster.leader().filter(|leader| leader.replica().has_read()) else { return };
+    let applied = leader.replica().applied();
+    if applied < cluster.moves.applied.replace(applied.max(cluster.moves.applied.get())) {
+        return;
+    }
+    let rows: BTreeMap<u64, ChunkRow> =
+        inspect::chunks(&leader).into_iter().filter(|(_, row)| row.state() == ChunkState::Sealed).collect();
+    let mut known = cluster.moves.named.borrow_mut();
+    known.retain(|chunk, _| rows.contains_key(chunk));
+    for (chunk, row) in rows {
+        let named: BTreeSet<u64> = row.shards.iter().map(|shard| shard.placement).collect();
+        let Some(before) = known.insert(chunk, named) else { continue };
+        for shard in row.shards.iter().filter(|shard| !shard.bad && !before.contains(&shard.placement)) {
+            if !is_there(cluster, &leader, chunk, &row, shard) {
+                let what = format!("chunk {chunk:x} names shard {} on disk {}", shard.index, shard.disk);
+                cluster.violated(
+                    Checker::Moves,
+                    format!("{what}, placement {}, that is not there", shard.placement),
+                );
             }
         }
     }
@@ -58,6 +48,6 @@ fn is_there(cluster: &Cluster, leader: &MetaServer, chunk: u64, row: &ChunkRow, 
     let Some(store) = stores.iter().flatten().find(|store| store.id().0 == disk.store && !store.is_failed()) else {
         return true;
     };
-    let held = store.census(Inventory { after: chunk - 1, upto: chunk });
+    let held = store.inventory(Inventory { after: chunk - 1, upto: chunk });
     held.shards.iter().any(|held| held.name.placement == shard.placement && held.len >= row.sealed_len)
 }

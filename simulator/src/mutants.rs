@@ -17,7 +17,7 @@ struct Hunt {
     /// Seeds tried, the last of which found it, and who found it.
     found: Option<(u64, Checker, String)>,
     /// The same seed and faults without the mistake pass.
-    honest: bool,
+    without_bug: bool,
 }
 
 /// Hunts every mistake in at most `seeds_max` seeds each, on `jobs` threads. Answers the report and
@@ -35,7 +35,7 @@ pub fn hunt_all(bugs: &[InjectedBug], seeds_max: u64, jobs: usize) -> (String, b
                         Some((seeds, checker, _)) => format!("found by {checker:?} after {seeds} seeds"),
                         None => format!("not found in {seeds_max} seeds"),
                     };
-                    println!("{}: {what}{}", bug.name(), if hunt.honest { "" } else { "; FAILS WITHOUT IT TOO" });
+                    println!("{}: {what}{}", bug.name(), if hunt.without_bug { "" } else { "; FAILS WITHOUT IT TOO" });
                     hunts.lock().unwrap_or_else(std::sync::PoisonError::into_inner).push(hunt);
                 }
             });
@@ -44,7 +44,7 @@ pub fn hunt_all(bugs: &[InjectedBug], seeds_max: u64, jobs: usize) -> (String, b
     let mut hunts = hunts.into_inner().unwrap_or_else(std::sync::PoisonError::into_inner);
     hunts.sort_by_key(|hunt| hunt.bug);
     let found = hunts.iter().filter(|hunt| hunt.found.is_some()).count();
-    let good = found * 20 >= hunts.len() * 19 && hunts.iter().all(|hunt| hunt.honest);
+    let good = found * 20 >= hunts.len() * 19 && hunts.iter().all(|hunt| hunt.without_bug);
     (report(&hunts, seeds_max), good)
 }
 
@@ -53,11 +53,11 @@ fn hunt(bug: InjectedBug, seeds_max: u64, tried: &AtomicU64) -> Hunt {
         tried.fetch_add(1, Ordering::Relaxed);
         let report = seed::run(seed, &Options::injected(bug));
         let Some(first) = report.violations.first() else { continue };
-        let honest = Options { injected: Vec::new(), ..Options::injected(bug) };
-        let honest = seed::run(seed, &honest).violations.is_empty();
-        return Hunt { bug, found: Some((seed, first.checker, first.what.clone())), honest };
+        let without_bug = Options { injected: Vec::new(), ..Options::injected(bug) };
+        let without_bug = seed::run(seed, &without_bug).violations.is_empty();
+        return Hunt { bug, found: Some((seed, first.checker, first.what.clone())), without_bug };
     }
-    Hunt { bug, found: None, honest: true }
+    Hunt { bug, found: None, without_bug: true }
 }
 
 fn report(hunts: &[Hunt], seeds_max: u64) -> String {
@@ -72,7 +72,7 @@ fn report(hunts: &[Hunt], seeds_max: u64) -> String {
             Some((seeds, checker, _)) => (format!("{checker:?}"), seeds.to_string()),
             None => ("**not found**".to_owned(), format!("{seeds_max} without success")),
         };
-        let note = if hunt.honest { "" } else { " (fails without it too)" };
+        let note = if hunt.without_bug { "" } else { " (fails without it too)" };
         let _ = writeln!(out, "| `{}` | {} | {checker}{note} | {seeds} |", hunt.bug.name(), hunt.bug.about());
     }
     let found = hunts.iter().filter(|hunt| hunt.found.is_some()).count();

@@ -8,8 +8,7 @@ use std::sync::OnceLock;
 
 use platform::sim::Simulation;
 
-use crate::cluster::Node;
-use crate::shape::Shape;
+use crate::shape::{Node, Shape};
 
 /// Rows of a metaserver's state.
 pub type Rows = Vec<(Vec<u8>, Vec<u8>)>;

@@ -320,8 +320,8 @@ fn finish(sum: &Sum, took: Duration, args: &Args) -> i32 {
 
 /// Tells how often each situation was reached; answers how many never were.
 fn tell_situations(sum: &Sum) -> usize {
-    let told: Vec<String> = sum.reached.iter().map(|(name, count)| format!("{name} {count}")).collect();
-    println!("situations: {}", told.join("; "));
+    let reported: Vec<String> = sum.reached.iter().map(|(name, count)| format!("{name} {count}")).collect();
+    println!("situations: {}", reported.join("; "));
     let never: Vec<&str> = sum.reached.iter().filter(|(_, count)| **count == 0).map(|(name, _)| *name).collect();
     if !never.is_empty() {
         println!("never reached: {}", never.join("; "));

@@ -10,11 +10,13 @@ use proto::meta::Body;
 use proto::query::{Ask, AskAll};
 
 use crate::checkers::{Checker, Violation};
-use crate::cluster::{Cluster, Node};
+use crate::cluster::Cluster;
 use crate::faults::Faults;
+use crate::layers::Layers;
 use crate::linear::{self, Verdict};
-use crate::nodes::client::{Layers, heartbeat, layers};
-use crate::shape::{CHUNKS, METAS, Shape};
+use crate::moves;
+use crate::nodes::client::{heartbeat, layers};
+use crate::shape::{CHUNKS, METAS, Node, Shape};
 use crate::workload::bucket_name;
 use crate::{settle, situations, volumes};
 
@@ -83,7 +85,7 @@ pub fn run(seed: u64, options: &Options) -> Report {
     tracing::info!("{shape:#?}");
     // The owner stays here: everything in the simulation ends with it.
     let simulation = Simulation::new(seed, shape.machine.clone());
-    let cluster = Rc::new(Cluster::new(shape, simulation.clone()));
+    let cluster = Rc::new(Cluster::new(shape, simulation.clone(), crate::nodes::start));
     crate::clock::show(&simulation);
     if let Err(error) = simulation.run(story(cluster.clone()), LIMIT) {
         cluster.violated(Checker::Machine, error.to_string());
@@ -192,7 +194,7 @@ async fn one_leader_a_term(cluster: Rc<Cluster>) {
 async fn moves_are_whole(cluster: Rc<Cluster>) {
     loop {
         cluster.simulation.platform().clock().sleep(Duration::from_secs(1)).await;
-        cluster.moves.look(&cluster);
+        moves::check(&cluster);
     }
 }
 

@@ -21,7 +21,7 @@ use crate::checkers::Checker;
 use crate::cluster::Cluster;
 use crate::history::Ask;
 use crate::inspect;
-use crate::nodes::client::Layers;
+use crate::layers::Layers;
 use crate::shape::METAS;
 use crate::volumes;
 use crate::workload::{Actor, bucket_name};

@@ -9,17 +9,45 @@ use platform::sim::SimOptions;
 use proto::level;
 use types::redundancy::Redundancy;
 
-use crate::cluster::Node;
 use crate::draw::Draw;
-use crate::faults::metadata::{DAMAGES, Damage};
+use crate::faults::damage::{DAMAGES, Damage};
 use crate::previous::REVISION;
 use crate::uncover::uncover;
-use crate::volumes::VolumeWork;
+use crate::volumes::work::VolumeWork;
 
 /// Metaserver replicas.
 pub const METAS: usize = 3;
 /// Chunkservers, each with one disk.
 pub const CHUNKS: usize = 6;
+/// Zones of a cluster that has any; a metaserver is in each.
+pub const ZONES: usize = METAS;
+
+/// A process of the cluster.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Node {
+    /// A metaserver replica.
+    Meta(usize),
+    /// A chunkserver.
+    Chunk(usize),
+    /// A client.
+    Client(usize),
+}
+
+impl Node {
+    /// Its name on the network.
+    pub fn name(self) -> String {
+        match self {
+            Node::Meta(index) => format!("m{}", index + 1),
+            Node::Chunk(index) => format!("k{}", index + 1),
+            Node::Client(index) => format!("c{}", index + 1),
+        }
+    }
+
+    /// Where it listens.
+    pub fn address(self) -> String {
+        format!("{}:7000", self.name())
+    }
+}
 
 /// Mean times between faults of each kind; `None` = this seed has none of them.
 #[derive(Clone, Debug, Default)]
@@ -254,6 +282,16 @@ fn times(draw: &Draw) -> ServerTimes {
 }
 
 impl Shape {
+    /// The failure domain of a chunkserver: with its zone, if this seed loses any.
+    pub fn domain(&self, node: Node) -> String {
+        match node {
+            Node::Chunk(index) if self.rates.lose_zone.is_some() => {
+                format!("zone-{}/{}", index % ZONES, node.name())
+            }
+            _ => node.name(),
+        }
+    }
+
     /// What `seed` draws. `planted` are switched on; `profile` turns up the faults that uncover it.
     pub fn draw(seed: u64, injected: &[InjectedBug], profile: Option<InjectedBug>, trace_events: usize) -> Shape {
         Shape::draw_with(seed, injected, profile, trace_events, false)

@@ -74,7 +74,7 @@ impl Trasher {
                 Err(error @ (ObjectError::Unavailable(_) | ObjectError::SlowDown(_))) => {
                     tracing::debug!(%error, "a bucket of the trash is left as it is");
                 }
-                Err(error @ ObjectError::NoSpace(_)) => self.cluster.is_told_of_lack("the trash's worker", &error),
+                Err(error @ ObjectError::NoSpace(_)) => self.cluster.check_no_space_error("the trash's worker", &error),
                 Err(error) => self.wrong(format!("the trash's worker was told: {error}")),
             }
         }

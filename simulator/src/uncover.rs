@@ -7,9 +7,9 @@ use platform::injected::InjectedBug;
 use types::redundancy::Redundancy;
 
 use crate::draw::Draw;
-use crate::faults::metadata::Damage;
+use crate::faults::damage::Damage;
 use crate::shape::{Rates, Shape};
-use crate::volumes::VolumeWork;
+use crate::volumes::work::VolumeWork;
 
 const fn often(seconds: u64) -> Option<Duration> {
     Some(Duration::from_secs(seconds))
@@ -178,7 +178,7 @@ pub fn uncover(shape: &mut Shape, bug: InjectedBug) {
             volumes(shape, |work| {
                 work.pace.period = Duration::from_secs(3);
                 work.think = Duration::from_millis(20);
-                work.people = Duration::from_millis(500);
+                work.operator_pause = Duration::from_millis(500);
             });
         }
         InjectedBug::VolumeReadUnconfirmed => {

@@ -15,7 +15,7 @@ use types::names::{BucketName, ObjectKey};
 use crate::checkers::Checker;
 use crate::cluster::{BUCKET, Cluster, Running};
 use crate::content::{content, difference, etag, value_of};
-use crate::history::{Ask, Operation, Told};
+use crate::history::{Ask, Operation, Response};
 
 /// How often a read begins anew because its object was replaced in the middle.
 const REPLACED_MAX: usize = 5;
@@ -78,7 +78,7 @@ impl Actor {
     fn judge(&self, error: &ObjectError) {
         match error {
             ObjectError::Unavailable(_) | ObjectError::SlowDown(_) => tracing::debug!(%error, "operation failed"),
-            ObjectError::NoSpace(_) => self.cluster.is_told_of_lack(&format!("worker {}", self.worker), error),
+            ObjectError::NoSpace(_) => self.cluster.check_no_space_error(&format!("worker {}", self.worker), error),
             other => self.cluster.violated(Checker::Answers, format!("worker {} was told: {other}", self.worker)),
         }
     }
@@ -162,20 +162,20 @@ impl Actor {
         self.fill(&mut writer, value, 0, size).await?;
         let meta = ObjectMeta { etag: etag(value), ..ObjectMeta::default() };
         let handle = self.cluster.history.start(self.worker, key, ask(value), self.now());
-        let told = match self.objects.put(bucket, &self.key(key), writer, meta, &conditions).await {
+        let response = match self.objects.put(bucket, &self.key(key), writer, meta, &conditions).await {
             Ok(info) => {
                 if info.size != size {
                     self.cluster
                         .violated(Checker::Bytes, format!("put of {size} bytes was answered with {} bytes", info.size));
                 }
                 self.cluster.seen.borrow_mut().insert(key, value);
-                Told::Done
+                Response::Done
             }
-            Err(ObjectError::PreconditionFailed) => Told::Precondition,
-            Err(ObjectError::NoSuchKey) => Told::NoKey,
+            Err(ObjectError::PreconditionFailed) => Response::Precondition,
+            Err(ObjectError::NoSuchKey) => Response::NoKey,
             Err(error) => return Err(error),
         };
-        self.cluster.history.end(handle, told, self.now());
+        self.cluster.history.end(handle, response, self.now());
         Ok(())
     }
 
@@ -190,13 +190,13 @@ impl Actor {
             None => (Ask::Delete, WriteConditions::default()),
         };
         let handle = self.cluster.history.start(self.worker, key, ask, self.now());
-        let told = match self.objects.delete(bucket, &self.key(key), &conditions).await {
-            Ok(existed) => Told::Existed(existed),
-            Err(ObjectError::PreconditionFailed) => Told::Precondition,
-            Err(ObjectError::NoSuchKey) => Told::NoKey,
+        let response = match self.objects.delete(bucket, &self.key(key), &conditions).await {
+            Ok(existed) => Response::Existed(existed),
+            Err(ObjectError::PreconditionFailed) => Response::Precondition,
+            Err(ObjectError::NoSuchKey) => Response::NoKey,
             Err(error) => return Err(error),
         };
-        self.cluster.history.end(handle, told, self.now());
+        self.cluster.history.end(handle, response, self.now());
         Ok(())
     }
 
@@ -207,13 +207,13 @@ impl Actor {
             let info = match self.objects.head(bucket, &self.key(key)).await {
                 Ok(info) => info,
                 Err(ObjectError::NoSuchKey) => {
-                    self.cluster.history.end(handle, Told::Value(None), self.now());
+                    self.cluster.history.end(handle, Response::Value(None), self.now());
                     return Ok(None);
                 }
                 Err(error) => return Err(error),
             };
             let value = value_of(&info.meta.etag).unwrap_or(0);
-            self.cluster.history.end(handle, Told::Value(Some(value)), self.now());
+            self.cluster.history.end(handle, Response::Value(Some(value)), self.now());
             if self.cluster.history.size_of(value) != Some(info.size) {
                 self.cluster.violated(
                     Checker::Bytes,
@@ -276,14 +276,14 @@ impl Actor {
                 }
                 let row = page.objects.iter().find(|row| row.key == name);
                 let value = row.map(|row| value_of(&row.etag).unwrap_or(u64::MAX));
-                let told = Some(Told::Value(value));
+                let response = Some(Response::Value(value));
                 self.cluster.history.note(Operation {
                     worker: self.worker,
                     key,
                     ask: Ask::Read,
                     start,
                     end: Some(end),
-                    told,
+                    response,
                 });
             }
             if !page.truncated {
@@ -329,7 +329,7 @@ impl Actor {
         let meta = ObjectMeta { etag: etag(value), ..ObjectMeta::default() };
         let handle = self.cluster.history.start(self.worker, key, Ask::Put { value }, self.now());
         self.objects.complete_upload(bucket, &name, id, &parts, meta, &WriteConditions::default()).await?;
-        self.cluster.history.end(handle, Told::Done, self.now());
+        self.cluster.history.end(handle, Response::Done, self.now());
         Ok(())
     }
 }

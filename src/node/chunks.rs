@@ -79,9 +79,9 @@ pub async fn start(
         .await
         .map_err(|error| NodeError::new(format!("store in {}: {error}", home.disk.path().display())))?;
     service.add(store.clone());
-    platform.tasks().spawn(store.clone().maintain());
+    store.start_maintenance();
     if let Some(cycle) = scrub {
-        platform.tasks().spawn(store.clone().scrub(cycle));
+        store.start_scrub(cycle);
     }
     Ok(store)
 }

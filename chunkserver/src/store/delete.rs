@@ -16,49 +16,42 @@ use platform::injected::InjectedBug;
 use proto::record::{RecordHeader, RecordKind};
 use types::ids::{PlacementId, RequestId};
 
-use super::shard::Shard;
+use super::shard::{PendingDeletion, Shard};
 use super::write::encode;
-use super::{State, Store, StoreError};
-
-/// A shard between its deletion and its tombstone.
-pub(super) struct Dying {
-    pub(super) shard: Shard,
-    /// Somebody writes the tombstone.
-    taken: bool,
-}
+use super::{ShardTable, Store, StoreError};
 
 /// What is to be done for placements somebody wants deleted.
-enum Step {
+enum DeletionStep {
     /// All are gone, durably.
     Gone,
     /// Others bury the rest, or writes are under way.
     Wait,
     /// These are the caller's to bury.
-    Bury(Vec<PlacementId>),
+    WriteTombstones(Vec<PlacementId>),
 }
 
-impl State {
+impl ShardTable {
     /// Deleted, or about to be.
     pub(super) fn is_deleted(&self, placement: PlacementId) -> bool {
-        self.deleted.contains(placement) || self.dying.contains_key(&placement)
+        self.deleted.contains(placement) || self.deleting.contains_key(&placement)
     }
 
-    fn next_step(&mut self, placements: &[PlacementId]) -> Step {
+    fn next_step(&mut self, placements: &[PlacementId]) -> DeletionStep {
         let (mut mine, mut waits) = (Vec::new(), false);
         for placement in placements {
-            let Some(dying) = self.dying.get_mut(placement) else { continue };
+            let Some(deleting) = self.deleting.get_mut(placement) else { continue };
             // A write that lands after the tombstone would undo it.
-            if dying.taken || dying.shard.writing > 0 {
+            if deleting.taken || deleting.shard.writing > 0 {
                 waits = true;
             } else {
-                dying.taken = true;
+                deleting.taken = true;
                 mine.push(*placement);
             }
         }
         match (mine.is_empty(), waits) {
-            (false, _) => Step::Bury(mine),
-            (true, true) => Step::Wait,
-            (true, false) => Step::Gone,
+            (false, _) => DeletionStep::WriteTombstones(mine),
+            (true, true) => DeletionStep::Wait,
+            (true, false) => DeletionStep::Gone,
         }
     }
 }
@@ -78,7 +71,7 @@ impl Store {
                 state.deleted.insert(*placement);
                 state.damaged.remove(placement);
                 if let Some(shard) = state.shards.remove(placement) {
-                    state.dying.insert(*placement, Dying { shard, taken: false });
+                    state.deleting.insert(*placement, PendingDeletion { shard, taken: false });
                 }
             }
         }
@@ -87,12 +80,12 @@ impl Store {
             let changed = self.0.changed.notified();
             let step = self.0.state.borrow_mut().next_step(placements);
             match step {
-                Step::Gone => return Ok(()),
-                Step::Wait => changed.await,
-                Step::Bury(mine) => {
-                    let buried = self.bury(&mine).await;
-                    self.settle_burial(&mine, buried.is_ok());
-                    buried?;
+                DeletionStep::Gone => return Ok(()),
+                DeletionStep::Wait => changed.await,
+                DeletionStep::WriteTombstones(mine) => {
+                    let tombstoned = self.write_tombstones(&mine).await;
+                    self.finish_deletion(&mine, tombstoned.is_ok());
+                    tombstoned?;
                 }
             }
         }
@@ -110,11 +103,11 @@ impl Store {
         placements.iter().copied().chain(others).collect()
     }
 
-    async fn bury(&self, placements: &[PlacementId]) -> Result<(), StoreError> {
+    async fn write_tombstones(&self, placements: &[PlacementId]) -> Result<(), StoreError> {
         let tombstones: Vec<(u64, RecordHeader)> = {
             let state = self.0.state.borrow();
-            let dying = placements.iter().filter_map(|placement| state.dying.get(placement));
-            dying.filter_map(|dying| self.tombstone(&dying.shard)).collect()
+            let deleting = placements.iter().filter_map(|placement| state.deleting.get(placement));
+            deleting.filter_map(|deleting| self.tombstone(&deleting.shard)).collect()
         };
         for (position, header) in &tombstones {
             let block = encode(self.0.id, header, Bytes::new());
@@ -146,18 +139,18 @@ impl Store {
         Some((self.0.slot_start(*slot), header))
     }
 
-    fn settle_burial(&self, placements: &[PlacementId], done: bool) {
+    fn finish_deletion(&self, placements: &[PlacementId], done: bool) {
         {
             let mut state = self.0.state.borrow_mut();
             let state = &mut *state;
             for placement in placements {
                 if !done {
-                    if let Some(dying) = state.dying.get_mut(placement) {
-                        dying.taken = false;
+                    if let Some(deleting) = state.deleting.get_mut(placement) {
+                        deleting.taken = false;
                     }
                     continue;
                 }
-                let Some(Dying { shard, .. }) = state.dying.remove(placement) else { continue };
+                let Some(PendingDeletion { shard, .. }) = state.deleting.remove(placement) else { continue };
                 state.fresh_records += 1;
                 let (last, position) = shard.durable_tail;
                 for (index, (slot, _)) in (0u32..).zip(&shard.slots) {

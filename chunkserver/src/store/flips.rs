@@ -68,8 +68,8 @@ async fn build(platform: &Platform) -> Acked {
 /// What one sees of a store that was opened: all of it differs from that of the sound store, or the flip
 /// was not noticed.
 #[derive(PartialEq, Debug)]
-struct Seen {
-    census: Vec<(u64, u64)>,
+struct Observation {
+    inventory: Vec<(u64, u64)>,
     damaged: usize,
     /// Which shards can be read.
     readable: Vec<bool>,
@@ -81,7 +81,7 @@ struct Seen {
 ///
 /// # Panics
 /// A promise is broken.
-async fn look(platform: &Platform, acked: &Acked, what: &str) -> Seen {
+async fn look(platform: &Platform, acked: &Acked, what: &str) -> Observation {
     let store = open(platform).await;
     let mut readable = Vec::new();
     for (placement, bytes) in acked {
@@ -91,8 +91,8 @@ async fn look(platform: &Platform, acked: &Acked, what: &str) -> Seen {
         }
         readable.push(read.is_ok());
     }
-    let page = store.census(Inventory { after: 0, upto: u64::MAX });
-    let census = page.shards.iter().map(|shard| (shard.name.placement, shard.len)).collect();
+    let page = store.inventory(Inventory { after: 0, upto: u64::MAX });
+    let inventory = page.shards.iter().map(|shard| (shard.name.placement, shard.len)).collect();
     let damaged = store.damaged_count();
     for placement in [OLD, SEALED, FENCED] {
         let zombie = append(platform, &store, placement, 1, acked[&placement].len() as u64, b"too late").await;
@@ -110,7 +110,7 @@ async fn look(platform: &Platform, acked: &Acked, what: &str) -> Seen {
             Err(_) => fences.push((0, true, false)),
         }
     }
-    Seen { census, damaged, readable, fences }
+    Observation { inventory, damaged, readable, fences }
 }
 
 /// Which bytes of the data file nobody reads: the block before slot 0, blocks without a record, what lies

@@ -4,12 +4,13 @@
 //! at byte `n * slot_size`; the file's first 4 KiB are never used. A crash at any moment leaves
 //! records that were flushed, and perhaps torn ones behind them, which recovery cuts.
 
-mod census;
 pub mod config;
 mod delete;
 mod deleted;
 mod flush;
+mod inventory;
 mod maintain;
+mod prewrite;
 mod read;
 mod recovery;
 mod scrub;
@@ -17,7 +18,7 @@ pub mod shard;
 mod slots;
 mod tables;
 mod tail;
-pub mod write;
+mod write;
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -34,10 +35,9 @@ use tokio::sync::Notify;
 use types::ids::{Epoch, PlacementId, StoreId};
 
 use self::config::StoreConfig;
-use self::delete::Dying;
 use self::deleted::Deleted;
 use self::flush::Flusher;
-use self::shard::Shard;
+use self::shard::{PendingDeletion, Shard};
 use self::slots::Slots;
 use self::tables::TableCache;
 
@@ -99,11 +99,11 @@ const RESERVE_SLOTS: u64 = 8;
 /// Slots that a record lies in at most.
 const SLOTS_FOR_A_RECORD: u64 = 2;
 /// Users are served for so long after the last of their requests came.
-const USERS_SEEN: Duration = Duration::from_millis(300);
+const FOREGROUND_WINDOW: Duration = Duration::from_millis(300);
 
 /// What a slot is wanted for.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Need {
+enum Purpose {
     /// Bytes of users: refused while the reserve is not free.
     Data,
     /// Bytes that are moved so that more become free: half of what the directory keeps for itself.
@@ -113,20 +113,20 @@ enum Need {
     Control,
 }
 
-impl Need {
+impl Purpose {
     /// Whether it is met from the directory's reserve where the file system is full.
-    fn is_pressing(self) -> bool {
-        self != Need::Data
+    fn may_use_reserve(self) -> bool {
+        self != Purpose::Data
     }
 }
 
-struct State {
+struct ShardTable {
     shards: BTreeMap<PlacementId, Shard>,
     slots: Slots,
     /// Records written since the last checkpoint.
     fresh_records: u64,
     /// Shards that are deleted, until their tombstones are durable.
-    dying: BTreeMap<PlacementId, Dying>,
+    deleting: BTreeMap<PlacementId, PendingDeletion>,
     /// Shards that must not begin anew.
     deleted: Deleted,
     /// Shards that gave a reader wrong bytes or none, until they are deleted.
@@ -135,20 +135,20 @@ struct State {
     /// slots will take which are given out already.
     space: Space,
     /// Slots in the file when that was asked: what came since is not off it yet.
-    slots_then: u64,
+    slots_at_refresh: u64,
 }
 
 /// For so long after slots of nobody were found, a shard that is not known may have been there: by then its writer, or
 /// whoever came after, has had its chunk sealed.
 const ORPHANS_MATTER_MS: u64 = 24 * 3600 * 1000;
 
-pub(crate) struct Inner {
+pub(crate) struct OpenStore {
     platform: Platform,
     disk: Disk,
     file: File,
     id: StoreId,
     config: StoreConfig,
-    state: RefCell<State>,
+    state: RefCell<ShardTable>,
     /// See [`proto::checkpoint::Checkpoint::orphans_ms`].
     orphans_ms: u64,
     /// Woken when any shard's durable or accepted length, or epoch, changed.
@@ -159,7 +159,7 @@ pub(crate) struct Inner {
     failed: Cell<bool>,
     rot_found: Cell<u64>,
     /// When the last request came that somebody waits for.
-    user_came: Cell<Option<Instant>>,
+    last_foreground_request: Cell<Option<Instant>>,
     tables: TableCache,
     checkpointing: Cell<bool>,
     scrub: Cell<ScrubState>,
@@ -170,7 +170,7 @@ pub(crate) struct Inner {
 
 /// One store. Cheap to clone.
 #[derive(Clone)]
-pub struct Store(Rc<Inner>);
+pub struct Store(Rc<OpenStore>);
 
 impl Store {
     /// The store's random name.
@@ -194,14 +194,14 @@ impl Store {
     }
 
     /// A request comes that somebody waits for.
-    pub fn user_comes(&self) {
-        self.0.user_came.set(Some(self.0.platform.clock().now()));
+    pub fn note_foreground_request(&self) {
+        self.0.last_foreground_request.set(Some(self.0.platform.clock().now()));
     }
 
     /// Whether such requests come at the moment: background work is to make way.
-    pub fn serves_users(&self) -> bool {
+    pub fn has_foreground_load(&self) -> bool {
         let now = self.0.platform.clock().now();
-        self.0.user_came.get().is_some_and(|came| now.saturating_since(came) < USERS_SEEN)
+        self.0.last_foreground_request.get().is_some_and(|came| now.saturating_since(came) < FOREGROUND_WINDOW)
     }
 
     /// Damaged reads found since the start.
@@ -239,7 +239,7 @@ impl Store {
 
     /// What is known of a shard, if it is held: for those that look behind the store's back.
     pub fn shard(&self, placement: PlacementId) -> Option<proto::chunk::ShardState> {
-        self.0.state.borrow().shards.get(&placement).map(write::state_of)
+        self.0.state.borrow().shards.get(&placement).map(shard::state_of)
     }
 
     /// Bytes of slots that could be taken without growing the file.
@@ -252,7 +252,7 @@ impl Store {
         let state = self.0.state.borrow();
         let free = state.slots.written_count() * self.0.config.slot_size;
         let cap = self.0.config.capacity_bytes;
-        let grown = state.slots.count().saturating_sub(state.slots_then) * self.0.config.slot_size;
+        let grown = state.slots.count().saturating_sub(state.slots_at_refresh) * self.0.config.slot_size;
         let growth = state.space.available.saturating_sub(self.0.config.reserve_bytes + grown);
         let growth = if cap == 0 {
             growth
@@ -263,21 +263,21 @@ impl Store {
     }
 }
 
-impl Inner {
+impl OpenStore {
     fn slot_start(&self, slot: u64) -> u64 {
         (slot * self.config.slot_size).max(BLOCK as u64)
     }
 
     /// How many slots the file may have now for `need`.
-    fn slots_max(&self, state: &State, need: Need) -> u64 {
+    fn slots_max(&self, state: &ShardTable, purpose: Purpose) -> u64 {
         let kept = self.config.kept_bytes(state.space.total);
-        let (by_space, extra) = match need {
-            Need::Data => {
+        let (by_space, extra) = match purpose {
+            Purpose::Data => {
                 let room = state.space.available.saturating_sub(self.config.reserve_bytes);
-                (state.slots_then + room / self.config.slot_size, 0)
+                (state.slots_at_refresh + room / self.config.slot_size, 0)
             }
-            Need::Compaction => (self.slots_by_room(state, kept / 2), RESERVE_SLOTS),
-            Need::Control => (self.slots_by_room(state, kept / 3), 2 * RESERVE_SLOTS),
+            Purpose::Compaction => (self.slots_by_room(state, kept / 2), RESERVE_SLOTS),
+            Purpose::Control => (self.slots_by_room(state, kept / 3), 2 * RESERVE_SLOTS),
         };
         if self.config.capacity_bytes == 0 {
             return by_space;
@@ -287,7 +287,7 @@ impl Inner {
 
     /// For what must be written on a full disk too: some slots more while `left` bytes are. Most of these are hardly written to, so
     /// what they could take does not count, nor what was promised to data.
-    fn slots_by_room(&self, state: &State, left: u64) -> u64 {
+    fn slots_by_room(&self, state: &ShardTable, left: u64) -> u64 {
         let available = self.disk.space().map_or(0, |space| space.available);
         let more = if available + self.disk.reserve() > left { SLOTS_FOR_A_RECORD } else { 0 };
         state.slots.count() + more

@@ -9,8 +9,7 @@ use platform::buffer::Buffer;
 use platform::injected::InjectedBug;
 use proto::record::{BLOCK, RecordHeader, RecordKind, is_inline, payload_start, verify_blocks};
 
-use super::shard::RecordRef;
-use super::write::Target;
+use super::shard::{RecordRef, ShardKey};
 use super::{Store, StoreError};
 
 /// The most bytes of one read.
@@ -27,16 +26,22 @@ impl Store {
     /// # Errors
     /// `Beyond`, `NoShard`, `Rot` (nothing wrong is ever returned), `Disk`.
     #[boxed(?Send)]
-    pub async fn read(&self, target: Target, offset: u64, len: usize) -> Result<Bytes, StoreError> {
+    pub async fn read(&self, target: ShardKey, offset: u64, len: usize) -> Result<Bytes, StoreError> {
         self.read_noting(target, offset, len, true).await
     }
 
     /// [`Store::read`] that also reads and checks headers which are known.
-    pub(super) async fn read_all(&self, target: Target, offset: u64, len: usize) -> Result<Bytes, StoreError> {
+    pub(super) async fn read_all(&self, target: ShardKey, offset: u64, len: usize) -> Result<Bytes, StoreError> {
         self.read_noting(target, offset, len, false).await
     }
 
-    async fn read_noting(&self, target: Target, offset: u64, len: usize, by_tables: bool) -> Result<Bytes, StoreError> {
+    async fn read_noting(
+        &self,
+        target: ShardKey,
+        offset: u64,
+        len: usize,
+        by_tables: bool,
+    ) -> Result<Bytes, StoreError> {
         let read = self.read_verified(target, offset, len, by_tables).await;
         match &read {
             Err(StoreError::Rot { offset }) => self.note_damage(target, *offset)?,
@@ -48,7 +53,7 @@ impl Store {
 
     /// # Errors
     /// `NoShard` if it was deleted under the read: its slots may hold another one's bytes.
-    fn note_damage(&self, target: Target, offset: u64) -> Result<(), StoreError> {
+    fn note_damage(&self, target: ShardKey, offset: u64) -> Result<(), StoreError> {
         let mut state = self.0.state.borrow_mut();
         if !state.shards.contains_key(&target.placement) {
             return Err(StoreError::NoShard);
@@ -61,7 +66,7 @@ impl Store {
 
     async fn read_verified(
         &self,
-        target: Target,
+        target: ShardKey,
         offset: u64,
         len: usize,
         by_tables: bool,
@@ -111,7 +116,7 @@ impl Store {
 
     async fn read_record(
         &self,
-        target: Target,
+        target: ShardKey,
         record: RecordRef,
         (start, end): (u64, u64),
         by_tables: bool,
@@ -156,7 +161,7 @@ impl Store {
     /// are not the bytes.
     async fn read_by_table(
         &self,
-        target: Target,
+        target: ShardKey,
         record: RecordRef,
         (first, last): (usize, usize),
         range: (usize, usize),
@@ -171,7 +176,7 @@ impl Store {
         Ok(self.0.tables.check(target, record, checked).flatten())
     }
 
-    fn check_header(&self, target: Target, record: RecordRef, block: &[u8]) -> Result<(), StoreError> {
+    fn check_header(&self, target: ShardKey, record: RecordRef, block: &[u8]) -> Result<(), StoreError> {
         let fits = RecordHeader::decode(block, self.0.id).is_ok_and(|header| {
             let is_named = header.kind == RecordKind::Data
                 && header.placement == target.placement

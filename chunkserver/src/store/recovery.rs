@@ -24,7 +24,7 @@ use super::maintain::{CHECKPOINT, LEFT_TO_OTHERS};
 use super::shard::{RecordRef, Shard};
 use super::slots::{Slots, Written};
 use super::tables::TableCache;
-use super::{Inner, State, Store, StoreError, tail};
+use super::{OpenStore, ShardTable, Store, StoreError, tail};
 
 /// Shards whose tails are read at once.
 const SHARDS_AT_ONCE: usize = 8;
@@ -49,7 +49,7 @@ struct Adopted {
 }
 
 /// What the first block of a slot says.
-enum First {
+enum FirstBlock {
     /// A record.
     Of(Adopted),
     /// Nothing.
@@ -96,9 +96,9 @@ impl Store {
         let scrubbed = (PlacementId(checkpoint.scrubbed), checkpoint.scrub_began_ms);
         let orphans_then = checkpoint.orphans_ms;
         let mut deleted = Deleted::recovered(&checkpoint.deleted, checkpoint.forgotten);
-        let Recovered { mut shards, next_sequence, orphans, deleted: buried } =
+        let Recovered { mut shards, next_sequence, orphans, deleted: tombstoned } =
             recovery.run(checkpoint, count).await.map_err(io)?;
-        buried.into_iter().for_each(|placement| deleted.insert(placement));
+        tombstoned.into_iter().for_each(|placement| deleted.insert(placement));
         if !orphans.is_empty() {
             tracing::warn!(store = %id, slots = ?orphans, "slots begin with damaged records, nobody knows whose");
             for shard in shards.values_mut().filter(|shard| !shard.sealed) {
@@ -120,18 +120,18 @@ impl Store {
         let size = config.slot_size;
         let written = |slot: u64| Written::of(&ranges, (slot * size).max(BLOCK as u64), (slot + 1) * size);
         let slots = Slots::recovered(count, &used, next_sequence, written);
-        let state = State {
+        let state = ShardTable {
             shards,
-            slots_then: slots.count(),
+            slots_at_refresh: slots.count(),
             slots,
             fresh_records: 0,
-            dying: BTreeMap::new(),
+            deleting: BTreeMap::new(),
             deleted,
             damaged,
             space,
         };
         let orphans_ms = if orphans.is_empty() { orphans_then } else { platform.clock().unix_ms() };
-        let store = Store(Rc::new(Inner {
+        let store = Store(Rc::new(OpenStore {
             orphans_ms,
             platform,
             disk,
@@ -144,7 +144,7 @@ impl Store {
             writing: Cell::new(0),
             failed: Cell::new(false),
             rot_found: Cell::new(0),
-            user_came: Cell::new(None),
+            last_foreground_request: Cell::new(None),
             tables: TableCache::default(),
             checkpointing: Cell::new(false),
             scrub: Cell::new(ScrubState::default()),
@@ -173,9 +173,9 @@ impl Recovery<'_> {
             stream::iter(unknown.into_iter().map(|slot| self.first_record(slot))).buffer_unordered(SLOTS_AT_ONCE);
         while let Some(first) = firsts.next().await {
             let first = match first? {
-                First::Of(first) => first,
-                First::Free => continue,
-                First::Damaged(slot) => {
+                FirstBlock::Of(first) => first,
+                FirstBlock::Free => continue,
+                FirstBlock::Damaged(slot) => {
                     orphans.push(slot);
                     continue;
                 }
@@ -221,16 +221,16 @@ impl Recovery<'_> {
         Ok(Recovered { shards, next_sequence, orphans, deleted })
     }
 
-    async fn first_record(&self, slot: u64) -> Result<First, DiskError> {
+    async fn first_record(&self, slot: u64) -> Result<FirstBlock, DiskError> {
         let block = self.file.read_at(self.slot_start(slot), BLOCK).await?;
         if let Ok(header) = RecordHeader::decode(&block, self.store) {
-            return Ok(First::Of(Adopted { slot, torn: false, header }));
+            return Ok(FirstBlock::Of(Adopted { slot, torn: false, header }));
         }
         if let Ok(header) = RecordHeader::decode_name(&block, self.store) {
-            return Ok(First::Of(Adopted { slot, torn: true, header }));
+            return Ok(FirstBlock::Of(Adopted { slot, torn: true, header }));
         }
         // A slot that was never taken is zero, one that was given back begins with its last owner's record.
-        Ok(if block.iter().all(|byte| *byte == 0) { First::Free } else { First::Damaged(slot) })
+        Ok(if block.iter().all(|byte| *byte == 0) { FirstBlock::Free } else { FirstBlock::Damaged(slot) })
     }
 
     pub(super) fn slot_start(&self, slot: u64) -> u64 {
@@ -543,7 +543,7 @@ mod tests {
             sim.rot(4096 + 4 * 4096 + 9);
             sim.crash();
             let store = open(&sim.node()).await;
-            let damaged = store.census(Inventory { after: 0, upto: 0 }).damaged;
+            let damaged = store.inventory(Inventory { after: 0, upto: 0 }).damaged;
             assert_eq!(damaged.iter().map(|name| name.placement).collect::<Vec<_>>(), [1]);
             let state = store.fence(target(1), Epoch(2), RequestId(1)).await.expect("fence");
             assert_eq!((state.len, state.cut), (27_000, false));

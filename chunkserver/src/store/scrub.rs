@@ -7,13 +7,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use async_recursion::async_recursion as boxed;
 use platform::clock::Instant;
+use platform::worker::{Next, Worker};
 use proto::chunk::ScrubState;
 use types::ids::PlacementId;
 
-use super::shard::Shard;
-use super::write::Target;
+use super::shard::{Shard, ShardKey};
 use super::{Store, StoreError};
 
 /// Bytes read at once.
@@ -21,116 +20,158 @@ const STEP: u64 = 256 << 10;
 /// The most bytes a second, however short the cycle is.
 const RATE_MAX: u64 = 64 << 20;
 /// How long the place reached may be unknown to the next start.
-const REMEMBER: Duration = Duration::from_secs(600);
+const SAVE_INTERVAL: Duration = Duration::from_secs(600);
 /// How often speed and report are fitted to what is held, at most and as a part of the cycle.
-const LOOK_AROUND: Duration = Duration::from_secs(60);
-const LOOKS_PER_CYCLE: u32 = 20;
+const RATE_INTERVAL_MAX: Duration = Duration::from_secs(60);
+const RATE_UPDATES_PER_CYCLE: u32 = 20;
 /// Pause when there is nothing to read.
 const IDLE: Duration = Duration::from_secs(1);
 
 impl Store {
-    /// Scrubs for ever, everything within `cycle`; spawn it beside the store. A round begins with the
-    /// oldest shard, takes in what is written meanwhile, and ends when the cycle has passed.
-    #[boxed(?Send)]
-    pub async fn scrub(self, cycle: Duration) {
-        let clock = self.0.platform.clock().clone();
-        let cycle_ms = u64::try_from(cycle.as_millis()).unwrap_or(u64::MAX).max(1);
-        let mut remembered = clock.now();
+    /// Starts the scrub, which reads everything once per `cycle` until the store fails. A round begins with the oldest
+    /// shard, includes what is written meanwhile, and ends when the cycle has passed.
+    pub fn start_scrub(&self, cycle: Duration) {
+        let clock = self.0.platform.clock();
         if self.0.scrubbed.get().1 == 0 {
             self.0.scrubbed.set((PlacementId(0), clock.unix_ms()));
         }
-        let mut pace = Pace { cycle, looked: clock.now() };
-        self.look_around(cycle, self.bytes_up_to(self.0.scrubbed.get().0));
-        // Shards that were still being filled when their turn came, and how much was read of them.
-        let mut open: BTreeMap<PlacementId, u64> = BTreeMap::new();
-        while !self.is_failed() {
-            let (after, began_ms) = self.0.scrubbed.get();
-            let age_ms = clock.unix_ms().checked_sub(began_ms);
-            self.look_around_if_due(&mut pace);
-            match self.shard_behind(after) {
-                // A clock that was set back begins the cycle anew.
-                None if age_ms.is_none_or(|age_ms| age_ms >= cycle_ms) => {
-                    let mut state = self.0.scrub.get();
-                    state.rounds += 1;
-                    self.0.scrub.set(state);
-                    self.0.scrubbed.set((PlacementId(0), clock.unix_ms()));
-                    self.look_around(cycle, 0);
-                    open.clear();
-                }
-                None => {
-                    self.scrub_grown(&mut pace, &mut open).await;
-                    clock.sleep(IDLE.min(cycle)).await;
-                }
-                Some((target, len, sealed)) => {
-                    if !sealed {
-                        open.insert(target.placement, len);
-                    }
-                    self.scrub_shard(&mut pace, target, 0, len).await;
-                    self.0.scrubbed.set((target.placement, began_ms));
-                }
+        let now = clock.now();
+        let scrub = Scrub { store: self.clone(), cycle, rate_updated: now, position_saved: now, open: BTreeMap::new() };
+        scrub.update_rate(scrub.bytes_up_to(self.0.scrubbed.get().0));
+        self.0.platform.spawn_worker(scrub);
+    }
+}
+
+/// Reads one shard per step. Its position and progress are kept in the store, for checkpoints and inventory pages.
+struct Scrub {
+    store: Store,
+    cycle: Duration,
+    rate_updated: Instant,
+    position_saved: Instant,
+    /// Shards that were still open when they were scrubbed, and how many of their bytes were read.
+    open: BTreeMap<PlacementId, u64>,
+}
+
+impl Worker for Scrub {
+    fn name(&self) -> String {
+        "scrub".to_owned()
+    }
+
+    fn state(&self) -> String {
+        let ScrubState { done_bytes, total_bytes, .. } = self.store.scrub_state();
+        format!("store {}: {done_bytes} of {total_bytes} bytes read", self.store.id())
+    }
+
+    async fn step(&mut self) -> Next {
+        if self.store.is_failed() {
+            return Next::Done;
+        }
+        self.save_position_if_due().await;
+        self.update_rate_if_due();
+        let (after, began_ms) = self.store.0.scrubbed.get();
+        let now_ms = self.store.0.platform.clock().unix_ms();
+        let cycle_ms = u64::try_from(self.cycle.as_millis()).unwrap_or(u64::MAX).max(1);
+        match self.shard_after(after) {
+            // A clock that was set back also starts a new round.
+            None if now_ms.checked_sub(began_ms).is_none_or(|age_ms| age_ms >= cycle_ms) => self.start_round(now_ms),
+            None => {
+                self.scrub_grown().await;
+                return Next::After(IDLE.min(self.cycle));
             }
-            if clock.now().saturating_since(remembered) > REMEMBER {
-                remembered = clock.now();
-                if let Err(error) = self.checkpoint().await {
-                    tracing::warn!(store = %self.0.id, %error, "checkpoint failed");
+            Some((target, len, sealed)) => {
+                if !sealed {
+                    self.open.insert(target.placement, len);
                 }
+                self.scrub_shard(target, 0, len).await;
+                self.store.0.scrubbed.set((target.placement, began_ms));
+            }
+        }
+        Next::Now
+    }
+}
+
+impl Scrub {
+    fn start_round(&mut self, now_ms: u64) {
+        self.store.0.scrub.update(|state| ScrubState { rounds: state.rounds + 1, ..state });
+        self.store.0.scrubbed.set((PlacementId(0), now_ms));
+        self.update_rate(0);
+        self.open.clear();
+    }
+
+    async fn save_position_if_due(&mut self) {
+        let now = self.store.0.platform.clock().now();
+        if now.saturating_since(self.position_saved) > SAVE_INTERVAL {
+            self.position_saved = now;
+            if let Err(error) = self.store.checkpoint().await {
+                tracing::warn!(store = %self.store.id(), %error, "checkpoint failed");
             }
         }
     }
 
+    /// Time between two updates of the rate.
+    fn interval(&self) -> Duration {
+        (self.cycle / RATE_UPDATES_PER_CYCLE).clamp(Duration::from_millis(1), RATE_INTERVAL_MAX)
+    }
+
     /// Reads what was added to shards since their turn; those that are sealed or gone are done.
-    async fn scrub_grown(&self, pace: &mut Pace, open: &mut BTreeMap<PlacementId, u64>) {
-        for (placement, read) in std::mem::take(open) {
+    async fn scrub_grown(&mut self) {
+        for (placement, read) in std::mem::take(&mut self.open) {
             let found = {
-                let state = self.0.state.borrow();
+                let state = self.store.0.state.borrow();
                 state.shards.get(&placement).map(|shard| (target_of(shard), shard.durable_len(), shard.sealed))
             };
             let Some((target, len, sealed)) = found else { continue };
             if len > read {
-                self.scrub_shard(pace, target, read, len).await;
+                self.scrub_shard(target, read, len).await;
             }
             if !sealed {
-                open.insert(placement, len);
+                self.open.insert(placement, len);
             }
         }
     }
 
-    fn look_around_if_due(&self, pace: &mut Pace) {
-        let now = self.0.platform.clock().now();
-        if now.saturating_since(pace.looked) >= pace.interval() {
-            pace.looked = now;
-            self.look_around(pace.cycle, self.0.scrub.get().done_bytes);
+    fn update_rate_if_due(&mut self) {
+        let now = self.store.0.platform.clock().now();
+        if now.saturating_since(self.rate_updated) >= self.interval() {
+            self.rate_updated = now;
+            self.update_rate(self.store.0.scrub.get().done_bytes);
         }
     }
 
     /// Fits speed and report to what is held now.
-    fn look_around(&self, cycle: Duration, done_bytes: u64) {
+    fn update_rate(&self, done_bytes: u64) {
         let total_bytes = self.bytes_held();
-        let rounds = self.0.scrub.get().rounds;
-        let rate_bytes = rate(total_bytes, cycle);
-        self.0.scrub.set(ScrubState { cycle_s: cycle.as_secs(), done_bytes, total_bytes, rate_bytes, rounds });
+        let rounds = self.store.0.scrub.get().rounds;
+        let rate_bytes = rate(total_bytes, self.cycle);
+        self.store.0.scrub.set(ScrubState {
+            cycle_s: self.cycle.as_secs(),
+            done_bytes,
+            total_bytes,
+            rate_bytes,
+            rounds,
+        });
     }
 
     fn bytes_up_to(&self, last: PlacementId) -> u64 {
-        self.0.state.borrow().shards.range(..=last).map(|(_, shard)| shard.durable_len()).sum()
+        self.store.0.state.borrow().shards.range(..=last).map(|(_, shard)| shard.durable_len()).sum()
     }
 
     fn bytes_held(&self) -> u64 {
-        self.0.state.borrow().shards.values().map(|shard| shard.durable_len()).sum()
+        self.store.0.state.borrow().shards.values().map(|shard| shard.durable_len()).sum()
     }
 
-    fn shard_behind(&self, after: PlacementId) -> Option<(Target, u64, bool)> {
+    fn shard_after(&self, after: PlacementId) -> Option<(ShardKey, u64, bool)> {
         use std::ops::Bound::{Excluded, Unbounded};
-        let state = self.0.state.borrow();
+        let state = self.store.0.state.borrow();
         let (_, shard) = state.shards.range((Excluded(after), Unbounded)).next()?;
         Some((target_of(shard), shard.durable_len(), shard.sealed))
     }
 
-    async fn scrub_shard(&self, pace: &mut Pace, target: Target, from: u64, len: u64) {
+    async fn scrub_shard(&mut self, target: ShardKey, from: u64, len: u64) {
         let mut at = from;
         while at < len {
             let step = STEP.min(len - at);
-            match self.read_all(target, at, step as usize).await {
+            match self.store.read_all(target, at, step as usize).await {
                 Ok(_) => {}
                 // It is repaired as a whole: the rest of it need not be read.
                 Err(StoreError::NoShard | StoreError::Beyond { .. } | StoreError::Rot { .. } | StoreError::Disk(_)) => {
@@ -145,49 +186,37 @@ impl Store {
             }
             at += step;
             self.count(step);
-            self.rest(pace, step).await;
+            self.throttle(step).await;
         }
     }
 
     /// Waits for as long as `bytes` take at the speed aimed at, which may rise meanwhile: a store
     /// that was empty a moment ago must not be read at an empty store's speed.
-    async fn rest(&self, pace: &mut Pace, bytes: u64) {
+    async fn throttle(&mut self, bytes: u64) {
         let mut owed = bytes;
         while owed > 0 {
-            let rate = self.0.scrub.get().rate_bytes.max(1);
-            let rest = Duration::from_nanos(owed.saturating_mul(1_000_000_000) / rate);
-            if rest <= pace.interval() {
-                self.0.platform.clock().sleep(rest).await;
+            let rate = self.store.0.scrub.get().rate_bytes.max(1);
+            let throttle = Duration::from_nanos(owed.saturating_mul(1_000_000_000) / rate);
+            if throttle <= self.interval() {
+                self.store.0.platform.clock().sleep(throttle).await;
                 return;
             }
-            self.0.platform.clock().sleep(pace.interval()).await;
-            let paid = u128::from(rate) * pace.interval().as_nanos() / 1_000_000_000;
+            self.store.0.platform.clock().sleep(self.interval()).await;
+            let paid = u128::from(rate) * self.interval().as_nanos() / 1_000_000_000;
             owed = owed.saturating_sub(u64::try_from(paid).unwrap_or(u64::MAX).max(1));
-            self.look_around_if_due(pace);
+            self.update_rate_if_due();
         }
     }
 
     fn count(&self, bytes: u64) {
-        let mut state = self.0.scrub.get();
+        let mut state = self.store.0.scrub.get();
         state.done_bytes += bytes;
-        self.0.scrub.set(state);
+        self.store.0.scrub.set(state);
     }
 }
 
-/// When speed and report were fitted last.
-struct Pace {
-    cycle: Duration,
-    looked: Instant,
-}
-
-impl Pace {
-    fn interval(&self) -> Duration {
-        (self.cycle / LOOKS_PER_CYCLE).clamp(Duration::from_millis(1), LOOK_AROUND)
-    }
-}
-
-fn target_of(shard: &Shard) -> Target {
-    Target { chunk: shard.chunk, placement: shard.placement, index: shard.index }
+fn target_of(shard: &Shard) -> ShardKey {
+    ShardKey { chunk: shard.chunk, placement: shard.placement, index: shard.index }
 }
 
 /// Bytes a second at which `total` bytes take nine tenths of the cycle: what is written meanwhile
@@ -229,9 +258,9 @@ mod tests {
                         to: slot + 20 * 4096,
                     }),
                 }
-                platform.tasks().spawn(store.clone().scrub(HOUR)).detach();
+                store.start_scrub(HOUR);
                 platform.clock().sleep(HOUR).await;
-                let damaged = store.census(NOTHING).damaged;
+                let damaged = store.inventory(NOTHING).damaged;
                 assert_eq!(damaged.iter().map(|name| name.placement).collect::<Vec<_>>(), [3], "fault {fault}");
             });
         }
@@ -246,7 +275,7 @@ mod tests {
                 append(&platform, &store, placement, 1, 0, &pattern(placement, 700_000)).await.expect("append");
             }
             let cycle = Duration::from_secs(300);
-            platform.tasks().spawn(store.clone().scrub(cycle)).detach();
+            store.start_scrub(cycle);
             platform.clock().sleep(Duration::from_secs(125)).await;
             let done = store.scrub_state().done_bytes;
             assert!((700_000..2_100_000).contains(&done), "{done}");
@@ -256,10 +285,10 @@ mod tests {
             sim.crash();
             let platform = sim.node();
             let store = open(&platform).await;
-            platform.tasks().spawn(store.clone().scrub(cycle)).detach();
+            store.start_scrub(cycle);
             // From the beginning it would take 200 s to get there.
             platform.clock().sleep(Duration::from_secs(170)).await;
-            assert_eq!(store.census(NOTHING).damaged.len(), 1);
+            assert_eq!(store.inventory(NOTHING).damaged.len(), 1);
         });
     }
 
@@ -268,7 +297,7 @@ mod tests {
         simulated(|sim| async move {
             let platform = sim.node();
             let store = open(&platform).await;
-            platform.tasks().spawn(store.clone().scrub(HOUR)).detach();
+            store.start_scrub(HOUR);
             platform.clock().sleep(Duration::from_secs(60)).await;
             append(&platform, &store, 1, 1, 0, &pattern(1, 300_000)).await.expect("append");
             platform.clock().sleep(Duration::from_secs(100)).await;
@@ -279,7 +308,7 @@ mod tests {
             sim.rot(4096 + 50);
             platform.clock().sleep(Duration::from_secs(400)).await;
             assert_eq!(store.scrub_state().rounds, 1);
-            assert_eq!(store.census(NOTHING).damaged.len(), 1);
+            assert_eq!(store.inventory(NOTHING).damaged.len(), 1);
         });
     }
 
@@ -289,7 +318,7 @@ mod tests {
             let platform = sim.node();
             let store = open(&platform).await;
             let cycle = Duration::from_secs(20);
-            platform.tasks().spawn(store.clone().scrub(cycle)).detach();
+            store.start_scrub(cycle);
             append(&platform, &store, 1, 1, 0, &pattern(1, 700_000)).await.expect("append");
             // The first shard is being read now, at an empty store's speed.
             platform.clock().sleep(Duration::from_secs(2)).await;
@@ -298,7 +327,7 @@ mod tests {
             }
             sim.rot((3 << 20) + 50);
             platform.clock().sleep(cycle * 2).await;
-            assert_eq!(store.census(NOTHING).damaged.len(), 1);
+            assert_eq!(store.inventory(NOTHING).damaged.len(), 1);
         });
     }
 

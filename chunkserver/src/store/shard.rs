@@ -2,8 +2,20 @@
 
 use std::collections::VecDeque;
 
+use proto::chunk::ShardState;
 use proto::record::{BLOCK, RecordKind, record_len};
 use types::ids::{ChunkId, Epoch, PlacementId, ShardIndex};
+
+/// Names a shard.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct ShardKey {
+    /// The chunk.
+    pub chunk: ChunkId,
+    /// The placement.
+    pub placement: PlacementId,
+    /// Which shard of the chunk.
+    pub index: ShardIndex,
+}
 
 /// Where a data record lies.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -54,7 +66,7 @@ pub enum Verdict {
 
 /// A place for a piece of an append.
 #[derive(Debug, PartialEq, Eq, Clone, Copy)]
-pub struct Piece {
+pub struct RecordPlace {
     /// Position of its record in the data file.
     pub position: u64,
     /// Payload bytes.
@@ -100,6 +112,13 @@ pub struct Shard {
     pending: VecDeque<Pending>,
     next_ticket: u64,
     recent: VecDeque<(u64, u64, u64)>,
+}
+
+/// A shard between its deletion and its tombstone.
+pub(super) struct PendingDeletion {
+    pub(super) shard: Shard,
+    /// Somebody writes the tombstone.
+    pub(super) taken: bool,
 }
 
 /// Appends remembered for recognising an exact retry.
@@ -188,7 +207,7 @@ impl Shard {
         len: usize,
         slot_size: u64,
         mut take_slot: impl FnMut() -> Option<(u64, u64)>,
-    ) -> Result<Vec<Piece>, Vec<u64>> {
+    ) -> Result<Vec<RecordPlace>, Vec<u64>> {
         let (tail, slots) = (self.tail, self.slots.len());
         let mut pieces = Vec::new();
         let mut left = len;
@@ -207,7 +226,7 @@ impl Shard {
                 self.tail = (slot * slot_size).max(BLOCK as u64);
                 continue;
             };
-            pieces.push(Piece {
+            pieces.push(RecordPlace {
                 position: self.tail,
                 len: take,
                 slot_index: (self.slots.len() - 1) as u32,
@@ -310,6 +329,16 @@ impl Shard {
     }
 }
 
+pub(super) fn state_of(shard: &Shard) -> ShardState {
+    ShardState {
+        len: shard.durable_len(),
+        epoch: shard.epoch.0,
+        cut: shard.cut,
+        sealed: shard.sealed,
+        from_disk: shard.from_disk,
+    }
+}
+
 /// How many bytes of a record with `left` bytes of payload fit into `room` bytes.
 fn piece_that_fits(left: usize, room: usize) -> Option<usize> {
     if record_len(left) <= room {
@@ -321,7 +350,7 @@ fn piece_that_fits(left: usize, room: usize) -> Option<usize> {
 
 #[cfg(test)]
 mod tests {
-    use super::{BLOCK, ChunkId, Epoch, Piece, PlacementId, RecordKind, Refusal, Shard, ShardIndex, Verdict};
+    use super::{BLOCK, ChunkId, Epoch, PlacementId, RecordKind, RecordPlace, Refusal, Shard, ShardIndex, Verdict};
 
     fn shard() -> Shard {
         Shard::new(ChunkId(1), PlacementId(1), ShardIndex(0), Epoch(1))
@@ -379,8 +408,8 @@ mod tests {
         assert_eq!(
             pieces,
             vec![
-                Piece { position: 4 * slot, len: 15 * BLOCK, slot_index: 0, sequence: 104 },
-                Piece { position: 5 * slot, len: 5 * BLOCK, slot_index: 1, sequence: 105 },
+                RecordPlace { position: 4 * slot, len: 15 * BLOCK, slot_index: 0, sequence: 104 },
+                RecordPlace { position: 5 * slot, len: 5 * BLOCK, slot_index: 1, sequence: 105 },
             ]
         );
         assert_eq!(shard.tail, 5 * slot + 6 * BLOCK as u64);

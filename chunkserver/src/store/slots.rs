@@ -12,15 +12,15 @@ use std::ops::Range;
 pub struct Slots {
     free: BTreeSet<u64>,
     /// Free, and written in part at most.
-    ragged: BTreeSet<u64>,
+    partial: BTreeSet<u64>,
     /// Taken before they had been written.
     unwritten: BTreeSet<u64>,
     /// Those of them that shards still write to, and the bytes that they have in each.
     filling: BTreeMap<u64, u64>,
     /// Free, but their space was given back to the file system: taken after the others, like new ones.
-    bare: BTreeSet<u64>,
+    punched: BTreeSet<u64>,
     /// Freed since the last durable checkpoint.
-    resting: Vec<u64>,
+    pending_free: Vec<u64>,
     /// Slots in the file so far; the next new one has this number.
     count: u64,
     next_sequence: u64,
@@ -57,14 +57,14 @@ impl Slots {
         let count = count.max(used.last().map_or(0, |last| last + 1));
         let mut slots = Slots { count, next_sequence, ..Slots::default() };
         for slot in 0..count {
-            let like_it = match (used.contains(&slot), written(slot)) {
+            let set = match (used.contains(&slot), written(slot)) {
                 (true, Written::Whole) => continue,
                 (true, _) => &mut slots.unwritten,
                 (false, Written::Whole) => &mut slots.free,
-                (false, Written::Part) => &mut slots.ragged,
-                (false, Written::Nothing) => &mut slots.bare,
+                (false, Written::Part) => &mut slots.partial,
+                (false, Written::Nothing) => &mut slots.punched,
             };
-            like_it.insert(slot);
+            set.insert(slot);
         }
         slots
     }
@@ -76,8 +76,8 @@ impl Slots {
             Some(slot) => slot,
             None => {
                 let is_room = self.count() < count_max;
-                let ragged = if is_room { self.take_ragged() } else { None };
-                let slot = ragged.or_else(|| self.grow(count_max))?;
+                let partial = if is_room { self.take_partial() } else { None };
+                let slot = partial.or_else(|| self.grow(count_max))?;
                 self.unwritten.insert(slot);
                 self.filling.insert(slot, 0);
                 slot
@@ -91,13 +91,13 @@ impl Slots {
     /// Takes back slots that were taken and never written.
     pub fn untake(&mut self, slots: impl IntoIterator<Item = u64>) {
         for slot in slots {
-            self.is_free(slot);
+            self.mark_free(slot);
         }
     }
 
-    fn is_free(&mut self, slot: u64) {
+    fn mark_free(&mut self, slot: u64) {
         self.filling.remove(&slot);
-        let free = if self.unwritten.remove(&slot) { &mut self.ragged } else { &mut self.free };
+        let free = if self.unwritten.remove(&slot) { &mut self.partial } else { &mut self.free };
         free.insert(slot);
     }
 
@@ -125,18 +125,18 @@ impl Slots {
 
     /// Gives slots back; they rest until [`Slots::checkpointed`].
     pub fn give_back(&mut self, slots: impl IntoIterator<Item = u64>) {
-        self.resting.extend(slots);
+        self.pending_free.extend(slots);
     }
 
     /// How many slots rest now; pass it to [`Slots::checkpointed`] when the checkpoint taken at
     /// this moment is durable.
-    pub fn resting(&self) -> usize {
-        self.resting.len()
+    pub fn pending_free(&self) -> usize {
+        self.pending_free.len()
     }
 
     /// The checkpoint taken when `resting` slots rested is durable: they are free.
-    pub fn checkpointed(&mut self, resting: usize) {
-        let free: Vec<u64> = self.resting.drain(..resting).collect();
+    pub fn checkpointed(&mut self, pending_free: usize) {
+        let free: Vec<u64> = self.pending_free.drain(..pending_free).collect();
         self.untake(free);
     }
 
@@ -147,7 +147,7 @@ impl Slots {
 
     /// Slots that are free, whether they take space or not.
     pub fn free_count(&self) -> u64 {
-        (self.free.len() + self.ragged.len()) as u64
+        (self.free.len() + self.partial.len()) as u64
     }
 
     /// Those of them that have been written: they can be taken without taking space from the file system.
@@ -158,43 +158,43 @@ impl Slots {
     /// Slots that take space of the file system, or will. Of those that were written in part nobody knows how much they
     /// have: as long as they are free they count as if it were nothing.
     pub fn count(&self) -> u64 {
-        self.count - (self.bare.len() + self.ragged.len()) as u64
+        self.count - (self.punched.len() + self.partial.len()) as u64
     }
 
     /// Free slots whose space is to be given back, at most `most`: those that are not written, then those at the end
-    /// of the file. Nobody can take them until [`Slots::add_bare`].
+    /// of the file. Nobody can take them until [`Slots::add_punched`].
     pub fn take_last(&mut self, most: usize) -> Vec<u64> {
-        let last = self.ragged.iter().rev().chain(self.free.iter().rev()).take(most).copied();
+        let last = self.partial.iter().rev().chain(self.free.iter().rev()).take(most).copied();
         let last: Vec<u64> = last.collect();
         for slot in &last {
-            let _ = self.ragged.remove(slot) || self.free.remove(slot);
+            let _ = self.partial.remove(slot) || self.free.remove(slot);
         }
         last
     }
 
     /// The space of a slot from [`Slots::take_last`] was given back.
-    pub fn add_bare(&mut self, slot: u64) {
-        self.bare.insert(slot);
+    pub fn add_punched(&mut self, slot: u64) {
+        self.punched.insert(slot);
     }
 
     /// A free slot that was written in part at most: to be written ahead by the caller, but for its first block, and then
-    /// added with [`Slots::add_prewritten`], or given back with [`Slots::add_ragged`].
-    pub fn take_ragged(&mut self) -> Option<u64> {
-        self.ragged.pop_first()
+    /// added with [`Slots::add_prewritten`], or given back with [`Slots::add_partial`].
+    pub fn take_partial(&mut self) -> Option<u64> {
+        self.partial.pop_first()
     }
 
-    /// A slot from [`Slots::take_ragged`] or [`Slots::grow`] could not be written.
-    pub fn add_ragged(&mut self, slot: u64) {
-        self.ragged.insert(slot);
+    /// A slot from [`Slots::take_partial`] or [`Slots::grow`] could not be written.
+    pub fn add_partial(&mut self, slot: u64) {
+        self.partial.insert(slot);
     }
 
     /// A slot that takes no space yet, a new one at the end of the file if there is none within: to be written ahead as
-    /// one from [`Slots::take_ragged`], from its first block on.
+    /// one from [`Slots::take_partial`], from its first block on.
     pub fn grow(&mut self, count_max: u64) -> Option<u64> {
         if self.count() >= count_max {
             return None;
         }
-        if let Some(slot) = self.bare.pop_first() {
+        if let Some(slot) = self.punched.pop_first() {
             return Some(slot);
         }
         self.count += 1;
@@ -229,9 +229,9 @@ mod tests {
         assert_eq!(slots.take(2), None);
         slots.give_back([0]);
         assert_eq!(slots.take(2), None);
-        let resting = slots.resting();
+        let pending_free = slots.pending_free();
         slots.give_back([1]);
-        slots.checkpointed(resting);
+        slots.checkpointed(pending_free);
         assert_eq!(slots.take(2), Some((0, 2)));
         assert_eq!(slots.take(2), None);
     }
@@ -251,7 +251,7 @@ mod tests {
         assert_eq!(slots.take(9).map(|(slot, _)| slot), Some(0));
         assert_eq!(slots.take(9).map(|(slot, _)| slot), Some(3));
         assert_eq!(slots.take_last(1), [2]);
-        assert_eq!(slots.take_ragged(), Some(1));
+        assert_eq!(slots.take_partial(), Some(1));
     }
 
     #[test]
@@ -303,8 +303,8 @@ mod tests {
         let mut slots = Slots::recovered(6, &BTreeSet::from([1]), 1, |_| Written::Whole);
         assert_eq!(slots.take_last(2), [5, 4]);
         assert_eq!((slots.free_count(), slots.count()), (3, 6), "nobody can take them meanwhile");
-        slots.add_bare(4);
-        slots.add_bare(5);
+        slots.add_punched(4);
+        slots.add_punched(5);
         assert_eq!((slots.free_count(), slots.count()), (3, 4));
         let taken: Vec<u64> = std::iter::from_fn(|| slots.take(6)).map(|(slot, _)| slot).collect();
         assert_eq!(taken, [0, 2, 3, 4, 5], "the written ones first, and no more than the space allows");

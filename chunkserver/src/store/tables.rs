@@ -5,79 +5,60 @@
 //! bytes all the same; where they differ, the header is read again before anybody is told of damage.
 
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeMap, VecDeque};
 
+use lru::LruCache;
 use proto::record::table_len;
 
-use super::shard::RecordRef;
-use super::write::Target;
+use super::shard::{RecordRef, ShardKey};
 
 /// Bytes that an entry takes beside its table, about.
 const ENTRY_LEN: usize = 128;
 
 struct Table {
-    target: Target,
+    target: ShardKey,
     record: RecordRef,
     front: Box<[u8]>,
-    used: Cell<bool>,
 }
 
-/// See the module.
-#[derive(Default)]
-pub(super) struct Tables {
-    by_position: BTreeMap<u64, Table>,
-    /// Each position once, the oldest first.
-    order: VecDeque<u64>,
-    bytes: usize,
+/// The cached tables of a store, bounded in bytes.
+pub(super) struct TableCache {
+    by_position: RefCell<LruCache<u64, Table>>,
+    bytes: Cell<usize>,
 }
 
-impl Tables {
-    fn remember(&mut self, target: Target, record: RecordRef, header: &[u8], bytes_max: usize) {
-        let Some(front) = header.get(..table_len(record.len as usize)) else { return };
-        let table = Table { target, record, front: front.into(), used: Cell::new(false) };
-        self.bytes += front.len() + ENTRY_LEN;
-        match self.by_position.insert(record.position, table) {
-            Some(old) => self.bytes -= old.front.len() + ENTRY_LEN,
-            None => self.order.push_back(record.position),
-        }
-        while self.bytes > bytes_max {
-            let Some(position) = self.order.pop_front() else { return };
-            if self.by_position.get(&position).is_some_and(|table| table.used.replace(false)) {
-                self.order.push_back(position);
-            } else if let Some(old) = self.by_position.remove(&position) {
-                self.bytes -= old.front.len() + ENTRY_LEN;
-            }
-        }
-    }
-
-    fn check<T>(&self, target: Target, record: RecordRef, check: impl FnOnce(&[u8]) -> T) -> Option<T> {
-        let table = self.by_position.get(&record.position)?;
-        if table.target != target || table.record != record {
-            return None;
-        }
-        table.used.set(true);
-        Some(check(&table.front))
+impl Default for TableCache {
+    fn default() -> TableCache {
+        TableCache { by_position: RefCell::new(LruCache::unbounded()), bytes: Cell::new(0) }
     }
 }
-
-/// Tables of a store.
-#[derive(Default)]
-pub(super) struct TableCache(RefCell<Tables>);
 
 impl TableCache {
-    /// Keeps the table of a header that was checked.
-    pub fn remember(&self, target: Target, record: RecordRef, header: &[u8], bytes_max: usize) {
-        self.0.borrow_mut().remember(target, record, header, bytes_max);
+    /// Caches the table of a verified header, and evicts the least recently used ones above `bytes_max`.
+    pub fn remember(&self, target: ShardKey, record: RecordRef, header: &[u8], bytes_max: usize) {
+        let Some(front) = header.get(..table_len(record.len as usize)) else { return };
+        let mut tables = self.by_position.borrow_mut();
+        let mut bytes = self.bytes.get() + front.len() + ENTRY_LEN;
+        if let Some(replaced) = tables.put(record.position, Table { target, record, front: front.into() }) {
+            bytes -= replaced.front.len() + ENTRY_LEN;
+        }
+        while bytes > bytes_max
+            && let Some((_, evicted)) = tables.pop_lru()
+        {
+            bytes -= evicted.front.len() + ENTRY_LEN;
+        }
+        self.bytes.set(bytes);
     }
 
-    /// Whether the table of a record is here.
-    pub fn has(&self, target: Target, record: RecordRef) -> bool {
-        self.0.borrow().check(target, record, |_| ()).is_some()
+    /// Whether the table of a record is cached.
+    pub fn has(&self, target: ShardKey, record: RecordRef) -> bool {
+        self.check(target, record, |_| ()).is_some()
     }
 
-    /// What `check` says of a record's table, if it is here.
-    pub fn check<T>(&self, target: Target, record: RecordRef, check: impl FnOnce(&[u8]) -> T) -> Option<T> {
-        self.0.borrow().check(target, record, check)
+    /// Calls `check` with a record's table, if it is cached.
+    pub fn check<T>(&self, target: ShardKey, record: RecordRef, check: impl FnOnce(&[u8]) -> T) -> Option<T> {
+        let mut tables = self.by_position.borrow_mut();
+        let table = tables.get(&record.position).filter(|table| table.target == target && table.record == record)?;
+        Some(check(&table.front))
     }
 }
 
@@ -85,10 +66,10 @@ impl TableCache {
 mod tests {
     use types::ids::{ChunkId, PlacementId, ShardIndex};
 
-    use super::{RecordRef, TableCache, Target};
+    use super::{RecordRef, ShardKey, TableCache};
 
-    fn target(placement: u64) -> Target {
-        Target { chunk: ChunkId(1), placement: PlacementId(placement), index: ShardIndex(0) }
+    fn target(placement: u64) -> ShardKey {
+        ShardKey { chunk: ChunkId(1), placement: PlacementId(placement), index: ShardIndex(0) }
     }
 
     #[test]

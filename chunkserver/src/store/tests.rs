@@ -11,15 +11,15 @@ use platform::sim::{DiskImage, SimOptions, Simulation};
 use types::ids::{ChunkId, Epoch, PlacementId, RequestId, ShardIndex, StoreId};
 
 use super::config::StoreConfig;
-use super::write::Target;
+use super::shard::ShardKey;
 use super::{Store, StoreError};
 
 pub(super) fn config() -> StoreConfig {
     StoreConfig { slot_size: 1 << 20, prewritten_slots: 0, reserve_bytes: 0, ..StoreConfig::default() }
 }
 
-pub(super) fn target(placement: u64) -> Target {
-    Target { chunk: ChunkId(9), placement: PlacementId(placement), index: ShardIndex(0) }
+pub(super) fn target(placement: u64) -> ShardKey {
+    ShardKey { chunk: ChunkId(9), placement: PlacementId(placement), index: ShardIndex(0) }
 }
 
 pub(super) async fn open(platform: &Platform) -> Store {
@@ -46,16 +46,16 @@ pub(super) fn pattern(seed: u64, len: usize) -> Vec<u8> {
 }
 
 /// Runs a story in a simulation of one node, without faults.
-pub(super) fn simulated<T: 'static, F: Future<Output = T> + 'static>(story: impl FnOnce(Simulation2) -> F) -> T {
+pub(super) fn simulated<T: 'static, F: Future<Output = T> + 'static>(story: impl FnOnce(SingleNode) -> F) -> T {
     let simulation = std::rc::Rc::new(Simulation::new(5, SimOptions::default()));
     simulation.set_faults(false);
-    let run = story(Simulation2(std::rc::Rc::clone(&simulation)));
+    let run = story(SingleNode(std::rc::Rc::clone(&simulation)));
     simulation.run(run, Duration::from_secs(7200)).expect("story ends")
 }
 
-pub(super) struct Simulation2(std::rc::Rc<Simulation>);
+pub(super) struct SingleNode(std::rc::Rc<Simulation>);
 
-impl Simulation2 {
+impl SingleNode {
     pub(super) fn node(&self) -> Platform {
         self.0.node("n")
     }

@@ -15,22 +15,11 @@ use platform::injected::InjectedBug;
 use proto::chunk::ShardState;
 use proto::record::{BLOCK, PAYLOAD_MAX, RecordHeader, RecordKind, is_inline, record_len};
 use types::checksum::crc64;
-use types::ids::{ChunkId, Epoch, PlacementId, RequestId, ShardIndex, StoreId};
+use types::ids::{Epoch, PlacementId, RequestId, StoreId};
 
-use super::shard::{Piece, RecordRef, Refusal, Shard, Verdict};
+use super::shard::{RecordPlace, RecordRef, Refusal, Shard, ShardKey, Verdict, state_of};
 use super::slots::Slots;
-use super::{Need, Store, StoreError};
-
-/// Names a shard.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Target {
-    /// The chunk.
-    pub chunk: ChunkId,
-    /// The placement.
-    pub placement: PlacementId,
-    /// Which shard of the chunk.
-    pub index: ShardIndex,
-}
+use super::{Purpose, Store, StoreError};
 
 impl From<Refusal> for StoreError {
     fn from(refusal: Refusal) -> StoreError {
@@ -54,14 +43,14 @@ impl Store {
     #[boxed(?Send)]
     pub async fn append(
         &self,
-        target: Target,
+        target: ShardKey,
         epoch: Epoch,
         offset: u64,
         payload: Bytes,
         request: RequestId,
         deadline: Instant,
     ) -> Result<ShardState, StoreError> {
-        self.append_for(Need::Data, target, epoch, offset, payload, request, deadline).await
+        self.append_for(Purpose::Data, target, epoch, offset, payload, request, deadline).await
     }
 
     /// [`Store::append`] of bytes that are moved so that more become free: it may take from the
@@ -71,21 +60,21 @@ impl Store {
     /// As [`Store::append`].
     pub async fn append_from_reserve(
         &self,
-        target: Target,
+        target: ShardKey,
         epoch: Epoch,
         offset: u64,
         payload: Bytes,
         request: RequestId,
         deadline: Instant,
     ) -> Result<ShardState, StoreError> {
-        self.append_for(Need::Compaction, target, epoch, offset, payload, request, deadline).await
+        self.append_for(Purpose::Compaction, target, epoch, offset, payload, request, deadline).await
     }
 
     #[expect(clippy::too_many_arguments, reason = "what an append says, and what it is for")]
     async fn append_for(
         &self,
-        need: Need,
-        target: Target,
+        purpose: Purpose,
+        target: ShardKey,
         epoch: Epoch,
         offset: u64,
         payload: Bytes,
@@ -118,22 +107,29 @@ impl Store {
                 }
             }
         }
-        let (ticket, pieces) = self.accept(need, target, epoch, offset, len, checksum)?;
+        let (ticket, pieces) = self.accept(purpose, target, epoch, offset, len, checksum)?;
         self.0.changed.notify_waiters();
-        self.write_pieces(need, target, epoch, RecordKind::Data, offset, &payload, &pieces, request, ticket).await?;
+        self.write_pieces(purpose, target, epoch, RecordKind::Data, offset, &payload, &pieces, request, ticket).await?;
         self.settled(target, epoch, ticket).await?;
         self.state_of(target)
     }
 
     /// The epoch that the shard has stored, if the check is to be left out.
-    fn injected_epoch(&self, target: Target, epoch: Epoch) -> Epoch {
+    fn injected_epoch(&self, target: ShardKey, epoch: Epoch) -> Epoch {
         if !self.0.platform.injected(InjectedBug::EpochNotChecked) {
             return epoch;
         }
         self.0.state.borrow().shards.get(&target.placement).map_or(epoch, |shard| shard.epoch.max(epoch))
     }
 
-    fn judge(&self, target: Target, epoch: Epoch, offset: u64, len: u64, checksum: u64) -> Result<Verdict, StoreError> {
+    fn judge(
+        &self,
+        target: ShardKey,
+        epoch: Epoch,
+        offset: u64,
+        len: u64,
+        checksum: u64,
+    ) -> Result<Verdict, StoreError> {
         let mut state = self.0.state.borrow_mut();
         if !state.shards.contains_key(&target.placement) {
             if offset > 0 {
@@ -155,14 +151,14 @@ impl Store {
 
     fn accept(
         &self,
-        need: Need,
-        target: Target,
+        purpose: Purpose,
+        target: ShardKey,
         epoch: Epoch,
         offset: u64,
         len: u64,
         checksum: u64,
-    ) -> Result<(u64, Vec<Piece>), StoreError> {
-        let pieces = self.place(target.placement, len as usize, need)?;
+    ) -> Result<(u64, Vec<RecordPlace>), StoreError> {
+        let pieces = self.place(target.placement, len as usize, purpose)?;
         let mut state = self.0.state.borrow_mut();
         let shard = state.shards.get_mut(&target.placement).ok_or(StoreError::NoShard)?;
         assert_eq!(shard.epoch, epoch, "accepted under another epoch");
@@ -178,9 +174,9 @@ impl Store {
         Ok((shard.started(RecordKind::Data, offset, len, checksum, data), pieces))
     }
 
-    fn place(&self, placement: PlacementId, len: usize, need: Need) -> Result<Vec<Piece>, StoreError> {
+    fn place(&self, placement: PlacementId, len: usize, purpose: Purpose) -> Result<Vec<RecordPlace>, StoreError> {
         let mut state = self.0.state.borrow_mut();
-        let count_max = self.0.slots_max(&state, need);
+        let count_max = self.0.slots_max(&state, purpose);
         let state = &mut *state;
         state.fresh_records += 1;
         let slots = &mut state.slots;
@@ -199,13 +195,13 @@ impl Store {
     #[expect(clippy::too_many_arguments, reason = "everything a record's header binds")]
     async fn write_pieces(
         &self,
-        need: Need,
-        target: Target,
+        purpose: Purpose,
+        target: ShardKey,
         epoch: Epoch,
         kind: RecordKind,
         offset: u64,
         payload: &Bytes,
-        pieces: &[Piece],
+        pieces: &[RecordPlace],
         request: RequestId,
         ticket: u64,
     ) -> Result<(), StoreError> {
@@ -237,7 +233,7 @@ impl Store {
                 request,
             };
             let parts = encode(self.0.id, &header, part);
-            written = if need.is_pressing() {
+            written = if purpose.may_use_reserve() {
                 let write = async || self.write_record(is_alone, piece.position, parts.clone()).await;
                 self.0.disk.at_any_rate(record_len(piece.len) as u64, write).await
             } else {
@@ -249,7 +245,7 @@ impl Store {
             at += piece.len;
         }
         self.0.writing.set(self.0.writing.get() - 1);
-        self.write_came_back(target.placement);
+        self.write_completed(target.placement);
         let outcome = match written {
             Ok(()) if is_alone => Ok(()),
             Ok(()) if self.0.platform.injected(InjectedBug::AckBeforeFlush) => Ok(()),
@@ -283,21 +279,21 @@ impl Store {
     }
 
     /// The device has answered for a record, whatever became of its shard meanwhile.
-    fn write_came_back(&self, placement: PlacementId) {
+    fn write_completed(&self, placement: PlacementId) {
         let mut state = self.0.state.borrow_mut();
         let state = &mut *state;
         if let Some(shard) = state.shards.get_mut(&placement) {
             shard.writing -= 1;
             give_back_abandoned(shard, &mut state.slots);
-        } else if let Some(dying) = state.dying.get_mut(&placement) {
-            dying.shard.writing -= 1;
+        } else if let Some(deleting) = state.deleting.get_mut(&placement) {
+            deleting.shard.writing -= 1;
             self.0.changed.notify_waiters();
         }
     }
 
     /// Waits until the record of `ticket` and all before it are durable; never acks under an
     /// epoch that is no longer the stored one.
-    async fn settled(&self, target: Target, epoch: Epoch, ticket: u64) -> Result<(), StoreError> {
+    async fn settled(&self, target: ShardKey, epoch: Epoch, ticket: u64) -> Result<(), StoreError> {
         loop {
             let changed = self.0.changed.notified();
             {
@@ -317,7 +313,13 @@ impl Store {
         }
     }
 
-    async fn wait_durable(&self, target: Target, epoch: Epoch, end: u64, deadline: Instant) -> Result<(), StoreError> {
+    async fn wait_durable(
+        &self,
+        target: ShardKey,
+        epoch: Epoch,
+        end: u64,
+        deadline: Instant,
+    ) -> Result<(), StoreError> {
         loop {
             let changed = self.0.changed.notified();
             {
@@ -348,7 +350,7 @@ impl Store {
     /// # Errors
     /// `Fenced` when a higher epoch is stored already.
     #[boxed(?Send)]
-    pub async fn fence(&self, target: Target, epoch: Epoch, request: RequestId) -> Result<ShardState, StoreError> {
+    pub async fn fence(&self, target: ShardKey, epoch: Epoch, request: RequestId) -> Result<ShardState, StoreError> {
         if self.is_failed() {
             return Err(StoreError::Failed);
         }
@@ -388,7 +390,7 @@ impl Store {
     #[boxed(?Send)]
     pub async fn seal(
         &self,
-        target: Target,
+        target: ShardKey,
         epoch: Epoch,
         len: u64,
         request: RequestId,
@@ -413,12 +415,12 @@ impl Store {
         }
         self.0.changed.notify_waiters();
         self.control_record(target, epoch, RecordKind::Seal, request).await?;
-        self.takes_no_more(target.placement);
+        self.close_slots(target.placement);
         self.state_of(target)
     }
 
     /// What a sealed shard has left of its slots stays empty.
-    fn takes_no_more(&self, placement: PlacementId) {
+    fn close_slots(&self, placement: PlacementId) {
         let mut state = self.0.state.borrow_mut();
         let state = &mut *state;
         if let Some(shard) = state.shards.get(&placement) {
@@ -428,12 +430,12 @@ impl Store {
 
     async fn control_record(
         &self,
-        target: Target,
+        target: ShardKey,
         epoch: Epoch,
         kind: RecordKind,
         request: RequestId,
     ) -> Result<(), StoreError> {
-        let pieces = self.place(target.placement, 0, Need::Control)?;
+        let pieces = self.place(target.placement, 0, Purpose::Control)?;
         let (ticket, len) = {
             let mut state = self.0.state.borrow_mut();
             let shard = state.shards.get_mut(&target.placement).ok_or(StoreError::NoShard)?;
@@ -445,20 +447,20 @@ impl Store {
             (shard.started(kind, shard.accepted_len(), 0, 0, Vec::new()), shard.accepted_len())
         };
         let none = Bytes::new();
-        self.write_pieces(Need::Control, target, epoch, kind, len, &none, &pieces, request, ticket).await?;
+        self.write_pieces(Purpose::Control, target, epoch, kind, len, &none, &pieces, request, ticket).await?;
         self.settled(target, epoch, ticket).await
     }
 
-    fn with_shard<T>(&self, target: Target, look: impl FnOnce(&Shard) -> T) -> Result<T, StoreError> {
+    fn with_shard<T>(&self, target: ShardKey, look: impl FnOnce(&Shard) -> T) -> Result<T, StoreError> {
         self.0.state.borrow().shards.get(&target.placement).map(look).ok_or(StoreError::NoShard)
     }
 
-    fn state_of(&self, target: Target) -> Result<ShardState, StoreError> {
+    fn state_of(&self, target: ShardKey) -> Result<ShardState, StoreError> {
         self.with_shard(target, state_of)
     }
 }
 
-impl super::Inner {
+impl super::OpenStore {
     /// Whether the file refuses everything from now on.
     fn flusher_failed(&self, error: &DiskError) -> bool {
         matches!(error, DiskError::Io { op, .. } if op.contains("flush") || op.contains("sync"))
@@ -469,16 +471,6 @@ impl super::Inner {
 fn give_back_abandoned(shard: &mut Shard, slots: &mut Slots) {
     if shard.writing == 0 {
         slots.give_back(shard.abandoned.drain(..));
-    }
-}
-
-pub(super) fn state_of(shard: &Shard) -> ShardState {
-    ShardState {
-        len: shard.durable_len(),
-        epoch: shard.epoch.0,
-        cut: shard.cut,
-        sealed: shard.sealed,
-        from_disk: shard.from_disk,
     }
 }
 

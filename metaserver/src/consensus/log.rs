@@ -17,6 +17,7 @@ use platform::Platform;
 use platform::buffer::{BLOCK, Buffer};
 use platform::disk::{Disk, DiskError, File, Open};
 use platform::injected::{InjectedBug, InjectedBugs};
+use platform::worker::{Next, Worker};
 use proto::log_record::{LogKind, LogRecord, record_len};
 use thiserror::Error;
 use types::ids::StoreId;
@@ -120,7 +121,7 @@ struct Segment {
 
 /// What a log's writer and whoever writes segments ahead of it know of each other.
 #[derive(Default)]
-pub struct Ahead {
+pub struct PrewriteState {
     /// A segment is there.
     ready: Cell<bool>,
     /// Bytes of the present segment that are used.
@@ -144,7 +145,7 @@ pub struct LogWriter {
     vote: Vote,
     segments: Vec<Segment>,
     last_index: u64,
-    ahead: Rc<Ahead>,
+    ahead: Rc<PrewriteState>,
     /// A planted mistake.
     unflushed: bool,
 }
@@ -157,10 +158,12 @@ const AHEAD_UNFINISHED: &str = "ahead-unfinished";
 const AHEAD_STEP: u64 = 128 << 10;
 /// Between two such writes.
 const AHEAD_PAUSE: Duration = Duration::from_millis(20);
+/// Pause between two checks whether a segment is needed.
+const AHEAD_PERIOD: Duration = Duration::from_millis(250);
 /// Until it is tried again where there was no room.
-const AHEAD_AGAIN: Duration = Duration::from_secs(10);
+const AHEAD_RETRY: Duration = Duration::from_secs(10);
 /// The same where the present segment fills faster.
-const AHEAD_HURRY: Duration = Duration::from_millis(1);
+const AHEAD_PAUSE_SHORT: Duration = Duration::from_millis(1);
 
 fn name(number: u64) -> String {
     format!("log-{number:016x}")
@@ -194,7 +197,10 @@ impl LogWriter {
         let LogConfig { store, first_segment, segment_size, injected } = config;
         let names = disk.list().await?;
         let mut numbers: Vec<u64> = names.iter().filter_map(|name| number_of(name)).collect();
-        let ahead = Rc::new(Ahead { ready: Cell::new(names.iter().any(|name| name == AHEAD)), ..Ahead::default() });
+        let ahead = Rc::new(PrewriteState {
+            ready: Cell::new(names.iter().any(|name| name == AHEAD)),
+            ..PrewriteState::default()
+        });
         numbers.sort_unstable();
         let next = numbers.last().map_or(1, |last| last + 1).max(first_segment);
         numbers.retain(|number| *number >= first_segment);
@@ -264,7 +270,7 @@ impl LogWriter {
     ///
     /// # Errors
     /// The disk failed.
-    pub async fn remove_earlier_lives(&self, first_segment: u64) -> Result<(), LogError> {
+    pub async fn remove_earlier_incarnations(&self, first_segment: u64) -> Result<(), LogError> {
         for name in self.disk.list().await? {
             if number_of(&name).is_some_and(|number| number < first_segment) {
                 self.disk.remove(&name).await?;
@@ -371,7 +377,7 @@ impl LogWriter {
     }
 
     /// What [`keep_ahead`] works for.
-    pub fn ahead(&self) -> Rc<Ahead> {
+    pub fn ahead(&self) -> Rc<PrewriteState> {
         Rc::clone(&self.ahead)
     }
 
@@ -392,32 +398,60 @@ async fn open_next(disk: &Disk, number: u64, ahead_ready: &Cell<bool>) -> Result
 
 /// Keeps one segment written ahead, in small steps, until the disk fails or the writer is gone. A crash in the
 /// middle leaves an unfinished file that the next run begins anew.
-pub async fn keep_ahead(platform: Platform, disk: Disk, ahead: Rc<Ahead>, segment_size: u64) {
-    loop {
-        platform.clock().sleep(Duration::from_millis(250)).await;
-        if Rc::strong_count(&ahead) == 1 {
-            return;
+pub fn start_prewriting(platform: &Platform, disk: Disk, ahead: Rc<PrewriteState>, segment_size: u64) {
+    platform.spawn_worker(SegmentPrewriter {
+        platform: platform.clone(),
+        disk,
+        ahead,
+        segment_size,
+        has_waited: false,
+    });
+}
+
+struct SegmentPrewriter {
+    platform: Platform,
+    disk: Disk,
+    ahead: Rc<PrewriteState>,
+    segment_size: u64,
+    /// The first step only waits, to leave the disk to the starting replica.
+    has_waited: bool,
+}
+
+impl Worker for SegmentPrewriter {
+    fn name(&self) -> String {
+        "log-prewrite".to_owned()
+    }
+
+    fn state(&self) -> String {
+        if self.ahead.ready.get() { "next segment is ready" } else { "next segment is not ready" }.to_owned()
+    }
+
+    async fn step(&mut self) -> Next {
+        let ahead = &self.ahead;
+        if Rc::strong_count(ahead) == 1 {
+            return Next::Done;
         }
-        if ahead.ready.get() || ahead.is_renaming.get() {
-            continue;
+        if !std::mem::replace(&mut self.has_waited, true) || ahead.ready.get() || ahead.is_renaming.get() {
+            return Next::After(AHEAD_PERIOD);
         }
         ahead.takes_old.set(false);
-        match write_ahead(&platform, &disk, segment_size, &ahead).await {
+        match write_ahead(&self.platform, &self.disk, self.segment_size, ahead).await {
             Ok(is_whole) => {
                 ahead.ready.set(is_whole);
                 ahead.takes_old.set(is_whole);
+                Next::After(AHEAD_PERIOD)
             }
-            Err(DiskError::Full { .. }) => platform.clock().sleep(AHEAD_AGAIN).await,
+            Err(DiskError::Full { .. }) => Next::After(AHEAD_RETRY),
             Err(error) => {
                 tracing::warn!(%error, "no log segment is written ahead; flushes will be slower");
-                return;
+                Next::Done
             }
         }
     }
 }
 
 /// Answers whether the file is there: not if the writer went meanwhile.
-async fn write_ahead(platform: &Platform, disk: &Disk, len: u64, ahead: &Rc<Ahead>) -> Result<bool, DiskError> {
+async fn write_ahead(platform: &Platform, disk: &Disk, len: u64, ahead: &Rc<PrewriteState>) -> Result<bool, DiskError> {
     let file = disk.open(AHEAD_UNFINISHED, Open::CreateOrExisting).await?;
     if file.len().await? > len {
         file.set_len(len).await?;
@@ -430,7 +464,7 @@ async fn write_ahead(platform: &Platform, disk: &Disk, len: u64, ahead: &Rc<Ahea
         at += zeros.len() as u64;
         // A little faster than the present segment fills: every write here holds up a flush there.
         let is_late = at < ahead.used.get() / 4 * 5;
-        platform.clock().sleep(if is_late { AHEAD_HURRY } else { AHEAD_PAUSE }).await;
+        platform.clock().sleep(if is_late { AHEAD_PAUSE_SHORT } else { AHEAD_PAUSE }).await;
         if Rc::strong_count(ahead) == 1 {
             return Ok(false);
         }

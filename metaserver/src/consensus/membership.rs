@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
+use platform::worker::{Next, Worker};
 use prost_old::Message as _;
 use proto::plans::{JoinReplica, LogEnd, LogEndRequest};
 use proto::service::{Answer, Request};
@@ -14,13 +15,13 @@ use raft::prelude::Entry;
 use rpc::peers::split_address;
 use types::ids::StoreId;
 
+use super::local_rows::member_key;
 use super::replica::{Core, Input, Replica};
-use super::start::member_key;
 use crate::apply::txn::Txn;
 use crate::store::StoreFault;
 
 /// Rounds without a leader after which a replica asks around.
-const LONELY_ROUNDS: u32 = 4;
+const LEADERLESS_ROUNDS: u32 = 4;
 /// Pause between two attempts to be let in.
 const ASK_PAUSE: Duration = Duration::from_secs(1);
 /// How long an answer may take.
@@ -94,26 +95,6 @@ impl Replica {
         false
     }
 
-    /// Asks to be let in for as long as this replica does not belong to the group, and asks around when
-    /// it hears of nobody or from somebody it does not know.
-    pub(super) async fn keep_in_touch(self) {
-        let mut lonely = 0;
-        loop {
-            if self.stopped().is_some() {
-                return;
-            }
-            lonely = if self.leader() == 0 { lonely + 1 } else { 0 };
-            if lonely >= LONELY_ROUNDS && !self.0.config.machines.is_empty() {
-                self.look_for_others().await;
-            }
-            let ask_around = self.0.stranger.replace(false) || lonely >= LONELY_ROUNDS;
-            if !self.belongs() || self.has_moved() || ask_around && self.is_told_that_it_left().await {
-                self.ask_to_be_let_in().await;
-            }
-            self.0.platform.clock().sleep(ASK_PAUSE).await;
-        }
-    }
-
     /// As far as it knows itself.
     fn belongs(&self) -> bool {
         let core = self.0.core.borrow();
@@ -146,7 +127,7 @@ impl Replica {
 
     /// Asks the others who belongs to the group. Whether somebody who knows more than this replica says
     /// that it does not: it was replaced, and came back after all.
-    async fn is_told_that_it_left(&self) -> bool {
+    async fn was_removed(&self) -> bool {
         let own = self.0.config.raft_id;
         let mut left = false;
         for address in self.others() {
@@ -166,13 +147,13 @@ impl Replica {
     /// moved, nobody else can tell.
     async fn look_for_others(&self) {
         for (id, known) in self.group().into_iter().filter(|(id, _)| *id != self.0.config.raft_id) {
-            if let Some(end) = self.ask_whether_there(&known, id).await {
+            if let Some(end) = self.probe_member(&known, id).await {
                 self.0.core.borrow_mut().learn_members(&end);
                 continue;
             }
             for machine in &self.0.config.machines {
                 let address = format!("{machine}#{:016x}", split_address(&known).1);
-                if let Some(end) = self.ask_whether_there(&address, id).await {
+                if let Some(end) = self.probe_member(&address, id).await {
                     let core = &mut *self.0.core.borrow_mut();
                     core.found.insert(id, address);
                     core.learn_members(&end);
@@ -183,7 +164,7 @@ impl Replica {
     }
 
     /// What a member says of the group, if it is the one that answers there.
-    async fn ask_whether_there(&self, address: &str, raft_id: u64) -> Option<LogEnd> {
+    async fn probe_member(&self, address: &str, raft_id: u64) -> Option<LogEnd> {
         let ask = Request::LogEnd(LogEndRequest { raft_id: 0, last_index: 0 });
         let request = self.0.peers.new_request();
         let called = self.0.peers.call(address, StoreId(0), request, ask, Bytes::new(), ASK_TIMEOUT).await;
@@ -194,7 +175,7 @@ impl Replica {
     }
 
     /// Whoever leads lets it in.
-    async fn ask_to_be_let_in(&self) {
+    async fn ask_to_join(&self) {
         let join = JoinReplica {
             raft_id: self.0.config.raft_id,
             address: self.0.config.address.clone(),
@@ -272,6 +253,46 @@ impl Replica {
             }
         }
         Ok(())
+    }
+}
+
+/// Asks to join for as long as this replica is not a member. Also queries the other replicas when it has no leader or
+/// has received a message from an unknown sender.
+pub(super) struct PeerDiscovery {
+    replica: Replica,
+    leaderless_rounds: u32,
+}
+
+impl PeerDiscovery {
+    pub(super) fn new(replica: Replica) -> PeerDiscovery {
+        PeerDiscovery { replica, leaderless_rounds: 0 }
+    }
+}
+
+impl Worker for PeerDiscovery {
+    fn name(&self) -> String {
+        "peer-discovery".to_owned()
+    }
+
+    fn state(&self) -> String {
+        let role = if self.replica.belongs() { "member" } else { "asking to join" };
+        format!("replica {:x}: {role}", self.replica.raft_id())
+    }
+
+    async fn step(&mut self) -> Next {
+        let replica = &self.replica;
+        if replica.stopped().is_some() {
+            return Next::Done;
+        }
+        self.leaderless_rounds = if replica.leader() == 0 { self.leaderless_rounds + 1 } else { 0 };
+        if self.leaderless_rounds >= LEADERLESS_ROUNDS && !replica.0.config.machines.is_empty() {
+            replica.look_for_others().await;
+        }
+        let ask_around = replica.0.saw_unknown_sender.replace(false) || self.leaderless_rounds >= LEADERLESS_ROUNDS;
+        if !replica.belongs() || replica.has_moved() || ask_around && replica.was_removed().await {
+            replica.ask_to_join().await;
+        }
+        Next::After(ASK_PAUSE)
     }
 }
 

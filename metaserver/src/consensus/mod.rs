@@ -5,7 +5,8 @@
 //!                                               ^ persisted <- write + flush (one at a time, grouped)
 //! ```
 
-pub(crate) mod likeness;
+mod event_loop;
+mod local_rows;
 pub mod log;
 mod membership;
 mod persist;
@@ -13,6 +14,6 @@ mod recovery;
 pub mod replica;
 mod snapshot;
 mod start;
+mod state_hash;
 mod storage;
 mod transport;
-mod turn;

@@ -9,6 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::join;
 use platform::injected::InjectedBug;
+use platform::worker::{Next, Worker};
 use proto::service::Request;
 use proto::vote_state::{Phase, VoteState};
 use raft::prelude::{Message, MessageType};
@@ -17,9 +18,10 @@ use types::ids::StoreId;
 use super::log::{LogError, LogWriter};
 use super::replica::{Core, Input, Replica, ToPersist};
 use super::snapshot::OFFER_MAX;
-use super::start::VOTE_STATE;
 use super::transport;
 
+/// The file beside the log (`proto::ballot`).
+pub(super) const VOTE_STATE: &str = "ballot";
 /// Bytes of entries kept at most before the state is flushed.
 const KEEP_BYTES: usize = 8 << 20;
 /// Bytes that a flush of the state may take on the disk.
@@ -27,6 +29,8 @@ const FLUSH_BYTES: u64 = 16 << 20;
 /// Payload of a call whose caller takes Raft's messages from the answer. Replicas of earlier releases neither say it
 /// nor heed it: between them and others, answers are calls of their own.
 const TAKES_ANSWERS: &[u8] = b"1";
+/// Pause between two rounds of [`StateFlush`].
+const FLUSH_PERIOD: Duration = Duration::from_secs(1);
 /// Rounds of a second after which the ballot says anew how far the log goes.
 const MARK_ROUNDS: u32 = 5;
 
@@ -165,7 +169,7 @@ impl Replica {
             let is_sent = if has_snapshot {
                 this.is_offer_taken(call).await
             } else {
-                call.await.map(|reply| this.take_in(&reply.payload, None)).is_ok()
+                call.await.map(|reply| this.enqueue(&reply.payload, None)).is_ok()
             };
             let mut core = this.0.core.borrow_mut();
             if has_snapshot {
@@ -181,38 +185,6 @@ impl Replica {
         });
     }
 
-    /// Flushes the state and trims the log behind it.
-    pub(super) async fn flush_now_and_then(self) {
-        let mut rounds = 0;
-        loop {
-            self.0.platform.clock().sleep(Duration::from_secs(1)).await;
-            if self.stopped().is_some() {
-                return;
-            }
-            rounds += 1;
-            if rounds % MARK_ROUNDS == 0 {
-                self.mark();
-            }
-            if let Err(fault) = self.0.store.tidy(&self.0.platform) {
-                tracing::debug!(%fault, "deleted rows of the state stay for now");
-            }
-            if let Err(error) = self.settle_in().await {
-                self.stop(error.to_string());
-                return;
-            }
-            let (applied, due) = {
-                let core = self.0.core.borrow();
-                let soon = self.0.flush_soon.replace(false) && core.applied > core.flushed;
-                let many = soon || core.applied >= core.flushed + self.0.config.flush_entries;
-                (core.applied, many || core.mem.0.borrow().bytes > KEEP_BYTES && core.applied > core.flushed)
-            };
-            if due && let Err(error) = self.flush(applied).await {
-                self.stop(error.to_string());
-                return;
-            }
-        }
-    }
-
     /// Has the ballot say how far the log goes, so that an older log is known as such.
     fn mark(&self) {
         let Some(sequence) = self.0.writer.borrow().as_ref().map(LogWriter::durable_sequence) else { return };
@@ -226,7 +198,7 @@ impl Replica {
     }
 
     /// A replica that joined and votes now is a member; what its earlier life left can go.
-    async fn settle_in(&self) -> Result<(), LogError> {
+    async fn finish_joining(&self) -> Result<(), LogError> {
         let mut vote_state = self.0.vote_state.get();
         if vote_state.phase != Phase::Joining || !self.voters().contains(&self.0.config.raft_id) {
             return Ok(());
@@ -234,7 +206,7 @@ impl Replica {
         let writer = self.0.writer.borrow_mut().take();
         if let Some(writer) = writer {
             self.0.writing.set(Some(self.0.platform.clock().now()));
-            let removed = writer.remove_earlier_lives(vote_state.first_segment).await;
+            let removed = writer.remove_earlier_incarnations(vote_state.first_segment).await;
             *self.0.writer.borrow_mut() = Some(writer);
             self.0.writing.set(None);
             removed?;
@@ -286,5 +258,64 @@ impl Replica {
         if let Err(error) = self.flush(applied).await {
             tracing::warn!(%error, "flush at the stop failed; the log will be replayed");
         }
+    }
+}
+
+/// Flushes the state when enough entries are applied, and trims the log up to there.
+pub(super) struct StateFlush {
+    replica: Replica,
+    rounds: u32,
+}
+
+impl StateFlush {
+    pub(super) fn new(replica: Replica) -> StateFlush {
+        StateFlush { replica, rounds: 0 }
+    }
+}
+
+impl Worker for StateFlush {
+    fn name(&self) -> String {
+        "state-flush".to_owned()
+    }
+
+    fn state(&self) -> String {
+        format!(
+            "replica {:x}: flushed up to log index {}",
+            self.replica.raft_id(),
+            self.replica.0.core.borrow().flushed
+        )
+    }
+
+    async fn step(&mut self) -> Next {
+        let replica = &self.replica;
+        if replica.stopped().is_some() {
+            return Next::Done;
+        }
+        self.rounds += 1;
+        if self.rounds == 1 {
+            // The log is replayed first.
+            return Next::After(FLUSH_PERIOD);
+        }
+        if self.rounds.is_multiple_of(MARK_ROUNDS) {
+            replica.mark();
+        }
+        if let Err(fault) = replica.0.store.tidy(&replica.0.platform) {
+            tracing::debug!(%fault, "deleted rows of the state stay for now");
+        }
+        if let Err(error) = replica.finish_joining().await {
+            replica.stop(error.to_string());
+            return Next::Done;
+        }
+        let (applied, due) = {
+            let core = replica.0.core.borrow();
+            let soon = replica.0.flush_soon.replace(false) && core.applied > core.flushed;
+            let many = soon || core.applied >= core.flushed + replica.0.config.flush_entries;
+            (core.applied, many || core.mem.0.borrow().bytes > KEEP_BYTES && core.applied > core.flushed)
+        };
+        if due && let Err(error) = replica.flush(applied).await {
+            replica.stop(error.to_string());
+            return Next::Done;
+        }
+        Next::After(FLUSH_PERIOD)
     }
 }

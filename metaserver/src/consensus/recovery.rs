@@ -35,7 +35,7 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 /// Pause between two rounds of questions.
 const PAUSE: Duration = Duration::from_millis(100);
 /// How long a torn write is held against a replica.
-const TORN_PATIENCE: Duration = Duration::from_secs(3);
+const TORN_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A doubt, from its discovery to its end.
 pub(super) struct Recovering {
@@ -56,7 +56,7 @@ impl Recovering {
 
 impl Replica {
     /// Whether Raft may see a message. A heartbeat has nothing committed while there is a doubt.
-    pub(super) fn lets_in(&self, core: &mut Core, message: &mut Message) -> bool {
+    pub(super) fn admits_message(&self, core: &mut Core, message: &mut Message) -> bool {
         let last = core.raw.raft.raft_log.last_index();
         let kind = message.msg_type();
         let beyond = kind == MessageType::MsgHeartbeat && message.commit > last;
@@ -101,11 +101,11 @@ impl Replica {
     /// Asks the others until they have answered.
     pub(super) async fn resolve_recovery(self) {
         loop {
-            if self.stopped().is_some() || !self.has_open_doubt() {
+            if self.stopped().is_some() || !self.awaits_log_ends() {
                 return;
             }
-            if let Some(first) = self.hear_others().await
-                && let Some(second) = self.hear_others().await
+            if let Some(first) = self.collect_log_ends().await
+                && let Some(second) = self.collect_log_ends().await
             {
                 let starts =
                     |ends: &[LogEnd]| -> Vec<(u64, u64)> { ends.iter().map(|end| (end.raft_id, end.start)).collect() };
@@ -119,11 +119,11 @@ impl Replica {
     }
 
     /// Whether there is a doubt that hearing the others would change; ends one that has lasted long enough.
-    fn has_open_doubt(&self) -> bool {
+    fn awaits_log_ends(&self) -> bool {
         let core = &mut *self.0.core.borrow_mut();
         let now = self.0.platform.clock().now();
         let torn = |recovery: &Recovering| {
-            recovery.level == Recovery::Torn && now.saturating_since(recovery.since) >= TORN_PATIENCE
+            recovery.level == Recovery::Torn && now.saturating_since(recovery.since) >= TORN_TIMEOUT
         };
         if core.recovery.as_ref().is_some_and(torn) {
             self.0.platform.cover("torn log forgiven");
@@ -133,7 +133,7 @@ impl Replica {
     }
 
     /// One answer of each other voter, in order; `None` if one is missing or if there turn out to be others.
-    async fn hear_others(&self) -> Option<Vec<LogEnd>> {
+    async fn collect_log_ends(&self) -> Option<Vec<LogEnd>> {
         let own = self.0.config.raft_id;
         let ask = LogEndRequest { raft_id: own, last_index: self.durable_index() };
         let addresses = self.members();
@@ -214,7 +214,7 @@ impl Replica {
     }
 
     /// Ends the doubt once the log reaches as far as the others' did.
-    pub(super) fn look_at_recovery(&self, core: &mut Core) {
+    pub(super) fn end_recovery_if_caught_up(&self, core: &mut Core) {
         let log = &core.raw.raft.raft_log;
         let end = (log.last_term(), log.last_index());
         let durable = log.persisted >= end.1;

@@ -23,9 +23,9 @@ use thiserror::Error;
 use tokio::sync::{Notify, oneshot};
 use types::ids::StoreId;
 
-use super::likeness::Hashed;
-use super::log::{Ahead, LogEntry, LogError, LogWriter, Vote};
+use super::log::{LogEntry, LogError, LogWriter, PrewriteState, Vote};
 use super::recovery::Recovering;
+use super::state_hash::Hashed;
 use super::storage::SharedMem;
 use super::transport;
 use crate::store::{StateStore, StoreFault};
@@ -98,7 +98,7 @@ pub enum StartError {
     Log(#[from] LogError),
     /// Its state.
     #[error(transparent)]
-    State(#[from] StoreFault),
+    AppliedState(#[from] StoreFault),
     /// Raft refuses what was found.
     #[error("raft: {0}")]
     Raft(String),
@@ -111,14 +111,14 @@ pub(super) type Waiter = oneshot::Sender<Result<Box<Outcome>, ReplicaError>>;
 pub(super) type ReadWaiter = oneshot::Sender<Result<(), ReplicaError>>;
 
 /// A call that brought messages and waits for those that answer them.
-pub(super) struct Return {
+pub(super) struct PendingReply {
     /// Who called.
     pub(super) to: u64,
     pub(super) messages: oneshot::Sender<Vec<Message>>,
 }
 
 pub(super) enum Input {
-    Messages(Vec<Message>, Option<Return>),
+    Messages(Vec<Message>, Option<PendingReply>),
     Propose(Vec<u8>, Waiter),
     Read(ReadWaiter),
     Change(ConfChangeV2),
@@ -136,7 +136,7 @@ pub(super) struct ToPersist {
     pub(super) entries: Vec<LogEntry>,
     pub(super) messages: Vec<Message>,
     /// Calls that are answered when this is written.
-    pub(super) returns: Vec<Return>,
+    pub(super) returns: Vec<PendingReply>,
 }
 
 pub(super) struct Image {
@@ -189,7 +189,7 @@ impl Core {
     }
 }
 
-pub(super) struct Inner {
+pub(super) struct ReplicaShared {
     pub(super) platform: Platform,
     pub(super) peers: Peers,
     pub(super) disk: Disk,
@@ -222,18 +222,18 @@ pub(super) struct Inner {
     /// Snapshots installed since the start.
     pub(super) installed: Cell<u64>,
     /// Somebody sent a message whose address is not known.
-    pub(super) stranger: Cell<bool>,
+    pub(super) saw_unknown_sender: Cell<bool>,
     /// Rises whenever rows of disks may have changed in the state.
     pub(super) disk_changes: Cell<u64>,
     /// See [`Replica::hashed`].
     pub(super) hashed: RefCell<Option<Hashed>>,
     /// Lives as long as the log's writer, and whoever writes segments ahead of it.
-    pub(super) ahead: Weak<Ahead>,
+    pub(super) ahead: Weak<PrewriteState>,
 }
 
 /// A replica. Cheap to clone.
 #[derive(Clone)]
-pub struct Replica(pub(super) Rc<Inner>);
+pub struct Replica(pub(super) Rc<ReplicaShared>);
 
 impl Replica {
     /// Starts an election now: a new cluster need not wait for a timeout.
@@ -293,7 +293,7 @@ impl Replica {
     #[boxed(?Send)]
     pub async fn receive(&self, bytes: &Bytes, takes_answers: bool) -> Option<Bytes> {
         let (sender, receiver) = oneshot::channel();
-        let snapshots = self.take_in(bytes, takes_answers.then_some(sender))?;
+        let snapshots = self.enqueue(bytes, takes_answers.then_some(sender))?;
         for message in snapshots {
             if !self.fetch_snapshot(message).await {
                 return None;
@@ -306,7 +306,7 @@ impl Replica {
     }
 
     /// Queues messages for the next turn, but for snapshots: those are left to the caller.
-    pub(super) fn take_in(
+    pub(super) fn enqueue(
         &self,
         bytes: &Bytes,
         answers: Option<oneshot::Sender<Vec<Message>>>,
@@ -320,12 +320,12 @@ impl Replica {
         messages.retain(|message| message.to == self.0.config.raft_id);
         let known = |message: &Message| self.0.core.borrow().members.contains_key(&message.from);
         if !messages.iter().all(known) {
-            self.0.stranger.set(true);
+            self.0.saw_unknown_sender.set(true);
         }
         let (snapshots, others): (Vec<Message>, Vec<Message>) =
             messages.into_iter().partition(|message| message.msg_type() == MessageType::MsgSnapshot);
         let asking = others.iter().find(|message| transport::is_answered(message.msg_type()));
-        let back = asking.zip(answers).map(|(message, messages)| Return { to: message.from, messages });
+        let back = asking.zip(answers).map(|(message, messages)| PendingReply { to: message.from, messages });
         self.0.core.borrow_mut().inbox.push_back(Input::Messages(others, back));
         self.0.work.notify_one();
         Some(snapshots)

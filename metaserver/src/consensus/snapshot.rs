@@ -10,8 +10,8 @@ use proto::service::{Answer, Request};
 use raft::prelude::{Message, Snapshot};
 use types::ids::StoreId;
 
+use super::local_rows::{applied_key, encode_applied, encode_incarnation, incarnation_key};
 use super::replica::{Core, Image, Input, Replica};
-use super::start::{applied_key, encode_applied, encode_life, life_key};
 use crate::store::StoreFault;
 
 /// Bytes of a page of a snapshot.
@@ -133,7 +133,10 @@ impl Replica {
         }
         // Instead of the leader's rows, which may be of later entries, its own.
         let applied = encode_applied(metadata.index, metadata.term, metadata.get_conf_state());
-        let own = vec![(applied_key(), applied), (life_key(), encode_life(self.0.config.raft_id, metadata.index))];
+        let own = vec![
+            (applied_key(), applied),
+            (incarnation_key(), encode_incarnation(self.0.config.raft_id, metadata.index)),
+        ];
         for page in &mut rows {
             page.retain(|(key, _)| own.iter().all(|(known, _)| known != key));
         }
@@ -197,7 +200,7 @@ fn rows_of(page: &[u8]) -> Option<Vec<(Vec<u8>, Vec<u8>)>> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::start::{applied_key, encode_applied, member_key};
+    use super::super::local_rows::{applied_key, encode_applied, member_key};
     use super::{push_row, rows_of};
     use raft::prelude::ConfState;
 

@@ -31,60 +31,19 @@ use rpc::peers::Peers;
 use tokio::sync::Notify;
 use types::ids::StoreId;
 
-use super::log::{Ahead, LogConfig, LogEntry, LogError, LogWriter, Recovered, Tail, Vote, keep_ahead};
+use super::local_rows::{applied_key, decode_applied, decode_incarnation, incarnation_key};
+use super::log::{LogConfig, LogEntry, LogError, LogWriter, PrewriteState, Recovered, Tail, Vote, start_prewriting};
+use super::membership::PeerDiscovery;
+use super::persist::{StateFlush, VOTE_STATE};
 use super::recovery::Recovering;
-use super::replica::{Core, Inner, Replica, ReplicaConfig, StartError};
+use super::replica::{Core, Replica, ReplicaConfig, ReplicaShared, StartError};
 use super::storage::SharedMem;
 use crate::store::{StateStore, StoreFault};
 
-/// The file beside the log (`proto::ballot`).
-pub(super) const VOTE_STATE: &str = "ballot";
 /// A start that replays more entries than this is followed by a flush.
 const REPLAY_MAX: usize = 1000;
 /// Segments smaller than this (tests) are not written ahead.
 const WRITE_AHEAD_MIN: u64 = 4 << 20;
-
-/// The row under `keys::table::APPLIED`: index, term, encoded ConfState.
-pub(super) fn applied_key() -> Vec<u8> {
-    vec![keys::table::APPLIED]
-}
-
-/// Members: id to address.
-pub(super) fn member_key(id: u64) -> Vec<u8> {
-    let mut key = vec![keys::table::APPLIED, 1];
-    key.extend_from_slice(&id.to_be_bytes());
-    key
-}
-
-/// The last snapshot installed: in which life, and its index. Absent until there was one.
-pub(super) fn life_key() -> Vec<u8> {
-    vec![keys::table::APPLIED, 2]
-}
-
-pub(super) fn encode_life(raft_id: u64, index: u64) -> Vec<u8> {
-    [raft_id.to_be_bytes(), index.to_be_bytes()].concat()
-}
-
-fn decode_life(bytes: &[u8]) -> Option<(u64, u64)> {
-    let (raft_id, index) = bytes.split_first_chunk::<8>()?;
-    Some((u64::from_be_bytes(*raft_id), u64::from_be_bytes(index.try_into().ok()?)))
-}
-
-pub(super) fn encode_applied(index: u64, term: u64, conf: &ConfState) -> Vec<u8> {
-    let mut out = Vec::new();
-    out.extend_from_slice(&index.to_be_bytes());
-    out.extend_from_slice(&term.to_be_bytes());
-    out.extend_from_slice(&conf.encode_to_vec());
-    out
-}
-
-fn decode_applied(bytes: &[u8]) -> Result<(u64, u64, ConfState), StoreFault> {
-    let damaged = || StoreFault("applied row is damaged".into());
-    let (index, rest) = bytes.split_first_chunk::<8>().ok_or_else(damaged)?;
-    let (term, rest) = rest.split_first_chunk::<8>().ok_or_else(damaged)?;
-    let conf = ConfState::decode(rest).map_err(|_| damaged())?;
-    Ok((u64::from_be_bytes(*index), u64::from_be_bytes(*term), conf))
-}
 
 /// What a replica goes on from.
 struct Opened {
@@ -123,7 +82,7 @@ impl Replica {
             Err(StartError::Damaged(why)) if members.values().any(|address| *address != config.address) => {
                 tracing::error!(replica = format!("{:x}", config.raft_id), %why, "the others must fill this replica anew");
                 platform.cover("replica begins a new life");
-                new_life(&platform, &disk, &config).await?
+                new_incarnation(&platform, &disk, &config).await?
             }
             other => other?,
         };
@@ -188,7 +147,7 @@ impl Replica {
             hash_round: 0,
             heard: BTreeMap::new(),
         };
-        let replica = Replica(Rc::new(Inner {
+        let replica = Replica(Rc::new(ReplicaShared {
             start_number: platform.random().next_u64(),
             platform: platform.clone(),
             peers,
@@ -211,7 +170,7 @@ impl Replica {
             vote_state: Cell::new(vote_state),
             kept: Cell::new(kept),
             installed: Cell::new(0),
-            stranger: Cell::new(false),
+            saw_unknown_sender: Cell::new(false),
             disk_changes: Cell::new(0),
             hashed: RefCell::default(),
             ahead: Rc::downgrade(&ahead),
@@ -221,7 +180,7 @@ impl Replica {
     }
 
     /// Starts the tasks.
-    fn begin(&self, alone: bool, ahead: Rc<Ahead>) -> Result<(), StartError> {
+    fn begin(&self, alone: bool, ahead: Rc<PrewriteState>) -> Result<(), StartError> {
         let inner = &self.0;
         if alone {
             // No reason to wait for an election timeout.
@@ -231,14 +190,13 @@ impl Replica {
         let tasks = inner.platform.tasks();
         tasks.spawn(self.clone().drive());
         tasks.spawn(self.clone().tick());
-        tasks.spawn(self.clone().flush_now_and_then());
-        tasks.spawn(self.clone().keep_in_touch());
+        inner.platform.spawn_worker(StateFlush::new(self.clone()));
+        inner.platform.spawn_worker(PeerDiscovery::new(self.clone()));
         if self.is_recovering() {
             tasks.spawn(self.clone().resolve_recovery());
         }
         if inner.config.segment_size >= WRITE_AHEAD_MIN {
-            let (platform, disk) = (inner.platform.clone(), inner.disk.clone());
-            tasks.spawn(keep_ahead(platform, disk, ahead, inner.config.segment_size));
+            start_prewriting(&inner.platform, inner.disk.clone(), ahead, inner.config.segment_size);
         }
         Ok(())
     }
@@ -283,7 +241,7 @@ async fn open(disk: &Disk, store: &StateStore, config: &ReplicaConfig) -> Result
     if let Some(why) = &config.state_damaged {
         return Err(damaged(why.clone()));
     }
-    let State { applied, conf, snapshot } = state_of(store, &vote_state, config)?;
+    let AppliedState { applied, conf, snapshot } = state_of(store, &vote_state, config)?;
     let opened = LogWriter::open(disk.clone(), log_config(&vote_state, config)).await;
     let (mut writer, mut recovered) = match opened {
         Err(error @ (LogError::Rot { .. } | LogError::Foreign { .. })) => return Err(damaged(error.to_string())),
@@ -300,7 +258,7 @@ async fn open(disk: &Disk, store: &StateStore, config: &ReplicaConfig) -> Result
     // A founder's log begins behind index 1 (see `state_of`); logs made before that rule, at 1.
     let old_log = recovered.entries.first().is_some_and(|first| first.index == 1);
     let applied = if applied == (1, 1) && old_log { (0, 0) } else { applied };
-    vote_state.recovery = vote_state.recovery.max(doubt_of(&vote_state, &recovered, applied.0, snapshot));
+    vote_state.recovery = vote_state.recovery.max(recovery_needed(&vote_state, &recovered, applied.0, snapshot));
     vote_state.sequence = recovered.sequence;
     if conf.voters == [vote_state.raft_id] {
         // There is nobody who could know better.
@@ -333,7 +291,7 @@ fn log_config(vote_state: &VoteState, config: &ReplicaConfig) -> LogConfig {
 
 /// Who the replica is, by its ballot or for want of one.
 fn identify(kept: Option<VoteState>, has_log: bool, config: &ReplicaConfig) -> Result<VoteState, StartError> {
-    let newborn = VoteState {
+    let initial = VoteState {
         phase: if config.founders.is_empty() { Phase::Joining } else { Phase::Member },
         recovery: Recovery::None,
         raft_id: config.raft_id,
@@ -350,14 +308,14 @@ fn identify(kept: Option<VoteState>, has_log: bool, config: &ReplicaConfig) -> R
         }
         Some(vote_state) => Ok(vote_state),
         // Somebody removed the ballot, or the log is from before there was one.
-        None if has_log => Ok(VoteState { recovery: Recovery::Forgot, ..newborn }),
-        None if config.founding => Ok(newborn),
+        None if has_log => Ok(VoteState { recovery: Recovery::Forgot, ..initial }),
+        None if config.founding => Ok(initial),
         None => Err(StartError::Damaged("its directory was emptied".into())),
     }
 }
 
 /// What the state says of itself.
-struct State {
+struct AppliedState {
     /// Index and term that it holds.
     applied: (u64, u64),
     /// Who belonged to the group there.
@@ -366,11 +324,11 @@ struct State {
     snapshot: u64,
 }
 
-fn state_of(store: &StateStore, vote_state: &VoteState, config: &ReplicaConfig) -> Result<State, StartError> {
+fn state_of(store: &StateStore, vote_state: &VoteState, config: &ReplicaConfig) -> Result<AppliedState, StartError> {
     let damaged = |fault: StoreFault| StartError::Damaged(fault.to_string());
-    let life = store.get(&life_key()).map_err(damaged)?.as_deref().and_then(decode_life);
-    let (ours, snapshot) = match life {
-        Some((life, index)) => (life == vote_state.raft_id, index),
+    let incarnation = store.get(&incarnation_key()).map_err(damaged)?.as_deref().and_then(decode_incarnation);
+    let (ours, snapshot) = match incarnation {
+        Some((incarnation, index)) => (incarnation == vote_state.raft_id, index),
         None => (vote_state.first_segment == 0, 0),
     };
     if !ours && vote_state.phase == Phase::Member {
@@ -378,26 +336,26 @@ fn state_of(store: &StateStore, vote_state: &VoteState, config: &ReplicaConfig) 
     }
     if let Some(bytes) = store.get(&applied_key()).map_err(damaged)?.filter(|_| ours) {
         let (index, term, conf) = decode_applied(&bytes).map_err(damaged)?;
-        return Ok(State { applied: (index, term), conf, snapshot });
+        return Ok(AppliedState { applied: (index, term), conf, snapshot });
     }
     if vote_state.first_segment > 0 || config.founders.is_empty() {
-        return Ok(State { applied: (0, 0), conf: ConfState::default(), snapshot: 0 });
+        return Ok(AppliedState { applied: (0, 0), conf: ConfState::default(), snapshot: 0 });
     }
     // Founders begin as if they had installed a snapshot at index 1: their membership is in no log
     // entry, so a replica that joins later must be given a snapshot, never a log that begins at nothing.
     let conf = ConfState { voters: config.founders.keys().copied().collect(), ..ConfState::default() };
-    Ok(State { applied: (1, 1), conf, snapshot: 0 })
+    Ok(AppliedState { applied: (1, 1), conf, snapshot: 0 })
 }
 
 /// What the replica may have forgotten, by how its log compares with ballot and state.
-fn doubt_of(vote_state: &VoteState, recovered: &Recovered, applied: u64, snapshot: u64) -> Recovery {
+fn recovery_needed(vote_state: &VoteState, recovered: &Recovered, applied: u64, snapshot: u64) -> Recovery {
     let Vote { term, vote, commit, .. } = recovered.vote;
-    let newer_ballot = vote_state.term > term || vote_state.term == term && vote_state.vote != 0 && vote == 0;
+    let newer_vote_state = vote_state.term > term || vote_state.term == term && vote_state.vote != 0 && vote == 0;
     let end = recovered.entries.last().map_or(0, |last| last.index);
     // A snapshot may be in place of which the log does not tell yet; founders hold index 1 like one.
     let newer_state = applied > end.max(commit) && applied > snapshot.max(1);
     match recovered.tail {
-        _ if newer_ballot || newer_state || vote_state.sequence > recovered.sequence => Recovery::Forgot,
+        _ if newer_vote_state || newer_state || vote_state.sequence > recovered.sequence => Recovery::Forgot,
         Tail::Bad => Recovery::Forgot,
         Tail::Torn => Recovery::Torn,
         Tail::Whole => Recovery::None,
@@ -432,7 +390,7 @@ fn resume(
 }
 
 /// A life that begins with nothing: the others let it in under a new Raft id, which never voted.
-async fn new_life(platform: &Platform, disk: &Disk, config: &ReplicaConfig) -> Result<Opened, StartError> {
+async fn new_incarnation(platform: &Platform, disk: &Disk, config: &ReplicaConfig) -> Result<Opened, StartError> {
     let earlier = match disk.read_file(VOTE_STATE).await.map_err(LogError::from)? {
         Some(bytes) => VoteState::decode(&bytes).map_or(config.raft_id, |vote_state| vote_state.raft_id),
         None => config.raft_id,

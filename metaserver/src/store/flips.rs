@@ -83,7 +83,7 @@ fn flipped_bits_of_the_state_are_noticed_or_give_the_rows_of_a_flush() {
             flips.extend((0..len).map(|offset| (name.clone(), offset)));
         }
     }
-    let found: Vec<Vec<Became>> = std::thread::scope(|scope| {
+    let found: Vec<Vec<FlipEffect>> = std::thread::scope(|scope| {
         let threads = flips.chunks(flips.len().div_ceil(THREADS)).enumerate().map(|(thread, flips)| {
             let (sound, tried, states) = (&sound, base.join(format!("tried-{thread}")), &states);
             scope.spawn(move || flips.iter().map(|(name, offset)| flip(sound, &tried, name, *offset, states)).collect())
@@ -91,16 +91,16 @@ fn flipped_bits_of_the_state_are_noticed_or_give_the_rows_of_a_flush() {
         let threads: Vec<_> = threads.collect();
         threads.into_iter().map(|thread| thread.join().expect("a flip")).collect()
     });
-    let found: Vec<Became> = found.into_iter().flatten().collect();
-    let count = |what: Became| found.iter().filter(|became| **became == what).count();
+    let found: Vec<FlipEffect> = found.into_iter().flatten().collect();
+    let count = |what: FlipEffect| found.iter().filter(|effect| **effect == what).count();
     println!(
         "{} noticed, {} give an older state, {} change nothing",
-        count(Became::Noticed),
-        count(Became::Older),
-        count(Became::Same)
+        count(FlipEffect::Noticed),
+        count(FlipEffect::Older),
+        count(FlipEffect::Same)
     );
     let mut silent: BTreeMap<&str, Vec<usize>> = BTreeMap::new();
-    for ((name, offset), _) in flips.iter().zip(&found).filter(|(_, became)| **became == Became::Same) {
+    for ((name, offset), _) in flips.iter().zip(&found).filter(|(_, effect)| **effect == FlipEffect::Same) {
         silent.entry(name).or_default().push(*offset);
     }
     for (name, offsets) in silent {
@@ -124,24 +124,24 @@ fn file_name(path: &str) -> &str {
 
 /// What a flipped bit did.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Became {
+enum FlipEffect {
     Noticed,
     Older,
     Same,
 }
 
-fn flip(sound: &Path, tried: &Path, name: &str, offset: usize, states: &[Rows]) -> Became {
+fn flip(sound: &Path, tried: &Path, name: &str, offset: usize, states: &[Rows]) -> FlipEffect {
     copy(sound, tried);
     let path = tried.join(name);
     let mut bytes = fs::read(&path).expect("read");
     bytes[offset] ^= 1 << (offset % 8);
     fs::write(&path, bytes).expect("write");
     match rows(tried) {
-        Err(_) => Became::Noticed,
-        Ok(rows) if Some(&rows) == states.last() => Became::Same,
+        Err(_) => FlipEffect::Noticed,
+        Ok(rows) if Some(&rows) == states.last() => FlipEffect::Same,
         Ok(rows) => {
             assert!(states.contains(&rows), "byte {offset} of {name} gives rows that never were");
-            Became::Older
+            FlipEffect::Older
         }
     }
 }

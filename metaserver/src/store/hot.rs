@@ -3,25 +3,27 @@
 //!
 //! What it leaves to others: the truth. Nothing is in here that the database does not say as well.
 //!
-//! Promise: bounded to twice [`GENERATION`] rows of at most [`VALUE_MAX`] bytes.
+//! Promise: bounded to [`ROWS_MAX`] rows of at most [`VALUE_MAX`] bytes.
 
-use std::collections::HashMap;
+use std::num::NonZeroUsize;
 
+use lru::LruCache;
 use proto::keys::table;
 
-/// Rows of a generation; when one is full, the one before it is forgotten.
-const GENERATION: usize = 4096;
+const ROWS_MAX: NonZeroUsize = NonZeroUsize::new(8192).unwrap();
 /// A longer value is not kept.
 const VALUE_MAX: usize = 1024;
 
 /// A value as the database has it; none: there is no such row.
 type Value = Option<Vec<u8>>;
 
-/// The rows, in two generations: what is used moves to the young one.
-#[derive(Default)]
-pub(super) struct HotRows {
-    young: HashMap<Vec<u8>, Value>,
-    old: HashMap<Vec<u8>, Value>,
+/// The most recently read rows.
+pub(super) struct HotRows(LruCache<Vec<u8>, Value>);
+
+impl Default for HotRows {
+    fn default() -> HotRows {
+        HotRows(LruCache::new(ROWS_MAX))
+    }
 }
 
 /// Whether rows like this one are read again and again.
@@ -46,45 +48,32 @@ pub(super) fn is_hot(key: &[u8]) -> bool {
 impl HotRows {
     /// What is known of a row; none: ask the database.
     pub(super) fn get(&mut self, key: &[u8]) -> Option<Value> {
-        if let Some(value) = self.young.get(key) {
-            return Some(value.clone());
-        }
-        let (key, value) = self.old.remove_entry(key)?;
-        self.keep(key, value.clone());
-        Some(value)
+        self.0.get(key).cloned()
     }
 
     /// Remembers what the database has answered.
     pub(super) fn learn(&mut self, key: &[u8], value: &Value) {
         if value.as_ref().is_none_or(|value| value.len() <= VALUE_MAX) {
-            self.keep(key.to_vec(), value.clone());
+            self.0.put(key.to_vec(), value.clone());
         }
     }
 
     /// Follows a change that the database has taken.
     pub(super) fn change(&mut self, key: &[u8], value: Option<&[u8]>) {
-        self.old.remove(key);
         match value {
-            Some(value) if value.len() > VALUE_MAX => drop(self.young.remove(key)),
+            Some(value) if value.len() > VALUE_MAX => drop(self.0.pop(key)),
             value => {
-                if let Some(known) = self.young.get_mut(key) {
+                if let Some(known) = self.0.peek_mut(key) {
                     *known = value.map(<[u8]>::to_vec);
                 }
             }
         }
     }
-
-    fn keep(&mut self, key: Vec<u8>, value: Value) {
-        if self.young.len() >= GENERATION {
-            self.old = std::mem::take(&mut self.young);
-        }
-        self.young.insert(key, value);
-    }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{GENERATION, HotRows, VALUE_MAX};
+    use super::{HotRows, ROWS_MAX, VALUE_MAX};
 
     #[test]
     fn what_changes_is_followed_and_what_is_too_long_is_not_kept() {
@@ -104,21 +93,15 @@ mod tests {
     }
 
     #[test]
-    fn rows_in_use_outlive_those_that_are_not_and_old_ones_change_too() {
+    fn rows_in_use_outlive_those_that_are_not() {
         let mut rows = HotRows::default();
         rows.learn(b"used", &Some(b"1".to_vec()));
         rows.learn(b"unused", &Some(b"1".to_vec()));
-        for number in 0..3 * GENERATION {
+        for number in 0..2 * ROWS_MAX.get() {
             rows.learn(&number.to_be_bytes(), &None);
             assert!(rows.get(b"used").is_some(), "{number}");
         }
         assert_eq!(rows.get(b"unused"), None);
-        assert!(rows.young.len() + rows.old.len() <= 2 * GENERATION);
-        let mut rows = HotRows::default();
-        rows.learn(b"old", &Some(b"1".to_vec()));
-        (0..GENERATION).for_each(|number| rows.learn(&number.to_be_bytes(), &None));
-        assert!(rows.old.contains_key(b"old".as_slice()));
-        rows.change(b"old", Some(b"2"));
-        assert_eq!(rows.get(b"old"), None, "asked anew");
+        assert_eq!(rows.0.len(), ROWS_MAX.get());
     }
 }

@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::rc::Rc;
 
+use super::row_hash::{OWN_ROWS, RowHash};
 use super::{Batch, StoreFault};
-use crate::consensus::likeness::{OWN_ROWS, RowHash};
 
 #[derive(Default)]
-struct Inner {
+struct Contents {
     live: BTreeMap<Vec<u8>, Vec<u8>>,
     durable: BTreeMap<Vec<u8>, Vec<u8>>,
     since_flush: Vec<Batch>,
@@ -18,7 +18,7 @@ struct Inner {
 
 /// A map with a crash. Clones share it; the simulator keeps one per replica across crashes.
 #[derive(Clone, Default)]
-pub struct MemoryStore(Rc<RefCell<Inner>>);
+pub struct MemoryStore(Rc<RefCell<Contents>>);
 
 fn put(map: &mut BTreeMap<Vec<u8>, Vec<u8>>, batch: &Batch) {
     for (key, value) in batch {
@@ -55,7 +55,7 @@ impl MemoryStore {
 
     /// Somebody emptied the store.
     pub fn wipe(&self) {
-        *self.0.borrow_mut() = Inner::default();
+        *self.0.borrow_mut() = Contents::default();
     }
 
     pub(super) fn check(&self) -> Result<(), StoreFault> {

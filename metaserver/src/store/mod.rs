@@ -12,6 +12,7 @@ mod manifest;
 pub mod memory;
 #[cfg(feature = "rocksdb")]
 pub mod rocks;
+pub(crate) mod row_hash;
 
 use std::rc::Rc;
 

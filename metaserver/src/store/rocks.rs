@@ -26,8 +26,8 @@ use tokio::sync::oneshot;
 
 use super::hot::{self, HotRows};
 use super::manifest;
+use super::row_hash::{OWN_ROWS, RowHash};
 use super::{Batch, DiskStore, Hashing, StoreFault, Visit};
-use crate::consensus::likeness::{OWN_ROWS, RowHash};
 
 /// Bytes of block cache.
 const CACHE_BYTES: usize = 16 << 20;
@@ -47,7 +47,7 @@ const MERGED_FILES: i32 = 8;
 /// does so when enough files have come together, which may take a day.
 const STEPPED_OVER_MAX: u64 = 5_000;
 /// Time between two such compactions: rows of some tables are deleted all the time, and a snapshot may hold deleted ones.
-const COMPACTION_REST: Duration = Duration::from_secs(10);
+const COMPACTION_PAUSE: Duration = Duration::from_secs(10);
 
 /// The first key, and one behind the last.
 type KeyRange = (Vec<u8>, Vec<u8>);
@@ -194,7 +194,7 @@ impl DiskStore for RocksStore {
         if self.is_compacting.load(Ordering::Acquire) {
             self.compacted.set(Some(now));
         }
-        let rests = self.compacted.get().is_some_and(|last| now.saturating_since(last) < COMPACTION_REST);
+        let rests = self.compacted.get().is_some_and(|last| now.saturating_since(last) < COMPACTION_PAUSE);
         if rests || self.deleted.borrow().is_empty() {
             return Ok(());
         }

@@ -9,9 +9,8 @@ use proto::rows::DiskState;
 use types::ids::Partition;
 
 use super::Faults;
-use crate::cluster::Node;
 use crate::inspect;
-use crate::shape::CHUNKS;
+use crate::shape::{CHUNKS, Node};
 
 impl Faults {
     /// Drains a disk if none is; some are taken back after a while, others stay so.

@@ -6,9 +6,8 @@ use std::rc::Rc;
 use platform::fault::DiskFault;
 
 use super::Faults;
-use crate::cluster::Node;
 use crate::nodes::{chunk, meta};
-use crate::shape::{CHUNKS, METAS};
+use crate::shape::{CHUNKS, METAS, Node};
 
 /// What is left to a metaserver: less than the reserve in which it takes only what frees space, and enough for that.
 const META_LEFT: u64 = 20 << 20;

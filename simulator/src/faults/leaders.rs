@@ -4,8 +4,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use super::Faults;
-use crate::cluster::Node;
-use crate::shape::METAS;
+use crate::shape::{METAS, Node};
 
 impl Faults {
     /// The leader cannot reach the other metaservers, while everybody reaches everybody else.

@@ -14,48 +14,9 @@ use proto::query::{Ask, AskAll};
 use proto::vote_state::VoteState;
 
 use super::Faults;
-use crate::cluster::Node;
+use super::damage::Damage;
 use crate::nodes::meta::{DIR, VOTE_STATE};
-use crate::shape::METAS;
-
-/// What happens to a directory while its replica is down.
-#[derive(Clone, Copy, Debug)]
-pub enum Damage {
-    /// A bit flips in the log, not at its end.
-    RotInLog,
-    /// A bit flips in the last blocks of the log.
-    RotAtEnd,
-    /// The log is an older copy.
-    OldLog,
-    /// The ballot is an older copy.
-    OldVoteState,
-    /// The ballot is gone.
-    NoVoteState,
-    /// A bit flips in the ballot.
-    RottenVoteState,
-    /// Everything is gone.
-    Emptied,
-    /// Everything but the applied state is gone.
-    OnlyState,
-    /// The applied state is gone.
-    NoState,
-    /// The applied state cannot be read.
-    RottenState,
-}
-
-/// All of them.
-pub const DAMAGES: &[Damage] = &[
-    Damage::RotInLog,
-    Damage::RotAtEnd,
-    Damage::OldLog,
-    Damage::OldVoteState,
-    Damage::NoVoteState,
-    Damage::RottenVoteState,
-    Damage::Emptied,
-    Damage::OnlyState,
-    Damage::NoState,
-    Damage::RottenState,
-];
+use crate::shape::{METAS, Node};
 
 /// Places in which a power cut is delicate.
 pub const PLACES: [&str; 8] = [

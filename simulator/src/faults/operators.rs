@@ -13,9 +13,8 @@ use types::redundancy::Redundancy;
 
 use super::Faults;
 use crate::checkers::Checker;
-use crate::cluster::Node;
 use crate::inspect;
-use crate::shape::{CHUNKS, METAS};
+use crate::shape::{CHUNKS, METAS, Node};
 
 impl Faults {
     /// The program of some node of the version before is exchanged for the present one.

@@ -8,10 +8,10 @@ use proto::rows::{ChunkState, ShardRow};
 use types::ids::{ChunkId, Partition, PlacementId};
 
 use super::{CALM, Faults};
-use crate::cluster::Node;
 use crate::inspect;
+use crate::moves;
 use crate::nodes::chunk;
-use crate::shape::CHUNKS;
+use crate::shape::{CHUNKS, Node};
 
 /// A record of an open chunk.
 struct OpenRecord {
@@ -34,7 +34,7 @@ impl Faults {
             return false;
         }
         // What was moved here is whole until now: what rots from here on is no move's fault.
-        self.cluster.moves.look(&self.cluster);
+        moves::check(&self.cluster);
         let others_remember = inspect::others_remember(&self.cluster, index);
         match self.apart.below(4) {
             0 if others_remember && self.misdirect_some(index) => {

@@ -7,8 +7,7 @@ use std::time::Duration;
 use futures_util::future::{Either, select};
 
 use super::Faults;
-use crate::cluster::Node;
-use crate::shape::METAS;
+use crate::shape::{METAS, Node};
 
 const PLACES: [&str; 5] = [
     "volume index is half stored",

@@ -10,30 +10,17 @@ use client::object::api::{ObjectError, WriteConditions};
 
 use super::{CALM, Faults};
 use crate::checkers::Checker;
-use crate::cluster::{Cluster, Node};
 use crate::history::Ask;
 use crate::nodes::chunk;
-use crate::shape::{CHUNKS, METAS};
+use crate::shape::{CHUNKS, Node, ZONES};
 use crate::workload::{Actor, bucket_name};
 
-/// Zones of a cluster that has any; a metaserver is in each.
-const ZONES: usize = METAS;
 /// Within this an object that was stored before can be read.
 const READ: Duration = Duration::from_secs(5);
 /// Within this another one can be stored.
 const WRITE: Duration = Duration::from_secs(10);
 /// The worker number of what is asked for meanwhile.
 const WITNESS: u32 = u32::MAX - 1;
-
-/// The failure domain of a chunkserver: with its zone, if this seed loses any.
-pub fn domain(cluster: &Cluster, node: Node) -> String {
-    match node {
-        Node::Chunk(index) if cluster.shape.rates.lose_zone.is_some() => {
-            format!("zone-{}/{}", index % ZONES, node.name())
-        }
-        _ => node.name(),
-    }
-}
 
 impl Faults {
     /// The power of a zone goes at a calm moment, if every chunk can spare it. It comes back as it was, or with

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Found, search};
+use super::{SearchResult, search};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Trim {
@@ -27,7 +27,7 @@ enum Names {
 type Message = (u8, u8, u8, u8);
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-struct State {
+struct SessionState {
     /// Operations executed, in order.
     executed: Vec<u8>,
     /// Outcomes by name and sequence.
@@ -45,8 +45,8 @@ struct State {
     lied: bool,
 }
 
-fn model(trim: Trim, restarts: bool, names: Names) -> Found {
-    let initial = State {
+fn model(trim: Trim, restarts: bool, names: Names) -> SearchResult {
+    let initial = SessionState {
         executed: Vec::new(),
         outcomes: BTreeMap::new(),
         floors: BTreeMap::new(),
@@ -59,7 +59,7 @@ fn model(trim: Trim, restarts: bool, names: Names) -> Found {
         restarted: false,
         lied: false,
     };
-    let step = |state: &State, next: &mut Vec<(String, State)>| {
+    let step = |state: &SessionState, next: &mut Vec<(String, SessionState)>| {
         if state.waiting.is_none() && state.operation <= 3 {
             let mut after = state.clone();
             after.messages.insert((state.name, state.sequence, state.operation, state.sequence - 1));
@@ -89,7 +89,7 @@ fn model(trim: Trim, restarts: bool, names: Names) -> Found {
     })
 }
 
-fn arrive(state: &State, message: Message, trim: Trim, names: Names, next: &mut Vec<(String, State)>) {
+fn arrive(state: &SessionState, message: Message, trim: Trim, names: Names, next: &mut Vec<(String, SessionState)>) {
     let (name, sequence, operation, floor) = message;
     let refused = names == Names::Registered && !state.names.contains(&name)
         || trim == Trim::ByFloor && sequence <= state.floors.get(&name).copied().unwrap_or(0);
@@ -123,7 +123,7 @@ fn arrive(state: &State, message: Message, trim: Trim, names: Names, next: &mut 
     }
 }
 
-fn restart(state: &State, names: Names) -> State {
+fn restart(state: &SessionState, names: Names) -> SessionState {
     let mut after = state.clone();
     after.restarted = true;
     after.sequence = 1;

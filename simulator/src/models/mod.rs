@@ -27,7 +27,7 @@ use std::collections::{BTreeMap, VecDeque};
 /// What a search found.
 #[cfg(test)]
 #[derive(Debug, PartialEq, Eq)]
-enum Found {
+enum SearchResult {
     /// No state is bad; how many there are.
     Safe(usize),
     /// The shortest way to a bad state, and what is bad there.
@@ -35,9 +35,9 @@ enum Found {
 }
 
 #[cfg(test)]
-impl Found {
+impl SearchResult {
     fn is_safe(&self) -> bool {
-        matches!(self, Found::Safe(_))
+        matches!(self, SearchResult::Safe(_))
     }
 
     fn is_bad(&self) -> bool {
@@ -51,7 +51,7 @@ fn search<S: Ord + Clone>(
     initial: S,
     step: impl Fn(&S, &mut Vec<(String, S)>),
     bad: impl Fn(&S) -> Option<String>,
-) -> Found {
+) -> SearchResult {
     let mut seen: BTreeMap<S, usize> = BTreeMap::from([(initial.clone(), 0)]);
     let mut states: Vec<(usize, String)> = vec![(0, String::new())];
     let mut open: VecDeque<(usize, S)> = VecDeque::from([(0, initial)]);
@@ -65,7 +65,7 @@ fn search<S: Ord + Clone>(
                 from = states[from].0;
             }
             way.reverse();
-            return Found::Bad(way, what);
+            return SearchResult::Bad(way, what);
         }
         step(&state, &mut next);
         for (label, after) in next.drain(..) {
@@ -76,5 +76,5 @@ fn search<S: Ord + Clone>(
             }
         }
     }
-    Found::Safe(states.len())
+    SearchResult::Safe(states.len())
 }

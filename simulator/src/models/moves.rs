@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{Found, search};
+use super::{SearchResult, search};
 
 /// What a shard holds: a copy, or a column of a stripe.
 type Kind = bool;
@@ -19,7 +19,7 @@ struct Mover {
 }
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-struct State {
+struct MoveState {
     disks: [BTreeSet<Shard>; 2],
     /// Disk, number and kind of the shard, as Raft has it.
     route: Option<(u8, u8, Kind)>,
@@ -47,8 +47,8 @@ struct Rules {
 
 const AS_IT_IS: Rules = Rules { one_pending: true, commit_checks: true, reads_name: true, deletes_name: true };
 
-fn model(rules: Rules) -> Found {
-    let initial = State {
+fn model(rules: Rules) -> SearchResult {
+    let initial = MoveState {
         disks: [BTreeSet::from([(1, false)]), BTreeSet::new()],
         route: Some((0, 1, false)),
         pending: BTreeSet::new(),
@@ -74,8 +74,8 @@ fn model(rules: Rules) -> Found {
     )
 }
 
-fn step(state: &State, rules: Rules, next: &mut Vec<(String, State)>) {
-    let mut add = |label: String, change: &dyn Fn(&mut State)| {
+fn step(state: &MoveState, rules: Rules, next: &mut Vec<(String, MoveState)>) {
+    let mut add = |label: String, change: &dyn Fn(&mut MoveState)| {
         let mut after = state.clone();
         change(&mut after);
         next.push((label, after));

@@ -1,6 +1,6 @@
 //! May a chunk without references be reclaimed? Its writer may be slow to commit what it appended.
 
-use super::{Found, search};
+use super::{SearchResult, search};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Rule {
@@ -13,7 +13,7 @@ enum Rule {
 }
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-struct State {
+struct ReclaimState {
     appended: bool,
     sealed: bool,
     referenced: bool,
@@ -23,11 +23,17 @@ struct State {
     commit: Option<bool>,
 }
 
-fn model(rule: Rule, live_sessions_must_succeed: bool) -> Found {
-    let initial =
-        State { appended: false, sealed: false, referenced: false, deleted: false, session_lives: true, commit: None };
-    let step = |state: &State, next: &mut Vec<(String, State)>| {
-        let mut add = |label: &str, change: &dyn Fn(&mut State)| {
+fn model(rule: Rule, live_sessions_must_succeed: bool) -> SearchResult {
+    let initial = ReclaimState {
+        appended: false,
+        sealed: false,
+        referenced: false,
+        deleted: false,
+        session_lives: true,
+        commit: None,
+    };
+    let step = |state: &ReclaimState, next: &mut Vec<(String, ReclaimState)>| {
+        let mut add = |label: &str, change: &dyn Fn(&mut ReclaimState)| {
             let mut after = state.clone();
             change(&mut after);
             next.push((label.to_owned(), after));

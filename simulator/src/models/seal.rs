@@ -4,7 +4,7 @@
 use metaserver::server::seal::{FenceReply, decide};
 use types::redundancy::Redundancy;
 
-use super::{Found, search};
+use super::{SearchResult, search};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Rule {
@@ -32,7 +32,7 @@ struct Sealer {
 }
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-struct State {
+struct SealState {
     /// Of the shards of the chunk, and of a spare one at the end.
     lens: Vec<u64>,
     fences: Vec<u64>,
@@ -46,9 +46,9 @@ struct State {
     sealer: Option<Sealer>,
 }
 
-fn model(policy: Redundancy, rule: Rule, rot: u64, appends: u64) -> Found {
+fn model(policy: Redundancy, rule: Rule, rot: u64, appends: u64) -> SearchResult {
     let n = policy.shards();
-    let initial = State {
+    let initial = SealState {
         lens: vec![0; n + 1],
         fences: vec![0; n + 1],
         had: vec![0; n + 1],
@@ -75,7 +75,7 @@ fn model(policy: Redundancy, rule: Rule, rot: u64, appends: u64) -> Found {
 }
 
 /// The writer appends to the original shards and is acked when all have it; a tail may rot and be cut.
-fn write(state: &State, n: usize, appends: u64, next: &mut Vec<(String, State)>) {
+fn write(state: &SealState, n: usize, appends: u64, next: &mut Vec<(String, SealState)>) {
     for shard in 0..n {
         if state.fences[shard] == 0 && state.lens[shard] < appends {
             let mut after = state.clone();
@@ -99,7 +99,7 @@ fn write(state: &State, n: usize, appends: u64, next: &mut Vec<(String, State)>)
     }
 }
 
-fn seal(state: &State, policy: Redundancy, rule: Rule, next: &mut Vec<(String, State)>) {
+fn seal(state: &SealState, policy: Redundancy, rule: Rule, next: &mut Vec<(String, SealState)>) {
     if state.epoch < 2 {
         let mut after = state.clone();
         after.epoch += 1;

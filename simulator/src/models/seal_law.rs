@@ -7,7 +7,7 @@ use super::search;
 
 /// One append. Shards are alike, so only their counts matter.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-struct State {
+struct QuorumState {
     /// Neither appended nor asked.
     fresh: usize,
     /// Appended, not asked.
@@ -24,7 +24,7 @@ struct State {
 }
 
 fn is_safe(n: usize, k: usize, q: usize, r: usize, fenced: bool) -> bool {
-    let initial = State {
+    let initial = QuorumState {
         fresh: n,
         appended: 0,
         answered_empty: 0,
@@ -33,8 +33,8 @@ fn is_safe(n: usize, k: usize, q: usize, r: usize, fenced: bool) -> bool {
         acked: false,
         sealed: None,
     };
-    let step = |state: &State, next: &mut Vec<(String, State)>| {
-        let mut add = |change: &dyn Fn(&mut State)| {
+    let step = |state: &QuorumState, next: &mut Vec<(String, QuorumState)>| {
+        let mut add = |change: &dyn Fn(&mut QuorumState)| {
             let mut after = state.clone();
             change(&mut after);
             after.acked |= after.appended + after.answered_full + after.appended_late >= q;

@@ -1,7 +1,7 @@
 //! A volume's new owner fences chunks of the old one, who may still be writing. Which ones must it
 //! fence? All that were granted and are not sealed, creating shards that do not exist yet.
 
-use super::{Found, search};
+use super::{SearchResult, search};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Fenced {
@@ -42,7 +42,7 @@ struct Shard {
 }
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-struct State {
+struct TakeOverState {
     /// Two shards a chunk, one append a chunk.
     shards: Vec<[Shard; 2]>,
     sent: Vec<bool>,
@@ -53,9 +53,9 @@ struct State {
     replayed: Option<Vec<bool>>,
 }
 
-fn model(rules: Rules) -> Found {
+fn model(rules: Rules) -> SearchResult {
     let chunks = rules.granted;
-    let initial = State {
+    let initial = TakeOverState {
         shards: vec![[Shard::default(); 2]; chunks],
         sent: vec![false; chunks],
         acked: vec![false; chunks],
@@ -76,7 +76,7 @@ fn model(rules: Rules) -> Found {
     )
 }
 
-fn old_owner(state: &State, rules: Rules, next: &mut Vec<(String, State)>) {
+fn old_owner(state: &TakeOverState, rules: Rules, next: &mut Vec<(String, TakeOverState)>) {
     let open = state.sent.iter().zip(&state.acked).filter(|(sent, acked)| **sent && !**acked).count();
     if let Some(chunk) = state.sent.iter().position(|sent| !sent).filter(|_| open < rules.in_flight) {
         let mut after = state.clone();
@@ -111,7 +111,7 @@ fn old_owner(state: &State, rules: Rules, next: &mut Vec<(String, State)>) {
     }
 }
 
-fn new_owner(state: &State, rules: Rules, next: &mut Vec<(String, State)>) {
+fn new_owner(state: &TakeOverState, rules: Rules, next: &mut Vec<(String, TakeOverState)>) {
     let Some(answers) = &state.answers else {
         let last_two = |chunks: Vec<usize>| chunks[chunks.len().saturating_sub(2)..].to_vec();
         let all: Vec<usize> = (0..rules.granted).collect();

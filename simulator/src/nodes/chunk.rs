@@ -21,8 +21,8 @@ use rpc::call::{Handler, Reply};
 use types::ids::StoreId;
 
 use crate::checkers::Checker;
-use crate::cluster::{Cluster, Node};
-use crate::faults::zones;
+use crate::cluster::Cluster;
+use crate::shape::Node;
 
 /// The directory of a store.
 pub const DIR: &str = "/chunks";
@@ -40,8 +40,8 @@ pub async fn run(cluster: Rc<Cluster>, platform: Platform, index: usize) {
             }
         }
     };
-    platform.tasks().spawn(store.clone().maintain()).detach();
-    platform.tasks().spawn(store.clone().scrub(cluster.shape.scrub)).detach();
+    store.start_maintenance();
+    store.start_scrub(cluster.shape.scrub);
     let service = ChunkService::default();
     service.add(store.clone());
     let handler: Handler = Rc::new(move |call| {
@@ -109,7 +109,7 @@ async fn register(cluster: &Cluster, meta: &MetaClient, node: Node, store: Store
     let row = DiskRow {
         store: store.0,
         node: node.name(),
-        domain: zones::domain(cluster, node),
+        domain: cluster.shape.domain(node),
         address: node.address(),
         path: DIR.to_owned(),
         ..DiskRow::default()

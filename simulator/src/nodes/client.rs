@@ -14,26 +14,13 @@ use platform::Platform;
 use proto::query::{Ask, AskAll};
 use proto::rows::ClusterRow;
 
-use crate::cluster::{Cluster, Node};
+use crate::cluster::Cluster;
 use crate::journal::Journal;
+use crate::layers::Layers;
+use crate::shape::Node;
 use crate::trash::Trasher;
-use crate::volumes::Worker;
+use crate::volumes::VolumeActor;
 use crate::workload;
-
-/// The layers of a process that stores objects.
-#[derive(Clone)]
-pub struct Layers {
-    /// The way to the metaserver.
-    pub meta: MetaClient,
-    /// Calls to single shards.
-    pub shards: Shards,
-    /// Appends to chunks.
-    pub writer: ChunkWriter,
-    /// Reads from chunks.
-    pub reader: ChunkReader,
-    /// Objects.
-    pub objects: Objects,
-}
 
 /// Builds the layers on `platform`.
 pub fn layers(cluster: &Cluster, platform: &Platform, name: &str, row: &ClusterRow, cache_bytes: usize) -> Layers {
@@ -89,7 +76,7 @@ pub async fn run(cluster: Rc<Cluster>, platform: Platform, index: usize) {
     }
     if let Some(work) = &cluster.shape.work.volumes {
         if index < work.owners {
-            platform.tasks().spawn(Worker::new(cluster.clone(), &layers, node.name()).own()).detach();
+            platform.tasks().spawn(VolumeActor::new(cluster.clone(), &layers, node.name()).own()).detach();
         }
         let (shards, reader) = (layers.shards.clone(), layers.reader.clone());
         let owner = format!("tender-{}", node.name());
@@ -97,7 +84,7 @@ pub async fn run(cluster: Rc<Cluster>, platform: Platform, index: usize) {
         platform.tasks().spawn(tender.run()).detach();
         if index == 0 || index + 1 == cluster.shape.work.clients {
             let name = format!("people-{}", node.name());
-            platform.tasks().spawn(Worker::new(cluster.clone(), &layers, name).administer()).detach();
+            platform.tasks().spawn(VolumeActor::new(cluster.clone(), &layers, name).administer()).detach();
         }
     }
     cluster.serves_objects(index, layers.objects.clone());

@@ -20,8 +20,8 @@ use rpc::peers::Peers;
 use types::ids::StoreId;
 
 use crate::checkers::Checker;
-use crate::cluster::{Cluster, Node};
-use crate::shape::METAS;
+use crate::cluster::Cluster;
+use crate::shape::{METAS, Node};
 
 /// The directory of a replica.
 pub const DIR: &str = "/meta";

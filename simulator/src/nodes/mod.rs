@@ -14,7 +14,18 @@ use rpc::call::Handler;
 use rpc::peers::Peers;
 use rpc::server::{LOOK_AGAIN, ServerConfig, serve};
 
-use crate::cluster::{CLUSTER, Cluster, Node, SECRET, meta_addresses};
+use crate::cluster::{CLUSTER, Cluster, SECRET, meta_addresses};
+use crate::shape::Node;
+
+/// Spawns the main task of a node's process.
+pub fn start(cluster: Rc<Cluster>, platform: Platform, node: Node) {
+    let tasks = platform.tasks().clone();
+    match node {
+        Node::Meta(index) => tasks.spawn(meta::run(cluster, platform, index)).detach(),
+        Node::Chunk(index) => tasks.spawn(chunk::run(cluster, platform, index)).detach(),
+        Node::Client(index) => tasks.spawn(client::run(cluster, platform, index)).detach(),
+    }
+}
 
 /// The calling side of a process.
 pub fn peers(platform: &Platform) -> Peers {

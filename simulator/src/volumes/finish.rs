@@ -8,11 +8,11 @@ use std::time::Duration;
 use client::volume::{self, Volume, VolumeError};
 use proto::keys::table;
 
-use super::Worker;
+use super::VolumeActor;
 use super::history::{AREA, AREAS, SIZE, place};
 use crate::cluster::Cluster;
 use crate::inspect;
-use crate::nodes::client::Layers;
+use crate::layers::Layers;
 
 /// Without faults everything is there after this long.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -43,14 +43,14 @@ pub async fn run(cluster: &Rc<Cluster>, layers: &Layers) {
     if cluster.shape.work.volumes.is_none() {
         return;
     }
-    let worker = Worker::new(cluster.clone(), layers, "driver".into());
+    let worker = VolumeActor::new(cluster.clone(), layers, "driver".into());
     let lines = cluster.volumes.lines.borrow().len();
     for line in 0..lines {
-        let (name, is_doomed) = {
+        let (name, may_be_deleted) = {
             let lines = cluster.volumes.lines.borrow();
-            (lines[line].name.clone(), lines[line].is_doomed)
+            (lines[line].name.clone(), lines[line].may_be_deleted)
         };
-        if is_doomed {
+        if may_be_deleted {
             continue;
         }
         if let Err(error) = worker.patient(async || worker.read_all(line, &name).await).await {
@@ -61,7 +61,7 @@ pub async fn run(cluster: &Rc<Cluster>, layers: &Layers) {
             let (at, is_there) = {
                 let lines = cluster.volumes.lines.borrow();
                 let snap = &lines[line].snaps[snap];
-                (snap.name.clone(), snap.end.is_some() && !snap.is_doomed)
+                (snap.name.clone(), snap.end.is_some() && !snap.may_be_deleted)
             };
             if !is_there {
                 continue;
@@ -82,7 +82,7 @@ pub async fn run(cluster: &Rc<Cluster>, layers: &Layers) {
     }
 }
 
-impl Worker {
+impl VolumeActor {
     /// Tries again what fails for a while.
     async fn patient(&self, what: impl AsyncFn() -> Result<(), VolumeError>) -> Result<(), VolumeError> {
         let deadline = self.later(PATIENCE);

@@ -13,7 +13,7 @@ use std::cell::{Cell, RefCell};
 use bytes::Bytes;
 use platform::buffer::Buffer;
 
-use super::registers::{self, ANY, Op, Verdict, What, is_cut};
+use super::registers::{self, ANY, Op, OpKind, Verdict, is_cut};
 use crate::content::content;
 
 /// Bytes of a granule: a prime, so that writes are aligned with neither blocks nor pages.
@@ -108,12 +108,12 @@ pub struct Snap {
     /// What was read of it; nothing: not yet.
     pub content: Vec<Option<u64>>,
     /// Somebody asked for its deletion.
-    pub is_doomed: bool,
+    pub may_be_deleted: bool,
 }
 
 /// A volume.
 #[derive(Clone, Debug)]
-pub struct Line {
+pub struct VolumeHistory {
     /// Its name.
     pub name: String,
     /// The volume and snapshot that it was cloned of.
@@ -121,7 +121,7 @@ pub struct Line {
     /// Its snapshots.
     pub snaps: Vec<Snap>,
     /// Somebody asked for its deletion.
-    pub is_doomed: bool,
+    pub may_be_deleted: bool,
     writes: Vec<Write>,
     reads: Vec<Read>,
 }
@@ -137,7 +137,7 @@ pub struct Handle {
 #[derive(Default)]
 pub struct Volumes {
     /// The volumes.
-    pub lines: RefCell<Vec<Line>>,
+    pub lines: RefCell<Vec<VolumeHistory>>,
     values: Cell<u64>,
 }
 
@@ -150,7 +150,7 @@ impl Volumes {
 
     /// A new volume.
     pub fn add(&self, name: String, origin: Option<(usize, usize)>) {
-        let line = Line { name, origin, snaps: vec![], is_doomed: false, writes: vec![], reads: vec![] };
+        let line = VolumeHistory { name, origin, snaps: vec![], may_be_deleted: false, writes: vec![], reads: vec![] };
         self.lines.borrow_mut().push(line);
     }
 
@@ -299,12 +299,12 @@ fn tell(op: &Op) -> String {
 impl Snap {
     /// It is a read of a moment between its asking and its answer.
     fn as_read(&self, granule: usize) -> Option<Op> {
-        let what = What::Read(self.content[granule]?);
+        let what = OpKind::Read(self.content[granule]?);
         Some(Op { what, start: self.start, end: Some(self.end?), until: None })
     }
 }
 
-impl Line {
+impl VolumeHistory {
     /// What is known of a snapshot, if all is.
     pub fn known(&self, snap: usize) -> Option<Vec<u64>> {
         self.snaps[snap].content.iter().copied().collect()
@@ -317,11 +317,11 @@ impl Line {
                 Values::One(value) => *value,
                 Values::Each(values) => values[granule - write.first],
             };
-            Op { what: What::Write(value), start: write.start, end: write.end, until: write.until }
+            Op { what: OpKind::Write(value), start: write.start, end: write.end, until: write.until }
         });
         let reads = self.reads.iter().filter(|read| (read.first..read.first + read.values.len()).contains(&granule));
         let reads = reads.map(|read| Op {
-            what: What::Read(read.values[granule - read.first]),
+            what: OpKind::Read(read.values[granule - read.first]),
             start: read.start,
             end: Some(read.end),
             until: None,
@@ -365,7 +365,7 @@ mod tests {
                 start: 40,
                 end: Some(41),
                 content: vec![None; GRANULES],
-                is_doomed: false,
+                may_be_deleted: false,
             };
             volumes.lines.borrow_mut()[0].snaps.push(snap);
             assert_eq!(volumes.read_snapshot(0, 0, 3, &[seen, 78]), None);

@@ -11,77 +11,26 @@
 
 pub mod finish;
 pub mod history;
+pub mod operators;
 pub mod owner;
-pub mod people;
 pub mod registers;
+pub mod work;
 
 use std::rc::Rc;
 use std::time::Duration;
 
-use client::volume::{Pace, VolumeError};
-use crypto::suite::Suite;
+use client::volume::VolumeError;
 use platform::Platform;
 use platform::clock::Instant;
 
 use crate::checkers::Checker;
 use crate::cluster::Cluster;
 use crate::draw::Draw;
-use crate::nodes::client::Layers;
-
-/// What a seed drew of it.
-#[derive(Clone, Debug)]
-pub struct VolumeWork {
-    /// Volumes that are there from the beginning.
-    pub volumes: usize,
-    /// Client processes that own volumes.
-    pub owners: usize,
-    /// Clients of a volume at once.
-    pub clients: usize,
-    /// Mean pause of a client between what it asks.
-    pub think: Duration,
-    /// Mean time that an owner has a volume.
-    pub hold: Duration,
-    /// How likely an owner takes a volume from one that lives.
-    pub force: f64,
-    /// Mean pause between what people do.
-    pub people: Duration,
-    /// How owners look after volumes.
-    pub pace: Pace,
-    /// What the first volume is encrypted by, and the second.
-    pub ciphers: [Option<Suite>; 2],
-}
-
-impl VolumeWork {
-    /// What `seed` draws.
-    pub fn draw(seed: u64, clients: usize) -> VolumeWork {
-        let draw = Draw::new(seed ^ 0x766f_6c75_6d65);
-        // A stream of its own, so that what was drawn before it came stays as it was.
-        let ciphers = Draw::new(seed ^ 0x6369_7068_6572);
-        let cipher = || *ciphers.pick(&[None, Some(Suite::Aes256Xts), Some(Suite::Sm4Xts)]);
-        VolumeWork {
-            volumes: draw.between(1, 2) as usize,
-            owners: (draw.between(1, 2) as usize).min(clients),
-            clients: draw.between(1, 4) as usize,
-            think: draw.millis(40, 250),
-            hold: draw.millis(1500, 9000),
-            force: *draw.pick(&[0.1, 0.4, 0.8]),
-            people: draw.millis(600, 2500),
-            pace: Pace {
-                period: draw.millis(60, 1000),
-                idle: draw.millis(100, 3000),
-                due_bytes: draw.between(32 << 10, 1 << 20),
-                extents_max: *draw.pick(&[0, 60, 4 << 20]),
-                // With the last one every chunk is worth copying out, again and again.
-                chunk_len: *draw.pick(&[64 << 10, 128 << 10, 256 << 10, 64 << 20]),
-            },
-            ciphers: [cipher(), cipher()],
-        }
-    }
-}
+use crate::layers::Layers;
 
 /// Whoever works with volumes in one process.
 #[derive(Clone)]
-pub struct Worker {
+pub struct VolumeActor {
     /// The cluster.
     pub cluster: Rc<Cluster>,
     /// The machine it runs on.
@@ -94,13 +43,13 @@ pub struct Worker {
     pub draw: Rc<Draw>,
 }
 
-impl Worker {
+impl VolumeActor {
     /// For a process that has just started.
-    pub fn new(cluster: Rc<Cluster>, layers: &Layers, name: String) -> Worker {
+    pub fn new(cluster: Rc<Cluster>, layers: &Layers, name: String) -> VolumeActor {
         let platform = layers.meta.platform().clone();
         let salt = name.bytes().fold(0u64, |salt, byte| salt.wrapping_mul(131).wrapping_add(byte.into()));
         let draw = Rc::new(Draw::new(cluster.shape.seed ^ salt ^ (platform.clock().now().0 << 8)));
-        Worker { cluster, platform, layers: layers.clone(), name, draw }
+        VolumeActor { cluster, platform, layers: layers.clone(), name, draw }
     }
 
     fn now(&self) -> u64 {
@@ -126,7 +75,7 @@ impl Worker {
     /// A volume that is not to be deleted, by its number.
     fn some_volume(&self) -> (usize, String) {
         let lines = self.cluster.volumes.lines.borrow();
-        let there: Vec<usize> = (0..lines.len()).filter(|line| !lines[*line].is_doomed).collect();
+        let there: Vec<usize> = (0..lines.len()).filter(|line| !lines[*line].may_be_deleted).collect();
         // Mostly the first ones: so that they meet there.
         let chosen = if self.draw.chance(0.7) {
             self.draw.below(self.cluster.shape.work.volumes.as_ref().map_or(1, |work| work.volumes) as u64) as usize
@@ -137,13 +86,13 @@ impl Worker {
     }
 
     /// An error that nothing excuses. `is_doomed`: what was asked about may be gone.
-    fn judge(&self, what: &str, error: &VolumeError, is_doomed: bool) {
+    fn judge(&self, what: &str, error: &VolumeError, may_be_deleted: bool) {
         match error {
             VolumeError::Unavailable(_) | VolumeError::Busy(_) | VolumeError::Fenced(_) => {
                 tracing::debug!(what, %error, "volume operation failed")
             }
-            VolumeError::NoSpace(_) => self.cluster.is_told_of_lack(what, error),
-            VolumeError::NotFound(_) if is_doomed => {}
+            VolumeError::NoSpace(_) => self.cluster.check_no_space_error(what, error),
+            VolumeError::NotFound(_) if may_be_deleted => {}
             error => self.wrong(format!("{what}: {error} ({error:?})")),
         }
     }

@@ -7,7 +7,7 @@ use client::volume::{Claim, Snapshot, Volume, VolumeError};
 use futures_util::future::join_all;
 use platform::clock::Instant;
 
-use super::Worker;
+use super::VolumeActor;
 use super::history::{AREA, AREAS, GRANULE, GRANULES, SIZE, Snap, bytes_of, place, values_of};
 use crate::checkers::Checker;
 use crate::cluster::Running;
@@ -21,7 +21,7 @@ const WRITERS: usize = 3;
 /// What somebody asks who has lost the volume.
 const LAST_WORDS: u64 = 3;
 
-impl Worker {
+impl VolumeActor {
     /// One volume after the other until the cluster says stop.
     pub async fn own(self) {
         let _running = Running::new(&self.cluster);
@@ -57,14 +57,14 @@ impl Worker {
                 Some(volume)
             }
             Err(error) => {
-                self.judge(&format!("attach of {name}"), &error, self.is_doomed(line));
+                self.judge(&format!("attach of {name}"), &error, self.may_be_deleted(line));
                 None
             }
         }
     }
 
-    fn is_doomed(&self, line: usize) -> bool {
-        self.cluster.volumes.lines.borrow()[line].is_doomed
+    fn may_be_deleted(&self, line: usize) -> bool {
+        self.cluster.volumes.lines.borrow()[line].may_be_deleted
     }
 
     /// Gives the volume up in one way or another.
@@ -77,7 +77,7 @@ impl Worker {
             return;
         }
         if let Err(error) = volume.detach().await {
-            self.judge(&format!("detach of {}", volume.name()), &error, self.is_doomed(line));
+            self.judge(&format!("detach of {}", volume.name()), &error, self.may_be_deleted(line));
             self.cluster.situation("volume could not be detached");
             self.last_words(line, volume).await;
         }
@@ -229,7 +229,7 @@ impl Worker {
         let name = self.cluster.volumes.lines.borrow()[line].snaps[snap].name.clone();
         match volume.take_snapshot(&name).await {
             Ok(_) => self.snap_is_there(line, snap),
-            Err(error) => self.judge("snapshot", &error, self.is_doomed(line)),
+            Err(error) => self.judge("snapshot", &error, self.may_be_deleted(line)),
         }
     }
 
@@ -237,7 +237,7 @@ impl Worker {
     pub fn new_snap(&self, line: usize) -> usize {
         let name = format!("s{}", self.cluster.volumes.number());
         let content = vec![None; GRANULES];
-        let snap = Snap { name, start: self.now(), end: None, content, is_doomed: false };
+        let snap = Snap { name, start: self.now(), end: None, content, may_be_deleted: false };
         let snaps = &mut self.cluster.volumes.lines.borrow_mut()[line].snaps;
         snaps.push(snap);
         snaps.len() - 1

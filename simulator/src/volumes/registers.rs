@@ -14,7 +14,7 @@ const STATES_MAX: usize = 3000;
 
 /// What was done.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum What {
+pub enum OpKind {
     /// The value was written.
     Write(u64),
     /// The value was read.
@@ -25,7 +25,7 @@ pub enum What {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Op {
     /// What was done.
-    pub what: What,
+    pub what: OpKind,
     /// When it began.
     pub start: u64,
     /// When it was answered; a read always was.
@@ -58,7 +58,7 @@ pub enum Verdict {
 }
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-struct State {
+struct RegisterState {
     value: u64,
     /// Since when; 0 = from the beginning.
     since: u64,
@@ -68,8 +68,8 @@ struct State {
     used: BTreeSet<usize>,
 }
 
-impl State {
-    fn write(&self, value: u64, at: u64) -> State {
+impl RegisterState {
+    fn write(&self, value: u64, at: u64) -> RegisterState {
         let mut next = self.clone();
         next.before.insert((self.value, at));
         (next.value, next.since) = (value, at);
@@ -77,13 +77,13 @@ impl State {
     }
 
     /// The value was there just before the present one.
-    fn hide(&self, value: u64) -> State {
+    fn hide(&self, value: u64) -> RegisterState {
         let mut next = self.clone();
         next.before.insert((value, self.since));
         next
     }
 
-    fn with_used(mut self, index: usize) -> State {
+    fn with_used(mut self, index: usize) -> RegisterState {
         self.used.insert(index);
         self
     }
@@ -104,8 +104,8 @@ pub fn check(initial: u64, ops: &[Op]) -> Verdict {
     }
     events.sort_unstable();
     let mut open: BTreeSet<usize> = BTreeSet::new();
-    let first = State { value: initial, since: 0, before: BTreeSet::new(), used: BTreeSet::new() };
-    let mut states: BTreeSet<State> = BTreeSet::from([first]);
+    let first = RegisterState { value: initial, since: 0, before: BTreeSet::new(), used: BTreeSet::new() };
+    let mut states: BTreeSet<RegisterState> = BTreeSet::from([first]);
     for (now, kind, index) in events {
         if kind == 0 {
             open.insert(index);
@@ -115,23 +115,23 @@ pub fn check(initial: u64, ops: &[Op]) -> Verdict {
         let mut next = BTreeSet::new();
         for state in &states {
             match op.what {
-                What::Read(value) => read(state, value, op.start, now, ops, &open, &mut next),
-                What::Write(_) if state.used.contains(&index) => {
+                OpKind::Read(value) => read(state, value, op.start, now, ops, &open, &mut next),
+                OpKind::Write(_) if state.used.contains(&index) => {
                     let mut state = state.clone();
                     state.used.remove(&index);
                     next.insert(state);
                 }
                 // It took effect up to now, or never does.
-                What::Write(value) if op.end.is_none() => {
+                OpKind::Write(value) if op.end.is_none() => {
                     next.insert(state.write(value, now));
                     next.insert(state.clone());
                     // Or it was overwritten, and a read that is still under way saw it before.
-                    let is_read = open.iter().any(|other| ops[*other].what == What::Read(value));
+                    let is_read = open.iter().any(|other| ops[*other].what == OpKind::Read(value));
                     if is_read && state.since >= op.start {
                         next.insert(state.hide(value));
                     }
                 }
-                What::Write(value) => {
+                OpKind::Write(value) => {
                     next.insert(state.write(value, now));
                     if state.since >= op.start {
                         next.insert(state.hide(value));
@@ -146,7 +146,7 @@ pub fn check(initial: u64, ops: &[Op]) -> Verdict {
         if next.len() > STATES_MAX {
             return Verdict::TooHard;
         }
-        let reads = open.iter().filter(|index| matches!(ops[**index].what, What::Read(_)));
+        let reads = open.iter().filter(|index| matches!(ops[**index].what, OpKind::Read(_)));
         let oldest = reads.map(|index| ops[*index].start).min().unwrap_or(now);
         states = next
             .into_iter()
@@ -161,23 +161,23 @@ pub fn check(initial: u64, ops: &[Op]) -> Verdict {
 
 /// The states in which a read of `value` that began at `from` and ends now is explained.
 fn read(
-    state: &State,
+    state: &RegisterState,
     value: u64,
     from: u64,
     now: u64,
     ops: &[Op],
     open: &BTreeSet<usize>,
-    next: &mut BTreeSet<State>,
+    next: &mut BTreeSet<RegisterState>,
 ) {
     if state.value == ANY {
-        next.insert(State { value, ..state.clone() });
+        next.insert(RegisterState { value, ..state.clone() });
         return;
     }
     if state.had(value, from) {
         next.insert(state.clone());
         return;
     }
-    for index in open.iter().filter(|index| ops[**index].what == What::Write(value) && !state.used.contains(index)) {
+    for index in open.iter().filter(|index| ops[**index].what == OpKind::Write(value) && !state.used.contains(index)) {
         next.insert(state.write(value, now).with_used(*index));
         if state.since >= from.max(ops[*index].start) {
             next.insert(state.hide(value).with_used(*index));
@@ -198,31 +198,31 @@ pub fn is_cut(registers: &[(u64, Vec<Op>, u64)], from: u64, upto: u64) -> bool {
 /// When a register can have had a value.
 fn spans(initial: u64, ops: &[Op], value: u64) -> Vec<(u64, u64)> {
     let overwritten = |last: u64| {
-        let later = ops.iter().filter(|op| matches!(op.what, What::Write(_)) && op.start > last);
+        let later = ops.iter().filter(|op| matches!(op.what, OpKind::Write(_)) && op.start > last);
         later.filter_map(Op::due).min().unwrap_or(u64::MAX)
     };
     if initial == ANY {
         return vec![(0, u64::MAX)];
     }
-    let writes = ops.iter().filter(|op| op.what == What::Write(value));
+    let writes = ops.iter().filter(|op| op.what == OpKind::Write(value));
     let first = (initial == value).then(|| (0, overwritten(0)));
     writes.map(|op| (op.start, overwritten(op.last()))).chain(first).collect()
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{ANY, Op, Verdict, What, check, is_cut};
+    use super::{ANY, Op, OpKind, Verdict, check, is_cut};
 
     fn write(value: u64, start: u64, end: u64) -> Op {
-        Op { what: What::Write(value), start, end: Some(end), until: None }
+        Op { what: OpKind::Write(value), start, end: Some(end), until: None }
     }
 
     fn lost(value: u64, start: u64, until: Option<u64>) -> Op {
-        Op { what: What::Write(value), start, end: None, until }
+        Op { what: OpKind::Write(value), start, end: None, until }
     }
 
     fn read(value: u64, start: u64, end: u64) -> Op {
-        Op { what: What::Read(value), start, end: Some(end), until: None }
+        Op { what: OpKind::Read(value), start, end: Some(end), until: None }
     }
 
     fn fine(ops: &[Op]) -> bool {

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use platform::sim::Simulation;
 
-use simulator::cluster::{Cluster, Node};
-use simulator::shape::{METAS, Shape};
+use simulator::cluster::Cluster;
+use simulator::shape::{METAS, Node, Shape};
 
 /// Virtual time after which a run is given up.
 const LIMIT: Duration = Duration::from_secs(60);
@@ -26,7 +26,7 @@ async fn wait_for_leader(cluster: &Cluster) -> Duration {
 fn gap(seed: u64) -> Duration {
     let shape = Shape::draw(seed, &[], None, 0);
     let simulation = Simulation::new(seed, shape.machine.clone());
-    let cluster = Rc::new(Cluster::new(shape, simulation.clone()));
+    let cluster = Rc::new(Cluster::new(shape, simulation.clone(), simulator::nodes::start));
     let story = {
         let cluster = cluster.clone();
         async move {

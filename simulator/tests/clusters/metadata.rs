@@ -7,12 +7,12 @@ use client::object::api::WriteConditions;
 use platform::fault::DiskFault;
 use platform::sim::{DiskImage, SimOptions, Simulation};
 
-use simulator::cluster::{Cluster, Node};
+use simulator::cluster::Cluster;
 use simulator::faults::metadata::PLACES;
 use simulator::history::Ask;
-use simulator::nodes::client::Layers;
+use simulator::layers::Layers;
 use simulator::nodes::meta::{DIR, VOTE_STATE};
-use simulator::shape::{CHUNKS, METAS, Rates, Shape};
+use simulator::shape::{CHUNKS, METAS, Node, Rates, Shape};
 use simulator::workload::{Actor, bucket_name};
 use simulator::{seed, settle};
 
@@ -38,7 +38,7 @@ fn happens_with<F: Future<Output = ()> + 'static>(
     (shape.segment_size, shape.flush_entries, shape.keep_entries) = (16 << 10, flush_entries, 2);
     let simulation = Simulation::new(seed, shape.machine.clone());
     simulation.set_faults(false);
-    let cluster = Rc::new(Cluster::new(shape, simulation.clone()));
+    let cluster = Rc::new(Cluster::new(shape, simulation.clone(), simulator::nodes::start));
     let inside = cluster.clone();
     let run = async move {
         for node in (0..METAS).map(Node::Meta).chain((0..CHUNKS).map(Node::Chunk)) {

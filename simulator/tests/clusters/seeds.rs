@@ -57,8 +57,8 @@ fn seeds_that_found_bugs_pass() {
 fn is_found(bug: InjectedBug, seeds_max: u64) {
     let found = (0..seeds_max).find(|seed| !run(*seed, &Options::injected(bug)).violations.is_empty());
     let Some(seed) = found else { panic!("{bug:?} was not found within {seeds_max} seeds") };
-    let honest = Options { injected: Vec::new(), ..Options::injected(bug) };
-    passes(seed, &honest);
+    let without_bug = Options { injected: Vec::new(), ..Options::injected(bug) };
+    passes(seed, &without_bug);
 }
 
 #[test]

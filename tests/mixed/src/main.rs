@@ -5,9 +5,8 @@ use std::rc::Rc;
 
 use metaserver_before::store::StateStore;
 use platform::sim::Simulation;
-use simulator::cluster::Node;
+use simulator::shape::{Node, Shape};
 use simulator::previous::{Previous, REVISION, Revision, Rows};
-use simulator::shape::Shape;
 use simulator_before::cluster as before;
 
 /// The program of the revision before, with its own notion of the cluster.

@@ -18,7 +18,7 @@ use super::{LogEntry, LogError, Recovered, Tail, Vote, name};
 /// What a device writes atomically, bytes.
 const SECTOR: usize = 512;
 
-pub(super) struct Found {
+pub(super) struct ScannedLog {
     pub(super) recovered: Recovered,
     /// Number and last index of each segment.
     pub(super) segments: Vec<(u64, u64)>,
@@ -172,7 +172,7 @@ impl Scan {
         Tail::Bad
     }
 
-    pub(super) fn finish(self) -> Result<Found, LogError> {
+    pub(super) fn finish(self) -> Result<ScannedLog, LogError> {
         if let Some(gap) = self.gap
             && self.mark.0 >= gap
             && !self.cut_at_rot
@@ -194,7 +194,7 @@ impl Scan {
         } else {
             self.tail
         };
-        Ok(Found {
+        Ok(ScannedLog {
             recovered: Recovered { entries, vote: self.vote, tail, sequence: self.last_sequence },
             segments: self.segments,
             last_sequence: self.last_sequence,

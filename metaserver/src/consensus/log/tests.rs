@@ -5,7 +5,7 @@ use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
-use super::{AHEAD, AHEAD_UNFINISHED, LogConfig, LogEntry, LogError, LogWriter, StoreId, Tail, Vote, keep_ahead};
+use super::{AHEAD, AHEAD_UNFINISHED, LogConfig, LogEntry, LogError, LogWriter, StoreId, Tail, Vote, start_prewriting};
 use platform::fault::DiskFault;
 use platform::injected::InjectedBugs;
 use platform::sim::{SimOptions, Simulation};
@@ -223,7 +223,7 @@ fn segments_that_are_not_needed_any_more_are_written_ahead_again() {
         let (mut log, _) = LogWriter::open(disk.clone(), config(LEN)).await.expect("open");
         let vote = Vote { term: 1, vote: 1, commit: 0, snapshot: Some(0) };
         log.append(Some(vote), None, &[]).await.expect("append");
-        platform.tasks().spawn(keep_ahead(platform.clone(), disk.clone(), log.ahead(), LEN)).detach();
+        start_prewriting(&platform, disk.clone(), log.ahead(), LEN);
         let mut reused = 0;
         for round in 0..12 {
             machine.clock().sleep(Duration::from_secs(2)).await;
@@ -256,7 +256,7 @@ fn power_cut_while_an_old_segment_is_written_over_loses_nothing() {
             let (platform, machine) = (sim.node("n"), sim.platform().clone());
             let disk = platform.open_disk(Path::new("/d")).expect("disk");
             let (mut log, _) = LogWriter::open(disk.clone(), config(LEN)).await.expect("open");
-            platform.tasks().spawn(keep_ahead(platform.clone(), disk.clone(), log.ahead(), LEN)).detach();
+            start_prewriting(&platform, disk.clone(), log.ahead(), LEN);
             machine.clock().sleep(Duration::from_secs(1)).await;
             let vote = Vote { term: 1, vote: 1, commit: 0, snapshot: Some(0) };
             log.append(Some(vote), None, &[]).await.expect("append");
@@ -275,7 +275,7 @@ fn power_cut_while_an_old_segment_is_written_over_loses_nothing() {
             }
             let (mut log, found) = LogWriter::open(disk.clone(), config(LEN)).await.expect("open");
             assert_eq!((found.tail, found.entries.last().map(|entry| entry.index)), (Tail::Whole, Some(40)));
-            platform.tasks().spawn(keep_ahead(platform.clone(), disk.clone(), log.ahead(), LEN)).detach();
+            start_prewriting(&platform, disk.clone(), log.ahead(), LEN);
             machine.clock().sleep(Duration::from_secs(1)).await;
             for index in 41..=80 {
                 log.append(None, None, &[entry(index)]).await.expect("append");

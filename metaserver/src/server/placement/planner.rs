@@ -518,7 +518,7 @@ mod tests {
         for _ in 0..2 {
             let job = all.job_for(1, &chunk).expect("spread");
             assert_eq!((job.why, job.targets.len()), (why::SPREAD, 1));
-            assert!(job.targets[0].disk >= 7, "{step:?}");
+            assert!(job.targets[0].disk >= 7, "{job:?}");
             let moved = chunk.shards.iter_mut().find(|shard| shard.index == job.targets[0].index).expect("shard");
             moved.disk = job.targets[0].disk;
         }

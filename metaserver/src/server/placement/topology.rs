@@ -303,7 +303,7 @@ mod tests {
                 for level in 0..3 {
                     let fullest = by_group(&chosen, &map, level).into_values().max().expect("chosen");
                     if count(level) * most(policy) >= policy.shards() {
-                        assert!(fullest <= most(policy), "{policy}, width {width}, {chosen:?} on {domains:?}");
+                        assert!(fullest <= most(policy), "{policy}, level {level}, {chosen:?} on {domains:?}");
                     }
                 }
             }

@@ -50,7 +50,11 @@ impl Queries {
         }
         match query.ask {
             None => {
-                return Err(MetaServerError::new(class::GIVE_UP, code::BAD_REQUEST, "query is unknown to this version"));
+                return Err(MetaServerError::new(
+                    class::GIVE_UP,
+                    code::BAD_REQUEST,
+                    "query is unknown to this version",
+                ));
             }
             Some(Ask::Bucket(ask)) => view.bucket = txn.get(&keys::bucket(&ask.name))?,
             Some(Ask::Volume(ask)) => {

@@ -133,7 +133,7 @@ fn member_that_cannot_take_a_shard_is_replaced_by_one_of_a_few() {
             assert!(!chosen.contains(&u64::from(gone)));
             check_bounds(policy, &names, &chosen);
         }
-        assert!((2..=SUBSTITUTES_MAX).contains(&substitutes.len()), "{policy}: {stand_ins:?}");
+        assert!((2..=SUBSTITUTES_MAX).contains(&substitutes.len()), "{policy}: {substitutes:?}");
     }
 }
 

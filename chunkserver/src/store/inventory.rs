@@ -12,11 +12,11 @@ const DAMAGED_MAX: usize = 500;
 
 impl Store {
     /// Answers a census.
-    pub fn census(&self, ask: Inventory) -> InventoryPage {
-        self.census_page(ask, PAGE_MAX)
+    pub fn inventory(&self, ask: Inventory) -> InventoryPage {
+        self.inventory_page(ask, PAGE_MAX)
     }
 
-    fn census_page(&self, ask: Inventory, max: usize) -> InventoryPage {
+    fn inventory_page(&self, ask: Inventory, max: usize) -> InventoryPage {
         let state = self.0.state.borrow();
         let wanted = |shard: &&Shard| shard.chunk.0 > ask.after && shard.chunk.0 <= ask.upto;
         let mut shards: Vec<HeldShard> = state.shards.values().filter(wanted).map(held).collect();
@@ -55,15 +55,15 @@ mod tests {
     use types::ids::{Epoch, ShardIndex};
 
     use crate::store::StoreError;
+    use crate::store::shard::ShardKey;
     use crate::store::tests::{append, open, pattern, simulated, target};
-    use crate::store::write::Target;
 
     #[test]
     fn pages_of_a_census_tell_every_shard_once() {
         simulated(|sim| async move {
             let store = open(&sim.node()).await;
             for number in 1..=20u64 {
-                let target = Target {
+                let target = ShardKey {
                     chunk: ChunkId(1 + number / 3),
                     placement: PlacementId(100 - number),
                     index: ShardIndex(0),
@@ -71,15 +71,15 @@ mod tests {
                 store.fence(target, Epoch(1), RequestId(1)).await.expect("fence");
             }
             for max in [3, 4, 100] {
-                let (mut after, mut told) = (0, Vec::new());
+                let (mut after, mut listed) = (0, Vec::new());
                 while after < 50 {
-                    let page = store.census_page(Inventory { after, upto: 50 }, max);
+                    let page = store.inventory_page(Inventory { after, upto: 50 }, max);
                     assert!(page.upto > after, "no progress with pages of {max}");
-                    told.extend(page.shards.iter().map(|shard| shard.name.placement));
+                    listed.extend(page.shards.iter().map(|shard| shard.name.placement));
                     after = page.upto;
                 }
-                told.sort_unstable();
-                assert_eq!(told, (80..100).collect::<Vec<u64>>());
+                listed.sort_unstable();
+                assert_eq!(listed, (80..100).collect::<Vec<u64>>());
             }
         });
     }
@@ -92,17 +92,17 @@ mod tests {
             append(&platform, &store, 1, 1, 0, &pattern(1, 90_000)).await.expect("append");
             append(&platform, &store, 2, 1, 0, &pattern(2, 90_000)).await.expect("append");
             let nothing = Inventory { after: 0, upto: 0 };
-            assert!(store.census(nothing).damaged.is_empty());
+            assert!(store.inventory(nothing).damaged.is_empty());
             sim.rot((1 << 20) + 4096 + 7);
             assert!(matches!(store.read(target(2), 0, 90_000).await, Err(StoreError::Rot { offset: 0 })));
             store.read(target(1), 0, 90_000).await.expect("the other one is sound");
-            let damaged = store.census(nothing).damaged;
+            let damaged = store.inventory(nothing).damaged;
             assert_eq!(damaged.iter().map(|name| name.placement).collect::<Vec<_>>(), [2]);
             store.delete(&[PlacementId(2)]).await.expect("delete");
-            assert!(store.census(nothing).damaged.is_empty());
+            assert!(store.inventory(nothing).damaged.is_empty());
             sim.fault(platform::fault::DiskFault::ReadFails);
             assert!(matches!(store.read(target(1), 0, 10).await, Err(StoreError::Disk(_))));
-            assert_eq!(store.census(nothing).damaged.len(), 1);
+            assert_eq!(store.inventory(nothing).damaged.len(), 1);
         });
     }
 }

@@ -4,39 +4,12 @@
 //!
 //! The moments: whenever the time that leaders write into commands passes a multiple of `ReplicaConfig::hash_every`.
 
-use proto::keys;
-use types::checksum::crc64;
-
 use super::replica::{Core, Replica};
 use crate::store::StoreFault;
+use crate::store::row_hash::{OWN_ROWS, RowHash};
 
 /// A state's hash and the index of the entry behind which it was taken; the reason if it could not be read.
 pub type Hashed = (u64, Result<u64, String>);
-
-/// Hashes rows in the order of their keys.
-#[derive(Default)]
-pub(crate) struct RowHash {
-    hash: u64,
-    row: Vec<u8>,
-}
-
-impl RowHash {
-    pub(crate) fn add(&mut self, key: &[u8], value: &[u8]) {
-        self.row.clear();
-        self.row.extend_from_slice(&self.hash.to_le_bytes());
-        self.row.extend_from_slice(&(key.len() as u64).to_le_bytes());
-        self.row.extend_from_slice(key);
-        self.row.extend_from_slice(value);
-        self.hash = crc64(&self.row);
-    }
-
-    pub(crate) fn finish(&self) -> u64 {
-        self.hash
-    }
-}
-
-/// Rows from this key on are the replica's own.
-pub(crate) const OWN_ROWS: &[u8] = &[keys::table::APPLIED];
 
 impl Replica {
     /// A hash over the whole state except what is the replica's own; equal at equal applied index.

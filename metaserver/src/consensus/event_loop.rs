@@ -11,9 +11,9 @@ use raft::eraftpb::EntryType;
 use raft::prelude::{Entry, Message};
 use raft::{SnapshotStatus, StateRole};
 
+use super::local_rows::{applied_key, encode_applied};
 use super::log::LogEntry;
-use super::replica::{Core, Input, ReadWaiter, Replica, ReplicaError, Return, ToPersist, Waiter};
-use super::start::{applied_key, encode_applied};
+use super::replica::{Core, Input, PendingReply, ReadWaiter, Replica, ReplicaError, ToPersist, Waiter};
 use crate::apply::apply;
 use crate::apply::txn::Txn;
 use crate::store::StoreFault;
@@ -36,7 +36,7 @@ impl Replica {
             {
                 let mut core = self.0.core.borrow_mut();
                 if self.is_stuck() && !leads_alone(&core) {
-                    self.make_way(&mut core);
+                    self.step_down(&mut core);
                 } else if core.recovery.is_some() {
                     // It must not campaign, but it must see that a leader is silent.
                     core.raw.raft.election_elapsed += 1;
@@ -62,7 +62,7 @@ impl Replica {
 
     /// A replica that cannot write its log cannot apply, so it must not lead where others could: it steps down, and
     /// does not stand for election (it does not tick) until the disk answers.
-    fn make_way(&self, core: &mut Core) {
+    fn step_down(&self, core: &mut Core) {
         if core.raw.raft.state == StateRole::Follower {
             return;
         }
@@ -111,7 +111,7 @@ impl Replica {
     }
 
     /// Answers the calls that wait for what Raft says to their messages.
-    fn take_inputs(&self, core: &mut Core) -> Vec<Return> {
+    fn take_inputs(&self, core: &mut Core) -> Vec<PendingReply> {
         let leads = core.raw.raft.state == StateRole::Leader;
         let hint = core.raw.raft.leader_id;
         let mut reads: Vec<ReadWaiter> = std::mem::take(&mut core.early_reads);
@@ -121,7 +121,7 @@ impl Replica {
                 Input::Messages(messages, back) => {
                     returns.extend(back);
                     for mut message in messages {
-                        if self.lets_in(core, &mut message) {
+                        if self.admits_message(core, &mut message) {
                             core.heard.insert(message.from, self.0.platform.clock().now());
                             // Stale messages are refused by Raft, as they should be.
                             let _ = core.raw.step(message);
@@ -243,7 +243,7 @@ impl Replica {
         let (mut last_index, mut last_term, mut is_hash_due) = (core.applied, core.applied_term, false);
         let injected = self.0.platform.injected_bugs();
         let mut txn = Txn::new(&self.0.store).with_mistakes(injected);
-        let mut told: Vec<(Waiter, Box<Outcome>)> = Vec::new();
+        let mut outcomes: Vec<(Waiter, Box<Outcome>)> = Vec::new();
         while !is_hash_due && let Some(entry) = entries.next() {
             (last_index, last_term) = (entry.index, entry.term);
             match entry.entry_type() {
@@ -257,7 +257,7 @@ impl Replica {
                     is_hash_due = self.is_hash_due(core, command.now_ms);
                     let outcome = apply(&mut txn, &command)?;
                     if let Some(waiter) = self.waiter(core, &entry.context) {
-                        told.push((waiter, Box::new(outcome)));
+                        outcomes.push((waiter, Box::new(outcome)));
                     }
                 }
                 EntryType::EntryConfChange | EntryType::EntryConfChangeV2 => {
@@ -276,7 +276,7 @@ impl Replica {
         core.applied = last_index;
         core.applied_term = last_term;
         core.raw.advance_apply_to(last_index);
-        for (waiter, outcome) in told {
+        for (waiter, outcome) in outcomes {
             // A proposer that gave up is no error.
             let _ = waiter.send(Ok(outcome));
         }
@@ -293,7 +293,7 @@ impl Replica {
 
     /// What follows from a turn: doubts that are over, reads that may be answered, leadership, proposals that are lost.
     fn after(&self, core: &mut Core) {
-        self.look_at_recovery(core);
+        self.end_recovery_if_caught_up(core);
         let leads = core.raw.raft.state == StateRole::Leader;
         while core.reads_at.front().is_some_and(|(index, _)| *index <= core.applied) {
             if leads {

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use client::volume::{self, Snapshot, VolumeError};
 
-use super::Worker;
+use super::VolumeActor;
 use super::history::{GRANULE, GRANULES, SIZE, place};
 use crate::cluster::Running;
 use crate::draw::Draw;
-use crate::nodes::client::Layers;
+use crate::layers::Layers;
 
 /// Snapshots of a volume, and clones, at most.
 const SNAPS_MAX: usize = 12;
@@ -16,13 +16,13 @@ const CLONES_MAX: usize = 4;
 /// How long a clone is kept in the trash.
 const KEEP: Duration = Duration::from_secs(3);
 
-impl Worker {
+impl VolumeActor {
     /// One thing after the other until the cluster says stop.
     pub async fn administer(self) {
         let _running = Running::new(&self.cluster);
         let Some(work) = self.cluster.shape.work.volumes.clone() else { return };
         while !self.is_over() {
-            self.sleep(self.draw.wait(work.people)).await;
+            self.sleep(self.draw.wait(work.operator_pause)).await;
             if self.is_over() {
                 break;
             }
@@ -58,13 +58,13 @@ impl Worker {
         let lines = self.cluster.volumes.lines.borrow();
         let snaps = &lines[line].snaps;
         let there: Vec<usize> =
-            (0..snaps.len()).filter(|snap| snaps[*snap].end.is_some() && !snaps[*snap].is_doomed).collect();
+            (0..snaps.len()).filter(|snap| snaps[*snap].end.is_some() && !snaps[*snap].may_be_deleted).collect();
         if there.is_empty() { None } else { Some(*self.draw.pick(&there)) }
     }
 
     fn may_be_gone(&self, line: usize, snap: usize) -> bool {
         let lines = self.cluster.volumes.lines.borrow();
-        lines[line].is_doomed || lines[line].snaps[snap].is_doomed
+        lines[line].may_be_deleted || lines[line].snaps[snap].may_be_deleted
     }
 
     async fn look(&self, line: usize) {
@@ -116,7 +116,7 @@ impl Worker {
         let Some(snap) = self.some_snap(line) else { return };
         let (at, clones) = {
             let lines = self.cluster.volumes.lines.borrow();
-            let clones = lines.iter().filter(|line| line.origin.is_some() && !line.is_doomed).count();
+            let clones = lines.iter().filter(|line| line.origin.is_some() && !line.may_be_deleted).count();
             (lines[line].snaps[snap].name.clone(), clones)
         };
         if clones >= CLONES_MAX {
@@ -161,7 +161,7 @@ impl Worker {
         let Some(snap) = self.some_snap(line) else { return };
         let at = {
             let mut lines = self.cluster.volumes.lines.borrow_mut();
-            lines[line].snaps[snap].is_doomed = true;
+            lines[line].snaps[snap].may_be_deleted = true;
             lines[line].snaps[snap].name.clone()
         };
         if let Err(error) = volume::delete_snapshot(&self.layers.meta, name, &at).await {
@@ -181,12 +181,12 @@ impl Worker {
         let chosen = {
             let mut lines = self.cluster.volumes.lines.borrow_mut();
             let clones: Vec<usize> =
-                (0..lines.len()).filter(|line| lines[*line].origin.is_some() && !lines[*line].is_doomed).collect();
+                (0..lines.len()).filter(|line| lines[*line].origin.is_some() && !lines[*line].may_be_deleted).collect();
             if clones.is_empty() {
                 return;
             }
             let chosen = *self.draw.pick(&clones);
-            lines[chosen].is_doomed = true;
+            lines[chosen].may_be_deleted = true;
             lines[chosen].name.clone()
         };
         // Some go by the trash, where their time is over soon; drawn apart, so that what follows stays as it was.

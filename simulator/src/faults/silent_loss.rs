@@ -14,10 +14,10 @@ use proto::record::{BLOCK, record_len};
 use types::ids::PlacementId;
 
 use super::{CALM, Faults};
-use crate::cluster::Node;
 use crate::inspect;
+use crate::moves;
 use crate::nodes::chunk;
-use crate::shape::CHUNKS;
+use crate::shape::{CHUNKS, Node};
 
 /// Where no file has anything: what is read there is zero, as in a block whose write never arrived.
 const NOWHERE: u64 = 1 << 40;
@@ -118,7 +118,7 @@ impl Faults {
             && self.moves_under_way().is_empty()
         {
             // What it is known to have now it may not have then.
-            self.cluster.moves.look(&self.cluster);
+            moves::check(&self.cluster);
             self.cluster.fault("disk comes back with old content", &format!("disk of {} is as it was", node.name()));
             self.damaged_disks.borrow_mut().insert(index);
             let open = inspect::open_on(&self.cluster, index);

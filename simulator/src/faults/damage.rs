@@ -1,0 +1,40 @@
+//! Kinds of damage to a metaserver's directory. `metadata` inflicts them.
+
+/// What happens to a directory while its replica is down.
+#[derive(Clone, Copy, Debug)]
+pub enum Damage {
+    /// A bit flips in the log, not at its end.
+    RotInLog,
+    /// A bit flips in the last blocks of the log.
+    RotAtEnd,
+    /// The log is an older copy.
+    OldLog,
+    /// The ballot is an older copy.
+    OldVoteState,
+    /// The ballot is gone.
+    NoVoteState,
+    /// A bit flips in the ballot.
+    RottenVoteState,
+    /// Everything is gone.
+    Emptied,
+    /// Everything but the applied state is gone.
+    OnlyState,
+    /// The applied state is gone.
+    NoState,
+    /// The applied state cannot be read.
+    RottenState,
+}
+
+/// All of them.
+pub const DAMAGES: &[Damage] = &[
+    Damage::RotInLog,
+    Damage::RotAtEnd,
+    Damage::OldLog,
+    Damage::OldVoteState,
+    Damage::NoVoteState,
+    Damage::RottenVoteState,
+    Damage::Emptied,
+    Damage::OnlyState,
+    Damage::NoState,
+    Damage::RottenState,
+];

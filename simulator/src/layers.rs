@@ -1,0 +1,22 @@
+//! The handles through which workloads and checkers use the client library.
+
+use client::chunk::reader::ChunkReader;
+use client::chunk::shards::Shards;
+use client::chunk::writer::ChunkWriter;
+use client::meta::MetaClient;
+use client::object::Objects;
+
+/// The layers of a process that stores objects.
+#[derive(Clone)]
+pub struct Layers {
+    /// The way to the metaserver.
+    pub meta: MetaClient,
+    /// Calls to single shards.
+    pub shards: Shards,
+    /// Appends to chunks.
+    pub writer: ChunkWriter,
+    /// Reads from chunks.
+    pub reader: ChunkReader,
+    /// Objects.
+    pub objects: Objects,
+}

@@ -1,0 +1,59 @@
+//! The parameters of the volume workload, drawn from the seed.
+
+use std::time::Duration;
+
+use client::volume::Pace;
+use crypto::suite::Suite;
+
+use crate::draw::Draw;
+
+/// What a seed drew of it.
+#[derive(Clone, Debug)]
+pub struct VolumeWork {
+    /// Volumes that are there from the beginning.
+    pub volumes: usize,
+    /// Client processes that own volumes.
+    pub owners: usize,
+    /// Clients of a volume at once.
+    pub clients: usize,
+    /// Mean pause of a client between what it asks.
+    pub think: Duration,
+    /// Mean time that an owner has a volume.
+    pub hold: Duration,
+    /// How likely an owner takes a volume from one that lives.
+    pub force: f64,
+    /// Mean pause between what people do.
+    pub operator_pause: Duration,
+    /// How owners look after volumes.
+    pub pace: Pace,
+    /// What the first volume is encrypted by, and the second.
+    pub ciphers: [Option<Suite>; 2],
+}
+
+impl VolumeWork {
+    /// What `seed` draws.
+    pub fn draw(seed: u64, clients: usize) -> VolumeWork {
+        let draw = Draw::new(seed ^ 0x766f_6c75_6d65);
+        // A stream of its own, so that what was drawn before it came stays as it was.
+        let ciphers = Draw::new(seed ^ 0x6369_7068_6572);
+        let cipher = || *ciphers.pick(&[None, Some(Suite::Aes256Xts), Some(Suite::Sm4Xts)]);
+        VolumeWork {
+            volumes: draw.between(1, 2) as usize,
+            owners: (draw.between(1, 2) as usize).min(clients),
+            clients: draw.between(1, 4) as usize,
+            think: draw.millis(40, 250),
+            hold: draw.millis(1500, 9000),
+            force: *draw.pick(&[0.1, 0.4, 0.8]),
+            operator_pause: draw.millis(600, 2500),
+            pace: Pace {
+                period: draw.millis(60, 1000),
+                idle: draw.millis(100, 3000),
+                due_bytes: draw.between(32 << 10, 1 << 20),
+                extents_max: *draw.pick(&[0, 60, 4 << 20]),
+                // With the last one every chunk is worth copying out, again and again.
+                chunk_len: *draw.pick(&[64 << 10, 128 << 10, 256 << 10, 64 << 20]),
+            },
+            ciphers: [cipher(), cipher()],
+        }
+    }
+}
