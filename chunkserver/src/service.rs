@@ -1,4 +1,4 @@
-//! Requests to the stores of one process: which store, which call, which refusal.
+//! Routes requests to the stores of one process and maps their errors to failures.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -18,17 +18,17 @@ use crate::store::{Store, StoreError};
 /// Shards listed in one answer.
 const LIST_MAX: usize = 1000;
 
-/// The stores of a process; a spoilt one does not stop the others.
+/// The stores of a process; a failed one does not stop the others.
 #[derive(Clone, Default)]
 pub struct ChunkService(Rc<RefCell<BTreeMap<StoreId, Store>>>);
 
 impl ChunkService {
-    /// Serves this store too.
+    /// Starts serving a store.
     pub fn add(&self, store: Store) {
         self.0.borrow_mut().insert(store.id(), store);
     }
 
-    /// Serves this store no more.
+    /// Stops serving a store.
     pub fn remove(&self, store: StoreId) {
         self.0.borrow_mut().remove(&store);
     }
@@ -128,7 +128,7 @@ fn failure(error: &StoreError) -> Failure {
         StoreError::Beyond { len } => (class::ELSEWHERE, code::BEYOND, *len),
         StoreError::Rot { offset } => (class::ELSEWHERE, code::ROT, *offset),
         StoreError::Full => (class::ELSEWHERE, code::FULL, 0),
-        // A neighbour on the same file system was quicker.
+        // Another user of the same file system took the space first.
         StoreError::Disk(cause) if matches!(**cause, DiskError::Full { .. }) => (class::ELSEWHERE, code::FULL, 0),
         StoreError::Broken | StoreError::Failed | StoreError::Disk(_) => (class::ELSEWHERE, code::DISK, 0),
         StoreError::BadRequest(_) => (class::GIVE_UP, code::BAD_REQUEST, 0),

@@ -5,8 +5,8 @@
 //! bixi-state check DIR SEED           prints `holds N`; ends with 1 unless what is there is exactly batches 1 to N
 //! ```
 //!
-//! Every batch follows from the seed and its number, and holds its number as a replica's do (`store`): so whoever
-//! checks can tell which batches should be there, and that no other is there in part.
+//! Every batch is derived from the seed and its number, and stores that number, like a replica's applied index. So the
+//! check knows which batches must be there, and that no other is there in part.
 
 #![allow(clippy::disallowed_methods, reason = "a program of the tests: it has arguments and standard output")]
 
@@ -21,16 +21,16 @@ use types::checksum::crc64;
 
 /// The row that every batch writes.
 const NUMBER: &[u8] = b"number";
-/// Keys that batches draw from: often enough the same ones.
+/// Number of distinct keys; small, so that batches overwrite each other.
 const KEYS: u64 = 500;
 const ROWS_MAX: u64 = 20;
-/// One value in so many fills a good part of a memtable, so that RocksDB flushes when nobody asks it to.
+/// One value in so many fills a good part of a memtable, so that RocksDB flushes on its own.
 const LARGE_EVERY: u64 = 200;
 const LARGE: usize = 1 << 20;
 
 type Rows = BTreeMap<Vec<u8>, Vec<u8>>;
 
-/// The draw `number` of a batch.
+/// The `number`th pseudo-random value of a batch.
 fn draw(seed: u64, batch: u64, number: u64) -> u64 {
     let words = [seed, batch, number].map(u64::to_le_bytes);
     crc64(words.as_flattened())
@@ -66,7 +66,7 @@ fn write(dir: &Path, seed: u64, batches: u64) -> Result<(), StoreFault> {
         store.write(&batch)?;
         apply(&mut rows, batch);
         match draw(seed, number, u64::MAX) % 100 {
-            // As when a snapshot is put in place.
+            // As when a snapshot is installed.
             0 => store.replace(&[rows.clone().into_iter().collect()])?,
             1..=5 => store.flusher()()?,
             _ => continue,

@@ -1,4 +1,4 @@
-//! The cluster's truth: chunks and names, replicated by Raft, decided in `apply`.
+//! The cluster's metadata: chunks and names, replicated by Raft, decided in `apply`.
 //!
 //! ```text
 //! command -> leader -> own log (flushed on a majority) -> apply (pure) -> state store -> outcome

@@ -1,5 +1,5 @@
-//! `bixi-scale`: how the leader's planning does with very many disks. Prints the page docs/scale.md,
-//! and writes it if asked to.
+//! `bixi-scale`: measures the leader's planning with very many disks. Prints the page docs/scale.md, and writes it if
+//! asked to.
 //!
 //! ```text
 //! map of disks -> heartbeats -> grants of all chunks -> a rack is lost -> its repair is planned
@@ -67,7 +67,7 @@ const START: u64 = 1_000_000_000;
 const ROUNDS: u64 = 20;
 /// Times that something short is repeated.
 const REPEATS: u32 = 20;
-/// Steps of counting losses, so that each row takes about as long as the others.
+/// The work budget for estimating loss, so that each table row takes about the same time.
 const COUNT_STEPS: u64 = 500_000_000;
 const TRIALS_MAX: u64 = 2_000_000;
 
@@ -83,7 +83,7 @@ fn main() {
     }
 }
 
-/// Time on a core that this process has had: what others do on the machine is not in it.
+/// CPU time of this process, which excludes other load on the machine.
 fn cpu() -> Duration {
     let text = std::fs::read_to_string("/proc/self/schedstat").unwrap_or_default();
     let first = text.split_whitespace().next().and_then(|number| number.parse().ok());
@@ -229,7 +229,7 @@ fn grant(args: &Args, leader: &mut Leader, draw: &Draw) -> (Stored, Table) {
     (stored, table)
 }
 
-fn tell(table: &mut Table, repair: &Repair, args: &Args, rate: u64) {
+fn log_event(table: &mut Table, repair: &Repair, args: &Args, rate: u64) {
     let (sources, targets) = (Repair::spread(&repair.read), Repair::spread(&repair.written));
     table.row("disks that are read; disks that are written", format!("{sources}; {targets}"));
     let (read, written) = (Repair::peak(&repair.read).1, Repair::peak(&repair.written).1);
@@ -272,21 +272,21 @@ fn lose_rack(args: &Args, map: &Map, leader: &mut Leader, stored: &Stored, draw:
     );
     table.row("time to plan all of it, most urgent first", text);
     table.row("without a home; out of bounds", format!("{}; {}", all.blocked, all.out_of_bounds));
-    tell(&mut table, &all, args, rate);
-    let homes = repaired.iter().map(|(_, row)| row.shards.iter().map(|shard| shard.disk).collect());
-    let sets = loss::distinct(homes).len();
+    log_event(&mut table, &all, args, rate);
+    let disk_sets = repaired.iter().map(|(_, row)| row.shards.iter().map(|shard| shard.disk).collect());
+    let sets = loss::distinct(disk_sets).len();
     table.row("sets of disks that these chunks lie on afterwards", sets);
     let one = &rack[..1];
     let lacking = repair::lacking(stored, one);
     let repaired = repair::plan(&mut repair::planner(leader, draw), &encoded(&lacking), at(ROUNDS));
     let one = repair::weigh(map, stored, &lacking, &repaired);
     table.row("**one disk of it alone**: chunks that lack a shard", one.chunks);
-    tell(&mut table, &one, args, rate);
+    log_event(&mut table, &one, args, rate);
     table
 }
 
 fn loss_row(policy: Redundancy, deaths: Deaths, leader: &Leader, stored: &Stored, draw: &Draw) -> String {
-    let sets = loss::distinct(stored.homes());
+    let sets = loss::distinct(stored.disk_sets());
     let steps = deaths.dead * (sets.len() * policy.shards()) as u64 / deaths.nodes + deaths.dead;
     let trials = (COUNT_STEPS / steps.max(1)).clamp(100, TRIALS_MAX);
     let losses = loss::count(&sets, deaths, policy.parity() + 1, trials, draw);

@@ -1,30 +1,30 @@
-//! The checkers: each stands outside the code, knows one promise, and says when it was broken.
+//! The checkers: each observes the system from outside and reports violations of one promise.
 //!
-//! That each of them can fail is shown by the planted mistakes (docs/planted-bugs.md names the checker
-//! that found each) and by tests beside those that are plain functions.
+//! Injected bugs show that each can fail (docs/injected-bugs.md names the checker that found each bug), as do the unit
+//! tests of those that are plain functions.
 
 use std::fmt;
 
-/// Who found something.
+/// The checker that found a violation.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Checker {
-    /// The history of every key is that of one register (`linear`).
+    /// The history of every key is linearizable as a register (`linear`).
     Histories,
     /// Bytes that are read are those that were written (`content`).
     Bytes,
     /// An acknowledged append can be read for as long as its session lives (`journal`).
     Appends,
-    /// A volume, a snapshot and a clone show what they may, and nothing else (`volumes`).
+    /// Volumes, snapshots and clones return only permitted values (`volumes`).
     Volumes,
-    /// Answers are possible ones: no refusal that no fault excuses.
+    /// Every error is one that an injected fault can explain.
     Answers,
     /// No term has two leaders.
     Leaders,
-    /// A replica starts and goes on, unless its disk failed.
+    /// A replica starts and keeps running, unless its disk failed.
     Replicas,
     /// Replicas with the same applied index have the same state.
     Agreement,
-    /// In the end every replica votes, and knows what it promised.
+    /// In the end every replica votes, and none is recovering.
     Voters,
     /// In the end every key can be read, and operations work.
     Service,
@@ -32,17 +32,17 @@ pub enum Checker {
     Redundancy,
     /// A shard that a move put into a chunk is whole on its disk when the chunk names it.
     Moves,
-    /// In the end the shards of a chunk fit each other.
+    /// In the end the shards of a chunk are consistent with each other.
     Shards,
-    /// In the end every reference has its use, and space adds up.
+    /// In the end every reference is in use, and space adds up.
     References,
-    /// In the end no disk holds a shard that nothing names.
+    /// In the end no disk holds a shard that no chunk references.
     Strays,
     /// No task panics, spins, or waits for ever.
     Machine,
     /// The same seed gives the same run.
     Replay,
-    /// Every situation is one that the list knows.
+    /// Every coverage mark is listed in `situations`.
     Situations,
 }
 
@@ -73,7 +73,7 @@ impl Checker {
 /// A promise that was broken.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Violation {
-    /// Who found it.
+    /// The checker that found it.
     pub checker: Checker,
     /// Virtual seconds.
     pub at: f64,

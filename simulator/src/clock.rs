@@ -8,12 +8,12 @@ thread_local! {
     static SHOWN: RefCell<Option<Simulation>> = const { RefCell::new(None) };
 }
 
-/// Lines of this thread are of `simulation` from now on.
+/// Stamps this thread's log lines with the time of `simulation`.
 pub fn show(simulation: &Simulation) {
     SHOWN.with(|shown| *shown.borrow_mut() = Some(simulation.clone()));
 }
 
-/// Lines of this thread are of no simulation any more.
+/// Stops stamping this thread's log lines.
 pub fn hide() {
     SHOWN.with(|shown| *shown.borrow_mut() = None);
 }

@@ -29,7 +29,7 @@ use crate::volumes::history::Volumes;
 
 /// The cluster's id.
 pub const CLUSTER: ClusterId = ClusterId(0xb1c1);
-/// What its processes prove to each other.
+/// The shared secret with which its processes authenticate.
 pub const SECRET: [u8; 32] = [0x5e; 32];
 /// The bucket that clients use.
 pub const BUCKET: &str = "bucket";
@@ -45,12 +45,12 @@ pub fn meta_addresses() -> Vec<String> {
 /// Spawns the main task of a node's process: `nodes::start`.
 pub type StartProcess = fn(Rc<Cluster>, Platform, Node);
 
-/// What was seen at the last look.
+/// What `moves::check` saw last time.
 #[derive(Default)]
 pub struct SeenPlacements {
     /// Placements of sealed chunks.
     pub named: RefCell<BTreeMap<u64, BTreeSet<u64>>>,
-    /// The leader's applied index: who takes himself for the leader may be behind.
+    /// The highest applied index seen. A replica that believes it leads may be behind it.
     pub applied: Cell<u64>,
 }
 
@@ -91,43 +91,43 @@ impl Drop for Running {
 
 /// The cluster of one seed.
 pub struct Cluster {
-    /// The machine.
+    /// The simulated machines, network and clock.
     pub simulation: Simulation,
-    /// What the seed drew.
+    /// The parameters drawn from the seed.
     pub shape: Shape,
     /// Choices of workload and faults.
     pub draw: Draw,
     /// What clients saw.
     pub history: History,
-    /// Figures.
+    /// Statistics of the run.
     pub counts: Counts,
-    /// Until then writers may be told that there is no space.
+    /// Until then, writers may get out-of-space errors.
     lacks_room_until: Cell<Instant>,
     /// Workers stop after their present operation.
     pub stopping: Cell<bool>,
     /// Workers that have not stopped.
     pub workers_running: Cell<usize>,
-    /// Keys given out that are written once.
+    /// The number of write-once keys allocated.
     pub once_keys: Cell<u32>,
-    /// Buckets made to be deleted with what they hold.
+    /// The number of buckets created by the trash workload.
     pub trash_buckets: Cell<u64>,
-    /// Values that somebody saw last, by key: what conditions are made of.
+    /// The last value that any client saw, by key. Conditional requests are built from it.
     pub seen: RefCell<BTreeMap<u32, u64>>,
     /// Watches what moves put into chunks.
     pub moves: SeenPlacements,
-    /// What was asked of volumes.
+    /// The history of operations on volumes.
     pub volumes: Volumes,
-    /// Nodes whose program is of the version before.
+    /// Nodes that run the previous version.
     older: RefCell<BTreeSet<Node>>,
-    /// That program, if it is here.
+    /// The previous version's real code, if it is linked in.
     previous: Option<Box<dyn Previous>>,
-    /// The feature level may rise: nobody goes back to the program before any more.
+    /// The feature level may rise, so nodes are no longer rolled back.
     pub finalizing: Cell<bool>,
     start_process: StartProcess,
     states: Vec<MemoryStore>,
-    /// Metaservers that were started once: an empty directory of theirs was emptied.
+    /// Metaservers that have started before. For them, an empty directory means data loss.
     started: RefCell<BTreeSet<usize>>,
-    /// Metaservers that may stop because their disk failed, until they are started anew.
+    /// Metaservers that may stop because their disk failed, until they are restarted.
     excused: RefCell<BTreeSet<usize>>,
     alive: RefCell<Alive>,
     violations: RefCell<Vec<Violation>>,
@@ -176,7 +176,7 @@ impl Cluster {
         metas.chain(chunks).chain((0..self.shape.work.clients).map(Node::Client)).collect()
     }
 
-    /// The first command.
+    /// The row with which the cluster is initialised.
     pub fn row(&self) -> ClusterRow {
         ClusterRow {
             cluster: CLUSTER.0,
@@ -189,7 +189,7 @@ impl Cluster {
         }
     }
 
-    /// The program before, if the node runs it.
+    /// The previous version, if the node runs it.
     fn previous_of(&self, node: Node) -> Option<&dyn Previous> {
         self.previous.as_deref().filter(|_| self.older.borrow().contains(&node))
     }
@@ -251,12 +251,12 @@ impl Cluster {
         level::CURRENT - u64::from(self.older.borrow().contains(&node))
     }
 
-    /// Nodes whose program is of the version before.
+    /// Nodes that run the previous version.
     pub fn older(&self) -> Vec<Node> {
         self.older.borrow().iter().copied().collect()
     }
 
-    /// From its next start on the node runs the present program. Its process is dead.
+    /// Switches a stopped node to the current version.
     pub fn has_present_program(&self, node: Node) {
         if let Node::Meta(index) = node
             && let Some(rows) = self.previous_of(node).and_then(|previous| previous.state(index))
@@ -268,12 +268,12 @@ impl Cluster {
         self.older.borrow_mut().remove(&node);
     }
 
-    /// Whether nodes can go back to the program before.
+    /// Whether nodes can be rolled back to the previous version.
     pub fn can_go_back(&self) -> bool {
         self.previous.is_some() && !self.finalizing.get()
     }
 
-    /// From its next start on the node runs the program before. Its process is dead.
+    /// Switches a stopped node to the previous version.
     pub fn has_previous_program(&self, node: Node) {
         self.older.borrow_mut().insert(node);
         let (Node::Meta(index), Some(previous)) = (node, &self.previous) else { return };
@@ -287,7 +287,7 @@ impl Cluster {
         }
     }
 
-    /// Puts the present program in the place of every one before that is really here.
+    /// Upgrades every node that runs the previous version's real code.
     pub fn upgrade_all(self: &Rc<Cluster>) {
         for node in self.older().into_iter().filter(|_| self.previous.is_some()) {
             self.kill(node);
@@ -311,12 +311,12 @@ impl Cluster {
         self.started.borrow().contains(&index)
     }
 
-    /// The replica was started.
+    /// Records that the replica was started.
     pub fn has_started_now(&self, index: usize) {
         self.started.borrow_mut().insert(index);
     }
 
-    /// The replica may stop: its disk fails.
+    /// Allows the replica to stop, because its disk is failing.
     pub fn excuse(&self, index: usize) {
         if let Some(previous) = self.previous_of(Node::Meta(index)) {
             previous.excuse(index);
@@ -324,37 +324,37 @@ impl Cluster {
         self.excused.borrow_mut().insert(index);
     }
 
-    /// Whether it may.
+    /// Whether the replica is allowed to stop.
     pub fn is_excused(&self, index: usize) -> bool {
         self.excused.borrow().contains(&index)
     }
 
-    /// The replica of the node now serves.
+    /// Registers a node's running replica.
     pub fn serves_meta(&self, index: usize, server: MetaServer) {
         self.alive.borrow_mut().metas[index] = Some(server);
     }
 
-    /// The store of the node now serves.
+    /// Registers a node's running store.
     pub fn serves_store(&self, index: usize, store: Store) {
         self.alive.borrow_mut().stores[index] = Some(store);
     }
 
-    /// The client of the node now works.
+    /// Registers a node's running client.
     pub fn serves_objects(&self, index: usize, objects: Objects) {
         self.alive.borrow_mut().objects[index] = Some(objects);
     }
 
-    /// The replicas that live.
+    /// The running replicas.
     pub fn metas(&self) -> Vec<Option<MetaServer>> {
         self.alive.borrow().metas.clone()
     }
 
-    /// The stores that live.
+    /// The running stores.
     pub fn stores(&self) -> Vec<Option<Store>> {
         self.alive.borrow().stores.clone()
     }
 
-    /// Whoever leads with the highest term.
+    /// The leader with the highest term.
     pub fn leader(&self) -> Option<MetaServer> {
         let metas = self.metas();
         metas.into_iter().flatten().filter(|meta| meta.replica().is_leader()).max_by_key(|meta| meta.replica().term())
@@ -371,11 +371,11 @@ impl Cluster {
         alive.objects.fill_with(|| None);
     }
 
-    /// A promise was broken.
+    /// Records a broken promise.
     pub fn violated(&self, checker: Checker, what: impl Into<String>) {
         let violation = Violation { checker, at: self.seconds(), what: what.into() };
         tracing::error!("VIOLATION: {violation}");
-        self.tell(format!("VIOLATION, {checker:?}: {}", violation.what));
+        self.log_event(format!("VIOLATION, {checker:?}: {}", violation.what));
         self.violations.borrow_mut().push(violation);
     }
 
@@ -389,12 +389,12 @@ impl Cluster {
     /// A fault of a kind (see `situations`) is being injected.
     pub fn fault(&self, kind: &'static str, what: &str) {
         tracing::info!("FAULT: {what}");
-        self.tell(what.to_owned());
+        self.log_event(what.to_owned());
         self.counts.faults.set(self.counts.faults.get() + 1);
         *self.counts.kinds.borrow_mut().entry(kind).or_default() += 1;
     }
 
-    /// The work came into a situation (see `situations`).
+    /// Records a coverage mark of the workload (see `situations`).
     pub fn situation(&self, name: &'static str) {
         *self.counts.kinds.borrow_mut().entry(name).or_default() += 1;
     }
@@ -403,36 +403,36 @@ impl Cluster {
         self.simulation.now().0 as f64 / 1e9
     }
 
-    /// Adds a line to the story of the run.
-    pub fn tell(&self, what: impl Into<String>) {
+    /// Adds a line to the event log of the run.
+    pub fn log_event(&self, what: impl Into<String>) {
         self.story.borrow_mut().push(format!("{:10.3}s  {}", self.seconds(), what.into()));
     }
 
-    /// What happened, in short.
+    /// The event log of the run.
     pub fn story(&self) -> Vec<String> {
         self.story.borrow().clone()
     }
 
-    /// Disks are full for so long.
+    /// Records that disks are full for this long.
     pub fn lacks_room_for(&self, lasts: Duration) {
         let until = self.simulation.now() + lasts + NO_SPACE_GRACE;
         self.lacks_room_until.set(until.max(self.lacks_room_until.get()));
     }
 
-    /// Whether somebody may be told so.
+    /// Whether out-of-space errors are expected now.
     pub fn lacks_room(&self) -> bool {
         self.simulation.now() <= self.lacks_room_until.get()
     }
 
-    /// Somebody was told that there is no space: an answer to be had only while disks are full.
+    /// Checks an out-of-space error, which is permitted only while disks are full.
     pub fn check_no_space_error(&self, what: &str, error: &dyn std::fmt::Display) {
         if !self.lacks_room() {
-            self.violated(Checker::Answers, format!("{what} was told, though no disk was full: {error}"));
+            self.violated(Checker::Answers, format!("{what} failed, though no disk was full: {error}"));
         }
-        self.situation("writer is told that there is no space");
+        self.situation("writer gets an out-of-space error");
     }
 
-    /// Whether the code was asked to make this mistake.
+    /// Whether this bug is injected.
     pub fn injected(&self, bug: InjectedBug) -> bool {
         self.shape.machine.injected.contains(&bug)
     }

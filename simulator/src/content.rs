@@ -1,5 +1,4 @@
-//! What is written: bytes that follow from a value's number, so that any bytes read back tell
-//! whether they are the right ones.
+//! Test data: bytes derived from a value's number, so that any range read back can be verified.
 
 use bytes::Bytes;
 use platform::buffer::Buffer;

@@ -1,9 +1,9 @@
-//! The simulator's own stream of choices: SplitMix64, apart from the streams of the simulated machine.
+//! The simulator's own random stream: SplitMix64, separate from the streams of the simulated machine.
 
 use std::cell::Cell;
 use std::time::Duration;
 
-/// A stream of choices.
+/// A deterministic random stream.
 pub struct Draw {
     state: Cell<u64>,
 }

@@ -1,9 +1,8 @@
 //! Faults, each kind by its own rate. They damage only what the promises cover.
 //!
-//! Crashes, partitions, pauses and passing errors come at any time and together. Losing a disk for
-//! good is different: the promise is "up to `parity` shards of a chunk", and a chunk that is sealed
-//! while a node is away goes on with fewer shards. So a disk is lost only at a calm moment, when the
-//! metadata says that every chunk can spare it.
+//! Crashes, partitions, pauses and transient errors come at any time and together. Losing a disk for good is different:
+//! the promise is "up to `parity` shards of a chunk", and a chunk that is sealed while a node is away goes on with
+//! fewer shards. So a disk is lost only at a calm moment, when the metadata says that every chunk can spare it.
 
 pub mod damage;
 mod drains;
@@ -37,23 +36,23 @@ use crate::moves;
 use crate::nodes::chunk;
 use crate::shape::{CHUNKS, METAS, Node};
 
-/// How long it is calm before a disk is lost, and after.
+/// How long other faults pause before and after the loss of a disk.
 const CALM: Duration = Duration::from_secs(5);
 
 /// The faults of one seed.
 pub struct Faults {
     cluster: Rc<Cluster>,
-    /// Choices of kinds of faults that came later than others: seeds without them stay as they were.
+    /// A separate random stream for some kinds of faults, so that they do not change what a seed draws for the others.
     apart: Draw,
-    /// The driver's way to the metaserver.
+    /// The driver's metadata client.
     meta: MetaClient,
-    /// The driver's way to objects.
+    /// The driver's object client.
     objects: Objects,
     on: Cell<bool>,
     calm: Cell<bool>,
     /// Chunk disks whose flushes fail until they are replaced.
-    spoilt: RefCell<BTreeSet<usize>>,
-    /// Chunkservers of whose disks something is damaged or forgotten that has not been repaired yet.
+    failed_disks: RefCell<BTreeSet<usize>>,
+    /// Chunkservers with damaged or lost data that has not been repaired yet.
     damaged_disks: RefCell<BTreeSet<usize>>,
     /// Disks lost so far, for good.
     lost: Cell<usize>,
@@ -63,7 +62,7 @@ pub struct Faults {
     copies: RefCell<Vec<Option<Copied>>>,
 }
 
-/// What a disk can have for a while.
+/// A temporary fault of a disk.
 #[derive(Clone, Copy, Debug)]
 enum TransientFault {
     Slow,
@@ -82,7 +81,7 @@ impl Faults {
             objects: layers.objects.clone(),
             on: Cell::new(true),
             calm: Cell::new(false),
-            spoilt: RefCell::default(),
+            failed_disks: RefCell::default(),
             damaged_disks: RefCell::default(),
             lost: Cell::new(0),
             damaged: Cell::new(None),
@@ -123,7 +122,7 @@ impl Faults {
     pub fn end(&self) {
         self.on.set(false);
         self.quiet();
-        for index in std::mem::take(&mut *self.spoilt.borrow_mut()) {
+        for index in std::mem::take(&mut *self.failed_disks.borrow_mut()) {
             self.replace(index);
         }
     }
@@ -170,7 +169,7 @@ impl Faults {
         });
     }
 
-    /// Like `every`, for what takes its time: the next one is drawn when the one before has ended.
+    /// Like `every`, for faults that take time: the next one is drawn when the one before has ended.
     fn one_after_the_other(self: &Rc<Faults>, mean: Option<Duration>, inject: impl AsyncFn(&Rc<Faults>) + 'static) {
         self.one_by_one(|this| &this.cluster.draw, mean, inject);
     }
@@ -280,28 +279,28 @@ impl Faults {
         self.later(self.cluster.draw.millis(100, 6000), move |this| this.cure(node, index, dir));
     }
 
-    /// Whether every chunk can be read without the disks of these chunkservers. Those whose flushes fail, or that lack
-    /// something, count as gone, also while nobody has noticed.
+    /// Whether every chunk can be read without the disks of these chunkservers. Those whose flushes fail, or that have
+    /// lost data, count as gone, even before the cluster notices.
     fn can_spare(&self, indexes: &[usize]) -> bool {
         let gone: BTreeSet<usize> = indexes
             .iter()
-            .chain(self.spoilt.borrow().iter())
+            .chain(self.failed_disks.borrow().iter())
             .chain(self.damaged_disks.borrow().iter())
             .copied()
             .collect();
         inspect::can_spare(&self.cluster, &gone.into_iter().collect::<Vec<usize>>())
     }
 
-    /// Ends the passing faults of a disk.
+    /// Ends the transient faults of a disk.
     fn cure(&self, node: Node, index: Option<usize>, dir: &str) {
         use platform::fault::DiskFault;
         self.simulation().disk_fault(&node.name(), dir, DiskFault::Healthy);
-        if index.is_some_and(|index| self.spoilt.borrow().contains(&index)) {
+        if index.is_some_and(|index| self.failed_disks.borrow().contains(&index)) {
             self.simulation().disk_fault(&node.name(), dir, DiskFault::FlushFails);
         }
     }
 
-    /// Asks the leader to seal some open chunk behind its writer's back. Answers who leads.
+    /// Asks the leader to seal some open chunk without its writer's knowledge. Returns the leader's name.
     fn seal(self: &Rc<Faults>) -> Option<String> {
         let leader = self.cluster.leader()?;
         let open: Vec<u64> = inspect::chunks(&leader)
@@ -322,8 +321,7 @@ impl Faults {
         Some(address.trim_end_matches(":7000").to_owned())
     }
 
-    /// The power of all chunkservers goes when a seal is committed: what they stored of the fence is all
-    /// that keeps the writer out.
+    /// Cuts the power of all chunkservers when a seal is committed, so that only the stored fence keeps the writer out.
     fn dark(self: &Rc<Faults>) {
         let Some(leader) = self.seal() else { return };
         let this = self.clone();
@@ -354,7 +352,7 @@ impl Faults {
         });
     }
 
-    /// Who has rebuilt a shard commits it only when its move has been given to somebody else.
+    /// Stalls an executor that has rebuilt a shard, so that it commits only after its move was leased to another.
     fn stall(self: &Rc<Faults>) {
         let name = Node::Chunk(self.below(CHUNKS)).name();
         let this = self.clone();
@@ -369,7 +367,7 @@ impl Faults {
                 let before = this.moves_under_way();
                 moves::check(&this.cluster);
                 this.wait(this.cluster.shape.times.job_lease).await;
-                // Best in the moment in which somebody else has begun.
+                // Ideally resume just after the other executor has started.
                 for _ in 0..500 {
                     let now = this.moves_under_way();
                     if before.iter().any(|(chunk, id)| now.get(chunk).is_some_and(|later| later != id)) {
@@ -379,7 +377,7 @@ impl Faults {
                 }
             }
             if lacked_room {
-                // The first that it says may be how full its disk was.
+                // Its first heartbeat may still report a full disk.
                 this.cluster.lacks_room_for(Duration::ZERO);
             }
             this.simulation().resume(&name);
@@ -441,10 +439,10 @@ impl Faults {
                 self.replace(index);
             } else {
                 self.cluster.fault("disk is lost", &format!("flushes of the disk of {} fail", node.name()));
-                self.spoilt.borrow_mut().insert(index);
+                self.failed_disks.borrow_mut().insert(index);
                 self.simulation().disk_fault(&node.name(), chunk::DIR, platform::fault::DiskFault::FlushFails);
                 self.later(self.cluster.draw.millis(6000, 20_000), move |this| {
-                    if this.spoilt.borrow_mut().remove(&index) {
+                    if this.failed_disks.borrow_mut().remove(&index) {
                         this.cluster.fault("disk is lost", &format!("disk of {} is replaced", node.name()));
                         this.replace(index);
                     }
@@ -458,7 +456,7 @@ impl Faults {
         }
     }
 
-    /// An empty disk in place of the node's.
+    /// Replaces the node's disk by an empty one.
     fn replace(&self, index: usize) {
         let node = Node::Chunk(index);
         self.cluster.crash(node);

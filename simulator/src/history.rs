@@ -1,4 +1,4 @@
-//! What clients asked and what they were told: the only thing the checkers look at.
+//! The history of clients' requests and responses, which is the input of the linearizability check.
 
 use std::cell::RefCell;
 
@@ -35,12 +35,12 @@ pub enum Ask {
     Read,
 }
 
-/// What the client was told.
+/// The response that the client received.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Response {
-    /// A put went well.
+    /// A put succeeded.
     Done,
-    /// A delete went well; whether there was anything.
+    /// A delete succeeded; whether the key existed.
     Existed(bool),
     /// A read: the value, `None` if absent.
     Value(Option<u64>),
@@ -59,7 +59,7 @@ pub struct Operation {
     pub key: u32,
     /// What was asked.
     pub ask: Ask,
-    /// When.
+    /// When it started.
     pub start: Instant,
     /// When the answer came; `None` = never, it may have happened or may still happen.
     pub end: Option<Instant>,
@@ -67,7 +67,7 @@ pub struct Operation {
     pub response: Option<Response>,
 }
 
-/// A number by which an operation is ended.
+/// Identifies a started operation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Handle(usize);
 
@@ -105,7 +105,7 @@ impl History {
         Handle(operations.len() - 1)
     }
 
-    /// It was answered.
+    /// Records an operation's response.
     pub fn end(&self, handle: Handle, response: Response, now: Instant) {
         let mut operations = self.operations.borrow_mut();
         let operation = &mut operations[handle.0];
@@ -128,7 +128,7 @@ impl History {
         self.len() == 0
     }
 
-    /// The operations on one key that say something: all but unanswered reads.
+    /// The operations on one key, except unanswered reads, which constrain nothing.
     pub fn of_key(&self, key: u32) -> Vec<Operation> {
         let operations = self.operations.borrow();
         let says = |operation: &&Operation| {

@@ -1,4 +1,4 @@
-//! What the metadata says, read from a replica's state behind its back.
+//! Reads the metadata directly from a replica's state, bypassing its service.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -103,8 +103,8 @@ pub fn can_spare(cluster: &Cluster, indexes: &[usize]) -> bool {
         })
 }
 
-/// Whether of every open chunk with a shard on that chunkserver enough other shards, and one to spare, remember what they
-/// acknowledged, and did not just read it from their disks: what this disk has forgotten can be told then.
+/// Whether a silent loss on that chunkserver would be detected: every open chunk there has enough other shards, plus
+/// one, that know their acknowledged length from memory rather than from recovery.
 pub fn others_remember(cluster: &Cluster, index: usize) -> bool {
     open_shards(cluster, index).is_some_and(|open| {
         open.iter().all(|OpenShard { needed, len, others }| {
@@ -114,8 +114,8 @@ pub fn others_remember(cluster: &Cluster, index: usize) -> bool {
     })
 }
 
-/// Whether enough other shards of every open chunk hold as much as the one on that chunkserver. Where an append was given up
-/// half way they do not, and if the chunk is sealed with it, that shard is the only one that has it.
+/// Whether enough other shards of every open chunk hold as much as the one on that chunkserver. Where an append was
+/// aborted halfway they do not, and if the chunk is sealed with it, that shard is the only one that has it.
 pub fn others_hold(cluster: &Cluster, index: usize) -> bool {
     open_shards(cluster, index).is_some_and(|open| {
         open.iter().all(|OpenShard { needed, len, others }| {
@@ -132,26 +132,26 @@ struct OpenShard {
     others: Vec<ShardState>,
 }
 
-/// The open shards of a chunkserver; none if nobody leads.
+/// The open shards of a chunkserver; `None` while there is no leader.
 fn open_shards(cluster: &Cluster, index: usize) -> Option<Vec<OpenShard>> {
     let leader = cluster.leader()?;
     let (stores, disks) = (cluster.stores(), disks(&leader));
-    let home = |shard: &ShardRow| {
+    let owner_of = |shard: &ShardRow| {
         let row = disks.get(&shard.disk)?;
         stores.iter().position(|store| store.as_ref().is_some_and(|store| store.id().0 == row.store))
     };
-    let state = |shard: &ShardRow| stores[home(shard)?].as_ref()?.shard(PlacementId(shard.placement));
+    let state = |shard: &ShardRow| stores[owner_of(shard)?].as_ref()?.shard(PlacementId(shard.placement));
     let mut found = Vec::new();
     for row in chunks(&leader).values().filter(|row| row.state() == ChunkState::Open) {
-        let Some(own) = row.shards.iter().find(|shard| home(shard) == Some(index)) else { continue };
-        let others = row.shards.iter().filter(|shard| home(shard) != Some(index)).filter_map(state).collect();
+        let Some(own) = row.shards.iter().find(|shard| owner_of(shard) == Some(index)) else { continue };
+        let others = row.shards.iter().filter(|shard| owner_of(shard) != Some(index)).filter_map(state).collect();
         let needed = row.redundancy.policy()?.needed();
         found.push(OpenShard { needed, len: state(own).map_or(0, |state| state.len), others });
     }
     Some(found)
 }
 
-/// Whether a chunk is open, as far as anybody can tell.
+/// Whether a chunk is open; `true` while there is no leader.
 pub fn is_open(cluster: &Cluster, chunk: u64) -> bool {
     let Some(leader) = cluster.leader() else { return true };
     chunks(&leader).get(&chunk).is_some_and(|row| row.state() == ChunkState::Open)
@@ -197,7 +197,7 @@ fn lacking(meta: &MetaServer, store: &Store) -> Vec<String> {
     out
 }
 
-/// What is not yet as it should be in the long run; empty when all is well.
+/// What has not converged yet; empty when the cluster is healthy.
 pub fn unsettled(cluster: &Cluster, meta: &MetaServer) -> Vec<String> {
     let mut out = Vec::new();
     let stores = cluster.stores();
@@ -243,7 +243,7 @@ pub fn unsettled(cluster: &Cluster, meta: &MetaServer) -> Vec<String> {
     out
 }
 
-/// Shards on disks in use that neither a chunk, nor a move, nor a deletion that is due names.
+/// Shards on disks in use that no chunk, pending move or pending deletion references.
 pub fn strays(cluster: &Cluster, meta: &MetaServer) -> Vec<String> {
     let mut named: BTreeSet<(u64, u64)> = BTreeSet::new();
     for row in chunks(meta).values() {
@@ -266,11 +266,11 @@ pub fn strays(cluster: &Cluster, meta: &MetaServer) -> Vec<String> {
     out
 }
 
-/// Objects and uploads lie in a bucket, be it in the trash, and parts in an upload.
-fn homeless(meta: &MetaServer) -> Vec<String> {
-    // Partition and number stand behind the table byte.
-    let home = |key: &[u8]| key[1..11].to_vec();
-    let numbers = |table: u8| rows(meta, table).into_iter().map(|(key, _)| home(&key));
+/// Finds objects and uploads without a bucket (even in the trash), and parts without an upload.
+fn without_parent(meta: &MetaServer) -> Vec<String> {
+    // Partition and number follow the table byte.
+    let owner_of = |key: &[u8]| key[1..11].to_vec();
+    let numbers = |table: u8| rows(meta, table).into_iter().map(|(key, _)| owner_of(&key));
     let buckets: BTreeSet<Vec<u8>> = numbers(table::BUCKET_NUMBER).chain(numbers(table::TRASH)).collect();
     let mut out = Vec::new();
     for key in numbers(table::OBJECT).chain(numbers(table::UPLOAD)).filter(|key| !buckets.contains(key)) {
@@ -284,11 +284,11 @@ fn homeless(meta: &MetaServer) -> Vec<String> {
     out
 }
 
-/// Every extent of every object and part is counted exactly once in its chunk; no blob is left over,
-/// and nothing lies outside a bucket.
+/// Every extent of every object and part is counted exactly once in its chunk; no blob is left over, and nothing is
+/// outside a bucket.
 pub fn references(meta: &MetaServer) -> Vec<String> {
-    let mut out = homeless(meta);
-    // A blob's number is unique in its partition: the key behind the table byte.
+    let mut out = without_parent(meta);
+    // A blob's number is unique in its partition: the key after the table byte.
     let blobs: BTreeMap<Vec<u8>, BlobRow> = rows(meta, table::BLOB)
         .into_iter()
         .map(|(key, value)| (key[1..].to_vec(), prost_row::Row::read(&value)))

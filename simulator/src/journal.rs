@@ -1,5 +1,5 @@
-//! Appends to chunks without a command behind each, as a volume's journal will do: an append that
-//! was acknowledged must be readable for as long as its session lives, whatever is sealed meanwhile.
+//! Appends to chunks without a metadata command for each, like a volume's journal: an append that was acknowledged must
+//! be readable for as long as its session lives, whatever is sealed meanwhile.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -86,14 +86,14 @@ impl Journal {
         }
     }
 
-    /// Reads one record; only wrong bytes and a chunk that is gone are wrong while faults happen.
+    /// Reads one record. During faults, only wrong bytes or a deleted chunk count as a violation.
     async fn look_at_one(&self) {
         let chosen = {
             let records = self.records.borrow();
             if records.is_empty() {
                 return;
             }
-            // With its pin: it may be forgotten while it is read.
+            // The clone holds the pin, because the record may be evicted during the read.
             self.cluster.draw.pick(&records).clone()
         };
         if let Err((why, true)) = self.read(&chosen).await {
@@ -101,7 +101,7 @@ impl Journal {
         }
     }
 
-    /// Why a record could not be read, and whether that is for ever.
+    /// Reads a record. The error holds the reason and whether it is permanent.
     async fn read(&self, record: &Record) -> Result<(), (String, bool)> {
         let Record { value, extent, .. } = *record;
         match self.layers.reader.read(extent.chunk, extent.offset, extent.len).await {
@@ -126,7 +126,7 @@ impl Journal {
         }
     }
 
-    /// Whether the session lives, as a command finds.
+    /// Tests with a command whether the session is alive.
     async fn lives(&self, session: u64) -> bool {
         let clock = self.layers.meta.platform().clock().clone();
         for _ in 0..20 {

@@ -9,7 +9,7 @@ use client::object::Objects;
 /// The layers of a process that stores objects.
 #[derive(Clone)]
 pub struct Layers {
-    /// The way to the metaserver.
+    /// The metadata client.
     pub meta: MetaClient,
     /// Calls to single shards.
     pub shards: Shards,

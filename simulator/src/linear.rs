@@ -1,14 +1,14 @@
-//! Is a history of one register linearizable? (Wing and Gong 1993, with Lowe's memory of states.)
+//! Is a history of one register linearizable? (Wing and Gong 1993, with Lowe's memoization.)
 //!
-//! Operations without an answer may take effect at any time after their start, or never. They are
-//! tried only where the next answered operation needs them: an unanswered write whose effect the
-//! next operation does not need can be moved behind it, or left out, without changing any answer.
+//! Operations without an answer may take effect at any time after their start, or never. They are tried only where the
+//! next answered operation needs them: an unanswered write whose effect the next operation does not need can be moved
+//! after it, or left out, without changing any answer.
 
 use std::collections::BTreeSet;
 
 use crate::history::{Ask, Operation, Response};
 
-/// What the search says.
+/// The result of the search.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Verdict {
     /// There is an order that explains every answer.
@@ -52,7 +52,7 @@ struct Search<'a> {
     done: Vec<u64>,
     seen: BTreeSet<(Vec<u64>, u64)>,
     steps_left: u64,
-    /// The most answered operations that any order explained, and who was stuck then.
+    /// The most answered operations that any order explained, and the operation at which it got stuck.
     best: (usize, usize),
 }
 
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn of_two_conditional_winners_one_is_a_lie() {
+    fn two_conditional_winners_are_impossible() {
         let one = op(0, 10, Ask::PutAbsent { value: 1 }, Response::Done);
         let two = op(0, 10, Ask::PutAbsent { value: 2 }, Response::Done);
         assert!(!fine(&[one.clone(), two.clone()]));
@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn delete_tells_whether_there_was_anything() {
+    fn delete_reports_whether_the_key_existed() {
         let put = op(0, 1, Ask::Put { value: 1 }, Response::Done);
         let delete = |existed| op(2, 3, Ask::Delete, Response::Existed(existed));
         assert!(fine(&[put.clone(), delete(true), read(4, 5, 0)]));

@@ -1,7 +1,7 @@
-//! Moves: a shard that a chunk names since a move must be whole on its disk.
+//! Checks that a shard committed by a move is complete on its disk.
 //!
-//! It looks behind the leader's back, now and then and when a move is likely to have gone wrong. What is
-//! rebuilt later does not excuse a chunk that named what was not there.
+//! The check reads the leader's state directly, periodically and whenever a move is likely to have gone wrong. A later
+//! repair does not excuse a chunk that referenced a missing shard.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,9 +13,9 @@ use crate::checkers::Checker;
 use crate::cluster::Cluster;
 use crate::inspect;
 
-/// Looks at the shards that came since the last look.
+/// Checks the shards that were added since the last call.
 pub fn check(cluster: &Cluster) {
-    // Before it has read, a new leader may not know what earlier ones committed.
+    // Before its first read barrier, a new leader may not know what earlier ones committed.
     let Some(leader) = cluster.leader().filter(|leader| leader.replica().has_read()) else { return };
     let applied = leader.replica().applied();
     if applied < cluster.moves.applied.replace(applied.max(cluster.moves.applied.get())) {
@@ -31,16 +31,13 @@ pub fn check(cluster: &Cluster) {
         for shard in row.shards.iter().filter(|shard| !shard.bad && !before.contains(&shard.placement)) {
             if !is_there(cluster, &leader, chunk, &row, shard) {
                 let what = format!("chunk {chunk:x} names shard {} on disk {}", shard.index, shard.disk);
-                cluster.violated(
-                    Checker::Moves,
-                    format!("{what}, placement {}, that is not there", shard.placement),
-                );
+                cluster.violated(Checker::Moves, format!("{what}, placement {}, that is not there", shard.placement));
             }
         }
     }
 }
 
-/// Whether the disk holds the whole shard; yes also if nobody can tell now.
+/// Whether the disk holds the whole shard; also `true` if the disk cannot be inspected now.
 fn is_there(cluster: &Cluster, leader: &MetaServer, chunk: u64, row: &ChunkRow, shard: &ShardRow) -> bool {
     let disks = inspect::disks(leader);
     let Some(disk) = disks.get(&shard.disk).filter(|disk| disk.state() == DiskState::In) else { return true };

@@ -1,4 +1,4 @@
-//! Planted mistakes: for each, how many seeds it takes until a checker finds it.
+//! Injected bugs: for each, how many seeds it takes until a checker finds it.
 
 #![allow(clippy::disallowed_methods, reason = "it runs seeds on threads")]
 
@@ -11,17 +11,17 @@ use platform::injected::InjectedBug;
 use crate::checkers::Checker;
 use crate::seed::{self, Options};
 
-/// What became of a mistake.
+/// The result of the search for one bug.
 struct Hunt {
     bug: InjectedBug,
-    /// Seeds tried, the last of which found it, and who found it.
+    /// Seeds tried, the last of which found it, and the checker and message that reported it.
     found: Option<(u64, Checker, String)>,
-    /// The same seed and faults without the mistake pass.
+    /// The same seed and faults without the bug pass.
     without_bug: bool,
 }
 
-/// Hunts every mistake in at most `seeds_max` seeds each, on `jobs` threads. Answers the report and
-/// whether all is as it should be.
+/// Searches for every bug in at most `seeds_max` seeds each, on `jobs` threads. Returns the report, and whether at
+/// least 95 % were found by seeds that pass without the bug.
 pub fn hunt_all(bugs: &[InjectedBug], seeds_max: u64, jobs: usize) -> (String, bool) {
     let hunts: Mutex<Vec<Hunt>> = Mutex::default();
     let next = AtomicUsize::new(0);
@@ -62,10 +62,10 @@ fn hunt(bug: InjectedBug, seeds_max: u64, tried: &AtomicU64) -> Hunt {
 
 fn report(hunts: &[Hunt], seeds_max: u64) -> String {
     let mut out = String::from(
-        "# Planted mistakes\n\nMistakes that the simulator makes on purpose, to see that its checkers find them. Written by \
-         `make sim-mutants`;\neach switch belongs to the simulated machine (`platform::planted`) and is off on a real \
-         one. A mistake is hunted with\nthe faults that uncover it (`simulator/src/uncover.rs`); the seed that finds it must \
-         pass without it.\n\n| mistake | what is wrong | found by | seeds |\n|---|---|---|---|\n",
+        "# Injected bugs\n\nBugs that the simulator injects on purpose, to show that its checkers find them. Written by \
+         `make sim-mutants`;\neach switch belongs to the simulated machine (`platform::injected`) and is off on a real \
+         one. Each bug is searched for with\nthe faults that uncover it (`simulator/src/uncover.rs`); the seed that finds it must \
+         pass without it.\n\n| bug | what is wrong | found by | seeds |\n|---|---|---|---|\n",
     );
     for hunt in hunts {
         let (checker, seeds) = match &hunt.found {
@@ -77,7 +77,7 @@ fn report(hunts: &[Hunt], seeds_max: u64) -> String {
     }
     let found = hunts.iter().filter(|hunt| hunt.found.is_some()).count();
     let _ = writeln!(out, "\n{found} of {} are found, each within {seeds_max} seeds.", hunts.len());
-    out.push_str("\n## Checkers\n\nWhich planted mistakes each checker was the first to find:\n\n");
+    out.push_str("\n## Checkers\n\nWhich injected bugs each checker was the first to find:\n\n");
     for checker in Checker::ALL {
         let by: Vec<String> = hunts
             .iter()

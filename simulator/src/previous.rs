@@ -1,8 +1,7 @@
-//! Nodes that run the program of another revision, on the same simulated machine (`tests/mixed`): what an
-//! upgrade, and going back, do to a cluster is then shown by the code that people really have.
+//! Nodes that run another revision's code in the same simulation (`tests/mixed`), so that upgrades and rollbacks are
+//! tested with the code that was really released.
 //!
-//! Who looks at nodes from outside sees nothing of these: to the checkers they are nodes that do not answer. So all have
-//! the present program when the faults have stopped.
+//! The checkers cannot inspect these nodes and see them as down. So all nodes are upgraded when the faults stop.
 
 use std::sync::OnceLock;
 
@@ -27,16 +26,16 @@ pub trait Previous {
     /// The replica may stop: its disk fails.
     fn excuse(&self, index: usize);
 
-    /// What a metaserver leaves to the program that comes in its place; none if it was never started.
+    /// A metaserver's state, for the version that replaces it; `None` if it was never started.
     fn state(&self, index: usize) -> Option<Rows>;
 
-    /// Takes over what another program has left.
+    /// Imports the state that the other version has left.
     fn take_state(&self, index: usize, rows: Rows);
 
-    /// Promises that were broken, as its nodes say.
+    /// The violations that its nodes have reported.
     fn violations(&self) -> Vec<String>;
 
-    /// Lets go of all processes.
+    /// Drops the handles on all processes.
     fn close(&self);
 }
 

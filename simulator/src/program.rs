@@ -31,7 +31,7 @@ struct Args {
     /// Run seeds for this many seconds instead.
     #[arg(long)]
     seconds: Option<u64>,
-    /// Replay this seed and tell what happens. With --seeds above 1: the first of so many.
+    /// Replay this seed and print what happens. With --seeds above 1: the first of so many.
     #[arg(long)]
     seed: Option<u64>,
     /// The first seed of many; drawn from the clock if not given.
@@ -40,22 +40,22 @@ struct Args {
     /// Seeds at once, each on a thread of its own.
     #[arg(long, default_value_t = 2)]
     jobs: usize,
-    /// Switch a deliberate mistake on, by its name in docs/planted-bugs.md.
+    /// Inject a bug, by its name in docs/injected-bugs.md.
     #[arg(long, alias = "planted", value_parser = injected)]
     injected: Vec<InjectedBug>,
-    /// Turn up the faults that uncover this mistake without making it.
+    /// Turn up the faults that expose this bug, without injecting it.
     #[arg(long, value_parser = injected)]
     profile: Option<InjectedBug>,
-    /// Work on volumes in every seed, and less of the other.
+    /// Run the volume workload in every seed, and less of the others.
     #[arg(long)]
     volumes: bool,
     /// Run seeds of a model instead: `index`, a volume's index against a map.
     #[arg(long, value_parser = ["index"])]
     model: Option<String>,
-    /// Hunt every planted mistake (or those of --planted) in at most so many seeds each.
+    /// Search for every injectable bug (or those of --injected) in at most this many seeds each.
     #[arg(long)]
     mutants: Option<u64>,
-    /// Where the table of the hunt goes.
+    /// Write the table of --mutants to this file.
     #[arg(long)]
     report: Option<PathBuf>,
     /// Append the result to this file.
@@ -67,7 +67,7 @@ struct Args {
     /// Events of the machine shown at the end of a replay.
     #[arg(long, default_value_t = 200)]
     events: usize,
-    /// What a replay logs, as of tracing's env-filter.
+    /// What a replay logs, in the syntax of tracing's `EnvFilter`.
     #[arg(long, default_value = "info")]
     log: String,
 }
@@ -98,9 +98,9 @@ impl FormatTime for VirtualTime {
     }
 }
 
-/// Lines of a failed seed's story that are shown.
+/// Lines of a failed seed's event log that are shown.
 const STORY_LINES: usize = 40;
-/// A run of so many seeds must come into every situation.
+/// A run of at least this many seeds must reach every situation.
 const SEEDS_FOR_ALL: u64 = 500;
 
 #[derive(Default)]
@@ -111,12 +111,12 @@ struct Sum {
     operations: u64,
     faults: u64,
     undecided: u64,
-    /// Seeds that are none by docs/testing.md, for they did too little.
+    /// Seeds that did too little work to count (see docs/testing.md).
     short: u64,
     reached: BTreeMap<&'static str, u64>,
 }
 
-/// All of the program. Ends the process.
+/// Runs the program and exits.
 pub fn main() -> ! {
     let args = Args::parse();
     if let Some(seeds_max) = args.mutants {
@@ -131,7 +131,7 @@ pub fn main() -> ! {
     std::process::exit(many(&args));
 }
 
-/// Hunts planted mistakes.
+/// Searches for injected bugs.
 fn hunt(args: &Args, seeds_max: u64) -> i32 {
     std::panic::set_hook(Box::new(|_| {}));
     let bugs = if args.injected.is_empty() { InjectedBug::ALL.to_vec() } else { args.injected.clone() };
@@ -188,7 +188,7 @@ fn model(args: &Args) -> i32 {
     i32::from(!failed.is_empty())
 }
 
-/// Runs one seed, loud.
+/// Runs one seed with logging.
 fn replay(seed: u64, args: &Args) -> i32 {
     tracing_subscriber::fmt()
         .with_timer(VirtualTime)
@@ -216,7 +216,7 @@ fn replay(seed: u64, args: &Args) -> i32 {
 }
 
 fn many(args: &Args) -> i32 {
-    // A panic is told by the report; its backtrace by the replay.
+    // The report shows a panic; a replay shows its backtrace.
     std::panic::set_hook(Box::new(|_| {}));
     let clock =
         std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).map_or(1, |since| since.as_micros() as u64);
@@ -244,7 +244,7 @@ fn many(args: &Args) -> i32 {
                     let report = run(first + number, &options);
                     let mut sum = sum.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
                     if !report.violations.is_empty() {
-                        tell_failure(&report, args);
+                        print_failure(&report, args);
                     }
                     take(&mut sum, &report);
                 }
@@ -256,12 +256,12 @@ fn many(args: &Args) -> i32 {
     finish(&sum, started.elapsed(), args)
 }
 
-fn tell_failure(report: &Report, args: &Args) {
+fn print_failure(report: &Report, args: &Args) {
     let more = if args.volumes { " VOLUMES=1" } else { "" };
     let target = if REVISION.get().is_some() { "sim-mixed" } else { "sim" };
     println!("seed {} failed; replay it with: make {target} SEEDS=1 SEED={}{more}", report.seed, report.seed);
     if !args.injected.is_empty() {
-        println!("  (with the planted mistakes {:?})", args.injected);
+        println!("  (with the injected bugs {:?})", args.injected);
     }
     println!("  drawn: {}", report.summary);
     for violation in report.violations.iter().take(6) {
@@ -302,7 +302,7 @@ fn finish(sum: &Sum, took: Duration, args: &Args) -> i32 {
     let rate = sum.seeds as f64 * 60.0 / took.as_secs_f64().max(0.001);
     let line = format!("{} seeds, {} failed, {rate:.0} seeds/min", sum.seeds, sum.failed.len());
     println!("{means}");
-    let never = tell_situations(sum);
+    let never = print_situations(sum);
     if let Some(ledger) = &args.ledger
         && let Err(error) = append(ledger, &format!("{}: {line}; {means}; failed {:?}\n", args.revision, sum.failed))
     {
@@ -318,8 +318,8 @@ fn finish(sum: &Sum, took: Duration, args: &Args) -> i32 {
     i32::from(!sum.failed.is_empty() || !enough)
 }
 
-/// Tells how often each situation was reached; answers how many never were.
-fn tell_situations(sum: &Sum) -> usize {
+/// Prints how often each situation was reached; returns how many never were.
+fn print_situations(sum: &Sum) -> usize {
     let reported: Vec<String> = sum.reached.iter().map(|(name, count)| format!("{name} {count}")).collect();
     println!("situations: {}", reported.join("; "));
     let never: Vec<&str> = sum.reached.iter().filter(|(_, count)| **count == 0).map(|(name, _)| *name).collect();

@@ -22,17 +22,17 @@ use crate::{settle, situations, volumes};
 
 /// Virtual time after which a seed is given up.
 const LIMIT: Duration = Duration::from_secs(900);
-/// After the faults have stopped, before anything is expected.
+/// Pause after the faults have stopped, before anything is checked.
 const CALM: Duration = Duration::from_secs(3);
 /// A seed lasts at least this long.
 const VIRTUAL_MIN: Duration = Duration::from_secs(61);
-/// And has at least so many client operations; it does not wait for them for ever.
+/// A seed runs until it has this many client operations, or until the timeout.
 const OPERATIONS_MIN: u64 = 200;
 const OPERATIONS_PATIENCE: Duration = Duration::from_secs(60);
 /// Steps of the search for an order that explains a key's history.
 const STEPS_MAX: u64 = 300_000;
 
-/// What became of a seed.
+/// The result of a seed.
 #[derive(Clone, Debug)]
 pub struct Report {
     /// The seed.
@@ -62,18 +62,18 @@ pub struct Report {
 /// How to run seeds.
 #[derive(Clone, Debug, Default)]
 pub struct Options {
-    /// Deliberate mistakes that are switched on.
+    /// The bugs to inject.
     pub injected: Vec<InjectedBug>,
-    /// Faults are turned up as for finding this mistake.
+    /// Turns up the faults that expose this bug.
     pub profile: Option<InjectedBug>,
     /// Events of the machine to keep.
     pub trace_events: usize,
-    /// There is work on volumes in any case, and less of the other.
+    /// Always run the volume workload, and less of the others.
     pub volumes: bool,
 }
 
 impl Options {
-    /// The mistake, switched on, among the faults that uncover it.
+    /// Injects a bug together with the faults that expose it.
     pub fn injected(bug: InjectedBug) -> Options {
         Options { injected: vec![bug], profile: Some(bug), ..Options::default() }
     }
@@ -83,7 +83,7 @@ impl Options {
 pub fn run(seed: u64, options: &Options) -> Report {
     let shape = Shape::draw_with(seed, &options.injected, options.profile, options.trace_events, options.volumes);
     tracing::info!("{shape:#?}");
-    // The owner stays here: everything in the simulation ends with it.
+    // This is the owning handle: dropping it ends everything in the simulation.
     let simulation = Simulation::new(seed, shape.machine.clone());
     let cluster = Rc::new(Cluster::new(shape, simulation.clone(), crate::nodes::start));
     crate::clock::show(&simulation);
@@ -160,10 +160,10 @@ async fn story(cluster: Rc<Cluster>) {
     faults.end();
     cluster.upgrade_all();
     tracing::info!("LIVENESS: the faults stop");
-    cluster.tell("the faults stop");
+    cluster.log_event("the faults stop");
     clock.sleep(CALM).await;
     if faults.rot().await {
-        // Twice round: what was read a moment before it rotted is read again.
+        // Two scrub cycles, because data may have rotted just after it was scrubbed.
         clock.sleep(cluster.shape.scrub * 2 + CALM).await;
     }
     settle::run(cluster.clone(), &layers).await;
@@ -190,7 +190,7 @@ async fn one_leader_a_term(cluster: Rc<Cluster>) {
     }
 }
 
-/// What a move put into a chunk is there.
+/// Checks every second that the shards committed by moves exist.
 async fn moves_are_whole(cluster: Rc<Cluster>) {
     loop {
         cluster.simulation.platform().clock().sleep(Duration::from_secs(1)).await;
@@ -225,7 +225,7 @@ pub async fn found(cluster: &Rc<Cluster>) -> Option<Layers> {
     None
 }
 
-/// Judges the history, key by key. Answers how many keys were too hard.
+/// Checks the history, key by key. Returns how many keys were too hard.
 fn judge(cluster: &Cluster) -> u64 {
     let mut undecided = 0;
     for key in 0..cluster.history.key_count() {

@@ -1,4 +1,4 @@
-//! The liveness phase: faults have stopped, so within bounded time everything must be well.
+//! The liveness phase: faults have stopped, so within bounded time the cluster must be healthy.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -34,7 +34,7 @@ const LEADER: Duration = Duration::from_secs(20);
 const WHOLE: Duration = Duration::from_secs(150);
 /// The worker number of the final operations.
 pub const LAST: u32 = u32::MAX;
-/// How often a chunk that does not fit is looked at again.
+/// How often an inconsistent chunk is checked again.
 const LOOKS: usize = 8;
 /// Bytes of a shard read at once.
 const STEP: u64 = 1 << 20;
@@ -145,8 +145,8 @@ async fn become_whole(cluster: &Cluster, clock: &Clock) {
     }
 }
 
-/// Does what the log asks people for: a disk that is silent while another one answers in its place is given up. The
-/// cluster does so itself unless it holds what cannot be read without it, for it may only not be mounted.
+/// Acts as the operator: removes a silent disk when another one answers at its path. The cluster does that itself only
+/// if no chunk needs the disk, because it may just be unmounted.
 async fn give_up_exchanged(cluster: &Cluster, layers: &Layers) {
     let known = match layers.meta.query(Query::Disks(AskAll {})).await {
         Ok(view) => view.disks,
@@ -168,7 +168,7 @@ async fn give_up_exchanged(cluster: &Cluster, layers: &Layers) {
     }
 }
 
-/// A disk that is drained can be removed, and nothing is missed.
+/// Removes the drained disks, which must lose nothing.
 async fn remove_drained(cluster: &Cluster, layers: &Layers) {
     let Some(leader) = cluster.leader() else { return };
     for (disk, row) in inspect::disks(&leader) {
@@ -182,7 +182,7 @@ async fn remove_drained(cluster: &Cluster, layers: &Layers) {
     }
 }
 
-/// What nothing names is found by the census and deleted when its quarantine is over.
+/// The inventory check must find unreferenced shards and delete them after their quarantine.
 async fn no_strays(cluster: &Cluster, clock: &Clock) {
     let look = || match cluster.leader() {
         Some(leader) => inspect::strays(cluster, &leader),
@@ -199,8 +199,8 @@ async fn no_strays(cluster: &Cluster, clock: &Clock) {
     }
 }
 
-/// Reads every shard of every sealed chunk: copies must be equal, parity must fit. A chunk whose
-/// shards move meanwhile is looked at again.
+/// Reads every shard of every sealed chunk: copies must be equal, parity must match. A chunk whose shards move
+/// meanwhile is checked again.
 async fn check_shards(cluster: &Cluster, layers: &Layers) {
     let clock = layers.meta.platform().clock().clone();
     let Some(leader) = cluster.leader() else { return };
@@ -210,7 +210,7 @@ async fn check_shards(cluster: &Cluster, layers: &Layers) {
         loop {
             let row = cluster.leader().and_then(|leader| inspect::chunks(&leader).remove(&chunk));
             let Some(row) = row.filter(|row| row.state() == ChunkState::Sealed) else { break };
-            // One that was sealed a moment ago may have dropped some.
+            // A chunk that was just sealed may have dropped shards.
             let wanted = row.redundancy.policy().map_or(0, |policy| policy.shards());
             if row.sealed_len > 0 && row.shards.len() < wanted && clock.now() < patience {
                 clock.sleep(Duration::from_millis(500)).await;
@@ -252,7 +252,7 @@ async fn check_chunk(layers: &Layers, chunk: u64, row: &ChunkRow) -> Result<(), 
     Ok(())
 }
 
-/// The one shard without which all others fit each other, if there is one.
+/// The one shard without which all others are consistent, if there is one.
 fn odd_one(policy: Redundancy, columns: &BTreeMap<u32, Bytes>) -> Option<u32> {
     let Redundancy::Erasure { data, parity } = policy else { return None };
     let coder = Coder::new(usize::from(data), usize::from(parity)).ok()?;
@@ -293,7 +293,7 @@ async fn columns(
     Ok(columns)
 }
 
-/// Every replica must vote, whatever happened to its directory, and doubt nothing any more.
+/// Every replica must vote, whatever happened to its directory, and have finished recovery.
 pub async fn all_vote(cluster: &Cluster, clock: &Clock) {
     let look = || -> Result<(), String> {
         let leader = cluster.leader().ok_or("no leader")?;
@@ -304,7 +304,7 @@ pub async fn all_vote(cluster: &Cluster, clock: &Clock) {
             return Err(format!("{voters:x?} vote, {present:x?} are there"));
         }
         if metas.iter().any(|meta| meta.replica().is_recovering()) {
-            return Err("a replica is in doubt for ever".into());
+            return Err("a replica never finishes its recovery".into());
         }
         Ok(())
     };
@@ -313,7 +313,7 @@ pub async fn all_vote(cluster: &Cluster, clock: &Clock) {
     }
 }
 
-/// Replicas that applied the same must hold the same.
+/// Replicas with the same applied index must have the same state.
 pub async fn agree(cluster: &Cluster, clock: &Clock) {
     let applied = || -> Option<Vec<u64>> {
         cluster.metas().iter().map(|meta| meta.as_ref().map(|meta| meta.replica().applied())).collect()
@@ -325,17 +325,17 @@ pub async fn agree(cluster: &Cluster, clock: &Clock) {
     let hashes: Vec<_> = cluster.metas().iter().flatten().map(|meta| meta.replica().state_hash().ok()).collect();
     if hashes.windows(2).any(|pair| pair[0] != pair[1]) {
         cluster.violated(Checker::Agreement, format!("replicas differ at the same index: {hashes:x?}"));
-        tell_differences(cluster);
+        print_differences(cluster);
     }
-    // What a replica keeps decoded must not outlive a command or a snapshot that changed it.
+    // A replica's cached disk table must not outlive a command or a snapshot that changed it.
     let stale = |meta: &MetaServer| meta.known_disks().is_some_and(|known| known != inspect::disks(meta));
     if cluster.metas().iter().flatten().any(stale) {
         cluster.violated(Checker::Agreement, "a replica goes by other disks than its state has");
     }
 }
 
-/// Rows that not every replica has alike, for whoever reads the trace.
-fn tell_differences(cluster: &Cluster) {
+/// Logs the rows that differ between replicas.
+fn print_differences(cluster: &Cluster) {
     let rows = |meta: &MetaServer| {
         let mut rows = BTreeMap::new();
         let read = meta.replica().store().scan(&[], Some(&[keys::table::APPLIED]), &mut |key, value| {

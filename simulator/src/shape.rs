@@ -84,46 +84,46 @@ pub struct Rates {
     pub lose_zone: Option<Duration>,
     /// A wall clock jumps.
     pub clock_jump: Option<Duration>,
-    /// Somebody has a chunk sealed that its writer still writes to, as a take-over does.
+    /// A chunk is sealed while its writer still appends, as in a takeover.
     pub seal: Option<Duration>,
-    /// All chunkservers lose their power when a seal is committed, before they are told of it.
+    /// All chunkservers lose their power when a seal is committed, before they receive it.
     pub dark: Option<Duration>,
-    /// The leader is cut off from the other metaservers, and from nobody else.
+    /// The leader is cut off from the other metaservers only.
     pub split: Option<Duration>,
     /// A process stops when it has rebuilt a shard, and goes on when its lease is over.
     pub stall: Option<Duration>,
     /// Flushes of a metaserver's disk fail until it is restarted.
     pub meta_flush_fails: Option<Duration>,
-    /// Bits of a chunk disk flip, or writes to it go astray or are lost, when the other faults have stopped.
+    /// Bits of a chunk disk flip, or writes to it are misdirected or lost, when the other faults have stopped.
     pub rot: Option<Duration>,
     /// A record of an open chunk rots, or was never written.
     pub rot_open: Option<Duration>,
     /// A disk is drained.
     pub drain: Option<Duration>,
-    /// The upgrade of a cluster that began at the level before is finalized.
+    /// The upgrade of a cluster that began at the previous feature level is finalized.
     pub finalize: Option<Duration>,
-    /// A node of the version before gets the present program.
+    /// A node of the previous version is upgraded.
     pub upgrade: Option<Duration>,
     /// The cluster's redundancy is changed.
     pub redundancy: Option<Duration>,
     /// Something in a metaserver's directory is damaged, put back from an older copy, or gone.
     pub meta_damage: Option<Duration>,
-    /// A client that may own volumes is cut off from the metaservers, and from nobody else.
+    /// A client that may own volumes is cut off from the metaservers only.
     pub split_owner: Option<Duration>,
-    /// The owner of a volume loses its power in a delicate moment, or stops there.
+    /// The owner of a volume loses its power at a critical moment, or is paused there.
     pub owner: Option<Duration>,
-    /// A metaserver loses its power in a delicate moment.
+    /// A metaserver loses its power at a critical moment.
     pub meta_trap: Option<Duration>,
 }
 
-/// How long the things of a workload take and how they are mixed.
+/// The timing and mix of the workload.
 #[derive(Clone, Debug)]
 pub struct Work {
     /// Client processes.
     pub clients: usize,
     /// Tasks in each that do one operation after the other.
     pub workers: usize,
-    /// Tasks in each that append without a command behind each append.
+    /// Tasks in each that append without a metadata command for each append.
     pub journals: usize,
     /// Mean pause between two appends of a journal.
     pub journal: Duration,
@@ -156,7 +156,7 @@ pub struct Shape {
     pub chunk_capacity: u64,
     /// The feature level that the cluster is founded at.
     pub level: u64,
-    /// Nodes whose program is of the version before, until they are upgraded.
+    /// Nodes that run the previous version until they are upgraded.
     pub older: Vec<Node>,
     /// Bytes of a cell.
     pub cell_size: u64,
@@ -176,9 +176,9 @@ pub struct Shape {
     pub segment_size: u64,
     /// Applied entries between flushes of the state.
     pub flush_entries: u64,
-    /// Entries kept behind that for slow followers.
+    /// Entries kept before the flushed index for slow followers.
     pub keep_entries: u64,
-    /// Times the leader goes by.
+    /// The leader's timeouts.
     pub times: ServerTimes,
     /// Length of the safety phase.
     pub safety: Duration,
@@ -246,7 +246,7 @@ fn work(draw: &Draw) -> Work {
 }
 
 fn rates(draw: &Draw) -> Rates {
-    // A calm or a wild seed, apart from which faults it has.
+    // How many kinds of faults a seed has varies too.
     let likely = *draw.pick(&[0.2, 0.45, 0.7]);
     let rates = Rates {
         crash_chunk: rate(draw, likely, 3, 20),
@@ -292,12 +292,12 @@ impl Shape {
         }
     }
 
-    /// What `seed` draws. `planted` are switched on; `profile` turns up the faults that uncover it.
+    /// The shape of `seed`. The `injected` bugs are switched on; `profile` turns up the faults that expose a bug.
     pub fn draw(seed: u64, injected: &[InjectedBug], profile: Option<InjectedBug>, trace_events: usize) -> Shape {
         Shape::draw_with(seed, injected, profile, trace_events, false)
     }
 
-    /// The same; with `volumes` there is work on volumes in any case, and less of the other.
+    /// Like `draw`; `volumes` forces the volume workload and reduces the others.
     pub fn draw_with(
         seed: u64,
         injected: &[InjectedBug],
@@ -313,7 +313,7 @@ impl Shape {
             Redundancy::Erasure { data: 2, parity: 1 },
         ];
         let policy = *draw.pick(&policies);
-        // A stream of its own, so that what was drawn before it came stays as it was.
+        // A separate stream, so that these draws do not change the others.
         let meta = Draw::new(seed ^ 0x6d65_7461);
         let mut shape = Shape {
             seed,
@@ -342,7 +342,7 @@ impl Shape {
         // Most seeds move an eighth of the bytes, in as many operations and chunks.
         if Draw::new(seed ^ 0x7369_7a65).chance(0.85) {
             shape.work.size_shift = 3;
-            // What the packer takes at once must fit.
+            // A chunk must still hold the packer's largest batch.
             shape.chunk_capacity >>= 2;
             shape.append_unit >>= 3;
         }
@@ -352,7 +352,7 @@ impl Shape {
         shape.rates.meta_trap = rate(&meta, likely, 3, 15);
         shape.rates.rot = rate(&meta, 0.3, 1, 2);
         if shape.rates.rot.is_none() {
-            // Nobody waits for what it finds.
+            // No check waits for the scrub in this seed.
             shape.scrub *= 4;
         }
         shape.rates.dark = rate(&meta, 0.2, 4, 20);
@@ -375,7 +375,7 @@ impl Shape {
         if volumes || shape.level == level::CURRENT && volume.chance(0.25) {
             shape.have_volumes(&volume, volumes);
         }
-        // More seeds find more than longer ones: most do little more than is asked of a seed.
+        // Many short seeds find more bugs than a few long ones, so most do little more than the minimum.
         if Draw::new(seed ^ 0x6465_6e73).chance(0.85) {
             shape.work.journal *= 3;
             if let Some(work) = shape.work.volumes.as_mut() {
@@ -400,14 +400,14 @@ impl Shape {
         self.older = nodes.filter(|_| draw.chance(share)).collect();
         self.rates.upgrade = Some(draw.millis(1500, 4000));
         self.rates.finalize = (self.level < level::CURRENT).then(|| draw.millis(10_000, 20_000));
-        // Who damages a metaserver's state looks for it where the present program has it.
+        // Damage faults can reach only the current version's state store.
         self.rates.meta_damage = None;
         if self.level < level::CURRENT {
             (self.work.volumes, self.rates.owner, self.rates.split_owner) = (None, None, None);
         }
     }
 
-    /// Some nodes begin with the program of the version before.
+    /// Some nodes start with the previous version.
     fn mix_versions(&mut self) {
         let draw = Draw::new(self.seed ^ 0x7665_7273);
         let share = *draw.pick(&[0.0, 0.2, 0.6, 1.0]);
@@ -468,7 +468,7 @@ impl Shape {
         if let Some(volumes) = &work.volumes {
             line.push_str(&format!("; {volumes:?}"));
         }
-        // Rates are told by their names as the code has them.
+        // Rates are printed with their field names.
         let rates = format!("{:?}", self.rates);
         let on = rates.trim_start_matches("Rates { ").split(", ").filter(|rate| rate.contains("Some("));
         for rate in on {

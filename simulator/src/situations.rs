@@ -1,11 +1,11 @@
-//! Situations that a run of many seeds must come into, or else it proves less than it seems to.
+//! Coverage marks: situations that a run of many seeds must reach, or it proves less than it seems to.
 //!
-//! The code says where it is (`platform.reached`), the faults say what they did. A name that is not
-//! listed here is a violation, so that the lists stay true; one that was never reached is reported.
+//! The code sets marks with `Platform::cover`, and each fault records its kind. A name that is not listed here is a
+//! violation, so that the lists stay true; one that was never reached is reported.
 
-/// What the code says.
+/// Marks set by the code.
 pub const PLACES: &[&str] = &[
-    "ballot written",
+    "vote state written",
     "bucket is purged",
     "bucket is restored",
     "chunk is transcoded",
@@ -14,9 +14,9 @@ pub const PLACES: &[&str] = &[
     "log has lost its end",
     "log segment removed",
     "log write under way",
-    "log written, ballot not",
-    "replica begins a new life",
-    "replica in doubt has heard the others",
+    "log written, vote state not",
+    "replica starts a new incarnation",
+    "recovering replica has all log ends",
     "replica that stopped is started again",
     "seal is committed",
     "shard is rebuilt",
@@ -25,11 +25,11 @@ pub const PLACES: &[&str] = &[
     "snapshot in place",
     "states of replicas are compared",
     "state flushed",
-    "vote in doubt",
-    "vote refused in doubt",
+    "vote during recovery",
+    "vote refused during recovery",
 ];
 
-/// What happens to volumes, in the code or in the work.
+/// Marks about volumes, set by the code or the workload.
 pub const VOLUMES: &[&str] = &[
     "chunk of a volume is kept for a snapshot",
     "clone is deleted",
@@ -61,11 +61,11 @@ pub const VOLUMES: &[&str] = &[
     "volume's owner was fenced",
 ];
 
-/// What the code says when three rare things come together; a run may do without.
+/// Marks that need a rare coincidence; a run need not reach them.
 pub const RARE: &[&str] = &[
     "log is shorter than was acknowledged",
-    "offer of a snapshot made anew",
-    "replica with another state begins anew",
+    "snapshot offer is repeated",
+    "diverged replica drops its state",
     "node goes back",
     "older node is shut out",
     "torn log forgiven",
@@ -106,7 +106,7 @@ pub const FAULTS: &[&str] = &[
     "upgrade waits for an older node",
     "write to an open chunk goes astray",
     "write to an open chunk is lost",
-    "writer is told that there is no space",
+    "writer gets an out-of-space error",
     "writes are lost",
     "writes go astray",
     "zone is lost",

@@ -1,9 +1,8 @@
-//! A worker that deletes whole buckets of its own with what they hold: into the trash, and then out
-//! again under another name, or given up, or left there.
+//! A workload that moves its own buckets to the trash, and then restores them under another name, purges them, or
+//! leaves them there.
 //!
-//! What it looks for: nobody reaches a bucket in the trash, a restored one has every byte, one that
-//! was given up does not come back. That references add up is the checkers' business, who do not
-//! know what a trash is.
+//! It checks that a bucket in the trash is inaccessible, that a restored one has every byte, and that a purged one
+//! cannot be restored. The general checkers verify the references.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -18,11 +17,11 @@ use crate::cluster::{Cluster, Running};
 use crate::content::{content, difference, etag};
 use crate::draw::Draw;
 
-/// Apart from the stream of the other workers, which stays as it is.
+/// Salt for a random stream that is separate from the other workers'.
 const STREAM: u64 = 0x7472_6173_6800;
 /// Longer than any clock jumps.
 const KEEP: Duration = Duration::from_secs(30 * 86_400);
-/// How often a read begins anew because its bytes were moved.
+/// How often a read restarts because its bytes were moved.
 const MOVED_MAX: usize = 5;
 
 /// An object of such a bucket.
@@ -75,7 +74,7 @@ impl Trasher {
                     tracing::debug!(%error, "a bucket of the trash is left as it is");
                 }
                 Err(error @ ObjectError::NoSpace(_)) => self.cluster.check_no_space_error("the trash's worker", &error),
-                Err(error) => self.wrong(format!("the trash's worker was told: {error}")),
+                Err(error) => self.wrong(format!("the trash's worker got the error: {error}")),
             }
         }
     }
@@ -84,7 +83,7 @@ impl Trasher {
         self.cluster.violated(Checker::Answers, what);
     }
 
-    /// The story of one bucket.
+    /// The life cycle of one bucket.
     async fn bucket(&self) -> Result<(), ObjectError> {
         let number = self.cluster.trash_buckets.get();
         self.cluster.trash_buckets.set(number + 1);
@@ -101,7 +100,7 @@ impl Trasher {
             Err(ObjectError::Trash(_)) => return Ok(()),
             done => done?,
         };
-        self.nobody_reaches(&bucket, &puts[0]).await?;
+        self.check_inaccessible(&bucket, &puts[0]).await?;
         if keep.is_zero() {
             return Ok(());
         }
@@ -118,7 +117,7 @@ impl Trasher {
                 for put in &puts {
                     self.read(&restored, put).await?;
                 }
-                // Its time is over at once.
+                // Its retention ends at once.
                 self.objects.trash_bucket(&other, Duration::ZERO).await.map(|_| ())
             }
         }
@@ -155,8 +154,8 @@ impl Trasher {
         Ok(())
     }
 
-    /// Neither reads nor writes reach what is in the trash, for whoever knows its number.
-    async fn nobody_reaches(&self, bucket: &BucketInfo, put: &Put) -> Result<(), ObjectError> {
+    /// Checks that a bucket in the trash can be neither read nor written, even by its number.
+    async fn check_inaccessible(&self, bucket: &BucketInfo, put: &Put) -> Result<(), ObjectError> {
         match self.objects.head(bucket, &put.key).await {
             Err(ObjectError::NoSuchBucket) => {}
             Ok(_) => self.wrong(format!("{} is read in the trash", bucket.name)),
@@ -184,7 +183,7 @@ impl Trasher {
         }
     }
 
-    /// Takes the bucket out of the trash under another name; its own may be somebody else's by now.
+    /// Takes the bucket out of the trash under another name; its own may be taken by now.
     async fn come_back(&self, name: &BucketName, bucket: &BucketInfo, other: &BucketName) -> Result<(), ObjectError> {
         if self.draw.chance(0.3) {
             self.objects.create_bucket(name, "owner").await?;

@@ -1,5 +1,4 @@
-//! For each planted mistake: the faults and the work that bring it to light soon. The same faults
-//! without the mistake find nothing.
+//! For each injected bug, the faults and workload that expose it quickly. Without the bug they must pass.
 
 use std::time::Duration;
 
@@ -65,7 +64,8 @@ pub fn uncover(shape: &mut Shape, bug: InjectedBug) {
             (work.journals, work.journal) = (2, Duration::from_millis(150));
         }
         InjectedBug::NameNotChecked => {
-            // Records of one length, on disks whose writes go astray. Of copies two others remember a chunk.
+            // Records of equal length, on disks with misdirected writes. With three copies, two others know a chunk's
+            // length.
             *rates = Rates { rot: often(1), ..Rates::default() };
             (work.journals, work.journal) = (2, Duration::from_millis(200));
             (work.mix[2], shape.cache_bytes) = (8.0, 0);
@@ -144,7 +144,8 @@ pub fn uncover(shape: &mut Shape, bug: InjectedBug) {
             shape.damages = vec![Damage::Emptied];
         }
         InjectedBug::LogCutAtRot => {
-            // Its state is old, one of the others is often behind, and the leader is cut off from both.
+            // The damaged replica's state is old, one of the others is often behind, and the leader is cut off from
+            // both.
             rates.meta_damage = often(2);
             rates.crash_meta = often(2);
             rates.split = often(3);
@@ -182,7 +183,7 @@ pub fn uncover(shape: &mut Shape, bug: InjectedBug) {
             });
         }
         InjectedBug::VolumeReadUnconfirmed => {
-            // Owners that do not hear of others, while the shards still answer their readers.
+            // Owners that do not learn of a takeover, while the shards still serve their reads.
             shape.rates = Rates { split_owner: often(3), ..Rates::default() };
             volumes(shape, |work| {
                 (work.volumes, work.owners, work.force, work.clients) = (1, 2, 1.0, 5);

@@ -1,5 +1,5 @@
-//! What clients do: operations on a few keys that everybody writes, and on many that are written
-//! once, all noted in the history.
+//! What clients do: operations on a few keys that all of them write, and on many that are written once, all recorded in
+//! the history.
 //!
 //! An operation whose fate the client does not know stays open in the history for ever.
 
@@ -17,7 +17,7 @@ use crate::cluster::{BUCKET, Cluster, Running};
 use crate::content::{content, difference, etag, value_of};
 use crate::history::{Ask, Operation, Response};
 
-/// How often a read begins anew because its object was replaced in the middle.
+/// How often a read restarts because its object was replaced in the middle.
 const REPLACED_MAX: usize = 5;
 /// The smallest part that is not the last, bytes.
 const PART_MIN: u64 = 5 << 20;
@@ -30,7 +30,7 @@ pub fn bucket_name() -> BucketName {
     }
 }
 
-/// One who does operations and notes them.
+/// A client that runs operations and records them in the history.
 #[derive(Clone)]
 pub struct Actor {
     /// The cluster.
@@ -79,7 +79,7 @@ impl Actor {
         match error {
             ObjectError::Unavailable(_) | ObjectError::SlowDown(_) => tracing::debug!(%error, "operation failed"),
             ObjectError::NoSpace(_) => self.cluster.check_no_space_error(&format!("worker {}", self.worker), error),
-            other => self.cluster.violated(Checker::Answers, format!("worker {} was told: {other}", self.worker)),
+            other => self.cluster.violated(Checker::Answers, format!("worker {} got the error: {other}", self.worker)),
         }
     }
 
@@ -217,7 +217,7 @@ impl Actor {
             if self.cluster.history.size_of(value) != Some(info.size) {
                 self.cluster.violated(
                     Checker::Bytes,
-                    format!("key {key}: value {value} has {} bytes, which nobody wrote", info.size),
+                    format!("key {key}: value {value} has {} bytes, which were never written", info.size),
                 );
                 return Ok(None);
             }
@@ -258,7 +258,7 @@ impl Actor {
         Err(ObjectError::Unavailable("replaced again and again while it was read".into()))
     }
 
-    /// Lists the registers, in pages; each page is one look at its part of the names.
+    /// Lists the registers, in pages; each page counts as a read of its key range.
     pub async fn list(&self, bucket: &BucketInfo) -> Result<(), ObjectError> {
         let max_keys = self.cluster.draw.between(1, 8) as usize;
         let registers = self.cluster.shape.work.registers;

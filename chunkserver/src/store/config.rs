@@ -2,16 +2,17 @@
 
 use platform::disk::reserve::reserve_on;
 
-/// Numbers an operator or a test may turn.
+/// Tunable settings of a store.
 #[derive(Clone, Copy, Debug)]
 pub struct StoreConfig {
     /// Bytes of a slot of the data file; fixed when the store is made.
     pub slot_size: u64,
-    /// Slots kept written ahead of need; 0 = none are.
+    /// Free slots to keep prewritten with zeros; 0 disables prewriting.
     pub prewritten_slots: u64,
     /// A checkpoint is taken after this many new records.
     pub checkpoint_records: u64,
-    /// Appends are refused when less than this many bytes are left, on the file system and in the directory's reserve together.
+    /// Appends are refused when less than this many bytes are left, on the file system and in the directory's reserve
+    /// together.
     pub reserve_bytes: u64,
     /// Bytes of checksum tables kept for small reads of large records.
     pub tables_bytes: usize,
@@ -20,12 +21,13 @@ pub struct StoreConfig {
 }
 
 impl StoreConfig {
-    /// Bytes of that which are the directory's own, so that no neighbour takes them.
+    /// The part of `reserve_bytes` that is allocated to the directory, so that other users of the file system cannot
+    /// take it.
     pub(super) fn own_reserve(&self) -> u64 {
         self.reserve_bytes / 3 * 2
     }
 
-    /// The same on a file system of `total` bytes, which may be small.
+    /// `own_reserve`, scaled down if the file system of `total` bytes is small.
     pub(super) fn kept_bytes(&self, total: u64) -> u64 {
         reserve_on(total, self.own_reserve())
     }

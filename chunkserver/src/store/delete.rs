@@ -1,12 +1,11 @@
-//! Deletion: a shard dies at once and is gone when its tombstone is durable.
+//! Deletion: a shard stops serving at once, and is gone when its tombstone is durable.
 //!
 //! ```text
-//! delete -> dying (refuses everything) -> writes under way come back -> tombstone -> flush -> answer
+//! delete -> pending (refuses everything) -> writes in flight complete -> tombstone -> flush -> answer
 //! ```
 //!
-//! Whoever asks again meanwhile, or after a failure, is answered by the durable tombstone and by
-//! nothing less: the metaserver forgets a shard with the answer. A crash before it brings the shard
-//! back, and the metaserver asks again.
+//! A repeated request, even after a failure, succeeds only once the tombstone is durable, because the metaserver
+//! forgets the shard when it gets the reply. A crash before that brings the shard back, and the metaserver retries.
 
 use std::rc::Rc;
 
@@ -20,13 +19,13 @@ use super::shard::{PendingDeletion, Shard};
 use super::write::encode;
 use super::{ShardTable, Store, StoreError};
 
-/// What is to be done for placements somebody wants deleted.
+/// The next step of a delete request.
 enum DeletionStep {
     /// All are gone, durably.
     Gone,
-    /// Others bury the rest, or writes are under way.
+    /// Other requests are writing the remaining tombstones, or appends are still in flight.
     Wait,
-    /// These are the caller's to bury.
+    /// The caller must write the tombstones of these.
     WriteTombstones(Vec<PlacementId>),
 }
 
@@ -57,10 +56,10 @@ impl ShardTable {
 }
 
 impl Store {
-    /// Deletes shards for ever, durably: the metaserver has decided so. Unknown ones are fine.
+    /// Durably deletes shards at the metaserver's request. Unknown placements are not an error.
     ///
     /// # Errors
-    /// The disk failed: the shards serve no one any more, but a restart may bring them back.
+    /// The disk failed: the shards are no longer served, but a restart may bring them back.
     #[boxed(?Send)]
     pub async fn delete(&self, placements: &[PlacementId]) -> Result<(), StoreError> {
         let more = self.injected_deletes(placements);
@@ -91,7 +90,7 @@ impl Store {
         }
     }
 
-    /// A planted mistake: with each placement the others of its chunk.
+    /// Injected bug: also deletes the other placements of the same chunks.
     fn injected_deletes(&self, placements: &[PlacementId]) -> Vec<PlacementId> {
         if !self.0.platform.injected(InjectedBug::DeleteByChunk) {
             return Vec::new();
@@ -119,7 +118,7 @@ impl Store {
         Ok(())
     }
 
-    /// The record over a shard's first one, and where it goes; none for a shard without bytes.
+    /// The tombstone that overwrites a shard's first record, and its position; `None` for a shard without slots.
     fn tombstone(&self, shard: &Shard) -> Option<(u64, RecordHeader)> {
         let (slot, sequence) = shard.slots.first()?;
         let header = RecordHeader {
@@ -154,7 +153,7 @@ impl Store {
                 state.fresh_records += 1;
                 let (last, position) = shard.durable_tail;
                 for (index, (slot, _)) in (0u32..).zip(&shard.slots) {
-                    // Nearly is enough: the rest costs a flush or two.
+                    // A mostly written slot counts as written: the rest costs only one or two slow flushes.
                     let enough = self.0.slot_start(*slot) + self.0.config.slot_size / 4 * 3;
                     if index < last || index == last && position >= enough {
                         state.slots.written(*slot);

@@ -1,25 +1,25 @@
-//! What was deleted here is remembered, over restarts too: a placement is never used again, and an append that was long on
-//! its way must not make its shard anew. Its writer was fenced before the deletion, and would be told that its bytes are
-//! durable in a chunk that nobody reads any more.
+//! Remembers deleted placements, also across restarts, so that a long-delayed append cannot recreate its shard. Its
+//! writer was fenced before the deletion, and would get an acknowledgement for a chunk that is never read again.
+//! Placement ids are never reused.
 
 use std::collections::BTreeSet;
 
 use types::ids::PlacementId;
 
-/// Deletions that are known one by one: with chunks of 128 MiB some terabytes of a disk's life.
+/// Deletions remembered individually. With chunks of 128 MiB, that covers some terabytes written to the disk.
 const KNOWN_MAX: usize = 32_768;
 
 /// The placements that were deleted from a store.
 #[derive(Default)]
 pub(super) struct Deleted {
     known: BTreeSet<PlacementId>,
-    /// The highest one that is known no more. Placements rise, so what is as old was deleted, or waited for its first byte
-    /// for very long; its writer goes on in another chunk.
+    /// The highest id evicted from `known`. Ids only rise, so a placement this old was either deleted or has waited
+    /// very long for its first byte; in that case its writer continues in another chunk.
     forgotten: PlacementId,
 }
 
 impl Deleted {
-    /// As a checkpoint tells it, see [`Deleted::steps`].
+    /// Restores the set from a checkpoint; see [`Deleted::steps`].
     pub(super) fn recovered(steps: &[u64], forgotten: u64) -> Deleted {
         let mut last = 0u64;
         let known = steps.iter().map(|step| {
@@ -38,23 +38,23 @@ impl Deleted {
         }
     }
 
-    /// It was deleted for certain.
+    /// Whether the placement was certainly deleted.
     pub(super) fn contains(&self, placement: PlacementId) -> bool {
         self.known.contains(&placement)
     }
 
-    /// It may have been deleted: a shard of it must not begin by an append.
+    /// Whether the placement may have been deleted. If so, an append must not create its shard.
     pub(super) fn may_contain(&self, placement: PlacementId) -> bool {
         placement <= self.forgotten || self.contains(placement)
     }
 
-    /// The known ones in order, each as its distance from the one before.
+    /// The remembered ids, sorted and delta-encoded.
     pub(super) fn steps(&self) -> Vec<u64> {
         let mut last = 0;
         self.known.iter().map(|placement| placement.0 - std::mem::replace(&mut last, placement.0)).collect()
     }
 
-    /// The highest one that is known no more; 0 = none.
+    /// The highest evicted id; 0 = none.
     pub(super) fn forgotten(&self) -> u64 {
         self.forgotten.0
     }
@@ -82,8 +82,8 @@ mod tests {
         }
     }
 
-    /// Found by seed 1616006566: a volume's owner slept before its first append to a chunk; who came after had the chunk
-    /// sealed and deleted; the disks were started anew, and took the append.
+    /// Found by seed 1616006566: a volume's owner stalled before its first append to a chunk; the next owner had the
+    /// chunk sealed and deleted; the disks restarted and accepted the append.
     #[test]
     fn append_that_comes_after_the_deletion_and_a_restart_is_refused() {
         for (has_checkpoint, restarts) in [(false, 1), (true, 1), (true, 2)] {

@@ -1,6 +1,6 @@
-//! One bit flipped in each byte in turn of a small store: never a wrong byte, never an acknowledged byte
-//! that is given up in silence, never an append of a fenced writer; and what nobody notices is a byte
-//! that docs/formats.md calls unreferenced.
+//! Flips one bit in each byte of a small store in turn. The store must never return a wrong byte, silently lose an
+//! acknowledged one, or accept an append of a fenced writer. A flip may go unnoticed only in bytes that docs/formats.md
+//! calls unreferenced.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -44,7 +44,7 @@ async fn fill(platform: &Platform, store: &Store, placement: u64, lens: &[usize]
     }
 }
 
-/// A store of all kinds of records, and what it owes.
+/// Builds a store with every kind of record. Returns what it acknowledged.
 async fn build(platform: &Platform) -> Acked {
     let mut acked = Acked::new();
     let store = open(platform).await;
@@ -65,8 +65,7 @@ async fn build(platform: &Platform) -> Acked {
     acked
 }
 
-/// What one sees of a store that was opened: all of it differs from that of the sound store, or the flip
-/// was not noticed.
+/// The observable state of an opened store. If it equals that of the undamaged store, the flip went unnoticed.
 #[derive(PartialEq, Debug)]
 struct Observation {
     inventory: Vec<(u64, u64)>,
@@ -77,7 +76,7 @@ struct Observation {
     fences: Vec<(u64, bool, bool)>,
 }
 
-/// Looks at everything.
+/// Opens the store, then reads, lists and fences every shard.
 ///
 /// # Panics
 /// A promise is broken.
@@ -113,9 +112,9 @@ async fn look(platform: &Platform, acked: &Acked, what: &str) -> Observation {
     Observation { inventory, damaged, readable, fences }
 }
 
-/// Which bytes of the data file nobody reads: the block before slot 0, blocks without a record, what lies
-/// behind the payload in a record's last block, header bytes that no checksum covers, and fences and seals that
-/// the checkpoint knows of.
+/// Which bytes of the data file are never read: the block before slot 0, blocks without a record, the padding after the
+/// payload in a record's last block, header bytes that no checksum covers, and fences and seals that the checkpoint
+/// knows of.
 async fn unreferenced(store: &Store, len: u64) -> Vec<bool> {
     let bytes = store.0.file.read_at(0, len as usize).await.expect("read");
     let mut free = vec![true; len as usize];
@@ -134,7 +133,7 @@ async fn unreferenced(store: &Store, len: u64) -> Vec<bool> {
 }
 
 #[test]
-fn every_bit_flip_is_noticed_or_hits_what_nobody_reads() {
+fn every_bit_flip_is_noticed_or_hits_unused_bytes() {
     let unnoticed = simulated(|sim| async move {
         let platform = sim.node();
         let acked = build(&platform).await;
@@ -160,7 +159,7 @@ fn every_bit_flip_is_noticed_or_hits_what_nobody_reads() {
                 let what = format!("bit {bit} of byte {offset} of {file}");
                 let platform = sim.node();
                 if file == CHECKPOINT {
-                    // It is not missed: recovery reads every slot instead, and writes it anew.
+                    // Nothing is lost: recovery reads every slot instead, and writes a new checkpoint.
                     let disk = platform.open_disk(Path::new("/d")).expect("disk");
                     let bytes = disk.read_file(CHECKPOINT).await.expect("read").expect("checkpoint");
                     assert!(Checkpoint::decode_file(&bytes).is_err(), "{what} passes");

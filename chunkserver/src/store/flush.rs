@@ -15,13 +15,13 @@ pub(super) struct Flusher {
     running: Cell<bool>,
 }
 
-/// Sets `running` back if the leading caller is dropped in the middle.
+/// Clears `running`, also if the caller that leads the flush is dropped midway.
 struct Running<'a>(&'a Flusher);
 
 impl Drop for Running<'_> {
     fn drop(&mut self) {
         self.0.running.set(false);
-        // Whoever still waits is told by its sender's end, and calls again.
+        // Dropping their senders wakes the remaining waiters, which then retry.
         self.0.waiting.borrow_mut().clear();
     }
 }
@@ -44,7 +44,7 @@ impl Flusher {
                 self.waiting.borrow_mut().push(sender);
                 match receiver.await {
                     Ok(outcome) => return outcome,
-                    // Came while a flush ran: another one is needed, led by whoever is first.
+                    // This caller arrived during a flush and needs another one. The first waiter to wake leads it.
                     Err(_) => {
                         again = true;
                         continue;
@@ -54,7 +54,7 @@ impl Flusher {
             self.running.set(true);
             let guard = Running(self);
             if again {
-                // Those that were woken with us join.
+                // Let the other woken waiters join this flush.
                 platform::tasks::yield_now().await;
             }
             let group = std::mem::take(&mut *self.waiting.borrow_mut());

@@ -1,4 +1,4 @@
-//! What a store tells the metaserver of itself: shards held, shards damaged, progress of the scrub.
+//! What a store reports to the metaserver: its shards, damaged shards, and the progress of the scrub.
 
 use proto::chunk::{HeldShard, Inventory, InventoryPage, ScrubState, ShardName};
 
@@ -7,11 +7,11 @@ use super::shard::Shard;
 
 /// Shards of one page.
 const PAGE_MAX: usize = 4000;
-/// Damaged shards told at once; the others follow when these are replaced.
+/// Damaged shards reported per page; the others follow when these are replaced.
 const DAMAGED_MAX: usize = 500;
 
 impl Store {
-    /// Answers a census.
+    /// Returns one page of the inventory.
     pub fn inventory(&self, ask: Inventory) -> InventoryPage {
         self.inventory_page(ask, PAGE_MAX)
     }
@@ -23,7 +23,7 @@ impl Store {
         shards.sort_unstable_by_key(|shard| (shard.name.chunk, shard.name.placement));
         let mut upto = ask.upto;
         if shards.len() > max {
-            // The last chunk of the page may be there in part only.
+            // Leave out the last chunk, whose shards may not all fit on the page.
             upto = shards[max].name.chunk - 1;
             shards.retain(|shard| shard.name.chunk <= upto);
         }
@@ -59,7 +59,7 @@ mod tests {
     use crate::store::tests::{append, open, pattern, simulated, target};
 
     #[test]
-    fn pages_of_a_census_tell_every_shard_once() {
+    fn inventory_pages_list_every_shard_once() {
         simulated(|sim| async move {
             let store = open(&sim.node()).await;
             for number in 1..=20u64 {
@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn damaged_shard_is_told_until_it_is_deleted() {
+    fn damaged_shard_is_reported_until_it_is_deleted() {
         simulated(|sim| async move {
             let platform = sim.node();
             let store = open(&platform).await;

@@ -16,16 +16,16 @@ use super::{Store, StoreError};
 
 /// The file that recovery starts from.
 pub(super) const CHECKPOINT: &str = "checkpoint";
-/// With less than this available freed slots do not wait for their checkpoint, bytes.
+/// Below this many available bytes, a checkpoint is taken at once to make freed slots reusable.
 const SPACE_LOW: u64 = 256 << 20;
 /// Bytes that the growing reserve leaves on the file system.
 pub(super) const LEFT_TO_OTHERS: u64 = 16 << 20;
-/// Pause between two looks.
+/// Pause between two rounds.
 const PERIOD: Duration = Duration::from_millis(250);
-/// Looks during which slots must have been free before their space goes back to the file system: what is
-/// written and deleted in turns keeps its slots, which are fast to write.
+/// Rounds for which slots must stay free before they are punched. A workload that alternates writing and deleting thus
+/// keeps its slots, which are fast to overwrite.
 const IDLE_ROUNDS: u64 = 40;
-/// Slots whose space is given back in one look.
+/// The most slots punched in one round.
 const PUNCHED_MAX: usize = 32;
 
 /// Takes checkpoints, watches free space, and returns the space of idle slots to the file system.
@@ -64,7 +64,7 @@ impl Worker for Maintenance {
             let state = store.0.state.borrow();
             (state.fresh_records, state.slots.pending_free())
         };
-        // Freed slots come back soon, at once if there are no others; records alone may wait.
+        // Freed slots need a checkpoint soon, or at once if space is low. New records alone can wait.
         let wanted = store.space().available < SPACE_LOW || self.rounds.is_multiple_of(8);
         let due = fresh >= store.0.config.checkpoint_records || (pending_free > 0 && wanted);
         if due && let Err(error) = store.checkpoint().await {
@@ -86,17 +86,18 @@ impl Worker for Maintenance {
 }
 
 impl Store {
-    /// Starts the workers for checkpoints, free space and prewritten slots. They end when the store fails or is retired.
+    /// Starts the workers for checkpoints, free space and prewritten slots. They end when the store fails or is
+    /// retired.
     pub fn start_maintenance(&self) {
         self.0.platform.spawn_worker(Maintenance { store: self.clone(), rounds: 0, free_min: u64::MAX, to_punch: 0 });
         self.0.platform.spawn_worker(SlotPrewriter::new(self.clone()));
     }
 
-    /// Free slots that stay written: fewer where the metadata and the reserve lack room on the same file system.
+    /// How many free slots are not punched. Fewer if the metadata and the reserve need space on the same file system.
     fn free_slots_to_keep(&self) -> u64 {
         let available = self.0.disk.space().map_or(0, |space| space.available);
         let lacking = (2 * LEFT_TO_OTHERS).min(self.0.config.reserve_bytes).saturating_sub(available);
-        // Of slots that are not written none is worth keeping.
+        // Only fully written slots are worth keeping.
         let kept = (self.0.config.prewritten_slots * 5 / 4).min(self.0.state.borrow().slots.written_count());
         kept.saturating_sub(lacking.div_ceil(self.0.config.slot_size))
     }
@@ -113,8 +114,8 @@ impl Store {
         }
     }
 
-    /// A disk that takes no more writes counts as failed, whosever flush it was that failed: a metadata replica may
-    /// live there too.
+    /// Logs a background error. A poisoned disk fails the store even if the failed flush was not its own: a metadata
+    /// replica may share the disk.
     pub(super) fn note_failure(&self, error: &StoreError, what: &str) {
         tracing::warn!(store = %self.0.id, %error, "{what}");
         if let StoreError::Disk(cause) = error
@@ -142,7 +143,7 @@ impl Store {
                 orphans_ms: self.0.orphans_ms,
                 deleted: state.deleted.steps(),
                 forgotten: state.deleted.forgotten(),
-                // A shard that lost its first record is empty and yet must not pass for a whole one.
+                // A shard that lost its first record is empty, but must still be remembered as cut.
                 shards: state.shards.values().filter(|shard| !shard.slots.is_empty() || shard.cut).map(entry).collect(),
             };
             let fresh = std::mem::take(&mut state.fresh_records);
@@ -214,7 +215,7 @@ mod tests {
     use super::Store;
 
     #[test]
-    fn disk_whose_flush_failed_for_somebody_else_counts_as_failed() {
+    fn failed_flush_of_another_file_fails_the_store() {
         simulated(|sim| async move {
             let platform = sim.node();
             let disk = platform.open_disk(Path::new("/d")).expect("disk");

@@ -1,8 +1,8 @@
 //! A store: the shards of one disk, in one data file of recycled slots.
 //!
-//! Files in the directory: `data` (slots), `checkpoint` (see `proto::checkpoint`). Slot `n` begins
-//! at byte `n * slot_size`; the file's first 4 KiB are never used. A crash at any moment leaves
-//! records that were flushed, and perhaps torn ones behind them, which recovery cuts.
+//! Files in the directory: `data` (slots), `checkpoint` (see `proto::checkpoint`). Slot `n` begins at byte `n *
+//! slot_size`; the file's first 4 KiB are never used. A crash at any moment leaves records that were flushed, and
+//! perhaps torn ones after them, which recovery cuts.
 
 pub mod config;
 mod delete;
@@ -47,7 +47,7 @@ pub enum StoreError {
     /// Another epoch is stored: the right to write moved.
     #[error("epoch {stored} is stored")]
     Fenced {
-        /// What the shard holds.
+        /// The shard's epoch.
         stored: Epoch,
     },
     /// Sealed: open another chunk.
@@ -56,7 +56,7 @@ pub enum StoreError {
         /// Shard bytes.
         len: u64,
     },
-    /// Not the shard's length.
+    /// The append's offset is not the shard's length.
     #[error("offset is not the shard's length {len}")]
     WrongOffset {
         /// Shard bytes.
@@ -96,25 +96,25 @@ pub enum StoreError {
 
 /// Slots above the set capacity that compactions, and beyond them fences and seals, may take.
 const RESERVE_SLOTS: u64 = 8;
-/// Slots that a record lies in at most.
+/// The most slots that one append spans.
 const SLOTS_FOR_A_RECORD: u64 = 2;
-/// Users are served for so long after the last of their requests came.
+/// A store counts as under foreground load for this long after a client's request.
 const FOREGROUND_WINDOW: Duration = Duration::from_millis(300);
 
 /// What a slot is wanted for.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Purpose {
-    /// Bytes of users: refused while the reserve is not free.
+    /// Client data. Never uses the reserve.
     Data,
-    /// Bytes that are moved so that more become free: half of what the directory keeps for itself.
+    /// Data that is moved to free more space. May use half of the directory's reserve.
     Compaction,
-    /// Fences and seals: without them a full store could never give space back. What is left then
-    /// serves checkpoints, the log and whoever else writes to the disk.
+    /// Fences and seals: without them a full store could never give space back. What is left then serves checkpoints,
+    /// the log and other users of the disk.
     Control,
 }
 
 impl Purpose {
-    /// Whether it is met from the directory's reserve where the file system is full.
+    /// Whether the write may use the directory's reserve when the file system is full.
     fn may_use_reserve(self) -> bool {
         self != Purpose::Data
     }
@@ -127,19 +127,19 @@ struct ShardTable {
     fresh_records: u64,
     /// Shards that are deleted, until their tombstones are durable.
     deleting: BTreeMap<PlacementId, PendingDeletion>,
-    /// Shards that must not begin anew.
+    /// Deleted placements, which must not be recreated.
     deleted: Deleted,
-    /// Shards that gave a reader wrong bytes or none, until they are deleted.
+    /// Shards for which a read failed or found corruption, until they are deleted.
     damaged: BTreeSet<PlacementId>,
-    /// Bytes the data file could still grow by, asked now and then: those of the directory's reserve too, but not those that
-    /// slots will take which are given out already.
+    /// Bytes by which the data file could still grow, refreshed periodically. Includes the directory's reserve;
+    /// excludes what already allocated slots will still consume.
     space: Space,
-    /// Slots in the file when that was asked: what came since is not off it yet.
+    /// The slot count when `space` was refreshed. Slots added since are not subtracted from it yet.
     slots_at_refresh: u64,
 }
 
-/// For so long after slots of nobody were found, a shard that is not known may have been there: by then its writer, or
-/// whoever came after, has had its chunk sealed.
+/// For this long after recovery has found orphaned slots, an unknown shard may have been stored in them. After that,
+/// its writer or a successor has had the chunk sealed.
 const ORPHANS_MATTER_MS: u64 = 24 * 3600 * 1000;
 
 pub(crate) struct OpenStore {
@@ -154,17 +154,16 @@ pub(crate) struct OpenStore {
     /// Woken when any shard's durable or accepted length, or epoch, changed.
     changed: Notify,
     flusher: Flusher,
-    /// Records that the device has not answered for.
+    /// Record writes in flight.
     writing: Cell<usize>,
     failed: Cell<bool>,
     rot_found: Cell<u64>,
-    /// When the last request came that somebody waits for.
+    /// When the last client request arrived, as opposed to one of background work.
     last_foreground_request: Cell<Option<Instant>>,
     tables: TableCache,
     checkpointing: Cell<bool>,
     scrub: Cell<ScrubState>,
-    /// The shard that was scrubbed last, and when its round began (unix ms; 0 = none did yet),
-    /// over restarts.
+    /// The last scrubbed shard, and when its round began (Unix ms; 0 = never). Saved in checkpoints.
     scrubbed: Cell<(PlacementId, u64)>,
 }
 
@@ -173,32 +172,32 @@ pub(crate) struct OpenStore {
 pub struct Store(Rc<OpenStore>);
 
 impl Store {
-    /// The store's random name.
+    /// The store's random id.
     pub fn id(&self) -> StoreId {
         self.0.id
     }
 
-    /// The directory it lies in.
+    /// The store's directory.
     pub fn disk(&self) -> &Disk {
         &self.0.disk
     }
 
-    /// A flush failed or the disk answers no more: its shards must be repaired elsewhere.
+    /// A flush failed or the disk no longer responds: its shards must be repaired elsewhere.
     pub fn is_failed(&self) -> bool {
         self.0.failed.get()
     }
 
-    /// Its disk was taken out of the pool: nothing more is written, and what runs behind it ends.
+    /// Stops all writes and background workers, after the disk was removed from the cluster.
     pub fn retire(&self) {
         self.0.failed.set(true);
     }
 
-    /// A request comes that somebody waits for.
+    /// Records that a client request has arrived.
     pub fn note_foreground_request(&self) {
         self.0.last_foreground_request.set(Some(self.0.platform.clock().now()));
     }
 
-    /// Whether such requests come at the moment: background work is to make way.
+    /// Whether client requests arrived recently, so that background work should slow down.
     pub fn has_foreground_load(&self) -> bool {
         let now = self.0.platform.clock().now();
         self.0.last_foreground_request.get().is_some_and(|came| now.saturating_since(came) < FOREGROUND_WINDOW)
@@ -229,15 +228,15 @@ impl Store {
             .collect()
     }
 
-    /// Where the durable data records of a shard begin in the data file and how many bytes each
-    /// carries, in order of offset: for those that look behind the store's back.
+    /// File position and payload length of each durable data record of a shard, in order of offset. For fault injection
+    /// and checkers.
     pub fn records(&self, placement: PlacementId) -> Vec<(u64, u32)> {
         let state = self.0.state.borrow();
         let shard = state.shards.get(&placement);
         shard.map_or_else(Vec::new, |shard| shard.records.iter().map(|one| (one.position, one.len)).collect())
     }
 
-    /// What is known of a shard, if it is held: for those that look behind the store's back.
+    /// The state of a shard, if it is stored here. For fault injection and checkers.
     pub fn shard(&self, placement: PlacementId) -> Option<proto::chunk::ShardState> {
         self.0.state.borrow().shards.get(&placement).map(shard::state_of)
     }
@@ -247,7 +246,7 @@ impl Store {
         self.0.state.borrow().slots.free_count() * self.0.config.slot_size
     }
 
-    /// Bytes of the file system, with free slots counted as available that have been written.
+    /// Total and available bytes. Fully written free slots count as available.
     pub fn space(&self) -> Space {
         let state = self.0.state.borrow();
         let free = state.slots.written_count() * self.0.config.slot_size;
@@ -268,7 +267,7 @@ impl OpenStore {
         (slot * self.config.slot_size).max(BLOCK as u64)
     }
 
-    /// How many slots the file may have now for `need`.
+    /// How many slots the file may have now for `purpose`.
     fn slots_max(&self, state: &ShardTable, purpose: Purpose) -> u64 {
         let kept = self.config.kept_bytes(state.space.total);
         let (by_space, extra) = match purpose {
@@ -285,8 +284,8 @@ impl OpenStore {
         by_space.min((self.config.capacity_bytes / self.config.slot_size).max(1) + extra)
     }
 
-    /// For what must be written on a full disk too: some slots more while `left` bytes are. Most of these are hardly written to, so
-    /// what they could take does not count, nor what was promised to data.
+    /// The slot limit for writes that must succeed on a full disk: a few more slots, as long as more than `left` bytes
+    /// remain. Such slots usually stay almost empty, so neither their full size nor the space promised to data counts.
     fn slots_by_room(&self, state: &ShardTable, left: u64) -> u64 {
         let available = self.disk.space().map_or(0, |space| space.available);
         let more = if available + self.disk.reserve() > left { SLOTS_FOR_A_RECORD } else { 0 };

@@ -10,9 +10,9 @@ use super::{Purpose, Store, StoreError};
 
 /// Pause between two slots. With a shorter one, every byte of a fast writer would be written twice.
 const PERIOD: Duration = Duration::from_millis(250);
-/// Bytes written ahead in one step: a flush that comes meanwhile waits for them.
+/// Bytes per write. Small, because a concurrent flush has to wait for them.
 const STEP: usize = 128 << 10;
-/// Between two steps where nearly as many slots are written as should be; less where fewer are.
+/// The longest pause between two writes; see `pause_between_steps`.
 const STEP_PAUSE: Duration = Duration::from_millis(16);
 
 pub(super) struct SlotPrewriter {
@@ -51,19 +51,20 @@ impl Worker for SlotPrewriter {
 }
 
 impl Store {
-    /// Writes a slot in small steps if too few are written: flushing a block that was written before is
-    /// twice as fast as one that was not. `last_sequence` = the sequence that the next slot had a while ago.
+    /// Prewrites one slot, in small steps, if too few are ready: an allocated block flushes twice as fast as a new one.
+    /// `last_sequence` is the next slot sequence as of a moment ago.
     async fn write_ahead(&self, last_sequence: u64) -> Result<(), StoreError> {
         let wanted = self.0.config.prewritten_slots;
         let (slot, from) = {
             let mut state = self.0.state.borrow_mut();
             let max = self.0.slots_max(&state, Purpose::Data);
-            // The last free ones are not taken away from those who append.
+            // The last available slots are left to appends.
             if state.slots.written_count() >= wanted || state.slots.count() >= max {
                 return Ok(());
             }
             if let Some(slot) = state.slots.take_partial() {
-                // An old record may begin there. Torn by a power cut it would pass for a damaged one, of any shard.
+                // Skip the first block, which may hold an old record header. If a power cut tore it, recovery would
+                // take it for a damaged record of an unknown shard.
                 (slot, self.0.slot_start(slot) + BLOCK as u64)
             } else if let Some(slot) = state.slots.grow(max) {
                 (slot, self.0.slot_start(slot))
@@ -91,7 +92,7 @@ impl Store {
         Ok(())
     }
 
-    /// Where slots are being taken, the shorter the fewer written ones are left.
+    /// While writers are taking slots, the pause shrinks with the number of prewritten slots left.
     fn pause_between_steps(&self, last_sequence: u64) -> Duration {
         let state = self.0.state.borrow();
         let wanted = self.0.config.prewritten_slots.max(1);

@@ -1,4 +1,4 @@
-//! Verified reads: the header block names what it holds, each block carries its checksum.
+//! Verified reads: a record's header identifies its shard and holds a checksum for each block.
 
 use std::rc::Rc;
 
@@ -16,12 +16,12 @@ use super::{Store, StoreError};
 pub const READ_MAX: usize = 1 << 20;
 /// Records that one read has under way at once.
 const RECORDS_AT_ONCE: usize = 8;
-/// Skipping less than this, header and data come in one read.
+/// If at most this many bytes separate header and requested data, one device read fetches both.
 const GAP_MAX: usize = 64 << 10;
 
 impl Store {
-    /// Reads `len` bytes at `offset`, all durable, all verified. A shard that gives other bytes or
-    /// none is noted as damaged, so that it is repaired.
+    /// Reads `len` bytes at `offset`, all durable, all verified. A shard that is corrupt or unreadable is recorded as
+    /// damaged, so that it is repaired.
     ///
     /// # Errors
     /// `Beyond`, `NoShard`, `Rot` (nothing wrong is ever returned), `Disk`.
@@ -30,7 +30,7 @@ impl Store {
         self.read_noting(target, offset, len, true).await
     }
 
-    /// [`Store::read`] that also reads and checks headers which are known.
+    /// Like [`Store::read`], but bypasses the table cache, so that headers are verified too.
     pub(super) async fn read_all(&self, target: ShardKey, offset: u64, len: usize) -> Result<Bytes, StoreError> {
         self.read_noting(target, offset, len, false).await
     }
@@ -52,7 +52,7 @@ impl Store {
     }
 
     /// # Errors
-    /// `NoShard` if it was deleted under the read: its slots may hold another one's bytes.
+    /// `NoShard` if the shard was deleted during the read: its slots may hold another shard's bytes.
     fn note_damage(&self, target: ShardKey, offset: u64) -> Result<(), StoreError> {
         let mut state = self.0.state.borrow_mut();
         if !state.shards.contains_key(&target.placement) {
@@ -157,8 +157,8 @@ impl Store {
         self.checked(record, &header, first, data, (from, to))
     }
 
-    /// Reads blocks `first..last` of a record whose table is known. `None`: it is not, or it says that these
-    /// are not the bytes.
+    /// Reads blocks `first..last` of a record and verifies them with its cached checksum table. `None` if the table is
+    /// not cached or does not match.
     async fn read_by_table(
         &self,
         target: ShardKey,
@@ -166,7 +166,7 @@ impl Store {
         (first, last): (usize, usize),
         range: (usize, usize),
     ) -> Result<Option<Bytes>, StoreError> {
-        // Many blocks are read with their header at no cost.
+        // For a large read, the header adds almost no cost.
         if (last - first) * BLOCK > GAP_MAX || !self.0.tables.has(target, record) {
             return Ok(None);
         }

@@ -36,35 +36,35 @@ pub(super) struct Recovery<'a> {
     pub(super) store: StoreId,
     pub(super) slot_size: u64,
     pub(super) file_len: u64,
-    /// A planted mistake.
+    /// Injected bug: treats rot as a torn tail.
     pub(super) cut_at_rot: bool,
 }
 
-/// What a slot's first record says.
+/// A slot and the header of its first record.
 struct Adopted {
     slot: u64,
-    /// The record is damaged; only what it was meant to be is known.
+    /// The header is damaged, but still identifies its shard.
     torn: bool,
     header: RecordHeader,
 }
 
-/// What the first block of a slot says.
+/// What the first block of a slot holds.
 enum FirstBlock {
     /// A record.
     Of(Adopted),
     /// Nothing.
     Free,
-    /// It was a record: rot, or a write that was torn.
+    /// An unidentifiable record: rot, or a torn write.
     Damaged(u64),
 }
 
 struct Recovered {
     shards: BTreeMap<PlacementId, Shard>,
     next_sequence: u64,
-    /// Slots whose first record is damaged so that nobody knows whose they are. Any open shard may
-    /// have lost its end, and one that is not known may have lost all.
+    /// Slots whose first record is too damaged to identify their shard. Any open shard may then have lost its tail, and
+    /// an unknown shard may have been lost entirely.
     orphans: Vec<u64>,
-    /// Shards under whose tombstones nothing has come yet.
+    /// Shards whose tombstones were found.
     deleted: Vec<PlacementId>,
 }
 
@@ -78,14 +78,14 @@ impl Store {
         let io = |error: DiskError| StoreError::Disk(Rc::new(error));
         assert_eq!(config.slot_size % BLOCK as u64, 0, "slots are whole blocks");
         let file = disk.open("data", Open::CreateOrExisting).await.map_err(io)?;
-        // What a killed process wrote may be with the machine but not on the device yet. What
-        // recovery finds counts as durable, so it must be.
+        // Writes of a killed process may still be in a volatile cache. Recovery treats what it finds as durable, so
+        // flush first.
         file.flush().await.map_err(io)?;
         let checkpoint = match disk.read_file(CHECKPOINT).await.map_err(io)? {
             None => Checkpoint::default(),
             Some(bytes) => Checkpoint::decode_file(&bytes).unwrap_or_else(|error| {
                 tracing::warn!(store = %id, %error, "checkpoint is damaged, reading every slot");
-                // It may have said so.
+                // The lost checkpoint may have recorded orphaned slots.
                 Checkpoint { orphans_ms: platform.clock().unix_ms(), ..Checkpoint::default() }
             }),
         };
@@ -100,7 +100,7 @@ impl Store {
             recovery.run(checkpoint, count).await.map_err(io)?;
         tombstoned.into_iter().for_each(|placement| deleted.insert(placement));
         if !orphans.is_empty() {
-            tracing::warn!(store = %id, slots = ?orphans, "slots begin with damaged records, nobody knows whose");
+            tracing::warn!(store = %id, slots = ?orphans, "slots begin with damaged records of unknown shards");
             for shard in shards.values_mut().filter(|shard| !shard.sealed) {
                 (shard.cut, shard.broken) = (true, true);
             }
@@ -115,7 +115,7 @@ impl Store {
         }
         let space = disk.space().unwrap_or(Space { total: 0, available: 0 });
         let space = Space { available: space.available + disk.reserve(), ..space };
-        // Slots that were punched, or never written, take space of which others may have had some since.
+        // Punched or never written slots still need space from the file system, which others may have used up since.
         let ranges = file.written().await.map_err(io)?;
         let size = config.slot_size;
         let written = |slot: u64| Written::of(&ranges, (slot * size).max(BLOCK as u64), (slot + 1) * size);
@@ -152,7 +152,8 @@ impl Store {
         }));
         // Free slots may be taken at once, so what was just found must not depend on them.
         store.checkpoint().await?;
-        // What an orphan means is in the checkpoint now; it must not be found again.
+        // The checkpoint now records the effect of the orphans. Erase them so that the next start does not find them
+        // again.
         for slot in orphans {
             let start = (slot * store.0.config.slot_size).max(BLOCK as u64);
             store.0.file.write_at(start, vec![Buffer::zeros(BLOCK)]).await.map_err(io)?;
@@ -198,7 +199,7 @@ impl Recovery<'_> {
             let mut shard = Shard::new(first.header.chunk, placement, first.header.shard, first.header.epoch);
             let torn = slots.iter().any(|slot| slot.torn && slot.header.slot_index == 0);
             let gap = adopt(&mut shard, slots);
-            // Slots of a deleted shard whose first one was used again say nothing.
+            // Ignore leftover slots of a deleted shard whose first slot was reused.
             if !shard.slots.is_empty() || torn {
                 found.push((shard, gap));
             }
@@ -238,9 +239,9 @@ impl Recovery<'_> {
     }
 }
 
-/// Adds slots found on the disk to a shard, in order. Of two for one place the later counts: the
-/// earlier was abandoned when its first write failed. Behind a slot that is missing or whose first
-/// record is damaged nothing is known: `true` = the shard is cut there.
+/// Adds slots found on the disk to a shard, in order. Of two with the same index the later one counts: the earlier was
+/// abandoned when its first write failed. Returns `true` if the shard is cut at a slot that is missing or whose first
+/// record is damaged.
 fn adopt(shard: &mut Shard, mut found: Vec<Adopted>) -> bool {
     if shard.sealed {
         return false;
@@ -337,7 +338,7 @@ mod tests {
     }
 
     #[test]
-    fn shard_whose_first_or_last_slot_is_nobodys_any_more_is_cut() {
+    fn shard_whose_first_or_last_slot_is_orphaned_is_cut() {
         for at in [9, 20, 60] {
             assert_eq!(fenced_after_rot_in(0, at), (0, true), "rot at {at} of the first slot's first block");
             let (len, cut) = fenced_after_rot_in(2, at);
@@ -385,7 +386,7 @@ mod tests {
     }
 
     #[test]
-    fn damaged_slot_is_told_of_once() {
+    fn damaged_slot_is_reported_once() {
         simulated(|sim| async move {
             let platform = sim.node();
             let store = open(&platform).await;
@@ -403,7 +404,7 @@ mod tests {
     }
 
     #[test]
-    fn shard_that_may_have_been_lost_is_not_taken_for_one_that_nobody_wrote_to() {
+    fn shard_that_may_have_been_lost_is_not_taken_for_an_unwritten_one() {
         simulated(|sim| async move {
             let platform = sim.node();
             let store = open(&platform).await;
@@ -460,7 +461,7 @@ mod tests {
             let platform = sim.node();
             let store = open(&platform).await;
             append(&platform, &store, 1, 1, 0, &pattern(1, 9000)).await.expect("append");
-            // The table of the only record: its name still holds.
+            // Damages the checksum table of the only record; the fields that identify it stay valid.
             sim.rot(4096 + 128 + 3);
             for _ in 0..3 {
                 sim.crash();
@@ -532,7 +533,7 @@ mod tests {
     }
 
     #[test]
-    fn rotten_record_of_a_tail_is_told_as_damage_at_the_start() {
+    fn rotten_record_of_a_tail_is_reported_at_the_start() {
         simulated(|sim| async move {
             let platform = sim.node();
             let store = open(&platform).await;

@@ -1,8 +1,8 @@
 //! The scrub: reads everything at rest once in a set time, so that rot is found while there is
 //! redundancy to repair it from.
 //!
-//! It reads through the same verified read as everybody, spread evenly over the cycle, and what it
-//! finds is noted by that read. It goes on where it was over restarts.
+//! It uses the ordinary verified read, which records any damage. Reads are spread evenly over the cycle, and the scrub
+//! resumes at its saved position after a restart.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,9 +19,9 @@ use super::{Store, StoreError};
 const STEP: u64 = 256 << 10;
 /// The most bytes a second, however short the cycle is.
 const RATE_MAX: u64 = 64 << 20;
-/// How long the place reached may be unknown to the next start.
+/// How often the position is saved in a checkpoint.
 const SAVE_INTERVAL: Duration = Duration::from_secs(600);
-/// How often speed and report are fitted to what is held, at most and as a part of the cycle.
+/// Rate and progress are recomputed at least this often, and this many times per cycle.
 const RATE_INTERVAL_MAX: Duration = Duration::from_secs(60);
 const RATE_UPDATES_PER_CYCLE: u32 = 20;
 /// Pause when there is nothing to read.
@@ -113,7 +113,7 @@ impl Scrub {
         (self.cycle / RATE_UPDATES_PER_CYCLE).clamp(Duration::from_millis(1), RATE_INTERVAL_MAX)
     }
 
-    /// Reads what was added to shards since their turn; those that are sealed or gone are done.
+    /// Reads what was added to shards since they were scrubbed; those that are sealed or gone are done.
     async fn scrub_grown(&mut self) {
         for (placement, read) in std::mem::take(&mut self.open) {
             let found = {
@@ -138,7 +138,7 @@ impl Scrub {
         }
     }
 
-    /// Fits speed and report to what is held now.
+    /// Recomputes rate and progress from the bytes stored now.
     fn update_rate(&self, done_bytes: u64) {
         let total_bytes = self.bytes_held();
         let rounds = self.store.0.scrub.get().rounds;
@@ -190,8 +190,8 @@ impl Scrub {
         }
     }
 
-    /// Waits for as long as `bytes` take at the speed aimed at, which may rise meanwhile: a store
-    /// that was empty a moment ago must not be read at an empty store's speed.
+    /// Waits for as long as `bytes` take at the target rate, which may rise meanwhile: a store that was empty a moment
+    /// ago must not be read at an empty store's speed.
     async fn throttle(&mut self, bytes: u64) {
         let mut owed = bytes;
         while owed > 0 {
@@ -239,8 +239,8 @@ mod tests {
     const HOUR: Duration = Duration::from_secs(3600);
 
     #[test]
-    fn rot_that_nobody_reads_is_found_within_a_cycle() {
-        // A header, a payload, and a write that went astray.
+    fn rot_in_unread_data_is_found_within_a_cycle() {
+        // A header, a payload, and a misdirected write.
         for fault in 0..3 {
             simulated(move |sim| async move {
                 let platform = sim.node();
@@ -301,7 +301,7 @@ mod tests {
             platform.clock().sleep(Duration::from_secs(60)).await;
             append(&platform, &store, 1, 1, 0, &pattern(1, 300_000)).await.expect("append");
             platform.clock().sleep(Duration::from_secs(100)).await;
-            // It had its turn already, and grows.
+            // The shard grows after it was scrubbed.
             append(&platform, &store, 1, 1, 300_000, &pattern(1, 400_000)).await.expect("append");
             platform.clock().sleep(HOUR - Duration::from_secs(220)).await;
             assert_eq!((store.scrub_state().rounds, store.scrub_state().done_bytes), (0, 700_000));

@@ -1,4 +1,4 @@
-//! One shard in memory: what is accepted, what is durable, where its records lie. Pure.
+//! One shard in memory: what is accepted, what is durable, where its records are stored. Pure.
 
 use std::collections::VecDeque;
 
@@ -6,7 +6,7 @@ use proto::chunk::ShardState;
 use proto::record::{BLOCK, RecordKind, record_len};
 use types::ids::{ChunkId, Epoch, PlacementId, ShardIndex};
 
-/// Names a shard.
+/// Identifies a shard.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ShardKey {
     /// The chunk.
@@ -17,7 +17,7 @@ pub struct ShardKey {
     pub index: ShardIndex,
 }
 
-/// Where a data record lies.
+/// Where a data record is stored.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct RecordRef {
     /// First shard byte.
@@ -49,7 +49,7 @@ pub enum Refusal {
     Sealed(u64),
     /// The shard's length is this.
     WrongOffset(u64),
-    /// A write failed or a tail was cut: nothing is taken until it is fenced.
+    /// A write failed or a tail was cut: appends are refused until the shard is fenced.
     Broken,
 }
 
@@ -64,16 +64,16 @@ pub enum Verdict {
     Early,
 }
 
-/// A place for a piece of an append.
+/// Where one record of an append goes. An append is split into several records at slot boundaries.
 #[derive(Debug, PartialEq, Eq, Clone, Copy)]
 pub struct RecordPlace {
     /// Position of its record in the data file.
     pub position: u64,
     /// Payload bytes.
     pub len: usize,
-    /// Index and sequence of the slot.
+    /// Index of the slot within the shard.
     pub slot_index: u32,
-    /// Occupancy of the slot.
+    /// The slot's sequence number, which distinguishes this use of it from earlier ones.
     pub sequence: u64,
 }
 
@@ -85,13 +85,13 @@ pub struct Shard {
     pub index: ShardIndex,
     pub epoch: Epoch,
     pub sealed: bool,
-    /// It lost a tail at a restart, or was not known when it was fenced; the length is "at least".
+    /// The shard lost its tail at a restart, or was unknown when it was fenced. Its length is only a lower bound.
     pub cut: bool,
     /// A write failed, or a tail was cut and no fence came since: no appends.
     pub broken: bool,
-    /// Its length was read from the disk at a start and no append came since. A disk that lost a write or is an older
-    /// copy of itself holds less than was acknowledged, and nothing here can tell. An append at the length shows that
-    /// nothing is missing: nobody who was acknowledged more would send it.
+    /// The length was recovered from disk and no append has arrived since. After a lost write, or a restore from an
+    /// older image, it may be below what was acknowledged, and the store cannot detect that. An append at this length
+    /// proves that nothing is missing: a writer with more acknowledged bytes would not send it.
     pub from_disk: bool,
     /// Recovery found rotten records below what was durable: it is to be repaired.
     pub has_holes: bool,
@@ -101,9 +101,9 @@ pub struct Shard {
     pub records: Vec<RecordRef>,
     /// Where the next record begins in the data file; 0 = in a new slot.
     pub tail: u64,
-    /// Slot index and file position behind the last durable record; position 0 = the slot's start.
+    /// Slot index and file position after the last durable record; position 0 = the slot's start.
     pub durable_tail: (u32, u64),
-    /// Records whose device write has not come back yet.
+    /// Record writes in flight.
     pub writing: u32,
     /// Slots that hold nothing durable since a write failed; given back once no write is under way.
     pub abandoned: Vec<u64>,
@@ -117,7 +117,7 @@ pub struct Shard {
 /// A shard between its deletion and its tombstone.
 pub(super) struct PendingDeletion {
     pub(super) shard: Shard,
-    /// Somebody writes the tombstone.
+    /// A request is writing the tombstone.
     pub(super) taken: bool,
 }
 
@@ -175,7 +175,7 @@ impl Shard {
         !self.pending.is_empty()
     }
 
-    /// Judges an append of `len` bytes with `checksum` at `offset` under `epoch`.
+    /// Decides what to do with an append of `len` bytes with `checksum` at `offset` under `epoch`.
     pub fn judge(&self, epoch: Epoch, offset: u64, len: u64, checksum: u64) -> Result<Verdict, Refusal> {
         if epoch != self.epoch {
             return Err(Refusal::Fenced(self.epoch));
@@ -197,8 +197,8 @@ impl Shard {
         Ok(Verdict::Accept)
     }
 
-    /// Finds room for a record of `len` payload bytes behind the tail, splitting it where a slot
-    /// ends; `take_slot` gives further slots. The pieces are contiguous in the shard.
+    /// Finds room for a record of `len` payload bytes after the tail, splitting it where a slot ends; `take_slot` gives
+    /// further slots. The pieces are contiguous in the shard.
     ///
     /// # Errors
     /// No slot is left. The shard is as it was; the slots taken in vain go back to the caller.
@@ -243,7 +243,7 @@ impl Shard {
         }
     }
 
-    /// Notes that a record is on its way. Answers a ticket for [`Shard::finished`].
+    /// Registers a record whose write is starting. Returns a ticket for [`Shard::finished`].
     pub fn started(&mut self, kind: RecordKind, offset: u64, len: u64, checksum: u64, data: Vec<RecordRef>) -> u64 {
         let ticket = self.next_ticket;
         self.next_ticket += 1;
@@ -280,8 +280,8 @@ impl Shard {
         }
     }
 
-    /// The write or flush of the record of `ticket` failed: what is not durable never will be. A
-    /// record of a life that a fence has ended changes nothing.
+    /// The write or flush of the record of `ticket` failed, so everything not yet durable is discarded. A record that
+    /// an earlier failure has already discarded changes nothing.
     ///
     /// Slots without a durable record are abandoned, so that every slot of the shard begins with a
     /// record: recovery finds slots by their first one.
@@ -312,7 +312,7 @@ impl Shard {
         self.pending.front().is_none_or(|pending| pending.ticket > ticket) && ticket < self.next_ticket
     }
 
-    /// Fixes the length for ever; drops what lies beyond it.
+    /// Fixes the length permanently and drops the records beyond it.
     pub fn seal_at(&mut self, len: u64) {
         assert!(len <= self.durable, "seal beyond the durable length");
         self.sealed = true;
@@ -427,7 +427,7 @@ mod tests {
         assert_eq!(shard.slots.len(), 2);
         shard.failed(second);
         assert_eq!((shard.slots.clone(), shard.abandoned.clone(), shard.tail), (vec![(4, 0)], vec![5], 0));
-        // A record that failed long ago does not end the life that began with a fence.
+        // A stale failure from before a fence does not break the shard again.
         shard.broken = false;
         shard.failed(second);
         assert!(!shard.broken);
@@ -445,7 +445,7 @@ mod tests {
     }
 
     #[test]
-    fn seal_drops_what_lies_beyond() {
+    fn seal_drops_the_bytes_beyond_it() {
         let mut shard = shard();
         let ticket = shard.started(RecordKind::Data, 0, 10, 0, Vec::new());
         shard.finished(ticket);

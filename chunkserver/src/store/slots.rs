@@ -6,16 +6,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-/// The allocator. Slots that have been written from end to end are fast to write: a flush has nothing to tell the
-/// file system about them.
+/// The slot allocator. Fully written slots are fast to overwrite, because flushing them needs no file system metadata.
 #[derive(Debug, Default)]
 pub struct Slots {
     free: BTreeSet<u64>,
-    /// Free, and written in part at most.
+    /// Free and at most partially written.
     partial: BTreeSet<u64>,
-    /// Taken before they had been written.
+    /// In use, and not fully written when they were taken.
     unwritten: BTreeSet<u64>,
-    /// Those of them that shards still write to, and the bytes that they have in each.
+    /// The unwritten slots that shards still append to, and the bytes written to each.
     filling: BTreeMap<u64, u64>,
     /// Free, but their space was given back to the file system: taken after the others, like new ones.
     punched: BTreeSet<u64>,
@@ -38,7 +37,7 @@ pub enum Written {
 }
 
 impl Written {
-    /// Of the bytes from `start` to `end` of a file that takes space in these ranges, which are sorted.
+    /// Classifies `start..end` of a file, given the file's sorted allocated ranges.
     pub fn of(ranges: &[Range<u64>], start: u64, end: u64) -> Written {
         let first = ranges.partition_point(|range| range.end <= start);
         match ranges.get(first) {
@@ -50,10 +49,10 @@ impl Written {
 }
 
 impl Slots {
-    /// After recovery: `count` slots, those in `used` taken; `written` tells how much of each takes space.
+    /// After recovery: `count` slots, those in `used` taken; `written` returns how much of each takes space.
     pub fn recovered(count: u64, used: &BTreeSet<u64>, next_sequence: u64, written: impl Fn(u64) -> Written) -> Slots {
-        // A power cut may have taken the file's growth back while a checkpoint already names slots
-        // there: they must not be given out a second time.
+        // A power cut may have undone the file's growth while a checkpoint already names slots there: they must not be
+        // given out a second time.
         let count = count.max(used.last().map_or(0, |last| last + 1));
         let mut slots = Slots { count, next_sequence, ..Slots::default() };
         for slot in 0..count {
@@ -69,8 +68,7 @@ impl Slots {
         slots
     }
 
-    /// Takes a slot: one that has been written, else another one, else a new one if `count_max` allows.
-    /// Answers (slot, sequence).
+    /// Takes a slot: a fully written one, else a partial or new one if `count_max` allows. Returns (slot, sequence).
     pub fn take(&mut self, count_max: u64) -> Option<(u64, u64)> {
         let slot = match self.free.pop_first() {
             Some(slot) => slot,
@@ -101,7 +99,7 @@ impl Slots {
         free.insert(slot);
     }
 
-    /// A shard writes so many bytes more to a slot.
+    /// Records that `bytes` more are written to a slot.
     pub fn fill(&mut self, slot: u64, bytes: u64) {
         if let Some(filled) = self.filling.get_mut(&slot) {
             *filled += bytes;
@@ -113,7 +111,7 @@ impl Slots {
         self.filling.remove(&slot);
     }
 
-    /// Bytes that slots which are taken will still take from the file system.
+    /// Bytes that slots in use will still consume from the file system.
     pub fn promised(&self, slot_size: u64) -> u64 {
         self.filling.values().map(|filled| slot_size.saturating_sub(*filled)).sum()
     }
@@ -123,18 +121,18 @@ impl Slots {
         self.unwritten.remove(&slot);
     }
 
-    /// Gives slots back; they rest until [`Slots::checkpointed`].
+    /// Releases slots. They are pending free until [`Slots::checkpointed`].
     pub fn give_back(&mut self, slots: impl IntoIterator<Item = u64>) {
         self.pending_free.extend(slots);
     }
 
-    /// How many slots rest now; pass it to [`Slots::checkpointed`] when the checkpoint taken at
-    /// this moment is durable.
+    /// How many slots are pending free; pass it to [`Slots::checkpointed`] when the checkpoint taken at this moment is
+    /// durable.
     pub fn pending_free(&self) -> usize {
         self.pending_free.len()
     }
 
-    /// The checkpoint taken when `resting` slots rested is durable: they are free.
+    /// Frees the first `pending_free` pending slots, once the checkpoint that no longer references them is durable.
     pub fn checkpointed(&mut self, pending_free: usize) {
         let free: Vec<u64> = self.pending_free.drain(..pending_free).collect();
         self.untake(free);
@@ -145,24 +143,24 @@ impl Slots {
         self.next_sequence
     }
 
-    /// Slots that are free, whether they take space or not.
+    /// Free slots that are fully or partially written.
     pub fn free_count(&self) -> u64 {
         (self.free.len() + self.partial.len()) as u64
     }
 
-    /// Those of them that have been written: they can be taken without taking space from the file system.
+    /// Fully written free slots. Using them consumes no more space from the file system.
     pub fn written_count(&self) -> u64 {
         self.free.len() as u64
     }
 
-    /// Slots that take space of the file system, or will. Of those that were written in part nobody knows how much they
-    /// have: as long as they are free they count as if it were nothing.
+    /// Slots that occupy file system space, or will. Partially written free slots count as empty, because their size is
+    /// unknown.
     pub fn count(&self) -> u64 {
         self.count - (self.punched.len() + self.partial.len()) as u64
     }
 
-    /// Free slots whose space is to be given back, at most `most`: those that are not written, then those at the end
-    /// of the file. Nobody can take them until [`Slots::add_punched`].
+    /// Removes up to `most` free slots for punching: partial ones first, then those at the end of the file. They are
+    /// unavailable until [`Slots::add_punched`].
     pub fn take_last(&mut self, most: usize) -> Vec<u64> {
         let last = self.partial.iter().rev().chain(self.free.iter().rev()).take(most).copied();
         let last: Vec<u64> = last.collect();
@@ -177,8 +175,8 @@ impl Slots {
         self.punched.insert(slot);
     }
 
-    /// A free slot that was written in part at most: to be written ahead by the caller, but for its first block, and then
-    /// added with [`Slots::add_prewritten`], or given back with [`Slots::add_partial`].
+    /// Takes a partially written free slot. The caller prewrites it, except for its first block, and returns it with
+    /// [`Slots::add_prewritten`], or with [`Slots::add_partial`] on failure.
     pub fn take_partial(&mut self) -> Option<u64> {
         self.partial.pop_first()
     }
@@ -188,8 +186,8 @@ impl Slots {
         self.partial.insert(slot);
     }
 
-    /// A slot that takes no space yet, a new one at the end of the file if there is none within: to be written ahead as
-    /// one from [`Slots::take_partial`], from its first block on.
+    /// Takes a slot that occupies no space: a punched one, else a new one at the end of the file. Unlike a slot from
+    /// [`Slots::take_partial`], it is prewritten including its first block.
     pub fn grow(&mut self, count_max: u64) -> Option<u64> {
         if self.count() >= count_max {
             return None;
@@ -222,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn freed_slot_rests_until_the_checkpoint_is_durable() {
+    fn freed_slot_is_pending_until_the_checkpoint_is_durable() {
         let mut slots = Slots::default();
         assert_eq!(slots.take(2), Some((0, 0)));
         assert_eq!(slots.take(2), Some((1, 1)));
@@ -268,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn what_slots_will_still_take_is_known_until_nobody_writes_to_them() {
+    fn space_is_promised_to_slots_until_they_are_closed() {
         let mut slots = Slots::default();
         let ahead = slots.grow(9).expect("a new one");
         slots.add_prewritten(ahead);
@@ -302,7 +300,7 @@ mod tests {
     fn slots_whose_space_was_given_back_are_like_new_ones() {
         let mut slots = Slots::recovered(6, &BTreeSet::from([1]), 1, |_| Written::Whole);
         assert_eq!(slots.take_last(2), [5, 4]);
-        assert_eq!((slots.free_count(), slots.count()), (3, 6), "nobody can take them meanwhile");
+        assert_eq!((slots.free_count(), slots.count()), (3, 6), "they are unavailable meanwhile");
         slots.add_punched(4);
         slots.add_punched(5);
         assert_eq!((slots.free_count(), slots.count()), (3, 4));

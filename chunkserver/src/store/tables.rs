@@ -1,8 +1,8 @@
-//! Checksum tables of records that were read lately: a small read of a large record then costs one device
-//! read instead of two. No IO.
+//! A cache of the checksum tables of recently read records: a small read of a large record then costs one device read
+//! instead of two. No IO.
 //!
-//! A table is a copy of the front of a header block that was checked. What it says is held against the
-//! bytes all the same; where they differ, the header is read again before anybody is told of damage.
+//! A table is a copy of the front of a verified header block. Data is still verified against it; on a mismatch the
+//! header is read again before damage is reported.
 
 use std::cell::{Cell, RefCell};
 
@@ -11,7 +11,7 @@ use proto::record::table_len;
 
 use super::shard::{RecordRef, ShardKey};
 
-/// Bytes that an entry takes beside its table, about.
+/// Approximate overhead of an entry, in bytes.
 const ENTRY_LEN: usize = 128;
 
 struct Table {

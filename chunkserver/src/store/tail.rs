@@ -1,8 +1,8 @@
 //! The tail of an unsealed shard after a crash: which records count, where it ends.
 //!
-//! A bad record below a later record's durable mark is rot: it stays a hole that reads report and
-//! repair fills. Any other bad record ends the shard, which then says "at least this long" and
-//! takes no appends until it is fenced (ARCHITECTURE 4, rule 10; the model `torn_or_rot`).
+//! A bad record below a later record's durable mark is rot: it stays a hole that reads report and repair fills. Any
+//! other bad record ends the shard, which then reports its length as a lower bound and takes no appends until it is
+//! fenced. The simulator's model `torn_or_rot` checks this rule.
 
 use futures_util::{StreamExt, stream};
 use platform::buffer::Buffer;
@@ -14,13 +14,13 @@ use super::shard::{RecordRef, Shard};
 
 /// Bytes read at once while one record follows the other.
 const WINDOW: usize = 64 << 10;
-/// Bytes read at once where records have ended: behind the last one every block of the slot must
-/// be looked at, since a later record would make what is missing before it rot.
+/// Bytes read at once after the last record found. The rest of the slot must be searched too, because a later record
+/// would show that the gap before it is rot.
 const WINDOW_BEYOND: usize = 512 << 10;
 /// Payloads of a shard checked at once.
 const PAYLOADS_AT_ONCE: usize = 2;
 
-/// Reads the tail of a shard; with a `gap` something is missing behind its slots. `false` = it was
+/// Reads the tail of a shard. `gap` means that a slot is missing after its known ones. Returns `false` if the shard was
 /// deleted.
 pub(super) async fn recover(recovery: &Recovery<'_>, shard: &mut Shard, gap: bool) -> Result<bool, DiskError> {
     if let Some((slot, sequence)) = shard.slots.first().copied() {
@@ -48,7 +48,7 @@ pub(super) async fn recover(recovery: &Recovery<'_>, shard: &mut Shard, gap: boo
     Ok(true)
 }
 
-/// Takes in every record behind the durable tail, slot by slot. `true` = it found the seal.
+/// Collects every record after the durable tail, slot by slot. Returns `true` if it found a seal.
 async fn scan(recovery: &Recovery<'_>, tail: &mut Tail<'_>) -> Result<bool, DiskError> {
     let (mut index, mut position) = tail.shard.durable_tail;
     while let Some((slot, sequence)) = tail.shard.slots.get(index as usize).copied() {
@@ -83,7 +83,7 @@ async fn scan(recovery: &Recovery<'_>, tail: &mut Tail<'_>) -> Result<bool, Disk
     Ok(false)
 }
 
-/// Checks the payload of what no later mark vouches for, and fixes the shard's length.
+/// Verifies the payloads that no later durable mark covers, and sets the shard's length.
 async fn settle(recovery: &Recovery<'_>, mut tail: Tail<'_>) -> Result<(), DiskError> {
     let mut len = tail.len;
     let mark = tail.mark;
@@ -106,7 +106,7 @@ async fn settle(recovery: &Recovery<'_>, mut tail: Tail<'_>) -> Result<(), DiskE
     tail.shard.set_recovered_len(len);
     if tail.bad {
         tracing::info!(placement = %tail.shard.placement, len, "a torn tail was cut");
-        // The mistake takes what it cut for never acknowledged.
+        // The injected bug assumes that the cut bytes were never acknowledged.
         tail.shard.cut = !tail.cut_at_rot;
         tail.shard.broken = !tail.cut_at_rot;
     }
@@ -172,15 +172,15 @@ struct Tail<'a> {
     /// Highest durable mark seen in any record.
     mark: u64,
     found: Vec<RecordRef>,
-    /// A record that must have been there is bad, and nothing behind it vouches for it.
+    /// A record is bad, and no later durable mark covers it.
     bad: bool,
     rot: u64,
-    /// A planted mistake.
+    /// Injected bug: treats rot as a torn tail.
     cut_at_rot: bool,
 }
 
 impl Tail<'_> {
-    /// Takes in a valid record; `false` if it is none of this life of the shard.
+    /// Adds a valid record. Returns `false` if it does not continue the shard, as with leftovers of a failed write.
     fn take(&mut self, header: RecordHeader, position: u64) -> bool {
         let record = RecordRef { offset: header.offset, position, len: header.payload_len };
         match header.kind {
@@ -190,7 +190,7 @@ impl Tail<'_> {
                 }
                 if header.offset > self.len {
                     if header.durable_len <= self.len || self.cut_at_rot {
-                        // Written before what is missing was durable: never acked.
+                        // Written before the missing bytes were durable, so it was never acknowledged.
                         self.bad = true;
                         return false;
                     }
@@ -211,15 +211,15 @@ impl Tail<'_> {
                     self.rot += 1;
                     self.len = header.offset;
                 }
-                // What lies beyond the length of a fence was cut before it.
+                // Records beyond a fence's length were cut before the fence was written.
                 self.found.retain(|record| record.offset < header.offset);
                 self.len = header.offset;
-                // A seal is written when what it fixes is durable; a fence beside appends that are still on
-                // their way, and a power cut may leave it and tear them.
+                // A seal is written only after its bytes are durable. A fence may be written while appends are in
+                // flight, and a power cut may keep the fence but tear them.
                 let vouched = if header.kind == RecordKind::Seal { header.offset } else { header.durable_len };
                 self.mark = self.mark.max(vouched);
                 self.bad = false;
-                // The fence began a new life.
+                // A fence makes the shard writable again.
                 self.shard.broken = false;
                 self.shard.epoch = self.shard.epoch.max(header.epoch);
                 self.shard.cut |= header.cut;

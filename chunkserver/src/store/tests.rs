@@ -45,7 +45,7 @@ pub(super) fn pattern(seed: u64, len: usize) -> Vec<u8> {
     (0..len).map(|at| ((at as u64).wrapping_mul(31) ^ seed.wrapping_mul(977) ^ (at as u64 >> 8)) as u8).collect()
 }
 
-/// Runs a story in a simulation of one node, without faults.
+/// Runs a scenario in a simulation of one node, without faults.
 pub(super) fn simulated<T: 'static, F: Future<Output = T> + 'static>(story: impl FnOnce(SingleNode) -> F) -> T {
     let simulation = std::rc::Rc::new(Simulation::new(5, SimOptions::default()));
     simulation.set_faults(false);
@@ -301,7 +301,7 @@ fn length_is_from_the_disk_until_an_append_comes() {
         let from_disk = |store: &Store| store.shard(PlacementId(1)).map(|state| (state.len, state.from_disk));
         append(&platform, &store, 1, 1, 0, &pattern(1, 5000)).await.expect("append");
         assert_eq!(from_disk(&store), Some((5000, false)));
-        // Acknowledged, and never there.
+        // Acknowledged, but never written.
         sim.fault(DiskFault::LoseNextWrite);
         append(&platform, &store, 1, 1, 5000, &pattern(2, 5000)).await.expect("append");
         sim.crash();

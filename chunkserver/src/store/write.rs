@@ -1,7 +1,7 @@
 //! Appends, fences and seals: one device write each, then a shared flush.
 //!
-//! Each runs to its end as a task of its caller's process (`rpc` sees to that): a request nobody waits
-//! for any more still counts its writes back.
+//! `rpc` runs each request to completion in a task of its own, so the counts of writes in flight stay right even if the
+//! caller gives up.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -53,8 +53,7 @@ impl Store {
         self.append_for(Purpose::Data, target, epoch, offset, payload, request, deadline).await
     }
 
-    /// [`Store::append`] of bytes that are moved so that more become free: it may take from the
-    /// reserve.
+    /// [`Store::append`] for compaction, which may use the reserve because it frees more space.
     ///
     /// # Errors
     /// As [`Store::append`].
@@ -114,7 +113,7 @@ impl Store {
         self.state_of(target)
     }
 
-    /// The epoch that the shard has stored, if the check is to be left out.
+    /// Injected bug: replaces a stale epoch by the stored one, which disables fencing.
     fn injected_epoch(&self, target: ShardKey, epoch: Epoch) -> Epoch {
         if !self.0.platform.injected(InjectedBug::EpochNotChecked) {
             return epoch;
@@ -207,13 +206,13 @@ impl Store {
     ) -> Result<(), StoreError> {
         let (durable_len, cut) = self.with_shard(target, |shard| (shard.durable_len(), shard.cut))?;
         let mut at = 0;
-        // A flush serves all records that are under way; a record that is alone needs none: it is written through.
+        // Concurrent records share a flush. A single record is written through instead and needs none.
         let is_alone = pieces.len() == 1 && self.0.writing.get() == 0 && self.0.flusher.is_idle();
         let is_alone = is_alone && !self.0.platform.injected(InjectedBug::AckBeforeFlush);
         self.0.writing.set(self.0.writing.get() + 1);
         let mut written = Ok(());
         for piece in pieces {
-            // Deleted meanwhile: the tombstone waits for what is under way and for nothing more.
+            // Stop if the shard was deleted meanwhile, so that its tombstone waits only for writes already issued.
             if self.with_shard(target, |_| ()).is_err() {
                 break;
             }
@@ -278,7 +277,7 @@ impl Store {
         }
     }
 
-    /// The device has answered for a record, whatever became of its shard meanwhile.
+    /// Counts a record's write as completed, even if its shard was deleted meanwhile.
     fn write_completed(&self, placement: PlacementId) {
         let mut state = self.0.state.borrow_mut();
         let state = &mut *state;
@@ -342,10 +341,9 @@ impl Store {
         }
     }
 
-    /// Stores a higher epoch durably, then answers the length; creates an absent shard, empty.
-    /// The same epoch again answers the same. The length covers every ack ever sent; of a shard that
-    /// it creates it says "at least" (`cut`), since a shard whose first record rotted is not known
-    /// any more, and `from_disk` if such records were found here.
+    /// Durably stores a higher epoch, then returns the length, which covers every acknowledgement ever sent.
+    /// Idempotent. An unknown shard is created empty and marked `cut`, because a shard whose first record rotted is
+    /// unknown too; it is also marked `from_disk` if recovery found such records.
     ///
     /// # Errors
     /// `Fenced` when a higher epoch is stored already.
@@ -383,7 +381,7 @@ impl Store {
         self.state_of(target)
     }
 
-    /// Fixes the length, which was decided in Raft, and forgets what lies beyond it.
+    /// Fixes the length, which was decided in Raft, and drops the bytes beyond it.
     ///
     /// # Errors
     /// `WrongOffset` when the shard holds less than `len`; `Fenced` under a higher epoch.
@@ -419,7 +417,7 @@ impl Store {
         self.state_of(target)
     }
 
-    /// What a sealed shard has left of its slots stays empty.
+    /// Releases the space promised to the unused rest of a sealed shard's slots.
     fn close_slots(&self, placement: PlacementId) {
         let mut state = self.0.state.borrow_mut();
         let state = &mut *state;
@@ -440,7 +438,7 @@ impl Store {
             let mut state = self.0.state.borrow_mut();
             let shard = state.shards.get_mut(&target.placement).ok_or(StoreError::NoShard)?;
             if shard.broken {
-                // The fence begins a new life of the shard: what failed before it is cut off.
+                // A fence makes the shard writable again; the failed writes before it are cut off.
                 shard.broken = false;
                 shard.cut = true;
             }

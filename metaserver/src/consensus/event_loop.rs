@@ -1,5 +1,5 @@
-//! A turn of a replica: take what arrived, step, handle what is ready, apply what is committed. It
-//! is synchronous; what it wants written goes to `persist`.
+//! The replica's event loop. Each turn feeds the inbox to Raft, handles its `Ready`, and applies committed entries. A
+//! turn is synchronous; it queues its writes for `persist`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -26,7 +26,7 @@ impl Replica {
     pub(super) async fn tick(self) {
         let tick = self.0.config.tick;
         loop {
-            // Elections of equal replicas are kept apart by drawing each tick's length.
+            // Random tick lengths keep replicas from starting elections at the same time.
             let micros = tick.as_micros() as u64;
             let drawn = micros * 3 / 4 + self.0.platform.random().below(micros / 2 + 1);
             self.0.platform.clock().sleep(Duration::from_micros(drawn)).await;
@@ -44,7 +44,7 @@ impl Replica {
                     core.raw.tick();
                 }
                 self.promote(&mut core);
-                // A read whose messages were lost is asked again.
+                // Retry pending reads, in case their messages were lost.
                 let lost: Vec<ReadWaiter> = std::mem::take(&mut core.reads).into_values().flatten().collect();
                 for waiter in lost {
                     core.inbox.push_back(Input::Read(waiter));
@@ -54,7 +54,7 @@ impl Replica {
         }
     }
 
-    /// The log's disk does not answer.
+    /// Whether a log write hangs.
     fn is_stuck(&self) -> bool {
         let now = self.0.platform.clock().now();
         self.0.writing.get().is_some_and(|since| now.saturating_since(since) >= STUCK)
@@ -97,7 +97,7 @@ impl Replica {
             core.queue.push_back(ToPersist { vote, ..ToPersist::default() });
         }
         if !returns.is_empty() {
-            // What Raft says to the messages of this turn is in the queue, if it says anything.
+            // Raft's responses to this turn's messages, if any, are in the queue.
             match core.queue.back_mut() {
                 Some(last) => last.returns.extend(returns),
                 None => core.queue.push_back(ToPersist { returns, ..ToPersist::default() }),
@@ -110,7 +110,7 @@ impl Replica {
         Ok(())
     }
 
-    /// Answers the calls that wait for what Raft says to their messages.
+    /// Feeds the inbox to Raft. Returns the calls that wait for Raft's responses.
     fn take_inputs(&self, core: &mut Core) -> Vec<PendingReply> {
         let leads = core.raw.raft.state == StateRole::Leader;
         let hint = core.raw.raft.leader_id;
@@ -165,7 +165,7 @@ impl Replica {
         returns
     }
 
-    /// One question to the others serves all reads of a turn.
+    /// One read-index round serves all reads of a turn.
     fn ask_for_index(&self, core: &mut Core, reads: Vec<ReadWaiter>) {
         if core.raw.raft.state != StateRole::Leader {
             for waiter in reads {
@@ -196,8 +196,8 @@ impl Replica {
         if let Some(hs) = ready.hs() {
             core.mem.0.borrow_mut().hard_state = hs.clone();
         }
-        // A changed commit index alone is no reason for a write of its own. A snapshot is: a log that
-        // ends before the state must say that nothing of it was lost, and that what it held is void.
+        // A new commit index alone needs no write. A snapshot does: the log must record that it ends before the state
+        // without having lost anything, and that its earlier entries are void.
         let has_snapshot = snapshot.get_metadata().index > 0;
         let said = ready.must_sync() && ready.hs().is_some() || has_snapshot;
         core.queue.push_back(ToPersist {
@@ -238,7 +238,7 @@ impl Replica {
         Ok(())
     }
 
-    /// Applies entries up to the next one behind which the state is hashed; answers whether there was one.
+    /// Applies entries up to the next one after which the state is hashed. Returns whether there was one.
     fn apply_some(&self, core: &mut Core, entries: &mut std::vec::IntoIter<Entry>) -> Result<bool, StoreFault> {
         let (mut last_index, mut last_term, mut is_hash_due) = (core.applied, core.applied_term, false);
         let injected = self.0.platform.injected_bugs();
@@ -291,7 +291,7 @@ impl Replica {
         core.waiting.remove(&u64::from_be_bytes(number.try_into().ok()?))
     }
 
-    /// What follows from a turn: doubts that are over, reads that may be answered, leadership, proposals that are lost.
+    /// Ends a turn: finishes recovery, answers reads, records leadership, and fails proposals that were lost.
     fn after(&self, core: &mut Core) {
         self.end_recovery_if_caught_up(core);
         let leads = core.raw.raft.state == StateRole::Leader;
@@ -335,8 +335,8 @@ fn log_entry(entry: &Entry) -> LogEntry {
     LogEntry { index: entry.index, term: entry.term, kind: 0, data: entry.encode_to_vec() }
 }
 
-/// Nobody could take over from the only voter. Stepping down it would only have to win itself again, with entries in its log that
-/// are not on the disk yet, which Raft takes for a broken promise.
+/// A sole voter never steps down. It would only elect itself again, with log entries that are not yet durable, which
+/// breaks an invariant of raft-rs.
 fn leads_alone(core: &Core) -> bool {
     core.raw.raft.state == StateRole::Leader && core.raw.raft.prs().is_singleton()
 }

@@ -18,7 +18,7 @@ pub(super) fn member_key(id: u64) -> Vec<u8> {
     key
 }
 
-/// The last snapshot installed: in which life, and its index. Absent until there was one.
+/// The last installed snapshot: the incarnation's Raft id, and the index. Absent before the first snapshot.
 pub(super) fn incarnation_key() -> Vec<u8> {
     vec![keys::table::APPLIED, 2]
 }

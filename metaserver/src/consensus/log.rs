@@ -1,9 +1,9 @@
 //! The Raft log on disk: segment files of records (`proto::log_record`), the only write-ahead log.
 //!
-//! Each write begins on a fresh 4 KiB block, so no flushed block is ever rewritten. Every segment
-//! begins with a hard state. On opening, a bad record whose sequence lies at or below a later
-//! record's durable mark is rot: the replica must not vote until its peers have refilled it. Any
-//! other bad record ends the log; whether it may have been acknowledged is what [`Tail`] says.
+//! Each write begins on a fresh 4 KiB block, so no flushed block is ever rewritten. Every segment begins with a hard
+//! state. On opening, a bad record whose sequence is at or below a later record's durable mark is rot: the replica must
+//! not vote until its peers have refilled it. Any other bad record ends the log; whether it may have been acknowledged
+//! is what [`Tail`] says.
 
 mod scan;
 
@@ -37,12 +37,12 @@ pub enum LogError {
         /// A later record whose durable mark covers it.
         later: u64,
     },
-    /// Records of another replica, or of another life of this one.
+    /// Records of another replica, or of another incarnation of this one.
     #[error("raft log of {store} holds records of {found}")]
     Foreign {
-        /// Whose log it should be.
+        /// The expected store.
         store: StoreId,
-        /// Whose record lies there.
+        /// The store named in the record.
         found: StoreId,
     },
     /// The disk failed.
@@ -63,18 +63,17 @@ pub struct LogEntry {
     pub data: Vec<u8>,
 }
 
-/// Term, vote and commit index, and what the entries follow.
+/// Raft's hard state, and the snapshot that the entries follow.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Vote {
     /// Current term.
     pub term: u64,
-    /// Whom this replica voted for in it, 0 = nobody.
+    /// The replica voted for in this term, 0 = none.
     pub vote: u64,
     /// Highest index known committed.
     pub commit: u64,
-    /// Index of the last snapshot that was put in place of the state, 0 if there was none. Entries
-    /// written before the first record that says so are void. `None`: written by a release that did
-    /// not say.
+    /// Index of the last installed snapshot, 0 if there was none. Entries written before the first record with this
+    /// index are void. `None` in logs of releases that did not record it.
     pub snapshot: Option<u64>,
 }
 
@@ -83,7 +82,7 @@ pub struct Vote {
 pub enum Tail {
     /// With a record.
     Whole,
-    /// With a write that never arrived as a whole; a disk that keeps its word never acknowledged it.
+    /// With an incomplete write. If the disk honours flushes, it was never acknowledged.
     Torn,
     /// With a record that arrived and is damaged: it may have been acknowledged.
     Bad,
@@ -101,16 +100,16 @@ pub struct Recovered {
     pub sequence: u64,
 }
 
-/// Where a log lies and how it is cut into files.
+/// The identity of a log and the layout of its segments.
 #[derive(Clone, Copy)]
 pub struct LogConfig {
-    /// The name that its records carry.
+    /// The id that its records carry.
     pub store: StoreId,
-    /// Segments below it are of an earlier life.
+    /// Segments below it are of an earlier incarnation.
     pub first_segment: u64,
     /// Bytes of a segment.
     pub segment_size: u64,
-    /// Mistakes to make.
+    /// Bugs that the simulator injects.
     pub injected: InjectedBugs,
 }
 
@@ -119,16 +118,16 @@ struct Segment {
     last_index: u64,
 }
 
-/// What a log's writer and whoever writes segments ahead of it know of each other.
+/// State shared by a log's writer and its segment prewriter.
 #[derive(Default)]
 pub struct PrewriteState {
-    /// A segment is there.
+    /// A prewritten segment is ready.
     ready: Cell<bool>,
     /// Bytes of the present segment that are used.
     used: Cell<u64>,
-    /// The next one may be made of a segment that is not needed any more.
+    /// A trimmed segment's file may be reused for the next prewritten one.
     takes_old: Cell<bool>,
-    /// One is being given to it.
+    /// A trimmed segment is being renamed for reuse.
     is_renaming: Cell<bool>,
 }
 
@@ -146,7 +145,7 @@ pub struct LogWriter {
     segments: Vec<Segment>,
     last_index: u64,
     ahead: Rc<PrewriteState>,
-    /// A planted mistake.
+    /// Injected bug: writes are not flushed.
     unflushed: bool,
 }
 
@@ -156,13 +155,13 @@ const AHEAD: &str = "ahead";
 const AHEAD_UNFINISHED: &str = "ahead-unfinished";
 /// Bytes written ahead at once.
 const AHEAD_STEP: u64 = 128 << 10;
-/// Between two such writes.
+/// Pause between two such writes.
 const AHEAD_PAUSE: Duration = Duration::from_millis(20);
 /// Pause between two checks whether a segment is needed.
 const AHEAD_PERIOD: Duration = Duration::from_millis(250);
-/// Until it is tried again where there was no room.
+/// Pause after the disk was full.
 const AHEAD_RETRY: Duration = Duration::from_secs(10);
-/// The same where the present segment fills faster.
+/// Pause between two writes while the current segment fills faster than the next is prewritten.
 const AHEAD_PAUSE_SHORT: Duration = Duration::from_millis(1);
 
 fn name(number: u64) -> String {
@@ -177,7 +176,7 @@ impl LogWriter {
     /// Whether anything was ever written to a log in `disk`.
     ///
     /// # Errors
-    /// The disk.
+    /// The disk failed.
     #[boxed(?Send)]
     pub async fn exists(disk: &Disk) -> Result<bool, LogError> {
         for name in disk.list().await? {
@@ -188,11 +187,11 @@ impl LogWriter {
         Ok(false)
     }
 
-    /// Opens the log in `disk`, making it if it is new. Segments below `first_segment` belong to an
-    /// earlier life of the replica and are passed over.
+    /// Opens the log in `disk`, making it if it is new. Segments below `first_segment` belong to an earlier incarnation
+    /// of the replica and are ignored.
     ///
     /// # Errors
-    /// `Rot` when flushed records are damaged, `Foreign` when they are of somebody else; the disk.
+    /// `Rot` if flushed records are damaged, `Foreign` if they belong to another replica, or a disk error.
     pub async fn open(disk: Disk, config: LogConfig) -> Result<(LogWriter, Recovered), LogError> {
         let LogConfig { store, first_segment, segment_size, injected } = config;
         let names = disk.list().await?;
@@ -210,10 +209,9 @@ impl LogWriter {
         }
         let content_end = scan.content_end;
         let found = scan.finish()?;
-        // What a killed process wrote may be with the machine but not on the device yet. From here
-        // on it counts as durable (and may be acknowledged), so it must be.
-        // The zeros it was written ahead with go: nothing is appended to it any more, and the next
-        // starts need not read them. They stay where they may be the rest of a torn record.
+        // Writes of a killed process may still be in a volatile cache. From here on they count as durable and may be
+        // acknowledged, so flush them. Also truncate the prewritten zeros, so that later starts need not read them,
+        // unless they may be the rest of a torn record.
         if let Some(last) = numbers.last() {
             let file = disk.open(&name(*last), Open::Existing).await?;
             if found.recovered.tail == Tail::Whole && content_end < file.len().await? {
@@ -246,17 +244,17 @@ impl LogWriter {
         Ok((writer, found.recovered))
     }
 
-    /// The number behind those of all segments in `disk`.
+    /// One more than the highest segment number in `disk`.
     ///
     /// # Errors
-    /// The disk.
+    /// The disk failed.
     #[boxed(?Send)]
     pub async fn next_segment(disk: &Disk) -> Result<u64, LogError> {
         let names = disk.list().await?;
         Ok(names.iter().filter_map(|name| number_of(name)).max().unwrap_or(0) + 1)
     }
 
-    /// What the first hard state written from now on says if nothing newer is appended before.
+    /// Sets the hard state that the next write records, unless a newer one is appended.
     pub fn begin_with(&mut self, vote: Vote) {
         self.vote = vote;
     }
@@ -266,7 +264,7 @@ impl LogWriter {
         self.durable_sequence
     }
 
-    /// Removes the segments of earlier lives, below `first_segment`.
+    /// Removes the segments of earlier incarnations, below `first_segment`.
     ///
     /// # Errors
     /// The disk failed.
@@ -315,7 +313,7 @@ impl LogWriter {
             // One trip to the device: written and durable together.
             false => self.file.write_durable_at(self.position, vec![bytes.clone()]).await,
         };
-        // Without its log the replica stops, and nothing could be deleted any more.
+        // May use the reserve: without its log the replica stops, and then no space could be freed.
         self.disk.at_any_rate(len, write).await?;
         self.position += len;
         self.ahead.used.set(self.position);
@@ -349,20 +347,19 @@ impl LogWriter {
         Ok(())
     }
 
-    /// Removes segments whose entries all lie at or below `index`; the state up to there is
-    /// durable elsewhere.
+    /// Removes segments whose entries are all at or below `index`; the state up to there is durable elsewhere.
     ///
     /// # Errors
     /// The disk failed.
     pub async fn trim(&mut self, index: u64, platform: &Platform) -> Result<(), LogError> {
         if self.position == 0 {
-            // The present segment has no hard state yet: the last one lies in an older segment.
+            // The current segment has no hard state yet: the last one is in an older segment.
             return Ok(());
         }
         while self.segments.first().is_some_and(|segment| segment.last_index <= index) {
             let segment = self.segments.remove(0);
             let old = name(segment.number);
-            // Its blocks are there, and written: giving them back to the device and asking for others costs flushes.
+            // Reuse the file if possible: freeing its blocks and allocating new ones costs flushes.
             match self.ahead.takes_old.replace(false) {
                 true => {
                     self.ahead.is_renaming.set(true);
@@ -376,7 +373,7 @@ impl LogWriter {
         Ok(())
     }
 
-    /// What [`keep_ahead`] works for.
+    /// The state to pass to [`start_prewriting`].
     pub fn ahead(&self) -> Rc<PrewriteState> {
         Rc::clone(&self.ahead)
     }
@@ -396,8 +393,8 @@ async fn open_next(disk: &Disk, number: u64, ahead_ready: &Cell<bool>) -> Result
     disk.open(&name(number), Open::CreateNew).await
 }
 
-/// Keeps one segment written ahead, in small steps, until the disk fails or the writer is gone. A crash in the
-/// middle leaves an unfinished file that the next run begins anew.
+/// Starts a worker that keeps one segment prewritten, until the disk fails or the writer is dropped. A crash midway
+/// leaves an unfinished file, which the next run overwrites.
 pub fn start_prewriting(platform: &Platform, disk: Disk, ahead: Rc<PrewriteState>, segment_size: u64) {
     platform.spawn_worker(SegmentPrewriter {
         platform: platform.clone(),
@@ -450,7 +447,7 @@ impl Worker for SegmentPrewriter {
     }
 }
 
-/// Answers whether the file is there: not if the writer went meanwhile.
+/// Prewrites a segment in small steps. Returns `false` if the writer was dropped meanwhile.
 async fn write_ahead(platform: &Platform, disk: &Disk, len: u64, ahead: &Rc<PrewriteState>) -> Result<bool, DiskError> {
     let file = disk.open(AHEAD_UNFINISHED, Open::CreateOrExisting).await?;
     if file.len().await? > len {
@@ -458,11 +455,11 @@ async fn write_ahead(platform: &Platform, disk: &Disk, len: u64, ahead: &Rc<Prew
     }
     let zeros = Buffer::zeros(len.min(AHEAD_STEP) as usize);
     let mut at = 0;
-    // Whatever was there: a segment begins with nothing but zeros.
+    // Overwrite any old content: a new segment must hold only zeros.
     while at < len {
         file.write_at(at, vec![zeros.clone()]).await?;
         at += zeros.len() as u64;
-        // A little faster than the present segment fills: every write here holds up a flush there.
+        // Stay only a little ahead of the current segment, because every write here delays a log flush.
         let is_late = at < ahead.used.get() / 4 * 5;
         platform.clock().sleep(if is_late { AHEAD_PAUSE_SHORT } else { AHEAD_PAUSE }).await;
         if Rc::strong_count(ahead) == 1 {

@@ -1,5 +1,5 @@
-//! Who belongs to the group: new replicas come as learners, in place of those that are gone, and
-//! vote once they have caught up (joint consensus, by raft-rs).
+//! Raft membership: new replicas join as learners, in place of those that are gone, and vote once they have caught up
+//! (joint consensus, by raft-rs).
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -20,23 +20,22 @@ use super::replica::{Core, Input, Replica};
 use crate::apply::txn::Txn;
 use crate::store::StoreFault;
 
-/// Rounds without a leader after which a replica asks around.
+/// Rounds without a leader after which a replica queries its peers.
 const LEADERLESS_ROUNDS: u32 = 4;
-/// Pause between two attempts to be let in.
+/// Pause between two attempts to join.
 const ASK_PAUSE: Duration = Duration::from_secs(1);
 /// How long an answer may take.
 const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Replica {
-    /// Lets a new replica in as a learner, in place of `replaces` (0 = nobody) and of any older one
-    /// at the same address.
+    /// Adds a new replica as a learner, in place of `replaces` (0 = none) and of any older one at the same address.
     pub fn admit(&self, raft_id: u64, address: &str, replaces: u64) {
         let mut core = self.0.core.borrow_mut();
         let known = core.raw.raft.prs().conf().to_conf_state();
         let votes = known.voters.contains(&raft_id);
         if votes || known.learners.contains(&raft_id) {
             if self.decided_address(raft_id).is_some_and(|known| known != address) {
-                // It is reached elsewhere by now.
+                // The member's address has changed.
                 let kind = if votes { ConfChangeType::AddNode } else { ConfChangeType::AddLearnerNode };
                 let mut change = ConfChangeV2 { context: address.as_bytes().to_vec(), ..ConfChangeV2::default() };
                 change.changes.push(single(kind, raft_id));
@@ -64,15 +63,15 @@ impl Replica {
         self.0.work.notify_one();
     }
 
-    /// Whether a change of who belongs to the group is on its way.
+    /// Whether a membership change is pending.
     pub fn is_changing(&self) -> bool {
         let core = self.0.core.borrow();
         let is_change = |input: &Input| matches!(input, Input::Change(_));
         core.raw.raft.has_pending_conf() || core.inbox.iter().any(is_change)
     }
 
-    /// Has a member leave for good. Answers whether it has left; asked again until then. A leader hands
-    /// leadership over before it leaves.
+    /// Starts removing a member. Call it again until it returns `true`: the member has left. A leader transfers
+    /// leadership before it leaves.
     pub fn dismiss(&self, raft_id: u64) -> bool {
         let mut core = self.0.core.borrow_mut();
         let known = core.raw.raft.prs().conf().to_conf_state();
@@ -95,7 +94,7 @@ impl Replica {
         false
     }
 
-    /// As far as it knows itself.
+    /// Whether this replica is a member, according to its own configuration.
     fn belongs(&self) -> bool {
         let core = self.0.core.borrow();
         let conf = core.raw.raft.prs().conf().to_conf_state();
@@ -103,14 +102,13 @@ impl Replica {
         conf.voters.contains(&own) || conf.learners.contains(&own)
     }
 
-    /// The group knows it by another address than its own.
+    /// Whether the group has an outdated address for this replica.
     fn has_moved(&self) -> bool {
         self.decided_address(self.0.config.raft_id).is_some_and(|known| known != self.0.config.address)
     }
 
-    /// Where a member is as the group has decided it, which is what a restart goes by. `Core::members` may be ahead of that:
-    /// who looks for the others himself knows where they are before anybody has said so to the group. None of a founder
-    /// as long as nobody else has come.
+    /// A member's committed address, which is what a restart uses. `Core::members` may be newer, because it includes
+    /// addresses that this replica has discovered itself. `None` for a founder until the first membership change.
     fn decided_address(&self, raft_id: u64) -> Option<String> {
         match self.0.store.get(&member_key(raft_id)) {
             Ok(row) => row.map(|address| String::from_utf8_lossy(&address).into_owned()),
@@ -125,8 +123,8 @@ impl Replica {
         self.members().into_values().filter(|address| *address != self.0.config.address).collect()
     }
 
-    /// Asks the others who belongs to the group. Whether somebody who knows more than this replica says
-    /// that it does not: it was replaced, and came back after all.
+    /// Asks the other replicas for the membership. Returns whether a more up-to-date one excludes this replica, which
+    /// happens if it was replaced and then came back.
     async fn was_removed(&self) -> bool {
         let own = self.0.config.raft_id;
         let mut left = false;
@@ -143,8 +141,8 @@ impl Replica {
         left
     }
 
-    /// Looks for the other members at machines where they were last, or where an operator says that they are: when all have
-    /// moved, nobody else can tell.
+    /// Probes for the other members at their last addresses and on the machines that an operator has named. If all
+    /// addresses changed at once, there is no other source.
     async fn look_for_others(&self) {
         for (id, known) in self.group().into_iter().filter(|(id, _)| *id != self.0.config.raft_id) {
             if let Some(end) = self.probe_member(&known, id).await {
@@ -163,7 +161,7 @@ impl Replica {
         }
     }
 
-    /// What a member says of the group, if it is the one that answers there.
+    /// The log end of member `raft_id`, if it is the replica that answers at `address`.
     async fn probe_member(&self, address: &str, raft_id: u64) -> Option<LogEnd> {
         let ask = Request::LogEnd(LogEndRequest { raft_id: 0, last_index: 0 });
         let request = self.0.peers.new_request();
@@ -174,7 +172,7 @@ impl Replica {
         }
     }
 
-    /// Whoever leads lets it in.
+    /// Sends a join request to each peer until the leader accepts it.
     async fn ask_to_join(&self) {
         let join = JoinReplica {
             raft_id: self.0.config.raft_id,
@@ -196,7 +194,7 @@ impl Replica {
         }
     }
 
-    /// Makes learners that have caught up voters.
+    /// Promotes a learner that has caught up to voter.
     pub(super) fn promote(&self, core: &mut Core) {
         if core.raw.raft.state != StateRole::Leader || core.raw.raft.has_pending_conf() {
             return;
@@ -227,7 +225,7 @@ impl Replica {
         {
             let mut mem = core.mem.0.borrow_mut();
             mem.conf_state = conf;
-            // A snapshot that does not name a new replica is refused by it for ever.
+            // Drop the cached snapshot: a new replica always rejects one that does not list it.
             mem.snapshot = None;
         }
         for single in &change.changes {
@@ -245,8 +243,8 @@ impl Replica {
                 _ => {}
             }
         }
-        // Founders are written too, so that a replica that joins learns everybody. What was decided before stays, for
-        // where others were found is not the same at each replica.
+        // Founders are written too, so that a joining replica learns all members. Committed addresses are not
+        // overwritten, because discovered ones differ between replicas.
         for (id, address) in &core.members {
             if txn.get_bytes(&member_key(*id))?.is_none() {
                 txn.put_bytes(member_key(*id), address.clone().into_bytes());

@@ -1,4 +1,4 @@
-//! Consensus: raft-rs, its own log, and the loop that drives both. The only door to `raft`.
+//! Consensus: raft-rs, its own log, and the loop that drives both. No other module uses the `raft` crate.
 //!
 //! ```text
 //! propose/read/receive -> inbox -> turn(): step, ready -> messages out, log write, apply

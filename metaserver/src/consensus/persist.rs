@@ -1,7 +1,7 @@
-//! What a replica writes and sends: groups of log records, its ballot, the flush of the state.
+//! What a replica writes and sends: groups of log records, its vote state, the flush of the state.
 //!
-//! At most one log write is under way; what becomes ready meanwhile joins the next one. A crash between
-//! log and ballot leaves the log ahead, which is as good; one between log and state costs a replay.
+//! At most one log write is under way; what becomes ready meanwhile joins the next one. A crash between log and vote
+//! state leaves the log ahead, which is harmless; one between log and state costs a replay.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -20,18 +20,18 @@ use super::replica::{Core, Input, Replica, ToPersist};
 use super::snapshot::OFFER_MAX;
 use super::transport;
 
-/// The file beside the log (`proto::ballot`).
+/// The name of the vote state file (`proto::vote_state`).
 pub(super) const VOTE_STATE: &str = "ballot";
 /// Bytes of entries kept at most before the state is flushed.
 const KEEP_BYTES: usize = 8 << 20;
 /// Bytes that a flush of the state may take on the disk.
 const FLUSH_BYTES: u64 = 16 << 20;
-/// Payload of a call whose caller takes Raft's messages from the answer. Replicas of earlier releases neither say it
-/// nor heed it: between them and others, answers are calls of their own.
+/// Payload by which a caller signals that it accepts Raft's responses in the reply. Earlier releases neither send nor
+/// honour it; with them, responses travel as separate calls.
 const TAKES_ANSWERS: &[u8] = b"1";
 /// Pause between two rounds of [`StateFlush`].
 const FLUSH_PERIOD: Duration = Duration::from_secs(1);
-/// Rounds of a second after which the ballot says anew how far the log goes.
+/// Rounds between two updates of the log sequence in the vote state.
 const MARK_ROUNDS: u32 = 5;
 
 impl Replica {
@@ -44,7 +44,7 @@ impl Replica {
         {
             let mut core = self.0.core.borrow_mut();
             while let Some(next) = core.queue.front() {
-                // In the middle of a group they would void entries of the group itself.
+                // In the middle of a group a cut or snapshot would void entries of the group itself.
                 if (next.cut.is_some() || next.has_snapshot) && !group.entries.is_empty() {
                     break;
                 }
@@ -63,7 +63,7 @@ impl Replica {
         }
         let vote_state = self.vote_state_with(&group);
         self.0.vote_state.set(vote_state);
-        // A life that nobody has let in yet leaves no trace.
+        // An incarnation writes nothing before it is admitted.
         let vote_state_due = self.0.kept.get().is_some_and(|kept| kept != vote_state);
         let nothing = group.vote.is_none() && group.cut.is_none() && group.entries.is_empty();
         if nothing && !vote_state_due {
@@ -87,7 +87,7 @@ impl Replica {
         });
     }
 
-    /// The ballot that goes with a group of records.
+    /// The vote state that goes with a group of records.
     fn vote_state_with(&self, group: &ToPersist) -> VoteState {
         let mut vote_state = self.0.vote_state.get();
         if let Some(vote) = group.vote {
@@ -97,8 +97,8 @@ impl Replica {
         vote_state
     }
 
-    /// Writes records and ballot. A new life begins with its ballot: before that the directory is
-    /// still that of the earlier one.
+    /// Writes records and vote state. A new incarnation writes its vote state first; until then the directory belongs
+    /// to the previous one.
     async fn write(
         &self,
         writer: &mut LogWriter,
@@ -121,15 +121,15 @@ impl Replica {
     }
 
     async fn keep(&self, vote_state: VoteState) -> Result<(), LogError> {
-        self.0.platform.cover("log written, ballot not");
+        self.0.platform.cover("log written, vote state not");
         self.0.disk.write_file(VOTE_STATE, &vote_state.encode()).await?;
-        self.0.platform.cover("ballot written");
+        self.0.platform.cover("vote state written");
         self.0.kept.set(Some(vote_state));
         Ok(())
     }
 
-    /// Lets out what was held back until a group is durable: with the answer to a call of the replica it is for, if
-    /// one waits. Calls for which there is nothing end with the group.
+    /// Sends the messages that waited for a group to be durable, as the reply to a waiting call of their recipient if
+    /// there is one. The other waiting calls get an empty reply.
     fn written(&self, mut group: ToPersist) {
         if group.number == 0 {
             return;
@@ -163,7 +163,7 @@ impl Replica {
         self.0.platform.tasks().spawn(async move {
             let request = this.0.peers.new_request();
             let timeout = if has_snapshot { OFFER_MAX } else { Duration::from_secs(2) };
-            // An answer that waits for a snapshot would come too late.
+            // Responses must not ride on the reply to a snapshot, which takes too long.
             let payload = if has_snapshot { Bytes::new() } else { Bytes::from_static(TAKES_ANSWERS) };
             let call = this.0.peers.call(&address, StoreId(to), request, Request::Raft(bytes), payload, timeout);
             let is_sent = if has_snapshot {
@@ -185,11 +185,11 @@ impl Replica {
         });
     }
 
-    /// Has the ballot say how far the log goes, so that an older log is known as such.
+    /// Records the log's sequence in the vote state, so that a log restored from an older copy is detected.
     fn mark(&self) {
         let Some(sequence) = self.0.writer.borrow().as_ref().map(LogWriter::durable_sequence) else { return };
         let mut vote_state = self.0.vote_state.get();
-        // In a life that has not begun there is nothing to lose.
+        // An incarnation that has written nothing has nothing to lose.
         if vote_state.sequence != sequence && self.0.kept.get().is_some() {
             vote_state.sequence = sequence;
             self.0.vote_state.set(vote_state);
@@ -197,7 +197,7 @@ impl Replica {
         }
     }
 
-    /// A replica that joined and votes now is a member; what its earlier life left can go.
+    /// Once a joining replica votes, marks it as a member and removes the log of its earlier incarnations.
     async fn finish_joining(&self) -> Result<(), LogError> {
         let mut vote_state = self.0.vote_state.get();
         if vote_state.phase != Phase::Joining || !self.voters().contains(&self.0.config.raft_id) {
@@ -238,7 +238,7 @@ impl Replica {
             mem.trim(keep_from);
             keep_from
         };
-        // The writer is away while a write is under way; the next round trims then.
+        // A log write in flight holds the writer; then a later flush trims.
         let writer = self.0.writer.borrow_mut().take();
         if let Some(mut writer) = writer {
             self.0.writing.set(Some(self.0.platform.clock().now()));

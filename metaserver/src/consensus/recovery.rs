@@ -1,18 +1,16 @@
-//! A replica that may have forgotten what it promised: its vote, or entries that it acknowledged.
+//! Recovery of a replica that may have lost its vote or entries that it acknowledged.
 //!
-//! Until it has heard every other voter it takes no part: it neither votes nor campaigns nor
-//! acknowledges. It asks twice, and believes the second answers if nobody has started anew between
-//! the two. Why that is enough: an entry that counted on a lost acknowledgement of this replica was
-//! led by some replica in one process start. If that start still lasted at the second question, its
-//! log, which the answer covers, has the entry; if it had ended by the first one, whoever else the
-//! entry counted on held it before, and so at the second.
+//! Until every other voter has reported its log end, the replica neither votes, campaigns nor acknowledges. It asks
+//! twice, and accepts the second answers if no replica restarted in between. That is enough: an entry that relied on a
+//! lost acknowledgement came from some leader process. If that process still ran at the second request, its reported
+//! log holds the entry. If it had ended before the first, the other replicas of the entry's quorum held it by then, and
+//! so at the second request too.
 //!
-//! After that it takes part again, with the highest term heard (and no vote left in it), but votes
-//! only for logs that reach as far as the furthest one heard, until its own does.
+//! The replica then takes part again, in the highest reported term, with its vote in that term used up. Until its own
+//! log reaches the furthest reported log end, it votes only for candidates whose log does.
 //!
-//! A write that was torn was never acknowledged if the disk keeps its word; so a replica whose log
-//! ended in one asks too, but does not wait for ever: a power cut must not make a cluster of three
-//! with one replica gone wait for that one.
+//! A torn write was never acknowledged if the disk honours flushes. So a replica whose log ends in one asks too, but
+//! gives up after a timeout: after a power cut, two replicas of three must not wait for a third that is gone.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -34,16 +32,16 @@ use super::replica::{Core, Replica};
 const TIMEOUT: Duration = Duration::from_secs(1);
 /// Pause between two rounds of questions.
 const PAUSE: Duration = Duration::from_millis(100);
-/// How long a torn write is held against a replica.
+/// How long a replica with a torn write waits for the others.
 const TORN_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// A doubt, from its discovery to its end.
+/// The state of a recovery in progress.
 pub(super) struct Recovering {
     level: Recovery,
     since: Instant,
-    /// Who votes, as of which applied index: the newest that was heard of.
+    /// The newest known set of voters, and the applied index at which it held.
     voters: (u64, Vec<u64>),
-    /// Term and index that the log must reach; known once all have been heard.
+    /// Term and index that the log must reach; known once all voters have answered.
     floor: Option<(u64, u64)>,
 }
 
@@ -55,7 +53,7 @@ impl Recovering {
 }
 
 impl Replica {
-    /// Whether Raft may see a message. A heartbeat has nothing committed while there is a doubt.
+    /// Whether Raft may see a message. During recovery, the commit index of heartbeats is cleared.
     pub(super) fn admits_message(&self, core: &mut Core, message: &mut Message) -> bool {
         let last = core.raw.raft.raft_log.last_index();
         let kind = message.msg_type();
@@ -66,7 +64,7 @@ impl Replica {
             return true;
         }
         if beyond && core.recovery.is_none() {
-            // It once acknowledged more than its log holds.
+            // This replica once acknowledged more than its log holds.
             self.0.platform.cover("log is shorter than was acknowledged");
             self.begin_recovery(core);
         }
@@ -74,13 +72,13 @@ impl Replica {
         match kind {
             MessageType::MsgRequestVote | MessageType::MsgRequestPreVote => {
                 let enough = recovery.floor.is_some_and(|floor| (message.log_term, message.index) >= floor);
-                self.0.platform.cover(if enough { "vote in doubt" } else { "vote refused in doubt" });
+                self.0.platform.cover(if enough { "vote during recovery" } else { "vote refused during recovery" });
                 enough
             }
             MessageType::MsgAppend | MessageType::MsgHeartbeat | MessageType::MsgSnapshot => {
                 if kind == MessageType::MsgHeartbeat {
-                    // It goes by what the leader once heard to be here. By now other entries may be in its place, that never
-                    // counted; an append finds them, for it says what it follows.
+                    // A heartbeat's commit index relies on what this replica once acknowledged, but uncommitted entries
+                    // may be at those indexes now. An append detects that, because it names the preceding entry.
                     message.commit = 0;
                 }
                 recovery.floor.is_some()
@@ -118,7 +116,7 @@ impl Replica {
         }
     }
 
-    /// Whether there is a doubt that hearing the others would change; ends one that has lasted long enough.
+    /// Whether recovery still needs the other replicas' answers. Ends recovery from a torn write after its timeout.
     fn awaits_log_ends(&self) -> bool {
         let core = &mut *self.0.core.borrow_mut();
         let now = self.0.platform.clock().now();
@@ -132,16 +130,16 @@ impl Replica {
         core.recovery.as_ref().is_some_and(|recovery| recovery.floor.is_none())
     }
 
-    /// One answer of each other voter, in order; `None` if one is missing or if there turn out to be others.
+    /// One answer of each other voter, in order; `None` if one is missing or if the set of voters has changed.
     async fn collect_log_ends(&self) -> Option<Vec<LogEnd>> {
         let own = self.0.config.raft_id;
         let ask = LogEndRequest { raft_id: own, last_index: self.durable_index() };
         let addresses = self.members();
         let others = self.other_voters()?;
-        // The rest can tell who votes now, if those that voted once are not there any more.
+        // Also ask non-voters: they know the current voters if the former ones are gone.
         let rest = addresses.keys().copied().filter(|id| *id != own && !others.contains(id));
-        let everybody: Vec<u64> = others.iter().copied().chain(rest).collect();
-        let asked = everybody.iter().copied().map(async |id| {
+        let peers: Vec<u64> = others.iter().copied().chain(rest).collect();
+        let asked = peers.iter().copied().map(async |id| {
             let Some(address) = addresses.get(&id) else {
                 tracing::debug!(other = format!("{id:x}"), "address is not known");
                 return None;
@@ -168,8 +166,7 @@ impl Replica {
         (all && !changed).then_some(ends)
     }
 
-    /// Who votes besides this replica, as far as it knows: what it replays while it is in doubt may tell
-    /// it of changes.
+    /// The other voters, as far as known. Entries replayed during recovery may change them.
     fn other_voters(&self) -> Option<Vec<u64>> {
         let core = &mut *self.0.core.borrow_mut();
         let recovery = core.recovery.as_mut()?;
@@ -180,7 +177,7 @@ impl Replica {
         Some(recovery.voters.1.iter().copied().filter(|id| *id != own).collect())
     }
 
-    /// Takes over who votes if the answer knows it newer. Answers whether that changed anything.
+    /// Adopts the answer's voters if they are newer. Returns whether the set changed.
     fn note_voters(&self, end: &LogEnd) -> bool {
         let core = &mut *self.0.core.borrow_mut();
         let Some(recovery) = &mut core.recovery else { return false };
@@ -199,7 +196,7 @@ impl Replica {
         let floor = ends.iter().map(|end| (end.last_term, end.last_index)).max().unwrap_or_default();
         let term = ends.iter().map(|end| end.term).max().unwrap_or_default();
         recovery.floor = Some(floor);
-        self.0.platform.cover("replica in doubt has heard the others");
+        self.0.platform.cover("recovering replica has all log ends");
         tracing::info!(?floor, term, "the others have been heard");
         let raft = &mut core.raw.raft;
         if term > raft.term || raft.state != StateRole::Follower {
@@ -207,13 +204,13 @@ impl Replica {
             raft.become_follower(term, 0);
         }
         if raft.vote == 0 {
-            // It may have voted in this term; a vote for itself refuses everybody else.
+            // It may have voted in this term; a vote for itself blocks a second one.
             raft.vote = self.0.config.raft_id;
         }
         self.0.work.notify_one();
     }
 
-    /// Ends the doubt once the log reaches as far as the others' did.
+    /// Ends recovery once the log reaches as far as the others' did.
     pub(super) fn end_recovery_if_caught_up(&self, core: &mut Core) {
         let log = &core.raw.raft.raft_log;
         let end = (log.last_term(), log.last_index());

@@ -1,5 +1,5 @@
-//! One replica: what others may ask of it, and what it holds. How it starts is in `start`, how it
-//! goes on in `turn` and `persist`, what it does when it may have forgotten something in `doubt`.
+//! One Raft replica: its interface and its state. `start` opens it, `event_loop` and `persist` drive it, and `recovery`
+//! handles a log that may have lost entries.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
@@ -30,9 +30,9 @@ use super::storage::SharedMem;
 use super::transport;
 use crate::store::{StateStore, StoreFault};
 
-/// How long a call waits for what Raft answers to its messages: less than its caller waits for it.
+/// How long an incoming call waits for Raft's responses; shorter than the caller's timeout.
 const ANSWER_MAX: Duration = Duration::from_secs(1);
-/// A member that was not heard for so long does not answer.
+/// A member that sent nothing for this long counts as not answering.
 const SILENT: Duration = Duration::from_secs(2);
 
 /// Settings of a replica.
@@ -44,33 +44,33 @@ pub struct ReplicaConfig {
     pub address: String,
     /// The voters a new cluster begins with (id to address); empty for a replica that joins.
     pub founders: BTreeMap<u64, String>,
-    /// Replicas it can reach before its state tells it of any (a replica that joins has none).
+    /// Replicas to contact before the state lists any, as when joining.
     pub contacts: BTreeMap<u64, String>,
-    /// Machines (`HOST:PORT`) to look for the others at when nobody is heard: all may have moved at once, and the state may
-    /// not tell of it yet.
+    /// Machines (`HOST:PORT`) to probe for the other replicas while there is no leader: all addresses may have changed
+    /// at once, without the state recording it.
     pub machines: Vec<String>,
     /// The founder in whose place a replica joins, 0 = none.
     pub replaces: u64,
-    /// The replica has never been started: an empty directory is as it should be. Otherwise it was
-    /// emptied, and what the replica promised is forgotten.
+    /// The replica has never been started, so an empty directory is expected. Otherwise an empty directory means that
+    /// votes and acknowledged entries were lost.
     pub founding: bool,
     /// Why the applied state cannot be used, if it cannot.
     pub state_damaged: Option<String>,
-    /// Mistakes to make; set by the start.
+    /// Bugs that the simulator injects; set by `Replica::start`.
     pub injected: InjectedBugs,
-    /// The store it lies in.
+    /// The store id written into its log records.
     pub store: StoreId,
     /// The highest feature level that the program knows.
     pub level: u64,
     /// Length of a tick.
     pub tick: Duration,
-    /// Ticks without a leader before an election, at least; up to 60 % more by draw.
+    /// Ticks without a leader before an election, at least; up to 60 % more at random.
     pub election_ticks: usize,
     /// Bytes of a log segment.
     pub segment_size: u64,
     /// The state is flushed and the log trimmed after this many applied entries.
     pub flush_entries: u64,
-    /// Entries kept behind the flushed index for slow followers; who is further behind gets a snapshot.
+    /// Entries kept before the flushed index for slow followers; a follower further behind gets a snapshot.
     pub keep_entries: u64,
     /// How often the state is hashed and compared with that of the other replicas.
     pub hash_every: Duration,
@@ -102,7 +102,7 @@ pub enum StartError {
     /// Raft refuses what was found.
     #[error("raft: {0}")]
     Raft(String),
-    /// The replica cannot be trusted with its own past, and there are no others to fill it anew.
+    /// The replica's stored data cannot be trusted, and there are no peers to rebuild it from.
     #[error("replica is damaged: {0}")]
     Damaged(String),
 }
@@ -110,9 +110,9 @@ pub enum StartError {
 pub(super) type Waiter = oneshot::Sender<Result<Box<Outcome>, ReplicaError>>;
 pub(super) type ReadWaiter = oneshot::Sender<Result<(), ReplicaError>>;
 
-/// A call that brought messages and waits for those that answer them.
+/// An incoming call that waits for Raft's responses to its messages.
 pub(super) struct PendingReply {
-    /// Who called.
+    /// The caller's Raft id.
     pub(super) to: u64,
     pub(super) messages: oneshot::Sender<Vec<Message>>,
 }
@@ -158,31 +158,31 @@ pub(super) struct Core {
     pub(super) applied: u64,
     pub(super) applied_term: u64,
     pub(super) flushed: u64,
-    /// Index of the last snapshot that was put in place, 0 = none.
+    /// Index of the last installed snapshot, 0 = none.
     pub(super) snapshot: u64,
     pub(super) image: Option<Image>,
     pub(super) members: BTreeMap<u64, String>,
-    /// Where members answered that had moved, until the group knows it.
+    /// New addresses of members, found by probing and not yet committed.
     pub(super) found: BTreeMap<u64, String>,
-    /// A membership change was applied: the log must say that it is committed, or a restart would go
-    /// by the old members, who may be gone.
+    /// A membership change was applied: the log must say that it is committed, or a restart would use the old members,
+    /// which may be gone.
     pub(super) note_commit: bool,
-    /// Set while it may have forgotten something.
+    /// Set while the replica is recovering.
     pub(super) recovery: Option<Recovering>,
-    /// The latest round of hashes that a command belonged to, 0 = none was seen.
+    /// The latest hash interval in which a command was applied, 0 = none yet.
     pub(super) hash_round: u64,
-    /// When each member was heard last.
+    /// When each member last sent a message.
     pub(super) heard: BTreeMap<u64, Instant>,
 }
 
 impl Core {
-    /// What the log has to say now.
+    /// The current hard state, as the log records it.
     pub(super) fn vote(&self) -> Vote {
         let hs = self.raw.raft.hard_state();
         Vote { term: hs.term, vote: hs.vote, commit: hs.commit, snapshot: Some(self.snapshot) }
     }
 
-    /// Takes over what another replica knows of addresses. Where one was found itself counts more.
+    /// Adopts the addresses that another replica knows. Those found by probing take precedence.
     pub(super) fn learn_members(&mut self, end: &LogEnd) {
         self.members.extend(end.member_ids.iter().copied().zip(end.members.iter().cloned()));
         self.members.extend(self.found.iter().map(|(id, address)| (*id, address.clone())));
@@ -203,7 +203,7 @@ pub(super) struct ReplicaShared {
     pub(super) stopped: RefCell<Option<String>>,
     /// Pages of snapshots fetched from the leader, by index.
     pub(super) fetched: RefCell<BTreeMap<u64, Vec<Bytes>>>,
-    /// A snapshot is being fetched; one at a time, for it lies in memory.
+    /// A snapshot is being fetched; one at a time, because it is held in memory.
     pub(super) fetching: Cell<bool>,
     /// Pages of snapshots that others have asked this replica for.
     pub(super) pages_asked: Cell<u64>,
@@ -212,22 +212,22 @@ pub(super) struct ReplicaShared {
     /// The last term in which it answered a read as the leader.
     pub(super) read_term: Cell<u64>,
     pub(super) became_leader: Notify,
-    /// The start had much to replay: the next one must not have it again.
+    /// The start replayed many entries: flush soon, so that the next start need not.
     pub(super) flush_soon: Cell<bool>,
-    /// What the ballot file should say, and what it says.
+    /// The current vote state; `kept` is the one last written to its file.
     pub(super) vote_state: Cell<VoteState>,
     pub(super) kept: Cell<Option<VoteState>>,
     /// Random number of this start.
     pub(super) start_number: u64,
     /// Snapshots installed since the start.
     pub(super) installed: Cell<u64>,
-    /// Somebody sent a message whose address is not known.
+    /// A message came from a replica whose address is unknown.
     pub(super) saw_unknown_sender: Cell<bool>,
     /// Rises whenever rows of disks may have changed in the state.
     pub(super) disk_changes: Cell<u64>,
     /// See [`Replica::hashed`].
     pub(super) hashed: RefCell<Option<Hashed>>,
-    /// Lives as long as the log's writer, and whoever writes segments ahead of it.
+    /// Alive while the log's writer or its segment prewriter is.
     pub(super) ahead: Weak<PrewriteState>,
 }
 
@@ -239,10 +239,9 @@ impl Replica {
     /// Starts an election now: a new cluster need not wait for a timeout.
     pub fn campaign(&self) {
         let mut core = self.0.core.borrow_mut();
-        // A replica that is not let in yet must not ask for votes (raft-rs would panic), nor one that
-        // may have forgotten something.
+        // A replica that is not admitted yet must not ask for votes (raft-rs would panic), nor one that is recovering.
         if core.raw.raft.promotable() && core.recovery.is_none() {
-            // Refusing is Raft's right; the timeout comes anyway.
+            // If Raft refuses, the election timeout starts one later.
             let _ = core.raw.campaign();
         }
         drop(core);
@@ -286,10 +285,10 @@ impl Replica {
         self.is_leader() && self.0.read_term.get() == self.0.term.get()
     }
 
-    /// Takes in messages from another replica (authenticated by the connection). A snapshot is
-    /// fetched before this returns: until then the sender must not offer it again. If the caller
-    /// `takes_answers`, what Raft has to say to the messages goes back to it, as it came: once what it
-    /// promises is durable. Otherwise, and if that is nothing, the answer is empty. `None`: not all of it was taken.
+    /// Receives messages from another replica (authenticated by the connection). A snapshot is fetched before this
+    /// returns; until then the sender must not offer it again. If the caller `takes_answers`, Raft's responses are
+    /// returned once what they acknowledge is durable; otherwise the result is empty. `None` if not all messages were
+    /// accepted.
     #[boxed(?Send)]
     pub async fn receive(&self, bytes: &Bytes, takes_answers: bool) -> Option<Bytes> {
         let (sender, receiver) = oneshot::channel();
@@ -299,13 +298,13 @@ impl Replica {
                 return None;
             }
         }
-        // Whoever has nothing to say drops the sender; what comes later than this is a call of its own.
+        // The sender is dropped if there is no response. Responses after the timeout travel as a separate call.
         let answers = self.0.platform.clock().timeout(ANSWER_MAX, receiver).await;
         let answers = answers.unwrap_or(Ok(Vec::new())).unwrap_or_default();
         Some(Bytes::from(transport::join(&answers)))
     }
 
-    /// Queues messages for the next turn, but for snapshots: those are left to the caller.
+    /// Queues messages for the next turn, except snapshots, which are returned.
     pub(super) fn enqueue(
         &self,
         bytes: &Bytes,
@@ -368,7 +367,7 @@ impl Replica {
         voters
     }
 
-    /// Voters that were heard a moment ago, and this one, in order.
+    /// This replica and the voters that sent a message recently, sorted.
     pub fn answering(&self) -> Vec<u64> {
         let (now, core) = (self.0.platform.clock().now(), self.0.core.borrow());
         let is_near = |id: &u64| {
@@ -386,7 +385,7 @@ impl Replica {
         self.0.core.borrow().members.clone()
     }
 
-    /// Addresses of those that belong to the group, by Raft id; others may be known too.
+    /// Addresses of voters and learners, by Raft id. `members` may know more replicas.
     pub fn group(&self) -> BTreeMap<u64, String> {
         let core = self.0.core.borrow();
         let conf = core.raw.raft.prs().conf().to_conf_state();
@@ -394,8 +393,8 @@ impl Replica {
         core.members.iter().filter(|(id, _)| belongs(id)).map(|(id, address)| (*id, address.clone())).collect()
     }
 
-    /// Hears from its node where the others are now, unless it hears a leader: when all have moved at once, the node may have
-    /// found them where the replica did not look.
+    /// Adopts peer addresses that the node has found, unless a leader is known. If all addresses changed at once, the
+    /// node may have found them where the replica did not probe.
     pub fn hear_of_members(&self, end: &LogEnd) {
         if self.leader() == 0 {
             self.0.core.borrow_mut().learn_members(end);
@@ -422,13 +421,12 @@ impl Replica {
         self.0.became_leader.notified().await;
     }
 
-    /// How far the log goes, for a replica that may have forgotten something. If this one leads, it no
-    /// longer counts on what the other one does not hold.
+    /// Reports the end of the log to a recovering replica. A leader also resets that replica's replication progress.
     pub fn log_end(&self, ask: LogEndRequest) -> LogEnd {
         let core = &mut *self.0.core.borrow_mut();
         let leads = core.raw.raft.state == StateRole::Leader;
         if let Some(progress) = core.raw.raft.mut_prs().get_mut(ask.raft_id).filter(|_| leads) {
-            // Who asks may have lost entries, or have older ones in their place: where its log ends does not say what is in it.
+            // The caller may have lost entries or hold stale ones, so its last index does not prove a match.
             progress.matched = 0;
             if progress.state != ProgressState::Snapshot {
                 progress.become_probe();
@@ -438,7 +436,7 @@ impl Replica {
         let log = &core.raw.raft.raft_log;
         let mut conf = core.raw.raft.prs().conf().to_conf_state();
         conf.voters.sort_unstable();
-        // Addresses are known of more than belong to the group.
+        // `members` may also hold replicas outside the group.
         let belongs = |id: &u64| conf.voters.contains(id) || conf.learners.contains(id);
         let (member_ids, members) =
             core.members.iter().filter(|(id, _)| belongs(id)).map(|(id, address)| (*id, address.clone())).unzip();
@@ -462,7 +460,7 @@ impl Replica {
         log.persisted.min(log.last_index())
     }
 
-    /// Whether it may have forgotten something, and so neither votes nor counts.
+    /// Whether the replica may have lost entries or its vote, and so cannot be counted on for a quorum.
     pub fn is_recovering(&self) -> bool {
         self.0.core.borrow().recovery.is_some()
     }
@@ -482,7 +480,7 @@ impl Replica {
         self.0.installed.get()
     }
 
-    /// Stops for ever: it is not needed any more.
+    /// Stops a replica that is no longer needed.
     pub fn retire(&self, why: &str) {
         self.stop(why.to_owned());
     }

@@ -16,11 +16,11 @@ use crate::store::StoreFault;
 
 /// Bytes of a page of a snapshot.
 const PAGE_BYTES: usize = 512 << 10;
-/// How long a follower waits for a page, and how often it asks for it: less than what makes an
-/// offer quiet, and enough for a page over a line of a megabit a second.
+/// How long a follower waits for a page, and how often it asks. Shorter than `OFFER_QUIET`, and enough for a page at 1
+/// Mbit/s.
 const PAGE_WAIT: Duration = Duration::from_secs(5);
 const PAGE_ASKS_MAX: usize = 3;
-/// An offer that no page follows for so long is made anew: its frame is lost, or its answer.
+/// A snapshot offer is repeated if no page is requested for this long: the offer or its reply was lost.
 const OFFER_QUIET: Duration = Duration::from_secs(8);
 /// The longest that the pages of one snapshot may take.
 pub(super) const OFFER_MAX: Duration = Duration::from_secs(1800);
@@ -63,8 +63,8 @@ impl Replica {
         core.mem.0.borrow_mut().snapshot = Some(snapshot);
     }
 
-    /// Waits for the answer to an offer of a snapshot, which comes when the follower has its pages;
-    /// as long as pages are asked for.
+    /// Waits for the reply to a snapshot offer, which comes once the follower has all pages. Gives up when pages are no
+    /// longer requested.
     pub(super) async fn is_offer_taken<T, E>(&self, call: impl Future<Output = Result<T, E>>) -> bool {
         let mut call = std::pin::pin!(call);
         loop {
@@ -72,7 +72,7 @@ impl Replica {
             match self.0.platform.clock().timeout(OFFER_QUIET, &mut call).await {
                 Ok(answer) => return answer.is_ok(),
                 Err(_elapsed) if self.0.pages_asked.get() == asked => {
-                    self.0.platform.cover("offer of a snapshot made anew");
+                    self.0.platform.cover("snapshot offer is repeated");
                     return false;
                 }
                 Err(_elapsed) => {}
@@ -115,7 +115,7 @@ impl Replica {
             let request = self.0.peers.new_request();
             match self.0.peers.call(address, leader, request, ask, Bytes::new(), PAGE_WAIT).await {
                 Ok(reply) if matches!(reply.answer, Answer::Data(_)) => return Some(reply.payload),
-                // It has another snapshot by now.
+                // The leader has another snapshot by now.
                 Ok(_) => return None,
                 Err(error) => tracing::debug!(%error, page, "a page of a snapshot did not come"),
             }
@@ -131,7 +131,7 @@ impl Replica {
         for page in &pages {
             rows.push(rows_of(page).ok_or_else(|| StoreFault("snapshot page is damaged".into()))?);
         }
-        // Instead of the leader's rows, which may be of later entries, its own.
+        // Replace the leader's local rows, which may describe later entries, by this replica's own.
         let applied = encode_applied(metadata.index, metadata.term, metadata.get_conf_state());
         let own = vec![
             (applied_key(), applied),
@@ -162,8 +162,7 @@ impl Replica {
     }
 }
 
-/// A fetch that is under way. It ends with this guard: whoever offered the snapshot may hang up, and
-/// then nobody waits for the fetch to its end.
+/// Clears `fetching` when dropped, because the fetch is cancelled if the offering leader disconnects.
 struct Fetching<'a>(&'a Replica);
 
 impl Drop for Fetching<'_> {

@@ -1,17 +1,17 @@
-//! How a replica starts: what its directory says, whether that can be believed, and what follows.
+//! Starting a replica: reads its directory, checks it for consistency, and decides how to continue.
 //!
 //! ```text
-//! ballot, log and state agree                -> goes on where it was
-//! the log's end was cut, or is older than the
-//! ballot or the state say                    -> in doubt (`doubt`): no vote, no acknowledgement,
-//!                                               until it has heard the others
-//! rot below a later mark, a log or ballot that
-//! is gone, a state that cannot be read       -> a new life: a new Raft id asks to be let in, in
-//!                                               place of the old one, and is filled by a snapshot
+//! vote state, log and state agree               -> resumes where it was
+//! the log's tail was cut, or the log is older
+//! than the vote state or the state              -> `recovery`: no vote and no acknowledgement
+//!                                                  until the other voters have answered
+//! rot below a durable mark, a missing log,
+//! an unreadable vote state or state             -> a new incarnation: joins under a new Raft id in
+//!                                                  place of the old one, and receives a snapshot
 //! ```
 //!
-//! A new life changes nothing on the disk before a leader has let it in: if the others are gone too,
-//! what is left here is still there for a person to look at.
+//! A new incarnation changes nothing on the disk before a leader has admitted it. If the other replicas are gone too,
+//! an operator can still inspect what is left here.
 
 use std::cell::{Cell, RefCell};
 use std::cmp::Ordering;
@@ -45,17 +45,17 @@ const REPLAY_MAX: usize = 1000;
 /// Segments smaller than this (tests) are not written ahead.
 const WRITE_AHEAD_MIN: u64 = 4 << 20;
 
-/// What a replica goes on from.
+/// The state from which a replica resumes.
 struct Opened {
     vote_state: VoteState,
-    /// What the ballot file says; `None` for a new life that has left no trace yet.
+    /// The stored vote state; `None` for a new incarnation that has written nothing yet.
     kept: Option<VoteState>,
     writer: LogWriter,
     applied: (u64, u64),
     conf: ConfState,
-    /// Index of the last snapshot that was put in place, 0 = none.
+    /// Index of the last installed snapshot, 0 = none.
     snapshot: u64,
-    /// The log is of a release that did not name snapshots.
+    /// The log was written by a release that did not record snapshots.
     is_old: bool,
     hard_state: HardState,
     entries: Vec<Entry>,
@@ -65,7 +65,7 @@ impl Replica {
     /// Opens log and state and starts the replica's tasks.
     ///
     /// # Errors
-    /// The disk; damage, if there are no others to fill the replica anew.
+    /// A disk error, or damage if there are no peers to rebuild the replica from.
     #[boxed(?Send)]
     pub async fn start(
         platform: Platform,
@@ -80,8 +80,8 @@ impl Replica {
         config.founding |= config.injected.has(InjectedBug::EmptiedVotes);
         let opened = match open(&disk, &store, &config).await {
             Err(StartError::Damaged(why)) if members.values().any(|address| *address != config.address) => {
-                tracing::error!(replica = format!("{:x}", config.raft_id), %why, "the others must fill this replica anew");
-                platform.cover("replica begins a new life");
+                tracing::error!(replica = format!("{:x}", config.raft_id), %why, "this replica must be rebuilt from its peers");
+                platform.cover("replica starts a new incarnation");
                 new_incarnation(&platform, &disk, &config).await?
             }
             other => other?,
@@ -89,7 +89,7 @@ impl Replica {
         let Opened { vote_state, kept, writer, applied, conf, snapshot, is_old, hard_state, entries } = opened;
         config.raft_id = vote_state.raft_id;
         let ahead = writer.ahead();
-        // Addresses are as good from a state of an earlier life.
+        // Addresses in the state of an earlier incarnation are still useful.
         let prefix = vec![keys::table::APPLIED, 1];
         let scanned = store.scan(&prefix, keys::after_prefix(&prefix).as_deref(), &mut |key, value| {
             if let Some(id) = keys::last_u64(key) {
@@ -97,7 +97,7 @@ impl Replica {
             }
             true
         });
-        // A new life does without those of a state that cannot be read.
+        // A new incarnation can do without them if the state is unreadable.
         if kept.is_some() {
             scanned?;
         }
@@ -126,8 +126,8 @@ impl Replica {
             mem,
             inbox: VecDeque::new(),
             waiting: BTreeMap::new(),
-            // Not from 1: an entry that an earlier life of this replica proposed may be committed
-            // in this one, and must not answer whoever has the same number now.
+            // Random, because an entry proposed before a restart may be committed after it, and must not complete a new
+            // proposal with the same number.
             next_proposal: platform.random().next_u64() >> 1,
             reads: BTreeMap::new(),
             reads_at: VecDeque::new(),
@@ -141,7 +141,7 @@ impl Replica {
             image: None,
             members,
             found: BTreeMap::new(),
-            // An old log names its snapshot at once: nothing else would tell that the state was lost.
+            // Record the snapshot in an old log at once; otherwise a lost state could not be detected.
             note_commit: is_old,
             recovery,
             hash_round: 0,
@@ -222,7 +222,7 @@ fn raw_node(
         min_election_tick: election_tick,
         max_election_tick: election_tick + 1,
         max_committed_size_per_ready: 4 << 20,
-        // Followers answer nobody's questions: the next entries or heartbeat tell them soon enough.
+        // Followers serve no reads, so they can learn the commit index from the next append or heartbeat.
         skip_bcast_commit: true,
         ..Config::default()
     };
@@ -230,7 +230,7 @@ fn raw_node(
     RawNode::new(&raft_config, mem, &logger).map_err(|error| StartError::Raft(error.to_string()))
 }
 
-/// Reads ballot, log and state and holds them against each other.
+/// Reads vote state, log and state, and checks them against each other.
 async fn open(disk: &Disk, store: &StateStore, config: &ReplicaConfig) -> Result<Opened, StartError> {
     let damaged = |why: String| StartError::Damaged(why);
     let kept = match disk.read_file(VOTE_STATE).await.map_err(LogError::from)? {
@@ -251,17 +251,17 @@ async fn open(disk: &Disk, store: &StateStore, config: &ReplicaConfig) -> Result
         Some((said, Ordering::Greater)) => {
             return Err(damaged(format!("its log follows a snapshot at {said} that its state does not hold")));
         }
-        // The process ended between the two: all of the log is from before the snapshot.
+        // The process died after installing a snapshot and before logging it, so the whole log predates the snapshot.
         Some((_, Ordering::Less)) => recovered.entries.clear(),
         Some((_, Ordering::Equal)) | None => {}
     }
-    // A founder's log begins behind index 1 (see `state_of`); logs made before that rule, at 1.
+    // A founder's log begins after index 1 (see `state_of`); logs made before that rule, at 1.
     let old_log = recovered.entries.first().is_some_and(|first| first.index == 1);
     let applied = if applied == (1, 1) && old_log { (0, 0) } else { applied };
     vote_state.recovery = vote_state.recovery.max(recovery_needed(&vote_state, &recovered, applied.0, snapshot));
     vote_state.sequence = recovered.sequence;
     if conf.voters == [vote_state.raft_id] {
-        // There is nobody who could know better.
+        // A sole voter has no peer to recover from.
         vote_state.recovery = Recovery::None;
     }
     let said = &recovered.vote;
@@ -289,7 +289,7 @@ fn log_config(vote_state: &VoteState, config: &ReplicaConfig) -> LogConfig {
     }
 }
 
-/// Who the replica is, by its ballot or for want of one.
+/// The replica's identity: from its vote state, or from the configuration if there is none.
 fn identify(kept: Option<VoteState>, has_log: bool, config: &ReplicaConfig) -> Result<VoteState, StartError> {
     let initial = VoteState {
         phase: if config.founders.is_empty() { Phase::Joining } else { Phase::Member },
@@ -307,20 +307,20 @@ fn identify(kept: Option<VoteState>, has_log: bool, config: &ReplicaConfig) -> R
             Err(StartError::Damaged("its log is gone".into()))
         }
         Some(vote_state) => Ok(vote_state),
-        // Somebody removed the ballot, or the log is from before there was one.
+        // The vote state file was removed, or the log is from a release without one.
         None if has_log => Ok(VoteState { recovery: Recovery::Forgot, ..initial }),
         None if config.founding => Ok(initial),
         None => Err(StartError::Damaged("its directory was emptied".into())),
     }
 }
 
-/// What the state says of itself.
+/// The Raft position recorded in the state store.
 struct AppliedState {
     /// Index and term that it holds.
     applied: (u64, u64),
-    /// Who belonged to the group there.
+    /// The membership at that index.
     conf: ConfState,
-    /// Index of the last snapshot that was put in place, 0 = none.
+    /// Index of the last installed snapshot, 0 = none.
     snapshot: u64,
 }
 
@@ -332,7 +332,7 @@ fn state_of(store: &StateStore, vote_state: &VoteState, config: &ReplicaConfig) 
         None => (vote_state.first_segment == 0, 0),
     };
     if !ours && vote_state.phase == Phase::Member {
-        return Err(StartError::Damaged("its state is that of another life".into()));
+        return Err(StartError::Damaged("its state belongs to another incarnation".into()));
     }
     if let Some(bytes) = store.get(&applied_key()).map_err(damaged)?.filter(|_| ours) {
         let (index, term, conf) = decode_applied(&bytes).map_err(damaged)?;
@@ -347,12 +347,12 @@ fn state_of(store: &StateStore, vote_state: &VoteState, config: &ReplicaConfig) 
     Ok(AppliedState { applied: (1, 1), conf, snapshot: 0 })
 }
 
-/// What the replica may have forgotten, by how its log compares with ballot and state.
+/// Which recovery is needed, found by comparing the log with the vote state and the applied state.
 fn recovery_needed(vote_state: &VoteState, recovered: &Recovered, applied: u64, snapshot: u64) -> Recovery {
     let Vote { term, vote, commit, .. } = recovered.vote;
     let newer_vote_state = vote_state.term > term || vote_state.term == term && vote_state.vote != 0 && vote == 0;
     let end = recovered.entries.last().map_or(0, |last| last.index);
-    // A snapshot may be in place of which the log does not tell yet; founders hold index 1 like one.
+    // An installed snapshot may not be logged yet. A founder's index 1 counts as a snapshot.
     let newer_state = applied > end.max(commit) && applied > snapshot.max(1);
     match recovered.tail {
         _ if newer_vote_state || newer_state || vote_state.sequence > recovered.sequence => Recovery::Forgot,
@@ -362,7 +362,7 @@ fn recovery_needed(vote_state: &VoteState, recovered: &Recovered, applied: u64, 
     }
 }
 
-/// What Raft goes on from.
+/// The hard state and entries from which Raft resumes.
 fn resume(
     vote_state: &VoteState,
     recovered: &Recovered,
@@ -389,7 +389,7 @@ fn resume(
     Ok((hard_state, entries))
 }
 
-/// A life that begins with nothing: the others let it in under a new Raft id, which never voted.
+/// Starts an empty incarnation, which joins under a new Raft id that has never voted.
 async fn new_incarnation(platform: &Platform, disk: &Disk, config: &ReplicaConfig) -> Result<Opened, StartError> {
     let earlier = match disk.read_file(VOTE_STATE).await.map_err(LogError::from)? {
         Some(bytes) => VoteState::decode(&bytes).map_or(config.raft_id, |vote_state| vote_state.raft_id),

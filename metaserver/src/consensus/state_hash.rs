@@ -1,18 +1,18 @@
-//! Whether the states of all replicas are alike. Each takes a hash of its state at the same entries of the log, and
-//! the service compares them (`server/likeness.rs`): rot that no checksum sees, and a mistake that made replicas
-//! differ, cost the one that is outvoted its state, which the others fill anew.
+//! State hashes. All replicas hash their state at the same log entries, and `server::maintenance::state_hash_check`
+//! compares the results. This finds corruption that no checksum sees, and bugs that make replicas diverge. An outvoted
+//! replica drops its state and is rebuilt from its peers.
 //!
-//! The moments: whenever the time that leaders write into commands passes a multiple of `ReplicaConfig::hash_every`.
+//! A hash is taken whenever the time that leaders write into commands passes a multiple of `ReplicaConfig::hash_every`.
 
 use super::replica::{Core, Replica};
 use crate::store::StoreFault;
 use crate::store::row_hash::{OWN_ROWS, RowHash};
 
-/// A state's hash and the index of the entry behind which it was taken; the reason if it could not be read.
+/// The index of the entry after which the state was hashed, and the hash or the read error.
 pub type Hashed = (u64, Result<u64, String>);
 
 impl Replica {
-    /// A hash over the whole state except what is the replica's own; equal at equal applied index.
+    /// A hash over the whole state except the replica's local rows; equal at equal applied index.
     ///
     /// # Errors
     /// The state is damaged.
@@ -25,21 +25,21 @@ impl Replica {
         Ok((self.applied(), hash.finish()))
     }
 
-    /// The last hash that was taken at a moment that all replicas have in common.
+    /// The latest of the hashes that all replicas take at the same entries.
     pub fn hashed(&self) -> Option<Hashed> {
         self.0.hashed.borrow().clone()
     }
 
-    /// Whether the state is hashed behind a command of this time.
+    /// Whether the state is hashed after a command with this timestamp.
     pub(super) fn is_hash_due(&self, core: &mut Core, now_ms: u64) -> bool {
         let round = now_ms / (self.0.config.hash_every.as_millis() as u64).max(1);
-        // After its start a replica does not know whether it is the first of its round.
+        // Just after its start, a replica cannot know whether a command is the first of its interval.
         let is_due = core.hash_round > 0 && round > core.hash_round;
         core.hash_round = core.hash_round.max(round);
         is_due
     }
 
-    /// Takes the hash of the state as it is now, behind this replica's back.
+    /// Hashes the current state in the background.
     pub(super) fn hash_state(&self, index: u64) {
         let hashing = self.0.store.hash(&self.0.platform);
         let this = self.clone();
@@ -52,7 +52,7 @@ impl Replica {
         });
     }
 
-    /// Gives up the state, of which the others have another one, and stops: the next start is filled by them.
+    /// Discards a state that differs from the majority's, and stops. The next start rebuilds it from the peers.
     pub fn drop_state(&self, why: &str) {
         self.stop(why.to_owned());
         if let Err(fault) = self.0.store.replace(&[]) {
@@ -60,15 +60,15 @@ impl Replica {
         }
     }
 
-    /// Lets go of the files of a replica that has stopped, so that it can be started again. `false`: something of it
-    /// still reads or writes; ask again later.
+    /// Closes the files of a stopped replica, so that it can be started again. Returns `false` while IO is still in
+    /// flight; call it again later.
     pub fn let_go(&self) -> bool {
         if self.stopped().is_none() || self.0.writing.get().is_some() {
             return false;
         }
         drop(self.0.writer.borrow_mut().take());
         self.0.store.close(&self.0.platform);
-        // Who writes log segments ahead ends when the writer is gone.
+        // The segment prewriter ends once the writer is dropped.
         self.0.ahead.strong_count() == 0
     }
 }

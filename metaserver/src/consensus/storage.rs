@@ -1,4 +1,4 @@
-//! What raft-rs reads: entries in memory since the last trim, and who votes.
+//! What raft-rs reads: entries in memory since the last trim, and the membership.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -35,7 +35,7 @@ impl Mem {
         self.entries.get(at as usize).map(|entry| entry.term)
     }
 
-    /// Appends entries, replacing what they contradict. Answers the first void index, if any.
+    /// Appends entries, replacing what they contradict. Returns the first void index, if any.
     pub fn append(&mut self, entries: &[Entry]) -> Option<u64> {
         let first = entries.first()?.index;
         assert!(first > self.truncated.0 && first <= self.last_index() + 1, "entries with a gap");

@@ -1,4 +1,4 @@
-//! Raft messages on their way: opaque bytes, several in one call.
+//! The wire format of Raft messages: opaque bytes, several per call.
 
 use prost_old::Message as _;
 use raft::prelude::{Message, MessageType};
@@ -9,7 +9,7 @@ pub(super) fn is_answered(kind: MessageType) -> bool {
     matches!(kind, MsgAppend | MsgHeartbeat | MsgRequestPreVote | MsgRequestVote)
 }
 
-/// Joins messages into one string of bytes, each behind its length (u32, little-endian).
+/// Joins messages into one string of bytes, each prefixed by its length (u32, little-endian).
 pub(super) fn join(messages: &[Message]) -> Vec<u8> {
     let mut out = Vec::new();
     for message in messages {
@@ -20,7 +20,7 @@ pub(super) fn join(messages: &[Message]) -> Vec<u8> {
     out
 }
 
-/// Takes them apart; `None` for anything else.
+/// Reverses [`join`]; `None` if the bytes are malformed.
 pub(super) fn split(mut bytes: &[u8]) -> Option<Vec<Message>> {
     let mut out = Vec::new();
     while !bytes.is_empty() {

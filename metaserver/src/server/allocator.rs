@@ -18,7 +18,7 @@ use super::placement::planner::Pool;
 use super::placement::topology;
 use super::placement::topology::Candidate;
 
-/// A pool of many domains is kept for this long.
+/// How long the pool of a large cluster is cached.
 const POOL_AGE: Duration = Duration::from_secs(1);
 
 pub(crate) struct Allocator {
@@ -33,7 +33,7 @@ impl Allocator {
         Allocator { context: Rc::clone(context), chosen: RefCell::default(), pool: RefCell::default() }
     }
 
-    /// The disks as they are now.
+    /// Builds the pool from the current disks.
     pub(crate) fn pool_now(&self) -> Result<Pool, MetaServerError> {
         let now = self.context.platform.clock().now();
         let liveness = self.context.liveness.borrow();
@@ -46,7 +46,7 @@ impl Allocator {
         Ok(Pool { policy: cluster.redundancy.policy(), level: cluster.feature_level, ..pool })
     }
 
-    /// The same; where domains are many it may be a moment old, for it takes a while to gather.
+    /// Like `pool_now`, but cached for a moment in large clusters, where it is costly to build.
     pub(crate) fn pool(&self) -> Result<Rc<Pool>, MetaServerError> {
         let (now, changes) = (self.context.platform.clock().now(), self.context.replica.disk_changes());
         if let Some(pool) = self.pool.borrow().as_ref().and_then(|kept| kept.get(changes, now)) {
@@ -70,8 +70,8 @@ impl Allocator {
         let placed = view.place_chunks(wanted, count, &mut self.chosen.borrow_mut(), &mut draw);
         let chunks = placed.map_err(|few| {
             let text = format!("too few disks for {}: {} usable", wanted.policy, few.usable);
-            // Full only if room is what lacks: a disk that this leader has not heard yet may
-            // be heard in a moment, so its writer waits instead of failing.
+            // Report `FULL` only if space is the cause. A disk that this leader has no heartbeat from may report soon,
+            // so in that case the writer waits instead of failing.
             let code = if few.is_full { code::FULL } else { code::OTHER };
             MetaServerError::new(class::RETRY, code, text)
         })?;
@@ -82,7 +82,7 @@ impl Allocator {
         DiskView { table, liveness, now: self.context.platform.clock().now(), silent: self.context.times.disk_silent }
     }
 
-    /// New shards go to these disks: the next ones rather to others.
+    /// Counts new shards on these disks, so that later choices prefer others.
     pub(crate) fn note_chosen(&self, disks: impl Iterator<Item = u64>) {
         let mut chosen = self.chosen.borrow_mut();
         let mut kept = self.pool.borrow_mut();

@@ -64,7 +64,7 @@ impl Context {
         Ok(self.replica.propose(&command).await?)
     }
 
-    /// A command of the leader itself.
+    /// Proposes a command of the leader itself, without a session.
     pub(crate) async fn propose_own(&self, body: Body) -> Result<Box<Outcome>, MetaServerError> {
         self.propose(Command { body: Some(body), ..Command::default() }).await
     }
@@ -80,10 +80,10 @@ impl Context {
         row.ok().flatten().map_or(0, |row| row.feature_level)
     }
 
-    /// What an older level does not know is not begun in it.
+    /// Fails unless the cluster has reached this feature level.
     pub(crate) async fn needs_level(&self, level: u64) -> Result<(), MetaServerError> {
         if self.level() < level {
-            // Only a leader that has applied everything knows: others are behind, or empty.
+            // This replica's state may be behind or empty: refuse only after a read barrier.
             self.replica.read_barrier().await?;
         }
         let now = self.level();
@@ -94,9 +94,9 @@ impl Context {
         Ok(())
     }
 
-    /// The disks as the state has them now.
+    /// The disks of the applied state, cached until one changes.
     pub(crate) fn disk_table(&self) -> Result<DiskTable, MetaServerError> {
-        // The number first: a change in between makes what is kept here old, never too young.
+        // Read the counter before the rows: a change in between then invalidates the cache instead of being missed.
         let changes = self.replica.disk_changes();
         if let Some((at, table)) = &*self.disk_table.borrow()
             && *at == changes
@@ -119,7 +119,7 @@ impl Context {
         Ok(self.disk_table()?.rows)
     }
 
-    /// Whether a disk is heard of and has not failed.
+    /// Whether a disk sends heartbeats and has not failed.
     pub(crate) fn is_healthy(&self, disk: u64, now: Instant) -> bool {
         let liveness = self.liveness.borrow();
         liveness.disk(disk, now, self.times.disk_silent).is_some_and(|heard| !heard.failed)
@@ -174,7 +174,7 @@ impl Context {
         })
     }
 
-    /// What every member of the group says of itself; none that does not answer.
+    /// Asks every member for its state; `None` for one that does not answer.
     pub(crate) async fn ask_replicas(&self) -> BTreeMap<u64, Option<MetaState>> {
         let asks = self.replica.members().into_iter().map(|(id, address)| async move {
             if id == self.replica.raft_id() {
@@ -184,7 +184,7 @@ impl Context {
             let request = self.peers.new_request();
             let call = self.peers.call(&address, StoreId(0), request, ask, Bytes::new(), ASK_TIMEOUT);
             match call.await.map(|reply| reply.answer) {
-                // Another one may listen at its address by now.
+                // Another replica may listen at its address by now.
                 Ok(Answer::MetaState(state)) if state.raft_id == id => (id, Some(state)),
                 _ => (id, None),
             }
@@ -199,7 +199,7 @@ pub(crate) fn address_of(disks: &BTreeMap<u64, DiskRow>, disk: u64) -> Option<(S
     Some((row.address.clone(), StoreId(row.store)))
 }
 
-/// A bucket's number says its partition.
+/// The partition, which is encoded in a bucket's number.
 pub(crate) fn partition_of(bucket: u64) -> Partition {
     Partition((bucket >> 48) as u16)
 }

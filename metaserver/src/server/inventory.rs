@@ -72,14 +72,14 @@ impl InventoryChecker {
         self.restarted.take()
     }
 
-    /// Compares one page of a disk on somebody's request (`bixi fsck`). Changes nothing.
+    /// Compares one page of a disk for `bixi fsck`. Changes nothing.
     pub(crate) async fn check_disk(&self, ask: CheckDisk) -> Result<DiskChecked, MetaServerError> {
         let disks = self.context.disks()?;
         let checked = self.check_page(ask.disk, &disks, ask.after).await?;
         if checked.differences.is_empty() {
             return Ok(checked);
         }
-        // What was under way is no difference: it must be there twice.
+        // Operations in flight cause transient differences, so report only those seen twice.
         self.context.platform.clock().sleep(RECHECK_PAUSE).await;
         let again = self.check_page(ask.disk, &disks, ask.after).await?;
         let same = |found: &Difference| {
@@ -120,7 +120,7 @@ impl InventoryChecker {
         Ok(DiskChecked { differences, upto: page.upto, expected })
     }
 
-    /// The chunks with something on a disk, above `after`: a page, and how far it reaches.
+    /// A page of the chunks above `after` with a shard on the disk, and the highest chunk number that it covers.
     fn chunks_on(&self, disk: u64, after: u64) -> Result<(BTreeMap<u64, ChunkRow>, u64), MetaServerError> {
         let txn = Txn::new(self.context.replica.store());
         let start = keys::disk_chunk(DiskId(disk), ChunkId(after.saturating_add(1)));
@@ -140,7 +140,7 @@ impl InventoryChecker {
         Ok((chunks, upto))
     }
 
-    /// A difference as the state is now, after the store has answered; none if it has gone.
+    /// Checks a difference against the current state, after the store has answered. `None` if it no longer exists.
     fn confirmed(&self, disk: u64, found: Difference) -> Result<Option<Difference>, MetaServerError> {
         let txn = Txn::new(self.context.replica.store());
         if found.kind == difference::UNKNOWN {
@@ -155,7 +155,7 @@ impl InventoryChecker {
         Ok(here.filter(|shard| shard.disk == disk).map(|_| found))
     }
 
-    /// What a store's readers have found, of what is still in use.
+    /// The shards that a store reports as damaged and that a chunk still references.
     pub(crate) fn damaged(&self, disk: u64, page: &InventoryPage) -> Result<Vec<Difference>, MetaServerError> {
         let mut out = Vec::new();
         for name in &page.damaged {

@@ -5,12 +5,12 @@ use std::rc::Rc;
 
 use crypto::envelope::RootKey;
 
-/// The root key of a process, once it has one. Cheap to clone; all clones are the same.
+/// The root key of a process, once it has one. Cheap to clone; all clones share the key.
 #[derive(Clone, Default)]
 pub struct Keyring(Rc<RefCell<Option<RootKey>>>);
 
 impl Keyring {
-    /// One that has a key, or not yet.
+    /// Creates a keyring, with or without a key.
     pub fn new(root: Option<RootKey>) -> Keyring {
         Keyring(Rc::new(RefCell::new(root)))
     }
@@ -20,7 +20,7 @@ impl Keyring {
         self.0.borrow().clone()
     }
 
-    /// From now on this is the key.
+    /// Sets the key for all clones.
     pub fn set(&self, root: RootKey) {
         *self.0.borrow_mut() = Some(root);
     }

@@ -27,13 +27,13 @@ pub struct Leader {
 }
 
 impl Leader {
-    /// A leader that has heard of no disk yet; one that is silent for longer gets no shards.
+    /// A leader without any heartbeats yet. Disks that are silent for longer than `silent` get no shards.
     pub fn new(disks: BTreeMap<u64, DiskRow>, silent: Duration) -> Leader {
         let liveness = Liveness::default();
         Leader { table: DiskTable::new(disks), liveness, chosen: BTreeMap::new(), now: Instant(0), silent }
     }
 
-    /// Takes in a heartbeat as it comes over the wire. False: it cannot be read.
+    /// Records an encoded heartbeat. Returns `false` if it is malformed.
     pub fn hear(&mut self, heartbeat: &[u8], now: Instant) -> bool {
         let Ok(beat) = proto::decode::<Heartbeat>(heartbeat) else { return false };
         self.now = now;
@@ -45,26 +45,26 @@ impl Leader {
         true
     }
 
-    /// How many copysets a policy has here; dealt when they are first asked for.
+    /// How many copysets a policy has here; generated on first use.
     pub fn copysets(&self, policy: Redundancy) -> Option<usize> {
         let sets = self.table.domains.as_ref()?.copysets(policy)?;
         Some(sets.count())
     }
 
-    /// Homes for new chunks as one request is granted them; `None` if there are too few disks.
+    /// Disks for the new chunks of one grant; `None` if there are too few.
     pub fn grant(&mut self, policy: Redundancy, count: usize, draw: &mut dyn FnMut() -> u64) -> Option<Vec<Vec<u64>>> {
         let view = DiskView { table: &self.table, liveness: &self.liveness, now: self.now, silent: self.silent };
         view.place_chunks(&wanted(policy), count, &mut self.chosen, draw).ok()
     }
 
-    /// Homes for one chunk by a look at every disk, as where domains are few.
+    /// Disks for one chunk, found by scanning all disks as in a small cluster.
     pub fn grant_by_scan(&self, policy: Redundancy, draw: &mut dyn FnMut() -> u64) -> Option<Vec<u64>> {
         let view = DiskView { table: &self.table, liveness: &self.liveness, now: self.now, silent: self.silent };
         let candidates = view.candidates(&[], topology::SPACE_MIN, &self.chosen, draw);
         topology::plan(policy, &candidates)
     }
 
-    /// These disks are declared lost.
+    /// Declares these disks lost.
     pub fn lose(&mut self, lost: &[u64]) {
         let mut rows = (*self.table.rows).clone();
         for disk in lost {
@@ -93,14 +93,14 @@ fn wanted(policy: Redundancy) -> Requirements<'static> {
 pub struct Planner(Pool);
 
 impl Planner {
-    /// The chunks that lack something, most urgent first.
+    /// The chunks with missing shards, most urgent first.
     pub fn order<'a>(&self, lacking: impl Iterator<Item = (u64, &'a ChunkRow)>, now: Instant) -> Vec<u64> {
         let mut repairs = RepairQueue::default();
         repairs.set_order(lacking, |disk| self.0.space.contains_key(&disk), now);
         std::iter::from_fn(|| repairs.take(now)).collect()
     }
 
-    /// The new shards of a chunk that lacks some; what is planned next goes rather elsewhere.
+    /// Targets for a chunk's missing shards. Later calls prefer other disks.
     pub fn repair(&mut self, chunk: u64, row: &ChunkRow) -> Option<Vec<ShardRow>> {
         let job = self.0.job_for(chunk, row).filter(|job| job.why == why::REPAIR && !job.targets.is_empty())?;
         self.0.note(&job);

@@ -32,9 +32,9 @@ pub struct FenceReply {
     pub placement: u64,
     /// Its length, bytes.
     pub len: u64,
-    /// It lost a tail at a restart, or was not known: the length is "at least".
+    /// The shard lost its tail at a restart, or was unknown. The length is only a lower bound.
     pub cut: bool,
-    /// The length was read from the disk at a start: it lacks what the disk has forgotten.
+    /// The length was recovered at a restart, so it omits any writes that the disk has lost.
     pub from_disk: bool,
 }
 
@@ -50,12 +50,12 @@ pub struct Decision {
 /// Decides the seal of a chunk of `policy`, whose writer acks only with all shards (q = n).
 /// `unanswered` = shards that gave no answer and whose disks are not declared lost.
 ///
-/// Enough answers that lost nothing decide alone: the shortest of them is the length, and everybody who holds
-/// it stays. First those that remember what they acknowledged, if one of them is to spare, then those that read it
-/// from their disks too: a shard is not dropped for what it may have forgotten when the next loss would be one too many.
-/// With fewer nothing is decided before every shard that is not lost has answered; the length is then the
-/// longest prefix that at least `needed` of them hold. But for chunks that nobody came to: a store that never heard of a shard
-/// answers like one that has forgotten its beginning, and when all say so, more of them than are needed, it is the former.
+/// If enough shards are not cut, the shortest of them gives the length, and every shard that holds it is kept. Lengths
+/// recovered from disk are ignored if the others still leave a shard to spare; otherwise they count, because dropping
+/// them would leave no redundancy. With too few uncut shards, every shard that is not lost must answer, and the length
+/// is the longest prefix that `needed` of them hold. Exception: if more than `needed` shards answer and all report
+/// "unknown, length 0", the chunk was never written and is sealed empty. Fewer such answers could come from stores that
+/// lost the shard's first record.
 pub fn decide(policy: Redundancy, answers: &[FenceReply], unanswered: usize) -> Option<Decision> {
     let needed = policy.needed();
     if answers.len() < needed || !policy.seal_is_safe(policy.shards(), answers.len()) {
@@ -88,7 +88,7 @@ pub fn decide(policy: Redundancy, answers: &[FenceReply], unanswered: usize) -> 
 pub(crate) struct Sealer {
     context: Rc<Context>,
     repairs: Rc<Repairs>,
-    /// Chunks being sealed, so that one seal serves all who ask.
+    /// Chunks being sealed, so that one seal serves all concurrent requests.
     sealing: RefCell<BTreeMap<u64, Rc<tokio::sync::Notify>>>,
     /// Chunks whose seal would leave no shard to spare, and since when their other shards are waited for.
     short_seals: RefCell<BTreeMap<u64, Instant>>,
@@ -100,8 +100,7 @@ impl Sealer {
         Sealer { context, repairs, sealing: RefCell::default(), short_seals: RefCell::default() }
     }
 
-    /// Fences and seals a chunk; a sealed one is answered as it is. `release` = its writer will
-    /// not name it again.
+    /// Fences and seals a chunk; a sealed one is returned as it is. `release` = its writer will not reference it again.
     pub(crate) async fn seal_chunk(&self, chunk: u64, release: bool) -> Result<ChunkEntry, MetaServerError> {
         loop {
             let wait = self.sealing.borrow().get(&chunk).cloned();
@@ -171,7 +170,7 @@ impl Sealer {
                 (refusal::NONE, Some(entry)) => {
                     self.context.platform.cover("seal is committed");
                     if entry.row.shards.len() < policy.shards() {
-                        // What it dropped is not to wait until chunks are counted again.
+                        // Repair the dropped shards without waiting for the next rebuild of the queue.
                         self.repairs.add(chunk, &entry.row);
                     }
                     self.notify_shards(&entry, row.epoch, &disks);
@@ -184,13 +183,13 @@ impl Sealer {
         Err(MetaServerError::new(class::RETRY, code::OTHER, "the chunk's epoch keeps rising"))
     }
 
-    /// A seal drops the shards that do not answer, which may be good ones and back in a moment; what is
-    /// left may be rotten. So one that would leave nothing to spare waits for them, a while.
+    /// A seal drops shards that do not answer, although they may be good and back soon, while the rest may be corrupt.
+    /// So a seal that would leave no shard to spare first waits for a while.
     fn is_too_soon(&self, chunk: u64) -> bool {
         let now = self.context.platform.clock().now();
         let mut short = self.short_seals.borrow_mut();
-        // Whoever is not asked for any more was sealed, or will be asked for anew.
-        // That must be sooner than this: whoever waits longer would always ask for the first time.
+        // Forget old entries. The limit must exceed the longest retry pause, or every retry would look like the first
+        // attempt.
         short
             .retain(|_, since| now.saturating_since(*since) < self.context.times.disk_silent * 8 + RETRY_PAUSE_MAX * 2);
         let since = *short.entry(chunk).or_insert(now);
@@ -238,7 +237,7 @@ impl Sealer {
         futures_util::future::join_all(asks).await.into_iter().flatten().collect()
     }
 
-    /// Tells the shards, behind the answer: the seal is in Raft, so nothing depends on it.
+    /// Sends the seal to the shards in the background. It is already in Raft, so nothing depends on this.
     fn notify_shards(&self, entry: &ChunkEntry, epoch: u64, disks: &BTreeMap<u64, DiskRow>) {
         for shard in &entry.row.shards {
             let Some((address, store)) = address_of(disks, shard.disk) else { continue };
@@ -247,7 +246,7 @@ impl Sealer {
             let (peers, timeout) = (self.context.peers.clone(), self.context.times.fence_timeout);
             self.context.platform.tasks().spawn(async move {
                 let id = peers.new_request();
-                // A shard that does not hear it stays fenced, which is as good.
+                // A shard that misses it stays fenced, which is as good.
                 let _ = peers.call(&address, store, id, request, Bytes::new(), timeout).await;
             });
         }
@@ -276,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn shortest_answer_is_the_length_when_nobody_cut() {
+    fn shortest_answer_is_the_length_when_no_shard_is_cut() {
         let answers = [answer(1, 10, false), answer(2, 8, false)];
         assert_eq!(decide(Redundancy::Copies(3), &answers, 1), Some(Decision { len: 8, keep: vec![1, 2] }));
         let policy = Redundancy::Erasure { data: 4, parity: 2 };
@@ -284,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn cut_shards_do_not_decide_before_everybody_answered() {
+    fn cut_shards_do_not_decide_before_all_have_answered() {
         let answers = [answer(1, 5, true), answer(2, 5, true)];
         assert_eq!(decide(Redundancy::Copies(3), &answers, 1), None);
         assert_eq!(decide(Redundancy::Copies(3), &answers, 0), Some(Decision { len: 5, keep: vec![1, 2] }));
@@ -303,7 +302,7 @@ mod tests {
         let old = |placement, len| FenceReply { from_disk: true, ..answer(placement, len, false) };
         let answers = [old(1, 5), answer(2, 9, false), answer(3, 9, false)];
         assert_eq!(decide(Redundancy::Copies(3), &answers, 0), Some(Decision { len: 9, keep: vec![2, 3] }));
-        // What is missing on an honest disk was never acknowledged: nobody is dropped without need.
+        // Bytes missing from a correct disk were never acknowledged, so no shard is dropped without need.
         let answers = [old(1, 9), answer(2, 9, false), answer(3, 9, false)];
         assert_eq!(decide(Redundancy::Copies(3), &answers, 0), Some(Decision { len: 9, keep: vec![1, 2, 3] }));
         let answers = [old(1, 5), old(2, 9), old(3, 9)];
@@ -314,11 +313,11 @@ mod tests {
     }
 
     #[test]
-    fn chunk_that_nobody_wrote_to_is_sealed_without_the_node_that_died() {
+    fn unwritten_chunk_is_sealed_without_the_node_that_died() {
         let unknown = |placement| FenceReply { placement, len: 0, cut: true, from_disk: false };
         let (copies, two) = (Redundancy::Copies(3), Redundancy::Copies(2));
         assert_eq!(decide(copies, &[unknown(1), unknown(2)], 1), Some(Decision { len: 0, keep: vec![1, 2] }));
-        // One alone may have forgotten, or have read from its disk that there is nothing; so may one beside another that has bytes.
+        // Not enough evidence: a single "unknown", one that was recovered from disk, or one next to a shard with bytes.
         assert_eq!(decide(two, &[unknown(1)], 1), None);
         assert_eq!(decide(copies, &[unknown(1), FenceReply { from_disk: true, ..unknown(2) }], 1), None);
         assert_eq!(decide(copies, &[unknown(1), FenceReply { len: 9, ..unknown(2) }], 1), None);

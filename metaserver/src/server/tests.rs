@@ -1,4 +1,4 @@
-//! A leader against stores that answer what the test wants.
+//! Tests of a leader against fake stores.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -35,7 +35,7 @@ impl MetaServer {
     }
 }
 
-/// What a store says.
+/// The contents of a fake store.
 #[derive(Default)]
 struct Fake {
     held: Vec<HeldShard>,
@@ -244,7 +244,7 @@ fn story<F: Future<Output = ()> + 'static>(make: impl FnOnce(World) -> F + 'stat
 }
 
 #[test]
-fn whole_disks_have_no_differences_and_tell_of_their_scrub() {
+fn intact_disks_have_no_differences_and_report_their_scrub() {
     story(|world| async move {
         world.wait(120).await;
         assert!(world.row().shards.iter().all(|shard| !shard.bad));
@@ -263,8 +263,8 @@ fn shard_that_lost_acknowledged_bytes_is_marked_bad() {
         assert_eq!(world.differences(1).await, [(shard.placement, difference::SHORT)]);
         world.wait(60).await;
         assert!(world.shard_on(1).bad && !world.shard_on(2).bad);
-        assert_eq!(world.differences(1).await, [(shard.placement, difference::SHORT)], "told until it is replaced");
-        // One that is not there at all.
+        assert_eq!(world.differences(1).await, [(shard.placement, difference::SHORT)], "reported until it is replaced");
+        // A shard that is missing entirely.
         world.fakes.borrow_mut().get_mut(&2).expect("disk").held.clear();
         world.wait(60).await;
         assert!(world.shard_on(2).bad);
@@ -272,7 +272,7 @@ fn shard_that_lost_acknowledged_bytes_is_marked_bad() {
 }
 
 #[test]
-fn damage_that_a_disk_tells_of_is_marked_at_once() {
+fn damage_that_a_disk_reports_is_marked_at_once() {
     story(|world| async move {
         let shard = world.shard_on(2);
         let name = ShardName { placement: shard.placement, chunk: world.chunk, index: shard.index };
@@ -283,9 +283,9 @@ fn damage_that_a_disk_tells_of_is_marked_at_once() {
 }
 
 #[test]
-fn unknown_shard_is_quarantined_then_deleted_and_an_alien_one_never() {
+fn unknown_shard_is_quarantined_then_deleted_and_a_foreign_one_never() {
     story(|world| async move {
-        // One that was given out, but for the other disk; here nobody names it.
+        // A placement that was allocated on the other disk; no chunk references it on this one.
         let given_out = world.shard_on(1).placement.min(world.shard_on(2).placement);
         let disk = if world.shard_on(1).placement == given_out { 2 } else { 1 };
         world.hold(disk, given_out, world.chunk, 5);

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-/// Times the leader goes by. None of them decides about loss.
+/// The leader's timeouts. Durability depends on none of them.
 #[derive(Clone, Copy, Debug)]
 pub struct ServerTimes {
     /// A disk that is silent for this long gets no new shards.
@@ -13,11 +13,11 @@ pub struct ServerTimes {
     pub session_silent: Duration,
     /// How long the seal of a chunk waits for a shard.
     pub fence_timeout: Duration,
-    /// A repair that has not finished by then is given to somebody else.
+    /// A repair that has not finished by then is given to another executor.
     pub job_lease: Duration,
-    /// A shard that no chunk names is deleted when that is still so after this long.
+    /// A shard that no chunk references is deleted after this long.
     pub quarantine: Duration,
-    /// An upload is removed so long after its last part came.
+    /// An upload is removed this long after its last part came.
     pub upload_life: Duration,
 }
 

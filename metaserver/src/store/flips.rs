@@ -1,6 +1,6 @@
-//! One bit flipped in each byte of a small database in turn: rows are those of some flush, or the store says that it is
-//! damaged. A state that is older than the log's beginning is found by the replica that opens it. Of which bytes nothing
-//! depends is said in docs/formats.md, and held to here.
+//! Flips one bit in each byte of a small database in turn. The store must return the rows of some flush or report
+//! damage; the replica itself detects a state older than its log. Also checks that flips go unnoticed only in the bytes
+//! that docs/formats.md lists.
 
 #![allow(clippy::disallowed_methods, reason = "RocksDB's files are damaged behind its back")]
 

@@ -1,9 +1,9 @@
-//! Rows that nearly every command reads, kept beside RocksDB: a session, a bucket, the cluster, counters. A lookup in
-//! RocksDB costs some microseconds, and each of a command's half dozen was for the same few rows.
+//! A cache of the rows that nearly every command reads: session, bucket, cluster, counters. A command needs half a
+//! dozen of them, and each lookup in RocksDB costs microseconds.
 //!
-//! What it leaves to others: the truth. Nothing is in here that the database does not say as well.
+//! The cache is write-through: it holds nothing that the database does not.
 //!
-//! Promise: bounded to [`ROWS_MAX`] rows of at most [`VALUE_MAX`] bytes.
+//! It holds at most [`ROWS_MAX`] rows of at most [`VALUE_MAX`] bytes.
 
 use std::num::NonZeroUsize;
 
@@ -14,7 +14,7 @@ const ROWS_MAX: NonZeroUsize = NonZeroUsize::new(8192).unwrap();
 /// A longer value is not kept.
 const VALUE_MAX: usize = 1024;
 
-/// A value as the database has it; none: there is no such row.
+/// A row's value; `None` if the row does not exist.
 type Value = Option<Vec<u8>>;
 
 /// The most recently read rows.
@@ -46,19 +46,19 @@ pub(super) fn is_hot(key: &[u8]) -> bool {
 }
 
 impl HotRows {
-    /// What is known of a row; none: ask the database.
+    /// The cached value; `None` on a cache miss.
     pub(super) fn get(&mut self, key: &[u8]) -> Option<Value> {
         self.0.get(key).cloned()
     }
 
-    /// Remembers what the database has answered.
+    /// Caches the result of a database read.
     pub(super) fn learn(&mut self, key: &[u8], value: &Value) {
         if value.as_ref().is_none_or(|value| value.len() <= VALUE_MAX) {
             self.0.put(key.to_vec(), value.clone());
         }
     }
 
-    /// Follows a change that the database has taken.
+    /// Updates a cached row after a database write.
     pub(super) fn change(&mut self, key: &[u8], value: Option<&[u8]>) {
         match value {
             Some(value) if value.len() > VALUE_MAX => drop(self.0.pop(key)),

@@ -1,8 +1,8 @@
-//! A look at RocksDB's manifest before RocksDB reads it: one flipped bit there can make it read for ever.
+//! Validates RocksDB's manifest before opening: one flipped bit there can send RocksDB into an endless loop.
 //!
-//! The manifest is a log of blocks of 32 KiB with records of a masked CRC-32C (4 bytes), a length (2) and a kind (1). Kinds from 5 on
-//! are those of recycled write-ahead logs; a record of such a kind without the log number that belongs to it is passed over
-//! again and again.
+//! The manifest is a log of blocks of 32 KiB with records of a masked CRC-32C (4 bytes), a length (2) and a kind (1).
+//! Kinds from 5 on are those of recycled write-ahead logs; a record of such a kind without the log number that belongs
+//! to it is skipped again and again.
 
 #![allow(clippy::disallowed_methods, reason = "RocksDB owns its directory")]
 
@@ -16,7 +16,8 @@ const HEAD: usize = 7;
 /// Whole, first, middle and last part; 0 is space that was never written.
 const KIND_MAX: u8 = 4;
 
-/// Whether the manifest that is in force holds records that RocksDB does not write there. What is wrong else it finds itself.
+/// Fails if the current manifest holds a kind of record that RocksDB never writes there. RocksDB detects other damage
+/// itself.
 ///
 /// # Errors
 /// The state is damaged.

@@ -16,7 +16,7 @@ struct Contents {
     rotten: bool,
 }
 
-/// A map with a crash. Clones share it; the simulator keeps one per replica across crashes.
+/// A map that can simulate a crash. Clones share it; the simulator keeps one per replica across crashes.
 #[derive(Clone, Default)]
 pub struct MemoryStore(Rc<RefCell<Contents>>);
 
@@ -34,8 +34,8 @@ fn put(map: &mut BTreeMap<Vec<u8>, Vec<u8>>, batch: &Batch) {
 }
 
 impl MemoryStore {
-    /// The process died: `keep` of the batches since the last flush survive (in order).
-    /// Answers how many there were.
+    /// Simulates a crash: `choose` picks how many of the unflushed batches survive, in order. Returns how many were
+    /// unflushed.
     pub fn crash(&self, choose: impl FnOnce(usize) -> usize) -> usize {
         let inner = &mut *self.0.borrow_mut();
         let all = inner.since_flush.len();
@@ -53,7 +53,7 @@ impl MemoryStore {
         self.0.borrow_mut().rotten = true;
     }
 
-    /// Somebody emptied the store.
+    /// Empties the store, as if its files were deleted.
     pub fn wipe(&self) {
         *self.0.borrow_mut() = Contents::default();
     }
@@ -94,7 +94,7 @@ impl MemoryStore {
         hash.finish()
     }
 
-    /// Damages a row as no checksum would see it.
+    /// Corrupts a row in a way that no checksum detects.
     pub fn forge(&self, prefix: &[u8]) {
         let inner = &mut *self.0.borrow_mut();
         for rows in [&mut inner.live, &mut inner.durable] {

@@ -1,4 +1,4 @@
-//! Where the applied state lies: RocksDB with its own WAL off, or a map in the simulator.
+//! The store of the applied state: RocksDB with its own WAL off, or a map in the simulator.
 //!
 //! Both promise the same: a batch is atomic; after a crash the store reopens at some prefix of the
 //! batches that contains every batch before the last `flush`. The applied index rides in every
@@ -30,13 +30,13 @@ pub struct StoreFault(pub String);
 /// Puts (Some) and deletes (None), applied together.
 pub type Batch = Vec<(Vec<u8>, Option<Vec<u8>>)>;
 
-/// Visits keys and values until it says false.
+/// Visits keys and values until it returns `false`.
 pub type Visit<'a> = dyn FnMut(&[u8], &[u8]) -> bool + 'a;
 
 /// A hash that is being taken.
 pub type Hashing = oneshot::Receiver<Result<u64, StoreFault>>;
 
-/// A store that outlives its process. What its functions promise is said at [`StateStore`]'s.
+/// A persistent store. The contract of each method is documented on [`StateStore`].
 pub trait DiskStore {
     /// See [`StateStore::get`].
     ///
@@ -56,19 +56,19 @@ pub trait DiskStore {
     /// Damage, or no room.
     fn write(&self, batch: &Batch) -> Result<(), StoreFault>;
 
-    /// What makes everything written before this call durable, for the worker lane.
+    /// Returns a job for the blocking pool that makes everything written before this call durable.
     fn flusher(&self) -> Box<dyn FnOnce() -> Result<(), StoreFault> + Send>;
 
     /// See [`StateStore::tidy`].
     ///
     /// # Errors
-    /// No thread to be had.
+    /// No thread could be started.
     fn tidy(&self, platform: &Platform) -> Result<(), StoreFault>;
 
     /// See [`StateStore::hash`].
     ///
     /// # Errors
-    /// No thread to be had.
+    /// No thread could be started.
     fn hash(&self, platform: &Platform) -> Result<Hashing, StoreFault>;
 
     /// See [`StateStore::close`].
@@ -102,7 +102,7 @@ impl StateStore {
         }
     }
 
-    /// Visits keys in `start..end` (`None` = to the end) in byte order until `visit` says false.
+    /// Visits keys in `start..end` (`None` = to the end) in byte order until `visit` returns `false`.
     ///
     /// # Errors
     /// The store is damaged.
@@ -132,7 +132,7 @@ impl StateStore {
         }
     }
 
-    /// Makes everything written before this call durable. May block: run it in the worker lane.
+    /// Makes everything written before this call durable. The flush itself runs in the blocking pool.
     ///
     /// # Errors
     /// The store is damaged or full.
@@ -150,10 +150,10 @@ impl StateStore {
         }
     }
 
-    /// Begins to remove what deleted rows have left, where a scan was held up by it.
+    /// Starts compacting the ranges in which tombstones have slowed a scan.
     ///
     /// # Errors
-    /// No thread to be had.
+    /// No thread could be started.
     pub fn tidy(&self, platform: &Platform) -> Result<(), StoreFault> {
         match self {
             StateStore::Disk(store) => store.tidy(platform),
@@ -161,11 +161,11 @@ impl StateStore {
         }
     }
 
-    /// Hashes what the replicas have in common as it is now; what is written from now on does not count. Reading
-    /// it all, it also finds rot that nobody has come upon.
+    /// Hashes a snapshot of the replicated rows; later writes do not count. Since it reads everything, it also finds
+    /// latent corruption.
     ///
     /// # Errors
-    /// No thread to be had.
+    /// No thread could be started.
     pub fn hash(&self, platform: &Platform) -> Result<Hashing, StoreFault> {
         match self {
             StateStore::Disk(store) => store.hash(platform),
@@ -178,7 +178,7 @@ impl StateStore {
         }
     }
 
-    /// Lets go of the files, some time soon: they can be opened anew then. Whatever is asked from now on fails.
+    /// Closes the files in the background, after which they can be opened again. All further calls fail.
     pub fn close(&self, platform: &Platform) {
         if let StateStore::Disk(store) = self {
             store.close(platform);
@@ -209,7 +209,7 @@ mod tests {
 
     fn contract(store: &StateStore) {
         rows_of_tables(store, b"");
-        // Rows of these are kept beside the database.
+        // Rows of these tables are cached.
         rows_of_tables(store, &[proto::keys::table::SESSION]);
     }
 
@@ -255,13 +255,13 @@ mod tests {
                 let first = store.hash(&platform).expect("hash");
                 store.write(&vec![row(b"a", b"3")]).expect("write");
                 let second = store.hash(&platform).expect("hash");
-                hashes.push((first.await.expect("told").expect("read"), second.await.expect("told").expect("read")));
+                hashes.push((first.await.expect("hash").expect("read"), second.await.expect("hash").expect("read")));
             }
             assert_eq!(hashes[0], hashes[1]);
             assert_ne!(hashes[0].0, hashes[0].1);
             rocks.close(&platform);
             assert!(rocks.get(b"a").is_err() && rocks.write(&Vec::new()).is_err() && rocks.hash(&platform).is_err());
-            // It lets go of the directory some time soon.
+            // The directory is released in the background.
             for _ in 0..500 {
                 if let Ok(store) = RocksStore::open(&again) {
                     assert_eq!(store.get(b"a").expect("get").as_deref(), Some(b"3".as_slice()));

@@ -1,9 +1,9 @@
 //! RocksDB as the state store. Its WAL is off: the Raft log is the only one.
 //!
-//! The database lies in `DIR/state-N`; the file `DIR/state-current` names it, so that replacing
-//! the whole content is one atomic rename. Whatever else is called `state-*` is left over.
+//! The database is stored in `DIR/state-N`; the file `DIR/state-current` names it, so that replacing the whole content
+//! is one atomic rename. Whatever else is called `state-*` is left over.
 
-#![allow(clippy::disallowed_methods, reason = "RocksDB owns its directory; naming it belongs to the same door")]
+#![allow(clippy::disallowed_methods, reason = "RocksDB owns its directory; this module manages it")]
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -31,31 +31,32 @@ use super::{Batch, DiskStore, Hashing, StoreFault, Visit};
 
 /// Bytes of block cache.
 const CACHE_BYTES: usize = 16 << 20;
-/// Bytes of RocksDB's own notes before it begins another file.
+/// Size at which RocksDB rotates its info log, in bytes.
 const LOG_BYTES: usize = 8 << 20;
 /// Bytes of a memtable.
 const MEMTABLE_BYTES: usize = 16 << 20;
 
-/// Bytes after which what is being written goes to the device. All at once, at the end of a file, it would hold up
-/// whoever flushes a log there.
+/// Bytes between incremental syncs of a table file. One sync at its end would stall Raft log flushes on the same
+/// device.
 const SYNC_BYTES: u64 = 512 << 10;
-/// Files of a memtable each that are merged into the first level together. That level is as large, or each merge would
-/// write more old rows than new ones.
+/// Level-0 files, one memtable each, that trigger a compaction. Level 1 has their combined size; if it were larger,
+/// each compaction would rewrite more old rows than new ones.
 const MERGED_FILES: i32 = 8;
 
-/// Rows that are deleted and still lie there: a scan that steps over more of them has the range compacted. RocksDB by itself
-/// does so when enough files have come together, which may take a day.
+/// A scan that skips more tombstones than this has its range compacted. RocksDB itself waits for enough files, which
+/// may take a day.
 const STEPPED_OVER_MAX: u64 = 5_000;
-/// Time between two such compactions: rows of some tables are deleted all the time, and a snapshot may hold deleted ones.
+/// Time between two such compactions: rows of some tables are deleted all the time, and a snapshot may hold deleted
+/// ones.
 const COMPACTION_PAUSE: Duration = Duration::from_secs(10);
 
-/// The first key, and one behind the last.
+/// The first key, and one past the last.
 type KeyRange = (Vec<u8>, Vec<u8>);
 
 /// A RocksDB in a directory.
 pub struct RocksStore {
     dir: PathBuf,
-    /// Where the last scan of each table came upon too many deleted rows: by the first byte of the keys.
+    /// The range in which a scan last skipped too many tombstones, per table (the first key byte).
     deleted: RefCell<BTreeMap<u8, KeyRange>>,
     is_compacting: Arc<AtomicBool>,
     /// When it was last seen compacting.
@@ -80,7 +81,7 @@ fn options() -> Options {
     options.set_max_write_buffer_number(3);
     options.set_compression_type(DBCompressionType::Lz4);
     options.set_max_background_jobs(2);
-    // RocksDB's own notes, a file named LOG: it grows for as long as a process runs, unless it has a limit.
+    // RocksDB's info log, a file named LOG: it grows for as long as a process runs, unless it has a limit.
     options.set_keep_log_file_num(2);
     options.set_max_log_file_size(LOG_BYTES);
     options.set_paranoid_checks(true);
@@ -92,7 +93,7 @@ fn options() -> Options {
 }
 
 fn open_db(path: &Path) -> Result<Arc<DB>, StoreFault> {
-    // Its files are readable to everybody, the directory around may be too, and rows hold small objects.
+    // RocksDB's files are world-readable, the parent directory may be too, and rows hold small objects.
     fs::DirBuilder::new().recursive(true).mode(0o700).create(path).map_err(|error| fault("create directory", error))?;
     if let Err(error) = fs::set_permissions(path, fs::Permissions::from_mode(0o700)) {
         tracing::warn!(%error, dir = %path.display(), "other users of this machine may read the metadata here");
@@ -132,8 +133,8 @@ impl RocksStore {
         }
     }
 
-    /// Opens an empty store beside one that cannot be opened, and uses it from now on only if it is
-    /// filled (`replace`): until then the damaged one stays what the directory means.
+    /// Opens an empty store next to one that cannot be opened. The directory keeps pointing to the damaged one until
+    /// `replace` is called.
     ///
     /// # Errors
     /// The directory cannot be written.
@@ -194,8 +195,8 @@ impl DiskStore for RocksStore {
         if self.is_compacting.load(Ordering::Acquire) {
             self.compacted.set(Some(now));
         }
-        let rests = self.compacted.get().is_some_and(|last| now.saturating_since(last) < COMPACTION_PAUSE);
-        if rests || self.deleted.borrow().is_empty() {
+        let is_pausing = self.compacted.get().is_some_and(|last| now.saturating_since(last) < COMPACTION_PAUSE);
+        if is_pausing || self.deleted.borrow().is_empty() {
             return Ok(());
         }
         self.compacted.set(Some(now));
@@ -219,7 +220,7 @@ impl DiskStore for RocksStore {
     fn write(&self, batch: &Batch) -> Result<(), StoreFault> {
         let rows = || batch.iter().map(|(key, value)| (key.as_slice(), value.as_deref()));
         if let Err(fault) = write(&*self.db()?, rows()) {
-            // What of it is there, nobody knows.
+            // It is unknown how much of the batch was written.
             *self.hot.borrow_mut() = HotRows::default();
             return Err(fault);
         }
@@ -239,19 +240,19 @@ impl DiskStore for RocksStore {
         let (begun, is_begun) = std::sync::mpsc::channel();
         let job = move || {
             let snapshot = db.snapshot();
-            // Whoever waits for these has stopped if nobody does.
+            // Sending fails only if the replica has stopped.
             let _ = begun.send(());
             let _ = done.send(hash_of(&snapshot));
         };
         platform.blocking_pool().start_thread("state-hash", job).map_err(|error| fault("hash", error))?;
-        // The snapshot is of this moment: nobody writes until it is there, and that takes no reading.
+        // Block until the snapshot exists, so that no write gets in before it. Taking it needs no IO.
         is_begun.recv().map_err(|error| fault("hash", error))?;
         Ok(hashing)
     }
 
     fn close(&self, platform: &Platform) {
         if let Some(db) = self.db.borrow_mut().take() {
-            // It may write what it has in memory.
+            // Closing may flush memtables, so it runs in the blocking pool.
             let inner = platform.clone();
             platform.tasks().spawn(async move { inner.blocking_pool().run(move || drop(db)).await });
         }

@@ -25,5 +25,5 @@ impl RowHash {
     }
 }
 
-/// Rows from this key on are the replica's own.
+/// Rows from this key on are local to the replica and not hashed.
 pub(crate) const OWN_ROWS: &[u8] = &[keys::table::APPLIED];

@@ -9,11 +9,11 @@ pub enum Damage {
     RotAtEnd,
     /// The log is an older copy.
     OldLog,
-    /// The ballot is an older copy.
+    /// The vote state is an older copy.
     OldVoteState,
-    /// The ballot is gone.
+    /// The vote state is gone.
     NoVoteState,
-    /// A bit flips in the ballot.
+    /// A bit flips in the vote state.
     RottenVoteState,
     /// Everything is gone.
     Emptied,

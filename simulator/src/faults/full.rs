@@ -1,5 +1,5 @@
-//! Disks that are full for a while. Whoever writes goes elsewhere or is told so; when there is room again
-//! everything goes on by itself.
+//! Disks that are full for a while. Writers use other disks or get an error, and everything resumes on its own when
+//! there is space again.
 
 use std::rc::Rc;
 
@@ -9,7 +9,7 @@ use super::Faults;
 use crate::nodes::{chunk, meta};
 use crate::shape::{CHUNKS, METAS, Node};
 
-/// What is left to a metaserver: less than the reserve in which it takes only what frees space, and enough for that.
+/// Space left to a metaserver: so little that it refuses commands that grow its state, but enough for the others.
 const META_LEFT: u64 = 20 << 20;
 
 impl Faults {

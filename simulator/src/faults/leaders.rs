@@ -1,4 +1,4 @@
-//! Leaders that do not know yet that they lead no more.
+//! Deposed leaders that still believe they lead.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -7,7 +7,7 @@ use super::Faults;
 use crate::shape::{METAS, Node};
 
 impl Faults {
-    /// The leader cannot reach the other metaservers, while everybody reaches everybody else.
+    /// The leader cannot reach the other metaservers, while all other links work.
     pub(super) fn split(self: &Rc<Faults>) {
         let Some(leader) = self.cluster.leader() else { return };
         let leader = leader.replica().address().trim_end_matches(":7000").to_owned();
@@ -29,8 +29,8 @@ impl Faults {
         }
     }
 
-    /// The leader is stopped and cut off from the other metaservers until these have another one, whom a new
-    /// client finds while the old clients do not know; then it goes on and takes itself for the leader.
+    /// Pauses and isolates the leader until another is elected. A new client finds the new leader, while the old
+    /// clients do not know of it. Then the old leader resumes, still believing that it leads.
     fn leave_behind(self: &Rc<Faults>, leader: String) {
         let this = self.clone();
         self.spawn(async move {

@@ -18,22 +18,22 @@ use super::damage::Damage;
 use crate::nodes::meta::{DIR, VOTE_STATE};
 use crate::shape::{METAS, Node};
 
-/// Places in which a power cut is delicate.
+/// Coverage marks at which a power cut is most dangerous.
 pub const PLACES: [&str; 8] = [
     "log write under way",
     "snapshot fetched",
     "snapshot in place",
     "state flushed",
     "log segment removed",
-    "log written, ballot not",
-    "ballot written",
-    "replica in doubt has heard the others",
+    "log written, vote state not",
+    "vote state written",
+    "recovering replica has all log ends",
 ];
 
 /// An older content of a directory.
 pub(super) struct Copied {
     image: DiskImage,
-    /// The ballot's word on the log, then and since: raft id, sequence.
+    /// The latest (Raft id, log sequence) seen in the vote state.
     said: (u64, u64),
     /// How often that changed since.
     marks: u32,
@@ -72,7 +72,7 @@ impl Faults {
         });
     }
 
-    /// Cuts the power of a replica where it is delicate, if it comes there soon.
+    /// Cuts a replica's power at one of `PLACES`, if it gets there soon.
     fn meta_trap(self: &Rc<Faults>) {
         let node = Node::Meta(self.below(METAS));
         let place = *self.cluster.draw.pick(&PLACES);
@@ -129,7 +129,7 @@ impl Faults {
         self.damaged.set(Some(index));
         let this = self.clone();
         self.spawn(async move {
-            // Twice: what everybody knows must be on their disks too.
+            // Twice, so that what the replicas know has also reached their disks.
             let mut times = 0;
             while this.on.get() && times < 2 {
                 this.wait(Duration::from_millis(500)).await;
@@ -139,7 +139,7 @@ impl Faults {
         });
     }
 
-    /// Answers whether anything was done.
+    /// Returns whether anything was done.
     fn do_damage(&self, index: usize, damage: Damage) -> bool {
         let name = Node::Meta(index).name();
         let simulation = self.simulation();
@@ -149,7 +149,7 @@ impl Faults {
             Damage::RotInLog => self.rot_log(&name, false),
             Damage::RotAtEnd => self.rot_log(&name, true),
             Damage::OldLog => {
-                // A log that the ballot has not been told of twice since may be the present one.
+                // Unless the vote state has advanced twice since, the copy may equal the current log.
                 let Some(copied) = copies[index].as_ref().filter(|copied| copied.marks >= 2) else { return false };
                 simulation.restore_files(&name, DIR, &copied.image, |file| file.starts_with("log-"));
                 true
@@ -222,7 +222,7 @@ impl Faults {
         let (Some(leader), Some(Some(meta))) = (self.cluster.leader(), metas.get(index)) else { return false };
         let replica = meta.replica();
         let voters = leader.replica().voters();
-        // Who does not know of a new voter may be unable to find a leader without the old ones.
+        // A replica that does not know of a new voter may be unable to find a leader without the old ones.
         let agreed = |meta: &Option<MetaServer>| {
             meta.as_ref().is_some_and(|meta| meta.replica().stopped().is_none() && meta.replica().voters() == voters)
         };

@@ -1,4 +1,5 @@
-//! What operators do to a whole cluster while it works: nodes get a newer program, the upgrade is finalized, redundancy is changed.
+//! What operators do to a whole cluster while it works: nodes get a newer program, the upgrade is finalized, redundancy
+//! is changed.
 
 use std::rc::Rc;
 
@@ -17,7 +18,7 @@ use crate::inspect;
 use crate::shape::{CHUNKS, METAS, Node};
 
 impl Faults {
-    /// The program of some node of the version before is exchanged for the present one.
+    /// Upgrades one node that runs the previous version.
     pub(super) fn upgrade(self: &Rc<Faults>) {
         let older = self.cluster.older();
         if self.cluster.can_go_back() && self.apart.chance(0.3) {
@@ -33,7 +34,7 @@ impl Faults {
         self.back_later(node, self.apart.millis(50, 2000));
     }
 
-    /// A node that was upgraded gets the program before again.
+    /// Rolls one upgraded node back.
     fn go_back(self: &Rc<Faults>, older: &[Node]) {
         let nodes = (0..METAS).map(Node::Meta).chain((0..CHUNKS).map(Node::Chunk));
         let present: Vec<Node> = nodes.filter(|node| !older.contains(node)).collect();
@@ -47,15 +48,15 @@ impl Faults {
         self.back_later(node, self.apart.millis(50, 2000));
     }
 
-    /// Raises the feature level of a cluster that began at the one before. It must be refused while a node that
-    /// takes part does not know it.
+    /// Raises the feature level of a cluster that began at the previous one. It must be refused while a node that takes
+    /// part does not know it.
     pub(super) fn finalize(self: &Rc<Faults>) {
         let Some(leader) = self.cluster.leader() else { return };
         if leader.level() == 0 || leader.level() >= level::CURRENT {
             return;
         }
         if self.cluster.can_go_back() {
-            // What another program does in the meantime cannot be looked at from here.
+            // Nodes that run the previous version's real code cannot be inspected from here.
             if !self.cluster.older().is_empty() {
                 return;
             }
@@ -63,7 +64,7 @@ impl Faults {
         }
         self.cluster.fault("upgrade is finalized", "the feature level is raised");
         let this = self.clone();
-        // Somebody may be silent: then it is refused, and comes again.
+        // If a node is silent, the command is refused and tried again later.
         self.spawn(async move {
             let before = this.older_in_use();
             let body = Body::RaiseLevel(RaiseLevel { level: level::CURRENT });
@@ -80,7 +81,7 @@ impl Faults {
         });
     }
 
-    /// Nodes of the version before that vote or have a disk in use.
+    /// Nodes of the previous version that vote or have a disk in use.
     fn older_in_use(&self) -> Vec<Node> {
         let Some(leader) = self.cluster.leader() else { return Vec::new() };
         let (voters, disks) = (leader.replica().voters(), inspect::disks(&leader));
@@ -95,8 +96,7 @@ impl Faults {
         self.cluster.older().into_iter().filter(is_in_use).collect()
     }
 
-    /// Asks for another redundancy: what survives fewer losses is laid out anew. Never for one that
-    /// survives fewer than the faults of this seed go by.
+    /// Changes the cluster's redundancy, which transcodes chunks. It never drops below what this seed's faults assume.
     pub(super) fn change_redundancy(self: &Rc<Faults>) {
         let least = self.cluster.shape.policy.parity();
         let all = [

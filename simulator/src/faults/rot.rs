@@ -17,12 +17,12 @@ use crate::shape::{CHUNKS, Node};
 struct OpenRecord {
     chunk: u64,
     placement: u64,
-    /// Of some byte of it in the data file.
+    /// The position of one of its bytes in the data file.
     offset: u64,
 }
 
 impl Faults {
-    /// Damages the disk of one chunkserver, if every chunk can spare it: bits flip, or writes go astray or are lost.
+    /// Damages the disk of one chunkserver, if every chunk can spare it: bits flip, or writes are misdirected or lost.
     /// What is damaged stays so until the scrub has found it.
     pub async fn rot(&self) -> bool {
         let index = self.below(CHUNKS);
@@ -33,7 +33,7 @@ impl Faults {
         if self.cluster.shape.rates.rot.is_none() || !can_spare {
             return false;
         }
-        // What was moved here is whole until now: what rots from here on is no move's fault.
+        // Check moves first, so that the coming damage is not blamed on one.
         moves::check(&self.cluster);
         let others_remember = inspect::others_remember(&self.cluster, index);
         match self.apart.below(4) {
@@ -50,7 +50,7 @@ impl Faults {
             _ => self.flip_bits(index, len),
         }
         if self.cluster.draw.chance(0.5) {
-            // What recovery makes of it.
+            // Restart, to exercise recovery on the damage.
             self.cluster.boot(Node::Chunk(index));
         }
         true
@@ -67,8 +67,8 @@ impl Faults {
         }
     }
 
-    /// A record of an open chunk rots that is not the last, its chunkserver starts anew, and the chunk is
-    /// sealed: what was acknowledged is above the rot. Calm before, and until all is repaired.
+    /// Corrupts a record of an open chunk other than its last, restarts the chunkserver and seals the chunk, so
+    /// acknowledged bytes follow the rot. Other faults pause from before until the repair.
     pub(super) async fn rot_open(self: &Rc<Faults>) {
         if !self.on.get() || self.calm.replace(true) {
             return;
@@ -78,7 +78,7 @@ impl Faults {
         let index = self.below(CHUNKS);
         if self.on.get()
             && self.can_spare(&[index])
-            // An append that was given up half way may lie on this disk only.
+            // An append that was aborted halfway may be stored on this disk only.
             && inspect::others_hold(&self.cluster, index)
             && let Some(OpenRecord { chunk, placement, offset }) = self.open_record(index)
         {
@@ -109,14 +109,14 @@ impl Faults {
         }
     }
 
-    /// Whether the chunk names that placement, as far as anybody can tell.
+    /// Whether the chunk references that placement; `true` while there is no leader.
     fn is_named(&self, chunk: u64, placement: u64) -> bool {
         let Some(leader) = self.cluster.leader() else { return true };
         let chunks = inspect::chunks(&leader);
         chunks.get(&chunk).is_some_and(|row| row.shards.iter().any(|shard| shard.placement == placement))
     }
 
-    /// A durable record on that chunkserver behind which another one is, of an open chunk.
+    /// A durable record of an open chunk on that chunkserver, other than the shard's last.
     fn open_record(&self, index: usize) -> Option<OpenRecord> {
         let leader = self.cluster.leader()?;
         let store = self.cluster.stores().get(index)?.clone()?;
@@ -132,7 +132,7 @@ impl Faults {
             }
         }
         let draw = &self.cluster.draw;
-        // Of an object the metadata knows how long it was; of a journal, which is in the first partition, not.
+        // The metadata knows the committed length of an object's chunk, but not of a journal's (in partition 0).
         let of_journal = |found: &(u64, u64, (u64, u32))| ChunkId(found.0).partition() == Partition(0);
         if found.iter().any(of_journal) && draw.chance(0.7) {
             found.retain(of_journal);
@@ -141,7 +141,7 @@ impl Faults {
             return None;
         }
         let (chunk, placement, (position, len)) = *draw.pick(&found);
-        // Recovery reads the headers; of what is vouched for it reads no more.
+        // Below a durable mark, recovery reads only the headers.
         let within = if draw.chance(0.8) { 64 } else { u64::from(len).max(64) };
         Some(OpenRecord { chunk, placement, offset: position + draw.below(within) })
     }

@@ -1,8 +1,8 @@
-//! Chunk disks that lie: writes that land elsewhere or nowhere, and old content in the place of the present one.
+//! Chunk disks that lose data silently: misdirected writes, lost writes, and a rollback to older content.
 //!
-//! One disk lies at a time, while it is calm, and every chunk can be read without it. What it acknowledged and
-//! forgot can be told only by the other shards, so these must remember it: after a power cut of all of them
-//! nobody could.
+//! One disk is affected at a time, while other faults pause and every chunk can be read without it. Only the other
+//! shards can reveal that it lost acknowledged bytes, so they must still know their lengths from memory; after a power
+//! cut of all of them the loss would be undetectable.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -19,9 +19,9 @@ use crate::moves;
 use crate::nodes::chunk;
 use crate::shape::{CHUNKS, Node};
 
-/// Where no file has anything: what is read there is zero, as in a block whose write never arrived.
+/// An offset beyond every file. It reads as zeros, like a block whose write was lost.
 const NOWHERE: u64 = 1 << 40;
-/// Between a write that may have been lost and the next one that will be.
+/// The range of pauses between two lost writes.
 const PAUSE_MS: (u64, u64) = (20, 400);
 
 /// Position and payload bytes of every durable record.
@@ -31,7 +31,7 @@ fn all_records(store: &Store) -> Vec<(u64, u32)> {
 }
 
 impl Faults {
-    /// Some records lie where others should: their writes went astray. `false`: there are none.
+    /// Copies some records over others, like misdirected writes. Returns `false` if there are too few records.
     pub(super) fn misdirect_some(&self, index: usize) -> bool {
         let Some(Some(store)) = self.cluster.stores().get(index).cloned() else { return false };
         let records = all_records(&store);
@@ -41,7 +41,7 @@ impl Faults {
         for _ in 0..self.apart.between(1, 20) {
             let (from, mut to) = (*self.apart.pick(&records), *self.apart.pick(&records));
             if self.apart.chance(0.5) {
-                // Only its name tells such a one from the right one.
+                // A record of the same length differs from the right one only in its identity.
                 let alike: Vec<(u64, u32)> = records.iter().copied().filter(|other| other.1 == from.1).collect();
                 to = *self.apart.pick(&alike);
             }
@@ -50,7 +50,7 @@ impl Faults {
         true
     }
 
-    /// Puts the record of `len` payload bytes at `from`, or what was there before anything was, over the one at `to`.
+    /// Overwrites the record at `to` with the one of `len` payload bytes at `from`, or with zeros.
     pub(super) fn overwrite(&self, index: usize, from: Option<u64>, to: u64, len: u32) {
         for at in (0..record_len(len as usize) as u64).step_by(BLOCK) {
             let from = from.map_or(NOWHERE, |from| from + at);
@@ -59,8 +59,8 @@ impl Faults {
         }
     }
 
-    /// A record of an open shard, the one that has the byte at `offset`, never arrived, or all from it on, or another
-    /// one went there. `false`: nobody else remembers what was there.
+    /// Erases the open shard's record that holds `offset`, or all records from it on, or overwrites it with another.
+    /// Returns `false` and does nothing if the other shards could not reveal the loss.
     pub(super) fn forget_open(&self, index: usize, chunk: u64, placement: u64, offset: u64) -> bool {
         let Some(Some(store)) = self.cluster.stores().get(index).cloned() else { return false };
         if !inspect::others_remember(&self.cluster, index) {
@@ -96,15 +96,14 @@ impl Faults {
         self.cure(node, Some(index), chunk::DIR);
     }
 
-    /// A chunkserver's disk comes back as it was some time ago, all of it. Calm before, and until all that it lacks
-    /// has been repaired.
+    /// Rolls a chunkserver's whole disk back to an older image. Other faults pause from before until the repair.
     pub(super) async fn old_disk(self: &Rc<Faults>) {
         if !self.on.get() {
             return;
         }
         let index = self.apart.below(CHUNKS as u64) as usize;
         let node = Node::Chunk(index);
-        // Another disk may be in its place by then, of which nobody has looked whether the others remember what it held.
+        // The disk may be replaced meanwhile, and then the safety checks below would not apply to the old one.
         let there = || self.cluster.stores().get(index).and_then(|store| store.as_ref().map(Store::id));
         let (image, then) = (self.simulation().disk_image(&node.name(), chunk::DIR), there());
         self.wait(self.apart.millis(500, 12_000)).await;
@@ -114,10 +113,10 @@ impl Faults {
         self.quiet();
         self.wait(CALM).await;
         if self.on.get() && then.is_some() && there() == then && self.can_spare(&[index]) && inspect::others_remember(&self.cluster, index)
-            // One that has just read back what it built there would name what is gone.
+            // An executor that has just verified a new shard there would commit a shard that is gone.
             && self.moves_under_way().is_empty()
         {
-            // What it is known to have now it may not have then.
+            // Check moves first, while their shards still exist.
             moves::check(&self.cluster);
             self.cluster.fault("disk comes back with old content", &format!("disk of {} is as it was", node.name()));
             self.damaged_disks.borrow_mut().insert(index);
@@ -126,7 +125,7 @@ impl Faults {
             self.cluster.boot(node);
             self.wait(self.apart.millis(20, 500)).await;
             self.seal_all(&open).await;
-            // Another disk may fail when this one lacks nothing any more.
+            // Another disk may fail only after this one is repaired.
             while self.on.get() && inspect::lacks_something(&self.cluster, index) {
                 self.wait(Duration::from_millis(500)).await;
             }
@@ -140,7 +139,7 @@ impl Faults {
         }
     }
 
-    /// Has open chunks with a shard on a disk that lies sealed, while the other shards remember what it has forgotten.
+    /// Seals the open chunks of a disk that lost data, while the other shards still know their lengths.
     pub(super) async fn seal_all(&self, open: &[u64]) {
         for chunk in open {
             while self.on.get()
@@ -155,7 +154,7 @@ impl Faults {
     fn put_back(&self, node: Node, image: &DiskImage) {
         self.cluster.crash(node);
         self.simulation().restore_disk(&node.name(), chunk::DIR, image);
-        // What was not flushed when it was copied was never there for sure.
+        // Writes that were unflushed when the image was taken may be lost.
         self.simulation().crash(&node.name());
     }
 }

@@ -1,5 +1,5 @@
-//! Owners of volumes, caught where it is delicate: in the middle of a checkpoint, of a take-over, right behind
-//! a snapshot or a chunk that was copied out.
+//! Faults that hit a volume's owner at critical moments: during a checkpoint or a takeover, and right after a snapshot
+//! or after a chunk was copied out.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -20,7 +20,7 @@ const PLACES: [&str; 5] = [
 const PATIENCE: Duration = Duration::from_secs(5);
 
 impl Faults {
-    /// An owner is cut off from the metaservers: it does not hear that another has its volume.
+    /// An owner is cut off from the metaservers: it does not learn that another owner has taken its volume.
     pub(super) fn split_owner(self: &Rc<Faults>) {
         let Some(work) = self.cluster.shape.work.volumes.as_ref() else { return };
         let name = Node::Client(self.below(work.owners)).name();
@@ -31,7 +31,7 @@ impl Faults {
         self.later(self.cluster.draw.millis(2000, 12_000), |this| this.simulation().heal_all());
     }
 
-    /// An owner loses its power in such a place, or stops there until somebody else may have its volume.
+    /// Cuts an owner's power at one of `PLACES`, or pauses it there until another owner may have taken its volume.
     pub(super) fn catch_owner(self: &Rc<Faults>) {
         let Some(work) = self.cluster.shape.work.volumes.as_ref() else { return };
         let node = Node::Client(self.below(work.owners));

@@ -1,7 +1,7 @@
 //! Losing a whole zone of three: a third of the chunkservers and a metaserver at once.
 //!
-//! Placement spreads each chunk over the zones, so everything stays readable and writes go on. That is
-//! asked for here and now, not only in the end: reads within seconds, writes within ten.
+//! Placement spreads each chunk over the zones, so everything stays readable and writes go on. That is checked during
+//! the outage, not only in the end: reads within seconds, writes within ten.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -15,16 +15,16 @@ use crate::nodes::chunk;
 use crate::shape::{CHUNKS, Node, ZONES};
 use crate::workload::{Actor, bucket_name};
 
-/// Within this an object that was stored before can be read.
+/// The deadline for reading an existing object.
 const READ: Duration = Duration::from_secs(5);
-/// Within this another one can be stored.
+/// The deadline for storing a new object.
 const WRITE: Duration = Duration::from_secs(10);
-/// The worker number of what is asked for meanwhile.
+/// The worker number of the requests made during the outage.
 const WITNESS: u32 = u32::MAX - 1;
 
 impl Faults {
-    /// The power of a zone goes at a calm moment, if every chunk can spare it. It comes back as it was, or with
-    /// empty chunk disks.
+    /// Cuts the power of a zone at a calm moment, if every chunk can spare it. It comes back as it was, or with empty
+    /// chunk disks.
     pub(super) async fn lose_zone(self: &Rc<Faults>) {
         if !self.on.get() || self.calm.replace(true) {
             return;
@@ -54,12 +54,12 @@ impl Faults {
                 self.simulation().wipe_disk(&Node::Chunk(*index).name(), chunk::DIR);
             }
         }
-        // The end of all faults has brought back what was away.
+        // If the faults have ended meanwhile, the nodes are already back.
         nodes().filter(|node| !self.cluster.is_up(*node)).for_each(|node| self.cluster.boot(node));
         self.wait(CALM).await;
     }
 
-    /// Reads what was stored, and stores something, in time.
+    /// Checks that a read and a write succeed within their deadlines.
     async fn serves_on(&self) {
         let platform = self.simulation().platform();
         let actor = Actor { cluster: self.cluster.clone(), platform, objects: self.objects.clone(), worker: WITNESS };

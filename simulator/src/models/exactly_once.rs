@@ -1,5 +1,5 @@
-//! Commands are sent again, delayed and repeated by the network, and clients start anew. Which rules
-//! execute each once and answer each with its own outcome?
+//! Commands are sent again, delayed and repeated by the network, and clients restart. Which rules execute each once and
+//! answer each with its own outcome?
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,7 +8,7 @@ use super::{SearchResult, search};
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Trim {
     Never,
-    /// Some day an outcome is forgotten.
+    /// Outcomes expire after some time.
     ByTime,
     /// Outcomes up to the client's acknowledged floor are forgotten, and commands below it refused.
     ByFloor,
@@ -41,7 +41,7 @@ struct SessionState {
     waiting: Option<u8>,
     names: BTreeSet<u8>,
     restarted: bool,
-    /// A client was told the outcome of another operation.
+    /// A client received the outcome of another operation.
     lied: bool,
 }
 
@@ -77,7 +77,7 @@ fn model(trim: Trim, restarts: bool, names: Names) -> SearchResult {
             }
         }
         if restarts && !state.restarted {
-            next.push(("client starts anew".into(), restart(state, names)));
+            next.push(("client restarts".into(), restart(state, names)));
         }
     };
     search(initial, step, |state| {

@@ -4,9 +4,9 @@
 //! seed -> writes, clears, moves | freeze, store page by page, root, thaw | pin, shrink, fetch | crash, replay
 //! ```
 //!
-//! What is stored is as it was at its moment, whatever came since; a crash leaves the last whole root and the
-//! records behind it, which give the same bytes and the same snapshots again; a chunk that the index says it
-//! does not need is needed by nothing.
+//! Checks that a stored index shows the moment at which it was frozen, whatever came later; that after a crash the last
+//! complete root and the later records give the same bytes and snapshots; and that a chunk which the index reports as
+//! unneeded really is.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -20,7 +20,7 @@ const SPANS: [(u64, u64); 3] = [(0, 60), (PAGE_SPAN - 90, 180), (2 * PAGE_SPAN -
 const LEN: usize = 380;
 /// Steps of a seed.
 const STEPS: u64 = 70;
-/// Data lies in chunks below this number, pages in those from it on.
+/// Data is in chunks below this number, pages in those from it on.
 const PAGES_FROM: u64 = 1000;
 
 type At = Option<(u64, u64)>;
@@ -32,11 +32,11 @@ enum Change {
     Move { from: u64, start: u64, len: u64, chunk: u64, offset: u64 },
 }
 
-/// The naive map: where each byte lies, and where it was written first.
+/// The naive map: where each byte is stored, and where it was written first.
 #[derive(Clone, PartialEq, Eq, Debug)]
 struct Bytes(Vec<At>, Vec<At>);
 
-/// The watched byte of a position, from it on.
+/// The positions of all watched bytes.
 fn watched() -> impl Iterator<Item = u64> {
     SPANS.iter().flat_map(|(start, len)| *start..*start + *len)
 }
@@ -95,9 +95,9 @@ struct Story {
     index: Index,
     now: Bytes,
     sequence: u64,
-    /// Moments that are not stored yet, and what was there; whether it is a snapshot.
+    /// Frozen versions that are not stored yet: sequence, content, and whether it is a snapshot.
     frozen: VecDeque<(u64, Bytes, bool)>,
-    /// Changes behind the stored root, by number.
+    /// Changes after the stored root, by number.
     records: Vec<(u64, Change)>,
     stored: Stored,
     pages: BTreeMap<(u64, u32), IndexPage>,
@@ -118,7 +118,7 @@ macro_rules! ensure {
 /// Runs a seed.
 ///
 /// # Errors
-/// What the index did that a map would not.
+/// How the index differed from the map.
 pub fn run(seed: u64) -> Result<(), String> {
     let stored = Stored { root: IndexRoot { pages: vec![], live: vec![] }, sequence: 0 };
     let mut story = Story {
@@ -183,7 +183,7 @@ impl Story {
                 self.index.shrink(self.draw.below(4) as usize);
             }
             21 => {
-                // Pages of a chunk are stored anew, as by compaction.
+                // Pages of a chunk are stored again, as by compaction.
                 let chunk = self.draw.between(PAGES_FROM, self.page_chunk);
                 for row in self.index.pages_in(chunk) {
                     self.fetch(row.page * PAGE_SPAN, 1)?;
@@ -213,7 +213,7 @@ impl Story {
 
     fn fetch(&mut self, start: u64, len: u64) -> Result<(), String> {
         for row in self.index.absent(start, len) {
-            let page = self.pages.get(&(row.chunk, row.offset)).ok_or("a page lies in a chunk that is gone")?;
+            let page = self.pages.get(&(row.chunk, row.offset)).ok_or("a page is in a chunk that is gone")?;
             self.index.install(&row, page).map_err(|error| error.to_string())?;
         }
         Ok(())
@@ -227,7 +227,7 @@ impl Story {
         self.frozen.push_back((self.sequence, self.now.clone(), self.draw.chance(0.5)));
     }
 
-    /// Stores so many pages of the first moment, and its root if those were all.
+    /// Stores up to `pages_max` pages of the oldest frozen version, and its root if no page is left.
     fn store(&mut self, pages_max: usize) -> Result<(), String> {
         if self.frozen.is_empty() {
             self.freeze();
@@ -242,11 +242,11 @@ impl Story {
             }
             left -= batch;
         }
-        // The last ones are under way until somebody comes back to it.
+        // The last pages stay in flight until a later step.
         Ok(())
     }
 
-    /// Pages under way are stored, or were not.
+    /// Completes or fails the page writes in flight.
     fn end_pages(&mut self) {
         if self.draw.below(9) == 0 {
             self.under_way.clear();
@@ -277,7 +277,7 @@ impl Story {
             let is_needed = self.now.needs(chunk) || self.frozen.iter().any(|(_, was, _)| was.needs(chunk));
             ensure!(self.index.needs(chunk) == is_needed, "chunk {chunk} is needed: {is_needed}");
         }
-        // Chunks of pages that nothing needs go with the root.
+        // Unneeded chunks of pages are deleted when the root is stored.
         let gone = |chunk: &u64| !self.index.needs(*chunk) && *chunk != self.page_chunk;
         let gone: Vec<u64> = (PAGES_FROM..=self.page_chunk).filter(gone).collect();
         self.pages.retain(|(chunk, _), _| !gone.contains(chunk));
@@ -289,7 +289,7 @@ impl Story {
         Ok(())
     }
 
-    /// Whatever came since, it is what it was.
+    /// Checks that a stored root still shows the content at which it was frozen.
     fn read_back(&self, root: &IndexRoot, was: &Bytes) -> Result<(), String> {
         let mut back = Index::from_root(root).map_err(|error| error.to_string())?;
         for row in back.absent(0, 10 * PAGE_SPAN) {
@@ -299,7 +299,7 @@ impl Story {
         same(&back, was)
     }
 
-    /// The process dies: what is stored, and the records behind it.
+    /// Simulates a crash: rebuilds the index from the stored root and the later records.
     fn crash(&mut self) -> Result<(), String> {
         self.index = Index::from_root(&self.stored.root).map_err(|error| error.to_string())?;
         self.under_way.clear();
@@ -351,7 +351,7 @@ fn same_places(lookup: impl Fn(u64, u64) -> Vec<Piece>, places: &[At]) -> Result
     }
     match watched().zip(seen.iter().zip(places)).find(|(_, (seen, is))| seen != is) {
         None => Ok(()),
-        Some((at, (seen, is))) => Err(format!("byte {at} is mapped to {seen:?}, and lies at {is:?}")),
+        Some((at, (seen, is))) => Err(format!("byte {at} is mapped to {seen:?}, but is stored at {is:?}")),
     }
 }
 

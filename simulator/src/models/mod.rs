@@ -45,7 +45,7 @@ impl SearchResult {
     }
 }
 
-/// Searches breadth first from `initial`. `step` tells what can happen next, `bad` what must not be.
+/// Searches breadth first from `initial`. `step` lists the successors of a state, and `bad` reports a violation.
 #[cfg(test)]
 fn search<S: Ord + Clone>(
     initial: S,

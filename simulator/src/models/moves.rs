@@ -24,7 +24,7 @@ struct MoveState {
     /// Disk, number and kind of the shard, as Raft has it.
     route: Option<(u8, u8, Kind)>,
     pending: BTreeSet<(u8, u8, Kind)>,
-    /// A mover acts for ever, also when nobody waits for it any more.
+    /// A mover keeps acting even after its move was aborted.
     movers: BTreeSet<Mover>,
     /// Deletes under way: disk and number.
     deletes: BTreeSet<(u8, u8)>,
@@ -37,7 +37,7 @@ struct MoveState {
 struct Rules {
     /// At most one move is pending for a chunk.
     one_pending: bool,
-    /// A commit looks whether its move is pending.
+    /// A commit checks whether its move is pending.
     commit_checks: bool,
     /// A read names the placement.
     reads_name: bool,

@@ -4,11 +4,11 @@ use super::{SearchResult, search};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Rule {
-    /// A chunk that is sealed and unreferenced goes.
+    /// A chunk that is sealed and unreferenced is reclaimed.
     Nothing,
-    /// A commit looks whether its chunk is still there.
+    /// A commit checks whether its chunk is still there.
     ChunkLives,
-    /// A chunk goes only when its session has ended, and a commit needs its session.
+    /// A chunk is reclaimed only when its session has ended, and a commit needs its session.
     Session,
 }
 

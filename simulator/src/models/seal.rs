@@ -12,13 +12,13 @@ enum Rule {
     AsItIs,
     /// A shard that did not answer is replaced by an empty one before the seal, to be filled then.
     ReplaceFirst,
-    /// As it is, but a shard that cut a rotten tail does not say so.
+    /// The real rule, but a shard does not report that it cut a rotten tail.
     CutIsSecret,
-    /// A shard that lost all that it had answers like one that nobody ever wrote to.
+    /// A shard that lost all that it had answers like one that was never written.
     LossIsSecret,
-    /// A disk forgets a tail without a sign; its shard says where its length is from, and everybody answers.
+    /// A disk silently loses a tail; its shard reports that its length is from disk, and all shards answer.
     DiskForgets,
-    /// The same, and the shard does not say so.
+    /// Like `DiskForgets`, but the shard does not report where its length is from.
     ForgettingIsSecret,
 }
 
@@ -27,13 +27,13 @@ struct Sealer {
     epoch: u64,
     /// Shard and length, in order of the shard.
     answers: Vec<(usize, u64)>,
-    /// The decided length, and who holds it.
+    /// The decided length, and the shards that hold it.
     decided: Option<(u64, Vec<usize>)>,
 }
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct SealState {
-    /// Of the shards of the chunk, and of a spare one at the end.
+    /// Lengths of the chunk's shards, and of a spare one at the end.
     lens: Vec<u64>,
     fences: Vec<u64>,
     /// What a shard had before it cut a rotten tail, 0 = it has not.
@@ -121,7 +121,7 @@ fn seal(state: &SealState, policy: Redundancy, rule: Rule, next: &mut Vec<(Strin
             .iter()
             .map(|(shard, len)| {
                 let had_more = state.had[*shard] > 0;
-                // A shard that nobody wrote to is not known, and so says no more than one that lost its first record.
+                // A shard that was never written is unknown, just like one that lost its first record.
                 let (cut, from_disk) = match rule {
                     Rule::AsItIs => (had_more || *len == 0, had_more),
                     Rule::LossIsSecret => (had_more || *len == 0, false),
@@ -181,7 +181,7 @@ fn shard_that_cut_its_tail_must_say_so() {
 }
 
 #[test]
-fn shard_whose_first_record_rotted_is_not_one_that_nobody_wrote_to() {
+fn shard_whose_first_record_rotted_is_not_an_unwritten_one() {
     assert!(model(COPIES, Rule::AsItIs, 2, 1).is_safe());
     assert!(model(COPIES, Rule::LossIsSecret, 2, 1).is_bad());
 }

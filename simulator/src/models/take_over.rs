@@ -1,5 +1,5 @@
-//! A volume's new owner fences chunks of the old one, who may still be writing. Which ones must it
-//! fence? All that were granted and are not sealed, creating shards that do not exist yet.
+//! A volume's new owner fences chunks of the old one, which may still be writing. Which ones must it fence? All that
+//! were granted and are not sealed, creating shards that do not exist yet.
 
 use super::{SearchResult, search};
 
@@ -7,7 +7,7 @@ use super::{SearchResult, search};
 enum Fenced {
     AllGranted,
     LastTwoGranted,
-    /// The last two of which shards know.
+    /// The last two that any shard knows of.
     LastTwoUsed,
 }
 

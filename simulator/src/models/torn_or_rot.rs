@@ -43,7 +43,7 @@ fn false_alarms(rule: Rule) -> (usize, usize) {
 }
 
 #[test]
-fn durable_mark_tells_rot_from_a_torn_tail() {
+fn durable_mark_distinguishes_rot_from_a_torn_tail() {
     let (tried, wrong) = false_alarms(Rule::GoodBehind);
     assert!(tried > 300 && wrong > 0, "the simpler rule is known to fail: {wrong} of {tried}");
     assert_eq!(false_alarms(Rule::Mark), (tried, 0));

@@ -55,7 +55,7 @@ pub async fn run(cluster: Rc<Cluster>, platform: Platform, index: usize) {
     platform.tasks().spawn(super::listen(platform.clone(), node.address(), handler)).detach();
     let meta = super::meta_client(&peers, &node.name());
     let Some(disk) = register(&cluster, &meta, node, store.id()).await else {
-        // Declared lost: an operator replaces the disk, and the node joins anew.
+        // Declared lost: an operator replaces the disk, and the node joins again.
         return replace(&cluster, index);
     };
     cluster.serves_store(index, store.clone());
@@ -125,7 +125,7 @@ async fn register(cluster: &Cluster, meta: &MetaClient, node: Node, store: Store
     }
 }
 
-/// Puts an empty disk in place of the lost one. The process ends by it.
+/// Puts an empty disk in place of the lost one. This restarts the process.
 fn replace(cluster: &Rc<Cluster>, index: usize) {
     let cluster = cluster.clone();
     let simulation = cluster.simulation.clone();

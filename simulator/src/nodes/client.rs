@@ -35,7 +35,7 @@ pub fn layers(cluster: &Cluster, platform: &Platform, name: &str, row: &ClusterR
     Layers { meta, shards, writer, reader, objects }
 }
 
-/// Says once a second that the process lives, so that its session does.
+/// Sends a heartbeat every second to keep the session alive.
 pub async fn heartbeat(meta: MetaClient) {
     loop {
         if let Err(error) = meta.heartbeat(Vec::new()).await {
@@ -83,7 +83,7 @@ pub async fn run(cluster: Rc<Cluster>, platform: Platform, index: usize) {
         let tender = Tender { meta: layers.meta.clone(), shards, reader, owner, pace: work.pace };
         platform.tasks().spawn(tender.run()).detach();
         if index == 0 || index + 1 == cluster.shape.work.clients {
-            let name = format!("people-{}", node.name());
+            let name = format!("operator-{}", node.name());
             platform.tasks().spawn(VolumeActor::new(cluster.clone(), &layers, name).administer()).detach();
         }
     }

@@ -25,7 +25,7 @@ use crate::shape::{METAS, Node};
 
 /// The directory of a replica.
 pub const DIR: &str = "/meta";
-/// The file in it that says who the replica is.
+/// The file that holds the replica's identity and vote.
 pub const VOTE_STATE: &str = "ballot";
 
 fn raft_id(index: usize) -> u64 {
@@ -78,7 +78,7 @@ pub async fn run(cluster: Rc<Cluster>, platform: Platform, index: usize) {
         if !cluster.is_excused(index) {
             return cluster.violated(Checker::Replicas, format!("replica {} stopped: {why}", node.name()));
         }
-        // As the program does.
+        // Restart the replica, as the real program does.
         platform.clock().sleep(Duration::from_secs(2)).await;
         while !server.replica().let_go() {
             platform.clock().sleep(Duration::from_secs(1)).await;
@@ -101,7 +101,7 @@ fn handler(serving: &Rc<RefCell<Option<MetaServer>>>) -> Handler {
     })
 }
 
-/// Starts the replica when its disk lets it; none if it cannot be, which is a violation.
+/// Starts the replica, retrying on disk errors. Any other error is a violation and gives `None`.
 async fn start(
     cluster: &Rc<Cluster>,
     platform: &Platform,
@@ -122,7 +122,7 @@ async fn start(
         let state = StateStore::Memory(cluster.state(index));
         let times = cluster.shape.times;
         let (peers, config) = (peers.clone(), config.clone());
-        // The same for all, as an operator would see to it.
+        // All replicas have the same root key, as an operator would arrange.
         let keyring = Keyring::new(Some(RootKey::draw(|bytes| bytes.fill(0x5a))));
         match MetaServer::start(platform.clone(), disk, state, peers, node.name(), config, times, keyring).await {
             Ok(server) => return Some(server),
@@ -130,7 +130,7 @@ async fn start(
                 tracing::warn!(node = node.name(), %error, "replica cannot start yet");
                 platform.clock().sleep(Duration::from_millis(500)).await;
             }
-            // Whatever is damaged, the others can fill it anew.
+            // Damage is no excuse, because the peers can rebuild the replica.
             Err(error) => return violated(format!("{} cannot start: {error}", node.name())),
         }
     }

@@ -32,13 +32,12 @@ pub fn peers(platform: &Platform) -> Peers {
     Peers::new(platform.clone(), CLUSTER, SECRET.to_vec())
 }
 
-/// A process's way to the metaserver.
+/// A process's metadata client.
 fn meta_client(peers: &Peers, name: &str) -> MetaClient {
     MetaClient::new(peers.clone(), name, meta_addresses())
 }
 
-/// A program that is too old for the cluster takes no part in it: an operator puts the present one in its
-/// place. The process ends by it.
+/// Upgrades and restarts a node whose version is too old for the cluster, as an operator would.
 fn exchange_program(cluster: &Rc<Cluster>, node: Node) {
     let (cluster, driver) = (cluster.clone(), cluster.simulation.platform());
     cluster.situation("older node is shut out");

@@ -1,10 +1,10 @@
 //! The chance that data is lost when a share of the nodes dies at once: counted over the
 //! placements there are, and in closed form.
 //!
-//! A set of `n` nodes out of `N` is fatal if `m + 1` of it are among the `f` that die, `m` = parity.
-//! How many of it are follows the hypergeometric distribution, with the tail `q`. With `s` distinct
-//! sets, taken as independent of each other, some chunk is lost with `1 - (1 - q)^s`; chunks spread
-//! at random are as many sets as there are chunks.
+//! A set of `n` nodes out of `N` is fatal if `m + 1` of it are among the `f` that die, `m` = parity. The number of its
+//! dead nodes follows the hypergeometric distribution, with the tail `q`. With `s` distinct sets, taken as independent
+//! of each other, some chunk is lost with `1 - (1 - q)^s`; chunks spread at random are as many sets as there are
+//! chunks.
 
 use std::collections::BTreeSet;
 
@@ -17,7 +17,7 @@ use crate::draw::Draw;
 pub struct Deaths {
     /// Nodes in all, numbered from 1.
     pub nodes: u64,
-    /// Of them dead.
+    /// How many of them die.
     pub dead: u64,
 }
 
@@ -50,15 +50,15 @@ fn ln_choose(all: u64, some: u64) -> f64 {
 }
 
 /// Sets of nodes, each once.
-pub fn distinct(homes: impl Iterator<Item = Vec<u64>>) -> Vec<Vec<u64>> {
-    let sorted = homes.map(|mut disks| {
+pub fn distinct(disk_sets: impl Iterator<Item = Vec<u64>>) -> Vec<Vec<u64>> {
+    let sorted = disk_sets.map(|mut disks| {
         disks.sort_unstable();
         disks
     });
     sorted.collect::<BTreeSet<_>>().into_iter().collect()
 }
 
-/// How many of `trials` deaths lose a set; `fatal` = how many dead nodes a set does not survive.
+/// In how many of `trials` simultaneous failures a set is lost; `fatal` dead nodes lose a set.
 pub fn count(sets: &[Vec<u64>], deaths: Deaths, fatal: usize, trials: u64, draw: &Draw) -> u64 {
     let mut sets_of: Vec<Vec<u32>> = vec![Vec::new(); deaths.nodes as usize];
     for (at, set) in (0..).zip(sets) {
@@ -83,7 +83,7 @@ pub fn count(sets: &[Vec<u64>], deaths: Deaths, fatal: usize, trials: u64, draw:
     losses
 }
 
-/// As many sets at random, for comparison; of no zones and racks.
+/// Random sets for comparison, ignoring zones and racks.
 pub fn random_sets(policy: Redundancy, count: usize, nodes: u64, draw: &Draw) -> Vec<Vec<u64>> {
     let one = || {
         let mut set = BTreeSet::new();

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use proto::rows::DiskRow;
 use types::redundancy::Redundancy;
 
-/// How many there are of each, within the next wider. Disks are numbered from 1, rack by rack.
+/// Zones, racks per zone, and hosts per rack. Disks are numbered from 1, rack by rack.
 #[derive(Clone, Copy, Debug)]
 pub struct Map {
     /// Zones.

@@ -1,5 +1,5 @@
-//! The leader's planning at scale: the real code for heartbeats, grants and repairs, driven over a
-//! map of many disks that lies in memory. `bixi-scale` prints what this measures.
+//! The leader's planning at scale: the real code for heartbeats, grants and repairs, driven over a map of many disks in
+//! memory. `bixi-scale` prints what this measures.
 //!
 //! What it leaves to others: what is planned (`metaserver::server::scale`), and the clock, which is
 //! the program's. Everything else follows from the seed.
@@ -32,7 +32,7 @@ const CHUNKS_ASKED: usize = 8;
 /// After so much silence a disk gets no new shards, as by default.
 const SILENT: Duration = Duration::from_secs(3);
 
-/// A leader that hears all disks of a map.
+/// A leader for the disks of a map.
 pub fn leader(map: &Map) -> Leader {
     Leader::new(map.disks(), SILENT)
 }
@@ -52,7 +52,7 @@ pub fn heartbeats(map: &Map) -> Vec<Vec<u8>> {
         .collect()
 }
 
-/// The leader hears every disk now.
+/// Delivers the heartbeat of every disk.
 pub fn hear_all(leader: &mut Leader, heartbeats: &[Vec<u8>], now: Instant) {
     for heartbeat in heartbeats {
         assert!(leader.hear(heartbeat, now), "a heartbeat that was just encoded can be read");
@@ -67,7 +67,7 @@ pub struct Stored {
 }
 
 impl Stored {
-    /// Has so many chunks granted, a request's worth at a time. `None`: the disks are too few.
+    /// Grants `count` chunks, a request's worth at a time. `None`: the disks are too few.
     pub fn fill(leader: &mut Leader, policy: Redundancy, count: usize, draw: &Draw) -> Option<Stored> {
         let mut rows = Vec::with_capacity(count);
         while rows.len() < count {
@@ -90,13 +90,13 @@ impl Stored {
         proto::decode(&self.rows[chunk]).expect("a row that was encoded here can be read")
     }
 
-    /// A chunk is now this.
+    /// Replaces a chunk's row.
     pub fn put(&mut self, chunk: usize, row: &ChunkRow) {
         self.rows[chunk] = proto::encode(row).into_boxed_slice();
     }
 
     /// The disks of each chunk.
-    pub fn homes(&self) -> impl Iterator<Item = Vec<u64>> {
+    pub fn disk_sets(&self) -> impl Iterator<Item = Vec<u64>> {
         (0..self.count()).map(|chunk| self.row(chunk).shards.iter().map(|shard| shard.disk).collect())
     }
 
@@ -108,7 +108,7 @@ impl Stored {
     /// Shards on the fullest disk, and on a disk in the mean.
     pub fn load(&self) -> (u64, f64) {
         let mut loads: BTreeMap<u64, u64> = BTreeMap::new();
-        for disk in self.homes().flatten() {
+        for disk in self.disk_sets().flatten() {
             *loads.entry(disk).or_default() += 1;
         }
         let sum: u64 = loads.values().sum();

@@ -1,4 +1,4 @@
-//! The repair of what stood on lost disks: planned by the leader's code, and what it would load.
+//! The repair after a loss of disks: planned by the leader's code, with the load it would cause.
 
 use std::collections::BTreeSet;
 
@@ -13,11 +13,11 @@ use crate::draw::Draw;
 /// What a repair reads and writes.
 #[derive(Default)]
 pub struct Repair {
-    /// Chunks that lacked something.
+    /// Chunks with missing shards.
     pub chunks: u64,
-    /// Shards that were given new homes.
+    /// Shards that were given a new disk.
     pub shards: u64,
-    /// Chunks for which no home was found.
+    /// Chunks for which no disk was found.
     pub blocked: u64,
     /// Chunks that are out of bounds afterwards.
     pub out_of_bounds: u64,
@@ -33,7 +33,7 @@ impl Repair {
         loads.iter().filter(|load| **load > 0).count()
     }
 
-    /// Bytes of the most loaded disk, and what it bears over the mean of those that bear any.
+    /// Bytes of the most loaded disk, and their ratio to the mean of all loaded disks.
     pub fn peak(loads: &[u64]) -> (u64, f64) {
         let most = loads.iter().max().copied().unwrap_or(0);
         let mean = loads.iter().sum::<u64>() as f64 / Repair::spread(loads).max(1) as f64;
@@ -47,7 +47,7 @@ impl Repair {
     }
 }
 
-/// Chunks that lost shards, without them: as apply leaves them behind when the disks are lost.
+/// The chunks with shards on the lost disks, with those shards removed as `apply` does.
 pub fn lacking(stored: &Stored, lost: &[u64]) -> Vec<(u64, ChunkRow)> {
     let lost: BTreeSet<u64> = lost.iter().copied().collect();
     let mut lacking = Vec::new();
@@ -67,8 +67,8 @@ pub fn planner(leader: &Leader, draw: &Draw) -> Planner {
     leader.planner(&mut || draw.word())
 }
 
-/// Plans all of it: the order, then one chunk after another. Rows are read again as the leader
-/// does. Answers the rows as they are after the moves.
+/// Plans all of it: the order, then one chunk after another. Rows are read again as the leader does. Returns the rows
+/// as they are after the moves.
 pub fn plan(planner: &mut Planner, lacking: &[(u64, Vec<u8>)], now: Instant) -> Vec<(u64, ChunkRow)> {
     let decode = |bytes: &[u8]| proto::decode::<ChunkRow>(bytes).expect("a row that was encoded here can be read");
     let rows: Vec<(u64, ChunkRow)> = lacking.iter().map(|(chunk, bytes)| (*chunk, decode(bytes))).collect();
@@ -84,7 +84,7 @@ pub fn plan(planner: &mut Planner, lacking: &[(u64, Vec<u8>)], now: Instant) -> 
     repaired
 }
 
-/// What these repairs load, each reading its share of what is needed from every shard that is left.
+/// The load of these repairs, if each reads an equal share from every remaining shard.
 pub fn weigh(map: &Map, stored: &Stored, lacking: &[(u64, ChunkRow)], repaired: &[(u64, ChunkRow)]) -> Repair {
     let policy = stored.policy;
     let mut repair = Repair { chunks: lacking.len() as u64, ..Repair::default() };

@@ -22,13 +22,13 @@ fn thousand_disks_keep_the_bounds_and_lose_data_as_seldom_as_the_closed_form_say
     let draw = Draw::new(7);
     let mut leader = leader(&MAP);
     hear_all(&mut leader, &heartbeats(&MAP), NOW);
-    let stored = Stored::fill(&mut leader, EC, 20_000, &draw).expect("homes");
-    assert!(stored.homes().all(|disks| MAP.keeps_bounds(EC, &disks)));
+    let stored = Stored::fill(&mut leader, EC, 20_000, &draw).expect("enough disks");
+    assert!(stored.disk_sets().all(|disks| MAP.keeps_bounds(EC, &disks)));
     let (most, mean) = stored.load();
     assert!((most as f64) < mean * 1.3, "{most} of {mean}");
 
     let groups = leader.copysets(EC).expect("copysets") as u64;
-    let sets = loss::distinct(stored.homes());
+    let sets = loss::distinct(stored.disk_sets());
     assert!(sets.len() as u64 <= groups);
     let deaths = Deaths { nodes: 1000, dead: 30 };
     let (closed, random) = (deaths.of_any(EC, groups), deaths.of_any(EC, 20_000));
@@ -46,7 +46,7 @@ fn lost_rack_is_repaired_widely_within_the_bounds_and_near_its_copysets() {
     let draw = Draw::new(8);
     let mut leader = leader(&MAP);
     hear_all(&mut leader, &heartbeats(&MAP), NOW);
-    let stored = Stored::fill(&mut leader, EC, 20_000, &draw).expect("homes");
+    let stored = Stored::fill(&mut leader, EC, 20_000, &draw).expect("enough disks");
     let lost = MAP.disks_of_rack(17);
     let lacking = repair::lacking(&stored, &lost);
     leader.lose(&lost);
@@ -59,8 +59,8 @@ fn lost_rack_is_repaired_widely_within_the_bounds_and_near_its_copysets() {
     assert!(targets > 80 && sources > 500, "{targets} targets, {sources} sources");
     let (_, over_mean) = repair::Repair::peak(&repair.written);
     assert!(over_mean < 3.0, "{over_mean}");
-    let homes = repaired.iter().map(|(_, row)| row.shards.iter().map(|shard| shard.disk).collect());
-    let sets = loss::distinct(homes).len();
+    let disk_sets = repaired.iter().map(|(_, row)| row.shards.iter().map(|shard| shard.disk).collect());
+    let sets = loss::distinct(disk_sets).len();
     assert!(sets < lacking.len() * 3 / 4, "{sets} sets of {} chunks", lacking.len());
 }
 

@@ -1,5 +1,5 @@
-//! When the faults have stopped: every volume is attached, read and given up, every snapshot is read; and what
-//! is deleted gives its space back.
+//! When the faults have stopped: every volume is attached, read and detached, every snapshot is read; and what is
+//! deleted gives its space back.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -14,9 +14,9 @@ use crate::cluster::Cluster;
 use crate::inspect;
 use crate::layers::Layers;
 
-/// Without faults everything is there after this long.
+/// Without faults, every operation must succeed within this time.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// What was deleted is given back after this long.
+/// The space of deleted volumes must be freed within this time.
 const GONE: Duration = Duration::from_secs(90);
 
 /// Makes the volumes that are there from the beginning.
@@ -44,29 +44,29 @@ pub async fn run(cluster: &Rc<Cluster>, layers: &Layers) {
         return;
     }
     let worker = VolumeActor::new(cluster.clone(), layers, "driver".into());
-    let lines = cluster.volumes.lines.borrow().len();
-    for line in 0..lines {
+    let histories = cluster.volumes.histories.borrow().len();
+    for volume_index in 0..histories {
         let (name, may_be_deleted) = {
-            let lines = cluster.volumes.lines.borrow();
-            (lines[line].name.clone(), lines[line].may_be_deleted)
+            let histories = cluster.volumes.histories.borrow();
+            (histories[volume_index].name.clone(), histories[volume_index].may_be_deleted)
         };
         if may_be_deleted {
             continue;
         }
-        if let Err(error) = worker.patient(async || worker.read_all(line, &name).await).await {
+        if let Err(error) = worker.patient(async || worker.read_all(volume_index, &name).await).await {
             worker.wrong(format!("volume {name} cannot be read without faults: {error}"));
         }
-        let snaps = cluster.volumes.lines.borrow()[line].snaps.len();
+        let snaps = cluster.volumes.histories.borrow()[volume_index].snaps.len();
         for snap in 0..snaps {
             let (at, is_there) = {
-                let lines = cluster.volumes.lines.borrow();
-                let snap = &lines[line].snaps[snap];
+                let histories = cluster.volumes.histories.borrow();
+                let snap = &histories[volume_index].snaps[snap];
                 (snap.name.clone(), snap.end.is_some() && !snap.may_be_deleted)
             };
             if !is_there {
                 continue;
             }
-            if let Err(error) = worker.patient(async || worker.read_snap(line, snap, true).await).await {
+            if let Err(error) = worker.patient(async || worker.read_snap(volume_index, snap, true).await).await {
                 worker.wrong(format!("snapshot {name}@{at} cannot be read without faults: {error}"));
             }
         }
@@ -83,7 +83,7 @@ pub async fn run(cluster: &Rc<Cluster>, layers: &Layers) {
 }
 
 impl VolumeActor {
-    /// Tries again what fails for a while.
+    /// Retries transient errors for up to `PATIENCE`.
     async fn patient(&self, what: impl AsyncFn() -> Result<(), VolumeError>) -> Result<(), VolumeError> {
         let deadline = self.later(PATIENCE);
         loop {
@@ -98,12 +98,12 @@ impl VolumeActor {
         }
     }
 
-    async fn read_all(&self, line: usize, name: &str) -> Result<(), VolumeError> {
-        let Some(volume) = self.attach(line, name, true).await else {
+    async fn read_all(&self, volume_index: usize, name: &str) -> Result<(), VolumeError> {
+        let Some(volume) = self.attach(volume_index, name, true).await else {
             return Err(VolumeError::Unavailable("it cannot be attached".into()));
         };
         for area in 0..AREAS.len() {
-            self.read_these(line, &volume, area * AREA, AREA).await?;
+            self.read_these(volume_index, &volume, area * AREA, AREA).await?;
         }
         volume.detach().await
     }
@@ -115,7 +115,7 @@ impl VolumeActor {
 
     /// A volume goes to the trash, and comes back as it was.
     async fn discard_and_restore(&self) {
-        let (line, name) = self.some_volume();
+        let (volume_index, name) = self.some_volume();
         let (meta, number) = (&self.layers.meta, Cell::new(0));
         let gone = self.patient(async || {
             self.take_away(&name).await?;
@@ -124,7 +124,7 @@ impl VolumeActor {
         });
         let gone = gone.await;
         let back = self.patient(async || volume::restore(meta, number.get(), None).await.map(|_| ())).await;
-        let read = self.patient(async || self.read_all(line, &name).await).await;
+        let read = self.patient(async || self.read_all(volume_index, &name).await).await;
         match gone.and(back).and(read) {
             Ok(()) => self.cluster.situation("volume comes back from the trash"),
             Err(error) => self.wrong(format!("volume {name} does not come back from the trash: {error}")),
@@ -133,14 +133,14 @@ impl VolumeActor {
 
     /// A volume becomes smaller by force, and larger again: what was cut off reads as zeroes.
     async fn cut(&self) {
-        let (line, name) = self.some_volume();
+        let (volume_index, name) = self.some_volume();
         let Layers { meta, shards, reader, .. } = &self.layers;
         let last = (AREAS.len() - 1) * AREA;
         let done = self.patient(async || {
             self.take_away(&name).await?;
             volume::resize(meta, shards, reader, &self.name, &name, place(last), true).await?;
             volume::resize(meta, shards, reader, &self.name, &name, SIZE, false).await?;
-            let Some(volume) = self.attach(line, &name, true).await else {
+            let Some(volume) = self.attach(volume_index, &name, true).await else {
                 return Err(VolumeError::Unavailable("it cannot be attached".into()));
             };
             let bytes = volume.read(place(last), SIZE - place(last)).await?;
@@ -161,7 +161,7 @@ impl VolumeActor {
             .patient(async || {
                 for row in volume::list(&self.layers.meta).await? {
                     if row.session != 0 {
-                        // Its owner stopped without giving it up.
+                        // Its owner stopped without detaching it.
                         self.take_away(&row.name).await?;
                     }
                     volume::delete(&self.layers.meta, &row.name).await?;

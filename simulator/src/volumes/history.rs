@@ -1,4 +1,4 @@
-//! What was asked of volumes and what was answered, by granules; and the verdict over it.
+//! The history of requests to volumes and their responses, by granule, and its check.
 //!
 //! ```text
 //! volume: ....[area 0]..........[area 1]....page border....[area 2]...
@@ -47,10 +47,10 @@ pub fn bytes_of(value: u64, first: usize, count: usize) -> Bytes {
     out.freeze()
 }
 
-/// The values of granules from `first` on: 0 = zeroes. Else the granule that holds what nobody wrote.
+/// Decodes the values of granules from `first` on; 0 = zeroes.
 ///
 /// # Errors
-/// The number of the granule.
+/// The number of a granule that holds bytes which were never written.
 pub fn values_of(bytes: &[u8], first: usize) -> Result<Vec<u64>, usize> {
     let granules = bytes.chunks_exact(GRANULE as usize).enumerate();
     granules
@@ -82,9 +82,9 @@ struct Write {
     start: u64,
     end: Option<u64>,
     until: Option<u64>,
-    /// Of the owner; `None`: who went back to a snapshot.
+    /// The owner's epoch; `None` for a rollback.
     epoch: Option<u64>,
-    /// An answer came, be it an error.
+    /// A response arrived, possibly an error.
     answered: bool,
 }
 
@@ -105,9 +105,9 @@ pub struct Snap {
     pub start: u64,
     /// When it was known to be there.
     pub end: Option<u64>,
-    /// What was read of it; nothing: not yet.
+    /// The values read from it, by granule; `None` if not read yet.
     pub content: Vec<Option<u64>>,
-    /// Somebody asked for its deletion.
+    /// Its deletion was requested.
     pub may_be_deleted: bool,
 }
 
@@ -120,7 +120,7 @@ pub struct VolumeHistory {
     pub origin: Option<(usize, usize)>,
     /// Its snapshots.
     pub snaps: Vec<Snap>,
-    /// Somebody asked for its deletion.
+    /// Its deletion was requested.
     pub may_be_deleted: bool,
     writes: Vec<Write>,
     reads: Vec<Read>,
@@ -129,7 +129,7 @@ pub struct VolumeHistory {
 /// A write in the history.
 #[derive(Clone, Copy, Debug)]
 pub struct Handle {
-    line: usize,
+    volume_index: usize,
     write: usize,
 }
 
@@ -137,7 +137,7 @@ pub struct Handle {
 #[derive(Default)]
 pub struct Volumes {
     /// The volumes.
-    pub lines: RefCell<Vec<VolumeHistory>>,
+    pub histories: RefCell<Vec<VolumeHistory>>,
     values: Cell<u64>,
 }
 
@@ -150,58 +150,59 @@ impl Volumes {
 
     /// A new volume.
     pub fn add(&self, name: String, origin: Option<(usize, usize)>) {
-        let line = VolumeHistory { name, origin, snaps: vec![], may_be_deleted: false, writes: vec![], reads: vec![] };
-        self.lines.borrow_mut().push(line);
+        let volume_index =
+            VolumeHistory { name, origin, snaps: vec![], may_be_deleted: false, writes: vec![], reads: vec![] };
+        self.histories.borrow_mut().push(volume_index);
     }
 
     /// A write of one value begins.
-    pub fn begin(&self, line: usize, epoch: u64, first: usize, count: usize, value: u64, now: u64) -> Handle {
-        self.begin_any(line, Some(epoch), first, count, Values::One(value), now)
+    pub fn begin(&self, volume_index: usize, epoch: u64, first: usize, count: usize, value: u64, now: u64) -> Handle {
+        self.begin_any(volume_index, Some(epoch), first, count, Values::One(value), now)
     }
 
-    /// A volume goes back to what is known of a snapshot.
-    pub fn begin_rollback(&self, line: usize, values: Vec<u64>, now: u64) -> Handle {
-        self.begin_any(line, None, 0, GRANULES, Values::Each(values), now)
+    /// Starts a rollback, as a write of the snapshot's known values.
+    pub fn begin_rollback(&self, volume_index: usize, values: Vec<u64>, now: u64) -> Handle {
+        self.begin_any(volume_index, None, 0, GRANULES, Values::Each(values), now)
     }
 
     fn begin_any(
         &self,
-        line: usize,
+        volume_index: usize,
         epoch: Option<u64>,
         first: usize,
         count: usize,
         values: Values,
         now: u64,
     ) -> Handle {
-        let mut lines = self.lines.borrow_mut();
-        let writes = &mut lines[line].writes;
+        let mut histories = self.histories.borrow_mut();
+        let writes = &mut histories[volume_index].writes;
         writes.push(Write { first, count, values, start: now, end: None, until: None, epoch, answered: false });
-        Handle { line, write: writes.len() - 1 }
+        Handle { volume_index, write: writes.len() - 1 }
     }
 
-    /// A write was answered: it is there, or nobody knows.
+    /// Records a write's response: done, or failed with an unknown effect.
     pub fn end(&self, handle: Handle, is_done: bool, now: u64) {
-        let mut lines = self.lines.borrow_mut();
-        let line = &mut lines[handle.line];
-        let write = &mut line.writes[handle.write];
+        let mut histories = self.histories.borrow_mut();
+        let volume_index = &mut histories[handle.volume_index];
+        let write = &mut volume_index.writes[handle.write];
         write.answered = true;
         write.end = is_done.then_some(now);
         let (start, is_rollback) = (write.start, write.epoch.is_none());
         if is_done && is_rollback {
-            // What was under way before it is there by then or never; but for others that still try to go back.
+            // Earlier writes have taken effect by now or never will, except other rollbacks still in flight.
             let is_over = |other: &&mut Write| other.start < start && (other.epoch.is_some() || other.answered);
-            for other in line.writes.iter_mut().filter(is_over) {
+            for other in volume_index.writes.iter_mut().filter(is_over) {
                 other.until.get_or_insert(now);
             }
         }
     }
 
-    /// The owner of an epoch, who asked at `start`, has the volume now. Answers how many writes of others were
-    /// under way.
-    pub fn owned(&self, line: usize, epoch: u64, start: u64, now: u64) -> usize {
-        let mut lines = self.lines.borrow_mut();
+    /// Records that the owner of `epoch`, which asked at `start`, has attached the volume. Returns how many writes of
+    /// earlier owners were in flight.
+    pub fn owned(&self, volume_index: usize, epoch: u64, start: u64, now: u64) -> usize {
+        let mut histories = self.histories.borrow_mut();
         let mut under_way = 0;
-        for write in &mut lines[line].writes {
+        for write in &mut histories[volume_index].writes {
             let is_older = match write.epoch {
                 Some(other) => other < epoch,
                 None => write.answered && write.start < start,
@@ -215,14 +216,20 @@ impl Volumes {
     }
 
     /// A read was answered.
-    pub fn read(&self, line: usize, first: usize, values: Vec<u64>, start: u64, end: u64) {
-        self.lines.borrow_mut()[line].reads.push(Read { first, values, start, end });
+    pub fn read(&self, volume_index: usize, first: usize, values: Vec<u64>, start: u64, end: u64) {
+        self.histories.borrow_mut()[volume_index].reads.push(Read { first, values, start, end });
     }
 
-    /// Something was read of a snapshot. Answers the granule and both values if it was something else before.
-    pub fn read_snapshot(&self, line: usize, snap: usize, first: usize, values: &[u64]) -> Option<(usize, u64, u64)> {
-        let mut lines = self.lines.borrow_mut();
-        let content = &mut lines[line].snaps[snap].content;
+    /// Records a read of a snapshot. Returns the granule and both values if an earlier read saw a different one.
+    pub fn read_snapshot(
+        &self,
+        volume_index: usize,
+        snap: usize,
+        first: usize,
+        values: &[u64],
+    ) -> Option<(usize, u64, u64)> {
+        let mut histories = self.histories.borrow_mut();
+        let content = &mut histories[volume_index].snaps[snap].content;
         let mut other = None;
         for (granule, value) in (first..).zip(values) {
             match content[granule] {
@@ -235,21 +242,21 @@ impl Volumes {
 
     /// Operations on volumes so far.
     pub fn count(&self) -> usize {
-        self.lines.borrow().iter().map(|line| line.writes.len() + line.reads.len()).sum()
+        self.histories.borrow().iter().map(|volume_index| volume_index.writes.len() + volume_index.reads.len()).sum()
     }
 
-    /// Judges everything: what is impossible, and how many granules were too hard.
+    /// Checks the whole history. Returns the violations, and how many granules were too hard to decide.
     pub fn judge(&self) -> (Vec<String>, u64) {
-        let lines = self.lines.borrow();
+        let histories = self.histories.borrow();
         let (mut wrong, mut too_hard) = (Vec::new(), 0);
-        for line in lines.iter() {
-            let initial = |granule: usize| match line.origin {
-                Some((parent, snap)) => lines[parent].snaps[snap].content[granule].unwrap_or(ANY),
+        for volume_index in histories.iter() {
+            let initial = |granule: usize| match volume_index.origin {
+                Some((parent, snap)) => histories[parent].snaps[snap].content[granule].unwrap_or(ANY),
                 None => 0,
             };
-            let ops: Vec<Vec<Op>> = (0..GRANULES).map(|granule| line.ops(granule)).collect();
+            let ops: Vec<Vec<Op>> = (0..GRANULES).map(|granule| volume_index.ops(granule)).collect();
             for (granule, ops) in ops.iter().enumerate() {
-                let known = line.snaps.iter().filter_map(|snap| snap.as_read(granule));
+                let known = volume_index.snaps.iter().filter_map(|snap| snap.as_read(granule));
                 let mut all: Vec<Op> = ops.iter().copied().chain(known).collect();
                 all.sort_by_key(|op| op.start);
                 match registers::check(initial(granule), &all) {
@@ -258,18 +265,18 @@ impl Volumes {
                     Verdict::Impossible(at) => {
                         let what = all[at];
                         let about = all.iter().filter(|op| op.start <= what.end.unwrap_or(u64::MAX));
-                        let about: Vec<String> = about.rev().take(12).map(tell).collect();
+                        let about: Vec<String> = about.rev().take(12).map(log_event).collect();
                         wrong.push(format!(
                             "volume {}, granule {granule} at {}: nothing explains {}; before it, last first: {}",
-                            line.name,
+                            volume_index.name,
                             place(granule),
-                            tell(&what),
+                            log_event(&what),
                             about.join(", ")
                         ));
                     }
                 }
             }
-            for snap in &line.snaps {
+            for snap in &volume_index.snaps {
                 let Some(upto) = snap.end else { continue };
                 let registers: Vec<(u64, Vec<Op>, u64)> = (0..GRANULES)
                     .filter_map(|granule| Some((initial(granule), ops[granule].clone(), snap.content[granule]?)))
@@ -277,7 +284,7 @@ impl Volumes {
                 if !registers.is_empty() && !is_cut(&registers, snap.start, upto) {
                     wrong.push(format!(
                         "snapshot {}@{} is of no moment between its asking and its answer",
-                        line.name, snap.name
+                        volume_index.name, snap.name
                     ));
                 }
             }
@@ -286,7 +293,7 @@ impl Volumes {
     }
 }
 
-fn tell(op: &Op) -> String {
+fn log_event(op: &Op) -> String {
     let seconds = |at: u64| format!("{:.3}", at as f64 / 1e9);
     let upto = match (op.end, op.until) {
         (Some(end), _) => seconds(end),
@@ -297,7 +304,7 @@ fn tell(op: &Op) -> String {
 }
 
 impl Snap {
-    /// It is a read of a moment between its asking and its answer.
+    /// A snapshot acts as a read at some moment between its request and its response.
     fn as_read(&self, granule: usize) -> Option<Op> {
         let what = OpKind::Read(self.content[granule]?);
         Some(Op { what, start: self.start, end: Some(self.end?), until: None })
@@ -305,7 +312,7 @@ impl Snap {
 }
 
 impl VolumeHistory {
-    /// What is known of a snapshot, if all is.
+    /// A snapshot's content, if all of it has been read.
     pub fn known(&self, snap: usize) -> Option<Vec<u64>> {
         self.snaps[snap].content.iter().copied().collect()
     }
@@ -367,7 +374,7 @@ mod tests {
                 content: vec![None; GRANULES],
                 may_be_deleted: false,
             };
-            volumes.lines.borrow_mut()[0].snaps.push(snap);
+            volumes.histories.borrow_mut()[0].snaps.push(snap);
             assert_eq!(volumes.read_snapshot(0, 0, 3, &[seen, 78]), None);
             volumes.add("c".into(), Some((0, 0)));
             volumes.read(1, 4, vec![clone_sees], 50, 51);

@@ -1,13 +1,13 @@
-//! Work on volumes: owners that write, read and lose them, and people who take snapshots, clone, go back and
-//! delete, on the real device (`client::volume`); and who judges what they were answered.
+//! The volume workload and its checker, on the real device (`client::volume`). Owners write, read and lose volumes;
+//! operators snapshot, clone, roll back and delete them.
 //!
 //! ```text
 //! owner (one a process): attach, by force or not -> clients at once -> detach, or just stop, or be fenced
-//! people (one a process): snapshot, read, clone, roll back, delete
+//! operator (one a process): snapshot, read, clone, roll back, delete
 //! history -> registers: each granule is a register, each snapshot a moment of all of them
 //! ```
 //!
-//! Invariant: whoever has lost a volume goes on asking it for a moment; what it is answered counts.
+//! An owner that has lost a volume keeps sending requests for a moment, and their responses are checked too.
 
 pub mod finish;
 pub mod history;
@@ -28,7 +28,7 @@ use crate::cluster::Cluster;
 use crate::draw::Draw;
 use crate::layers::Layers;
 
-/// Whoever works with volumes in one process.
+/// An owner or operator of volumes in one process.
 #[derive(Clone)]
 pub struct VolumeActor {
     /// The cluster.
@@ -37,9 +37,9 @@ pub struct VolumeActor {
     pub platform: Platform,
     /// The layers of its process.
     pub layers: Layers,
-    /// By what name it owns volumes.
+    /// Its name as an owner.
     pub name: String,
-    /// A stream of its own, so that others stay as they were.
+    /// A separate stream, so that these draws do not change the others.
     pub draw: Rc<Draw>,
 }
 
@@ -74,18 +74,19 @@ impl VolumeActor {
 
     /// A volume that is not to be deleted, by its number.
     fn some_volume(&self) -> (usize, String) {
-        let lines = self.cluster.volumes.lines.borrow();
-        let there: Vec<usize> = (0..lines.len()).filter(|line| !lines[*line].may_be_deleted).collect();
-        // Mostly the first ones: so that they meet there.
+        let histories = self.cluster.volumes.histories.borrow();
+        let there: Vec<usize> =
+            (0..histories.len()).filter(|volume_index| !histories[*volume_index].may_be_deleted).collect();
+        // Mostly one of the initial volumes, so that actors contend for them.
         let chosen = if self.draw.chance(0.7) {
             self.draw.below(self.cluster.shape.work.volumes.as_ref().map_or(1, |work| work.volumes) as u64) as usize
         } else {
             *self.draw.pick(&there)
         };
-        (chosen, lines[chosen].name.clone())
+        (chosen, histories[chosen].name.clone())
     }
 
-    /// An error that nothing excuses. `is_doomed`: what was asked about may be gone.
+    /// Reports an error that no fault explains. `may_be_deleted`: the volume or snapshot may be gone.
     fn judge(&self, what: &str, error: &VolumeError, may_be_deleted: bool) {
         match error {
             VolumeError::Unavailable(_) | VolumeError::Busy(_) | VolumeError::Fenced(_) => {

@@ -1,4 +1,4 @@
-//! An owner: attaches one volume after the other, and has clients ask it.
+//! An owner: attaches one volume after the other, and runs clients on it.
 
 use std::time::Duration;
 
@@ -14,12 +14,12 @@ use crate::cluster::Running;
 
 /// Granules of one request at most.
 const REQUEST: u64 = 24;
-/// Requests of a volume at most: what is judged grows with them.
+/// The most requests per volume, to bound the cost of the check.
 const REQUESTS_MAX: usize = 5000;
 /// Clients of a volume that also write; more only read.
 const WRITERS: usize = 3;
-/// What somebody asks who has lost the volume.
-const LAST_WORDS: u64 = 3;
+/// Requests that an owner still sends after losing the volume.
+const STALE_REQUESTS: u64 = 3;
 
 impl VolumeActor {
     /// One volume after the other until the cluster says stop.
@@ -31,17 +31,17 @@ impl VolumeActor {
             if self.is_over() || self.cluster.volumes.count() > REQUESTS_MAX {
                 break;
             }
-            let (line, name) = self.some_volume();
-            let Some(volume) = self.attach(line, &name, self.draw.chance(work.force)).await else { continue };
+            let (volume_index, name) = self.some_volume();
+            let Some(volume) = self.attach(volume_index, &name, self.draw.chance(work.force)).await else { continue };
             let upto = self.later(self.draw.wait(work.hold).min(work.hold * 3));
-            let clients = (0..work.clients).map(|client| self.ask(line, &volume, upto, client >= WRITERS));
+            let clients = (0..work.clients).map(|client| self.ask(volume_index, &volume, upto, client >= WRITERS));
             join_all(clients).await;
-            self.leave(line, &volume).await;
+            self.leave(volume_index, &volume).await;
         }
     }
 
-    /// Attaches a volume and notes that it has it.
-    pub async fn attach(&self, line: usize, name: &str, force: bool) -> Option<Volume> {
+    /// Attaches a volume and records that in the history.
+    pub async fn attach(&self, volume_index: usize, name: &str, force: bool) -> Option<Volume> {
         let pace = self.cluster.shape.work.volumes.as_ref().map(|work| work.pace).unwrap_or_default();
         let claim = Claim { owner: &self.name, force, since: None, for_maintenance: false, pace };
         let start = self.now();
@@ -49,7 +49,7 @@ impl VolumeActor {
         match Volume::attach_as(&layers.meta, &layers.shards, &layers.reader, name, claim).await {
             Ok(volume) => {
                 self.cluster.counts.operations.set(self.cluster.counts.operations.get() + 1);
-                let under_way = self.cluster.volumes.owned(line, volume.epoch(), start, self.now());
+                let under_way = self.cluster.volumes.owned(volume_index, volume.epoch(), start, self.now());
                 self.cluster.situation("volume is attached");
                 if under_way > 0 {
                     self.cluster.situation("volume is taken over with writes under way");
@@ -57,71 +57,71 @@ impl VolumeActor {
                 Some(volume)
             }
             Err(error) => {
-                self.judge(&format!("attach of {name}"), &error, self.may_be_deleted(line));
+                self.judge(&format!("attach of {name}"), &error, self.may_be_deleted(volume_index));
                 None
             }
         }
     }
 
-    fn may_be_deleted(&self, line: usize) -> bool {
-        self.cluster.volumes.lines.borrow()[line].may_be_deleted
+    fn may_be_deleted(&self, volume_index: usize) -> bool {
+        self.cluster.volumes.histories.borrow()[volume_index].may_be_deleted
     }
 
-    /// Gives the volume up in one way or another.
-    async fn leave(&self, line: usize, volume: &Volume) {
+    /// Ends the ownership: by detaching, by just stopping, or because it was fenced.
+    async fn leave(&self, volume_index: usize, volume: &Volume) {
         if volume.ended().is_some() {
             self.cluster.situation("volume's owner was fenced");
-            return self.last_words(line, volume).await;
+            return self.send_stale_requests(volume_index, volume).await;
         }
         if self.draw.chance(0.25) {
             return;
         }
         if let Err(error) = volume.detach().await {
-            self.judge(&format!("detach of {}", volume.name()), &error, self.may_be_deleted(line));
+            self.judge(&format!("detach of {}", volume.name()), &error, self.may_be_deleted(volume_index));
             self.cluster.situation("volume could not be detached");
-            self.last_words(line, volume).await;
+            self.send_stale_requests(volume_index, volume).await;
         }
     }
 
-    /// Somebody who does not know that the volume is lost, or whether.
-    async fn last_words(&self, line: usize, volume: &Volume) {
-        for _ in 0..LAST_WORDS {
+    /// Sends requests as a stale owner that does not know whether it has lost the volume.
+    async fn send_stale_requests(&self, volume_index: usize, volume: &Volume) {
+        for _ in 0..STALE_REQUESTS {
             self.sleep(self.draw.millis(1, 900)).await;
             if self.draw.chance(0.3) {
-                self.write(line, volume).await;
+                self.write(volume_index, volume).await;
             }
-            self.read(line, volume).await;
+            self.read(volume_index, volume).await;
         }
     }
 
     /// One client of a volume.
-    async fn ask(&self, line: usize, volume: &Volume, upto: Instant, only_reads: bool) {
+    async fn ask(&self, volume_index: usize, volume: &Volume, upto: Instant, only_reads: bool) {
         let think = self.cluster.shape.work.volumes.as_ref().map_or(Duration::ZERO, |work| work.think);
         while !self.is_over() && volume.ended().is_none() && self.platform.clock().now() < upto {
             self.sleep(self.draw.wait(think)).await;
             if only_reads {
-                self.read(line, volume).await;
+                self.read(volume_index, volume).await;
                 continue;
             }
             // Bursts meet in one record, or in records under way at once.
             let burst = if self.draw.chance(0.3) { self.draw.between(2, 8) } else { 1 };
-            join_all((0..burst).map(|_| self.one(line, volume))).await;
+            join_all((0..burst).map(|_| self.one(volume_index, volume))).await;
         }
     }
 
-    async fn one(&self, line: usize, volume: &Volume) {
+    async fn one(&self, volume_index: usize, volume: &Volume) {
         self.cluster.counts.operations.set(self.cluster.counts.operations.get() + 1);
         match self.draw.below(100) {
-            0..45 => self.write(line, volume).await,
-            45..85 => self.read(line, volume).await,
-            85..93 => self.clear(line, volume).await,
+            0..45 => self.write(volume_index, volume).await,
+            45..85 => self.read(volume_index, volume).await,
+            85..93 => self.clear(volume_index, volume).await,
             93..96 => {
                 if let Err(error) = volume.flush() {
                     self.judge("flush", &error, false);
                 }
             }
-            96..98 => self.snapshot(line, volume).await,
-            _ => self.status(line, volume).await,
+            96..98 => self.snapshot(volume_index, volume).await,
+            _ => self.status(volume_index, volume).await,
         }
     }
 
@@ -134,11 +134,11 @@ impl VolumeActor {
         ((area * AREA as u64 + first) as usize, count as usize)
     }
 
-    async fn write(&self, line: usize, volume: &Volume) {
+    async fn write(&self, volume_index: usize, volume: &Volume) {
         let (first, count) = self.some_granules();
         let volumes = &self.cluster.volumes;
         let value = volumes.number();
-        let handle = volumes.begin(line, volume.epoch(), first, count, value, self.now());
+        let handle = volumes.begin(volume_index, volume.epoch(), first, count, value, self.now());
         let written = volume.write(place(first), bytes_of(value, first, count)).await;
         volumes.end(handle, written.is_ok(), self.now());
         if let Err(error) = written {
@@ -146,8 +146,8 @@ impl VolumeActor {
         }
     }
 
-    /// Sometimes across areas, and all between.
-    async fn clear(&self, line: usize, volume: &Volume) {
+    /// Clears some granules, sometimes across areas and including the gaps between them.
+    async fn clear(&self, volume_index: usize, volume: &Volume) {
         let (mut first, mut count) = self.some_granules();
         if self.draw.chance(0.1) {
             count = GRANULES - first;
@@ -157,7 +157,7 @@ impl VolumeActor {
             (first, count, start, upto) = (0, GRANULES, 0, SIZE);
         }
         let volumes = &self.cluster.volumes;
-        let handle = volumes.begin(line, volume.epoch(), first, count, 0, self.now());
+        let handle = volumes.begin(volume_index, volume.epoch(), first, count, 0, self.now());
         let cleared = volume.clear(start, upto - start).await;
         volumes.end(handle, cleared.is_ok(), self.now());
         if let Err(error) = cleared {
@@ -165,9 +165,9 @@ impl VolumeActor {
         }
     }
 
-    async fn read(&self, line: usize, volume: &Volume) {
+    async fn read(&self, volume_index: usize, volume: &Volume) {
         let (first, count) = self.some_granules();
-        if let Err(error) = self.read_these(line, volume, first, count).await {
+        if let Err(error) = self.read_these(volume_index, volume, first, count).await {
             self.judge("read", &error, false);
         }
     }
@@ -178,7 +178,7 @@ impl VolumeActor {
     /// Those of the volume.
     pub async fn read_these(
         &self,
-        line: usize,
+        volume_index: usize,
         volume: &Volume,
         first: usize,
         count: usize,
@@ -186,12 +186,12 @@ impl VolumeActor {
         let start = self.now();
         let bytes = volume.read(place(first), count as u64 * GRANULE).await?;
         if let Some(values) = self.values(volume.name(), &bytes, first, count) {
-            self.cluster.volumes.read(line, first, values, start, self.now());
+            self.cluster.volumes.read(volume_index, first, values, start, self.now());
         }
         Ok(())
     }
 
-    /// The values that were read; bytes that nobody wrote are a violation.
+    /// The values that were read; bytes that were never written are a violation.
     fn values(&self, name: &str, bytes: &Bytes, first: usize, count: usize) -> Option<Vec<u64>> {
         if bytes.len() as u64 != count as u64 * GRANULE {
             self.wrong(format!("{name}: {} bytes came for {count} granules", bytes.len()));
@@ -200,7 +200,8 @@ impl VolumeActor {
         match values_of(bytes, first) {
             Ok(values) => Some(values),
             Err(granule) => {
-                let what = format!("{name}: granule {granule} at {} holds what nobody wrote", place(granule));
+                let what =
+                    format!("{name}: granule {granule} at {} holds bytes that were never written", place(granule));
                 self.cluster.violated(Checker::Bytes, what);
                 None
             }
@@ -224,43 +225,43 @@ impl VolumeActor {
         }
     }
 
-    async fn snapshot(&self, line: usize, volume: &Volume) {
-        let snap = self.new_snap(line);
-        let name = self.cluster.volumes.lines.borrow()[line].snaps[snap].name.clone();
+    async fn snapshot(&self, volume_index: usize, volume: &Volume) {
+        let snap = self.new_snap(volume_index);
+        let name = self.cluster.volumes.histories.borrow()[volume_index].snaps[snap].name.clone();
         match volume.take_snapshot(&name).await {
-            Ok(_) => self.snap_is_there(line, snap),
-            Err(error) => self.judge("snapshot", &error, self.may_be_deleted(line)),
+            Ok(_) => self.snap_is_there(volume_index, snap),
+            Err(error) => self.judge("snapshot", &error, self.may_be_deleted(volume_index)),
         }
     }
 
-    /// Somebody asks for a snapshot now.
-    pub fn new_snap(&self, line: usize) -> usize {
+    /// Records the request for a snapshot.
+    pub fn new_snap(&self, volume_index: usize) -> usize {
         let name = format!("s{}", self.cluster.volumes.number());
         let content = vec![None; GRANULES];
         let snap = Snap { name, start: self.now(), end: None, content, may_be_deleted: false };
-        let snaps = &mut self.cluster.volumes.lines.borrow_mut()[line].snaps;
+        let snaps = &mut self.cluster.volumes.histories.borrow_mut()[volume_index].snaps;
         snaps.push(snap);
         snaps.len() - 1
     }
 
-    /// A snapshot is known to be there.
-    pub fn snap_is_there(&self, line: usize, snap: usize) {
+    /// Records that a snapshot exists.
+    pub fn snap_is_there(&self, volume_index: usize, snap: usize) {
         let now = self.now();
-        self.cluster.volumes.lines.borrow_mut()[line].snaps[snap].end.get_or_insert(now);
+        self.cluster.volumes.histories.borrow_mut()[volume_index].snaps[snap].end.get_or_insert(now);
     }
 
     /// Reads a snapshot, some or all of it.
     ///
     /// # Errors
     /// Those of the volume.
-    pub async fn read_snap(&self, line: usize, snap: usize, whole: bool) -> Result<(), VolumeError> {
+    pub async fn read_snap(&self, volume_index: usize, snap: usize, whole: bool) -> Result<(), VolumeError> {
         let (name, at) = {
-            let lines = self.cluster.volumes.lines.borrow();
-            (lines[line].name.clone(), lines[line].snaps[snap].name.clone())
+            let histories = self.cluster.volumes.histories.borrow();
+            (histories[volume_index].name.clone(), histories[volume_index].snaps[snap].name.clone())
         };
         let (meta, shards, reader) = (&self.layers.meta, &self.layers.shards, &self.layers.reader);
         let opened = Snapshot::open(meta, shards, reader, &self.name, &name, &at).await?;
-        self.snap_is_there(line, snap);
+        self.snap_is_there(volume_index, snap);
         if opened.size() != SIZE {
             self.wrong(format!("{name}@{at} has {} bytes", opened.size()));
         }
@@ -272,7 +273,7 @@ impl VolumeActor {
         for (first, count) in parts {
             let bytes = opened.read(place(first), count as u64 * GRANULE).await?;
             let Some(values) = self.values(&format!("{name}@{at}"), &bytes, first, count) else { continue };
-            if let Some((granule, was, is)) = self.cluster.volumes.read_snapshot(line, snap, first, &values) {
+            if let Some((granule, was, is)) = self.cluster.volumes.read_snapshot(volume_index, snap, first, &values) {
                 self.wrong(format!("{name}@{at}: granule {granule} was {was} and is {is}"));
             }
         }

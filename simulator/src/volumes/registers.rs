@@ -1,13 +1,12 @@
-//! Is what a register answered possible? Each granule of a volume is one.
+//! Checks a register's history for linearizability. Each granule of a volume is one register.
 //!
-//! A write whose fate is unknown may take effect at any time until `until`: then another owner had the
-//! volume, and what the one before it had under way is there or never will be. Effects are put as late as
-//! answers allow (Lowe's just-in-time linearization, 2016); a write that nobody saw lies hidden just before
-//! the one that overwrote it. Times are nanoseconds.
+//! A write with an unknown outcome may take effect at any time up to `until`, when the next owner attached the volume.
+//! Effects are placed as late as the responses allow (Lowe's just-in-time linearization, 2016); a write that no read
+//! saw is placed just before the one that overwrote it. Times are nanoseconds.
 
 use std::collections::BTreeSet;
 
-/// A value that nobody knows yet: what is read first.
+/// An unknown initial value, which the first read determines.
 pub const ANY: u64 = u64::MAX;
 /// States that are followed at once; with more a register counts as undecided.
 const STATES_MAX: usize = 3000;
@@ -46,7 +45,7 @@ impl Op {
     }
 }
 
-/// What the judge says.
+/// The result of the check.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Verdict {
     /// Everything has an explanation.
@@ -273,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn what_nobody_knew_is_what_is_read_first() {
+    fn first_read_determines_an_unknown_initial_value() {
         let explained = |ops: &[Op]| check(ANY, ops) == Verdict::Possible;
         assert!(explained(&[read(5, 1, 2), read(5, 3, 4)]));
         assert!(!explained(&[read(5, 1, 2), read(6, 3, 4)]));
@@ -287,6 +286,6 @@ mod tests {
         assert!(!at(0, 2), "the later write without the one that was answered before it began");
         assert!(!is_cut(&[(0, vec![one], 0)], 25, 50), "answered before the snapshot was asked for");
         assert!(!is_cut(&[(0, vec![one], 1)], 2, 9), "written after it was answered");
-        assert!(is_cut(&[(0, vec![lost(7, 10, None), two], 7)], 45, 50), "nobody knows when it came");
+        assert!(is_cut(&[(0, vec![lost(7, 10, None), two], 7)], 45, 50), "its time is unknown");
     }
 }

@@ -7,7 +7,7 @@ use crypto::suite::Suite;
 
 use crate::draw::Draw;
 
-/// What a seed drew of it.
+/// The parameters of one seed.
 #[derive(Clone, Debug)]
 pub struct VolumeWork {
     /// Volumes that are there from the beginning.
@@ -16,15 +16,15 @@ pub struct VolumeWork {
     pub owners: usize,
     /// Clients of a volume at once.
     pub clients: usize,
-    /// Mean pause of a client between what it asks.
+    /// Mean pause of a client between requests.
     pub think: Duration,
     /// Mean time that an owner has a volume.
     pub hold: Duration,
     /// How likely an owner takes a volume from one that lives.
     pub force: f64,
-    /// Mean pause between what people do.
+    /// Mean pause between two actions of an operator.
     pub operator_pause: Duration,
-    /// How owners look after volumes.
+    /// The owners' maintenance settings.
     pub pace: Pace,
     /// What the first volume is encrypted by, and the second.
     pub ciphers: [Option<Suite>; 2],
@@ -34,7 +34,7 @@ impl VolumeWork {
     /// What `seed` draws.
     pub fn draw(seed: u64, clients: usize) -> VolumeWork {
         let draw = Draw::new(seed ^ 0x766f_6c75_6d65);
-        // A stream of its own, so that what was drawn before it came stays as it was.
+        // A separate stream, so that these draws do not change the others.
         let ciphers = Draw::new(seed ^ 0x6369_7068_6572);
         let cipher = || *ciphers.pick(&[None, Some(Suite::Aes256Xts), Some(Suite::Sm4Xts)]);
         VolumeWork {

@@ -85,7 +85,7 @@ fn the_only_voter_leads_on_while_a_write_of_its_log_takes_seconds() {
         inside.disk_fault(NAME, DIR, DiskFault::Healthy);
         propose(3).await;
         assert!(server.replica().is_leader() && server.replica().stopped().is_none());
-        assert_eq!(server.replica().term(), term, "nobody else was elected meanwhile");
+        assert_eq!(server.replica().term(), term, "no other leader was elected meanwhile");
     };
     simulation.run(story, Duration::from_secs(3_600)).expect("the story ends");
 }

@@ -38,7 +38,7 @@ fn gap(seed: u64) -> Duration {
             cluster.simulation.platform().clock().sleep(Duration::from_secs(3)).await;
             let leads =
                 |index: &usize| cluster.metas()[*index].as_ref().is_some_and(|server| server.replica().is_leader());
-            let leader = (0..METAS).find(leads).expect("somebody leads");
+            let leader = (0..METAS).find(leads).expect("a leader");
             cluster.crash(Node::Meta(leader));
             wait_for_leader(&cluster).await
         }
@@ -55,6 +55,6 @@ fn a_new_leader_is_there_within_a_second() {
     let (median, most) = (gaps[gaps.len() / 2], gaps[gaps.len() * 9 / 10]);
     let longest = gaps[gaps.len() - 1];
     assert!(most < Duration::from_secs(1), "median {median:?}, nine of ten within {most:?}");
-    // Two that stand at once may split the votes, and it takes another round.
+    // Two simultaneous candidates may split the votes, and it takes another round.
     assert!(longest < Duration::from_millis(2500), "{longest:?}");
 }

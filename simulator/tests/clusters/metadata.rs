@@ -1,4 +1,4 @@
-//! One damage at a time, told as a story.
+//! Scripted scenarios, each with one kind of damage to a metaserver.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use simulator::shape::{CHUNKS, METAS, Node, Rates, Shape};
 use simulator::workload::{Actor, bucket_name};
 use simulator::{seed, settle};
 
-/// A founded cluster in which nothing happens by chance, and somebody who uses it.
+/// An initialised cluster without random faults, and a client.
 struct Scene {
     cluster: Rc<Cluster>,
     actor: Actor,
@@ -83,7 +83,7 @@ impl Scene {
 
     /// The leader and two others.
     fn roles(&self) -> [usize; 3] {
-        let leader = self.leader().expect("somebody leads");
+        let leader = self.leader().expect("a leader");
         [leader, (leader + 1) % 3, (leader + 2) % 3]
     }
 
@@ -91,8 +91,8 @@ impl Scene {
         Node::Meta(index).name()
     }
 
-    /// Everybody votes and holds the same.
-    async fn target_whole(&self) {
+    /// Waits until all replicas vote and have the same state.
+    async fn wait_until_healthy(&self) {
         let clock = self.actor.platform.clock();
         settle::all_vote(&self.cluster, clock).await;
         settle::agree(&self.cluster, clock).await;
@@ -127,9 +127,9 @@ fn replica_whose_log_rotted_is_filled_by_the_others_and_votes_again() {
             scene.cluster.crash(Node::Meta(victim));
             scene.rot(victim, 1);
             scene.cluster.boot(Node::Meta(victim));
-            scene.target_whole().await;
+            scene.wait_until_healthy().await;
             let after = scene.cluster.metas()[victim].as_ref().map(|meta| meta.replica().raft_id());
-            assert_ne!(before, after, "a life that forgot its votes must not go on");
+            assert_ne!(before, after, "an incarnation that forgot its votes must not go on");
             scene.put(12..14).await;
         }
         scene.check(0..14).await;
@@ -151,25 +151,25 @@ fn emptied_replica_does_not_vote_before_it_is_let_in() {
         scene.wait(20).await;
         assert_eq!(scene.leader(), None, "{two} alone is no majority, and an emptied replica has no say");
         scene.cluster.boot(Node::Meta(leader));
-        scene.target_whole().await;
+        scene.wait_until_healthy().await;
         scene.check(0..5).await;
     });
 }
 
 #[test]
-fn replica_whose_state_or_ballot_is_damaged_is_filled_by_the_others() {
+fn replica_with_damaged_state_or_vote_state_is_rebuilt() {
     happens(3, |scene| async move {
         scene.put(0..5).await;
         let [_, one, two] = scene.roles();
         scene.cluster.crash(Node::Meta(one));
         scene.cluster.state(one).rot();
         scene.cluster.boot(Node::Meta(one));
-        scene.target_whole().await;
+        scene.wait_until_healthy().await;
         scene.cluster.crash(Node::Meta(two));
         let rot = DiskFault::RotBit { file: VOTE_STATE.into(), offset: 10, bit: 0 };
         scene.cluster.simulation.disk_fault(&Scene::name(two), DIR, rot);
         scene.cluster.boot(Node::Meta(two));
-        scene.target_whole().await;
+        scene.wait_until_healthy().await;
         scene.check(0..5).await;
         scene.wait(2).await;
         assert_eq!(scene.reached("joined replica votes"), 2);
@@ -177,7 +177,7 @@ fn replica_whose_state_or_ballot_is_damaged_is_filled_by_the_others() {
 }
 
 #[test]
-fn voter_that_lost_acknowledged_entries_votes_only_after_it_has_heard_everybody() {
+fn voter_that_lost_acknowledged_entries_votes_only_after_all_have_answered() {
     happens(4, |scene| async move {
         scene.put(0..3).await;
         let [leader, victim, late] = scene.roles();
@@ -194,13 +194,13 @@ fn voter_that_lost_acknowledged_entries_votes_only_after_it_has_heard_everybody(
         assert_eq!(scene.leader(), None, "the two do not know of everything that was acknowledged");
         assert!(scene.cluster.metas()[victim].as_ref().is_some_and(|meta| meta.replica().is_recovering()));
         scene.cluster.boot(Node::Meta(leader));
-        scene.target_whole().await;
+        scene.wait_until_healthy().await;
         scene.check(0..6).await;
     });
 }
 
 #[test]
-fn older_copy_of_the_log_is_told_by_the_ballot() {
+fn older_copy_of_the_log_is_detected_by_the_vote_state() {
     happens(5, |scene| async move {
         scene.put(0..3).await;
         let [leader, victim, late] = scene.roles();
@@ -217,7 +217,7 @@ fn older_copy_of_the_log_is_told_by_the_ballot() {
         scene.wait(20).await;
         assert_eq!(scene.leader(), None, "an older log must not count as the whole one");
         scene.cluster.boot(Node::Meta(leader));
-        scene.target_whole().await;
+        scene.wait_until_healthy().await;
         scene.check(0..6).await;
     });
 }
@@ -232,11 +232,11 @@ fn leader_does_not_count_on_what_a_follower_has_lost_without_a_trace() {
         scene.put(3..5).await;
         scene.cluster.crash(Node::Meta(victim));
         let simulation = &scene.cluster.simulation;
-        // Log and ballot: nothing in the directory tells.
+        // Both log and vote state are rolled back, so the directory looks consistent.
         simulation.restore_files(&Scene::name(victim), DIR, &image, |_| true);
         scene.cluster.boot(Node::Meta(victim));
         scene.put(5..8).await;
-        scene.target_whole().await;
+        scene.wait_until_healthy().await;
         scene.check(0..8).await;
     });
 }
@@ -253,7 +253,7 @@ fn failed_flush_stops_the_replica_and_the_others_go_on() {
         scene.cluster.crash(Node::Meta(leader));
         scene.cluster.simulation.disk_fault(&Scene::name(leader), DIR, DiskFault::Healthy);
         scene.cluster.boot(Node::Meta(leader));
-        scene.target_whole().await;
+        scene.wait_until_healthy().await;
         scene.check(0..6).await;
     });
 }
@@ -265,16 +265,16 @@ fn replica_whose_state_differs_without_a_trace_gives_it_up_and_is_filled_by_the_
         for victim in [scene.roles()[0], scene.roles()[1]] {
             scene.cluster.excuse(victim);
             scene.cluster.state(victim).forge(&[proto::keys::table::BUCKET]);
-            // Each of the others has a hash behind the first command of a round, so there must be some.
+            // States are hashed after the first command of each interval, so keep sending commands.
             for _ in 0..12 {
                 scene.put(5..8).await;
                 scene.wait(10).await;
             }
             assert_eq!(scene.cluster.metas()[victim].as_ref().and_then(|meta| meta.replica().stopped()), None);
-            scene.target_whole().await;
+            scene.wait_until_healthy().await;
         }
         scene.check(0..8).await;
-        assert_eq!(scene.reached("replica with another state begins anew"), 2);
+        assert_eq!(scene.reached("diverged replica drops its state"), 2);
     });
 }
 
@@ -288,7 +288,7 @@ fn power_cut_anywhere_in_snapshot_and_trim_leaves_a_replica_that_goes_on() {
             // So much that the others no longer have the entries that the victim lacks.
             scene.put(3..40).await;
             scene.wait(3).await;
-            if place == "replica in doubt has heard the others" {
+            if place == "recovering replica has all log ends" {
                 scene.rot(victim, -1);
             }
             scene.cluster.boot(Node::Meta(victim));
@@ -313,31 +313,31 @@ fn power_cut_anywhere_in_snapshot_and_trim_leaves_a_replica_that_goes_on() {
             scene.cluster.crash(Node::Meta(victim));
             scene.cluster.boot(Node::Meta(victim));
             writes.await;
-            scene.target_whole().await;
+            scene.wait_until_healthy().await;
             scene.check(0..80).await;
         });
     }
 }
 
 #[test]
-fn replica_in_doubt_hears_those_that_took_the_others_places() {
+fn recovering_replica_asks_the_successors_of_replaced_voters() {
     happens_with(8, 10_000, |scene| async move {
         scene.put(0..3).await;
         let [leader, one, victim] = scene.roles();
-        // Two new lives while the victim looks on: who voted at its last flush is no more.
+        // Both other replicas become new incarnations, so the voters of the victim's last flush no longer exist.
         for damaged in [one, leader] {
             scene.cluster.crash(Node::Meta(damaged));
             scene.rot(damaged, 1);
             scene.cluster.boot(Node::Meta(damaged));
-            scene.target_whole().await;
+            scene.wait_until_healthy().await;
             scene.put(3..6).await;
         }
         scene.cluster.crash(Node::Meta(victim));
         let no_files = DiskImage::default();
         scene.cluster.simulation.restore_files(&Scene::name(victim), DIR, &no_files, |file| file == VOTE_STATE);
         scene.cluster.boot(Node::Meta(victim));
-        scene.target_whole().await;
+        scene.wait_until_healthy().await;
         scene.check(0..6).await;
-        assert!(scene.reached("replica in doubt has heard the others") > 0);
+        assert!(scene.reached("recovering replica has all log ends") > 0);
     });
 }

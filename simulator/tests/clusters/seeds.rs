@@ -53,7 +53,7 @@ fn seeds_that_found_bugs_pass() {
     }
 }
 
-/// Within `seeds_max` seeds the planted bug must be found; the same faults without it find nothing.
+/// Within `seeds_max` seeds the injected bug must be found; the same faults without it find nothing.
 fn is_found(bug: InjectedBug, seeds_max: u64) {
     let found = (0..seeds_max).find(|seed| !run(*seed, &Options::injected(bug)).violations.is_empty());
     let Some(seed) = found else { panic!("{bug:?} was not found within {seeds_max} seeds") };

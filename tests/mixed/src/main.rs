@@ -1,5 +1,5 @@
-//! `bixi-sim-mixed`: the simulator with a second program in it, that of `tests/previous-revision`. `build.sh` makes the
-//! place where this is compiled, with the crates of both revisions above one `platform`.
+//! `bixi-sim-mixed`: the simulator with the code of `tests/previous-revision` linked in as well. `build.sh` sets up the
+//! workspace, in which the crates of both revisions share one `platform`.
 
 use std::rc::Rc;
 
@@ -9,7 +9,7 @@ use simulator::shape::{Node, Shape};
 use simulator::previous::{Previous, REVISION, Revision, Rows};
 use simulator_before::cluster as before;
 
-/// The program of the revision before, with its own notion of the cluster.
+/// The previous revision's code, with its own `Cluster`.
 struct Program(Rc<before::Cluster>);
 
 fn node(node: Node) -> before::Node {
@@ -20,7 +20,7 @@ fn node(node: Node) -> before::Node {
     }
 }
 
-/// The same shape, as the revision before has it.
+/// Converts the shape to the previous revision's type and creates its cluster.
 fn program(shape: &Shape, simulation: &Simulation) -> Box<dyn Previous> {
     let mut own = simulator_before::shape::Shape::draw(shape.seed, &[], None, 0);
     own.policy = shape.policy;

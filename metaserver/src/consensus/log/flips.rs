@@ -1,5 +1,5 @@
-//! One bit flipped in each byte in turn of a small log: never a wrong entry, never a vote or an entry given
-//! up as if it had not been acknowledged, and what nobody notices is a byte that nobody reads.
+//! Flips one bit in each byte of a small log in turn. Opening it must never yield a wrong entry, or drop a vote or
+//! entry as if it had not been acknowledged. A flip may go unnoticed only in bytes that are never read.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -35,7 +35,7 @@ fn free(bytes: &[u8]) -> Vec<bool> {
 }
 
 #[test]
-fn every_bit_flip_in_a_log_is_noticed_or_hits_what_nobody_reads() {
+fn every_bit_flip_in_a_log_is_noticed_or_hits_unused_bytes() {
     story(|sim| async move {
         let open = || sim.node("n").open_disk(Path::new("/d")).expect("disk");
         let (mut log, _) = LogWriter::open(open(), config(SEGMENT)).await.expect("open");
@@ -77,7 +77,7 @@ fn every_bit_flip_in_a_log_is_noticed_or_hits_what_nobody_reads() {
                         let lost = last.is_none_or(|last| last.index < 6) || found.vote != vote;
                         assert!(!lost || found.tail == Tail::Bad, "{what}: {:?}, {:?}", found.tail, found.vote);
                         match first {
-                            _ if lost => "in doubt",
+                            _ if lost => "needs recovery",
                             // A start refuses it unless the state holds the entries before.
                             Some(first) if first.index > 1 => "begins later",
                             _ => "nothing lost",

@@ -1,4 +1,4 @@
-//! Reading the log back: which records stand, and what is to be thought of those that do not.
+//! Reads the log back: collects the valid records, and classifies invalid ones as rot or a torn tail.
 //!
 //! ```text
 //! good good bad good(mark covers bad)   rot: flushed, so perhaps acknowledged -> LogError::Rot
@@ -30,18 +30,18 @@ pub(super) struct Scan {
     entries: BTreeMap<u64, LogEntry>,
     vote: Vote,
     last_sequence: u64,
-    /// First record of the log that is still kept.
+    /// Whether a first record was found.
     started: bool,
     segments: Vec<(u64, u64)>,
     /// Set once a gap was met: the first missing sequence.
     gap: Option<u64>,
-    /// Highest durable mark behind the gap, and who says so.
+    /// The highest durable mark after the gap, and the sequence of the record that carries it.
     mark: (u64, u64),
-    /// What was met behind the last record that stands.
+    /// What follows the last valid record.
     tail: Tail,
-    /// Where the last segment read has nothing but zeros behind.
+    /// The offset from which the last segment read holds only zeros.
     pub(super) content_end: u64,
-    /// A planted mistake.
+    /// Injected bug: treats rot as the end of the log.
     cut_at_rot: bool,
 }
 
@@ -87,7 +87,7 @@ impl Scan {
                     at += used;
                 }
                 _ => {
-                    // What is met first decides: a write begins only when the one before it is durable.
+                    // The first invalid record decides: a write begins only when the one before it is durable.
                     if self.tail == Tail::Whole {
                         self.tail = self.verdict(&bytes[at..], number);
                     }
@@ -103,8 +103,7 @@ impl Scan {
     }
 
     fn take(&mut self, record: LogRecord) {
-        // After an earlier restart cut a torn tail, its numbers were given out again: the log goes
-        // on behind what was left of it.
+        // An earlier restart cut a torn tail and reused its sequence numbers: the log continues after the leftovers.
         if self.gap == Some(record.sequence) {
             self.gap = None;
             self.mark = (0, 0);
@@ -138,15 +137,15 @@ impl Scan {
         let snapshot = record.data.as_slice().try_into().ok().map(u64::from_le_bytes);
         match (self.vote.snapshot, snapshot) {
             (Some(before), Some(now)) if before != now => self.entries.clear(),
-            // The first record since an upgrade: the snapshot may be older than entries behind it.
+            // The first record since an upgrade: the snapshot may be older than some of the entries.
             (None, Some(now)) => self.entries = self.entries.split_off(&(now + 1)),
             _ => {}
         }
         self.vote = Vote { term: record.term, vote: record.extra, commit: record.index, snapshot };
     }
 
-    /// What to think of bytes that are no record, from where one should begin. What a power cut left
-    /// out of a write reads as zeros, sector by sector, since segments are never recycled.
+    /// Classifies invalid bytes at a position where a record should begin. Sectors that a power cut left out of a write
+    /// read as zeros, because a segment never holds old data.
     fn verdict(&self, bytes: &[u8], segment: u64) -> Tail {
         // `bytes` ends with the file, whose length is a multiple of the block.
         if bytes[..rest(bytes.len(), BLOCK)].iter().all(|byte| *byte == 0) {
@@ -179,7 +178,7 @@ impl Scan {
         {
             return Err(LogError::Rot { store: self.store, sequence: gap, later: self.mark.1 });
         }
-        // Entries end at a gap in their indexes (it cannot be, but costs nothing to ask).
+        // Keep only the last contiguous run of indexes. A gap should be impossible, but is cheap to check for.
         let mut entries: Vec<LogEntry> = Vec::new();
         for entry in self.entries.into_values() {
             if entries.last().is_some_and(|last| last.index + 1 != entry.index) {

@@ -1,4 +1,4 @@
-//! The log survives crashes, tells rot from torn tails, and gives up what it no longer needs.
+//! The log survives crashes, distinguishes rot from torn tails, and trims what it no longer needs.
 
 use std::cell::Cell;
 use std::path::Path;
@@ -79,8 +79,8 @@ fn flushed_records_survive_a_crash_over_segments() {
 
 #[test]
 fn torn_tail_is_not_taken_for_rot_by_a_later_opening() {
-    // Several records in one write, torn by a power cut: a survivor may lie behind the gap.
-    // Whatever survived, every later opening must go on where the first one did.
+    // Several records in one write, torn by a power cut: a survivor may follow the gap. Whatever survived, every later
+    // opening must resume where the first one did.
     for seed in 0..60 {
         let simulation = Rc::new(Simulation::new(seed, SimOptions::default()));
         simulation.set_faults(false);
@@ -111,21 +111,21 @@ fn torn_tail_is_not_taken_for_rot_by_a_later_opening() {
 }
 
 #[test]
-fn rot_in_the_middle_is_told_from_a_torn_tail() {
+fn rot_in_the_middle_is_distinguished_from_a_torn_tail() {
     story(|sim| async move {
         let disk = sim.node("n").open_disk(Path::new("/d")).expect("disk");
         let (mut log, _) = LogWriter::open(disk, config(1 << 20)).await.expect("open");
         for index in 1..10 {
             log.append(None, None, &[entry(index)]).await.expect("append");
         }
-        // Record 4 lies in the fourth block of the first segment.
+        // Record 4 is in the fourth block of the first segment.
         let rot = DiskFault::RotBit { file: "log-0000000000000001".into(), offset: 3 * 4096 + 100, bit: 3 };
         sim.disk_fault("n", Path::new("/d"), rot);
         sim.crash("n");
         let disk = sim.node("n").open_disk(Path::new("/d")).expect("disk");
         let opened = LogWriter::open(disk, config(1 << 20)).await;
         assert!(matches!(opened, Err(LogError::Rot { .. })));
-        // The last record alone: nothing vouches for it.
+        // The last record, which no later durable mark covers.
         let disk = sim.node("m").open_disk(Path::new("/d")).expect("disk");
         let (mut log, _) = LogWriter::open(disk, config(1 << 20)).await.expect("open");
         for index in 1..10 {
@@ -141,9 +141,9 @@ fn rot_in_the_middle_is_told_from_a_torn_tail() {
 }
 
 #[test]
-fn damaged_end_is_told_from_a_torn_one() {
-    // A bit of the last record flips: it may have been acknowledged. A write that a power cut tears
-    // never was; and what a later life wrote behind the one or the other makes it the past.
+fn damaged_end_is_distinguished_from_a_torn_one() {
+    // A bit of the last record flips: it may have been acknowledged. A write that a power cut tears never was. Once a
+    // later start has appended after either, the tail is whole again.
     story(|sim| async move {
         let open = async |node: &str| {
             let disk = sim.node(node).open_disk(Path::new("/d")).expect("disk");
@@ -205,7 +205,7 @@ fn entries_before_a_snapshot_are_void() {
         sim.crash("n");
         let (mut log, found) = LogWriter::open(disk(), config(64 << 10)).await.expect("open");
         assert_eq!(indexes(&found.entries), [3, 4]);
-        // A release that does not speak of snapshots wrote on: what it wrote stands.
+        // Entries appended by a release that does not record snapshots stay valid.
         log.append(Some(vote(None)), None, &[entry(5), entry(6)]).await.expect("append");
         log.append(Some(vote(Some(4))), None, &[]).await.expect("append");
         sim.crash("n");

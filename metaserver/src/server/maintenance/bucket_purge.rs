@@ -13,7 +13,7 @@ use super::periodic::{Periodic, RunsOn};
 use crate::server::context::{Context, partition_of};
 use crate::server::error::MetaServerError;
 
-/// A pause lasts this many times as long as the page before it, and at least so long.
+/// The pause after a page is this multiple of the time the page took, and at least `PAUSE_MIN`.
 const PAUSE_FACTOR: u32 = 2;
 const PAUSE_MIN: Duration = Duration::from_millis(5);
 
@@ -42,7 +42,7 @@ impl Periodic for BucketPurge {
             };
             let outcome = context.propose(command).await?;
             if outcome.refusal != refusal::NONE {
-                // This replica did not know the latest; it will when it looks again.
+                // This replica's state was stale; the next round sees the current one.
                 tracing::debug!(bucket, text = %outcome.text, "a page was not purged");
                 return Ok(());
             }
@@ -58,7 +58,7 @@ impl Periodic for BucketPurge {
     }
 }
 
-/// The first bucket that was given up or whose time is over.
+/// The first bucket that is marked for purging or whose retention has ended.
 fn first_due(context: &Context) -> Result<Option<TrashRow>, MetaServerError> {
     let now_ms = context.platform.clock().unix_ms();
     let rows = context.trashed_buckets()?;

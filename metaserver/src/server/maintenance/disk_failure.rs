@@ -22,7 +22,7 @@ use crate::server::context::Context;
 use crate::server::error::MetaServerError;
 use crate::server::scheduler::repairs::Repairs;
 
-/// How often it is looked at again what a silent disk holds.
+/// Pause between two checks whether a silent disk is still needed.
 const RECHECK_PAUSE: Duration = Duration::from_secs(30);
 /// Shards that one command marks.
 const MARK_MAX: usize = 1000;
@@ -54,7 +54,7 @@ impl DiskFailure {
         DiskFailure { repairs: Rc::clone(repairs), kept_disks: BTreeMap::new(), emptied_disks: BTreeSet::new() }
     }
 
-    /// Declares disks lost that have failed, or are gone and not needed.
+    /// Declares failed or long-silent disks lost, unless a chunk needs them.
     async fn lose_disks(&mut self, context: &Context) -> Result<(), MetaServerError> {
         let now = context.platform.clock().now();
         let disks = context.disks()?;
@@ -93,12 +93,12 @@ impl DiskFailure {
                 self.repairs.invalidate();
             }
         }
-        // One that is heard of again, and well, begins anew.
+        // Forget disks that are healthy again.
         self.kept_disks.retain(|disk, _| !context.is_healthy(*disk, now));
         Ok(())
     }
 
-    /// Has chunks drop what lost disks held, page by page: others have their turn between them.
+    /// Removes the shards of lost disks from their chunks, in pages, so that other commands can run in between.
     async fn drop_lost_shards(&mut self, context: &Context) -> Result<(), MetaServerError> {
         if context.level() < level::PAGES {
             return Ok(());
@@ -130,12 +130,12 @@ impl DiskFailure {
 struct DiskContents {
     /// Chunks that cannot be read without it.
     needed: u64,
-    /// Shards that others can rebuild and nobody has marked yet.
+    /// Shards that can be rebuilt from other disks and are not marked bad yet.
     spare: Vec<ShardName>,
 }
 
 impl DiskContents {
-    /// Counts a chunk. `answers`: the disk is in use and heard of.
+    /// Counts a chunk. `answers` returns whether a disk is in use and healthy.
     fn add(&mut self, chunk: u64, row: &ChunkRow, disk: u64, answers: impl Fn(u64) -> bool) {
         let Some(policy) = row.redundancy.policy() else { return };
         let own = row.shards.iter().find(|shard| shard.disk == disk);
@@ -166,7 +166,7 @@ fn contents_of(context: &Context, disk: u64, answers: impl Fn(u64) -> bool) -> R
     Ok(contents)
 }
 
-/// Whether a disk lies where the other one did: it was exchanged, or something is not mounted.
+/// Whether `other` has taken this disk's node and path: the disk was replaced, or its file system is not mounted.
 fn is_at_same_path(row: &DiskRow, other: &DiskRow) -> bool {
     other.state() == DiskState::In && (&other.node, &other.path) == (&row.node, &row.path)
 }

@@ -28,7 +28,7 @@ use crate::server::error::MetaServerError;
 use crate::server::inventory::InventoryChecker;
 use crate::server::scheduler::repairs::Repairs;
 
-/// Disks whose chunks are compared in one round; the others only tell of damage.
+/// Disks whose chunks are compared in one round; the others only report damage.
 const COMPARED_MAX: usize = 8;
 /// Pause between two walks over the same disk.
 const WALK_PAUSE: Duration = Duration::from_secs(30);
@@ -147,14 +147,14 @@ impl InventoryCheck {
     }
 }
 
-/// What the leader remembers of a disk.
+/// The progress of the check on one disk.
 #[derive(Default)]
 struct Walk {
     /// Chunks up to here were compared.
     at: u64,
     /// The next walk over the disk begins then.
     next: Option<Instant>,
-    /// Since when a shard there is unknown.
+    /// Quarantined shards, by placement.
     unknown: BTreeMap<u64, UnknownShard>,
 }
 
@@ -163,7 +163,7 @@ struct UnknownShard {
     name: ShardName,
 }
 
-/// What the leader remembers of all disks.
+/// The progress of the check on all disks.
 #[derive(Default)]
 struct Rounds {
     term: u64,
@@ -173,14 +173,14 @@ struct Rounds {
 }
 
 impl Rounds {
-    /// A disk's process has started again: what it holds may be old, so the walk over it begins now.
+    /// Restarts the walk over a disk whose process has restarted, because it may have come back with stale data.
     fn restart_walk(&mut self, disk: u64) {
         if let Some(walk) = self.disks.get_mut(&disk) {
             (walk.at, walk.next) = (0, None);
         }
     }
 
-    /// Whose turn it is to be compared.
+    /// The disks to compare in this round, chosen round-robin.
     fn due(&mut self, live: &[u64], now: Instant) -> Vec<u64> {
         let ready = |disk: &&u64| self.disks.get(disk).and_then(|walk| walk.next).is_none_or(|next| next <= now);
         let behind = live.partition_point(|disk| *disk <= self.last);

@@ -16,7 +16,7 @@ use crate::server::error::MetaServerError;
 use crate::server::placement::planner::why_pending;
 use crate::server::scheduler::Scheduler;
 
-/// Chunks looked at in one round of expiry.
+/// Chunks examined per round.
 const SCAN_CHUNKS: usize = 256;
 
 pub(super) struct MoveExpiry {
@@ -44,7 +44,7 @@ impl Periodic for MoveExpiry {
         let now = context.platform.clock().now();
         let draining = self.allocator.pool()?.draining.clone();
         let txn = Txn::new(context.replica.store());
-        // On from where the last look ended: chunks that stay damaged must not hide those behind them.
+        // Resume after the last position, so that chunks that stay damaged do not hide later ones.
         let from = keys::missing(ChunkId(self.position.saturating_add(1)));
         let found = txn.scan_prefix_from(&[keys::table::MISSING], &from, SCAN_CHUNKS)?;
         let last = found.last().and_then(|(key, _)| keys::last_u64(key));
@@ -60,8 +60,8 @@ impl Periodic for MoveExpiry {
     }
 }
 
-/// Nodes none of whose disks lives: what they had begun is not carried on. One that is only slow
-/// loses its work, and hears so when it reports it.
+/// Nodes without a live disk, whose moves will not finish. A node that was only slow loses its work, and its report is
+/// refused.
 fn dead_nodes(context: &Context, now: Instant) -> Result<BTreeSet<String>, MetaServerError> {
     let liveness = context.liveness.borrow();
     let (mut dead, mut alive) = (BTreeSet::new(), BTreeSet::new());

@@ -23,7 +23,7 @@ use crate::server::seal::{RETRY_PAUSE_MAX, Sealer};
 const AT_ONCE: usize = 16;
 /// The first pause before a failed seal is retried.
 const RETRY_PAUSE_MIN: Duration = Duration::from_secs(1);
-/// How long an open chunk may be crowded for no reason that the leader sees: its writer may know one.
+/// How long an open chunk may have co-located shards without apparent need. Its writer may have had a reason.
 const COLOCATED_MAX: Duration = Duration::from_secs(10);
 
 pub(super) struct OrphanedChunks {
@@ -65,7 +65,7 @@ impl OrphanedChunks {
         OrphanedChunks { allocator: Rc::clone(allocator), sealer: Rc::clone(sealer), queue: Rc::default() }
     }
 
-    /// Open chunks that nobody fills any more, in order.
+    /// The open chunks that should be sealed, sorted.
     fn find(&self, context: &Context, now: Instant) -> Result<Vec<u64>, MetaServerError> {
         let disks = context.disks()?;
         let pool = self.allocator.pool()?;
@@ -99,28 +99,28 @@ fn has_lost_a_shard(context: &Context, row: &ChunkRow, disks: &BTreeMap<u64, Dis
     })
 }
 
-/// A chunk that was tried.
+/// The latest attempt to seal a chunk.
 #[derive(Clone, Copy, Debug)]
 enum Attempt {
     Running,
-    /// In vain: not again before this moment.
+    /// It failed; no retry before this time.
     BackingOff(Instant),
 }
 
-/// Whose turn it is. In memory; begins anew with each leader.
+/// Round-robin order and back-off of seals. Kept in memory only.
 #[derive(Default, Debug)]
 struct SealQueue {
-    /// The chunk that had the last turn: the next one begins behind it.
+    /// The chunk started last; the next round continues after it.
     last: u64,
     tried: BTreeMap<u64, Attempt>,
-    /// How long a chunk rested the last time.
+    /// The latest back-off of each chunk.
     pauses: BTreeMap<u64, Duration>,
-    /// Since when a chunk has been crowded though it need not be.
+    /// Since when a chunk has had needlessly co-located shards.
     colocated: BTreeMap<u64, Instant>,
 }
 
 impl SealQueue {
-    /// Which of the chunks that are due (in order) begin now.
+    /// Chooses the seals to start now from the sorted chunks that are `due`.
     fn next(&mut self, due: &[u64], now: Instant) -> Vec<u64> {
         self.tried.retain(|_, tried| match tried {
             Attempt::Running => true,
@@ -139,7 +139,7 @@ impl SealQueue {
         begin
     }
 
-    /// Which of the chunks that are crowded now have been so for too long.
+    /// Which of the chunks that are co-located now have been so for too long.
     fn colocated_for_long(&mut self, now_colocated: &[u64], now: Instant) -> Vec<u64> {
         self.colocated.retain(|chunk, _| now_colocated.contains(chunk));
         let is_long = |chunk: &u64| {
@@ -172,7 +172,7 @@ mod tests {
     fn chunks_that_cannot_be_sealed_do_not_hold_back_others() {
         let mut queue = SealQueue::default();
         let mut now = Instant(1);
-        // More than fit at once cannot be sealed; every round tells so at once.
+        // The chunks whose seal fails immediately outnumber the concurrent seals.
         let due: Vec<u64> = (1..=4 * AT_ONCE as u64).collect();
         let stuck = |chunk: u64| chunk <= 3 * AT_ONCE as u64;
         let mut left: BTreeSet<u64> = due.iter().copied().collect();

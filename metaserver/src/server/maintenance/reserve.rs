@@ -9,7 +9,7 @@ use super::periodic::{Periodic, RunsOn};
 use crate::server::context::Context;
 use crate::server::error::MetaServerError;
 
-/// With less than this left on its disk the metaserver takes only what frees space, bytes.
+/// Below this many available bytes, the metaserver refuses commands that grow its state.
 const AVAILABLE_BYTES_MIN: u64 = 24 << 20;
 /// Bytes that the directory keeps for the log and the state, should others fill its file system.
 const RESERVE_BYTES: u64 = 32 << 20;

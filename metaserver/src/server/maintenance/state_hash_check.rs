@@ -50,7 +50,7 @@ impl Periodic for StateHashCheck {
             Verdict::Open if self.attempts < ATTEMPTS_MAX => return Ok(()),
             Verdict::Open | Verdict::Equal => context.platform.cover("states of replicas are compared"),
             Verdict::Outvoted => {
-                context.platform.cover("replica with another state begins anew");
+                context.platform.cover("diverged replica drops its state");
                 let why =
                     own.map_or_else(|why| format!("cannot be read: {why}"), |_| "differs from the others'".into());
                 replica.drop_state(&format!("its state at entry {index} {why}"));
@@ -59,7 +59,7 @@ impl Periodic for StateHashCheck {
                 tracing::error!(
                     index,
                     ?names,
-                    "these metaservers have another state; they begin anew if they are fewer"
+                    "these metaservers have a different state; they are rebuilt if they are a minority"
                 );
             }
         }
@@ -68,20 +68,20 @@ impl Periodic for StateHashCheck {
     }
 }
 
-/// What a comparison says.
+/// The result of a comparison.
 #[derive(Clone, PartialEq, Eq, Debug)]
 enum Verdict {
-    /// Not all have been heard.
+    /// Not all voters have answered.
     Open,
-    /// Nobody has another state.
+    /// All hashes are equal.
     Equal,
-    /// More than half of the voters have one other state.
+    /// More than half of the voters agree on a different hash.
     Outvoted,
-    /// These have another state, or one that they cannot read.
+    /// These replicas have a different or unreadable state.
     Others(Vec<String>),
 }
 
-/// Judges the own hash (0: it could not be taken) by what `voters` replicas in all say of that moment.
+/// Compares this replica's hash (0 = unreadable) with the others' hashes of the same index, in a group of `voters`.
 fn judge(own: u64, heard: &BTreeMap<String, u64>, voters: usize) -> Verdict {
     let count = |hash: u64| heard.values().filter(|other| **other == hash).count() + usize::from(own == hash);
     let is_outvoted = heard.values().any(|hash| *hash != 0 && *hash != own && count(*hash) * 2 > voters);
@@ -99,7 +99,7 @@ mod tests {
     use super::{Verdict, judge};
 
     #[test]
-    fn fewer_give_way_to_more() {
+    fn minority_is_outvoted() {
         let judged = |own: u64, others: &[u64], voters: usize| {
             let heard = others.iter().enumerate().map(|(at, hash)| (format!("m{at}"), *hash)).collect();
             judge(own, &heard, voters)
@@ -112,7 +112,11 @@ mod tests {
         assert_eq!(judged(7, &[8], 3), Verdict::Others(vec!["m0".into()]), "one against one");
         assert_eq!(judged(7, &[8], 2), Verdict::Others(vec!["m0".into()]));
         assert_eq!(judged(7, &[8, 7], 3), Verdict::Others(vec!["m0".into()]));
-        assert_eq!(judged(7, &[0, 0], 3), Verdict::Others(vec!["m0".into(), "m1".into()]), "nobody gives way to rot");
+        assert_eq!(
+            judged(7, &[0, 0], 3),
+            Verdict::Others(vec!["m0".into(), "m1".into()]),
+            "unreadable states win no vote"
+        );
         assert_eq!(judged(7, &[8, 8, 7, 7], 5), Verdict::Others(vec!["m0".into(), "m1".into()]));
     }
 }

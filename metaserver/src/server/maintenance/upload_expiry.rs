@@ -48,7 +48,7 @@ impl Periodic for UploadExpiry {
         let cluster = context.cluster()?;
         let life_ms = u64::try_from(context.times.upload_life.as_millis()).unwrap_or(u64::MAX);
         let before_ms = context.platform.clock().unix_ms().saturating_sub(life_ms);
-        // Earlier releases kept them for ever: whoever counted on that has as long to notice.
+        // Earlier releases never expired uploads, so users get one full lifetime after the upgrade to notice.
         if cluster.feature_level < level::UPLOADS_EXPIRE || cluster.raised_ms > before_ms {
             return Ok(());
         }
@@ -62,7 +62,7 @@ impl Periodic for UploadExpiry {
                 let command = Command { partition: partition.0.into(), body, ..Command::default() };
                 if context.propose(command).await?.refusal == refusal::NONE {
                     self.removed += 1;
-                    tracing::info!(bucket, key, "an upload that nobody went on with is removed with its parts");
+                    tracing::info!(bucket, key, "an inactive upload is removed with its parts");
                 }
             }
             context.platform.clock().sleep(PAUSE).await;
@@ -71,8 +71,8 @@ impl Periodic for UploadExpiry {
     }
 }
 
-/// The old ones among the next uploads from a key on, and the key to go on from if there are more. Apply looks at
-/// their parts again: one may be on its way.
+/// The expired uploads in one page starting at `from`, and the key of the next page if there is one. `apply` checks
+/// their parts again, because a new one may be in flight.
 pub(crate) fn old_uploads(
     context: &Context,
     from: &[u8],

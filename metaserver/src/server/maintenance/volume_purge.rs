@@ -37,7 +37,7 @@ impl Periodic for VolumePurge {
     }
 }
 
-/// Gives volumes up whose time in the trash is over.
+/// Deletes the volumes whose time in the trash has ended.
 async fn expire_trashed(context: &Context) -> Result<(), MetaServerError> {
     let now_ms = context.platform.clock().unix_ms();
     for row in context.trashed_volumes()?.into_iter().filter(|row| now_ms >= row.keep_until_ms) {

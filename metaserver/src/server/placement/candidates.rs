@@ -17,9 +17,9 @@ use super::topology::Candidate;
 #[derive(Clone)]
 pub(crate) struct CandidateDisks {
     domains: Rc<Domains>,
-    /// Weight and tie-break of each disk that may, by its position.
+    /// Weight and tie-break of each disk that may take shards, by its position in `domains`.
     free: Vec<Option<(u64, u64)>>,
-    /// No disk that may take shards is emptier than this, thousandths.
+    /// A lower bound on the fill of the candidates, in thousandths.
     emptiest: u64,
 }
 
@@ -63,10 +63,10 @@ impl CandidateDisks {
         picks.min()
     }
 
-    /// Homes for all shards of a chunk that is laid out anew by this policy.
+    /// Disks for all shards of a chunk that is transcoded to `policy`.
     pub(crate) fn for_transcode(&self, row: &ChunkRow, policy: Redundancy) -> Option<Vec<u64>> {
         let sets = self.domains.copysets(policy)?;
-        // Drawn from a number that no other chunk has, for whoever plans again shall find the same.
+        // Seeded by a number unique to the chunk, so that planning again gives the same result.
         let mut draw = copysets::stream(row.shards.first().map_or(0, |shard| shard.placement));
         sets.choose(Colocation::AsGenerated, &|domain| self.pick(domain, |_| true), &mut draw)
     }
@@ -84,7 +84,7 @@ impl CandidateDisks {
         self.domains.copysets(policy).is_some()
     }
 
-    /// Whether a whole chunk need be neither spread nor balanced.
+    /// Whether a complete chunk needs neither spreading nor rebalancing.
     pub(crate) fn is_settled(&self, row: &ChunkRow, fill: &BTreeMap<u64, u64>) -> bool {
         let Some(sets) = row.redundancy.policy().and_then(|policy| self.domains.copysets(policy)) else { return false };
         let domains: Option<Vec<u32>> = row.shards.iter().map(|shard| self.domains.domain_of(shard.disk)).collect();
@@ -93,14 +93,14 @@ impl CandidateDisks {
             && fullest <= self.emptiest.saturating_add(REBALANCE_MIN)
     }
 
-    /// A shard goes to this disk: the next ones rather to others.
+    /// Counts a new shard on this disk, so that later choices prefer others.
     pub(crate) fn note_chosen(&mut self, disk: u64) {
         if let Some((weight, _)) = self.domains.position(disk).and_then(|at| self.free[at].as_mut()) {
             *weight += 1;
         }
     }
 
-    /// A disk is this full now.
+    /// Records a disk's new fill, in thousandths.
     pub(crate) fn note_fill(&mut self, fill: u64) {
         self.emptiest = self.emptiest.min(fill);
     }

@@ -1,18 +1,18 @@
-//! Copysets: which domains share chunks, where there are many domains. Pure.
+//! Copysets: which failure domains share chunks in a large cluster.
 //!
-//! Spread at random, chunks make nearly every handful of domains the whole of some chunk, and any
-//! few that die together take data with them. So the domains are shuffled, and dealt into groups
-//! of as many as a chunk has shards; some rounds of that (Cidon et al., "Copysets", USENIX ATC 2013):
+//! With random placement nearly every small set of domains holds all shards of some chunk, so almost any simultaneous
+//! failure loses data. Instead, the domains are permuted and split into groups of as many as a chunk has shards, for
+//! several rounds (Cidon et al., "Copysets", USENIX ATC 2013):
 //!
 //! ```text
-//! round 0:  b f a | d c e     a chunk of three shards lies in one group, in any order
+//! round 0:  b f a | d c e     a chunk of three shards is in one group, in any order
 //! round 1:  c a d | e b f     each domain shares chunks with 2 others a round: its scatter width
 //! ```
 //!
-//! Invariants: the groups follow from the policy and the set of domains alone; no group holds more
-//! of a rack or zone than `placement` allows, and each takes its members from as many of them as it
-//! can; each domain is in at least one group of each round. A member that cannot take a shard is
-//! replaced by one of a few groups that follow, so that the sets in use stay few.
+//! Invariants: the groups follow from the policy and the set of domains alone; no group holds more of a rack or zone
+//! than `topology` allows, and each takes its members from as many of them as it can; each domain is in at least one
+//! group of each round. A member that cannot take a shard is replaced from one of the next few groups, so that the sets
+//! in use stay few.
 
 use std::collections::BTreeMap;
 
@@ -23,23 +23,23 @@ use super::permutation::Permutation;
 use super::topology;
 use super::topology::{DOMAINS_MIN, DomainLevels, LEVELS_MAX, Places};
 
-/// As many domains share chunks with one domain, at least.
+/// The target number of other domains with which a domain shares chunks.
 pub const SCATTER_WIDTH: usize = 100;
-/// Groups that are drawn for a new chunk; the one whose disks have the least is taken.
+/// Random groups compared for a new chunk; the least loaded one is taken.
 const GROUPS_DRAWN: usize = 8;
-/// Groups behind its own in which a stand-in for a member is looked for first.
+/// How many of the following groups are searched at a time for a substitute.
 const SUBSTITUTE_GROUPS: usize = 8;
 /// Domains that may stand in for one member of a group.
 const SUBSTITUTES_MAX: usize = 8;
-/// The place of a domain at a width that is not looked at.
+/// Marks a level of the hierarchy that is ignored.
 const NO_PLACE: u32 = u32::MAX;
 /// What SplitMix64 adds for each number.
 const STEP: u64 = 0x9E37_79B9_7F4A_7C15;
 
-/// A disk that may take a shard. Less is better.
+/// A disk that may take a shard. The smallest one is preferred.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Pick {
-    /// How much it has been chosen.
+    /// How often it has been chosen.
     pub weight: u64,
     /// Tie-break.
     pub draw: u64,
@@ -47,10 +47,10 @@ pub struct Pick {
     pub disk: u64,
 }
 
-/// How crowded racks and zones may become when a member of a group is replaced.
+/// How many shards may share a rack or zone when a member of a group is substituted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Colocation {
-    /// No more than in the group as it was dealt.
+    /// No more than in the original group.
     AsGenerated,
     /// As much as placement allows.
     WithinBounds,
@@ -59,7 +59,7 @@ pub enum Colocation {
 /// The groups of one policy. Domains are numbered as they are sorted.
 pub struct Copysets {
     shards: usize,
-    /// The most shards of a chunk in one place.
+    /// The most shards of a chunk in one rack or zone.
     most: usize,
     /// Groups, one after another.
     members: Vec<u32>,
@@ -70,8 +70,8 @@ pub struct Copysets {
 }
 
 impl Copysets {
-    /// Deals these domains, which are sorted. `None` if they are few, or cannot be dealt within
-    /// the bounds of placement, or the policy keeps one shard only.
+    /// Generates the copysets of these sorted domains. `None` if there are few domains, if the limits per rack and zone
+    /// cannot be kept, or if the policy has only one shard.
     pub fn generate(policy: Redundancy, domains: &[String]) -> Option<Copysets> {
         let shards = policy.shards();
         if domains.len() < DOMAINS_MIN || shards < 2 || domains.len() < shards {
@@ -110,8 +110,8 @@ impl Copysets {
         &self.members[group * self.shards..(group + 1) * self.shards]
     }
 
-    /// Disks for a new chunk, in order of shard index. `pick` answers the best disk of a domain,
-    /// if any of it may take a shard; `draw` answers random numbers.
+    /// Disks for a new chunk, in order of shard index. `pick` returns the best disk of a domain, if any of it may take
+    /// a shard; `draw` returns random numbers.
     pub fn choose(
         &self,
         colocation: Colocation,
@@ -128,13 +128,13 @@ impl Copysets {
             }
         }
         let (_, mut disks) = best?;
-        // The first shards of a stripe are read most: each member is to have its share of them.
+        // The first shards of a stripe are read most, so rotate them among the members.
         let turn = draw() % self.shards as u64;
         disks.rotate_left(turn as usize);
         Some(disks)
     }
 
-    /// A disk for each member of the group, or for who stands in for it. `None` if too few are there.
+    /// A disk for each member of the group, or for its substitute. `None` if too few are available.
     fn complete(&self, group: usize, colocation: Colocation, pick: &dyn Fn(u32) -> Option<Pick>) -> Option<Vec<Pick>> {
         let mut held = Occupancy::new(self);
         let mut picks = Vec::with_capacity(self.shards);
@@ -161,10 +161,10 @@ impl Copysets {
         (lacking == 0 || colocation == Colocation::WithinBounds || is_as_generated()).then_some(picks)
     }
 
-    /// Disks for `count` shards that a chunk lacks whose others lie in the domains `kept`. First in
-    /// the group that most of those are of, else in the groups that follow it.
+    /// Disks for `count` missing shards of a chunk whose other shards are in the domains `kept`. Tries the group that
+    /// holds most of `kept` first, then the following groups.
     pub fn replace(&self, kept: &[u32], count: usize, pick: &dyn Fn(u32) -> Option<Pick>) -> Option<Vec<u64>> {
-        let group = self.home(kept)?;
+        let group = self.best_group(kept)?;
         let mut held = Occupancy::new(self);
         kept.iter().for_each(|domain| held.add(*domain));
         let mut disks = Vec::with_capacity(count);
@@ -179,7 +179,7 @@ impl Copysets {
     }
 
     /// The group with the most of these domains.
-    fn home(&self, kept: &[u32]) -> Option<usize> {
+    fn best_group(&self, kept: &[u32]) -> Option<usize> {
         let mut groups: Vec<u32> =
             kept.iter().filter_map(|domain| self.groups_of.get(*domain as usize)).flatten().copied().collect();
         groups.sort_unstable();
@@ -187,8 +187,8 @@ impl Copysets {
         runs.min_by_key(|run| std::cmp::Reverse(run.len())).map(|run| run[0] as usize)
     }
 
-    /// The best home in the groups that follow one in its round. Of those that crowd least only the
-    /// first few count, so that a group has few variants.
+    /// The best substitute among the following groups of the same round. Only the first few with the least co-location
+    /// are considered, so that a group has few variants.
     fn substitute(
         &self,
         group: usize,
@@ -224,11 +224,11 @@ impl Copysets {
     }
 }
 
-/// Where shards of a chunk lie.
+/// The domains, racks and zones that a chunk's shards occupy.
 struct Occupancy<'a> {
     sets: &'a Copysets,
     domains: Vec<u32>,
-    /// Shards by place; few enough to be looked through.
+    /// Shards per rack or zone; few enough for a linear search.
     counts: Vec<(u32, usize)>,
 }
 
@@ -264,7 +264,7 @@ impl Occupancy<'_> {
         !self.domains.contains(&domain) && self.around(domain).iter().all(|count| *count < self.sets.most)
     }
 
-    /// What one more shard in this domain would mean: shards around it already, and its disk.
+    /// Rates a domain for one more shard: the shards already in its zone and rack, and its best disk.
     fn option(&self, domain: u32, pick: &dyn Fn(u32) -> Option<Pick>) -> Option<([usize; LEVELS_MAX], Pick, u32)> {
         if !self.fits(domain) {
             return None;
@@ -272,7 +272,7 @@ impl Occupancy<'_> {
         Some((self.around(domain), pick(domain)?, domain))
     }
 
-    /// The most shards in one place, by width.
+    /// The most shards in one rack or zone, per level.
     fn fullest(&self) -> [usize; LEVELS_MAX] {
         let mut most = [0; LEVELS_MAX];
         for domain in &self.domains {
@@ -284,7 +284,7 @@ impl Occupancy<'_> {
     }
 }
 
-/// The places of each domain at these widths; no two widths share a number.
+/// Numbers the zone and rack of each domain at these levels; numbers are unique across levels.
 fn places(domains: &[String], levels: &[usize]) -> Vec<Places> {
     let mut numbers: BTreeMap<(usize, &str), u32> = BTreeMap::new();
     let mut all = vec![[NO_PLACE; LEVELS_MAX]; domains.len()];
@@ -297,12 +297,12 @@ fn places(domains: &[String], levels: &[usize]) -> Vec<Places> {
     all
 }
 
-/// Where a domain comes in a round. A checksum alone would keep neighbours together in all rounds.
+/// A domain's sort key in a round's permutation. A checksum alone would keep neighbours together in all rounds.
 fn draw(round: usize, domain: &str) -> u64 {
     mix(crc64(domain.as_bytes()).wrapping_add((round as u64 + 1).wrapping_mul(STEP)))
 }
 
-/// Numbers as if drawn, that follow from the first.
+/// A deterministic pseudo-random stream from a seed.
 pub(crate) fn stream(mut state: u64) -> impl FnMut() -> u64 {
     move || {
         state = state.wrapping_add(STEP);

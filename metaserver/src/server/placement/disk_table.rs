@@ -10,13 +10,13 @@ use types::redundancy::Redundancy;
 use super::copysets::Copysets;
 use super::topology::DOMAINS_MIN;
 
-/// All disks there ever were, as of one moment.
+/// A snapshot of all disk rows, including lost and removed disks.
 #[derive(Clone)]
 pub(crate) struct DiskTable {
     pub rows: Rc<BTreeMap<u64, DiskRow>>,
     /// Processes with a disk that is in use.
     pub nodes: Rc<BTreeSet<String>>,
-    /// `None` where domains are few.
+    /// `None` in clusters too small for copysets.
     pub domains: Option<Rc<Domains>>,
 }
 
@@ -29,8 +29,8 @@ impl DiskTable {
     }
 }
 
-/// The domains of all disks that were not removed, numbered as they are sorted, and their copysets.
-/// Lost disks count: what stands in their place later shall find the groups as they were.
+/// The domains of all disks that were not removed, numbered as they are sorted, and their copysets. Lost disks count,
+/// so that the groups are unchanged when they are replaced.
 pub(crate) struct Domains {
     names: Vec<String>,
     /// Disks in order, and the domain of each.
@@ -61,7 +61,7 @@ impl Domains {
         Some(Domains { names, disks, domain_of, disks_of, generated: RefCell::default() })
     }
 
-    /// The copysets of a policy, dealt when they are first asked for.
+    /// The copysets of a policy, generated on first use.
     pub(crate) fn copysets(&self, policy: Redundancy) -> Option<Rc<Copysets>> {
         let mut generated = self.generated.borrow_mut();
         generated.entry(policy).or_insert_with(|| Copysets::generate(policy, &self.names).map(Rc::new)).clone()
@@ -71,7 +71,7 @@ impl Domains {
         self.position(disk).map(|at| self.domain_of[at])
     }
 
-    /// Where a disk comes among all of them.
+    /// A disk's index among all disks.
     pub(crate) fn position(&self, disk: u64) -> Option<usize> {
         self.disks.binary_search(&disk).ok()
     }
@@ -81,7 +81,7 @@ impl Domains {
         self.disks.len()
     }
 
-    /// Disks of a domain that take new shards when they live and have room.
+    /// Disks of a domain that take new shards when they are alive and have room.
     pub(crate) fn disks_of(&self, domain: u32) -> &[u64] {
         self.disks_of.get(domain as usize).map_or(&[], Vec::as_slice)
     }

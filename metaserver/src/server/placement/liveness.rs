@@ -7,24 +7,24 @@ use platform::clock::Instant;
 use proto::plans::DiskReport;
 use proto::rows::DiskRow;
 
-/// A leader that did not look for so long was not there itself, and cannot say who was silent meanwhile.
+/// After a longer gap between calls of `begin`, the leader itself was suspended and cannot judge silence.
 const SUSPENDED_AFTER: Duration = Duration::from_secs(10);
 
 /// In memory; begins empty with each leader.
 #[derive(Default)]
 pub(crate) struct Liveness {
     disks: BTreeMap<u64, (Instant, DiskReport)>,
-    /// When this leader saw first that there is a disk: a new one reports a moment later.
+    /// When this leader first saw each disk's row. A new disk sends its first heartbeat a moment later.
     seen: BTreeMap<u64, Instant>,
     sessions: BTreeMap<u64, Instant>,
-    /// Since when this replica leads, by term.
+    /// The term, and since when this replica has led in it.
     pub leading: Option<(u64, Instant)>,
-    /// When that was looked at last.
+    /// The last call of `begin`.
     looked: Option<Instant>,
 }
 
 impl Liveness {
-    /// A new leader counts every silence anew, and so does one that was away (its machine was suspended, say).
+    /// Restarts all timers if the term is new or the leader was suspended.
     pub fn begin(&mut self, term: u64, now: Instant) {
         let was_suspended = self.looked.replace(now).is_some_and(|last| now.saturating_since(last) > SUSPENDED_AFTER);
         if was_suspended || self.leading.is_none_or(|(known, _)| known != term) {
@@ -38,7 +38,7 @@ impl Liveness {
         (now.saturating_since(*at) <= silent).then_some(report)
     }
 
-    /// The last reports of all disks that were heard within `silent`.
+    /// The last reports of all disks that reported within `silent`.
     pub fn live_disks(&self, now: Instant, silent: Duration) -> impl Iterator<Item = &DiskReport> {
         self.disks.values().filter(move |(at, _)| now.saturating_since(*at) <= silent).map(|(_, report)| report)
     }
@@ -50,7 +50,7 @@ impl Liveness {
         Some(now.saturating_since(since))
     }
 
-    /// There is a disk.
+    /// Starts the timer of a disk that is seen for the first time.
     pub fn see_disk(&mut self, disk: u64, now: Instant) {
         self.seen.entry(disk).or_insert(now);
     }
@@ -61,7 +61,7 @@ impl Liveness {
         Some(now.saturating_since(since))
     }
 
-    /// Disks have reported. Answers those that were removed.
+    /// Records the reports of disks. Returns those of the disks that were removed.
     pub fn record_disks(&mut self, reports: Vec<DiskReport>, known: &BTreeMap<u64, DiskRow>, now: Instant) -> Vec<u64> {
         let mut removed = Vec::new();
         for report in reports {
@@ -73,7 +73,7 @@ impl Liveness {
         removed
     }
 
-    /// A session was just registered or heard.
+    /// Records a session's registration or heartbeat.
     pub fn record_session(&mut self, session: u64, now: Instant) {
         self.sessions.insert(session, now);
     }

@@ -19,11 +19,12 @@ pub(crate) fn missing_indexes(row: &ChunkRow) -> Vec<u32> {
     (0..count).filter(|index| !good(*index)).collect()
 }
 
-/// Thousandths of a disk that may be taken by shards which protect from its own failure no better.
+/// A disk at least this full, in thousandths, gets no second shard of a chunk, which would not protect against its
+/// failure.
 const COLOCATED_FILL_MAX: u64 = 900;
 
-/// New shards for what the chunk lacks. First on disks that hold none of it; crowded only if there
-/// is no other way, and not on disks that are needed for new data soon. `fill` as for [`plan_rebalance`].
+/// Targets for a chunk's missing shards. Prefers disks that hold none of its shards; co-locates only as a last resort,
+/// and not on nearly full disks. `fill` as for [`plan_rebalance`].
 pub(crate) fn plan(
     row: &ChunkRow,
     domains: &BTreeMap<u64, String>,
@@ -45,8 +46,8 @@ pub(crate) fn plan(
     )
 }
 
-/// A better place for one shard of a crowded chunk: in a domain that holds none of it, or out of a
-/// rack or zone that holds more than it should.
+/// A better place for one shard of a chunk with co-located shards: in a domain that holds none of it, or out of a rack
+/// or zone that holds more than it should.
 pub(crate) fn plan_spread(
     row: &ChunkRow,
     domains: &BTreeMap<u64, String>,
@@ -59,7 +60,7 @@ pub(crate) fn plan_spread(
     find_spread(row, domains, levels, candidates)
 }
 
-/// The same for a chunk in any state.
+/// Like [`plan_spread`], for a chunk in any state.
 pub(crate) fn find_spread(
     row: &ChunkRow,
     domains: &BTreeMap<u64, String>,
@@ -78,7 +79,7 @@ pub(crate) fn find_spread(
         let others: Vec<&ShardRow> = row.shards.iter().filter(|other| other.index != shard.index).collect();
         let used = used_domains(&others, domains);
         let free_capacity = levels.free_capacity(policy, &used);
-        // What is free here was not free there, so no shard goes back and forth.
+        // A shard moves only from a domain that is not free to one that is, so it never moves back and forth.
         if free_capacity.is_free(own) {
             return None;
         }
@@ -187,7 +188,7 @@ pub(super) mod tests {
             plan(&row, &domains(1..=2), &candidates(&[1, 2]), &fill).map(|planned| planned[0].disk)
         };
         assert_eq!([on([700, 900]), on([900, 700]), on([900, 900])], [Some(1), Some(2), None]);
-        // A disk that has none of it is as good as ever.
+        // The fill limit does not apply to a disk without a shard of the chunk.
         let fill = BTreeMap::from([(1, 900), (2, 900), (3, 990)]);
         let planned = plan(&row, &domains(1..=3), &candidates(&[1, 2, 3]), &fill).expect("plan");
         assert_eq!(planned[0].disk, 3);
@@ -214,7 +215,7 @@ pub(super) mod tests {
         let planned = plan(100).expect("plan");
         assert_eq!(planned.iter().map(|shard| (shard.index, shard.disk)).collect::<Vec<_>>(), [(1, 3)]);
         assert_eq!(plan(650), None, "not worth it");
-        // The emptier disk lies in the domain of the other copy.
+        // The emptier disk is in the domain of the other copy.
         let colocated: BTreeMap<u64, String> = [(1, "a".into()), (2, "b".into()), (3, "a".into())].into();
         let third = Candidate { disk: 3, domain: "a".into(), weight: 0, draw: 0 };
         assert_eq!(plan_rebalance(&row, &colocated, &DomainLevels::default(), &[third], &fill(100)), None);

@@ -13,7 +13,7 @@ use super::liveness::Liveness;
 use super::topology;
 use super::topology::Candidate;
 
-/// What the leader knows of disks when it looks for homes.
+/// The disks and their heartbeats, as input for placement.
 pub(crate) struct DiskView<'a> {
     pub table: &'a DiskTable,
     pub liveness: &'a Liveness,
@@ -22,7 +22,7 @@ pub(crate) struct DiskView<'a> {
     pub silent: Duration,
 }
 
-/// What homes are wanted.
+/// The constraints on the disks of a new chunk.
 pub(crate) struct Requirements<'a> {
     pub policy: Redundancy,
     /// Disks on which a write failed a moment ago.
@@ -33,7 +33,7 @@ pub(crate) struct Requirements<'a> {
     pub space_min: u64,
 }
 
-/// No homes were found.
+/// Why placement failed.
 pub(crate) struct TooFewDisks {
     /// Disks that may take shards.
     pub usable: usize,
@@ -46,13 +46,13 @@ impl DiskView<'_> {
         row.state() == DiskState::In && !row.draining && !avoid.contains(&disk) && self.has_room(disk, space_min)
     }
 
-    /// Whether a disk lives and has so much room.
+    /// Whether a disk is healthy and has at least `space_min` bytes available.
     fn has_room(&self, disk: u64, space_min: u64) -> bool {
         let heard = self.liveness.disk(disk, self.now, self.silent);
         heard.is_some_and(|heard| !heard.failed && heard.available_bytes >= space_min)
     }
 
-    /// Disks that may take a new shard now. `chosen` tells how often each was.
+    /// Disks that may take a new shard now. `chosen` counts how often each was chosen.
     pub(crate) fn candidates(
         &self,
         avoid: &[u64],
@@ -71,7 +71,7 @@ impl DiskView<'_> {
         free.map(candidate).collect()
     }
 
-    /// Homes for `count` chunks, each in order of shard index; `chosen` counts them.
+    /// Disks for `count` chunks, each in order of shard index; `chosen` counts them.
     pub(crate) fn place_chunks(
         &self,
         wanted: &Requirements<'_>,
@@ -94,7 +94,7 @@ impl DiskView<'_> {
         Ok(chunks)
     }
 
-    /// From the groups of the copysets, if there are any.
+    /// Chooses from the copysets, if the cluster has any.
     pub(crate) fn among_copysets(
         &self,
         wanted: &Requirements<'_>,
@@ -110,7 +110,7 @@ impl DiskView<'_> {
         };
         let around = |domain: u32| pick(domain, wanted.avoid, wanted.slow);
         let some = |domain: u32| pick(domain, wanted.avoid, &[]);
-        // Better on a disk that failed a moment ago than out of bounds or nowhere.
+        // A disk that failed a moment ago is better than breaking the limits or failing the grant.
         let any = |domain: u32| pick(domain, &[], &[]);
         let found = sets.choose(Colocation::AsGenerated, &around, draw);
         let found = found.or_else(|| sets.choose(Colocation::WithinBounds, &some, draw));
@@ -120,7 +120,7 @@ impl DiskView<'_> {
         sets.choose(Colocation::WithinBounds, &any, draw)
     }
 
-    /// From all disks. `candidates` keeps them from chunk to chunk.
+    /// Chooses from all disks. `candidates` caches them across the chunks of a request.
     fn among_all(
         &self,
         wanted: &Requirements<'_>,
@@ -139,7 +139,7 @@ impl DiskView<'_> {
             None => candidates.insert(self.candidates(wanted.avoid, wanted.space_min, chosen, draw)),
         };
         let planned = topology::plan_around(wanted.slow, wanted.policy, candidates);
-        // Better on a disk that failed a moment ago than nowhere.
+        // A disk that failed a moment ago is better than failing the grant.
         let planned = planned.or_else(|| {
             let all = self.candidates(&[], wanted.space_min, chosen, draw);
             topology::plan(wanted.policy, &all)

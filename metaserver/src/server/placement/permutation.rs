@@ -1,32 +1,32 @@
-//! Dealing shuffled domains into groups that stay within the bounds of racks and zones. Pure.
+//! Splits a permutation of the domains into copysets that keep the limits per rack and zone.
 //!
 //! ```text
-//! root -> zone children -> rack children -> domains: domains in the order of the shuffle
+//! root -> zones -> racks -> domains, in the order of the permutation
 //! ```
 //!
-//! A domain comes from the zone that has given the fewest to the group, of those from the one with
-//! the most left, and from its racks by the same rule. A zone that has dealt all it has begins anew:
-//! small zones take part in more groups, as they must.
+//! The next member comes from the zone that has given the fewest to the current group; ties go to the zone with the
+//! most domains left. Racks are chosen by the same rule. An exhausted zone starts over, so domains of small zones are
+//! in more groups.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use super::topology::Places;
 
-/// Domains that are dealt together, and below them the racks or zones they lie in.
+/// A node of the tree: the cluster, a zone or a rack. Leaves hold the domains.
 #[derive(Default)]
 pub(crate) struct Permutation {
     children: Vec<Permutation>,
     domains: Vec<u32>,
     next: usize,
-    /// Cards not dealt yet, all children below included.
+    /// Domains of this subtree that have not been in a group yet.
     left: usize,
-    /// Cards given to the group that is being dealt.
+    /// Domains of this subtree in the current group.
     given: usize,
 }
 
 impl Permutation {
-    /// A root of these domains in this order; `depth` of their places count.
+    /// Builds the tree from domains in this order, using the first `depth` levels of their `places`.
     pub(crate) fn of(order: impl Iterator<Item = u32>, places: &[Places], depth: usize) -> Permutation {
         let mut root = Permutation::default();
         let mut at = BTreeMap::new();
@@ -36,7 +36,7 @@ impl Permutation {
         root
     }
 
-    /// `at` knows which of its parent's children a place is.
+    /// `at` maps each zone or rack to its index among its parent's children.
     fn add(&mut self, domain: u32, places: &[u32], at: &mut BTreeMap<u32, usize>) {
         self.left += 1;
         let Some((place, below)) = places.split_first() else {
@@ -55,8 +55,7 @@ impl Permutation {
         self.left == 0
     }
 
-    /// The next member of the group; `None` if nobody is left who may be in it. No place gives more
-    /// than `most`.
+    /// The next member of the current group; `None` if no domain is eligible. No zone or rack gives more than `most`.
     pub(crate) fn next(&mut self, most: usize) -> Option<u32> {
         let before = self.left;
         let domain = if self.children.is_empty() { self.next_domain() } else { self.next_below(most) }?;
@@ -91,7 +90,7 @@ impl Permutation {
         }
     }
 
-    /// The group is complete.
+    /// Completes the current group.
     pub(crate) fn end_group(&mut self) {
         self.given = 0;
         self.children.iter_mut().for_each(Permutation::end_group);

@@ -1,5 +1,5 @@
-//! What is to be done about a chunk: repair it, take it off a drained disk, spread it, balance it,
-//! compact it. Pure. The executor's jobs and `bixi plan` come from this one function.
+//! Decides what a chunk needs: repair, drain, transcode, spread, rebalance or compaction. Both the executors' jobs and
+//! `bixi plan` come from [`Pool::job_for`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -26,22 +26,22 @@ pub(crate) struct Pool {
     pub candidates: Vec<Candidate>,
     /// Used and total bytes of each live disk.
     pub space: BTreeMap<u64, (u64, u64)>,
-    /// The same in thousandths.
+    /// The fill of each live disk, in thousandths.
     pub fill: BTreeMap<u64, u64>,
-    /// Where domains are many.
+    /// The faster lookup for clusters with copysets.
     pub by_copyset: Option<CandidateDisks>,
-    /// What the cluster asks for; chunks that survive fewer or more losses are laid out anew.
+    /// The cluster's redundancy. Chunks that survive fewer or more losses are transcoded.
     pub policy: Option<Redundancy>,
     /// The cluster's feature level.
     pub level: u64,
 }
 
-/// How many shards more than others a disk may have been given lately and be taken all the same, see [`Pool::near`].
+/// The weight bonus of disks on the executor's node, in shards; see [`Pool::near`].
 const NEARNESS: u64 = 4;
-/// A chunk with less than this part of its capacity stays as it is: each shard takes a slot at least.
+/// A chunk filled to less than 1/n of its capacity is not striped, because each shard takes at least one slot.
 const TRANSCODE_FILL: u64 = 8;
 
-/// What is to be done about one chunk.
+/// The background job that one chunk needs.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct ChunkJob {
     /// See [`why`].
@@ -53,12 +53,12 @@ pub(crate) struct ChunkJob {
     pub sources: Vec<u64>,
     /// Bytes of new shards.
     pub bytes: u64,
-    /// The policy that they are of, if the chunk is laid out anew.
+    /// The new shards' redundancy, for a transcode.
     pub target_redundancy: Option<RedundancyRow>,
 }
 
 impl Pool {
-    /// A pool of these disks; `space` = used and total bytes of those that live.
+    /// A pool of these disks; `space` = used and total bytes of the live ones.
     pub(crate) fn new(
         disks: &BTreeMap<u64, DiskRow>,
         candidates: Vec<Candidate>,
@@ -90,8 +90,8 @@ impl Pool {
         }
     }
 
-    /// Where disks are few: the same, and shards go rather to the disks `beside` an executor. What it writes and reads
-    /// back there goes through no network, and as all executors ask for work, all disks get their part.
+    /// The pool with a preference for the disks on an executor's node (`beside`), for small clusters. Writing and
+    /// verifying there needs no network, and since all executors ask for work, all disks get their share.
     pub(crate) fn near(self: &Rc<Self>, beside: &[u64]) -> Rc<Pool> {
         let mut pool = Rc::clone(self);
         if !beside.is_empty() {
@@ -102,8 +102,7 @@ impl Pool {
         pool
     }
 
-    /// The step of a chunk, `None` if all is well with it. With `live_bytes` hardly any, it is
-    /// compacted instead of being spread or balanced.
+    /// The most urgent job that a chunk needs, if any. Compaction comes last.
     pub(crate) fn job_for(&self, chunk: u64, row: &ChunkRow) -> Option<ChunkJob> {
         if row.state() != ChunkState::Sealed || row.sealed_len == 0 || row.pending_move.is_some() {
             return None;
@@ -128,7 +127,7 @@ impl Pool {
             if !job.targets.is_empty() {
                 return Some(job);
             }
-            // What no longer fits as it is may fit as the cluster asks for by now.
+            // A chunk that no longer fits with its own redundancy may fit with the cluster's current one.
             return self.transcode_job(chunk, row, true).or(Some(job));
         }
         let moved = |kind, targets: Vec<ShardRow>| {
@@ -162,8 +161,8 @@ impl Pool {
         })
     }
 
-    /// What is mostly dead is compacted instead, unless it `leaves`: compaction writes it as it is laid out now, which no
-    /// longer fits.
+    /// A mostly dead chunk is left to compaction, unless it `leaves` a draining disk: compaction keeps the redundancy,
+    /// which no longer fits.
     fn transcode_job(&self, chunk: u64, row: &ChunkRow, leaves: bool) -> Option<ChunkJob> {
         let is_due = row.released && row.live_bytes > 0 && (leaves || !moves::is_mostly_dead(row));
         let (target_redundancy, targets, bytes) = self.plan_transcode(row).filter(|_| is_due)?;
@@ -178,9 +177,8 @@ impl Pool {
         })
     }
 
-    /// The layout that a chunk is to have instead of its own, homes for all shards of it, and their bytes:
-    /// stripes, if it was filled well and that saves space, or what survives as many losses as the cluster
-    /// asks for by now (more or fewer).
+    /// A chunk's new redundancy, target shards and their bytes. It becomes stripes if it is well filled and that saves
+    /// space, or gets the cluster's current redundancy if that survives a different number of losses.
     fn plan_transcode(&self, row: &ChunkRow) -> Option<(Redundancy, Vec<ShardRow>, u64)> {
         let now = row.redundancy.policy()?;
         if self.level < level::TRANSCODE {
@@ -204,18 +202,18 @@ impl Pool {
         Some((then, disks.into_iter().enumerate().map(target).collect(), bytes))
     }
 
-    /// Whether a chunk is more crowded than it need be, as the disks are now.
+    /// Whether the current disks allow less co-location of the chunk's shards.
     pub(crate) fn could_spread(&self, row: &ChunkRow) -> bool {
         moves::find_spread(row, &self.domains, &self.levels, &self.candidates).is_some()
     }
 
-    /// New homes for the shards that leave their disks: as many as can be placed, one at least.
+    /// Targets for the shards that leave their disks: as many as can be placed, one at least.
     fn plan_drain(&self, row: &ChunkRow, leaving: &[u32]) -> Option<Vec<ShardRow>> {
         let policy = row.redundancy.policy()?;
         (1..=leaving.len()).rev().find_map(|count| {
             let (moved, staying) = leaving.split_at(count);
             let kept: Vec<&ShardRow> = row.shards.iter().filter(|shard| !moved.contains(&shard.index)).collect();
-            // A shard that waits for its turn to leave takes no room in its domain.
+            // A shard that will leave later does not count against its domain.
             let settled: Vec<&ShardRow> = kept.iter().copied().filter(|at| !staying.contains(&at.index)).collect();
             let used = moves::used_domains(&settled, &self.domains);
             let holds = |at: &&Candidate| kept.iter().any(|shard| shard.disk == at.disk);
@@ -237,8 +235,7 @@ impl Pool {
         ChunkJob { why, chunk, bytes: row.sealed_len * count as u64, targets, sources, target_redundancy: None }
     }
 
-    /// Whether a step that was planned earlier is still what `now` asks for, with homes that may
-    /// still be taken.
+    /// Whether a job planned earlier still does what `now` does, and its targets are still candidates.
     pub(crate) fn still_fits(&self, planned: &ChunkJob, now: &ChunkJob) -> bool {
         let is_free = |shard: &ShardRow| self.candidates.iter().any(|at| at.disk == shard.disk);
         let indexes = |job: &ChunkJob| job.targets.iter().map(|shard| shard.index).collect::<Vec<u32>>();
@@ -249,7 +246,7 @@ impl Pool {
             && planned.targets.iter().all(is_free)
     }
 
-    /// Takes a step as done: what is planned next goes rather elsewhere.
+    /// Accounts for a job as if it were done, so that later jobs prefer other disks.
     pub(crate) fn note(&mut self, job: &ChunkJob) {
         let share = job.bytes / (job.targets.len() as u64).max(1);
         for shard in &job.targets {
@@ -270,7 +267,7 @@ impl Pool {
         }
     }
 
-    /// A shard goes to this disk: the next ones rather to others.
+    /// Counts a new shard on this disk, so that later choices prefer others.
     pub(crate) fn note_chosen(&mut self, disk: u64) {
         if let Some(candidate) = self.candidates.iter_mut().find(|at| at.disk == disk) {
             candidate.weight += 1;
@@ -278,14 +275,14 @@ impl Pool {
         self.by_copyset.iter_mut().for_each(|by_copyset| by_copyset.note_chosen(disk));
     }
 
-    /// The same pool, with what it takes to find homes quickly where domains are many.
+    /// Adds the copyset lookup, if the cluster has one.
     pub(crate) fn with_domains(mut self, domains: Option<Rc<Domains>>) -> Pool {
         self.by_copyset = domains.map(|domains| CandidateDisks::new(domains, &self.candidates, &self.fill));
         self
     }
 }
 
-/// Why a move that is under way was begun.
+/// Infers the reason of a pending move from the chunk's row.
 pub(crate) fn why_pending(row: &ChunkRow, draining: &BTreeSet<u64>) -> u32 {
     let Some(pending) = &row.pending_move else { return 0 };
     if pending.target_redundancy.is_some() {
@@ -332,7 +329,7 @@ mod tests {
         Pool::new(&disks, candidates.collect(), space)
     }
 
-    /// A sealed chunk whose shards lie on these disks, in order of their index.
+    /// A sealed chunk whose shards are on these disks, in order of their index.
     fn chunk(policy: Redundancy, disks: &[u64]) -> ChunkRow {
         let shard = |(index, disk): (usize, &u64)| ShardRow {
             index: index as u32,
@@ -377,7 +374,7 @@ mod tests {
     }
 
     #[test]
-    fn drained_chunk_that_fits_nowhere_is_laid_out_anew_however_little_of_it_is_alive() {
+    fn drained_chunk_that_fits_nowhere_is_transcoded_even_if_mostly_dead() {
         let full = ChunkRow { sealed_len: 64 << 20, live_bytes: 1000, released: true, ..ChunkRow::default() };
         let full = ChunkRow { shards: chunk(EC, &[1, 1, 2]).shards, redundancy: Redundancy::Copies(3).into(), ..full };
         let full = ChunkRow { state: ChunkState::Sealed.into(), capacity: 64 << 20, cell_size: 4096, ..full };
@@ -394,7 +391,7 @@ mod tests {
         row.shards.remove(0);
         let job = pool(7, &[3, 1]).job_for(9, &row).expect("a step");
         assert_eq!((job.why, targets(&job)), (why::REPAIR, vec![(0, 7)]));
-        // A crowded chunk is not spread to one either.
+        // Co-located shards are not spread to a draining disk either.
         let colocated = chunk(Redundancy::Copies(2), &[1, 1]);
         assert_eq!(pool(2, &[2]).job_for(9, &colocated), None);
         let job = pool(2, &[]).job_for(9, &colocated).expect("a step");
@@ -402,7 +399,7 @@ mod tests {
     }
 
     #[test]
-    fn planned_step_is_kept_while_its_reason_holds_and_its_homes_are_free() {
+    fn planned_job_is_kept_while_its_reason_holds_and_its_targets_are_free() {
         let row = chunk(EC, &[1, 2, 3, 4, 5, 6]);
         let planned = pool(8, &[3]).job_for(9, &row).expect("a step");
         assert_eq!(targets(&planned), [(2, 7)]);
@@ -448,7 +445,7 @@ mod tests {
         assert!(is_left(ChunkRow { target_redundancy: None, ..full.clone() }));
         assert!(is_left(ChunkRow { capacity: 9000, ..full.clone() }), "hardly filled");
         assert!(is_left(ChunkRow { cell_size: 1000, ..full.clone() }), "six cells are more than three copies");
-        // Whatever it costs, if the cluster asks for more by now.
+        // A raised cluster redundancy is applied even if it costs space.
         let raised = Pool { policy: Some(EC), ..pool(7, &[]) };
         let single = ChunkRow { target_redundancy: None, ..chunk(Redundancy::Copies(1), &[3]) };
         let single = ChunkRow { capacity: 1000, cell_size: 10, live_bytes: 900, released: true, ..single };
@@ -461,7 +458,7 @@ mod tests {
         );
         let job = raised.job_for(9, &ChunkRow { capacity: 90_000, ..single }).expect("a step");
         assert_eq!((job.target_redundancy, job.targets.len()), (Some(RedundancyRow::from(Redundancy::Copies(3))), 3));
-        // A shard that lacks is repaired first.
+        // A missing shard is repaired first.
         let mut lacking = full;
         lacking.shards.remove(0);
         assert_eq!(pool(7, &[]).job_for(9, &lacking).expect("a step").why, why::REPAIR);
@@ -505,7 +502,7 @@ mod tests {
         };
         let mut chunk = chunk(EC, &[1, 2, 4, 5, 7, 8]);
         assert_eq!(with(&[1, 2, 3, 4, 5, 6, 7, 8, 9]).job_for(1, &chunk), None);
-        // The third zone is declared lost: what lacks goes to the two that are left.
+        // The third zone is declared lost: the missing shards go to the two that are left.
         chunk.shards.truncate(4);
         let job = with(&[1, 2, 3, 4, 5, 6]).job_for(1, &chunk).expect("repair");
         let mut chosen: Vec<u64> = job.targets.iter().map(|shard| shard.disk).collect();

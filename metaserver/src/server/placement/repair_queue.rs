@@ -10,9 +10,9 @@ use proto::rows::{ChunkRow, ChunkState};
 
 use super::moves::missing_indexes;
 
-/// The order is made anew after this long.
+/// The queue is rebuilt after this long.
 const AGE: Duration = Duration::from_secs(10);
-/// A repair that failed is tried again after this long, and after at most that long.
+/// The shortest and longest back-off after a failed repair.
 const BACKOFF_MIN: Duration = Duration::from_secs(5);
 const BACKOFF_MAX: Duration = Duration::from_secs(60);
 /// Over how long the speed of repairs is measured.
@@ -21,7 +21,7 @@ const SPEED_OVER: Duration = Duration::from_secs(60);
 /// A chunk's place in the order of repairs: good shards to spare (negative: fewer than a read needs), and the chunk.
 pub(crate) type QueueKey = (i64, u64);
 
-/// What is to be repaired, most urgent first. In memory; each leader begins anew.
+/// Chunks to repair, most urgent first. Kept in memory only.
 #[derive(Default)]
 pub(crate) struct RepairQueue {
     order: BTreeSet<QueueKey>,
@@ -33,7 +33,7 @@ pub(crate) struct RepairQueue {
     done: Speed,
 }
 
-/// Bytes of new shards written lately: when their moves began and ended.
+/// Recent moves: start, end, and bytes written.
 #[derive(Default)]
 pub(crate) struct Speed(Vec<(Instant, Instant, u64)>);
 
@@ -53,7 +53,7 @@ impl Speed {
     }
 }
 
-/// What `bixi status` tells of repairs.
+/// What `bixi status` shows about repairs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Progress {
     pub chunks_left: u64,
@@ -64,17 +64,17 @@ pub(crate) struct Progress {
 }
 
 impl RepairQueue {
-    /// Whether the order must be made anew before it is asked.
+    /// Whether the queue must be rebuilt before it is used.
     pub(crate) fn is_old(&self, now: Instant) -> bool {
         self.made.is_none_or(|made| now.saturating_since(made) > AGE)
     }
 
-    /// Something happened that may change the order.
+    /// Forces a rebuild before the next use.
     pub(crate) fn invalidate(&mut self) {
         self.made = None;
     }
 
-    /// Takes in the chunks that lack something.
+    /// Rebuilds the queue from the chunks with missing shards.
     pub(crate) fn set_order<'a>(
         &mut self,
         lacking: impl Iterator<Item = (u64, &'a ChunkRow)>,
@@ -86,7 +86,7 @@ impl RepairQueue {
         self.bytes_left = 0;
         for (chunk, row) in lacking {
             if let Some(pending) = row.pending_move.as_ref().filter(|_| !missing_indexes(row).is_empty()) {
-                // Under way.
+                // A repair in progress still counts.
                 self.bytes_left += row.sealed_len * pending.shards.len() as u64;
             }
             if let Some(spare) = spare(row, &live) {
@@ -96,7 +96,7 @@ impl RepairQueue {
         }
     }
 
-    /// A chunk lacks something since a moment ago.
+    /// Adds a chunk that has just lost a shard.
     pub(crate) fn add(&mut self, chunk: u64, row: &ChunkRow, live: impl Fn(u64) -> bool) {
         if let Some(spare) = spare(row, live)
             && self.order.insert((spare, chunk))
@@ -105,48 +105,48 @@ impl RepairQueue {
         }
     }
 
-    /// A chunk whose repair was given up has its place again. Its bytes are among those left still.
+    /// Puts back a chunk whose repair was aborted. Its bytes are still counted in `bytes_left`.
     pub(crate) fn requeue(&mut self, chunk: u64, row: &ChunkRow, live: impl Fn(u64) -> bool) {
         if let Some(spare) = spare(row, live) {
             self.order.insert((spare, chunk));
         }
     }
 
-    /// Up to `most` chunks that are not put off: the most urgent one, and others that are as urgent.
+    /// Up to `most` chunks that are not backing off: the most urgent one, and others that are as urgent.
     pub(crate) fn next(&self, most: usize, now: Instant) -> Vec<QueueKey> {
         let mut ready = self.order.iter().filter(|(_, chunk)| !self.is_backing_off(*chunk, now)).peekable();
         let Some(urgency) = ready.peek().map(|(spare, _)| *spare) else { return Vec::new() };
         ready.take_while(|(spare, _)| *spare == urgency).take(most).copied().collect()
     }
 
-    /// A chunk is being repaired, or need not or cannot be now.
+    /// Removes a chunk whose repair has started, is not needed, or is impossible for now.
     pub(crate) fn remove(&mut self, key: QueueKey) {
         self.order.remove(&key);
     }
 
-    /// The most urgent chunk, which leaves the order.
+    /// Removes and returns the most urgent chunk.
     pub(crate) fn take(&mut self, now: Instant) -> Option<u64> {
         let key = self.next(1, now).pop()?;
         self.remove(key);
         Some(key.1)
     }
 
-    /// Whether a try with this chunk failed a moment ago.
+    /// Whether an attempt on this chunk failed a moment ago.
     pub(crate) fn is_backing_off(&self, chunk: u64, now: Instant) -> bool {
         self.backoff.get(&chunk).is_some_and(|(until, _)| *until > now)
     }
 
-    /// A move that was no repair went well.
+    /// Ends a chunk's back-off after a successful move.
     pub(crate) fn clear_backoff(&mut self, chunk: u64) {
         self.backoff.remove(&chunk);
     }
 
-    /// The order number of a chunk that lacks something: the lowest comes first.
+    /// The repair priority of a chunk; the lowest value comes first.
     pub(crate) fn urgency(row: &ChunkRow, live: impl Fn(u64) -> bool) -> i64 {
         spare(row, live).unwrap_or(i64::MAX)
     }
 
-    /// A repair failed or cannot be planned now: the others must not wait for it.
+    /// Backs off a chunk whose repair failed or cannot be planned, so that it does not block others.
     pub(crate) fn failed(&mut self, chunk: u64, now: Instant) {
         let pause = self.backoff.get(&chunk).map_or(BACKOFF_MIN, |(_, pause)| (*pause * 2).min(BACKOFF_MAX));
         self.backoff.insert(chunk, (now + pause, pause));
@@ -159,7 +159,7 @@ impl RepairQueue {
         self.done.note(bytes, began, now);
     }
 
-    /// Disks or chunks are not what they were: whatever failed is worth another try.
+    /// Ends all back-offs and invalidates the queue, after the disks have changed.
     pub(crate) fn retry_all(&mut self) {
         self.backoff.clear();
         self.made = None;
@@ -179,7 +179,7 @@ impl RepairQueue {
 /// Good shards on live disks beyond those a read needs; `None` if the chunk cannot be repaired now.
 fn spare(row: &ChunkRow, live: impl Fn(u64) -> bool) -> Option<i64> {
     let policy = row.redundancy.policy()?;
-    // What is left of a bad shard may be what is missing elsewhere, so it counts for the try.
+    // Bad shards count as sources, because their intact parts may cover what others lack.
     if row.state() != ChunkState::Sealed || row.pending_move.is_some() || row.shards.len() < policy.needed() {
         return None;
     }
@@ -199,21 +199,21 @@ mod tests {
     const NOW: Instant = Instant(1);
 
     #[test]
-    fn those_as_urgent_as_the_first_are_told_with_it() {
+    fn equally_urgent_chunks_are_returned_together() {
         let (two, three) = ([(0, 1, false), (1, 2, false)], [(0, 1, false), (1, 2, false), (2, 3, false)]);
         let lacking = [(1, chunk(EC, &two)), (2, chunk(EC, &three)), (3, chunk(EC, &two)), (4, chunk(EC, &two))];
         let mut repairs = RepairQueue::default();
         repairs.set_order(lacking.iter().map(|(chunk, row)| (*chunk, row)), |_| true, NOW);
-        let told =
+        let reported =
             |repairs: &RepairQueue, most| repairs.next(most, NOW).iter().map(|(_, chunk)| *chunk).collect::<Vec<_>>();
-        assert_eq!((told(&repairs, 9), told(&repairs, 2)), (vec![1, 3, 4], vec![1, 3]));
+        assert_eq!((reported(&repairs, 9), reported(&repairs, 2)), (vec![1, 3, 4], vec![1, 3]));
         repairs.failed(1, NOW);
-        assert_eq!(told(&repairs, 9), [3, 4]);
+        assert_eq!(reported(&repairs, 9), [3, 4]);
         let first = repairs.next(1, NOW)[0];
         repairs.remove(first);
-        assert_eq!(told(&repairs, 9), [4]);
+        assert_eq!(reported(&repairs, 9), [4]);
         repairs.requeue(first.1, &chunk(EC, &two), |_| true);
-        assert_eq!(told(&repairs, 9), [3, 4], "it is to be done again");
+        assert_eq!(reported(&repairs, 9), [3, 4], "it is to be done again");
     }
 
     #[test]
@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn repair_that_failed_waits_longer_each_time_and_holds_nobody_back() {
+    fn failed_repair_backs_off_and_blocks_no_other() {
         let lacking = [
             (1, chunk(EC, &[(0, 1, false), (1, 2, false)])),
             (2, chunk(EC, &[(0, 1, false), (1, 2, false), (2, 3, false)])),
@@ -270,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn progress_tells_what_is_left_and_when_it_is_done() {
+    fn progress_reports_what_is_left_and_when_it_is_done() {
         let lacking = [
             (1, chunk(EC, &[(0, 1, false), (1, 2, false)])),
             (2, chunk(EC, &[(0, 1, false), (1, 2, false), (2, 3, false)])),
@@ -279,15 +279,15 @@ mod tests {
         repairs.set_order(lacking.iter().map(|(chunk, row)| (*chunk, row)), |_| true, NOW);
         assert_eq!(repairs.progress(0, NOW).bytes_left, 3000);
         repairs.take(NOW);
-        let told = |repairs: &RepairQueue, now| {
+        let reported = |repairs: &RepairQueue, now| {
             let progress = repairs.progress(0, now);
             (progress.chunks_left, progress.bytes_left, progress.bytes_per_s, progress.eta_s)
         };
-        assert_eq!(told(&repairs, NOW), (1, 3000, 0, 0), "nobody knows yet");
+        assert_eq!(reported(&repairs, NOW), (1, 3000, 0, 0), "the speed is not known yet");
         let later = |seconds| NOW + Duration::from_secs(seconds);
         repairs.finished(1, 600, NOW, later(2));
-        assert_eq!(told(&repairs, later(2)), (1, 2400, 300, 8), "as fast as it went, however short that was");
-        assert_eq!(told(&repairs, later(60)), (1, 2400, 10, 240));
+        assert_eq!(reported(&repairs, later(2)), (1, 2400, 300, 8), "as fast as it went, however short that was");
+        assert_eq!(reported(&repairs, later(60)), (1, 2400, 10, 240));
 
         let mut under_way = chunk(EC, &[(0, 1, false), (1, 2, false)]);
         let moved = ShardRow { index: 2, disk: 5, ..ShardRow::default() };

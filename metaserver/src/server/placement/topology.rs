@@ -1,19 +1,18 @@
-//! Which disks a chunk's shards go to. Pure.
+//! Placement by failure domain: chooses the disks for a chunk's shards.
 //!
-//! A failure domain is a path, widest group first: `zone-1/rack-7/host-3`. One shard per domain while
-//! there are enough; otherwise up to `parity` shards in one (the chunk is then *crowded*), never
-//! more: losing a domain must not lose data. The same holds for racks and zones wherever they are
-//! so many that none needs to hold more than `parity`; where they are too few to survive the loss
-//! of one in any case (4+2 over two zones), they do not count.
+//! A failure domain is a path, widest group first: `zone-1/rack-7/host-3`. One shard per domain while there are enough;
+//! otherwise up to `parity` shards in one (they are then *co-located*), never more: losing a domain must not lose data.
+//! The same holds for racks and zones wherever they are so many that none needs to hold more than `parity`; where they
+//! are too few to survive the loss of one in any case (4+2 over two zones), they do not count.
 //!
-//! Here every disk is looked at. Where there are many domains, `copysets` comes first, and this is
-//! what is left when no group of them can take the shards.
+//! This module scans every disk. Large clusters try `copysets` first, and fall back to it if no copyset can take the
+//! shards.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use types::redundancy::Redundancy;
 
-/// With fewer domains than this, placement looks at every disk and knows no copysets.
+/// With fewer domains than this, placement scans every disk and uses no copysets.
 pub const DOMAINS_MIN: usize = 200;
 /// A disk with less than this gets no new chunk, bytes.
 pub const SPACE_MIN: u64 = 32 << 20;
@@ -25,7 +24,7 @@ pub struct Candidate {
     pub disk: u64,
     /// Its failure domain, a path.
     pub domain: String,
-    /// How much it has been chosen; less is better.
+    /// How often it has been chosen; less is better.
     pub weight: u64,
     /// Random tie-break.
     pub draw: u64,
@@ -36,7 +35,7 @@ pub fn plan(policy: Redundancy, candidates: &[Candidate]) -> Option<Vec<u64>> {
     plan_some(policy, policy.shards(), &BTreeMap::new(), candidates)
 }
 
-/// Like [`plan`], without the disks in `slow` if that crowds no disk, domain, rack or zone more than with them.
+/// Like [`plan`], but avoids the `slow` disks if that adds no co-location on any disk, domain, rack or zone.
 pub fn plan_around(slow: &[u64], policy: Redundancy, candidates: &[Candidate]) -> Option<Vec<u64>> {
     let all = plan(policy, candidates);
     if slow.is_empty() {
@@ -52,7 +51,7 @@ pub fn plan_around(slow: &[u64], policy: Redundancy, candidates: &[Candidate]) -
     around.or(all)
 }
 
-/// The most shards in one group of each width, and on one disk.
+/// The most shards in one group of each level, and on one disk.
 fn colocation(candidates: &[Candidate], disks: &[u64]) -> [usize; LEVELS_MAX + 1] {
     let mut most = [0; LEVELS_MAX + 1];
     let mut counts: BTreeMap<(usize, &str), usize> = BTreeMap::new();
@@ -70,8 +69,8 @@ fn colocation(candidates: &[Candidate], disks: &[u64]) -> [usize; LEVELS_MAX + 1
     most
 }
 
-/// Disks for `count` shards of a chunk that already has shards in `used` domains. If the bounds of
-/// racks and zones cannot be kept (their other disks are full), they give way.
+/// Disks for `count` shards of a chunk that already has shards in `used` domains. If the bounds of racks and zones
+/// cannot be kept (their other disks are full), they are ignored.
 pub fn plan_some(
     policy: Redundancy,
     count: usize,
@@ -119,28 +118,28 @@ fn choose(
     Some(out)
 }
 
-/// Widths of groups above the narrowest that are looked at: zone, rack, host.
+/// Levels of the hierarchy above the domain itself that placement considers: zone, rack, host.
 pub(crate) const LEVELS_MAX: usize = 3;
 
-/// The racks and zones of a domain that count, by number.
+/// The numbers of a domain's zone, rack and host, for the levels that have a limit.
 pub(crate) type Places = [u32; LEVELS_MAX];
 
-/// The most shards of a chunk that may be in one place.
+/// The most shards of a chunk that may be in one domain, rack or zone.
 pub(crate) fn most(policy: Redundancy) -> usize {
     policy.parity().max(1)
 }
 
-/// The groups that a domain lies in, widest first; the last is the domain itself.
+/// The groups that contain a domain, widest first; the last is the domain itself.
 fn groups(domain: &str) -> impl Iterator<Item = &str> {
     domain.match_indices('/').filter_map(|(at, _)| domain.get(..at)).chain(std::iter::once(domain))
 }
 
-/// The group of this width (0 = the widest) that a domain lies in. One that has no such group is its own.
+/// The group at this level (0 = the widest) that contains a domain; the domain itself if its path is shorter.
 pub(crate) fn group(domain: &str, level: usize) -> &str {
     groups(domain).nth(level).unwrap_or(domain)
 }
 
-/// How many shards each group holds, by how many each domain does.
+/// Sums the shards per domain up to every enclosing group.
 fn held(used: &BTreeMap<String, usize>) -> BTreeMap<&str, usize> {
     let mut held = BTreeMap::new();
     for (domain, count) in used {
@@ -151,11 +150,11 @@ fn held(used: &BTreeMap<String, usize>) -> BTreeMap<&str, usize> {
     held
 }
 
-/// How many groups there are of each width above the narrowest.
+/// The number of groups at each level above the domains.
 #[derive(Clone, Default)]
 pub struct DomainLevels {
     counts: Vec<usize>,
-    /// There are so many domains that `copysets` deals them, which goes to the bounds.
+    /// The cluster is large enough for copysets, which may fill a rack or zone up to its limit.
     uses_copysets: bool,
 }
 
@@ -171,14 +170,14 @@ impl DomainLevels {
         }
     }
 
-    /// Widths at which no group needs to hold more than `parity` shards of a chunk.
+    /// Levels at which no group needs to hold more than `parity` shards of a chunk.
     pub(crate) fn bounded(&self, policy: Redundancy) -> Vec<usize> {
         let enough = |(_, groups): &(usize, &usize)| **groups * most(policy) >= policy.shards();
         self.counts.iter().enumerate().filter(enough).map(|(level, _)| level).collect()
     }
 
-    /// Where the shards of a chunk lie, by domain. What was written when there were fewer groups is to be spread over those that
-    /// came: each is to hold its equal share at most, which may be less than what its loss leaves readable.
+    /// The capacity left for a chunk with `used` shards per domain. Each group should hold at most an equal share,
+    /// which may be below the safety limit, so that old chunks spread to groups that were added later.
     pub fn free_capacity<'a>(&self, policy: Redundancy, used: &'a BTreeMap<String, usize>) -> FreeCapacity<'a> {
         let share = |groups: usize| if self.uses_copysets { usize::MAX } else { policy.shards().div_ceil(groups) };
         let bound = |level: usize| (level, share(self.counts[level]).min(most(policy)));
@@ -188,7 +187,7 @@ impl DomainLevels {
 
 /// How much room there is for a chunk in racks and zones.
 pub struct FreeCapacity<'a> {
-    /// Widths, and how many shards a group of each may hold.
+    /// Levels, and how many shards a group of each may hold.
     bounds: Vec<(usize, usize)>,
     held: BTreeMap<&'a str, usize>,
 }
@@ -203,12 +202,12 @@ impl FreeCapacity<'_> {
         self.bounds.iter().all(|(level, bound)| self.holds(group(domain, *level)) < *bound)
     }
 
-    /// The same, and no other shard is in the domain.
+    /// Whether one more shard fits and the domain holds none yet.
     pub fn is_free(&self, domain: &str) -> bool {
         self.fits(domain) && self.holds(domain) == 0
     }
 
-    /// Whether a rack or zone that the domain lies in holds more of the chunk than it may.
+    /// Whether a rack or zone of the domain holds more of the chunk than it may.
     pub fn is_exceeded(&self, domain: &str) -> bool {
         self.bounds.iter().any(|(level, bound)| self.holds(group(domain, *level)) > *bound)
     }
@@ -312,7 +311,7 @@ mod tests {
     }
 
     #[test]
-    fn slow_disk_is_left_out_only_if_that_crowds_nothing() {
+    fn slow_disk_is_left_out_only_if_that_colocates_nothing() {
         let map = |count: u64| -> Vec<Candidate> {
             let candidate = |disk| Candidate { disk, domain: format!("host-{disk}"), weight: 0, draw: disk };
             (0..count).map(candidate).collect()
@@ -321,13 +320,13 @@ mod tests {
         let seven = plan_around(&[3], ec, &map(7)).expect("a plan");
         assert!(!seven.contains(&3), "{seven:?}");
         let six = plan_around(&[3], ec, &map(6)).expect("a plan");
-        assert_eq!(BTreeSet::from_iter(six).len(), 6, "slow is better than crowded");
+        assert_eq!(BTreeSet::from_iter(six).len(), 6, "slow is better than co-located");
         let three = plan_around(&[0, 1], Redundancy::Copies(3), &map(4)).expect("a plan");
         assert_eq!(BTreeSet::from_iter(three).len(), 3);
     }
 
     #[test]
-    fn zones_that_are_too_few_do_not_crowd_hosts() {
+    fn too_few_zones_do_not_colocate_shards_on_hosts() {
         let policy = Redundancy::Erasure { data: 4, parity: 2 };
         // Two zones cannot survive the loss of one: then each shard has a host of its own at least.
         let map = disks(&["a/1", "a/2", "a/3", "a/4", "a/5", "b/1"]);
@@ -360,7 +359,7 @@ mod tests {
         assert!(free_capacity.is_free("c/1") && !free_capacity.is_free("a/1"));
         let many: Vec<String> = (0..300).map(|node| format!("{}/{node}", ["a", "b", "c"][node % 3])).collect();
         let many = DomainLevels::of(many.iter().map(String::as_str));
-        assert!(!many.free_capacity(policy, &chunk).is_exceeded("a/1"), "as it was dealt");
+        assert!(!many.free_capacity(policy, &chunk).is_exceeded("a/1"), "copysets may fill a zone");
     }
 
     #[test]

@@ -60,8 +60,8 @@ impl Commands {
         self.prepare(&mut command).await?;
         let outcome = context.propose(command).await?;
         if changes_disks {
-            // Other chunks lack something, and repairs that found no place or no source may find them now. Not before: who
-            // asks for work meanwhile would have the order of repairs made from what was.
+            // Other chunks need repair now, and blocked repairs may find a source or target. This must follow the
+            // proposal: an executor that asks during it would rebuild the queue from the old state.
             scheduler.retry_all();
         }
         if outcome.volume.is_some() || outcome.trashed_volume.is_some() {
@@ -71,7 +71,7 @@ impl Commands {
             inventory.note_restart(outcome.number);
         }
         if registers_session {
-            // Its first heartbeat comes a little later; until then this is its sign of life.
+            // Its first heartbeat comes a little later; until then the registration counts as one.
             let now = context.platform.clock().now();
             let mut liveness = context.liveness.borrow_mut();
             liveness.begin(context.replica.term(), now);
@@ -119,7 +119,7 @@ impl Commands {
             Some(Body::CreateVolume(body)) => self.volume_keys.generate_key(body).await?,
             Some(Body::AttachVolume(body)) => {
                 if context.level() < level::SAME_VOLUME {
-                    // Older replicas would keep another hash of the command.
+                    // Older replicas do not know this field and would store a different hash of the command.
                     body.only_volume = 0;
                 }
                 if body.for_maintenance {
@@ -127,7 +127,7 @@ impl Commands {
                 }
                 allow_takeover_if_silent(context, body)?;
             }
-            // As above.
+            // Likewise, older replicas do not know these fields.
             Some(Body::DetachVolume(body)) if context.level() < level::IDLE_MAINTENANCE => {
                 body.is_untidy = false;
                 body.unused.clear();

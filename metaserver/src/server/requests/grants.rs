@@ -43,7 +43,7 @@ pub(super) async fn grant(
     };
     let outcome = context.propose(command).await?;
     if outcome.refusal == refusal::OTHER_BODY {
-        // A retry planned anew; the first plan's outcome is gone from this client's sight.
+        // A retry was planned on other disks, so the outcome of the first attempt cannot be returned.
         return Err(MetaServerError::new(
             class::REFETCH,
             code::OTHER,

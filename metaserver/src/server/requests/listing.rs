@@ -11,7 +11,7 @@ use crate::store::{StateStore, StoreFault};
 /// The most rows of one page.
 const PAGE_MAX: usize = 1000;
 
-/// The common prefix of a key: up to the first delimiter behind the prefix, if there is one.
+/// The common prefix of a key: up to the first delimiter after the prefix, if there is one.
 fn rolled<'a>(key: &'a str, prefix: &str, delimiter: &str) -> Option<&'a str> {
     if delimiter.is_empty() {
         return None;
@@ -34,7 +34,7 @@ pub(super) fn objects(store: &StateStore, ask: &AskObjects) -> Result<View, Stor
     if !ask.after.is_empty() && ask.after.as_str() >= ask.prefix.as_str() {
         let after_rolled = rolled(&ask.after, &ask.prefix, &ask.delimiter).filter(|rolled| *rolled == ask.after);
         start = match after_rolled {
-            // The marker is itself a common prefix: everything below it was told.
+            // The marker is itself a common prefix: everything below it was already listed.
             Some(rolled) => match keys::after_prefix(&keys::object(partition, ask.bucket, rolled)) {
                 Some(next) => next,
                 None => return Ok(view),

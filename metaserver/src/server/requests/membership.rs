@@ -1,4 +1,4 @@
-//! Which replicas belong to the metaserver's group: who is let in, and who leaves.
+//! Requests of replicas to join or leave the Raft group.
 //!
 //! Replicas of one process name each other by addresses that mean nothing elsewhere; those of a cluster
 //! of several nodes are reached at `HOST:PORT#REPLICA` (`rpc::peers::split_address`). A node holds one
@@ -16,12 +16,12 @@ use tokio::sync::{Mutex, MutexGuard};
 use crate::server::context::Context;
 use crate::server::error::MetaServerError;
 
-/// How long a replica's leaving may take, and the pause between two looks.
+/// How long a replica's removal may take, and the pause between two checks.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(2);
 const LEAVE_PAUSE: Duration = Duration::from_millis(50);
-/// As many replicas as a cluster needs.
+/// The number of replicas that a cluster aims for.
 const REPLICAS: usize = 3;
-/// The others are too few until then.
+/// Why a removal is refused while an earlier one has left too few replicas.
 pub(crate) const BEING_REPLACED: &str =
     "a replica of the metadata is still being replaced, whose disk was removed before";
 
@@ -41,7 +41,7 @@ impl Membership {
         self.removing.lock().await
     }
 
-    /// Lets a replica in and tells it who belongs to the group.
+    /// Admits a replica and returns the group's members.
     pub(crate) async fn join(&self, ask: &JoinReplica) -> Result<LogEnd, MetaServerError> {
         self.context.replica.read_barrier().await?;
         if ask.raft_id == 0 || ask.address.is_empty() {
@@ -77,8 +77,8 @@ impl Membership {
         Ok(None)
     }
 
-    /// In whose place a replica joins. It may name one that left long ago, because it does not know who
-    /// came after; then the one that does not answer is meant, or the group would grow.
+    /// The replica that a joining one replaces. The request may name one that left long ago, because its successor is
+    /// unknown to the sender. Then a voter that does not answer is replaced, or else the group would grow.
     async fn replaced_replica(&self, ask: &JoinReplica) -> u64 {
         let group = self.context.replica.group();
         let is_known = group.contains_key(&ask.replaces) || group.values().any(|address| *address == ask.address);
@@ -91,10 +91,10 @@ impl Membership {
         voters.into_iter().find(silent).unwrap_or(ask.replaces)
     }
 
-    /// A replica leaves only if what is left can decide something, if only to take one in.
+    /// A replica may leave only if the remaining ones have a quorum, at least to admit a replacement.
     async fn can_leave(&self, raft_id: u64) -> Result<(), MetaServerError> {
         let replicas = self.context.ask_replicas().await;
-        // They were asked for a while: as of now again.
+        // Asking took time, so confirm leadership and state again.
         self.context.replica.read_barrier().await?;
         let mut voters = self.context.replica.voters();
         let before = voters.len();
@@ -117,7 +117,8 @@ impl Membership {
             );
             return Err(MetaServerError::new(class::GIVE_UP, code::CONFLICT, text));
         }
-        // One whose directory was removed answers until its process hears of it; a removal is judged by who votes then.
+        // A replica whose directory was removed answers until its process learns of that, so it must not count as
+        // staying.
         let disks = self.context.disks()?;
         let is_removed = |id: &u64| {
             members.get(id).is_some_and(|address| disks.values().any(|row| row.removed && row.replica == *address))
@@ -129,7 +130,7 @@ impl Membership {
         Ok(())
     }
 
-    /// Has a replica leave the group for good.
+    /// Removes a replica from the group permanently.
     pub(crate) async fn leave(&self, raft_id: u64) -> Result<(), MetaServerError> {
         let _removal = self.lock_removals().await;
         self.context.replica.read_barrier().await?;
@@ -146,7 +147,7 @@ impl Membership {
                 return Ok(());
             }
             clock.sleep(LEAVE_PAUSE).await;
-            // After handing leadership over this answers who leads now.
+            // After a transfer of leadership, this fails and names the new leader.
             self.context.replica.read_barrier().await?;
         }
         Err(MetaServerError::new(class::RETRY, code::OTHER, "the replica has not left yet"))

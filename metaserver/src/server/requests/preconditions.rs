@@ -15,7 +15,7 @@ use crate::server::error::MetaServerError;
 use crate::server::placement::topology;
 use crate::server::placement::topology::Candidate;
 
-/// Everybody must know a feature level before it is raised: who does not would be shut out.
+/// Every replica and every disk's node must know a feature level before it is raised, or it would be shut out.
 pub(crate) async fn can_raise_level(context: &Context, wanted: u64) -> Result<(), MetaServerError> {
     let conflict = |text: String| Err(MetaServerError::new(class::GIVE_UP, code::CONFLICT, text));
     if wanted > context.known_level {
@@ -66,7 +66,8 @@ pub(crate) fn can_drain(context: &Context, allocator: &Allocator, body: &DrainDi
     if !body.draining {
         return Ok(());
     }
-    // Those that answer now; and all of them, for who is silent comes back, and drained disks stay drained.
+    // Check both the disks that are alive now and all disks: a silent disk may come back, but a drained one stays
+    // drained.
     let now = (allocator.candidates(&[])?, allocator.candidates(&body.disks)?);
     let later = (remaining_disks(context, &[])?, remaining_disks(context, &body.disks)?);
     for (before, left) in [now, later] {
@@ -78,7 +79,7 @@ pub(crate) fn can_drain(context: &Context, allocator: &Allocator, body: &DrainDi
     Ok(())
 }
 
-/// Who judges by which disks answer must have had the time to hear them: a leader begins with none.
+/// Fails until a new leader has had time to receive a heartbeat from every disk.
 pub(crate) fn require_heartbeats(context: &Context) -> Result<(), MetaServerError> {
     if !context.replica.is_leader() {
         return Err(ReplicaError::NotLeader(context.replica.leader()).into());

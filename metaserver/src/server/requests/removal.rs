@@ -32,7 +32,7 @@ pub(crate) async fn safety(
     ask: AskSafety,
 ) -> Result<Safety, MetaServerError> {
     let replicas = context.ask_replicas().await;
-    // They were asked for a while: as of now again.
+    // Asking took time, so confirm leadership and state again.
     context.replica.read_barrier().await?;
     require_heartbeats(context)?;
     let disks = context.disks()?;
@@ -51,7 +51,7 @@ pub(crate) async fn safety(
             state.is_some_and(|state| state.name == *node) || members.get(id) == Some(node)
         };
         let own_replicas: Vec<u64> = members.keys().filter(named).copied().collect();
-        // One whose disks were removed is a node still.
+        // A node whose disks were all removed is still known.
         let found = disks.values().any(|row| row.node == *node) || !own_replicas.is_empty();
         leaving.extend(own);
         votes.leaving.extend(own_replicas);
@@ -72,7 +72,7 @@ pub(crate) async fn safety(
     Ok(judge(&impact, &votes))
 }
 
-/// Those of the disks that do not answer now: one that died a moment ago is not missed by its heartbeats yet.
+/// Probes disks and returns those that do not answer. Heartbeats do not yet show a disk that has just died.
 async fn silent_among(
     context: &Context,
     inventory: &InventoryChecker,
@@ -88,8 +88,8 @@ async fn silent_among(
     answers.into_iter().filter(|(_, answers)| !answers).map(|(disk, _)| disk).collect()
 }
 
-/// Asks the disks that leave for what they hold of open chunks: one that holds nothing takes nothing along. Who does
-/// not say so is taken to hold something.
+/// Asks the leaving disks for their shards of unverified open chunks; an empty shard loses nothing. A disk that does
+/// not answer is assumed to hold data.
 async fn verify_open_chunks(
     context: &Context,
     inventory: &InventoryChecker,
@@ -120,7 +120,8 @@ async fn verify_open_chunks(
     }
 }
 
-/// What it would do to the chunks if disks left now. Those that are `silent` do not count, whenever they were heard.
+/// The impact on all chunks if these disks left now. `silent` disks count as unavailable, whatever their heartbeats
+/// say.
 fn impact_of(
     context: &Context,
     leaving: &BTreeSet<u64>,
@@ -139,8 +140,8 @@ fn impact_of(
     Ok(impact)
 }
 
-/// The replica of the metadata in a disk's directory stops with the disk: the others must be enough without it.
-/// One removal is judged and carried out at a time.
+/// Checks the removal of a disk. The metadata replica in its directory stops with it, so the others must keep a quorum.
+/// The caller holds `Membership::lock_removals`.
 pub(crate) async fn can_remove(context: &Context, body: &RemoveDisk) -> Result<(), MetaServerError> {
     can_spare_replica(context, body).await?;
     if body.lost { can_spare_shards(context, body.disk) } else { Ok(()) }
@@ -148,7 +149,7 @@ pub(crate) async fn can_remove(context: &Context, body: &RemoveDisk) -> Result<(
 
 async fn can_spare_replica(context: &Context, body: &RemoveDisk) -> Result<(), MetaServerError> {
     let replicas = context.ask_replicas().await;
-    // They were asked for a while: as of now again.
+    // Asking took time, so confirm leadership and state again.
     context.replica.read_barrier().await?;
     let disks = context.disks()?;
     let Some(row) = disks.get(&body.disk).filter(|row| !row.replica.is_empty()) else { return Ok(()) };
@@ -177,9 +178,10 @@ async fn can_spare_replica(context: &Context, body: &RemoveDisk) -> Result<(), M
     if !before.is_subset(&own) {
         return Err(MetaServerError::new(class::RETRY, code::OTHER, BEING_REPLACED));
     }
-    // Its process has the last replica move to another directory.
-    let is_home = |other: &DiskRow| other.address == row.address && other.state() == DiskState::In && !other.draining;
-    if row.draining && votes.voters.len() < 3 && disks.values().any(is_home) {
+    // The disk's process moves the last replica to another of its directories.
+    let can_host_replica =
+        |other: &DiskRow| other.address == row.address && other.state() == DiskState::In && !other.draining;
+    if row.draining && votes.voters.len() < 3 && disks.values().any(can_host_replica) {
         let text = "the metadata's replica in its directory is still moving to another one";
         return Err(MetaServerError::new(class::RETRY, code::OTHER, text));
     }
@@ -195,7 +197,7 @@ async fn can_spare_replica(context: &Context, body: &RemoveDisk) -> Result<(), M
     Err(MetaServerError::new(class::GIVE_UP, code::CONFLICT, text))
 }
 
-/// A disk that answers is not lost: what only it holds must not be given up by a wrong number.
+/// Refuses to declare a healthy disk lost if it holds the only copy of data: the operator may have mistyped its number.
 fn can_spare_shards(context: &Context, disk: u64) -> Result<(), MetaServerError> {
     require_heartbeats(context)?;
     let now = context.platform.clock().now();

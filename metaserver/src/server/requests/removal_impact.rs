@@ -13,33 +13,33 @@ pub(super) struct RemovalImpact {
     pub bytes_lost: u64,
     pub chunks_degraded: u64,
     pub bytes_to_repair: u64,
-    /// A chunk that would be lost: how many shards it would have of those it needs.
+    /// One chunk that would be lost: its number, the shards left, and the shards needed.
     pub example: Option<(u64, usize, usize)>,
-    /// Of `chunks_lost` those that cannot be read as a whole even if all disks answer: damaged shards have a part of them.
+    /// The part of `chunks_lost` that is only partly readable even with all disks, because shards are damaged.
     pub chunks_damaged: u64,
-    /// Chunks of which nothing is left that could be read, even if all disks answer: whoever leaves changes nothing.
+    /// Chunks that are unreadable even with all disks, so the removal changes nothing.
     pub chunks_lost_already: u64,
     /// Open chunks that would be left with too few shards, and of which no byte is in use. They may be empty.
     pub unverified: Vec<UnverifiedChunk>,
-    /// Those that were found to be.
+    /// Unverified chunks that turned out to be empty.
     pub chunks_empty: u64,
     /// Disks that stay and hold good shards of the chunks that were counted.
     pub relied: BTreeSet<u64>,
 }
 
-/// An open chunk that only disks that leave may have bytes of.
+/// An open chunk whose bytes, if it has any, could not be read without the leaving disks.
 #[derive(PartialEq, Eq, Debug)]
 pub(super) struct UnverifiedChunk {
     pub chunk: u64,
     pub left: usize,
     pub needed: usize,
-    /// Bytes of each shard that commits have named, all of them dead.
+    /// Committed bytes per shard, none of them referenced any more.
     pub dead: u64,
     /// Its disks that leave.
     pub leaving: Vec<u64>,
 }
 
-/// What a disk means for a count.
+/// How a disk counts in the assessment.
 pub(super) struct DiskStanding {
     /// It answers and stays.
     pub good: bool,
@@ -84,7 +84,7 @@ impl RemovalImpact {
     }
 }
 
-/// Replicas that vote: those that answer, those that would go, and how many there are.
+/// The Raft voters, and which replicas answer or would be removed.
 #[derive(Default)]
 pub(super) struct Votes {
     pub answering: BTreeSet<u64>,
@@ -124,7 +124,7 @@ pub(super) fn judge(impact: &RemovalImpact, votes: &Votes) -> Safety {
     let safe = reasons.is_empty();
     if safe && impact.chunks_degraded > 0 {
         let until = match impact.bytes_to_repair {
-            // What is open is sealed first, and nobody knows yet how long it is.
+            // Open chunks are sealed first; their length is not known yet.
             0 => "they are rebuilt elsewhere".to_owned(),
             bytes => format!("{bytes} bytes are rebuilt elsewhere"),
         };
@@ -134,7 +134,7 @@ pub(super) fn judge(impact: &RemovalImpact, votes: &Votes) -> Safety {
         reasons.push(format!("{left} of {} metadata replicas would answer", votes.voters.len()));
     }
     if safe && impact.chunks_empty > 0 {
-        // What is written from now on may lie there alone.
+        // New writes could still land on these disks alone.
         reasons.push("as long as nobody writes: drain them first if somebody does".to_owned());
     }
     if safe && impact.chunks_lost_already > 0 {
@@ -178,7 +178,7 @@ mod tests {
         }
     }
 
-    /// The toll of removing `leaving` while `silent` do not answer.
+    /// The impact of removing `leaving` while `silent` do not answer.
     fn impact(rows: &[ChunkRow], leaving: &[u64], silent: &[u64]) -> RemovalImpact {
         let mut impact = RemovalImpact::default();
         for (number, row) in rows.iter().enumerate() {
@@ -220,12 +220,12 @@ mod tests {
         let mut rotten = chunk(Redundancy::Copies(1), &[1]);
         rotten.shards[0].bad = true;
         let found = impact(&[rotten, chunk(EC, &[1, 2, 3])], &[1], &[]);
-        // What is sound of a damaged copy can be read still, so its disk is not safe to remove.
+        // The intact part of a damaged copy is still readable, so its disk is not safe to remove.
         assert_eq!((found.bytes_lost, found.chunks_lost, found.chunks_damaged), (3000, 1, 1));
         assert_eq!(found.chunks_lost_already, 1);
         assert!(!judge(&found, &votes(3, &[1, 2, 3], &[])).safe);
         assert!(judge(&impact(&[chunk(EC, &[1, 2, 3])], &[1], &[]), &votes(3, &[1, 2, 3], &[])).safe);
-        // Whoever is silent may come back, and would need it then.
+        // A silent disk may come back, and then the chunk would need this one.
         assert_eq!(impact(&[chunk(EC, &[1, 2, 3, 4])], &[1], &[2]).chunks_lost, 1);
     }
 

@@ -19,7 +19,7 @@ use crate::server::inventory::InventoryChecker;
 use crate::server::parts::Parts;
 use crate::server::placement::topology::DomainLevels;
 
-/// How long a status count may be told again, without counting.
+/// How long a status is cached.
 const STATUS_AGE: Duration = Duration::from_millis(500);
 
 /// The last status, when it was computed, and the value of `Replica::disk_changes` then.
@@ -27,8 +27,8 @@ const STATUS_AGE: Duration = Duration::from_millis(500);
 pub(crate) struct StatusCache(RefCell<Option<(Instant, u64, StatusView)>>);
 
 impl StatusCache {
-    /// Counts chunks by health: a scan, kept for half a second or until a disk changes. So a disk that is drained
-    /// is never called empty for what it held before.
+    /// Counts chunks by health. The scan is cached for half a second or until a disk changes, so a draining disk is
+    /// never reported as empty from an older scan.
     pub(crate) fn get(&self, parts: &Parts) -> Result<StatusView, MetaServerError> {
         let context = &parts.context;
         let (now, changes) = (context.platform.clock().now(), context.replica.disk_changes());
@@ -113,10 +113,10 @@ fn compute(parts: &Parts, now: Instant) -> Result<StatusView, MetaServerError> {
     Ok(status)
 }
 
-/// Whether there is anything that could be lost, be it with the metadata only.
+/// Whether the cluster holds any user data, including objects stored inline in the metadata.
 fn is_used(context: &Context) -> Result<bool, MetaServerError> {
     let txn = Txn::new(context.replica.store());
-    // What is in the trash lies there too.
+    // These tables include the contents of the trash.
     let tables = [keys::table::OBJECT, keys::table::PART, keys::table::VOLUME_CHUNK];
     for table in tables {
         if !txn.scan_prefix(&[table], 1)?.is_empty() {
@@ -128,7 +128,7 @@ fn is_used(context: &Context) -> Result<bool, MetaServerError> {
 
 fn count(status: &mut StatusView, row: &ChunkRow, domains: &BTreeMap<u64, (String, bool)>, levels: &DomainLevels) {
     let Some(policy) = row.redundancy.policy() else { return };
-    // Where nothing was written nothing lacks; a chunk may have been sealed before its first byte.
+    // An empty chunk is not counted; it may have been sealed before its first byte.
     let len = if row.state() == ChunkState::Open { row.committed_len } else { row.sealed_len };
     if len == 0 {
         return;
@@ -164,7 +164,7 @@ fn too_wide(policy: Redundancy, levels: &DomainLevels, used: &BTreeMap<String, u
     used.keys().any(|domain| free_capacity.is_exceeded(domain))
 }
 
-/// What lies on disks that is needed, by disk: shards and bytes.
+/// Adds a chunk's needed shards to the (shards, bytes) totals of their disks.
 fn add_load(loads: &mut BTreeMap<u64, (u64, u64)>, row: &ChunkRow) {
     let pending = row.pending_move.iter().flat_map(|pending| &pending.shards);
     let policy = row.redundancy.policy().map_or(1, |policy| policy.needed() as u64);

@@ -17,7 +17,7 @@ const ROWS_MAX: usize = 10_000;
 /// The pause after that many rows.
 const PAUSE: Duration = Duration::from_millis(5);
 
-/// What unfinished uploads take, by bucket, counted up to a bound in each.
+/// Number and bytes of unfinished uploads per bucket, counted up to a bound in each.
 pub(crate) async fn unfinished_uploads(context: &Context) -> Result<Vec<UnfinishedUploads>, StoreFault> {
     let (mut found, mut from, mut rows) = (Vec::new(), Some(vec![keys::table::UPLOAD]), 0);
     while let Some(start) = from {
@@ -35,7 +35,7 @@ pub(crate) async fn unfinished_uploads(context: &Context) -> Result<Vec<Unfinish
     Ok(found)
 }
 
-/// What those of one bucket take, and how many rows said so.
+/// The totals of one bucket, and the number of rows read.
 fn unfinished_in(
     context: &Context,
     partition: Partition,

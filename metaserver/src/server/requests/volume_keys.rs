@@ -1,8 +1,8 @@
-//! The keys of encrypted volumes: drawn and wrapped when a volume is made, unwrapped for whoever attaches it.
+//! The keys of encrypted volumes: generated and wrapped when a volume is created, unwrapped for the owner that attaches
+//! it.
 //!
-//! Invariants: the log and the state hold wrapped keys only; a key leaves this process for a caller whose
-//! certificate says that it is a door or a volume's device (`proto/src/roles.rs`); without the root key that a
-//! volume's key was wrapped by nothing is answered but an error.
+//! Invariants: log and state hold only wrapped keys. A key is sent only to a caller whose certificate has the role of a
+//! gateway or a volume host (`proto/src/roles.rs`). Without the root key that wrapped it, the request fails.
 
 use std::rc::Rc;
 
@@ -40,7 +40,7 @@ impl VolumeKeys {
         })
     }
 
-    /// Draws the key of a volume that is to be encrypted, and wraps it.
+    /// Generates the key of a volume that is to be encrypted, and wraps it.
     pub(super) async fn generate_key(&self, body: &mut CreateVolume) -> Result<(), MetaServerError> {
         let Some(asked) = &body.encryption else { return Ok(()) };
         self.context.needs_level(level::ENCRYPTION).await?;
@@ -63,7 +63,7 @@ impl VolumeKeys {
         random.fill(&mut nonce);
         let mut key = Secret::new(vec![0; suite.key_len()]);
         random.fill(key.expose_mut());
-        // A key whose halves are the same is none; that chance is not worth a loop.
+        // XTS rejects a key with equal halves. That is too unlikely to be worth a retry.
         suite.cipher(&key).map_err(|error| conflict(error.to_string()))?;
         let wrapped = root.wrap(suite, &number, nonce, &key).map_err(|error| conflict(error.to_string()))?;
         body.encryption =
@@ -71,7 +71,7 @@ impl VolumeKeys {
         Ok(())
     }
 
-    /// Another root key that a volume's key is wrapped by.
+    /// The name of a different root key, if any volume's key is wrapped by one.
     fn other_root(&self, root: &RootKey) -> Result<Option<Vec<u8>>, MetaServerError> {
         let txn = Txn::new(self.context.replica.store());
         let mut rows: Vec<VolumeRow> = self.context.trashed_volumes()?.into_iter().map(|row| row.volume).collect();

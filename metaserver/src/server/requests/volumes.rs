@@ -10,9 +10,9 @@ use crate::apply::txn::Txn;
 use crate::server::context::Context;
 use crate::server::error::MetaServerError;
 
-/// An owner that was silent for so long can be taken over without being asked to.
+/// After this much silence of its owner, a volume can be taken over without force.
 const SILENT: Duration = Duration::from_secs(3);
-/// How long a watch is held at most: less than what counts as slow.
+/// The longest time a poll is held; below the threshold for slow requests.
 const WATCH: Duration = Duration::from_millis(800);
 
 /// An owner that is silent does not keep others from attaching its volume.
@@ -37,7 +37,7 @@ impl VolumeWatch {
         self.changed.notify_waiters();
     }
 
-    /// The row of a volume when it is another revision than that, or after a moment.
+    /// Returns a volume's row as soon as its revision differs from the one given, or after `WATCH`.
     pub(super) async fn wait(&self, context: &Context, ask: &AskWatch) -> Result<Vec<VolumeRow>, MetaServerError> {
         let clock = context.platform.clock();
         let deadline = clock.now() + WATCH;
@@ -46,11 +46,11 @@ impl VolumeWatch {
             let row: Option<VolumeRow> = Txn::new(context.replica.store()).get(&keys::volume(&ask.name))?;
             let left = deadline.saturating_since(clock.now());
             if left.is_zero() || row.as_ref().is_none_or(|row| row.revision != ask.revision) {
-                // A leader that was replaced meanwhile has nothing to say.
+                // A leader that was deposed meanwhile must not answer.
                 context.replica.read_barrier().await?;
                 return Ok(row.into_iter().collect());
             }
-            // Late or in time, it looks again.
+            // Read the row again after either a change or the timeout.
             let _ = clock.timeout(left, changed).await;
         }
     }

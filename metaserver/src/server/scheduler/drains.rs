@@ -16,7 +16,7 @@ use crate::server::error::MetaServerError;
 use crate::server::placement::planner::{ChunkJob, Pool};
 use crate::server::placement::repair_queue::Speed;
 
-/// Chunks of a drained disk looked at together.
+/// Chunks of a draining disk read per scan.
 const PAGE: usize = 256;
 /// Pause after no chunk of the drained disks could be moved.
 const BLOCKED_PAUSE: Duration = Duration::from_secs(5);
@@ -93,7 +93,7 @@ impl Drains {
         Ok(None)
     }
 
-    /// A page of the chunks of a disk, behind `after`.
+    /// A page of the chunks of a disk, above `after`.
     fn chunks_of(&self, disk: u64, after: Option<u64>) -> Result<Vec<u64>, MetaServerError> {
         let prefix = keys::disk_chunks(DiskId(disk));
         let start = match after {

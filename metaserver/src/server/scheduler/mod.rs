@@ -26,7 +26,7 @@ use super::context::Context;
 use super::error::MetaServerError;
 use super::placement::repair_queue::Progress;
 
-/// A pending move, and who carries it out.
+/// A pending move and its executor.
 struct Lease {
     chunk: u64,
     since: Instant,
@@ -59,11 +59,10 @@ impl Scheduler {
         }
     }
 
-    /// Commits what the executor has done, then gives it the most urgent work: repairs, then what
-    /// leaves drained disks, then what can wait. Whoever only asks costs the other replicas nothing: a leader that
-    /// was replaced without knowing has no work to give, or fails to begin it.
+    /// Commits the executor's finished job, then leases it the most urgent one. A mere poll needs no read barrier and
+    /// so costs the other replicas nothing: a deposed leader either has no job or fails to start it.
     pub(crate) async fn lease_job(&self, ask: LeaseJobRequest) -> Result<Job, MetaServerError> {
-        // Who asks for work carries out nothing: it was started anew, or never got the last answer.
+        // An executor that asks for work is running no job: if it has a lease, it restarted or never got the reply.
         let is_over = |lease: &Lease| !ask.executor.is_empty() && lease.executor == ask.executor;
         let has_news = ask.done.is_some() || ask.compacted != 0 || self.leased.borrow().values().any(is_over);
         if has_news || !self.context.replica.has_read() {
@@ -80,7 +79,7 @@ impl Scheduler {
         }
         let pool = self.allocator.pool()?;
         let beside: Vec<u64> = match &pool.by_copyset {
-            // Whoever asks would look at thousands of disks.
+            // In a large cluster, each poll would scan thousands of disks.
             Some(_) => Vec::new(),
             None => {
                 let rows = self.context.disk_table()?.rows;
@@ -114,7 +113,7 @@ impl Scheduler {
         let outcome = self.context.propose_own(Body::StartMove(start)).await?;
         drop(pinned);
         if outcome.refusal != refusal::NONE {
-            // What it was planned by has changed meanwhile.
+            // The state has changed since the job was planned.
             self.repairs.requeue(planned.chunk)?;
             return Ok(Job::default());
         }
@@ -193,7 +192,7 @@ impl Scheduler {
             over.map(|(id, lease)| FinishMove { chunk: lease.chunk, id: *id, commit: false }).collect()
         };
         for done in over {
-            tracing::info!(chunk = done.chunk, id = done.id, "a move that nobody carries out is given up");
+            tracing::info!(chunk = done.chunk, id = done.id, "a move without an executor is aborted");
             self.finish(done).await?;
         }
         Ok(())

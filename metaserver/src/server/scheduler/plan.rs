@@ -15,10 +15,10 @@ use crate::server::error::MetaServerError;
 use crate::server::placement::planner::{ChunkJob, Pool, why_pending};
 use crate::server::placement::repair_queue::RepairQueue;
 
-/// Moves told one by one, and kept.
+/// The most moves that are listed individually and remembered.
 const MOVES_MAX: usize = 1000;
-/// Bytes of new shards a second of one executor, with users beside it: it writes them and reads them back
-/// (client/src/background).
+/// Assumed bytes of new shards per second for one executor under client load, including reading them back
+/// (`client/src/background`).
 const EXECUTOR_BYTES_PER_S: u64 = 64 << 20;
 
 #[derive(Default)]
@@ -34,21 +34,21 @@ pub(super) struct PinnedJob<'a> {
 }
 
 impl Drop for PinnedJob<'_> {
-    /// From now on the row tells of the move; or it was not begun, and is planned anew.
+    /// By now the chunk's row records the move, or it was refused and will be planned again.
     fn drop(&mut self) {
         self.plan.published.borrow_mut().remove(&self.chunk);
     }
 }
 
 impl MaintenancePlan {
-    /// The step of a chunk as it was told, if that still fits; else as it is planned now.
+    /// Removes and returns a chunk's published job if it is still valid; otherwise returns a newly planned one.
     pub(super) fn take_job(&self, pool: &Pool, chunk: u64, row: &ChunkRow) -> Option<ChunkJob> {
         let job = self.peek_job(pool, chunk, row)?;
         self.published.borrow_mut().remove(&chunk);
         Some(job)
     }
 
-    /// The same; what was told stays so.
+    /// Like `take_job`, but leaves the published job in place.
     pub(super) fn peek_job(&self, pool: &Pool, chunk: u64, row: &ChunkRow) -> Option<ChunkJob> {
         let now = pool.job_for(chunk, row)?;
         let published = self.published.borrow();
@@ -56,8 +56,7 @@ impl MaintenancePlan {
         Some(earlier.cloned().unwrap_or(now))
     }
 
-    /// Until the answer is dropped, who asks for the plan is told these homes of the chunk: the move is being
-    /// begun, and not in the chunk's row yet.
+    /// Keeps a job in the plan until the guard is dropped, while its move is proposed but not yet in the chunk's row.
     pub(super) fn pin(&self, job: ChunkJob) -> PinnedJob<'_> {
         let pinned = PinnedJob { plan: self, chunk: job.chunk };
         self.published.borrow_mut().insert(job.chunk, job);
@@ -68,7 +67,7 @@ impl MaintenancePlan {
     pub(super) fn rebuild(&self, context: &Context, mut pool: Pool, upto: u64) -> Result<PlanView, MetaServerError> {
         let now = context.platform.clock().now();
         let live: BTreeSet<u64> = pool.space.keys().copied().collect();
-        // In the order in which executors come to them.
+        // Sorted in the order in which executors will get them.
         let mut wanted: BTreeMap<(u32, i64, u64), ChunkRow> = BTreeMap::new();
         let mut moves = Vec::new();
         context.for_each_chunk(|chunk, row| {
@@ -89,7 +88,7 @@ impl MaintenancePlan {
         }
         let mut published = BTreeMap::new();
         for ((_, _, chunk), row) in wanted {
-            // Those before it may have changed what is best, or made it needless.
+            // Earlier jobs may have changed the best targets, or made this job unnecessary.
             let Some(job) = self.take_job(&pool, chunk, &row) else { continue };
             pool.note(&job);
             let one = planned(&job);
@@ -104,14 +103,14 @@ impl MaintenancePlan {
         let bytes_per_s = executors * EXECUTOR_BYTES_PER_S;
         let bytes: u64 = totals.0.values().map(|total| total.bytes).sum();
         let slow = [why::SPREAD, why::BALANCE, why::COMPACT, why::TRANSCODE];
-        // Of what is not urgent, one is begun a second.
+        // Jobs that are not urgent start at one per second.
         let slow: u64 = slow.iter().filter_map(|why| totals.0.get(why)).map(|total| total.moves).sum();
         let eta_s = if moves.is_empty() { 0 } else { bytes.checked_div(bytes_per_s).unwrap_or(0).max(slow).max(1) };
         Ok(PlanView { moves, totals: totals.0.into_values().collect(), eta_s, bytes_per_s })
     }
 }
 
-/// Processes with a live disk: each has an executor beside it.
+/// Counts the nodes with a live disk; each runs one executor.
 fn executors(context: &Context, now: Instant) -> Result<u64, MetaServerError> {
     let liveness = context.liveness.borrow();
     let disks = context.disks()?;

@@ -15,7 +15,7 @@ use crate::server::placement::moves;
 use crate::server::placement::planner::{ChunkJob, Pool};
 use crate::server::placement::repair_queue::{Progress, QueueKey, RepairQueue};
 
-/// Equally urgent repairs among which an executor's is looked for.
+/// How many equally urgent repairs are searched for one that is local to the executor.
 const NEAR_MAX: usize = 16;
 
 pub(crate) struct Repairs {
@@ -33,14 +33,14 @@ impl Repairs {
         self.queue.borrow_mut().invalidate();
     }
 
-    /// A chunk lacks something since a moment ago: it has its place in the order at once.
+    /// Queues a chunk that has just lost a shard.
     pub(crate) fn add(&self, chunk: u64, row: &ChunkRow) {
         let now = self.context.platform.clock().now();
         self.queue.borrow_mut().add(chunk, row, |disk| self.context.is_healthy(disk, now));
     }
 
-    /// The most urgent repair. Where disks are few, one of several equally urgent ones that builds on a disk beside the
-    /// executor: see [`Pool::near`].
+    /// The most urgent repair. Among equally urgent ones, prefers one with a target on the executor's node (`beside`);
+    /// see [`Pool::near`].
     pub(super) fn next(
         &self,
         plan: &MaintenancePlan,
@@ -101,7 +101,7 @@ impl Repairs {
         Ok(())
     }
 
-    /// A chunk whose repair did not begin, or was given up, has its place in the order again if it lacks something.
+    /// Puts back a chunk whose move was refused or aborted, if it has missing shards.
     pub(super) fn requeue(&self, chunk: u64) -> Result<(), MetaServerError> {
         let now = self.context.platform.clock().now();
         if let Some(row) = self.context.chunk(chunk)?.filter(|row| !moves::missing_indexes(row).is_empty()) {

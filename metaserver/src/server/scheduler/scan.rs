@@ -20,7 +20,7 @@ use crate::server::context::Context;
 use crate::server::error::MetaServerError;
 use crate::server::placement::planner::{ChunkJob, Pool};
 
-/// Chunks looked at in one search for crowded and mostly dead ones, and the pause between two.
+/// Chunks examined per scan, and the pause between two scans.
 const SCAN_CHUNKS: usize = 500;
 const SCAN_PAUSE: Duration = Duration::from_secs(1);
 /// Extents, and bytes, moved by one compaction at most.
@@ -56,9 +56,7 @@ impl ChunkScan {
         self.compacting.borrow_mut().remove(&chunk);
     }
 
-    /// When nothing lacks: a crowded chunk that can be spread, one with a shard on a disk that is
-    /// much fuller than another, a full one of copies that is to become stripes, or a mostly dead one. Looks at a page of all chunks, at most once
-    /// a second.
+    /// Finds a chunk to spread, rebalance, transcode or compact. Scans one page of chunks, at most once a second.
     pub(super) fn next(&self, plan: &MaintenancePlan, pool: &Pool) -> Result<Option<ScanResult>, MetaServerError> {
         let now = self.context.platform.clock().now();
         if now.saturating_since(self.last_scan.get()) < SCAN_PAUSE {
@@ -96,7 +94,7 @@ impl ChunkScan {
         let Some((chunk, row)) = found else { return Ok(None) };
         match plan.take_job(pool, chunk, &row) {
             Some(planned) if planned.why == why::COMPACT => {
-                // Whatever becomes of it, it is tried again later.
+                // If the executor never reports, the chunk is tried again when the lease ends.
                 compacting.insert(chunk, now + self.context.times.job_lease);
                 let live = self.live_extents(chunk)?;
                 Ok(Some(ScanResult::Compact(Job { chunk: Some(ChunkEntry { chunk, row }), live })))
@@ -105,7 +103,7 @@ impl ChunkScan {
         }
     }
 
-    /// What blobs use of a chunk: as much as one job moves.
+    /// The extents of a chunk that blobs reference, up to the limit of one job.
     fn live_extents(&self, chunk: u64) -> Result<Vec<LiveExtent>, MetaServerError> {
         let txn = Txn::new(self.context.replica.store());
         let prefix = keys::references(ChunkId(chunk));

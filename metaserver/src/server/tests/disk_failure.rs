@@ -1,4 +1,4 @@
-//! Disks that fall silent: which of them are given up.
+//! Disks that fall silent: which of them are declared lost.
 
 use proto::members::RemoveDisk;
 use proto::meta::{Body, GrantChunks, PlannedChunk};

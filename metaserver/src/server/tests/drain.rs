@@ -1,4 +1,4 @@
-//! A disk is drained: what the leader plans, leases and says.
+//! A disk is drained: what the leader plans, leases and reports.
 
 use proto::members::{AskSafety, DrainDisks, RemoveDisk, why};
 use proto::meta::{Body, Command, FinishMove, GrantChunks, PlannedChunk, refusal};
@@ -13,7 +13,7 @@ use crate::server::requests::preconditions::can_drain;
 use crate::server::requests::removal;
 
 impl World {
-    /// A disk that is not heard of, of a node that is named like it.
+    /// Registers a disk that sends no heartbeats, on a node with the same number.
     pub(super) async fn silent_disk(&self, number: u64) {
         self.fakes.borrow_mut().insert(number, Fake::default());
         let row = DiskRow {
@@ -32,12 +32,12 @@ impl World {
         self.wait(1).await;
     }
 
-    /// A disk that is heard of every second.
+    /// Registers a disk that sends a heartbeat every second.
     pub(super) async fn heard_disk(&self, disk: u64) {
         self.reported_disk(disk, false).await;
     }
 
-    /// One that says whether it has failed.
+    /// Like `heard_disk`, with the given `failed` flag in its reports.
     pub(super) async fn reported_disk(&self, disk: u64, failed: bool) {
         self.silent_disk(disk).await;
         let (alive, clock) = (self.server.clone(), self.server.context().platform.clock().clone());
@@ -74,7 +74,7 @@ impl World {
         self.server.parts.scheduler.lease_job(ask).await.expect("lease")
     }
 
-    /// Waits until an executor is given a move; answers its id, and after how many seconds that was.
+    /// Waits until an executor is given a move; returns its id, and after how many seconds that was.
     async fn lease_soon(&self, executor: &str) -> (u64, u64) {
         for seconds in 0..60 {
             if let Some(entry) = self.lease_by(executor, None).await.chunk {
@@ -94,7 +94,7 @@ fn move_of_an_executor_that_died_is_soon_carried_out_by_another() {
         assert_eq!(world.asked(4, drain).await, Ok(0));
         let (first, _) = world.lease_soon("n2").await;
         assert_eq!(world.lease_by("n3", None).await.chunk, None, "it is under way");
-        // n2 was started again, or did not get the answer; what has failed once rests for some seconds.
+        // n2 was started again, or did not get the answer; a failed move backs off for some seconds.
         let (second, seconds) = world.lease_soon("n2").await;
         assert!(second > first && seconds <= 6, "after {seconds} s");
         let late = FinishMove { chunk: world.chunk, id: first, commit: true };
@@ -169,7 +169,7 @@ fn executor_is_given_what_is_built_beside_it() {
 }
 
 #[test]
-fn plan_tells_the_same_homes_while_a_move_is_being_begun() {
+fn plan_shows_the_same_targets_while_a_move_is_starting() {
     story(|world| async move {
         for disk in 3..12 {
             world.heard_disk(disk).await;
@@ -177,11 +177,11 @@ fn plan_tells_the_same_homes_while_a_move_is_being_begun() {
         world.wait(1).await;
         let drain = Body::DrainDisks(DrainDisks { disks: vec![1], draining: true });
         assert_eq!(world.asked(4, drain).await, Ok(0));
-        let told = || {
+        let reported = || {
             let plan = world.server.parts.scheduler.plan().expect("plan");
             plan.moves.into_iter().find(|one| one.chunk == world.chunk).map(|one| one.targets)
         };
-        let targets = told();
+        let targets = reported();
         assert!(targets.is_some());
         for _ in 0..60 {
             let asks = world.server.clone();
@@ -190,7 +190,7 @@ fn plan_tells_the_same_homes_while_a_move_is_being_begun() {
                 asks.parts.scheduler.lease_job(ask).await.expect("lease");
             });
             for _ in 0..20_000 {
-                assert_eq!(told(), targets);
+                assert_eq!(reported(), targets);
                 world.server.context().platform.clock().sleep(std::time::Duration::from_micros(50)).await;
             }
             if let Some(pending) = world.row().pending_move {
@@ -207,7 +207,7 @@ fn plan_tells_the_same_homes_while_a_move_is_being_begun() {
 }
 
 #[test]
-fn drained_disk_is_not_told_as_it_was_before() {
+fn status_of_a_drained_disk_is_not_stale() {
     story(|world| async move {
         world.third_disk().await;
         let shards_on = |disk: u64| {
@@ -222,7 +222,7 @@ fn drained_disk_is_not_told_as_it_was_before() {
         assert_eq!(world.asked(4, Body::GrantChunks(grant)).await, Ok(refusal::NONE));
         let drain = Body::DrainDisks(DrainDisks { disks: vec![3], draining: true });
         assert_eq!(world.asked(5, drain).await, Ok(refusal::NONE));
-        assert_eq!(shards_on(3), 1, "counted anew, however short ago it was counted");
+        assert_eq!(shards_on(3), 1, "the cached status is dropped");
     });
 }
 
@@ -266,13 +266,13 @@ fn new_leader_does_not_say_which_disks_are_enough_before_it_has_heard_them() {
         *world.server.context().liveness.borrow_mut() = Liveness::default();
         assert_eq!(world.asked(4, drain()).await, Err(code::OTHER), "ask again");
         let safety = || AskSafety { disks: vec![1], nodes: Vec::new() };
-        let told = removal::safety(world.server.context(), &world.server.parts.inventory, safety())
+        let reported = removal::safety(world.server.context(), &world.server.parts.inventory, safety())
             .await
             .map_err(|error| error.failure().class);
-        assert_eq!(told.map(|_| ()), Err(class::RETRY));
+        assert_eq!(reported.map(|_| ()), Err(class::RETRY));
         world.wait(2).await;
         assert_eq!(world.asked(5, drain()).await, Ok(0));
-        // Who is still silent after a while is not waited for.
+        // A disk that is still silent after a while is not waited for.
         world.silent_disk(4).await;
         *world.server.context().liveness.borrow_mut() = Liveness::default();
         world.wait(4).await;

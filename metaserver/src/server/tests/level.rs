@@ -12,7 +12,7 @@ use super::story;
 use crate::server::requests::heartbeat;
 
 #[test]
-fn level_is_raised_only_when_everybody_knows_it() {
+fn level_is_raised_only_when_every_node_knows_it() {
     story(|world| async move {
         assert_eq!(world.server.level(), level::FIRST);
         let set = || Body::SetRedundancy(SetRedundancy { redundancy: RedundancyRow::from(Redundancy::Copies(1)) });

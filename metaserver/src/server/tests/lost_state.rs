@@ -1,4 +1,4 @@
-//! A founder whose log holds entries that never counted, below a snapshot, loses its state.
+//! A founder whose log holds entries that were never committed, below a snapshot, loses its state.
 
 use std::cell::{Cell, RefCell};
 use std::path::Path;
@@ -108,11 +108,11 @@ fn founder_that_loses_its_state_applies_no_entry_below_a_snapshot() {
         let old = group.leader_but(0).await;
         group.server(old).context().propose_own(Body::InitCluster(two_copies())).await.expect("init");
         group.cut_off.set(old);
-        // Its log takes them, and nobody else's does.
+        // These entries reach only the old leader's log.
         for store in 900..903 {
             let server = group.server(old);
             world.platform().tasks().spawn(async move {
-                assert!(server.context().propose_own(disk(store)).await.is_err(), "nobody else has it");
+                assert!(server.context().propose_own(disk(store)).await.is_err(), "no other replica has it");
             });
         }
         let new = group.leader_but(old).await;

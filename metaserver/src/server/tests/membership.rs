@@ -49,7 +49,7 @@ async fn replica(platform: &Platform, peers: &Peers, raft_id: u64) -> MetaServer
     server
 }
 
-/// The replica in a directory that was removed stops as soon as its process hears of it: it does not count for who leaves next.
+/// The replica in a removed directory stops as soon as its process learns of it, so it must not count for the quorum.
 #[test]
 fn replica_stays_while_another_ones_directory_was_removed() {
     let simulation = Rc::new(Simulation::new(5, SimOptions::default()));
@@ -84,7 +84,7 @@ fn replica_stays_while_another_ones_directory_was_removed() {
         let refused = leader.requests.membership.leave(other).await.map_err(MetaServerError::failure);
         assert!(refused.is_err_and(|failure| failure.class == class::RETRY && failure.text.contains("replaced")));
         assert_eq!(leader.replica().voters().len(), 3);
-        // Its own leaving mends it, and then the other one may go as well.
+        // Once it has left the group, the other replica may leave too.
         for (leaving, left) in [(removed, 2), (other, 1)] {
             assert!(leader.requests.membership.leave(leaving).await.is_ok());
             assert_eq!(leader.replica().voters().len(), left);

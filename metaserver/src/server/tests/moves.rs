@@ -1,4 +1,4 @@
-//! Replicas that are reached elsewhere after a restart, all at once.
+//! All replicas change their addresses at the same restart.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -35,7 +35,7 @@ struct Group<'a> {
 }
 
 impl Group<'_> {
-    /// Starts one of them; the first has founded the group, the others were let in.
+    /// Starts one of them; the first has founded the group, the others have joined.
     async fn start(&mut self, peers: &Peers, place: &str, id: u64, machines: Vec<String>) {
         let platform = self.simulation.node(&format!("m{id}"));
         let own = address(place, id);
@@ -83,8 +83,7 @@ impl Group<'_> {
     }
 }
 
-/// When all have new addresses and each is told where the others are now, the group decides it: the next restart needs to be
-/// told nothing.
+/// Replicas that are given each other's new machines commit the new addresses, so the next restart needs no hints.
 #[test]
 fn a_group_that_has_moved_as_a_whole_remembers_where_it_is() {
     let simulation = Rc::new(Simulation::new(5, SimOptions::default()));

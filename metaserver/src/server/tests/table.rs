@@ -1,4 +1,4 @@
-//! The disks that are kept decoded are those of the state.
+//! The cached disk table matches the state.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;

@@ -1,4 +1,4 @@
-//! Uploads with which nobody goes on are removed after a while, which is ten minutes here.
+//! Inactive uploads expire, here after ten minutes.
 
 use proto::keys;
 use proto::level;
@@ -53,8 +53,8 @@ fn an_upload_goes_when_its_last_part_is_old_and_not_soon_after_an_upgrade() {
         world.wait(400).await;
         world.part(12, bucket, upload).await;
         world.wait(500).await;
-        assert_eq!(world.uploads().await, [(1, 4)], "somebody went on with it");
-        // The level rises now: whoever had uploads lying there has as long to notice.
+        assert_eq!(world.uploads().await, [(1, 4)], "it got a new part");
+        // The level rises now, which gives existing uploads another full lifetime.
         let store = world.server.context().replica.store();
         let cluster: ClusterRow = Txn::new(store).get(&keys::cluster()).expect("store is sound").expect("cluster");
         let raised_ms = world.server.context().platform.clock().unix_ms();
@@ -79,8 +79,8 @@ fn many_uploads_are_counted_up_to_a_bound_and_all_of_them_go() {
         world.put_uploads(buckets[0], 1_000..7_000);
         world.put_uploads(buckets[1], 7_000..7_002);
         let found = unfinished_uploads(world.server.context()).await.expect("store is sound");
-        let told: Vec<_> = found.iter().map(|sum| (sum.bucket, sum.uploads, sum.bytes, sum.has_more)).collect();
-        assert_eq!(told, [(buckets[0], 5_000, 20_000, true), (buckets[1], 2, 8, false)]);
+        let reported: Vec<_> = found.iter().map(|sum| (sum.bucket, sum.uploads, sum.bytes, sum.has_more)).collect();
+        assert_eq!(reported, [(buckets[0], 5_000, 20_000, true), (buckets[1], 2, 8, false)]);
         let (mut from, mut old) = (Some(Vec::new()), Vec::new());
         while let Some(start) = from {
             let page;

@@ -49,7 +49,7 @@ fn every_group_keeps_the_bounds_and_every_domain_is_in_each_round() {
     let flat = (0..211).map(|host| format!("host-{host:03}")).collect();
     for names in [even(), map(&[(4, 20), (4, 20), (4, 20), (2, 3)]), flat] {
         for policy in policies() {
-            let sets = Copysets::generate(policy, &names).expect("dealt");
+            let sets = Copysets::generate(policy, &names).expect("copysets");
             let mut first = 0;
             for end in &sets.rounds {
                 let mut generated = BTreeSet::new();
@@ -69,7 +69,7 @@ fn every_group_keeps_the_bounds_and_every_domain_is_in_each_round() {
 fn scatter_width_is_reached_and_hardly_exceeded() {
     let names = map(&[(10, 10); 10]);
     for policy in policies() {
-        let sets = Copysets::generate(policy, &names).expect("dealt");
+        let sets = Copysets::generate(policy, &names).expect("copysets");
         let around = |domain: u32| {
             let groups = (0..sets.count()).map(|group| sets.group(group)).filter(|group| group.contains(&domain));
             groups.flatten().copied().filter(|other| *other != domain).collect::<BTreeSet<u32>>().len()
@@ -86,16 +86,16 @@ fn scatter_width_is_reached_and_hardly_exceeded() {
 fn same_domains_give_the_same_groups_and_few_give_none() {
     let policy = Redundancy::Erasure { data: 4, parity: 2 };
     let (one, two) = (Copysets::generate(policy, &even()), Copysets::generate(policy, &even()));
-    assert_eq!(one.expect("dealt").members, two.expect("dealt").members);
+    assert_eq!(one.expect("copysets").members, two.expect("copysets").members);
     assert!(Copysets::generate(policy, &map(&[(3, 3); 3])).is_none());
     assert!(Copysets::generate(Redundancy::Copies(1), &even()).is_none());
 }
 
 #[test]
-fn chunks_lie_in_groups_and_load_is_even() {
+fn chunks_stay_in_groups_and_load_is_even() {
     let names = even();
     for policy in policies() {
-        let sets = Copysets::generate(policy, &names).expect("dealt");
+        let sets = Copysets::generate(policy, &names).expect("copysets");
         let groups: BTreeSet<BTreeSet<u64>> =
             (0..sets.count()).map(|at| sets.group(at).iter().map(|domain| u64::from(*domain)).collect()).collect();
         let (mut load, mut draw) = (vec![0_u64; names.len()], stream(7));
@@ -114,7 +114,7 @@ fn chunks_lie_in_groups_and_load_is_even() {
 fn member_that_cannot_take_a_shard_is_replaced_by_one_of_a_few() {
     let names = even();
     for policy in policies() {
-        let sets = Copysets::generate(policy, &names).expect("dealt");
+        let sets = Copysets::generate(policy, &names).expect("copysets");
         let gone = sets.group(3)[1];
         let (mut load, mut draw) = (vec![0_u64; names.len()], stream(7));
         let mut substitutes = BTreeSet::new();
@@ -141,7 +141,7 @@ fn member_that_cannot_take_a_shard_is_replaced_by_one_of_a_few() {
 fn repair_stays_in_the_group_if_it_can_and_within_the_bounds_always() {
     let names = even();
     for policy in policies() {
-        let sets = Copysets::generate(policy, &names).expect("dealt");
+        let sets = Copysets::generate(policy, &names).expect("copysets");
         for group in (0..sets.count()).step_by(7) {
             let lost = (group % policy.parity()) + 1;
             let kept = &sets.group(group)[lost..];
@@ -161,10 +161,10 @@ fn repair_stays_in_the_group_if_it_can_and_within_the_bounds_always() {
 }
 
 #[test]
-fn nothing_is_chosen_where_nobody_is_heard_or_the_bounds_cannot_be_kept() {
+fn nothing_is_chosen_without_live_disks_or_outside_the_bounds() {
     let names = map(&[(8, 15); 3]);
     let policy = Redundancy::Erasure { data: 4, parity: 2 };
-    let sets = Copysets::generate(policy, &names).expect("dealt");
+    let sets = Copysets::generate(policy, &names).expect("copysets");
     let mut draw = stream(7);
     assert!(sets.choose(Colocation::WithinBounds, &|_| None, &mut draw).is_none());
     // One zone of three is gone: two may hold two shards each, and six are wanted.
