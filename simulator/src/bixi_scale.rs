@@ -138,24 +138,35 @@ fn measure(args: &Args) -> String {
     let small = small_losses(args, &draw);
     format!(
         "# Scale\n\n\
-        What the leader's own code for heartbeats, grants and repairs needs when there are very many disks: in memory and on one\n\
-        thread, without Raft, network and RocksDB (so without the row of a heartbeat's session). Written by `make scale`\n\
-        (`bixi-scale`, seed {seed}, {took:.0} s). Times are of the processor, on a machine with {machine}; all else follows from the\n\
+        What the leader's own code for heartbeats, grants and repairs needs when there are very many disks: \
+        in memory and on one\n\
+        thread, without Raft, network and RocksDB (so without the row of a heartbeat's session). Written by \
+        `make scale`\n\
+        (`bixi-scale`, seed {seed}, {took:.0} s). Times are of the processor, on a machine with {machine}; \
+        all else follows from the\n\
         seed. Code: {revision}.\n\n\
-        Map: {disks} disks in {zones} zones of {racks} racks of {hosts} hosts with one disk each; {chunks} sealed chunks of {mib} MiB, `{policy}`.\n\
+        Map: {disks} disks in {zones} zones of {racks} racks of {hosts} hosts with one disk each; {chunks} \
+        sealed chunks of {mib} MiB, `{policy}`.\n\
         Placement is by [copysets](decisions/placement.md).\n\n\
         ## Heartbeats and grants\n\n| | |\n|---|---|\n{heard}{granted}\n\
         ## A rack is lost\n\n| | |\n|---|---|\n{after_rack}\n\
-        A chunk's new shard goes to the zone that holds the fewest of it, so mostly to that of the lost rack. Data is read\n\
-        from all shards that are left alike. The leader grants a job for each of these chunks; how fast it could was not measured.\n\n\
+        A chunk's new shard goes to the zone that holds the fewest of it, so mostly to that of the lost \
+        rack. Data is read\n\
+        from all shards that are left alike. The leader grants a job for each of these chunks; how fast it \
+        could was not measured.\n\n\
         ## One node in a hundred dies at once\n\n\
-        The chance that any chunk is lost: counted over the placements above and of smaller maps, beside the closed forms\n\
-        `1 - (1 - q)^s`, q = the chance that one set has lost more than its parity (hypergeometric), s = number of copysets, or of\n\
+        The chance that any chunk is lost: counted over the placements above and of smaller maps, beside \
+        the closed forms\n\
+        `1 - (1 - q)^s`, q = the chance that one set has lost more than its parity (hypergeometric), s = \
+        number of copysets, or of\n\
         chunks where each has disks of its own at random. A chance that was counted from few losses is rough.\n\n\
-        | nodes, dead | redundancy | chunks | copysets: sets in use | losses / trials | counted | closed form | at random: closed form | one round of copysets |\n\
+        | nodes, dead | redundancy | chunks | copysets: sets in use | losses / trials | counted | closed \
+        form | at random: closed form | one round of copysets |\n\
         |---|---|---|---|---|---|---|---|---|\n{big}{small}\n\
-        \"One round\" is what could be reached at best: fewer groups would leave nodes out. A node then shares chunks with shards - 1\n\
-        others only, and a lost disk is repaired from so few. Bixi deals rounds until {width} others share chunks with a node.\n",
+        \"One round\" is what could be reached at best: fewer groups would leave nodes out. A node then \
+        shares chunks with shards - 1\n\
+        others only, and a lost disk is repaired from so few. Bixi deals rounds until {width} others share \
+        chunks with a node.\n",
         seed = args.seed,
         took = cpu().as_secs_f64(),
         machine = machine(),

@@ -62,9 +62,11 @@ fn hunt(bug: InjectedBug, seeds_max: u64, tried: &AtomicU64) -> Hunt {
 
 fn report(hunts: &[Hunt], seeds_max: u64) -> String {
     let mut out = String::from(
-        "# Injected bugs\n\nBugs that the simulator injects on purpose, to show that its checkers find them. Written by \
+        "# Injected bugs\n\nBugs that the simulator injects on purpose, to show that its checkers find \
+         them. Written by \
          `make sim-mutants`;\neach switch belongs to the simulated machine (`platform::injected`) and is off on a real \
-         one. Each bug is searched for with\nthe faults that uncover it (`simulator/src/uncover.rs`); the seed that finds it must \
+         one. Each bug is searched for with\nthe faults that uncover it (`simulator/src/uncover.rs`); the \
+         seed that finds it must \
          pass without it.\n\n| bug | what is wrong | found by | seeds |\n|---|---|---|---|\n",
     );
     for hunt in hunts {

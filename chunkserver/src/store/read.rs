@@ -59,7 +59,10 @@ impl Store {
             return Err(StoreError::NoShard);
         }
         self.0.rot_found.set(self.0.rot_found.get() + 1);
-        tracing::warn!(store = %self.0.id, placement = %target.placement, chunk = %target.chunk, offset, "damaged bytes found");
+        tracing::warn!(
+            store = %self.0.id, placement = %target.placement, chunk = %target.chunk, offset,
+            "damaged bytes found"
+        );
         state.damaged.insert(target.placement);
         Ok(())
     }

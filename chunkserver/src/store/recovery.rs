@@ -259,7 +259,10 @@ fn adopt(shard: &mut Shard, mut found: Vec<Adopted>) -> bool {
         if index == shard.slots.len() && !torn {
             shard.slots.push((slot, header.slot_sequence));
         } else if index >= shard.slots.len() {
-            tracing::warn!(placement = %shard.placement, slot, index, "a slot of the shard is missing, it is cut there");
+            tracing::warn!(
+                placement = %shard.placement, slot, index,
+                "a slot of the shard is missing, it is cut there"
+            );
             return true;
         }
     }

@@ -80,7 +80,10 @@ impl Replica {
         config.founding |= config.injected.has(InjectedBug::EmptiedVotes);
         let opened = match open(&disk, &store, &config).await {
             Err(StartError::Damaged(why)) if members.values().any(|address| *address != config.address) => {
-                tracing::error!(replica = format!("{:x}", config.raft_id), %why, "this replica must be rebuilt from its peers");
+                tracing::error!(
+                    replica = format!("{:x}", config.raft_id), %why,
+                    "this replica must be rebuilt from its peers"
+                );
                 platform.cover("replica starts a new incarnation");
                 new_incarnation(&platform, &disk, &config).await?
             }

@@ -2,7 +2,7 @@
 
 use proto::service::{Failure, class, code};
 
-use crate::consensus::replica::{Replica, ReplicaError};
+use crate::consensus::replica::ReplicaError;
 use crate::store::StoreFault;
 
 /// Why the leader could not do what was asked.

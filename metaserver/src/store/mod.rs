@@ -8,6 +8,7 @@
 mod flips;
 #[cfg(feature = "rocksdb")]
 mod hot;
+#[cfg(feature = "rocksdb")]
 mod manifest;
 pub mod memory;
 #[cfg(feature = "rocksdb")]

@@ -187,7 +187,8 @@ impl VolumeActor {
         while let Some(rows) = left() {
             if self.platform.clock().now() >= deadline {
                 return self.wrong(format!(
-                    "of deleted volumes these are left (names, numbers, chunks, deleted, snapshots, sweeps, trash): {rows:?}"
+                    "of deleted volumes these are left (names, numbers, chunks, deleted, snapshots, sweeps, \
+                     trash): {rows:?}"
                 ));
             }
             self.sleep(Duration::from_millis(500)).await;

@@ -110,7 +110,8 @@ impl Membership {
             let places = silent.iter().map(|id| members.get(id).map_or("an unknown address", String::as_str));
             let places: Vec<&str> = places.collect();
             let text = format!(
-                "of the {} metadata replicas that would be left only {} answer; bring back or remove first what is at {}",
+                "of the {} metadata replicas that would be left only {} answer; bring back or remove first \
+                 what is at {}",
                 voters.len(),
                 voters.len() - silent.len(),
                 places.join(", ")

@@ -109,7 +109,8 @@ pub(super) fn judge(impact: &RemovalImpact, votes: &Votes) -> Safety {
     let mut reasons = Vec::new();
     if let Some((chunk, shards, needed)) = impact.example {
         reasons.push(format!(
-            "{} chunks with {} bytes could not be read any more (chunk {}: {shards} good shards would be left, {needed} are needed)",
+            "{} chunks with {} bytes could not be read any more (chunk {}: {shards} good shards would be \
+             left, {needed} are needed)",
             impact.chunks_lost,
             impact.bytes_lost,
             ChunkId(chunk)

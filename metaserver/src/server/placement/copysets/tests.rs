@@ -74,9 +74,9 @@ fn scatter_width_is_reached_and_hardly_exceeded() {
             let groups = (0..sets.count()).map(|group| sets.group(group)).filter(|group| group.contains(&domain));
             groups.flatten().copied().filter(|other| *other != domain).collect::<BTreeSet<u32>>().len()
         };
-        let levels: Vec<usize> = (0..40).map(|at| around(at * 25)).collect();
+        let widths: Vec<usize> = (0..40).map(|at| around(at * 25)).collect();
         assert!(
-            levels.iter().all(|width| (SCATTER_WIDTH * 7 / 10..=SCATTER_WIDTH * 5 / 4).contains(width)),
+            widths.iter().all(|width| (SCATTER_WIDTH * 7 / 10..=SCATTER_WIDTH * 5 / 4).contains(width)),
             "{widths:?}"
         );
     }
