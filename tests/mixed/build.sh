@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Builds `bixi-sim-mixed` in $CARGO_TARGET_DIR/mixed: the present crates and those of tests/previous-revision above one
-# `platform` and one `types`, which only ever grow. Prints where the program is.
+# `platform` and one `types`, to whose current names renames.sed adapts the older sources. Prints the program's path.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 here=$PWD
@@ -10,16 +10,18 @@ if ! git cat-file -e "$revision^{commit}" 2>/dev/null; then
   echo "the history here does not reach back to $revision" >&2
   exit 1
 fi
-# Its manifest names this checkout.
-if [ "$(cat "$home/revision" 2>/dev/null)" != "$revision $here" ]; then
+# The unpacked sources depend on the revision, on the path of this checkout and on the renames.
+stamp="$revision $here $(cksum <tests/mixed/renames.sed)"
+if [ "$(cat "$home/revision" 2>/dev/null)" != "$stamp" ]; then
   rm -rf "$home/before"
   mkdir -p "$home/before"
   git archive "$revision" | tar -x -C "$home/before"
+  find "$home/before" -name '*.rs' -exec sed -i -E -f tests/mixed/renames.sed {} +
   # Two packages of one name must differ by their version.
   sed -i -e 's/^version = "0.1.0"/version = "0.0.1"/' \
     -e "s|^platform = { path = \"platform\"|platform = { path = \"$here/platform\"|" \
     -e "s|^types = { path = \"types\"|types = { path = \"$here/types\"|" "$home/before/Cargo.toml"
-  echo "$revision $here" >"$home/revision"
+  echo "$stamp" >"$home/revision"
 fi
 sed -e "s|\.\./\.\./|$here/|" -e "s|^path = \"src/|path = \"$here/tests/mixed/src/|" tests/mixed/Cargo.toml >"$home/Cargo.toml"
 [ -f "$home/Cargo.lock" ] || cp Cargo.lock "$home/Cargo.lock"
