@@ -112,7 +112,11 @@ impl Faults {
         }
         self.quiet();
         self.wait(CALM).await;
-        if self.on.get() && then.is_some() && there() == then && self.can_spare(&[index]) && inspect::others_remember(&self.cluster, index)
+        if self.on.get()
+            && then.is_some()
+            && there() == then
+            && self.can_spare(&[index])
+            && inspect::others_remember(&self.cluster, index)
             // An executor that has just verified a new shard there would commit a shard that is gone.
             && self.moves_under_way().is_empty()
         {
