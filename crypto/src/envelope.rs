@@ -1,12 +1,11 @@
-//! The envelope of volumes' keys: each is drawn for its volume and stored wrapped by a key that comes of the
-//! cluster's root key.
+//! Envelope encryption: each volume has a random key, stored wrapped by a key derived from the cluster's root key.
 //!
 //! ```text
 //! root key (32 bytes, in a file) --HMAC-SHA-256, by suite--> wrapping key --GCM--> wrapped key, in the row
 //! ```
 //!
-//! Invariants: the root key is never stored by a metaserver nor sent but to a node that joins; a wrapped key
-//! opens only with the suite and the key's own number that it was wrapped for.
+//! Invariants: the root key is never stored by a metaserver and is sent only to a joining node; a wrapped key opens
+//! only with the suite and the key's own number that it was wrapped for.
 
 use crate::hash::{hex_encode, hmac_sha256};
 use crate::seal::{NONCE_LEN, OpenError};
@@ -24,7 +23,7 @@ pub const NUMBER_LEN: usize = 16;
 #[derive(Clone)]
 pub struct RootKey(Secret<[u8; ROOT_LEN]>);
 
-/// The text is not one of a root key. It does not say what it is.
+/// The text is not a root key. The error does not quote it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("a root key is one line of 64 hex digits")]
 pub struct BadRootKey;
@@ -66,7 +65,7 @@ impl RootKey {
         key
     }
 
-    /// Tells root keys apart, and nothing of them.
+    /// A fingerprint that identifies the key without revealing it.
     pub fn name(&self) -> [u8; NAME_LEN] {
         let mut name = [0; NAME_LEN];
         name.copy_from_slice(&hmac_sha256(self.0.expose(), &[b"bixi root key name v1"])[..NAME_LEN]);
@@ -77,7 +76,7 @@ impl RootKey {
         Secret::new(hmac_sha256(self.0.expose(), &[b"bixi wrapping key v1 ", suite.name().as_bytes()]))
     }
 
-    /// Wraps a volume's key: `nonce || encrypted || tag`. The nonce must be drawn anew each time.
+    /// Wraps a volume's key: `nonce || encrypted || tag`. The nonce must be fresh each time.
     ///
     /// # Errors
     /// None for a key of that suite.

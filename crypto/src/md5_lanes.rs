@@ -1,12 +1,12 @@
 //! MD5 of several messages at once (RFC 1321): each lane of a vector register belongs to another message.
 //!
 //! MD5 of one message is a chain, every step waits for the one before, and no processor makes more than 500 to 700 MB/s of
-//! it. A server has many messages under way. The idea is of the multi-buffer hashes of Intel (isa-l_crypto, "Processing
+//! it. A server has many messages in flight. The idea is of the multi-buffer hashes of Intel (isa-l_crypto, "Processing
 //! Multiple Buffers in Parallel", 2010).
 //!
 //! What it leaves to others: gathering the messages (the gateway's hashing), one message alone (`hash::Md5`).
 //!
-//! Invariant: what a stream has taken in does not depend on what went beside it.
+//! Invariant: a stream's digest does not depend on the streams hashed alongside it.
 
 /// Messages that go side by side.
 pub const LANES: usize = 8;
@@ -29,7 +29,7 @@ const SINES: [u32; 64] = [
 /// Left rotations of the four rounds.
 const SHIFTS: [[u32; 4]; 4] = [[7, 12, 17, 22], [5, 9, 14, 20], [4, 11, 16, 23], [6, 10, 15, 21]];
 
-/// A message that comes in pieces and may go beside others.
+/// An incremental MD5 that can be computed together with others.
 #[derive(Clone)]
 pub struct Stream {
     state: [u32; 4],
@@ -68,8 +68,7 @@ impl Stream {
         digest
     }
 
-    /// Completes the block that was begun, keeps what is behind the last whole one, and gives back the whole ones
-    /// between.
+    /// Completes the pending partial block, buffers the new partial tail, and returns the whole blocks in between.
     fn join<'a>(&mut self, mut bytes: &'a [u8]) -> &'a [[u8; BLOCK]] {
         self.len = self.len.wrapping_add(bytes.len() as u64);
         if self.tail_len > 0 {
@@ -107,13 +106,13 @@ pub struct Job<'a> {
 }
 
 /// One lane: a job and the whole blocks of its present piece.
-struct Lane<'a> {
+struct LaneJob<'a> {
     stream: &'a mut Stream,
     rest: &'a [&'a [u8]],
     whole: &'a [[u8; BLOCK]],
 }
 
-impl Lane<'_> {
+impl LaneJob<'_> {
     /// Goes on to the next piece that has whole blocks; whether there is one.
     fn advance(&mut self) -> bool {
         while self.whole.is_empty() {
@@ -125,13 +124,13 @@ impl Lane<'_> {
     }
 }
 
-/// Adds to each job's message its pieces. Lengths may differ; best is much of about the same.
+/// Adds to each job's message its pieces. Lengths may differ; long inputs of similar length are fastest.
 pub fn update_all(jobs: &mut [Job<'_>]) {
     for group in jobs.chunks_mut(LANES) {
-        let mut lanes: Vec<Lane<'_>> =
-            group.iter_mut().map(|job| Lane { stream: job.stream, rest: job.pieces, whole: &[] }).collect();
+        let mut lanes: Vec<LaneJob<'_>> =
+            group.iter_mut().map(|job| LaneJob { stream: job.stream, rest: job.pieces, whole: &[] }).collect();
         loop {
-            lanes.retain_mut(Lane::advance);
+            lanes.retain_mut(LaneJob::advance);
             match lanes.as_mut_slice() {
                 [] => break,
                 [lane] => {
@@ -145,7 +144,7 @@ pub fn update_all(jobs: &mut [Job<'_>]) {
 }
 
 /// Runs all lanes for as many blocks as the one with the fewest has.
-fn side_by_side(lanes: &mut [Lane<'_>]) {
+fn side_by_side(lanes: &mut [LaneJob<'_>]) {
     let count = lanes.iter().map(|lane| lane.whole.len()).min().unwrap_or(0);
     // A lane without a message repeats the first one's.
     let of = |lane: usize| if lane < lanes.len() { lane } else { 0 };
@@ -220,7 +219,7 @@ impl Word for u32 {
     }
 }
 
-/// Lanes for a processor of which nothing is known; the compiler may find its vectors.
+/// Portable lanes, which the compiler may vectorise.
 #[derive(Clone, Copy)]
 struct Plain([u32; LANES]);
 

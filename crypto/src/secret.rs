@@ -1,8 +1,8 @@
 //! A value that must not reach a log.
 //!
-//! `Secret` hides its contents from `Debug` and overwrites them when dropped. It has no
-//! `Display`, no serde and no equality: whoever needs the bytes says `expose()`, which is easy
-//! to search for, and compares with [`crate::hash::constant_time_eq`].
+//! `Secret` hides its contents from `Debug` and overwrites them when dropped. It has no `Display`, no serde and no
+//! equality: code that needs the bytes calls `expose()`, which is easy to search for, and compares with
+//! [`crate::hash::constant_time_eq`].
 //!
 //! Invariant: the last owner overwrites the memory it owns. Copies made through `expose()` are
 //! the caller's affair.

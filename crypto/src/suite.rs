@@ -11,15 +11,14 @@
 //! tweak of block j in unit u = E(second key, u) * alpha^j
 //! ```
 //!
-//! Where a byte lies in the volume is the tweak, so any run of whole blocks is encrypted and decrypted by
-//! itself, and stays as it is when it is moved to another chunk. XTS says nothing of changed bytes: that is
-//! for the checksums of chunks, and they are no secret. The same bytes written twice to the same place look
-//! the same; see docs/decisions/encryption.md.
+//! A block's offset in the volume is the tweak, so any run of whole blocks is encrypted and decrypted by itself, and
+//! stays as it is when it is moved to another chunk. XTS does not authenticate: corruption is detected only by the
+//! chunks' checksums, which are not keyed. The same bytes written twice to the same place look the same; see
+//! docs/decisions/encryption.md.
 //!
-//! AES uses the machine's instructions where it has them, found out when the program runs. SM4 is a plain
-//! program.
+//! AES uses the machine's instructions where it has them, detected at run time. SM4 is implemented in software.
 //!
-//! This is the only door to the packages `aes`, `sm4` and `aes-gcm`.
+//! This is the only user of the packages `aes`, `sm4` and `aes-gcm`.
 
 use std::fmt;
 use std::str::FromStr;
@@ -56,12 +55,12 @@ pub enum Suite {
 /// All suites.
 pub const SUITES: [Suite; 2] = [Suite::Aes256Xts, Suite::Sm4Xts];
 
-/// The name of no suite.
+/// An unknown suite name.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[error("there is no cipher {0:?}; there are aes-256-xts and sm4-xts")]
 pub struct NoSuite(String);
 
-/// A key that is none of its suite: the wrong length, or its halves are the same.
+/// A key that is invalid for its suite: the wrong length, or its halves are the same.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[error("the key is none of that cipher")]
 pub struct BadKey;
@@ -104,7 +103,7 @@ impl Suite {
         }
     }
 
-    /// What encrypts with this key.
+    /// The cipher for this key.
     ///
     /// # Errors
     /// [`BadKey`].
@@ -126,8 +125,7 @@ impl Suite {
     /// Encrypts a key under another one, with a tag over it and `context`: 16 bytes longer. **A nonce is used once
     /// for each `key`.**
     ///
-    /// # Errors
-    /// `key` has not [`Suite::wrapping_key_len`] bytes.
+    /// # Errors `key` does not have [`Suite::wrapping_key_len`] bytes.
     pub(crate) fn wrap(
         self,
         key: &[u8],
@@ -149,7 +147,7 @@ impl Suite {
     /// Opens what [`Suite::wrap`] made.
     ///
     /// # Errors
-    /// It is not that, whole and of this context.
+    /// The input is damaged, or was wrapped with another key or context.
     pub(crate) fn unwrap(
         self,
         key: &[u8],
@@ -192,10 +190,10 @@ impl FromStr for Suite {
     }
 }
 
-/// Encrypts bytes by where they lie in a volume. No `Debug`: it holds keys, which are overwritten when it is
+/// Encrypts bytes with their volume offset as the tweak. No `Debug`: it holds keys, which are overwritten when it is
 /// dropped.
 pub trait BlockSuite {
-    /// Encrypts in place the bytes that lie from `position` on. Both `position` and the length are multiples of
+    /// Encrypts in place the bytes at volume offset `position`. Both `position` and the length are multiples of
     /// [`BLOCK`].
     fn encrypt(&self, position: u64, bytes: &mut [u8]);
     /// Decrypts what [`BlockSuite::encrypt`] made of bytes at the same position.

@@ -13,6 +13,8 @@
 //!
 //! Invariant: all kernels give the same bytes for every length; the portable one is the reference.
 
+mod plan;
+
 mod portable;
 
 #[cfg(any(target_arch = "x86_64", target_arch = "aarch64"))]
@@ -24,8 +26,7 @@ mod x86;
 #[cfg(target_arch = "aarch64")]
 mod neon;
 
-use crate::field::Factor;
-use crate::matrix::Matrix;
+pub use plan::Plan;
 
 /// A set of instructions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -48,7 +49,7 @@ impl Kernel {
         available_kernels()[0]
     }
 
-    /// Name for people: `gfni-avx512`, `gfni-avx2`, `avx2`, `neon`, `portable`.
+    /// Display name: `gfni-avx512`, `gfni-avx2`, `avx2`, `neon`, `portable`.
     pub fn name(self) -> &'static str {
         match self {
             Kernel::Gfni512 => "gfni-avx512",
@@ -90,25 +91,7 @@ pub fn available_kernels() -> Vec<Kernel> {
         .collect()
 }
 
-/// A matrix ready to be multiplied: one row per output, one column per input.
-#[derive(Debug)]
-pub struct Plan {
-    outputs: usize,
-    inputs: usize,
-    /// Input after input; within one, output after output.
-    factors: Vec<Factor>,
-}
-
 impl Plan {
-    /// Prepares `matrix`.
-    pub fn new(matrix: &Matrix) -> Plan {
-        let (outputs, inputs) = (matrix.rows(), matrix.columns());
-        let factors = (0..inputs)
-            .flat_map(|input| (0..outputs).map(move |output| Factor::new(matrix.row(output)[input])))
-            .collect();
-        Plan { outputs, inputs, factors }
-    }
-
     /// Writes the products into `outputs`. All slices have one length.
     ///
     /// # Panics

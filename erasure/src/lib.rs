@@ -7,8 +7,8 @@
 //! Pure: no IO, no clock, no randomness. The fastest instructions of the machine are chosen when
 //! the program runs (`kernel`); what comes out does not depend on the choice.
 //!
-//! What it leaves to others: whether the bytes given are the bytes stored (checksums are in
-//! `types`), how a chunk is cut into stripes and cells, where shards lie.
+//! What it leaves to others: whether the bytes given are the bytes stored (checksums are in `types`), how a chunk is
+//! cut into stripes and cells, where shards are stored.
 
 mod field;
 
@@ -56,11 +56,11 @@ pub enum ErasureError {
 /// Encodes and reconstructs shards of one code. A clone is cheap and shares the cache.
 #[derive(Debug, Clone)]
 pub struct Coder {
-    inner: Arc<Inner>,
+    inner: Arc<CoderState>,
 }
 
 #[derive(Debug)]
-struct Inner {
+struct CoderState {
     data: usize,
     parity: usize,
     kernel: Kernel,
@@ -87,7 +87,7 @@ impl Coder {
         let generator = Matrix::generator(data, parity);
         let encode = Plan::new(&generator.select_rows(data..data + parity));
         let decode = DecodeCache::new(DECODE_CACHE_ENTRIES_MAX);
-        Ok(Coder { inner: Arc::new(Inner { data, parity, kernel, generator, encode, decode }) })
+        Ok(Coder { inner: Arc::new(CoderState { data, parity, kernel, generator, encode, decode }) })
     }
 
     /// Count of data shards.

@@ -1,7 +1,7 @@
-//! The worker lane: a few threads for calls that block, such as RocksDB's, and a queue before them.
+//! The blocking thread pool: a few threads for calls that block, such as RocksDB's, and a queue before them.
 //!
-//! The threads start with the first job and end with the last handle. A simulated lane calls inline.
-//! A job once queued runs even if its caller stops waiting.
+//! The threads start with the first job and end with the last handle. A simulated pool calls inline. A job once queued
+//! runs even if its caller stops waiting.
 
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -10,10 +10,10 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use crate::sim::world::Process;
 use crate::tasks::AbortWhenDropped;
 
-/// Threads of a platform's lane.
+/// Threads of a platform's pool.
 pub(crate) const THREADS: usize = 2;
 
-/// A handle on the lane; clones share its threads.
+/// A handle on the pool; clones share its threads.
 #[derive(Clone)]
 pub struct BlockingPool {
     kind: Kind,
@@ -37,11 +37,11 @@ struct Owner {
 }
 
 struct Queue {
-    state: Mutex<State>,
+    state: Mutex<QueueState>,
     changed: Condvar,
 }
 
-struct State {
+struct QueueState {
     jobs: VecDeque<Job>,
     threads: usize,
     idle: usize,
@@ -50,7 +50,7 @@ struct State {
 
 impl BlockingPool {
     pub(crate) fn real(threads_max: usize) -> BlockingPool {
-        let state = State { jobs: VecDeque::new(), threads: 0, idle: 0, closed: false };
+        let state = QueueState { jobs: VecDeque::new(), threads: 0, idle: 0, closed: false };
         let queue = Arc::new(Queue { state: Mutex::new(state), changed: Condvar::new() });
         BlockingPool { kind: Kind::Real(Rc::new(Owner { queue, threads_max })) }
     }
@@ -59,13 +59,13 @@ impl BlockingPool {
         BlockingPool { kind: Kind::Simulated(process) }
     }
 
-    /// Runs `job` on a thread of the lane and gives back what it returns. A panic in it aborts the process.
+    /// Runs `job` on a thread of the pool and gives back what it returns. A panic in it aborts the process.
     pub async fn run<T: Send + 'static>(&self, job: impl FnOnce() -> T + Send + 'static) -> T {
         match &self.kind {
             Kind::Real(owner) => {
                 let (answer, wait) = tokio::sync::oneshot::channel();
                 owner.push(Box::new(move || {
-                    // The caller may have stopped waiting; then nobody wants the answer.
+                    // The caller may have stopped waiting.
                     let _ = answer.send(job());
                 }));
                 wait.await.expect("a queued job always runs")
@@ -80,8 +80,8 @@ impl BlockingPool {
         }
     }
 
-    /// Starts a thread beside the lane for a job that runs for as long as something is served. A panic in it
-    /// aborts the process.
+    /// Starts a dedicated thread for a job that runs for as long as something is served. A panic in it aborts the
+    /// process.
     ///
     /// # Errors
     /// The system refuses a thread. `Unsupported`: the machine is simulated, where nothing may run beside it.
@@ -125,12 +125,12 @@ impl Drop for Owner {
 }
 
 impl Queue {
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, QueueState> {
         // Jobs run outside the lock, so a poisoned lock holds no half-made change.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A thread's life. Jobs queued before the close still run: they may be writes.
+    /// A thread's main loop. Jobs queued before the close still run: they may be writes.
     fn work(&self) {
         let bomb = AbortWhenDropped;
         let mut state = self.lock();

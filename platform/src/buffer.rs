@@ -42,8 +42,8 @@ impl Pool {
         Some(start)
     }
 
-    /// Keeps memory of a class. Beyond what is kept in all, some of the class that holds most goes: what was much in
-    /// use once does not keep out what is now.
+    /// Recycles memory of a size class. Above the total limit the largest class is trimmed, so that sizes no longer in
+    /// use do not displace current ones.
     fn keep(&mut self, class: usize, start: NonNull<u8>, capacity: usize) {
         if self.classes.is_empty() {
             self.classes.resize_with(CLASSES, Vec::new);
@@ -55,7 +55,7 @@ impl Pool {
             let most = self.classes.iter_mut().max_by_key(|class| held(class)).and_then(Vec::pop);
             let Some((start, capacity)) = most else { break };
             self.bytes -= capacity;
-            // SAFETY: it lay in the pool alone.
+            // SAFETY: the pool was its only owner.
             unsafe { release(start, capacity) };
         }
     }
@@ -64,7 +64,7 @@ impl Pool {
 impl Drop for Pool {
     fn drop(&mut self) {
         for (start, capacity) in self.classes.drain(..).flatten() {
-            // SAFETY: it lies in the pool alone.
+            // SAFETY: the pool is its only owner.
             unsafe { release(start, capacity) };
         }
     }
@@ -218,7 +218,7 @@ impl std::fmt::Debug for Buffer {
     }
 }
 
-/// Whether direct IO takes these bytes as they lie: start and length are multiples of [`BLOCK`].
+/// Whether direct IO takes these bytes without a copy: start and length are multiples of [`BLOCK`].
 pub fn is_aligned(bytes: &Bytes) -> bool {
     (bytes.as_ptr() as usize).is_multiple_of(BLOCK) && bytes.len().is_multiple_of(BLOCK)
 }
@@ -281,8 +281,7 @@ fn fresh(capacity: usize) -> NonNull<u8> {
 
 /// Gives memory of [`fresh`] back to where it came from.
 ///
-/// # Safety
-/// It came from there with this capacity, and nobody else holds it.
+/// # Safety It came from there with this capacity, and has no other owner.
 unsafe fn release(start: NonNull<u8>, capacity: usize) {
     if class_of(capacity).is_some() {
         // SAFETY: as the caller says.
@@ -298,7 +297,7 @@ fn give_back(start: NonNull<u8>, capacity: usize) {
     let kept = class_of(capacity)
         .is_some_and(|class| POOL.try_with(|pool| pool.borrow_mut().keep(class, start, capacity)).is_ok());
     if !kept {
-        // SAFETY: nobody else holds it.
+        // SAFETY: it has no other owner.
         unsafe { release(start, capacity) };
     }
 }

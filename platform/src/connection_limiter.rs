@@ -1,7 +1,7 @@
-//! How many connections a door holds: at its limit the one that has waited longest for its client makes room.
+//! Limits the connections of a gateway. At the limit, the one that has waited longest for its client is evicted.
 //!
-//! Silence costs a client nothing, so it must not keep others out. A connection whose client is being served,
-//! or has shown who it is, keeps its seat.
+//! Idle connections cost a client nothing, so they must not lock others out. A connection that is being served, or is
+//! authenticated, keeps its permit.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -13,11 +13,11 @@ use tokio::sync::Notify;
 
 use crate::clock::Instant;
 
-/// The seats of a door. Cheap to clone.
+/// The permits of a listener. Cheap to clone.
 #[derive(Clone)]
-pub struct ConnectionLimiter(Rc<Inner>);
+pub struct ConnectionLimiter(Rc<LimiterState>);
 
-struct Inner {
+struct LimiterState {
     most: usize,
     entered: Cell<u64>,
     permits: RefCell<BTreeMap<u64, Rc<Taken>>>,
@@ -26,12 +26,12 @@ struct Inner {
 #[derive(Default)]
 struct Taken {
     waiting: Cell<Option<Instant>>,
-    /// Its client waits in the middle of an answer, which holds memory.
+    /// Its client has stopped reading in the middle of a response, which holds memory.
     is_paused: Cell<bool>,
     evicted: Notify,
 }
 
-/// A connection's place, until it is dropped.
+/// Admits one connection until it is dropped.
 pub struct Permit {
     limiter: ConnectionLimiter,
     number: u64,
@@ -39,17 +39,17 @@ pub struct Permit {
 }
 
 impl ConnectionLimiter {
-    /// With this many seats.
+    /// With this many permits.
     pub fn new(most: usize) -> ConnectionLimiter {
-        ConnectionLimiter(Rc::new(Inner { most, entered: Cell::new(0), permits: RefCell::default() }))
+        ConnectionLimiter(Rc::new(LimiterState { most, entered: Cell::new(0), permits: RefCell::default() }))
     }
 
-    /// Seats that are taken.
+    /// Permits in use.
     pub fn taken(&self) -> usize {
         self.0.permits.borrow().len()
     }
 
-    /// A seat for a connection that waits for its client from `now` on; `None` if all others are busy.
+    /// A permit for a connection that waits for its client from `now` on; `None` if all others are busy.
     pub fn enter(&self, now: Instant) -> Option<Permit> {
         let mut permits = self.0.permits.borrow_mut();
         if permits.len() >= self.0.most && !evict_oldest(&mut permits, |_| true) {
@@ -68,7 +68,7 @@ impl ConnectionLimiter {
     }
 }
 
-/// Takes the seat of the one that has waited longest among those that `may_go`; false if none does.
+/// Evicts the connection that has waited longest among those that `may_go`; false if none does.
 fn evict_oldest(permits: &mut BTreeMap<u64, Rc<Taken>>, may_go: impl Fn(&Taken) -> bool) -> bool {
     let waiting = permits.iter().filter(|(_, taken)| may_go(taken));
     let oldest = waiting.filter_map(|(number, taken)| Some((taken.waiting.get()?, *number))).min();
@@ -89,7 +89,7 @@ impl Permit {
         self.taken.is_paused.set(false);
     }
 
-    /// The client takes nothing of its answer from `now` on.
+    /// The client has stopped reading its response at `now`.
     pub fn pauses(&self, now: Instant) {
         self.waits(now);
         self.taken.is_paused.set(true);
@@ -106,12 +106,12 @@ impl Permit {
         self.taken.waiting.get()
     }
 
-    /// Waits until the seat is wanted for somebody else.
+    /// Waits until this connection is evicted.
     pub async fn evicted(&self) {
         self.taken.evicted.notified().await;
     }
 
-    /// Runs `future` unless the seat is wanted for somebody else before it is done.
+    /// Runs `future`, unless the connection is evicted first.
     pub async fn unless_evicted<F: Future>(&self, future: F) -> Option<F::Output> {
         match select(pin!(future), pin!(self.evicted())).await {
             Either::Left((output, _)) => Some(output),

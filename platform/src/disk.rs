@@ -6,6 +6,7 @@
 //! - dropping a future neither stops nor undoes what the device has begun.
 
 pub(crate) mod abilities;
+pub(crate) mod durability;
 pub(crate) mod handover;
 pub(crate) mod parts;
 pub(crate) mod plain;
@@ -103,7 +104,7 @@ pub enum DiskError {
         /// The file.
         path: PathBuf,
     },
-    /// An earlier flush failed, so nobody knows what the device holds: write elsewhere, repair, replace the disk.
+    /// An earlier flush failed, so the device's contents are unknown: write elsewhere, repair, replace the disk.
     #[error("{} refuses {op} since a flush failed", path.display())]
     Poisoned {
         /// What was tried.
@@ -135,7 +136,7 @@ impl DiskError {
     }
 }
 
-/// Calls the same method on whichever disk or file lies inside.
+/// Calls the same method on the real or the simulated implementation.
 macro_rules! inside {
     ($kind:ident, $self:expr, $inner:ident => $call:expr) => {
         match &$self.kind {
@@ -197,7 +198,7 @@ impl Disk {
         self.at_any_rate(bytes.len() as u64, write).await
     }
 
-    /// Which file system the directory is on: another number on each, of all machines; 0 if nobody can tell.
+    /// An id of the directory's file system, unique across machines; 0 if unknown.
     pub fn filesystem(&self) -> u64 {
         match &self.kind {
             DiskKind::Real(disk) => disk.filesystem(),
@@ -221,9 +222,9 @@ impl File {
         inside!(FileKind, self, file => file.read_at(offset, len).await)
     }
 
-    /// Writes `parts` one behind the other by one device write. Parts that start and end at multiples of
-    /// [`BLOCK`] in memory and in the file go as they are, others are copied. A crash before the next flush
-    /// leaves any subset of the sectors.
+    /// Writes `parts` consecutively in one device write. Parts that start and end at multiples of [`BLOCK`] in memory
+    /// and in the file go as they are, others are copied. A crash before the next flush leaves any subset of the
+    /// sectors.
     ///
     /// # Panics
     /// If `offset` or the total length is no multiple of [`BLOCK`].

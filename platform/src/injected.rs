@@ -1,5 +1,5 @@
-//! Deliberate mistakes that the simulator must find. They are switches of the simulated machine; on a
-//! real one every switch is off.
+//! Fault injection: deliberate bugs that the simulator must find. They are switches of the simulated machine; on a real
+//! one every switch is off.
 
 /// Defines the mistakes with their names on the command line.
 macro_rules! mistakes {

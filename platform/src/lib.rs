@@ -1,4 +1,4 @@
-//! The one door to the machine: clock, randomness, tasks, a lane for blocking calls, network, disks.
+//! The only interface to the machine: clock, randomness, tasks, a thread pool for blocking calls, network, disks.
 //!
 //! [`run`] gives the real machine (one current_thread tokio runtime and one io_uring on the calling
 //! thread); [`sim::Simulation`] gives a simulated one on virtual time, drawn from a seed. Both give the
@@ -10,7 +10,7 @@
 //! - nothing else in the workspace touches clock, randomness, threads, files or sockets;
 //! - dropping a future does no IO; what was already handed to a disk may still happen;
 //! - memory handed to the kernel lives until the kernel is done with it, whatever is dropped meanwhile.
-// This crate is the door that the lint sends everybody else to.
+// The lint directs all other crates to this one.
 #![allow(clippy::disallowed_methods)]
 
 mod allocator;
@@ -52,10 +52,10 @@ use worker::{Worker, WorkerStatus, Workers};
 /// A handle on the machine (or on one process of a simulated cluster). Cheap to clone, bound to its thread.
 #[derive(Clone)]
 pub struct Platform {
-    inner: Rc<Inner>,
+    inner: Rc<PlatformParts>,
 }
 
-struct Inner {
+struct PlatformParts {
     clock: Clock,
     random: Random,
     tasks: Tasks,
@@ -120,17 +120,22 @@ impl Platform {
     /// Opens the directory `path` as a disk and makes it (mode 0700) if absent. Takes no lock: see [`Disk::try_lock`].
     pub fn open_disk(&self, path: &Path) -> Result<Disk, DiskError> {
         match &self.inner.machine {
-            Machine::Real { engine, .. } => disk::real::open(self, path, *engine),
+            Machine::Real { engine, .. } => self.open_real_disk(path, *engine),
             Machine::Simulated(process) => Ok(sim::disk::open(process, path)),
         }
     }
 
-    /// Whether the simulation was asked to make this mistake. False on a real machine.
+    /// Opens a directory of the real machine with a chosen engine, for comparing engines.
+    pub fn open_real_disk(&self, path: &Path, engine: Engine) -> Result<Disk, DiskError> {
+        disk::real::open(path, engine, || self.ring())
+    }
+
+    /// Whether the simulation was asked to inject this bug. False on a real machine.
     pub fn injected(&self, bug: InjectedBug) -> bool {
         self.injected_bugs().has(bug)
     }
 
-    /// The mistakes that the simulation was asked to make. None on a real machine.
+    /// The bugs that the simulation injects. None on a real machine.
     pub fn injected_bugs(&self) -> InjectedBugs {
         match &self.inner.machine {
             Machine::Real { .. } => InjectedBugs::default(),
@@ -138,16 +143,16 @@ impl Platform {
         }
     }
 
-    /// Whether this machine's processor is to err in sums over users' data: a failpoint for tests of real processes, which set
-    /// `BIXI_TEST_WRONG_PARITY`. What is shipped has no such thing: it goes with the assertions.
+    /// Whether to corrupt computed parity: a failpoint for tests of real processes, which set `BIXI_TEST_WRONG_PARITY`.
+    /// It needs debug assertions, so shipped builds do not have it.
     pub fn errs(&self) -> bool {
         static ERRS: OnceLock<bool> = OnceLock::new();
         let is_asked = || cfg!(debug_assertions) && std::env::var_os("BIXI_TEST_WRONG_PARITY").is_some();
         matches!(self.inner.machine, Machine::Real { .. }) && *ERRS.get_or_init(is_asked)
     }
 
-    /// Says that something rare and interesting has just happened. A simulation counts it and may stop
-    /// the process here; a real machine does nothing.
+    /// A coverage mark: something rare and interesting has just happened. A simulation counts it and may stop the
+    /// process here; a real machine does nothing.
     pub fn cover(&self, what: &'static str) {
         if let Machine::Simulated(process) = &self.inner.machine {
             process.world.note_coverage(process.host, what);
@@ -163,7 +168,7 @@ impl Platform {
     }
 
     pub(crate) fn simulated(process: Rc<Process>) -> Platform {
-        let inner = Inner {
+        let inner = PlatformParts {
             clock: Clock::simulated(process.clone()),
             random: Random::simulated(process.random.clone()),
             tasks: Tasks::simulated(process.clone()),
@@ -192,7 +197,7 @@ pub fn run_with<F: Future>(options: RunOptions, make: impl FnOnce(Platform) -> F
         .build_local(tokio::runtime::LocalOptions::default())
         .expect("the operating system refuses a runtime");
     let clock = Clock::real();
-    let inner = Inner {
+    let inner = PlatformParts {
         random: Random::real(),
         tasks: Tasks::real(),
         workers: Workers::default(),

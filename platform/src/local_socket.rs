@@ -27,8 +27,7 @@ impl Drop for LocalListener {
     }
 }
 
-/// Listens on `path`. A file that nobody listens on any more is replaced; anything else that lies there is
-/// left alone.
+/// Listens on `path`. A stale socket file is replaced; any other file is left alone.
 pub(crate) fn listen(path: &Path) -> io::Result<LocalListener> {
     match UnixStream::connect(path) {
         Ok(_) => {

@@ -21,7 +21,8 @@ use tokio::net::{TcpListener, TcpSocket, TcpStream, UnixListener, UnixStream};
 
 use crate::Platform;
 use crate::local_socket::{self, LocalListener};
-use crate::sim::stream::{self, SimListener, SimStream};
+use crate::sim::network::SimStream;
+use crate::sim::stream::{self, SimListener};
 use crate::sim::world::Process;
 
 /// How an address begins that is a socket file.
@@ -30,7 +31,7 @@ const UNIX: &str = "unix:";
 const BACKLOG: u32 = 1024;
 /// How long an accept loop waits for descriptors to become free.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(20);
-/// How long a peer may take nothing, milliseconds: a client that is only slow takes something.
+/// How long a peer may accept no data, in milliseconds. A merely slow client still accepts some.
 const SILENCE_MS: libc::c_int = 120_000;
 /// Bytes in flight each way in a [`pair`].
 const PAIR_CAPACITY: usize = 1 << 20;
@@ -51,7 +52,7 @@ enum Kind {
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum NetError {
-    /// Nobody answers at the address: try later or elsewhere.
+    /// The address is unreachable: try later or elsewhere.
     #[error("cannot connect to {addr}")]
     Connect {
         /// What was asked for.
@@ -148,8 +149,8 @@ impl Net {
     /// Listens on the socket file `path` for programs of this machine. A file that a dead process left behind is
     /// replaced. The listener is the system's own, because programs of one machine pass descriptors.
     ///
-    /// # Errors
-    /// `AddrInUse`: somebody listens there, or the file is no socket. `Unsupported`: the machine is simulated.
+    /// # Errors `AddrInUse`: another process listens there, or the file is no socket. `Unsupported`: the machine is
+    /// simulated.
     pub fn listen_local(&self, path: &Path) -> io::Result<LocalListener> {
         match &self.kind {
             Kind::Real => local_socket::listen(path),
@@ -237,8 +238,8 @@ impl Stream {
         Ok(Stream { kind: StreamKind::Tcp(stream), peer, local })
     }
 
-    /// Lets the peer take nothing for as long as it likes while its machine answers: a film that is paused, a tape that is
-    /// changed. Without this a connection ends after two minutes in which nothing was taken. For a stream not yet inside TLS.
+    /// Lets the peer stop reading indefinitely while its machine still responds, as a paused video does. Otherwise a
+    /// connection ends after two minutes without progress. Call it before the TLS handshake.
     pub fn allow_pauses(&self) {
         if let StreamKind::Tcp(stream) = &self.kind
             && let Err(error) = set_option(stream, libc::IPPROTO_TCP, libc::TCP_USER_TIMEOUT, 0)
@@ -267,17 +268,16 @@ pub fn pair(platform: &Platform) -> (Stream, Stream) {
     (end(one), end(two))
 }
 
-/// Has a connection with little under way send lost packets again in even steps. The usual way, each
-/// pause twice the one before, makes a few losses in a row stand still for seconds, longer than an
-/// election (tcp(7), `tcp_thin_linear_timeouts`).
+/// Uses linear retransmission timeouts while little data is in flight. With exponential backoff, a few consecutive
+/// losses stall a connection for seconds, longer than an election timeout (tcp(7), `tcp_thin_linear_timeouts`).
 fn resend_soon(stream: &TcpStream) {
     if let Err(error) = set_option(stream, libc::IPPROTO_TCP, libc::TCP_THIN_LINEAR_TIMEOUTS, 1) {
         tracing::debug!(%error, "lost packets are sent again in growing steps");
     }
 }
 
-/// Ends a connection whose other machine has gone without a word, and takes nothing for so long: with it goes
-/// what it held, a volume for example. An idle one is asked whether it is there (tcp(7), `TCP_USER_TIMEOUT`).
+/// Closes a connection whose peer has vanished, which releases what it held, such as a volume. Idle connections are
+/// probed by keepalives (tcp(7), `TCP_USER_TIMEOUT`).
 fn notice_silence(stream: &TcpStream) {
     let set = || {
         set_option(stream, libc::SOL_SOCKET, libc::SO_KEEPALIVE, 1)?;
@@ -304,7 +304,7 @@ fn set_option(stream: &TcpStream, level: libc::c_int, name: libc::c_int, value: 
     if set == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
-/// All addresses of "host:port", those of IPv4 first: what people copy from a start's first lines.
+/// All addresses of "host:port", those of IPv4 first, since users copy the first one from the startup banner.
 async fn addresses_of(addr: &str) -> io::Result<Vec<SocketAddr>> {
     if let Ok(target) = addr.parse::<SocketAddr>() {
         return Ok(vec![target]);
@@ -373,7 +373,7 @@ async fn accept_any(listeners: &[TcpListener]) -> io::Result<(TcpStream, SocketA
     .await
 }
 
-/// Calls the same method on whichever stream lies inside.
+/// Calls the same method on every kind of stream.
 macro_rules! inside {
     ($self:expr, $inner:ident => $call:expr, $simulated:ident => $otherwise:expr) => {
         match &mut $self.get_mut().kind {

@@ -4,8 +4,8 @@ use std::io::IsTerminal;
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-/// Returns when SIGINT or SIGTERM arrives, and at SIGHUP if that says that the terminal is gone which the process was started
-/// from. Never returns on a simulated machine: there a process is crashed.
+/// Returns when SIGINT or SIGTERM arrives, and at SIGHUP if it means that the process's terminal has closed. Never
+/// returns on a simulated machine: there a process is crashed.
 ///
 /// # Panics
 /// If the operating system refuses a signal handler.

@@ -19,6 +19,7 @@ mod device;
 pub(crate) mod disk;
 pub(crate) mod executor;
 pub(crate) mod network;
+mod options;
 pub(crate) mod stream;
 mod timers;
 mod trace;
@@ -33,94 +34,15 @@ use std::time::Duration;
 use crate::Platform;
 use crate::clock::Instant;
 use crate::fault::DiskFault;
-use crate::injected::InjectedBug;
 pub use crate::sim::device::DiskImage;
-use crate::sim::executor::Step;
+use crate::sim::executor::PollOutcome;
 use crate::sim::network::nanoseconds;
+pub use crate::sim::options::SimOptions;
 use crate::sim::world::{DRIVER, Process, World};
 use crate::tasks::{Join, joined};
 
 /// Polls without any timer firing after which a run is taken for an endless loop.
 const IDLE_POLLS_MAX: u64 = 5_000_000;
-
-/// The shape of a simulated world. The default has latencies but no faults; [`SimOptions::rough`] has both.
-/// Probabilities hold for each unit (network) or operation (disk) while faults are on.
-#[derive(Clone, Debug)]
-pub struct SimOptions {
-    /// Delay of a unit between two hosts, least and most. Default 0.1 to 0.5 ms.
-    pub net_delay: (Duration, Duration),
-    /// Probability that a unit takes 30 times as long.
-    pub net_slow: f64,
-    /// Probability that a unit is lost.
-    pub loss: f64,
-    /// Probability that a unit is delivered twice.
-    pub duplicate: f64,
-    /// Probability that one bit of a unit is flipped.
-    pub damage: f64,
-    /// Probability that sending a unit resets its connection.
-    pub cut: f64,
-    /// Time of a read, least and most. Default 30 to 120 us, and 0.5 ns a byte as for writes.
-    pub disk_read: (Duration, Duration),
-    /// Time of a write, least and most. Default 30 to 120 us.
-    pub disk_write: (Duration, Duration),
-    /// Time of a flush or a change of names, least and most. Default 30 to 300 us.
-    pub disk_flush: (Duration, Duration),
-    /// Probability that a disk operation takes 50 times as long.
-    pub disk_slow: f64,
-    /// Probability that a read fails.
-    pub read_fails: f64,
-    /// Probability that a write or a change of names fails.
-    pub write_fails: f64,
-    /// Probability that a flush fails, which poisons the disk for its process.
-    pub flush_fails: f64,
-    /// Probability that a write is answered as done but never reaches the device.
-    pub lose_write: f64,
-    /// Size of each disk in bytes. Default 64 GiB; only what is written takes memory.
-    pub disk_capacity: u64,
-    /// Deliberate mistakes that [`Platform::injected`] tells of.
-    pub injected: Vec<InjectedBug>,
-    /// How many events [`Simulation::trace`] keeps. Default 1000; 0 keeps none.
-    pub trace_events: usize,
-}
-
-impl Default for SimOptions {
-    fn default() -> SimOptions {
-        let us = Duration::from_micros;
-        SimOptions {
-            net_delay: (us(100), us(500)),
-            net_slow: 0.0,
-            loss: 0.0,
-            duplicate: 0.0,
-            damage: 0.0,
-            cut: 0.0,
-            disk_read: (us(30), us(120)),
-            disk_write: (us(30), us(120)),
-            disk_flush: (us(30), us(300)),
-            disk_slow: 0.0,
-            read_fails: 0.0,
-            write_fails: 0.0,
-            flush_fails: 0.0,
-            lose_write: 0.0,
-            disk_capacity: 64 << 30,
-            injected: Vec::new(),
-            trace_events: 1000,
-        }
-    }
-}
-
-impl SimOptions {
-    /// A bad day of network and latencies; disks keep what they promise, so nothing may be lost.
-    pub fn rough() -> SimOptions {
-        SimOptions {
-            net_slow: 0.01,
-            loss: 0.01,
-            duplicate: 0.01,
-            cut: 0.001,
-            disk_slow: 0.005,
-            ..SimOptions::default()
-        }
-    }
-}
 
 /// Why a run ended without a result.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -265,14 +187,14 @@ impl Simulation {
         let mut idle_polls = 0;
         while !join.is_finished() {
             match world.executor.step(world) {
-                Step::Polled => {
+                PollOutcome::Polled => {
                     world.count_poll();
                     idle_polls += 1;
                     if idle_polls > IDLE_POLLS_MAX {
                         return Err(SimError::Livelock { at: self.now() });
                     }
                 }
-                Step::Idle => match world.timers.borrow_mut().next_at() {
+                PollOutcome::Idle => match world.timers.borrow_mut().next_at() {
                     None => return Err(SimError::Deadlock { at: self.now() }),
                     Some(at) if at > deadline => {
                         world.advance_to(deadline);
@@ -280,7 +202,7 @@ impl Simulation {
                     }
                     Some(at) => world.advance_to(at),
                 },
-                Step::Panicked { process, message } => {
+                PollOutcome::Panicked { process, message } => {
                     return Err(SimError::Panicked { node: process.name.to_string(), message, at: self.now() });
                 }
             }
@@ -364,7 +286,7 @@ impl Simulation {
         self.world.disk(host, path.as_ref()).restore_files(image, chosen);
     }
 
-    /// How often each place that calls [`Platform::coverage`] was reached.
+    /// How often each place that calls [`Platform::cover`] was reached.
     pub fn coverage(&self) -> BTreeMap<&'static str, u64> {
         self.world.coverage.counts()
     }

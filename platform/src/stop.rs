@@ -1,4 +1,4 @@
-//! An orderly end of a process: those who serve learn that it is near, and it waits for what they still have to do.
+//! Graceful shutdown: servers are notified, and the process waits for their remaining work.
 
 use std::rc::Rc;
 
@@ -6,10 +6,10 @@ use tokio::sync::watch::Sender;
 
 /// One stop of one process. Cheap to clone.
 #[derive(Clone, Default)]
-pub struct Stop(Rc<Inner>);
+pub struct Stop(Rc<StopState>);
 
 #[derive(Default)]
-struct Inner {
+struct StopState {
     is_begun: Sender<bool>,
     working: Sender<usize>,
 }
@@ -18,7 +18,7 @@ struct Inner {
 pub struct Working(Stop);
 
 impl Stop {
-    /// Tells everybody.
+    /// Starts the shutdown and wakes all waiters.
     pub fn begin(&self) {
         self.0.is_begun.send_replace(true);
     }
@@ -34,7 +34,7 @@ impl Stop {
         let _ = self.0.is_begun.subscribe().wait_for(|is_begun| *is_begun).await;
     }
 
-    /// Has a stop wait for the caller.
+    /// Delays the shutdown until the returned guard is dropped.
     pub fn work(&self) -> Working {
         self.0.working.send_modify(|count| *count += 1);
         Working(self.clone())

@@ -3,7 +3,7 @@
 //! Futures need not be `Send`. Dropping a [`TaskHandle`] lets the task run on; a panic in a task is a broken
 //! invariant and is never swallowed: it aborts the process (real) or fails the run (simulated).
 
-mod join;
+pub(crate) mod join;
 
 use std::future::Future;
 use std::pin::Pin;
@@ -14,10 +14,8 @@ pub(crate) use join::{Join, joined};
 
 use crate::sim::executor::TaskKey;
 use crate::sim::world::Process;
-
-/// What both executors run. One type for all tasks: else the code of the executor would be compiled once for each
-/// future that is ever spawned.
-pub(crate) type BoxedTask = Pin<Box<dyn Future<Output = ()>>>;
+use join::BoxedTask;
+pub use join::Cancelled;
 
 /// Starts tasks.
 #[derive(Clone)]
@@ -30,11 +28,6 @@ enum Kind {
     Real,
     Simulated(Rc<Process>),
 }
-
-/// The task was aborted, or its machine stopped, before it finished.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-#[error("the task was cancelled")]
-pub struct Cancelled;
 
 /// A running task; as a future, its result.
 pub struct TaskHandle<T> {
@@ -99,7 +92,7 @@ impl<T> TaskHandle<T> {
         self.join.is_finished()
     }
 
-    /// Lets it run on with nobody waiting for it.
+    /// Lets it continue without a handle.
     pub fn detach(self) {}
 }
 

@@ -44,7 +44,7 @@ pub enum TlsError {
     /// The name is no valid server name.
     #[error("not a server name: {0}")]
     ServerName(String),
-    /// The other end refused, is not who it should be, or went away.
+    /// The other end refused, failed verification, or went away.
     #[error("TLS handshake with {peer} failed: {source}")]
     Handshake {
         /// The other end.
@@ -61,7 +61,7 @@ pub struct ServerTls {
     shown: Arc<Exchangeable>,
 }
 
-/// Whom a client trusts.
+/// The servers that a client trusts.
 #[derive(Clone)]
 pub struct ClientTls {
     config: Arc<ClientConfig>,
@@ -144,10 +144,10 @@ impl ClientTls {
         Ok(ClientTls { config: Arc::new(config) })
     }
 
-    /// Trusts everybody: encrypted, but open to a man in the middle.
+    /// Trusts any certificate: encrypted, but open to a man in the middle.
     pub fn insecure_for_tests() -> ClientTls {
         let provider = provider();
-        let verifier = Arc::new(TrustAnybody { provider: provider.clone() });
+        let verifier = Arc::new(AcceptAnyCertificate { provider: provider.clone() });
         let config = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .expect("the ring provider supports the default versions")
@@ -195,11 +195,11 @@ fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, TlsError> {
 
 /// Accepts any certificate, but still checks that the server holds its key.
 #[derive(Debug)]
-struct TrustAnybody {
+struct AcceptAnyCertificate {
     provider: Arc<CryptoProvider>,
 }
 
-impl ServerCertVerifier for TrustAnybody {
+impl ServerCertVerifier for AcceptAnyCertificate {
     fn verify_server_cert(
         &self,
         _certificate: &CertificateDer<'_>,

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use platform::Platform;
 use platform::buffer::{BLOCK, Buffer};
-use platform::disk::real::{Engine, open};
+use platform::disk::real::Engine;
 use platform::disk::{File, Open};
 
 /// Blocks of the file that is worked on.
@@ -19,7 +19,7 @@ fn disk_engines_are_measured() {
         platform::run(|platform| {
             let path = path.clone();
             async move {
-                let disk = open(&platform, &path, engine).unwrap();
+                let disk = platform.open_real_disk(&path, engine).unwrap();
                 let file = disk.open("file", Open::CreateNew).await.unwrap();
                 file.set_len(BLOCKS * BLOCK as u64).await.unwrap();
                 for block in (0..BLOCKS).step_by(256) {

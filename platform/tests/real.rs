@@ -5,7 +5,7 @@ mod contract;
 
 use std::path::{Path, PathBuf};
 
-use platform::disk::real::{Engine, open};
+use platform::disk::real::Engine;
 
 /// A directory of its own, removed at the end.
 struct Scratch(PathBuf);
@@ -33,7 +33,7 @@ impl Drop for Scratch {
 fn uring_disk_keeps_the_contract() {
     let scratch = Scratch::new("uring");
     platform::run(|platform| async move {
-        let disk = open(&platform, scratch.path(), Engine::Uring).unwrap();
+        let disk = platform.open_real_disk(scratch.path(), Engine::Uring).unwrap();
         contract::disk::holds(platform, disk).await;
     });
 }
@@ -42,7 +42,7 @@ fn uring_disk_keeps_the_contract() {
 fn plain_disk_keeps_the_contract() {
     let scratch = Scratch::new("plain");
     platform::run(|platform| async move {
-        let disk = open(&platform, scratch.path(), Engine::Plain).unwrap();
+        let disk = platform.open_real_disk(scratch.path(), Engine::Plain).unwrap();
         contract::disk::holds(platform, disk).await;
     });
 }
@@ -91,7 +91,7 @@ fn tasks_keep_the_contract() {
     platform::run(contract::tasks::holds);
 }
 
-/// Set in the process that a test starts anew to see it end.
+/// Set in the child process whose exit a test observes.
 const CHILD: &str = "BIXI_PLATFORM_TEST_CHILD";
 
 /// Runs the named test of this binary in a process of its own.

@@ -17,7 +17,7 @@ use crate::request::within;
 pub struct Call {
     /// The store it is meant for; 0 = the process.
     pub store: StoreId,
-    /// One id from the door to the disk.
+    /// One id from the gateway to the disk.
     pub request: RequestId,
     /// When the caller stops waiting.
     pub deadline: Instant,
@@ -71,7 +71,7 @@ pub enum CallError {
     /// No connection, or it broke. The request may or may not have been carried out.
     #[error("{address} is unreachable: {why}")]
     Unreachable {
-        /// Whom.
+        /// The callee.
         address: String,
         /// What happened.
         why: String,
@@ -79,7 +79,7 @@ pub enum CallError {
     /// No answer within the deadline. The request may or may not have been carried out.
     #[error("{address} did not answer within {after:?}")]
     TimedOut {
-        /// Whom.
+        /// The callee.
         address: String,
         /// How long it was waited for.
         after: Duration,
@@ -90,7 +90,7 @@ pub enum CallError {
     /// An answer of a kind that does not belong to the question.
     #[error("{address} answered something else than was asked")]
     Confused {
-        /// Whom.
+        /// The callee.
         address: String,
     },
 }

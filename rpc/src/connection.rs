@@ -112,7 +112,7 @@ impl Connection {
         self.waiting.closed.get()
     }
 
-    /// What the other end may be, by its certificate.
+    /// The peer's roles, by its certificate.
     pub fn peer(&self) -> Roles {
         self.peer
     }
@@ -122,7 +122,7 @@ impl Connection {
         self.waiting.heard.get()
     }
 
-    /// Gives the connection up; calls under way fail, the next call opens another one.
+    /// Gives the connection up; calls in flight fail, the next call opens another one.
     pub fn close(&self) {
         self.waiting.close();
     }

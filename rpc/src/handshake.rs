@@ -26,7 +26,7 @@ pub(crate) struct Keys {
 /// A connection whose other end is known.
 pub(crate) struct Opened {
     pub stream: Stream,
-    /// What the other end may be.
+    /// The peer's roles.
     pub peer: Roles,
     /// Absent inside TLS.
     pub send: Option<FrameMac>,

@@ -1,4 +1,4 @@
-//! Whom a process can call: itself by function, others by connection.
+//! The RPC client: calls its own process by function call, others over connections.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -44,7 +44,7 @@ enum Link {
     Failed(Instant, String),
 }
 
-struct Inner {
+struct PeersState {
     platform: Platform,
     cluster: Cell<ClusterId>,
     secret: RefCell<Vec<u8>>,
@@ -57,7 +57,7 @@ struct Inner {
 
 /// The calling side of a process. Cheap to clone.
 #[derive(Clone)]
-pub struct Peers(Rc<Inner>);
+pub struct Peers(Rc<PeersState>);
 
 impl Peers {
     /// Calls made by this process are of `cluster` and prove `secret`.
@@ -68,7 +68,7 @@ impl Peers {
     /// As [`Peers::new`], and calls that leave the process go through mutual TLS.
     pub fn secured(platform: Platform, cluster: ClusterId, secret: Vec<u8>, tls: Option<MutualTls>) -> Peers {
         let first = platform.random().next_u64() & 0xffff_ffff_0000_0000;
-        Peers(Rc::new(Inner {
+        Peers(Rc::new(PeersState {
             platform,
             cluster: Cell::new(cluster),
             secret: RefCell::new(secret),
@@ -105,7 +105,7 @@ impl Peers {
         self.0.local.borrow_mut().insert(address.to_owned(), handler);
     }
 
-    /// Calls inside the process that take this long are logged; 1 s if it is never said.
+    /// Calls inside the process that take this long are logged; 1 s by default.
     pub fn log_slower_than(&self, slow: Duration) {
         self.0.slow.set(slow);
     }
@@ -172,8 +172,7 @@ impl Peers {
         let local = self.0.local.borrow().get(address).cloned();
         if let Some(handler) = local {
             let deadline = self.0.platform.clock().now() + timeout;
-            // A task of its own: a caller that gives up must not tear what was begun, as it could
-            // not across a socket.
+            // Run as a task, so that a cancelled caller does not abort the handler halfway, just as with a remote call.
             let (clock, slow) = (self.0.platform.clock().clone(), self.0.slow.get());
             let call = Call { store, request, deadline, body, payload };
             let task = self.0.platform.tasks().spawn(async move { run(clock, slow, &handler, call).await });
@@ -236,8 +235,7 @@ impl Peers {
                 notify.notified().await;
                 continue;
             }
-            // The opening runs as a task of its own: a caller that gives up must not leave
-            // everybody else waiting.
+            // The opening runs as a task of its own: a caller that gives up must not leave the other callers waiting.
             let this = self.clone();
             let target = address.to_owned();
             let opening = self.0.platform.tasks().spawn(async move { this.open(&target).await });

@@ -1,12 +1,12 @@
-//! Which request a task works for: one id from S3's door to the record on a disk.
+//! Which request a task works for: one id from the S3 gateway to the record on a disk.
 //!
 //! ```text
 //! gateway: within(id, operation) -> Peers::call carries it -> frame -> within(id, handler) -> record
 //! ```
 //!
-//! The id belongs to a task, not to the process: it is set while the task's future is polled and at
-//! no other moment. A task that is spawned works for nobody until its future is wrapped in
-//! [`carried`]; so background work draws ids of its own. Nothing is decided by an id.
+//! The id belongs to a task, not to the process: it is set while the task's future is polled and at no other moment. A
+//! task that is spawned has no id until its future is wrapped in [`carried`]; so background work draws ids of its own.
+//! Nothing is decided by an id.
 
 use std::cell::Cell;
 use std::future::{Future, poll_fn};

@@ -32,12 +32,12 @@ pub struct ServerConfig {
     pub budget: Budget,
     /// Requests slower than this are logged, with their request id.
     pub slow: Duration,
-    /// With the first request after this long, or after the own certificates were exchanged, a caller's is looked at again.
+    /// A caller's certificate is verified again at its first request after this long, or after our certificates change.
     pub look_again: Duration,
 }
 
-/// The usual [`ServerConfig::look_again`]. A certificate may have ended; who has a new one has opened another
-/// connection by then.
+/// The usual [`ServerConfig::look_again`]. A certificate may have expired; a caller with a renewed one has opened
+/// another connection by then.
 pub const LOOK_AGAIN: Duration = Duration::from_secs(60);
 
 /// Time a new connection has to prove itself.
@@ -116,7 +116,7 @@ async fn connection(
             let (call, request) = (frame.header.call, frame.header.request);
             let cluster = config.cluster;
             let reply = answer(&platform_of_task, config, handler, frame, peer).await;
-            // A connection that is gone has nobody to answer to.
+            // The connection may be closed by now.
             let _ = queue.send(outgoing_answer(cluster, call, request, reply)).await;
         });
     };

@@ -51,7 +51,7 @@ pub(crate) struct Incoming {
 /// Frames whose payload is below this are copied into one buffer with the header.
 const COPY_MAX: usize = 16 << 10;
 
-/// Bytes of a payload that are checked when they have arrived: few enough to lie in the processor's cache still.
+/// Bytes of a payload that are checked when they have arrived: few enough to be in the processor's cache still.
 const CHECKED_AT_ONCE: usize = 64 << 10;
 
 pub(crate) async fn write_frame<W: AsyncWrite + Unpin>(

@@ -191,7 +191,7 @@ fn a_connection_that_has_not_proved_itself_is_ended() {
         stream.write_all(&frame(FrameKind::Hello, CLUSTER, &NONCE, b"", None)).await.expect("hello");
         let mut answer = vec![0; HEADER_LEN + 64];
         stream.read_exact(&mut answer).await.expect("the acceptor's proof");
-        // Proving to be the acceptor is what a mirror would do.
+        // A reflection attack would send back the acceptor's proof.
         let mirrored = proof(&SECRET, &NONCE, &answer[HEADER_LEN..HEADER_LEN + 32], Role::Acceptor);
         stream.write_all(&frame(FrameKind::Hello, CLUSTER, &mirrored, b"", None)).await.expect("sent");
         let cause = "handshake: the other end does not hold the cluster secret";

@@ -1,4 +1,4 @@
-//! Calls over loopback between processes with certificates: who is let in, and what they may ask.
+//! Calls over loopback between processes with certificates: which are admitted, and what they may ask.
 
 mod log;
 
@@ -32,15 +32,15 @@ struct Authority {
 }
 
 /// What a test may get wrong.
-struct Wish {
+struct CertificateSpec {
     roles: Roles,
     cluster: ClusterId,
     expired: bool,
 }
 
-impl Default for Wish {
-    fn default() -> Wish {
-        Wish { roles: Roles::GATEWAY, cluster: CLUSTER, expired: false }
+impl Default for CertificateSpec {
+    fn default() -> CertificateSpec {
+        CertificateSpec { roles: Roles::GATEWAY, cluster: CLUSTER, expired: false }
     }
 }
 
@@ -56,12 +56,12 @@ impl Authority {
     }
 
     /// Certificate and key, PEM.
-    fn issue(&self, wish: &Wish) -> (String, String) {
-        let mut params = CertificateParams::new(vec![member_name(wish.cluster)]).unwrap();
-        for uri in wish.roles.uris(wish.cluster) {
+    fn issue(&self, spec: &CertificateSpec) -> (String, String) {
+        let mut params = CertificateParams::new(vec![member_name(spec.cluster)]).unwrap();
+        for uri in spec.roles.uris(spec.cluster) {
             params.subject_alt_names.push(SanType::URI(uri.as_str().try_into().unwrap()));
         }
-        if wish.expired {
+        if spec.expired {
             (params.not_before, params.not_after) = (date_time_ymd(2001, 1, 1), date_time_ymd(2002, 1, 1));
         }
         let key = KeyPair::generate().unwrap();
@@ -69,9 +69,9 @@ impl Authority {
     }
 
     /// A member's side, trusting this authority.
-    fn member(&self, wish: &Wish) -> MutualTls {
-        let (certificate, key) = self.issue(wish);
-        MutualTls::new(&member_name(wish.cluster), self.pem.as_bytes(), certificate.as_bytes(), key.as_bytes()).unwrap()
+    fn member(&self, spec: &CertificateSpec) -> MutualTls {
+        let (certificate, key) = self.issue(spec);
+        MutualTls::new(&member_name(spec.cluster), self.pem.as_bytes(), certificate.as_bytes(), key.as_bytes()).unwrap()
     }
 }
 
@@ -119,9 +119,9 @@ fn append() -> Request {
 fn members_speak_and_payloads_arrive_whole() {
     platform::run(|platform| async move {
         let authority = Authority::new("one");
-        let chunk = authority.member(&Wish { roles: Roles::CHUNK, ..Wish::default() });
+        let chunk = authority.member(&CertificateSpec { roles: Roles::CHUNK, ..CertificateSpec::default() });
         let address = server(&platform, chunk).await;
-        let peers = caller(&platform, Some(authority.member(&Wish::default())));
+        let peers = caller(&platform, Some(authority.member(&CertificateSpec::default())));
         for len in [0, 1, 4096, 70_000, 1 << 20] {
             let payload = Bytes::from((0..len).map(|at| (at % 251) as u8).collect::<Vec<_>>());
             let reply = ask(&peers, &address, append(), payload.clone()).await.unwrap();
@@ -134,18 +134,26 @@ fn members_speak_and_payloads_arrive_whole() {
 fn roles_decide_what_may_be_asked_and_who_may_answer() {
     platform::run(|platform| async move {
         let authority = Authority::new("one");
-        let address = server(&platform, authority.member(&Wish { roles: Roles::CHUNK, ..Wish::default() })).await;
-        let gateway = caller(&platform, Some(authority.member(&Wish::default())));
+        let address =
+            server(&platform, authority.member(&CertificateSpec { roles: Roles::CHUNK, ..CertificateSpec::default() }))
+                .await;
+        let gateway = caller(&platform, Some(authority.member(&CertificateSpec::default())));
         let refused = ask(&gateway, &address, Request::Fence(Fence::default()), Bytes::new()).await.unwrap_err();
         assert!(refused.is_code(code::NOT_PERMITTED), "{refused}");
         // The connection lives on.
         ask(&gateway, &address, append(), Bytes::new()).await.unwrap();
-        let meta = caller(&platform, Some(authority.member(&Wish { roles: Roles::META, ..Wish::default() })));
+        let meta = caller(
+            &platform,
+            Some(authority.member(&CertificateSpec { roles: Roles::META, ..CertificateSpec::default() })),
+        );
         ask(&meta, &address, Request::Fence(Fence::default()), Bytes::new()).await.unwrap();
-        let nobody = caller(&platform, Some(authority.member(&Wish { roles: Roles::NONE, ..Wish::default() })));
+        let nobody = caller(
+            &platform,
+            Some(authority.member(&CertificateSpec { roles: Roles::NONE, ..CertificateSpec::default() })),
+        );
         assert!(ask(&nobody, &address, append(), Bytes::new()).await.unwrap_err().is_code(code::NOT_PERMITTED));
         // A gateway that poses as a chunkserver gets no bytes.
-        let impostor = server(&platform, authority.member(&Wish::default())).await;
+        let impostor = server(&platform, authority.member(&CertificateSpec::default())).await;
         let error = ask(&gateway, &impostor, append(), Bytes::from_static(b"private")).await.unwrap_err();
         assert!(error.to_string().contains("does not answer append"), "{error}");
     });
@@ -155,43 +163,52 @@ fn roles_decide_what_may_be_asked_and_who_may_answer() {
 fn strangers_are_refused_with_the_cause() {
     platform::run(|platform| async move {
         let (authority, other) = (Authority::new("one"), Authority::new("two"));
-        let address = server(&platform, authority.member(&Wish { roles: Roles::CHUNK, ..Wish::default() })).await;
+        let address =
+            server(&platform, authority.member(&CertificateSpec { roles: Roles::CHUNK, ..CertificateSpec::default() }))
+                .await;
         let of_another_cluster = {
-            let wish = Wish { cluster: ClusterId(0xdef), roles: Roles::META, ..Wish::default() };
-            authority.member(&wish)
+            let spec = CertificateSpec { cluster: ClusterId(0xdef), roles: Roles::META, ..CertificateSpec::default() };
+            authority.member(&spec)
         };
-        let expired = authority.member(&Wish { expired: true, ..Wish::default() });
+        let expired = authority.member(&CertificateSpec { expired: true, ..CertificateSpec::default() });
         let pretender = {
-            let (certificate, key) = other.issue(&Wish::default());
+            let (certificate, key) = other.issue(&CertificateSpec::default());
             let (trusted, certificate, key) = (authority.pem.as_bytes(), certificate.as_bytes(), key.as_bytes());
             MutualTls::new(&member_name(CLUSTER), trusted, certificate, key).unwrap()
         };
         let log = Log::start();
         for (why, tls, cause) in [
             ("no certificate", None, "corrupt message"),
-            ("another authority", Some(other.member(&Wish::default())), "UnknownIssuer"),
+            ("another authority", Some(other.member(&CertificateSpec::default())), "UnknownIssuer"),
             ("trusts ours, signed by another authority", Some(pretender), "UnknownIssuer"),
             ("another cluster", Some(of_another_cluster), "not valid for name"),
             ("expired", Some(expired), "expired"),
         ] {
             let error = ask(&caller(&platform, tls), &address, append(), Bytes::new()).await.unwrap_err();
             assert!(matches!(error, CallError::Unreachable { .. }), "{why}: {error}");
-            // Whichever end refuses the other says why; what the server was told may be said a moment later.
+            // The end that refuses logs the reason; the server may log the peer's alert a moment later.
             let said = log.take();
             assert!(format!("{error} {said:?}").contains(cause), "{why}: {error}; {said:?}");
         }
         drop(log);
         // Members are still served.
-        ask(&caller(&platform, Some(authority.member(&Wish::default()))), &address, append(), Bytes::new())
+        ask(&caller(&platform, Some(authority.member(&CertificateSpec::default()))), &address, append(), Bytes::new())
             .await
             .unwrap();
         // A member does not speak to an expired server either, and says why.
-        let stale =
-            server(&platform, authority.member(&Wish { expired: true, roles: Roles::CHUNK, ..Wish::default() }));
+        let stale = server(
+            &platform,
+            authority.member(&CertificateSpec { expired: true, roles: Roles::CHUNK, ..CertificateSpec::default() }),
+        );
         let stale = stale.await;
-        let error = ask(&caller(&platform, Some(authority.member(&Wish::default()))), &stale, append(), Bytes::new())
-            .await
-            .unwrap_err();
+        let error = ask(
+            &caller(&platform, Some(authority.member(&CertificateSpec::default()))),
+            &stale,
+            append(),
+            Bytes::new(),
+        )
+        .await
+        .unwrap_err();
         assert!(error.to_string().contains("expired"), "{error}");
     });
 }
@@ -200,7 +217,9 @@ fn strangers_are_refused_with_the_cause() {
 fn plain_bytes_on_the_port_end_the_connection() {
     platform::run(|platform| async move {
         let authority = Authority::new("one");
-        let address = server(&platform, authority.member(&Wish { roles: Roles::CHUNK, ..Wish::default() })).await;
+        let address =
+            server(&platform, authority.member(&CertificateSpec { roles: Roles::CHUNK, ..CertificateSpec::default() }))
+                .await;
         let mut stream = platform.net().connect(&address).await.unwrap();
         stream.write_all(b"BXIF anybody there? This is not TLS at all.").await.unwrap();
         let mut answer = Vec::new();
@@ -215,20 +234,20 @@ fn plain_bytes_on_the_port_end_the_connection() {
 fn certificates_are_exchanged_without_a_restart() {
     platform::run(|platform| async move {
         let (old, new) = (Authority::new("old"), Authority::new("new"));
-        let chunk_wish = Wish { roles: Roles::CHUNK, ..Wish::default() };
-        let (chunk, gateway) = (old.member(&chunk_wish), old.member(&Wish::default()));
+        let chunk_wish = CertificateSpec { roles: Roles::CHUNK, ..CertificateSpec::default() };
+        let (chunk, gateway) = (old.member(&chunk_wish), old.member(&CertificateSpec::default()));
         let address = server(&platform, chunk.clone()).await;
         let peers = caller(&platform, Some(gateway.clone()));
         ask(&peers, &address, append(), Bytes::new()).await.unwrap();
         let (certificate, key) = new.issue(&chunk_wish);
         chunk.replace(new.pem.as_bytes(), certificate.as_bytes(), key.as_bytes()).unwrap();
-        let (certificate, key) = new.issue(&Wish::default());
+        let (certificate, key) = new.issue(&CertificateSpec::default());
         gateway.replace(new.pem.as_bytes(), certificate.as_bytes(), key.as_bytes()).unwrap();
         ask(&peers, &address, append(), Bytes::new()).await.unwrap();
         // The old authority counts for nothing now; an unusable exchange changes nothing.
         assert!(gateway.replace(b"rubbish", certificate.as_bytes(), key.as_bytes()).is_err());
         ask(&peers, &address, append(), Bytes::new()).await.unwrap();
-        let left_behind = caller(&platform, Some(old.member(&Wish::default())));
+        let left_behind = caller(&platform, Some(old.member(&CertificateSpec::default())));
         assert!(ask(&left_behind, &address, append(), Bytes::new()).await.is_err());
     });
 }
@@ -237,10 +256,10 @@ fn certificates_are_exchanged_without_a_restart() {
 fn connection_ends_when_its_certificate_is_worth_nothing_any_more() {
     platform::run(|platform| async move {
         let (old, new) = (Authority::new("old"), Authority::new("new"));
-        let chunk_wish = Wish { roles: Roles::CHUNK, ..Wish::default() };
+        let chunk_wish = CertificateSpec { roles: Roles::CHUNK, ..CertificateSpec::default() };
         let chunk = old.member(&chunk_wish);
         let address = server_that_looks(&platform, chunk.clone(), Duration::ZERO).await;
-        let peers = caller(&platform, Some(old.member(&Wish::default())));
+        let peers = caller(&platform, Some(old.member(&CertificateSpec::default())));
         for _ in 0..3 {
             ask(&peers, &address, append(), Bytes::new()).await.unwrap();
         }

@@ -1,6 +1,6 @@
 //! The program that writes in the guest. Files of pseudo-random bytes are made, rewritten in place, replaced by
-//! renaming, and deleted, each change made durable; then it is told on the second serial port. The host
-//! (machine.py) holds what was told, and kills the machine.
+//! renaming, and deleted, each change made durable; then it is reported on the second serial port. The host
+//! (machine.py) keeps the reports, and kills the machine.
 //!
 //!     worker write <fs> <mount> <seed> <first step>     for ever
 //!     worker list <fs> <mount>                          one line for each file, read from the disk
@@ -26,7 +26,7 @@ use std::path::{Path, PathBuf};
 
 const FILES_MAX: usize = 150;
 const LEN_BYTES_MAX: u64 = 1 << 20;
-/// A file beside ours that is written and never made durable, so that there is always something under way.
+/// A file beside ours that is written and never made durable, so that there is always something in flight.
 const SCRATCH_BYTES: u64 = 8 << 20;
 
 unsafe extern "C" {
@@ -47,13 +47,13 @@ fn main() {
         _ => Err(io::Error::other(format!("unknown words {words:?}"))),
     };
     if let Err(error) = done {
-        tell(&port, &format!("failed {words:?}: {error}")).expect("the serial port takes a line");
+        report(&port, &format!("failed {words:?}: {error}")).expect("the serial port takes a line");
         std::process::exit(1);
     }
 }
 
 /// The whole line at once, because another worker uses the same port; and sent when this returns.
-fn tell(mut port: &File, line: &str) -> io::Result<()> {
+fn report(mut port: &File, line: &str) -> io::Result<()> {
     port.write_all(format!("{line}\n").as_bytes())?;
     // SAFETY: it takes a number and touches no memory of ours.
     unsafe { tcdrain(port.as_raw_fd()) };
@@ -76,7 +76,7 @@ fn numbers(mount: &Path) -> io::Result<Vec<u64>> {
 fn list(port: &File, fs: &str, mount: &Path) -> io::Result<()> {
     for number in numbers(mount)? {
         let bytes = fs::read(mount.join(format!("f{number}")))?;
-        tell(port, &format!("file {fs} {number} {}", told(&bytes)))?;
+        report(port, &format!("file {fs} {number} {}", summary(&bytes)))?;
     }
     Ok(())
 }
@@ -114,11 +114,11 @@ impl Worker<'_> {
     }
 
     fn begin(&self, number: u64, what: &str) -> io::Result<()> {
-        tell(self.port, &format!("begin {} {number} {what}", self.fs))
+        report(self.port, &format!("begin {} {number} {what}", self.fs))
     }
 
     fn synced(&self, number: u64, bytes: &[u8]) -> io::Result<()> {
-        tell(self.port, &format!("synced {} {number} {}", self.fs, told(bytes)))
+        report(self.port, &format!("synced {} {number} {}", self.fs, summary(bytes)))
     }
 
     fn sync_folder(&self) -> io::Result<()> {
@@ -170,7 +170,7 @@ impl Worker<'_> {
         let mut file = File::create(&beside)?;
         file.write_all(&bytes)?;
         file.sync_all()?;
-        self.begin(number, &told(&bytes))?;
+        self.begin(number, &summary(&bytes))?;
         fs::rename(&beside, self.path(number))?;
         self.sync_folder()?;
         self.synced(number, &bytes)
@@ -180,12 +180,12 @@ impl Worker<'_> {
         self.begin(number, "gone")?;
         fs::remove_file(self.path(number))?;
         self.sync_folder()?;
-        tell(self.port, &format!("deleted {} {number}", self.fs))
+        report(self.port, &format!("deleted {} {number}", self.fs))
     }
 }
 
 /// The length and the hash of a file, as the host compares them.
-fn told(bytes: &[u8]) -> String {
+fn summary(bytes: &[u8]) -> String {
     format!("{} {:016x}", bytes.len(), hash(bytes))
 }
 

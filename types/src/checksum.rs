@@ -1,4 +1,4 @@
-//! The one door to CRC: CRC-64/NVME at rest, CRC-32 on frames, and the kinds S3 clients send.
+//! All CRCs: CRC-64/NVME at rest, CRC-32 on frames, and the kinds S3 clients send.
 
 #[cfg(target_arch = "x86_64")]
 mod wide;
@@ -53,7 +53,7 @@ pub fn crc64(bytes: &[u8]) -> u64 {
     crc64_after(0, bytes)
 }
 
-/// CRC-64/NVME of bytes whose CRC is `crc` (0: of none) and `bytes` behind them.
+/// Continues a CRC-64/NVME (0 at the start) over `bytes`.
 pub fn crc64_after(crc: u64, bytes: &[u8]) -> u64 {
     // The register holds the complement.
     #[cfg(target_arch = "x86_64")]

@@ -1,9 +1,9 @@
-//! Extents: where a run of logical bytes lies.
+//! Extents: where a run of logical bytes is stored.
 
 use crate::ids::ChunkId;
 
-/// A run of logical bytes of an object, file or volume that lies in one chunk.
-/// All three numbers are bytes; `offset` is the chunk's logical offset.
+/// A run of logical bytes of an object, file or volume that is stored in one chunk. All three numbers are bytes;
+/// `offset` is the chunk's logical offset.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Extent {
     /// First byte inside the object, file or volume.

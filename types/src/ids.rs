@@ -31,7 +31,7 @@ id!(
     ChunkId, "c"
 );
 id!(
-    /// One shard's home on one disk; unique for ever.
+    /// One shard on one disk; never reused.
     PlacementId, "p"
 );
 id!(

@@ -1,4 +1,4 @@
-//! The words of the domain, pure: identifiers, redundancy, extents, checksums, sizes, names.
+//! Domain types, pure: identifiers, redundancy, extents, checksums, sizes, names.
 //!
 //! Nothing here does IO or knows a codec; every other crate stands on this one.
 

@@ -62,7 +62,7 @@ impl Redundancy {
         self.shards() - self.needed()
     }
 
-    /// How many of `places` can be lost that each hold shards of a chunk: several if there are fewer places than shards.
+    /// How many of `places` failure domains can be lost. With fewer domains than shards, each holds several shards.
     pub fn losses_on(self, places: usize) -> usize {
         self.parity() / self.shards().div_ceil(places.max(1))
     }
@@ -78,8 +78,9 @@ impl Redundancy {
         }
     }
 
-    /// The law of sealing: with acks from `acked` shards and a seal decided on `answered` fenced
-    /// answers nothing acked is lost iff `acked + answered >= n + k` (ARCHITECTURE 4, rule 5).
+    /// The law of sealing: with acks from `acked` shards and a seal decided on `answered` fenced answers nothing acked
+    /// is lost iff `acked + answered >= n + k`, because only then do at least `k` of the answers come from shards that
+    /// acked.
     pub fn seal_is_safe(self, acked: usize, answered: usize) -> bool {
         acked + answered >= self.shards() + self.needed()
     }
@@ -104,7 +105,7 @@ impl fmt::Display for Redundancy {
     }
 }
 
-/// A redundancy that cannot be.
+/// An invalid redundancy.
 #[derive(Debug, Error, PartialEq, Eq)]
 #[error("redundancy {text:?} is not copies:N (1..=9) or ec:K+M (K, M >= 1, K+M <= 32)")]
 pub struct BadRedundancy {

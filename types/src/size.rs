@@ -9,7 +9,7 @@ pub struct BadSize {
     text: String,
 }
 
-/// Reads `123`, `4k`, `1M`, `5G`, `2T` (also `4KiB`, `1MiB`); answers bytes.
+/// Reads `123`, `4k`, `1M`, `5G`, `2T` (also `4KiB`, `1MiB`); returns bytes.
 ///
 /// # Errors
 /// Empty, negative, fractional, unknown unit or beyond 64 bits.

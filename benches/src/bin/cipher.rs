@@ -1,6 +1,6 @@
 //! Speed of the ciphers for volumes: MiB/s of one thread, for lengths that clients read and write.
 //!
-//! Each figure is the median of short windows; the best window stands behind it, since neighbours disturb.
+//! Each figure is the median of short windows; the best window follows it, since other load adds noise.
 //!
 //! Run: `cargo run --release -p bixi-benches --bin cipher`
 

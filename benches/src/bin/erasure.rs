@@ -1,8 +1,8 @@
 //! Speed of erasure coding: GB/s of data bytes, on one core, for each kernel of this machine.
 //!
-//! Prints encode, reconstruction of as many data shards as there is parity, and reconstruction of
-//! one data shard, beside what `memcpy` of the same data does in the same run. Each figure is the
-//! median of short windows; the best window stands behind it, since neighbours disturb.
+//! Prints encode, reconstruction of as many data shards as there is parity, and reconstruction of one data shard,
+//! beside what `memcpy` of the same data does in the same run. Each figure is the median of short windows; the best
+//! window follows it, since other load adds noise.
 //!
 //! Run: `cargo run --release -p bixi-benches --bin erasure [-- SHARD_KIB]`
 

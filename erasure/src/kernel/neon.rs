@@ -2,7 +2,7 @@
 
 use std::arch::aarch64::{uint8x16_t, vandq_u8, vdupq_n_u8, veorq_u8, vld1q_u8, vqtbl1q_u8, vshrq_n_u8, vst1q_u8};
 
-use super::Plan;
+use super::plan::Plan;
 use super::vector::{Vector, multiply};
 use crate::field::Factor;
 

@@ -3,7 +3,7 @@
 //! Works in blocks that stay in the first-level cache, since each output block is touched once
 //! per input.
 
-use super::Plan;
+use super::plan::Plan;
 use crate::field::PRODUCTS;
 
 const BLOCK: usize = 2048;

@@ -3,7 +3,7 @@
 //! Everything here is inlined into a function that enables the instructions (`x86.rs`,
 //! `neon.rs`); arrays of constant size become registers.
 
-use super::Plan;
+use super::plan::Plan;
 use crate::field::Factor;
 
 /// A register full of bytes.

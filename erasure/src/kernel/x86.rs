@@ -12,7 +12,7 @@ use std::arch::x86_64::{
     _mm512_storeu_si512, _mm512_xor_si512,
 };
 
-use super::Plan;
+use super::plan::Plan;
 use super::vector::{Vector, multiply};
 use crate::field::Factor;
 

@@ -7,8 +7,8 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
 use crate::buffer::{BLOCK, Buffer};
+use crate::disk::durability::Durability;
 use crate::disk::plain;
-use crate::disk::real::Durability;
 
 /// Of one directory.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -20,8 +20,8 @@ pub(crate) struct Abilities {
 }
 
 impl Abilities {
-    /// Of the file system that `directory` lies on. A disk that takes no block for another reason (it is full, or fails) counts as
-    /// able: it says so itself when it is used.
+    /// Probes the file system of `directory`. If the probe fails for another reason (a full or failing disk), the
+    /// ability is assumed; the error shows again when the disk is used.
     pub(crate) fn of(directory: &Path) -> Abilities {
         let path = directory.join(format!(".abilities.{}.tmp", std::process::id()));
         let mut options = OpenOptions::new();
@@ -47,7 +47,7 @@ fn write(file: &File, durability: Durability) -> io::Result<usize> {
     plain::write(file, 0, vec![Buffer::zeros(BLOCK)], 0, durability).0
 }
 
-/// It cannot be done at all, whatever the disk's state.
+/// Whether the operation is unsupported, regardless of the disk's state.
 fn is_refused(outcome: &io::Result<usize>) -> bool {
     let code = outcome.as_ref().err().and_then(io::Error::raw_os_error);
     matches!(code, Some(libc::EINVAL | libc::EOPNOTSUPP | libc::ENOSYS))

@@ -12,8 +12,8 @@ pub(crate) fn total_len(parts: &[Bytes]) -> usize {
     parts.iter().map(Bytes::len).sum()
 }
 
-/// The same bytes in the same order, in parts that are all aligned: aligned parts that lie at a multiple of
-/// [`BLOCK`] go as they are, each run of others is copied once. The total must be a multiple of [`BLOCK`].
+/// The same bytes in the same order, in parts that are all aligned: aligned parts that start at a multiple of [`BLOCK`]
+/// go as they are, each run of others is copied once. The total must be a multiple of [`BLOCK`].
 pub(crate) fn align(parts: Vec<Bytes>) -> Vec<Bytes> {
     if parts.len() <= PARTS_MAX && parts.iter().all(is_aligned) {
         return parts;

@@ -1,4 +1,4 @@
-//! Reads and writes by blocking calls, for kernels that refuse io_uring. Called on a lane's threads.
+//! Reads and writes by blocking calls, for kernels that refuse io_uring. Called on the blocking pool.
 
 use std::fs::File;
 use std::io;
@@ -8,10 +8,10 @@ use std::os::unix::fs::FileExt;
 use bytes::Bytes;
 
 use crate::buffer::Buffer;
-use crate::disk::real::Durability;
+use crate::disk::durability::Durability;
 use crate::disk::uring::vectors_of;
 
-/// One pread into `buffer` from its byte `skip` on; `offset` is where the buffer's first byte lies.
+/// One pread into `buffer` from its byte `skip` on; `offset` is the file offset of the buffer's first byte.
 pub(crate) fn read(file: &File, offset: u64, mut buffer: Buffer, skip: usize) -> (io::Result<usize>, Buffer) {
     let result = file.read_at(&mut buffer[skip..], offset + skip as u64);
     (result, buffer)

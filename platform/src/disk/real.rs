@@ -1,8 +1,8 @@
 //! A disk that is a directory of the real machine, by io_uring or by blocking calls on threads.
 //!
-//! Data goes by direct IO where the file system has it; directories, small files and locks go by plain calls
-//! on the disk's own lane in both engines. Invariant: after a failed flush nothing is written any more, since
-//! the kernel forgets which pages it failed to write and answers the next flush with success.
+//! Data goes by direct IO where the file system has it; directories, small files and locks go by plain calls on the
+//! disk's own blocking pool in both engines. Invariant: after a failed flush nothing is written any more, since the
+//! kernel forgets which pages it failed to write and answers the next flush with success.
 
 use std::cell::{Cell, RefCell};
 use std::fs::{File as OsFile, OpenOptions};
@@ -18,11 +18,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tokio::sync::Notify;
 
-use crate::Platform;
 use crate::blocking_pool::BlockingPool;
 use crate::buffer::{BLOCK, Buffer};
 use crate::disk::abilities::{Abilities, flush_directory, set_flag};
-use crate::disk::handover::{Debt, Target};
+use crate::disk::durability::Durability;
+use crate::disk::handover::{Outstanding, RingFile};
 use crate::disk::parts;
 use crate::disk::plain;
 use crate::disk::uring::{Memory, Ring};
@@ -46,16 +46,17 @@ pub enum Engine {
 }
 
 /// Opens the directory `path` with the given engine; makes it (mode 0700, with parents) if absent.
-pub fn open(platform: &Platform, path: &Path, engine: Engine) -> Result<Disk, DiskError> {
+/// `ring` returns the thread's io_uring, and is called only if the engine may use it.
+pub(crate) fn open(path: &Path, engine: Engine, ring: impl FnOnce() -> Option<Rc<Ring>>) -> Result<Disk, DiskError> {
     let failed = |source| DiskError::from_io("opening", path.to_owned(), source);
     std::fs::DirBuilder::new().recursive(true).mode(0o700).create(path).map_err(failed)?;
     let directory = Arc::new(OsFile::open(path).map_err(failed)?);
     let ring = match engine {
         Engine::Plain => None,
-        Engine::Auto => platform.ring(),
+        Engine::Auto => ring(),
         Engine::Uring => {
             let refused = || failed(io::Error::new(io::ErrorKind::Unsupported, "the kernel refuses io_uring"));
-            Some(platform.ring().ok_or_else(refused)?)
+            Some(ring().ok_or_else(refused)?)
         }
     };
     let threads = if ring.is_some() { RING_THREADS } else { PLAIN_THREADS };
@@ -65,9 +66,9 @@ pub fn open(platform: &Platform, path: &Path, engine: Engine) -> Result<Disk, Di
         abilities: Cell::new(Abilities::of(path)),
         ring,
         blocking_pool: BlockingPool::real(threads),
-        debt: Debt::none(),
+        outstanding: Outstanding::none(),
         poisoned: Cell::new(false),
-        doubts: Cell::new(0),
+        pending_flush_results: Cell::new(0),
         decided: Notify::new(),
         lock: RefCell::new(None),
         temporaries: Cell::new(0),
@@ -81,10 +82,10 @@ pub(crate) struct RealDisk {
     abilities: Cell<Abilities>,
     ring: Option<Rc<Ring>>,
     blocking_pool: BlockingPool,
-    debt: Rc<Debt>,
+    outstanding: Rc<Outstanding>,
     poisoned: Cell<bool>,
-    /// Failures of which it is not known yet whether they were a flush's.
-    doubts: Cell<usize>,
+    /// Failed durable writes for which it is not known yet whether the write or its flush failed.
+    pending_flush_results: Cell<usize>,
     decided: Notify,
     lock: RefCell<Option<OsFile>>,
     /// Numbers the temporary files, so that two writers of one name do not share one.
@@ -94,46 +95,27 @@ pub(crate) struct RealDisk {
 pub(crate) struct RealFile {
     disk: Rc<RealDisk>,
     path: PathBuf,
-    target: Rc<Target>,
+    target: Rc<RingFile>,
 }
 
-/// When a write must be durable.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Durability {
-    /// With the next flush.
-    Later,
-    /// When it is answered.
-    Now,
-}
+/// Held while it is being determined whether a flush has failed.
+struct PendingFlushResult<'a>(&'a RealDisk);
 
-impl Durability {
-    /// The flags of pwritev2 that ask for it.
-    pub(crate) fn flags(self) -> libc::c_int {
-        match self {
-            Durability::Later => 0,
-            Durability::Now => libc::RWF_DSYNC,
-        }
+impl PendingFlushResult<'_> {
+    fn begin(disk: &RealDisk) -> PendingFlushResult<'_> {
+        disk.pending_flush_results.set(disk.pending_flush_results.get() + 1);
+        PendingFlushResult(disk)
     }
 }
 
-/// While it lives, nobody knows yet whether a flush has failed.
-struct Doubt<'a>(&'a RealDisk);
-
-impl Doubt<'_> {
-    fn begin(disk: &RealDisk) -> Doubt<'_> {
-        disk.doubts.set(disk.doubts.get() + 1);
-        Doubt(disk)
-    }
-}
-
-impl Drop for Doubt<'_> {
+impl Drop for PendingFlushResult<'_> {
     fn drop(&mut self) {
-        self.0.doubts.set(self.0.doubts.get() - 1);
+        self.0.pending_flush_results.set(self.0.pending_flush_results.get() - 1);
         self.0.decided.notify_waiters();
     }
 }
 
-/// A blocking step failed; `unsure` if after it nobody knows what the device holds.
+/// A blocking step failed; `unsure` if it leaves the device's contents unknown.
 struct Failure {
     op: &'static str,
     source: io::Error,
@@ -178,7 +160,7 @@ impl RealDisk {
         let (target, directory, abilities) = (path.clone(), self.directory.clone(), self.abilities.get());
         let file = self.blocking_pool.run(move || open_file(&target, &directory, mode, abilities)).await;
         let file = self.settle(&path, file)?;
-        let file = RealFile { disk: self.clone(), path, target: Target::new(file, &self.debt) };
+        let file = RealFile { disk: self.clone(), path, target: RingFile::new(file, &self.outstanding) };
         Ok(File { kind: FileKind::Real(Rc::new(file)) })
     }
 
@@ -244,7 +226,7 @@ impl RealDisk {
 
     pub(crate) fn filesystem(&self) -> u64 {
         let Ok(found) = self.directory.metadata() else { return 0 };
-        // Device numbers are the same on all machines. What a machine drew when it started is not, and containers share it.
+        // Device numbers repeat across machines. The boot id does not, and containers on one machine share it.
         let Ok(machine) = std::fs::read("/proc/sys/kernel/random/boot_id") else { return 0 };
         let mut hasher = DefaultHasher::new();
         (machine, found.dev()).hash(&mut hasher);
@@ -262,9 +244,10 @@ impl RealDisk {
         Ok(Space { total: status.f_blocks * status.f_frsize, available: status.f_bavail * status.f_frsize })
     }
 
-    /// After a flush that succeeded: one beside it may have failed and taken the only report of our error.
+    /// Called after a successful flush: the kernel reports a writeback error only once, and a concurrent flush may have
+    /// received ours.
     async fn check_others(&self, op: &'static str, path: &Path) -> Result<(), DiskError> {
-        while self.doubts.get() > 0 {
+        while self.pending_flush_results.get() > 0 {
             self.decided.notified().await;
         }
         self.check_poison(op, path)
@@ -339,9 +322,9 @@ impl RealFile {
         }
         match self.write_all_at(offset, parts.clone(), Durability::Now).await {
             Err(DiskError::Io { source, .. }) => {
-                // The write has failed, or its flush. What the device refuses without a flush as well, it never took;
-                // but a file system that lost a flush of its own may refuse everything from then on.
-                let doubt = Doubt::begin(&self.disk);
+                // Either the write or its flush failed. If the write fails without a flush too, the device never took
+                // it; but a file system that failed a flush of its own may refuse all writes from then on.
+                let pending = PendingFlushResult::begin(&self.disk);
                 let refused = self.write_all_at(offset, parts, Durability::Later).await.err();
                 if let Some(error) = refused.filter(|error| !is_read_only(error))
                     && self.read_at(0, BLOCK).await.is_ok()
@@ -349,7 +332,7 @@ impl RealFile {
                     return Err(error);
                 }
                 self.disk.poison(&self.path, &source);
-                drop(doubt);
+                drop(pending);
                 return Err(DiskError::Io { op: "flushing", path: self.path.clone(), source });
             }
             other => other?,
@@ -451,7 +434,7 @@ fn is_transient(failure: &io::Error) -> bool {
 
 fn open_file(path: &Path, directory: &OsFile, mode: Open, abilities: Abilities) -> Result<OsFile, Failure> {
     let mut options = OpenOptions::new();
-    // A link that somebody else put here must not decide what is written to.
+    // Do not follow symbolic links: another user could redirect the write.
     options.read(true).write(true).mode(0o600).custom_flags(libc::O_NOFOLLOW);
     match mode {
         Open::Existing => {}
@@ -470,7 +453,7 @@ fn open_file(path: &Path, directory: &OsFile, mode: Open, abilities: Abilities) 
     Ok(file)
 }
 
-/// Asks for direct IO, if the file system has it, and for reads that leave no time in the inode: that would be a write
+/// Asks for direct IO, if the file system has it, and for no atime updates, each of which would be a write
 /// (`handover`). Only a file's owner may have that.
 fn set_flags(file: &OsFile, abilities: Abilities) {
     set_flag(file, libc::O_DIRECT, abilities.direct);
@@ -517,7 +500,7 @@ fn write_temporary(temporary: &Path, bytes: &[u8]) -> Result<(), Failure> {
         .map_err(step("creating"))?;
     file.write_all(bytes).map_err(step("writing"))?;
     file.sync_all().map_err(|source| {
-        // A full disk says so as late as here, about a file that nobody has seen yet.
+        // A full disk may be reported this late; the file is not visible yet, so nothing is lost.
         let unsure = !matches!(source.raw_os_error(), Some(libc::ENOSPC | libc::EDQUOT));
         Failure { op: "flushing", source, unsure }
     })
@@ -543,8 +526,8 @@ fn written(file: &OsFile) -> io::Result<Vec<Range<u64>>> {
     written_before(file, file.metadata()?.len())
 }
 
-/// The ranges of the first `end` bytes of a file that are no holes; all of them where nobody can tell, as of a device. Moves the
-/// file's position.
+/// The ranges of the first `end` bytes of a file that are not holes; the whole range if that is unknown, as for a
+/// device. Moves the file's position.
 pub fn written_before(file: &OsFile, end: u64) -> io::Result<Vec<Range<u64>>> {
     // Nothing else goes by the descriptor's position.
     let next = |from: u64, what: libc::c_int| {
@@ -593,7 +576,7 @@ mod tests {
         crate::run(|platform| {
             let path = path.clone();
             async move {
-                let disk = open(&platform, &path, Engine::Auto).unwrap();
+                let disk = platform.open_disk(&path).unwrap();
                 let file = disk.open("file", Open::CreateNew).await.unwrap();
                 file.write_at(0, vec![bytes::Bytes::from(vec![7; 1 << 20])]).await.unwrap();
                 file.flush().await.unwrap();
@@ -614,15 +597,15 @@ mod tests {
 
     #[test]
     fn nothing_counts_as_flushed_while_a_failure_may_have_been_a_flushs() {
-        let path = std::env::temp_dir().join(format!("bixi-platform-doubt-{}", std::process::id()));
+        let path = std::env::temp_dir().join(format!("bixi-platform-pending-{}", std::process::id()));
         crate::run(|platform| {
             let path = path.clone();
             async move {
-                let disk = open(&platform, &path, Engine::Auto).unwrap();
+                let disk = platform.open_disk(&path).unwrap();
                 let file = disk.open("file", Open::CreateNew).await.unwrap();
                 file.write_at(0, vec![Buffer::zeros(BLOCK)]).await.unwrap();
                 let DiskKind::Real(inner) = &disk.kind else { panic!("a real disk") };
-                let doubt = Doubt::begin(inner);
+                let pending = PendingFlushResult::begin(inner);
                 let (flushing, again) = (file.clone(), file.clone());
                 let flush = platform.tasks().spawn(async move { flushing.flush().await });
                 let write = async move { again.write_durable_at(0, vec![Buffer::zeros(BLOCK)]).await };
@@ -630,7 +613,7 @@ mod tests {
                 platform.clock().sleep(std::time::Duration::from_millis(50)).await;
                 assert!(!flush.is_finished() && !write.is_finished());
                 inner.poison(&path, &io::Error::from_raw_os_error(libc::EIO));
-                drop(doubt);
+                drop(pending);
                 assert!(matches!(flush.await.unwrap(), Err(DiskError::Poisoned { .. })));
                 assert!(matches!(write.await.unwrap(), Err(DiskError::Poisoned { .. })));
             }
@@ -644,7 +627,7 @@ mod tests {
         crate::run(|platform| {
             let path = path.clone();
             async move {
-                let disk = open(&platform, &path, Engine::Auto).unwrap();
+                let disk = platform.open_disk(&path).unwrap();
                 let DiskKind::Real(inner) = &disk.kind else { panic!("a real disk") };
                 inner.abilities.set(Abilities { direct: false, durable_writes: false });
                 let file = disk.open("file", Open::CreateNew).await.unwrap();
@@ -666,7 +649,7 @@ mod tests {
         crate::run(|platform| {
             let path = path.clone();
             async move {
-                let disk = open(&platform, &path, Engine::Auto).unwrap();
+                let disk = platform.open_disk(&path).unwrap();
                 let file = disk.open("file", Open::CreateNew).await.unwrap();
                 let page = Buffer::zeros(BLOCK);
                 file.write_durable_at(0, vec![page.clone()]).await.unwrap();

@@ -1,8 +1,8 @@
-//! Room that a directory keeps for itself on a file system that others fill too.
+//! Space that a directory reserves on a file system that other programs fill too.
 //!
-//! It is a file whose space is allocated and that holds nothing. Where something that must be written finds no room, a piece of
-//! the file is given up and the write is tried again, so that what gives space back works on a file system without a free byte.
-//! The file grows again when there is space.
+//! The reserve is an allocated file without contents. When an essential write finds no space, the file is shrunk and
+//! the write retried, so that deleting data works on a completely full file system. The file grows again when there is
+//! space.
 
 use std::cell::Cell;
 
@@ -11,19 +11,19 @@ use crate::buffer::BLOCK;
 
 /// The file.
 const NAME: &str = "reserve";
-/// Given up at once, at least: the file system needs some of it for its own tables.
+/// The least released at once: the file system needs some of it for its own tables.
 const PIECE: u64 = 1 << 20;
 /// Added at once, at most.
 const STEP: u64 = 16 << 20;
 /// The part of a file system that a reserve takes at most.
 const SHARE: u64 = 16;
-/// How often a write is tried again: a neighbour may be quicker.
+/// How often a write is tried again: another program may take the released space first.
 const TRIES: u32 = 8;
 
 /// What the handles on a directory know of its file.
 #[derive(Default)]
 pub(crate) struct Reserve {
-    /// Bytes; `None` until somebody has looked.
+    /// Bytes; `None` until it is first read.
     len: Cell<Option<u64>>,
     changing: tokio::sync::Mutex<()>,
 }
@@ -50,7 +50,7 @@ impl Disk {
         let Space { total, available } = self.space()?;
         let (wanted, spare) = (reserve_on(total, wanted), available.saturating_sub(beyond));
         let step = wanted.saturating_sub(len).min(STEP).min(spare) / BLOCK as u64 * BLOCK as u64;
-        // Not by crumbs: each costs a change of the file system's tables.
+        // Avoid tiny steps: each costs a change of the file system's tables.
         if step == 0 || step < PIECE.min(wanted.saturating_sub(len)) {
             return Ok(());
         }
@@ -72,7 +72,7 @@ impl Disk {
         Ok(())
     }
 
-    /// Does what must be done on a full disk too, if need be in room of the reserve; `size` = bytes that it takes.
+    /// Runs `op`, which needs `size` bytes; if the disk is full, releases reserved space and retries.
     ///
     /// # Errors
     /// Those of `op`; `Full` once nothing of the reserve is left.
@@ -91,7 +91,7 @@ impl Disk {
         }
     }
 
-    /// Answers whether there was anything to give up.
+    /// Returns whether there was anything to give up.
     async fn give_up(&self, bytes: u64) -> Result<bool, DiskError> {
         let _one = self.reserve.changing.lock().await;
         let len = self.reserve_len().await?;
@@ -142,7 +142,7 @@ mod tests {
             disk.fill_reserve(3 << 20, 0).await.expect("filled");
             assert_eq!(disk.reserve(), 3 << 20);
             handle.disk_fault("n", "/d", DiskFault::RoomFor(0));
-            // Who opens the directory later does not know yet what it keeps.
+            // A newly opened handle does not know the reserve's size yet.
             let disk = open();
             let file = disk.open("file", Open::CreateNew).await.expect("a name takes no room here");
             let write = async || file.write_at(0, vec![Bytes::from(vec![7; BLOCK])]).await;

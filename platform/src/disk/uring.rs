@@ -24,29 +24,29 @@ use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 
 use crate::buffer::Buffer;
-use crate::disk::handover::{Target, Tick, tick};
-use crate::disk::real::Durability;
+use crate::disk::durability::Durability;
+use crate::disk::handover::{RingFile, Tick, tick};
 
 /// Entries of the submission queue: operations a turn hands over by one system call.
 const SUBMISSIONS: u32 = 256;
 /// Operations in flight; more wait in a queue of ours. Equal to the completion queue, which so never overflows.
 const IN_FLIGHT_MAX: u32 = 2048;
 
-/// Threads of the kernel for operations that cannot begin at once. It would have four for each core,
-/// and all of them wait when one disk answers nothing: then no other disk is served either.
+/// Threads of the kernel for operations that cannot begin at once. With the default of four per core, one hung disk
+/// could block them all.
 const WORKERS_MAX: u32 = 256;
 
 /// A handle on the thread's ring.
 pub(crate) struct Ring {
-    state: RefCell<State>,
+    state: RefCell<RingState>,
 }
 
-struct State {
+struct RingState {
     uring: IoUring,
     slots: Vec<Slot>,
     free: Vec<usize>,
     backlog: VecDeque<Built>,
-    /// Kept from disks that are stuck, by slot.
+    /// Held back from disks that are stuck, by slot.
     kept: BTreeMap<usize, Built>,
     /// In the submission queue or with the kernel.
     in_flight: u32,
@@ -56,7 +56,7 @@ struct State {
 
 /// What an operation must keep alive.
 struct Keep {
-    target: Rc<Target>,
+    target: Rc<RingFile>,
     memory: Memory,
     /// When a write was made.
     tick: Option<Tick>,
@@ -65,7 +65,7 @@ struct Keep {
 impl Keep {
     /// The kernel has answered.
     fn ends(&self, now: Instant) {
-        self.target.debt.ends(now);
+        self.target.outstanding.ends(now);
         self.tick.into_iter().for_each(|tick| self.target.is_written(tick));
     }
 }
@@ -74,7 +74,7 @@ impl Keep {
 struct Built {
     entry: squeue::Entry,
     slot: usize,
-    target: Rc<Target>,
+    target: Rc<RingFile>,
     /// Bytes that it writes.
     written: usize,
 }
@@ -96,7 +96,7 @@ enum Slot {
         waker: Option<Waker>,
         keep: Keep,
     },
-    /// Nobody waits any more.
+    /// Its future was dropped.
     Orphan {
         keep: Keep,
     },
@@ -137,7 +137,7 @@ impl Ring {
         let descriptor = Descriptor(uring.as_raw_fd());
         // SAFETY: the driver drops the watch before its handle on the ring, which owns the descriptor.
         let watch = unsafe { AsyncFd::register_with_interest(descriptor, Interest::READABLE) }.ok()?;
-        let state = State {
+        let state = RingState {
             uring,
             slots: Vec::new(),
             free: Vec::new(),
@@ -155,7 +155,7 @@ impl Ring {
     /// Reads into `buffer` from its byte `skip` on.
     pub(crate) fn read(
         self: &Rc<Ring>,
-        target: &Rc<Target>,
+        target: &Rc<RingFile>,
         offset: u64,
         mut buffer: Buffer,
         skip: usize,
@@ -170,7 +170,7 @@ impl Ring {
     /// Writes `parts` without their first `skip` bytes; `offset` is where the first of `parts` belongs.
     pub(crate) fn write(
         self: &Rc<Ring>,
-        target: &Rc<Target>,
+        target: &Rc<RingFile>,
         offset: u64,
         parts: Vec<Bytes>,
         skip: usize,
@@ -195,7 +195,7 @@ impl Ring {
     }
 
     /// fdatasync.
-    pub(crate) fn flush(self: &Rc<Ring>, target: &Rc<Target>) -> Operation {
+    pub(crate) fn flush(self: &Rc<Ring>, target: &Rc<RingFile>) -> Operation {
         let entry = opcode::Fsync::new(types::Fd(target.file.as_raw_fd())).flags(types::FsyncFlags::DATASYNC).build();
         self.push(entry, 0, Keep { target: target.clone(), memory: Memory::None, tick: None })
     }
@@ -220,22 +220,22 @@ impl Ring {
     }
 }
 
-impl State {
+impl RingState {
     /// Hands the backlog to the kernel; false if something had to stay behind for want of room.
     fn submit(&mut self) -> bool {
         loop {
             let (tick, now) = if self.backlog.is_empty() { ((0, 0), None) } else { (tick(), Some(Instant::now())) };
             while let Some(now) = now.filter(|_| self.in_flight < IN_FLIGHT_MAX && !self.uring.submission().is_full()) {
                 let Some(built) = self.backlog.pop_front() else { break };
-                if built.target.debt.is_stuck(now) {
-                    built.target.debt.keeps(true);
+                if built.target.outstanding.is_stuck(now) {
+                    built.target.outstanding.keeps(true);
                     self.kept.insert(built.slot, built);
                     continue;
                 }
                 let Built { entry, target, written, .. } = built;
                 let begins_here = !target.needs_thread(written, tick, now);
                 let entry = if begins_here { entry } else { entry.flags(squeue::Flags::ASYNC) };
-                target.debt.begins(now);
+                target.outstanding.begins(now);
                 // SAFETY: the slot named by the entry keeps file and memory until the completion is seen.
                 let pushed = unsafe { self.uring.submission().push(&entry) };
                 assert!(pushed.is_ok(), "there was room");
@@ -255,7 +255,7 @@ impl State {
 
     /// Takes the completions and wakes their owners; whether there were any.
     fn reap(&mut self) -> bool {
-        let State { uring, slots, free, in_flight, .. } = self;
+        let RingState { uring, slots, free, in_flight, .. } = self;
         let completions = uring.completion();
         let now = if completions.is_empty() { return false } else { Instant::now() };
         let mut answers_again = false;
@@ -265,7 +265,7 @@ impl State {
             match std::mem::replace(&mut slots[index], Slot::Free) {
                 Slot::Waiting { waker, keep } => {
                     keep.ends(now);
-                    answers_again |= keep.target.debt.has_kept();
+                    answers_again |= keep.target.outstanding.has_kept();
                     slots[index] = Slot::Done { result: completion.result(), memory: keep.memory };
                     if let Some(waker) = waker {
                         waker.wake();
@@ -273,15 +273,15 @@ impl State {
                 }
                 Slot::Orphan { keep } => {
                     keep.ends(now);
-                    answers_again |= keep.target.debt.has_kept();
+                    answers_again |= keep.target.outstanding.has_kept();
                     free.push(index);
                 }
                 Slot::Free | Slot::Done { .. } => panic!("a completion for an operation that is not in flight"),
             }
         }
         if answers_again {
-            for (_, built) in self.kept.extract_if(.., |_, built| !built.target.debt.is_stuck(now)) {
-                built.target.debt.keeps(false);
+            for (_, built) in self.kept.extract_if(.., |_, built| !built.target.outstanding.is_stuck(now)) {
+                built.target.outstanding.keeps(false);
                 self.backlog.push_back(built);
             }
         }
@@ -341,8 +341,8 @@ impl Drop for Operation {
                 state.slots[self.slot] = Slot::Orphan { keep };
                 return;
             };
-            // The kernel has not been given it, and nobody wants the answer.
-            keep.target.debt.keeps(false);
+            // Cancelled before it was submitted.
+            keep.target.outstanding.keeps(false);
             state.free.push(self.slot);
             drop(state);
             drop((keep, built));
@@ -418,9 +418,9 @@ mod tests {
 
     use super::{IN_FLIGHT_MAX, Memory, Ring};
     use crate::buffer::Buffer;
-    use crate::disk::handover::{Debt, Target};
+    use crate::disk::handover::{Outstanding, RingFile};
 
-    /// A pipe that nobody writes to is a disk that answers nothing.
+    /// A pipe without a writer stands in for a hung disk.
     #[test]
     fn a_disk_that_answers_nothing_takes_no_others_place() {
         let folder = std::env::temp_dir().join(format!("bixi-uring-{}", std::process::id()));
@@ -432,8 +432,8 @@ mod tests {
             let Some(ring) = Ring::start() else { return };
             // Opened for both, so that neither opening waits.
             let mut writer = OpenOptions::new().read(true).write(true).open(&pipe).expect("pipe");
-            let stuck = Target::new(File::open(&pipe).expect("pipe"), &Debt::none());
-            let sound = Target::new(File::open(&file).expect("file"), &Debt::none());
+            let stuck = RingFile::new(File::open(&pipe).expect("pipe"), &Outstanding::none());
+            let sound = RingFile::new(File::open(&file).expect("file"), &Outstanding::none());
             let clock = platform.clock().clone();
             let mut asked = Vec::new();
             for _ in 0..IN_FLIGHT_MAX / 64 + 4 {
@@ -445,7 +445,7 @@ mod tests {
             let read = clock.timeout(Duration::from_secs(10), ring.read(&sound, 0, Buffer::zeroed(4096), 0)).await;
             let Ok((Ok(4096), Memory::Read(bytes))) = read else { panic!("the other disk is not served") };
             assert_eq!(bytes[4095], 7);
-            // What nobody waits for any more is not kept. The rest is answered when the disk is.
+            // Cancelled operations are discarded. The rest complete when the disk recovers.
             let kept = ring.state.borrow().kept.len();
             assert!(kept > IN_FLIGHT_MAX as usize / 2);
             asked.truncate(1000);

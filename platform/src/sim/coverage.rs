@@ -1,8 +1,8 @@
-//! Places in the code that a run has reached, counted; and traps that stop a process in one of them.
+//! Counts the coverage marks that a run reaches; traps stop a process at one of them.
 //!
-//! The code says `platform.cover("...")` where something rare and interesting has just happened. A
-//! real machine forgets it at once. In a simulation it is counted, so that a run can tell which
-//! situations it never came into, and a test or a fault may wait for it there.
+//! The code says `platform.cover("...")` where something rare and interesting has just happened. A real machine forgets
+//! it at once. In a simulation it is counted, so that a run can report the situations it never reached, and a test or a
+//! fault may wait for it there.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -16,10 +16,10 @@ use crate::sim::world::HostId;
 #[derive(Default)]
 pub(crate) struct Coverage {
     counts: RefCell<BTreeMap<&'static str, u64>>,
-    traps: RefCell<Vec<Rc<State>>>,
+    traps: RefCell<Vec<Rc<CoverageState>>>,
 }
 
-struct State {
+struct CoverageState {
     host: HostId,
     what: &'static str,
     sprung: Cell<bool>,
@@ -27,7 +27,7 @@ struct State {
 }
 
 impl Coverage {
-    /// Counts, and answers whether a trap of the host was waiting there.
+    /// Counts, and returns whether a trap of the host was waiting there.
     pub(crate) fn note(&self, host: HostId, what: &'static str) -> bool {
         *self.counts.borrow_mut().entry(what).or_default() += 1;
         let found = {
@@ -49,7 +49,7 @@ impl Coverage {
 
     /// A trap; dropping it takes it away.
     pub(crate) fn set_trap(&self, host: HostId, what: &'static str) -> Trap<'_> {
-        let state = Rc::new(State { host, what, sprung: Cell::new(false), waker: RefCell::default() });
+        let state = Rc::new(CoverageState { host, what, sprung: Cell::new(false), waker: RefCell::default() });
         self.traps.borrow_mut().push(state.clone());
         Trap { coverage: self, state }
     }
@@ -58,7 +58,7 @@ impl Coverage {
 /// Ready once the process has reached the place.
 pub(crate) struct Trap<'a> {
     coverage: &'a Coverage,
-    state: Rc<State>,
+    state: Rc<CoverageState>,
 }
 
 impl Drop for Trap<'_> {

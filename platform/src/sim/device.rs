@@ -167,7 +167,7 @@ impl Device {
         }
     }
 
-    /// The process that wrote is gone at `now`: the machine has what was under way, and the next
+    /// The process that wrote is gone at `now`: the machine has what was in flight, and the next
     /// flush covers it.
     pub(crate) fn writer_died(&self, now: u64) {
         for file in self.files.borrow().values() {
@@ -271,7 +271,7 @@ impl FileState {
         self.zero_behind_end();
     }
 
-    /// What lies behind the end in the last page must not come back when the file grows again.
+    /// Data past the end in the last page must not come back when the file grows again.
     fn zero_behind_end(&mut self) {
         let inside = (self.len % BLOCK_U64) as usize;
         if inside == 0 {

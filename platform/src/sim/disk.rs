@@ -20,7 +20,7 @@ use crate::sim::network::nanoseconds;
 use crate::sim::trace::digest;
 use crate::sim::world::Process;
 
-/// However slow, an operation ends so soon: a kernel gives one up, too (SCSI: 30 s).
+/// Upper bound on latency, like a kernel's command timeout (SCSI: 30 s).
 const LATENCY_MAX_NS: u64 = 8_000_000_000;
 /// How much longer a slow operation takes.
 const HICCUP_FACTOR: u64 = 50;

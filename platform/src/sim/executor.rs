@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, Wake, Waker};
 
 use crate::sim::world::{Process, World};
-use crate::tasks::BoxedTask;
+use crate::tasks::join::BoxedTask;
 
 /// Names one task for as long as it lives.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -46,7 +46,7 @@ struct Task {
     process: Rc<Process>,
 }
 
-/// Tasks woken since the executor last looked. A mutex because wakers must be `Send`; nobody contends for it.
+/// Tasks woken since the executor last looked. A mutex because wakers must be `Send`; it is never contended.
 #[derive(Default)]
 struct WakeList {
     keys: Mutex<Vec<TaskKey>>,
@@ -71,7 +71,7 @@ impl Wake for TaskWake {
 }
 
 /// What [`Executor::step`] did.
-pub(crate) enum Step {
+pub(crate) enum PollOutcome {
     /// Polled a task.
     Polled,
     /// Nothing was ready.
@@ -98,8 +98,8 @@ impl Executor {
     }
 
     /// Polls one of the ready tasks.
-    pub(crate) fn step(&self, world: &World) -> Step {
-        let Some((key, mut future, waker, process)) = self.take_ready(world) else { return Step::Idle };
+    pub(crate) fn step(&self, world: &World) -> PollOutcome {
+        let Some((key, mut future, waker, process)) = self.take_ready(world) else { return PollOutcome::Idle };
         world.trace.note((u64::from(key.index) << 32) ^ world.now());
         let polled = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
             future.as_mut().poll(&mut Context::from_waker(&waker))
@@ -107,15 +107,15 @@ impl Executor {
         match polled {
             Ok(Poll::Pending) => {
                 self.put_back(key, future);
-                Step::Polled
+                PollOutcome::Polled
             }
             Ok(Poll::Ready(())) => {
                 drop(self.remove(key));
-                Step::Polled
+                PollOutcome::Polled
             }
             Err(payload) => {
                 drop(self.remove(key));
-                Step::Panicked { process, message: panic_text(payload.as_ref()) }
+                PollOutcome::Panicked { process, message: panic_text(payload.as_ref()) }
             }
         }
     }

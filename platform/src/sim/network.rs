@@ -1,4 +1,4 @@
-//! The simulated network: who listens, which connections exist, what is cut.
+//! The simulated network: listeners, connections and partitions.
 //!
 //! A connection is two pipes of units. A unit is what one write call gave; it arrives after a drawn delay and
 //! never before the unit ahead of it. When faults are on, a unit may be lost, repeated or damaged, or cut the
@@ -15,7 +15,6 @@ use std::rc::{Rc, Weak};
 use std::task::Waker;
 use std::time::Duration;
 
-use crate::sim::stream::SimStream;
 use crate::sim::timers::TimerKey;
 use crate::sim::trace::digest;
 use crate::sim::world::{DRIVER, HostId, Process, World};
@@ -33,11 +32,11 @@ const FIRST_FREE_PORT: u16 = 40_000;
 
 #[derive(Default)]
 pub(crate) struct Network {
-    state: RefCell<State>,
+    state: RefCell<NetworkState>,
 }
 
 #[derive(Default)]
-struct State {
+struct NetworkState {
     listeners: BTreeMap<(HostId, u16), Rc<RefCell<Accepting>>>,
     connections: Vec<Weak<RefCell<Connection>>>,
     /// Dead entries are swept when there are more than this.
@@ -53,6 +52,24 @@ pub(crate) struct Accepting {
     pub(crate) queue: VecDeque<SimStream>,
     pub(crate) waker: Option<Waker>,
     pub(crate) closed: bool,
+}
+
+/// One end of a connection.
+pub(crate) struct SimStream {
+    pub(crate) process: Rc<Process>,
+    pub(crate) connection: Rc<RefCell<Connection>>,
+    pub(crate) side: usize,
+    pub(crate) peer: String,
+    pub(crate) local: String,
+}
+
+impl Drop for SimStream {
+    fn drop(&mut self) {
+        // A dead process says nothing; the network has reset its connections already.
+        if self.process.is_alive() {
+            self.connection.borrow_mut().close(&self.process.world, self.side);
+        }
+    }
 }
 
 pub(crate) struct Connection {
@@ -72,7 +89,7 @@ pub(crate) struct Pipe {
     pub(crate) last_at: u64,
     /// When the reader sees the end.
     pub(crate) end_at: Option<u64>,
-    /// From when on the writer is told that nobody reads any more.
+    /// When the writer starts to see a broken pipe.
     pub(crate) deaf_at: Option<u64>,
     pub(crate) shut: bool,
     pub(crate) reader: Waiter,
@@ -93,7 +110,7 @@ pub(crate) struct Waiter {
 }
 
 impl Waiter {
-    /// Remembers whom to wake.
+    /// Registers the waker.
     pub(crate) fn wait(&mut self, world: &World, waker: &Waker) {
         match &mut self.waker {
             Some(old) => old.clone_from(waker),

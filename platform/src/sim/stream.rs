@@ -8,7 +8,7 @@ use std::task::{Context, Poll};
 use tokio::io::ReadBuf;
 
 use crate::net::{NetError, Stream, StreamKind};
-use crate::sim::network::{Accepting, Connection, WINDOW, between, delay};
+use crate::sim::network::{Accepting, SimStream, WINDOW, between, delay};
 use crate::sim::world::{HostId, Process};
 
 /// How long a connect waits in a partition, nanoseconds: at least and at most.
@@ -18,15 +18,6 @@ pub(crate) struct SimListener {
     process: Rc<Process>,
     port: u16,
     accepting: Rc<RefCell<Accepting>>,
-}
-
-/// One end of a connection.
-pub(crate) struct SimStream {
-    process: Rc<Process>,
-    connection: Rc<RefCell<Connection>>,
-    side: usize,
-    pub(crate) peer: String,
-    pub(crate) local: String,
 }
 
 /// Listens on the port of `addr`; the host part is the process's own name or an unspecified address.
@@ -207,14 +198,5 @@ impl SimStream {
         }
         self.connection.borrow_mut().end(&self.process.world, self.side);
         Poll::Ready(Ok(()))
-    }
-}
-
-impl Drop for SimStream {
-    fn drop(&mut self) {
-        // A dead process says nothing; the network has reset its connections already.
-        if self.process.is_alive() {
-            self.connection.borrow_mut().close(&self.process.world, self.side);
-        }
     }
 }

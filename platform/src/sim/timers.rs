@@ -1,7 +1,7 @@
 //! The timers of a simulation: wakers by virtual time.
 //!
-//! A cancelled timer stays in the heap until its time or until half of the heap is dead; it neither wakes
-//! anybody nor moves time. Invariant: a slot's `sequence` names the timer that holds it.
+//! A cancelled timer stays in the heap until its time or until half of the heap is dead; it neither wakes a task nor
+//! moves time. Invariant: a slot's `sequence` names the timer that holds it.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;

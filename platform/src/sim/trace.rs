@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 
 use crate::random::mix;
 
-/// One event, kept small: words are made only when somebody asks.
+/// One event, kept small: it is formatted only on demand.
 #[derive(Clone, Copy)]
 struct Event {
     at: u64,
@@ -49,7 +49,7 @@ impl Trace {
         events.push_back(Event { at, what, host, one, two });
     }
 
-    /// The last events, oldest first; `name` tells the name of a host.
+    /// The last events, oldest first; `name` returns the name of a host.
     pub(crate) fn lines(&self, name: impl Fn(u32) -> String) -> Vec<String> {
         let line = |event: &Event| {
             let (at_s, at_ns) = (event.at / 1_000_000_000, event.at % 1_000_000_000);

@@ -13,11 +13,11 @@ use std::task::{Context, Poll};
 
 use crate::injected::InjectedBugs;
 use crate::random::{Generator, mix};
-use crate::sim::SimOptions;
 use crate::sim::coverage::Coverage;
 use crate::sim::device::Device;
 use crate::sim::executor::{Executor, TaskKey};
 use crate::sim::network::Network;
+use crate::sim::options::SimOptions;
 use crate::sim::timers::{TimerKey, Timers};
 use crate::sim::trace::{Trace, digest};
 
@@ -262,7 +262,7 @@ impl Process {
         self.alive.get()
     }
 
-    /// Never returns to a dead process: its futures may still be held by somebody else.
+    /// Never returns to a dead process: its futures may still be held by another task.
     pub(crate) async fn check_alive(&self) {
         if !self.is_alive() {
             std::future::pending::<()>().await;

@@ -6,7 +6,14 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 
-use crate::tasks::{BoxedTask, Cancelled};
+/// What both executors run. One type for all tasks: else the code of the executor would be compiled once for each
+/// future that is ever spawned.
+pub(crate) type BoxedTask = Pin<Box<dyn Future<Output = ()>>>;
+
+/// The task was aborted, or its machine stopped, before it finished.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+#[error("the task was cancelled")]
+pub struct Cancelled;
 
 /// Where a task leaves its result.
 pub(crate) struct Join<T> {

@@ -1,5 +1,5 @@
-//! Mutual TLS between the processes of a cluster: both ends show a certificate of the cluster's
-//! own authority, and a certificate says by its URI names what its holder may be.
+//! Mutual TLS between the processes of a cluster: both ends show a certificate of the cluster's own authority, and a
+//! certificate lists its holder's roles as URI names.
 //!
 //! TLS 1.3 only. A certificate must carry the cluster's DNS name, so that one of another cluster
 //! is refused even if both were made by the same authority. What the URI names mean is the
@@ -22,16 +22,16 @@ use types::checksum::crc64;
 use super::{TlsError, certificates, provider};
 use crate::net::{Stream, StreamKind};
 
-/// A process's certificate and whom it trusts. Cheap to clone; clones change together.
+/// A process's certificate and trusted authorities. Cheap to clone; clones change together.
 #[derive(Clone)]
-pub struct MutualTls(Rc<Inner>);
+pub struct MutualTls(Rc<TlsState>);
 
-struct Inner {
+struct TlsState {
     /// The DNS name every member's certificate carries.
     name: String,
     configs: RefCell<Configs>,
     generation: Cell<u64>,
-    /// A sum over the authorities trusted.
+    /// A checksum of the trusted authorities.
     trust: Cell<u64>,
 }
 
@@ -64,7 +64,7 @@ impl MutualTls {
             return Err(TlsError::ServerName(name.to_owned()));
         }
         let configs = RefCell::new(Configs::new(name, ca_pem, cert_pem, key_pem)?);
-        Ok(MutualTls(Rc::new(Inner {
+        Ok(MutualTls(Rc::new(TlsState {
             name: name.to_owned(),
             configs,
             generation: Cell::new(0),
@@ -101,7 +101,7 @@ impl MutualTls {
         verifier.verify_client_cert(&shown.0, &[], now).is_ok()
     }
 
-    /// Shakes hands as the server. Answers the stream inside TLS and the URI names of the other
+    /// Shakes hands as the server. Returns the stream inside TLS and the URI names of the other
     /// end's certificate.
     ///
     /// # Errors
@@ -118,7 +118,7 @@ impl MutualTls {
         Ok((Stream { kind: StreamKind::Tls(Box::new(TlsStream::Server(inside))), peer, local }, names))
     }
 
-    /// Shakes hands as a client. Answers the stream inside TLS and the URI names of the other
+    /// Shakes hands as a client. Returns the stream inside TLS and the URI names of the other
     /// end's certificate.
     ///
     /// # Errors
@@ -162,7 +162,7 @@ impl Configs {
         }
         let roots = Arc::new(roots);
         let chain = certificates(cert_pem)?;
-        // A certificate of another cluster is a mistake to tell now, not at each connection.
+        // A certificate of another cluster is reported now, not at each connection.
         let leaf = webpki::EndEntityCert::try_from(&chain[0]).map_err(|error| TlsError::Pem(error.to_string()))?;
         let server_name = ServerName::try_from(name).map_err(|_| TlsError::ServerName(name.to_owned()))?;
         leaf.verify_is_valid_for_subject_name(&server_name)
@@ -184,7 +184,7 @@ impl Configs {
             .with_root_certificates(roots)
             .with_client_auth_cert(chain, key()?)
             .map_err(TlsError::Config)?;
-        // A resumed session would answer for certificates that were exchanged since.
+        // A resumed session would bypass certificates that were exchanged since.
         client.resumption = rustls::client::Resumption::disabled();
         Ok(Configs { verifier, server: Arc::new(server), client: Arc::new(client) })
     }

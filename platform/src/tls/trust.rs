@@ -1,4 +1,4 @@
-//! Which servers a client believes.
+//! How a client verifies servers.
 //!
 //! A server passes whose certificate descends from a given authority, or is itself one of the given certificates: what
 //! `openssl req -x509` makes is its own authority, which rustls refuses from a server, and often names no host. To hold the key of
@@ -12,7 +12,7 @@ use rustls::crypto::CryptoProvider;
 use rustls::{DigitallySignedStruct, RootCertStore, SignatureScheme};
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 
-/// Believes certificates by descent, by themselves, or by their fingerprint.
+/// Accepts certificates by chain, by exact match or by fingerprint.
 #[derive(Debug)]
 pub(super) struct Trust {
     provider: Arc<CryptoProvider>,
@@ -88,7 +88,7 @@ impl ServerCertVerifier for Trust {
     }
 }
 
-/// Whether the certificate is made out for `name`, or for nobody in particular.
+/// Whether the certificate is issued for `name`, or has no names.
 fn has_name(certificate: &CertificateDer<'_>, name: &ServerName<'_>) -> bool {
     match webpki::EndEntityCert::try_from(certificate).map(|parsed| parsed.verify_is_valid_for_subject_name(name)) {
         Ok(Ok(())) => true,

@@ -1,4 +1,4 @@
-//! The contract of a disk: what `platform::disk` promises, whichever engine lies below.
+//! The contract of a disk: what `platform::disk` promises, for every engine.
 
 use bytes::Bytes;
 use platform::Platform;
@@ -64,7 +64,7 @@ async fn gather_writes_keep_the_order(disk: &Disk) {
     let file = disk.open("gather", Open::CreateNew).await.unwrap();
     let mut parts = vec![pattern(1, 16 * BLOCK), pattern(2, 3 * BLOCK).slice(5..BLOCK + 5)];
     parts.push(pattern(3, 2 * BLOCK));
-    // A header before aligned data makes everything behind it lie askew.
+    // A header before aligned data misaligns everything after it.
     parts.push(Bytes::from(vec![4u8; 64]));
     parts.push(pattern(5, 2 * BLOCK));
     parts.push(Bytes::from(vec![6u8; BLOCK - 64]));

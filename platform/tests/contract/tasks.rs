@@ -1,4 +1,4 @@
-//! The contract of clock, tasks, lane and randomness.
+//! The contract of clock, tasks, blocking pool and randomness.
 
 use std::cell::Cell;
 use std::rc::Rc;

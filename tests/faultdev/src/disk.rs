@@ -65,7 +65,7 @@ impl Disk {
         Ok(Disk { jobs: Mutex::new(jobs), shared })
     }
 
-    /// Has it done when the disk comes to it.
+    /// Queues a job.
     pub fn give(&self, job: Job) {
         // The worker ends only with the process.
         let _ = self.jobs.lock().unwrap_or_else(PoisonError::into_inner).send(job);

@@ -11,13 +11,12 @@
 //!
 //!     faultdev MOUNTPOINT BACKING-DIRECTORY COUNT BYTES-OF-A-DISK
 //!
-//! Serves until it is unmounted (`fusermount3 -u`). Commands come over the Unix socket
-//! `BACKING-DIRECTORY/control`, see `control.rs`; the stream lies in `BACKING-DIRECTORY/stream`, see
-//! `stream.rs`.
+//! Serves until it is unmounted (`fusermount3 -u`). Commands come over the Unix socket `BACKING-DIRECTORY/control`, see
+//! `control.rs`; the stream is in `BACKING-DIRECTORY/stream`, see `stream.rs`.
 //!
 //! What it leaves to others: making crash images out of a stream (tests/faults/power_cut.py).
 
-// A program of the top floor: its disks, threads and delays are what it is for.
+// A program of the top layer: its disks, threads and delays are what it is for.
 #![allow(clippy::disallowed_methods)]
 
 mod control;

@@ -16,9 +16,9 @@ use std::path::Path;
 use std::sync::{Mutex, PoisonError};
 
 /// Where the stream goes; nowhere until it is switched on.
-pub struct Stream(Mutex<State>);
+pub struct Stream(Mutex<Recorder>);
 
-struct State {
+struct Recorder {
     out: BufWriter<File>,
     is_on: bool,
 }
@@ -27,7 +27,7 @@ impl Stream {
     /// An empty stream in `path`, switched off.
     pub fn create(path: &Path) -> io::Result<Stream> {
         let out = BufWriter::with_capacity(1 << 20, File::create(path)?);
-        Ok(Stream(Mutex::new(State { out, is_on: false })))
+        Ok(Stream(Mutex::new(Recorder { out, is_on: false })))
     }
 
     /// From now on things are recorded.
@@ -35,7 +35,7 @@ impl Stream {
         self.lock().is_on = true;
     }
 
-    /// From now on nothing is recorded; all that was lies in the file.
+    /// From now on nothing is recorded; everything so far is in the file.
     pub fn switch_off(&self) -> io::Result<()> {
         let mut state = self.lock();
         state.is_on = false;
@@ -65,7 +65,7 @@ impl Stream {
         Ok(result)
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, State> {
+    fn lock(&self) -> std::sync::MutexGuard<'_, Recorder> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -41,7 +41,7 @@ pub fn is_best() -> bool {
 }
 
 /// Folds the longest part of `bytes` that is a multiple of [`STEP`], at least one, behind bytes that left the register
-/// at `state`. Answers 16 bytes that have the same CRC as all of that, and the rest.
+/// at `state`. Returns 16 bytes that have the same CRC as all of that, and the rest.
 #[target_feature(enable = "vpclmulqdq,pclmulqdq,avx2")]
 pub fn fold(state: u64, bytes: &[u8]) -> ([u8; 16], &[u8]) {
     let (steps, rest) = bytes.as_chunks::<STEP>();

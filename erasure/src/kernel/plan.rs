@@ -1,0 +1,24 @@
+//! A matrix in the form that the kernels read.
+
+use crate::field::Factor;
+use crate::matrix::Matrix;
+
+/// A matrix ready to be multiplied: one row per output, one column per input.
+#[derive(Debug)]
+pub struct Plan {
+    pub(super) outputs: usize,
+    pub(super) inputs: usize,
+    /// Input after input; within one, output after output.
+    pub(super) factors: Vec<Factor>,
+}
+
+impl Plan {
+    /// Prepares `matrix`.
+    pub fn new(matrix: &Matrix) -> Plan {
+        let (outputs, inputs) = (matrix.rows(), matrix.columns());
+        let factors = (0..inputs)
+            .flat_map(|input| (0..outputs).map(move |output| Factor::new(matrix.row(output)[input])))
+            .collect();
+        Plan { outputs, inputs, factors }
+    }
+}
