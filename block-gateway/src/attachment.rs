@@ -6,65 +6,60 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use client::chunk::reader::ChunkReader;
-use client::chunk::shards::Shards;
-use client::meta::MetaClient;
-use client::volume::{Change, Counts, Snapshot, SnapshotId, Tenure, Volume, VolumeError, named, snapshots};
+use client::volume::{
+    Change, Counts, Ownership, Snapshot, SnapshotId, Volume, VolumeContext, VolumeError, named, snapshots,
+};
 
-use crate::device::{Answer, Device, Run, Since, changed, first_runs, punch, stored};
+use crate::device::{Device, DeviceFuture, Run, Since, changed, first_runs, punch, stored};
 
-/// How long a volume is tried to be had again before its clients see an error.
+/// How long reattaching is retried before clients see an error.
 const PATIENCE: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// What is needed to attach volumes.
-pub(crate) struct Means {
-    pub meta: MetaClient,
-    pub shards: Shards,
-    pub reader: ChunkReader,
-    /// Names this process to others.
-    pub owner: String,
+/// What all attachments of a process share.
+pub(crate) struct GatewayContext {
+    pub volumes: VolumeContext,
     /// The process is about to end.
     pub closing: Cell<bool>,
 }
 
-impl Means {
-    async fn attach(&self, name: &str, since: Option<Tenure>) -> Result<Volume, VolumeError> {
-        Volume::attach(&self.meta, &self.shards, &self.reader, name, &self.owner, false, since).await
+impl GatewayContext {
+    async fn attach(&self, name: &str, since: Option<Ownership>) -> Result<Volume, VolumeError> {
+        Volume::attach(&self.volumes, name, false, since).await
     }
 
     pub(crate) async fn snapshot(&self, name: &str, snapshot: &str) -> Result<Snapshot, VolumeError> {
-        Snapshot::open(&self.meta, &self.shards, &self.reader, &self.owner, name, snapshot).await
+        Snapshot::open(&self.volumes, name, snapshot).await
     }
 }
 
-/// Snapshots of one volume by which changes were asked, kept open; `None`: deleted.
-struct Olders {
+/// Open snapshots of one volume that clients have compared against, by number; `None` if deleted.
+struct SnapshotCache {
     volume: u64,
     known: RefCell<BTreeMap<u64, Option<Snapshot>>>,
 }
 
-impl Olders {
-    fn of(volume: u64) -> Olders {
-        Olders { volume, known: RefCell::default() }
+impl SnapshotCache {
+    fn of(volume: u64) -> SnapshotCache {
+        SnapshotCache { volume, known: RefCell::default() }
     }
 
-    async fn find(means: &Means, volume: u64, name: &str) -> Result<Option<u64>, VolumeError> {
-        let all = snapshots(&means.meta, volume).await?;
+    async fn find(context: &GatewayContext, volume: u64, name: &str) -> Result<Option<u64>, VolumeError> {
+        let all = snapshots(&context.volumes.meta, volume).await?;
         Ok(all.into_iter().find(|row| !row.hidden && row.name == name).map(|row| row.number))
     }
 
-    async fn open(&self, means: &Means, name: &str, number: u64) -> Result<Option<Snapshot>, VolumeError> {
-        let (Means { meta, shards, reader, owner, .. }, id) = (means, SnapshotId { volume: self.volume, number });
-        let opened = Snapshot::numbered(meta, shards, reader, owner, name, id).await?;
+    async fn open(&self, context: &GatewayContext, name: &str, number: u64) -> Result<Option<Snapshot>, VolumeError> {
+        let id = SnapshotId { volume: self.volume, number };
+        let opened = Snapshot::numbered(&context.volumes, name, id).await?;
         self.known.borrow_mut().insert(number, opened.clone());
         Ok(opened)
     }
 
-    /// What of a range has changed since a snapshot. `compare` does so, for whole blocks and a number of index pages.
+    /// The changes in a range since a snapshot. `compare` is called with whole blocks and a limit on index pages.
     async fn changes(
         &self,
-        (means, name, number): (&Means, &str, u64),
+        (context, name, number): (&GatewayContext, &str, u64),
         (start, len): (u64, u64),
         size: u64,
         most: usize,
@@ -73,7 +68,7 @@ impl Olders {
         let known = self.known.borrow().get(&number).cloned();
         let older = match known {
             Some(known) => known,
-            None => self.open(means, name, number).await?,
+            None => self.open(context, name, number).await?,
         };
         let everything = || Ok(vec![Since { len, is_changed: true }]);
         let Some(older) = older else { return everything() };
@@ -82,7 +77,7 @@ impl Olders {
             Ok(runs) => Ok(runs.into_iter().map(Since::from).collect()),
             // It may have been deleted since it was opened, and its index with it.
             Err(VolumeError::Unavailable(_) | VolumeError::Damaged(_))
-                if self.open(means, name, number).await?.is_none() =>
+                if self.open(context, name, number).await?.is_none() =>
             {
                 everything()
             }
@@ -91,79 +86,80 @@ impl Olders {
     }
 }
 
-/// A volume that this process owns. When its session has ended while nobody else had the volume, it is
-/// attached again, and clients only wait.
+/// A volume that this process owns. If its session ends and no other process has taken the volume, it is reattached,
+/// and clients see only a delay.
 pub(crate) struct Attachment {
-    means: Rc<Means>,
+    context: Rc<GatewayContext>,
     name: String,
     volume: Rc<RefCell<Volume>>,
     again: Rc<tokio::sync::Mutex<()>>,
-    olders: Olders,
-    /// Of the times before it was attached again.
+    snapshot_cache: SnapshotCache,
+    /// Counters from before the last reattach.
     past: Rc<Cell<Counts>>,
 }
 
 impl Attachment {
-    pub(crate) async fn new(means: &Rc<Means>, name: &str) -> Result<Attachment, VolumeError> {
-        let volume = means.attach(name, None).await?;
-        let (means, name, olders) = (Rc::clone(means), name.to_owned(), Olders::of(volume.tenure().volume));
+    pub(crate) async fn new(context: &Rc<GatewayContext>, name: &str) -> Result<Attachment, VolumeError> {
+        let volume = context.attach(name, None).await?;
+        let (context, name, snapshot_cache) =
+            (Rc::clone(context), name.to_owned(), SnapshotCache::of(volume.ownership().volume));
         let (volume, again, past) = (Rc::new(RefCell::new(volume)), Rc::default(), Rc::default());
-        Ok(Attachment { means, name, volume, again, olders, past })
+        Ok(Attachment { context, name, volume, again, snapshot_cache, past })
     }
 
     pub(crate) fn volume(&self) -> Volume {
         self.volume.borrow().clone()
     }
 
-    /// What was done with it by this process.
+    /// This process's IO counters for the volume.
     pub(crate) fn counts(&self) -> Counts {
         self.past.get() + self.volume.borrow().counts()
     }
 
-    /// Why the volume is another's, if so. It is only looked up: this process wants it back when its client asks for something.
+    /// Why the volume is lost, if it is. This only queries; reattaching waits for the next client request.
     pub(crate) async fn lost(&self) -> Option<String> {
         let volume = self.volume();
         volume.ended()?;
-        let tenure = volume.tenure();
-        match named(&self.means.meta, &self.name).await {
-            Ok(row) if row.id != tenure.volume => Some("it was deleted, and another one has its name".to_owned()),
-            Ok(row) if row.epoch > tenure.epoch && row.session != 0 && !row.is_maintained && !row.is_abandoned => {
-                (self.volume().epoch() == tenure.epoch).then(|| format!("{} has taken it", row.owner))
+        let ownership = volume.ownership();
+        match named(&self.context.volumes.meta, &self.name).await {
+            Ok(row) if row.id != ownership.volume => Some("it was deleted, and another one has its name".to_owned()),
+            Ok(row) if row.epoch > ownership.epoch && row.session != 0 && !row.is_maintained && !row.is_abandoned => {
+                (self.volume().epoch() == ownership.epoch).then(|| format!("{} has taken it", row.owner))
             }
             Err(VolumeError::NotFound(text)) => Some(text),
             _ => None,
         }
     }
 
-    /// Whether the volume is this process's, perhaps again.
+    /// Whether this process owns the volume, after reattaching if necessary.
     pub(crate) async fn is_alive(&self) -> bool {
         self.run(async |volume: &Volume| volume.flush()).await.is_ok()
     }
 
-    /// Does something with the volume, again if it had to be attached again.
+    /// Runs `op`; if it is fenced, reattaches and retries.
     async fn run<T>(&self, op: impl AsyncFn(&Volume) -> Result<T, VolumeError>) -> Result<T, VolumeError> {
         loop {
             let volume = self.volume();
             match op(&volume).await {
-                Err(VolumeError::Fenced(why)) if !self.means.closing.get() => {
-                    Box::pin(self.have_again(&volume, why)).await?
+                Err(VolumeError::Fenced(why)) if !self.context.closing.get() => {
+                    Box::pin(self.reattach(&volume, why)).await?
                 }
                 other => return other,
             }
         }
     }
 
-    /// In a task of its own: a client that goes in the middle would leave an epoch behind that nobody has.
-    async fn have_again(&self, volume: &Volume, why: String) -> Result<(), VolumeError> {
-        let (means, name, epoch) = (Rc::clone(&self.means), self.name.clone(), volume.epoch());
+    /// Reattaches in a task of its own: if a disconnecting client cancelled it, the new epoch would have no owner.
+    async fn reattach(&self, volume: &Volume, why: String) -> Result<(), VolumeError> {
+        let (context, name, epoch) = (Rc::clone(&self.context), self.name.clone(), volume.epoch());
         let (ours, again, past) = (Rc::clone(&self.volume), Rc::clone(&self.again), Rc::clone(&self.past));
-        let task = self.means.meta.platform().tasks().spawn(async move {
+        let task = self.context.volumes.meta.platform().tasks().spawn(async move {
             let _one = again.lock().await;
             if ours.borrow().epoch() != epoch {
                 return Ok(());
             }
             let counts = ours.borrow().counts();
-            attach_again(&means, &name, &ours, why).await?;
+            attach_again(&context, &name, &ours, why).await?;
             past.set(past.get() + counts);
             Ok(())
         });
@@ -171,14 +167,19 @@ impl Attachment {
     }
 }
 
-/// Puts another into the place of a volume that this process has lost.
-async fn attach_again(means: &Means, name: &str, ours: &Rc<RefCell<Volume>>, why: String) -> Result<(), VolumeError> {
-    let clock = means.meta.platform().clock();
+/// Replaces a fenced volume handle with a newly attached one.
+async fn attach_again(
+    context: &GatewayContext,
+    name: &str,
+    ours: &Rc<RefCell<Volume>>,
+    why: String,
+) -> Result<(), VolumeError> {
+    let clock = context.volumes.meta.platform().clock();
     let deadline = clock.now() + PATIENCE;
-    let since = ours.borrow().tenure();
+    let since = ours.borrow().ownership();
     loop {
-        match means.attach(name, Some(since)).await {
-            // Nobody is left who wants it.
+        match context.attach(name, Some(since)).await {
+            // The attachment was dropped meanwhile.
             Ok(again) if Rc::strong_count(ours) == 1 => return again.detach().await,
             Ok(again) => {
                 tracing::info!(volume = name, why, "volume is attached again");
@@ -199,27 +200,27 @@ impl Device for Attachment {
         self.volume.borrow().size()
     }
 
-    fn read(&self, start: u64, len: u64) -> Answer<'_, Bytes> {
+    fn read(&self, start: u64, len: u64) -> DeviceFuture<'_, Bytes> {
         Box::pin(self.run(async move |volume: &Volume| volume.read(start, len).await))
     }
 
-    fn write(&self, start: u64, data: Bytes) -> Answer<'_, ()> {
+    fn write(&self, start: u64, data: Bytes) -> DeviceFuture<'_, ()> {
         Box::pin(self.run(async move |volume: &Volume| volume.write(start, data.clone()).await))
     }
 
-    fn clear(&self, start: u64, len: u64) -> Answer<'_, ()> {
+    fn clear(&self, start: u64, len: u64) -> DeviceFuture<'_, ()> {
         Box::pin(self.run(async move |volume: &Volume| punch(volume, start, len).await))
     }
 
     fn flush(&self) -> Result<(), VolumeError> {
-        // What was acknowledged is kept, whoever owns the volume now: who may not write hears so by a write.
+        // Acknowledged writes are durable regardless of the owner. A fenced client finds out on its next write.
         match self.volume.borrow().flush() {
             Err(VolumeError::Fenced(_)) | Ok(()) => Ok(()),
             error => error,
         }
     }
 
-    fn status(&self, start: u64, len: u64, most: usize) -> Answer<'_, Vec<Run>> {
+    fn status(&self, start: u64, len: u64, most: usize) -> DeviceFuture<'_, Vec<Run>> {
         let look = async |start, len, pages| {
             let pieces = self.run(async |volume: &Volume| volume.status(start, len, pages).await).await?;
             Ok(stored(&pieces))
@@ -227,42 +228,46 @@ impl Device for Attachment {
         Box::pin(async move { first_runs((start, len), self.size(), most, look).await })
     }
 
-    fn snapshot_number<'a>(&'a self, snapshot: &'a str) -> Answer<'a, Option<u64>> {
-        Box::pin(Olders::find(&self.means, self.olders.volume, snapshot))
+    fn snapshot_number<'a>(&'a self, snapshot: &'a str) -> DeviceFuture<'a, Option<u64>> {
+        Box::pin(SnapshotCache::find(&self.context, self.snapshot_cache.volume, snapshot))
     }
 
-    fn changed_since(&self, snapshot: u64, start: u64, len: u64, most: usize) -> Answer<'_, Vec<Since>> {
+    fn changed_since(&self, snapshot: u64, start: u64, len: u64, most: usize) -> DeviceFuture<'_, Vec<Since>> {
         Box::pin(async move {
             let compare = async |older: &Snapshot, start, len, pages| {
                 self.run(async |volume: &Volume| volume.changed_since(older, start, len, pages).await).await
             };
-            let of = (&*self.means, self.name.as_str(), snapshot);
-            self.olders.changes(of, (start, len), self.size(), most, compare).await
+            let of = (&*self.context, self.name.as_str(), snapshot);
+            self.snapshot_cache.changes(of, (start, len), self.size(), most, compare).await
         })
     }
 }
 
 /// A snapshot: it can only be read, by any number of processes at once.
-pub(crate) struct Frozen {
-    pub means: Rc<Means>,
+pub(crate) struct SnapshotDevice {
+    pub context: Rc<GatewayContext>,
     pub name: String,
     pub snapshot: Snapshot,
-    olders: Olders,
+    snapshot_cache: SnapshotCache,
 }
 
-impl Frozen {
-    pub(crate) async fn new(means: &Rc<Means>, name: &str, snapshot: &str) -> Result<Frozen, VolumeError> {
-        let opened = means.snapshot(name, snapshot).await?;
-        let olders = Olders::of(opened.id().volume);
-        Ok(Frozen { means: Rc::clone(means), name: name.to_owned(), snapshot: opened, olders })
+impl SnapshotDevice {
+    pub(crate) async fn new(
+        context: &Rc<GatewayContext>,
+        name: &str,
+        snapshot: &str,
+    ) -> Result<SnapshotDevice, VolumeError> {
+        let opened = context.snapshot(name, snapshot).await?;
+        let snapshot_cache = SnapshotCache::of(opened.id().volume);
+        Ok(SnapshotDevice { context: Rc::clone(context), name: name.to_owned(), snapshot: opened, snapshot_cache })
     }
 }
 
-fn read_only<'a>() -> Answer<'a, ()> {
+fn read_only<'a>() -> DeviceFuture<'a, ()> {
     Box::pin(std::future::ready(Err(VolumeError::ReadOnly)))
 }
 
-impl Device for Frozen {
+impl Device for SnapshotDevice {
     fn size(&self) -> u64 {
         self.snapshot.size()
     }
@@ -271,15 +276,15 @@ impl Device for Frozen {
         true
     }
 
-    fn read(&self, start: u64, len: u64) -> Answer<'_, Bytes> {
+    fn read(&self, start: u64, len: u64) -> DeviceFuture<'_, Bytes> {
         Box::pin(self.snapshot.read(start, len))
     }
 
-    fn write(&self, _start: u64, _data: Bytes) -> Answer<'_, ()> {
+    fn write(&self, _start: u64, _data: Bytes) -> DeviceFuture<'_, ()> {
         read_only()
     }
 
-    fn clear(&self, _start: u64, _len: u64) -> Answer<'_, ()> {
+    fn clear(&self, _start: u64, _len: u64) -> DeviceFuture<'_, ()> {
         read_only()
     }
 
@@ -287,14 +292,14 @@ impl Device for Frozen {
         Ok(())
     }
 
-    fn status(&self, start: u64, len: u64, most: usize) -> Answer<'_, Vec<Run>> {
+    fn status(&self, start: u64, len: u64, most: usize) -> DeviceFuture<'_, Vec<Run>> {
         let look = async |start, len, pages| Ok(stored(&self.snapshot.status(start, len, pages).await?));
         Box::pin(async move { first_runs((start, len), self.size(), most, look).await })
     }
 
-    fn snapshot_number<'a>(&'a self, snapshot: &'a str) -> Answer<'a, Option<u64>> {
+    fn snapshot_number<'a>(&'a self, snapshot: &'a str) -> DeviceFuture<'a, Option<u64>> {
         Box::pin(async move {
-            let found = Olders::find(&self.means, self.olders.volume, snapshot).await?;
+            let found = SnapshotCache::find(&self.context, self.snapshot_cache.volume, snapshot).await?;
             if found.is_some_and(|number| number > self.snapshot.id().number) {
                 return Err(VolumeError::Refused(format!("{}@{snapshot} is the later one", self.name)));
             }
@@ -302,11 +307,11 @@ impl Device for Frozen {
         })
     }
 
-    fn changed_since(&self, snapshot: u64, start: u64, len: u64, most: usize) -> Answer<'_, Vec<Since>> {
+    fn changed_since(&self, snapshot: u64, start: u64, len: u64, most: usize) -> DeviceFuture<'_, Vec<Since>> {
         let compare = async move |older: &Snapshot, start, len, pages| {
             self.snapshot.changed_since(older, start, len, pages).await
         };
-        let of = (&*self.means, self.name.as_str(), snapshot);
-        Box::pin(self.olders.changes(of, (start, len), self.size(), most, compare))
+        let of = (&*self.context, self.name.as_str(), snapshot);
+        Box::pin(self.snapshot_cache.changes(of, (start, len), self.size(), most, compare))
     }
 }

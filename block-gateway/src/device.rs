@@ -1,10 +1,10 @@
 //! What a protocol needs of a volume.
 
 use bytes::Bytes;
-use client::volume::{Change, Piece, Volume, VolumeError};
+use client::volume::{Change, MappedRange, Volume, VolumeError};
 use futures_util::future::LocalBoxFuture;
 
-/// Zeroes or bytes: what a range holds.
+/// A run of data or a hole.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Run {
     /// Bytes.
@@ -13,7 +13,7 @@ pub struct Run {
     pub is_hole: bool,
 }
 
-/// What went wrong, in the words that block protocols have.
+/// The error classes that block protocols can report.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Fault {
     /// The bytes cannot be read or written.
@@ -40,27 +40,27 @@ impl From<&VolumeError> for Fault {
     }
 }
 
-/// The same bytes as before, or not: what a range holds since a snapshot.
+/// A run that has or has not changed since a snapshot.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Since {
     /// Bytes.
     pub len: u64,
-    /// They may be other ones.
+    /// Its contents may differ.
     pub is_changed: bool,
 }
 
 impl From<Run> for Since {
-    /// Of a range whose marks stand for changes.
+    /// For runs in which "not a hole" stands for "changed".
     fn from(run: Run) -> Since {
         Since { len: run.len, is_changed: !run.is_hole }
     }
 }
 
-/// What a device answers some time.
-pub type Answer<'a, T> = LocalBoxFuture<'a, Result<T, VolumeError>>;
+/// The result of an asynchronous device operation.
+pub type DeviceFuture<'a, T> = LocalBoxFuture<'a, Result<T, VolumeError>>;
 
-/// A block device. Every change is durable when it is answered, so a flush only says whether the device
-/// still is this process's.
+/// A block device. Every change is durable when it is answered, so a flush only checks that this process still owns the
+/// device.
 pub trait Device {
     /// Bytes.
     fn size(&self) -> u64;
@@ -69,60 +69,60 @@ pub trait Device {
         false
     }
     /// Reads a range.
-    fn read(&self, start: u64, len: u64) -> Answer<'_, Bytes>;
+    fn read(&self, start: u64, len: u64) -> DeviceFuture<'_, Bytes>;
     /// Writes at any byte.
-    fn write(&self, start: u64, data: Bytes) -> Answer<'_, ()>;
+    fn write(&self, start: u64, data: Bytes) -> DeviceFuture<'_, ()>;
     /// Makes a range read as zeroes and gives its space back.
-    fn clear(&self, start: u64, len: u64) -> Answer<'_, ()>;
-    /// Whether everything that was answered is kept.
+    fn clear(&self, start: u64, len: u64) -> DeviceFuture<'_, ()>;
+    /// Succeeds if all acknowledged writes are durable.
     fn flush(&self) -> Result<(), VolumeError>;
-    /// What a range holds, from its first byte on, in order, without gaps: at most `most` runs. They end before the
-    /// range does if there are more, or if it would be a long look; never within the bytes of one read.
-    fn status(&self, start: u64, len: u64, most: usize) -> Answer<'_, Vec<Run>>;
-    /// The number of a snapshot of the same volume, which no other one ever has; `None`: there is none of that name.
-    fn snapshot_number<'a>(&'a self, _snapshot: &'a str) -> Answer<'a, Option<u64>> {
+    /// The allocation of a range as at most `most` runs, in order and without gaps. They may cover only a prefix if
+    /// there are more runs or the lookup would be long, but the lookup always reaches as far as the largest read.
+    fn status(&self, start: u64, len: u64, most: usize) -> DeviceFuture<'_, Vec<Run>>;
+    /// The permanent number of a snapshot of the same volume; `None` if there is none of that name.
+    fn snapshot_number<'a>(&'a self, _snapshot: &'a str) -> DeviceFuture<'a, Option<u64>> {
         Box::pin(std::future::ready(Ok(None)))
     }
-    /// What of a range has changed since the snapshot of a number, told as by [`Device::status`]. If it was deleted,
-    /// everything may have.
-    fn changed_since(&self, _snapshot: u64, _start: u64, len: u64, _most: usize) -> Answer<'_, Vec<Since>> {
+    /// The changes in a range since the snapshot with this number, limited like [`Device::status`]. If the snapshot was
+    /// deleted, everything counts as changed.
+    fn changed_since(&self, _snapshot: u64, _start: u64, len: u64, _most: usize) -> DeviceFuture<'_, Vec<Since>> {
         Box::pin(std::future::ready(Ok(vec![Since { len, is_changed: true }])))
     }
 }
 
-/// Index pages that are looked at for one answer, at most: 1 GiB that holds something. A read touches nine.
+/// The most index pages examined for one reply: 1 GiB of non-empty pages. The largest read touches nine.
 const PAGES_MAX: usize = 256;
 
-/// Ranges that were found to be stored, or to have changed, and up to where was looked.
-pub(crate) type Found = (Vec<(u64, u64)>, u64);
+/// Ranges that are allocated (or changed), and the offset at which the scan stopped.
+pub(crate) type ScannedRanges = (Vec<(u64, u64)>, u64);
 
-/// What is stored, of a lookup.
-pub(crate) fn stored(pieces: &[Piece]) -> Found {
+/// The allocated ranges of a lookup.
+pub(crate) fn stored(pieces: &[MappedRange]) -> ScannedRanges {
     let stored = pieces.iter().filter(|piece| piece.at.is_some()).map(|piece| (piece.start, piece.start + piece.len));
     (stored.collect(), pieces.last().map_or(0, |piece| piece.start + piece.len))
 }
 
-/// What has changed, of a comparison.
-pub(crate) fn changed(changes: &[Change]) -> Found {
+/// The changed ranges of a comparison.
+pub(crate) fn changed(changes: &[Change]) -> ScannedRanges {
     let changed = changes.iter().filter(|one| one.is_changed).map(|one| (one.start, one.start + one.len));
     (changed.collect(), changes.last().map_or(0, |one| one.start + one.len))
 }
 
-/// The first runs of a range of a device of `size`, at most `most`. `look` is asked for whole blocks, from a byte on,
-/// with a number of index pages that grows: who wants one run of a scattered volume does not pay for all.
+/// The first `most` runs of a range of a device of `size` bytes. `look` is called for whole blocks with a growing page
+/// limit, so that asking for one run of a fragmented volume is cheap.
 ///
 /// # Errors
-/// The range lies beyond the end; what `look` says.
+/// The range extends beyond the end; errors of `look`.
 pub(crate) async fn first_runs(
     (start, len): (u64, u64),
     size: u64,
     most: usize,
-    look: impl AsyncFn(u64, u64, usize) -> Result<Found, VolumeError>,
+    look: impl AsyncFn(u64, u64, usize) -> Result<ScannedRanges, VolumeError>,
 ) -> Result<Vec<Run>, VolumeError> {
     let (first, whole) = blocks(start, len, size)?;
     let (end, last) = (start + len, first + whole);
     let (mut found, mut at, mut pages, mut left): (Vec<Run>, u64, usize, usize) = (Vec::new(), first, 1, PAGES_MAX);
-    // The last run may go on behind what was looked at.
+    // Find one run more than needed, since the last one may continue past the scanned part.
     while at < last && left > 0 && found.len() <= most {
         let (set, upto) = look(at, last - at, pages.min(left)).await?;
         if upto <= at {
@@ -142,8 +142,7 @@ pub(crate) async fn first_runs(
 
 /// The whole blocks that a range of a device touches: first byte and length.
 ///
-/// # Errors
-/// It lies beyond the end.
+/// # Errors It extends beyond the end.
 fn blocks(start: u64, len: u64, size: u64) -> Result<(u64, u64), VolumeError> {
     let end = start.saturating_add(len);
     if end > size {
@@ -153,12 +152,12 @@ fn blocks(start: u64, len: u64, size: u64) -> Result<(u64, u64), VolumeError> {
     Ok((first, end.div_ceil(BLOCK).saturating_mul(BLOCK).min(size) - first))
 }
 
-/// What is stored is told in whole blocks of so many bytes.
+/// Allocation is reported in blocks of this size.
 const BLOCK: u64 = 4096;
 static ZEROES: [u8; BLOCK as usize] = [0; BLOCK as usize];
 
-/// Makes a range read as zeroes, as a file system does with a file's (`FALLOC_FL_PUNCH_HOLE`): whole blocks are forgotten,
-/// and one that the range covers only in part keeps its place, if it has one, with zeroes written to that part.
+/// Zeroes a range like `FALLOC_FL_PUNCH_HOLE`: whole blocks are deallocated; a partly covered block that is allocated
+/// stays so, and zeroes are written to the covered part.
 ///
 /// # Errors
 /// Those of [`Volume::clear`].
@@ -176,7 +175,7 @@ pub(crate) async fn punch(volume: &Volume, start: u64, len: u64) -> Result<(), V
             continue;
         }
         match volume.write(from, Bytes::from_static(&ZEROES[..(upto - from) as usize])).await {
-            // Without room for zeroes they are forgotten, which is always possible.
+            // If zeroes cannot be written, deallocate the range, which may use reserved space.
             Err(VolumeError::NoSpace(_) | VolumeError::Refused(_)) => return volume.clear(start, len).await,
             written => written?,
         }
@@ -184,8 +183,8 @@ pub(crate) async fn punch(volume: &Volume, start: u64, len: u64) -> Result<(), V
     if whole.0 < whole.1 { volume.clear(whole.0, whole.1 - whole.0).await } else { Ok(()) }
 }
 
-/// The whole blocks of a range that is not empty, and its parts of blocks before and behind them; what is empty begins
-/// where it ends, or behind. The end of a device ends its last block.
+/// Splits a non-empty range into its whole blocks and the partial blocks before and after them. An empty part has start
+/// >= end. The end of the device counts as a block boundary.
 fn cut(start: u64, end: u64, size: u64) -> ((u64, u64), [(u64, u64); 2]) {
     let first = start.next_multiple_of(BLOCK);
     let last = if end == size { end } else { end / BLOCK * BLOCK };
@@ -220,7 +219,7 @@ mod tests {
     use super::{Run, cut, first_runs, runs};
 
     #[test]
-    fn who_asks_for_one_run_has_little_looked_at() {
+    fn asking_for_one_run_scans_few_pages() {
         const PAGE: u64 = 4 << 20;
         let looked = Cell::new(0);
         // Every other block is stored, up to the 100th page; then nothing is.
@@ -256,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_stored_is_told_in_whole_blocks() {
+    fn allocation_is_reported_in_whole_blocks() {
         let of = |start, end, stored: &[(u64, u64)]| -> Vec<(u64, bool)> {
             runs(start, end, stored.iter().copied()).iter().map(|Run { len, is_hole }| (*len, *is_hole)).collect()
         };

@@ -3,46 +3,46 @@
 use std::any::Any;
 use std::rc::Rc;
 
-use crate::device::{Answer, Device};
+use crate::device::{Device, DeviceFuture};
 use crate::registry::Registry;
 
 /// A device that was opened.
 pub struct Export {
-    /// It.
+    /// The device.
     pub device: Rc<dyn Device>,
     /// Keeps it attached until it is dropped.
     pub lease: Box<dyn Any>,
-    /// Asked when its client goes and leaves changes under way: what this gives is kept until they are through,
-    /// and whoever opens the device next waits for that.
+    /// Called when the client disconnects with writes in flight. Hold the returned guard until they complete; the next
+    /// open of the device waits for it.
     pub leave: Box<dyn Fn() -> Box<dyn Any>>,
 }
 
-/// Devices by their names. Foreign names are errors, whatever they are.
+/// Devices by name. Names are untrusted input; an unknown one is an error.
 pub trait Exports {
     /// The names of all volumes.
-    fn names(&self) -> Answer<'_, Vec<String>>;
+    fn names(&self) -> DeviceFuture<'_, Vec<String>>;
     /// The size of a volume or snapshot that need not be attached.
-    fn size_of<'a>(&'a self, name: &'a str) -> Answer<'a, u64>;
-    /// The names of a volume's snapshots, the last one at the end. Of a snapshot: those before it.
-    fn snapshots_of<'a>(&'a self, name: &'a str) -> Answer<'a, Vec<String>>;
+    fn size_of<'a>(&'a self, name: &'a str) -> DeviceFuture<'a, u64>;
+    /// The names of a volume's snapshots, oldest first. For a snapshot: those before it.
+    fn snapshots_of<'a>(&'a self, name: &'a str) -> DeviceFuture<'a, Vec<String>>;
     /// Attaches a volume, or opens a snapshot.
-    fn open<'a>(&'a self, name: &'a str) -> Answer<'a, Export>;
+    fn open<'a>(&'a self, name: &'a str) -> DeviceFuture<'a, Export>;
 }
 
 impl Exports for Registry {
-    fn names(&self) -> Answer<'_, Vec<String>> {
+    fn names(&self) -> DeviceFuture<'_, Vec<String>> {
         Box::pin(Registry::names(self))
     }
 
-    fn size_of<'a>(&'a self, name: &'a str) -> Answer<'a, u64> {
+    fn size_of<'a>(&'a self, name: &'a str) -> DeviceFuture<'a, u64> {
         Box::pin(Registry::size_of(self, name))
     }
 
-    fn snapshots_of<'a>(&'a self, name: &'a str) -> Answer<'a, Vec<String>> {
+    fn snapshots_of<'a>(&'a self, name: &'a str) -> DeviceFuture<'a, Vec<String>> {
         Box::pin(Registry::snapshots_of(self, name))
     }
 
-    fn open<'a>(&'a self, name: &'a str) -> Answer<'a, Export> {
+    fn open<'a>(&'a self, name: &'a str) -> DeviceFuture<'a, Export> {
         Box::pin(async move {
             let lease = Registry::open(self, name).await?;
             lease.settled().await;

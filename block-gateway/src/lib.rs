@@ -1,9 +1,8 @@
-//! The block door: volumes for machines.
+//! The block gateway: serves volumes to hosts and virtual machines.
 //!
-//! [`device`] is what a protocol needs of a volume; [`registry`] attaches a volume when the first client
-//! comes and gives it up when the last has gone, which protocols see as [`exports`]; [`nbd`] speaks the Network Block Device protocol;
-//! [`image`] reads and writes disk image files.
-//! Protocols translate, and decide nothing.
+//! [`device`] is what a protocol needs of a volume; [`registry`] attaches a volume when the first client connects and
+//! detaches it after the last, which protocols see as [`exports`]; [`nbd`] speaks the Network Block Device protocol;
+//! [`image`] reads and writes disk image files. Protocols translate, and decide nothing.
 
 mod attachment;
 pub mod device;

@@ -1,9 +1,10 @@
-//! Which volumes this process has attached: a volume is attached when its first client comes and given up
-//! a moment after its last has gone. All clients of a process share one device, so what one was answered
-//! all others see. `VOLUME@SNAPSHOT` is a device that can only be read.
+//! The volumes that this process has attached. A volume is attached when its first client connects and detached shortly
+//! after the last one disconnects. All clients of a process share one device, so each sees the others' acknowledged
+//! writes. `VOLUME@SNAPSHOT` is a read-only device.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
+use std::num::NonZeroUsize;
 use std::rc::{Rc, Weak};
 use std::time::Duration;
 
@@ -11,55 +12,56 @@ use async_recursion::async_recursion as boxed;
 use client::chunk::reader::ChunkReader;
 use client::chunk::shards::Shards;
 use client::meta::MetaClient;
-use client::volume::{Counts, SnapshotId, Volume, VolumeError, list, named, snapshots};
+use client::volume::{Counts, SnapshotId, Volume, VolumeContext, VolumeError, list, named, snapshots};
+use lru::LruCache;
 use proto::volume::{SnapshotRow, VolumeRow};
 
-use crate::attachment::{Attachment, Frozen, Means};
+use crate::attachment::{Attachment, GatewayContext, SnapshotDevice};
 use crate::device::Device;
 
 /// A client that comes back within this time finds its volume attached.
 const LINGER: Duration = Duration::from_secs(1);
 /// Snapshots whose indexes are kept.
-const RECENT_MAX: usize = 8;
+const RECENT_MAX: NonZeroUsize = NonZeroUsize::new(8).unwrap();
 
-struct Inner {
-    means: Rc<Means>,
+struct RegistryState {
+    context: Rc<GatewayContext>,
     slots: RefCell<BTreeMap<String, Rc<Slot>>>,
-    /// Snapshots that were read lately, the last one at the end.
-    recent: RefCell<Vec<Rc<Frozen>>>,
+    /// Recently opened snapshots, kept for their indexes.
+    recent: RefCell<LruCache<SnapshotId, Rc<SnapshotDevice>>>,
     /// All snapshots that are open.
-    frozen: RefCell<BTreeMap<SnapshotId, Weak<Frozen>>>,
+    frozen: RefCell<BTreeMap<SnapshotId, Weak<SnapshotDevice>>>,
 }
 
-/// A name that somebody uses or has used.
+/// The state of a volume name that is or was recently in use.
 #[derive(Default)]
 struct Slot {
     attached: tokio::sync::Mutex<Option<Rc<Attachment>>>,
-    leases: RefCell<Weak<Held>>,
+    leases: RefCell<Weak<VolumeLease>>,
 }
 
 /// The volumes of a process. Cheap to clone.
 #[derive(Clone)]
-pub struct Registry(Rc<Inner>);
+pub struct Registry(Rc<RegistryState>);
 
-struct Held {
+struct VolumeLease {
     registry: Registry,
     name: String,
     attachment: Rc<Attachment>,
-    left: Rc<Left>,
+    draining: Rc<DrainingClients>,
 }
 
-/// Clients that have gone while changes of theirs were under way.
+/// Counts disconnected clients that still have writes in flight.
 #[derive(Default)]
-struct Left {
+struct DrainingClients {
     count: Cell<usize>,
     none: tokio::sync::Notify,
 }
 
-/// A client that has gone; dropped when nothing of it is under way any more.
-pub struct Gone(Rc<Left>);
+/// Stands for a disconnected client; dropped when its last write completes.
+pub struct DrainGuard(Rc<DrainingClients>);
 
-impl Drop for Gone {
+impl Drop for DrainGuard {
     fn drop(&mut self) {
         self.0.count.set(self.0.count.get() - 1);
         if self.0.count.get() == 0 {
@@ -74,8 +76,8 @@ pub struct Lease(Hold);
 
 #[derive(Clone)]
 enum Hold {
-    Volume(Rc<Held>),
-    Snapshot(Rc<Frozen>),
+    Volume(Rc<VolumeLease>),
+    Snapshot(Rc<SnapshotDevice>),
 }
 
 impl Lease {
@@ -96,21 +98,20 @@ impl Lease {
         }
     }
 
-    /// A client goes and leaves changes under way.
-    pub fn leave(&self) -> Option<Gone> {
+    /// Registers a client that disconnects with writes in flight.
+    pub fn leave(&self) -> Option<DrainGuard> {
         let Hold::Volume(held) = &self.0 else { return None };
-        held.left.count.set(held.left.count.get() + 1);
-        Some(Gone(Rc::clone(&held.left)))
+        held.draining.count.set(held.draining.count.get() + 1);
+        Some(DrainGuard(Rc::clone(&held.draining)))
     }
 
-    /// Waits until nothing of those who have gone is under way: whoever comes must not have done over what it
-    /// changes.
+    /// Waits for unfinished writes of disconnected clients, so they cannot overwrite a new client's data.
     #[boxed(?Send)]
     pub async fn settled(&self) {
         let Hold::Volume(held) = &self.0 else { return };
         loop {
-            let none = held.left.none.notified();
-            if held.left.count.get() == 0 {
+            let none = held.draining.none.notified();
+            if held.draining.count.get() == 0 {
                 return;
             }
             none.await;
@@ -118,10 +119,10 @@ impl Lease {
     }
 }
 
-impl Drop for Held {
+impl Drop for VolumeLease {
     fn drop(&mut self) {
         let (registry, name) = (self.registry.clone(), self.name.clone());
-        let platform = registry.0.means.meta.platform().clone();
+        let platform = registry.meta().platform().clone();
         platform.tasks().spawn(async move { registry.linger(&name).await });
     }
 }
@@ -134,11 +135,12 @@ fn halves(name: &str) -> Option<(&str, &str)> {
 impl Registry {
     /// `owner` names this process to others.
     pub fn new(meta: MetaClient, shards: Shards, reader: ChunkReader, owner: &str) -> Registry {
-        let means = Rc::new(Means { meta, shards, reader, owner: owner.to_owned(), closing: Cell::new(false) });
-        Registry(Rc::new(Inner {
-            means,
+        let volumes = VolumeContext { meta, shards, reader, owner: owner.to_owned() };
+        let context = Rc::new(GatewayContext { volumes, closing: Cell::new(false) });
+        Registry(Rc::new(RegistryState {
+            context,
             slots: RefCell::default(),
-            recent: RefCell::default(),
+            recent: RefCell::new(LruCache::new(RECENT_MAX)),
             frozen: RefCell::default(),
         }))
     }
@@ -149,44 +151,43 @@ impl Registry {
     /// No leader in time.
     #[boxed(?Send)]
     pub async fn names(&self) -> Result<Vec<String>, VolumeError> {
-        Ok(list(&self.0.means.meta).await?.into_iter().map(|row| row.name).collect())
+        Ok(list(self.meta()).await?.into_iter().map(|row| row.name).collect())
     }
 
     /// The size of a volume that need not be attached, or of a snapshot.
     ///
-    /// # Errors
-    /// There is none, no leader in time.
+    /// # Errors No such volume or snapshot, no leader in time.
     #[boxed(?Send)]
     pub async fn size_of(&self, name: &str) -> Result<u64, VolumeError> {
-        let meta = &self.0.means.meta;
+        let meta = self.meta();
         let Some((volume, snapshot)) = halves(name) else { return Ok(named(meta, name).await?.size) };
         let all = snapshots(meta, named(meta, volume).await?.id).await?;
         let found = all.into_iter().find(|row| !row.hidden && row.name == snapshot);
         found.map(|row| row.size).ok_or_else(|| VolumeError::NotFound(format!("there is no snapshot {name}")))
     }
 
-    /// The names of a volume's snapshots, the last one at the end. Of a snapshot: those before it.
+    /// The names of a volume's snapshots, oldest first. For a snapshot: those before it.
     ///
     /// # Errors
     /// There is no such volume, no leader in time.
     #[boxed(?Send)]
     pub async fn snapshots_of(&self, name: &str) -> Result<Vec<String>, VolumeError> {
         let (volume, upto) = halves(name).map_or((name, None), |(volume, upto)| (volume, Some(upto)));
-        let all = snapshots(&self.0.means.meta, named(&self.0.means.meta, volume).await?.id).await?;
+        let all = snapshots(self.meta(), named(self.meta(), volume).await?.id).await?;
         let shown = all.into_iter().filter(|row| !row.hidden).map(|row| row.name);
         Ok(shown.take_while(|name| Some(name.as_str()) != upto).collect())
     }
 
-    /// Attaches a volume unless it is, or opens a snapshot.
+    /// Attaches a volume if necessary, or opens a snapshot.
     ///
     /// # Errors
-    /// There is none, somebody else has it, its chunks cannot be had.
+    /// No such volume, another process owns it, its chunks are unavailable.
     #[boxed(?Send)]
     pub async fn open(&self, name: &str) -> Result<Lease, VolumeError> {
         if let Some((volume, snapshot)) = halves(name) {
             return Ok(Lease(Hold::Snapshot(self.frozen(volume, snapshot).await?)));
         }
-        if self.0.means.closing.get() {
+        if self.0.context.closing.get() {
             return Err(VolumeError::Unavailable("this process is stopping".into()));
         }
         let slot = Rc::clone(self.0.slots.borrow_mut().entry(name.to_owned()).or_default());
@@ -199,7 +200,7 @@ impl Registry {
         }
         let attachment = match attached.take().filter(|attached| attached.volume().ended().is_none()) {
             Some(attachment) => attachment,
-            None => match Attachment::new(&self.0.means, name).await {
+            None => match Attachment::new(&self.0.context, name).await {
                 Ok(attachment) => Rc::new(attachment),
                 Err(error) => {
                     self.forget(name, &slot);
@@ -208,34 +209,30 @@ impl Registry {
             },
         };
         *attached = Some(Rc::clone(&attachment));
-        let held = Rc::new(Held { registry: self.clone(), name: name.to_owned(), attachment, left: Rc::default() });
+        let held =
+            Rc::new(VolumeLease { registry: self.clone(), name: name.to_owned(), attachment, draining: Rc::default() });
         *slot.leases.borrow_mut() = Rc::downgrade(&held);
         Ok(Lease(Hold::Volume(held)))
     }
 
-    async fn frozen(&self, volume: &str, snapshot: &str) -> Result<Rc<Frozen>, VolumeError> {
-        let meta = &self.0.means.meta;
+    async fn frozen(&self, volume: &str, snapshot: &str) -> Result<Rc<SnapshotDevice>, VolumeError> {
+        let meta = self.meta();
         let of = named(meta, volume).await?.id;
         let row = snapshots(meta, of).await?.into_iter().find(|row| !row.hidden && row.name == snapshot);
         let row = row.ok_or_else(|| VolumeError::NotFound(format!("there is no snapshot {volume}@{snapshot}")))?;
         // By its number: another volume may have had the name before.
         let wanted = SnapshotId { volume: of, number: row.number };
-        let known = self.0.recent.borrow().iter().find(|one| one.snapshot.id() == wanted).cloned();
+        let known = self.0.recent.borrow().peek(&wanted).cloned();
         let frozen = match known {
             Some(known) => known,
-            None => Rc::new(Frozen::new(&self.0.means, volume, snapshot).await?),
+            None => Rc::new(SnapshotDevice::new(&self.0.context, volume, snapshot).await?),
         };
         {
             let mut all = self.0.frozen.borrow_mut();
             all.retain(|_, one| one.strong_count() > 0);
             all.insert(frozen.snapshot.id(), Rc::downgrade(&frozen));
         }
-        let mut recent = self.0.recent.borrow_mut();
-        recent.retain(|one| one.snapshot.id() != frozen.snapshot.id());
-        if recent.len() == RECENT_MAX {
-            recent.remove(0);
-        }
-        recent.push(Rc::clone(&frozen));
+        self.0.recent.borrow_mut().put(frozen.snapshot.id(), Rc::clone(&frozen));
         Ok(frozen)
     }
 
@@ -243,51 +240,47 @@ impl Registry {
     pub fn is_read(&self, volume: u64, snapshot: Option<u64>) -> bool {
         let recent = self.0.recent.borrow();
         let is_meant = |id: &SnapshotId| id.volume == volume && snapshot.is_none_or(|number| id.number == number);
-        let kept = |id: &SnapshotId| recent.iter().filter(|one| one.snapshot.id() == *id).count();
+        let kept = |id: &SnapshotId| usize::from(recent.contains(id));
         self.0.frozen.borrow().iter().any(|(id, one)| is_meant(id) && one.strong_count() > kept(id))
     }
 
-    /// What each snapshot of a volume has that nothing else of it does, see [`client::volume::unique`].
+    /// The bytes unique to each snapshot of a volume, see [`client::volume::unique`].
     ///
-    /// # Errors
-    /// There is none, an index cannot be read.
+    /// # Errors No such volume, an index cannot be read.
     #[boxed(?Send)]
     pub async fn unique(&self, name: &str) -> Result<BTreeMap<u64, u64>, VolumeError> {
-        let Means { meta, reader, .. } = &*self.0.means;
+        let VolumeContext { meta, reader, .. } = &self.0.context.volumes;
         client::volume::unique(meta, reader, name).await
     }
 
-    /// Has a snapshot taken of a volume that may be attached here or elsewhere.
+    /// Takes a snapshot of a volume that may be attached here or elsewhere.
     ///
     /// # Errors
     /// See [`client::volume::take_snapshot`].
     #[boxed(?Send)]
     pub async fn take_snapshot(&self, name: &str, snapshot: &str) -> Result<SnapshotRow, VolumeError> {
-        let Means { meta, shards, reader, owner, .. } = &*self.0.means;
         let held = self.0.slots.borrow().get(name).and_then(|slot| slot.leases.borrow().upgrade());
         match held.map(|held| held.attachment.volume()).filter(|volume| volume.ended().is_none()) {
             Some(volume) => volume.take_snapshot(snapshot).await,
-            None => client::volume::take_snapshot(meta, shards, reader, owner, name, snapshot).await,
+            None => client::volume::take_snapshot(&self.0.context.volumes, name, snapshot).await,
         }
     }
 
-    /// Changes the size of a volume that may be attached here or elsewhere. What is stored behind a smaller size goes only
-    /// if it is to be discarded.
+    /// Changes the size of a volume that may be attached here or elsewhere. Shrinking past stored data requires
+    /// `discard`.
     ///
     /// # Errors
     /// See [`client::volume::resize`].
     #[boxed(?Send)]
     pub async fn resize(&self, name: &str, size: u64, discard: bool) -> Result<VolumeRow, VolumeError> {
-        // Else this process might give it up in the middle.
+        // Detach an unused volume first, or the linger timer might do so in the middle of the resize.
         self.release(name).await;
-        let Means { meta, shards, reader, owner, .. } = &*self.0.means;
-        client::volume::resize(meta, shards, reader, owner, name, size, discard).await
+        client::volume::resize(&self.0.context.volumes, name, size, discard).await
     }
 
-    /// Makes a volume what it was at a snapshot. Clients that come meanwhile wait.
+    /// Rolls a volume back to a snapshot. Clients that connect meanwhile wait.
     ///
-    /// # Errors
-    /// Somebody has it, there is no such snapshot.
+    /// # Errors It is attached, there is no such snapshot.
     #[boxed(?Send)]
     pub async fn roll_back(&self, name: &str, snapshot: &str) -> Result<(), VolumeError> {
         let slot = Rc::clone(self.0.slots.borrow_mut().entry(name.to_owned()).or_default());
@@ -295,25 +288,22 @@ impl Registry {
         if slot.leases.borrow().upgrade().is_some() {
             return Err(VolumeError::Busy(format!("volume {name} is attached here")));
         }
-        self.give_up(&mut attached).await;
-        let Means { meta, shards, reader, owner, .. } = &*self.0.means;
-        let done = client::volume::roll_back(meta, shards, reader, owner, name, snapshot).await;
+        self.detach(&mut attached).await;
+        let done = client::volume::roll_back(&self.0.context.volumes, name, snapshot).await;
         self.forget(name, &slot);
         done
     }
 
-    /// Has nobody own a volume any more: whoever does loses it, here or elsewhere, and its clients hear so. What
-    /// they were answered is kept.
+    /// Detaches a volume by force, whichever process owns it. Its clients get errors; acknowledged writes are kept.
     ///
     /// # Errors
-    /// There is none, its chunks cannot be had.
+    /// No such volume, its chunks are unavailable.
     #[boxed(?Send)]
     pub async fn take_away(&self, name: &str) -> Result<(), VolumeError> {
-        let Means { meta, shards, reader, owner, .. } = &*self.0.means;
-        Volume::attach(meta, shards, reader, name, owner, true, None).await?.detach().await
+        Volume::attach(&self.0.context.volumes, name, true, None).await?.detach().await
     }
 
-    /// What was done with each volume that is attached now.
+    /// IO counters of each attached volume.
     pub fn counts(&self) -> Vec<(String, Counts)> {
         let slots = self.0.slots.borrow();
         let of = |slot: &Slot| Some(slot.attached.try_lock().ok()?.as_ref()?.counts());
@@ -329,16 +319,16 @@ impl Registry {
 
     /// The metadata's client.
     pub fn meta(&self) -> &MetaClient {
-        &self.0.means.meta
+        &self.0.context.volumes.meta
     }
 
-    /// Gives a volume up that nobody has come back for.
+    /// Detaches a volume after [`LINGER`], unless a client has opened it again.
     async fn linger(&self, name: &str) {
-        self.0.means.meta.platform().clock().sleep(LINGER).await;
+        self.meta().platform().clock().sleep(LINGER).await;
         self.release(name).await;
     }
 
-    /// Gives a volume up at once, unless a client has it.
+    /// Detaches a volume at once, unless a client has it.
     #[boxed(?Send)]
     pub async fn release(&self, name: &str) {
         let Some(slot) = self.0.slots.borrow().get(name).cloned() else { return };
@@ -346,33 +336,33 @@ impl Registry {
         if slot.leases.borrow().upgrade().is_some() {
             return;
         }
-        self.give_up(&mut attached).await;
+        self.detach(&mut attached).await;
         self.forget(name, &slot);
     }
 
-    /// Nobody uses the name but who calls this: it need not be kept. Names are what clients send.
+    /// Removes the slot if only the caller uses it. Clients choose the names, so the map must not keep them all.
     fn forget(&self, name: &str, slot: &Rc<Slot>) {
         if Rc::strong_count(slot) == 2 {
             self.0.slots.borrow_mut().remove(name);
         }
     }
 
-    async fn give_up(&self, attached: &mut Option<Rc<Attachment>>) {
+    async fn detach(&self, attached: &mut Option<Rc<Attachment>>) {
         let Some(attachment) = attached.take() else { return };
         let volume = attachment.volume();
         if let Err(error) = volume.detach().await {
-            tracing::warn!(volume = volume.name(), %error, "volume is not given up; who comes next takes it over");
+            tracing::warn!(volume = volume.name(), %error, "volume is not detached; the next owner takes it over");
         }
     }
 
-    /// Gives all volumes up; the process is about to end.
+    /// Detaches all volumes at shutdown.
     #[boxed(?Send)]
     pub async fn close(&self) {
-        self.0.means.closing.set(true);
+        self.0.context.closing.set(true);
         let slots: Vec<Rc<Slot>> = self.0.slots.borrow().values().cloned().collect();
         for slot in slots {
             let mut attached = slot.attached.lock().await;
-            self.give_up(&mut attached).await;
+            self.detach(&mut attached).await;
         }
     }
 }

@@ -19,23 +19,23 @@ const AVOID: Duration = Duration::from_secs(5);
 const REFRESH: Duration = Duration::from_millis(200);
 
 #[derive(Clone)]
-struct Place {
+struct DiskAddress {
     address: String,
     store: StoreId,
 }
 
-struct Inner {
+struct DiskMapState {
     meta: MetaClient,
-    places: RefCell<BTreeMap<u64, Place>>,
+    places: RefCell<BTreeMap<u64, DiskAddress>>,
     failed: RefCell<BTreeMap<u64, Instant>>,
     speeds: RefCell<Speeds>,
     demoted: Cell<u64>,
     fetched: Cell<Instant>,
-    /// Somebody is fetching it behind the others' backs.
-    looking: Cell<bool>,
+    /// A background refresh is running.
+    refreshing: Cell<bool>,
 }
 
-/// Disks that new chunks should not lie on.
+/// Disks that new chunks should not be placed on.
 #[derive(Clone, Debug, Default)]
 pub struct Avoid {
     /// They failed a moment ago.
@@ -46,19 +46,19 @@ pub struct Avoid {
 
 /// The disks as this process sees them. Cheap to clone.
 #[derive(Clone)]
-pub struct DiskMap(Rc<Inner>);
+pub struct DiskMap(Rc<DiskMapState>);
 
 impl DiskMap {
     /// An empty map; it is fetched when the first disk is looked up.
     pub fn new(meta: MetaClient) -> DiskMap {
-        DiskMap(Rc::new(Inner {
+        DiskMap(Rc::new(DiskMapState {
             meta,
             places: RefCell::new(BTreeMap::new()),
             failed: RefCell::new(BTreeMap::new()),
             speeds: RefCell::default(),
             demoted: Cell::new(0),
             fetched: Cell::new(Instant(0)),
-            looking: Cell::new(false),
+            refreshing: Cell::new(false),
         }))
     }
 
@@ -93,25 +93,25 @@ impl DiskMap {
         let places = view
             .disks
             .into_iter()
-            .map(|entry| (entry.disk, Place { address: entry.row.address, store: StoreId(entry.row.store) }));
+            .map(|entry| (entry.disk, DiskAddress { address: entry.row.address, store: StoreId(entry.row.store) }));
         *self.0.places.borrow_mut() = places.collect();
         Ok(())
     }
 
-    /// A disk is not where the map says: fetches the map anew, behind the caller's back, so that
-    /// nothing waits for the metaserver.
-    pub fn look_again(&self) {
-        if self.0.looking.replace(true) {
+    /// Refreshes the map in the background, so that the caller does not wait for the metaserver. Called when a disk is
+    /// not where the map says.
+    pub fn refresh_in_background(&self) {
+        if self.0.refreshing.replace(true) {
             return;
         }
         let this = self.clone();
-        let looking = self.0.meta.platform().tasks().spawn(async move {
+        let refreshing = self.0.meta.platform().tasks().spawn(async move {
             if let Err(error) = this.refresh().await {
                 tracing::debug!(%error, "map of the disks could not be fetched");
             }
-            this.0.looking.set(false);
+            this.0.refreshing.set(false);
         });
-        looking.detach();
+        refreshing.detach();
     }
 
     /// A call to this disk failed.
@@ -119,8 +119,8 @@ impl DiskMap {
         self.0.failed.borrow_mut().insert(disk, self.0.meta.platform().clock().now());
     }
 
-    /// A call to this disk went well.
-    pub fn mark_well(&self, disk: u64) {
+    /// Records that a call to this disk succeeded.
+    pub fn mark_healthy(&self, disk: u64) {
         if !self.0.failed.borrow().is_empty() {
             self.0.failed.borrow_mut().remove(&disk);
         }
@@ -133,12 +133,12 @@ impl DiskMap {
         failed.get(&disk).is_some_and(|at| now.saturating_since(*at) < AVOID)
     }
 
-    /// Whether this disk failed after `moment`, a moment ago.
+    /// Whether this disk failed recently, and later than `moment`.
     pub fn failed_since(&self, disk: u64, moment: Instant) -> bool {
         self.is_suspect(disk) && self.0.failed.borrow().get(&disk).is_some_and(|at| *at > moment)
     }
 
-    /// An append to this disk took so long.
+    /// Records the latency of an append to this disk.
     pub fn note_append(&self, disk: u64, took: Duration) {
         let now = self.0.meta.platform().clock().now();
         if let Some(slow) = self.0.speeds.borrow_mut().note(disk, took, now) {
@@ -147,13 +147,13 @@ impl DiskMap {
                 disk,
                 usual_ms = slow.usual.as_millis() as u64,
                 others_ms = slow.others.as_secs_f64() * 1000.0,
-                rest_s = slow.rest.as_secs(),
+                rest_s = slow.backoff.as_secs(),
                 "disk is slow, new chunks are written elsewhere"
             );
         }
     }
 
-    /// Whether this disk is much slower than the others and let alone for that.
+    /// Whether this disk is avoided for being much slower than the others.
     pub fn is_slow(&self, disk: u64) -> bool {
         self.0.speeds.borrow().is_slow(disk, self.0.meta.platform().clock().now())
     }
@@ -163,7 +163,7 @@ impl DiskMap {
         self.0.demoted.get()
     }
 
-    /// What new chunks should not lie on.
+    /// The disks that new chunks should avoid.
     pub fn avoid(&self) -> Avoid {
         let now = self.0.meta.platform().clock().now();
         let failed = self.0.failed.borrow().keys().copied().filter(|disk| self.is_suspect(*disk)).collect();

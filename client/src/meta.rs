@@ -1,4 +1,4 @@
-//! The way to the metaserver: finds the leader, keeps a session, makes commands exactly-once.
+//! Metaserver client: finds the leader, keeps a session, makes commands exactly-once.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -14,7 +14,7 @@ use proto::meta::{Body, ChunkEntry, Command, FinishMove, Outcome, RegisterSessio
 use proto::plans::{
     CheckDisk, DiskChecked, DiskReport, GrantRequest, Heartbeat, HeartbeatAck, Job, LeaseJobRequest, SealRequest,
 };
-use proto::query::{Ask, AskAll, Query, View};
+use proto::query::{Ask, Query, View};
 use proto::rows::RedundancyRow;
 use proto::service::{Answer, Failure, Request, class, code};
 use proto::volume::AskVolumeKey;
@@ -22,23 +22,21 @@ use rpc::call::{CallError, Reply};
 use rpc::peers::Peers;
 use thiserror::Error;
 use types::ids::{Partition, RequestId, StoreId};
-use types::redundancy::{ChunkPolicy, Redundancy};
+use types::redundancy::ChunkPolicy;
 
 use crate::disks::Avoid;
-use crate::volume::Owned;
+use crate::volume::owned::Owned;
 
 /// How long an operation tries before it gives up.
 const PATIENCE: Duration = Duration::from_secs(20);
 /// How long a seal tries before it gives up.
 const SEAL_PATIENCE: Duration = Duration::from_secs(2);
-/// How long a comparison of a disk tries before it gives up.
+/// How long a disk's inventory check is retried.
 const CHECK_PATIENCE: Duration = Duration::from_secs(15);
 /// How long one call may take.
 const CALL_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long one comparison may take: it looks twice, a second apart.
+/// How long one inventory check may take: it lists the disk twice, a second apart.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
-/// How often a process looks for the cluster's redundancy.
-const POLICY_PERIOD: Duration = Duration::from_secs(5);
 /// Commands outstanding at once; the metaserver refuses more than 1,024.
 const OUTSTANDING_MAX: usize = 512;
 
@@ -51,28 +49,28 @@ pub enum MetaError {
     /// This process's session has ended; a new one is being registered.
     #[error("the session has ended")]
     SessionEnded,
-    /// Decided in apply.
+    /// The state machine refused the command.
     #[error("refused: {text}")]
     Refused {
         /// See `proto::meta::refusal`.
         code: u32,
-        /// Facts.
+        /// Details for the error message.
         text: String,
         /// The whole outcome.
         outcome: Box<Outcome>,
     },
-    /// The leader cannot, now or ever (see the failure's class).
+    /// The leader could not serve the request; the failure's class says whether a retry can help.
     #[error("{}", .0.text)]
     Failed(Failure),
 }
 
-struct Inner {
+struct MetaClientState {
     peers: Peers,
     name: String,
     addresses: RefCell<Vec<String>>,
     at: Cell<usize>,
     session: Cell<u64>,
-    /// Whom the cluster trusts, and when it said so.
+    /// Checksum of the certificate authorities that the cluster trusts, and when it was received.
     trust: Cell<(u64, Instant)>,
     registering: Cell<bool>,
     next_sequence: Cell<u64>,
@@ -81,12 +79,12 @@ struct Inner {
     owned: Owned,
 }
 
-/// One process's way to the metaserver. Cheap to clone.
+/// One process's client of the metaserver. Cheap to clone.
 #[derive(Clone)]
-pub struct MetaClient(Rc<Inner>);
+pub struct MetaClient(Rc<MetaClientState>);
 
-/// Somebody registers; gone when it is done or its caller stopped waiting.
-struct Registering(Rc<Inner>);
+/// Held while a task registers the session; dropped when it finishes or is cancelled.
+struct Registering(Rc<MetaClientState>);
 
 impl Drop for Registering {
     fn drop(&mut self) {
@@ -94,9 +92,9 @@ impl Drop for Registering {
     }
 }
 
-/// A sequence number in use; gone when the outcome has arrived or its caller stopped waiting.
+/// A sequence number in use; dropped when the outcome arrives or the command is cancelled.
 struct Ticket {
-    inner: Rc<Inner>,
+    inner: Rc<MetaClientState>,
     session: u64,
     sequence: u64,
 }
@@ -111,11 +109,11 @@ impl Drop for Ticket {
 }
 
 impl MetaClient {
-    /// Talks to the replicas at `addresses`; `name` is the process's name, for people.
+    /// Talks to the replicas at `addresses`; `name` identifies the process to operators.
     pub fn new(peers: Peers, name: &str, addresses: Vec<String>) -> MetaClient {
         assert!(!addresses.is_empty(), "a metaserver address is needed");
         let now = peers.platform().clock().now();
-        MetaClient(Rc::new(Inner {
+        MetaClient(Rc::new(MetaClientState {
             peers,
             name: name.to_owned(),
             addresses: RefCell::new(addresses),
@@ -130,7 +128,7 @@ impl MetaClient {
         }))
     }
 
-    /// One more replica may lead.
+    /// Adds a replica to those tried when looking for the leader.
     pub fn add_address(&self, address: &str) {
         self.0.addresses.borrow_mut().push(address.to_owned());
     }
@@ -140,18 +138,18 @@ impl MetaClient {
         self.0.addresses.borrow().clone()
     }
 
-    /// These replicas may lead, and no others. An empty list changes nothing.
+    /// Replaces the list of replicas. An empty list changes nothing.
     pub fn set_addresses(&self, addresses: Vec<String>) {
         let mut known = self.0.addresses.borrow_mut();
         if !addresses.is_empty() && *known != addresses {
             let at = known[self.0.at.get() % known.len()].clone();
-            // Whoever led leads on.
+            // Keep pointing at the last known leader.
             self.0.at.set(addresses.iter().position(|address| *address == at).unwrap_or(0));
             *known = addresses;
         }
     }
 
-    /// Has a metaserver replica leave the group for good.
+    /// Removes a metaserver replica from the Raft group permanently.
     ///
     /// # Errors
     /// It is the last one; no leader in time.
@@ -166,12 +164,12 @@ impl MetaClient {
         &self.0.owned
     }
 
-    /// The platform beneath.
+    /// The underlying platform.
     pub fn platform(&self) -> &Platform {
         self.0.peers.platform()
     }
 
-    /// The calling side of the process.
+    /// The RPC client of the process.
     pub fn peers(&self) -> &Peers {
         &self.0.peers
     }
@@ -181,7 +179,7 @@ impl MetaClient {
         self.0.session.get()
     }
 
-    /// Asks whoever leads, trying the replicas in turn until one answers.
+    /// Sends a request to the leader, trying the replicas in turn until one answers.
     async fn ask(&self, request: RequestId, body: &Request) -> Result<Reply, MetaError> {
         self.ask_for(request, body, PATIENCE).await
     }
@@ -268,7 +266,7 @@ impl MetaClient {
         }
     }
 
-    /// All outcomes up to here have arrived.
+    /// The sequence number up to which all outcomes have arrived.
     fn floor(&self) -> u64 {
         let outstanding = self.0.outstanding.borrow();
         outstanding.first().copied().unwrap_or(self.0.next_sequence.get()) - 1
@@ -290,14 +288,14 @@ impl MetaClient {
             body: Some(body),
         };
         let reply = self.ask(self.0.peers.new_request(), &Request::Propose(Box::new(command))).await?;
-        self.judged(&ticket, reply)
+        self.checked_outcome(&ticket, reply)
     }
 
-    fn judged(&self, ticket: &Ticket, reply: Reply) -> Result<Box<Outcome>, MetaError> {
+    fn checked_outcome(&self, ticket: &Ticket, reply: Reply) -> Result<Box<Outcome>, MetaError> {
         match outcome_of(reply) {
             Err(MetaError::Refused { code: refusal::NO_SESSION, .. }) => {
                 if self.0.session.get() == ticket.session {
-                    tracing::warn!(session = ticket.session, "session has ended, registering anew");
+                    tracing::warn!(session = ticket.session, "session has ended, registering again");
                     self.0.session.set(0);
                 }
                 Err(MetaError::SessionEnded)
@@ -314,30 +312,19 @@ impl MetaClient {
     pub async fn query(&self, ask: Ask) -> Result<Box<View>, MetaError> {
         match self.ask(self.0.peers.new_request(), &Request::Query(Query { ask: Some(ask) })).await?.answer {
             Answer::View(view) => Ok(view),
-            _ => Err(confused()),
+            _ => Err(unexpected_answer()),
         }
     }
 
-    /// The cluster's redundancy, a while from now.
-    pub async fn policy_later(&self) -> Redundancy {
-        loop {
-            self.platform().clock().sleep(POLICY_PERIOD).await;
-            let Ok(view) = self.query(Ask::Cluster(AskAll {})).await else { continue };
-            if let Some(policy) = view.cluster.and_then(|row| row.redundancy.policy()) {
-                return policy;
-            }
-        }
-    }
-
-    /// Chunks for this session to write (16 at most), with their placements; with `reserve` also on nearly full
-    /// disks, for what frees space.
+    /// Chunks for this session to write (16 at most), with their placements; with `reserve` also on nearly full disks,
+    /// for writes that free space.
     ///
     /// # Errors
     /// Too few disks, no leader in time.
     pub async fn grant(
         &self,
         partition: Partition,
-        filling: ChunkPolicy,
+        chunk_policy: ChunkPolicy,
         count: usize,
         reserve: bool,
         avoid: Avoid,
@@ -346,8 +333,8 @@ impl MetaClient {
         loop {
             let ticket = self.ticket().await?;
             let ask = GrantRequest {
-                redundancy: RedundancyRow::from(filling.policy),
-                target_redundancy: filling.target_redundancy.map(RedundancyRow::from),
+                redundancy: RedundancyRow::from(chunk_policy.policy),
+                target_redundancy: chunk_policy.target_redundancy.map(RedundancyRow::from),
                 count: count as u32,
                 session: ticket.session,
                 sequence: ticket.sequence,
@@ -358,9 +345,9 @@ impl MetaClient {
                 reserve,
             };
             match self.ask(self.0.peers.new_request(), &Request::Grant(ask)).await {
-                Ok(reply) => return Ok(self.judged(&ticket, reply)?.chunks),
-                // Asked twice while a leader was slow, and planned differently: the first plan
-                // stands and its chunks go with the session. Again, as another command.
+                Ok(reply) => return Ok(self.checked_outcome(&ticket, reply)?.chunks),
+                // The request was resent to a slow leader, which planned it differently the second time. The first plan
+                // stands, and its chunks are released when the session ends. Retry as a new command.
                 Err(MetaError::Failed(failure))
                     if failure.class == class::REFETCH && self.platform().clock().now() < deadline => {}
                 Err(error) => return Err(error),
@@ -377,19 +364,19 @@ impl MetaClient {
     pub async fn seal(&self, chunk: u64, release: bool) -> Result<ChunkEntry, MetaError> {
         let ask = Request::SealChunk(SealRequest { chunk, session: self.session(), release });
         match self.ask_for(self.0.peers.new_request(), &ask, SEAL_PATIENCE).await?.answer {
-            Answer::Chunks(list) => list.chunks.into_iter().next().ok_or_else(confused),
-            _ => Err(confused()),
+            Answer::Chunks(list) => list.chunks.into_iter().next().ok_or_else(unexpected_answer),
+            _ => Err(unexpected_answer()),
         }
     }
 
-    /// A sum over the authorities that the cluster trusts (see `MutualTls::trust`; 0: it has not said so), and when a heartbeat
-    /// was last answered.
+    /// Checksum of the certificate authorities that the cluster trusts (see `MutualTls::trust`; 0 if not reported yet),
+    /// and when a heartbeat was last answered.
     pub fn trust(&self) -> (u64, Instant) {
         self.0.trust.get()
     }
 
-    /// Says that this process and its disks live. A session that has ended is given up. Answers which
-    /// of the disks were taken out of the pool.
+    /// Reports that this process and its disks are alive, and forgets the session if it has ended. The reply lists the
+    /// disks that were removed from the pool.
     ///
     /// # Errors
     /// No leader in time.
@@ -406,7 +393,7 @@ impl MetaClient {
                 }
                 Ok(ack)
             }
-            _ => Err(confused()),
+            _ => Err(unexpected_answer()),
         }
     }
 
@@ -419,11 +406,11 @@ impl MetaClient {
         let ask = Request::LeaseJob(LeaseJobRequest { executor: self.0.name.clone(), done, compacted });
         match self.ask(self.0.peers.new_request(), &ask).await?.answer {
             Answer::Job(job) => Ok(job),
-            _ => Err(confused()),
+            _ => Err(unexpected_answer()),
         }
     }
 
-    /// Has the leader compare a page of what a disk holds with what it should.
+    /// Asks the leader to compare one page of a disk's inventory with the metadata.
     ///
     /// # Errors
     /// The disk does not answer, no leader in time.
@@ -432,19 +419,19 @@ impl MetaClient {
         let ask = Request::CheckDisk(CheckDisk { disk, after });
         match self.ask_for(self.0.peers.new_request(), &ask, CHECK_PATIENCE).await?.answer {
             Answer::DiskChecked(checked) => Ok(checked),
-            _ => Err(confused()),
+            _ => Err(unexpected_answer()),
         }
     }
 
-    /// The key of an encrypted volume, and the key's own number.
+    /// The key of an encrypted volume, and the key's id.
     ///
     /// # Errors
-    /// The leader has not the root key for it; no leader in time.
+    /// The leader lacks the root key that wraps it; no leader in time.
     pub async fn volume_key(&self, volume: u64) -> Result<(Vec<u8>, Secret<Vec<u8>>), MetaError> {
         let ask = Request::VolumeKey(AskVolumeKey { volume });
         match self.ask(self.0.peers.new_request(), &ask).await?.answer {
-            Answer::VolumeKey(told) => Ok((told.number, Secret::new(told.key))),
-            _ => Err(confused()),
+            Answer::VolumeKey(reply) => Ok((reply.number, Secret::new(reply.key))),
+            _ => Err(unexpected_answer()),
         }
     }
 
@@ -459,7 +446,7 @@ impl MetaClient {
     }
 }
 
-fn confused() -> MetaError {
+fn unexpected_answer() -> MetaError {
     MetaError::Failed(Failure::new(
         class::GIVE_UP,
         code::OTHER,
@@ -473,6 +460,6 @@ fn outcome_of(reply: Reply) -> Result<Box<Outcome>, MetaError> {
         Answer::Outcome(outcome) => {
             Err(MetaError::Refused { code: outcome.refusal, text: outcome.text.clone(), outcome })
         }
-        _ => Err(confused()),
+        _ => Err(unexpected_answer()),
     }
 }

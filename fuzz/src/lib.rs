@@ -4,7 +4,7 @@
 //! corpus, no instrumentation and nothing but the stable toolchain.
 //!
 //! ```text
-//! seed -> Input (bytes, numbers, damage) -> Target::run -> panics if a promise is broken
+//! seed -> Input (bytes, numbers, damage) -> FuzzTarget::run -> panics if a promise is broken
 //!                                             runner: counts, catches, prints the replay line
 //! ```
 //!

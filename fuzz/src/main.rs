@@ -9,7 +9,7 @@
 use std::process::ExitCode;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use fuzz::runner::{Target, replay_line, run};
+use fuzz::runner::{FuzzTarget, replay_line, run};
 use fuzz::targets::all;
 
 const USAGE: &str = "usage: bixi-fuzz [--target NAME] [--seconds N] [--seed S] [--cases N] [--list]\n  \
@@ -19,7 +19,7 @@ const USAGE: &str = "usage: bixi-fuzz [--target NAME] [--seconds N] [--seed S] [
     --list       name the targets";
 
 struct Options {
-    targets: Vec<Target>,
+    targets: Vec<FuzzTarget>,
     seconds: f64,
     seed: u64,
     cases_max: u64,
@@ -48,7 +48,7 @@ fn main() -> ExitCode {
     ExitCode::SUCCESS
 }
 
-fn is_good(target: &Target, options: &Options, share: Duration) -> bool {
+fn is_good(target: &FuzzTarget, options: &Options, share: Duration) -> bool {
     let start = Instant::now();
     match run(target, options.seed, options.cases_max, || start.elapsed() >= share) {
         Ok(cases) => {

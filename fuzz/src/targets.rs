@@ -21,11 +21,11 @@ pub mod volumes;
 
 pub mod words;
 
-use crate::runner::Target;
+use crate::runner::FuzzTarget;
 
 /// All targets, in the order they run.
-pub fn all() -> Vec<Target> {
-    let target = |name, about, run| Target { name, about, run };
+pub fn all() -> Vec<FuzzTarget> {
+    let target = |name, about, run| FuzzTarget { name, about, run };
     vec![
         target("record", "headers of shard records and their checksum tables", records::record),
         target("log-record", "records of the Raft log", records::log_record),

@@ -9,8 +9,8 @@ use std::io::{Read, Seek, SeekFrom};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
-use block_gateway::image::qcow2::{self, SMALL_CLUSTER, SMALL_SIZE_MAX, Step};
-use block_gateway::image::{self, Extent, Format, HEAD_LEN, ImageError, Kind, Piece, Rest, Span, raw};
+use block_gateway::image::qcow2::{self, ReadStep, SMALL_CLUSTER, SMALL_SIZE_MAX};
+use block_gateway::image::{self, Extent, FileWrite, Format, HEAD_LEN, ImageError, Kind, Rest, Span, raw};
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use platform::Platform;
@@ -92,14 +92,14 @@ enum Writer {
 }
 
 impl Writer {
-    fn data(&mut self, start: u64, bytes: Bytes) -> Vec<Piece> {
+    fn data(&mut self, start: u64, bytes: Bytes) -> Vec<FileWrite> {
         match self {
             Writer::Raw(writer) => writer.data(start, bytes),
             Writer::Qcow2(writer) => writer.data(start, bytes),
         }
     }
 
-    fn zeroes(&mut self, start: u64, len: u64) -> Vec<Piece> {
+    fn zeroes(&mut self, start: u64, len: u64) -> Vec<FileWrite> {
         match self {
             Writer::Raw(writer) => {
                 writer.zeroes(start, len);
@@ -309,7 +309,7 @@ async fn copy_out(
     Ok(moved)
 }
 
-async fn write(platform: &Platform, file: File, pieces: Vec<Piece>) -> Result<File, std::io::Error> {
+async fn write(platform: &Platform, file: File, pieces: Vec<FileWrite>) -> Result<File, std::io::Error> {
     if pieces.is_empty() {
         return Ok(file);
     }
@@ -467,9 +467,9 @@ impl Source {
             Source::Raw(extents) => Ok(extents.pop_front()),
             Source::Qcow2(reader) => loop {
                 match reader.step().map_err(unfit)? {
-                    Step::Read(span) => reader.feed(read(file, span)?).map_err(unfit)?,
-                    Step::Extent(extent) => return Ok(Some(extent)),
-                    Step::End => return Ok(None),
+                    ReadStep::Read(span) => reader.feed(read(file, span)?).map_err(unfit)?,
+                    ReadStep::Extent(extent) => return Ok(Some(extent)),
+                    ReadStep::End => return Ok(None),
                 }
             },
         }

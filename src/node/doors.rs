@@ -14,7 +14,7 @@ use client::chunk::writer::ChunkWriter;
 use client::disks::DiskMap;
 use client::meta::MetaClient;
 use client::object::{ObjectConfig, Objects};
-use client::volume::{Pace, Tender};
+use client::volume::{MaintenanceConfig, VolumeContext, start_idle_maintenance};
 use platform::Platform;
 use platform::net::Listener;
 use platform::stop::Stop;
@@ -53,7 +53,7 @@ impl ChunkLayer {
 
     /// Runs the background executor beside a chunkserver.
     pub fn spawn_executor(&self, meta: &MetaClient) {
-        meta.platform().tasks().spawn(background::run(meta.clone(), self.shards.clone()));
+        background::start(meta, self.shards.clone());
     }
 }
 
@@ -176,8 +176,10 @@ pub fn volumes(meta: &MetaClient, chunks: &ChunkLayer, node: &str) -> Registry {
 /// Keeps volumes in order that nobody has attached, as a task. `node` names this process to others.
 pub fn spawn_tender(meta: &MetaClient, chunks: &ChunkLayer, node: &str) {
     let (shards, reader) = (chunks.shards.clone(), chunks.reader.clone());
-    let tender = Tender { meta: meta.clone(), shards, reader, owner: node.to_owned(), pace: Pace::default() };
-    meta.platform().tasks().spawn(tender.run());
+    start_idle_maintenance(
+        VolumeContext { meta: meta.clone(), shards, reader, owner: node.to_owned() },
+        MaintenanceConfig::default(),
+    );
 }
 
 /// Connections that the doors of this process hold, by its memory and descriptors; S3's go into its settings.

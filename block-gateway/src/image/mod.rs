@@ -1,8 +1,8 @@
-//! Disk image files: what a volume is exported to and imported from. No IO, no clock: a writer answers
-//! what goes where in the file, a reader says what it has to see of it.
+//! Disk image files: what a volume is exported to and imported from. No IO, no clock: a writer returns the writes to
+//! perform, a reader the reads it needs.
 //!
 //! ```text
-//! export: ranges of the volume -> Writer -> Piece { offset, bytes }, ... , Rest -> file
+//! export: ranges of the volume -> Writer -> FileWrite { offset, bytes }, ... , Rest -> file
 //! import: file -> detect -> Reader: Read(span) <-> feed(bytes), Extent, ... , End -> volume
 //! ```
 //!
@@ -18,7 +18,7 @@ use thiserror::Error;
 /// Bytes of the beginning of a file that [`detect`] and [`qcow2::Reader::open`] look at.
 pub const HEAD_LEN: usize = 112;
 
-/// How a disk lies in a file.
+/// The format of an image file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Format {
     /// Byte for byte.
@@ -29,13 +29,13 @@ pub enum Format {
 
 /// The format that the first bytes of a file show: [`HEAD_LEN`] of them, or the whole file.
 ///
-/// Raw has no mark, so anything else is raw: a disk whose first bytes were made to look like qcow2 is
-/// taken for it, and a person who knows better must be able to say so.
+/// Raw has no magic number, so anything else is raw: a disk whose first bytes were made to look like qcow2 is taken for
+/// it, and the user must be able to override the format.
 pub fn detect(head: &[u8]) -> Format {
-    if head.starts_with(&qcow2::MAGIC) { Format::Qcow2 } else { Format::Raw }
+    if head.starts_with(&qcow2::layout::MAGIC) { Format::Qcow2 } else { Format::Raw }
 }
 
-/// What a file is that [`detect`] would take for a raw disk, and whose bytes are none.
+/// Describes a file of a known but unsupported format, which [`detect`] would mistake for a raw disk.
 pub fn foreign(head: &[u8]) -> Option<&'static str> {
     let kinds: [(usize, &[u8], &str); 13] = [
         (0, b"KDMV", "a VMDK image"),
@@ -67,23 +67,23 @@ pub struct Span {
 
 /// Bytes to write to a file.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Piece {
+pub struct FileWrite {
     /// First byte in the file.
     pub offset: u64,
     /// What to write there.
     pub bytes: Bytes,
 }
 
-/// What makes a file whole once all ranges were told.
+/// The final writes that complete a file after all ranges were added.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Rest {
     /// To be written in this order.
-    pub pieces: Vec<Piece>,
+    pub pieces: Vec<FileWrite>,
     /// Bytes of the file: it is set to this length.
     pub file_len: u64,
 }
 
-/// Bytes of the disk that are found in one way.
+/// A range of the disk that is stored in one way.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Extent {
     /// First byte of the disk.
@@ -102,26 +102,26 @@ pub enum Kind {
         /// Of the first byte.
         file_offset: u64,
     },
-    /// In the file, packed: these bytes go to [`qcow2::Reader::inflate`].
+    /// In the file, compressed: these bytes go to [`qcow2::Reader::inflate`].
     Packed(Span),
     /// They are zeroes, whatever a backing file says.
     Zero,
-    /// The file says nothing: bytes of the backing file, without one zeroes.
+    /// Not in the file: they come from the backing file, or are zeroes without one.
     Unallocated,
 }
 
-/// Why there is no image.
+/// Why an image cannot be read or written.
 #[derive(Debug, Error, Clone, PartialEq, Eq)]
 pub enum ImageError {
     /// Read it as another format.
     #[error("not a qcow2 image")]
     Magic,
-    /// A good image, made in a way that is not read: `qemu-img convert` makes one that is.
+    /// A valid image with an unsupported feature; `qemu-img convert` can remove it.
     #[error("the qcow2 image has {what}, which is not supported: qemu-img convert makes an image without")]
     Unsupported {
         /// What it has.
         what: &'static str,
-        /// The number that says so.
+        /// The value of the header field.
         value: u64,
     },
     /// QEMU found it damaged: `qemu-img check -r all` may repair it.
@@ -135,7 +135,7 @@ pub enum ImageError {
         /// What it says.
         value: u64,
     },
-    /// The file is cut, or shorter than the caller said.
+    /// The file is truncated, or shorter than the caller said.
     #[error("the image ends too early: {have} bytes of {need}")]
     Short {
         /// Bytes given.

@@ -1,35 +1,35 @@
 //! Raw images: the disk byte for byte. Zeroes are not written, the file is made as long as the disk.
 //!
-//! It cannot tell a range that was trimmed from one that was never told, so an incremental export has to
-//! be another format.
+//! It cannot distinguish a range that was trimmed from one that was never added, so an incremental export has to be
+//! another format.
 
 use std::collections::VecDeque;
 use std::ops::Range;
 
 use bytes::Bytes;
 
-use super::{Extent, Kind, Piece, Rest};
+use super::{Extent, FileWrite, Kind, Rest};
 
 /// Writes a disk to an empty file.
 pub struct Writer {
     size: u64,
-    /// End of what was told.
-    told: u64,
+    /// End of the last range added.
+    added: u64,
 }
 
 impl Writer {
     /// For a disk of `size` bytes.
     pub fn new(size: u64) -> Writer {
-        Writer { size, told: 0 }
+        Writer { size, added: 0 }
     }
 
     /// What to write for these bytes of the disk.
     ///
     /// # Panics
-    /// If the range lies before one that was told, or beyond the end.
-    pub fn data(&mut self, start: u64, bytes: Bytes) -> Vec<Piece> {
+    /// If the range starts before the end of an earlier one, or extends beyond the disk.
+    pub fn data(&mut self, start: u64, bytes: Bytes) -> Vec<FileWrite> {
         self.zeroes(start, bytes.len() as u64);
-        if bytes.is_empty() { Vec::new() } else { vec![Piece { offset: start, bytes }] }
+        if bytes.is_empty() { Vec::new() } else { vec![FileWrite { offset: start, bytes }] }
     }
 
     /// A range of zeroes: nothing is written.
@@ -37,8 +37,8 @@ impl Writer {
     /// # Panics
     /// As [`Writer::data`].
     pub fn zeroes(&mut self, start: u64, len: u64) {
-        assert!(start >= self.told && start <= self.size && len <= self.size - start, "ranges ascend within the disk");
-        self.told = start + len;
+        assert!(start >= self.added && start <= self.size && len <= self.size - start, "ranges ascend within the disk");
+        self.added = start + len;
     }
 
     /// Only the length is left. Before it is set, a file whose end is zeroes is too short.
@@ -72,7 +72,7 @@ mod tests {
     fn data_lies_where_it_was_and_zeroes_are_left_out() {
         let mut writer = Writer::new(1000);
         let bytes = Bytes::from_static(b"abc");
-        assert_eq!(writer.data(10, bytes.clone()), [Piece { offset: 10, bytes }]);
+        assert_eq!(writer.data(10, bytes.clone()), [FileWrite { offset: 10, bytes }]);
         assert_eq!(writer.data(13, Bytes::new()), []);
         writer.zeroes(100, 900);
         assert_eq!(writer.finish(), Rest { pieces: Vec::new(), file_len: 1000 });
@@ -80,15 +80,15 @@ mod tests {
 
     #[test]
     fn holes_are_zeroes() {
-        let told = |file_len, written: &[Range<u64>]| -> Vec<(u64, u64, bool)> {
+        let added = |file_len, written: &[Range<u64>]| -> Vec<(u64, u64, bool)> {
             let extents = extents(file_len, written);
             extents.iter().map(|extent| (extent.start, extent.len, extent.kind == Kind::Zero)).collect()
         };
-        assert_eq!(told(0, &[]), []);
-        assert_eq!(told(7, &[0..3, 3..7]), [(0, 3, false), (3, 4, false)]);
-        assert_eq!(told(9, &[]), [(0, 9, true)]);
-        assert_eq!(told(9, &[2..4, 6..9]), [(0, 2, true), (2, 2, false), (4, 2, true), (6, 3, false)]);
-        assert_eq!(told(9, &[0..1, 2..4]), [(0, 1, false), (1, 1, true), (2, 2, false), (4, 5, true)]);
+        assert_eq!(added(0, &[]), []);
+        assert_eq!(added(7, &[0..3, 3..7]), [(0, 3, false), (3, 4, false)]);
+        assert_eq!(added(9, &[]), [(0, 9, true)]);
+        assert_eq!(added(9, &[2..4, 6..9]), [(0, 2, true), (2, 2, false), (4, 2, true), (6, 3, false)]);
+        assert_eq!(added(9, &[0..1, 2..4]), [(0, 1, false), (1, 1, true), (2, 2, false), (4, 5, true)]);
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! The handshake: what client and server agree on before the first request.
 //!
-//! Every length is looked at before anything is taken for it; what is not known is refused and the
-//! session lives on.
+//! Every length is validated before memory is allocated for it. An unknown option is refused without ending the
+//! session.
 
 use std::any::Any;
 use std::io;
@@ -14,11 +14,11 @@ use super::wire::{self, Headers, export_flag, handshake, info, option, rep};
 use crate::device::Device;
 use crate::exports::{Export, Exports};
 
-/// What is stored and what is not.
+/// The metadata context for allocation.
 pub(super) const ALLOCATION: &str = "base:allocation";
-/// What has changed since a snapshot, whose name follows.
+/// Prefix of the metadata contexts for changes since a snapshot; the snapshot's name follows.
 pub(super) const CHANGED_SINCE: &str = "bixi:changed-since/";
-/// Snapshots whose contexts are listed unless all are asked for, and how many of them a client may have.
+/// The most snapshot contexts in a default listing, and the most that a client may select.
 const SNAPSHOTS_MAX: usize = 64;
 /// Longer options are not even skipped.
 const SKIP_MAX: u32 = 32 << 20;
@@ -27,7 +27,7 @@ const SKIP_MAX: u32 = 32 << 20;
 pub(super) struct Agreed {
     pub device: Rc<dyn Device>,
     pub headers: Headers,
-    /// What was asked for: a context's number is its place here, from 1 on.
+    /// The selected contexts. A context's id is its position here, counted from 1.
     pub contexts: Vec<String>,
     /// Keeps the volume attached.
     pub lease: Box<dyn Any>,
@@ -46,17 +46,17 @@ struct Session<'a, S> {
     contexts: Vec<String>,
 }
 
-/// What a client said to the first words.
+/// The client's flags from the initial exchange.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Greeted {
     no_zeroes: bool,
-    /// It can be told errors, and may ask for TLS.
+    /// Fixed newstyle: the client understands error replies and may ask for TLS.
     is_fixed: bool,
     /// What follows is inside TLS.
     is_tls: bool,
 }
 
-/// The first words; `None`: the client has broken the protocol.
+/// The initial exchange; `None`: the client has broken the protocol.
 pub(super) async fn greet<S>(stream: &mut S) -> io::Result<Option<Greeted>>
 where
     S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin,
@@ -75,8 +75,8 @@ where
     Ok(Some(Greeted { no_zeroes: has(handshake::NO_ZEROES), is_fixed: has(handshake::FIXED_NEWSTYLE), is_tls: false }))
 }
 
-/// Listens to nothing but STARTTLS, and answers it; `None`: the client has ended the session, or has broken
-/// the protocol. Nothing that was said before counts inside TLS.
+/// Refuses options until STARTTLS, which it acknowledges; `None`: the client has ended the session, or has broken the
+/// protocol. No earlier option applies inside TLS.
 pub(super) async fn wait_for_tls<S>(stream: &mut S) -> io::Result<Option<Greeted>>
 where
     S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin,
@@ -95,7 +95,7 @@ where
             return Ok(None);
         }
         let (kind, text) = match option {
-            // Has no answer but an export.
+            // This option has no error reply, so disconnect.
             option::EXPORT_NAME => return Ok(None),
             option::STARTTLS if len > 0 => (rep::INVALID, "the option has no data"),
             option::ABORT | option::STARTTLS => (rep::ACK, ""),
@@ -111,8 +111,8 @@ where
     }
 }
 
-/// Runs the handshake behind the first words; `None`: the client has ended the session, or broken the
-/// protocol. With `only`, that export is the only one. An empty name means the only one there is.
+/// Runs option negotiation; `None`: the client has ended the session, or broken the protocol. With `only`, that export
+/// is the only one. An empty name means the only one there is.
 pub(super) async fn run<S>(
     stream: &mut S,
     greeted: Greeted,
@@ -150,7 +150,7 @@ where
             let mut data = vec![0; len as usize];
             self.stream.read_exact(&mut data).await?;
             match option {
-                // Its answer tells nothing of extended headers: who has them takes another way in.
+                // Its reply cannot announce extended headers; such clients must use GO.
                 option::EXPORT_NAME if self.headers == Headers::Extended => return Ok(None),
                 option::EXPORT_NAME => return self.export_name(&data).await,
                 option::ABORT => {
@@ -231,7 +231,7 @@ where
         }
     }
 
-    /// Whoever asks for other contexts has those from before no more, whatever comes of it.
+    /// A new selection discards the previous contexts, even if it fails.
     fn forget_contexts(&mut self) {
         (self.contexts_of, self.contexts) = (None, Vec::new());
     }
@@ -265,7 +265,7 @@ where
                 Err(error) => return self.answer(option, refusal(&error), error.to_string().as_bytes()).await,
             }
         }
-        // A listing may ask for all of a kind.
+        // A listing may ask for a whole namespace.
         let is_wanted = |context: &String| {
             queries.contains(context)
                 || is_listing
@@ -277,7 +277,7 @@ where
             if !is_listing {
                 return self.answer(option, rep::TOO_BIG, b"too many contexts").await;
             }
-            // Of snapshots the last ones, and the kind alone, by which a further listing tells all of them.
+            // List only the newest snapshots and the bare prefix; a query for that prefix lists them all.
             if !queries.iter().any(|query| query == CHANGED_SINCE) {
                 let first = usize::from(there[0] == ALLOCATION);
                 there.drain(first..there.len() - SNAPSHOTS_MAX);
@@ -308,7 +308,7 @@ where
         }
     }
 
-    /// `may_choose`: a status may name some of its contexts, because there are some, or may be yet.
+    /// `may_choose`: a block status request may name a subset of contexts, because some are or may still be selected.
     fn flags(&self, is_read_only: bool, may_choose: bool) -> u16 {
         use export_flag::*;
         let mut flags = HAS_FLAGS | SEND_FLUSH | SEND_FUA | SEND_CACHE | CAN_MULTI_CONN;
@@ -328,7 +328,7 @@ where
         Agreed { device: export.device, headers: self.headers, contexts, lease: export.lease, leave: export.leave }
     }
 
-    /// INFO, and GO, which ends the handshake if the export can be had.
+    /// INFO, and GO, which ends the handshake if the export can be opened.
     async fn info(&mut self, option: u32, data: &[u8]) -> io::Result<Option<Agreed>> {
         let Some((name, kinds)) = wire::parse_info(data) else {
             self.answer(option, rep::INVALID, b"lengths disagree").await?;
@@ -370,7 +370,7 @@ where
         Ok(export.map(|export| self.agreed(&name, export)))
     }
 
-    /// The oldest way in: it cannot be refused but by hanging up.
+    /// EXPORT_NAME, the oldest option: it can be refused only by disconnecting.
     async fn export_name(&mut self, data: &[u8]) -> io::Result<Option<Agreed>> {
         let Ok(name) = std::str::from_utf8(data) else { return Ok(None) };
         let Ok(name) = self.meant(name.to_owned()).await else { return Ok(None) };
@@ -400,7 +400,7 @@ fn text_of(data: &[u8]) -> String {
     text
 }
 
-/// Snapshots are.
+/// Snapshots are read-only.
 fn is_read_only(name: &str) -> bool {
     name.contains('@')
 }
@@ -409,7 +409,7 @@ fn refusal(error: &VolumeError) -> u32 {
     match error {
         VolumeError::NotFound(_) => rep::UNKNOWN,
         VolumeError::Fenced(_) | VolumeError::Unavailable(_) => rep::SHUTDOWN,
-        // Attached elsewhere, encrypted by a key that this server has not, damaged.
+        // Attached elsewhere, encrypted by a key that this server lacks, damaged.
         _ => rep::POLICY,
     }
 }

@@ -16,14 +16,14 @@ use super::{handshake, transmission};
 use crate::exports::Exports;
 use crate::registry::Registry;
 
-/// How long a client may take to agree.
+/// Timeout of the handshake.
 const HANDSHAKE: Duration = Duration::from_secs(60);
 
-/// Connections held at once, where there are descriptors for them: each may have its buffers full.
+/// The most connections, if file descriptors allow. Bounded because each may fill its buffers.
 pub const CONNECTIONS_MAX: usize = 512;
 
 /// Serves every volume by its name, `connections_max` clients at once, until the process is about to end. With `tls`
-/// only inside that.
+/// clients must use TLS.
 #[boxed(?Send)]
 pub async fn serve(
     platform: Platform,
@@ -66,7 +66,7 @@ async fn accept(
                 continue;
             }
         };
-        // Who has not agreed on a volume yet makes room; who uses one does not.
+        // At the limit, a client that is still in the handshake is evicted; one that uses a volume is not.
         let Some(permit) = limiter.enter(platform.clock().now()) else {
             tracing::warn!(peer = stream.peer_addr(), "a client was turned away: {connections_max} use volumes");
             continue;
@@ -132,10 +132,10 @@ where
     S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin + 'static,
 {
     let Some(greeted) = handshake::greet(&mut stream).await? else { return Ok(None) };
-    haggle(stream, greeted, exports, only).await
+    negotiate(stream, greeted, exports, only).await
 }
 
-/// As [`agree`], all of it behind STARTTLS.
+/// As [`agree`], but after STARTTLS.
 async fn agree_secured(
     mut stream: Stream,
     tls: &ServerTls,
@@ -144,11 +144,11 @@ async fn agree_secured(
 ) -> io::Result<Option<(Stream, Agreed)>> {
     let Some(greeted) = handshake::wait_for_tls(&mut stream).await? else { return Ok(None) };
     let stream = stream.accept_tls(tls).await.map_err(io::Error::other)?;
-    haggle(stream, greeted, exports, only).await
+    negotiate(stream, greeted, exports, only).await
 }
 
-/// Who comes to no agreement is hung up on in order, which ends TLS too.
-async fn haggle<S>(
+/// Negotiates options. Without an agreement the connection is shut down cleanly, including TLS.
+async fn negotiate<S>(
     mut stream: S,
     greeted: Greeted,
     exports: &dyn Exports,
@@ -184,7 +184,7 @@ mod tests {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
     use super::session;
-    use crate::device::{Answer, Device, Run};
+    use crate::device::{Device, DeviceFuture, Run};
     use crate::exports::{Export, Exports};
     use crate::nbd::wire::{OPTION, PAYLOAD_MAX, cmd, option};
 
@@ -199,16 +199,16 @@ mod tests {
             PAYLOAD_MAX
         }
 
-        fn read(&self, _start: u64, len: u64) -> Answer<'_, Bytes> {
+        fn read(&self, _start: u64, len: u64) -> DeviceFuture<'_, Bytes> {
             self.reads.set(self.reads.get() + 1);
             Box::pin(std::future::ready(Ok(Bytes::from(vec![0; len as usize]))))
         }
 
-        fn write(&self, _start: u64, _data: Bytes) -> Answer<'_, ()> {
+        fn write(&self, _start: u64, _data: Bytes) -> DeviceFuture<'_, ()> {
             Box::pin(std::future::ready(Ok(())))
         }
 
-        fn clear(&self, _start: u64, _len: u64) -> Answer<'_, ()> {
+        fn clear(&self, _start: u64, _len: u64) -> DeviceFuture<'_, ()> {
             Box::pin(std::future::ready(Ok(())))
         }
 
@@ -216,7 +216,7 @@ mod tests {
             Ok(())
         }
 
-        fn status(&self, _start: u64, len: u64, _most: usize) -> Answer<'_, Vec<Run>> {
+        fn status(&self, _start: u64, len: u64, _most: usize) -> DeviceFuture<'_, Vec<Run>> {
             Box::pin(std::future::ready(Ok(vec![Run { len, is_hole: false }])))
         }
     }
@@ -224,19 +224,19 @@ mod tests {
     struct One(Rc<Zeroes>);
 
     impl Exports for One {
-        fn names(&self) -> Answer<'_, Vec<String>> {
+        fn names(&self) -> DeviceFuture<'_, Vec<String>> {
             Box::pin(std::future::ready(Ok(vec!["disk".into()])))
         }
 
-        fn size_of<'a>(&'a self, _name: &'a str) -> Answer<'a, u64> {
+        fn size_of<'a>(&'a self, _name: &'a str) -> DeviceFuture<'a, u64> {
             Box::pin(std::future::ready(Ok(PAYLOAD_MAX)))
         }
 
-        fn snapshots_of<'a>(&'a self, _name: &'a str) -> Answer<'a, Vec<String>> {
+        fn snapshots_of<'a>(&'a self, _name: &'a str) -> DeviceFuture<'a, Vec<String>> {
             Box::pin(std::future::ready(Ok(Vec::new())))
         }
 
-        fn open<'a>(&'a self, _name: &'a str) -> Answer<'a, Export> {
+        fn open<'a>(&'a self, _name: &'a str) -> DeviceFuture<'a, Export> {
             let export = Export {
                 device: Rc::clone(&self.0) as Rc<dyn Device>,
                 lease: Box::new(()),
@@ -246,7 +246,7 @@ mod tests {
         }
     }
 
-    /// What a client sends that takes the oldest way in, asks for `count` reads of all there is, and ends.
+    /// The bytes of a client that uses EXPORT_NAME, reads the whole device `count` times and disconnects.
     fn reads(count: u64) -> Vec<u8> {
         let mut bytes = 3u32.to_be_bytes().to_vec();
         bytes.extend_from_slice(&OPTION.to_be_bytes());

@@ -1,8 +1,8 @@
-//! The transmission phase: requests are carried out side by side, their replies go out as they are ready.
+//! The transmission phase: requests run concurrently, their replies go out as they are ready.
 //!
-//! A change is durable before its reply, so a flush covers what was replied before it, on every
-//! connection. Bytes under way are bounded for each connection: a request holds its share from before its
-//! payload is read until its reply is written, so a client that reads no replies is read no more requests.
+//! A change is durable before its reply, so a flush covers what was replied before it, on every connection. Bytes under
+//! way are bounded for each connection: a request holds its share from before its payload is read until its reply is
+//! written, so the server stops reading from a client that does not read its replies.
 
 use std::any::Any;
 use std::cell::{Cell, RefCell};
@@ -22,18 +22,18 @@ use super::handshake::{Agreed, CHANGED_SINCE};
 use super::wire::{self, Headers, Request, chunk, cmd, cmd_flag, errno};
 use crate::device::{Device, Fault, Run};
 
-/// Requests of a connection under way at once.
+/// Requests of a connection in flight at once.
 const REQUESTS_MAX: usize = 256;
-/// Bytes of a connection's requests under way at once, KiB.
+/// Bytes of a connection's requests in flight at once, KiB.
 const BUDGET_KIB: u32 = 64 << 10;
 /// Bytes read at a time; larger payloads are read in place.
 const READ_LEN: usize = 64 << 10;
 /// Frames below this are joined to one write.
 const JOINED_MAX: usize = 64 << 10;
-/// Runs that a block status tells at most.
+/// The most runs in one block status reply.
 const RUNS_MAX: usize = 64 << 10;
-/// How long a client that has ended its session is served the replies that it is owed.
-const FAREWELL: Duration = Duration::from_secs(120);
+/// How long outstanding replies are still sent after the client has ended its session.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long a client is given to close its end when the process is about to end.
 const LAST_BYTES: Duration = Duration::from_secs(1);
 
@@ -43,7 +43,7 @@ struct Connection {
     contexts: Vec<Context>,
 }
 
-/// What a status tells of a range.
+/// A metadata context: what block status reports about a range.
 #[derive(Clone, Copy, Debug)]
 enum Context {
     /// Bytes or zeroes.
@@ -53,7 +53,7 @@ enum Context {
 }
 
 impl Context {
-    /// The snapshot is the one that has the name now, whatever becomes of the name later.
+    /// Resolves the snapshot's name now, so that a later reuse of the name has no effect.
     async fn of(device: &dyn Device, name: &str) -> Context {
         let Some(snapshot) = name.strip_prefix(CHANGED_SINCE) else { return Context::Allocation };
         match device.snapshot_number(snapshot).await {
@@ -66,29 +66,29 @@ impl Context {
     }
 }
 
-/// Changes of a connection under way, also when its client has gone.
+/// Changes of a connection in flight, also when its client has gone.
 #[derive(Default)]
 struct Changes {
     count: Cell<usize>,
-    /// What those who come next wait for.
-    gone: RefCell<Option<Box<dyn Any>>>,
+    /// After a disconnect: the guard that the next client of the device waits for.
+    drain_guard: RefCell<Option<Box<dyn Any>>>,
 }
 
 /// One of them.
-struct Underway(Rc<Changes>);
+struct InFlightChange(Rc<Changes>);
 
-impl Underway {
-    fn begin(changes: &Rc<Changes>) -> Underway {
+impl InFlightChange {
+    fn begin(changes: &Rc<Changes>) -> InFlightChange {
         changes.count.set(changes.count.get() + 1);
-        Underway(Rc::clone(changes))
+        InFlightChange(Rc::clone(changes))
     }
 }
 
-impl Drop for Underway {
+impl Drop for InFlightChange {
     fn drop(&mut self) {
         self.0.count.set(self.0.count.get() - 1);
         if self.0.count.get() == 0 {
-            self.0.gone.borrow_mut().take();
+            self.0.drain_guard.borrow_mut().take();
         }
     }
 }
@@ -97,14 +97,14 @@ impl Drop for Underway {
 type Reply = Result<Vec<Bytes>, (u32, String)>;
 
 /// A reply on its way out, with the shares that its request holds until it is written.
-struct Owed {
+struct PendingReply {
     frames: Vec<Bytes>,
     _shares: (OwnedSemaphorePermit, OwnedSemaphorePermit),
 }
 
-/// Serves requests until the client ends the session or breaks the protocol, or until the process is about to end: then what has
-/// come is carried out and answered, and the connection closed. To refuse requests with ESHUTDOWN would be shorter, but QEMU hands
-/// that to its guest as a broken disk, while it connects anew after a close.
+/// Serves requests until the client ends the session or breaks the protocol, or until shutdown. At shutdown the
+/// requests already received are completed and the connection is closed. Refusing them with ESHUTDOWN would be simpler,
+/// but QEMU reports that to its guest as a disk error, whereas it reconnects after a close.
 pub(super) async fn run<S>(platform: &Platform, stream: S, agreed: Agreed, stop: &Stop) -> io::Result<()>
 where
     S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin + 'static,
@@ -112,7 +112,7 @@ where
     let (reader, writer) = tokio::io::split(stream);
     // Requests that came together are read together.
     let mut reader = tokio::io::BufReader::with_capacity(READ_LEN, reader);
-    let (send, replies) = mpsc::unbounded_channel::<Owed>();
+    let (send, replies) = mpsc::unbounded_channel::<PendingReply>();
     let mut writing = platform.tasks().spawn(send_replies(writer, replies));
     let mut contexts = Vec::with_capacity(agreed.contexts.len());
     for name in &agreed.contexts {
@@ -126,7 +126,7 @@ where
     let ended = loop {
         let read = tokio::select! {
             biased;
-            // What lies in the buffer has come before.
+            // Buffered requests arrived before the shutdown and are still served.
             () = stop.begun(), if reader.buffer().is_empty() => break Ok(()),
             read = reader.read_exact(&mut head) => read,
         };
@@ -150,32 +150,32 @@ where
             Ok(None) => {
                 let text = "more bytes than a request has";
                 let frames = vec![Bytes::from(wire::plain_reply(agreed.headers, &request, errno::EINVAL, text))];
-                let _ = send.send(Owed { frames, _shares: (slot, room) });
-                // Where the next request begins cannot be told but by reading all of them.
+                let _ = send.send(PendingReply { frames, _shares: (slot, room) });
+                // The next request could be found only by reading the whole payload.
                 break Err(io::Error::new(io::ErrorKind::InvalidData, text));
             }
             Err(error) => break Err(error),
         };
         let (connection, send) = (Rc::clone(&connection), send.clone());
         let is_change = matches!(request.cmd, cmd::WRITE | cmd::TRIM | cmd::WRITE_ZEROES);
-        let underway = is_change.then(|| Underway::begin(&changes));
+        let underway = is_change.then(|| InFlightChange::begin(&changes));
         platform.tasks().spawn(async move {
             let frames = connection.reply(&request, payload).await;
             drop(underway);
             // The writer is gone when the client is.
-            let _ = send.send(Owed { frames, _shares: (slot, room) });
+            let _ = send.send(PendingReply { frames, _shares: (slot, room) });
         });
     };
     if changes.count.get() > 0 {
-        *changes.gone.borrow_mut() = Some((agreed.leave)());
+        *changes.drain_guard.borrow_mut() = Some((agreed.leave)());
     }
-    // What is under way is carried out and answered first.
+    // What is in flight is carried out and answered first.
     let written = async {
         let _ = slots.acquire_many(REQUESTS_MAX as u32).await;
         drop(send);
         (&mut writing).await.unwrap_or(Ok(()))
     };
-    let written = match platform.clock().timeout(FAREWELL, written).await {
+    let written = match platform.clock().timeout(DRAIN_TIMEOUT, written).await {
         Ok(written) => written,
         Err(_) => {
             writing.abort();
@@ -198,7 +198,7 @@ fn share_kib(request: &Request) -> u32 {
     let len = match request.cmd {
         // The range of such a status is in its payload.
         cmd::BLOCK_STATUS if has_payload => wire::PAYLOAD_MAX,
-        // Neither they nor their replies carry what they name.
+        // Their length is not transferred in either direction.
         cmd::TRIM | cmd::WRITE_ZEROES | cmd::CACHE if !has_payload => 0,
         _ => request.len.min(wire::PAYLOAD_MAX),
     };
@@ -208,12 +208,12 @@ fn share_kib(request: &Request) -> u32 {
 /// Sends replies as they come: those that wait together go out together.
 async fn send_replies<W: tokio::io::AsyncWrite + Unpin>(
     mut writer: W,
-    mut replies: mpsc::UnboundedReceiver<Owed>,
+    mut replies: mpsc::UnboundedReceiver<PendingReply>,
 ) -> io::Result<()> {
     let (mut joined, mut shares) = (Vec::new(), Vec::new());
     while let Some(owed) = replies.recv().await {
         let mut next = Some(owed);
-        while let Some(Owed { frames, _shares }) = next {
+        while let Some(PendingReply { frames, _shares }) = next {
             shares.push(_shares);
             for frame in frames {
                 if frame.len() >= JOINED_MAX {
@@ -237,7 +237,7 @@ async fn send_replies<W: tokio::io::AsyncWrite + Unpin>(
     writer.shutdown().await
 }
 
-/// The bytes behind a request's header; `None`: more than can be taken.
+/// Reads a request's payload; `None` if it is too large.
 async fn payload<R: tokio::io::AsyncRead + Unpin>(
     reader: &mut R,
     request: &Request,
@@ -290,7 +290,7 @@ impl Connection {
         }
     }
 
-    /// Whether the request is one that the protocol has, for bytes that the device has.
+    /// Validates the command, its flags and its range.
     fn check(&self, request: &Request) -> Result<(), (u32, String)> {
         let invalid = |text: &str| Err((errno::EINVAL, text.to_owned()));
         let extended = self.headers == Headers::Extended;
@@ -336,22 +336,22 @@ impl Connection {
     }
 
     async fn read(&self, request: &Request) -> Reply {
-        let told = |error: client::volume::VolumeError| (wire::errno_of(Fault::from(&error)), error.to_string());
+        let to_errno = |error: client::volume::VolumeError| (wire::errno_of(Fault::from(&error)), error.to_string());
         let (start, len) = (request.offset, request.len);
         if self.headers == Headers::Simple {
-            let bytes = self.device.read(start, len).await.map_err(told)?;
+            let bytes = self.device.read(start, len).await.map_err(to_errno)?;
             return Ok(vec![Bytes::from(wire::simple_reply(request.cookie, 0)), bytes]);
         }
         if len == 0 {
             return Ok(vec![Bytes::from(wire::chunk_header(self.headers, request, chunk::NONE, true, 0))]);
         }
         let runs = match request.flags & cmd_flag::DF {
-            0 => self.device.status(start, len, usize::MAX).await.map_err(told)?,
+            0 => self.device.status(start, len, usize::MAX).await.map_err(to_errno)?,
             _ => vec![Run { len, is_hole: false }],
         };
         let bytes = match runs[..] {
             [Run { is_hole: true, .. }] => Bytes::new(),
-            _ => self.device.read(start, len).await.map_err(told)?,
+            _ => self.device.read(start, len).await.map_err(to_errno)?,
         };
         let (mut frames, mut at) = (Vec::new(), 0);
         for (number, run) in runs.iter().enumerate() {
@@ -420,15 +420,15 @@ impl Connection {
         len: u64,
         most: usize,
     ) -> Result<Vec<(u64, u32)>, (u32, String)> {
-        let told = |error: client::volume::VolumeError| (wire::errno_of(Fault::from(&error)), error.to_string());
+        let to_errno = |error: client::volume::VolumeError| (wire::errno_of(Fault::from(&error)), error.to_string());
         Ok(match context {
             Context::ChangedSince(None) => vec![(len, 1)],
             Context::ChangedSince(Some(snapshot)) => {
-                let runs = self.device.changed_since(snapshot, start, len, most).await.map_err(told)?;
+                let runs = self.device.changed_since(snapshot, start, len, most).await.map_err(to_errno)?;
                 runs.iter().map(|run| (run.len, u32::from(run.is_changed))).collect()
             }
             Context::Allocation => {
-                let runs = self.device.status(start, len, most).await.map_err(told)?;
+                let runs = self.device.status(start, len, most).await.map_err(to_errno)?;
                 // A hole that reads as zeroes, or bytes.
                 runs.iter().map(|run| (run.len, if run.is_hole { 3 } else { 0 })).collect()
             }

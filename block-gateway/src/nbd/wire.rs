@@ -1,5 +1,5 @@
 //! Bytes of the NBD protocol (the "proto.md" of the NetworkBlockDevice project): numbers, and the parsers
-//! of what clients send. No IO; nothing here panics on foreign bytes.
+//! of what clients send. No IO; nothing here panics on untrusted bytes.
 
 use crate::device::Fault;
 
@@ -132,7 +132,7 @@ const DONE: u16 = 1;
 /// How a connection's headers look.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, PartialOrd)]
 pub enum Headers {
-    /// As ever.
+    /// Simple replies, as in the original protocol.
     Simple,
     /// Structured replies.
     Structured,
@@ -170,7 +170,7 @@ fn u64_at(bytes: &[u8], at: usize) -> Option<u64> {
 }
 
 impl Request {
-    /// Parses a header of [`Headers::request_len`] bytes; `None`: it does not begin as one must.
+    /// Parses a header of [`Headers::request_len`] bytes; `None`: wrong magic number.
     pub fn parse(bytes: &[u8], headers: Headers) -> Option<Request> {
         let is_extended = headers == Headers::Extended;
         let magic = if is_extended { REQUEST_EXT } else { REQUEST };

@@ -1,7 +1,7 @@
 //! Descriptor chains: which pieces of the guest's memory a request consists of.
 //!
-//! A walk reads every descriptor once and believes none: it ends after as many as there can be, whether they
-//! have a piece or are empty. What the pieces point to is looked at only when they are read or written.
+//! Descriptors are untrusted. A walk reads each once and stops after a fixed number, empty ones included. The memory
+//! they point to is validated only when it is accessed.
 
 use super::memory::{Memory, NotShared};
 use super::wire::{DESCRIPTOR_LEN, descriptor_flag};
@@ -24,7 +24,7 @@ pub struct Segment {
 pub struct Chain {
     /// The descriptor that it begins with.
     pub head: u16,
-    /// What the driver says.
+    /// The device-readable segments.
     pub readable: Vec<Segment>,
     /// What the device fills; the last byte is the status.
     pub writable: Vec<Segment>,
@@ -32,7 +32,7 @@ pub struct Chain {
     pub is_ordered: bool,
 }
 
-/// A chain without an end: nobody knows where its status belongs, and the queue cannot go on.
+/// A malformed chain. There is no place for its status, so the queue cannot continue.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum Broken {
     /// A descriptor that the table does not have.
@@ -41,7 +41,7 @@ pub enum Broken {
     /// It runs in a circle, or has too many pieces.
     #[error("the chain does not end")]
     Endless,
-    /// An indirect table in an indirect table, of a broken length, or with something behind it.
+    /// An indirect table in an indirect table, of a broken length, or with a next descriptor.
     #[error("an indirect table that cannot be")]
     Indirect,
     /// The table itself is not the guest's.
@@ -132,7 +132,7 @@ impl Chain {
         last.address.checked_add(u64::from(last.len) - 1)
     }
 
-    /// Bytes that the driver says.
+    /// Device-readable bytes.
     pub fn readable_len(&self) -> u64 {
         self.readable.iter().map(|segment| u64::from(segment.len)).sum()
     }
@@ -142,10 +142,10 @@ impl Chain {
         self.writable.iter().map(|segment| u64::from(segment.len)).sum::<u64>() - 1
     }
 
-    /// Fills `out` from what the driver says, from byte `skip` on.
+    /// Fills `out` from the readable segments, from byte `skip` on.
     ///
     /// # Errors
-    /// A piece is not the guest's; the driver says less.
+    /// A segment is outside guest memory, or the segments are too short.
     pub fn gather(&self, memory: &Memory, skip: u64, out: &mut [u8]) -> Result<(), NotShared> {
         let mut rest = out;
         each(&self.readable, skip, rest.len() as u64, |address, len| {
@@ -158,7 +158,7 @@ impl Chain {
     /// Stores `data` at the beginning of what the device fills.
     ///
     /// # Errors
-    /// A piece is not the guest's; there is less room.
+    /// A segment is outside guest memory, or the segments are too short.
     pub fn scatter(&self, memory: &Memory, data: &[u8]) -> Result<(), NotShared> {
         let mut rest = data;
         each(&self.writable, 0, data.len() as u64, |address, len| {
@@ -181,7 +181,7 @@ fn each(
         skip -= skipped;
         let piece = (u64::from(segment.len) - skipped).min(len);
         if piece > 0 {
-            // An address that overflows is no one's.
+            // An address that overflows saturates and then fails the bounds check.
             visit(segment.address.saturating_add(skipped), piece as usize)?;
         }
         len -= piece;

@@ -1,4 +1,4 @@
-//! The channel on which the device speaks first: "the configuration has changed".
+//! The backend channel, on which the device notifies the frontend of a configuration change.
 //!
 //! The crate `vhost` 0.18 takes the channel's descriptor for itself and cannot send this message, so the
 //! message that brings the descriptor is taken from the connection before the crate sees it. All messages:
@@ -16,7 +16,7 @@ const VERSION: u32 = 1;
 const REPLY: u32 = 4;
 const NEED_REPLY: u32 = 8;
 
-/// A way to the frontend.
+/// The backend's end of the channel.
 pub struct Channel(UnixStream);
 
 impl Channel {
@@ -49,8 +49,7 @@ impl Channel {
 
     /// Has the frontend read the configuration again.
     ///
-    /// # Errors
-    /// Nobody listens.
+    /// # Errors The frontend has closed the channel.
     pub fn config_changed(&mut self) -> io::Result<()> {
         self.0.write_all(&message(BackendReq::CONFIG_CHANGE_MSG.into(), 0, 0))
     }
@@ -67,8 +66,8 @@ pub enum Next {
     Nothing,
 }
 
-/// Looks at the next message without taking anything. The crate `vhost` waits for the rest of a header, and
-/// for room for its answers, without an end, so it may only be called for what is [`Next::Whole`].
+/// Looks at the next message without taking anything. The crate `vhost` waits for the rest of a header, and for room
+/// for its answers, without a timeout, so it may only be called for what is [`Next::Whole`].
 ///
 /// # Errors
 /// The connection is broken.
@@ -93,7 +92,7 @@ pub fn look(connection: &UnixStream) -> io::Result<Next> {
 /// The first bytes of the next message, and how many there are; none: the connection has ended.
 fn peek(connection: &UnixStream) -> io::Result<([u8; HEADER_LEN], usize)> {
     let mut header = [0; HEADER_LEN];
-    // SAFETY: the descriptor is open while `connection` lives, and the buffer has the length that is told.
+    // SAFETY: the descriptor is open while `connection` lives, and the buffer has the length that is passed.
     let seen = unsafe {
         let flags = libc::MSG_PEEK | libc::MSG_DONTWAIT;
         libc::recv(connection.as_raw_fd(), header.as_mut_ptr().cast(), HEADER_LEN, flags)

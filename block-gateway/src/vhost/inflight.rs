@@ -1,19 +1,19 @@
-//! Which requests are under way, in memory that outlives this process.
+//! Which requests are in flight, in memory that outlives this process.
 //!
 //! The frontend keeps the memory and hands it to the next backend. A request that was taken from a ring and
 //! not yet answered when this process died is found there and carried out again (vhost-user, "Inflight I/O
 //! tracking", split rings). One queue's part, little-endian, 64-byte aligned:
 //!
 //! ```text
-//!  0 u64 features (0)     16 + 16 i:  u8  under way (0, 1)
+//!  0 u64 features (0)     16 + 16 i:  u8  in flight (0, 1)
 //!  8 u16 version (1)                  u8[5] 0
 //! 10 u16 descriptors                  u16 the head answered before this one
 //! 12 u16 last head answered           u64 when it was taken: a count
 //! 14 u16 used index
 //! ```
 //!
-//! The order of the stores matters: at any of them the process may die. What the frontend stores there is
-//! believed only as far as it does no harm.
+//! The order of the stores matters: at any of them the process may die. The frontend can write there too, so the
+//! contents are validated.
 
 use std::fs::File;
 use std::io;
@@ -56,7 +56,7 @@ fn stride(queue_size: u16) -> usize {
 
 /// A file of `len` zero bytes that lives in memory and cannot change its length.
 pub(super) fn memory_file(name: &std::ffi::CStr, len: u64) -> io::Result<File> {
-    // SAFETY: the name is a string with an end, and the descriptor that comes back is nobody else's.
+    // SAFETY: the name is NUL-terminated, and the returned descriptor has no other owner.
     let file = unsafe {
         let fd = libc::memfd_create(name.as_ptr(), libc::MFD_CLOEXEC | libc::MFD_ALLOW_SEALING);
         if fd < 0 {
@@ -91,15 +91,16 @@ impl Region {
     ///
     /// # Errors
     /// The memory is smaller than its queues; it cannot be mapped.
-    pub fn map(told: &VhostUserInflight, file: File) -> io::Result<Region> {
-        let (queues, queue_size) = (told.num_queues, told.queue_size);
+    pub fn map(reported: &VhostUserInflight, file: File) -> io::Result<Region> {
+        let (queues, queue_size) = (reported.num_queues, reported.queue_size);
         let len = stride(queue_size) * usize::from(queues);
-        if queue_size > SIZE_MAX || len == 0 || (len as u64) > told.mmap_size {
-            let text = format!("{} bytes for {queues} queues of {queue_size} descriptors", told.mmap_size);
+        if queue_size > SIZE_MAX || len == 0 || (len as u64) > reported.mmap_size {
+            let text = format!("{} bytes for {queues} queues of {queue_size} descriptors", reported.mmap_size);
             return Err(io::Error::new(io::ErrorKind::InvalidInput, text));
         }
-        holds(&file, told.mmap_offset, len as u64)?;
-        let mapping = MmapRegion::from_file(FileOffset::new(file, told.mmap_offset), len).map_err(io::Error::other)?;
+        holds(&file, reported.mmap_offset, len as u64)?;
+        let mapping =
+            MmapRegion::from_file(FileOffset::new(file, reported.mmap_offset), len).map_err(io::Error::other)?;
         Ok(Region { mapping, queues, queue_size })
     }
 
@@ -111,8 +112,8 @@ impl Region {
 }
 
 impl Tracker {
-    /// Finds what is under way, the oldest first, in a queue of `size` descriptors whose used ring is at
-    /// `used`; `None` if nobody has used the memory for it.
+    /// Finds what is in flight, the oldest first, in a queue of `size` descriptors whose used ring is at `used`; `None`
+    /// if the region is unused for this queue.
     ///
     /// # Errors
     /// The memory was not written by this version, or for another queue.
@@ -121,7 +122,7 @@ impl Tracker {
             return Err("the queue is larger than its memory for what is under way");
         }
         let is_idle = (0..self.region.queue_size).all(|head| self.flag(head) == 0);
-        // New memory, or a driver that has begun anew with another size.
+        // New memory, or a driver that has restarted with another size.
         if self.load(VERSION_AT) == 0 || is_idle && self.load(COUNT_AT) != size {
             self.store(COUNT_AT, size);
             self.store(USED_AT, used);
@@ -219,8 +220,8 @@ mod tests {
     use super::{Region, Tracker, create};
 
     fn tracker() -> (Arc<Region>, Tracker) {
-        let (told, file) = create(&VhostUserInflight::new(0, 0, 2, 8)).unwrap();
-        let region = Arc::new(Region::map(&told, file).unwrap());
+        let (reported, file) = create(&VhostUserInflight::new(0, 0, 2, 8)).unwrap();
+        let region = Arc::new(Region::map(&reported, file).unwrap());
         let tracker = region.tracker(1).unwrap();
         assert!(region.tracker(2).is_none());
         (region, tracker)
@@ -249,16 +250,16 @@ mod tests {
         // The process dies between the used ring's index and the note.
         first.answering(2);
         assert_eq!(region.tracker(1).unwrap().recover(8, 1), Ok(Some(vec![1])));
-        // Or before the index: then nobody has seen the answer.
+        // Or before the index: then the guest has not seen the answer.
         first.answering(1);
         assert_eq!(region.tracker(1).unwrap().recover(8, 1), Ok(Some(vec![1])));
     }
 
     #[test]
     fn the_format_is_pinned() {
-        let (told, file) = create(&VhostUserInflight::new(0, 0, 1, 2)).unwrap();
-        assert_eq!((told.mmap_size, told.mmap_offset, told.num_queues, told.queue_size), (64, 0, 1, 2));
-        let region = Arc::new(Region::map(&told, file.try_clone().unwrap()).unwrap());
+        let (reported, file) = create(&VhostUserInflight::new(0, 0, 1, 2)).unwrap();
+        assert_eq!((reported.mmap_size, reported.mmap_offset, reported.num_queues, reported.queue_size), (64, 0, 1, 2));
+        let region = Arc::new(Region::map(&reported, file.try_clone().unwrap()).unwrap());
         let mut tracker = region.tracker(0).unwrap();
         tracker.recover(2, 0x0506).unwrap();
         [1, 0].into_iter().for_each(|head| tracker.begin(head));
@@ -281,8 +282,8 @@ mod tests {
         assert!(region.tracker(0).unwrap().recover(16, 0).is_err());
         first.store(super::LAST_AT, 9);
         assert!(region.tracker(1).unwrap().recover(8, 3).is_err());
-        let (told, file) = create(&VhostUserInflight::new(0, 0, 2, 8)).unwrap();
-        let lying = VhostUserInflight::new(told.mmap_size, 0, 3, 8);
+        let (reported, file) = create(&VhostUserInflight::new(0, 0, 2, 8)).unwrap();
+        let lying = VhostUserInflight::new(reported.mmap_size, 0, 3, 8);
         assert!(Region::map(&lying, file.try_clone().unwrap()).is_err());
         let beyond = VhostUserInflight::new(1 << 30, 0, 3, 1024);
         assert!(Region::map(&beyond, file).is_err(), "the file is shorter");

@@ -1,5 +1,5 @@
-//! The guest's memory, as the frontend shares it. Every access names guest addresses and is checked against
-//! the shared regions; all bytes may change under our hands at any time, so nothing is read twice.
+//! The guest's memory, as the frontend shares it. Every access names guest addresses and is checked against the shared
+//! regions; all bytes may change concurrently at any time, so nothing is read twice.
 
 use std::fs::File;
 use std::io;
@@ -34,16 +34,16 @@ pub struct NotShared {
 }
 
 impl NotShared {
-    /// So many bytes behind the end of a request.
+    /// The error for `len` bytes past the end of a request.
     pub fn beyond(len: u64) -> NotShared {
         NotShared { address: 0, len: len as usize }
     }
 }
 
-/// Checks that a file has so many bytes from `offset` on. Touching a mapping behind its file's end kills.
+/// Checks that a file has `len` bytes from `offset` on. Touching a mapping past the end of its file raises SIGBUS.
 ///
 /// # Errors
-/// `InvalidInput`: it has less. Its length cannot be asked.
+/// `InvalidInput` if it is shorter; its length cannot be read.
 pub fn holds(file: &File, offset: u64, len: u64) -> io::Result<()> {
     let metadata = file.metadata()?;
     let have = metadata.len();

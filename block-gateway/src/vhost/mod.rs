@@ -10,9 +10,8 @@
 //! become [`request`]s; [`perform`] carries them out; [`inflight`] remembers them beyond this process. So a
 //! request wakes two threads on its way in and none on its way out.
 //!
-//! Invariants: the guest is not believed, whatever lies in its memory; the frontend is a program of this
-//! machine that is believed not to shrink the memory it shares. What is answered is durable, so a flush only
-//! asks whether the device is still ours. All bytes under way are bounded by `shared`.
+//! Invariants: guest memory is untrusted; the frontend is a local program that is trusted not to shrink the memory it
+//! shares. Acknowledged writes are durable, so a flush only checks ownership. `shared` bounds the bytes in flight.
 
 mod chain;
 mod channel;
@@ -41,7 +40,7 @@ use tokio::sync::{mpsc, oneshot};
 use crate::device::Device;
 use request::Terms;
 use shared::Shared;
-use worker::Worker;
+use worker::SessionThread;
 
 /// Queues of which a frontend may use as many as it likes. QEMU asks for one per processor of the guest, and
 /// refuses a device that has fewer.
@@ -52,7 +51,7 @@ pub const QUEUES: u16 = 256;
 pub struct Options {
     /// Queues that a frontend may use at most; 1 to 256.
     pub queues: u16,
-    /// What the guest is told as the disk's serial number: the first 20 bytes.
+    /// The disk's serial number; the guest sees the first 20 bytes.
     pub serial: String,
     /// Nothing may be changed, even if the device could.
     pub read_only: bool,
@@ -75,9 +74,8 @@ impl Server {
     /// Serves `device` on the socket file `socket`, to one frontend at a time; the socket listens when this
     /// returns.
     ///
-    /// # Errors
-    /// `AddrInUse`: somebody listens there, or the file is no socket. `InvalidInput`: queues that cannot be.
-    /// The system refuses a descriptor or a thread.
+    /// # Errors `AddrInUse`: another process listens there, or the file is no socket. `InvalidInput`: an invalid number
+    /// of queues. The system refuses a descriptor or a thread.
     pub fn start(platform: &Platform, socket: &Path, device: Rc<dyn Device>, options: &Options) -> io::Result<Server> {
         if !(1..=256).contains(&options.queues) {
             return Err(io::Error::new(io::ErrorKind::InvalidInput, format!("{} queues", options.queues)));
@@ -87,16 +85,16 @@ impl Server {
         terms.id.iter_mut().zip(options.serial.bytes()).for_each(|(place, byte)| *place = byte);
         let (requests, queue) = mpsc::unbounded_channel();
         let (end, ended) = oneshot::channel();
-        let worker = Worker {
+        let worker = SessionThread {
             listener: platform.net().listen_local(socket)?,
             shared: Arc::clone(&shared),
             terms: Arc::new(terms),
             queues: options.queues,
             requests,
         };
-        // Who dropped the server does not want to know how it ended.
+        // If the server was dropped, the result is not needed.
         platform.blocking_pool().start_thread("vhost-user", move || _ = end.send(worker.run()))?;
-        platform.tasks().spawn(perform::watch(platform.clone(), Rc::downgrade(&device), Arc::clone(&shared)));
+        platform.spawn_worker(perform::SizeWatcher::new(&device, &shared));
         platform.tasks().spawn(perform::run(platform.clone(), device, queue));
         Ok(Server { shared, ended })
     }
@@ -110,7 +108,7 @@ impl Server {
         (&mut self.ended).await.unwrap_or(Ok(()))
     }
 
-    /// Takes no more requests, waits until those under way are answered, hangs up and removes the socket.
+    /// Takes no more requests, waits until those in flight are answered, hangs up and removes the socket.
     ///
     /// # Errors
     /// See [`Server::ended`].
@@ -127,7 +125,7 @@ impl Drop for Server {
     }
 }
 
-/// [`Server::start`], then [`Server::ended`]; `ready` hears when the socket listens.
+/// [`Server::start`], then [`Server::ended`]; `ready` is signalled when the socket listens.
 ///
 /// # Errors
 /// See both.
@@ -140,7 +138,7 @@ pub async fn serve(
     ready: oneshot::Sender<()>,
 ) -> io::Result<()> {
     let mut server = Server::start(&platform, socket, device, &options)?;
-    // Who does not wait for it does not hear it.
+    // The receiver may have been dropped.
     let _ = ready.send(());
     server.ended().await
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use platform::Platform;
+use platform::worker::{Next, Worker};
 use tokio::sync::mpsc::UnboundedReceiver;
 
 use super::request::{Command, Request};
@@ -13,7 +14,7 @@ use super::wire::status;
 use crate::device::Device;
 
 /// How often the device's size is looked at.
-const LOOK: Duration = Duration::from_millis(500);
+const SIZE_POLL: Duration = Duration::from_millis(500);
 
 /// Carries requests out until no more can come.
 pub async fn run(platform: Platform, device: Rc<dyn Device>, mut requests: UnboundedReceiver<Request>) {
@@ -23,15 +24,34 @@ pub async fn run(platform: Platform, device: Rc<dyn Device>, mut requests: Unbou
     }
 }
 
-/// Notes when the device has another size, until nobody has it any more. A frontend is told once its guest has
-/// used the device for a while: while it starts, it cannot always listen.
-pub async fn watch(platform: Platform, device: Weak<dyn Device>, shared: Arc<Shared>) {
-    let mut was_in_use = false;
-    while let Some(device) = device.upgrade() {
-        shared.note_size(device.size(), was_in_use);
-        was_in_use = shared.is_in_use();
-        drop(device);
-        platform.clock().sleep(LOOK).await;
+/// Polls the device's size until the device is dropped. The frontend is notified of a change only after its guest has
+/// used the device for a while, because it cannot always take messages during start-up.
+pub struct SizeWatcher {
+    device: Weak<dyn Device>,
+    shared: Arc<Shared>,
+    was_in_use: bool,
+}
+
+impl SizeWatcher {
+    pub fn new(device: &Rc<dyn Device>, shared: &Arc<Shared>) -> SizeWatcher {
+        SizeWatcher { device: Rc::downgrade(device), shared: Arc::clone(shared), was_in_use: false }
+    }
+}
+
+impl Worker for SizeWatcher {
+    fn name(&self) -> String {
+        "vhost-size".into()
+    }
+
+    fn state(&self) -> String {
+        if self.was_in_use { "in use by a guest" } else { "no guest" }.into()
+    }
+
+    async fn step(&mut self) -> Next {
+        let Some(device) = self.device.upgrade() else { return Next::Done };
+        self.shared.note_size(device.size(), self.was_in_use);
+        self.was_in_use = self.shared.is_in_use();
+        Next::After(SIZE_POLL)
     }
 }
 

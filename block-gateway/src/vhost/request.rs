@@ -16,7 +16,7 @@ use super::wire::{
 /// Bytes that one request moves at most: what the configuration space allows.
 pub const DATA_MAX: u64 = SEGMENTS_MAX as u64 * SEGMENT_MAX as u64;
 
-/// What the device is to do. Whether the device has the range is not looked at yet.
+/// What the device is to do. The range is not checked yet.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Command {
     Read {
@@ -32,14 +32,14 @@ pub enum Command {
     Clear(Vec<(u64, u64)>),
 }
 
-/// What is known without the device.
+/// The result of parsing: a command for the device, or an immediate reply.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Parsed {
     Do(Command),
     Answer(u8, Vec<u8>),
 }
 
-/// What requests are judged by.
+/// Device properties that parsing needs.
 pub struct Terms {
     /// The device's name, filled up with zeroes.
     pub id: [u8; ID_LEN],
@@ -127,15 +127,15 @@ pub fn parse(taken: &Taken, terms: &Terms) -> Parsed {
     }
 }
 
-/// Start and length in bytes of whole sectors; `None`: they are not whole, too many, or have no end.
+/// Start and length in bytes of whole sectors; `None`: unaligned, too long, or overflowing.
 fn sectors(sector: u64, len: u64) -> Option<(u64, u64)> {
     let start = sector.checked_mul(SECTOR)?;
     start.checked_add(len)?;
     (len.is_multiple_of(SECTOR) && len <= DATA_MAX).then_some((start, len))
 }
 
-/// The ranges that are to read as zeroes. Both kinds give the space back: a volume holds no zeroes, and space
-/// is not promised to anybody before it is written.
+/// The ranges that are to read as zeroes. Both kinds give the space back: a volume holds no zeroes, and space is not
+/// reserved before it is written.
 fn ranges(taken: &Taken, kind: u32, said: u64) -> Parsed {
     let answer = |status| Parsed::Answer(status, Vec::new());
     let count = said / RANGE_LEN as u64;

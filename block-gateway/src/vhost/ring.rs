@@ -5,7 +5,7 @@
 //!                             used:      flags, index, (head, len).., avail_event
 //! ```
 //!
-//! Invariants: a head that is under way is not taken again; after [`Ring::close`] nothing of the guest's
+//! Invariants: a head that is in flight is not taken again; after [`Ring::close`] nothing of the guest's
 //! memory is touched; whatever the driver writes, the ring stops at worst ([`Phase::Broken`]).
 
 use std::collections::VecDeque;
@@ -33,7 +33,7 @@ pub struct Addresses {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Phase {
     Stopped,
-    /// The driver may kick; where the ring stands is not known yet.
+    /// The driver may kick; the ring's position is not known yet.
     Starting,
     Running,
     /// What the driver wrote makes no sense: it has to reset the device.
@@ -42,7 +42,7 @@ enum Phase {
     Closed,
 }
 
-struct State {
+struct RingState {
     phase: Phase,
     is_enabled: bool,
     memory: Arc<Memory>,
@@ -64,7 +64,7 @@ struct State {
 /// One queue of a session.
 pub struct Ring {
     index: usize,
-    state: Mutex<State>,
+    state: Mutex<RingState>,
     idle: Condvar,
 }
 
@@ -86,9 +86,9 @@ enum Stop {
 }
 
 impl Ring {
-    /// A ring that stands still.
+    /// A stopped ring.
     pub fn new(index: usize) -> Ring {
-        let state = State {
+        let state = RingState {
             phase: Phase::Stopped,
             is_enabled: false,
             memory: Arc::default(),
@@ -107,17 +107,17 @@ impl Ring {
         Ring { index, state: Mutex::new(state), idle: Condvar::new() }
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, RingState> {
         // A panic on either thread ends the process.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The guest's memory is another from now on.
+    /// Replaces the guest memory map.
     pub fn set_memory(&self, memory: &Arc<Memory>) {
         self.lock().memory = Arc::clone(memory);
     }
 
-    /// Sets how many descriptors there are; false: there cannot be so many, or the ring runs.
+    /// Sets how many descriptors there are; false: the size is invalid, or the ring runs.
     pub fn set_size(&self, size: u32) -> bool {
         let mut state = self.lock();
         let is_good = size.is_power_of_two() && size <= u32::from(SIZE_MAX) && state.phase == Phase::Stopped;
@@ -127,7 +127,7 @@ impl Ring {
         is_good
     }
 
-    /// Where the parts lie.
+    /// Sets the addresses of the ring's parts.
     pub fn set_addresses(&self, addresses: Addresses) {
         self.lock().addresses = Some(addresses);
     }
@@ -142,8 +142,9 @@ impl Ring {
         self.lock().has_event_idx = has_event_idx;
     }
 
-    /// Who hears of answers. QEMU names the guest's own interrupt last, when the ring runs already: what was answered before, nobody
-    /// heard, and with EVENT_IDX a driver that missed one is told of none after it (virtio 1.2, 2.7.7.2).
+    /// Sets the completion eventfd. QEMU supplies the guest's interrupt last, when the ring is already running. Earlier
+    /// completions were then not signalled, and with EVENT_IDX a driver that missed one gets no later signal either
+    /// (virtio 1.2, 2.7.7.2).
     pub fn set_call(&self, call: Option<File>) {
         let mut state = self.lock();
         state.call = call;
@@ -152,7 +153,7 @@ impl Ring {
         }
     }
 
-    /// Who hears that the ring broke.
+    /// Sets the eventfd that reports a broken ring.
     pub fn set_error(&self, error: Option<File>) {
         self.lock().error = error;
     }
@@ -162,7 +163,7 @@ impl Ring {
         self.lock().is_enabled = is_enabled;
     }
 
-    /// The driver may kick from now on. `tracker` notes what is under way.
+    /// The driver may kick from now on. `tracker` notes what is in flight.
     pub fn start(&self, tracker: Option<Tracker>) {
         let mut state = self.lock();
         if state.phase == Phase::Stopped {
@@ -170,7 +171,7 @@ impl Ring {
         }
     }
 
-    /// Waits until everything taken is answered, and stands still. Returns the next entry of the available ring.
+    /// Waits until everything taken is answered, and stops the ring. Returns the next entry of the available ring.
     pub fn stop(&self) -> u16 {
         let mut state = self.lock();
         // Nothing more is taken while it waits: that happens on this thread.
@@ -185,12 +186,12 @@ impl Ring {
         state.next_available
     }
 
-    /// The frontend has gone: what is under way is not answered any more.
+    /// The frontend has gone: what is in flight is not answered any more.
     pub fn close(&self) {
         self.lock().phase = Phase::Closed;
     }
 
-    /// Waits until nothing is under way.
+    /// Waits until nothing is in flight.
     pub fn drain(&self) {
         let mut state = self.lock();
         while state.count > 0 {
@@ -214,7 +215,7 @@ impl Ring {
         }
     }
 
-    /// Answers: `data` and the status go to the guest, which is told unless it does not want to be.
+    /// Completes a request: writes `data` and the status, and interrupts the guest unless it has suppressed that.
     pub fn answer(&self, chain: &Chain, status: u8, data: &[u8]) {
         let mut state = self.lock();
         state.forget(chain.head);
@@ -229,7 +230,7 @@ impl Ring {
         }
     }
 
-    /// Nobody will answer, as if this process had died.
+    /// Leaves a request unanswered, as if this process had died.
     pub fn abandon(&self, head: u16) {
         let mut state = self.lock();
         state.forget(head);
@@ -239,12 +240,12 @@ impl Ring {
     }
 }
 
-impl State {
+impl RingState {
     fn addresses(&self) -> Result<Addresses, Stop> {
         self.addresses.ok_or(Stop::Nonsense("kicked before anybody said where the ring is"))
     }
 
-    /// Finds out where the ring stands.
+    /// Determines the ring's position.
     fn begin(&mut self) -> Result<(), Stop> {
         let used = self.memory.load(self.addresses()?.used + 2, Ordering::Acquire)?;
         self.next_used = used;
@@ -258,12 +259,12 @@ impl State {
             if !again.is_empty() {
                 tracing::info!(requests = again.len(), "requests of a process before this one are carried out again");
             }
-            // What was taken is answered or under way, whatever base the frontend had to guess.
+            // What was taken is answered or in flight, whatever base the frontend had to guess.
             self.next_available = used.wrapping_add(again.len() as u16);
             self.again = again.into();
         }
         self.phase = Phase::Running;
-        // Whoever answered last may have died before it told the guest.
+        // The previous backend may have died before it signalled its last completion.
         self.signal();
         Ok(())
     }
@@ -360,7 +361,7 @@ impl State {
 
     fn signal(&self) {
         if let Some(call) = &self.call {
-            tell(call);
+            signal_event(call);
         }
     }
 
@@ -372,13 +373,13 @@ impl State {
     fn break_down(&mut self) {
         self.phase = Phase::Broken;
         if let Some(error) = &self.error {
-            tell(error);
+            signal_event(error);
         }
     }
 }
 
-/// Rings at an event descriptor, which does not block. One that cannot count further has not been heard yet.
-fn tell(mut event: &File) {
+/// Signals a non-blocking eventfd. If its counter is full, a signal is pending anyway.
+fn signal_event(mut event: &File) {
     if let Err(error) = event.write(&1u64.to_ne_bytes()) {
         tracing::debug!(%error, "an event is lost on a full counter, or there is nobody to hear it");
     }

@@ -27,7 +27,7 @@ use super::wire::{config_space, feature};
 /// Regions of memory that can be shared one by one.
 const REGIONS_MAX: u64 = 509;
 
-/// The state of a session but for its rings' own.
+/// The state of a session, except that of its rings.
 pub struct Session {
     terms: Arc<Terms>,
     shared: Arc<Shared>,
@@ -39,7 +39,7 @@ pub struct Session {
 }
 
 impl Session {
-    /// Nothing is agreed on. Kicks of ring `i` are heard on `epoll` as event `i`.
+    /// A session before negotiation. Kicks of ring `i` arrive on `epoll` as event `i`.
     pub fn new(terms: &Arc<Terms>, shared: &Arc<Shared>, epoll: &Arc<Epoll>, rings: &[Arc<Ring>]) -> Session {
         Session {
             terms: Arc::clone(terms),
@@ -60,7 +60,7 @@ impl Session {
             Err(error) if matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted) => {}
             ended => {
                 tracing::warn!(queue = index, ?ended, "a queue cannot be kicked any more");
-                // Listened to on, it would ring for ever. Taking the old one away cannot fail.
+                // Stop polling it, or it would fire forever. Removing it cannot fail.
                 let _ = self.set_kick(index, None);
             }
         }
@@ -95,7 +95,8 @@ impl Session {
 
     /// Listens to another descriptor for kicks, or to none.
     fn set_kick(&mut self, index: usize, kick: Option<File>) -> Result<()> {
-        // Somebody else may have heard it before us: two rings with one descriptor, or the frontend itself.
+        // A read must not block if another reader took the event first: two rings may share a descriptor, or the
+        // frontend may read it.
         let kick = event(kick)?;
         // The frontend holds the descriptor too, so that closing it here would not end the events.
         if let Some(old) = self.kicks[index].take() {
@@ -110,9 +111,10 @@ impl Session {
     }
 }
 
-/// An event that rings, or is heard, without ever waiting: no frontend may hold up either thread.
+/// Makes an event descriptor non-blocking, so that a frontend cannot stall either thread.
 ///
-/// Only what carries events is one. The frontend's own end of the connection would keep a session for ever.
+/// Other kinds of descriptor are refused: holding the frontend's own end of the connection would keep the session open
+/// forever.
 fn event(file: Option<File>) -> Result<Option<File>> {
     let Some(file) = file else { return Ok(None) };
     let kind = file.metadata().map_err(Error::ReqHandlerError)?.file_type();
@@ -277,7 +279,7 @@ impl VhostUserBackendReqHandlerMut for Session {
     }
 
     fn get_config(&mut self, offset: u32, size: u32, _flags: VhostUserConfigFlags) -> Result<Vec<u8>> {
-        let config = config_space(self.shared.tell_size(), self.rings.len() as u16);
+        let config = config_space(self.shared.report_size(), self.rings.len() as u16);
         // A frontend may know fields that this device does not have.
         let from_offset = config.iter().copied().skip(offset as usize).chain(std::iter::repeat(0));
         Ok(from_offset.take(size as usize).collect())
@@ -291,8 +293,8 @@ impl VhostUserBackendReqHandlerMut for Session {
         inflight::create(asked).map_err(Error::ReqHandlerError)
     }
 
-    fn set_inflight_fd(&mut self, told: &VhostUserInflight, file: File) -> Result<()> {
-        self.inflight = Some(Arc::new(Region::map(told, file).map_err(Error::ReqHandlerError)?));
+    fn set_inflight_fd(&mut self, reported: &VhostUserInflight, file: File) -> Result<()> {
+        self.inflight = Some(Arc::new(Region::map(reported, file).map_err(Error::ReqHandlerError)?));
         Ok(())
     }
 

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use vmm_sys_util::eventfd::{EFD_CLOEXEC, EFD_NONBLOCK, EventFd};
 
-/// Bytes under way above which no further request is taken.
+/// Bytes in flight above which no further request is taken.
 const UNDER_WAY_MAX: u64 = 64 << 20;
 /// No frontend knows a size yet.
 const UNKNOWN: u64 = u64::MAX;
@@ -16,13 +16,13 @@ pub struct Shared {
     /// Bytes of the device.
     size: AtomicU64,
     /// The size that the frontend knows.
-    told: AtomicU64,
-    /// The frontend is to hear that the configuration has changed.
-    is_to_tell: AtomicBool,
+    reported: AtomicU64,
+    /// A configuration change notification is due.
+    must_notify: AtomicBool,
     /// A guest has begun to use the device.
     is_in_use: AtomicBool,
     under_way: AtomicU64,
-    /// Requests wait until others are through.
+    /// The limit on bytes in flight is reached.
     is_full: AtomicBool,
     is_stopped: AtomicBool,
 }
@@ -33,8 +33,8 @@ impl Shared {
         Ok(Shared {
             wake: EventFd::new(EFD_NONBLOCK | EFD_CLOEXEC)?,
             size: AtomicU64::new(size),
-            told: AtomicU64::new(UNKNOWN),
-            is_to_tell: AtomicBool::new(false),
+            reported: AtomicU64::new(UNKNOWN),
+            must_notify: AtomicBool::new(false),
             is_in_use: AtomicBool::new(false),
             under_way: AtomicU64::new(0),
             is_full: AtomicBool::new(false),
@@ -53,7 +53,7 @@ impl Shared {
         let _ = self.wake.write(1);
     }
 
-    /// Ends the session's thread once everything under way is answered.
+    /// Ends the session's thread once everything in flight is answered.
     pub fn stop(&self) {
         self.is_stopped.store(true, Ordering::SeqCst);
         self.wake_up();
@@ -64,31 +64,31 @@ impl Shared {
         self.is_stopped.load(Ordering::SeqCst)
     }
 
-    /// Bytes of the device; the frontend knows from now on.
-    pub fn tell_size(&self) -> u64 {
+    /// The device's size in bytes; records it as known to the frontend.
+    pub fn report_size(&self) -> u64 {
         let size = self.size.load(Ordering::SeqCst);
-        self.told.store(size, Ordering::SeqCst);
+        self.reported.store(size, Ordering::SeqCst);
         size
     }
 
-    /// Notes the device's size. If a frontend knows another, `may_tell` has it told.
-    pub fn note_size(&self, size: u64, may_tell: bool) {
+    /// Records the device's size. If the frontend knows another and `may_notify` is set, a notification becomes due.
+    pub fn note_size(&self, size: u64, may_notify: bool) {
         self.size.store(size, Ordering::SeqCst);
-        if may_tell && self.is_in_use() && self.told.load(Ordering::SeqCst) != size {
-            self.is_to_tell.store(true, Ordering::SeqCst);
+        if may_notify && self.is_in_use() && self.reported.load(Ordering::SeqCst) != size {
+            self.must_notify.store(true, Ordering::SeqCst);
             self.wake_up();
         }
     }
 
-    /// Whether the frontend is to hear of the size now.
-    pub fn is_to_tell(&self) -> bool {
-        self.is_to_tell.swap(false, Ordering::SeqCst)
+    /// Whether the frontend must be notified of the size now.
+    pub fn must_notify(&self) -> bool {
+        self.must_notify.swap(false, Ordering::SeqCst)
     }
 
     /// A guest begins to use the device, or the frontend has gone.
     pub fn set_in_use(&self, is_in_use: bool) {
         if !is_in_use {
-            self.told.store(UNKNOWN, Ordering::SeqCst);
+            self.reported.store(UNKNOWN, Ordering::SeqCst);
         }
         self.is_in_use.store(is_in_use, Ordering::SeqCst);
     }
@@ -105,16 +105,16 @@ impl Shared {
             return true;
         }
         self.is_full.store(true, Ordering::SeqCst);
-        // What was through meanwhile did not see that somebody waits.
+        // Check again: a request that completed just before the flag was set sent no wake-up.
         is_room()
     }
 
-    /// So many bytes are under way.
+    /// Adds to the bytes in flight.
     pub fn charge(&self, bytes: u64) {
         self.under_way.fetch_add(bytes, Ordering::SeqCst);
     }
 
-    /// So many bytes are through.
+    /// Subtracts from the bytes in flight.
     pub fn discharge(&self, bytes: u64) {
         let before = self.under_way.fetch_sub(bytes, Ordering::SeqCst);
         if before - bytes < UNDER_WAY_MAX && self.is_full.swap(false, Ordering::SeqCst) {

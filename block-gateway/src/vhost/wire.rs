@@ -1,4 +1,4 @@
-//! The words and numbers of virtio-blk (Virtual I/O Device 1.2, section 5.2) and of the split ring (2.7).
+//! The constants of virtio-blk (Virtual I/O Device 1.2, section 5.2) and of the split ring (2.7).
 
 /// Features that device and driver agree on.
 pub mod feature {
@@ -62,7 +62,7 @@ pub const SEGMENT_MAX: u32 = 256 << 10;
 /// Sectors that one range clears, and ranges of one request.
 pub const CLEAR_SECTORS_MAX: u32 = (1 << 30) / SECTOR as u32;
 pub const CLEAR_RANGES_MAX: u32 = 16;
-/// The block that the volume likes best, in sectors.
+/// The preferred block size, in sectors.
 const BEST_SECTORS: u32 = 8;
 
 /// Bytes of the configuration space.

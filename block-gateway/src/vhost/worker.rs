@@ -1,8 +1,8 @@
-//! The session's thread: accepts one frontend after the other, hears its messages and its guest's kicks, and
-//! hands requests to the reactor.
+//! The session's thread: accepts one frontend after the other, receives its messages and its guest's kicks, and hands
+//! requests to the reactor.
 //!
-//! A frontend that goes leaves requests under way. They are not answered any more, and the next frontend waits
-//! until the device is through with them, so that none of them is done after what comes later.
+//! A frontend may disconnect with requests in flight. They get no reply, and the next frontend waits until they
+//! complete, so that they cannot overwrite newer data.
 
 use std::io;
 use std::os::fd::AsRawFd;
@@ -21,18 +21,18 @@ use super::ring::{Ring, SIZE_MAX};
 use super::session::Session;
 use super::shared::Shared;
 
-/// A frontend that has begun a message must be through with it in this time.
+/// A frontend that has begun a message must finish it in this time.
 const MESSAGE: Duration = Duration::from_secs(5);
 /// Pause between two looks at a message that is not whole, milliseconds.
 const LOOK_MS: i32 = 5;
 /// Pause after a frontend could not be accepted, milliseconds.
 const PAUSE_MS: i32 = 100;
-/// Events that are no ring's.
+/// Epoll tokens that do not belong to a ring.
 const WAKE: u64 = u64::MAX;
 const CONNECTION: u64 = u64::MAX - 1;
 
 /// What the thread owns.
-pub struct Worker {
+pub struct SessionThread {
     pub listener: LocalListener,
     pub shared: Arc<Shared>,
     pub terms: Arc<Terms>,
@@ -40,11 +40,10 @@ pub struct Worker {
     pub requests: UnboundedSender<Request>,
 }
 
-impl Worker {
+impl SessionThread {
     /// Serves until it is stopped.
     ///
-    /// # Errors
-    /// The system refuses what is needed to wait for anybody.
+    /// # Errors The system refuses what is needed to wait for events.
     pub fn run(self) -> io::Result<()> {
         self.listener.set_nonblocking(true)?;
         while let Some(connection) = self.accept()? {
@@ -75,7 +74,7 @@ impl Worker {
                 Ok((connection, _)) => return Ok(Some(connection)),
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
                     wait(&epoll, -1, &mut events)?;
-                    // Nothing was told if nobody had rung.
+                    // Fails harmlessly if there was no wake-up.
                     let _ = self.shared.wake().read();
                 }
                 Err(error) => {
@@ -87,12 +86,12 @@ impl Worker {
         }
     }
 
-    /// One frontend's session, from the first message until nothing of it is under way.
+    /// One frontend's session, from the first message until nothing of it is in flight.
     fn serve(&self, connection: &UnixStream) -> io::Result<()> {
         let rings: Vec<Arc<Ring>> = (0..usize::from(self.queues)).map(|index| Arc::new(Ring::new(index))).collect();
         let mut channel = None;
         let ended = self.listen(connection, &rings, &mut channel);
-        // Whoever stops the server wants what was begun to be answered.
+        // On a clean stop, complete the requests in flight.
         if self.shared.is_stopped() && ended.is_ok() {
             rings.iter().for_each(|ring| ring.drain());
         }
@@ -130,14 +129,14 @@ impl Worker {
                     index => session.lock().unwrap_or_else(PoisonError::into_inner).heard(index as usize),
                 }
             }
-            self.tell(channel);
+            self.notify_resize(channel);
             // After a message, too: what was made available before the ring could run is not kicked again.
             rings.iter().for_each(|ring| self.take_all(ring));
         }
         Ok(())
     }
 
-    /// Whether a message, or the end, can be taken without waiting for a frontend that stands still.
+    /// Whether a message, or the end, can be taken without waiting for a stalled frontend.
     fn is_message(&self, connection: &UnixStream) -> io::Result<bool> {
         let (pause, mut events) = (Epoll::new()?, [EpollEvent::default()]);
         for _ in 0..MESSAGE.as_millis() / LOOK_MS as u128 {
@@ -151,12 +150,12 @@ impl Worker {
         Err(io::Error::new(io::ErrorKind::TimedOut, "a message that does not go on, or answers that are not read"))
     }
 
-    /// Has the frontend look at the device's size if it knows another.
-    fn tell(&self, channel: &mut Option<Channel>) {
-        if !self.shared.is_to_tell() {
+    /// Notifies the frontend if the device's size has changed.
+    fn notify_resize(&self, channel: &mut Option<Channel>) {
+        if !self.shared.must_notify() {
             return;
         }
-        let size = self.shared.tell_size();
+        let size = self.shared.report_size();
         if let Some(open) = channel
             && let Err(error) = open.config_changed()
         {

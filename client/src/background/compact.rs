@@ -1,6 +1,6 @@
-//! Compaction: what is alive of a mostly dead chunk is appended to another one, then one command
-//! points the blobs there, each by compare-and-set. A crash in the middle leaves dead bytes in the
-//! new chunk and nothing else; what a user deletes meanwhile stays deleted.
+//! Compaction: the live bytes of a mostly dead chunk are appended to another one, then one command points the blobs
+//! there, each by compare-and-set. A crash in the middle leaves dead bytes in the new chunk and nothing else; what a
+//! user deletes meanwhile stays deleted.
 
 use bytes::Bytes;
 use platform::buffer::Buffer;
@@ -10,34 +10,34 @@ use proto::rows::{ChunkRow, ExtentRow};
 use types::ids::ChunkId;
 use types::redundancy::{ChunkPolicy, Redundancy};
 
-use super::steps::Steps;
+use super::throttle::Throttle;
 use crate::chunk::reader::{ChunkReader, READ_MAX};
 use crate::chunk::writer::{APPEND_MAX, ChunkWriter, Pin};
 use crate::meta::MetaClient;
 
-/// Moves live bytes. Its chunks are its own: they may take from what full disks keep for it.
+/// Moves live bytes. It has chunks of its own, which may use reserved space.
 pub(super) struct Compactor {
     pub meta: MetaClient,
     pub reader: ChunkReader,
     pub writer: ChunkWriter,
-    pub steps: Steps,
+    pub throttle: Throttle,
 }
 
-/// Bytes that wait for their append, and whose they are: move, first byte inside the blob, length.
+/// Bytes waiting to be appended. Each part is (index of the move, offset in the blob, length).
 struct Batch {
     bytes: Buffer,
     parts: Vec<(usize, u64, u64)>,
 }
 
 impl Compactor {
-    /// Moves `live` out of the chunk; answers how many extents were moved.
+    /// Moves `live` out of the chunk; returns how many extents were moved.
     pub(super) async fn compact(&self, entry: &ChunkEntry, live: &[LiveExtent]) -> Result<u64, String> {
         let chunk = ChunkId(entry.chunk);
         let Some(policy) = entry.row.redundancy.policy() else { return Err("chunk without a policy".into()) };
-        let (mut filling, mut unit, grain) = self.unit(chunk, policy, &entry.row).await?;
+        let (mut chunk_policy, mut unit, grain) = self.unit(chunk, policy, &entry.row).await?;
         if live.iter().any(|one| !one.extent.len.is_multiple_of(grain)) {
-            // Small extents in stripes: the chunk was one of copies once, and these begin there again.
-            filling = policy.small();
+            // Extents that are not whole stripes were first written as copies, and go back to a chunk of copies.
+            chunk_policy = policy.small();
             unit = APPEND_MAX;
         }
         let mut moves: Vec<ExtentMove> = Vec::new();
@@ -53,13 +53,13 @@ impl Compactor {
                 batch.parts.push((moves.len() - 1, one.extent.logical + at, len));
                 at += len;
                 if batch.bytes.len() == unit {
-                    pins.push(self.append(chunk, filling, &mut batch, &mut moves).await?);
+                    pins.push(self.append(chunk, chunk_policy, &mut batch, &mut moves).await?);
                 }
-                self.steps.make_way(began).await;
+                self.throttle.yield_to_clients(began).await;
             }
         }
         if !batch.bytes.is_empty() {
-            pins.push(self.append(chunk, filling, &mut batch, &mut moves).await?);
+            pins.push(self.append(chunk, chunk_policy, &mut batch, &mut moves).await?);
         }
         let body = Body::MoveExtents(MoveExtents { chunk: chunk.0, moves });
         let outcome = self.meta.command(chunk.partition(), body).await;
@@ -68,7 +68,7 @@ impl Compactor {
         Ok(outcome.map_err(|error| error.to_string())?.number)
     }
 
-    /// How the new chunk is filled, bytes of one append, and what every extent must be a multiple of.
+    /// The new chunk's policy, bytes of one append, and what every extent must be a multiple of.
     async fn unit(
         &self,
         chunk: ChunkId,
@@ -77,9 +77,9 @@ impl Compactor {
     ) -> Result<(ChunkPolicy, usize, u64), String> {
         let stripe = self.writer.stripe_len(chunk.partition(), policy).await.map_err(|error| error.to_string())?;
         let most = APPEND_MAX * policy.needed();
-        let filling =
+        let chunk_policy =
             ChunkPolicy { policy, target_redundancy: row.target_redundancy.and_then(|target| target.policy()) };
-        Ok((filling, (most / stripe).max(1) * stripe, stripe as u64))
+        Ok((chunk_policy, (most / stripe).max(1) * stripe, stripe as u64))
     }
 
     async fn read_into(&self, out: &mut Buffer, chunk: ChunkId, offset: u64, len: u64) -> Result<(), String> {
@@ -96,12 +96,12 @@ impl Compactor {
     async fn append(
         &self,
         chunk: ChunkId,
-        filling: ChunkPolicy,
+        chunk_policy: ChunkPolicy,
         batch: &mut Batch,
         moves: &mut [ExtentMove],
     ) -> Result<Pin, String> {
         let bytes: Bytes = std::mem::replace(&mut batch.bytes, Buffer::with_capacity(0)).freeze();
-        let stored = self.writer.append(chunk.partition(), filling, bytes).await;
+        let stored = self.writer.append(chunk.partition(), chunk_policy, bytes).await;
         let (extent, pin) = stored.map_err(|error| error.to_string())?;
         let mut offset = extent.offset;
         for (index, logical, len) in batch.parts.drain(..) {

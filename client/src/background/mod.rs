@@ -1,97 +1,132 @@
-//! The background executor: does what the metaserver plans and leases, through the same shards.
+//! The background executor: runs the jobs that the metaserver plans and leases.
 //!
-//! It runs beside every chunkserver. A repair reads what is left, rebuilds the missing shards on
-//! their new placements, seals them there, reads them back and reports; the move is committed in
-//! Raft or it never happened, and a crash in the middle leaves placements that the metaserver
-//! deletes. A transcode (`transcode`) does the same with all shards of a chunk. A compaction (`compact`) moves what is alive out of a mostly dead chunk. Bytes flow
-//! as fast as the disks allow, and make way for users (`steps`).
+//! It runs beside every chunkserver. A repair reads what is left, rebuilds the missing shards on their new placements,
+//! seals them there, reads them back and reports; the move is committed in Raft or it never happened, and a crash in
+//! the middle leaves placements that the metaserver deletes. A transcode (`transcode`) does the same with all shards of
+//! a chunk. A compaction (`compact`) moves the live bytes out of a mostly dead chunk. Bytes flow as fast as the disks
+//! allow, but yield to client traffic (`throttle`).
 
 mod compact;
-mod steps;
+mod throttle;
 mod transcode;
 
 use std::time::Duration;
 
-use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
+use platform::worker::{Next, Worker};
 use proto::meta::{ChunkEntry, FinishMove};
+use proto::plans::LiveExtent;
 use proto::rows::{ChunkRow, ShardRow};
 use types::checksum::crc64;
 use types::ids::ChunkId;
 use types::redundancy::Redundancy;
 
 use self::compact::Compactor;
-use self::steps::{STEP, Steps, Turn};
+use self::throttle::{OrderingGate, STEP, Throttle};
 use self::transcode::Transcoder;
 use crate::chunk::layout::ColumnRun;
 use crate::chunk::reader::ChunkReader;
 use crate::chunk::shards::Shards;
 use crate::chunk::writer::ChunkWriter;
 use crate::meta::MetaClient;
+use crate::redundancy;
 
 /// Pause when there is nothing to do.
 const IDLE: Duration = Duration::from_secs(1);
 
-/// Executes background jobs for ever.
-#[boxed(?Send)]
-pub async fn run(meta: MetaClient, shards: Shards) {
+/// Starts the executor as a worker of this process.
+pub fn start(meta: &MetaClient, shards: Shards) {
     let (clock, shards) = (meta.platform().clock().clone(), shards.in_background());
     let writer = ChunkWriter::from_reserve(meta.clone(), shards.clone());
     let reader = ChunkReader::new(meta.clone(), shards.clone(), writer.clone(), 0);
-    meta.platform().tasks().spawn(follow_policy(meta.clone(), writer.clone()));
-    let steps = Steps { clock: clock.clone(), shards };
+    follow_policy(meta, writer.clone());
+    let throttle = Throttle { clock, shards };
     let compactor =
-        Compactor { meta: meta.clone(), reader: reader.clone(), writer: writer.clone(), steps: steps.clone() };
-    let transcoder = Transcoder { meta: meta.clone(), steps, reader, writer };
-    let (mut done, mut compacted) = (None, None);
-    loop {
-        match meta.lease_job(done.take(), compacted.take()).await {
-            Ok(job) => match job.chunk {
-                Some(entry) if entry.row.pending_move.is_none() => match compactor.compact(&entry, &job.live).await {
-                    Ok(moved) => {
-                        tracing::info!(chunk = %ChunkId(entry.chunk), moved, "live bytes of a chunk were moved");
-                        // Nothing moved: not at once again.
-                        compacted = (moved > 0).then_some(entry.chunk);
-                    }
-                    Err(why) => {
-                        tracing::warn!(chunk = %ChunkId(entry.chunk), %why, "chunk could not be compacted");
-                        clock.sleep(IDLE).await;
-                    }
-                },
-                Some(entry) => {
-                    let finish = carry_out(&transcoder, entry).await;
-                    if !finish.commit {
-                        // The same repair would be leased at once and fail again.
-                        clock.sleep(IDLE).await;
-                    }
-                    done = Some(finish);
-                }
-                None => clock.sleep(IDLE).await,
-            },
+        Compactor { meta: meta.clone(), reader: reader.clone(), writer: writer.clone(), throttle: throttle.clone() };
+    let transcoder = Transcoder { meta: meta.clone(), throttle, reader, writer };
+    let executor =
+        Executor { meta: meta.clone(), compactor, transcoder, moved: None, compacted: None, succeeded: 0, failed: 0 };
+    meta.platform().spawn_worker(executor).detach();
+}
+
+/// Leases and runs one job per step.
+struct Executor {
+    meta: MetaClient,
+    compactor: Compactor,
+    transcoder: Transcoder,
+    /// The last move or compaction, to be reported with the next request for a lease.
+    moved: Option<FinishMove>,
+    compacted: Option<u64>,
+    succeeded: u64,
+    failed: u64,
+}
+
+impl Worker for Executor {
+    fn name(&self) -> String {
+        "chunk-jobs".into()
+    }
+
+    fn state(&self) -> String {
+        format!("{} jobs done, {} failed", self.succeeded, self.failed)
+    }
+
+    async fn step(&mut self) -> Next {
+        let job = match self.meta.lease_job(self.moved.take(), self.compacted.take()).await {
+            Ok(job) => job,
             Err(error) => {
                 tracing::debug!(%error, "no job could be leased");
-                clock.sleep(IDLE).await;
+                return Next::After(IDLE);
+            }
+        };
+        let Some(entry) = job.chunk else { return Next::After(IDLE) };
+        let succeeded = match entry.row.pending_move {
+            Some(_) => self.moved.insert(execute_move(&self.transcoder, entry).await).commit,
+            None => self.compact(&entry, &job.live).await,
+        };
+        if succeeded {
+            self.succeeded += 1;
+            Next::Now
+        } else {
+            self.failed += 1;
+            // The same job would be leased at once and fail again.
+            Next::After(IDLE)
+        }
+    }
+}
+
+impl Executor {
+    /// Returns whether the compaction succeeded.
+    async fn compact(&mut self, entry: &ChunkEntry, live: &[LiveExtent]) -> bool {
+        match self.compactor.compact(entry, live).await {
+            Ok(moved) => {
+                tracing::info!(chunk = %ChunkId(entry.chunk), moved, "live bytes of a chunk were moved");
+                // If nothing moved, do not report it, or the same job would be leased again at once.
+                self.compacted = (moved > 0).then_some(entry.chunk);
+                true
+            }
+            Err(why) => {
+                tracing::warn!(chunk = %ChunkId(entry.chunk), %why, "chunk could not be compacted");
+                false
             }
         }
     }
 }
 
-/// Chunks of any policy are compacted; when the cluster's changes, those kept open for others are given back.
-async fn follow_policy(meta: MetaClient, writer: ChunkWriter) {
+/// Compaction writes chunks of any policy, so those of other policies are released only when the cluster's changes.
+fn follow_policy(meta: &MetaClient, writer: ChunkWriter) {
     let mut known = None;
-    loop {
-        let policy = meta.policy_later().await;
+    redundancy::follow(meta, "compaction-redundancy", move |policy| {
         if known.replace(policy) != Some(policy) {
             writer.keep_only(policy);
         }
-    }
+    });
 }
 
-/// Carries out the move that is pending for a chunk; answers whether it can be committed.
-async fn carry_out(transcoder: &Transcoder, entry: ChunkEntry) -> FinishMove {
+/// Carries out the move that is pending for a chunk; returns whether it can be committed.
+async fn execute_move(transcoder: &Transcoder, entry: ChunkEntry) -> FinishMove {
     let chunk = ChunkId(entry.chunk);
     let pending = entry.row.pending_move.clone().unwrap_or_default();
-    let Transcoder { meta, steps, reader, .. } = transcoder;
+    let Transcoder { meta, throttle, reader, .. } = transcoder;
     if pending.target_redundancy.is_some() {
         let done = transcoder.transcode(chunk, &entry.row, &pending).await;
         match &done {
@@ -102,7 +137,7 @@ async fn carry_out(transcoder: &Transcoder, entry: ChunkEntry) -> FinishMove {
     }
     let mut finish = FinishMove { chunk: entry.chunk, id: pending.id, commit: true };
     for shard in &pending.shards {
-        if let Err(why) = rebuild_shard(meta, steps, reader, chunk, &entry.row, *shard).await {
+        if let Err(why) = rebuild_shard(meta, throttle, reader, chunk, &entry.row, *shard).await {
             tracing::warn!(%chunk, index = shard.index, %why, "shard could not be rebuilt");
             finish.commit = false;
             break;
@@ -114,13 +149,13 @@ async fn carry_out(transcoder: &Transcoder, entry: ChunkEntry) -> FinishMove {
 
 async fn rebuild_shard(
     meta: &MetaClient,
-    steps: &Steps,
+    throttle: &Throttle,
     reader: &ChunkReader,
     chunk: ChunkId,
     row: &ChunkRow,
     target: ShardRow,
 ) -> Result<(), String> {
-    let (epoch, len, shards, turn) = (row.epoch, row.sealed_len, &steps.shards, &Turn::default());
+    let (epoch, len, shards, gate) = (row.epoch, row.sealed_len, &throttle.shards, &OrderingGate::default());
     if len == 0 {
         // An empty shard is created by its fence; a seal needs it to exist.
         return Err("chunk is empty".into());
@@ -128,18 +163,18 @@ async fn rebuild_shard(
     let rebuild = |at, upto| async move {
         let bytes = source(shards, meta, reader, chunk, row, target.index, at, upto).await?;
         let sum = crc64(&bytes);
-        turn.wait(at, upto).await;
+        gate.wait(at, upto).await;
         let request = meta.peers().new_request();
         shards.append(chunk.0, target, epoch, at, bytes, false, request).await.map_err(|error| error.to_string())?;
         Ok(sum)
     };
-    let sums = steps.run(len, STEP, rebuild).await?;
+    let sums = throttle.run(len, STEP, rebuild).await?;
     let request = meta.peers().new_request();
     let sealed = shards.seal(chunk.0, target, epoch, len, request).await.map_err(|error| error.to_string())?;
     if sealed.len != len || !sealed.sealed {
         return Err("target sealed at another length".into());
     }
-    // The old shard goes when this one is reported: it must be there, as the device gives it back.
+    // The old shard is deleted once this one is reported, so first verify it by reading it from the device.
     let sums = &sums;
     let read_back = |at, upto| async move {
         let request = meta.peers().new_request();
@@ -151,7 +186,7 @@ async fn rebuild_shard(
             Err(format!("shard reads back other bytes at {at}"))
         }
     };
-    steps.run(len, STEP, read_back).await?;
+    throttle.run(len, STEP, read_back).await?;
     Ok(())
 }
 

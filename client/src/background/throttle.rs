@@ -1,5 +1,6 @@
-//! Long work in steps: several are under way while nobody else wants the disks; while users are served there, one
-//! after the other, with a pause after each. Disks say so themselves ([`Shards::is_busy`]), so nothing is to be tuned.
+//! Throttles background work. While the disks are otherwise idle, several steps run at once; while they serve clients,
+//! steps run one at a time with a pause after each. The disks report client traffic ([`Shards::is_busy`]), so there is
+//! nothing to tune.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -14,28 +15,28 @@ use crate::chunk::shards::Shards;
 
 /// Shard bytes of one step.
 pub(super) const STEP: u64 = 1 << 20;
-/// Steps under way at once while nobody else wants the disks.
+/// Concurrent steps while the disks are otherwise idle.
 const DEPTH: usize = 4;
-/// The pause after a step while users are served, in times of the step: a quarter of the time is enough then.
+/// While clients are active, pause three times as long as the step took (25 % duty cycle).
 const PAUSE: u32 = 3;
-/// At most: what was slow for another reason is not to stop.
+/// The longest pause, so that a step that was slow for another reason does not stall the job.
 const PAUSE_MAX: Duration = Duration::from_millis(500);
 
-/// For so long: what takes too long in all is taken from the executor, and begins anew.
-const MAKES_WAY: Duration = Duration::from_secs(35);
+/// Throttling ends after this long, because a job that outlasts its lease is restarted.
+const THROTTLED_FOR: Duration = Duration::from_secs(35);
 
-/// Who does the work of an executor, and when it makes way.
+/// Runs the steps of a job and pauses for client traffic.
 #[derive(Clone)]
-pub(super) struct Steps {
+pub(super) struct Throttle {
     pub clock: Clock,
     pub shards: Shards,
 }
 
-impl Steps {
-    /// Has `each` done for all of `0..len`, piece by piece; answers what came of them, in order.
+impl Throttle {
+    /// Calls `each` for consecutive ranges that cover `0..len`; returns the results in order.
     ///
     /// # Errors
-    /// The first of them; what else is under way is given up.
+    /// The first error; the other running steps are cancelled.
     pub async fn run<T, F: Future<Output = Result<T, String>>>(
         &self,
         len: u64,
@@ -46,8 +47,8 @@ impl Steps {
         let first = self.clock.now();
         loop {
             let began = self.clock.now();
-            let makes_way = began.saturating_since(first) < MAKES_WAY;
-            let most = if makes_way && self.shards.is_busy() { 1 } else { DEPTH };
+            let is_throttled = began.saturating_since(first) < THROTTLED_FOR;
+            let most = if is_throttled && self.shards.is_busy() { 1 } else { DEPTH };
             while at < len && running.len() < most {
                 let (from, upto) = (at, len.min(at + step));
                 let work = each(from, upto);
@@ -56,14 +57,14 @@ impl Steps {
             }
             let Some((from, outcome)) = running.next().await else { return Ok(done.into_values().collect()) };
             done.insert(from, outcome?);
-            if makes_way {
-                self.make_way(began).await;
+            if is_throttled {
+                self.yield_to_clients(began).await;
             }
         }
     }
 
-    /// While users are served: a pause after a step that began at `began`, so that most of the time is theirs alone.
-    pub async fn make_way(&self, began: Instant) {
+    /// While clients are active, pauses in proportion to the duration of the step that started at `began`.
+    pub async fn yield_to_clients(&self, began: Instant) {
         if self.shards.is_busy() {
             let took = self.clock.now().saturating_since(began);
             self.clock.sleep((took * PAUSE).min(PAUSE_MAX)).await;
@@ -71,15 +72,15 @@ impl Steps {
     }
 }
 
-/// Steps that are prepared side by side append in their order: one that comes early waits here, not at a disk that
-/// would be called slow for it.
+/// Makes concurrently prepared steps append in order. An early step waits here rather than at the disk, where the wait
+/// would count as that disk's latency.
 #[derive(Default)]
-pub(super) struct Turn {
+pub(super) struct OrderingGate {
     upto: Cell<u64>,
     passed: Notify,
 }
 
-impl Turn {
+impl OrderingGate {
     /// Returns when all steps before `from..upto` have begun to append.
     pub async fn wait(&self, from: u64, upto: u64) {
         loop {
@@ -98,16 +99,16 @@ impl Turn {
 mod tests {
     use futures_util::FutureExt;
 
-    use super::Turn;
+    use super::OrderingGate;
 
     #[test]
     fn step_that_is_ready_early_waits_for_those_before_it() {
-        let turn = Turn::default();
-        let mut last = Box::pin(turn.wait(9, 12));
-        let mut second = Box::pin(turn.wait(5, 9));
+        let gate = OrderingGate::default();
+        let mut last = Box::pin(gate.wait(9, 12));
+        let mut second = Box::pin(gate.wait(5, 9));
         assert!(last.as_mut().now_or_never().is_none());
         assert!(second.as_mut().now_or_never().is_none());
-        assert!(turn.wait(0, 5).now_or_never().is_some());
+        assert!(gate.wait(0, 5).now_or_never().is_some());
         assert!(last.as_mut().now_or_never().is_none(), "one is before it still");
         assert!(second.as_mut().now_or_never().is_some());
         assert!(last.as_mut().now_or_never().is_some());

@@ -1,7 +1,6 @@
-//! Transcode: a full chunk of copies becomes stripes. Its logical bytes are laid out anew on the
-//! placements of the pending move, sealed there and read back; then the move's commit exchanges
-//! layout and shards in one batch, and extents stay as they are. A crash in the middle leaves
-//! placements that the metaserver deletes.
+//! Transcode: a full chunk of copies becomes stripes. Its logical bytes are written in the new layout to the placements
+//! of the pending move, sealed there and read back; then the move's commit exchanges layout and shards in one batch,
+//! and extents stay as they are. A crash in the middle leaves placements that the metaserver deletes.
 
 use bytes::Bytes;
 use futures_util::future::try_join_all;
@@ -11,17 +10,17 @@ use types::checksum::crc64;
 use types::ids::ChunkId;
 use types::redundancy::Redundancy;
 
-use super::steps::{STEP, Steps, Turn};
+use super::throttle::{OrderingGate, STEP, Throttle};
 use crate::chunk::reader::{ChunkReader, READ_MAX};
 use crate::chunk::writer::ChunkWriter;
 use crate::meta::MetaClient;
 
-/// Lays chunks out anew.
+/// Rewrites chunks with another redundancy.
 pub(super) struct Transcoder {
     pub meta: MetaClient,
-    pub steps: Steps,
+    pub throttle: Throttle,
     pub reader: ChunkReader,
-    /// For its arithmetic; it appends nothing here.
+    /// Used only to compute parity.
     pub writer: ChunkWriter,
 }
 
@@ -34,11 +33,11 @@ impl Transcoder {
         let cell = row.cell_size.max(1);
         // Rows of cells of one step.
         let step = (STEP / cell).max(1) * cell;
-        let (shards, turn) = (&self.steps.shards, &Turn::default());
+        let (shards, gate) = (&self.throttle.shards, &OrderingGate::default());
         let build = |at, upto| async move {
             let columns = self.columns(chunk, then, cell, logical, (at, upto)).await?;
             let sums: Vec<u64> = columns.iter().map(|column| crc64(column)).collect();
-            turn.wait(at, upto).await;
+            gate.wait(at, upto).await;
             let request = self.meta.peers().new_request();
             let appends = pending.shards.iter().map(|shard| {
                 let column = columns.get(shard.index as usize).cloned().unwrap_or_default();
@@ -47,7 +46,7 @@ impl Transcoder {
             try_join_all(appends).await.map_err(|error| error.to_string())?;
             Ok(sums)
         };
-        let sums: Vec<Vec<u64>> = self.steps.run(pending.sealed_len, step, build).await?;
+        let sums: Vec<Vec<u64>> = self.throttle.run(pending.sealed_len, step, build).await?;
         for shard in &pending.shards {
             let request = self.meta.peers().new_request();
             let sealed = shards.seal(chunk.0, *shard, row.epoch, pending.sealed_len, request).await;
@@ -77,18 +76,18 @@ impl Transcoder {
             bytes.extend_from_slice(&read);
             from += len;
         }
-        // The last stripe is filled up; no extent names what lies behind the chunk's bytes.
+        // Pad the last stripe; no extent refers to the padding.
         bytes.resize(((upto - at) * data) as usize);
         Ok(self.writer.columns(then, cell as usize, &bytes.freeze()))
     }
 
-    /// The copies go when the move is committed: what replaces them must be there, as the devices give it back.
+    /// The copies are deleted when the move commits, so first verify the new shards by reading them from the devices.
     async fn read_back(&self, chunk: ChunkId, pending: &MoveRow, step: u64, sums: &[Vec<u64>]) -> Result<(), String> {
         let read_back = |at, upto| async move {
             let sums = sums.get((at / step) as usize);
             let reads = pending.shards.iter().map(|shard| async move {
                 let request = self.meta.peers().new_request();
-                let read = self.steps.shards.read(chunk.0, *shard, at, (upto - at) as u32, request).await;
+                let read = self.throttle.shards.read(chunk.0, *shard, at, (upto - at) as u32, request).await;
                 let read = read.map_err(|error| error.to_string())?;
                 if sums.and_then(|sums| sums.get(shard.index as usize)) != Some(&crc64(&read)) {
                     return Err(format!("shard {} reads back other bytes at {at}", shard.index));
@@ -97,7 +96,7 @@ impl Transcoder {
             });
             try_join_all(reads).await
         };
-        self.steps.run(pending.sealed_len, step, read_back).await?;
+        self.throttle.run(pending.sealed_len, step, read_back).await?;
         Ok(())
     }
 }

@@ -1,18 +1,16 @@
 //! A bounded cache of pieces of chunks. Chunk bytes never change, so nothing is ever invalidated.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use bytes::Bytes;
+use lru::LruCache;
 
 type Key = (u64, u64, u64);
 
-#[derive(Default)]
-struct Inner {
-    pieces: BTreeMap<Key, (u64, Bytes)>,
-    by_age: BTreeMap<u64, Key>,
-    clock: u64,
+struct CacheState {
+    /// Bounded by `bytes_max`, not by count.
+    pieces: LruCache<Key, Bytes>,
     bytes: usize,
     bytes_max: usize,
     hits: u64,
@@ -21,53 +19,51 @@ struct Inner {
 
 /// Least recently used pieces go first. Cheap to clone.
 #[derive(Clone)]
-pub struct Cache(Rc<RefCell<Inner>>);
+pub struct Cache(Rc<RefCell<CacheState>>);
 
 impl Cache {
     /// Holds at most `bytes_max` bytes.
     pub fn new(bytes_max: usize) -> Cache {
-        Cache(Rc::new(RefCell::new(Inner { bytes_max, ..Inner::default() })))
+        Cache(Rc::new(RefCell::new(CacheState {
+            pieces: LruCache::unbounded(),
+            bytes: 0,
+            bytes_max,
+            hits: 0,
+            misses: 0,
+        })))
     }
 
     /// The piece (chunk, offset, len).
     pub fn get(&self, chunk: u64, offset: u64, len: u64) -> Option<Bytes> {
-        let inner = &mut *self.0.borrow_mut();
+        let state = &mut *self.0.borrow_mut();
         let key = (chunk, offset, len);
-        let Some((age, bytes)) = inner.pieces.get_mut(&key) else {
-            inner.misses += 1;
+        let Some(bytes) = state.pieces.get(&key) else {
+            state.misses += 1;
             return None;
         };
-        inner.hits += 1;
-        inner.clock += 1;
-        inner.by_age.remove(age);
-        *age = inner.clock;
-        inner.by_age.insert(inner.clock, key);
+        state.hits += 1;
         Some(bytes.clone())
     }
 
     /// Keeps a piece.
     pub fn put(&self, chunk: u64, offset: u64, bytes: Bytes) {
-        let inner = &mut *self.0.borrow_mut();
+        let state = &mut *self.0.borrow_mut();
         let key = (chunk, offset, bytes.len() as u64);
-        if bytes.len() * 4 > inner.bytes_max || inner.pieces.contains_key(&key) {
+        if bytes.len() * 4 > state.bytes_max || state.pieces.contains(&key) {
             return;
         }
-        inner.clock += 1;
-        inner.bytes += bytes.len();
-        inner.by_age.insert(inner.clock, key);
-        inner.pieces.insert(key, (inner.clock, bytes));
-        while inner.bytes > inner.bytes_max {
-            let Some((_, oldest)) = inner.by_age.pop_first() else { break };
-            if let Some((_, bytes)) = inner.pieces.remove(&oldest) {
-                inner.bytes -= bytes.len();
-            }
+        state.bytes += bytes.len();
+        state.pieces.put(key, bytes);
+        while state.bytes > state.bytes_max {
+            let Some((_, oldest)) = state.pieces.pop_lru() else { break };
+            state.bytes -= oldest.len();
         }
     }
 
     /// Hits and misses so far.
     pub fn counts(&self) -> (u64, u64) {
-        let inner = self.0.borrow();
-        (inner.hits, inner.misses)
+        let state = self.0.borrow();
+        (state.hits, state.misses)
     }
 }
 

@@ -1,8 +1,8 @@
-//! Where a chunk's logical bytes lie in its shards. Pure.
+//! Where a chunk's logical bytes are stored in its shards. Pure.
 //!
-//! Copies: shard byte = logical byte. Erasure with k data columns and cells of `cell` bytes: cell
-//! number `n` of the chunk lies in column `n % k` at row `n / k`; parity columns hold, row by row,
-//! the Reed-Solomon parity of the data columns.
+//! Copies: shard byte = logical byte. Erasure with k data columns and cells of `cell` bytes: cell number `n` of the
+//! chunk is in column `n % k` at row `n / k`; parity columns hold, row by row, the Reed-Solomon parity of the data
+//! columns.
 
 /// A run of bytes in one data column.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

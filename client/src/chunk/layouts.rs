@@ -1,4 +1,4 @@
-//! Where the shards of chunks lie, as far as this process has heard lately.
+//! Cache of chunk layouts: which disks hold a chunk's shards. Entries may be stale.
 
 use std::num::NonZeroUsize;
 use std::rc::Rc;
@@ -6,7 +6,7 @@ use std::rc::Rc;
 use lru::LruCache;
 use proto::rows::ChunkRow;
 
-/// The layouts used last.
+/// The most recently used layouts.
 pub struct Layouts(LruCache<u64, Rc<ChunkRow>>);
 
 impl Layouts {
@@ -15,12 +15,12 @@ impl Layouts {
         Layouts(LruCache::new(most))
     }
 
-    /// Notes what is true now.
+    /// Stores a chunk's current layout.
     pub fn learn(&mut self, chunk: u64, row: ChunkRow) {
         self.0.put(chunk, Rc::new(row));
     }
 
-    /// What was heard of a chunk last.
+    /// The last known layout of a chunk.
     pub fn get(&mut self, chunk: u64) -> Option<Rc<ChunkRow>> {
         self.0.get(&chunk).cloned()
     }

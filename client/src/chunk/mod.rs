@@ -1,11 +1,11 @@
-//! The waist: append to a chunk, read from a chunk.
+//! The chunk layer: append to a chunk, read from a chunk.
 
 pub mod cache;
-mod farewell;
 pub mod layout;
 mod layouts;
 pub mod packer;
 pub mod parity;
 pub mod reader;
+mod release;
 pub mod shards;
 pub mod writer;

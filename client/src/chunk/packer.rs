@@ -15,16 +15,16 @@ use types::redundancy::ChunkPolicy;
 
 use super::writer::{APPEND_MAX, ChunkWriter, Pin, WriteError};
 
-/// Appends of one line under way at once; what comes meanwhile is merged.
+/// Concurrent appends per queue; payloads that arrive meanwhile are merged.
 const DEPTH: usize = 2;
 
-type Answer = Result<(Extent, Pin), WriteError>;
+type AppendResult = Result<(Extent, Pin), WriteError>;
 
 struct Waiting {
     data: Bytes,
-    /// For whom.
+    /// The request that the payload belongs to.
     request: Option<RequestId>,
-    sender: oneshot::Sender<Answer>,
+    sender: oneshot::Sender<AppendResult>,
 }
 
 #[derive(Default)]
@@ -54,9 +54,9 @@ impl Packer {
     /// # Errors
     /// See [`WriteError`].
     #[boxed(?Send)]
-    pub async fn append(&self, partition: Partition, filling: ChunkPolicy, data: Bytes) -> Answer {
+    pub async fn append(&self, partition: Partition, chunk_policy: ChunkPolicy, data: Bytes) -> AppendResult {
         assert!(!data.is_empty() && data.len() <= APPEND_MAX, "packed payload out of bounds");
-        let queue = Rc::clone(self.queues.borrow_mut().entry((partition, filling)).or_default());
+        let queue = Rc::clone(self.queues.borrow_mut().entry((partition, chunk_policy)).or_default());
         let (sender, receiver) = oneshot::channel();
         queue.waiting.borrow_mut().push_back(Waiting { data, request: request::current(), sender });
         if queue.running.get() < DEPTH {
@@ -64,7 +64,7 @@ impl Packer {
             let this = self.clone();
             self.writer.platform().tasks().spawn(async move {
                 while let Some(group) = take_group(&queue) {
-                    this.append_group(partition, filling, group).await;
+                    this.append_group(partition, chunk_policy, group).await;
                 }
                 queue.running.set(queue.running.get() - 1);
             });
@@ -75,7 +75,7 @@ impl Packer {
         }
     }
 
-    async fn append_group(&self, partition: Partition, filling: ChunkPolicy, group: Vec<Waiting>) {
+    async fn append_group(&self, partition: Partition, chunk_policy: ChunkPolicy, group: Vec<Waiting>) {
         let data = match group.as_slice() {
             [only] => only.data.clone(),
             _ => {
@@ -86,8 +86,8 @@ impl Packer {
                 joined.freeze()
             }
         };
-        let append = self.writer.append(partition, filling, data);
-        // The record bears the first one's id; the log says who else is in it.
+        let append = self.writer.append(partition, chunk_policy, data);
+        // The record carries the first request's id; the other requests are logged.
         let first = group.iter().find_map(|waiting| waiting.request);
         let stored = match first {
             Some(carrier) => {

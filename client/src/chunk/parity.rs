@@ -1,8 +1,8 @@
-//! Stripes: data in columns and the parity beside them, computed once and looked at again.
+//! Splits stripes into data columns, computes their parity and verifies it.
 //!
-//! A processor that computes wrongly now and then would give parity that nobody misses until a disk is
-//! lost. So a window of every append is computed back by the plain arithmetic, and every 64th append as
-//! a whole; what differs is computed anew that way, counted and told.
+//! A faulty processor could produce wrong parity that goes unnoticed until a disk is lost. So a window of every append,
+//! and every 64th append in full, is decoded again with the portable kernel. On a mismatch that kernel recomputes the
+//! parity, and the event is counted and logged.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -17,9 +17,9 @@ use types::redundancy::Redundancy;
 
 use super::layout::gather;
 
-/// Bytes of a column that are computed back.
+/// Bytes of a column that are verified.
 const WINDOW: usize = 4096;
-/// One append of so many is computed back as a whole.
+/// One in this many appends is verified in full.
 const WHOLE_EVERY: u64 = 64;
 
 /// Computes parity. One for each process.
@@ -106,11 +106,12 @@ fn encode(coder: &Coder, data: usize, columns: &mut [Buffer]) {
     }
 }
 
-/// Computes a window of one data column back from the others and the parity, another choice each time.
+/// Reconstructs a window of one data column from the others and one parity column, and compares. The choice of columns
+/// rotates with `number`.
 fn is_right(plain: &Coder, number: u64, columns: &[Buffer], window: std::ops::Range<usize>) -> bool {
     let (k, all) = (plain.data(), columns.len());
     let missing = (number % k as u64) as usize;
-    // As many of the last as are needed, so that every parity column takes its turn.
+    // Rotate, so that every parity column gets checked.
     let turn = (number / k as u64) as usize;
     let parity = (0..all - k).map(|at| k + (at + turn) % (all - k)).take(1);
     let data = (0..k).filter(|at| *at != missing);

@@ -1,4 +1,5 @@
-//! The chunk reader: any enough shards, hedged, reconstructing within the same request.
+//! The chunk reader: reads from any sufficient set of shards, hedges slow reads and reconstructs missing data within
+//! the same request.
 
 use std::cell::{Cell, RefCell};
 use std::num::NonZeroUsize;
@@ -55,14 +56,14 @@ pub enum ReadError {
 /// The logical bytes of a sealed chunk.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct SealedChunk {
-    /// How many. Stripes count whole: of one that was cut when the chunk was sealed nothing was acknowledged.
+    /// Their number. Only whole stripes count: no byte of a stripe that the seal cut was ever acknowledged.
     pub len: u64,
     /// Bytes of a stripe; 1 for copies.
     pub stripe: u64,
 }
 
 impl SealedChunk {
-    /// What a row says.
+    /// Derives it from the chunk's row.
     pub fn of(row: &ChunkRow) -> SealedChunk {
         match row.redundancy.policy() {
             Some(Redundancy::Erasure { data, .. }) => {
@@ -74,7 +75,7 @@ impl SealedChunk {
     }
 }
 
-struct Inner {
+struct ReaderState {
     meta: MetaClient,
     shards: Shards,
     writer: ChunkWriter,
@@ -88,12 +89,12 @@ struct Inner {
 
 /// The reader of a process. Cheap to clone.
 #[derive(Clone)]
-pub struct ChunkReader(Rc<Inner>);
+pub struct ChunkReader(Rc<ReaderState>);
 
 impl ChunkReader {
     /// A reader with a cache of `cache_bytes`.
     pub fn new(meta: MetaClient, shards: Shards, writer: ChunkWriter, cache_bytes: usize) -> ChunkReader {
-        ChunkReader(Rc::new(Inner {
+        ChunkReader(Rc::new(ReaderState {
             meta,
             shards,
             writer,
@@ -105,12 +106,12 @@ impl ChunkReader {
         }))
     }
 
-    /// The platform beneath.
+    /// The underlying platform.
     pub fn platform(&self) -> &platform::Platform {
         self.0.meta.platform()
     }
 
-    /// Where a blob's bytes lie now; `None` if it is gone.
+    /// Where a blob's bytes are stored now; `None` if it is gone.
     ///
     /// # Errors
     /// No leader in time.
@@ -121,7 +122,7 @@ impl ChunkReader {
         Ok(view.blobs.into_iter().next())
     }
 
-    /// Layouts that came with an object's row.
+    /// Caches the layouts that came with an object's row.
     pub fn learn(&self, entries: Vec<ChunkEntry>) {
         let mut layouts = self.0.layouts.borrow_mut();
         for entry in entries {
@@ -143,7 +144,7 @@ impl ChunkReader {
         self.0.shards.disks()
     }
 
-    /// Appends whose parity came out wrong and was computed anew.
+    /// Appends whose parity came out wrong and was recomputed.
     pub fn parity_wrong(&self) -> u64 {
         self.0.writer.parity().wrong()
     }
@@ -172,7 +173,7 @@ impl ChunkReader {
         Ok(bytes)
     }
 
-    /// [`ChunkReader::read`] of what nobody will read here again: past the cache.
+    /// Like [`ChunkReader::read`], but bypasses the cache: for data that this process will not read again.
     ///
     /// # Errors
     /// See [`ReadError`].
@@ -233,8 +234,8 @@ impl ChunkReader {
         }
     }
 
-    /// Copies in the order they should be tried: healthy ones first, and each range by one of its own, so
-    /// that what a store remembers of a range serves the next read of it.
+    /// Copies in the order to try them: healthy ones first. A range always prefers the same copy, so that repeated
+    /// reads hit that store's cache.
     fn order(&self, chunk: ChunkId, offset: u64, shards: &[ShardRow]) -> Vec<ShardRow> {
         let turn = chunk.0.wrapping_add(offset / RANGE_LEN);
         let mut order = shards.to_vec();
@@ -251,7 +252,7 @@ impl ChunkReader {
         let mut last = "chunk has no shards".to_owned();
         let clock = self.platform().clock();
         let Some(first) = order.next() else { return Err(last) };
-        // Most reads need nothing but this.
+        // Fast path: the first copy answers in time.
         let mut first = Box::pin(self.timed(chunk, first, offset, len));
         let mut running = FuturesUnordered::new();
         match clock.timeout(self.hedge_after(), &mut first).await {
@@ -310,7 +311,7 @@ impl ChunkReader {
         };
         let mut asked = runs.clone();
         if runs.len() == data {
-            // As much parity as is known to lack: with the other columns it is enough.
+            // Read one parity column for each data column known to be unavailable.
             let gone = runs.iter().filter(|run| here(run.column).is_none());
             let parity = (data..data + usize::from(shape.1)).filter(|index| here(*index).is_some());
             asked.extend(gone.zip(parity).map(|(run, column)| ColumnRun { column, ..*run }));
@@ -320,7 +321,7 @@ impl ChunkReader {
             async move {
                 let Some(shard) = shard else { return Err("shard is missing".to_owned()) };
                 let clock = self.platform().clock();
-                // Beyond the usual, reconstruction from the others is quicker than waiting.
+                // Well past the usual latency, reconstruction from the others is quicker than waiting.
                 match clock
                     .timeout(self.hedge_after() * 2, self.timed(chunk, shard, run.start, run.end - run.start))
                     .await
@@ -354,8 +355,8 @@ impl ChunkReader {
         Ok(out.freeze())
     }
 
-    /// Computes a part of one column from any `data` other shards. What is `known` of them is not read again: of a
-    /// range as wide as a stripe everything but one shard is.
+    /// Computes a part of one column from any `data` other shards. Runs in `known` are not read again; for a range as
+    /// wide as a stripe, that leaves one shard to read.
     ///
     /// # Errors
     /// Too few of them answer.

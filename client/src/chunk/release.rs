@@ -1,9 +1,8 @@
-//! Farewells: what a writer has to tell the metaserver about chunks it is done with.
+//! Chunk release queue: reports to the metaserver the chunks that a writer has finished with.
 //!
-//! A chunk given up is to be sealed, a chunk nobody will name again is also released. Nothing waits
-//! for it, so it is asked behind the writers' backs, a few chunks at once and each as often as it
-//! takes. A chunk that cannot be sealed yet (a shard does not answer, no leader) waits without
-//! taking a place: the others go on meanwhile.
+//! An abandoned chunk is sealed; a chunk that no later commit will name is also released. Writers do not wait for this:
+//! requests run in the background, a few at once, and are retried until they succeed. A chunk that cannot be sealed yet
+//! (a shard does not answer, no leader) holds no permit between attempts, so it does not block the others.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -18,70 +17,70 @@ use types::ids::ChunkId;
 
 use crate::meta::{MetaClient, MetaError};
 
-/// Chunks asked for at once.
+/// Concurrent requests.
 const AT_ONCE: usize = 8;
-/// Pause before a chunk is asked for again: at first, and at most.
+/// First and longest pause between attempts.
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(2);
 
-/// What became of one try.
+/// The outcome of one attempt.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Tried {
-    /// Done, or not to be done any more.
-    Over,
+enum Attempt {
+    /// Done, or no longer needed.
+    Done,
     /// Try again.
-    Later,
+    Retry,
 }
 
-type Try = Pin<Box<dyn Future<Output = Tried>>>;
+type AttemptFuture = Pin<Box<dyn Future<Output = Attempt>>>;
 
 /// A chunk, the session it was granted to, and whether it is released.
-type Farewell = (u64, u64, bool);
+type ReleaseRequest = (u64, u64, bool);
 
-struct Inner {
+struct Releaser {
     platform: Platform,
     /// One try to seal (chunk, session), and to release it if asked.
-    ask: Box<dyn Fn(u64, u64, bool) -> Try>,
-    room: Semaphore,
-    /// Chunks under way, and whether they are released by now.
+    ask: Box<dyn Fn(u64, u64, bool) -> AttemptFuture>,
+    permits: Semaphore,
+    /// Chunks in progress, and whether their release has been requested.
     pending: RefCell<BTreeMap<u64, bool>>,
 }
 
-/// The farewells of a process. Cheap to clone.
+/// The release queue of a process. Cheap to clone.
 #[derive(Clone)]
-pub(super) struct Farewells(mpsc::UnboundedSender<Farewell>);
+pub(super) struct ReleaseQueue(mpsc::UnboundedSender<ReleaseRequest>);
 
-impl Farewells {
-    /// Told to the metaserver `meta` speaks to.
-    pub(super) fn new(meta: MetaClient) -> Farewells {
+impl ReleaseQueue {
+    /// A queue that sends its requests through `meta`.
+    pub(super) fn new(meta: MetaClient) -> ReleaseQueue {
         let platform = meta.platform().clone();
-        Farewells::over(platform, move |chunk, session, release| {
+        ReleaseQueue::over(platform, move |chunk, session, release| {
             Box::pin(try_once(meta.clone(), chunk, session, release))
         })
     }
 
-    fn over(platform: Platform, ask: impl Fn(u64, u64, bool) -> Try + 'static) -> Farewells {
+    fn over(platform: Platform, ask: impl Fn(u64, u64, bool) -> AttemptFuture + 'static) -> ReleaseQueue {
         let (sender, queue) = mpsc::unbounded_channel();
-        let inner = Rc::new(Inner {
+        let inner = Rc::new(Releaser {
             platform: platform.clone(),
             ask: Box::new(ask),
-            room: Semaphore::new(AT_ONCE),
+            permits: Semaphore::new(AT_ONCE),
             pending: RefCell::new(BTreeMap::new()),
         });
         platform.tasks().spawn(inner.listen(queue));
-        Farewells(sender)
+        ReleaseQueue(sender)
     }
 
-    /// Has `chunk`, granted to `session`, sealed; with `release` no later commit names it. May be
-    /// called while the process ends.
-    pub(super) fn say(&self, chunk: u64, session: u64, release: bool) {
+    /// Queues the seal of `chunk`, granted to `session`; with `release` no later commit names it. May be called while
+    /// the process ends.
+    pub(super) fn push(&self, chunk: u64, session: u64, release: bool) {
         // The receiver is gone only when the process is.
         let _ = self.0.send((chunk, session, release));
     }
 }
 
-impl Inner {
-    async fn listen(self: Rc<Inner>, mut queue: mpsc::UnboundedReceiver<Farewell>) {
+impl Releaser {
+    async fn listen(self: Rc<Releaser>, mut queue: mpsc::UnboundedReceiver<ReleaseRequest>) {
         while let Some((chunk, session, release)) = queue.recv().await {
             if let Some(released) = self.pending.borrow_mut().get_mut(&chunk) {
                 *released |= release;
@@ -89,22 +88,22 @@ impl Inner {
             }
             self.pending.borrow_mut().insert(chunk, release);
             let this = Rc::clone(&self);
-            self.platform.tasks().spawn(async move { this.see_through(chunk, session).await });
+            self.platform.tasks().spawn(async move { this.retry_until_done(chunk, session).await });
         }
     }
 
-    async fn see_through(&self, chunk: u64, session: u64) {
+    async fn retry_until_done(&self, chunk: u64, session: u64) {
         let mut pause = PAUSE_MIN;
         loop {
             let release = self.pending.borrow().get(&chunk).copied().unwrap_or(false);
             let tried = {
-                // Never closed. Whoever has tried in vain stands at the end of the line again.
-                let Ok(_place) = self.room.acquire().await else { return };
+                // The semaphore is never closed. It is fair, so a retry queues behind the other chunks.
+                let Ok(_permit) = self.permits.acquire().await else { return };
                 (self.ask)(chunk, session, release).await
             };
-            if tried == Tried::Over {
+            if tried == Attempt::Done {
                 let mut pending = self.pending.borrow_mut();
-                // Released while the seal was under way: that is still to be told.
+                // A release that was requested during the seal needs another request.
                 if pending.get(&chunk) == Some(&release) {
                     pending.remove(&chunk);
                     return;
@@ -117,17 +116,17 @@ impl Inner {
     }
 }
 
-async fn try_once(meta: MetaClient, chunk: u64, session: u64, release: bool) -> Tried {
+async fn try_once(meta: MetaClient, chunk: u64, session: u64, release: bool) -> Attempt {
     // When the session ends, the leader seals and releases by itself.
     if meta.session() != session {
-        return Tried::Over;
+        return Attempt::Done;
     }
     match meta.seal(chunk, release).await {
-        Ok(_) => Tried::Over,
-        Err(MetaError::Failed(failure)) if failure.class == proto::service::class::GIVE_UP => Tried::Over,
+        Ok(_) => Attempt::Done,
+        Err(MetaError::Failed(failure)) if failure.class == proto::service::class::GIVE_UP => Attempt::Done,
         Err(error) => {
             tracing::debug!(chunk = %ChunkId(chunk), %error, "chunk is not sealed yet");
-            Tried::Later
+            Attempt::Retry
         }
     }
 }
@@ -140,37 +139,37 @@ mod tests {
 
     use platform::sim::{SimOptions, Simulation};
 
-    use super::{AT_ONCE, Farewells, Tried};
+    use super::{AT_ONCE, Attempt, ReleaseQueue};
 
     type Asked = Rc<RefCell<Vec<(u64, bool)>>>;
 
-    /// Farewells to a metaserver that takes a second for each try and never seals odd chunks.
-    fn farewells(simulation: &Simulation) -> (Farewells, Asked) {
+    /// A queue in front of a metaserver that takes a second for each try and never seals odd chunks.
+    fn releases(simulation: &Simulation) -> (ReleaseQueue, Asked) {
         let platform = simulation.platform();
         let asked = Asked::default();
         let (log, clock) = (Rc::clone(&asked), platform.clock().clone());
-        let farewells = Farewells::over(platform, move |chunk, _, release| {
+        let releases = ReleaseQueue::over(platform, move |chunk, _, release| {
             let (log, clock) = (Rc::clone(&log), clock.clone());
             Box::pin(async move {
                 log.borrow_mut().push((chunk, release));
                 clock.sleep(Duration::from_secs(1)).await;
-                if chunk % 2 == 1 { Tried::Later } else { Tried::Over }
+                if chunk % 2 == 1 { Attempt::Retry } else { Attempt::Done }
             })
         });
-        (farewells, asked)
+        (releases, asked)
     }
 
     #[test]
     fn chunks_that_cannot_be_sealed_do_not_hold_back_others() {
         let simulation = Simulation::new(1, SimOptions::default());
-        let (farewells, asked) = farewells(&simulation);
+        let (releases, asked) = releases(&simulation);
         let clock = simulation.platform().clock().clone();
         let story = async move {
             for chunk in 0..10 * AT_ONCE as u64 {
-                farewells.say(chunk * 2 + 1, 1, false);
+                releases.push(chunk * 2 + 1, 1, false);
             }
             clock.sleep(Duration::from_secs(60)).await;
-            farewells.say(2, 1, true);
+            releases.push(2, 1, true);
             clock.sleep(Duration::from_secs(12)).await;
             assert!(asked.borrow().contains(&(2, true)), "{:?}", asked.borrow().len());
             // And none of those that wait is forgotten.
@@ -184,17 +183,17 @@ mod tests {
     }
 
     #[test]
-    fn release_that_comes_during_the_seal_is_told_too() {
+    fn release_requested_during_the_seal_is_sent_too() {
         let simulation = Simulation::new(1, SimOptions::default());
-        let (farewells, asked) = farewells(&simulation);
+        let (releases, asked) = releases(&simulation);
         let clock = simulation.platform().clock().clone();
         let story = async move {
-            farewells.say(2, 1, false);
+            releases.push(2, 1, false);
             clock.sleep(Duration::from_millis(500)).await;
-            farewells.say(2, 1, true);
+            releases.push(2, 1, true);
             clock.sleep(Duration::from_secs(5)).await;
             assert_eq!(*asked.borrow(), [(2, false), (2, true)]);
-            farewells.say(2, 1, true);
+            releases.push(2, 1, true);
             clock.sleep(Duration::from_secs(5)).await;
             assert_eq!(asked.borrow().len(), 3);
         };

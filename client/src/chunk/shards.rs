@@ -20,7 +20,7 @@ pub const APPEND_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a read of one shard may take.
 pub const READ_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// How long background work holds back after it heard of users: longer than it pauses.
+/// How long background work stays throttled after a disk reported client traffic. Longer than its longest pause.
 const BUSY: Duration = Duration::from_secs(1);
 
 /// Calls shards by their rows. Cheap to clone.
@@ -28,7 +28,7 @@ const BUSY: Duration = Duration::from_secs(1);
 pub struct Shards {
     peers: Peers,
     disks: DiskMap,
-    /// Of background work: when a disk last said that it serves users too.
+    /// Set for background work only: when a disk last reported client traffic.
     busy: Option<Rc<Cell<Option<Instant>>>>,
 }
 
@@ -38,13 +38,13 @@ impl Shards {
         Shards { peers, disks, busy: None }
     }
 
-    /// The same shards for work that nobody waits for: its calls say so, and it hears whether users are served.
+    /// A handle for background work: its calls are marked as such, and it tracks whether disks report client traffic.
     #[must_use]
     pub fn in_background(self) -> Shards {
         Shards { busy: Some(Rc::default()), ..self }
     }
 
-    /// Whether a disk that background work has read from served users a moment ago.
+    /// Whether a disk that background work has read from recently reported client traffic.
     pub fn is_busy(&self) -> bool {
         let now = self.peers.platform().clock().now();
         let heard = self.busy.as_ref().and_then(|busy| busy.get());
@@ -79,18 +79,17 @@ impl Shards {
             _ => false,
         };
         if is_elsewhere {
-            self.disks.look_again();
+            self.disks.refresh_in_background();
         }
         match &called {
-            Ok(_) => self.disks.mark_well(disk),
+            Ok(_) => self.disks.mark_healthy(disk),
             Err(CallError::Refused(failure)) if failure.code != code::DISK && failure.code != code::FULL => {}
             Err(_) => self.disks.mark_failed(disk),
         }
         called
     }
 
-    /// Appends; returns when the bytes are flushed there. With `reserve` they may take from what
-    /// the store keeps for freeing space.
+    /// Appends; returns when the bytes are flushed there. With `reserve` they may use the store's reserved space.
     ///
     /// # Errors
     /// The bytes may or may not be there.
@@ -110,7 +109,7 @@ impl Shards {
         let clock = self.peers.platform().clock();
         let began = clock.now();
         let called = self.call(shard.disk, request, body, payload, APPEND_TIMEOUT).await;
-        // One that nobody waits for any longer says most about the disk.
+        // Timeouts count too: they are the strongest sign of a slow disk.
         if matches!(&called, Ok(_) | Err(CallError::TimedOut { .. })) {
             self.disks.note_append(shard.disk, clock.now().saturating_since(began));
         }

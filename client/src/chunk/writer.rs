@@ -1,5 +1,5 @@
-//! The chunk writer: appends to granted chunks; every shard must ack; at any doubt it gives the
-//! chunk up, has it sealed behind its back, and goes on in another one, granted ahead.
+//! The chunk writer: appends to granted chunks, and every shard must acknowledge. If an append fails or its outcome is
+//! unknown, the writer abandons the chunk, has it sealed in the background and continues in one that was granted ahead.
 //!
 //! ```text
 //! append -> chunk with room -> all shards at once -> all acked: extent
@@ -30,8 +30,8 @@ use types::extent::Extent;
 use types::ids::{ChunkId, Partition};
 use types::redundancy::{ChunkPolicy, Redundancy};
 
-use super::farewell::Farewells;
 use super::parity::Parity;
+use super::release::ReleaseQueue;
 use super::shards::Shards;
 use crate::meta::{MetaClient, MetaError};
 
@@ -39,23 +39,23 @@ use crate::meta::{MetaClient, MetaError};
 pub const APPEND_MAX: usize = 1 << 20;
 /// How long an append tries before it gives up.
 const PATIENCE: Duration = Duration::from_secs(20);
-/// Chunks that an append gives up without a rest between them.
+/// Chunks that an append may abandon before it starts to back off.
 const GIVEN_UP_AT_ONCE: u32 = 2;
-/// The first rest; each is twice the one before, up to 64 times this.
-const REST_MIN: Duration = Duration::from_millis(4);
-/// For how long chunks that are somebody's are kept ahead, at the pace at which the last one was filled: the
-/// metaservers may be gone for so long, and nobody who writes notices.
+/// The first backoff; each is twice the one before, up to 64 times this.
+const BACKOFF_MIN: Duration = Duration::from_millis(4);
+/// A writer with a registration hook keeps enough chunks granted ahead to write this long at its recent rate, so that a
+/// metaserver outage of this length does not stall writes.
 const AHEAD: Duration = Duration::from_secs(45);
-/// So many at most.
+/// The most chunks kept ahead.
 const AHEAD_MAX: usize = 80;
-/// Granted at once.
+/// The most chunks in one grant.
 const GRANT_MAX: usize = 16;
-/// For so long chunks on quicker disks are waited for while there are some on slow ones.
-const OTHERS: Duration = Duration::from_millis(500);
-/// For so long chunks on slow disks are used when no others came; then others are asked for again.
-const MADE_DO: Duration = Duration::from_secs(5);
-/// Before chunks are asked for again that nobody waits for, when there were none.
-const GRANT_REST: Duration = Duration::from_secs(1);
+/// How long to wait for chunks on faster disks while chunks on slow disks are available.
+const FASTER_CHUNKS_WAIT: Duration = Duration::from_millis(500);
+/// How long chunks on slow disks are used when no others came, before asking again.
+const USE_SLOW_FOR: Duration = Duration::from_secs(5);
+/// Pause after a failed grant before chunks are requested ahead of need again.
+const GRANT_BACKOFF: Duration = Duration::from_secs(1);
 
 /// Why bytes could not be stored.
 #[derive(Debug, Error, Clone)]
@@ -66,7 +66,7 @@ pub enum WriteError {
     /// The pool is full.
     #[error("no space: {0}")]
     NoSpace(String),
-    /// The session has ended: the whole operation must begin anew.
+    /// The session has ended: the whole operation must start again.
     #[error("the session has ended")]
     SessionEnded,
 }
@@ -82,28 +82,28 @@ impl From<MetaError> for WriteError {
 }
 
 /// Why an append failed.
-struct Failed {
+struct AppendFailure {
     why: String,
-    /// The chunk was sealed behind its writer: that says nothing about the next one.
+    /// Another process sealed the chunk, so there is no reason to expect the next chunk to fail.
     is_sealed: bool,
 }
 
-impl Failed {
-    fn by(error: &CallError) -> Failed {
+impl AppendFailure {
+    fn by(error: &CallError) -> AppendFailure {
         let is_sealed =
             matches!(error, CallError::Refused(failure) if matches!(failure.code, code::FENCED | code::SEALED));
-        Failed { why: error.to_string(), is_sealed }
+        AppendFailure { why: error.to_string(), is_sealed }
     }
 
-    fn with_another() -> Failed {
-        Failed { why: "an earlier append failed".into(), is_sealed: false }
+    fn with_another() -> AppendFailure {
+        AppendFailure { why: "an earlier append failed".into(), is_sealed: false }
     }
 }
 
 /// A chunk granted to this process.
 struct OpenChunk {
     chunk: u64,
-    filling: ChunkPolicy,
+    chunk_policy: ChunkPolicy,
     epoch: u64,
     session: u64,
     cell: usize,
@@ -111,20 +111,20 @@ struct OpenChunk {
     shards: Vec<ShardRow>,
     /// Disks that were known to be slow when it was granted.
     slow: Vec<u64>,
-    /// Until then it is used although a disk was found slow since: there was no other.
-    at_any_pace: Cell<Instant>,
-    /// When it was granted: what failed before was known to the planner.
+    /// Until then the chunk is used even if one of its disks has turned slow, because no other chunk was available.
+    use_slow_until: Cell<Instant>,
+    /// When it was granted: earlier disk failures were known to the planner.
     granted: Instant,
     /// Logical bytes handed out.
     used: Cell<u64>,
     broken: Cell<bool>,
     broke: Notify,
-    farewells: Farewells,
+    releases: ReleaseQueue,
 }
 
 impl Drop for OpenChunk {
     fn drop(&mut self) {
-        self.farewells.say(self.chunk, self.session, true);
+        self.releases.push(self.chunk, self.session, true);
     }
 }
 
@@ -132,163 +132,174 @@ impl Drop for OpenChunk {
 #[derive(Clone)]
 pub struct Pin(#[expect(dead_code, reason = "held for its drop")] Rc<OpenChunk>);
 
-/// One line of chunks: same partition, same policy now and in the end.
-struct Line {
+/// The current chunk and those granted ahead, for one partition and chunk policy.
+struct ChunkPool {
     partition: Partition,
-    filling: ChunkPolicy,
+    chunk_policy: ChunkPolicy,
     current: RefCell<Option<Rc<OpenChunk>>>,
     ahead: RefCell<VecDeque<Rc<OpenChunk>>>,
     granting: Cell<bool>,
-    /// The next chunk is for bytes that free space.
+    /// The next grant may use reserved space.
     reserve: Cell<bool>,
     granted: Notify,
     failure: RefCell<Option<(u64, MetaError)>>,
     grants: Cell<u64>,
-    /// Since when its pace is measured, and the bytes appended since then.
+    /// Start of the current measurement of the write rate, and the bytes appended since.
     begun: Cell<Option<Instant>>,
     bytes: Cell<u64>,
-    /// How many chunks are to be ahead.
-    pace: Cell<usize>,
+    /// How many chunks to keep granted ahead.
+    ahead_target: Cell<usize>,
     /// No chunks are asked for ahead of need before that.
-    rests_until: Cell<Option<Instant>>,
+    backoff_until: Cell<Option<Instant>>,
 }
 
-impl Line {
-    /// Another chunk of `capacity` bytes is begun: the time that the last ones took says how many are to be ahead.
+impl ChunkPool {
+    /// Called when a chunk of `capacity` bytes is started: derives from the write rate how many chunks to keep ahead.
     fn begin(&self, now: Instant, capacity: u64) {
         let bytes = self.bytes.get();
         if let Some(begun) = self.begun.get() {
-            // Given up, not filled: that says nothing.
+            // The last chunk was abandoned early: too few bytes to measure a rate.
             if bytes < capacity / 2 {
                 return;
             }
             let took = now.saturating_since(begun).max(Duration::from_millis(1));
             let chunks = (AHEAD.as_nanos() * u128::from(bytes)).div_ceil(took.as_nanos() * u128::from(capacity));
-            self.pace.set(usize::try_from(chunks).unwrap_or(AHEAD_MAX).clamp(1, AHEAD_MAX));
+            self.ahead_target.set(usize::try_from(chunks).unwrap_or(AHEAD_MAX).clamp(1, AHEAD_MAX));
         }
         self.begun.set(Some(now));
         self.bytes.set(0);
     }
 }
 
-/// Notes in the metadata that chunks are granted, before the first byte goes there.
-pub type Claim = Box<dyn Fn(Vec<ChunkEntry>) -> std::pin::Pin<Box<dyn Future<Output = Result<(), MetaError>>>>>;
+/// Records granted chunks in their owner's metadata before the first byte is written to them.
+pub type RegistrationHook =
+    Box<dyn Fn(Vec<ChunkEntry>) -> std::pin::Pin<Box<dyn Future<Output = Result<(), MetaError>>>>>;
 
-struct Inner {
-    /// It writes to free space.
+struct WriterState {
+    /// Its writes free space, so they may use reserved space.
     reserve: bool,
-    claim: Option<(Claim, u64)>,
+    registration: Option<(RegistrationHook, u64)>,
     meta: MetaClient,
     shards: Shards,
-    lines: RefCell<BTreeMap<(Partition, ChunkPolicy), Rc<Line>>>,
+    pools: RefCell<BTreeMap<(Partition, ChunkPolicy), Rc<ChunkPool>>>,
     parity: Parity,
-    farewells: Farewells,
+    releases: ReleaseQueue,
     /// Chunks that were granted, for as long as anything is or may be appended to them.
     open: RefCell<BTreeMap<u64, Weak<OpenChunk>>>,
 }
 
 /// The writer of a process. Cheap to clone.
 #[derive(Clone)]
-pub struct ChunkWriter(Rc<Inner>);
+pub struct ChunkWriter(Rc<WriterState>);
 
 impl ChunkWriter {
-    /// A writer; it grants itself chunks when the first bytes come.
+    /// A writer; it requests chunks when the first bytes come.
     pub fn new(meta: MetaClient, shards: Shards) -> ChunkWriter {
-        ChunkWriter::taking(false, None, meta, shards)
+        ChunkWriter::build(false, None, meta, shards)
     }
 
-    /// A writer whose chunks are somebody's before they are written, and take `chunk_max` logical bytes at most.
-    pub fn claiming(meta: MetaClient, shards: Shards, claim: Claim, chunk_max: u64) -> ChunkWriter {
-        ChunkWriter::taking(false, Some((claim, chunk_max)), meta, shards)
+    /// A writer that registers each chunk with its owner before the first byte, and puts at most `chunk_max` logical
+    /// bytes in a chunk.
+    pub fn with_registration(
+        meta: MetaClient,
+        shards: Shards,
+        registration: RegistrationHook,
+        chunk_max: u64,
+    ) -> ChunkWriter {
+        ChunkWriter::build(false, Some((registration, chunk_max)), meta, shards)
     }
 
-    /// A writer of bytes that are moved to free space: it may take from what nearly full disks
-    /// keep for that.
+    /// A writer for compaction: it may use the space that nearly full disks reserve for that.
     pub fn from_reserve(meta: MetaClient, shards: Shards) -> ChunkWriter {
-        ChunkWriter::taking(true, None, meta, shards)
+        ChunkWriter::build(true, None, meta, shards)
     }
 
-    fn taking(reserve: bool, claim: Option<(Claim, u64)>, meta: MetaClient, shards: Shards) -> ChunkWriter {
-        ChunkWriter(Rc::new(Inner {
+    fn build(
+        reserve: bool,
+        registration: Option<(RegistrationHook, u64)>,
+        meta: MetaClient,
+        shards: Shards,
+    ) -> ChunkWriter {
+        ChunkWriter(Rc::new(WriterState {
             reserve,
-            claim,
-            farewells: Farewells::new(meta.clone()),
+            registration,
+            releases: ReleaseQueue::new(meta.clone()),
             meta,
             shards,
-            lines: RefCell::new(BTreeMap::new()),
+            pools: RefCell::new(BTreeMap::new()),
             parity: Parity::default(),
             open: RefCell::default(),
         }))
     }
 
-    /// The platform beneath.
+    /// The underlying platform.
     pub fn platform(&self) -> &platform::Platform {
         self.0.meta.platform()
     }
 
-    /// Chunks that something is appended to, or will be, or whose extents somebody still pins.
+    /// Chunks that are being written, granted ahead or still pinned.
     pub fn open_chunks(&self) -> BTreeSet<u64> {
         let mut open = self.0.open.borrow_mut();
         open.retain(|_, chunk| chunk.strong_count() > 0);
         open.keys().copied().collect()
     }
 
-    /// Those of them that are filled like this.
-    pub fn open_chunks_of(&self, filling: ChunkPolicy) -> Vec<u64> {
+    /// The open chunks with this policy.
+    pub fn open_chunks_of(&self, chunk_policy: ChunkPolicy) -> Vec<u64> {
         let open = self.0.open.borrow();
         open.values()
             .filter_map(Weak::upgrade)
-            .filter(|chunk| chunk.filling == filling)
+            .filter(|chunk| chunk.chunk_policy == chunk_policy)
             .map(|chunk| chunk.chunk)
             .collect()
     }
 
-    /// Logical bytes that each of them has so far.
+    /// Logical bytes used so far in each open chunk.
     pub fn filled(&self) -> BTreeMap<u64, u64> {
         let open = self.0.open.borrow();
         open.values().filter_map(Weak::upgrade).map(|chunk| (chunk.chunk, chunk.used.get())).collect()
     }
 
-    /// Lets go of chunks to which nothing was ever appended, and answers which those are. Whoever says that they are
-    /// needed no more spares the disks their empty shards.
-    pub fn forgo(&self) -> Vec<u64> {
+    /// Releases the chunks that were never written and returns their ids. If the caller drops them from their owner's
+    /// metadata, the disks need not keep empty shards for them.
+    pub fn release_unused(&self) -> Vec<u64> {
         let mut unused = Vec::new();
-        for line in self.0.lines.borrow().values() {
-            let current = line.current.borrow_mut().take_if(|open| open.used.get() == 0);
-            unused.extend(line.ahead.take().into_iter().chain(current));
+        for pool in self.0.pools.borrow().values() {
+            let current = pool.current.borrow_mut().take_if(|open| open.used.get() == 0);
+            unused.extend(pool.ahead.take().into_iter().chain(current));
         }
-        // Who waits for one of them holds it.
+        // A second reference means that an append is about to use the chunk.
         unused.retain(|open| open.used.get() == 0 && Rc::strong_count(open) == 1);
         unused.iter().map(|open| open.chunk).collect()
     }
 
-    /// Gives back the chunks that are kept open for other policies than this one: when the cluster's
-    /// redundancy changes they are sealed, and laid out anew.
+    /// Releases the open chunks of other policies, so that they are sealed and transcoded after the cluster's
+    /// redundancy has changed.
     pub fn keep_only(&self, policy: Redundancy) {
         let kept = [ChunkPolicy::from(policy), policy.small()];
-        // Dropped outside the borrow: the last holder of a chunk says farewell.
+        // Dropped outside the borrow: dropping the last reference to a chunk queues its release.
         let mut gone = Vec::new();
-        self.0.lines.borrow_mut().retain(|(_, filling), line| {
-            let keep = kept.contains(filling) || line.granting.get();
+        self.0.pools.borrow_mut().retain(|(_, chunk_policy), pool| {
+            let keep = kept.contains(chunk_policy) || pool.granting.get();
             if !keep {
-                gone.push(Rc::clone(line));
+                gone.push(Rc::clone(pool));
             }
             keep
         });
     }
 
-    /// Of the next chunk for [`ChunkWriter::append_from_reserve`]: bytes of a stripe (1 for copies), which are the unit of
-    /// appends, and what it takes.
+    /// Stripe length (the unit of appends; 1 for copies) and capacity, in bytes, of the chunk that
+    /// [`ChunkWriter::append_from_reserve`] will use next.
     ///
     /// # Errors
     /// No chunk can be had.
     pub async fn shape_from_reserve(
         &self,
         partition: Partition,
-        filling: ChunkPolicy,
+        chunk_policy: ChunkPolicy,
     ) -> Result<(u64, u64), WriteError> {
-        let chunk = self.chunk_at_any_rate(&self.line(partition, filling), 1).await?;
-        let stripe = match filling.policy {
+        let chunk = self.chunk_with_reserve(&self.pool(partition, chunk_policy), 1).await?;
+        let stripe = match chunk_policy.policy {
             Redundancy::Copies(_) => 1,
             Redundancy::Erasure { data, .. } => u64::from(data) * chunk.cell as u64,
         };
@@ -303,8 +314,8 @@ impl ChunkWriter {
         match policy {
             Redundancy::Copies(_) => Ok(1),
             Redundancy::Erasure { data, .. } => {
-                let line = self.line(partition, policy.into());
-                let chunk = self.chunk_with_room(&line, 1).await?;
+                let pool = self.pool(partition, policy.into());
+                let chunk = self.chunk_with_room(&pool, 1).await?;
                 Ok(usize::from(data) * chunk.cell)
             }
         }
@@ -318,55 +329,55 @@ impl ChunkWriter {
     pub async fn append(
         &self,
         partition: Partition,
-        filling: impl Into<ChunkPolicy>,
+        chunk_policy: impl Into<ChunkPolicy>,
         data: Bytes,
     ) -> Result<(Extent, Pin), WriteError> {
-        self.append_with(partition, filling.into(), data, self.0.reserve).await
+        self.append_with(partition, chunk_policy.into(), data, self.0.reserve).await
     }
 
-    /// [`ChunkWriter::append`] of what frees space in the end: it may take from what nearly full disks keep for that.
+    /// Like [`ChunkWriter::append`], for writes that eventually free space: they may use reserved space.
     ///
     /// # Errors
     /// See [`WriteError`]; nothing is visible then.
     pub async fn append_from_reserve(
         &self,
         partition: Partition,
-        filling: ChunkPolicy,
+        chunk_policy: ChunkPolicy,
         data: Bytes,
     ) -> Result<(Extent, Pin), WriteError> {
-        self.append_with(partition, filling, data, true).await
+        self.append_with(partition, chunk_policy, data, true).await
     }
 
     #[boxed(?Send)]
     async fn append_with(
         &self,
         partition: Partition,
-        filling: ChunkPolicy,
+        chunk_policy: ChunkPolicy,
         data: Bytes,
         reserve: bool,
     ) -> Result<(Extent, Pin), WriteError> {
-        let policy = filling.policy;
+        let policy = chunk_policy.policy;
         let clock = self.platform().clock().clone();
         let deadline = clock.now() + PATIENCE;
-        let line = self.line(partition, filling);
+        let pool = self.pool(partition, chunk_policy);
         let mut columns: Option<(usize, Vec<Bytes>)> = None;
         let mut given_up = 0u32;
         loop {
             let open = match reserve {
-                true => self.chunk_at_any_rate(&line, data.len() as u64).await?,
-                false => self.chunk_with_room(&line, data.len() as u64).await?,
+                true => self.chunk_with_reserve(&pool, data.len() as u64).await?,
+                false => self.chunk_with_room(&pool, data.len() as u64).await?,
             };
             if columns.as_ref().is_none_or(|(cell, _)| *cell != open.cell) {
                 columns = Some((open.cell, self.columns(policy, open.cell, &data)));
             }
             let Some((_, payloads)) = &columns else { continue };
             let offset = open.used.get();
-            // Room may have gone while columns were made (no await lies between, but be sure).
+            // Nothing was awaited since the chunk was chosen, so it must still have room.
             assert!(offset + data.len() as u64 <= open.capacity, "append beyond the chunk's capacity");
             open.used.set(offset + data.len() as u64);
-            line.bytes.set(line.bytes.get() + data.len() as u64);
+            pool.bytes.set(pool.bytes.get() + data.len() as u64);
             let shard_offset = offset / policy.needed() as u64;
-            let Failed { why, is_sealed } = match self.append_all(&open, shard_offset, payloads, reserve).await {
+            let AppendFailure { why, is_sealed } = match self.append_all(&open, shard_offset, payloads, reserve).await {
                 Ok(()) => {
                     let extent = Extent { logical: 0, chunk: ChunkId(open.chunk), offset, len: data.len() as u64 };
                     return Ok((extent, Pin(open)));
@@ -374,7 +385,7 @@ impl ChunkWriter {
                 Err(failed) => failed,
             };
             tracing::debug!(chunk = %ChunkId(open.chunk), %why, "chunk given up, going on in another one");
-            self.give_up(&line, &open);
+            self.give_up(&pool, &open);
             if clock.now() >= deadline {
                 return Err(WriteError::Unavailable(why));
             }
@@ -384,7 +395,7 @@ impl ChunkWriter {
             // One disk that fails costs a chunk or two; in an outage every try would cost one more.
             if given_up >= GIVEN_UP_AT_ONCE {
                 let doublings = (given_up - GIVEN_UP_AT_ONCE).min(6);
-                clock.sleep(REST_MIN * (1 << doublings)).await;
+                clock.sleep(BACKOFF_MIN * (1 << doublings)).await;
             }
             given_up += 1;
         }
@@ -396,7 +407,7 @@ impl ChunkWriter {
         self.0.parity.columns(self.platform(), policy, cell, data)
     }
 
-    /// The arithmetic of stripes.
+    /// The parity coder.
     pub fn parity(&self) -> &Parity {
         &self.0.parity
     }
@@ -407,10 +418,10 @@ impl ChunkWriter {
         offset: u64,
         payloads: &[Bytes],
         reserve: bool,
-    ) -> Result<(), Failed> {
+    ) -> Result<(), AppendFailure> {
         let broke = open.broke.notified();
         if open.broken.get() {
-            return Err(Failed::with_another());
+            return Err(AppendFailure::with_another());
         }
         let request = self.0.meta.peers().new_request();
         let calls = open.shards.iter().map(|shard| {
@@ -422,9 +433,9 @@ impl ChunkWriter {
             biased;
             acks = all => match self.first_error(acks) {
                 None => Ok(()),
-                Some(error) => Err(Failed::by(&error)),
+                Some(error) => Err(AppendFailure::by(&error)),
             },
-            () = broke => Err(Failed::with_another()),
+            () = broke => Err(AppendFailure::with_another()),
         }
     }
 
@@ -436,21 +447,21 @@ impl ChunkWriter {
         first.filter(|_| !(one_alone && self.platform().injected(InjectedBug::AckWithoutOne)))
     }
 
-    fn give_up(&self, line: &Line, open: &Rc<OpenChunk>) {
-        line.current.borrow_mut().take_if(|current| Rc::ptr_eq(current, open));
+    fn give_up(&self, pool: &ChunkPool, open: &Rc<OpenChunk>) {
+        pool.current.borrow_mut().take_if(|current| Rc::ptr_eq(current, open));
         if !open.broken.replace(true) {
             open.broke.notify_waiters();
             // Sealed soon, so that its missing shard is rebuilt; released when the last pin goes.
-            self.0.farewells.say(open.chunk, open.session, false);
+            self.0.releases.push(open.chunk, open.session, false);
         }
     }
 
-    fn line(&self, partition: Partition, filling: ChunkPolicy) -> Rc<Line> {
-        let mut lines = self.0.lines.borrow_mut();
-        let line = lines.entry((partition, filling)).or_insert_with(|| {
-            Rc::new(Line {
+    fn pool(&self, partition: Partition, chunk_policy: ChunkPolicy) -> Rc<ChunkPool> {
+        let mut pools = self.0.pools.borrow_mut();
+        let pool = pools.entry((partition, chunk_policy)).or_insert_with(|| {
+            Rc::new(ChunkPool {
                 partition,
-                filling,
+                chunk_policy,
                 current: RefCell::new(None),
                 ahead: RefCell::new(VecDeque::new()),
                 granting: Cell::new(false),
@@ -460,56 +471,56 @@ impl ChunkWriter {
                 grants: Cell::new(0),
                 begun: Cell::new(None),
                 bytes: Cell::new(0),
-                pace: Cell::new(1),
-                rests_until: Cell::new(None),
+                ahead_target: Cell::new(1),
+                backoff_until: Cell::new(None),
             })
         });
-        Rc::clone(line)
+        Rc::clone(pool)
     }
 
-    /// [`ChunkWriter::chunk_with_room`] for bytes that free space: on nearly full disks if there are no others.
-    async fn chunk_at_any_rate(&self, line: &Rc<Line>, len: u64) -> Result<Rc<OpenChunk>, WriteError> {
-        match self.chunk_with_room(line, len).await {
+    /// Like [`ChunkWriter::chunk_with_room`], but falls back to reserved space when the disks are nearly full.
+    async fn chunk_with_reserve(&self, pool: &Rc<ChunkPool>, len: u64) -> Result<Rc<OpenChunk>, WriteError> {
+        match self.chunk_with_room(pool, len).await {
             Err(WriteError::NoSpace(_)) => {
-                line.reserve.set(true);
-                self.chunk_with_room(line, len).await
+                pool.reserve.set(true);
+                self.chunk_with_room(pool, len).await
             }
             other => other,
         }
     }
 
-    /// A chunk of the line with room for `len` more logical bytes.
-    async fn chunk_with_room(&self, line: &Rc<Line>, len: u64) -> Result<Rc<OpenChunk>, WriteError> {
-        // Chunks of somebody's that were granted ahead and are only slow by now: better than none, should there be no
-        // metaserver to grant others.
+    /// A chunk of the pool with room for `len` more logical bytes.
+    async fn chunk_with_room(&self, pool: &Rc<ChunkPool>, len: u64) -> Result<Rc<OpenChunk>, WriteError> {
+        // Registered chunks that still work but whose disks have turned slow: the fallback if no metaserver grants
+        // others.
         let mut slow_ones = VecDeque::new();
         loop {
             let (session, now) = (self.0.meta.session(), self.platform().clock().now());
             let usable = |open: &Rc<OpenChunk>| {
                 let suspect = open.used.get() == 0
                     && open.shards.iter().any(|shard| self.0.shards.disks().failed_since(shard.disk, open.granted));
-                // Not given up: what is under way in it is waited for, what comes goes to another one.
+                // A slow chunk is not abandoned: appends in flight finish, new ones go to another chunk.
                 let slowed = open
                     .shards
                     .iter()
                     .any(|shard| self.0.shards.disks().is_slow(shard.disk) && !open.slow.contains(&shard.disk));
                 let works =
                     !open.broken.get() && open.session == session && open.used.get() + len <= open.capacity && !suspect;
-                (works, works && (!slowed || now < open.at_any_pace.get()))
+                (works, works && (!slowed || now < open.use_slow_until.get()))
             };
             {
-                let mut current = line.current.borrow_mut();
+                let mut current = pool.current.borrow_mut();
                 if let Some(open) = current.as_ref().filter(|open| usable(open).1) {
                     let open = Rc::clone(open);
                     drop(current);
-                    if self.is_short(line, &open) {
-                        self.grant_ahead(line);
+                    if self.is_short(pool, &open) {
+                        self.grant_ahead(pool);
                     }
                     return Ok(open);
                 }
-                let mut ahead = line.ahead.borrow_mut();
+                let mut ahead = pool.ahead.borrow_mut();
                 let before = current.take();
-                slow_ones.extend(before.filter(|open| self.0.claim.is_some() && usable(open).0));
+                slow_ones.extend(before.filter(|open| self.0.registration.is_some() && usable(open).0));
                 while let Some(next) = ahead.pop_front() {
                     if len > next.capacity {
                         let text = format!("{len} bytes are more than a chunk of {} takes", next.capacity);
@@ -517,11 +528,11 @@ impl ChunkWriter {
                     }
                     let (works, is_quick) = usable(&next);
                     if is_quick {
-                        line.begin(self.platform().clock().now(), next.capacity);
+                        pool.begin(self.platform().clock().now(), next.capacity);
                         *current = Some(Rc::clone(&next));
                         break;
                     }
-                    if works && self.0.claim.is_some() {
+                    if works && self.0.registration.is_some() {
                         slow_ones.push_back(next);
                     }
                 }
@@ -529,113 +540,113 @@ impl ChunkWriter {
                     continue;
                 }
             }
-            let grants = line.grants.get();
-            let granted = line.granted.notified();
-            self.grant_ahead(line);
+            let grants = pool.grants.get();
+            let granted = pool.granted.notified();
+            self.grant_ahead(pool);
             if slow_ones.is_empty() {
                 granted.await;
-            } else if self.platform().clock().timeout(OTHERS, granted).await.is_err() {
-                self.make_do(line, std::mem::take(&mut slow_ones));
+            } else if self.platform().clock().timeout(FASTER_CHUNKS_WAIT, granted).await.is_err() {
+                self.use_slow_chunks(pool, std::mem::take(&mut slow_ones));
                 continue;
             }
-            let failure = line.failure.borrow().clone().filter(|(number, _)| *number > grants);
+            let failure = pool.failure.borrow().clone().filter(|(number, _)| *number > grants);
             match failure {
                 Some((_, error)) if slow_ones.is_empty() => return Err(error.into()),
-                Some(_) => self.make_do(line, std::mem::take(&mut slow_ones)),
+                Some(_) => self.use_slow_chunks(pool, std::mem::take(&mut slow_ones)),
                 None => {}
             }
         }
     }
 
-    /// Has chunks on slow disks used, unless others have come meanwhile: who reads a journal again relies on its chunks
-    /// having been filled in the order in which they were granted.
-    fn make_do(&self, line: &Line, slow_ones: VecDeque<Rc<OpenChunk>>) {
-        if line.current.borrow().is_some() || !line.ahead.borrow().is_empty() {
+    /// Puts chunks on slow disks back into use, unless others have arrived meanwhile: journal replay relies on chunks
+    /// being filled in the order in which they were granted.
+    fn use_slow_chunks(&self, pool: &ChunkPool, slow_ones: VecDeque<Rc<OpenChunk>>) {
+        if pool.current.borrow().is_some() || !pool.ahead.borrow().is_empty() {
             return;
         }
-        let until = self.platform().clock().now() + MADE_DO;
-        slow_ones.iter().for_each(|open| open.at_any_pace.set(until));
-        line.ahead.borrow_mut().extend(slow_ones);
-        // Others who append wait for chunks too.
-        line.granted.notify_waiters();
+        let until = self.platform().clock().now() + USE_SLOW_FOR;
+        slow_ones.iter().for_each(|open| open.use_slow_until.set(until));
+        pool.ahead.borrow_mut().extend(slow_ones);
+        // Other appends may be waiting for a chunk too.
+        pool.granted.notify_waiters();
     }
 
-    /// How many chunks of somebody's are to be ahead. Whole stripes are only moved there: nobody waits for that.
-    fn wanted(line: &Line) -> usize {
-        match line.filling.policy {
-            Redundancy::Copies(_) => line.pace.get(),
+    /// How many registered chunks to keep ahead. One is enough for stripes, which only background work writes.
+    fn wanted(pool: &ChunkPool) -> usize {
+        match pool.chunk_policy.policy {
+            Redundancy::Copies(_) => pool.ahead_target.get(),
             Redundancy::Erasure { .. } => 1,
         }
     }
 
     /// Whether fewer chunks are ahead than should be.
-    fn is_short(&self, line: &Line, open: &OpenChunk) -> bool {
+    fn is_short(&self, pool: &ChunkPool, open: &OpenChunk) -> bool {
         let now = self.platform().clock().now();
-        let (ahead, rests) = (line.ahead.borrow().len(), line.rests_until.get().is_some_and(|until| now < until));
-        match self.0.claim {
+        let (ahead, backs_off) = (pool.ahead.borrow().len(), pool.backoff_until.get().is_some_and(|until| now < until));
+        match self.0.registration {
             None => ahead == 0 && open.used.get() > open.capacity / 2,
-            // Not one by one.
-            Some(_) => !rests && ahead < Self::wanted(line).saturating_sub(Self::wanted(line) / 4),
+            // Refill in batches, not one by one.
+            Some(_) => !backs_off && ahead < Self::wanted(pool).saturating_sub(Self::wanted(pool) / 4),
         }
     }
 
-    /// Asks for the next chunks unless somebody does already. Runs as a task of its own, so that a
-    /// caller that gives up leaves no grant behind.
-    fn grant_ahead(&self, line: &Rc<Line>) {
-        if line.granting.get() {
+    /// Asks for the next chunks unless a grant is in flight. Runs as a task of its own, so that a caller that gives up
+    /// leaves no grant behind.
+    fn grant_ahead(&self, pool: &Rc<ChunkPool>) {
+        if pool.granting.get() {
             return;
         }
-        line.granting.set(true);
-        let for_free_space = line.reserve.take();
-        let count = match self.0.claim {
+        pool.granting.set(true);
+        let for_free_space = pool.reserve.take();
+        let count = match self.0.registration {
             Some(_) if !for_free_space => {
-                Self::wanted(line).saturating_sub(line.ahead.borrow().len()).clamp(1, GRANT_MAX)
+                Self::wanted(pool).saturating_sub(pool.ahead.borrow().len()).clamp(1, GRANT_MAX)
             }
             _ => 1,
         };
-        let (this, line, reserve) = (self.clone(), Rc::clone(line), for_free_space || self.0.reserve);
+        let (this, pool, reserve) = (self.clone(), Rc::clone(pool), for_free_space || self.0.reserve);
         self.platform().tasks().spawn(carried(async move {
             let session = this.0.meta.register().await;
             let avoid = this.0.shards.disks().avoid();
             let slow = avoid.slow.clone();
             let granted = match session {
-                Ok(_) => this.0.meta.grant(line.partition, line.filling, count, reserve, avoid).await,
+                Ok(_) => this.0.meta.grant(pool.partition, pool.chunk_policy, count, reserve, avoid).await,
                 Err(error) => Err(error),
             };
-            let granted = match (&this.0.claim, granted) {
-                (Some((claim, _)), Ok(chunks)) => match claim(chunks.clone()).await {
+            let granted = match (&this.0.registration, granted) {
+                (Some((registration, _)), Ok(chunks)) => match registration(chunks.clone()).await {
                     Ok(()) => Ok(chunks),
                     Err(error) => {
                         for entry in chunks {
-                            this.0.farewells.say(entry.chunk, entry.row.session, true);
+                            this.0.releases.push(entry.chunk, entry.row.session, true);
                         }
                         Err(error)
                     }
                 },
                 (_, granted) => granted,
             };
-            // Open from the moment in which they are somebody's: nothing may be waited for in between.
+            // A registered chunk must count as open at once: no await between registration and this line.
             let granted = granted.map(|chunks| {
-                chunks.into_iter().map(|entry| this.open(entry, line.filling, &slow)).collect::<Vec<_>>()
+                chunks.into_iter().map(|entry| this.open(entry, pool.chunk_policy, &slow)).collect::<Vec<_>>()
             });
             if let Ok(chunks) = &granted {
                 this.look_up(chunks).await;
             }
-            line.grants.set(line.grants.get() + 1);
+            pool.grants.set(pool.grants.get() + 1);
             match granted {
-                Ok(chunks) => line.ahead.borrow_mut().extend(chunks),
+                Ok(chunks) => pool.ahead.borrow_mut().extend(chunks),
                 Err(error) => {
-                    line.rests_until.set(Some(this.platform().clock().now() + GRANT_REST));
-                    *line.failure.borrow_mut() = Some((line.grants.get(), error));
+                    pool.backoff_until.set(Some(this.platform().clock().now() + GRANT_BACKOFF));
+                    *pool.failure.borrow_mut() = Some((pool.grants.get(), error));
                 }
             }
-            line.granting.set(false);
-            line.granted.notify_waiters();
+            pool.granting.set(false);
+            pool.granted.notify_waiters();
         }));
     }
 
-    /// Learns where the disks of these chunks are, some of which may have come since the map was fetched: by the time
-    /// the chunks are written to, there may be no metaserver to ask.
+    /// Resolves the addresses of these chunks' disks now. A disk may be newer than the map, and the metaserver may be
+    /// unreachable by the time the chunk is written.
     async fn look_up(&self, chunks: &[Rc<OpenChunk>]) {
         for shard in chunks.iter().flat_map(|open| &open.shards) {
             if let Err(error) = self.0.shards.disks().place(shard.disk).await {
@@ -645,23 +656,26 @@ impl ChunkWriter {
         }
     }
 
-    /// `slow` = disks that it was known with: it may lie on them, for lack of others.
-    fn open(&self, entry: ChunkEntry, filling: ChunkPolicy, slow: &[u64]) -> Rc<OpenChunk> {
+    /// `slow` lists the disks known to be slow at the grant; the chunk may be on them for lack of others.
+    fn open(&self, entry: ChunkEntry, chunk_policy: ChunkPolicy, slow: &[u64]) -> Rc<OpenChunk> {
         let open = Rc::new(OpenChunk {
             chunk: entry.chunk,
-            filling,
+            chunk_policy,
             epoch: entry.row.epoch,
             session: entry.row.session,
             cell: entry.row.cell_size.max(1) as usize,
-            capacity: entry.row.capacity.min(self.0.claim.as_ref().map_or(u64::MAX, |(_, chunk_max)| *chunk_max)),
+            capacity: entry
+                .row
+                .capacity
+                .min(self.0.registration.as_ref().map_or(u64::MAX, |(_, chunk_max)| *chunk_max)),
             slow: slow.to_vec(),
             shards: entry.row.shards,
             granted: self.platform().clock().now(),
-            at_any_pace: Cell::new(Instant(0)),
+            use_slow_until: Cell::new(Instant(0)),
             used: Cell::new(0),
             broken: Cell::new(false),
             broke: Notify::new(),
-            farewells: self.0.farewells.clone(),
+            releases: self.0.releases.clone(),
         });
         let mut all = self.0.open.borrow_mut();
         all.retain(|_, chunk| chunk.strong_count() > 0);

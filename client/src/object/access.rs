@@ -1,4 +1,4 @@
-//! Access keys. Secrets lie sealed in the metadata, under a key derived from the cluster secret.
+//! Access keys. Secrets are stored encrypted in the metadata, under a key derived from the cluster secret.
 
 use std::time::Duration;
 
@@ -16,10 +16,8 @@ use super::Objects;
 use super::api::{AccessKey, ObjectError};
 use crate::meta::MetaError;
 
-/// How long a key that was looked up is believed.
+/// How long a key that was looked up is cached.
 const CACHED: Duration = Duration::from_secs(5);
-/// Keys remembered.
-const CACHE_MAX: usize = 10_000;
 
 fn sealing_key(objects: &Objects) -> [u8; 32] {
     hmac_sha256(&objects.0.meta.peers().secret(), &[b"bixi access keys v1"])
@@ -41,14 +39,14 @@ fn unseal(objects: &Objects, access_key: &str, row: &AccessKeyRow) -> Result<Acc
 }
 
 impl Objects {
-    /// Looks an access key up (believed for a few seconds); `None` if there is none.
+    /// Looks an access key up (cached for a few seconds); `None` if there is none.
     ///
     /// # Errors
     /// `Unavailable`, `Damaged`.
     #[boxed(?Send)]
     pub async fn access_key(&self, access_key: &str) -> Result<Option<AccessKey>, ObjectError> {
         let now = self.0.meta.platform().clock().now();
-        if let Some((at, key)) = self.0.keys.borrow().get(access_key)
+        if let Some((at, key)) = self.0.keys.borrow_mut().get(access_key)
             && now.saturating_since(*at) < CACHED
         {
             return Ok(Some(key.clone()));
@@ -56,15 +54,11 @@ impl Objects {
         let ask = Ask::AccessKey(AskAccessKey { access_key: access_key.to_owned() });
         let view = self.0.meta.query(ask).await?;
         let Some(found) = view.access_keys.into_iter().next() else {
-            self.0.keys.borrow_mut().remove(access_key);
+            self.0.keys.borrow_mut().pop(access_key);
             return Ok(None);
         };
         let key = unseal(self, access_key, &found.row)?;
-        let mut keys = self.0.keys.borrow_mut();
-        if keys.len() >= CACHE_MAX {
-            keys.clear();
-        }
-        keys.insert(access_key.to_owned(), (now, key.clone()));
+        self.0.keys.borrow_mut().put(access_key.to_owned(), (now, key.clone()));
         Ok(Some(key))
     }
 
@@ -148,7 +142,7 @@ impl Objects {
         view.access_keys.iter().map(|found| unseal(self, &found.access_key, &found.row)).collect()
     }
 
-    /// Removes a key; other gateways believe it for a few seconds more.
+    /// Removes a key; other gateways accept it for a few seconds more.
     ///
     /// # Errors
     /// `NoSuchAccessKey`, `Invalid` (the last root key).
@@ -156,7 +150,7 @@ impl Objects {
     pub async fn delete_access_key(&self, access_key: &str) -> Result<(), ObjectError> {
         let body = CommandBody::DeleteAccessKey(DeleteAccessKey { access_key: access_key.to_owned() });
         self.0.meta.command(Partition(0), body).await?;
-        self.0.keys.borrow_mut().remove(access_key);
+        self.0.keys.borrow_mut().pop(access_key);
         Ok(())
     }
 }

@@ -1,5 +1,4 @@
-//! The words in which gateways speak to the object layer: what goes in, what comes out, what can
-//! go wrong. Pure data; [`super::Objects`] does the work.
+//! Arguments, results and errors of the object layer. Pure data; [`super::Objects`] does the work.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +10,7 @@ pub enum ObjectError {
     /// No such bucket.
     #[error("bucket does not exist")]
     NoSuchBucket,
-    /// The bucket exists and belongs to somebody else.
+    /// The bucket exists and belongs to another user.
     #[error("bucket belongs to another user")]
     BucketAlreadyExists,
     /// The bucket exists and belongs to the caller.
@@ -20,7 +19,7 @@ pub enum ObjectError {
     /// A bucket with objects cannot be deleted.
     #[error("bucket is not empty")]
     BucketNotEmpty,
-    /// The bucket in the trash is not in a state for it, or the cluster's feature level does not know it yet.
+    /// The bucket's state in the trash does not allow the operation, or the cluster's feature level is too low for it.
     #[error("{0}")]
     Trash(String),
     /// No such key.
@@ -52,10 +51,10 @@ pub enum ObjectError {
     /// No such access key or user.
     #[error("no such key or user")]
     NoSuchAccessKey,
-    /// Overload or a memory budget: come again later.
+    /// Overload or a memory budget: retry later.
     #[error("overloaded, retry later: {0}")]
     SlowDown(String),
-    /// No quorum, no leader, too few disks: come again later.
+    /// No quorum, no leader, too few disks: retry later.
     #[error("unavailable: {0}")]
     Unavailable(String),
     /// Space is used up.
@@ -82,7 +81,7 @@ pub struct BucketInfo {
     pub created_ms: u64,
 }
 
-/// What the unfinished uploads of a bucket take.
+/// Space used by the unfinished uploads of a bucket.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Unfinished {
     /// The bucket's name.
@@ -100,11 +99,11 @@ pub struct Unfinished {
 pub struct TrashedBucket {
     /// The bucket, with the name it had.
     pub bucket: BucketInfo,
-    /// When it came there, milliseconds since 1970.
+    /// When it was moved to the trash, milliseconds since 1970.
     pub trashed_ms: u64,
     /// Until when it can be restored, milliseconds since 1970.
     pub keep_until_ms: u64,
-    /// It was given up: what it holds is being removed.
+    /// Its contents are being removed permanently.
     pub is_purging: bool,
     /// Objects that were counted in it.
     pub objects: u64,
@@ -114,10 +113,9 @@ pub struct TrashedBucket {
     pub has_more: bool,
 }
 
-/// Everything about an object except where its bytes lie; also what a PUT hands in.
-/// `content` holds the stored standard headers by lower-case name (`content-type`,
-/// `cache-control`, `content-disposition`, `content-encoding`, `content-language`, `expires`);
-/// `user` the `x-amz-meta-*` pairs by lower-case name without the prefix.
+/// Everything about an object except where its bytes are stored; also what a PUT hands in. `content` holds the stored
+/// standard headers by lower-case name (`content-type`, `cache-control`, `content-disposition`, `content-encoding`,
+/// `content-language`, `expires`); `user` the `x-amz-meta-*` pairs by lower-case name without the prefix.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ObjectMeta {
     /// Without quotes: 32 hex digits, or `...-N` for multipart objects.
@@ -132,7 +130,7 @@ pub struct ObjectMeta {
     pub checksum_type: String,
     /// Empty means `STANDARD`.
     pub storage_class: String,
-    /// Who owns it.
+    /// The owning user.
     pub owner: String,
 }
 
@@ -207,7 +205,7 @@ pub struct ListPage {
     pub objects: Vec<ObjectSummary>,
     /// In byte order.
     pub common_prefixes: Vec<String>,
-    /// There is more behind it.
+    /// More pages follow.
     pub truncated: bool,
     /// What to pass as `after` to go on: the last key or common prefix of this page.
     pub next_after: String,
@@ -272,7 +270,7 @@ pub struct UploadsPage {
     pub uploads: Vec<UploadInfo>,
     /// Rolled-up prefixes.
     pub common_prefixes: Vec<String>,
-    /// There is more behind it.
+    /// More pages follow.
     pub truncated: bool,
 }
 
@@ -283,7 +281,7 @@ pub struct PartsPage {
     pub upload: Option<UploadInfo>,
     /// In order of number.
     pub parts: Vec<PartInfo>,
-    /// There is more behind it.
+    /// More pages follow.
     pub truncated: bool,
 }
 
@@ -294,7 +292,7 @@ pub struct AccessKey {
     pub access_key: String,
     /// The secret half.
     pub secret_key: crypto::secret::Secret<String>,
-    /// Whom it belongs to.
+    /// The user it belongs to.
     pub user: String,
     /// The root user may do everything.
     pub is_root: bool,

@@ -1,4 +1,4 @@
-//! Where an object's bytes lie, as one list of pieces.
+//! Where an object's bytes are stored, as one list of segments.
 
 use bytes::Bytes;
 use proto::rows::{BlobRow, ObjectRow};
@@ -7,7 +7,7 @@ use types::ids::ChunkId;
 
 /// A run of an object's bytes.
 #[derive(Clone, Debug)]
-pub(super) enum Piece {
+pub(super) enum BodySegment {
     /// The bytes came with the row.
     Inline {
         /// First byte inside the object.
@@ -15,9 +15,9 @@ pub(super) enum Piece {
         /// The bytes.
         bytes: Bytes,
     },
-    /// The bytes lie in a chunk.
+    /// The bytes are in a chunk.
     Extent {
-        /// Where, as the blob said when it was asked.
+        /// Their location when the blob was looked up.
         extent: Extent,
         /// The blob.
         blob: u64,
@@ -26,11 +26,11 @@ pub(super) enum Piece {
     },
 }
 
-impl Piece {
+impl BodySegment {
     pub fn range(&self) -> (u64, u64) {
         match self {
-            Piece::Inline { logical, bytes } => (*logical, *logical + bytes.len() as u64),
-            Piece::Extent { extent, .. } => (extent.logical, extent.logical + extent.len),
+            BodySegment::Inline { logical, bytes } => (*logical, *logical + bytes.len() as u64),
+            BodySegment::Extent { extent, .. } => (extent.logical, extent.logical + extent.len),
         }
     }
 }
@@ -38,7 +38,7 @@ impl Piece {
 /// Inline bytes and extents in order.
 #[derive(Clone, Debug, Default)]
 pub struct Body {
-    pub(super) pieces: Vec<Piece>,
+    pub(super) segments: Vec<BodySegment>,
 }
 
 impl Body {
@@ -47,12 +47,12 @@ impl Body {
         if row.body.blobs.len() != blobs.len() {
             return None;
         }
-        let mut pieces = Vec::new();
+        let mut segments = Vec::new();
         let mut at = 0;
         for (part, blob) in row.body.blobs.iter().zip(blobs) {
             let start = at;
             if !blob.inline.is_empty() {
-                pieces.push(Piece::Inline { logical: at, bytes: blob.inline.clone() });
+                segments.push(BodySegment::Inline { logical: at, bytes: blob.inline.clone() });
                 at += blob.inline.len() as u64;
             }
             for extent in &blob.extents {
@@ -63,12 +63,12 @@ impl Body {
                     len: extent.len,
                 };
                 at += extent.len;
-                pieces.push(Piece::Extent { extent, blob: part.blob, base: start });
+                segments.push(BodySegment::Extent { extent, blob: part.blob, base: start });
             }
             if at - start != part.len {
                 return None;
             }
         }
-        (at == row.size).then_some(Body { pieces })
+        (at == row.size).then_some(Body { segments })
     }
 }

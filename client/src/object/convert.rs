@@ -1,4 +1,4 @@
-//! Between rows of the metaserver and the words of [`super::api`].
+//! Conversions between the metaserver's rows and the types of [`super::api`].
 
 use std::collections::BTreeMap;
 
@@ -75,7 +75,7 @@ pub(super) fn conditions(conditions: &WriteConditions) -> Conditions {
     }
 }
 
-/// Upload ids are told as 16 hex digits behind a letter.
+/// An upload id is a letter followed by 16 hex digits.
 pub(super) fn upload_id(upload: u64) -> String {
     format!("u{upload:016x}")
 }
@@ -116,7 +116,7 @@ impl From<MetaError> for ObjectError {
             MetaError::Failed(failure) if failure.code == proto::service::code::BUSY => {
                 ObjectError::SlowDown(failure.text)
             }
-            // The cluster's feature level does not know it yet.
+            // The cluster's feature level is too low for the operation.
             MetaError::Failed(failure) if failure.code == proto::service::code::CONFLICT => {
                 ObjectError::Trash(failure.text)
             }

@@ -1,8 +1,7 @@
-//! Objects: S3's own words begin here.
+//! The object layer: buckets, objects and multipart uploads.
 //!
-//! Every PUT is the waist's two steps: append to chunks, then one command. Nothing is visible
-//! before that command; dropping a writer leaves bytes that reclaim finds. Conditions are decided
-//! where the command is applied.
+//! Every PUT takes two steps: append to chunks, then one command. Nothing is visible before that command; dropping a
+//! writer leaves bytes that are reclaimed later. Conditions are decided where the command is applied.
 
 mod access;
 pub mod api;
@@ -14,11 +13,12 @@ mod trash;
 pub mod writer;
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::num::NonZeroUsize;
 use std::ops::Range;
 use std::rc::Rc;
 
 use async_recursion::async_recursion as boxed;
+use lru::LruCache;
 use platform::clock::Instant;
 use proto::level;
 use proto::meta::{Body as CommandBody, CreateBucket, DeleteBucket, DeleteObject, Outcome, PutObject};
@@ -39,16 +39,20 @@ use crate::chunk::packer::Packer;
 use crate::chunk::reader::ChunkReader;
 use crate::chunk::writer::ChunkWriter;
 use crate::meta::MetaClient;
+use crate::redundancy;
 
-/// How long a bucket that was looked up is believed by reads and writes (commands check anew).
+/// How long a bucket lookup is cached. Commands check the bucket again when they are applied.
 const BUCKET_CACHED: std::time::Duration = std::time::Duration::from_secs(2);
+/// Capacities of the bucket cache and the access key cache.
+const BUCKETS_MAX: NonZeroUsize = NonZeroUsize::new(1000).unwrap();
+const KEYS_MAX: NonZeroUsize = NonZeroUsize::new(10_000).unwrap();
 
 /// Settings of the object layer.
 #[derive(Clone, Copy, Debug)]
 pub struct ObjectConfig {
-    /// Redundancy of large data; small data gets as many copies as it survives losses.
+    /// Redundancy of large data; small data gets enough copies to survive as many losses.
     pub policy: Redundancy,
-    /// Bodies up to this many bytes ride inside the command; 0 = none do.
+    /// Bodies up to this many bytes are stored inline in the command; 0 = none.
     pub inline_max: usize,
     /// Logical bytes of one append of large data.
     pub append_unit: usize,
@@ -63,7 +67,7 @@ impl ObjectConfig {
     }
 }
 
-struct Inner {
+struct ObjectContext {
     meta: MetaClient,
     writer: ChunkWriter,
     packer: Packer,
@@ -72,15 +76,15 @@ struct Inner {
     inline_max: usize,
     append_unit: usize,
     partitions: u32,
-    keys: RefCell<BTreeMap<String, (Instant, AccessKey)>>,
-    buckets: RefCell<BTreeMap<String, (Instant, BucketInfo)>>,
+    keys: RefCell<LruCache<String, (Instant, AccessKey)>>,
+    buckets: RefCell<LruCache<String, (Instant, BucketInfo)>>,
 }
 
 /// The object layer of one process. Cheap to clone, not `Send`.
 #[derive(Clone)]
-pub struct Objects(Rc<Inner>);
+pub struct Objects(Rc<ObjectContext>);
 
-/// A bucket's number says its partition.
+/// A bucket's id encodes its partition.
 fn partition_of(bucket: u64) -> Partition {
     Partition((bucket >> 48) as u16)
 }
@@ -106,7 +110,7 @@ impl Objects {
         cluster: &ClusterRow,
         config: ObjectConfig,
     ) -> Objects {
-        Objects(Rc::new(Inner {
+        Objects(Rc::new(ObjectContext {
             meta,
             packer: Packer::new(writer.clone()),
             writer,
@@ -115,8 +119,8 @@ impl Objects {
             inline_max: config.inline_max,
             append_unit: config.append_unit,
             partitions: cluster.partitions.max(1),
-            keys: RefCell::new(BTreeMap::new()),
-            buckets: RefCell::new(BTreeMap::new()),
+            keys: RefCell::new(LruCache::new(KEYS_MAX)),
+            buckets: RefCell::new(LruCache::new(BUCKETS_MAX)),
         }))
     }
 
@@ -125,15 +129,12 @@ impl Objects {
         self.0.policy.get()
     }
 
-    /// Goes by the cluster's redundancy from now on, also when somebody changes it.
+    /// Starts a worker that applies changes of the cluster's redundancy to new writes.
     pub fn follow_policy(&self) {
         let this = self.clone();
-        self.0.meta.platform().tasks().spawn(async move {
-            loop {
-                let policy = this.0.meta.policy_later().await;
-                this.0.policy.set(policy);
-                this.0.writer.keep_only(policy);
-            }
+        redundancy::follow(&self.0.meta, "object-redundancy", move |policy| {
+            this.0.policy.set(policy);
+            this.0.writer.keep_only(policy);
         });
     }
 
@@ -173,14 +174,14 @@ impl Objects {
         Ok(())
     }
 
-    /// A bucket's row, believed for a moment; every command checks the bucket again.
+    /// A bucket's row, cached briefly; every command checks the bucket again.
     ///
     /// # Errors
     /// `NoSuchBucket`.
     #[boxed(?Send)]
     pub async fn bucket(&self, name: &BucketName) -> Result<BucketInfo, ObjectError> {
         let now = self.0.meta.platform().clock().now();
-        if let Some((at, bucket)) = self.0.buckets.borrow().get(name.as_str())
+        if let Some((at, bucket)) = self.0.buckets.borrow_mut().get(name.as_str())
             && now.saturating_since(*at) < BUCKET_CACHED
         {
             return Ok(bucket.clone());
@@ -191,19 +192,15 @@ impl Objects {
             return Err(ObjectError::NoSuchBucket);
         };
         let bucket = convert::bucket(row);
-        let mut buckets = self.0.buckets.borrow_mut();
-        if buckets.len() > 1000 {
-            buckets.clear();
-        }
-        buckets.insert(bucket.name.clone(), (now, bucket.clone()));
+        self.0.buckets.borrow_mut().put(bucket.name.clone(), (now, bucket.clone()));
         Ok(bucket)
     }
 
     fn forget_bucket(&self, name: &str) {
-        self.0.buckets.borrow_mut().remove(name);
+        self.0.buckets.borrow_mut().pop(name);
     }
 
-    /// A command about a bucket. If it is gone, it is believed no longer.
+    /// A command about a bucket. Evicts the bucket from the cache if it no longer exists.
     async fn command_in(&self, bucket: &BucketInfo, body: CommandBody) -> Result<Box<Outcome>, ObjectError> {
         let outcome = self.0.meta.command(partition_of(bucket.id), body).await.map_err(ObjectError::from);
         if matches!(outcome, Err(ObjectError::NoSuchBucket)) {
@@ -212,7 +209,7 @@ impl Objects {
         outcome
     }
 
-    /// A query about a bucket. If it is gone, it is believed no longer.
+    /// A query about a bucket. Evicts the bucket from the cache if it no longer exists.
     async fn query_in(&self, bucket: &BucketInfo, ask: Ask) -> Result<Box<View>, ObjectError> {
         let view = self.0.meta.query(ask).await?;
         if view.no_bucket {
@@ -233,15 +230,15 @@ impl Objects {
         Ok(view.buckets.into_iter().filter(wanted).map(convert::bucket).collect())
     }
 
-    /// What unfinished uploads take, of buckets that have some; of one owner, or of all.
+    /// Space used by unfinished uploads, for each bucket that has some; optionally only one owner's buckets.
     ///
     /// # Errors
-    /// `Unavailable`, also if the leader is of a release that does not say.
+    /// `Unavailable`, also if the leader's release does not support the query.
     #[boxed(?Send)]
     pub async fn unfinished_uploads(&self, owner: Option<&str>) -> Result<Vec<Unfinished>, ObjectError> {
         let buckets = self.list_buckets(owner).await?;
-        let told = self.0.meta.query(Ask::UnfinishedUploads(AskAll {})).await?.unfinished_uploads;
-        let named = told.into_iter().filter_map(|sum| {
+        let sums = self.0.meta.query(Ask::UnfinishedUploads(AskAll {})).await?.unfinished_uploads;
+        let named = sums.into_iter().filter_map(|sum| {
             let bucket = buckets.iter().find(|bucket| bucket.id == sum.bucket)?.name.clone();
             Some(Unfinished { bucket, uploads: sum.uploads, bytes: sum.bytes, has_more: sum.has_more })
         });
@@ -287,7 +284,7 @@ impl Objects {
         meta: ObjectMeta,
         conditions: &WriteConditions,
     ) -> Result<ObjectInfo, ObjectError> {
-        self.can_ask(conditions).await?;
+        self.check_supported(conditions).await?;
         let (body, pins) = body.finish().await?;
         let command = CommandBody::PutObject(PutObject {
             bucket: bucket.id,
@@ -303,8 +300,8 @@ impl Objects {
         Ok(info_of(key.as_str(), row, Body::default()))
     }
 
-    /// An older leader would not know some of them, and leave them out.
-    pub(super) async fn can_ask(&self, conditions: &WriteConditions) -> Result<(), ObjectError> {
+    /// Refuses conditions above the cluster's feature level: an older leader would silently ignore them.
+    pub(super) async fn check_supported(&self, conditions: &WriteConditions) -> Result<(), ObjectError> {
         if conditions.other_etag.is_none() {
             return Ok(());
         }

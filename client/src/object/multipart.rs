@@ -118,8 +118,8 @@ impl Objects {
         })
     }
 
-    /// Turns parts into the object. One command, no bytes are copied; apply checks order,
-    /// existence, ETags, checksums and sizes. `meta.etag` and its checksums are the whole's.
+    /// Turns parts into the object. One command, no bytes are copied; apply checks order, existence, ETags, checksums
+    /// and sizes. `meta.etag` and its checksums are those of the whole object.
     ///
     /// # Errors
     /// `NoSuchUpload`, `InvalidPart`, `InvalidPartOrder`, `EntityTooSmall`, `PreconditionFailed`.
@@ -133,7 +133,7 @@ impl Objects {
         meta: ObjectMeta,
         wanted: &WriteConditions,
     ) -> Result<ObjectInfo, ObjectError> {
-        self.can_ask(wanted).await?;
+        self.check_supported(wanted).await?;
         let upload = upload_number(upload_id).ok_or(ObjectError::NoSuchUpload)?;
         let named = parts.iter().map(|part| NamedPart {
             number: part.number,
@@ -165,7 +165,7 @@ impl Objects {
         Ok(())
     }
 
-    /// Unfinished uploads behind `after` = (key marker, upload id marker).
+    /// Unfinished uploads that follow `after` = (key marker, upload id marker).
     ///
     /// # Errors
     /// `Unavailable`.

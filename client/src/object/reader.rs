@@ -1,4 +1,4 @@
-//! Bytes on their way out of an object: piece by piece, a few pieces ahead.
+//! Streams a range of an object, with read-ahead.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -13,65 +13,65 @@ use types::extent::Extent;
 use types::ids::ChunkId;
 
 use super::api::ObjectError;
-use super::body::{Body, Piece};
+use super::body::{Body, BodySegment};
 use crate::chunk::reader::{ChunkReader, READ_MAX, ReadError};
 
 /// Pieces read ahead.
 const AHEAD: usize = 3;
-/// How often a blob is asked for its new place in one read.
+/// How often one read looks up a blob that has moved.
 const RELOCATIONS_MAX: usize = 4;
 
-enum Coming {
+enum Prefetch {
     Here(Bytes),
     Reading(TaskHandle<Result<Bytes, ReadError>>),
 }
 
-/// Bytes on their way out of an object. Verified; dropping it stops reading ahead.
+/// A stream of an object's verified bytes. Dropping it stops the read-ahead.
 pub struct ObjectReader {
     reader: ChunkReader,
     /// What is still to be asked for, in order.
-    wanted: VecDeque<Piece>,
-    coming: VecDeque<Coming>,
+    wanted: VecDeque<BodySegment>,
+    prefetched: VecDeque<Prefetch>,
 }
 
 impl ObjectReader {
     pub(super) fn new(reader: ChunkReader, body: &Body, range: Range<u64>) -> ObjectReader {
         let mut wanted = VecDeque::new();
-        for piece in &body.pieces {
+        for piece in &body.segments {
             let (start, end) = piece.range();
             let (from, to) = (start.max(range.start), end.min(range.end));
             if from >= to {
                 continue;
             }
             match piece {
-                Piece::Inline { logical, bytes } => {
+                BodySegment::Inline { logical, bytes } => {
                     let bytes = bytes.slice((from - logical) as usize..(to - logical) as usize);
-                    wanted.push_back(Piece::Inline { logical: from, bytes });
+                    wanted.push_back(BodySegment::Inline { logical: from, bytes });
                 }
-                Piece::Extent { extent, blob, base } => {
-                    // Pieces end at multiples of READ_MAX of the extent, so that the same object
-                    // read twice asks for the same pieces (the cache knows them by place).
+                BodySegment::Extent { extent, blob, base } => {
+                    // Pieces end at multiples of READ_MAX of the extent, so that the same object read twice asks for
+                    // the same pieces (the cache is keyed by offset and length).
                     let mut at = from;
                     while at < to {
                         let upto = (start + ((at - start) / READ_MAX + 1) * READ_MAX).min(to);
                         let part = extent.slice(at, upto);
-                        wanted.extend(part.map(|extent| Piece::Extent { extent, blob: *blob, base: *base }));
+                        wanted.extend(part.map(|extent| BodySegment::Extent { extent, blob: *blob, base: *base }));
                         at = upto;
                     }
                 }
             }
         }
-        ObjectReader { reader, wanted, coming: VecDeque::new() }
+        ObjectReader { reader, wanted, prefetched: VecDeque::new() }
     }
 
     fn fill(&mut self) {
-        while self.coming.len() < AHEAD {
+        while self.prefetched.len() < AHEAD {
             let Some(piece) = self.wanted.pop_front() else { return };
-            self.coming.push_back(match piece {
-                Piece::Inline { bytes, .. } => Coming::Here(bytes),
-                Piece::Extent { extent, blob, base } => {
+            self.prefetched.push_back(match piece {
+                BodySegment::Inline { bytes, .. } => Prefetch::Here(bytes),
+                BodySegment::Extent { extent, blob, base } => {
                     let work = read_piece(self.reader.clone(), extent, blob, extent.logical - base);
-                    Coming::Reading(self.reader.platform().tasks().spawn(carried(work)))
+                    Prefetch::Reading(self.reader.platform().tasks().spawn(carried(work)))
                 }
             });
         }
@@ -84,10 +84,10 @@ impl ObjectReader {
     #[boxed(?Send)]
     pub async fn next(&mut self) -> Result<Option<Bytes>, ObjectError> {
         self.fill();
-        match self.coming.pop_front() {
+        match self.prefetched.pop_front() {
             None => Ok(None),
-            Some(Coming::Here(bytes)) => Ok(Some(bytes)),
-            Some(Coming::Reading(task)) => {
+            Some(Prefetch::Here(bytes)) => Ok(Some(bytes)),
+            Some(Prefetch::Reading(task)) => {
                 self.fill();
                 let read = task.await.map_err(|_| ObjectError::Unavailable("the process is stopping".into()))?;
                 Ok(Some(read?))
@@ -96,8 +96,8 @@ impl ObjectReader {
     }
 }
 
-/// Reads a piece of a blob, from `inside` it on. If its chunk is gone, the bytes may have been moved
-/// by a compaction since the blob was asked: then it is asked again.
+/// Reads a piece of a blob, starting at offset `inside`. If its chunk is gone, a compaction may have moved the bytes,
+/// so the blob is looked up again.
 async fn read_piece(reader: ChunkReader, extent: Extent, blob: u64, inside: u64) -> Result<Bytes, ReadError> {
     let mut gone = match reader.read(extent.chunk, extent.offset, extent.len).await {
         Err(ReadError::Gone(chunk)) => chunk,
@@ -137,8 +137,8 @@ fn parts_of(row: &BlobRow, start: u64, end: u64) -> Vec<Extent> {
 
 impl Drop for ObjectReader {
     fn drop(&mut self) {
-        for coming in &self.coming {
-            if let Coming::Reading(task) = coming {
+        for prefetched in &self.prefetched {
+            if let Prefetch::Reading(task) = prefetched {
                 task.abort();
             }
         }

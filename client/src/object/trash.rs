@@ -1,4 +1,4 @@
-//! Buckets in the trash: whole buckets are moved there, taken out again, or given up.
+//! Buckets in the trash: whole buckets are moved there, restored, or purged.
 
 use std::time::Duration;
 
@@ -23,15 +23,15 @@ fn trashed(entry: TrashEntry) -> TrashedBucket {
     }
 }
 
-/// The bucket of an outcome; nothing was counted.
+/// The bucket of an outcome; its object counts are zero.
 fn trashed_now(outcome: Box<Outcome>) -> Result<TrashedBucket, ObjectError> {
     let row = outcome.trashed.ok_or_else(|| ObjectError::Unavailable("outcome without a bucket".into()))?;
     Ok(trashed(TrashEntry { row, ..TrashEntry::default() }))
 }
 
 impl Objects {
-    /// Moves a bucket with all that it holds to the trash, to be kept for that long. From then on
-    /// nobody reaches it, and its name is free.
+    /// Moves a bucket with all that it holds to the trash, to be kept for that long. From then on it is inaccessible,
+    /// and its name is free.
     ///
     /// # Errors
     /// `NoSuchBucket`, `Trash` (the cluster's feature level knows none yet).
@@ -71,7 +71,7 @@ impl Objects {
         Ok(convert::bucket(row))
     }
 
-    /// Gives a bucket in the trash up: what it holds is removed now.
+    /// Purges a bucket from the trash: removal of its contents starts now.
     ///
     /// # Errors
     /// `NoSuchBucket` (it is not in the trash).

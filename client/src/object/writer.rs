@@ -1,8 +1,7 @@
-//! Bytes on their way into an object or part.
+//! Streams the body of an object or part into chunks.
 //!
-//! They gather to units, go out as appends (a few at once), and come back as extents. Very small
-//! bodies stay in memory and ride inside the command. What is below a stripe goes to shared
-//! chunks of copies.
+//! Bytes are buffered into units and appended, a few appends at once; each yields an extent. Very small bodies are
+//! stored inline in the command. A tail shorter than a stripe goes to shared chunks of copies.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
@@ -18,23 +17,23 @@ use types::extent::Extent;
 use types::ids::Partition;
 use types::redundancy::Redundancy;
 
-use super::Inner;
+use super::ObjectContext;
 use super::api::ObjectError;
 use crate::chunk::writer::{APPEND_MAX, Pin, WriteError};
 
-/// Appends of one body under way at once.
+/// Appends of one body in flight at once.
 const APPENDS_MAX: usize = 4;
 /// Payloads up to this are packed with others.
 const PACK_MAX: usize = 256 << 10;
 
 type Stored = Result<(Extent, Pin), WriteError>;
 
-/// Bytes on their way into an object or part; push them with `write`, in order. Dropping it
-/// abandons them: nothing is visible, and reclaim finds the bytes.
+/// Writes the body of an object or part; call `write` with the bytes in order. If it is dropped, nothing becomes
+/// visible and the bytes are reclaimed later.
 pub struct ObjectWriter {
-    objects: Rc<Inner>,
+    objects: Rc<ObjectContext>,
     partition: Partition,
-    /// As it was when the first byte came.
+    /// Fixed when the writer is created.
     policy: Redundancy,
     pending: VecDeque<Bytes>,
     pending_len: usize,
@@ -46,7 +45,7 @@ pub struct ObjectWriter {
 }
 
 impl ObjectWriter {
-    pub(super) fn new(objects: Rc<Inner>, partition: Partition) -> ObjectWriter {
+    pub(super) fn new(objects: Rc<ObjectContext>, partition: Partition) -> ObjectWriter {
         let policy = objects.policy.get();
         ObjectWriter {
             objects,
@@ -62,7 +61,7 @@ impl ObjectWriter {
         }
     }
 
-    /// Takes the next bytes; waits while too much is under way (bounded memory).
+    /// Takes the next bytes; waits while too much is in flight (bounded memory).
     ///
     /// # Errors
     /// An earlier append failed for good.
@@ -173,7 +172,7 @@ impl ObjectWriter {
                 self.objects.packer.append(self.partition, small, payload).await?
             } else {
                 {
-                    // As a task: dropped in the middle it would leave a hole that stalls the others.
+                    // Runs as a task: a cancelled append would leave a hole in the chunk that stalls later appends.
                     let (writer, partition) = (self.objects.writer.clone(), self.partition);
                     let work = async move { writer.append(partition, small, payload).await };
                     let task = self.objects.meta.platform().tasks().spawn(carried(work));

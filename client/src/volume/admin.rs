@@ -1,9 +1,9 @@
-//! Volumes as rows: made, listed, resized, deleted.
+//! Volume operations that touch only metadata: create, list, grow, clone, rename, delete.
 
 use async_recursion::async_recursion as boxed;
 use crypto::suite::Suite;
 use proto::level;
-use proto::meta::{Body, refusal};
+use proto::meta::Body;
 use proto::query::{Ask, AskAll, AskBucket};
 use proto::rows::RedundancyRow;
 use proto::volume::{
@@ -13,32 +13,21 @@ use proto::volume::{
 use types::ids::Partition;
 use types::redundancy::Redundancy;
 
-use super::device::VolumeError;
-use super::journal::partition_of;
-use crate::meta::{MetaClient, MetaError};
-
-/// What a refusal means for who asked.
-pub(super) fn told(error: MetaError) -> VolumeError {
-    match error {
-        MetaError::Refused { code: refusal::NO_VOLUME, text, .. } => VolumeError::NotFound(text),
-        MetaError::Refused { code: refusal::VOLUME_BUSY | refusal::EXISTS, text, .. } => VolumeError::Busy(text),
-        MetaError::Refused { code: refusal::VOLUME_FENCED, text, .. } => VolumeError::Fenced(text),
-        MetaError::Refused { text, .. } => VolumeError::Refused(text),
-        MetaError::Failed(failure) => VolumeError::Refused(failure.text),
-        error => VolumeError::Unavailable(error.to_string()),
-    }
-}
+use super::convert::meta_error;
+use super::error::VolumeError;
+use super::ids::partition_of;
+use crate::meta::MetaClient;
 
 /// The cluster's feature level.
 pub(super) async fn level_of(meta: &MetaClient) -> Result<u64, VolumeError> {
-    let cluster = meta.query(Ask::Cluster(AskAll {})).await.map_err(told)?.cluster;
+    let cluster = meta.query(Ask::Cluster(AskAll {})).await.map_err(meta_error)?.cluster;
     Ok(cluster.map_or(0, |row| row.feature_level))
 }
 
 /// Makes a volume that reads as zeroes, encrypted by a key of its own if a cipher is given.
 ///
-/// # Errors
-/// The name is taken or not one, the size is none; the cluster has no root key or is of an older feature level.
+/// # Errors The name is taken or invalid, the size is invalid; the cluster has no root key or is of an older feature
+/// level.
 #[boxed(?Send)]
 pub async fn create(
     meta: &MetaClient,
@@ -57,8 +46,8 @@ pub async fn create(
     }
     let encryption = cipher.map(|suite| Encryption { suite: suite.number(), ..Encryption::default() });
     let body = CreateVolume { name: name.into(), size, redundancy: RedundancyRow::from(redundancy), encryption };
-    let outcome = meta.command(partition, Body::CreateVolume(body)).await.map_err(told)?;
-    outcome.volume.ok_or_else(|| VolumeError::Damaged("a volume was made, and is not told of".into()))
+    let outcome = meta.command(partition, Body::CreateVolume(body)).await.map_err(meta_error)?;
+    outcome.volume.ok_or_else(|| VolumeError::Damaged("a volume was made, but the reply has no row".into()))
 }
 
 /// All volumes, by name.
@@ -67,46 +56,42 @@ pub async fn create(
 /// No leader in time.
 #[boxed(?Send)]
 pub async fn list(meta: &MetaClient) -> Result<Vec<VolumeRow>, VolumeError> {
-    Ok(meta.query(Ask::Volumes(AskAll {})).await.map_err(told)?.volumes)
+    Ok(meta.query(Ask::Volumes(AskAll {})).await.map_err(meta_error)?.volumes)
 }
 
-/// The volume of a name.
+/// Looks up a volume by name.
 ///
-/// # Errors
-/// There is none, no leader in time.
+/// # Errors No such volume, no leader in time.
 #[boxed(?Send)]
 pub async fn named(meta: &MetaClient, name: &str) -> Result<VolumeRow, VolumeError> {
-    let view = meta.query(Ask::Volume(AskBucket { name: name.into() })).await.map_err(told)?;
+    let view = meta.query(Ask::Volume(AskBucket { name: name.into() })).await.map_err(meta_error)?;
     view.volumes.into_iter().next().ok_or_else(|| VolumeError::no_volume(name))
 }
 
-/// Deletes a volume that nobody has attached, for good; its space comes back behind this.
+/// Permanently deletes a detached volume; its space is reclaimed in the background.
 ///
-/// # Errors
-/// It is attached, there is none.
+/// # Errors It is attached, no such volume.
 #[boxed(?Send)]
 pub async fn delete(meta: &MetaClient, name: &str) -> Result<(), VolumeError> {
     let row = named(meta, name).await?;
     let body = Body::DeleteVolume(DeleteVolume { name: name.into() });
-    meta.command(partition_of(row.id), body).await.map_err(told)?;
+    meta.command(partition_of(row.id), body).await.map_err(meta_error)?;
     Ok(())
 }
 
-/// Makes a volume larger. Who has it attached sees it a moment later.
+/// Makes a volume larger. Its owner sees the new size a moment later.
 ///
-/// # Errors
-/// It would be smaller, there is none.
+/// # Errors It would be smaller, no such volume.
 pub(super) async fn grow(meta: &MetaClient, name: &str, size: u64) -> Result<VolumeRow, VolumeError> {
     let row = named(meta, name).await?;
     let body = Body::ResizeVolume(ResizeVolume { name: name.into(), size, epoch: 0 });
-    let outcome = meta.command(partition_of(row.id), body).await.map_err(told)?;
-    outcome.volume.ok_or_else(|| VolumeError::Damaged("a volume was resized, and is not told of".into()))
+    let outcome = meta.command(partition_of(row.id), body).await.map_err(meta_error)?;
+    outcome.volume.ok_or_else(|| VolumeError::Damaged("a volume was resized, but the reply has no row".into()))
 }
 
 /// Makes a volume that reads as a snapshot does. Size 0: the snapshot's; no redundancy: the volume's.
 ///
-/// # Errors
-/// The name is taken, there is no such snapshot, the size is less.
+/// # Errors The name is taken, there is no such snapshot, the size is below the snapshot's.
 #[boxed(?Send)]
 pub async fn clone(
     meta: &MetaClient,
@@ -119,60 +104,57 @@ pub async fn clone(
     let parent = named(meta, from).await?;
     let redundancy = redundancy.map(RedundancyRow::from);
     let body = CloneVolume { from: from.into(), snapshot: snapshot.into(), name: name.into(), size, redundancy };
-    let outcome = meta.command(partition_of(parent.id), Body::CloneVolume(body)).await.map_err(told)?;
-    outcome.volume.ok_or_else(|| VolumeError::Damaged("a volume was cloned, and is not told of".into()))
+    let outcome = meta.command(partition_of(parent.id), Body::CloneVolume(body)).await.map_err(meta_error)?;
+    outcome.volume.ok_or_else(|| VolumeError::Damaged("a volume was cloned, but the reply has no row".into()))
 }
 
-/// Asks for a clone to be flattened, or for that to end: whoever has it attached copies what it reads of what it was made
-/// of, and then it needs that no more.
+/// Requests that a clone be flattened, or with `stop` cancels that. The owner then copies the data that the clone
+/// shares with its base snapshot, which makes the clone independent.
 ///
 /// # Errors
-/// There is none, it is no clone.
+/// No such volume, or it is not a clone.
 #[boxed(?Send)]
 pub async fn flatten(meta: &MetaClient, name: &str, stop: bool) -> Result<VolumeRow, VolumeError> {
     let row = named(meta, name).await?;
     let body = Body::FlattenVolume(FlattenVolume { name: name.into(), stop });
-    let outcome = meta.command(partition_of(row.id), body).await.map_err(told)?;
-    outcome.volume.ok_or_else(|| VolumeError::Damaged("a clone is flattened, and is not told of".into()))
+    let outcome = meta.command(partition_of(row.id), body).await.map_err(meta_error)?;
+    outcome.volume.ok_or_else(|| VolumeError::Damaged("a clone is flattened, but the reply has no row".into()))
 }
 
-/// Gives a volume that nobody has attached another name.
+/// Renames a detached volume.
 ///
-/// # Errors
-/// It is attached, the name is taken or not one.
+/// # Errors It is attached, the name is taken or invalid.
 #[boxed(?Send)]
 pub async fn rename(meta: &MetaClient, name: &str, to: &str) -> Result<(), VolumeError> {
     let row = named(meta, name).await?;
     let body = Body::RenameVolume(RenameVolume { name: name.into(), to: to.into() });
-    meta.command(partition_of(row.id), body).await.map_err(told)?;
+    meta.command(partition_of(row.id), body).await.map_err(meta_error)?;
     Ok(())
 }
 
-/// Sets what a volume's clients may ask for; its owner knows a moment later.
+/// Sets a volume's rate limits; its owner applies them a moment later.
 ///
-/// # Errors
-/// There is none.
+/// # Errors No such volume or snapshot.
 #[boxed(?Send)]
 pub async fn set_qos(meta: &MetaClient, name: &str, qos: Option<Qos>) -> Result<VolumeRow, VolumeError> {
     let row = named(meta, name).await?;
     let body = Body::SetQos(SetQos { name: name.into(), qos });
-    let outcome = meta.command(partition_of(row.id), body).await.map_err(told)?;
-    outcome.volume.ok_or_else(|| VolumeError::Damaged("limits were set, and are not told of".into()))
+    let outcome = meta.command(partition_of(row.id), body).await.map_err(meta_error)?;
+    outcome.volume.ok_or_else(|| VolumeError::Damaged("limits were set, but the reply has no row".into()))
 }
 
-/// Deletes a snapshot; what only it held comes back behind this.
+/// Deletes a snapshot; space that only it held is reclaimed in the background.
 ///
-/// # Errors
-/// There is none.
+/// # Errors No such volume or snapshot.
 #[boxed(?Send)]
 pub async fn delete_snapshot(meta: &MetaClient, name: &str, snapshot: &str) -> Result<(), VolumeError> {
     let row = named(meta, name).await?;
     let body = Body::DeleteSnapshot(DeleteSnapshot { name: name.into(), snapshot: snapshot.into() });
-    meta.command(partition_of(row.id), body).await.map_err(told)?;
+    meta.command(partition_of(row.id), body).await.map_err(meta_error)?;
     Ok(())
 }
 
-/// Asks the owner of a volume for a snapshot, or withdraws that. Answers the volume's row.
+/// Asks the owner of a volume for a snapshot, or withdraws that. Returns the volume's row.
 pub(super) async fn want_snapshot(
     meta: &MetaClient,
     volume: u64,
@@ -181,8 +163,8 @@ pub(super) async fn want_snapshot(
     withdraw: bool,
 ) -> Result<VolumeRow, VolumeError> {
     let body = Body::WantSnapshot(WantSnapshot { name: name.into(), snapshot: snapshot.into(), withdraw });
-    let outcome = meta.command(partition_of(volume), body).await.map_err(told)?;
-    outcome.volume.ok_or_else(|| VolumeError::Damaged("a snapshot is wanted, and nothing is told".into()))
+    let outcome = meta.command(partition_of(volume), body).await.map_err(meta_error)?;
+    outcome.volume.ok_or_else(|| VolumeError::Damaged("a snapshot is wanted, but the reply has no row".into()))
 }
 
 /// The snapshots of a volume, by number; also hidden ones, which only clones need.
@@ -193,14 +175,14 @@ pub(super) async fn want_snapshot(
 pub async fn snapshots(meta: &MetaClient, volume: u64) -> Result<Vec<SnapshotRow>, VolumeError> {
     let (mut all, mut after): (Vec<SnapshotRow>, u64) = (Vec::new(), 0);
     loop {
-        let page = meta.query(Ask::Snapshots(AskSnapshots { volume, after })).await.map_err(told)?.snapshots;
+        let page = meta.query(Ask::Snapshots(AskSnapshots { volume, after })).await.map_err(meta_error)?.snapshots;
         let Some(last) = page.last() else { return Ok(all) };
         after = last.number;
         all.extend(page);
     }
 }
 
-/// The snapshot of a name.
+/// Looks up a snapshot by name.
 pub(super) async fn snapshot_named(
     meta: &MetaClient,
     volume: &VolumeRow,
@@ -210,14 +192,14 @@ pub(super) async fn snapshot_named(
     Ok(all.into_iter().find(|snapshot| !snapshot.hidden && snapshot.name == name))
 }
 
-/// The snapshot of a number.
+/// Looks up a snapshot by number.
 pub(super) async fn snapshot_numbered(
     meta: &MetaClient,
     volume: u64,
     number: u64,
 ) -> Result<Option<SnapshotRow>, VolumeError> {
     let ask = AskSnapshots { volume, after: number.saturating_sub(1) };
-    let page = meta.query(Ask::Snapshots(ask)).await.map_err(told)?.snapshots;
+    let page = meta.query(Ask::Snapshots(ask)).await.map_err(meta_error)?.snapshots;
     Ok(page.into_iter().next().filter(|snapshot| snapshot.number == number))
 }
 
@@ -229,7 +211,8 @@ pub(super) async fn snapshot_numbered(
 pub async fn chunks(meta: &MetaClient, volume: u64) -> Result<Vec<VolumeChunk>, VolumeError> {
     let (mut all, mut after) = (Vec::new(), 0);
     loop {
-        let page = meta.query(Ask::VolumeChunks(AskVolumeChunks { volume, after })).await.map_err(told)?.volume_chunks;
+        let page =
+            meta.query(Ask::VolumeChunks(AskVolumeChunks { volume, after })).await.map_err(meta_error)?.volume_chunks;
         let Some(last) = page.last() else { break };
         after = last.chunk;
         all.extend(page);

@@ -1,6 +1,6 @@
-//! Checkpoints: the index goes into the journal, and chunks in which nothing is alive go back.
+//! Checkpoints: write the index into the journal and drop chunks without live data.
 //!
-//! A crash in the middle leaves pages that nothing names; the row still has the index before.
+//! A crash in the middle leaves unreferenced pages; the row still points to the previous index.
 
 use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
@@ -10,58 +10,21 @@ use proto::meta::Body;
 use proto::rows::ExtentRow;
 use proto::volume::{Checkpoint, DetachVolume, PageRow};
 
-use super::admin::{chunks, told};
-use super::device::{Volume, VolumeError};
+use super::admin::chunks;
+use super::config::DROP_MAX;
+use super::convert::{meta_error, note_fenced};
+use super::device::Volume;
+use super::error::VolumeError;
+use super::ids::partition_of;
 use super::index::Moment;
-use super::journal::{Record, note_end, partition_of};
+use super::journal::Record;
 
-/// Chunks that one checkpoint gives back at most.
-pub(super) const DROP_MAX: usize = 256;
-/// Checkpoints that a detach makes at most for chunks that are to be given back.
+/// The most extra checkpoints that a detach makes to drop dead chunks.
 const LAST_ROUNDS: usize = 64;
 
 impl Volume {
-    /// Keeps the volume in order for as long as this process owns it and somebody holds it.
-    pub(super) async fn tend(volume: std::rc::Weak<super::device::Inner>) {
-        let mut behind = 0;
-        loop {
-            let Some((clock, pace)) = volume.upgrade().map(|inner| (inner.platform.clock().clone(), inner.pace)) else {
-                return;
-            };
-            clock.sleep(pace.period).await;
-            let Some(this) = volume.upgrade().map(Volume) else { return };
-            if this.ended().is_some() {
-                return;
-            }
-            behind += this.0.journal.take_appended();
-            let idle = clock.now().saturating_since(this.0.changed.get()) >= pace.idle;
-            let is_due = {
-                let index = this.0.map.index.borrow();
-                let has_work = !index.is_stored() || this.0.drops_more.get();
-                behind >= pace.due_bytes || idle && has_work || index.first_frozen().is_some()
-            };
-            if is_due {
-                match this.checkpoint().await {
-                    Ok(()) => behind = 0,
-                    Err(_) if this.ended().is_some() => return,
-                    Err(error) => tracing::warn!(volume = %this.0.name, %error, "index is not saved yet"),
-                }
-            }
-            if let Err(error) = this.compact().await
-                && this.ended().is_none()
-            {
-                tracing::warn!(volume = %this.0.name, %error, "journal is not compacted");
-            }
-            if let Err(error) = this.flatten().await
-                && this.ended().is_none()
-            {
-                tracing::warn!(volume = %this.0.name, %error, "clone is not flattened");
-            }
-        }
-    }
-
-    /// Writes the index into the journal and has the row name it: as it was at the moments that are frozen,
-    /// one after the other, or as it is now.
+    /// Writes the index into the journal and points the row at it: each frozen version in turn, or else the current
+    /// one.
     pub(super) async fn checkpoint(&self) -> Result<(), VolumeError> {
         let _one = self.0.saving.lock().await;
         if self.0.map.index.borrow().first_frozen().is_none() {
@@ -71,7 +34,7 @@ impl Volume {
         loop {
             let Some(moment) = self.0.map.index.borrow().first_frozen() else { return Ok(()) };
             if self.0.taking.borrow().iter().any(|taking| *taking < moment.sequence) {
-                // The metaservers are being told of a snapshot before it.
+                // A snapshot of an earlier moment is still being committed.
                 return Ok(());
             }
             self.save_pages().await?;
@@ -96,8 +59,8 @@ impl Volume {
             self.0.dropping.borrow_mut().clone_from(&drop);
             let saved = self.0.meta.command(partition_of(self.0.id), Body::Checkpoint(body)).await;
             saved.map_err(|error| {
-                note_end(&self.0.ended, &error);
-                told(error)
+                note_fenced(&self.0.stop_reason, &error);
+                meta_error(error)
             })?;
             self.0.dropping.borrow_mut().clear();
             self.0.drops_more.set(drop.len() == DROP_MAX);
@@ -110,8 +73,8 @@ impl Volume {
         }
     }
 
-    /// A checkpoint whose outcome was never heard may have been carried out: what it dropped cannot be dropped
-    /// again.
+    /// A checkpoint with an unknown outcome may have been applied. Forgets the chunks it dropped, since they cannot be
+    /// dropped twice.
     async fn forget_dropped(&self) -> Result<(), VolumeError> {
         let unsure = self.0.dropping.borrow().clone();
         if unsure.is_empty() {
@@ -124,7 +87,7 @@ impl Volume {
         Ok(())
     }
 
-    /// Whether the index that is being stored names only chunks of this volume, not of one it was cloned of.
+    /// Whether the index that is being stored names only chunks of this volume, not of one it was cloned from.
     fn is_alone(&self) -> bool {
         let orders = self.0.orders.borrow();
         self.0.map.index.borrow().all_in(|chunk| orders.contains_key(&chunk))
@@ -132,7 +95,7 @@ impl Volume {
 
     /// Stores the pages of the first moment that is frozen.
     async fn save_pages(&self) -> Result<(), VolumeError> {
-        // Whoever began this before may have been given up in the middle.
+        // An earlier call may have been cancelled halfway.
         self.0.map.index.borrow_mut().put_back();
         let mut batch: Vec<(u64, Bytes)> = Vec::new();
         let mut len = 0;
@@ -201,8 +164,8 @@ impl Volume {
         Ok(self.0.journal.append(record).await?)
     }
 
-    /// Chunks that hold nothing: neither bytes nor pages of the index, now or as it was at a moment that is
-    /// not stored yet, nor this root, nor records to read again; and that nothing is appended to any more.
+    /// Chunks that can be dropped: closed for appends, and holding no data or pages of the current or a frozen index,
+    /// no part of this root and no record that replay needs.
     fn dead(&self, from_order: u64, root: &[ExtentRow]) -> Vec<u64> {
         let (index, orders) = (self.0.map.index.borrow(), self.0.orders.borrow());
         let is_past = self.0.journal.is_past(from_order);
@@ -212,15 +175,15 @@ impl Volume {
         orders.iter().filter(is_dead).map(|(chunk, _)| *chunk).take(DROP_MAX).collect()
     }
 
-    /// Saves the index and gives the volume up.
+    /// Saves the index and releases ownership.
     ///
     /// # Errors
-    /// The volume stays this process's until another takes it over; if it was about to be given up it is served
-    /// no more, and has to be attached again.
+    /// This process remains the owner until another takes over. If the final release failed, the volume is no longer
+    /// served and must be attached again.
     #[boxed(?Send)]
     pub async fn detach(&self) -> Result<(), VolumeError> {
-        if let Some(ended) = self.ended() {
-            return Err(ended);
+        if let Some(stop_reason) = self.ended() {
+            return Err(stop_reason);
         }
         self.checkpoint().await?;
         if !self.0.map.index.borrow().is_stored() {
@@ -235,17 +198,17 @@ impl Volume {
         }
         let is_untidy = self.is_untidy().await?;
         let _one = self.0.saving.lock().await;
-        self.give_up(self.0.applied.get(), is_untidy).await
+        self.release(self.0.applied.get(), is_untidy).await
     }
 
-    /// Gives the volume up as it is kept. `sequence`: the last record there is.
-    pub(super) async fn give_up(&self, sequence: u64, is_untidy: bool) -> Result<(), VolumeError> {
-        // Before anybody knows: the next owner of a volume that was given up waits for no lease.
+    /// Releases ownership without a checkpoint. `sequence` is the last record written.
+    pub(super) async fn release(&self, sequence: u64, is_untidy: bool) -> Result<(), VolumeError> {
+        // Stop serving first: the next owner of a detached volume does not wait for a lease to expire.
         self.end("it was detached".into());
-        let unused = self.0.journal.forgo();
+        let unused = self.0.journal.release_unused();
         let (volume, epoch) = (self.0.id, self.0.epoch);
         let body = Body::DetachVolume(DetachVolume { volume, epoch, sequence, is_untidy, unused });
-        self.0.meta.command(partition_of(self.0.id), body).await.map_err(told)?;
+        self.0.meta.command(partition_of(self.0.id), body).await.map_err(meta_error)?;
         Ok(())
     }
 }

@@ -1,30 +1,33 @@
-//! How often an owner looks after its volume, and how much of the index it keeps in memory.
+//! How often an owner runs maintenance, and how much of the index it keeps in memory.
 
 use std::time::Duration;
 
-/// What a chunk of a real owner's journal takes, bytes: with the headers of its records, or of its stripes, a
-/// little less than a whole number of slots on each disk.
+/// Default capacity of a journal chunk, in bytes. With the headers of its records or stripes it stays just below a
+/// whole number of slots on each disk.
 pub const CHUNK_LEN: u64 = 63 << 20;
 
-/// See the module; the defaults are what real owners go by.
+/// The most chunks that one checkpoint drops.
+pub(super) const DROP_MAX: usize = 256;
+
+/// Maintenance settings. Servers use the defaults.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Pace {
-    /// How often it is looked whether something is to be done. Default: a second.
+pub struct MaintenanceConfig {
+    /// How often to check for work. Default: a second.
     pub period: Duration,
     /// A checkpoint is due when nothing was changed for so long. Default: 3 s.
     pub idle: Duration,
-    /// One is due also after so many bytes of journal: what recovery reads again. Default: 128 MiB.
+    /// A checkpoint is also due after this many journal bytes, which bounds replay. Default: 128 MiB.
     pub due_bytes: u64,
     /// Extents of the index that are kept in memory, if no more are in use. Default: 4 Mi, 128 MiB.
     pub extents_max: usize,
-    /// What a chunk of the journal takes, if it can: little enough to be copied out of, enough for few grants.
-    /// Default: [`CHUNK_LEN`].
+    /// The most bytes in a journal chunk: small enough to compact, large enough to need few grants. Default:
+    /// [`CHUNK_LEN`].
     pub chunk_len: u64,
 }
 
-impl Default for Pace {
-    fn default() -> Pace {
-        Pace {
+impl Default for MaintenanceConfig {
+    fn default() -> MaintenanceConfig {
+        MaintenanceConfig {
             period: Duration::from_secs(1),
             idle: Duration::from_secs(3),
             due_bytes: 128 << 20,

@@ -1,4 +1,4 @@
-//! What an owner has done with a volume since it attached it.
+//! IO counters of a volume since it was attached.
 
 use std::ops::Add;
 

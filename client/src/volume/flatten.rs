@@ -1,33 +1,23 @@
-//! Flattening: a clone copies what it still reads of what it was made of, and then needs that no more.
+//! Flattening: a clone copies the data it shares with its base snapshot and becomes independent of it.
 //!
-//! Copies go the way of those of compaction ([`super::compaction`]): a copy counts only where the volume still reads the
-//! original when it is there, and the original stays until an index is stored that names none of it. So whoever
-//! takes the volume over in the middle reads the same bytes, and copies what is left.
-
-use std::cell::Cell;
+//! Data moves as in [`super::compaction`]: a copy enters the index only where the range has not been overwritten
+//! meanwhile, and the original stays until an index that no longer references it is stored. An owner that takes over
+//! halfway therefore reads the same bytes and copies the rest.
 
 use types::ids::ChunkId;
 
-use super::compaction::Moving;
-use super::device::{Volume, VolumeError};
+use super::compaction::MovePipeline;
+use super::convert::read_error;
+use super::device::{Flattening, Volume};
+use super::error::VolumeError;
 use super::index::PAGE_SPAN;
-use super::records::unread;
 use crate::chunk::reader::READ_MAX;
 
-/// Bytes that are copied between two looks at the volume. A checkpoint follows, which tells how far it is.
-const TURN: u64 = 128 << 20;
-
-/// How far an owner is.
-#[derive(Default)]
-pub(super) struct Flattening {
-    /// The row asks for it.
-    pub is_wanted: Cell<bool>,
-    /// Pages of the index below this one name chunks of the volume itself alone.
-    upto: Cell<u64>,
-}
+/// Bytes copied per maintenance round. Each round ends with a checkpoint, which records the progress.
+const ROUND_BYTES: u64 = 128 << 20;
 
 impl Volume {
-    /// Copies some of what the volume reads of its base, if that is wanted. Answers whether there was anything left.
+    /// Runs one round of flattening, if it is requested. Returns whether there was anything left to do.
     pub(super) async fn flatten(&self) -> Result<bool, VolumeError> {
         let Flattening { is_wanted, upto } = &self.0.flattening;
         if !is_wanted.get() {
@@ -35,9 +25,9 @@ impl Volume {
         }
         let pages: Vec<u64> = self.0.map.index.borrow().page_numbers().skip_while(|page| *page < upto.get()).collect();
         let is_any = !pages.is_empty();
-        let (mut moving, mut copied, mut next) = (Moving::new(self).await?, 0, upto.get());
+        let (mut moving, mut copied, mut next) = (MovePipeline::new(self).await?, 0, upto.get());
         for page in pages {
-            if copied >= TURN || self.ended().is_some() {
+            if copied >= ROUND_BYTES || self.ended().is_some() {
                 break;
             }
             copied += self.copy_page(page, &mut moving).await?;
@@ -50,16 +40,16 @@ impl Volume {
         Ok(is_any)
     }
 
-    /// Copies what a page names in chunks of others; answers how many bytes that are.
-    async fn copy_page(&self, page: u64, moving: &mut Moving) -> Result<u64, VolumeError> {
+    /// Copies the data that a page maps to other volumes' chunks; returns the byte count.
+    async fn copy_page(&self, page: u64, moving: &mut MovePipeline) -> Result<u64, VolumeError> {
         let mut copied = 0;
-        for piece in self.0.map.look(page * PAGE_SPAN, PAGE_SPAN).await? {
+        for piece in self.0.map.lookup(page * PAGE_SPAN, PAGE_SPAN).await? {
             let is_own = |chunk: &u64| self.0.orders.borrow().contains_key(chunk);
             let Some((chunk, offset)) = piece.at.filter(|(chunk, _)| !is_own(chunk)) else { continue };
             let mut at = 0;
             while at < piece.len {
                 let len = (piece.len - at).min(READ_MAX);
-                let data = self.0.map.reader.read_once(ChunkId(chunk), offset + at, len).await.map_err(unread)?;
+                let data = self.0.map.reader.read_once(ChunkId(chunk), offset + at, len).await.map_err(read_error)?;
                 moving.add(chunk, piece.start + at, data).await?;
                 at += len;
             }
@@ -68,7 +58,7 @@ impl Volume {
         Ok(copied)
     }
 
-    /// Bytes that the index that is being stored names in chunks of others.
+    /// Bytes that the index being stored maps to other volumes' chunks.
     pub(super) fn borrowed(&self) -> u64 {
         let orders = self.0.orders.borrow();
         self.0.map.index.borrow().mapped_outside(|chunk| orders.contains_key(&chunk))

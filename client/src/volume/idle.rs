@@ -1,148 +1,162 @@
-//! Volumes that nobody has are kept in order: what was trimmed is given back, clones are flattened.
+//! Maintenance of detached volumes: reclaims trimmed space and flattens clones.
 //!
 //! ```text
-//! rows that ask for it -> attached as a tender -> compaction, flattening -> given up
+//! rows that ask for it -> attached for maintenance -> compaction, flattening -> detached
 //! ```
 //!
-//! A tender is an owner that serves nobody. The metaservers let whoever wants the volume take it away at any moment, delete it
-//! or give it another name: the tender hears so like any owner that was fenced, and what it had done is kept or goes like
-//! that of one that died. It takes no volume whose owner went without giving it up, who may come back.
+//! A maintenance owner serves no clients. The metaservers let any client attach, delete or rename the volume at any
+//! time; the maintenance owner is then fenced, and its unfinished work is treated like that of a crashed owner. It
+//! never takes a volume whose owner vanished without detaching, because that owner may return.
 //!
-//! A volume that could not be given up is this process's by name, and nobody's in fact: others would wait for as long as the
-//! process lives. It is given up later.
+//! After a failed detach, the metadata still names this process as owner although it no longer uses the volume, which
+//! would block others for as long as the process lives. This worker retries such detaches.
 
 use std::collections::BTreeMap;
 
-use async_recursion::async_recursion as boxed;
 use platform::clock::Instant;
+use platform::worker::{Next, Worker};
 use proto::level;
 use proto::volume::VolumeRow;
 
 use super::admin::{level_of, list, named};
-use super::device::{Volume, VolumeError};
-use super::pace::Pace;
-use super::recover::{Claim, Tenure};
-use crate::chunk::reader::ChunkReader;
-use crate::chunk::shards::Shards;
-use crate::meta::MetaClient;
+use super::config::MaintenanceConfig;
+use super::context::VolumeContext;
+use super::device::Volume;
+use super::error::VolumeError;
+use super::ids::Ownership;
+use super::recover::AttachOptions;
 
-/// A volume that could not be put in order is left alone for so many times [`Pace::idle`].
-const LATER: u32 = 200;
+/// After failed maintenance a volume is skipped for this many times [`MaintenanceConfig::idle`].
+const POSTPONED: u32 = 200;
 
-/// A volume that could not be given up is given up after so many times [`Pace::idle`].
-const FORGOTTEN: u32 = 10;
+/// A failed detach is retried after this many times [`MaintenanceConfig::idle`].
+const DETACH_RETRY: u32 = 10;
 
-/// What a process needs to tend volumes.
-pub struct Tender {
-    /// The way to the metaservers.
-    pub meta: MetaClient,
-    /// Calls to shards.
-    pub shards: Shards,
-    /// Reads chunks.
-    pub reader: ChunkReader,
-    /// Names this process to others.
-    pub owner: String,
-    /// How often it looks, and how volumes are looked after.
-    pub pace: Pace,
+/// Starts a worker that maintains detached volumes, one at a time, for as long as the process lives.
+pub fn start_idle_maintenance(context: VolumeContext, config: MaintenanceConfig) {
+    let platform = context.meta.platform().clone();
+    let worker =
+        IdleMaintenance { context, config, is_started: false, postponed: BTreeMap::new(), leaked: BTreeMap::new() };
+    platform.spawn_worker(worker).detach();
 }
 
-impl Tender {
-    /// Tends one volume after the other for as long as the process lives.
-    #[boxed(?Send)]
-    pub async fn run(self) {
-        let clock = self.meta.platform().clock();
-        // Those that could not be put in order: as of which revision, and since when.
-        let mut tried: BTreeMap<u64, (u64, Instant)> = BTreeMap::new();
-        // Those that are this process's and that nobody in it holds: since when, in which epoch.
-        let mut forgotten: BTreeMap<u64, (u64, Instant)> = BTreeMap::new();
-        loop {
-            clock.sleep(self.pace.idle).await;
-            let mut rows = match list(&self.meta).await {
-                Ok(rows) => rows,
-                Err(error) => {
-                    tracing::debug!(%error, "nobody knows which volumes are to be kept in order");
-                    continue;
-                }
-            };
-            self.remember(&rows, &mut forgotten).await;
-            // A tender may have gone without giving it up, this process too.
-            let is_left = |row: &VolumeRow| row.is_abandoned || row.session == self.meta.session();
-            let is_free = |row: &VolumeRow| row.session == 0 || row.is_maintained && is_left(row);
-            rows.retain(|row| (row.is_untidy || row.is_flattening) && is_free(row));
-            let patience = self.pace.idle * LATER;
-            tried.retain(|_, (_, since)| clock.now().saturating_since(*since) < patience);
-            rows.retain(|row| tried.get(&row.id).is_none_or(|(revision, _)| *revision != row.revision));
-            if rows.is_empty() {
-                continue;
+struct IdleMaintenance {
+    context: VolumeContext,
+    config: MaintenanceConfig,
+    is_started: bool,
+    /// Volumes whose maintenance could not finish: at which revision, and when.
+    postponed: BTreeMap<u64, (u64, Instant)>,
+    /// Volumes that this process owns but has no handle to: in which epoch, and since when.
+    leaked: BTreeMap<u64, (u64, Instant)>,
+}
+
+impl Worker for IdleMaintenance {
+    fn name(&self) -> String {
+        "idle-volume-maintenance".into()
+    }
+
+    fn state(&self) -> String {
+        format!("{} volumes postponed, {} to detach", self.postponed.len(), self.leaked.len())
+    }
+
+    async fn step(&mut self) -> Next {
+        if std::mem::replace(&mut self.is_started, true) {
+            self.maintain_one().await;
+        }
+        Next::After(self.config.idle)
+    }
+}
+
+impl IdleMaintenance {
+    /// Picks a volume that needs maintenance, if there is one, and maintains it.
+    async fn maintain_one(&mut self) {
+        let clock = self.context.meta.platform().clock().clone();
+        let mut rows = match list(&self.context.meta).await {
+            Ok(rows) => rows,
+            Err(error) => {
+                tracing::debug!(%error, "volumes could not be listed for maintenance");
+                return;
             }
-            // Other processes look too.
-            let chosen = self.meta.platform().random().below(rows.len() as u64) as usize;
-            let row = rows.swap_remove(chosen);
-            match self.tend(&row).await {
-                Ok(None) => {}
-                Ok(Some(revision)) => _ = tried.insert(row.id, (revision, clock.now())),
-                Err(VolumeError::Busy(_) | VolumeError::Fenced(_) | VolumeError::NotFound(_)) => {}
-                Err(error) => {
-                    tracing::warn!(volume = %row.name, %error, "a volume that nobody has is not kept in order");
-                    tried.insert(row.id, (row.revision, clock.now()));
-                }
+        };
+        self.detach_leaked(&rows).await;
+        // A maintenance owner, possibly this process, may have stopped without detaching.
+        let is_left = |row: &VolumeRow| row.is_abandoned || row.session == self.context.meta.session();
+        let is_free = |row: &VolumeRow| row.session == 0 || row.is_maintained && is_left(row);
+        rows.retain(|row| (row.is_untidy || row.is_flattening) && is_free(row));
+        let patience = self.config.idle * POSTPONED;
+        self.postponed.retain(|_, (_, since)| clock.now().saturating_since(*since) < patience);
+        rows.retain(|row| self.postponed.get(&row.id).is_none_or(|(revision, _)| *revision != row.revision));
+        if rows.is_empty() {
+            return;
+        }
+        // Pick at random, because other processes do the same work.
+        let chosen = self.context.meta.platform().random().below(rows.len() as u64) as usize;
+        let row = rows.swap_remove(chosen);
+        match self.maintain(&row).await {
+            Ok(None) => {}
+            Ok(Some(revision)) => _ = self.postponed.insert(row.id, (revision, clock.now())),
+            Err(VolumeError::Busy(_) | VolumeError::Fenced(_) | VolumeError::NotFound(_)) => {}
+            Err(error) => {
+                tracing::warn!(volume = %row.name, %error, "maintenance of a detached volume failed");
+                self.postponed.insert(row.id, (row.revision, clock.now()));
             }
         }
     }
 
-    /// Gives up what this process should have given up long ago.
-    async fn remember(&self, rows: &[VolumeRow], forgotten: &mut BTreeMap<u64, (u64, Instant)>) {
-        let (now, session) = (self.meta.platform().clock().now(), self.meta.session());
-        let is_forgotten = |row: &&VolumeRow| {
-            session != 0 && row.session == session && !row.is_maintained && !self.meta.owned().is_held(row.id)
+    /// Detaches volumes that this process still owns in the metadata but no longer uses.
+    async fn detach_leaked(&mut self, rows: &[VolumeRow]) {
+        let (now, session) = (self.context.meta.platform().clock().now(), self.context.meta.session());
+        let is_leaked = |row: &&VolumeRow| {
+            session != 0 && row.session == session && !row.is_maintained && !self.context.meta.owned().is_held(row.id)
         };
-        let found: BTreeMap<u64, &VolumeRow> = rows.iter().filter(is_forgotten).map(|row| (row.id, row)).collect();
-        forgotten.retain(|id, (epoch, _)| found.get(id).is_some_and(|row| row.epoch == *epoch));
+        let found: BTreeMap<u64, &VolumeRow> = rows.iter().filter(is_leaked).map(|row| (row.id, row)).collect();
+        self.leaked.retain(|id, (epoch, _)| found.get(id).is_some_and(|row| row.epoch == *epoch));
         for (id, row) in found {
-            let (epoch, since) = *forgotten.entry(id).or_insert((row.epoch, now));
-            if now.saturating_since(since) < self.pace.idle * FORGOTTEN {
+            let (epoch, since) = *self.leaked.entry(id).or_insert((row.epoch, now));
+            if now.saturating_since(since) < self.config.idle * DETACH_RETRY {
                 continue;
             }
-            let since = Some(Tenure { volume: id, epoch });
-            let claim = Claim { owner: &row.owner, force: false, since, for_maintenance: false, pace: self.pace };
-            let attached = Volume::attach_as(&self.meta, &self.shards, &self.reader, &row.name, claim).await;
+            let since = Some(Ownership { volume: id, epoch });
+            let context = VolumeContext { owner: row.owner.clone(), ..self.context.clone() };
+            let options = AttachOptions { force: false, since, for_maintenance: false, config: self.config };
+            let attached = Volume::attach_as(&context, &row.name, options).await;
             let given_up = match attached {
                 Ok(volume) => volume.detach().await,
                 Err(error) => Err(error),
             };
             match given_up {
-                Ok(()) => self.meta.platform().cover("forgotten volume is given up"),
+                Ok(()) => self.context.meta.platform().cover("forgotten volume is given up"),
                 Err(error) => {
-                    tracing::warn!(volume = %row.name, %error, "a volume that nobody uses here is not given up yet");
-                    forgotten.insert(id, (epoch, now));
+                    tracing::warn!(volume = %row.name, %error, "an unused volume is not detached yet");
+                    self.leaked.insert(id, (epoch, now));
                 }
             }
         }
     }
 
-    /// Answers the row's revision if there is still something to do that cannot be done now.
-    async fn tend(&self, row: &VolumeRow) -> Result<Option<u64>, VolumeError> {
-        if level_of(&self.meta).await? < level::IDLE_MAINTENANCE {
+    /// Returns the row's revision if there is still something to do that cannot be done now.
+    async fn maintain(&self, row: &VolumeRow) -> Result<Option<u64>, VolumeError> {
+        if level_of(&self.context.meta).await? < level::IDLE_MAINTENANCE {
             // A leader of an older version would take this for a client.
             return Ok(Some(row.revision));
         }
-        let claim = Claim { owner: &self.owner, force: false, since: None, for_maintenance: true, pace: self.pace };
-        let volume = Volume::attach_as(&self.meta, &self.shards, &self.reader, &row.name, claim).await?;
-        let done = volume.put_in_order().await;
+        let options = AttachOptions { force: false, since: None, for_maintenance: true, config: self.config };
+        let volume = Volume::attach_as(&self.context, &row.name, options).await?;
+        let done = volume.compact_and_flatten().await;
         if volume.ended().is_some() {
-            self.meta.platform().cover("volume is taken from its tender");
+            self.context.meta.platform().cover("volume is taken from its maintenance owner");
             return Ok(None);
         }
         volume.detach().await?;
         done?;
-        self.meta.platform().cover("volume was tended");
-        let now = named(&self.meta, &row.name).await?;
+        self.context.meta.platform().cover("idle volume was maintained");
+        let now = named(&self.context.meta, &row.name).await?;
         Ok((now.is_untidy || now.is_flattening).then_some(now.revision))
     }
 }
 
 impl Volume {
-    async fn put_in_order(&self) -> Result<(), VolumeError> {
+    async fn compact_and_flatten(&self) -> Result<(), VolumeError> {
         self.compact().await?;
         let is_wanted = async || Ok::<bool, VolumeError>(named(&self.0.meta, &self.0.name).await?.is_flattening);
         while self.ended().is_none() && is_wanted().await? {

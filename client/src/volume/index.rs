@@ -1,18 +1,17 @@
-//! The index of a volume: which of its bytes lie where. No IO, no clock.
+//! The index of a volume: maps its bytes to locations in chunks. No IO, no clock.
 //!
-//! Bytes are mapped by extents of any length, so a write that is not aligned needs nothing read. What
-//! nothing maps reads as zeroes. Extents are kept in pages of 4 MiB of the volume; a page is here, or its
-//! place in the journal is known and it is fetched before it is asked ([`Index::absent`]). Pages that are
-//! stored as they are can be let go again ([`Index::shrink`]), but for those that are pinned.
+//! Extents have any length, so an unaligned write needs no read. Unmapped bytes read as zeroes. Extents are grouped
+//! into pages that each cover 4 MiB of the volume. A page is either in memory or must be fetched from the journal
+//! before use ([`Index::absent`]). Clean pages can be evicted ([`Index::shrink`]) unless they are pinned.
 //!
-//! Bytes that were moved are still known by where they were written first: who compares two indexes sees that
-//! they are the same ([`Index::origins`]).
+//! Moved bytes remember where they were first written, so that a comparison of two indexes recognises them as unchanged
+//! ([`Index::origins`]).
 //!
 //! The index can be frozen any number of times ([`Index::freeze`]): a checkpoint stores it as it was at the
 //! first of these moments, then at the next, whatever changes meanwhile.
 //!
-//! Invariants: extents of a page are in order and do not overlap; the live bytes of each chunk are the
-//! sum of the extents that name it, in pages that are here or not.
+//! Invariants: extents of a page are in order and do not overlap; the live bytes of each chunk are the sum of the
+//! extents that name it, whether their pages are in memory or not.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -24,15 +23,16 @@ use thiserror::Error;
 /// Bytes of the volume that a page maps.
 pub const PAGE_SPAN: u64 = 4 << 20;
 
-/// Extents of a page that leave room for changes of sectors: of these a page has 8,192, and 1 MiB holds some 60,000 extents.
+/// Extents per page above which tiny writes are refused. It leaves room for sector-sized writes: a page has 8,192
+/// sectors, and 1 MiB holds some 60,000 extents.
 const PAGE_EXTENTS_MAX: usize = 30_000;
 
-/// Extents of a page whose origins are stored with it; of more there would not be room for them in a record.
+/// A page with more extents is stored without origins, which would not fit into a record.
 const PAGE_ORIGINS_MAX: usize = 12_000;
 
-/// Bytes of a volume and where they lie.
+/// A range of a volume and its location.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Piece {
+pub struct MappedRange {
     /// First byte of the volume.
     pub start: u64,
     /// Bytes.
@@ -41,7 +41,7 @@ pub struct Piece {
     pub at: Option<(u64, u64)>,
 }
 
-/// A page or a root that cannot be: nothing of it is taken over.
+/// An invalid page or root; none of it is used.
 #[derive(Debug, Error, Clone, PartialEq, Eq)]
 #[error("index page {page}: {why}")]
 pub struct BadPage {
@@ -79,7 +79,7 @@ impl Extent {
         if self.origin_chunk == 0 { self.place() } else { (self.origin_chunk, self.origin_offset) }
     }
 
-    /// What of it lies in `from..upto`.
+    /// The part of it inside `from..upto`.
     fn cut(&self, from: u32, upto: u32) -> Option<Extent> {
         let (start, end) = (self.start.max(from), self.end().min(upto));
         (start < end).then(|| {
@@ -95,7 +95,7 @@ struct Page {
     /// None: it is only in the journal.
     extents: Option<Vec<Extent>>,
     stored: Option<PageRow>,
-    /// It was asked for since [`Index::shrink`] looked last.
+    /// Accessed since [`Index::shrink`] last visited it.
     used: Cell<bool>,
 }
 
@@ -105,18 +105,18 @@ pub struct Index {
     pages: BTreeMap<u64, Page>,
     dirty: BTreeSet<u64>,
     live: BTreeMap<u64, u64>,
-    /// Bytes of encoded pages, by the chunk they lie in.
+    /// Bytes of encoded pages, by the chunk that stores them.
     page_bytes: BTreeMap<u64, u64>,
     /// Moments at which it was frozen and not stored yet, in order. A page to store is in `left` of at most
     /// one of them: the last one before which it changed.
     frozen: VecDeque<Frozen>,
-    /// Pages of the first moment that are being stored, as they were then: what is stored of them is older.
+    /// Pages of the first frozen moment whose write is in flight. Their stored version is still the older one.
     storing: BTreeMap<u64, Option<IndexPage>>,
-    /// Pages that changes under way need here, whether they are there yet or not.
+    /// Pin counts of the pages that changes in flight need in memory, loaded yet or not.
     pins: BTreeMap<u64, u32>,
-    /// Extents of the pages that are here.
+    /// Number of extents in memory.
     extents_here: usize,
-    /// Where [`Index::shrink`] goes on.
+    /// The clock hand of [`Index::shrink`].
     hand: u64,
 }
 
@@ -131,7 +131,7 @@ struct Frozen {
     live: BTreeMap<u64, u64>,
 }
 
-/// A moment of a volume: after a record.
+/// A point in a volume's history, just after a record.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Moment {
     /// The record's sequence number.
@@ -185,7 +185,7 @@ fn parts(start: u64, len: u64) -> impl Iterator<Item = (u64, u32, u32)> {
 }
 
 impl Index {
-    /// The index of a root that was read back. Its pages are not here yet.
+    /// The index of a root that was read back. Its pages are not loaded yet.
     ///
     /// # Errors
     /// A root that no index could have written.
@@ -234,14 +234,14 @@ impl Index {
         Some((number, page))
     }
 
-    /// Pages that were to be stored and are not, because that failed or was given up, are the next ones again.
+    /// Requeues the pages whose write failed or was cancelled.
     pub fn put_back(&mut self) {
         if let Some(frozen) = self.frozen.front_mut() {
             frozen.early.append(&mut self.storing);
         }
     }
 
-    /// Whether a page is not stored as it is.
+    /// Whether a page has changes that are not stored yet.
     fn waits(&self, number: u64) -> bool {
         let is_of = |frozen: &Frozen| frozen.left.contains(&number) || frozen.early.contains_key(&number);
         self.dirty.contains(&number) || self.storing.contains_key(&number) || self.frozen.iter().any(is_of)
@@ -258,7 +258,7 @@ impl Index {
         (root, live.values().sum())
     }
 
-    /// The first moment is stored, root and all.
+    /// Discards the first frozen moment, once its pages and root are stored.
     pub fn thaw(&mut self) {
         self.frozen.pop_front();
     }
@@ -268,31 +268,30 @@ impl Index {
         self.live_of(chunk) > 0 || self.frozen.iter().any(|frozen| frozen.live.contains_key(&chunk))
     }
 
-    /// Whether all that it needed at the first moment lies in chunks for which this holds.
+    /// Whether all chunks that the first frozen moment needs satisfy `is_own`.
     pub fn all_in(&self, is_own: impl Fn(u64) -> bool) -> bool {
         let live = self.frozen.front().map_or(&self.live, |frozen| &frozen.live);
         self.page_bytes.keys().chain(live.keys()).all(|chunk| is_own(*chunk))
     }
 
-    /// Bytes that it mapped at the first moment in chunks for which this does not hold.
+    /// Bytes that the first frozen moment maps to chunks that do not satisfy `is_own`.
     pub fn mapped_outside(&self, is_own: impl Fn(u64) -> bool) -> u64 {
         let live = self.frozen.front().map_or(&self.live, |frozen| &frozen.live);
         live.iter().filter(|(chunk, _)| !is_own(**chunk)).map(|(_, bytes)| bytes).sum()
     }
 
-    /// The pages of a range stay here until [`Index::unpin`], once they are.
+    /// Protects the pages of a range from eviction until [`Index::unpin`].
     pub fn pin(&mut self, start: u64, len: u64) {
         for (number, ..) in parts(start, len) {
             *self.pins.entry(number).or_insert(0) += 1;
         }
     }
 
-    /// Whether a page of the range has so many extents, or will have with what is under way, that it could soon not be stored
-    /// any more.
-    pub fn is_crowded(&self, start: u64, len: u64) -> bool {
+    /// Whether a page of the range, counting changes in flight, is close to having too many extents to be stored.
+    pub fn is_fragmented(&self, start: u64, len: u64) -> bool {
         parts(start, len).any(|(number, ..)| {
             let extents = self.pages.get(&number).and_then(|page| page.extents.as_ref()).map_or(0, Vec::len);
-            // Each change leaves two more at most.
+            // Each change adds at most two extents.
             extents + 2 * self.pins.get(&number).map_or(0, |pins| *pins as usize) > PAGE_EXTENTS_MAX
         })
     }
@@ -308,8 +307,8 @@ impl Index {
         }
     }
 
-    /// Lets pages go that are stored as they are and were not asked for since it looked last, until no more
-    /// extents than that are here, or all pages were looked at twice.
+    /// Evicts clean pages by the CLOCK algorithm until at most `extents_max` extents are in memory or every page was
+    /// visited twice.
     pub fn shrink(&mut self, extents_max: usize) {
         let mut looks = self.pages.len() * 2;
         while self.extents_here > extents_max && looks > 0 {
@@ -333,24 +332,24 @@ impl Index {
         self.pages.keys().copied()
     }
 
-    /// Where a page is stored as it is now.
+    /// Where a page is stored; `None` if it has changed since.
     pub fn stored_at(&self, number: u64) -> Option<PageRow> {
         if self.waits(number) { None } else { self.pages.get(&number)?.stored }
     }
 
-    /// The first byte from `start` on that lies in a page which maps anything, or may.
+    /// The first offset at or after `start` whose page may map data.
     pub fn next_mapped(&self, start: u64) -> Option<u64> {
         let (number, _) = self.pages.range(start / PAGE_SPAN..).next()?;
         Some(start.max(number * PAGE_SPAN))
     }
 
-    /// How many bytes from `start` on lie in so many pages at most, not counting those that nothing maps.
+    /// Length of the longest prefix of the range that touches at most `pages` non-empty pages.
     pub fn reach(&self, start: u64, len: u64, pages: usize) -> u64 {
         let next = self.pages.range(start / PAGE_SPAN..).nth(pages.max(1));
         next.map_or(len, |(number, _)| len.min(number * PAGE_SPAN - start))
     }
 
-    /// Pages of the range that must be fetched and [`Index::install`]ed before the range is asked or changed.
+    /// Pages of the range that must be fetched and [`Index::install`]ed before the range is looked up or changed.
     pub fn absent(&self, start: u64, len: u64) -> Vec<PageRow> {
         let Some((first, ..)) = parts(start, len).next() else { return Vec::new() };
         let last = (start + len - 1) / PAGE_SPAN;
@@ -358,11 +357,9 @@ impl Index {
         pages.filter(|(_, page)| page.extents.is_none()).filter_map(|(_, page)| page.stored).collect()
     }
 
-    /// Takes in a page that was fetched from `from`. One that has come meanwhile, or lies elsewhere by now,
-    /// is left as it is.
+    /// Installs a page that was fetched from `from`, unless it was loaded or rewritten meanwhile.
     ///
-    /// # Errors
-    /// It is not a page.
+    /// # Errors The page is invalid.
     pub fn install(&mut self, from: &PageRow, bytes: &IndexPage) -> Result<(), BadPage> {
         let bad = |why| BadPage { page: from.page, why };
         let count = bytes.starts.len();
@@ -399,7 +396,7 @@ impl Index {
         Ok(())
     }
 
-    /// The range lies there now.
+    /// Maps the range to `offset` of `chunk`.
     pub fn set(&mut self, start: u64, len: u64, chunk: u64, offset: u64) {
         let mut offset = u32::try_from(offset).expect("a chunk has less than 4 GiB");
         for (number, from, upto) in parts(start, len) {
@@ -421,8 +418,8 @@ impl Index {
         }
     }
 
-    /// What of the range still lies in chunk `from` lies at its copy now, which begins at `offset` of
-    /// `chunk`. Answers how many bytes that were.
+    /// Remaps the parts of the range that are still in chunk `from` to the copy that starts at `offset` of `chunk`.
+    /// Returns the number of bytes remapped.
     pub fn set_moved(&mut self, from: u64, start: u64, len: u64, chunk: u64, offset: u64) -> u64 {
         let mut moved = 0;
         for (number, first, upto) in parts(start, len) {
@@ -443,20 +440,19 @@ impl Index {
         moved
     }
 
-    /// Where the bytes of the range lie: pieces in order, without gaps. Neighbours that lie side by side in
-    /// a chunk are one.
-    pub fn lookup(&self, start: u64, len: u64) -> Vec<Piece> {
+    /// The locations of the range, in order and without gaps. Neighbours that are contiguous in a chunk are merged.
+    pub fn lookup(&self, start: u64, len: u64) -> Vec<MappedRange> {
         self.pieces(start, len, Extent::place)
     }
 
-    /// [`Index::lookup`], with where the bytes were written first: they may lie elsewhere by now.
-    pub fn origins(&self, start: u64, len: u64) -> Vec<Piece> {
+    /// Like [`Index::lookup`], but returns where the bytes were first written; they may have moved since.
+    pub fn origins(&self, start: u64, len: u64) -> Vec<MappedRange> {
         self.pieces(start, len, Extent::origin)
     }
 
-    fn pieces(&self, start: u64, len: u64, place_of: impl Fn(&Extent) -> (u64, u32)) -> Vec<Piece> {
-        let mut pieces: Vec<Piece> = Vec::new();
-        let mut push = |piece: Piece| {
+    fn pieces(&self, start: u64, len: u64, place_of: impl Fn(&Extent) -> (u64, u32)) -> Vec<MappedRange> {
+        let mut pieces: Vec<MappedRange> = Vec::new();
+        let mut push = |piece: MappedRange| {
             if let Some(last) = pieces.last_mut() {
                 let goes_on = match (last.at, piece.at) {
                     (None, None) => true,
@@ -479,16 +475,16 @@ impl Index {
                 let first = extents.partition_point(|extent| extent.end() <= from);
                 for extent in extents[first..].iter().map_while(|extent| extent.cut(from, upto)) {
                     if extent.start > at {
-                        push(Piece { start: base + u64::from(at), len: u64::from(extent.start - at), at: None });
+                        push(MappedRange { start: base + u64::from(at), len: u64::from(extent.start - at), at: None });
                     }
                     let (chunk, offset) = place_of(&extent);
                     let place = Some((chunk, offset.into()));
-                    push(Piece { start: base + u64::from(extent.start), len: extent.len.into(), at: place });
+                    push(MappedRange { start: base + u64::from(extent.start), len: extent.len.into(), at: place });
                     at = extent.end();
                 }
             }
             if at < upto {
-                push(Piece { start: base + u64::from(at), len: u64::from(upto - at), at: None });
+                push(MappedRange { start: base + u64::from(at), len: u64::from(upto - at), at: None });
             }
         }
         pieces
@@ -528,7 +524,7 @@ impl Index {
         self.live.values().sum()
     }
 
-    /// Bytes of a chunk that extents of the volume lie in.
+    /// Bytes of volume data mapped to a chunk.
     pub fn mapped_in(&self, chunk: u64) -> u64 {
         self.live.get(&chunk).copied().unwrap_or(0)
     }
@@ -543,7 +539,7 @@ impl Index {
         self.dirty.is_empty() && self.frozen.is_empty()
     }
 
-    /// A page lies there now, or nowhere if it was empty.
+    /// Records where a page was stored; `None` if it was empty.
     pub fn stored(&mut self, number: u64, row: Option<PageRow>) {
         self.storing.remove(&number);
         let waits = self.waits(number);
@@ -558,7 +554,7 @@ impl Index {
         }
     }
 
-    /// Pages that lie in a chunk: they are stored anew, so that it can go. They must be here.
+    /// The pages stored in a chunk. They must be loaded and rewritten before the chunk can be dropped.
     pub fn pages_in(&self, chunk: u64) -> Vec<PageRow> {
         if !self.page_bytes.contains_key(&chunk) {
             return Vec::new();
@@ -566,9 +562,9 @@ impl Index {
         self.pages.values().filter_map(|page| page.stored).filter(|row| row.chunk == chunk).collect()
     }
 
-    /// Has a page stored anew.
+    /// Marks a page to be rewritten.
     pub fn touch(&mut self, number: u64) {
-        // One that waits for its moment is: a later moment must not have it too.
+        // A page that a frozen moment has yet to store is rewritten anyway, and must not belong to a later moment too.
         let waits = self.frozen.iter().any(|frozen| frozen.left.contains(&number));
         if !waits && self.pages.get(&number).is_some_and(|page| page.extents.is_some()) {
             self.dirty.insert(number);

@@ -1,4 +1,4 @@
-//! An index and the chunks that it names: what volumes and snapshots are read by.
+//! Reads through an index; shared by volumes and snapshots.
 
 use std::cell::RefCell;
 
@@ -9,21 +9,21 @@ use platform::buffer::Buffer;
 use proto::volume::{IndexPage, PageRow};
 use types::ids::ChunkId;
 
-use super::device::VolumeError;
-use super::encrypted::{Cipher, blocks};
-use super::index::{Index, Piece};
+use super::cipher::{Cipher, blocks};
+use super::error::VolumeError;
+use super::index::{Index, MappedRange};
 use crate::chunk::reader::{ChunkReader, READ_MAX, ReadError};
 
 /// Pages fetched at once.
 const FETCHES: usize = 32;
-/// How often a read looks again where bytes lie that were moved away meanwhile.
-const LOOKS: usize = 8;
+/// Attempts of a read whose data keeps being moved by compaction.
+const ATTEMPTS: usize = 8;
 
 pub(super) struct Mapped {
     pub reader: ChunkReader,
     pub index: RefCell<Index>,
     extents_max: usize,
-    /// What decrypts the bytes, if they are encrypted.
+    /// `None` if the data is not encrypted.
     pub cipher: Option<Cipher>,
 }
 
@@ -43,12 +43,12 @@ impl Mapped {
         Ok(whole.slice(at..at + len as usize))
     }
 
-    /// Reads a range; of an encrypted volume one of whole blocks.
+    /// Reads a range, which must be whole blocks if the volume is encrypted.
     async fn read_stored(&self, start: u64, len: u64) -> Result<Bytes, VolumeError> {
-        for _ in 0..LOOKS {
+        for _ in 0..ATTEMPTS {
             match self.read_now(start, len).await {
                 Ok(bytes) => return Ok(bytes),
-                // Compacted away between the look and the read.
+                // Compacted away between the lookup and the read.
                 Err(ReadError::Gone(_)) => {}
                 Err(error) => return Err(VolumeError::Unavailable(error.to_string())),
             }
@@ -57,9 +57,9 @@ impl Mapped {
     }
 
     async fn read_now(&self, start: u64, len: u64) -> Result<Bytes, ReadError> {
-        let looked = self.look(start, len).await;
+        let looked = self.lookup(start, len).await;
         let pieces = looked.map_err(|error| ReadError::TooFewShards(error.to_string()))?;
-        if let [Piece { at: Some((chunk, offset)), len, .. }] = pieces[..]
+        if let [MappedRange { at: Some((chunk, offset)), len, .. }] = pieces[..]
             && len <= READ_MAX
         {
             let bytes = self.reader.read_once(ChunkId(chunk), offset, len).await?;
@@ -71,7 +71,7 @@ impl Mapped {
         Box::pin(self.read_pieces(start, len, &pieces)).await
     }
 
-    async fn read_pieces(&self, start: u64, len: u64, pieces: &[Piece]) -> Result<Bytes, ReadError> {
+    async fn read_pieces(&self, start: u64, len: u64, pieces: &[MappedRange]) -> Result<Bytes, ReadError> {
         let mut reads = Vec::new();
         for piece in pieces {
             let Some((chunk, offset)) = piece.at else { continue };
@@ -99,25 +99,30 @@ impl Mapped {
         Ok(out.freeze())
     }
 
-    /// Where the bytes of a range lie.
-    pub(super) async fn look(&self, start: u64, len: u64) -> Result<Vec<Piece>, VolumeError> {
+    /// The locations of a range.
+    pub(super) async fn lookup(&self, start: u64, len: u64) -> Result<Vec<MappedRange>, VolumeError> {
         self.fetch(start, len).await?;
         Ok(self.index.borrow().lookup(start, len))
     }
 
     /// Where the bytes of a range were written first.
-    async fn origins(&self, start: u64, len: u64) -> Result<Vec<Piece>, VolumeError> {
+    async fn origins(&self, start: u64, len: u64) -> Result<Vec<MappedRange>, VolumeError> {
         self.fetch(start, len).await?;
         Ok(self.index.borrow().origins(start, len))
     }
 
-    /// Where the first bytes of a range lie: as many as so many pages of the index tell of.
-    pub(super) async fn look_first(&self, start: u64, len: u64, pages: usize) -> Result<Vec<Piece>, VolumeError> {
+    /// The locations of the prefix of a range that `pages` index pages cover.
+    pub(super) async fn lookup_prefix(
+        &self,
+        start: u64,
+        len: u64,
+        pages: usize,
+    ) -> Result<Vec<MappedRange>, VolumeError> {
         let len = self.index.borrow().reach(start, len, pages);
-        self.look(start, len).await
+        self.lookup(start, len).await
     }
 
-    /// Has the pages of a range here; nothing lets them go before this task waits again.
+    /// Loads the index pages of a range. They stay in memory at least until the caller's next await.
     pub(super) async fn fetch(&self, start: u64, len: u64) -> Result<(), VolumeError> {
         if self.index.borrow().absent(start, len).is_empty() {
             return Ok(());
@@ -126,7 +131,7 @@ impl Mapped {
     }
 
     async fn fetch_absent(&self, start: u64, len: u64) -> Result<(), VolumeError> {
-        // Else whoever fetches others would let go what has come for this one.
+        // Without the pin, a concurrent fetch could evict the pages just loaded.
         let _pin = Pin::new(&self.index, start, len);
         loop {
             let absent = self.index.borrow().absent(start, len);
@@ -150,7 +155,7 @@ impl Mapped {
         let bytes = self.reader.read_once(ChunkId(row.chunk), row.offset.into(), row.len.max(1).into()).await;
         let bytes = match bytes {
             Ok(bytes) => bytes,
-            // Stored anew meanwhile, and its chunk is gone: whoever wants it looks again.
+            // The page was rewritten meanwhile and its old chunk dropped; the caller looks it up again.
             Err(ReadError::Gone(_)) if self.index.borrow().stored_at(row.page).is_none_or(|now| now != *row) => {
                 return Ok(());
             }
@@ -162,17 +167,17 @@ impl Mapped {
     }
 }
 
-/// Decrypts what lies at a place of the volume.
+/// Decrypts data that starts at volume offset `start`.
 fn decrypt(cipher: &Cipher, start: u64, bytes: &mut [u8]) -> Result<(), ReadError> {
     if !start.is_multiple_of(BLOCK) || !(bytes.len() as u64).is_multiple_of(BLOCK) {
-        // The index comes from disks.
+        // An error rather than an assertion, because the index was read from disk.
         return Err(ReadError::TooFewShards(format!("the index names {} bytes at {start}: no blocks", bytes.len())));
     }
     cipher.decrypt(start, bytes);
     Ok(())
 }
 
-/// Keeps the pages of a range here, or lets them stay when they come.
+/// Protects the pages of a range from eviction, including those not loaded yet.
 struct Pin<'a> {
     index: &'a RefCell<Index>,
     start: u64,
@@ -203,8 +208,8 @@ pub struct Change {
     pub is_changed: bool,
 }
 
-/// What of a range's first bytes may have changed from one index to a later one, without gaps. Bytes that were written
-/// to the same place are the same, wherever they were moved. Ends with the range, or when so many pages were compared extent by extent.
+/// Compares a range in two indexes; the result has no gaps. Bytes with the same origin are unchanged, wherever they
+/// were moved. Stops at the end of the range, or after `pages` pages were compared extent by extent.
 pub(super) async fn changes(
     older: &Mapped,
     newer: &Mapped,
@@ -237,20 +242,24 @@ pub(super) async fn changes(
     Ok(found)
 }
 
-/// Two lookups of one range.
-pub(super) fn compare(before: &[Piece], now: &[Piece], found: &mut Vec<Change>) {
+/// Compares two lookups of one range and appends the result to `found`.
+pub(super) fn compare(before: &[MappedRange], now: &[MappedRange], found: &mut Vec<Change>) {
     let (mut before, mut now) = (before.iter().copied(), now.iter().copied());
     let (mut one, mut other) = (before.next(), now.next());
     while let (Some(old), Some(new)) = (one, other) {
         let len = old.len.min(new.len);
         push(found, new.start, len, old.at != new.at);
-        one = if old.len == len { before.next() } else { Some(behind(old, len)) };
-        other = if new.len == len { now.next() } else { Some(behind(new, len)) };
+        one = if old.len == len { before.next() } else { Some(skip(old, len)) };
+        other = if new.len == len { now.next() } else { Some(skip(new, len)) };
     }
 }
 
-fn behind(piece: Piece, len: u64) -> Piece {
-    Piece { start: piece.start + len, len: piece.len - len, at: piece.at.map(|(chunk, offset)| (chunk, offset + len)) }
+fn skip(piece: MappedRange, len: u64) -> MappedRange {
+    MappedRange {
+        start: piece.start + len,
+        len: piece.len - len,
+        at: piece.at.map(|(chunk, offset)| (chunk, offset + len)),
+    }
 }
 
 fn push(found: &mut Vec<Change>, start: u64, len: u64, is_changed: bool) {
@@ -263,18 +272,18 @@ fn push(found: &mut Vec<Change>, start: u64, len: u64, is_changed: bool) {
 
 #[cfg(test)]
 mod tests {
-    use super::{Change, Piece, compare};
+    use super::{Change, MappedRange, compare};
 
     #[test]
-    fn bytes_that_lie_where_they_did_are_the_same() {
-        let piece = |start, len, at| Piece { start, len, at };
+    fn bytes_at_the_same_location_are_unchanged() {
+        let piece = |start, len, at| MappedRange { start, len, at };
         let before = [piece(0, 10, Some((1, 100))), piece(10, 20, None), piece(30, 10, Some((2, 0)))];
         let now =
             [piece(0, 4, Some((1, 100))), piece(4, 8, Some((3, 0))), piece(12, 20, None), piece(32, 8, Some((2, 2)))];
         let mut found = Vec::new();
         compare(&before, &now, &mut found);
-        let told: Vec<(u64, u64, bool)> =
+        let tuples: Vec<(u64, u64, bool)> =
             found.iter().map(|Change { start, len, is_changed }| (*start, *len, *is_changed)).collect();
-        assert_eq!(told, [(0, 4, false), (4, 8, true), (12, 18, false), (30, 2, true), (32, 8, false)]);
+        assert_eq!(tuples, [(0, 4, false), (4, 8, true), (12, 18, false), (30, 2, true), (32, 8, false)]);
     }
 }

@@ -1,67 +1,78 @@
-//! Volumes: block devices whose bytes lie in a journal of their own (ARCHITECTURE 6; Rosenblum and
-//! Ousterhout, "The Design and Implementation of a Log-Structured File System", 1991).
+//! Volumes: block devices stored in a journal of their own (Rosenblum and Ousterhout, "The Design and Implementation of
+//! a Log-Structured File System", 1991).
 //!
 //! ```text
-//! write -> record (changes merged while another is under way) -> journal chunk, flushed -> index -> ack
+//! write -> record (changes merged while another is in flight) -> journal chunk, flushed -> index -> ack
 //! read  -> index -> chunks
 //! ```
 //!
+//! - [`error`], [`ids`], [`context`] and [`config`] hold the types that the other modules share.
 //! - [`index`] maps bytes to chunks, a pure core.
-//! - [`journal`] makes records and appends them; chunks are noted in the volume's row before the first
-//!   byte goes there, so whoever comes next finds them.
-//! - [`device`] orders what clients ask: acknowledgements and index follow the order of records.
-//! - [`checkpoint`] writes the index into the journal, and gives back chunks in which nothing is alive; [`compaction`]
-//!   copies what is alive out of the others, if there is little.
-//! - [`late`] does so too for chunks that should be stripes by now.
-//! - [`flatten`] copies what a clone reads of what it was made of, if that is asked for.
-//! - [`snapshots`] keeps the index as it was at a moment, which costs no more than noting the moment, and
-//!   reads it; [`mapped`] is an index with its chunks, also of a volume.
-//! - [`encrypted`] encrypts what is written, before it is in a record.
+//! - [`journal`] makes records and appends them; chunks are registered in the volume's row before the first byte goes
+//!   there, so the next owner finds them.
+//! - [`device`] orders client requests: acknowledgements and index follow the order of records.
+//! - [`checkpoint`] writes the index into the journal and drops dead chunks; [`compaction`] empties mostly dead ones.
+//! - [`restripe`] finds chunks that are overdue to become stripes.
+//! - [`flatten`] makes a clone independent of its base snapshot.
+//! - [`snapshots`] freezes the index at a moment and reads it later; [`mapped`] reads data through an index.
+//! - [`encrypted`] encrypts writes, with the help of [`cipher`], [`range_locks`] and [`unresolved`].
 //! - [`owned`] knows which volumes this process has attached.
-//! - [`watch`] hears what is asked of the volume elsewhere: snapshots, another size, limits ([`qos`]).
-//! - [`resize`] knows where the volume ends, and makes it smaller.
-//! - [`tending`] does what an owner does for its volume for those that nobody has.
+//! - [`watch`] receives requests from other processes: snapshots, resizes, limits ([`qos`]).
+//! - [`resize`] grows and shrinks a volume, whose size is in [`size_guard`].
+//! - [`maintenance`] schedules checkpoints, compaction and flattening; [`idle`] does so for detached volumes.
 //! - [`trash`] keeps deleted volumes for a while.
 //! - [`unique`] counts what only one snapshot has.
-//! - [`recover`] takes a volume over: raises its epoch, seals its chunks, reads index and journal again ([`records`]).
+//! - [`recover`] takes a volume over: raises its epoch, seals its chunks, loads the index and replays the journal
+//!   ([`records`]).
 //!
 //! Invariants: everything acknowledged is durable, so a flush has nothing to do; a volume has one owner,
 //! and an older one's appends are refused by sealed chunks, its chunks and checkpoints by its epoch.
 
 mod admin;
 mod checkpoint;
+mod cipher;
 mod compaction;
+mod config;
+mod context;
+mod convert;
 mod counts;
 mod device;
 mod encrypted;
+mod error;
 mod flatten;
-mod holds;
+mod idle;
+mod ids;
 pub mod index;
 mod journal;
-mod late;
+mod maintenance;
 mod mapped;
-mod owned;
-mod pace;
+pub(crate) mod owned;
 mod qos;
+mod range_locks;
 mod records;
 mod recover;
 mod resize;
+mod restripe;
+mod size_guard;
 mod snapshots;
-mod tending;
 mod trash;
 mod unique;
+mod unresolved;
 mod watch;
 
 pub use admin::{chunks, clone, create, delete, delete_snapshot, flatten, list, named, rename, set_qos, snapshots};
+pub use config::{CHUNK_LEN, MaintenanceConfig};
+pub use context::VolumeContext;
 pub use counts::Counts;
-pub use device::{Volume, VolumeError};
-pub use index::Piece;
+pub use device::Volume;
+pub use error::VolumeError;
+pub use idle::start_idle_maintenance;
+pub use ids::{Ownership, SnapshotId};
+pub use index::MappedRange;
 pub use mapped::Change;
 pub use owned::Owned;
-pub use pace::{CHUNK_LEN, Pace};
-pub use recover::{Claim, Tenure};
+pub use recover::AttachOptions;
 pub use resize::resize;
-pub use snapshots::{Snapshot, SnapshotId, roll_back, take_snapshot};
-pub use tending::Tender;
+pub use snapshots::{Snapshot, roll_back, take_snapshot};
 pub use trash::{discard, discarded, has_trash, purge, restore};
 pub use unique::unique;

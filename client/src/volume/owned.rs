@@ -1,33 +1,33 @@
-//! Which volumes this process has attached: who needs one for a moment only must not take it from the process's own clients.
+//! The volumes that this process has attached. An operation that attaches a volume briefly checks here, so that it does
+//! not fence the process's own clients.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::{Rc, Weak};
 
-use super::device::VolumeError;
-use super::journal::Ended;
+use super::error::{StopReason, VolumeError};
 
 /// The volumes of a process, by number.
 #[derive(Default)]
 pub struct Owned(RefCell<BTreeMap<u64, Weak<RefCell<Option<VolumeError>>>>>);
 
 impl Owned {
-    /// This process has become a volume's owner, until `ended` says why it is none, or nobody holds that any more.
-    pub(super) fn note(&self, volume: u64, ended: &Ended) {
+    /// Records that this process owns a volume, until the stop reason is set or dropped.
+    pub(super) fn note(&self, volume: u64, stop_reason: &StopReason) {
         let mut all = self.0.borrow_mut();
-        all.retain(|_, ended| ended.strong_count() > 0);
-        all.insert(volume, Rc::downgrade(ended));
+        all.retain(|_, stop_reason| stop_reason.strong_count() > 0);
+        all.insert(volume, Rc::downgrade(stop_reason));
     }
 
     /// Whether this process has a volume attached.
     pub(super) fn has(&self, volume: u64) -> bool {
-        let ended = self.0.borrow().get(&volume).and_then(Weak::upgrade);
-        ended.is_some_and(|ended| ended.borrow().is_none())
+        let stop_reason = self.0.borrow().get(&volume).and_then(Weak::upgrade);
+        stop_reason.is_some_and(|stop_reason| stop_reason.borrow().is_none())
     }
 
-    /// Whether anybody in this process holds a volume, be it lost.
+    /// Whether this process still has a handle to the volume, even one that was fenced.
     pub(super) fn is_held(&self, volume: u64) -> bool {
-        self.0.borrow().get(&volume).is_some_and(|ended| ended.strong_count() > 0)
+        self.0.borrow().get(&volume).is_some_and(|stop_reason| stop_reason.strong_count() > 0)
     }
 }
 
@@ -35,11 +35,11 @@ impl Owned {
 mod tests {
     use std::rc::Rc;
 
-    use super::{Ended, Owned, VolumeError};
+    use super::{Owned, StopReason, VolumeError};
 
     #[test]
-    fn volume_is_owned_until_that_has_ended_or_nobody_holds_it() {
-        let (owned, first, second) = (Owned::default(), Ended::default(), Ended::default());
+    fn volume_is_owned_until_it_is_fenced_or_dropped() {
+        let (owned, first, second) = (Owned::default(), StopReason::default(), StopReason::default());
         owned.note(1, &first);
         owned.note(2, &second);
         assert!(owned.has(1) && owned.has(2) && !owned.has(3));

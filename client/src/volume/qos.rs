@@ -1,5 +1,4 @@
-//! How much a volume's clients may ask for: the generic cell rate algorithm (ITU-T I.371), for requests and
-//! for bytes. No IO, no clock.
+//! Rate limits of a volume: the generic cell rate algorithm (ITU-T I.371), for requests and for bytes. No IO, no clock.
 
 use std::time::Duration;
 
@@ -10,12 +9,12 @@ use proto::volume::Qos;
 #[derive(Default)]
 pub(super) struct Limiter {
     qos: Qos,
-    /// When all that was let through is paid for, nanoseconds of the clock.
+    /// Theoretical arrival times: when all admitted work is paid for, in clock nanoseconds.
     requests_ns: u64,
     bytes_ns: u64,
 }
 
-/// A bucket's next moment, and how long to wait.
+/// Charges `amount`; returns the new theoretical arrival time and the delay.
 fn take(paid_ns: u64, now_ns: u64, amount: u64, rate: u64, burst_ns: u64) -> (u64, u64) {
     let cost = u128::from(amount) * 1_000_000_000 / u128::from(rate);
     let begin = paid_ns.max(now_ns);
@@ -29,7 +28,7 @@ impl Limiter {
         Limiter { qos, ..Limiter::default() }
     }
 
-    /// These limits from now on. Answers whether they are others.
+    /// Sets the limits. Returns whether they changed.
     pub(super) fn set(&mut self, qos: Qos) -> bool {
         let are_others = qos != self.qos;
         if are_others {
@@ -38,7 +37,7 @@ impl Limiter {
         are_others
     }
 
-    /// Lets a request of so many bytes through, after the time that is answered.
+    /// Admits a request of `bytes`; returns how long it must wait.
     pub(super) fn admit(&mut self, now: Instant, bytes: u64) -> Duration {
         let burst_ns = u64::from(self.qos.burst_s.max(1)) * 1_000_000_000;
         let mut wait = 0;

@@ -14,39 +14,39 @@ use tokio::sync::Notify;
 
 /// The ranges of a volume that are held, or waited for, in the order in which they were asked for.
 #[derive(Default)]
-pub(super) struct Holds {
+pub(super) struct RangeLocks {
     queue: RefCell<BTreeMap<u64, (u64, u64)>>,
     freed: Notify,
 }
 
-/// A range that a change has for itself until it is through, however its client ends.
-pub(super) struct Hold {
-    holds: Rc<Holds>,
+/// An exclusive lock on a range. A change holds it until it completes, even if its client disconnects.
+pub(super) struct RangeGuard {
+    range_locks: Rc<RangeLocks>,
     turn: u64,
 }
 
-impl Holds {
-    /// Waits until nothing that came before is under way in the range, and has it alone.
-    pub(super) async fn hold(self: &Rc<Holds>, start: u64, end: u64) -> Rc<Hold> {
+impl RangeLocks {
+    /// Locks a range, after all overlapping locks that were requested earlier are released.
+    pub(super) async fn lock(self: &Rc<RangeLocks>, start: u64, end: u64) -> Rc<RangeGuard> {
         let turn = {
             let mut queue = self.queue.borrow_mut();
             let turn = queue.last_key_value().map_or(0, |(last, _)| last + 1);
             queue.insert(turn, (start, end));
             turn
         };
-        // Who gives up waiting leaves the queue.
-        let hold = Rc::new(Hold { holds: Rc::clone(self), turn });
+        // Created before waiting, so that a cancelled waiter leaves the queue.
+        let lock = Rc::new(RangeGuard { range_locks: Rc::clone(self), turn });
         while self.queue.borrow().range(..turn).any(|(_, before)| overlap(*before, (start, end))) {
             self.freed.notified().await;
         }
-        hold
+        lock
     }
 }
 
-impl Drop for Hold {
+impl Drop for RangeGuard {
     fn drop(&mut self) {
-        self.holds.queue.borrow_mut().remove(&self.turn);
-        self.holds.freed.notify_waiters();
+        self.range_locks.queue.borrow_mut().remove(&self.turn);
+        self.range_locks.freed.notify_waiters();
     }
 }
 
@@ -60,24 +60,24 @@ mod tests {
 
     use futures_util::FutureExt;
 
-    use super::Holds;
+    use super::RangeLocks;
 
     #[test]
     fn a_large_change_gets_its_turn_among_small_ones() {
-        let holds = Rc::new(Holds::default());
-        let mut first = holds.hold(0, 10).now_or_never();
-        let mut large = Box::pin(holds.hold(0, 1000));
+        let range_locks = Rc::new(RangeLocks::default());
+        let mut first = range_locks.lock(0, 10).now_or_never();
+        let mut large = Box::pin(range_locks.lock(0, 1000));
         assert!(first.is_some() && (&mut large).now_or_never().is_none());
-        // What comes later waits behind it, and passes it by elsewhere.
-        let mut small = Box::pin(holds.hold(20, 30));
-        let given_up = Box::pin(holds.hold(2000, 2010));
-        assert!((&mut small).now_or_never().is_none() && holds.hold(2000, 2010).now_or_never().is_some());
+        // Later requests wait for it if they overlap, and overtake it if not.
+        let mut small = Box::pin(range_locks.lock(20, 30));
+        let given_up = Box::pin(range_locks.lock(2000, 2010));
+        assert!((&mut small).now_or_never().is_none() && range_locks.lock(2000, 2010).now_or_never().is_some());
         drop(given_up);
         first.take();
         let large = large.now_or_never().expect("its turn");
         assert!((&mut small).now_or_never().is_none());
         drop(large);
         assert!(small.now_or_never().is_some());
-        assert!(holds.queue.borrow().is_empty());
+        assert!(range_locks.queue.borrow().is_empty());
     }
 }

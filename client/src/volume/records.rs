@@ -1,18 +1,19 @@
 //! Reading the records of a chunk of a volume's journal, one after the other.
 //!
-//! Records lie one behind another. In a chunk that was filled with whole stripes, zeroes fill up what was appended
-//! together, a head's length at least, and the next record begins with a stripe; in one that became stripes later, zeroes
-//! are at its end only. There they may complete a record that was cut when the chunk was sealed: its data's sum tells.
+//! Records are contiguous. In a chunk written as stripes, each append is padded with at least a head's length of
+//! zeroes, and the next record starts at a stripe boundary. A chunk that was striped later has padding only at its end.
+//! There it can make a record that the seal truncated look complete, which the data checksum detects.
 
 use bytes::Bytes;
 use proto::journal::{ENTRY_LEN, Entry, HEAD_LEN, Head, data_sum, decode_head, peek_head, record_kind};
 use types::ids::ChunkId;
 
-use super::device::VolumeError;
-use crate::chunk::reader::{ChunkReader, READ_MAX, ReadError, SealedChunk};
+use super::convert::read_error;
+use super::error::VolumeError;
+use crate::chunk::reader::{ChunkReader, READ_MAX, SealedChunk};
 
-/// A record as it lies in a chunk.
-pub(super) struct Lying {
+/// A record read from a chunk, without its data.
+pub(super) struct StoredRecord {
     pub head: Head,
     pub entries: Vec<Entry>,
     /// Where its data begins in the chunk.
@@ -27,13 +28,13 @@ pub(super) struct Records<'a> {
     volume: u64,
     /// Where the next record may begin.
     at: u64,
-    /// What was read last, and where it lies.
+    /// The read buffer, and its offset in the chunk.
     window: Bytes,
     window_at: u64,
 }
 
 impl<'a> Records<'a> {
-    /// Of a chunk of that volume.
+    /// Starts at the beginning of `chunk`, which must belong to `volume`.
     pub(super) fn new(reader: &'a ChunkReader, chunk: u64, sealed: SealedChunk, volume: u64) -> Records<'a> {
         Records { reader, chunk, sealed, volume, at: 0, window: Bytes::new(), window_at: 0 }
     }
@@ -42,7 +43,7 @@ impl<'a> Records<'a> {
     ///
     /// # Errors
     /// The chunk cannot be read, or holds something else.
-    pub(super) async fn next(&mut self) -> Result<Option<Lying>, VolumeError> {
+    pub(super) async fn next(&mut self) -> Result<Option<StoredRecord>, VolumeError> {
         let (len, stripe) = (self.sealed.len, self.sealed.stripe);
         while self.at + (HEAD_LEN as u64) <= len {
             let at = self.at;
@@ -68,13 +69,13 @@ impl<'a> Records<'a> {
             if stripe > 1 && self.at + stripe > len && !self.is_whole(&head, data_at).await? {
                 return Ok(None);
             }
-            return Ok(Some(Lying { head, entries, data_at }));
+            return Ok(Some(StoredRecord { head, entries, data_at }));
         }
         Ok(None)
     }
 
-    /// Whether the data of a record is what was appended; older versions did not say. Only changes are carried out
-    /// again; of the others, which may be longer than a read, an index names what is whole.
+    /// Verifies a record's data checksum, if it has one (older versions wrote none). Only changes need this, since only
+    /// they are replayed; other records may exceed one read, and an index references them only if they are complete.
     async fn is_whole(&mut self, head: &Head, data_at: u64) -> Result<bool, VolumeError> {
         if head.kind != record_kind::CHANGES || head.data_sum == 0 || head.data_len == 0 {
             return Ok(true);
@@ -83,7 +84,7 @@ impl<'a> Records<'a> {
         Ok(data_sum(&data) == head.data_sum)
     }
 
-    /// Bytes of the chunk, at most [`READ_MAX`]; cheap if they lie near those before.
+    /// Bytes of the chunk, at most [`READ_MAX`]; cheap if they closely follow the previous read.
     ///
     /// # Errors
     /// The chunk cannot be read.
@@ -91,7 +92,7 @@ impl<'a> Records<'a> {
         let end = self.window_at + self.window.len() as u64;
         if at < self.window_at || at + len > end {
             let most = self.sealed.len.saturating_sub(at).min(READ_MAX);
-            self.window = self.reader.read_once(ChunkId(self.chunk), at, most.max(1)).await.map_err(unread)?;
+            self.window = self.reader.read_once(ChunkId(self.chunk), at, most.max(1)).await.map_err(read_error)?;
             self.window_at = at;
         }
         let from = (at - self.window_at) as usize;
@@ -100,8 +101,4 @@ impl<'a> Records<'a> {
             None => Err(VolumeError::Damaged(format!("chunk {} ends at {}", ChunkId(self.chunk), self.sealed.len))),
         }
     }
-}
-
-pub(super) fn unread(error: ReadError) -> VolumeError {
-    VolumeError::Unavailable(error.to_string())
 }

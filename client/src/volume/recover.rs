@@ -1,9 +1,8 @@
 //! Take-over: how a process becomes the owner of a volume.
 //!
-//! The epoch rises in Raft, so nothing that an older owner asks for is applied any more; then every chunk
-//! of the journal that is open is sealed, so nothing that it appends is acknowledged any more; then the
-//! index is read back and the records behind it are carried out in their order. A record that was
-//! appended twice (its first chunk failed) has one sequence number and the same bytes in both places.
+//! First the epoch rises in Raft, which rejects an older owner's commands. Then every open chunk of the journal is
+//! sealed, which rejects its appends. Then the index is loaded and the later records are replayed in order. A record
+//! that was appended twice (its first chunk failed) has the same sequence number and bytes in both places.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -20,19 +19,24 @@ use proto::rows::ChunkState;
 use proto::volume::{AttachVolume, PageRow, SnapshotRow, VolumeRow};
 use types::ids::ChunkId;
 
-use super::admin::{chunks, named, snapshot_numbered, snapshots, told};
-use super::device::{Found, LEASE_OVER, Volume, VolumeError, carry_out};
-use super::encrypted::{Cipher, cipher_of};
+use super::admin::{chunks, named, snapshot_numbered, snapshots};
+use super::cipher::{Cipher, cipher_of};
+use super::config::MaintenanceConfig;
+use super::context::VolumeContext;
+use super::convert::meta_error;
+use super::device::{LEASE_OVER, RecoveredState, Volume, apply_record};
+use super::error::{StopReason, VolumeError};
+use super::ids::{Ownership, partition_of};
 use super::index::{Index, Moment};
-use super::journal::{Ended, Journal, Orders, partition_of};
-use super::pace::Pace;
-use super::records::{Lying, Records};
+use super::journal::{ChunkOrders, Journal};
+use super::maintenance::Maintenance;
+use super::records::{Records, StoredRecord};
 use super::snapshots::{read_root, ready};
+use super::watch::RowWatcher;
 use crate::chunk::reader::{ChunkReader, SealedChunk};
-use crate::chunk::shards::Shards;
 use crate::meta::{MetaClient, MetaError};
 
-/// How long the chunks of an older owner are tried to be sealed.
+/// How long sealing an older owner's chunks is retried.
 const SEAL_PATIENCE: Duration = Duration::from_secs(60);
 /// How long a silent owner is waited for before the volume is busy.
 const OWNER_PATIENCE: Duration = Duration::from_secs(4);
@@ -41,84 +45,57 @@ const PAGES_AT_ONCE: usize = 32;
 /// Chunks sealed at once: a shard that does not answer costs the same time for all of them.
 const SEALS_AT_ONCE: usize = 128;
 
-/// What an owner of a volume is known by. Names are given to other volumes, and each counts epochs of its own.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Tenure {
-    /// The volume's number.
-    pub volume: u64,
-    /// Rises with every owner.
-    pub epoch: u64,
-}
-
-/// How a volume is wanted.
+/// How to attach a volume.
 #[derive(Clone, Copy, Debug)]
-pub struct Claim<'a> {
-    /// Names this process: if it owned the volume before, that was before it was started anew.
-    pub owner: &'a str,
-    /// Also from an owner that lives.
+pub struct AttachOptions {
+    /// Take over even from a live owner.
     pub force: bool,
-    /// Only if nobody has had it since that owner.
-    pub since: Option<Tenure>,
-    /// Only to keep it in order, and only if it was given up: whoever wants the volume takes it away.
+    /// Attach only if there has been no other owner since this one.
+    pub since: Option<Ownership>,
+    /// Attach only for maintenance, and only if the volume is detached. Any client may take it over.
     pub for_maintenance: bool,
-    /// How the volume is looked after.
-    pub pace: Pace,
+    /// Maintenance settings.
+    pub config: MaintenanceConfig,
 }
 
 impl Volume {
-    /// Takes a volume over. `owner` names this process: if it owned the volume before, that was before it
-    /// was started anew. With `force` also from an owner that lives. With `since` only if nobody has had it since
-    /// that owner, and the name is still the same volume's.
+    /// Takes a volume over; with `force` even from a live owner. With `since` only if there has been no other owner
+    /// since that one and the name still refers to the same volume.
     ///
-    /// # Errors
-    /// There is none, its owner lives, its chunks cannot be sealed or read.
+    /// # Errors No such volume, its owner is alive, its chunks cannot be sealed or read.
     #[boxed(?Send)]
     pub async fn attach(
-        meta: &MetaClient,
-        shards: &Shards,
-        reader: &ChunkReader,
+        context: &VolumeContext,
         name: &str,
-        owner: &str,
+
         force: bool,
-        since: Option<Tenure>,
+        since: Option<Ownership>,
     ) -> Result<Volume, VolumeError> {
-        let claim = Claim { owner, force, since, for_maintenance: false, pace: Pace::default() };
-        Volume::attach_as(meta, shards, reader, name, claim).await
+        let options = AttachOptions { force, since, for_maintenance: false, config: MaintenanceConfig::default() };
+        Volume::attach_as(context, name, options).await
     }
 
-    /// Takes over a volume that nobody has, for a moment.
+    /// Attaches an unused volume for one short operation.
     ///
-    /// # Errors
-    /// `Busy` if somebody has it, this process too.
-    pub(super) async fn attach_idle(
-        meta: &MetaClient,
-        shards: &Shards,
-        reader: &ChunkReader,
-        name: &str,
-        owner: &str,
-    ) -> Result<Volume, VolumeError> {
+    /// # Errors `Busy` if any process has it attached, including this one.
+    pub(super) async fn attach_idle(context: &VolumeContext, name: &str) -> Result<Volume, VolumeError> {
+        let meta = &context.meta;
         if meta.owned().has(named(meta, name).await?.id) {
             return Err(VolumeError::Busy(format!("volume {name} is attached here")));
         }
-        Volume::attach(meta, shards, reader, name, owner, false, None).await
+        Volume::attach(context, name, false, None).await
     }
 
     /// Takes a volume over, see [`Volume::attach`].
     ///
-    /// # Errors
-    /// There is none, its owner lives, its chunks cannot be sealed or read.
-    pub async fn attach_as(
-        meta: &MetaClient,
-        shards: &Shards,
-        reader: &ChunkReader,
-        name: &str,
-        claim: Claim<'_>,
-    ) -> Result<Volume, VolumeError> {
-        let taken = become_owner(meta, name, &claim).await?;
+    /// # Errors No such volume, its owner is alive, its chunks cannot be sealed or read.
+    pub async fn attach_as(context: &VolumeContext, name: &str, options: AttachOptions) -> Result<Volume, VolumeError> {
+        let meta = &context.meta;
+        let taken = become_owner(context, name, &options).await?;
         let (id, epoch) = (taken.0.id, taken.0.epoch);
-        match Box::pin(recover(meta, shards, reader, claim, taken)).await {
+        match Box::pin(recover(context, options, taken)).await {
             Err(VolumeError::Damaged(text)) => {
-                // Whoever took it over meanwhile may have given back what is read here.
+                // A newer owner may have dropped the chunks being read, which is not damage.
                 let now = named(meta, name).await?;
                 if (now.id, now.epoch) == (id, epoch) {
                     return Err(VolumeError::Damaged(text));
@@ -131,22 +108,21 @@ impl Volume {
     }
 }
 
-/// Reads what the volume holds and begins to serve it. What `become_owner` answered is `taken`.
+/// Recovers the volume's state and starts serving it. `taken` is the result of `become_owner`.
 async fn recover(
-    meta: &MetaClient,
-    shards: &Shards,
-    reader: &ChunkReader,
-    claim: Claim<'_>,
+    context: &VolumeContext,
+    options: AttachOptions,
     taken: (VolumeRow, VolumeRow, Instant, Option<Cipher>),
 ) -> Result<Volume, VolumeError> {
-    let Claim { owner, pace, .. } = claim;
+    let VolumeContext { meta, reader, .. } = context;
+    let config = options.config;
     let (row, before, since, cipher) = taken;
     let name = &row.name;
     let clock = meta.platform().clock().clone();
-    let orders: Orders = Rc::default();
-    let ended: Ended = Rc::default();
+    let orders: ChunkOrders = Rc::default();
+    let stop_reason: StopReason = Rc::default();
     if !row.is_maintained {
-        meta.owned().note(row.id, &ended);
+        meta.owned().note(row.id, &stop_reason);
     }
     let mut all = chunks(meta, row.id).await?;
     // Only snapshots need those.
@@ -164,7 +140,7 @@ async fn recover(
         Some(base) => {
             let gone = || VolumeError::Damaged(format!("{}, of which it was cloned, is gone", base.name));
             let snapshot = snapshot_numbered(meta, base.volume, base.snapshot).await?.ok_or_else(gone)?;
-            let snapshot = ready(meta, shards, reader, owner, base.volume, snapshot).await?;
+            let snapshot = ready(context, base.volume, snapshot).await?;
             read_root(reader, &snapshot.root).await?
         }
         None => read_root(reader, &row.root).await?,
@@ -172,43 +148,44 @@ async fn recover(
     let unsaved: Vec<SnapshotRow> =
         snapshots(meta, row.id).await?.into_iter().filter(|snapshot| !snapshot.ready).collect();
     let sequence = replay(reader, &row, &later, &ends, &mut index, &unsaved).await?;
-    // Whatever comes goes to chunks that this owner takes.
+    // New records go only to chunks that this owner registers.
     let order = row.next_order;
-    // Reads of an owner that cannot know yet end with its lease.
-    // One of the same name may have died before it had waited for another; who had that epoch itself knows.
-    // Somebody may have had it in between, who took it after it was looked up here.
-    // Who only keeps it in order reads nothing for anybody, and has it from somebody who gave it up.
+    // The previous owner may serve reads until its lease expires, so wait for that. This holds for an owner of the same
+    // name too, which may have died before waiting out its own predecessor, and for one that attached between our
+    // lookup and our attach. No wait is needed with `since`, where the caller itself was the previous owner, or for a
+    // maintenance owner, which serves no reads and only takes detached volumes.
     let was_read = before.session != 0 && !before.is_maintained || row.epoch != before.epoch + 1;
-    let was_other = was_read && claim.since.is_none() && !claim.for_maintenance;
+    let was_other = was_read && options.since.is_none() && !options.for_maintenance;
     let waited = clock.now().saturating_since(sealed_at);
     if was_other && waited < LEASE_OVER {
         clock.sleep(LEASE_OVER - waited).await;
     }
-    let journal = Journal::new(meta, shards, reader, &row, Rc::clone(&orders), Rc::clone(&ended), pace.chunk_len);
-    let found = Found { since, index, sequence, order, cipher };
-    let volume = Volume::new(meta.clone(), reader.clone(), journal, &row, orders, ended, found, pace);
+    let journal = Journal::new(context, &row, Rc::clone(&orders), Rc::clone(&stop_reason), config.chunk_len);
+    let found = RecoveredState { since, index, sequence, order, cipher };
+    let volume = Volume::new(meta.clone(), reader.clone(), journal, &row, orders, stop_reason, found, config);
     tracing::info!(volume = name, epoch = row.epoch, chunks = all.len(), sequence, "volume is attached");
-    if !claim.for_maintenance {
-        meta.platform().tasks().spawn(Volume::tend(Rc::downgrade(&volume.0))).detach();
+    if !options.for_maintenance {
+        meta.platform().spawn_worker(Maintenance::new(&volume)).detach();
     }
-    meta.platform().tasks().spawn(Volume::watch(Rc::downgrade(&volume.0))).detach();
+    meta.platform().spawn_worker(RowWatcher::new(&volume)).detach();
     Ok(volume)
 }
 
-/// Answers the volume's row now, and before, and when it was asked for, and what encrypts it: who has no key for
-/// a volume does not take it from anybody.
+/// Returns the volume's row after and before the attach, when the command was sent, and the cipher. The key is fetched
+/// first, so that a process without it never fences the current owner.
 async fn become_owner(
-    meta: &MetaClient,
+    context: &VolumeContext,
     name: &str,
-    claim: &Claim<'_>,
+    options: &AttachOptions,
 ) -> Result<(VolumeRow, VolumeRow, Instant, Option<Cipher>), VolumeError> {
-    let Claim { owner, force, since, for_maintenance, .. } = *claim;
+    let (meta, owner) = (&context.meta, context.owner.as_str());
+    let AttachOptions { force, since, for_maintenance, .. } = *options;
     let clock = meta.platform().clock();
     let deadline = if for_maintenance { clock.now() } else { clock.now() + OWNER_PATIENCE };
     loop {
         let before = named(meta, name).await?;
         if let Some(since) = since
-            && since != (Tenure { volume: before.id, epoch: before.epoch })
+            && since != (Ownership { volume: before.id, epoch: before.epoch })
         {
             let is_same = before.id == since.volume;
             let by =
@@ -230,7 +207,7 @@ async fn become_owner(
         match meta.command(partition_of(before.id), Body::AttachVolume(body)).await {
             Ok(outcome) => {
                 let row = outcome.volume.ok_or_else(|| VolumeError::Damaged("attached to nothing".into()))?;
-                // Another one of the name may have come meanwhile.
+                // The name may refer to another volume by now.
                 let is_same = row.encryption == before.encryption;
                 let cipher = if is_same { cipher } else { cipher_of(meta, &row).await? };
                 return Ok((row, before, asked, cipher));
@@ -243,16 +220,16 @@ async fn become_owner(
                 clock.sleep(Duration::from_millis(250)).await;
             }
             Err(MetaError::SessionEnded) if clock.now() < deadline => {}
-            Err(error) => return Err(told(error)),
+            Err(error) => return Err(meta_error(error)),
         }
     }
 }
 
-/// Seals the chunks that are open and answers all as they are.
+/// Seals the open chunks and returns the rows of all.
 async fn seal_all(meta: &MetaClient, wanted: &[u64]) -> Result<Vec<ChunkEntry>, VolumeError> {
     let mut all = Vec::new();
     for some in wanted.chunks(SEALS_AT_ONCE) {
-        let view = meta.query(Ask::Chunks(AskChunks { chunks: some.to_vec() })).await.map_err(told)?;
+        let view = meta.query(Ask::Chunks(AskChunks { chunks: some.to_vec() })).await.map_err(meta_error)?;
         all.extend(try_join_all(view.chunks.into_iter().map(|entry| seal(meta, entry))).await?);
     }
     Ok(all)
@@ -278,7 +255,7 @@ async fn seal(meta: &MetaClient, entry: ChunkEntry) -> Result<ChunkEntry, Volume
     }
 }
 
-/// Carries out the records behind the index, and freezes it at the moments of snapshots. Answers the last
+/// Replays the records that are newer than the index, freezing it at the moments of snapshots. Returns the last
 /// sequence number.
 async fn replay(
     reader: &ChunkReader,
@@ -288,13 +265,13 @@ async fn replay(
     index: &mut Index,
     snapshots: &[SnapshotRow],
 ) -> Result<u64, VolumeError> {
-    let mut records: BTreeMap<u64, (u64, Lying)> = BTreeMap::new();
+    let mut records: BTreeMap<u64, (u64, StoredRecord)> = BTreeMap::new();
     for chunk in wanted {
         let Some(sealed) = sealed.get(chunk).copied() else { continue };
-        let mut lying = Records::new(reader, *chunk, sealed, row.id);
-        while let Some(record) = lying.next().await? {
+        let mut stored = Records::new(reader, *chunk, sealed, row.id);
+        while let Some(record) = stored.next().await? {
             if sealed.stripe > 1 && record.head.kind == record_kind::MOVED && record.head.sequence == 0 {
-                // There is nothing else in it.
+                // This chunk holds only moved data.
                 break;
             }
             if record.head.kind != record_kind::INDEX && record.head.sequence > row.sequence {
@@ -324,7 +301,7 @@ async fn replay(
     moments.dedup();
     let mut moments = moments.into_iter().peekable();
     let freeze = |index: &mut Index, sequence| index.freeze(Moment { sequence, from_order: row.from_order });
-    let mut records: Vec<(u64, (u64, Lying))> = records.into_iter().collect();
+    let mut records: Vec<(u64, (u64, StoredRecord))> = records.into_iter().collect();
     if reader.platform().injected(InjectedBug::VolumeReplayDisorder) {
         records.sort_by_key(|(number, (chunk, _))| {
             (std::cmp::Reverse(wanted.iter().position(|one| one == chunk)), *number)
@@ -332,7 +309,7 @@ async fn replay(
     }
     for (number, (chunk, record)) in records {
         if reader.platform().injected(InjectedBug::VolumeFreezeLate) {
-            carry_out(index, &record.entries, record.head.moved_from, chunk, record.data_at);
+            apply_record(index, &record.entries, record.head.moved_from, chunk, record.data_at);
             sequence = number;
             continue;
         }
@@ -340,7 +317,7 @@ async fn replay(
             freeze(index, moment);
             reader.platform().cover("volume replay goes on behind a snapshot");
         }
-        carry_out(index, &record.entries, record.head.moved_from, chunk, record.data_at);
+        apply_record(index, &record.entries, record.head.moved_from, chunk, record.data_at);
         sequence = number;
     }
     for moment in moments {

@@ -1,8 +1,7 @@
-//! Snapshots: taken, read, gone back to.
+//! Taking, reading and rolling back to snapshots.
 //!
-//! Taking one freezes the index in memory and notes the moment in the volume's row; the checkpoint behind it
-//! stores the index as it was then. A crash in between leaves the note, and who attaches the volume next
-//! comes by that moment when it reads the journal again, and freezes the index there.
+//! Taking one freezes the index in memory and records the moment in the volume's row; the next checkpoint stores the
+//! frozen index. After a crash in between, the next owner freezes the index at the same moment during replay.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -16,24 +15,26 @@ use proto::rows::ExtentRow;
 use proto::volume::{AskWatch, IndexRoot, RollBack, SnapshotRow, TakeSnapshot, VolumeRow};
 use types::ids::ChunkId;
 
-use super::admin::{named, snapshot_named, snapshot_numbered, told, want_snapshot};
-use super::device::{Volume, VolumeError};
-use super::encrypted::cipher_of;
-use super::index::{Index, Moment, Piece};
-use super::journal::partition_of;
+use super::admin::{named, snapshot_named, snapshot_numbered, want_snapshot};
+use super::cipher::cipher_of;
+use super::config::MaintenanceConfig;
+use super::context::VolumeContext;
+use super::convert::meta_error;
+use super::device::Volume;
+use super::error::VolumeError;
+use super::ids::{SnapshotId, partition_of};
+use super::index::{Index, MappedRange, Moment};
 use super::mapped::{Change, Mapped, changes};
-use super::pace::Pace;
 use crate::chunk::reader::ChunkReader;
-use crate::chunk::shards::Shards;
 use crate::meta::MetaClient;
 
 /// Checkpoints that a snapshot waits for when writes have failed: the first may store an earlier moment.
 const STORES_MAX: usize = 4;
-/// How long an owner is waited for that is asked for a snapshot.
+/// How long to wait for the owner to take a requested snapshot.
 const OWNER_PATIENCE: Duration = Duration::from_secs(5);
 /// How long a snapshot's index is waited for.
 const READY_PATIENCE: Duration = Duration::from_secs(60);
-/// When nobody stores a snapshot's index, somebody has to attach its volume.
+/// If the index is not stored after this long, the waiting process attaches the volume to store it.
 const READY_ALONE: Duration = Duration::from_secs(3);
 
 impl Volume {
@@ -44,8 +45,8 @@ impl Volume {
     #[boxed(?Send)]
     pub async fn take_snapshot(&self, name: &str) -> Result<SnapshotRow, VolumeError> {
         self.flush()?;
-        let _one = self.0.telling.lock().await;
-        self.leave_failures_behind().await?;
+        let _one = self.0.committing.lock().await;
+        self.checkpoint_past_failures().await?;
         let moment = self.moment();
         {
             let mut index = self.0.map.index.borrow_mut();
@@ -67,14 +68,14 @@ impl Volume {
         if let Some(at) = taking.iter().position(|one| *one == moment.sequence) {
             taking.swap_remove(at);
         }
-        let outcome = taken.map_err(told)?;
+        let outcome = taken.map_err(meta_error)?;
         self.0.platform.cover("volume snapshot is taken");
-        outcome.snapshot.ok_or_else(|| VolumeError::Damaged("a snapshot was taken, and is not told of".into()))
+        outcome.snapshot.ok_or_else(|| VolumeError::Damaged("a snapshot was taken, but the reply has no row".into()))
     }
 
-    /// Has an index stored behind the last record that failed. If this owner dies before a snapshot's index is stored, the next
-    /// one makes it from the journal, and must not find there what the volume never showed.
-    async fn leave_failures_behind(&self) -> Result<(), VolumeError> {
+    /// Stores an index that is newer than the last failed record. If this owner dies before a snapshot's index is
+    /// stored, the next one rebuilds it by replay, which must not pick up a failed write that the volume never showed.
+    async fn checkpoint_past_failures(&self) -> Result<(), VolumeError> {
         for _ in 0..STORES_MAX {
             // A clone that has no index of its own has saved nothing.
             let saved = if self.0.saved.get() == u64::MAX { 0 } else { self.0.saved.get() };
@@ -91,8 +92,8 @@ impl Volume {
         Moment { sequence: self.0.applied.get(), from_order: self.replay_order() }
     }
 
-    /// What of a range may have changed since a snapshot of this volume, from its first byte on; it may end before
-    /// the range does, as [`Volume::status`].
+    /// Which parts of a range may have changed since a snapshot of this volume. Like [`Volume::status`], the result may
+    /// cover only a prefix.
     ///
     /// # Errors
     /// See [`VolumeError`].
@@ -108,41 +109,36 @@ impl Volume {
         changes(&older.0.map, &self.0.map, start, len, pages).await
     }
 
-    /// Takes a snapshot's index for its own, and gives the volume up: what was written since is gone.
+    /// Replaces the volume's index with a snapshot's and detaches. Later writes are lost.
     async fn become_snapshot(&self, name: &str) -> Result<(), VolumeError> {
         self.checkpoint().await?;
         let _one = self.0.saving.lock().await;
         let Moment { sequence, from_order } = self.moment();
-        // No record of an earlier chunk is above that, and later ones go to chunks of the next owner. Earlier
-        // chunks may be gone, all of them.
+        // Replay can start after all existing chunks: they hold no later record and may all be dropped.
         let from_order = self.0.orders.borrow().values().map(|order| order + 1).fold(from_order, u64::max);
         let body = RollBack { volume: self.0.id, epoch: self.0.epoch, snapshot: name.to_owned(), sequence, from_order };
-        self.0.meta.command(partition_of(self.0.id), Body::RollBack(body)).await.map_err(told)?;
-        // What was written since may be alive nowhere now.
-        self.give_up(sequence, true).await
+        self.0.meta.command(partition_of(self.0.id), Body::RollBack(body)).await.map_err(meta_error)?;
+        // The discarded writes are dead data now, so request compaction.
+        self.release(sequence, true).await
     }
 }
 
-/// Has a snapshot taken, by whoever owns the volume; `owner` names this process, should it be that for a
-/// moment. All that was acknowledged before is in it.
+/// Takes a snapshot through the volume's owner, attaching briefly if necessary. It contains every write acknowledged
+/// before the call.
 ///
 /// # Errors
 /// There is one of that name, no such volume, no leader in time.
 #[boxed(?Send)]
-pub async fn take_snapshot(
-    meta: &MetaClient,
-    shards: &Shards,
-    reader: &ChunkReader,
-    owner: &str,
-    name: &str,
-    snapshot: &str,
-) -> Result<SnapshotRow, VolumeError> {
+pub async fn take_snapshot(context: &VolumeContext, name: &str, snapshot: &str) -> Result<SnapshotRow, VolumeError> {
+    let meta = &context.meta;
     let row = named(meta, name).await?;
     if row.session == 0 && (row.clean || row.epoch == 0) {
         let body = TakeSnapshot { name: name.into(), snapshot: snapshot.into(), epoch: 0, sequence: 0 };
-        match meta.command(partition_of(row.id), Body::TakeSnapshot(body)).await.map_err(told) {
+        match meta.command(partition_of(row.id), Body::TakeSnapshot(body)).await.map_err(meta_error) {
             Ok(outcome) => {
-                return outcome.snapshot.ok_or_else(|| VolumeError::Damaged("a snapshot is not told of".into()));
+                return outcome
+                    .snapshot
+                    .ok_or_else(|| VolumeError::Damaged("a snapshot was taken, but the reply has no row".into()));
             }
             // Attached since.
             Err(VolumeError::Busy(_)) if snapshot_named(meta, &row, snapshot).await?.is_none() => {}
@@ -154,8 +150,8 @@ pub async fn take_snapshot(
     {
         return Ok(taken);
     }
-    // Nobody has it, or who has it does not answer.
-    let volume = Volume::attach_idle(meta, shards, reader, name, owner).await?;
+    // The volume is detached, or its owner does not answer.
+    let volume = Volume::attach_idle(context, name).await?;
     let taken = volume.take_snapshot(snapshot).await;
     let detached = volume.detach().await;
     let taken = taken?;
@@ -176,92 +172,69 @@ async fn ask_owner(meta: &MetaClient, row: &VolumeRow, snapshot: &str) -> Result
             };
         }
         let ask = AskWatch { name: row.name.clone(), revision: seen.revision };
-        let view = meta.query(Ask::WatchVolume(ask)).await.map_err(told)?;
+        let view = meta.query(Ask::WatchVolume(ask)).await.map_err(meta_error)?;
         seen = view.volumes.into_iter().next().ok_or_else(|| VolumeError::no_volume(&row.name))?;
     }
     want_snapshot(meta, row.id, &row.name, snapshot, true).await?;
     snapshot_named(meta, &seen, snapshot).await
 }
 
-/// Makes a volume that nobody has attached what it was at a snapshot.
+/// Rolls a detached volume back to a snapshot.
 ///
 /// # Errors
 /// It is attached, there is no such snapshot.
 #[boxed(?Send)]
-pub async fn roll_back(
-    meta: &MetaClient,
-    shards: &Shards,
-    reader: &ChunkReader,
-    owner: &str,
-    name: &str,
-    snapshot: &str,
-) -> Result<(), VolumeError> {
+pub async fn roll_back(context: &VolumeContext, name: &str, snapshot: &str) -> Result<(), VolumeError> {
+    let meta = &context.meta;
     let row = named(meta, name).await?;
     if snapshot_named(meta, &row, snapshot).await?.is_none() {
         return Err(VolumeError::NotFound(format!("there is no snapshot {name}@{snapshot}")));
     }
-    let volume = Volume::attach_idle(meta, shards, reader, name, owner).await?;
+    let volume = Volume::attach_idle(context, name).await?;
     volume.become_snapshot(snapshot).await
 }
 
-struct Held {
+struct OpenSnapshot {
     volume: u64,
     row: SnapshotRow,
     map: Mapped,
 }
 
-/// Names a snapshot for ever. Names of volumes and snapshots are given to others.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub struct SnapshotId {
-    /// The volume's number.
-    pub volume: u64,
-    /// Rises with every snapshot of the volume.
-    pub number: u64,
-}
-
-/// A snapshot that is read. Cheap to clone.
+/// A snapshot opened for reading. Cheap to clone.
 #[derive(Clone)]
-pub struct Snapshot(Rc<Held>);
+pub struct Snapshot(Rc<OpenSnapshot>);
 
 impl Snapshot {
     /// Opens a snapshot, waiting for its index if that is not stored yet.
     ///
     /// # Errors
-    /// There is none; its index does not come.
+    /// No such snapshot; its index is not stored in time.
     #[boxed(?Send)]
-    pub async fn open(
-        meta: &MetaClient,
-        shards: &Shards,
-        reader: &ChunkReader,
-        owner: &str,
-        name: &str,
-        snapshot: &str,
-    ) -> Result<Snapshot, VolumeError> {
+    pub async fn open(context: &VolumeContext, name: &str, snapshot: &str) -> Result<Snapshot, VolumeError> {
+        let meta = &context.meta;
         let volume = named(meta, name).await?;
         let missing = || VolumeError::NotFound(format!("there is no snapshot {name}@{snapshot}"));
         let row = snapshot_named(meta, &volume, snapshot).await?.ok_or_else(missing)?;
-        Snapshot::of(meta, shards, reader, owner, &volume, row).await
+        Snapshot::of(context, &volume, row).await
     }
 
     /// Opens the snapshot of a number, also one that only clones need; `None`: it was deleted, or the name is another
     /// volume's now.
     ///
-    /// # Errors
-    /// Its index does not come, no leader in time.
+    /// # Errors Its index is not stored in time, no leader in time.
     #[boxed(?Send)]
     pub async fn numbered(
-        meta: &MetaClient,
-        shards: &Shards,
-        reader: &ChunkReader,
-        owner: &str,
+        context: &VolumeContext,
+
         name: &str,
         id: SnapshotId,
     ) -> Result<Option<Snapshot>, VolumeError> {
+        let meta = &context.meta;
         let found = async {
             let volume = named(meta, name).await?;
             let row = if volume.id == id.volume { snapshot_numbered(meta, id.volume, id.number).await? } else { None };
             let row = row.ok_or_else(|| VolumeError::NotFound(format!("snapshot {} of {name} is gone", id.number)))?;
-            Snapshot::of(meta, shards, reader, owner, &volume, row).await
+            Snapshot::of(context, &volume, row).await
         };
         match found.await {
             Ok(snapshot) => Ok(Some(snapshot)),
@@ -270,19 +243,13 @@ impl Snapshot {
         }
     }
 
-    async fn of(
-        meta: &MetaClient,
-        shards: &Shards,
-        reader: &ChunkReader,
-        owner: &str,
-        volume: &VolumeRow,
-        row: SnapshotRow,
-    ) -> Result<Snapshot, VolumeError> {
-        let row = ready(meta, shards, reader, owner, volume.id, row).await?;
+    async fn of(context: &VolumeContext, volume: &VolumeRow, row: SnapshotRow) -> Result<Snapshot, VolumeError> {
+        let VolumeContext { meta, reader, .. } = context;
+        let row = ready(context, volume.id, row).await?;
         let cipher = cipher_of(meta, volume).await?;
         let index = read_root(reader, &row.root).await?;
-        let map = Mapped::new(reader.clone(), index, Pace::default().extents_max, cipher);
-        Ok(Snapshot(Rc::new(Held { volume: volume.id, row, map })))
+        let map = Mapped::new(reader.clone(), index, MaintenanceConfig::default().extents_max, cipher);
+        Ok(Snapshot(Rc::new(OpenSnapshot { volume: volume.id, row, map })))
     }
 
     /// Bytes.
@@ -290,7 +257,7 @@ impl Snapshot {
         self.0.row.size
     }
 
-    /// What no other snapshot ever has.
+    /// Its permanent id.
     pub fn id(&self) -> SnapshotId {
         SnapshotId { volume: self.0.volume, number: self.0.row.number }
     }
@@ -310,9 +277,9 @@ impl Snapshot {
     /// # Errors
     /// See [`VolumeError`].
     #[boxed(?Send)]
-    pub async fn status(&self, start: u64, len: u64, pages: usize) -> Result<Vec<Piece>, VolumeError> {
+    pub async fn status(&self, start: u64, len: u64, pages: usize) -> Result<Vec<MappedRange>, VolumeError> {
         self.check(start, len)?;
-        self.0.map.look_first(start, len, pages).await
+        self.0.map.lookup_prefix(start, len, pages).await
     }
 
     /// What has changed since an earlier snapshot of the same volume: see [`Volume::changed_since`].
@@ -337,15 +304,15 @@ impl Snapshot {
     }
 }
 
-/// The row of a snapshot whose index is stored. Its owner does that; if there is none, this process.
+/// Waits until a snapshot's index is stored and returns its row. If the volume has no owner to store it, this process
+/// does.
 pub(super) async fn ready(
-    meta: &MetaClient,
-    shards: &Shards,
-    reader: &ChunkReader,
-    owner: &str,
+    context: &VolumeContext,
+
     volume: u64,
     mut row: SnapshotRow,
 ) -> Result<SnapshotRow, VolumeError> {
+    let meta = &context.meta;
     let clock = meta.platform().clock();
     let began = clock.now();
     let mut pause = Duration::from_millis(5);
@@ -357,13 +324,13 @@ pub(super) async fn ready(
         if waited > READY_ALONE
             && let Some(parent) = super::admin::list(meta).await?.into_iter().find(|row| row.id == volume)
         {
-            let attached = Box::pin(Volume::attach_idle(meta, shards, reader, &parent.name, owner)).await;
+            let attached = Box::pin(Volume::attach_idle(context, &parent.name)).await;
             let stored = match attached {
                 Ok(parent) => parent.detach().await,
                 Err(error) => Err(error),
             };
             match stored {
-                // Its owner lives, or has come just now, and will.
+                // Stored, or another owner is alive and will store it.
                 Ok(()) | Err(VolumeError::Busy(_) | VolumeError::Fenced(_)) => {}
                 Err(error) => return Err(error),
             }

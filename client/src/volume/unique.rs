@@ -1,5 +1,5 @@
-//! What only one snapshot has: bytes that lie where neither the snapshot before it, nor the one behind it, nor the volume has them.
-//! Journals write nothing in place, so bytes that two snapshots share are shared by all between them.
+//! Space unique to a snapshot: data that it shares with neither the previous snapshot, the next one nor the volume.
+//! Nothing is overwritten in place, so data that two snapshots share is shared by all between them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,10 +7,10 @@ use async_recursion::async_recursion as boxed;
 use proto::volume::SnapshotRow;
 
 use super::admin::{chunks, named, snapshots};
-use super::device::VolumeError;
+use super::config::MaintenanceConfig;
+use super::error::VolumeError;
 use super::index::PAGE_SPAN;
 use super::mapped::{Change, Mapped, compare};
-use super::pace::Pace;
 use super::snapshots::read_root;
 use crate::chunk::reader::ChunkReader;
 use crate::meta::MetaClient;
@@ -19,8 +19,8 @@ use crate::meta::MetaClient;
 const PAGES_MAX: usize = 8192;
 const INDEXES_MAX: usize = 256;
 
-/// Bytes by a snapshot's number. What was written to an attached volume since its last checkpoint is not in it; snapshots whose
-/// index is not stored yet are left out, and what it would take long to count.
+/// Unique bytes by snapshot number, as of the volume's last checkpoint. Snapshots are omitted while an index is not
+/// stored yet, or if counting would take too long.
 ///
 /// # Errors
 /// There is no such volume, an index cannot be read.
@@ -33,11 +33,11 @@ pub async fn unique(meta: &MetaClient, reader: &ChunkReader, name: &str) -> Resu
     if all.is_empty() || all.len() > INDEXES_MAX || all.iter().any(|snapshot| !snapshot.ready) {
         return Ok(found);
     }
-    // What a clone reads of another volume is not its own.
+    // Data that a clone shares with its base does not count.
     let own: BTreeSet<u64> = chunks(meta, row.id).await?.into_iter().map(|chunk| chunk.chunk).collect();
     let open = async |root: &[_]| {
         let index = read_root(reader, root).await?;
-        Ok::<Mapped, VolumeError>(Mapped::new(reader.clone(), index, Pace::default().extents_max, None))
+        Ok::<Mapped, VolumeError>(Mapped::new(reader.clone(), index, MaintenanceConfig::default().extents_max, None))
     };
     let mut pages = PAGES_MAX;
     let (mut before, mut this) = (None, open(&all[0].root).await?);
@@ -56,7 +56,8 @@ pub async fn unique(meta: &MetaClient, reader: &ChunkReader, name: &str) -> Resu
     Ok(found)
 }
 
-/// Bytes of `map` in the chunks `own` that lie elsewhere in each of `others`; `None` when the pages that may be compared are used up.
+/// Bytes of `map` in the chunks `own` that none of `others` shares; `None` when the pages that may be compared are used
+/// up.
 async fn only_in(
     map: &Mapped,
     others: [Option<&Mapped>; 2],
@@ -79,11 +80,11 @@ async fn only_in(
             return Ok(None);
         }
         *pages -= 1;
-        let pieces = map.look(start, end - start).await?;
+        let pieces = map.lookup(start, end - start).await?;
         let mut differs = Vec::new();
         for other in others.into_iter().flatten() {
             let mut found = Vec::new();
-            compare(&other.look(start, end - start).await?, &pieces, &mut found);
+            compare(&other.lookup(start, end - start).await?, &pieces, &mut found);
             differs.push(found);
         }
         for piece in pieces.iter().filter(|piece| piece.at.is_some_and(|(chunk, _)| own.contains(&chunk))) {

@@ -1,59 +1,75 @@
-//! What is asked of a volume elsewhere reaches its owner by its row: another size, limits, snapshots that are
-//! wanted, another owner. A leader holds the question until the row has changed, so that comes at once.
+//! The owner watches the volume's row for resizes, new limits, requested snapshots and take-overs. The leader holds the
+//! query until the row changes (long polling), so changes arrive at once.
 
 use std::rc::{Rc, Weak};
 use std::time::Duration;
 
+use platform::worker::{Next, Worker};
 use proto::query::Ask;
 use proto::volume::{AskWatch, VolumeRow};
 
-use super::admin::{told, want_snapshot};
-use super::device::{Inner, Volume, VolumeError};
+use super::admin::want_snapshot;
+use super::convert::meta_error;
+use super::device::{Volume, VolumeState};
+use super::error::VolumeError;
 
-/// Between questions, if leaders cannot hold them.
+/// Pause after a failed query.
 const PERIOD: Duration = Duration::from_secs(1);
 
-impl Volume {
-    /// Watches the row for as long as this process owns the volume and somebody holds it.
-    pub(super) async fn watch(volume: Weak<Inner>) {
-        loop {
-            let Some(inner) = volume.upgrade() else { return };
-            if inner.ended.borrow().is_some() {
-                return;
-            }
-            let (meta, ask) =
-                (inner.meta.clone(), AskWatch { name: inner.name.clone(), revision: inner.revision.get() });
-            drop(inner);
-            let clock = meta.platform().clock().clone();
-            let seen = meta.query(Ask::WatchVolume(ask)).await.map_err(told);
-            let Some(this) = volume.upgrade().map(Volume) else { return };
-            match seen {
-                Ok(view) => match view.volumes.into_iter().next() {
-                    Some(row) => this.row_is(&row).await,
-                    None => this.end(format!("there is no volume {} any more", this.0.name)),
-                },
-                // Without the metadata it goes on with what it has.
-                Err(error) => {
-                    tracing::debug!(volume = %this.0.name, %error, "the volume's row is not known");
-                    drop(this);
-                    clock.sleep(PERIOD).await;
-                }
-            }
-        }
+/// Runs until this process loses the volume or drops its last handle.
+pub(super) struct RowWatcher {
+    volume: Weak<VolumeState>,
+    name: String,
+}
+
+impl RowWatcher {
+    pub(super) fn new(volume: &Volume) -> RowWatcher {
+        RowWatcher { volume: Rc::downgrade(&volume.0), name: volume.0.name.clone() }
+    }
+}
+
+impl Worker for RowWatcher {
+    fn name(&self) -> String {
+        "volume-watch".into()
     }
 
-    async fn row_is(&self, row: &VolumeRow) {
+    fn state(&self) -> String {
+        format!("{}: at revision {}", self.name, self.volume.upgrade().map_or(0, |volume| volume.revision.get()))
+    }
+
+    async fn step(&mut self) -> Next {
+        let Some(volume) = Volume::if_owned(&self.volume) else { return Next::Done };
+        let (meta, revision) = (volume.0.meta.clone(), volume.0.revision.get());
+        // The long poll must not keep the volume alive.
+        drop(volume);
+        let seen = meta.query(Ask::WatchVolume(AskWatch { name: self.name.clone(), revision })).await;
+        let Some(volume) = self.volume.upgrade().map(Volume) else { return Next::Done };
+        match seen.map(|view| view.volumes.into_iter().next()).map_err(meta_error) {
+            Ok(Some(row)) => volume.apply_row(&row).await,
+            Ok(None) => volume.end(format!("there is no volume {} any more", self.name)),
+            // The volume keeps serving with the last known row.
+            Err(error) => {
+                tracing::debug!(volume = %self.name, %error, "the volume's row is not known");
+                return Next::After(PERIOD);
+            }
+        }
+        Next::Now
+    }
+}
+
+impl Volume {
+    async fn apply_row(&self, row: &VolumeRow) {
         if row.id != self.0.id || row.epoch != self.0.epoch || row.session == 0 {
             return self.end(format!("volume {} belongs to {} now", row.name, row.owner));
         }
-        self.0.end.row_is(row);
+        self.0.size_guard.apply_row(row);
         if self.0.limiter.borrow_mut().set(row.qos.unwrap_or_default()) {
             self.0.limits_changed.notify_waiters();
         }
         self.0.revision.set(row.revision);
         self.0.flattening.is_wanted.set(row.is_flattening);
         if let Some(wanted) = row.wanted_size.filter(|wanted| !wanted.is_begun) {
-            self.meet_size(wanted).await;
+            self.serve_shrink_request(wanted).await;
         }
         for name in &row.wanted {
             match self.take_snapshot(name).await {
@@ -63,17 +79,17 @@ impl Volume {
                 }
                 Err(error) => {
                     tracing::warn!(volume = %self.0.name, snapshot = %name, %error, "snapshot is not taken");
-                    // Who wants it sees that it is neither wanted nor there.
+                    // Withdraw the request: the requester then sees that it ended without a snapshot.
                     if let Err(error) = want_snapshot(&self.0.meta, self.0.id, &self.0.name, name, true).await {
-                        tracing::debug!(%error, "the wish for a snapshot stays");
+                        tracing::debug!(%error, "snapshot request could not be withdrawn");
                     }
                 }
             }
         }
     }
 
-    /// This process is the owner no more.
+    /// Marks this process as fenced.
     pub(super) fn end(&self, why: String) {
-        Rc::clone(&self.0.ended).borrow_mut().get_or_insert(VolumeError::Fenced(why));
+        Rc::clone(&self.0.stop_reason).borrow_mut().get_or_insert(VolumeError::Fenced(why));
     }
 }

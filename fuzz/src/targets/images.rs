@@ -1,7 +1,7 @@
-//! Disk images: ours read back, and what strangers may hand in.
+//! Disk images: round trips of our own, and untrusted ones.
 
-use block_gateway::image::qcow2::{CLUSTER, MAGIC, Reader, Step, Writer};
-use block_gateway::image::{Extent, HEAD_LEN, ImageError, Kind, Piece, Span};
+use block_gateway::image::qcow2::{CLUSTER, MAGIC, ReadStep, Reader, Writer};
+use block_gateway::image::{Extent, FileWrite, HEAD_LEN, ImageError, Kind, Span};
 use bytes::Bytes;
 
 use crate::input::Input;
@@ -19,8 +19,8 @@ fn written(input: &mut Input) {
     let size = input.any() % (20 * CLUSTER);
     let mut writer = Writer::new(size).expect("a small disk");
     let (mut file, mut disk, mut at) = (Vec::new(), vec![0; size.next_multiple_of(512) as usize], 0);
-    let write = |file: &mut Vec<u8>, pieces: Vec<Piece>| {
-        for Piece { offset, bytes } in pieces {
+    let write = |file: &mut Vec<u8>, pieces: Vec<FileWrite>| {
+        for FileWrite { offset, bytes } in pieces {
             let (from, upto) = (offset as usize, offset as usize + bytes.len());
             file.resize(file.len().max(upto), 0);
             file[from..upto].copy_from_slice(&bytes);
@@ -101,7 +101,7 @@ fn made_up(input: &mut Input) {
     }
 }
 
-/// Reads an image as its caller would; what it asks for and tells keeps to the file and the disk.
+/// Reads an image as its caller would; its reads and extents must stay within the file and the disk.
 fn walk(file: &[u8]) -> Result<(Reader, Vec<Extent>), ImageError> {
     let file_len = file.len() as u64;
     let mut reader = Reader::open(&file[..file.len().min(HEAD_LEN)], file_len)?;
@@ -110,11 +110,11 @@ fn walk(file: &[u8]) -> Result<(Reader, Vec<Extent>), ImageError> {
     let (mut extents, mut at): (Vec<Extent>, u64) = (Vec::new(), 0);
     loop {
         match reader.step()? {
-            Step::Read(span) => {
+            ReadStep::Read(span) => {
                 assert!(is_inside(span) && (1..=READ_MAX).contains(&span.len), "{span:?} is read");
                 reader.feed(Bytes::copy_from_slice(part(file, span)))?;
             }
-            Step::Extent(extent) => {
+            ReadStep::Extent(extent) => {
                 assert!(extent.start == at && extent.len > 0, "extents have no gaps");
                 at += extent.len;
                 match extent.kind {
@@ -124,7 +124,7 @@ fn walk(file: &[u8]) -> Result<(Reader, Vec<Extent>), ImageError> {
                 }
                 extents.push(extent);
             }
-            Step::End => break,
+            ReadStep::End => break,
         }
     }
     assert_eq!(at, reader.size(), "all of the disk is told");

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use block_gateway::device::{Answer, Device, Run, Since};
+use block_gateway::device::{Device, DeviceFuture, Run, Since};
 use block_gateway::exports::{Export, Exports};
 use block_gateway::nbd::server;
 use block_gateway::nbd::wire::{self, Headers, cmd, cmd_flag, export_flag, option, rep};
@@ -69,18 +69,18 @@ impl Device for Disk {
         self.is_read_only
     }
 
-    fn read(&self, start: u64, len: u64) -> Answer<'_, Bytes> {
+    fn read(&self, start: u64, len: u64) -> DeviceFuture<'_, Bytes> {
         let bytes = Bytes::copy_from_slice(&self.bytes.borrow()[self.part(start, len)]);
         Box::pin(std::future::ready(Ok(bytes)))
     }
 
-    fn write(&self, start: u64, data: Bytes) -> Answer<'_, ()> {
+    fn write(&self, start: u64, data: Bytes) -> DeviceFuture<'_, ()> {
         assert!(!self.is_read_only, "a snapshot is written");
         self.bytes.borrow_mut()[self.part(start, data.len() as u64)].copy_from_slice(&data);
         Box::pin(std::future::ready(Ok(())))
     }
 
-    fn clear(&self, start: u64, len: u64) -> Answer<'_, ()> {
+    fn clear(&self, start: u64, len: u64) -> DeviceFuture<'_, ()> {
         assert!(!self.is_read_only, "a snapshot is cleared");
         self.bytes.borrow_mut()[self.part(start, len)].fill(0);
         Box::pin(std::future::ready(Ok(())))
@@ -90,18 +90,18 @@ impl Device for Disk {
         Ok(())
     }
 
-    fn status(&self, start: u64, len: u64, most: usize) -> Answer<'_, Vec<Run>> {
+    fn status(&self, start: u64, len: u64, most: usize) -> DeviceFuture<'_, Vec<Run>> {
         let runs = self.runs(start, len, |block| self.is_zero(block));
         let runs = runs.into_iter().take(most).map(|(len, is_hole)| Run { len, is_hole }).collect();
         Box::pin(std::future::ready(Ok(runs)))
     }
 
-    fn snapshot_number<'a>(&'a self, snapshot: &'a str) -> Answer<'a, Option<u64>> {
+    fn snapshot_number<'a>(&'a self, snapshot: &'a str) -> DeviceFuture<'a, Option<u64>> {
         assert_eq!(snapshot, "s", "only contexts that were agreed on");
         Box::pin(std::future::ready(Ok(Some(NUMBER))))
     }
 
-    fn changed_since(&self, snapshot: u64, start: u64, len: u64, most: usize) -> Answer<'_, Vec<Since>> {
+    fn changed_since(&self, snapshot: u64, start: u64, len: u64, most: usize) -> DeviceFuture<'_, Vec<Since>> {
         assert_eq!(snapshot, NUMBER);
         let runs = self.runs(start, len, |block| block % 3 == 0);
         let runs = runs.into_iter().take(most).map(|(len, is_changed)| Since { len, is_changed }).collect();
@@ -113,7 +113,7 @@ impl Device for Disk {
 struct Memory(Rc<Disk>);
 
 impl Memory {
-    fn look<T>(&self, name: &str, found: impl FnOnce() -> T) -> Answer<'_, T>
+    fn look<T>(&self, name: &str, found: impl FnOnce() -> T) -> DeviceFuture<'_, T>
     where
         T: 'static,
     {
@@ -123,19 +123,19 @@ impl Memory {
 }
 
 impl Exports for Memory {
-    fn names(&self) -> Answer<'_, Vec<String>> {
+    fn names(&self) -> DeviceFuture<'_, Vec<String>> {
         Box::pin(std::future::ready(Ok(vec!["disk".to_owned()])))
     }
 
-    fn size_of<'a>(&'a self, name: &'a str) -> Answer<'a, u64> {
+    fn size_of<'a>(&'a self, name: &'a str) -> DeviceFuture<'a, u64> {
         self.look(name, || SIZE)
     }
 
-    fn snapshots_of<'a>(&'a self, name: &'a str) -> Answer<'a, Vec<String>> {
+    fn snapshots_of<'a>(&'a self, name: &'a str) -> DeviceFuture<'a, Vec<String>> {
         self.look(name, || vec!["s".to_owned()])
     }
 
-    fn open<'a>(&'a self, name: &'a str) -> Answer<'a, Export> {
+    fn open<'a>(&'a self, name: &'a str) -> DeviceFuture<'a, Export> {
         let frozen = || Rc::new(Disk { bytes: self.0.bytes.clone(), is_read_only: true });
         let device = if name == "disk" { Rc::clone(&self.0) } else { frozen() };
         self.look(name, || Export { device, lease: Box::new(()), leave: Box::new(|| Box::new(())) })
@@ -337,7 +337,7 @@ fn parse(out: &[u8], script: Option<&Script>) {
     }
     let Some(script) = script else { return };
     if !agreed && !out.0.is_empty() {
-        // By the oldest way in.
+        // The reply to EXPORT_NAME.
         assert_eq!(out.number(8), SIZE);
         let flags = out.number(2) as u16;
         assert!(flags & export_flag::HAS_FLAGS != 0);

@@ -1,4 +1,4 @@
-//! Formats of fixed layout: foreign bytes are refused or read, never a panic; what is read is
+//! Formats of fixed layout: untrusted bytes are refused or read, never a panic; what is read is
 //! written back the same.
 //!
 //! Checksums refuse nearly all damage, so each target also forges: it damages fields and then puts
@@ -70,7 +70,7 @@ fn record_header(input: &mut Input, len: usize) -> RecordHeader {
     }
 }
 
-/// One flipped bit of a payload names the block it lies in.
+/// One flipped bit of a payload names the block that contains it.
 fn damaged_payload(input: &mut Input, block: &[u8], payload: &[u8]) {
     if payload.is_empty() {
         return;
@@ -99,7 +99,7 @@ fn forge_record(input: &mut Input, block: &mut [u8], store: StoreId) {
     block[88..96].copy_from_slice(&crc64(&bound).to_le_bytes());
 }
 
-/// Records of the Raft log, several behind each other.
+/// Records of the Raft log, several in a row.
 pub fn log_record(input: &mut Input) {
     let kinds = [LogKind::Entry, LogKind::HardState, LogKind::Cut];
     let count = 1 + input.below(4);

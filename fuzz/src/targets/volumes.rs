@@ -72,7 +72,7 @@ fn replay(entries: &[Entry]) {
     let (mut index, mut at) = (Index::default(), 0u64);
     for entry in entries {
         let (start, len) = (entry.start, u64::from(entry.len));
-        // A record lies in its chunk, and a chunk has less than 4 GiB.
+        // A record fits into its chunk, and a chunk has less than 4 GiB.
         if at + len > 1 << 30 || entry.kind == EntryKind::Clear && len > 64 << 20 {
             return;
         }
@@ -156,7 +156,7 @@ fn stored(index: &mut Index) {
     assert_eq!(again.used(), used);
 }
 
-/// A page that mostly can be.
+/// A page that is usually valid.
 fn page(input: &mut Input) -> IndexPage {
     if input.once_in(8) {
         let bytes = input.protobuf(12, |bytes| proto::decode::<IndexPage>(bytes).is_ok());

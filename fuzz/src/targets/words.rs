@@ -54,7 +54,7 @@ pub fn names(input: &mut Input) {
     let key = input.text("a/.é", KEY_LEN_MAX + 8);
     assert_eq!(ObjectKey::new(&key).is_ok(), (1..=KEY_LEN_MAX).contains(&key.len()), "{} bytes", key.len());
 
-    // Extents are ours, so their ends fit 64 bits; the window asked for is a stranger's.
+    // Extents are ours, so their ends fit 64 bits; the window asked for is untrusted.
     let extent = Extent {
         logical: input.number() >> 1,
         chunk: ChunkId::new(Partition(input.any() as u16), input.any() >> 16),

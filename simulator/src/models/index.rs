@@ -10,7 +10,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use client::volume::index::{Index, Moment, PAGE_SPAN, Piece};
+use client::volume::index::{Index, MappedRange, Moment, PAGE_SPAN};
 use proto::volume::{IndexPage, IndexRoot, PageRow};
 
 use crate::draw::Draw;
@@ -338,7 +338,7 @@ fn same(index: &Index, bytes: &Bytes) -> Result<(), String> {
     same_places(|start, len| index.origins(start, len), &bytes.1)
 }
 
-fn same_places(lookup: impl Fn(u64, u64) -> Vec<Piece>, places: &[At]) -> Result<(), String> {
+fn same_places(lookup: impl Fn(u64, u64) -> Vec<MappedRange>, places: &[At]) -> Result<(), String> {
     let mut seen: Vec<At> = Vec::with_capacity(LEN);
     for (start, len) in SPANS {
         let mut at = start;

@@ -60,7 +60,7 @@ pub async fn run(cluster: Rc<Cluster>, platform: Platform, index: usize) {
     };
     cluster.serves_store(index, store.clone());
     let shards = Shards::new(peers, DiskMap::new(meta.clone()));
-    platform.tasks().spawn(background::run(meta.clone(), shards)).detach();
+    background::start(&meta, shards);
     loop {
         let space = store.space();
         let report = DiskReport {

@@ -9,7 +9,7 @@ use ::client::chunk::writer::ChunkWriter;
 use ::client::disks::DiskMap;
 use ::client::meta::MetaClient;
 use ::client::object::{ObjectConfig, Objects};
-use ::client::volume::Tender;
+use ::client::volume::{VolumeContext, start_idle_maintenance};
 use platform::Platform;
 use proto::query::{Ask, AskAll};
 use proto::rows::ClusterRow;
@@ -80,8 +80,7 @@ pub async fn run(cluster: Rc<Cluster>, platform: Platform, index: usize) {
         }
         let (shards, reader) = (layers.shards.clone(), layers.reader.clone());
         let owner = format!("tender-{}", node.name());
-        let tender = Tender { meta: layers.meta.clone(), shards, reader, owner, pace: work.pace };
-        platform.tasks().spawn(tender.run()).detach();
+        start_idle_maintenance(VolumeContext { meta: layers.meta.clone(), shards, reader, owner }, work.pace);
         if index == 0 || index + 1 == cluster.shape.work.clients {
             let name = format!("operator-{}", node.name());
             platform.tasks().spawn(VolumeActor::new(cluster.clone(), &layers, name).administer()).detach();

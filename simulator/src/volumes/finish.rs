@@ -109,8 +109,7 @@ impl VolumeActor {
     }
 
     async fn take_away(&self, name: &str) -> Result<(), VolumeError> {
-        let Layers { meta, shards, reader, .. } = &self.layers;
-        Volume::attach(meta, shards, reader, name, &self.name, true, None).await?.detach().await
+        Volume::attach(&self.context(), name, true, None).await?.detach().await
     }
 
     /// A volume goes to the trash, and comes back as it was.
@@ -134,12 +133,11 @@ impl VolumeActor {
     /// A volume becomes smaller by force, and larger again: what was cut off reads as zeroes.
     async fn cut(&self) {
         let (volume_index, name) = self.some_volume();
-        let Layers { meta, shards, reader, .. } = &self.layers;
         let last = (AREAS.len() - 1) * AREA;
         let done = self.patient(async || {
             self.take_away(&name).await?;
-            volume::resize(meta, shards, reader, &self.name, &name, place(last), true).await?;
-            volume::resize(meta, shards, reader, &self.name, &name, SIZE, false).await?;
+            volume::resize(&self.context(), &name, place(last), true).await?;
+            volume::resize(&self.context(), &name, SIZE, false).await?;
             let Some(volume) = self.attach(volume_index, &name, true).await else {
                 return Err(VolumeError::Unavailable("it cannot be attached".into()));
             };

@@ -19,7 +19,7 @@ pub mod work;
 use std::rc::Rc;
 use std::time::Duration;
 
-use client::volume::VolumeError;
+use client::volume::{VolumeContext, VolumeError};
 use platform::Platform;
 use platform::clock::Instant;
 
@@ -96,5 +96,11 @@ impl VolumeActor {
             VolumeError::NotFound(_) if may_be_deleted => {}
             error => self.wrong(format!("{what}: {error} ({error:?})")),
         }
+    }
+
+    /// Its handles as an owner of volumes.
+    pub(super) fn context(&self) -> VolumeContext {
+        let Layers { meta, shards, reader, .. } = self.layers.clone();
+        VolumeContext { meta, shards, reader, owner: self.name.clone() }
     }
 }

@@ -8,7 +8,6 @@ use super::VolumeActor;
 use super::history::{GRANULE, GRANULES, SIZE, place};
 use crate::cluster::Running;
 use crate::draw::Draw;
-use crate::layers::Layers;
 
 /// Snapshots of a volume, and clones, at most.
 const SNAPS_MAX: usize = 12;
@@ -45,8 +44,7 @@ impl VolumeActor {
         }
         let snap = self.new_snap(volume_index);
         let at = self.cluster.volumes.histories.borrow()[volume_index].snaps[snap].name.clone();
-        let (meta, shards, reader) = (&self.layers.meta, &self.layers.shards, &self.layers.reader);
-        match volume::take_snapshot(meta, shards, reader, &self.name, name, &at).await {
+        match volume::take_snapshot(&self.context(), name, &at).await {
             Ok(_) => self.snap_is_there(volume_index, snap),
             Err(VolumeError::Refused(why)) => tracing::debug!(why, "snapshot is refused"),
             Err(error) => self.judge("snapshot", &error, true),
@@ -84,7 +82,6 @@ impl VolumeActor {
 
     /// Checks that ranges reported as unchanged between two snapshots are equal in both.
     async fn compare(&self, volume_index: usize, snaps: [usize; 2]) -> Result<(), VolumeError> {
-        let Layers { meta, shards, reader, .. } = &self.layers;
         let mut opened = Vec::new();
         for snap in snaps {
             self.read_snap(volume_index, snap, true).await?;
@@ -92,7 +89,7 @@ impl VolumeActor {
                 let histories = self.cluster.volumes.histories.borrow();
                 (histories[volume_index].name.clone(), histories[volume_index].snaps[snap].name.clone())
             };
-            opened.push((Snapshot::open(meta, shards, reader, &self.name, &name, &at).await?, format!("{name}@{at}")));
+            opened.push((Snapshot::open(&self.context(), &name, &at).await?, format!("{name}@{at}")));
         }
         let [(older, one), (newer, other)] = &opened[..] else { return Ok(()) };
         let known = snaps.map(|snap| self.cluster.volumes.histories.borrow()[volume_index].known(snap));
@@ -151,8 +148,7 @@ impl VolumeActor {
         };
         let Some(values) = known.filter(|values| values.len() == GRANULES) else { return };
         let handle = self.cluster.volumes.begin_rollback(volume_index, values, self.now());
-        let (meta, shards, reader) = (&self.layers.meta, &self.layers.shards, &self.layers.reader);
-        let done = volume::roll_back(meta, shards, reader, &self.name, name, &at).await;
+        let done = volume::roll_back(&self.context(), name, &at).await;
         self.cluster.volumes.end(handle, done.is_ok(), self.now());
         match done {
             Ok(()) => self.cluster.situation("volume goes back to a snapshot"),

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use client::volume::{Claim, Snapshot, Volume, VolumeError};
+use client::volume::{AttachOptions, Snapshot, Volume, VolumeError};
 use futures_util::future::join_all;
 use platform::clock::Instant;
 
@@ -43,10 +43,9 @@ impl VolumeActor {
     /// Attaches a volume and records that in the history.
     pub async fn attach(&self, volume_index: usize, name: &str, force: bool) -> Option<Volume> {
         let pace = self.cluster.shape.work.volumes.as_ref().map(|work| work.pace).unwrap_or_default();
-        let claim = Claim { owner: &self.name, force, since: None, for_maintenance: false, pace };
+        let claim = AttachOptions { force, since: None, for_maintenance: false, config: pace };
         let start = self.now();
-        let layers = &self.layers;
-        match Volume::attach_as(&layers.meta, &layers.shards, &layers.reader, name, claim).await {
+        match Volume::attach_as(&self.context(), name, claim).await {
             Ok(volume) => {
                 self.cluster.counts.operations.set(self.cluster.counts.operations.get() + 1);
                 let under_way = self.cluster.volumes.owned(volume_index, volume.epoch(), start, self.now());
@@ -259,8 +258,7 @@ impl VolumeActor {
             let histories = self.cluster.volumes.histories.borrow();
             (histories[volume_index].name.clone(), histories[volume_index].snaps[snap].name.clone())
         };
-        let (meta, shards, reader) = (&self.layers.meta, &self.layers.shards, &self.layers.reader);
-        let opened = Snapshot::open(meta, shards, reader, &self.name, &name, &at).await?;
+        let opened = Snapshot::open(&self.context(), &name, &at).await?;
         self.snap_is_there(volume_index, snap);
         if opened.size() != SIZE {
             self.wrong(format!("{name}@{at} has {} bytes", opened.size()));

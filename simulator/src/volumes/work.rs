@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use client::volume::Pace;
+use client::volume::MaintenanceConfig;
 use crypto::suite::Suite;
 
 use crate::draw::Draw;
@@ -25,7 +25,7 @@ pub struct VolumeWork {
     /// Mean pause between two actions of an operator.
     pub operator_pause: Duration,
     /// The owners' maintenance settings.
-    pub pace: Pace,
+    pub pace: MaintenanceConfig,
     /// What the first volume is encrypted by, and the second.
     pub ciphers: [Option<Suite>; 2],
 }
@@ -45,7 +45,7 @@ impl VolumeWork {
             hold: draw.millis(1500, 9000),
             force: *draw.pick(&[0.1, 0.4, 0.8]),
             operator_pause: draw.millis(600, 2500),
-            pace: Pace {
+            pace: MaintenanceConfig {
                 period: draw.millis(60, 1000),
                 idle: draw.millis(100, 3000),
                 due_bytes: draw.between(32 << 10, 1 << 20),

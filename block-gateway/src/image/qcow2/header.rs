@@ -1,4 +1,4 @@
-//! The header of an image. Nothing here panics on foreign bytes.
+//! The header of an image. Nothing here panics on untrusted bytes.
 //!
 //! | at | bytes | what | we write |
 //! |---|---|---|---|
@@ -22,14 +22,14 @@
 //! | 100 | 4 | length of the header | 104 |
 //! | 104 | 1 | method of compression, if the header is longer | |
 //!
-//! Extensions follow until one of type 0; the eight zero bytes behind our header are that. An image of changes has one
-//! before it, of type `BIXI` and without data: programs skip what they do not know, and an import is told that
-//! what is unallocated is not zeroes.
+//! Extensions follow until one of type 0, which the eight zero bytes after our header are. An incremental image has one
+//! more before it, of type `BIXI` and without data. Other programs skip it; on import it signals that unallocated
+//! clusters are unchanged rather than zero.
 
-use super::MAGIC;
+use super::layout::MAGIC;
 use crate::image::{HEAD_LEN, ImageError, Span};
 
-/// An extension without data that says: only what has changed is here.
+/// The extension that marks an incremental image.
 pub const OF_CHANGES: [u8; 8] = *b"BIXI\0\0\0\0";
 const LEN_V2: usize = 72;
 const LEN_V3: usize = 104;
@@ -60,7 +60,7 @@ pub struct Header {
     pub l1: Span,
     /// Where the backing file's name is.
     pub backing: Option<Span>,
-    /// It was written as changes to something else.
+    /// The image is incremental.
     pub is_of_changes: bool,
 }
 
@@ -87,7 +87,7 @@ pub fn encode(size: u64, cluster_bits: u32, l1: Span, refcounts: Span) -> Vec<u8
 /// The header at the beginning of `head`: [`HEAD_LEN`] bytes or all `file_len` bytes of the file.
 ///
 /// # Errors
-/// Not qcow2, damaged, cut, or with something that is not read.
+/// Not qcow2, damaged, truncated, or with an unsupported feature.
 pub fn decode(head: &[u8], file_len: u64) -> Result<Header, ImageError> {
     if !head.starts_with(&MAGIC) {
         return Err(ImageError::Magic);

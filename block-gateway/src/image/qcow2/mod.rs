@@ -17,6 +17,7 @@
 //! Everything else is 0. Snapshots in the image, bitmaps and the refcounts are not looked at by the reader.
 
 mod header;
+pub(super) mod layout;
 
 mod packed;
 
@@ -30,17 +31,6 @@ mod tests;
 #[cfg(test)]
 mod qemu;
 
-pub use reader::{Reader, Step};
+pub use layout::MAGIC;
+pub use reader::{ReadStep, Reader};
 pub use writer::{CLUSTER, SIZE_MAX, SMALL_CLUSTER, SMALL_SIZE_MAX, Writer};
-
-/// First bytes of an image.
-pub const MAGIC: [u8; 4] = *b"QFI\xfb";
-
-/// Refcount is 1: may be written in place.
-const COPIED: u64 = 1 << 63;
-/// The cluster is packed.
-const PACKED: u64 = 1 << 62;
-/// The cluster reads as zeroes.
-const ZERO: u64 = 1;
-/// Where an offset is in an entry.
-const OFFSET: u64 = 0x00ff_ffff_ffff_fe00;

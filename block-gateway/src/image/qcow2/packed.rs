@@ -1,9 +1,9 @@
-//! Packed clusters: where they are, and their bytes. Nothing here panics on foreign bytes.
+//! Compressed ("packed") clusters: where they are, and their bytes. Nothing here panics on untrusted bytes.
 //!
 //! | bits of the entry, for clusters of 2^n bytes | what |
 //! |---|---|
 //! | 0 to 69 - n | offset, at any byte |
-//! | 70 - n to 61 | sectors of 512 bytes it reaches into, but for the first |
+//! | 70 - n to 61 | sectors of 512 bytes it reaches into, not counting the first |
 //!
 //! The bytes are a bare deflate stream; what follows it in the last sector means nothing.
 
@@ -11,15 +11,14 @@ use miniz_oxide::inflate::TINFLStatus;
 use miniz_oxide::inflate::core::inflate_flags::TINFL_FLAG_USING_NON_WRAPPING_OUTPUT_BUF;
 use miniz_oxide::inflate::core::{DecompressorOxide, decompress};
 
-use super::{COPIED, PACKED};
+use super::layout::{COPIED, PACKED};
 use crate::image::{ImageError, Span};
 
 const SECTOR: u64 = 512;
 
 /// Where the cluster of an L2 entry lies: at most twice the bytes of a cluster, within the file.
 ///
-/// # Errors
-/// The entry cannot be.
+/// # Errors The entry is invalid.
 pub fn place(entry: u64, cluster_bits: u32, file_len: u64) -> Result<Span, ImageError> {
     let bad = ImageError::Damaged { what: "the L2 entry of a packed cluster", value: entry };
     let bits = 70 - cluster_bits;

@@ -9,11 +9,11 @@ use std::process::Command;
 
 use serde_json::Value;
 
-use super::tests::{Draw, Sink, Told, bytes_of, extents, image, pattern, ranges};
+use super::tests::{Draw, Sink, TestRange, bytes_of, extents, image, pattern, ranges};
 use super::{CLUSTER, Writer};
 use crate::image::{Extent, ImageError, Kind};
 
-/// A directory that goes with the test.
+/// A directory that is removed when the test ends.
 struct Place(PathBuf);
 
 impl Place {
@@ -41,7 +41,7 @@ impl Place {
         fs::read(self.at(name)).expect("file")
     }
 
-    /// Runs a command line of words in the directory; answers whether it went well, and what it said.
+    /// Runs a command line in the directory; returns whether it succeeded, and its output.
     fn tried(&self, line: &str) -> (bool, String) {
         let mut words = line.split(' ');
         let mut command = Command::new(words.next().expect("a tool"));
@@ -63,7 +63,7 @@ impl Place {
             io.args(["-c", command]);
         }
         let output = io.arg(name).current_dir(&self.0).output().expect("started");
-        // A command may be told to abort; that it came to it is seen by what is read.
+        // The `abort` command fails on purpose; reading the image shows that it was reached.
         assert!(commands.contains(&"abort") || output.status.success(), "{output:?}");
     }
 
@@ -71,11 +71,11 @@ impl Place {
         serde_json::from_str(&self.run(line)).expect("JSON")
     }
 
-    /// What a disk has to be, as a raw image.
-    fn raw(&self, name: &str, size: u64, told: &[Told]) {
+    /// Writes the expected contents as a raw image.
+    fn raw(&self, name: &str, size: u64, added: &[TestRange]) {
         let file = File::create(self.at(name)).expect("file");
         file.set_len(size).expect("length");
-        for Told { start, len, .. } in told.iter().filter(|range| range.is_data) {
+        for TestRange { start, len, .. } in added.iter().filter(|range| range.is_data) {
             file.write_all_at(&pattern(*start, *len), *start).expect("written");
         }
     }
@@ -94,7 +94,7 @@ impl Place {
         Ok(extents)
     }
 
-    /// QEMU finds the same bytes in an image as we do; answers what we found.
+    /// QEMU finds the same bytes in an image as we do; returns what we found.
     fn is_read_alike(&self, name: &str) -> Vec<Extent> {
         let extents = self.unpacked(name, "ours.raw").unwrap_or_else(|error| panic!("{name}: {error}"));
         self.run(&format!("qemu-img compare -f raw -F qcow2 ours.raw {name}"));
@@ -120,11 +120,11 @@ fn is_packed(kind: Kind) -> bool {
 fn qemu_finds_no_fault_in_our_images() {
     let Some(place) = Place::new("check") else { return };
     let empty = (0, Vec::new());
-    let tiny = (1, vec![Told { start: 0, len: 1, is_data: true }]);
+    let tiny = (1, vec![TestRange { start: 0, len: 1, is_data: true }]);
     let drawn = (100..112).map(|seed| ranges(&mut Draw(seed)));
-    for (size, told) in [empty, tiny].into_iter().chain(drawn) {
-        place.write("ours.qcow2", &image(size, &told));
-        place.raw("model.raw", size.next_multiple_of(512), &told);
+    for (size, added) in [empty, tiny].into_iter().chain(drawn) {
+        place.write("ours.qcow2", &image(size, &added));
+        place.raw("model.raw", size.next_multiple_of(512), &added);
         let check = place.json("qemu-img check --output=json ours.qcow2");
         assert_eq!(
             (&check["check-errors"], &check["leaks"], &check["corruptions"]),
@@ -144,12 +144,12 @@ fn qemu_finds_no_fault_in_our_images() {
 fn qemu_maps_our_images_as_they_were_told() {
     let Some(place) = Place::new("map") else { return };
     let size = 600 << 20;
-    let told = [
-        Told { start: CLUSTER, len: CLUSTER + 1, is_data: true },
-        Told { start: 8 * CLUSTER, len: 2 * CLUSTER, is_data: false },
-        Told { start: (512 << 20) - CLUSTER, len: 3 * CLUSTER, is_data: true },
+    let added = [
+        TestRange { start: CLUSTER, len: CLUSTER + 1, is_data: true },
+        TestRange { start: 8 * CLUSTER, len: 2 * CLUSTER, is_data: false },
+        TestRange { start: (512 << 20) - CLUSTER, len: 3 * CLUSTER, is_data: true },
     ];
-    place.write("ours.qcow2", &image(size, &told));
+    place.write("ours.qcow2", &image(size, &added));
     let map = place.json("qemu-img map --output=json ours.qcow2");
     let rows: Vec<(u64, u64, bool, bool, bool, Option<u64>)> = map
         .as_array()
@@ -190,17 +190,17 @@ fn an_increment_is_laid_over_an_older_image() {
     let Some(place) = Place::new("increment") else { return };
     let size = 40 * CLUSTER + 700;
     let old = [
-        Told { start: 100, len: 20 * CLUSTER + 500, is_data: true },
-        Told { start: 39 * CLUSTER, len: CLUSTER + 600, is_data: true },
+        TestRange { start: 100, len: 20 * CLUSTER + 500, is_data: true },
+        TestRange { start: 39 * CLUSTER, len: CLUSTER + 600, is_data: true },
     ];
     let new = [
-        Told { start: 3 * CLUSTER, len: 4 * CLUSTER, is_data: false },
-        Told { start: 20 * CLUSTER, len: CLUSTER, is_data: false },
-        Told { start: 30 * CLUSTER, len: 2 * CLUSTER, is_data: true },
-        Told { start: 40 * CLUSTER, len: 700, is_data: false },
+        TestRange { start: 3 * CLUSTER, len: 4 * CLUSTER, is_data: false },
+        TestRange { start: 20 * CLUSTER, len: CLUSTER, is_data: false },
+        TestRange { start: 30 * CLUSTER, len: 2 * CLUSTER, is_data: true },
+        TestRange { start: 40 * CLUSTER, len: 700, is_data: false },
     ];
     let mut model = vec![0; size.next_multiple_of(512) as usize];
-    for Told { start, len, is_data } in old.into_iter().chain(new) {
+    for TestRange { start, len, is_data } in old.into_iter().chain(new) {
         let bytes = if is_data { pattern(start, len) } else { vec![0; len as usize].into() };
         model[start as usize..][..len as usize].copy_from_slice(&bytes);
     }
@@ -222,7 +222,7 @@ fn images_with_more_than_one_refcount_block_are_whole() {
     let (size, step) = (3 << 30, 64 << 20);
     let (mut writer, zeroes) = (Writer::new(size).expect("size"), bytes::Bytes::from(vec![0; step as usize]));
     let file = File::create(place.at("ours.qcow2")).expect("file");
-    let write = |pieces: Vec<crate::image::Piece>| {
+    let write = |pieces: Vec<crate::image::FileWrite>| {
         for piece in pieces.iter().filter(|piece| piece.bytes.iter().any(|byte| *byte != 0)) {
             file.write_all_at(&piece.bytes, piece.offset).expect("written");
         }

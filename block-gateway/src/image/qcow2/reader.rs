@@ -1,11 +1,11 @@
-//! Reads where the bytes of a disk lie in an image. Nothing here panics on foreign bytes, and nothing is
-//! allocated by a number from the file but a piece of a table: at most 64 KiB of the L1 table and as much
-//! of an L2 table are held.
+//! Maps the bytes of a disk to their locations in an image. Untrusted input neither panics nor controls allocation: at
+//! most 64 KiB of the L1 table and as much of an L2 table are held.
 
 use bytes::Bytes;
 
 use super::header::{self, Header, u64_at, within};
-use super::{COPIED, OFFSET, PACKED, ZERO, packed};
+use super::layout::{COPIED, OFFSET, PACKED, ZERO};
+use super::packed;
 use crate::image::{Extent, ImageError, Kind, Span};
 
 /// Bytes of a table that are read at once.
@@ -16,12 +16,12 @@ const L2_RESERVED: u64 = !(OFFSET | COPIED | PACKED | ZERO);
 
 /// What the reader needs or has.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Step {
+pub enum ReadStep {
     /// These bytes of the file go to [`Reader::feed`]; they lie within the file, at most 64 KiB.
     Read(Span),
-    /// The next bytes of the disk, directly behind the ones before.
+    /// The next extent of the disk, adjacent to the previous one.
     Extent(Extent),
-    /// The whole disk was told.
+    /// All extents have been returned.
     End,
 }
 
@@ -47,7 +47,7 @@ impl Window {
 }
 
 /// An entry, or what has to be read first.
-enum Found<T> {
+enum TableLookup<T> {
     Here(T),
     Need(Span),
 }
@@ -61,7 +61,7 @@ pub struct Reader {
     l1: Window,
     l2: Window,
     wanted: Option<(Level, Span)>,
-    /// Looked at and not told: the next bytes may continue it.
+    /// Found but not returned yet, because the next cluster may extend it.
     held: Option<Extent>,
 }
 
@@ -69,8 +69,7 @@ impl Reader {
     /// Reads the image whose file has `file_len` bytes and begins with `head`: [`crate::image::HEAD_LEN`]
     /// bytes or more, or all of a shorter file.
     ///
-    /// # Errors
-    /// Not qcow2, damaged, cut, or with something that is not read: encryption, data in another file,
+    /// # Errors Not qcow2, damaged, truncated, or with an unsupported feature: encryption, data in another file,
     /// extended L2 entries, zstd, features that are unknown.
     pub fn open(head: &[u8], file_len: u64) -> Result<Reader, ImageError> {
         let header = header::decode(head, file_len)?;
@@ -78,7 +77,7 @@ impl Reader {
         Ok(Reader { header, file_len, at: 0, l1, l2, wanted: None, held: None })
     }
 
-    /// Bytes of the disk: a stranger's number, and not always whole sectors.
+    /// Size of the disk in bytes: untrusted, and not always whole sectors.
     pub fn size(&self) -> u64 {
         self.header.size
     }
@@ -88,7 +87,7 @@ impl Reader {
         1 << self.header.cluster_bits
     }
 
-    /// Whether what is unallocated was left out, and is not zeroes: with a backing file, or written as changes.
+    /// Whether unallocated ranges are omitted data rather than zeroes: the image has a backing file or is incremental.
     pub fn is_partial(&self) -> bool {
         self.header.backing.is_some() || self.header.is_of_changes
     }
@@ -99,28 +98,27 @@ impl Reader {
         self.header.backing
     }
 
-    /// What comes next. Asked again before it was fed, it answers the same.
+    /// The next step. A read request is repeated until it is fed.
     ///
     /// # Errors
     /// The tables are damaged; nothing more can be had.
-    pub fn step(&mut self) -> Result<Step, ImageError> {
+    pub fn step(&mut self) -> Result<ReadStep, ImageError> {
         while self.at < self.header.size {
             let extent = match self.look()? {
-                Found::Here(extent) => extent,
-                Found::Need(span) => return Ok(Step::Read(span)),
+                TableLookup::Here(extent) => extent,
+                TableLookup::Need(span) => return Ok(ReadStep::Read(span)),
             };
             self.at += extent.len;
             if let Some(whole) = self.hold(extent) {
-                return Ok(Step::Extent(whole));
+                return Ok(ReadStep::Extent(whole));
             }
         }
-        Ok(self.held.take().map_or(Step::End, Step::Extent))
+        Ok(self.held.take().map_or(ReadStep::End, ReadStep::Extent))
     }
 
-    /// Takes the bytes that [`Step::Read`] asked for.
+    /// Takes the bytes that [`ReadStep::Read`] asked for.
     ///
-    /// # Errors
-    /// Not as many: the file is shorter than it was.
+    /// # Errors Fewer bytes than requested: the file is shorter than it was.
     ///
     /// # Panics
     /// If nothing was asked for.
@@ -152,13 +150,13 @@ impl Reader {
     }
 
     /// What begins at `at`, within one cluster or one unallocated L2 table.
-    fn look(&mut self) -> Result<Found<Extent>, ImageError> {
+    fn look(&mut self) -> Result<TableLookup<Extent>, ImageError> {
         let (cluster, left) = (self.cluster(), self.header.size - self.at);
         let mapped = cluster * (cluster / 8);
         let (index, l1) = (self.at / mapped, self.header.l1);
         let l1_entry = match self.entry(Level::L1, l1, index)? {
-            Found::Here(entry) => entry,
-            Found::Need(span) => return Ok(Found::Need(span)),
+            TableLookup::Here(entry) => entry,
+            TableLookup::Need(span) => return Ok(TableLookup::Need(span)),
         };
         let table = l1_entry & OFFSET;
         if l1_entry & L1_RESERVED != 0 || !table.is_multiple_of(cluster) {
@@ -167,18 +165,18 @@ impl Reader {
         let (start, within_table) = (self.at, self.at % mapped);
         if table == 0 {
             let len = left.min(mapped - within_table);
-            return Ok(Found::Here(Extent { start, len, kind: Kind::Unallocated }));
+            return Ok(TableLookup::Here(Extent { start, len, kind: Kind::Unallocated }));
         }
         // The disk may end before its last table does.
         let entries = (within_table + left).min(mapped).div_ceil(cluster);
         let l2 = Span { offset: table, len: entries * 8 };
         let entry = match self.entry(Level::L2, l2, within_table / cluster)? {
-            Found::Here(entry) => entry,
-            Found::Need(span) => return Ok(Found::Need(span)),
+            TableLookup::Here(entry) => entry,
+            TableLookup::Need(span) => return Ok(TableLookup::Need(span)),
         };
         let within_cluster = self.at % cluster;
         let (kind, len_max) = self.classify(entry, within_cluster)?;
-        Ok(Found::Here(Extent { start, len: left.min(cluster - within_cluster).min(len_max), kind }))
+        Ok(TableLookup::Here(Extent { start, len: left.min(cluster - within_cluster).min(len_max), kind }))
     }
 
     /// What an L2 entry says of its cluster from byte `within_cluster` on, and for how many bytes at most.
@@ -198,7 +196,7 @@ impl Reader {
         if offset == 0 {
             return Ok((Kind::Unallocated, u64::MAX));
         }
-        // QEMU does not always write the file's last cluster to its end; what lacks are zeroes.
+        // QEMU does not always write the file's last cluster to its end; the missing bytes are zeroes.
         let file_offset = offset + within_cluster;
         match self.file_len.saturating_sub(file_offset) {
             0 if within_cluster == 0 => bad,
@@ -208,14 +206,14 @@ impl Reader {
     }
 
     /// Entry `index` of a table, which is within the table.
-    fn entry(&mut self, level: Level, table: Span, index: u64) -> Result<Found<u64>, ImageError> {
+    fn entry(&mut self, level: Level, table: Span, index: u64) -> Result<TableLookup<u64>, ImageError> {
         let offset = within(table, self.file_len, "the offset of a table")?.offset + index * 8;
         if let Some(entry) = self.window(level).entry(offset) {
-            return Ok(Found::Here(entry));
+            return Ok(TableLookup::Here(entry));
         }
         let span = Span { offset, len: WINDOW.min(table.offset + table.len - offset) };
         self.wanted = Some((level, span));
-        Ok(Found::Need(span))
+        Ok(TableLookup::Need(span))
     }
 
     fn window(&mut self, level: Level) -> &mut Window {
@@ -225,7 +223,7 @@ impl Reader {
         }
     }
 
-    /// Joins what continues the held extent; else holds it and answers the one held before.
+    /// Merges `extent` into the held one if it continues it; otherwise holds it and returns the previous one.
     fn hold(&mut self, extent: Extent) -> Option<Extent> {
         if let Some(held) = &mut self.held {
             let continues = match (held.kind, extent.kind) {

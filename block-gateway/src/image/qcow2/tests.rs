@@ -3,8 +3,9 @@
 use bytes::Bytes;
 
 use super::header::{self, Header};
+use super::layout::{COPIED, OFFSET, PACKED, ZERO};
 use super::*;
-use crate::image::{Extent, HEAD_LEN, ImageError, Kind, Piece, Span};
+use crate::image::{Extent, FileWrite, HEAD_LEN, ImageError, Kind, Span};
 
 /// A generator of numbers that is enough for tests.
 pub struct Draw(pub u64);
@@ -16,9 +17,9 @@ impl Draw {
     }
 }
 
-/// What a disk is told to hold.
+/// A range that a test writes to an image.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Told {
+pub struct TestRange {
     pub start: u64,
     pub len: u64,
     pub is_data: bool,
@@ -36,8 +37,8 @@ pub struct Sink {
 }
 
 impl Sink {
-    pub fn write(&mut self, pieces: Vec<Piece>) {
-        for Piece { offset, bytes } in pieces {
+    pub fn write(&mut self, pieces: Vec<FileWrite>) {
+        for FileWrite { offset, bytes } in pieces {
             let (from, upto) = (offset as usize, offset as usize + bytes.len());
             self.bytes.resize(self.bytes.len().max(upto), 0);
             self.bytes[from..upto].copy_from_slice(&bytes);
@@ -45,9 +46,9 @@ impl Sink {
     }
 }
 
-pub fn image(size: u64, told: &[Told]) -> Vec<u8> {
+pub fn image(size: u64, added: &[TestRange]) -> Vec<u8> {
     let (mut writer, mut sink) = (Writer::new(size).expect("size"), Sink::default());
-    for Told { start, len, is_data } in told {
+    for TestRange { start, len, is_data } in added {
         let pieces = if *is_data { writer.data(*start, pattern(*start, *len)) } else { writer.zeroes(*start, *len) };
         assert!(pieces.iter().map(|piece| piece.offset).is_sorted(), "written from the front to the back");
         sink.write(pieces);
@@ -65,13 +66,13 @@ pub fn extents(file: &[u8]) -> Result<(Reader, Vec<Extent>), ImageError> {
     let (mut extents, mut at): (Vec<Extent>, u64) = (Vec::new(), 0);
     loop {
         match reader.step()? {
-            Step::Read(span) => reader.feed(part(file, span))?,
-            Step::Extent(extent) => {
+            ReadStep::Read(span) => reader.feed(part(file, span))?,
+            ReadStep::Extent(extent) => {
                 assert!(extent.start == at && extent.len > 0, "extents have no gaps");
                 at += extent.len;
                 extents.push(extent);
             }
-            Step::End => break,
+            ReadStep::End => break,
         }
     }
     assert_eq!(at, reader.size());
@@ -92,9 +93,9 @@ pub fn bytes_of(file: &[u8], reader: &Reader, extent: &Extent) -> Result<Option<
 }
 
 /// Random ranges of a disk of some tables, most of them close together, many across borders of tables.
-pub fn ranges(draw: &mut Draw) -> (u64, Vec<Told>) {
+pub fn ranges(draw: &mut Draw) -> (u64, Vec<TestRange>) {
     let size = draw.below(1600 << 20);
-    let (mut told, mut at) = (Vec::new(), 0);
+    let (mut added, mut at) = (Vec::new(), 0);
     loop {
         at += match draw.below(6) {
             0 | 1 => 0,
@@ -103,8 +104,8 @@ pub fn ranges(draw: &mut Draw) -> (u64, Vec<Told>) {
             4 => draw.below(40) * CLUSTER,
             _ => ((512 << 20) - at % (512 << 20)).saturating_sub(draw.below(3) * CLUSTER / 2),
         };
-        if at >= size || told.len() > 40 {
-            return (size, told);
+        if at >= size || added.len() > 40 {
+            return (size, added);
         }
         let len = match draw.below(4) {
             0 => draw.below(1000),
@@ -112,20 +113,20 @@ pub fn ranges(draw: &mut Draw) -> (u64, Vec<Told>) {
             2 => CLUSTER - at % CLUSTER,
             _ => draw.below(5 * CLUSTER),
         };
-        let mut range = Told { start: at, len: len.min(size - at), is_data: draw.below(3) > 0 };
+        let mut range = TestRange { start: at, len: len.min(size - at), is_data: draw.below(3) > 0 };
         if !range.is_data && draw.below(5) == 0 {
             range.len = draw.below(900 << 20).min(size - at);
         }
         at += range.len;
-        told.push(range);
+        added.push(range);
     }
 }
 
 /// What a cluster of the image has to be, by the ranges that touch it.
-fn kind_of(told: &[Told], cluster: u64) -> &'static str {
+fn kind_of(added: &[TestRange], cluster: u64) -> &'static str {
     let (from, upto) = (cluster * CLUSTER, (cluster + 1) * CLUSTER);
-    let touches = |range: &&Told| range.len > 0 && range.start < upto && range.start + range.len > from;
-    let touching: Vec<&Told> = told.iter().filter(touches).collect();
+    let touches = |range: &&TestRange| range.len > 0 && range.start < upto && range.start + range.len > from;
+    let touching: Vec<&TestRange> = added.iter().filter(touches).collect();
     match touching.iter().any(|range| range.is_data) {
         true => "data",
         false if touching.is_empty() => "unallocated",
@@ -137,8 +138,8 @@ fn kind_of(told: &[Told], cluster: u64) -> &'static str {
 fn what_was_written_is_read_back() {
     for seed in 0..60 {
         let mut draw = Draw(seed);
-        let (size, told) = ranges(&mut draw);
-        let file = image(size, &told);
+        let (size, added) = ranges(&mut draw);
+        let file = image(size, &added);
         let (reader, extents) = extents(&file).unwrap_or_else(|error| panic!("seed {seed}: {error}"));
         assert_eq!(reader.size(), size.next_multiple_of(512));
         assert_eq!(reader.backing_name(), None);
@@ -151,10 +152,10 @@ fn what_was_written_is_read_back() {
             };
             assert_eq!(extent.start % CLUSTER, 0);
             let mut clusters = extent.start / CLUSTER..(extent.start + extent.len).div_ceil(CLUSTER);
-            assert!(clusters.all(|cluster| kind_of(&told, cluster) == name), "seed {seed}: {extent:?}");
+            assert!(clusters.all(|cluster| kind_of(&added, cluster) == name), "seed {seed}: {extent:?}");
             let Some(bytes) = bytes_of(&file, &reader, extent).expect("bytes") else { continue };
             let mut expected = vec![0; bytes.len()];
-            for range in told.iter().filter(|range| range.is_data) {
+            for range in added.iter().filter(|range| range.is_data) {
                 let from = range.start.max(extent.start);
                 let upto = (range.start + range.len).min(extent.start + extent.len);
                 if from < upto {
@@ -169,8 +170,9 @@ fn what_was_written_is_read_back() {
 
 #[test]
 fn the_bytes_of_an_image_are_these() {
-    let told = [Told { start: 65536, len: 3, is_data: true }, Told { start: 3 * 65536, len: 65536, is_data: false }];
-    let file = image((1 << 20) + 1, &told);
+    let added =
+        [TestRange { start: 65536, len: 3, is_data: true }, TestRange { start: 3 * 65536, len: 65536, is_data: false }];
+    let file = image((1 << 20) + 1, &added);
     let hex = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
     // Header, data, L2, L1, refcount table, refcount block.
     assert_eq!(file.len(), 6 * 65536);
@@ -378,7 +380,7 @@ fn a_file_that_became_shorter_is_seen() {
     let file = small();
     let mut reader = Reader::open(&file, file.len() as u64).expect("header");
     let first = reader.step();
-    assert_eq!(first, Ok(Step::Read(Span { offset: 512, len: 8 })));
+    assert_eq!(first, Ok(ReadStep::Read(Span { offset: 512, len: 8 })));
     assert_eq!(reader.step(), first, "asked again it answers the same");
     assert_eq!(reader.feed(Bytes::from_static(b"abc")), Err(ImageError::Short { have: 3, need: 8 }));
 }

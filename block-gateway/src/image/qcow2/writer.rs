@@ -1,24 +1,25 @@
-//! Writes an image from the front to the back: data as it comes, each L2 table behind its data, then the
-//! other tables, and at the very end the header, so that a file that was left half done is no image.
+//! Writes an image from the front to the back: data as it comes, each L2 table after its data, then the other tables,
+//! and at the very end the header, so that a file that was left half done is not a valid image.
 //!
 //! Version 3, clusters of 64 KiB (or of 4 KiB, for files of small changes), 16 bit refcounts that are all 1, no backing file. It holds one cluster
 //! that is being filled, one L2 table, and the L1 table: 64 KiB + 64 KiB + 16 KiB for each TiB of the disk.
 
 use bytes::{Bytes, BytesMut};
 
-use super::{COPIED, ZERO, header};
-use crate::image::{ImageError, Piece, Rest, Span};
+use super::header;
+use super::layout::{COPIED, ZERO};
+use crate::image::{FileWrite, ImageError, Rest, Span};
 
-/// Bytes of a cluster: what is data, zeroes or unallocated is so by whole clusters.
+/// Bytes of a cluster, the granularity at which a range is data, zeroes or unallocated.
 pub const CLUSTER: u64 = 1 << 16;
-/// Bytes of the largest disk: 1 PiB, for QEMU reads no larger tables of refcounts.
+/// Bytes of the largest disk: 1 PiB, because QEMU reads no larger tables of refcounts.
 pub const SIZE_MAX: u64 = 1 << 50;
 /// Bytes of a cluster of [`Writer::small`].
 pub const SMALL_CLUSTER: u64 = 1 << 12;
-/// Bytes of the largest disk in small clusters: 4 TiB, for QEMU reads no larger L1 table than 32 MiB.
+/// Bytes of the largest disk in small clusters: 4 TiB, because QEMU reads no larger L1 table than 32 MiB.
 pub const SMALL_SIZE_MAX: u64 = 4 << 40;
 
-/// How large things are.
+/// Sizes that follow from the cluster size.
 #[derive(Clone, Copy)]
 struct Shape {
     bits: u32,
@@ -39,42 +40,42 @@ impl Shape {
     }
 }
 
-/// A disk is so many whole sectors.
+/// The disk size is rounded up to a multiple of this.
 const SECTOR: u64 = 512;
 
-/// A cluster of which not all was told yet.
-struct ChunkPolicy {
+/// A partly filled cluster.
+struct PartialCluster {
     /// Counted from the disk's first.
     cluster: u64,
     /// None: nothing but zeroes so far.
     bytes: Option<BytesMut>,
 }
 
-/// The L2 table under way.
+/// The L2 table being filled.
 struct Table {
     /// Of the L1 entry.
     index: u64,
     entries: Vec<u64>,
 }
 
-/// See the module. Ranges are told in ascending order; what is never told is unallocated.
+/// See the module. Ranges are added in ascending order; the rest is unallocated.
 ///
-/// A cluster of which only a part is told is filled up with zeroes. That is right for a full export. An
-/// incremental one, which is laid over an older image, must tell whole clusters (but for the end of the
-/// disk): its caller rounds ranges to [`CLUSTER`] and reads what lies around them.
+/// A partly covered cluster is padded with zeroes, which is right for a full export. An incremental export is applied
+/// over an older image, so it must add whole clusters (except at the end of the disk): its caller rounds ranges to
+/// [`CLUSTER`] and reads the surrounding data.
 pub struct Writer {
     shape: Shape,
     size: u64,
-    /// End of what was told.
-    told: u64,
+    /// End of the last range added.
+    added: u64,
     /// Where the file's next cluster goes.
     end: u64,
-    filling: Option<ChunkPolicy>,
+    partial: Option<PartialCluster>,
     table: Option<Table>,
     l1: Vec<u64>,
     /// A whole table of zero clusters: long trimmed ranges share its bytes.
     zero_table: Option<Bytes>,
-    pieces: Vec<Piece>,
+    pieces: Vec<FileWrite>,
     is_of_changes: bool,
 }
 
@@ -101,12 +102,12 @@ impl Writer {
         }
         let size = size.next_multiple_of(SECTOR);
         let l1 = vec![0; size.div_ceil(shape.span).max(1) as usize];
-        let (told, end) = (0, shape.cluster);
-        let (filling, table, zero_table, pieces) = (None, None, None, Vec::new());
-        Ok(Writer { shape, size, told, end, filling, table, l1, zero_table, pieces, is_of_changes: false })
+        let (added, end) = (0, shape.cluster);
+        let (partial, table, zero_table, pieces) = (None, None, None, Vec::new());
+        Ok(Writer { shape, size, added, end, partial, table, l1, zero_table, pieces, is_of_changes: false })
     }
 
-    /// The image says that what is never told is as it was before.
+    /// Marks the image as incremental: ranges that are not added are unchanged.
     pub fn of_changes(self) -> Writer {
         Writer { is_of_changes: true, ..self }
     }
@@ -116,13 +117,13 @@ impl Writer {
         self.size
     }
 
-    /// A range of data. Answers what to write now, nothing of which is copied if it fills its clusters.
+    /// Adds a range of data and returns the writes to perform now. Whole clusters are not copied.
     ///
     /// # Panics
-    /// If the range lies before one that was told, or beyond the end.
-    pub fn data(&mut self, mut start: u64, mut bytes: Bytes) -> Vec<Piece> {
+    /// If the range starts before the end of an earlier one, or extends beyond the disk.
+    pub fn data(&mut self, mut start: u64, mut bytes: Bytes) -> Vec<FileWrite> {
         let shape = self.shape;
-        self.tell(start, bytes.len() as u64);
+        self.add_range(start, bytes.len() as u64);
         while !bytes.is_empty() {
             let (within, len) = (start % shape.cluster, bytes.len() as u64);
             let take = if within == 0 && len >= shape.cluster {
@@ -140,13 +141,13 @@ impl Writer {
         std::mem::take(&mut self.pieces)
     }
 
-    /// A range that reads as zeroes even where a backing file has other bytes. Answers what to write now.
+    /// A range that reads as zeroes even where a backing file has other bytes. Returns what to write now.
     ///
     /// # Panics
     /// As [`Writer::data`].
-    pub fn zeroes(&mut self, start: u64, len: u64) -> Vec<Piece> {
+    pub fn zeroes(&mut self, start: u64, len: u64) -> Vec<FileWrite> {
         let shape = self.shape;
-        self.tell(start, len);
+        self.add_range(start, len);
         let (mut at, end) = (start, start + len);
         while at < end {
             let within = at % shape.cluster;
@@ -156,7 +157,7 @@ impl Writer {
                 self.clear(at / shape.cluster, take / shape.cluster);
                 take
             } else {
-                self.filling(at / shape.cluster);
+                self.partial(at / shape.cluster);
                 (end - at).min(shape.cluster - within)
             };
             at += take;
@@ -177,36 +178,36 @@ impl Writer {
             head.extend_from_slice(&header::OF_CHANGES);
         }
         head.resize(shape.cluster as usize, 0);
-        self.pieces.push(Piece { offset: 0, bytes: head.into() });
+        self.pieces.push(FileWrite { offset: 0, bytes: head.into() });
         Rest { pieces: self.pieces, file_len: self.end }
     }
 
-    fn tell(&mut self, start: u64, len: u64) {
-        assert!(start >= self.told && start <= self.size && len <= self.size - start, "ranges ascend within the disk");
-        self.told = start + len;
+    fn add_range(&mut self, start: u64, len: u64) {
+        assert!(start >= self.added && start <= self.size && len <= self.size - start, "ranges ascend within the disk");
+        self.added = start + len;
     }
 
     /// The cluster being filled, which becomes `cluster`.
-    fn filling(&mut self, cluster: u64) -> &mut ChunkPolicy {
-        if self.filling.as_ref().is_some_and(|filling| filling.cluster != cluster) {
+    fn partial(&mut self, cluster: u64) -> &mut PartialCluster {
+        if self.partial.as_ref().is_some_and(|partial| partial.cluster != cluster) {
             self.flush();
         }
-        self.filling.get_or_insert(ChunkPolicy { cluster, bytes: None })
+        self.partial.get_or_insert(PartialCluster { cluster, bytes: None })
     }
 
     fn fill(&mut self, start: u64, part: &[u8]) {
         let shape = self.shape;
         let within = (start % shape.cluster) as usize;
-        let bytes = &mut self.filling(start / shape.cluster).bytes;
+        let bytes = &mut self.partial(start / shape.cluster).bytes;
         let bytes = bytes.get_or_insert_with(|| BytesMut::zeroed(shape.cluster as usize));
         bytes[within..within + part.len()].copy_from_slice(part);
     }
 
     /// Stores the cluster being filled.
     fn flush(&mut self) {
-        match self.filling.take() {
-            Some(ChunkPolicy { cluster, bytes: Some(bytes) }) => self.store(cluster, bytes.freeze()),
-            Some(ChunkPolicy { cluster, bytes: None }) => self.clear(cluster, 1),
+        match self.partial.take() {
+            Some(PartialCluster { cluster, bytes: Some(bytes) }) => self.store(cluster, bytes.freeze()),
+            Some(PartialCluster { cluster, bytes: None }) => self.clear(cluster, 1),
             None => {}
         }
     }
@@ -229,7 +230,7 @@ impl Writer {
         self.table.as_mut().expect("it was just made").entries[entries].fill(ZERO);
     }
 
-    /// The place of clusters in their table, which becomes the one under way.
+    /// The place of clusters in their table, which becomes the current one.
     fn entries(&mut self, cluster: u64, count: u64) -> std::ops::Range<usize> {
         let shape = self.shape;
         let (index, first) = (cluster / shape.entries, (cluster % shape.entries) as usize);
@@ -251,17 +252,17 @@ impl Writer {
         self.l1[table.index as usize] = COPIED | self.append(bytes);
     }
 
-    /// Puts whole clusters at the end of the file; answers their offset.
+    /// Puts whole clusters at the end of the file; returns their offset.
     fn append(&mut self, bytes: Bytes) -> u64 {
         let shape = self.shape;
         assert_eq!(bytes.len() as u64 % shape.cluster, 0);
         let offset = self.end;
         self.end += bytes.len() as u64;
-        self.pieces.push(Piece { offset, bytes });
+        self.pieces.push(FileWrite { offset, bytes });
         offset
     }
 
-    /// Appends the refcount table and its blocks, which count themselves too; answers where the table is.
+    /// Appends the refcount table and its blocks, which count themselves too; returns where the table is.
     fn refcounts(&mut self) -> Span {
         let shape = self.shape;
         let used = self.end / shape.cluster;

@@ -141,7 +141,7 @@ fn queues_do_not_wait_for_each_other() {
         guest.put(at + 0x100, &[number as u8 + 1; 512]);
         guest.submit(queue, &[header, says(at + 0x100, 512), takes(at + 0x800, 1)]);
     }
-    // A flush waits for nobody: what was answered is durable.
+    // A flush does not wait: what was answered is durable.
     let at = DATA + 0x8000;
     let header = guest.header(at, kind::FLUSH, 0);
     let flush = guest.submit(1, &[header, takes(at + 0x800, 1)]);

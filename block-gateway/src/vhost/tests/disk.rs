@@ -19,7 +19,7 @@ pub enum Did {
 }
 
 #[derive(Default)]
-struct State {
+struct DiskState {
     bytes: Vec<u8>,
     did: Vec<Did>,
     /// Requests that came, whether done or held back.
@@ -31,17 +31,17 @@ struct State {
 /// Clones share everything, also between threads.
 #[derive(Clone)]
 pub struct Disk {
-    state: Arc<Mutex<State>>,
+    state: Arc<Mutex<DiskState>>,
     gate: Arc<Semaphore>,
 }
 
 impl Disk {
     pub fn new(len: usize) -> Disk {
-        let state = State { bytes: vec![0; len], ..State::default() };
+        let state = DiskState { bytes: vec![0; len], ..DiskState::default() };
         Disk { state: Arc::new(Mutex::new(state)), gate: Arc::new(Semaphore::new(Semaphore::MAX_PERMITS / 2)) }
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, DiskState> {
         self.state.lock().unwrap()
     }
 

@@ -29,7 +29,7 @@ pub const DATA: u64 = 0x4_0000;
 
 /// A descriptor.
 #[derive(Clone, Copy, Debug)]
-pub struct Piece {
+pub struct GuestBuffer {
     pub address: u64,
     pub len: u32,
     pub flags: u16,
@@ -37,13 +37,13 @@ pub struct Piece {
 }
 
 /// A piece that the device reads.
-pub fn says(address: u64, len: u32) -> Piece {
-    Piece { address, len, flags: 0, next: 0 }
+pub fn says(address: u64, len: u32) -> GuestBuffer {
+    GuestBuffer { address, len, flags: 0, next: 0 }
 }
 
 /// A piece that the device fills.
-pub fn takes(address: u64, len: u32) -> Piece {
-    Piece { address, len, flags: 2, next: 0 }
+pub fn takes(address: u64, len: u32) -> GuestBuffer {
+    GuestBuffer { address, len, flags: 2, next: 0 }
 }
 
 pub struct Queue {
@@ -113,7 +113,7 @@ impl Guest {
         self.frontend = connect(path).0;
         self.share();
         for index in 0..self.queues.len() {
-            // What QEMU takes for the base if nobody could be asked.
+            // What QEMU takes for the base if the backend is gone.
             let used = self.used_index(index);
             self.start(index, used);
         }
@@ -128,10 +128,10 @@ impl Guest {
             mmap_handle: self.memory.as_raw_fd(),
         };
         self.frontend.set_features(self.features | 1 << 30).unwrap();
-        // Not in order: nobody promised that.
+        // Out of order, which the protocol allows.
         self.frontend.set_mem_table(&[region(FAR, FAR_LEN, NEAR_LEN), region(0, NEAR_LEN, 0)]).unwrap();
-        let (told, file) = self.inflight.as_ref().unwrap();
-        self.frontend.set_inflight_fd(told, file.as_raw_fd()).unwrap();
+        let (reported, file) = self.inflight.as_ref().unwrap();
+        self.frontend.set_inflight_fd(reported, file.as_raw_fd()).unwrap();
         let (ours, theirs) = UnixStream::pair().unwrap();
         self.frontend.set_backend_request_fd(&theirs).unwrap();
         self.channel = Some(ours);
@@ -187,7 +187,7 @@ impl Guest {
     }
 
     /// Stores a descriptor as it is.
-    pub fn describe(&self, table: u64, index: u16, piece: Piece) {
+    pub fn describe(&self, table: u64, index: u16, piece: GuestBuffer) {
         let mut bytes = piece.address.to_le_bytes().to_vec();
         bytes.extend_from_slice(&piece.len.to_le_bytes());
         bytes.extend_from_slice(&piece.flags.to_le_bytes());
@@ -196,17 +196,17 @@ impl Guest {
     }
 
     /// Stores pieces as a chain in a table; returns its head.
-    fn chain(&self, table: u64, first: u16, pieces: &[Piece]) -> u16 {
+    fn chain(&self, table: u64, first: u16, pieces: &[GuestBuffer]) -> u16 {
         for (position, piece) in pieces.iter().enumerate() {
             let index = first + position as u16;
             let more = u16::from(position + 1 < pieces.len());
-            self.describe(table, index, Piece { flags: piece.flags | more, next: index + 1, ..*piece });
+            self.describe(table, index, GuestBuffer { flags: piece.flags | more, next: index + 1, ..*piece });
         }
         first
     }
 
     /// Stores a chain in a ring's own table, which is filled from its beginning to its end and again.
-    pub fn lay(&mut self, index: usize, pieces: &[Piece]) -> u16 {
+    pub fn lay(&mut self, index: usize, pieces: &[GuestBuffer]) -> u16 {
         let count = pieces.len() as u16;
         let queue = &mut self.queues[index];
         if queue.next_descriptor + count > SIZE {
@@ -219,9 +219,9 @@ impl Guest {
     }
 
     /// Stores a chain in a table at `table`, and one descriptor that points to it.
-    pub fn lay_indirect(&mut self, index: usize, table: u64, pieces: &[Piece]) -> u16 {
+    pub fn lay_indirect(&mut self, index: usize, table: u64, pieces: &[GuestBuffer]) -> u16 {
         self.chain(table, 0, pieces);
-        let whole = Piece { address: table, len: 16 * pieces.len() as u32, flags: 4, next: 0 };
+        let whole = GuestBuffer { address: table, len: 16 * pieces.len() as u32, flags: 4, next: 0 };
         self.lay(index, &[whole])
     }
 
@@ -248,7 +248,7 @@ impl Guest {
         }
     }
 
-    pub fn submit(&mut self, index: usize, pieces: &[Piece]) -> u16 {
+    pub fn submit(&mut self, index: usize, pieces: &[GuestBuffer]) -> u16 {
         let head = self.lay(index, pieces);
         self.offer(index, head);
         self.kick(index);
@@ -277,7 +277,7 @@ impl Guest {
     }
 
     /// A header at `address`.
-    pub fn header(&self, address: u64, kind: u32, sector: u64) -> Piece {
+    pub fn header(&self, address: u64, kind: u32, sector: u64) -> GuestBuffer {
         self.put(address, &kind.to_le_bytes());
         self.put(address + 4, &[0; 4]);
         self.put(address + 8, &sector.to_le_bytes());
@@ -314,7 +314,7 @@ impl Queue {
     }
 }
 
-/// Whether an event rings within ten seconds.
+/// Whether an event is signalled within ten seconds.
 pub fn rings(event: &EventFd) -> bool {
     let is_readable = readable(event);
     if is_readable {

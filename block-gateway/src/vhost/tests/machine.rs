@@ -11,14 +11,14 @@ use tokio::sync::oneshot;
 use super::disk::Disk;
 use crate::vhost::{Options, Server};
 
-enum End {
+enum Shutdown {
     Stop,
     Death,
 }
 
 pub struct Machine {
     path: PathBuf,
-    end: oneshot::Sender<End>,
+    end: oneshot::Sender<Shutdown>,
     thread: JoinHandle<()>,
 }
 
@@ -46,9 +46,9 @@ impl Machine {
                 let server = Server::start(&platform, &socket, Rc::new(disk), &options).unwrap();
                 ready.send(()).unwrap();
                 match ended.await {
-                    Ok(End::Stop) => server.stop().await.unwrap(),
-                    // What is under way is forgotten with the reactor.
-                    Ok(End::Death) | Err(_) => {}
+                    Ok(Shutdown::Stop) => server.stop().await.unwrap(),
+                    // What is in flight is forgotten with the reactor.
+                    Ok(Shutdown::Death) | Err(_) => {}
                 }
             });
         });
@@ -60,15 +60,15 @@ impl Machine {
         &self.path
     }
 
-    /// Answers what is under way and ends.
+    /// Returns what is in flight and ends.
     pub fn stop(self) {
-        assert!(self.end.send(End::Stop).is_ok());
+        assert!(self.end.send(Shutdown::Stop).is_ok());
         self.thread.join().unwrap();
     }
 
     /// Ends at once; returns the path.
     pub fn die(self) -> PathBuf {
-        assert!(self.end.send(End::Death).is_ok());
+        assert!(self.end.send(Shutdown::Death).is_ok());
         self.thread.join().unwrap();
         // The session's thread ends by itself: its socket file is the last that it leaves.
         while self.path.exists() {

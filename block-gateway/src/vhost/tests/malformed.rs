@@ -13,7 +13,7 @@ use vhost::vhost_user::message::{VhostUserInflight, VhostUserMemoryRegion};
 use vhost::{VhostBackend, VhostUserMemoryRegionInfo};
 
 use super::disk::Disk;
-use super::guest::{DATA, FAR, Guest, NEAR_LEN, Piece, SIZE, rings, says, takes};
+use super::guest::{DATA, FAR, Guest, GuestBuffer, NEAR_LEN, SIZE, rings, says, takes};
 use super::machine::Machine;
 use crate::vhost::chain::{Broken, walk};
 use crate::vhost::inflight::memory_file;
@@ -25,7 +25,7 @@ use crate::vhost::wire::{kind, status};
 const STATUS: u64 = DATA + 0x800;
 
 /// Submits a chain that has a place for its status, and returns that.
-fn status_of(guest: &mut Guest, pieces: &[Piece]) -> u8 {
+fn status_of(guest: &mut Guest, pieces: &[GuestBuffer]) -> u8 {
     guest.put(STATUS, &[0xee]);
     let head = guest.submit(0, pieces);
     assert_eq!(guest.answer(0), (head, 1));
@@ -45,7 +45,7 @@ fn requests_that_make_no_sense_are_errors() {
     let further = guest.header(DATA + 0x60, kind::IN, u64::MAX);
     let first = guest.header(DATA + 0x80, kind::OUT, 0);
     let room = |address, len| takes(address, len);
-    let bad: [(&str, Vec<Piece>); 15] = [
+    let bad: [(&str, Vec<GuestBuffer>); 15] = [
         ("write not whole sectors", vec![write, data(511), end]),
         ("write beyond the end", vec![write, data(1024), end]),
         ("read not whole sectors", vec![read, room(DATA + 0x1000, 513), end]),
@@ -86,8 +86,8 @@ fn breaks(name: &str, spoil: impl FnOnce(&mut Guest)) {
     guest.put(guest.queues[1].descriptors(), &[0; 0x3000]);
     (guest.queues[1].available, guest.queues[1].seen) = (0, 0);
     let asked = VhostUserInflight::new(0, 0, 2, SIZE);
-    let (told, file) = guest.frontend.get_inflight_fd(&asked).unwrap();
-    guest.frontend.set_inflight_fd(&told, file.as_raw_fd()).unwrap();
+    let (reported, file) = guest.frontend.get_inflight_fd(&asked).unwrap();
+    guest.frontend.set_inflight_fd(&reported, file.as_raw_fd()).unwrap();
     guest.start(1, 0);
     let header = guest.header(DATA, kind::FLUSH, 0);
     let head = guest.submit(1, &[header, takes(STATUS, 1)]);
@@ -97,9 +97,9 @@ fn breaks(name: &str, spoil: impl FnOnce(&mut Guest)) {
 
 #[test]
 fn chains_without_an_end_stop_their_queue() {
-    let next = |index| Piece { flags: 1, next: index, ..says(DATA, 16) };
-    let table = |address, len, flags: u16| Piece { address, len, flags: 4 | flags, next: 1 };
-    let offer = |guest: &mut Guest, piece: Piece| {
+    let next = |index| GuestBuffer { flags: 1, next: index, ..says(DATA, 16) };
+    let table = |address, len, flags: u16| GuestBuffer { address, len, flags: 4 | flags, next: 1 };
+    let offer = |guest: &mut Guest, piece: GuestBuffer| {
         guest.describe(guest.queues[1].descriptors(), 0, piece);
         guest.offer(1, 0);
         guest.kick(1);
@@ -175,7 +175,7 @@ fn half_a_message_and_answers_that_nobody_reads_hold_the_socket_for_seconds() {
     };
     let mut half = connect();
     half.write_all(&get_features[..5]).unwrap();
-    // Hung up with bytes that nobody has taken.
+    // Closed with unread bytes.
     assert_eq!(half.read(&mut [0; 12]).map_err(|error| error.kind()), Err(ErrorKind::ConnectionReset));
     let mut deaf = connect();
     let error = loop {
@@ -287,8 +287,8 @@ proptest! {
 }
 
 /// Descriptors that make sense more often than chance would have it.
-fn descriptor() -> impl Strategy<Value = Piece> {
+fn descriptor() -> impl Strategy<Value = GuestBuffer> {
     let address = prop_oneof![0..8192u64, Just(4096), Just(256), any::<u64>()];
     let len = prop_oneof![0..1024u32, Just(16), Just(512), Just(1), Just(256), any::<u32>()];
-    (address, len, 0..8u16, 0..20u16).prop_map(|(address, len, flags, next)| Piece { address, len, flags, next })
+    (address, len, 0..8u16, 0..20u16).prop_map(|(address, len, flags, next)| GuestBuffer { address, len, flags, next })
 }

@@ -40,7 +40,7 @@ fn a_new_backend_carries_out_what_the_dead_one_had_taken() {
     let (done, _) = guest.answer(0);
     assert_eq!((done, disk.did()), (heads[0], vec![Did::Write(1)]));
     let path = machine.die();
-    // What is made available while nobody is there is not forgotten either.
+    // What is made available while no backend is running is not forgotten either.
     let late = offer_write(&mut guest, 4);
     assert_eq!(disk.did(), [Did::Write(1)]);
 

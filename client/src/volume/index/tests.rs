@@ -12,7 +12,7 @@ impl Draw {
     }
 }
 
-/// The region that is watched lies around the border of two pages.
+/// The tested region spans the boundary between two pages.
 const BASE: u64 = PAGE_SPAN - 300;
 const LEN: u64 = 600;
 
@@ -38,7 +38,7 @@ fn lives(model: &Model) -> BTreeMap<u64, u64> {
     sums
 }
 
-/// Stores the first moment; answers the index that is read back from its root.
+/// Stores the first moment; returns the index that is read back from its root.
 fn again(index: &mut Index, pages: &mut BTreeMap<(u64, u32), IndexPage>, draw: &mut Draw) -> Index {
     while let Some((number, page)) = index.next_page() {
         if page.is_some() && draw.below(9) == 0 {
@@ -186,7 +186,7 @@ fn moved_bytes_are_known_by_where_they_were_written() {
     assert_eq!(index.set_moved(1, 20, 90, 7, 500), 80);
     assert_eq!(index.set_moved(7, 30, 10, 8, 0), 10, "and once more");
     index.clear(35, 2);
-    let piece = |start, len, at| Piece { start, len, at };
+    let piece = |start, len, at| MappedRange { start, len, at };
     let origins = [
         piece(0, 35, Some((1, 1000))),
         piece(35, 2, None),
@@ -279,10 +279,10 @@ fn page_in_too_many_pieces_is_told_before_it_cannot_be_stored() {
     for number in 0..PAGE_EXTENTS_MAX as u64 {
         index.set(PAGE_SPAN + number * 64, 32, 1, number * 32);
     }
-    assert!(!index.is_crowded(PAGE_SPAN, 1) && !index.is_crowded(0, PAGE_SPAN));
-    // What is under way counts.
+    assert!(!index.is_fragmented(PAGE_SPAN, 1) && !index.is_fragmented(0, PAGE_SPAN));
+    // What is in flight counts.
     index.pin(PAGE_SPAN + 9, 1);
-    assert!(index.is_crowded(PAGE_SPAN - 1, 2) && !index.is_crowded(PAGE_SPAN - 1, 1));
+    assert!(index.is_fragmented(PAGE_SPAN - 1, 2) && !index.is_fragmented(PAGE_SPAN - 1, 1));
     index.unpin(PAGE_SPAN + 9, 1);
     let page = {
         index.freeze(Moment::default());
@@ -297,5 +297,5 @@ fn page_in_too_many_pieces_is_told_before_it_cannot_be_stored() {
     let moved = index.next_page().expect("a page").1.expect("extents");
     assert!(moved.origin_chunks.is_empty() && proto::encode(&moved).len() < 600 << 10, "there is no room for origins");
     index.set(PAGE_SPAN, 64 << 10, 2, 0);
-    assert!(!index.is_crowded(PAGE_SPAN, 1));
+    assert!(!index.is_fragmented(PAGE_SPAN, 1));
 }

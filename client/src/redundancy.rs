@@ -1,0 +1,46 @@
+//! Polls the cluster's redundancy, which an operator may change while processes run.
+
+use std::time::Duration;
+
+use platform::worker::{Next, Worker};
+use proto::query::{Ask, AskAll};
+use types::redundancy::Redundancy;
+
+use crate::meta::MetaClient;
+
+const PERIOD: Duration = Duration::from_secs(5);
+
+/// Starts a worker that calls `apply` after every successful poll. The first poll is one period from now.
+pub(crate) fn follow(meta: &MetaClient, name: &'static str, apply: impl FnMut(Redundancy) + 'static) {
+    let poller = Poller { meta: meta.clone(), name, apply: Box::new(apply), is_started: false, last: None };
+    meta.platform().spawn_worker(poller).detach();
+}
+
+struct Poller {
+    meta: MetaClient,
+    name: &'static str,
+    apply: Box<dyn FnMut(Redundancy)>,
+    is_started: bool,
+    last: Option<Redundancy>,
+}
+
+impl Worker for Poller {
+    fn name(&self) -> String {
+        self.name.into()
+    }
+
+    fn state(&self) -> String {
+        self.last.map_or_else(|| "not polled yet".into(), |policy| format!("redundancy is {policy}"))
+    }
+
+    async fn step(&mut self) -> Next {
+        if std::mem::replace(&mut self.is_started, true)
+            && let Ok(view) = self.meta.query(Ask::Cluster(AskAll {})).await
+            && let Some(policy) = view.cluster.and_then(|row| row.redundancy.policy())
+        {
+            self.last = Some(policy);
+            (self.apply)(policy);
+        }
+        Next::After(PERIOD)
+    }
+}

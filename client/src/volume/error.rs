@@ -1,0 +1,63 @@
+//! Errors of volume operations. A variant says what the caller does next.
+
+use std::cell::RefCell;
+use std::rc::Rc;
+
+use thiserror::Error;
+
+/// Why a volume did not do what it was asked.
+#[derive(Debug, Error, Clone, PartialEq, Eq)]
+pub enum VolumeError {
+    /// No such volume or snapshot.
+    #[error("{0}")]
+    NotFound(String),
+    /// Another owner has it attached.
+    #[error("{0}")]
+    Busy(String),
+    /// This process is no longer the owner.
+    #[error("the volume has another owner: {0}")]
+    Fenced(String),
+    /// The volume cannot shrink: data is stored past the new end, and discarding it was not allowed.
+    #[error("{stored} bytes are stored behind byte {size}, and only by force are they discarded")]
+    Stored {
+        /// How many.
+        stored: u64,
+        /// The size that was wanted.
+        size: u64,
+    },
+    /// The range extends beyond the end.
+    #[error("bytes {start} to {end} of a volume of {size}")]
+    OutOfRange {
+        /// First byte.
+        start: u64,
+        /// One past the last byte.
+        end: u64,
+        /// Size of the volume.
+        size: u64,
+    },
+    /// A snapshot is read, not written.
+    #[error("a snapshot can only be read")]
+    ReadOnly,
+    /// The pool is full.
+    #[error("no space: {0}")]
+    NoSpace(String),
+    /// A temporary failure: retry.
+    #[error("{0}")]
+    Unavailable(String),
+    /// Stored data or metadata is corrupt.
+    #[error("{0}")]
+    Damaged(String),
+    /// The request is invalid: do not retry.
+    #[error("{0}")]
+    Refused(String),
+}
+
+impl VolumeError {
+    /// The error for an unknown volume. The name is untrusted input and is truncated.
+    pub fn no_volume(name: &str) -> VolumeError {
+        VolumeError::NotFound(format!("there is no volume {}", name.chars().take(80).collect::<String>()))
+    }
+}
+
+/// Why this process stopped being the owner; `None` while it still is.
+pub(super) type StopReason = Rc<RefCell<Option<VolumeError>>>;

@@ -1,0 +1,27 @@
+//! Identifiers of ownerships and snapshots, which stay valid when names are reused.
+
+use types::ids::Partition;
+
+/// Identifies one ownership of a volume. It holds the id because names are reused and each volume counts its own
+/// epochs.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Ownership {
+    /// The volume's number.
+    pub volume: u64,
+    /// Rises with every owner.
+    pub epoch: u64,
+}
+
+/// Identifies a snapshot permanently, unlike names, which can be reused.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Hash)]
+pub struct SnapshotId {
+    /// The volume's number.
+    pub volume: u64,
+    /// Rises with every snapshot of the volume.
+    pub number: u64,
+}
+
+/// The partition of a volume's chunks and commands.
+pub(super) fn partition_of(volume: u64) -> Partition {
+    Partition((volume >> 48) as u16)
+}
