@@ -52,7 +52,7 @@ mod tests {
 
     #[test]
     fn a_failing_case_is_named_by_its_seed() {
-        let target = FuzzTarget { name: "odd", about: "", run: |input| assert!(!input.once_in(50), "planted") };
+        let target = FuzzTarget { name: "odd", about: "", run: |input| assert!(!input.once_in(50), "injected") };
         let seed = run(&target, 1, 100_000, || false).expect_err("one in fifty fails");
         assert_eq!(run(&target, seed, 1, || false), Err(seed));
         assert_eq!(replay_line(&target, 5), "bixi-fuzz --target odd --seed 5 --cases 1");

@@ -108,7 +108,7 @@ impl Owner {
             state.threads += 1;
             let queue = self.queue.clone();
             std::thread::Builder::new()
-                .name("lane".to_owned())
+                .name("blocking-pool".to_owned())
                 .spawn(move || queue.work())
                 .expect("the operating system refuses a thread");
         } else {

@@ -43,7 +43,7 @@ mistakes! {
     AckWithoutOne = "ack-without-one",
     /// A shard takes appends of a lower epoch than it has stored.
     EpochNotChecked = "epoch-not-checked",
-    /// Parity comes out wrong, and nobody looks at it.
+    /// Parity comes out wrong, and is not verified.
     ParityWrong = "parity-wrong",
     /// A fence answers at once, and appends that were under way then are still acknowledged.
     AckAfterFence = "ack-after-fence",
@@ -56,7 +56,7 @@ mistakes! {
     FullForEver = "full-for-ever",
     /// A seal takes a length for whole that a shard read from its disk, though others remember more.
     DiskIsBelieved = "disk-is-believed",
-    /// A read takes any sound record that lies where its own should.
+    /// A read takes any sound record that is stored where its own should be.
     NameNotChecked = "name-not-checked",
     /// A read answers what the disk gave, without looking at checksums.
     ReadNotVerified = "read-not-verified",

@@ -55,7 +55,7 @@ pub enum SimError {
         limit: Duration,
     },
     /// Nothing is ready and no timer runs, so the driver's future can never be done.
-    #[error("everybody waits for everybody at {at:?}")]
+    #[error("deadlock: all tasks wait at {at:?}")]
     Deadlock {
         /// When.
         at: Instant,

@@ -59,7 +59,7 @@ mod tests {
     use super::Stop;
 
     #[test]
-    fn a_stop_waits_for_those_who_work() {
+    fn a_stop_waits_for_unfinished_work() {
         let stop = Stop::default();
         let (one, two) = (stop.work(), stop.clone().work());
         assert!(stop.begun().now_or_never().is_none() && !stop.is_begun());

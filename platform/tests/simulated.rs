@@ -316,7 +316,7 @@ fn runs_that_cannot_end_say_why() {
 }
 
 #[test]
-fn bugs_are_planted_on_request_only() {
+fn bugs_are_injected_on_request_only() {
     assert!(!calm(1).node("m1").injected(InjectedBug::AckBeforeFlush));
     let options = SimOptions { injected: vec![InjectedBug::AckBeforeFlush], ..SimOptions::default() };
     let simulation = Simulation::new(1, options);

@@ -69,7 +69,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn data_lies_where_it_was_and_zeroes_are_left_out() {
+    fn data_keeps_its_offset_and_zeroes_are_left_out() {
         let mut writer = Writer::new(1000);
         let bytes = Bytes::from_static(b"abc");
         assert_eq!(writer.data(10, bytes.clone()), [FileWrite { offset: 10, bytes }]);

@@ -364,8 +364,8 @@ where
         self.answer(option, rep::INFO, &[&info::BLOCK_SIZE.to_be_bytes()[..], &sizes].concat()).await?;
         let has_contexts = self.contexts_of.as_ref() == Some(&name) && !self.contexts.is_empty();
         let flags = self.flags(is_read_only(&name), option == option::INFO || has_contexts);
-        let told = [&info::EXPORT.to_be_bytes()[..], &size.to_be_bytes(), &flags.to_be_bytes()].concat();
-        self.answer(option, rep::INFO, &told).await?;
+        let export_info = [&info::EXPORT.to_be_bytes()[..], &size.to_be_bytes(), &flags.to_be_bytes()].concat();
+        self.answer(option, rep::INFO, &export_info).await?;
         self.answer(option, rep::ACK, &[]).await?;
         Ok(export.map(|export| self.agreed(&name, export)))
     }

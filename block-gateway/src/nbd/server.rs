@@ -267,7 +267,7 @@ mod tests {
     fn a_client_that_reads_no_replies_is_read_no_more_requests() {
         let simulation = Simulation::new(1, SimOptions::default());
         let platform = simulation.platform();
-        let told = simulation.run(
+        let counts = simulation.run(
             async move {
                 let (mut ours, theirs) = pair(&platform);
                 let disk = Rc::new(Zeroes::default());
@@ -284,7 +284,7 @@ mod tests {
             },
             Duration::from_secs(3600),
         );
-        assert_eq!(told.unwrap(), (2, 10, HELLO + 10 * (16 + PAYLOAD_MAX)));
+        assert_eq!(counts.unwrap(), (2, 10, HELLO + 10 * (16 + PAYLOAD_MAX)));
     }
 
     #[test]

@@ -10,7 +10,7 @@ use vhost::vhost_user::Error;
 use vhost::vhost_user::message::VhostUserMemoryRegion;
 use vm_memory::{Bytes, GuestAddress, GuestMemoryMmap, GuestRegionMmap};
 
-/// Where a region lies in the frontend's own address space.
+/// Where a region is mapped in the frontend's own address space.
 #[derive(Clone, Copy)]
 struct Mapping {
     frontend: u64,

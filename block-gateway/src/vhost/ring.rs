@@ -242,7 +242,7 @@ impl Ring {
 
 impl RingState {
     fn addresses(&self) -> Result<Addresses, Stop> {
-        self.addresses.ok_or(Stop::Nonsense("kicked before anybody said where the ring is"))
+        self.addresses.ok_or(Stop::Nonsense("kicked before the ring's addresses were set"))
     }
 
     /// Determines the ring's position.
@@ -381,6 +381,6 @@ impl RingState {
 /// Signals a non-blocking eventfd. If its counter is full, a signal is pending anyway.
 fn signal_event(mut event: &File) {
     if let Err(error) = event.write(&1u64.to_ne_bytes()) {
-        tracing::debug!(%error, "an event is lost on a full counter, or there is nobody to hear it");
+        tracing::debug!(%error, "an event is lost on a full counter, or it has no reader");
     }
 }

@@ -16,7 +16,7 @@ use crate::image::{ImageError, Span};
 
 const SECTOR: u64 = 512;
 
-/// Where the cluster of an L2 entry lies: at most twice the bytes of a cluster, within the file.
+/// Where the cluster of an L2 entry is stored: at most twice the bytes of a cluster, within the file.
 ///
 /// # Errors The entry is invalid.
 pub fn place(entry: u64, cluster_bits: u32, file_len: u64) -> Result<Span, ImageError> {

@@ -141,7 +141,7 @@ fn qemu_finds_no_fault_in_our_images() {
 }
 
 #[test]
-fn qemu_maps_our_images_as_they_were_told() {
+fn qemu_maps_our_images_as_they_were_written() {
     let Some(place) = Place::new("map") else { return };
     let size = 600 << 20;
     let added = [

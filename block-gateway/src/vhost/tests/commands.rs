@@ -53,7 +53,7 @@ fn ranges_are_discarded_and_zeroed() {
 }
 
 #[test]
-fn the_device_says_who_it_is_and_how_large() {
+fn the_device_reports_its_id_and_size() {
     let disk = Disk::new(1 << 20);
     let machine = Machine::start(&disk);
     let mut guest = Guest::new(machine.path(), 1);
@@ -84,7 +84,7 @@ fn a_read_only_device_takes_no_changes() {
 }
 
 #[test]
-fn a_fault_of_the_device_is_told() {
+fn a_fault_of_the_device_is_reported() {
     let disk = Disk::new(1 << 20);
     disk.set_failing();
     let machine = Machine::start(&disk);

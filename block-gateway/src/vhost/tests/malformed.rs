@@ -149,7 +149,7 @@ fn a_circle_of_nothing_is_not_followed_as_long_as_its_table_is() {
 }
 
 #[test]
-fn two_rings_with_one_kick_hold_nobody_up() {
+fn two_rings_with_one_kick_do_not_block() {
     let disk = Disk::new(1 << 20);
     let machine = Machine::start(&disk);
     let mut guest = Guest::new(machine.path(), 2);
@@ -162,7 +162,7 @@ fn two_rings_with_one_kick_hold_nobody_up() {
 }
 
 #[test]
-fn half_a_message_and_answers_that_nobody_reads_hold_the_socket_for_seconds() {
+fn half_a_message_and_unread_replies_hold_the_socket_for_seconds() {
     let disk = Disk::new(1 << 20);
     let machine = Machine::start(&disk);
     let get_features = [1u32, 1, 0].map(u32::to_ne_bytes).concat();

@@ -160,7 +160,7 @@ fn a_guest_hears_of_another_size() {
 }
 
 #[test]
-fn a_socket_that_somebody_listens_on_is_refused() {
+fn a_socket_in_use_is_refused() {
     let path = socket_path();
     platform::run(|platform| async move {
         let start = || Server::start(&platform, &path, Rc::new(Disk::new(4096)), &Options::new("volume"));

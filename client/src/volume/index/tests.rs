@@ -274,7 +274,7 @@ fn a_look_reaches_as_far_as_so_many_pages_tell() {
 }
 
 #[test]
-fn page_in_too_many_pieces_is_told_before_it_cannot_be_stored() {
+fn fragmented_page_is_detected_before_it_cannot_be_stored() {
     let mut index = Index::default();
     for number in 0..PAGE_EXTENTS_MAX as u64 {
         index.set(PAGE_SPAN + number * 64, 32, 1, number * 32);
