@@ -121,7 +121,7 @@ impl World {
         }
         let (alive, clock) = (server.clone(), platform.clock().clone());
         platform.tasks().spawn(async move {
-            loop {
+            while alive.replica().stopped().is_none() {
                 let report = |disk| DiskReport {
                     disk,
                     total_bytes: 1 << 40,
@@ -300,6 +300,20 @@ fn unknown_shard_is_quarantined_then_deleted_and_a_foreign_one_never() {
         assert_eq!(world.fakes.borrow()[&disk].deleted, [given_out]);
         assert_eq!(world.server.parts.inventory.findings(disk).unknown_shards, 1);
         assert!(world.row().shards.iter().all(|shard| !shard.bad));
+    });
+}
+
+#[test]
+fn workers_are_listed_until_the_replica_stops() {
+    story(|world| async move {
+        let platform = &world.server.context().platform;
+        world.wait(10).await;
+        let expiry = platform.workers().into_iter().find(|worker| worker.name == "session-expiry").expect("listed");
+        assert_eq!(expiry.state, "replica 1: 0 sessions ended");
+        assert!((10..=12).contains(&expiry.steps), "one round a second: {}", expiry.steps);
+        world.server.replica().retire("the test stops it");
+        world.wait(11).await;
+        assert_eq!(platform.workers(), []);
     });
 }
 
