@@ -8,7 +8,7 @@
 #   make sim      SEEDS=n seeds of the simulator; SEED=s replays one; VOLUMES=1 works on volumes
 #   make sim-mixed  SEEDS=n seeds in which nodes run the program of tests/previous-revision, are upgraded and go back
 #   make soak     HOURS=n of faults on real processes, disks and networks, with a report
-#   make sim-mutants  hunts every planted mistake, MUTANT_SEEDS seeds each, and writes docs/planted-bugs.md
+#   make sim-mutants  hunts every injected bug, MUTANT_SEEDS seeds each, and writes docs/injected-bugs.md
 #   make figures  the promises that name a figure, asserted on this machine, which must do nothing else (25 minutes)
 #   make scale    the leader's planning over 10,000 disks and the loss of a rack; writes docs/scale.md
 #   make guest    the Linux guest that `make test` boots: QEMU, a kernel and tools from Debian, not installed
@@ -199,7 +199,7 @@ figures: setup programs faultdev venv
 	BIXI_TEST_VOLUME_GIB=4 run tests/e2e/test_volume_figures.py
 	BIXI_TEST_WRITES_SECONDS=10 run tests/e2e/test_zones.py tests/faults/test_bad_disk.py
 
-# A virtual environment with the pinned clients, made anew when the pins change.
+# A virtual environment with the pinned clients, rebuilt when the pins change.
 venv:
 	@if ! cmp -s tests/requirements.txt "$(VENV)/requirements.installed"; then
 	  "$(PYTHON)" -m venv --clear "$(VENV)"
@@ -222,7 +222,7 @@ sim-mixed: setup rocksdb
 	"$$program" --seeds $(SEEDS) $(if $(SEED),--seed $(SEED)) $(if $(VOLUMES),--volumes) $(ARGS)
 
 sim-mutants: setup programs
-	@"$(BIN_SIM)" --mutants $(MUTANT_SEEDS) --report docs/planted-bugs.md $(if $(BUG),--planted $(BUG))
+	@"$(BIN_SIM)" --mutants $(MUTANT_SEEDS) --report docs/injected-bugs.md $(if $(BUG),--planted $(BUG))
 
 # About a minute and a half; SEED=s draws other placements.
 scale: setup programs

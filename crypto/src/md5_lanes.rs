@@ -1,8 +1,8 @@
 //! MD5 of several messages at once (RFC 1321): each lane of a vector register belongs to another message.
 //!
-//! MD5 of one message is a chain, every step waits for the one before, and no processor makes more than 500 to 700 MB/s of
-//! it. A server has many messages in flight. The idea is of the multi-buffer hashes of Intel (isa-l_crypto, "Processing
-//! Multiple Buffers in Parallel", 2010).
+//! MD5 of one message is a chain, every step waits for the one before, and no processor makes more than 500 to 700 MB/s
+//! of it. A server has many messages in flight. The idea is of the multi-buffer hashes of Intel (isa-l_crypto,
+//! "Processing Multiple Buffers in Parallel", 2010).
 //!
 //! What it leaves to others: gathering the messages (the gateway's hashing), one message alone (`hash::Md5`).
 //!

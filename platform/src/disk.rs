@@ -191,8 +191,8 @@ impl Disk {
         inside!(DiskKind, self, disk => disk.read_file(name).await)
     }
 
-    /// Replaces a small file by `bytes`, atomically and durably: a crash leaves the old content or the new. It may take from the
-    /// reserve.
+    /// Replaces a small file by `bytes`, atomically and durably: a crash leaves the old content or the new. It may take
+    /// from the reserve.
     pub async fn write_file(&self, name: &str, bytes: &[u8]) -> Result<(), DiskError> {
         let write = async || inside!(DiskKind, self, disk => disk.write_file(name, bytes).await);
         self.at_any_rate(bytes.len() as u64, write).await
@@ -260,8 +260,8 @@ impl File {
         inside!(FileKind, self, file => file.len().await)
     }
 
-    /// The ranges that take space, from first to last; everything between them reads as zeros. Where a file system cannot tell
-    /// it is the whole file.
+    /// The ranges that take space, from first to last; everything between them reads as zeros. Where a file system
+    /// cannot tell it is the whole file.
     ///
     /// # Errors
     /// The disk.

@@ -158,8 +158,8 @@ impl Net {
         }
     }
 
-    /// Connects to `addr` ("host:port"), to the first address of its name that answers. Waits as long as the system does: put
-    /// a timeout around it.
+    /// Connects to `addr` ("host:port"), to the first address of its name that answers. Waits as long as the system
+    /// does: put a timeout around it.
     pub async fn connect(&self, addr: &str) -> Result<Stream, NetError> {
         match &self.kind {
             Kind::Real => {
@@ -205,8 +205,8 @@ impl Listener {
         }
     }
 
-    /// Waits through a failure to accept that passes. accept(2) hands on what is wrong with the network or with one peer, so only
-    /// what is wrong with the socket itself ends a listener.
+    /// Waits through a failure to accept that passes. accept(2) hands on what is wrong with the network or with one
+    /// peer, so only what is wrong with the socket itself ends a listener.
     async fn survive(&self, failure: io::Error) -> Result<(), NetError> {
         match failure.raw_os_error() {
             Some(libc::EBADF | libc::EFAULT | libc::EINVAL | libc::ENOTSOCK) => {
@@ -331,8 +331,8 @@ async fn connect_tcp(target: SocketAddr) -> io::Result<TcpStream> {
     socket_for(target)?.connect(target).await
 }
 
-/// Listens on every address, with one port. Addresses that this machine does not have (many lack IPv6) are left out as long as
-/// one is there; one that is taken is an error.
+/// Listens on every address, with one port. Addresses that this machine does not have (many lack IPv6) are left out as
+/// long as one is there; one that is taken is an error.
 fn listen_on_all(targets: Vec<SocketAddr>) -> io::Result<Vec<TcpListener>> {
     let (mut listeners, mut lacking) = (Vec::<TcpListener>::new(), None);
     for mut target in targets {

@@ -125,8 +125,8 @@ impl ClientTls {
         ClientTls::believing(Trust::new(provider(), roots, given, None))
     }
 
-    /// Trusts the authorities of this machine, of which some may be of a kind that is not known here, and besides them the
-    /// certificate whose SHA-256 is `fingerprint`.
+    /// Trusts the authorities of this machine, of which some may be of a kind that is not known here, and besides them
+    /// the certificate whose SHA-256 is `fingerprint`.
     pub fn with_system_roots(roots_pem: &[u8], fingerprint: Option<[u8; 32]>) -> Result<ClientTls, TlsError> {
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(CertificateDer::pem_slice_iter(roots_pem).flatten());

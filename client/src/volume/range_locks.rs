@@ -1,7 +1,7 @@
 //! Locks on ranges of an encrypted volume.
 //!
-//! A write that covers a cipher block only in part reads the block, changes it and encrypts it again. Two such writes to
-//! one block at the same time would lose one of the two changes, so each write locks the range that it changes.
+//! A write that covers a cipher block only in part reads the block, changes it and encrypts it again. Two such writes
+//! to one block at the same time would lose one of the two changes, so each write locks the range that it changes.
 //!
 //! A write waits only for overlapping ones that were asked for earlier. Later ones cannot overtake it, so a large write
 //! gets its turn however many small ones keep coming.

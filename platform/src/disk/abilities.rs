@@ -65,8 +65,8 @@ pub(crate) fn set_flag(file: &File, flag: libc::c_int, is_set: bool) {
     }
 }
 
-/// Makes a directory's entries durable. File systems that have nothing to flush for a directory (shared folders of virtual
-/// machines) refuse the call, which is no failed flush.
+/// Makes a directory's entries durable. File systems that have nothing to flush for a directory (shared folders of
+/// virtual machines) refuse the call, which is no failed flush.
 pub(crate) fn flush_directory(directory: &File) -> io::Result<()> {
     match directory.sync_all() {
         Err(error) if matches!(error.raw_os_error(), Some(libc::EINVAL | libc::EOPNOTSUPP)) => Ok(()),

@@ -39,8 +39,8 @@ impl Disk {
         self.reserve.len.get().unwrap_or(0)
     }
 
-    /// Brings the reserve nearer to `wanted` bytes, by a step at a time, as long as others have `beyond` bytes left. The first
-    /// call finds what an earlier process kept.
+    /// Brings the reserve nearer to `wanted` bytes, by a step at a time, as long as others have `beyond` bytes left.
+    /// The first call finds what an earlier process kept.
     ///
     /// # Errors
     /// The disk.

@@ -69,8 +69,8 @@ impl<T> Join<T> {
     }
 }
 
-/// `future` with its result put into `join`, or `Cancelled` if it is dropped before it has returned. The future is moved
-/// once, into its box: futures are large.
+/// `future` with its result put into `join`, or `Cancelled` if it is dropped before it has returned. The future is
+/// moved once, into its box: futures are large.
 pub(crate) fn joined<F: Future + 'static>(future: F, join: Rc<Join<F::Output>>) -> BoxedTask {
     Box::pin(Joined { future, join })
 }

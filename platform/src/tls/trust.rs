@@ -1,8 +1,9 @@
 //! How a client verifies servers.
 //!
 //! A server passes whose certificate descends from a given authority, or is itself one of the given certificates: what
-//! `openssl req -x509` makes is its own authority, which rustls refuses from a server, and often names no host. To hold the key of
-//! the very certificate that was given is proof enough: its dates do not count then, and its names only if it has some.
+//! `openssl req -x509` makes is its own authority, which rustls refuses from a server, and often names no host. To hold
+//! the key of the very certificate that was given is proof enough: its dates do not count then, and its names only if
+//! it has some.
 
 use std::sync::Arc;
 

@@ -1,8 +1,9 @@
 //! Writes an image from the front to the back: data as it comes, each L2 table after its data, then the other tables,
 //! and at the very end the header, so that a file that was left half done is not a valid image.
 //!
-//! Version 3, clusters of 64 KiB (or of 4 KiB, for files of small changes), 16 bit refcounts that are all 1, no backing file. It holds one cluster
-//! that is being filled, one L2 table, and the L1 table: 64 KiB + 64 KiB + 16 KiB for each TiB of the disk.
+//! Version 3, clusters of 64 KiB (or of 4 KiB, for files of small changes), 16 bit refcounts that are all 1, no backing
+//! file. It holds one cluster that is being filled, one L2 table, and the L1 table: 64 KiB + 64 KiB + 16 KiB for each
+//! TiB of the disk.
 
 use bytes::{Bytes, BytesMut};
 
