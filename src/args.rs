@@ -51,6 +51,9 @@ pub enum Command {
     /// Make, list, resize and delete volumes: block devices for machines
     #[command(subcommand)]
     Volume(VolumeCommand),
+    /// List the background workers of a server process
+    #[command(subcommand)]
+    Task(TaskCommand),
     /// Show what the cluster would move now, and why
     Plan(ReadArgs),
     /// Ask whether disks or nodes can be removed at once, now, without losing data or the metadata's
@@ -127,7 +130,7 @@ pub struct ServerArgs {
     pub scrub_days: f64,
     /// For how many days a volume, or a bucket that was deleted with its objects, can be restored, unless its deletion
     /// says otherwise
-    #[arg(long, value_name = "DAYS", env = "BIXI_TRASH_DAYS", default_value_t = crate::node::doors::TRASH_DAYS)]
+    #[arg(long, value_name = "DAYS", env = "BIXI_TRASH_DAYS", default_value_t = crate::node::gateways::TRASH_DAYS)]
     pub trash_days: f64,
     /// Domain under which BUCKET.DOMAIN is a bucket; may be repeated
     #[arg(long, value_name = "DOMAIN")]
@@ -493,6 +496,14 @@ pub enum KeyCommand {
     },
 }
 
+/// `bixi task ...`.
+#[derive(Subcommand)]
+pub enum TaskCommand {
+    /// List the workers of the process at --admin-addr, with their state and next step
+    #[command(visible_alias = "ls")]
+    List(ReadArgs),
+}
+
 /// `bixi config ...`.
 #[derive(Subcommand)]
 pub enum ConfigCommand {
@@ -574,6 +585,7 @@ mod tests {
             "bixi disk replace 3 d --dry-run",
             "bixi disk remove 3",
             "bixi disk remove 3 --lost --yes",
+            "bixi task list --output json",
             "bixi node list",
             "bixi node drain n",
             "bixi node undrain n",

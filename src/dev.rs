@@ -18,11 +18,7 @@ use platform::Platform;
 use platform::disk::Disk;
 use platform::stop::Stop;
 use proto::level;
-use proto::meta::Body;
-use proto::rows::{ClusterRow, RedundancyRow};
-use proto::service::{class, code};
 use rpc::budget::Budget;
-use rpc::call::{Handler, Reply};
 use rpc::peers::Peers;
 use rpc::server::{LOOK_AGAIN, ServerConfig, serve};
 use serde::{Deserialize, Serialize};
@@ -32,14 +28,16 @@ use types::redundancy::Redundancy;
 use crate::args::DevArgs;
 use crate::cli::failure::Failure;
 use crate::cli::output;
-use crate::node::chunks::{Announced, Place};
-use crate::node::cluster::Naming;
-use crate::node::directories::{Added, Directories, Parts};
-use crate::node::doors::{self, AdminParts, ChunkLayer};
+use crate::node::admin::AdminParts;
+use crate::node::chunks::{DiskLocation, RegisteredDisks};
+use crate::node::directories::{Directories, DirectoryContext, chunk_handler};
+use crate::node::directory_list::DirectoryList;
+use crate::node::gateways::{self, ChunkLayer};
+use crate::node::heartbeat::Heartbeat;
 use crate::node::identity::{self, Members};
-use crate::node::metas::{Group, KeptReplica, Start};
-use crate::node::{NodeError, certificates as tls, chunks, memory, metas, root_key};
-use crate::server::{CELL, CHUNK_CAPACITY, PARTITIONS};
+use crate::node::naming::Naming;
+use crate::node::supervisor::{FeatureLevelSync, Group, ReplicaSpec, SupervisedReplica};
+use crate::node::{NodeError, bootstrap, certificates as tls, chunks, memory, root_key};
 
 pub mod certificates;
 mod founding;
@@ -133,12 +131,12 @@ async fn supervise(platform: Platform, args: DevArgs) -> Result<(), NodeError> {
     for process in &config.processes {
         children.0.push(spawn(&data, process)?);
     }
-    let door = config
+    let gateway = config
         .processes
         .iter()
         .find(|process| process.role == Role::S3)
         .ok_or_else(|| NodeError::new("dev.json without an S3 process"))?;
-    let ready = wait_ready(&platform, door, &mut children);
+    let ready = wait_ready(&platform, gateway, &mut children);
     // One wait from here to the end: a signal that comes while nobody waits is lost.
     let mut stop = std::pin::pin!(platform::signal::wait_for_stop());
     let up = tokio::select! {
@@ -153,7 +151,7 @@ async fn supervise(platform: Platform, args: DevArgs) -> Result<(), NodeError> {
         }
         let text = describe(&data, &config, &children)?;
         root.write_file("cluster.json", text.as_bytes()).await.map_err(|error| NodeError::new(error.to_string()))?;
-        greet(&data, door);
+        print_banner(&data, gateway);
         stop.await;
     }
     children.stop(&platform).await;
@@ -241,15 +239,15 @@ impl Children {
     }
 }
 
-async fn wait_ready(platform: &Platform, door: &ProcessConfig, children: &mut Children) -> Result<(), NodeError> {
+async fn wait_ready(platform: &Platform, gateway: &ProcessConfig, children: &mut Children) -> Result<(), NodeError> {
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
     let deadline = platform.clock().now() + READY;
     while platform.clock().now() < deadline {
         if let Some(name) = children.ended() {
             return Err(NodeError::new(format!("process {name} ended; see {name}.log in the data directory")));
         }
-        if let Ok(mut stream) = platform.net().connect(&door.admin).await {
-            let request = format!("GET /health/ready HTTP/1.1\r\nHost: {}\r\nConnection: close\r\n\r\n", door.admin);
+        if let Ok(mut stream) = platform.net().connect(&gateway.admin).await {
+            let request = format!("GET /health/ready HTTP/1.1\r\nHost: {}\r\nConnection: close\r\n\r\n", gateway.admin);
             let mut answer = Vec::new();
             let asked = stream.write_all(request.as_bytes()).await;
             let read = platform.clock().timeout(Duration::from_secs(2), stream.read_to_end(&mut answer)).await;
@@ -270,7 +268,7 @@ fn credentials(dir: &Path) -> Result<(String, String), NodeError> {
 }
 
 fn describe(data: &Path, config: &DevConfig, children: &Children) -> Result<String, NodeError> {
-    let door = config
+    let gateway = config
         .processes
         .iter()
         .find(|process| process.role == Role::S3)
@@ -288,9 +286,9 @@ fn describe(data: &Path, config: &DevConfig, children: &Children) -> Result<Stri
         }));
     }
     let tree = serde_json::json!({
-        "s3": door.listen,
-        "admin": door.admin,
-        "nbd": door.nbd,
+        "s3": gateway.listen,
+        "admin": gateway.admin,
+        "nbd": gateway.nbd,
         "access_key": access_key,
         "secret_key": secret_key,
         "processes": processes,
@@ -298,14 +296,14 @@ fn describe(data: &Path, config: &DevConfig, children: &Children) -> Result<Stri
     serde_json::to_string_pretty(&tree).map_err(|error| NodeError::new(error.to_string()))
 }
 
-fn greet(data: &Path, door: &ProcessConfig) {
+fn print_banner(data: &Path, gateway: &ProcessConfig) {
     let text = format!(
         "\nThe cluster is ready.\n\n  S3 endpoint   http://{}\n  admin         http://{}\n  volumes       nbd://{}/NAME\n  processes     {}\n\n  export BIXI_ADMIN_ADDR={} BIXI_CREDENTIALS={}\n  bixi status\n\nStop with Ctrl-C; `bixi dev --data {}` brings it back.\n",
-        door.listen,
-        door.admin,
-        door.nbd,
+        gateway.listen,
+        gateway.admin,
+        gateway.nbd,
         data.join("cluster.json").display(),
-        door.admin,
+        gateway.admin,
         data.join("s3/credentials").display(),
         data.display(),
     );
@@ -325,11 +323,11 @@ async fn process(platform: Platform, spec: &Path) -> Result<(), NodeError> {
     let text = std::fs::read(spec).map_err(io(spec))?;
     let config: ProcessConfig = serde_json::from_slice(&text)
         .map_err(|error| NodeError { text: format!("{}: {error}", spec.display()), exit: 2 })?;
-    let home = identity::open(&platform, &config.dir).await?;
-    let Some(own) = home.identity.clone() else {
+    let data_dir = identity::open(&platform, &config.dir).await?;
+    let Some(own) = data_dir.identity.clone() else {
         return Err(NodeError::new(format!("{}: no identity; the directory was emptied", config.dir.display())));
     };
-    let security = tls::load(&platform, &home.disk, own.cluster).await?;
+    let security = tls::load(&platform, &data_dir.disk, own.cluster).await?;
     let peers = Peers::secured(platform.clone(), own.cluster, own.cluster_secret.to_vec(), Some(security.clone()));
     let founders = Members { version: 1, founders: config.metas.clone() }.founders();
     let addresses: Vec<String> = founders.values().cloned().collect();
@@ -346,24 +344,16 @@ async fn process(platform: Platform, spec: &Path) -> Result<(), NodeError> {
         Role::Meta => {
             let listener = listen(&platform, &config.listen).await?;
             let group = Group { founders, ..Group::default() };
-            let keyring = root_key::load(&platform, std::slice::from_ref(&home), None, false).await?;
+            let keyring = root_key::load(&platform, std::slice::from_ref(&data_dir), None, false).await?;
             let (name, address) = (config.name.clone(), config.listen.clone());
-            let (inner, own) = (platform.clone(), home.clone());
-            let start = Start { platform: inner, peers: peers.clone(), home: own, name, address, group, keyring };
-            let replica = KeptReplica::start(start).await?;
-            crate::server::register_meta(&peers, &config.listen, &replica);
-            let served = replica.clone();
-            let handler: Handler = Rc::new(move |call| {
-                let server = served.server();
-                Box::pin(async move {
-                    let reply = server.handle(call).await;
-                    reply.unwrap_or_else(|| {
-                        Reply::failed(class::GIVE_UP, code::BAD_REQUEST, "not a metaserver's request")
-                    })
-                })
-            });
+            let (inner, own) = (platform.clone(), data_dir.clone());
+            let start =
+                ReplicaSpec { platform: inner, peers: peers.clone(), data_dir: own, name, address, group, keyring };
+            let replica = SupervisedReplica::start(start).await?;
+            let handler = replica.handler();
+            peers.register_local(&config.listen, Rc::clone(&handler));
             platform.tasks().spawn(serve(platform.clone(), listener, internal, handler));
-            platform.tasks().spawn(metas::follow_level(platform.clone(), home.clone(), replica.clone()));
+            platform.spawn_worker(FeatureLevelSync { data_dir: data_dir.clone(), replica: replica.clone() });
             platform::signal::wait_for_stop().await;
             replica.server().replica().settle().await;
         }
@@ -372,19 +362,19 @@ async fn process(platform: Platform, spec: &Path) -> Result<(), NodeError> {
             let service = ChunkService::default();
             let store_config = chunks::config();
             let scrub = chunks::scrub_cycle(chunks::SCRUB_DAYS)?;
-            let store = chunks::start(&platform, &service, &home, store_config, scrub).await?;
-            let announced = Announced::default();
+            let store = chunks::start(&platform, &service, &data_dir, store_config, scrub).await?;
+            let registered_disks = RegisteredDisks::default();
             let (node, address) = (config.name.as_str(), config.listen.as_str());
             let domain = match config.zone.as_str() {
                 "" => node.to_owned(),
                 zone => format!("{zone}/{node}"),
             };
-            announced.add(store, &Place { node, domain: &domain, address, replica: "" });
-            let added = Added::read(std::slice::from_ref(&home)).await?;
-            let parts = Parts {
+            registered_disks.add(store, &DiskLocation { node, domain: &domain, address, replica: "" });
+            let added = DirectoryList::read(std::slice::from_ref(&data_dir)).await?;
+            let parts = DirectoryContext {
                 platform: platform.clone(),
                 service: service.clone(),
-                announced: announced.clone(),
+                registered_disks: registered_disks.clone(),
                 meta: meta.clone(),
                 naming: Naming::new(None, (node, address)),
                 domain: Some(domain),
@@ -393,18 +383,18 @@ async fn process(platform: Platform, spec: &Path) -> Result<(), NodeError> {
                 is_root_key_given: false,
             };
             let known = added.open(&platform).await;
-            let directories = Directories::new(std::slice::from_ref(&home), added, parts)?;
-            let handler = crate::server::chunk_handler(platform.clock(), &service, &directories);
+            let directories = Directories::new(std::slice::from_ref(&data_dir), added, parts)?;
+            let handler = chunk_handler(platform.clock(), &service, &directories);
             peers.register_local(address, Rc::clone(&handler));
             directories.serve_all(&known).await;
             platform.tasks().spawn(serve(platform.clone(), listener, internal, handler));
-            platform.tasks().spawn(announced.clone().heartbeat(meta.clone(), Some(directories)));
+            platform.spawn_worker(Heartbeat::with_disks(meta.clone(), registered_disks.clone(), directories));
             let layer = ChunkLayer::new(&meta, 0);
             layer.spawn_executor(&meta);
             platform::signal::wait_for_stop().await;
-            announced.settle().await;
+            registered_disks.settle().await;
         }
-        Role::S3 => serve_doors(&platform, &config, &home, &meta, own.cluster, founders.len()).await?,
+        Role::S3 => serve_gateways(&platform, &config, &data_dir, &meta, own.cluster, founders.len()).await?,
     }
     Ok(())
 }
@@ -413,10 +403,10 @@ async fn listen(platform: &Platform, address: &str) -> Result<platform::net::Lis
     platform.net().listen(address).await.map_err(|error| NodeError::new(format!("cannot listen on {address}: {error}")))
 }
 
-async fn serve_doors(
+async fn serve_gateways(
     platform: &Platform,
     config: &ProcessConfig,
-    home: &identity::Home,
+    data_dir: &identity::DataDir,
     meta: &MetaClient,
     cluster: ClusterId,
     replicas: usize,
@@ -428,44 +418,38 @@ async fn serve_doors(
         .redundancy
         .parse()
         .map_err(|error: types::redundancy::BadRedundancy| NodeError::new(error.to_string()))?;
-    let init = ClusterRow {
-        cluster: cluster.0,
-        feature_level: level::CURRENT,
-        partitions: PARTITIONS,
-        redundancy: RedundancyRow::from(policy),
-        chunk_capacity: CHUNK_CAPACITY,
-        cell_size: CELL,
-        raised_ms: 0,
-    };
-    meta.bare_command(Body::InitCluster(init)).await.map_err(|error| NodeError::new(error.to_string()))?;
-    let (row, stored) = doors::cluster(meta).await?;
-    platform.tasks().spawn(Announced::default().heartbeat(meta.clone(), None));
+    let init = bootstrap::init_command(cluster, policy);
+    meta.bare_command(init).await.map_err(|error| NodeError::new(error.to_string()))?;
+    let (row, stored) = gateways::cluster(meta).await?;
+    platform.spawn_worker(Heartbeat::without_disks(meta.clone()));
     let layer = ChunkLayer::new(meta, config.cache_bytes);
-    let objects = doors::objects(meta, &layer, &row, stored, replicas);
+    let objects = gateways::objects(meta, &layer, &row, stored, replicas);
     let root = objects.root_key().await.map_err(|error| NodeError::new(error.to_string()))?;
     let text = format!("access_key={}\nsecret_key={}\n", root.access_key, root.secret_key.expose());
-    home.disk.write_file("credentials", text.as_bytes()).await.map_err(|error| NodeError::new(error.to_string()))?;
-    let registry = doors::volumes(meta, &layer, "s3");
-    doors::spawn_tender(meta, &layer, "s3");
+    data_dir
+        .disk
+        .write_file("credentials", text.as_bytes())
+        .await
+        .map_err(|error| NodeError::new(error.to_string()))?;
+    let registry = gateways::volumes(meta, &layer, "s3");
+    gateways::spawn_volume_maintenance(meta, &layer, "s3");
     let mut gateway = s3_gateway::config::Config::default();
-    let held = doors::connections(&mut gateway);
+    let held = gateways::connections(&mut gateway);
     let stop = Stop::default();
-    let nbd = nbd_listener.map(|listener| doors::spawn_nbd(platform, listener, &registry, None, held.nbd, &stop));
-    let gateway = doors::spawn_s3(platform, s3_listener, &objects, gateway, &stop);
+    let nbd = nbd_listener.map(|listener| gateways::spawn_nbd(platform, listener, &registry, None, held.nbd, &stop));
+    let gateway = gateways::spawn_s3(platform, s3_listener, &objects, gateway, &stop);
     let ready = Rc::clone(&gateway.is_ready);
     ready.set(false);
     let parts = AdminParts {
-        ready: Rc::clone(&ready),
         s3: config.listen.clone(),
         gateway,
         stores: ChunkService::default(),
-        inside: None,
-        trash_keep: doors::trash_keep(doors::TRASH_DAYS)?,
-        connections_max: held.admin,
+        node_service: None,
+        trash_keep: gateways::trash_keep(gateways::TRASH_DAYS)?,
         registry: registry.clone(),
         nbd,
     };
-    doors::spawn_admin(platform, admin_listener, &objects, meta, parts);
+    parts.spawn(admin_listener, held.admin);
     // Ready = enough disks for new chunks have been heard of.
     let (meta, clock) = (meta.clone(), platform.clock().clone());
     platform.tasks().spawn(async move {
@@ -480,9 +464,9 @@ async fn serve_doors(
         }
     });
     platform::signal::wait_for_stop().await;
-    doors::finish(platform, &stop).await;
+    gateways::finish(platform, &stop).await;
     if platform.clock().timeout(Duration::from_secs(10), registry.close()).await.is_err() {
-        tracing::warn!("volumes are not given up in time; who comes next takes them over");
+        tracing::warn!("volumes were not detached in time; the next owner takes them over");
     }
     Ok(())
 }

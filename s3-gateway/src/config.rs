@@ -81,7 +81,7 @@ mod tests {
     use super::Config;
 
     #[test]
-    fn domains_are_taken_as_people_write_them() {
+    fn domains_are_normalised() {
         let domains = ["S3.Example.com", "store.lan:9000", "a.b.", ".c", "*.d", "", "s3.local.:9000"];
         let mut config = Config { domains: domains.map(str::to_owned).to_vec(), ..Config::default() };
         config.normalise_domains();

@@ -3,8 +3,11 @@
 //! ISO 8601 in documents (`2026-01-31T12:00:00.000Z`), HTTP dates in headers, `20260131T120000Z`
 //! and `20260131` in signatures. Civil dates by Hinnant's days algorithm.
 
+use std::time::{Duration, UNIX_EPOCH};
+
 const MONTHS: [&str; 12] = ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
-const DAYS: [&str; 7] = ["Thu", "Fri", "Sat", "Sun", "Mon", "Tue", "Wed"];
+/// The end of the year 9999, beyond which `httpdate` panics.
+const HTTP_DATE_MAX_MS: u64 = 253_402_300_799_999;
 
 /// A moment cut into what people read.
 struct Civil {
@@ -15,7 +18,6 @@ struct Civil {
     minute: u64,
     second: u64,
     milli: u64,
-    weekday: usize,
 }
 
 /// `2026-01-31T12:00:00.000Z`.
@@ -45,17 +47,7 @@ pub fn push_iso8601(out: &mut String, unix_ms: u64) {
 
 /// `Sat, 31 Jan 2026 12:00:00 GMT`; milliseconds are cut off.
 pub fn http_date(unix_ms: u64) -> String {
-    let c = civil(unix_ms);
-    format!(
-        "{}, {:02} {} {:04} {:02}:{:02}:{:02} GMT",
-        DAYS[c.weekday],
-        c.day,
-        MONTHS[(c.month - 1) as usize],
-        c.year,
-        c.hour,
-        c.minute,
-        c.second
-    )
+    httpdate::fmt_http_date(UNIX_EPOCH + Duration::from_millis(unix_ms.min(HTTP_DATE_MAX_MS)))
 }
 
 /// `20260131T120000Z`.
@@ -75,6 +67,8 @@ pub fn parse_amz_date(text: &str) -> Option<u64> {
 }
 
 /// Reads an HTTP date: RFC 1123 (also with a numeric zero zone), RFC 850 or asctime.
+///
+/// The parser of `httpdate` is too strict for S3 clients: it refuses `UTC`, `+0000` and a wrong weekday.
 pub fn parse_http_date(text: &str) -> Option<u64> {
     let words: Vec<&str> = text.split([' ', ',', '-']).filter(|word| !word.is_empty()).collect();
     match words.as_slice() {
@@ -148,7 +142,6 @@ fn civil(unix_ms: u64) -> Civil {
         minute: rest / 60 % 60,
         second: rest % 60,
         milli: unix_ms % 1_000,
-        weekday: (days % 7) as usize,
     }
 }
 
@@ -167,6 +160,7 @@ mod tests {
         let ms = 1_369_353_600_000; // the day of AWS's published examples
         assert_eq!(amz_date(ms), "20130524T000000Z");
         assert_eq!(http_date(ms), "Fri, 24 May 2013 00:00:00 GMT");
+        assert_eq!(http_date(u64::MAX), "Fri, 31 Dec 9999 23:59:59 GMT");
         assert_eq!(iso8601(ms + 7), "2013-05-24T00:00:00.007Z");
         assert_eq!(iso8601(951_782_400_000), "2000-02-29T00:00:00.000Z");
     }
@@ -180,6 +174,9 @@ mod tests {
         }
         assert_eq!(parse_http_date("Friday, 24-May-13 00:00:00 GMT"), Some(1_369_353_600_000));
         assert_eq!(parse_http_date("Fri May 24 00:00:00 2013"), Some(1_369_353_600_000));
+        for lenient in ["Fri, 24 May 2013 00:00:00 +0000", "Mon, 24 may 2013 00:00:00 UTC"] {
+            assert_eq!(parse_http_date(lenient), Some(1_369_353_600_000), "{lenient}");
+        }
         for bad in ["", "Bad Date", "20130524", "99999999999999999999", "20131324T000000Z", "2013052éT00000Z"] {
             assert_eq!(parse_amz_date(bad), None, "{bad}");
             assert_eq!(parse_http_date(bad), None, "{bad}");

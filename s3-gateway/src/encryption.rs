@@ -70,7 +70,7 @@ mod tests {
     type Pairs<'a> = &'a [(&'static str, &'a str)];
 
     #[test]
-    fn what_contradicts_itself_is_told_so_and_the_rest_is_not_built() {
+    fn contradictory_headers_are_invalid_and_the_rest_is_not_implemented() {
         let (key, sum) = ("pO3upElrwuEXSoFwCfnZPdSsmt/xWeFa0N9KgDijwVs=", "DWygnHRtgiJ77HCm+1rvHw==");
         let customer = [(ALGORITHM, "AES256"), (KEY, key), (KEY_MD5, sum)];
         let cases: [(Pairs<'_>, Option<Code>); 13] = [

@@ -180,7 +180,7 @@ impl From<ObjectError> for S3Error {
             ObjectError::PreconditionFailed => simple(Code::PreconditionFailed),
             ObjectError::NoSuchAccessKey => simple(Code::InvalidAccessKeyId),
             ObjectError::SlowDown(why) => {
-                tracing::debug!(why, "told a client to slow down");
+                tracing::debug!(why, "responded with SlowDown");
                 simple(Code::SlowDown)
             }
             ObjectError::Unavailable(why) => {

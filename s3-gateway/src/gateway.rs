@@ -16,14 +16,14 @@ use platform::stop::Stop;
 use types::ids::RequestId;
 use types::names::{BucketName, ObjectKey};
 
-use crate::auth::{Authenticated, Payload as Vouched, Verifier};
+use crate::auth::{Authenticated, Payload as SignedPayload, Verifier};
 use crate::body::hashing::Md5Queue;
 use crate::body::payload::{self, Payload};
 use crate::config::Config;
 use crate::dates;
 use crate::errors::{Code, S3Error, S3Result};
 use crate::metrics::Metrics;
-use crate::target::Target;
+use crate::target::RequestTarget;
 
 /// What one large body may hold on its way in: two hash jobs, the connection's buffer, decoding, and
 /// the appends under way with their parity.
@@ -57,7 +57,7 @@ pub struct Gateway {
     pub host_id: String,
     request_prefix: u64,
     request_count: Cell<u64>,
-    held_bytes: Cell<u64>,
+    reserved_bytes: Cell<u64>,
     date: RefCell<(u64, HeaderValue)>,
 }
 
@@ -79,7 +79,7 @@ impl Gateway {
             host_id: crypto::hash::base64_encode(&random[8..]),
             request_prefix: platform.random().next_u64(),
             request_count: Cell::new(0),
-            held_bytes: Cell::new(0),
+            reserved_bytes: Cell::new(0),
             date: RefCell::new((u64::MAX, HeaderValue::from_static(""))),
         }
     }
@@ -105,37 +105,37 @@ impl Gateway {
     }
 
     /// Sets memory aside for a body of `len` bytes on its way in, until the guard is dropped.
-    pub fn hold_in(self: &Rc<Gateway>, len: u64) -> S3Result<Held> {
+    pub fn reserve_incoming(self: &Rc<Gateway>, len: u64) -> S3Result<MemoryReservation> {
         // A small one is there twice at most: as it came, and packed with others.
-        self.hold(len.saturating_mul(2).min(BODY_IN_MAX))
+        self.reserve(len.saturating_mul(2).min(BODY_IN_MAX))
     }
 
     /// Sets memory aside for a body of `len` bytes on its way out, until the guard is dropped.
-    pub fn hold_out(self: &Rc<Gateway>, len: u64) -> S3Result<Held> {
-        self.hold(len.min(BODY_OUT_MAX))
+    pub fn reserve_outgoing(self: &Rc<Gateway>, len: u64) -> S3Result<MemoryReservation> {
+        self.reserve(len.min(BODY_OUT_MAX))
     }
 
-    fn hold(self: &Rc<Gateway>, bytes: u64) -> S3Result<Held> {
-        let sum = self.held_bytes.get() + bytes;
+    fn reserve(self: &Rc<Gateway>, bytes: u64) -> S3Result<MemoryReservation> {
+        let sum = self.reserved_bytes.get() + bytes;
         if sum > self.config.memory_budget_bytes.unwrap_or(BUDGET_DEFAULT) {
             // The client comes again in a moment, and finds what the pause held.
             self.limiter.end_a_pause();
             return Err(Code::SlowDown.into());
         }
-        self.held_bytes.set(sum);
-        Ok(Held { gateway: self.clone(), bytes })
+        self.reserved_bytes.set(sum);
+        Ok(MemoryReservation { gateway: self.clone(), bytes })
     }
 }
 
 /// Memory set aside for a body.
-pub struct Held {
+pub struct MemoryReservation {
     gateway: Rc<Gateway>,
     bytes: u64,
 }
 
-impl Drop for Held {
+impl Drop for MemoryReservation {
     fn drop(&mut self) {
-        self.gateway.held_bytes.set(self.gateway.held_bytes.get().saturating_sub(self.bytes));
+        self.gateway.reserved_bytes.set(self.gateway.reserved_bytes.get().saturating_sub(self.bytes));
     }
 }
 
@@ -146,13 +146,13 @@ pub struct Call {
     /// Head of the request.
     pub parts: Parts,
     /// What it points at.
-    pub target: Target,
+    pub target: RequestTarget,
     /// Who sent it.
-    pub who: Authenticated,
+    pub caller: Authenticated,
     /// Its body until a handler takes it.
     pub incoming: Option<Incoming>,
     /// Memory set aside for the body.
-    pub held: Option<Held>,
+    pub reservation: Option<MemoryReservation>,
 }
 
 impl Call {
@@ -181,7 +181,7 @@ impl Call {
     /// Any bucket (of a copy's source, say), under the same rules.
     pub async fn open_bucket(&self, name: &BucketName, expected_owner: Option<&str>) -> S3Result<BucketInfo> {
         let bucket = self.gateway.objects.bucket(name).await?;
-        let identity = &self.who.identity;
+        let identity = &self.caller.identity;
         let may = identity.is_root || bucket.owner == identity.user;
         if !may || expected_owner.is_some_and(|owner| owner != bucket.owner) {
             return Err(Code::AccessDenied.into());
@@ -191,23 +191,23 @@ impl Call {
 
     /// Takes the body; its length must be known. Memory is set aside for it.
     pub fn payload(&mut self) -> S3Result<Payload> {
-        let vouched = std::mem::replace(&mut self.who.payload, Vouched::Unsigned);
-        let len = payload::decoded_len(&self.parts.headers, &vouched)?.ok_or(Code::MissingContentLength)?;
-        self.take_payload(vouched, len)
+        let signed = std::mem::replace(&mut self.caller.payload, SignedPayload::Unsigned);
+        let len = payload::decoded_len(&self.parts.headers, &signed)?.ok_or(Code::MissingContentLength)?;
+        self.take_payload(signed, len)
     }
 
     /// Takes the body of a request that may do without one.
     pub fn payload_or_empty(&mut self) -> S3Result<Payload> {
-        let vouched = std::mem::replace(&mut self.who.payload, Vouched::Unsigned);
-        let len = payload::decoded_len(&self.parts.headers, &vouched)?.unwrap_or(0);
-        self.take_payload(vouched, len)
+        let signed = std::mem::replace(&mut self.caller.payload, SignedPayload::Unsigned);
+        let len = payload::decoded_len(&self.parts.headers, &signed)?.unwrap_or(0);
+        self.take_payload(signed, len)
     }
 
-    fn take_payload(&mut self, vouched: Vouched, len: u64) -> S3Result<Payload> {
+    fn take_payload(&mut self, signed: SignedPayload, len: u64) -> S3Result<Payload> {
         let incoming = self.incoming.take().ok_or_else(|| S3Error::from(Code::InternalError))?;
         let idle = self.gateway.config.body_timeout();
-        let payload = Payload::new(&self.gateway.platform, incoming, &self.parts.headers, vouched, len, idle)?;
-        self.held = Some(self.gateway.hold_in(len)?);
+        let payload = Payload::new(&self.gateway.platform, incoming, &self.parts.headers, signed, len, idle)?;
+        self.reservation = Some(self.gateway.reserve_incoming(len)?);
         let received = &self.gateway.metrics.received_bytes;
         received.set(received.get().saturating_add(len));
         Ok(payload)

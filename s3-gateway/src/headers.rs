@@ -28,7 +28,7 @@ const STORED: [&str; 6] =
     ["content-type", "cache-control", "content-disposition", "content-encoding", "content-language", "expires"];
 
 /// Beginnings of headers that ask for something nobody built.
-const UNBUILT: [&str; 12] = [
+const UNIMPLEMENTED: [&str; 12] = [
     "x-amz-copy-source-server-side-encryption",
     "x-amz-object-lock-",
     "x-amz-grant-",
@@ -72,10 +72,10 @@ pub fn text<'a>(headers: &'a HeaderMap, name: &'static str) -> S3Result<Option<&
 }
 
 /// Refuses what would otherwise be silently ignored. Runs before every operation.
-pub fn refuse_unbuilt(headers: &HeaderMap) -> S3Result<()> {
+pub fn refuse_unimplemented(headers: &HeaderMap) -> S3Result<()> {
     encryption::refuse(headers)?;
     for name in headers.keys().map(HeaderName::as_str).filter(|name| name.starts_with("x-amz-")) {
-        if UNBUILT.iter().any(|beginning| name.starts_with(beginning)) {
+        if UNIMPLEMENTED.iter().any(|beginning| name.starts_with(beginning)) {
             return Err(header_not_implemented(name));
         }
         let Some(value) = headers.get(name).and_then(|value| value.to_str().ok()) else { continue };
@@ -301,7 +301,7 @@ pub fn write_conditions(headers: &HeaderMap) -> S3Result<WriteConditions> {
 #[cfg(test)]
 mod tests {
     use super::{
-        decoded_word, encoded_word, object_meta, refuse_unbuilt, take_from_query, user_metadata, write_conditions,
+        decoded_word, encoded_word, object_meta, refuse_unimplemented, take_from_query, user_metadata, write_conditions,
     };
     use crate::errors::Code;
     use crate::uri::Query;
@@ -316,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn guarantees_nobody_built_are_refused() {
+    fn unimplemented_guarantees_are_refused() {
         for (name, value) in [
             ("x-amz-server-side-encryption", "AES256"),
             ("x-amz-object-lock-mode", "COMPLIANCE"),
@@ -325,7 +325,7 @@ mod tests {
             ("x-amz-grant-read", "id=1"),
             ("x-amz-bucket-object-lock-enabled", "true"),
         ] {
-            let refused = refuse_unbuilt(&headers(&[(name, value)])).map_err(|error| error.code);
+            let refused = refuse_unimplemented(&headers(&[(name, value)])).map_err(|error| error.code);
             assert_eq!(refused, Err(Code::NotImplemented), "{name}");
         }
         // With codes that clients do not try again for.
@@ -334,10 +334,14 @@ mod tests {
             ("x-amz-acl", "mine", Code::InvalidArgument),
             ("x-amz-storage-class", "GLACIER", Code::InvalidStorageClass),
         ] {
-            assert_eq!(refuse_unbuilt(&headers(&[(name, value)])).map_err(|error| error.code), Err(code), "{value}");
+            assert_eq!(
+                refuse_unimplemented(&headers(&[(name, value)])).map_err(|error| error.code),
+                Err(code),
+                "{value}"
+            );
         }
         let fine = [("x-amz-acl", "private"), ("x-amz-storage-class", "STANDARD_IA"), ("x-amz-meta-a", "b")];
-        assert!(refuse_unbuilt(&headers(&fine)).is_ok());
+        assert!(refuse_unimplemented(&headers(&fine)).is_ok());
     }
 
     #[test]

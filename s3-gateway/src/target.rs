@@ -11,7 +11,7 @@ use crate::uri::{self, Query};
 
 /// What a request points at.
 #[derive(Clone, Debug, Default)]
-pub struct Target {
+pub struct RequestTarget {
     /// None for the service itself.
     pub bucket: Option<String>,
     /// None for the bucket itself.
@@ -22,9 +22,9 @@ pub struct Target {
     is_in_host: bool,
 }
 
-impl Target {
+impl RequestTarget {
     /// Reads path, query and host. `domains` are those whose subdomains are buckets.
-    pub fn read(parts: &Parts, domains: &[String]) -> S3Result<Target> {
+    pub fn read(parts: &Parts, domains: &[String]) -> S3Result<RequestTarget> {
         let host = host(&parts.headers)?;
         let query = Query::parse(parts.uri.query().unwrap_or("")).ok_or(Code::InvalidURI)?;
         let path = uri::decode_text_path(parts.uri.path()).ok_or(Code::InvalidURI)?;
@@ -39,7 +39,7 @@ impl Target {
             },
         };
         let some = |text: String| (!text.is_empty()).then_some(text);
-        Ok(Target { bucket: bucket.and_then(some), key: some(key.to_owned()), query, is_in_host })
+        Ok(RequestTarget { bucket: bucket.and_then(some), key: some(key.to_owned()), query, is_in_host })
     }
 
     /// The address of an object of this bucket, in the style in which the client asked `host`.
@@ -90,13 +90,13 @@ fn bucket_of_host<'a>(host: &'a str, domains: &[String]) -> Option<&'a str> {
 
 #[cfg(test)]
 mod tests {
-    use super::Target;
+    use super::RequestTarget;
     use crate::errors::Code;
 
     fn target(uri: &str, host: &str) -> Result<(Option<String>, Option<String>), Code> {
         let parts = http::Request::builder().uri(uri).header("host", host).body(()).unwrap().into_parts().0;
         let domains = ["s3.example.com", "localhost", "s3.localhost"].map(str::to_owned);
-        Target::read(&parts, &domains).map(|t| (t.bucket, t.key)).map_err(|error| error.code)
+        RequestTarget::read(&parts, &domains).map(|t| (t.bucket, t.key)).map_err(|error| error.code)
     }
 
     fn pair(bucket: &str, key: &str) -> Result<(Option<String>, Option<String>), Code> {
@@ -122,7 +122,7 @@ mod tests {
     fn an_address_names_the_bucket_once() {
         let address = |uri: &str, host: &str| {
             let parts = http::Request::builder().uri(uri).header("host", host).body(()).unwrap().into_parts().0;
-            let target = Target::read(&parts, &["localhost".to_owned()]).unwrap();
+            let target = RequestTarget::read(&parts, &["localhost".to_owned()]).unwrap();
             target.address_of("http", host, "bucket", target.key.as_deref().unwrap())
         };
         assert_eq!(address("/bucket/a%20b/c", "localhost:9000"), "http://localhost:9000/bucket/a%20b/c");

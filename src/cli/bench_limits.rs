@@ -15,7 +15,7 @@ use platform::disk::Open;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use super::lean::Lean;
+use super::lean_http::LeanHttp;
 
 /// Bytes of the file that is read from.
 const READ_FILE_LEN: usize = 128 << 20;
@@ -144,7 +144,7 @@ async fn loopback(platform: &Platform, size: usize, concurrency: u32, upload: bo
         let (platform, addr, head, body, count) =
             (platform.clone(), addr.clone(), head.clone(), body.clone(), count.clone());
         async move {
-            let Ok(mut lean) = Lean::open(&platform, &addr).await else { return };
+            let Ok(mut lean) = LeanHttp::open(&platform, &addr).await else { return };
             while platform.clock().now().saturating_since(start) < WINDOW {
                 if lean.exchange(&head, &body, |_| {}).await.is_err() {
                     return;

@@ -23,7 +23,7 @@ use types::size::format_size;
 
 use super::bench_limits;
 use super::failure::Failure;
-use super::lean::{Heard, Lean};
+use super::lean_http::{LeanHttp, ResponseSummary};
 use super::object::delete_page;
 use super::output::{print_json, print_line};
 use super::session::{Call, S3};
@@ -98,7 +98,7 @@ pub async fn run(platform: Platform, args: BenchS3Args) -> Result<(), Failure> {
     }
     match args.output {
         Output::Json => print_json(&report),
-        Output::Table => print_line(&for_people(&report)),
+        Output::Table => print_line(&as_text(&report)),
     }
 }
 
@@ -187,7 +187,7 @@ fn report(figures: &Figures, args: &BenchS3Args, seconds: f64, limit: Value) -> 
     })
 }
 
-fn for_people(report: &Value) -> String {
+fn as_text(report: &Value) -> String {
     let number = |name: &str| report[name].as_f64().unwrap_or(0.0);
     let unit = if report["op"] == "list" { "keys" } else { "requests" };
     format!(
@@ -221,7 +221,7 @@ async fn work(load: Rc<Load>, signer: Signer, worker: u32) {
     while load.platform.clock().now() < load.end && !load.is_all_read() {
         let connection = match lean.take() {
             Some(connection) => Ok(connection),
-            None => Lean::open(&load.platform, &load.addr).await,
+            None => LeanHttp::open(&load.platform, &load.addr).await,
         };
         let mut connection = match connection {
             Ok(connection) => connection,
@@ -266,16 +266,16 @@ fn count_error(load: &Load, why: String) {
     figures.first_error.get_or_insert(why);
 }
 
-type Outcome = Result<Heard, super::lean::LeanError>;
+type Outcome = Result<ResponseSummary, super::lean_http::LeanHttpError>;
 
-async fn put(load: &Load, signer: &Signer, lean: &mut Lean, key: String) -> Outcome {
+async fn put(load: &Load, signer: &Signer, lean: &mut LeanHttp, key: String) -> Outcome {
     let head = head(load, signer, "PUT", &format!("/{}/{key}", load.bucket), &[], load.body.len());
     let mut heard = lean.exchange(&head, &load.body, |_| {}).await?;
     heard.len = load.body.len() as u64;
     Ok(heard)
 }
 
-async fn get(load: &Load, signer: &Signer, lean: &mut Lean) -> Outcome {
+async fn get(load: &Load, signer: &Signer, lean: &mut LeanHttp) -> Outcome {
     let key = key_of(load.next_object());
     let head = head(load, signer, "GET", &format!("/{}/{key}", load.bucket), &[], 0);
     let heard = lean.exchange(&head, &Bytes::new(), |_| {}).await?;
@@ -285,7 +285,7 @@ async fn get(load: &Load, signer: &Signer, lean: &mut Lean) -> Outcome {
     Ok(heard)
 }
 
-async fn list(load: &Load, signer: &Signer, lean: &mut Lean, token: &mut Option<String>) -> Outcome {
+async fn list(load: &Load, signer: &Signer, lean: &mut LeanHttp, token: &mut Option<String>) -> Outcome {
     let mut query = vec![("list-type".to_owned(), "2".to_owned())];
     if let Some(token) = token.take() {
         query.push(("continuation-token".to_owned(), s3_gateway::uri::encode(&token)));
@@ -335,7 +335,7 @@ async fn fill(s3: &S3, load: &Rc<Load>, concurrency: u32) -> Result<(), Failure>
     let workers = (0..concurrency.max(8)).map(|_| {
         let (load, next, signer) = (load.clone(), next.clone(), s3.signer());
         async move {
-            let mut lean = Lean::open(&load.platform, &load.addr).await?;
+            let mut lean = LeanHttp::open(&load.platform, &load.addr).await?;
             while next.get() < load.objects {
                 let number = next.get();
                 next.set(number + 1);
@@ -344,7 +344,7 @@ async fn fill(s3: &S3, load: &Rc<Load>, concurrency: u32) -> Result<(), Failure>
                     count_error(&load, format!("status {} for an object of the working set", heard.status));
                 }
             }
-            Ok::<_, super::lean::LeanError>(())
+            Ok::<_, super::lean_http::LeanHttpError>(())
         }
     });
     for result in join_all(workers).await {

@@ -8,6 +8,9 @@
 use std::path::Path;
 use std::time::Duration;
 
+use admin_api::process::GetMetrics;
+use admin_api::volume_trash::DeleteVolume;
+use admin_api::volumes::CreateVolume;
 use futures_util::future::join_all;
 use hdrhistogram::Histogram;
 use platform::Platform;
@@ -15,11 +18,11 @@ use platform::clock::Instant;
 use serde_json::{Value, json};
 use types::size::format_size;
 
+use super::admin::Admin;
 use super::bench_limits;
 use super::failure::Failure;
 use super::lean_nbd::{LeanNbd, LeanNbdError};
 use super::output::{print_json, print_line};
-use super::session::Admin;
 use crate::args::{BenchVolumeArgs, Output, VolumeOperation};
 
 /// The longest latency told apart.
@@ -34,7 +37,7 @@ const THETA: f64 = 0.99;
 
 /// One figure: what is asked, of which size, how many at once.
 #[derive(Clone, Copy)]
-struct Step {
+struct Workload {
     op: VolumeOperation,
     size: u64,
     depth: u32,
@@ -49,13 +52,13 @@ pub async fn run(platform: Platform, args: BenchVolumeArgs) -> Result<(), Failur
     };
     if is_ours {
         let redundancy = args.redundancy.clone().unwrap_or_default();
-        let body = json!({ "name": name, "size": args.volume_size, "redundancy": redundancy });
-        admin.call("POST", "/v1/volumes", Some(&body)).await?;
+        admin
+            .call(&CreateVolume { name: name.clone(), size: args.volume_size, redundancy, cipher: String::new() })
+            .await?;
     }
     let measured = measure(&platform, &admin, &args, &name).await;
     if is_ours && !args.keep {
-        let body = json!({ "name": name, "keep_days": 0 });
-        let deleted = admin.call("POST", "/v1/volumes/delete", Some(&body)).await;
+        let deleted = admin.apply(&DeleteVolume { name: name.clone(), keep_days: Some(0.0), dry_run: false }).await;
         if let Err(failure) = deleted {
             eprintln!("bixi: volume {name} was not deleted: {}", failure.message);
         }
@@ -67,9 +70,9 @@ pub async fn run(platform: Platform, args: BenchVolumeArgs) -> Result<(), Failur
     Ok(())
 }
 
-fn steps(args: &BenchVolumeArgs) -> Vec<Step> {
+fn steps(args: &BenchVolumeArgs) -> Vec<Workload> {
     use VolumeOperation::{Read, SeqRead, SeqWrite, Write, Zipf};
-    let step = |op, size, depth| Step { op, size, depth };
+    let step = |op, size, depth| Workload { op, size, depth };
     match args.op {
         Some(op) => vec![step(op, args.size, args.depth)],
         None => vec![
@@ -105,7 +108,7 @@ async fn measure(
             report["space"] = space(admin, name).await?;
         }
         if args.output == Output::Table {
-            print_line(&for_people(&report))?;
+            print_line(&as_text(&report))?;
         }
         reports.push(report);
     }
@@ -113,7 +116,7 @@ async fn measure(
 }
 
 /// What the machine can do at best with requests of that kind.
-async fn limits(platform: &Platform, step: &Step, disk: &Path) -> Value {
+async fn limits(platform: &Platform, step: &Workload, disk: &Path) -> Value {
     let size = step.size as usize;
     let mut limit = bench_limits::measure(platform, size, step.depth, disk, step.op.is_write()).await;
     if step.op.is_write() {
@@ -128,18 +131,18 @@ async fn limits(platform: &Platform, step: &Step, disk: &Path) -> Value {
 
 /// Writes the volume once from end to end.
 async fn fill(platform: &Platform, args: &BenchVolumeArgs, name: &str) -> Result<(), Failure> {
-    let step = Step { op: VolumeOperation::SeqWrite, size: FILL_SIZE, depth: FILL_DEPTH };
+    let step = Workload { op: VolumeOperation::SeqWrite, size: FILL_SIZE, depth: FILL_DEPTH };
     let mut load = Load::new(platform, step, args.volume_size, Instant(u64::MAX))?;
     load.left = args.volume_size / FILL_SIZE;
     load.run(args, name).await.map_err(|error| Failure::caused("cannot fill the volume", &error))?;
     Ok(())
 }
 
-async fn one(platform: &Platform, args: &BenchVolumeArgs, name: &str, step: Step) -> Result<Value, Failure> {
+async fn one(platform: &Platform, args: &BenchVolumeArgs, name: &str, step: Workload) -> Result<Value, Failure> {
     let connections = args.connections.min(step.depth);
     let start = platform.clock().now();
     let end = start + Duration::from_secs(args.secs);
-    let share = Step { depth: step.depth.div_ceil(connections), ..step };
+    let share = Workload { depth: step.depth.div_ceil(connections), ..step };
     let loads = (0..connections).map(|_| async {
         let mut load = Load::new(platform, share, args.volume_size, end)?;
         load.run(args, name).await.map_err(|error| Failure::caused("cannot measure", &error))?;
@@ -198,7 +201,7 @@ impl Figures {
 /// One connection's load.
 struct Load {
     platform: Platform,
-    step: Step,
+    step: Workload,
     blocks: u64,
     zipf: Option<Zipf>,
     noise: Vec<u8>,
@@ -210,7 +213,7 @@ struct Load {
 }
 
 impl Load {
-    fn new(platform: &Platform, step: Step, span: u64, end: Instant) -> Result<Load, Failure> {
+    fn new(platform: &Platform, step: Workload, span: u64, end: Instant) -> Result<Load, Failure> {
         let mut noise = vec![0; NOISE_LEN + step.size as usize];
         platform.random().fill(&mut noise);
         let blocks = span / step.size;
@@ -325,7 +328,7 @@ impl Zipf {
 
 /// Bytes that a server's metrics tell of a volume: written, changes, moved, index.
 async fn journal(admin: &Admin, name: &str) -> Result<[f64; 4], Failure> {
-    let text = admin.call_for_bytes("GET", "/metrics", bytes::Bytes::new()).await?;
+    let text = admin.call_for_bytes(&GetMetrics).await?;
     let text = String::from_utf8_lossy(&text).into_owned();
     let of = |kind: &str| {
         let start = format!("bixi_volume_{kind}_bytes_total{{volume=\"{name}\"}} ");
@@ -348,20 +351,18 @@ fn amplification(before: &[f64; 4], after: &[f64; 4]) -> Value {
 
 /// What the volume holds against what is in use.
 async fn space(admin: &Admin, name: &str) -> Result<Value, Failure> {
-    let found = admin.call("POST", "/v1/volumes/status", Some(&json!({ "name": name }))).await?;
-    let number = |key: &str| found[key].as_f64().unwrap_or(0.0);
-    let of = |bytes: f64| {
-        if number("used") > 0.0 { json!((bytes / number("used") * 1000.0).round() / 1000.0) } else { Value::Null }
-    };
+    let found = admin.volume(name).await?;
+    let used = found.volume.used;
+    let amplification = (used > 0).then(|| (found.stored as f64 / used as f64 * 1000.0).round() / 1000.0);
     Ok(json!({
-        "used_bytes": found["used"],
-        "journal_bytes": found["journal"],
-        "stored_bytes": found["stored"],
-        "space_amplification": of(number("stored")),
+        "used_bytes": used,
+        "journal_bytes": found.journal,
+        "stored_bytes": found.stored,
+        "space_amplification": amplification,
     }))
 }
 
-fn for_people(report: &Value) -> String {
+fn as_text(report: &Value) -> String {
     let number = |name: &str| report[name].as_f64().unwrap_or(0.0);
     let mut text = format!(
         "{} of {} at depth {}: {:.0} requests/s, {:.1} MiB/s, p50 {} us, p99 {} us, max {} us\n  limit: {}",

@@ -2,19 +2,21 @@
 
 use std::time::Duration;
 
+use admin_api::buckets::ListUploads;
 use bytes::Bytes;
 use platform::Platform;
 use serde_json::json;
 use types::size::format_size;
 
+use super::admin::Admin;
 use super::failure::Failure;
 use super::output::{print_bytes, print_json, print_line, print_would, table};
-use super::session::{Admin, Call, S3};
+use super::session::{Call, S3};
 use super::trash;
 use crate::args::{BucketCommand, ChangeArgs, Output, ReadArgs};
 
 /// How long a list waits for what it can do without.
-const PATIENCE: Duration = Duration::from_secs(3);
+const OPTIONAL_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Runs the command.
 pub async fn run(platform: Platform, command: BucketCommand) -> Result<(), Failure> {
@@ -74,25 +76,25 @@ pub async fn list(platform: &Platform, args: ReadArgs) -> Result<(), Failure> {
     let text = |index: usize, name: &str| buckets[index].child_text(name).unwrap_or("").to_owned();
     // The admin API need not be reachable from here, or is of an earlier release.
     let admin = Admin::new(platform, &args.access)?;
-    let asked = platform.clock().timeout(PATIENCE, admin.call("GET", "/v1/uploads", None)).await;
+    let asked = platform.clock().timeout(OPTIONAL_TIMEOUT, admin.call(&ListUploads)).await;
     let unfinished = asked.ok().and_then(Result::ok);
     // Uploads, their bytes, and whether there are more than were counted.
     let taken = |name: &str| -> Option<(u64, u64, bool)> {
-        let known = unfinished.as_ref()?["buckets"].as_array()?;
-        let Some(sum) = known.iter().find(|sum| sum["bucket"] == name) else { return Some((0, 0, false)) };
-        Some((sum["uploads"].as_u64()?, sum["bytes"].as_u64()?, sum["counted_all"] == false))
+        let known = &unfinished.as_ref()?.buckets;
+        let Some(sum) = known.iter().find(|sum| sum.bucket == name) else { return Some((0, 0, false)) };
+        Some((sum.uploads, sum.bytes, sum.counted_all == Some(false)))
     };
     let rows = (0..buckets.len()).map(|index| (text(index, "Name"), text(index, "CreationDate")));
     match args.output {
         Output::Table => {
-            let told = |name: &str| match taken(name) {
+            let cell = |name: &str| match taken(name) {
                 Some((0, ..)) => "-".to_owned(),
                 Some((uploads, bytes, false)) => format!("{uploads} ({})", format_size(bytes)),
                 Some((uploads, bytes, true)) => format!("at least {uploads} ({})", format_size(bytes)),
                 None => "?".to_owned(),
             };
             let row = |(name, created): (String, String)| {
-                let unfinished = told(&name);
+                let unfinished = cell(&name);
                 vec![name, created, unfinished]
             };
             let rows: Vec<Vec<String>> = rows.map(row).collect();

@@ -3,16 +3,19 @@
 use std::io::Read as _;
 use std::path::PathBuf;
 
+use admin_api::body::to_json;
+use admin_api::cluster::{CheckRemoval, CreateToken, Finalize, RemoveNode, RotateAuthority, SetRedundancy};
+use admin_api::disks::DiskCondition;
+use admin_api::status::{FeatureLevels, GetStatus};
 use platform::Platform;
-use serde_json::json;
 use types::redundancy::Redundancy;
 
+use super::admin::Admin;
 use super::failure::Failure;
 use super::output::{print_json, print_line, print_would};
-use super::session::Admin;
 use crate::args::{ChangeArgs, ClusterCommand, NodeDescription, Output};
-use crate::node::cluster::NodeFile;
-use crate::node::founding::{self, Said};
+use crate::node::founding::{self, NodeOptions};
+use crate::node::naming::NodeFile;
 
 /// The longest token read from standard input, bytes.
 const TOKEN_MAX: u64 = 64 << 10;
@@ -21,19 +24,19 @@ const TOKEN_MAX: u64 = 64 << 10;
 pub async fn run(platform: Platform, command: ClusterCommand) -> Result<(), Failure> {
     match command {
         ClusterCommand::Init { dirs, node } => {
-            let file = founding::init(&platform, &dirs, said(node)).await?;
-            tell(&file, &dirs, "is the first of a cluster")?;
+            let file = founding::init(&platform, &dirs, options(node)).await?;
+            print_result(&file, &dirs, "is the first of a cluster")?;
             print_line("Then `bixi cluster token` prints what another machine needs for `bixi cluster join`.")
         }
         ClusterCommand::Token { days, access } => {
             let admin = Admin::new(&platform, &access)?;
-            let answer = admin.call("POST", "/v1/cluster/token", Some(&json!({ "days": days }))).await?;
-            print_line(answer["token"].as_str().unwrap_or_default())
+            let answer = admin.call(&CreateToken { days }).await?;
+            print_line(&answer.token)
         }
         ClusterCommand::Join { token, dirs, node } => {
             let token = if token == "-" { read_token()? } else { token };
-            let file = founding::join(&platform, &token, &dirs, said(node)).await?;
-            tell(&file, &dirs, "belongs to the cluster")
+            let file = founding::join(&platform, &token, &dirs, options(node)).await?;
+            print_result(&file, &dirs, "belongs to the cluster")
         }
         ClusterCommand::Remove { name, lost, yes: _, change } => remove(&platform, &name, lost, &change).await,
         ClusterCommand::SetRedundancy { policy, yes, change } => set_redundancy(&platform, &policy, yes, &change).await,
@@ -45,8 +48,8 @@ pub async fn run(platform: Platform, command: ClusterCommand) -> Result<(), Fail
     }
 }
 
-fn said(node: NodeDescription) -> Said {
-    Said { name: node.name, internal: node.internal_addr, zone: node.zone, rack: node.rack }
+fn options(node: NodeDescription) -> NodeOptions {
+    NodeOptions { name: node.name, internal: node.internal_addr, zone: node.zone, rack: node.rack }
 }
 
 fn read_token() -> Result<String, Failure> {
@@ -56,7 +59,7 @@ fn read_token() -> Result<String, Failure> {
     Ok(text)
 }
 
-fn tell(file: &NodeFile, dirs: &[PathBuf], what: &str) -> Result<(), Failure> {
+fn print_result(file: &NodeFile, dirs: &[PathBuf], what: &str) -> Result<(), Failure> {
     let dirs: Vec<String> = dirs.iter().map(|dir| dir.display().to_string()).collect();
     print_line(&format!("Node {} {what}. Start it:\n\n  bixi server {}\n", file.name, dirs.join(" ")))
 }
@@ -65,25 +68,22 @@ async fn remove(platform: &Platform, name: &str, lost: bool, change: &ChangeArgs
     let admin = Admin::new(platform, &change.access)?;
     if change.dry_run {
         let in_use =
-            super::disk::all(&admin).await?.into_iter().find(|row| row["node"] == name && row["state"] == "in");
+            super::disk::all(&admin).await?.into_iter().find(|row| row.node == name && row.state == DiskCondition::In);
         if let Some(row) = in_use.filter(|_| !lost) {
-            return Err(Failure::conflict(format!("disk {} of {name} is in use; drain the node first", row["disk"])));
+            return Err(Failure::conflict(format!("disk {} of {name} is in use; drain the node first", row.disk)));
         }
-        let ask = json!({ "disks": [], "nodes": [name] });
-        let answer = admin.call("POST", "/v1/safe-to-remove", Some(&ask)).await?;
-        print_would(
-            change.output,
-            &format!("would be removed: node {name}; {}", answer["reason"].as_str().unwrap_or_default()),
-        )?;
+        let answer = admin.call(&CheckRemoval { disks: Vec::new(), nodes: vec![name.to_owned()] }).await?;
+        print_would(change.output, &format!("would be removed: node {name}; {}", answer.reason))?;
         return Err(Failure::would_change());
     }
-    let done = admin.call("POST", "/v1/nodes/remove", Some(&json!({ "node": name, "lost": lost }))).await?;
+    let done = admin.call(&RemoveNode { node: name.to_owned(), lost }).await?;
     match change.output {
-        Output::Json => print_json(&done),
+        Output::Json => print_json(&done.json),
         Output::Table => print_line(&format!(
             "removed node {name}: disks {}, {} replicas of the metadata; stop its process. Its certificate lets it in until \
              bixi cluster rotate-certificates --authority",
-            done["disks"], done["replicas"]
+            to_json(&done.disks),
+            done.replicas
         )),
     }
 }
@@ -92,8 +92,8 @@ async fn set_redundancy(platform: &Platform, policy: &str, yes: bool, change: &C
     let parity = |text: &str| text.parse::<Redundancy>().map(Redundancy::parity);
     let wanted = parity(policy).map_err(|error| Failure::usage(error.to_string()))?;
     let admin = Admin::new(platform, &change.access)?;
-    let status = admin.call("GET", "/v1/status", None).await?;
-    let now = status["redundancy"].as_str().unwrap_or_default();
+    let status = admin.call(&GetStatus).await?;
+    let now = &status.redundancy;
     if parity(now).is_ok_and(|before| wanted < before) && !yes && !change.dry_run {
         return Err(Failure::usage(format!(
             "with {policy} instead of {now} all data would survive fewer losses; say --yes if that is meant"
@@ -106,11 +106,11 @@ async fn set_redundancy(platform: &Platform, policy: &str, yes: bool, change: &C
         print_would(change.output, &format!("would be set: redundancy {policy} instead of {now}"))?;
         return Err(Failure::would_change());
     }
-    let done = admin.call("POST", "/v1/cluster/redundancy", Some(&json!({ "policy": policy }))).await?;
+    let done = admin.call(&SetRedundancy { policy: policy.to_owned() }).await?;
     match change.output {
-        Output::Json => print_json(&done),
+        Output::Json => print_json(&done.json),
         Output::Table => {
-            let policy = done["redundancy"].as_str().unwrap_or(policy);
+            let policy = &done.redundancy;
             print_line(&format!("new data is stored with {policy} within some seconds; bixi plan shows what follows"))
         }
     }
@@ -118,20 +118,19 @@ async fn set_redundancy(platform: &Platform, policy: &str, yes: bool, change: &C
 
 async fn exchange_authority(platform: &Platform, change: &ChangeArgs) -> Result<(), Failure> {
     let admin = Admin::new(platform, &change.access)?;
-    let ask = json!({ "dry_run": change.dry_run });
-    let done = admin.call("POST", "/v1/cluster/authority", Some(&ask)).await?;
+    let done = admin.call(&RotateAuthority { dry_run: change.dry_run }).await?;
     if change.dry_run {
         print_would(
             change.output,
-            &format!("would exchange the authority and the certificates of {} nodes", done["nodes"]),
+            &format!("would exchange the authority and the certificates of {} nodes", done.nodes),
         )?;
         return Err(Failure::would_change());
     }
     match change.output {
-        Output::Json => print_json(&done),
+        Output::Json => print_json(&done.json),
         Output::Table => print_line(&format!(
-            "exchanged the authority and the certificates of {} nodes; tokens given before let nobody in any more",
-            done["nodes"]
+            "exchanged the authority and the certificates of {} nodes; tokens issued before are no longer valid",
+            done.nodes
         )),
     }
 }
@@ -139,8 +138,7 @@ async fn exchange_authority(platform: &Platform, change: &ChangeArgs) -> Result<
 async fn finalize(platform: &Platform, change: &ChangeArgs) -> Result<(), Failure> {
     let admin = Admin::new(platform, &change.access)?;
     if change.dry_run {
-        let upgrade = &admin.call("GET", "/v1/status", None).await?["upgrade"];
-        let (now, known) = (upgrade["level"].as_u64().unwrap_or(0), upgrade["known"].as_u64().unwrap_or(0));
+        let FeatureLevels { level: now, known } = admin.call(&GetStatus).await?.upgrade;
         if now >= known {
             return Ok(());
         }
@@ -150,10 +148,10 @@ async fn finalize(platform: &Platform, change: &ChangeArgs) -> Result<(), Failur
         )?;
         return Err(Failure::would_change());
     }
-    let done = admin.call("POST", "/v1/cluster/finalize", Some(&json!({}))).await?;
+    let done = admin.call(&Finalize).await?;
     match change.output {
-        Output::Json => print_json(&done),
-        Output::Table if done["before"] == done["feature_level"] => print_line("there is nothing to finalize"),
-        Output::Table => print_line(&format!("feature level {}; older versions are shut out", done["feature_level"])),
+        Output::Json => print_json(&done.json),
+        Output::Table if done.before == done.feature_level => print_line("there is nothing to finalize"),
+        Output::Table => print_line(&format!("feature level {}; older versions are shut out", done.feature_level)),
     }
 }

@@ -1,19 +1,22 @@
 //! `bixi disk list|add|drain|undrain|replace|remove`.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
+use admin_api::cluster::CheckRemoval;
+use admin_api::disks::{AddDisk, Disk, DiskCondition, DrainDisks, DrainedDisks, RemoveDisk};
+use admin_api::status::GetStatus;
 use platform::Platform;
-use serde_json::{Value, json};
+use serde_json::json;
 use types::size::format_size;
 
+use super::admin::{Admin, Reply};
 use super::failure::Failure;
 use super::output::{print_bytes, print_json, print_line, print_would, table};
-use super::session::Admin;
 use crate::args::{ChangeArgs, DiskCommand, Output, ReadArgs};
 
 /// Time between two looks at a drain that is waited for, and between two lines about it.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_PERIOD: Duration = Duration::from_secs(1);
 const LINE_EVERY: Duration = Duration::from_secs(10);
 
 /// Runs the command.
@@ -32,13 +35,13 @@ pub async fn run(platform: Platform, command: DiskCommand) -> Result<(), Failure
 }
 
 /// All disks of the pool.
-pub async fn all(admin: &Admin) -> Result<Vec<Value>, Failure> {
-    let status = admin.call("GET", "/v1/status", None).await?;
-    Ok(status["disks"].as_array().cloned().unwrap_or_default())
+pub async fn all(admin: &Admin) -> Result<Vec<Disk>, Failure> {
+    let status = admin.call(&GetStatus).await?;
+    Ok(status.body.disks)
 }
 
-async fn one(admin: &Admin, disk: u64) -> Result<Value, Failure> {
-    let found = all(admin).await?.into_iter().find(|row| row["disk"] == disk);
+async fn one(admin: &Admin, disk: u64) -> Result<Disk, Failure> {
+    let found = all(admin).await?.into_iter().find(|row| row.disk == disk);
     found.ok_or_else(|| Failure::not_found(format!("there is no disk {disk}; see bixi disk list")))
 }
 
@@ -50,18 +53,16 @@ async fn list(platform: &Platform, args: ReadArgs) -> Result<(), Failure> {
     }
 }
 
-fn as_table(disks: &[Value]) -> String {
-    let text = |row: &Value, name: &str| row[name].as_str().map_or_else(|| row[name].to_string(), str::to_owned);
-    let size = |row: &Value, name: &str| format_size(row[name].as_u64().unwrap_or(0));
-    let row = |row: &Value| {
+fn as_table(disks: &[Disk]) -> String {
+    let row = |row: &Disk| {
         vec![
-            text(row, "disk"),
-            text(row, "state"),
-            text(row, "node"),
-            text(row, "shards"),
-            size(row, "shard_bytes"),
-            size(row, "available_bytes"),
-            text(row, "path"),
+            row.disk.to_string(),
+            row.state.to_string(),
+            row.node.clone(),
+            row.shards.to_string(),
+            format_size(row.shard_bytes),
+            format_size(row.available_bytes),
+            row.path.clone(),
         ]
     };
     let rows: Vec<Vec<String>> = disks.iter().map(row).collect();
@@ -69,20 +70,21 @@ fn as_table(disks: &[Value]) -> String {
 }
 
 /// The path as the node's machine knows it, if that is this one.
-fn absolute(dir: &Path) -> Result<PathBuf, Failure> {
-    std::path::absolute(dir).map_err(|error| Failure::caused(&dir.display().to_string(), &error))
+fn absolute(dir: &Path) -> Result<String, Failure> {
+    let path = std::path::absolute(dir).map_err(|error| Failure::caused(&dir.display().to_string(), &error))?;
+    path.into_os_string().into_string().map_err(|path| Failure::usage(format!("{} is not UTF-8", path.display())))
 }
 
 async fn add(platform: &Platform, dir: &Path, node: &str, change: &ChangeArgs) -> Result<(), Failure> {
     let (admin, path) = (Admin::new(platform, &change.access)?, absolute(dir)?);
     if change.dry_run {
-        print_would(change.output, &format!("would be added: {}", path.display()))?;
+        print_would(change.output, &format!("would be added: {path}"))?;
         return Err(Failure::would_change());
     }
-    let added = admin.call("POST", "/v1/disks", Some(&json!({"path": path, "node": node}))).await?;
+    let added = admin.call(&AddDisk { path: path.clone(), node: node.to_owned() }).await?;
     match change.output {
-        Output::Json => print_json(&added),
-        Output::Table => print_line(&format!("added disk {}: {}", added["disk"], path.display())),
+        Output::Json => print_json(&added.json),
+        Output::Table => print_line(&format!("added disk {}: {path}", added.disk)),
     }
 }
 
@@ -92,32 +94,28 @@ async fn set_draining(platform: &Platform, disks: &[u64], draining: bool, change
         let mut left = false;
         for disk in disks {
             let row = one(&admin, *disk).await?;
-            if row["draining"].as_bool() != Some(draining) {
+            if row.draining != draining {
                 left = true;
                 let what = if draining { "drained" } else { "taken back into use" };
-                let bytes = format_size(row["shard_bytes"].as_u64().unwrap_or(0));
-                print_would(
-                    change.output,
-                    &format!("would be {what}: disk {disk}, {} shards, {bytes}", row["shards"]),
-                )?;
+                let bytes = format_size(row.shard_bytes);
+                print_would(change.output, &format!("would be {what}: disk {disk}, {} shards, {bytes}", row.shards))?;
             }
         }
         return if left { Err(Failure::would_change()) } else { Ok(()) };
     }
-    let body = json!({"disks": disks, "draining": draining});
-    let done = admin.call("POST", "/v1/disks/drain", Some(&body)).await?;
-    tell_draining(&done, change.output)
+    let done = admin.call(&DrainDisks { disks: disks.to_vec(), node: String::new(), draining }).await?;
+    print_draining(&done, change.output)
 }
 
 /// Says which disks are drained now, or not any more.
-pub fn tell_draining(done: &Value, output: Output) -> Result<(), Failure> {
+pub fn print_draining(done: &Reply<DrainedDisks>, output: Output) -> Result<(), Failure> {
     if output == Output::Json {
-        return print_json(done);
+        return print_json(&done.json);
     }
-    let draining = done["draining"].as_bool().unwrap_or(false);
-    for disk in done["disks"].as_array().into_iter().flatten() {
+    let draining = done.draining;
+    for disk in &done.disks {
         let line = if draining {
-            format!("disk {disk} is being drained; bixi disk list tells how far, then bixi disk remove {disk}")
+            format!("disk {disk} is being drained; bixi disk list shows the progress, then bixi disk remove {disk}")
         } else {
             format!("disk {disk} is in use again")
         };
@@ -130,49 +128,47 @@ pub fn tell_draining(done: &Value, output: Output) -> Result<(), Failure> {
 pub async fn wait_drained(platform: &Platform, disks: &[u64], change: &ChangeArgs) -> Result<(), Failure> {
     let admin = Admin::new(platform, &change.access)?;
     let clock = platform.clock();
-    let mut told = None;
+    let mut last_printed = None;
     loop {
         let (mut shards, mut bytes) = (0, 0);
         for disk in disks {
             let row = one(&admin, *disk).await?;
-            if row["draining"].as_bool() != Some(true) {
+            if !row.draining {
                 return Err(Failure::conflict(format!("disk {disk} is not drained any more")));
             }
-            shards += row["shards"].as_u64().unwrap_or(0);
-            bytes += row["shard_bytes"].as_u64().unwrap_or(0);
+            shards += row.shards;
+            bytes += row.shard_bytes;
         }
         if shards == 0 {
             return Ok(());
         }
         let now = clock.now();
-        if told.is_none_or(|at| now.saturating_since(at) >= LINE_EVERY) {
-            told = Some(now);
+        if last_printed.is_none_or(|at| now.saturating_since(at) >= LINE_EVERY) {
+            last_printed = Some(now);
             eprintln!("{shards} shards with {} are left", format_size(bytes));
         }
-        clock.sleep(LOOK_EVERY).await;
+        clock.sleep(POLL_PERIOD).await;
     }
 }
 
 async fn replace(platform: &Platform, disk: u64, dir: &Path, change: &ChangeArgs) -> Result<(), Failure> {
     let (admin, path) = (Admin::new(platform, &change.access)?, absolute(dir)?);
     let row = one(&admin, disk).await?;
-    let is_lost = row["state"] == "lost";
+    let is_lost = row.state == DiskCondition::Lost;
     let what = if is_lost { "removed" } else { "drained" };
     if change.dry_run {
-        print_would(change.output, &format!("would be added: {}; disk {disk} would be {what}", path.display()))?;
+        print_would(change.output, &format!("would be added: {path}; disk {disk} would be {what}"))?;
         return Err(Failure::would_change());
     }
-    let added = admin.call("POST", "/v1/disks", Some(&json!({"path": path, "node": row["node"]}))).await?;
+    let added = admin.call(&AddDisk { path: path.clone(), node: row.node }).await?;
     if is_lost {
-        admin.call("POST", "/v1/disks/remove", Some(&json!({"disk": disk}))).await?;
+        admin.call(&RemoveDisk { disk, lost: false }).await?;
     } else {
-        admin.call("POST", "/v1/disks/drain", Some(&json!({"disks": [disk], "draining": true}))).await?;
+        admin.call(&DrainDisks { disks: vec![disk], node: String::new(), draining: true }).await?;
     }
     match change.output {
-        Output::Json => print_json(&json!({"disk": added["disk"], "path": path, "replaces": disk, "old": what})),
-        Output::Table => {
-            print_line(&format!("added disk {}: {}; disk {disk} is {what}", added["disk"], path.display()))
-        }
+        Output::Json => print_json(&json!({"disk": added.disk, "path": path, "replaces": disk, "old": what})),
+        Output::Table => print_line(&format!("added disk {}: {path}; disk {disk} is {what}", added.disk)),
     }
 }
 
@@ -180,31 +176,27 @@ async fn remove(platform: &Platform, disk: u64, lost: bool, change: &ChangeArgs)
     let admin = Admin::new(platform, &change.access)?;
     if change.dry_run {
         let row = one(&admin, disk).await?;
-        let shards = row["shards"].as_u64().unwrap_or(0);
-        if shards > 0 && !lost && row["state"] != "lost" {
+        let shards = row.shards;
+        if shards > 0 && !lost && row.state != DiskCondition::Lost {
             return Err(Failure::conflict(format!("disk {disk} holds {shards} shards; drain it first")));
         }
-        let safety = admin.call("POST", "/v1/safe-to-remove", Some(&json!({"disks": [disk]}))).await?;
-        let answers = !["lost", "silent", "failed"].iter().any(|state| row["state"] == *state);
-        if answers && safety["safe"] == false {
-            return Err(Failure::conflict(format!(
-                "disk {disk} is needed: {}",
-                safety["reason"].as_str().unwrap_or("")
-            )));
+        let safety = admin.call(&CheckRemoval { disks: vec![disk], nodes: Vec::new() }).await?;
+        if row.state.is_served() && !safety.safe {
+            return Err(Failure::conflict(format!("disk {disk} is needed: {}", safety.reason)));
         }
         print_would(change.output, &format!("would be removed: disk {disk}, {shards} shards"))?;
         return Err(Failure::would_change());
     }
-    let status = admin.call("GET", "/v1/status", None).await?;
-    let done = admin.call("POST", "/v1/disks/remove", Some(&json!({"disk": disk, "lost": lost}))).await?;
-    let rows = status["disks"].as_array().map(Vec::as_slice).unwrap_or_default();
-    let own = rows.iter().find(|row| row["disk"] == disk);
-    let is_there = |row: &&Value| own.is_some_and(|own| row["node"] == own["node"] && row["path"] == own["path"]);
-    let now_there = rows.iter().filter(|row| row["disk"] != disk && row["state"] != "lost").find(is_there);
+    let status = admin.call(&GetStatus).await?;
+    let done = admin.call(&RemoveDisk { disk, lost }).await?;
+    let rows = &status.disks;
+    let own = rows.iter().find(|row| row.disk == disk);
+    let is_there = |row: &&Disk| own.is_some_and(|own| row.node == own.node && row.path == own.path);
+    let now_there = rows.iter().filter(|row| row.disk != disk && row.state != DiskCondition::Lost).find(is_there);
     match change.output {
-        Output::Json => print_json(&done),
+        Output::Json => print_json(&done.json),
         Output::Table => print_line(&match now_there {
-            Some(other) => format!("removed disk {disk}; its directory is that of disk {} now", other["disk"]),
+            Some(other) => format!("removed disk {disk}; its directory is that of disk {} now", other.disk),
             None if lost => format!("removed disk {disk}; what its directory holds is not used any more"),
             None => format!("removed disk {disk}; its directory is not needed any more{}", start_with(rows, own)),
         }),
@@ -213,36 +205,39 @@ async fn remove(platform: &Platform, disk: u64, lost: bool, change: &ChangeArgs)
 
 /// With which directories the node of a removed disk is to be started from now on: those it was started with may all be
 /// gone, and a start with none that holds anything makes a new cluster.
-fn start_with(rows: &[Value], own: Option<&Value>) -> String {
+fn start_with(rows: &[Disk], own: Option<&Disk>) -> String {
     let Some(own) = own else { return String::new() };
-    let stays = |row: &&Value| row["node"] == own["node"] && row["disk"] != own["disk"] && row["state"] != "lost";
-    let left: Vec<&str> = rows.iter().filter(stays).filter_map(|row| row["path"].as_str()).collect();
+    let stays = |row: &&Disk| row.node == own.node && row.disk != own.disk && row.state != DiskCondition::Lost;
+    let left: Vec<&str> = rows.iter().filter(stays).map(|row| row.path.as_str()).collect();
     if left.is_empty() {
         return String::new();
     }
-    format!("; start {} with {} from now on", own["node"].as_str().unwrap_or("its node"), left.join(" "))
+    format!("; start {} with {} from now on", own.node, left.join(" "))
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{as_table, start_with};
-    use serde_json::json;
+    use admin_api::disks::DiskCondition::{Draining, In, Lost};
+
+    use super::{Disk, as_table, start_with};
 
     #[test]
-    fn who_removes_a_disk_is_told_what_to_start_with() {
-        let row = |disk: u64, node: &str, state: &str| json!({"disk": disk, "node": node, "state": state, "path": format!("/d{disk}")});
-        let rows =
-            [row(1, "a", "draining"), row(2, "a", "in"), row(3, "a", "lost"), row(4, "b", "in"), row(5, "a", "in")];
+    fn removing_a_disk_names_the_directories_for_the_next_start() {
+        let row = |disk, node: &str, state| Disk {
+            disk,
+            node: node.into(),
+            state,
+            path: format!("/d{disk}"),
+            ..Disk::default()
+        };
+        let rows = [row(1, "a", Draining), row(2, "a", In), row(3, "a", Lost), row(4, "b", In), row(5, "a", In)];
         assert_eq!(start_with(&rows, rows.first()), "; start a with /d2 /d5 from now on");
         assert_eq!(start_with(&rows, rows.get(3)), "");
     }
 
     #[test]
     fn disks_are_listed_with_what_they_hold() {
-        let disk = json!({
-            "disk": 3, "state": "draining", "node": "n", "shards": 7, "shard_bytes": 2048,
-            "available_bytes": 1 << 20, "path": "/d",
-        });
+        let disk = Disk { disk: 3, state: Draining, node: "n".into(), shards: 7, path: "/d".into(), ..Disk::default() };
         let text = as_table(&[disk]);
         let line = text.lines().nth(1).unwrap_or_default();
         let cells: Vec<&str> = line.split_whitespace().collect();

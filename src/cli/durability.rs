@@ -8,13 +8,15 @@
 
 use std::collections::BTreeSet;
 
+use admin_api::disks::{Disk, DiskCondition};
+use admin_api::status::{FailureDomains, GetStatus, Status};
 use platform::Platform;
-use serde_json::{Value, json};
+use serde::Serialize;
 use types::redundancy::Redundancy;
 
+use super::admin::Admin;
 use super::failure::Failure;
 use super::output::{print_json, print_line};
-use super::session::Admin;
 use crate::args::{DurabilityArgs, Output};
 use crate::node::survival::folded;
 
@@ -24,7 +26,7 @@ const REPLICA_S: f64 = 60.0;
 
 /// Runs the command.
 pub async fn run(platform: Platform, args: DurabilityArgs) -> Result<(), Failure> {
-    let status = Admin::new(&platform, &args.access)?.call("GET", "/v1/status", None).await?;
+    let status = Admin::new(&platform, &args.access)?.call(&GetStatus).await?;
     let answer = of_cluster(&status, &args)?;
     match args.output {
         Output::Json => print_json(&answer),
@@ -34,7 +36,7 @@ pub async fn run(platform: Platform, args: DurabilityArgs) -> Result<(), Failure
 
 /// Parts of one kind, disks or nodes, and what a chunk has on them.
 #[derive(Clone, Copy, Debug)]
-struct Parts {
+struct FailureModel {
     /// How many there are.
     count: u64,
     /// On how many of them a chunk lies.
@@ -50,7 +52,7 @@ struct Parts {
 }
 
 /// Chance that so many parts failed at once hold more of some chunk than it can lose.
-fn hit(parts: &Parts) -> f64 {
+fn hit(parts: &FailureModel) -> f64 {
     let fatal = parts.survives + 1;
     // Of all sets of `fatal` parts, those that one chunk cannot lose; chunks are spread independently.
     let one: f64 = (0..fatal).map(|i| (parts.width as f64 - i as f64) / (parts.count as f64 - i as f64)).product();
@@ -58,7 +60,7 @@ fn hit(parts: &Parts) -> f64 {
 }
 
 /// Losses of data a year.
-fn yearly_losses(parts: &Parts) -> f64 {
+fn yearly_losses(parts: &FailureModel) -> f64 {
     if parts.chunks == 0 || parts.survives >= parts.count {
         return 0.0;
     }
@@ -69,37 +71,74 @@ fn yearly_losses(parts: &Parts) -> f64 {
     first * further * hit(parts)
 }
 
-fn of_cluster(status: &Value, args: &DurabilityArgs) -> Result<Value, Failure> {
-    let lacks = |what: &str| Failure::failed(format!("the server's status lacks {what}"));
-    let redundancy = status["redundancy"].as_str().ok_or_else(|| lacks("the redundancy"))?;
-    let policy: Redundancy = redundancy.parse().map_err(|_| lacks("a known redundancy"))?;
+/// The command's output.
+#[derive(Serialize, Debug)]
+struct Estimate {
+    schema: u32,
+    redundancy: String,
+    used: bool,
+    chunks: u64,
+    shard_bytes: u64,
+    disks: Risk,
+    nodes: Risk,
+    metadata: Risk,
+    chance_of_loss_per_year: f64,
+    nines: Option<f64>,
+}
+
+/// The risk from one kind of failure.
+#[derive(Serialize, Debug)]
+struct Risk {
+    count: u64,
+    failures_percent_per_year: f64,
+    survives: u64,
+    rebuild_seconds: f64,
+    chance_that_the_next_hits_a_chunk: f64,
+    losses_per_year: f64,
+}
+
+fn risk(parts: &FailureModel) -> Risk {
+    Risk {
+        count: parts.count,
+        failures_percent_per_year: parts.yearly * 100.0,
+        survives: parts.survives,
+        rebuild_seconds: parts.rebuild_s.round(),
+        chance_that_the_next_hits_a_chunk: hit(parts),
+        losses_per_year: yearly_losses(parts),
+    }
+}
+
+fn of_cluster(status: &Status, args: &DurabilityArgs) -> Result<Estimate, Failure> {
+    let policy: Redundancy =
+        status.redundancy.parse().map_err(|_| Failure::failed("the server's status lacks a known redundancy"))?;
     let (shards, parity) = (policy.shards() as u64, policy.parity() as u64);
-    let all = status["disks"].as_array().ok_or_else(|| lacks("the disks"))?;
-    let disks: Vec<&Value> = all.iter().filter(|disk| disk["state"] == "in").collect();
-    let sum = |name: &str| status["chunks"][name].as_u64().unwrap_or(0);
-    let chunks = sum("healthy") + sum("crowded") + sum("degraded");
-    // Directories of one file system are one disk. Servers of earlier releases do not say.
-    let nodes: BTreeSet<&str> = disks.iter().filter_map(|disk| disk["node"].as_str()).collect();
-    let on = |name: &str, else_it_is: usize| status["spread"][name].as_u64().unwrap_or(else_it_is as u64);
-    let bytes: u64 = disks.iter().filter_map(|disk| disk["shard_bytes"].as_u64()).sum();
-    // Some chunk may have less than the policy says, until it is repaired.
-    let least = status["chunks"]["survives_losses"].as_u64().unwrap_or(parity);
+    let disks: Vec<&Disk> = status.disks.iter().filter(|disk| disk.state == DiskCondition::In).collect();
+    let counts = status.chunks.clone().unwrap_or_default();
+    let chunks = counts.healthy + counts.co_located + counts.degraded;
+    // Older servers do not report shared file systems; each directory then counts as a disk.
+    let domains = status.spread.clone().unwrap_or_else(|| {
+        let nodes = disks.iter().map(|disk| &disk.node).collect::<BTreeSet<_>>().len() as u64;
+        FailureDomains { disks: disks.len() as u64, nodes, metadata_disks: disks.len() as u64, metadata_nodes: nodes }
+    });
+    let bytes: u64 = disks.iter().map(|disk| disk.shard_bytes).sum();
+    // A chunk may have less redundancy than the policy until it is repaired.
+    let least = counts.survives_losses.unwrap_or(parity);
     let part = |count: u64, percent: f64| {
         let (width, survives) = folded(shards, parity.min(least), count);
         // Everybody who is left rebuilds.
         let speed = args.repair_mib_per_s * 1_048_576.0 * count.saturating_sub(1).max(1) as f64;
         let rebuild_s = args.notice_minutes * 60.0 + bytes as f64 / count.max(1) as f64 / speed;
-        Parts { count, width, survives, chunks, yearly: percent / 100.0, rebuild_s }
+        FailureModel { count, width, survives, chunks, yearly: percent / 100.0, rebuild_s }
     };
-    let disk = part(on("disks", disks.len()), args.disk_failures_percent);
-    let node = part(on("nodes", nodes.len()), args.node_failures_percent);
+    let disk = part(domains.disks, args.disk_failures_percent);
+    let node = part(domains.nodes, args.node_failures_percent);
     // Whoever loses the metadata's majority for good loses everything. A replica goes with its disk or its node.
-    let replicas = status["meta"]["voters"].as_u64().unwrap_or(1).max(1);
+    let replicas = status.meta.voters.max(1);
     let either = 1.0 - (1.0 - args.disk_failures_percent / 100.0) * (1.0 - args.node_failures_percent / 100.0);
-    let spare = status["meta"]["survives_losses"].as_u64().unwrap_or((replicas - 1) / 2);
-    let (width, survives) = folded(replicas, spare, on("metadata_disks", disks.len()));
-    let is_used = chunks > 0 || status["used"] == true;
-    let metadata = Parts {
+    let spare = status.meta.survives_losses;
+    let (width, survives) = folded(replicas, spare, domains.metadata_disks);
+    let is_used = chunks > 0 || status.used;
+    let metadata = FailureModel {
         count: width,
         width,
         survives,
@@ -110,51 +149,48 @@ fn of_cluster(status: &Value, args: &DurabilityArgs) -> Result<Value, Failure> {
     };
     let losses = yearly_losses(&disk) + yearly_losses(&node) + yearly_losses(&metadata);
     let chance = -f64::exp_m1(-losses);
-    let tell = |parts: &Parts| {
-        json!({
-            "count": parts.count, "failures_percent_per_year": parts.yearly * 100.0, "survives": parts.survives,
-            "rebuild_seconds": parts.rebuild_s.round(), "chance_that_the_next_hits_a_chunk": hit(parts),
-            "losses_per_year": yearly_losses(parts),
-        })
-    };
-    Ok(json!({
-        "schema": 1, "redundancy": redundancy, "used": is_used, "chunks": chunks, "shard_bytes": bytes,
-        "disks": tell(&disk), "nodes": tell(&node), "metadata": tell(&metadata),
-        "chance_of_loss_per_year": chance, "nines": (chance > 0.0).then(|| -chance.log10()),
-    }))
+    Ok(Estimate {
+        schema: 1,
+        redundancy: status.redundancy.clone(),
+        used: is_used,
+        chunks,
+        shard_bytes: bytes,
+        disks: risk(&disk),
+        nodes: risk(&node),
+        metadata: risk(&metadata),
+        chance_of_loss_per_year: chance,
+        nines: (chance > 0.0).then(|| -chance.log10()),
+    })
 }
 
-fn lines(answer: &Value) -> Vec<String> {
+fn lines(answer: &Estimate) -> Vec<String> {
     let mut out = Vec::new();
-    let number = |value: &Value| value.as_f64().unwrap_or(0.0);
-    for (what, name) in [("disks", "disk"), ("nodes", "node")] {
-        let parts = &answer[what];
+    for (what, name, parts) in [("disks", "disk", &answer.disks), ("nodes", "node", &answer.nodes)] {
         out.push(format!(
             "{} {what}, {}% of which fail for good in a year; data survives the loss of {}; a {name} is rebuilt in {}; \
              one more hits a chunk with a chance of {:.3}: {:.2e} losses a year",
-            parts["count"],
-            number(&parts["failures_percent_per_year"]),
-            parts["survives"],
-            span(number(&parts["rebuild_seconds"])),
-            number(&parts["chance_that_the_next_hits_a_chunk"]),
-            number(&parts["losses_per_year"]),
+            parts.count,
+            parts.failures_percent_per_year,
+            parts.survives,
+            span(parts.rebuild_seconds),
+            parts.chance_that_the_next_hits_a_chunk,
+            parts.losses_per_year,
         ));
     }
-    let metadata = &answer["metadata"];
+    let metadata = &answer.metadata;
     out.push(format!(
         "metadata on {} disks, {:.1}% of which fail for good in a year; it survives the loss of {}: {:.2e} losses a year",
-        metadata["count"],
-        number(&metadata["failures_percent_per_year"]),
-        metadata["survives"],
-        number(&metadata["losses_per_year"]),
+        metadata.count,
+        metadata.failures_percent_per_year,
+        metadata.survives,
+        metadata.losses_per_year,
     ));
-    out.push(match answer["nines"].as_f64() {
-        None if answer["used"] == false => "nothing that could be lost is stored yet".to_owned(),
-        None => format!("{}: nothing is lost if nothing fails", answer["redundancy"].as_str().unwrap_or("")),
+    out.push(match answer.nines {
+        None if !answer.used => "nothing that could be lost is stored yet".to_owned(),
+        None => format!("{}: nothing is lost if nothing fails", answer.redundancy),
         Some(nines) => format!(
             "{}: a year without loss has {nines:.1} nines (chance of a loss {:.2e})",
-            answer["redundancy"].as_str().unwrap_or(""),
-            number(&answer["chance_of_loss_per_year"])
+            answer.redundancy, answer.chance_of_loss_per_year
         ),
     });
     out
@@ -170,11 +206,13 @@ fn span(seconds: f64) -> String {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::{Value, json};
+
     use super::*;
 
     /// The same by playing it through: parts fail and are rebuilt, a chunk lies on `width` parts drawn at random.
     /// Losses in so many years; a loss ends with everything rebuilt.
-    fn played(parts: &Parts, years: f64, seed: u64) -> f64 {
+    fn simulated(parts: &FailureModel, years: f64, seed: u64) -> f64 {
         let mut state = seed;
         let mut draw = move || {
             state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
@@ -198,15 +236,16 @@ mod tests {
 
     #[test]
     fn formula_agrees_with_playing_it_through() {
-        let parts = Parts { count: 12, width: 6, survives: 2, chunks: 40, yearly: 0.9, rebuild_s: YEAR_S / 400.0 };
+        let parts =
+            FailureModel { count: 12, width: 6, survives: 2, chunks: 40, yearly: 0.9, rebuild_s: YEAR_S / 400.0 };
         for (parts, years) in [
             (parts, 40_000.0),
-            (Parts { survives: 1, width: 3, chunks: 7, ..parts }, 8_000.0),
-            (Parts { survives: 0, width: 1, chunks: 1, ..parts }, 2_000.0),
+            (FailureModel { survives: 1, width: 3, chunks: 7, ..parts }, 8_000.0),
+            (FailureModel { survives: 0, width: 1, chunks: 1, ..parts }, 2_000.0),
         ] {
-            let (said, seen) = (yearly_losses(&parts) * years, played(&parts, years, 7));
+            let (predicted, seen) = (yearly_losses(&parts) * years, simulated(&parts, years, 7));
             assert!(seen > 100.0, "{seen} losses say little");
-            assert!((said / seen - 1.0).abs() < 0.25, "{parts:?}: {said} by the formula, {seen} by playing");
+            assert!((predicted / seen - 1.0).abs() < 0.25, "{parts:?}: {predicted} by the formula, {seen} by playing");
         }
     }
 
@@ -216,37 +255,39 @@ mod tests {
         args: DurabilityArgs,
     }
 
-    fn of(status: &Value) -> Value {
+    fn of(status: &Value) -> Estimate {
         let Words { args } = clap::Parser::parse_from(["durability"]);
-        of_cluster(status, &args).unwrap_or_else(|_| panic!("no answer for {status}"))
+        let typed = serde_json::from_value(status.clone()).expect("a status");
+        of_cluster(&typed, &args).unwrap_or_else(|_| panic!("no answer for {status}"))
     }
 
     #[test]
     fn one_disk_with_all_the_metadata_is_no_safe_place_for_small_objects() {
         let status = |disks: u64, used: bool| {
             json!({
-                "redundancy": "copies:3", "used": used, "chunks": {"healthy": 0}, "meta": {"voters": 3, "survives_losses": 1},
+                "redundancy": "copies:3", "used": used, "chunks": {"healthy": 0},
+                "meta": {"voters": 3, "survives_losses": 1},
                 "disks": [{"state": "in", "shard_bytes": 0}],
                 "spread": {"disks": disks, "nodes": 1, "metadata_disks": disks, "metadata_nodes": 1},
             })
         };
         let (one, three) = (of(&status(1, true)), of(&status(3, true)));
-        assert!(one["chance_of_loss_per_year"].as_f64() > Some(0.01), "{one}");
-        assert!(three["chance_of_loss_per_year"].as_f64() < Some(1e-5), "{three}");
-        assert!(one["nines"].as_f64() > Some(0.0) && three["nines"].as_f64() > one["nines"].as_f64());
+        assert!(one.chance_of_loss_per_year > 0.01, "{one:?}");
+        assert!(three.chance_of_loss_per_year < 1e-5, "{three:?}");
+        assert!(one.nines > Some(0.0) && three.nines > one.nines);
         let empty = of(&status(1, false));
-        assert!(empty["nines"].is_null() && lines(&empty).last().is_some_and(|line| line.starts_with("nothing")));
+        assert!(empty.nines.is_none() && lines(&empty).last().is_some_and(|line| line.starts_with("nothing")));
     }
 
     #[test]
     fn more_redundancy_and_quicker_repair_give_more_nines() {
-        let parts = Parts { count: 100, width: 6, survives: 2, chunks: 10_000, yearly: 0.02, rebuild_s: 3600.0 };
+        let parts = FailureModel { count: 100, width: 6, survives: 2, chunks: 10_000, yearly: 0.02, rebuild_s: 3600.0 };
         let losses = yearly_losses(&parts);
         assert!(losses > 0.0 && losses < 1e-6, "{losses}");
-        assert!(yearly_losses(&Parts { survives: 3, width: 7, ..parts }) < losses / 100.0);
-        assert!(yearly_losses(&Parts { rebuild_s: 36_000.0, ..parts }) > losses * 90.0);
-        assert!(yearly_losses(&Parts { chunks: 0, ..parts }) == 0.0);
+        assert!(yearly_losses(&FailureModel { survives: 3, width: 7, ..parts }) < losses / 100.0);
+        assert!(yearly_losses(&FailureModel { rebuild_s: 36_000.0, ..parts }) > losses * 90.0);
+        assert!(yearly_losses(&FailureModel { chunks: 0, ..parts }) == 0.0);
         // Every chunk is on all three: the next one always hits.
-        assert!(hit(&Parts { count: 3, width: 3, survives: 2, chunks: 1, ..parts }) > 0.999);
+        assert!(hit(&FailureModel { count: 3, width: 3, survives: 2, chunks: 1, ..parts }) > 0.999);
     }
 }

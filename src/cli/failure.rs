@@ -2,6 +2,8 @@
 
 use s3_gateway::http::client::ClientError;
 
+use crate::node::NodeError;
+
 /// Wrong use of the command line.
 pub const USAGE: i32 = 2;
 const FAILED: i32 = 1;
@@ -74,7 +76,7 @@ impl Failure {
     }
 
     /// Standard output was closed: there is nobody left to tell.
-    pub fn nobody_reads() -> Failure {
+    pub fn output_closed() -> Failure {
         Failure::new(0, "")
     }
 
@@ -93,7 +95,7 @@ impl Failure {
     }
 
     /// A refusal of the admin API, whose sentences say what they are about.
-    pub fn told(status: u16, code: &str, message: &str) -> Failure {
+    pub fn from_admin_api(status: u16, code: &str, message: &str) -> Failure {
         let text = match message {
             "" => format!("the server refused it ({status} {code})"),
             text => text.trim_end_matches('.').to_owned(),
@@ -105,6 +107,12 @@ impl Failure {
     pub fn refused(what: &str, status: u16, code: &str, message: &str) -> Failure {
         let message = message.trim_end_matches('.');
         Failure::new(exit_code_of(status), format!("{what}: {message} ({status} {code}){}", advice_for(code)))
+    }
+}
+
+impl From<NodeError> for Failure {
+    fn from(error: NodeError) -> Failure {
+        Failure::new(error.exit.into(), error.text)
     }
 }
 

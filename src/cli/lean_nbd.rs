@@ -40,7 +40,7 @@ pub struct LeanNbd {
 
 /// An answer, its data passed over.
 #[derive(Clone, Copy, Debug)]
-pub struct Answered {
+pub struct NbdReply {
     /// The number the request had.
     pub cookie: u64,
     /// The protocol's error, 0 = done.
@@ -120,7 +120,7 @@ impl LeanNbd {
     ///
     /// # Errors
     /// The connection broke.
-    pub async fn answer(&mut self, data_len: impl Fn(u64) -> usize) -> Result<Answered, LeanNbdError> {
+    pub async fn answer(&mut self, data_len: impl Fn(u64) -> usize) -> Result<NbdReply, LeanNbdError> {
         if !self.out.is_empty() {
             self.stream.write_all(&self.out).await?;
             self.out.clear();
@@ -132,7 +132,7 @@ impl LeanNbd {
         let (magic, rest) = head.split_first_chunk::<4>().ok_or_else(|| bad("a short answer"))?;
         let (error, cookie) = rest.split_first_chunk::<4>().ok_or_else(|| bad("a short answer"))?;
         let cookie = u64::from_be_bytes(cookie.try_into().map_err(|_| bad("a short answer"))?);
-        let answered = Answered { cookie, error: u32::from_be_bytes(*error) };
+        let answered = NbdReply { cookie, error: u32::from_be_bytes(*error) };
         if u32::from_be_bytes(*magic) != REPLY_MAGIC {
             return Err(bad("an answer that is none"));
         }

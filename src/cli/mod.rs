@@ -10,9 +10,11 @@
 pub mod failure;
 pub mod output;
 
+mod admin;
 pub mod credentials;
-mod s3_place;
+mod s3_endpoint;
 pub mod session;
+mod timeout;
 
 pub mod bucket;
 pub mod cluster;
@@ -24,6 +26,7 @@ pub mod node;
 pub mod plan;
 pub mod safety;
 pub mod status;
+mod task;
 pub mod trash;
 pub mod volume;
 mod volume_attach;
@@ -42,7 +45,7 @@ pub mod upload;
 pub mod bench_limits;
 pub mod bench_s3;
 pub mod bench_volume;
-pub mod lean;
+pub mod lean_http;
 pub mod lean_nbd;
 
 pub mod config;
@@ -95,6 +98,7 @@ fn run(command: Command) -> Result<(), Failure> {
         Command::Node(_) => Err(Failure::usage("say what to do: bixi node list|drain|undrain")),
         Command::Disk(command) => with_platform(|platform| disk::run(platform, command)),
         Command::Volume(command) => with_platform(|platform| volume::run(platform, command)),
+        Command::Task(command) => with_platform(|platform| task::run(platform, command)),
         Command::Plan(args) => with_platform(|platform| plan::run(platform, args)),
         Command::Durability(args) => with_platform(|platform| durability::run(platform, args)),
         Command::SafeToRemove(args) => with_platform(|platform| safety::run(platform, args)),

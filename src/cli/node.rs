@@ -2,14 +2,18 @@
 
 use std::collections::BTreeMap;
 
+use admin_api::body::to_json;
+use admin_api::disks::DiskCondition::{Drained, Draining, In, Silent};
+use admin_api::disks::{Disk, DiskCondition, DrainDisks};
 use platform::Platform;
-use serde_json::{Value, json};
+use serde::Serialize;
+use serde_json::json;
 use types::size::format_size;
 
-use super::disk::{all, tell_draining, wait_drained};
+use super::admin::Admin;
+use super::disk::{all, print_draining, wait_drained};
 use super::failure::Failure;
 use super::output::{print_bytes, print_json, print_would, table};
-use super::session::Admin;
 use crate::args::{ChangeArgs, NodeCommand, Output};
 
 /// Runs the command.
@@ -30,48 +34,50 @@ pub async fn run(platform: Platform, command: NodeCommand) -> Result<(), Failure
     }
 }
 
-/// What the disks of each node are together.
-fn nodes(disks: &[Value]) -> Vec<Value> {
-    let mut found: BTreeMap<&str, Vec<&Value>> = BTreeMap::new();
-    for disk in disks {
-        found.entry(disk["node"].as_str().unwrap_or("")).or_default().push(disk);
-    }
-    let sum = |disks: &[&Value], name: &str| disks.iter().filter_map(|disk| disk[name].as_u64()).sum::<u64>();
-    let one = |(name, disks): (&str, Vec<&Value>)| {
-        let is = |state: &str| disks.iter().filter(|disk| disk["state"] == state).count();
-        let (used, draining, drained) = (is("in"), is("draining"), is("drained"));
-        let state = match (used, draining, drained) {
-            (0, 0, 0) => "silent",
-            (0, 0, _) => "drained",
-            (0, ..) => "draining",
-            _ => "in",
-        };
-        json!({
-            "node": name,
-            "state": state,
-            "disks": disks.iter().map(|disk| disk["disk"].clone()).collect::<Vec<Value>>(),
-            "disks_in_use": used,
-            "shards": sum(&disks, "shards"),
-            "shard_bytes": sum(&disks, "shard_bytes"),
-            "total_bytes": sum(&disks, "total_bytes"),
-            "available_bytes": sum(&disks, "available_bytes"),
-        })
-    };
-    found.into_iter().map(one).collect()
+/// The sums over the disks of one node.
+#[derive(Serialize)]
+struct NodeSummary {
+    node: String,
+    state: DiskCondition,
+    disks: Vec<u64>,
+    disks_in_use: usize,
+    shards: u64,
+    shard_bytes: u64,
+    total_bytes: u64,
+    available_bytes: u64,
 }
 
-fn as_table(nodes: &[Value]) -> String {
-    let text = |row: &Value, name: &str| row[name].as_str().map_or_else(|| row[name].to_string(), str::to_owned);
-    let size = |row: &Value, name: &str| format_size(row[name].as_u64().unwrap_or(0));
-    let row = |row: &Value| {
-        let disks = row["disks"].as_array().map_or(0, Vec::len).to_string();
+fn nodes(disks: &[Disk]) -> Vec<NodeSummary> {
+    let mut by_node: BTreeMap<&str, Vec<&Disk>> = BTreeMap::new();
+    for disk in disks {
+        by_node.entry(&disk.node).or_default().push(disk);
+    }
+    let summary = |(name, disks): (&str, Vec<&Disk>)| {
+        let count = |state| disks.iter().filter(|disk| disk.state == state).count();
+        NodeSummary {
+            node: name.to_owned(),
+            state: [In, Draining, Drained].into_iter().find(|state| count(*state) > 0).unwrap_or(Silent),
+            disks: disks.iter().map(|disk| disk.disk).collect(),
+            disks_in_use: count(In),
+            shards: disks.iter().map(|disk| disk.shards).sum(),
+            shard_bytes: disks.iter().map(|disk| disk.shard_bytes).sum(),
+            total_bytes: disks.iter().map(|disk| disk.total_bytes).sum(),
+            available_bytes: disks.iter().map(|disk| disk.available_bytes).sum(),
+        }
+    };
+    by_node.into_iter().map(summary).collect()
+}
+
+fn as_table(nodes: &[NodeSummary]) -> String {
+    let row = |row: &NodeSummary| {
+        let disks = row.disks.len().to_string();
         vec![
-            text(row, "node"),
-            text(row, "state"),
+            row.node.clone(),
+            row.state.to_string(),
             disks,
-            text(row, "shards"),
-            size(row, "shard_bytes"),
-            size(row, "available_bytes"),
+            row.shards.to_string(),
+            format_size(row.shard_bytes),
+            format_size(row.available_bytes),
         ]
     };
     let rows: Vec<Vec<String>> = nodes.iter().map(row).collect();
@@ -87,37 +93,34 @@ async fn set_draining(
     let admin = Admin::new(platform, &change.access)?;
     if change.dry_run {
         let nodes = nodes(&all(&admin).await?);
-        let Some(node) = nodes.iter().find(|node| node["node"] == name) else {
+        let Some(node) = nodes.iter().find(|node| node.node == name) else {
             return Err(Failure::not_found(format!("there is no node {name}; see bixi node list")));
         };
         let what = if draining { "drained" } else { "taken back into use" };
-        let bytes = format_size(node["shard_bytes"].as_u64().unwrap_or(0));
+        let bytes = format_size(node.shard_bytes);
         print_would(
             change.output,
-            &format!("would be {what}: disks {}, {} shards, {bytes}", node["disks"], node["shards"]),
+            &format!("would be {what}: disks {}, {} shards, {bytes}", to_json(&node.disks), node.shards),
         )?;
         return Err(Failure::would_change());
     }
-    let body = json!({"node": name, "draining": draining});
-    let done = admin.call("POST", "/v1/disks/drain", Some(&body)).await?;
-    tell_draining(&done, change.output)?;
-    Ok(done["disks"].as_array().into_iter().flatten().filter_map(Value::as_u64).collect())
+    let done = admin.call(&DrainDisks { disks: Vec::new(), node: name.to_owned(), draining }).await?;
+    print_draining(&done, change.output)?;
+    Ok(done.body.disks)
 }
 
 #[cfg(test)]
 mod tests {
-    use super::nodes;
-    use serde_json::json;
+    use super::{Disk, Drained, Draining, In, nodes};
 
     #[test]
     fn node_is_drained_when_all_its_disks_are() {
-        let disk =
-            |disk: u64, node: &str, state: &str| json!({"disk": disk, "node": node, "state": state, "shards": 2});
-        let state = |disks: &[serde_json::Value]| nodes(disks)[0]["state"].clone();
-        assert_eq!(state(&[disk(1, "a", "in"), disk(2, "a", "drained")]), "in");
-        assert_eq!(state(&[disk(1, "a", "draining"), disk(2, "a", "drained")]), "draining");
-        assert_eq!(state(&[disk(1, "a", "drained"), disk(2, "a", "drained")]), "drained");
-        let two = nodes(&[disk(1, "b", "in"), disk(2, "a", "in"), disk(3, "b", "in")]);
-        assert_eq!((two.len(), &two[1]["node"], &two[1]["shards"]), (2, &json!("b"), &json!(4)));
+        let disk = |disk, node: &str, state| Disk { disk, node: node.into(), state, shards: 2, ..Disk::default() };
+        let state = |disks: &[Disk]| nodes(disks)[0].state;
+        assert_eq!(state(&[disk(1, "a", In), disk(2, "a", Drained)]), In);
+        assert_eq!(state(&[disk(1, "a", Draining), disk(2, "a", Drained)]), Draining);
+        assert_eq!(state(&[disk(1, "a", Drained), disk(2, "a", Drained)]), Drained);
+        let two = nodes(&[disk(1, "b", In), disk(2, "a", In), disk(3, "b", In)]);
+        assert_eq!((two.len(), two[1].node.as_str(), two[1].shards), (2, "b", 4));
     }
 }

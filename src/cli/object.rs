@@ -65,7 +65,7 @@ async fn copy(
     let (s3, shown) = (&s3, &progress);
     let results: Vec<Result<(), Failure>> = futures_util::stream::iter(&jobs)
         .map(|job| async move {
-            let result = carry_out(s3, job, shown).await;
+            let result = execute(s3, job, shown).await;
             if result.is_ok() {
                 shown.file_done(&job.name());
             }
@@ -95,7 +95,7 @@ async fn copy(
     }
 }
 
-async fn carry_out(s3: &S3, job: &Job, progress: &Progress) -> Result<(), Failure> {
+async fn execute(s3: &S3, job: &Job, progress: &Progress) -> Result<(), Failure> {
     match job {
         Job::Up { source, bucket, key } => upload::file(s3, source, bucket, key, progress).await,
         Job::UpInput { bucket, key } => upload::standard_input(s3, bucket, key, progress).await,

@@ -2,7 +2,9 @@
 
 use std::io::{ErrorKind, Write};
 
-use serde_json::{Value, json};
+use admin_api::body::to_json;
+use serde::Serialize;
+use serde_json::json;
 
 use super::failure::Failure;
 use crate::args::Output;
@@ -12,7 +14,7 @@ pub fn print_bytes(bytes: &[u8]) -> Result<(), Failure> {
     let mut out = std::io::stdout().lock();
     match out.write_all(bytes).and_then(|()| out.flush()) {
         Ok(()) => Ok(()),
-        Err(error) if error.kind() == ErrorKind::BrokenPipe => Err(Failure::nobody_reads()),
+        Err(error) if error.kind() == ErrorKind::BrokenPipe => Err(Failure::output_closed()),
         Err(error) => Err(Failure::caused("cannot write to standard output", &error)),
     }
 }
@@ -23,8 +25,8 @@ pub fn print_line(line: &str) -> Result<(), Failure> {
 }
 
 /// Prints a JSON document and a line end.
-pub fn print_json(value: &Value) -> Result<(), Failure> {
-    print_line(&value.to_string())
+pub fn print_json(value: &impl Serialize) -> Result<(), Failure> {
+    print_line(&to_json(value))
 }
 
 /// Tells what a dry run would have done.

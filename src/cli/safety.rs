@@ -1,36 +1,34 @@
 //! `bixi safe-to-remove disk ID|node NAME [...]`: "yes" and 0, or the reason and 1.
 
+use admin_api::cluster::CheckRemoval;
 use platform::Platform;
-use serde_json::json;
 
+use super::admin::Admin;
 use super::failure::Failure;
 use super::output::{print_json, print_line};
-use super::session::Admin;
 use crate::args::{Output, SafeArgs};
 
 /// Runs the command.
 pub async fn run(platform: Platform, args: SafeArgs) -> Result<(), Failure> {
     let (disks, nodes) = parsed(&args.what)?;
-    let ask = json!({"disks": disks, "nodes": nodes});
-    let answer = Admin::new(&platform, &args.access)?.call("POST", "/v1/safe-to-remove", Some(&ask)).await?;
-    let safe = answer["safe"].as_bool().unwrap_or(false);
-    let reason = answer["reason"].as_str().unwrap_or("the server does not say why");
+    let answer = Admin::new(&platform, &args.access)?.call(&CheckRemoval { disks, nodes }).await?;
+    let (safe, reason) = (answer.safe, &answer.reason);
     match args.output {
-        Output::Json => print_json(&answer)?,
+        Output::Json => print_json(&answer.json)?,
         Output::Table => print_line(&format!("{}: {reason}", if safe { "yes" } else { "no" }))?,
     }
     // The reason was told.
     if safe { Ok(()) } else { Err(Failure::failed("")) }
 }
 
-fn parsed(words: &[String]) -> Result<(Vec<u64>, Vec<&str>), Failure> {
+fn parsed(words: &[String]) -> Result<(Vec<u64>, Vec<String>), Failure> {
     let (mut disks, mut nodes) = (Vec::new(), Vec::new());
     let mut words = words.iter();
     while let Some(kind) = words.next() {
         let name = words.next().ok_or_else(|| Failure::usage(format!("{kind} of what? write {kind} NAME")))?;
         match kind.as_str() {
             "disk" => disks.push(name.parse().map_err(|_| Failure::usage(format!("{name} is no number of a disk")))?),
-            "node" => nodes.push(name.as_str()),
+            "node" => nodes.push(name.clone()),
             _ => return Err(Failure::usage(format!("{kind} is neither disk nor node"))),
         }
     }
@@ -42,7 +40,7 @@ mod tests {
     use super::parsed;
 
     #[test]
-    fn disks_and_nodes_are_told_apart() {
+    fn disks_and_nodes_are_parsed_separately() {
         let of = |line: &str| {
             let words: Vec<String> = line.split(' ').map(str::to_owned).collect();
             parsed(&words).map(|(disks, nodes)| (disks, nodes.join(" "))).map_err(|failure| failure.exit_code)

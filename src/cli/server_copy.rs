@@ -8,7 +8,7 @@ use s3_gateway::http::client::RequestBody;
 
 use super::failure::Failure;
 use super::progress::Progress;
-use super::session::{Call, Got, S3};
+use super::session::{Call, S3, S3Response};
 use super::upload;
 
 /// The most that one request copies.
@@ -36,13 +36,13 @@ pub async fn object(s3: &S3, source: &str, target: &str, progress: &Progress) ->
     Ok(())
 }
 
-fn length(about: &Got) -> u64 {
+fn length(about: &S3Response) -> u64 {
     about.header("content-length").and_then(|text| text.parse().ok()).unwrap_or(0)
 }
 
 async fn in_parts(
     s3: &S3,
-    about: &Got,
+    about: &S3Response,
     (len, from): (u64, (String, String)),
     target: &str,
     progress: &Progress,

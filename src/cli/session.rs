@@ -1,42 +1,31 @@
-//! A command's way to a running server: the admin API first, which says where S3 is.
-//!
-//! `--timeout` is for silence: a slow line may take as long as it needs while bytes move.
+//! The command line's S3 client. It asks the admin API where S3 is.
 
 use std::cell::RefCell;
-use std::pin::pin;
 use std::time::Duration;
 
+use admin_api::routes::REGION;
+use admin_api::status::GetStatus;
 use bytes::Bytes;
 use crypto::hash::{hex_encode, sha256};
 use http::HeaderMap;
 use platform::Platform;
 use platform::tls::ClientTls;
-use s3_gateway::admin::REGION;
 use s3_gateway::auth::signer::{Credentials, Signer, UNSIGNED_PAYLOAD, Unsigned, joined};
-use s3_gateway::http::client::{Answer, ClientError, Connection, RequestBody, Traffic};
+use s3_gateway::http::client::{ClientResponse, Connection, RequestBody};
 use s3_gateway::uri;
 use s3_gateway::xml::read::{self, Element, Limits};
-use serde_json::{Value, json};
 
+use super::admin::Admin;
 use super::credentials;
 use super::failure::Failure;
-use super::s3_place::{Place, region_of};
+use super::s3_endpoint::S3Endpoint;
+use super::timeout::{unless_silent, within};
 use crate::args::Access;
 
 /// Bounds of the documents a server answers with.
 const DOCUMENT: Limits = Limits { bytes: 64 << 20, elements: 1 << 20 };
 /// Idle connections kept.
 const SPARE_MAX: usize = 16;
-/// How often a wait looks whether bytes still move, in its time.
-const LOOKS: u32 = 8;
-
-/// Speaks to the admin API.
-pub struct Admin {
-    platform: Platform,
-    addr: String,
-    signer: Signer,
-    timeout: Duration,
-}
 
 /// Speaks S3.
 pub struct S3 {
@@ -65,7 +54,7 @@ pub struct Call<'a> {
 }
 
 /// A whole answer.
-pub struct Got {
+pub struct S3Response {
     /// The ETag header, with its quotes.
     pub etag: Option<String>,
     /// All headers.
@@ -74,7 +63,7 @@ pub struct Got {
     pub body: Bytes,
 }
 
-impl Got {
+impl S3Response {
     /// A header as text.
     pub fn header(&self, name: &str) -> Option<&str> {
         self.headers.get(name).and_then(|value| value.to_str().ok())
@@ -86,57 +75,6 @@ impl Got {
     }
 }
 
-impl Admin {
-    /// For the server that `access` names.
-    pub fn new(platform: &Platform, access: &Access) -> Result<Admin, Failure> {
-        let credentials = credentials::read(&access.credentials)?;
-        let signer = Signer::new(credentials, REGION, &access.admin_addr);
-        let timeout = Duration::from_secs(access.timeout);
-        Ok(Admin { platform: platform.clone(), addr: access.admin_addr.clone(), signer, timeout })
-    }
-
-    /// Sends a request; gives the JSON it is answered with (null if none).
-    pub async fn call(&self, method: &str, path: &str, body: Option<&Value>) -> Result<Value, Failure> {
-        let body = Bytes::from(body.map(Value::to_string).unwrap_or_default());
-        let bytes = self.call_for_bytes(method, path, body).await?;
-        Ok(serde_json::from_slice(&bytes).unwrap_or(Value::Null))
-    }
-
-    /// What there is to tell of a volume.
-    pub async fn volume(&self, name: &str) -> Result<Value, Failure> {
-        self.call("POST", "/v1/volumes/status", Some(&json!({ "name": name }))).await
-    }
-
-    /// Whether a volume can be made under this name.
-    pub async fn has_no_volume(&self, name: &str) -> Result<(), Failure> {
-        match self.volume(name).await {
-            Ok(_) => Err(Failure::conflict(format!("there is a volume {name}"))),
-            Err(failure) if failure.is_not_found() => Ok(()),
-            Err(failure) => Err(failure),
-        }
-    }
-
-    /// Sends a request; gives what it is answered with.
-    pub async fn call_for_bytes(&self, method: &str, path: &str, body: Bytes) -> Result<Bytes, Failure> {
-        let payload_hash = hex_encode(&sha256(&body));
-        let request = Unsigned { method, path, query: &[], headers: &[], payload_hash: &payload_hash };
-        let headers = self.signer.sign(&request, self.platform.clock().unix_ms());
-        let exchange = async {
-            let mut connection = Connection::open(&self.platform, &self.addr, None).await?;
-            let traffic = connection.traffic();
-            let exchange = connection.call(method, path, &headers, body);
-            unless_silent(&self.platform, self.timeout, &traffic, exchange).await
-        };
-        let (status, _, bytes) = exchange.await.map_err(|error| Failure::no_answer(&error))?;
-        if status.is_success() {
-            return Ok(bytes);
-        }
-        let value: Value = serde_json::from_slice(&bytes).unwrap_or(Value::Null);
-        let text = |name: &str| value["error"][name].as_str().unwrap_or("").to_owned();
-        Err(Failure::told(status.as_u16(), &text("code"), &text("message")))
-    }
-}
-
 impl S3 {
     /// Where S3 is: at `--s3-url`, or else as the admin API says.
     pub async fn find(platform: &Platform, access: &Access) -> Result<S3, Failure> {
@@ -145,12 +83,12 @@ impl S3 {
         let (place, region) = match &access.s3_url {
             // The admin port need not be reachable from here; the region is then the usual one.
             Some(url) => {
-                let region = admin.call("GET", "/v1/status", None).await.ok().and_then(|status| region_of(&status));
-                (Place::of_url(url, access)?, region)
+                let region = admin.call(&GetStatus).await.ok().and_then(|status| status.body.s3_region);
+                (S3Endpoint::of_url(url, access)?, region)
             }
             None => {
-                let status = admin.call("GET", "/v1/status", None).await?;
-                (Place::told(platform, &status, access).await?, region_of(&status))
+                let status = admin.call(&GetStatus).await?;
+                (S3Endpoint::from_status(platform, &status, access).await?, status.body.s3_region)
             }
         };
         let region = region.unwrap_or_else(|| REGION.to_owned());
@@ -177,7 +115,7 @@ impl S3 {
     }
 
     /// Sends a request and waits for the answer's head. The connection is the answer's alone.
-    pub async fn send(&self, call: &Call<'_>, body: RequestBody) -> Result<(Answer, Connection), Failure> {
+    pub async fn send(&self, call: &Call<'_>, body: RequestBody) -> Result<(ClientResponse, Connection), Failure> {
         let payload_hash = match &body {
             RequestBody::Whole(bytes) if bytes.len() <= 64 << 10 => hex_encode(&sha256(bytes)),
             RequestBody::Whole(_) | RequestBody::Channel { .. } => UNSIGNED_PAYLOAD.to_owned(),
@@ -213,12 +151,12 @@ impl S3 {
     }
 
     /// Sends a request and reads the whole answer.
-    pub async fn call(&self, call: &Call<'_>, body: Bytes) -> Result<Got, Failure> {
+    pub async fn call(&self, call: &Call<'_>, body: Bytes) -> Result<S3Response, Failure> {
         self.call_with(call, RequestBody::Whole(body)).await
     }
 
     /// [`S3::call`] with any body.
-    pub async fn call_with(&self, call: &Call<'_>, body: RequestBody) -> Result<Got, Failure> {
+    pub async fn call_with(&self, call: &Call<'_>, body: RequestBody) -> Result<S3Response, Failure> {
         let (mut answer, connection) = self.send(call, body).await?;
         let mut whole = Vec::new();
         while let Some(piece) = self.next(&mut answer).await? {
@@ -226,7 +164,7 @@ impl S3 {
         }
         self.give_back(connection);
         let etag = answer.header("etag").map(str::to_owned);
-        Ok(Got { etag, headers: answer.headers, body: Bytes::from(whole) })
+        Ok(S3Response { etag, headers: answer.headers, body: Bytes::from(whole) })
     }
 
     /// [`S3::call`] whose answer is a document.
@@ -235,7 +173,7 @@ impl S3 {
     }
 
     /// The next piece of an answer.
-    pub async fn next(&self, answer: &mut Answer) -> Result<Option<Bytes>, Failure> {
+    pub async fn next(&self, answer: &mut ClientResponse) -> Result<Option<Bytes>, Failure> {
         within(&self.platform, self.timeout, answer.next()).await.map_err(|error| Failure::no_answer(&error))
     }
 
@@ -247,7 +185,7 @@ impl S3 {
         }
     }
 
-    async fn refusal(&self, call: &Call<'_>, mut answer: Answer) -> Failure {
+    async fn refusal(&self, call: &Call<'_>, mut answer: ClientResponse) -> Failure {
         let status = answer.status.as_u16();
         let mut whole = Vec::new();
         while let Ok(Some(piece)) = self.next(&mut answer).await {
@@ -264,39 +202,6 @@ impl S3 {
         };
         let what = super::output::printable(call.path);
         Failure::refused(&format!("s3://{what}"), status, &code, &message)
-    }
-}
-
-async fn within<T>(
-    platform: &Platform,
-    timeout: Duration,
-    exchange: impl Future<Output = Result<T, ClientError>>,
-) -> Result<T, ClientError> {
-    match platform.clock().timeout(timeout, exchange).await {
-        Ok(result) => result,
-        Err(_) => Err(ClientError::TimedOut),
-    }
-}
-
-/// Waits for `exchange` for as long as its connection carries something at least every `timeout`.
-async fn unless_silent<T>(
-    platform: &Platform,
-    timeout: Duration,
-    traffic: &Traffic,
-    exchange: impl Future<Output = Result<T, ClientError>>,
-) -> Result<T, ClientError> {
-    let mut exchange = pin!(exchange);
-    let (mut carried, mut heard) = (traffic.bytes(), platform.clock().now());
-    loop {
-        if let Ok(result) = platform.clock().timeout(timeout / LOOKS, exchange.as_mut()).await {
-            return result;
-        }
-        let now = platform.clock().now();
-        if traffic.bytes() != carried {
-            (carried, heard) = (traffic.bytes(), now);
-        } else if now.saturating_since(heard) >= timeout {
-            return Err(ClientError::TimedOut);
-        }
     }
 }
 

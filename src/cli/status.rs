@@ -1,28 +1,29 @@
 //! `bixi status`: is it safe, is it fast, is it full. The server's tree is printed as it is with
 //! `--output json`; for people the three answers come first.
 
+use admin_api::status::{ChunkCounts, GetStatus, MetadataStatus, Status};
 use platform::Platform;
 use serde_json::Value;
 
+use super::admin::Admin;
 use super::failure::Failure;
 use super::output::{print_bytes, print_json, printable};
-use super::session::Admin;
 use crate::args::{Output, ReadArgs};
 
 /// Runs the command.
 pub async fn run(platform: Platform, args: ReadArgs) -> Result<(), Failure> {
-    let status = Admin::new(&platform, &args.access)?.call("GET", "/v1/status", None).await?;
+    let status = Admin::new(&platform, &args.access)?.call(&GetStatus).await?;
     match args.output {
-        Output::Json => print_json(&status),
-        Output::Table => print_bytes(for_people(&status).as_bytes()),
+        Output::Json => print_json(&status.json),
+        Output::Table => print_bytes(as_text(&status, &status.json).as_bytes()),
     }
 }
 
 /// The lines of the table: the verdict, then every value of the tree.
-fn for_people(status: &Value) -> String {
+fn as_text(status: &Status, json: &Value) -> String {
     let mut out = format!("{}\n\n", verdict(status));
     let mut rows = Vec::new();
-    flatten("", status, &mut rows);
+    flatten("", json, &mut rows);
     let width = rows.iter().map(|(name, _)| name.len()).max().unwrap_or(0);
     for (name, value) in rows {
         out.push_str(&format!("{name:width$}  {}\n", printable(&value)));
@@ -31,41 +32,38 @@ fn for_people(status: &Value) -> String {
 }
 
 /// Never a green lamp for an empty or unchecked cluster.
-fn verdict(status: &Value) -> String {
-    let count = |name: &str| status["chunks"][name].as_u64();
-    let ready = status["ready"].as_bool().unwrap_or(false);
-    let (Some(healthy), Some(crowded), Some(degraded), Some(lost)) =
-        (count("healthy"), count("crowded"), count("degraded"), count("lost"))
-    else {
+fn verdict(status: &Status) -> String {
+    let Some(ChunkCounts { healthy, co_located, degraded, lost, survives_losses }) = status.chunks else {
         return "not checked: the server gives no count of chunks".to_owned();
     };
-    let sum = healthy + crowded + degraded + lost;
-    let replicas = |name: &str| status["meta"][name].as_u64().unwrap_or(0);
-    let (voters, answering) = (replicas("voters"), replicas("answering"));
-    match (ready, sum, lost, degraded) {
+    let sum = healthy + co_located + degraded + lost;
+    let MetadataStatus { voters, answering, .. } = status.meta;
+    match (status.ready, sum, lost, degraded) {
         (false, ..) => "not ready: requests are refused for now".to_owned(),
         (_, _, 1.., _) => format!("DATA LOST: {lost} of {sum} chunks cannot be read"),
         (_, _, _, 1..) => {
-            format!("degraded: {degraded} of {sum} chunks lack redundancy; `bixi plan` shows what mends that")
+            format!("degraded: {degraded} of {sum} chunks lack redundancy; `bixi plan` shows the repairs")
         }
         _ if answering < voters => {
-            let left = replicas("survives_losses");
+            let left = status.meta.survives_losses;
             format!("degraded: {answering} of {voters} replicas of the metadata answer, {left} more can be lost")
         }
-        _ if status["available_bytes"] == 0 || status["meta"]["full"] == true => {
+        _ if status.available_bytes == 0 || status.meta.full => {
             "FULL: writes are refused; delete something, or add a disk (`bixi disk add`)".to_owned()
         }
-        (_, 0, ..) => "empty: no chunk is written yet (small objects lie with the metadata)".to_owned(),
-        _ if status["chunks"]["survives_losses"] == 0 => {
+        (_, 0, ..) => "empty: no chunk is written yet (small objects are stored in the metadata)".to_owned(),
+        _ if survives_losses == Some(0) => {
             format!("whole, but losing one disk loses data of some of {sum} chunks")
         }
-        _ if status["survives"]["disks"] == 0 => {
+        _ if status.survives.as_ref().is_some_and(|survives| survives.disks == 0) => {
             "whole, but losing one disk loses data: directories of one file system are one disk".to_owned()
         }
-        _ if status["survives"]["nodes"] == 0 => {
+        _ if status.survives.as_ref().is_some_and(|survives| survives.nodes == 0) => {
             format!("whole: all {sum} chunks have their full redundancy, but losing one machine loses data")
         }
-        _ if crowded > 0 => format!("safe, but {crowded} of {sum} chunks are crowded for lack of disks"),
+        _ if co_located > 0 => {
+            format!("safe, but {co_located} of {sum} chunks have co-located shards for lack of disks")
+        }
         _ => format!("safe: all {sum} chunks have their full redundancy"),
     }
 }
@@ -91,24 +89,25 @@ fn flatten(name: &str, value: &Value, rows: &mut Vec<(String, String)>) {
 
 #[cfg(test)]
 mod tests {
-    use super::for_people;
-    use serde_json::json;
+    use serde_json::{Value, json};
+
+    fn as_text(json: &Value) -> String {
+        super::as_text(&serde_json::from_value(json.clone()).expect("a status"), json)
+    }
 
     #[test]
     fn only_checked_and_whole_clusters_are_safe() {
         let of = |ready: bool, healthy: u64, degraded: u64, lost: u64| {
             let chunks = json!({"healthy": healthy, "crowded": 0, "degraded": degraded, "lost": lost});
-            for_people(&json!({"ready": ready, "chunks": chunks}))
+            as_text(&json!({"ready": ready, "available_bytes": 5, "chunks": chunks}))
         };
         assert!(of(true, 3, 0, 0).starts_with("safe"));
-        for text in
-            [of(true, 0, 0, 0), of(false, 3, 0, 0), of(true, 3, 1, 0), of(true, 3, 0, 1), for_people(&json!({}))]
-        {
+        for text in [of(true, 0, 0, 0), of(false, 3, 0, 0), of(true, 3, 1, 0), of(true, 3, 0, 1), as_text(&json!({}))] {
             assert!(!text.starts_with("safe"), "{text}");
         }
         assert!(of(true, 3, 0, 0).contains("chunks.healthy   3\n"));
         let once = json!({"healthy": 3, "crowded": 0, "degraded": 0, "lost": 0, "survives_losses": 0});
-        let text = for_people(&json!({"ready": true, "chunks": once}));
+        let text = as_text(&json!({"ready": true, "available_bytes": 5, "chunks": once}));
         assert!(text.starts_with("whole, but losing one disk loses data"), "{text}");
         let chunks = json!({"healthy": 3, "crowded": 0, "degraded": 0, "lost": 0, "survives_losses": 2});
         for (survives, available, begins) in [
@@ -122,11 +121,11 @@ mod tests {
             (json!({"disks": 2, "nodes": 1}), 0, "FULL"),
         ] {
             let tree = json!({"ready": true, "chunks": chunks, "survives": survives, "available_bytes": available});
-            let text = for_people(&tree);
+            let text = as_text(&tree);
             assert!(text.starts_with(begins), "{text}");
         }
         let meta = json!({"voters": 3, "answering": 2, "survives_losses": 0});
-        let text = for_people(&json!({"ready": true, "chunks": chunks, "meta": meta}));
+        let text = as_text(&json!({"ready": true, "chunks": chunks, "meta": meta}));
         assert!(text.starts_with("degraded: 2 of 3 replicas of the metadata answer, 0 more can be lost\n"), "{text}");
     }
 }

@@ -2,63 +2,64 @@
 
 use std::io::{BufRead, IsTerminal};
 
+use admin_api::buckets::{ListBucketTrash, PurgeBucket, RestoreBucket, TrashBucket, TrashedBucketUsage};
+use admin_api::outcome::Disposition;
 use platform::Platform;
 use s3_gateway::dates::iso8601;
-use serde_json::{Value, json};
 use types::size::format_size;
 
+use super::admin::Admin;
 use super::failure::Failure;
 use super::output::{print_bytes, print_json, print_line, print_would, printable, table};
-use super::session::Admin;
 use crate::args::{ChangeArgs, Output, ReadArgs, TrashArgs};
 
 /// Moves a bucket with all it holds to the trash.
 pub async fn delete(platform: &Platform, name: &str, how: &TrashArgs, change: &ChangeArgs) -> Result<(), Failure> {
     let admin = Admin::new(platform, &change.access)?;
-    let body = json!({"bucket": name, "keep_days": how.keep_days, "dry_run": true});
+    let request = |dry_run| TrashBucket { bucket: name.to_owned(), keep_days: how.keep_days, dry_run };
     // Asks only about what is there.
-    let found = admin.call("POST", "/v1/trash", Some(&body)).await?;
+    let found = admin.preview(&request(true)).await?;
     if change.dry_run {
-        let days = found["keep_seconds"].as_f64().unwrap_or(0.0) / 86_400.0;
+        let days = found.keep_seconds as f64 / 86_400.0;
         print_would(change.output, &format!("would go to the trash with all it holds, for {days:.1} days: {name}"))?;
         return Err(Failure::would_change());
     }
     confirm(how.yes, "bucket", name, "go to the trash with all it holds")?;
-    let body = json!({"bucket": name, "keep_days": how.keep_days});
-    let done = admin.call("POST", "/v1/trash", Some(&body)).await?;
+    let done = admin.apply(&request(false)).await?;
     match change.output {
-        Output::Json => print_json(&done),
+        Output::Json => print_json(&done.json),
         Output::Table => print_line(&format!(
             "bucket {name} is in the trash until {}; bixi bucket restore {} takes it out again",
-            time(&done, "kept_until_ms"),
-            text(&done, "id"),
+            iso8601(done.kept_until_ms),
+            done.id,
         )),
     }
 }
 
 /// Lists what is in the trash.
 pub async fn list(platform: &Platform, args: &ReadArgs) -> Result<(), Failure> {
-    let found = Admin::new(platform, &args.access)?.call("GET", "/v1/trash", None).await?;
+    let found = Admin::new(platform, &args.access)?.call(&ListBucketTrash).await?;
     match args.output {
-        Output::Json => print_json(&found),
-        Output::Table => {
-            let buckets = found["buckets"].as_array().map(Vec::as_slice).unwrap_or_default();
-            print_bytes(as_table(buckets).as_bytes())
-        }
+        Output::Json => print_json(&found.json),
+        Output::Table => print_bytes(as_table(&found.buckets).as_bytes()),
     }
 }
 
-fn as_table(buckets: &[Value]) -> String {
-    let row = |one: &Value| {
-        let least = if one["counted_all"].as_bool().unwrap_or(true) { "" } else { ">" };
-        let until = if one["state"] == "purging" { "being purged".to_owned() } else { time(one, "kept_until_ms") };
+fn as_table(buckets: &[TrashedBucketUsage]) -> String {
+    let row = |one: &TrashedBucketUsage| {
+        let least = if one.counted_all { "" } else { ">" };
+        let until = if one.bucket.state == Disposition::Purging {
+            "being purged".to_owned()
+        } else {
+            iso8601(one.bucket.kept_until_ms)
+        };
         vec![
-            text(one, "id"),
-            text(one, "name"),
-            text(one, "owner"),
-            format!("{least}{}", one["objects"].as_u64().unwrap_or(0)),
-            format!("{least}{}", format_size(one["bytes"].as_u64().unwrap_or(0))),
-            time(one, "deleted_ms"),
+            one.bucket.id.clone(),
+            one.bucket.name.clone(),
+            one.bucket.owner.clone(),
+            format!("{least}{}", one.objects),
+            format!("{least}{}", format_size(one.bytes)),
+            iso8601(one.bucket.deleted_ms),
             until,
         ]
     };
@@ -74,34 +75,36 @@ pub async fn restore(
     change: &ChangeArgs,
 ) -> Result<(), Failure> {
     let admin = Admin::new(platform, &change.access)?;
-    let body = json!({"bucket": bucket, "as": new_name.unwrap_or(""), "dry_run": change.dry_run});
-    let done = admin.call("POST", "/v1/trash/restore", Some(&body)).await?;
+    let new_name = new_name.unwrap_or_default().to_owned();
+    let request = RestoreBucket { bucket: bucket.to_owned(), new_name, dry_run: change.dry_run };
     if change.dry_run {
-        print_would(change.output, &format!("would be restored: {} as {}", text(&done, "id"), text(&done, "name")))?;
+        let found = admin.preview(&request).await?;
+        print_would(change.output, &format!("would be restored: {} as {}", found.id, found.name))?;
         return Err(Failure::would_change());
     }
+    let done = admin.apply(&request).await?;
     match change.output {
-        Output::Json => print_json(&done),
-        Output::Table => print_line(&format!("restored bucket {}", text(&done, "name"))),
+        Output::Json => print_json(&done.json),
+        Output::Table => print_line(&format!("restored bucket {}", done.name)),
     }
 }
 
 /// Gives a bucket in the trash up.
 pub async fn purge(platform: &Platform, bucket: &str, yes: bool, change: &ChangeArgs) -> Result<(), Failure> {
     let admin = Admin::new(platform, &change.access)?;
-    let found = admin.call("POST", "/v1/trash/purge", Some(&json!({"bucket": bucket, "dry_run": true}))).await?;
-    let (name, id) = (text(&found, "name"), text(&found, "id"));
+    let found = admin.preview(&PurgeBucket { bucket: bucket.to_owned(), dry_run: true }).await?;
+    let (name, id) = (found.bucket.name, found.bucket.id);
     if change.dry_run {
-        let objects = found["objects"].as_u64().unwrap_or(0);
-        let bytes = format_size(found["bytes"].as_u64().unwrap_or(0));
+        let objects = found.objects;
+        let bytes = format_size(found.bytes);
         print_would(change.output, &format!("would be purged: {id}, bucket {name}, {objects} objects, {bytes}"))?;
         return Err(Failure::would_change());
     }
     confirm(yes, "bucket", &name, "be removed for good")?;
     // By its id: another one of this name may come to the trash meanwhile.
-    let done = admin.call("POST", "/v1/trash/purge", Some(&json!({ "bucket": id }))).await?;
+    let done = admin.apply(&PurgeBucket { bucket: id, dry_run: false }).await?;
     match change.output {
-        Output::Json => print_json(&done),
+        Output::Json => print_json(&done.json),
         Output::Table => print_line(&format!("bucket {name} is being purged; its space comes back step by step")),
     }
 }
@@ -120,14 +123,6 @@ pub(super) fn confirm(yes: bool, kind: &str, name: &str, what: &str) -> Result<(
     if typed.trim() == name { Ok(()) } else { Err(Failure::failed("that is not its name; nothing was done")) }
 }
 
-pub(super) fn text(tree: &Value, name: &str) -> String {
-    tree[name].as_str().unwrap_or("").to_owned()
-}
-
-pub(super) fn time(tree: &Value, name: &str) -> String {
-    iso8601(tree[name].as_u64().unwrap_or(0))
-}
-
 #[cfg(test)]
 mod tests {
     use super::as_table;
@@ -142,7 +137,7 @@ mod tests {
         let mut purged = kept.clone();
         purged["state"] = "purging".into();
         purged["counted_all"] = false.into();
-        let text = as_table(&[kept, purged]);
+        let text = as_table(&[kept, purged].map(|one| serde_json::from_value(one).expect("a bucket")));
         let lines: Vec<&str> = text.lines().collect();
         assert!(lines[1].starts_with("5:3") && lines[1].contains("1970-01-02T00:00:00"), "{text}");
         assert!(lines[2].contains(">7") && lines[2].ends_with("being purged"), "{text}");

@@ -20,7 +20,7 @@ use tokio::sync::mpsc;
 
 use super::failure::Failure;
 use super::progress::Progress;
-use super::session::{Call, Got, S3};
+use super::session::{Call, S3, S3Response};
 
 /// Files above this many bytes go in parts.
 const SINGLE_MAX: u64 = 32 << 20;
@@ -141,18 +141,18 @@ pub async fn part(
     number: u64,
     headers: &[(String, String)],
     body: RequestBody,
-) -> Result<Got, Failure> {
+) -> Result<S3Response, Failure> {
     let query = [("partNumber", number.to_string()), ("uploadId", upload.to_owned())];
     let query: Vec<(&str, &str)> = query.iter().map(|(name, value)| (*name, value.as_str())).collect();
     s3.call_with(&Call { method: "PUT", path: target, query: &query, headers }, body).await
 }
 
 /// What came of a request whose answer begins before it is done: it may say 200 and then that it failed.
-pub fn settled(target: &str, told: Element) -> Result<Element, Failure> {
-    if told.name != "Error" {
-        return Ok(told);
+pub fn settled(target: &str, response: Element) -> Result<Element, Failure> {
+    if response.name != "Error" {
+        return Ok(response);
     }
-    let text = |name: &str| told.child_text(name).unwrap_or("");
+    let text = |name: &str| response.child_text(name).unwrap_or("");
     Err(Failure::refused(&format!("s3://{target}"), 200, text("Code"), text("Message")))
 }
 
@@ -178,8 +178,8 @@ pub async fn finish(
         document.open("Part").number("PartNumber", *number).text("ETag", etag).close("Part");
     }
     let body = Bytes::from(document.finish("CompleteMultipartUpload"));
-    let told = s3.document(&Call { method: "POST", path: target, query: &query, headers: &[] }, body).await?;
-    settled(target, told).map(drop)
+    let response = s3.document(&Call { method: "POST", path: target, query: &query, headers: &[] }, body).await?;
+    settled(target, response).map(drop)
 }
 
 /// A body that reads `len` bytes of the file at `offset` as the network takes them.

@@ -1,14 +1,20 @@
 //! `bixi volume create|list|status|resize|rename|detach|snapshot|rollback|clone|flatten|qos`.
 
+use admin_api::routes::Request;
+use admin_api::volume_data::MapVolume;
+use admin_api::volumes::{
+    CloneVolume, CreateVolume, DetachVolume, FlattenVolume, ListVolumes, RenameVolume, ResizeVolume, RollBackVolume,
+    SetRateLimits, SnapshotUsage, TakeSnapshot, Volume,
+};
 use crypto::suite::Suite;
 use platform::Platform;
 use s3_gateway::dates::iso8601;
-use serde_json::{Value, json};
+use serde::de::DeserializeOwned;
 use types::size::{format_size, parse_size};
 
+use super::admin::Admin;
 use super::failure::Failure;
 use super::output::{print_bytes, print_json, print_line, print_would, table};
-use super::session::Admin;
 use super::{volume_attach, volume_image, volume_lines, volume_trash};
 use crate::args::{ChangeArgs, Output, ReadArgs, VolumeCommand};
 
@@ -22,10 +28,12 @@ pub async fn run(platform: Platform, command: VolumeCommand) -> Result<(), Failu
                 Some(from) => clone(&platform, &from, &name, size, &redundancy, &change).await,
                 None => {
                     let cipher = cipher(encrypt.as_deref())?;
-                    let body = json!({ "name": name, "size": size, "redundancy": redundancy, "cipher": cipher });
                     let encrypted = if cipher.is_empty() { String::new() } else { format!(", encrypted by {cipher}") };
                     let text = format!("volume {name} of {}{encrypted}", format_size(size));
-                    change_volumes(&platform, "", &body, "made", &text, &change).await
+                    let request = CreateVolume { name: name.clone(), size, redundancy, cipher: cipher.to_owned() };
+                    print_usage(
+                        change_volume(&platform, &request, &[Check::Free(&name)], "made", &text, &change).await?,
+                    )
                 }
             }
         }
@@ -33,13 +41,17 @@ pub async fn run(platform: Platform, command: VolumeCommand) -> Result<(), Failu
         VolumeCommand::Status { name, read } => status(&platform, &name, &read).await,
         VolumeCommand::Resize { name, size, force, change } => {
             let size = sectors(&size)?;
-            let body = json!({ "name": name, "size": size, "discard": force });
+            let request = ResizeVolume { name: name.clone(), size, discard: force };
+            let mut checks = vec![Check::Volume(&name)];
+            checks.extend((!force).then_some(Check::EmptyFrom(&name, size)));
             let text = format!("volume {name} to {}", format_size(size));
-            change_volumes(&platform, "/resize", &body, "resized", &text, &change).await
+            change_volume(&platform, &request, &checks, "resized", &text, &change).await.map(drop)
         }
         VolumeCommand::Rename { name, to, change } => {
-            let body = json!({ "name": name, "to": to });
-            change_volumes(&platform, "/rename", &body, "renamed", &format!("volume {name} to {to}"), &change).await
+            let request = RenameVolume { name: name.clone(), to: to.clone() };
+            let checks = [Check::Volume(&name), Check::Free(&to)];
+            let text = format!("volume {name} to {to}");
+            change_volume(&platform, &request, &checks, "renamed", &text, &change).await.map(drop)
         }
         VolumeCommand::Delete { name, keep_days, yes, change } => {
             volume_trash::delete(&platform, &name, keep_days, yes, &change).await
@@ -50,44 +62,46 @@ pub async fn run(platform: Platform, command: VolumeCommand) -> Result<(), Failu
         }
         VolumeCommand::Purge { volume, yes, change } => volume_trash::purge(&platform, &volume, yes, &change).await,
         VolumeCommand::Snapshot { name, change } => {
-            let (volume, snapshot) = halves(&name)?;
-            let body = json!({ "name": volume, "snapshot": snapshot });
-            change_volumes(&platform, "/snapshot", &body, "taken", &format!("snapshot {name}"), &change).await
+            let (volume, snapshot) = split_snapshot(&name)?;
+            let request = TakeSnapshot { name: volume.to_owned(), snapshot: snapshot.to_owned() };
+            let text = format!("snapshot {name}");
+            change_volume(&platform, &request, &[Check::Volume(volume)], "taken", &text, &change).await.map(drop)
         }
         VolumeCommand::Rollback { name, yes, change } => {
-            let (volume, snapshot) = halves(&name)?;
+            let (volume, snapshot) = split_snapshot(&name)?;
             if !yes && !change.dry_run {
                 let text =
                     format!("what was written to {volume} since {name} would be gone; say --yes if that is meant");
                 return Err(Failure::usage(text));
             }
-            let body = json!({ "name": volume, "snapshot": snapshot });
+            let request = RollBackVolume { name: volume.to_owned(), snapshot: snapshot.to_owned() };
+            let checks = [Check::Snapshot(volume, snapshot)];
             let text = format!("volume {volume} to {name}");
-            change_volumes(&platform, "/rollback", &body, "rolled back", &text, &change).await
+            change_volume(&platform, &request, &checks, "rolled back", &text, &change).await.map(drop)
         }
         VolumeCommand::Clone { from, name, change } => clone(&platform, &from, &name, 0, "", &change).await,
         VolumeCommand::Flatten { name, stop, change } => flatten(&platform, &name, stop, &change).await,
         VolumeCommand::Qos { name, iops, bandwidth, burst, change } => {
             let per_second = bandwidth.map(|text| bytes(&text)).transpose()?;
             let there = Admin::new(&platform, &change.access)?.volume(&name).await?;
-            let now = &there["qos"];
+            let now = &there.volume.qos;
             let is_query = iops.is_none() && per_second.is_none() && burst.is_none();
             if is_query && change.output == Output::Json {
-                return print_json(&there);
+                return print_json(&there.json);
             }
-            let or_now = |said: Option<u64>, key: &str| said.or(now[key].as_u64()).unwrap_or(0);
-            let (iops, per_second) = (or_now(iops, "iops"), or_now(per_second, "bytes"));
-            let burst = u32::try_from(or_now(burst.map(u64::from), "burst_s")).unwrap_or(u32::MAX).max(1);
+            let (iops, per_second) = (iops.unwrap_or(now.iops), per_second.unwrap_or(now.bytes));
+            let burst = burst.unwrap_or(now.burst_s).max(1);
             if is_query {
                 return print_line(&format!("volume {name}: {}", limits(iops, per_second, burst)));
             }
-            let body = json!({ "name": name, "iops": iops, "bytes": per_second, "burst_s": burst });
+            let request = SetRateLimits { name: name.clone(), iops, bytes: per_second, burst_s: burst };
             let text = format!("volume {name} to {}", limits(iops, per_second, burst));
-            change_volumes(&platform, "/qos", &body, "limited", &text, &change).await
+            change_volume(&platform, &request, &[Check::Volume(&name)], "limited", &text, &change).await.map(drop)
         }
         VolumeCommand::Detach { name, force, change } => {
-            let body = json!({ "name": name, "force": force });
-            change_volumes(&platform, "/detach", &body, "detached", &format!("volume {name}"), &change).await
+            let request = DetachVolume { name: name.clone(), force };
+            let text = format!("volume {name}");
+            change_volume(&platform, &request, &[Check::Volume(&name)], "detached", &text, &change).await.map(drop)
         }
         VolumeCommand::Attach(args) => volume_attach::run(&platform, &args).await,
         VolumeCommand::Export(args) => volume_image::export(&platform, &args).await,
@@ -96,14 +110,14 @@ pub async fn run(platform: Platform, command: VolumeCommand) -> Result<(), Failu
 }
 
 /// A cipher that is asked for; empty: none.
-pub(super) fn cipher(said: Option<&str>) -> Result<&'static str, Failure> {
-    let Some(said) = said else { return Ok("") };
-    let suite = said.parse::<Suite>().map_err(|error| Failure::usage(error.to_string()))?;
+pub(super) fn cipher(name: Option<&str>) -> Result<&'static str, Failure> {
+    let Some(name) = name else { return Ok("") };
+    let suite = name.parse::<Suite>().map_err(|error| Failure::usage(error.to_string()))?;
     Ok(suite.name())
 }
 
 /// The halves of `VOLUME@SNAPSHOT`.
-pub(super) fn halves(name: &str) -> Result<(&str, &str), Failure> {
+pub(super) fn split_snapshot(name: &str) -> Result<(&str, &str), Failure> {
     name.split_once('@').ok_or_else(|| Failure::usage(format!("{name:?} is not VOLUME@SNAPSHOT")))
 }
 
@@ -125,9 +139,18 @@ async fn clone(
     redundancy: &str,
     change: &ChangeArgs,
 ) -> Result<(), Failure> {
-    let (volume, snapshot) = halves(from)?;
-    let body = json!({ "from": volume, "snapshot": snapshot, "name": name, "size": size, "redundancy": redundancy });
-    change_volumes(platform, "/clone", &body, "cloned", &format!("{from} as volume {name}"), change).await
+    let (volume, snapshot) = split_snapshot(from)?;
+    let request = CloneVolume {
+        from: volume.to_owned(),
+        snapshot: snapshot.to_owned(),
+        name: name.to_owned(),
+        size,
+        redundancy: redundancy.to_owned(),
+    };
+    let checks = [Check::Snapshot(volume, snapshot), Check::Free(name)];
+    print_usage(
+        change_volume(platform, &request, &checks, "cloned", &format!("{from} as volume {name}"), change).await?,
+    )
 }
 
 async fn flatten(platform: &Platform, name: &str, stop: bool, change: &ChangeArgs) -> Result<(), Failure> {
@@ -137,102 +160,89 @@ async fn flatten(platform: &Platform, name: &str, stop: bool, change: &ChangeArg
         print_would(change.output, &format!("{what}: volume {name}"))?;
         return Err(Failure::would_change());
     }
-    let told = admin.call("POST", "/v1/volumes/flatten", Some(&json!({ "name": name, "stop": stop }))).await?;
+    let response = admin.call(&FlattenVolume { name: name.to_owned(), stop }).await?;
     match change.output {
-        Output::Json => print_json(&told),
+        Output::Json => print_json(&response.json),
         Output::Table if stop => print_line(&format!("volume {name} is flattened no more")),
-        Output::Table if told["flattening"] == true => {
+        Output::Table if response.flattening => {
             print_line(&format!("volume {name} is being flattened; bixi volume status {name} shows how far it is"))
         }
         Output::Table => print_line(&format!(
             "volume {name} is flat, but snapshots of it that are older still need {}",
-            text(&told, "cloned_from")
+            or_dash(&response.cloned_from)
         )),
     }
 }
 
-/// What a volume was cloned of, and what it still reads there.
-fn base(found: &Value) -> String {
-    let name = text(found, "cloned_from");
-    if found["cloned_from"].is_null() {
-        return name;
-    }
-    let at_it = if found["flattening"] == true { ", being flattened" } else { "" };
-    format!("{name}, {} still read there{at_it}", size(found, "borrowed"))
+/// The snapshot that a clone depends on, and how much it still reads from it.
+fn base(volume: &Volume) -> String {
+    let Some(name) = &volume.cloned_from else { return "-".to_owned() };
+    let flattening = if volume.flattening { ", being flattened" } else { "" };
+    format!("{name}, {} still read there{flattening}", format_size(volume.borrowed))
 }
 
-/// Changes something: `done` is what is told of `what` afterwards.
-async fn change_volumes(
+/// Sends a change and prints "`done` `what`"; a dry run only runs `checks`. Returns the response unless it was printed
+/// as JSON.
+async fn change_volume<T: DeserializeOwned>(
     platform: &Platform,
-    path: &str,
-    body: &Value,
+    request: &impl Request<Response = T>,
+    checks: &[Check<'_>],
     done: &str,
     what: &str,
     change: &ChangeArgs,
-) -> Result<(), Failure> {
+) -> Result<Option<T>, Failure> {
     let admin = Admin::new(platform, &change.access)?;
     if change.dry_run {
-        check_names(&admin, path, body).await?;
+        for check in checks {
+            check.run(&admin).await?;
+        }
         print_would(change.output, &format!("would be {done}: {what}"))?;
         return Err(Failure::would_change());
     }
-    let told = admin.call("POST", &format!("/v1/volumes{path}"), Some(body)).await?;
+    let reply = admin.call(request).await?;
     match change.output {
-        Output::Json => print_json(&told),
-        Output::Table => {
-            print_line(&format!("{done} {what}"))?;
-            volume_lines::of_told(&told).iter().try_for_each(|line| print_line(line))
+        Output::Json => print_json(&reply.json).map(|()| None),
+        Output::Table => print_line(&format!("{done} {what}")).map(|()| Some(reply.body)),
+    }
+}
+
+/// Prints how to attach a new volume.
+fn print_usage(volume: Option<Volume>) -> Result<(), Failure> {
+    volume.iter().flat_map(volume_lines::for_volume).try_for_each(|line| print_line(&line))
+}
+
+/// A precondition that a dry run verifies.
+enum Check<'a> {
+    /// The volume exists.
+    Volume(&'a str),
+    /// The volume has this snapshot.
+    Snapshot(&'a str, &'a str),
+    /// No volume has this name.
+    Free(&'a str),
+    /// The volume has no data from this offset on.
+    EmptyFrom(&'a str, u64),
+}
+
+impl Check<'_> {
+    async fn run(&self, admin: &Admin) -> Result<(), Failure> {
+        match *self {
+            Check::Volume(name) => admin.volume(name).await.map(drop),
+            Check::Free(name) => admin.has_no_volume(name).await,
+            Check::Snapshot(volume, name) => {
+                let exists = admin.volume(volume).await?.snapshots.iter().any(|one| one.snapshot.name == name);
+                if exists { Ok(()) } else { Err(Failure::not_found(format!("there is no snapshot {volume}@{name}"))) }
+            }
+            Check::EmptyFrom(name, start) => {
+                let map = admin.call(&MapVolume { name: name.to_owned(), start, since: String::new() }).await?;
+                let text = format!("something is stored behind the first {start} bytes; --force discards it");
+                if map.pieces.iter().any(|(_, state)| *state == 1) { Err(Failure::conflict(text)) } else { Ok(()) }
+            }
         }
     }
 }
 
-/// What a dry run can tell: that what is to be changed is there, and what is to be made is not.
-async fn check_names(admin: &Admin, path: &str, body: &Value) -> Result<(), Failure> {
-    let name = |key: &str| body[key].as_str().unwrap_or_default();
-    let (there, new) = match path {
-        "" => (None, Some(name("name"))),
-        "/clone" => (Some((name("from"), name("snapshot"))), Some(name("name"))),
-        "/rollback" => (Some((name("name"), name("snapshot"))), None),
-        "/rename" => (Some((name("name"), "")), Some(name("to"))),
-        _ => (Some((name("name"), "")), None),
-    };
-    if let Some((volume, snapshot)) = there {
-        let found = admin.volume(volume).await?;
-        let is_there = |one: &Value| one["name"].as_str() == Some(snapshot);
-        if !snapshot.is_empty() && !found["snapshots"].as_array().is_some_and(|all| all.iter().any(is_there)) {
-            return Err(Failure::not_found(format!("there is no snapshot {volume}@{snapshot}")));
-        }
-    }
-    if path == "/resize" && body["discard"] != true {
-        let size = body["size"].as_u64().unwrap_or(0);
-        let ask = json!({ "name": name("name"), "start": size, "since": "" });
-        let behind = admin.call("POST", "/v1/volumes/map", Some(&ask)).await?;
-        if behind["pieces"].as_array().is_some_and(|pieces| pieces.iter().any(|piece| piece[1] == 1)) {
-            let text = format!("something is stored behind the first {size} bytes; --force discards it");
-            return Err(Failure::conflict(text));
-        }
-    }
-    match new {
-        Some(new) => admin.has_no_volume(new).await,
-        None => Ok(()),
-    }
-}
-
-fn text(one: &Value, key: &str) -> String {
-    one[key].as_str().unwrap_or("-").to_owned()
-}
-
-fn size(one: &Value, key: &str) -> String {
-    format_size(one[key].as_u64().unwrap_or(0))
-}
-
-/// Not known until a snapshot's index is stored, nor of very many snapshots.
-fn unique(one: &Value) -> String {
-    one["unique"].as_u64().map_or_else(|| "-".to_owned(), format_size)
-}
-
-fn created(one: &Value) -> String {
-    iso8601(one["created_ms"].as_u64().unwrap_or(0))
+fn or_dash(text: &Option<String>) -> String {
+    text.as_deref().unwrap_or("-").to_owned()
 }
 
 fn limits(iops: u64, per_second: u64, burst: u32) -> String {
@@ -250,20 +260,20 @@ fn limits(iops: u64, per_second: u64, burst: u32) -> String {
 }
 
 async fn list(platform: &Platform, args: &ReadArgs) -> Result<(), Failure> {
-    let found = Admin::new(platform, &args.access)?.call("GET", "/v1/volumes", None).await?;
+    let found = Admin::new(platform, &args.access)?.call(&ListVolumes).await?;
     if args.output == Output::Json {
-        return print_json(&found);
+        return print_json(&found.json);
     }
-    let rows = found["volumes"].as_array().map(Vec::as_slice).unwrap_or_default().iter().map(|one| {
+    let rows = found.volumes.iter().map(|one| {
         vec![
-            text(one, "name"),
-            size(one, "size"),
-            size(one, "used"),
-            text(one, "redundancy"),
-            text(one, "encryption"),
-            text(one, "attached_by"),
-            text(one, "cloned_from"),
-            created(one),
+            one.name.clone(),
+            format_size(one.size),
+            format_size(one.used),
+            or_dash(&one.redundancy),
+            or_dash(&one.encryption),
+            or_dash(&one.attached_by),
+            or_dash(&one.cloned_from),
+            iso8601(one.created_ms),
         ]
     });
     let rows: Vec<Vec<String>> = rows.collect();
@@ -275,25 +285,25 @@ async fn status(platform: &Platform, name: &str, args: &ReadArgs) -> Result<(), 
     let admin = Admin::new(platform, &args.access)?;
     let found = admin.volume(name).await?;
     if args.output == Output::Json {
-        return print_json(&found);
+        return print_json(&found.json);
     }
-    let number = |key: &str| found["qos"][key].as_u64().unwrap_or(0);
-    print_line(&format!("volume       {}", text(&found, "name")))?;
-    print_line(&format!("size         {}, {} used", size(&found, "size"), size(&found, "used")))?;
-    let (journal, kept) = (size(&found, "journal"), size(&found, "kept_for_snapshots"));
-    let stored = size(&found, "stored");
+    let volume = &found.volume;
+    print_line(&format!("volume       {}", volume.name))?;
+    print_line(&format!("size         {}, {} used", format_size(volume.size), format_size(volume.used)))?;
+    let (journal, kept) = (format_size(found.journal), format_size(found.kept_for_snapshots));
+    let stored = format_size(found.stored);
     print_line(&format!("journal      {journal}, and {kept} kept for snapshots; {stored} on all disks"))?;
-    print_line(&format!("redundancy   {}", text(&found, "redundancy")))?;
-    print_line(&format!("encryption   {}", text(&found, "encryption")))?;
-    print_line(&format!("attached by  {}", text(&found, "attached_by")))?;
-    print_line(&format!("cloned from  {}", base(&found)))?;
-    let burst = u32::try_from(number("burst_s")).unwrap_or(u32::MAX);
-    print_line(&format!("limits       {}", limits(number("iops"), number("bytes"), burst)))?;
-    print_line(&format!("created      {}", created(&found)))?;
-    volume_lines::of_told(&found).iter().try_for_each(|line| print_line(line))?;
-    let rows = found["snapshots"].as_array().map(Vec::as_slice).unwrap_or_default().iter().map(|one| {
-        let clones = one["clones"].as_u64().unwrap_or(0).to_string();
-        vec![text(one, "name"), size(one, "size"), size(one, "used"), unique(one), clones, created(one)]
+    print_line(&format!("redundancy   {}", or_dash(&volume.redundancy)))?;
+    print_line(&format!("encryption   {}", or_dash(&volume.encryption)))?;
+    print_line(&format!("attached by  {}", or_dash(&volume.attached_by)))?;
+    print_line(&format!("cloned from  {}", base(volume)))?;
+    print_line(&format!("limits       {}", limits(volume.qos.iops, volume.qos.bytes, volume.qos.burst_s)))?;
+    print_line(&format!("created      {}", iso8601(volume.created_ms)))?;
+    volume_lines::for_volume(volume).iter().try_for_each(|line| print_line(line))?;
+    let rows = found.snapshots.iter().map(|SnapshotUsage { snapshot: one, unique }| {
+        let unique = or_dash(&unique.map(format_size));
+        let clones = one.clones.to_string();
+        vec![one.name.clone(), format_size(one.size), format_size(one.used), unique, clones, iso8601(one.created_ms)]
     });
     let rows: Vec<Vec<String>> = rows.collect();
     if rows.is_empty() {

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::Duration;
 
+use admin_api::volumes::{HostCredentials, IssueHostCredentials};
 use block_gateway::nbd;
 use block_gateway::registry::{Lease, Registry};
 use block_gateway::vhost;
@@ -15,30 +16,31 @@ use client::meta::MetaClient;
 use client::volume::VolumeError;
 use futures_util::future::{Either, select};
 use platform::Platform;
+use platform::clock::Instant;
 use platform::stop::Stop;
 use platform::tls::MutualTls;
+use platform::worker::{Next, Worker};
 use proto::roles::member_name;
 use rpc::peers::Peers;
-use serde_json::json;
 use types::size::{format_size, parse_size};
 
+use super::admin::Admin;
 use super::failure::Failure;
 use super::output::print_line;
-use super::session::Admin;
-use super::volume_lines::{self, Door};
+use super::volume_lines::{self, NbdAddress};
 use crate::args::AttachArgs;
-use crate::node::chunks::Announced;
-use crate::node::cluster::Pass;
-use crate::node::doors::{self, ChunkLayer};
+use crate::node::cluster::cluster_of;
+use crate::node::gateways::{self, ChunkLayer};
+use crate::node::heartbeat::Heartbeat;
 
 /// How often it is asked for a new certificate and for where the metaservers are.
-const PASS_PERIOD: Duration = Duration::from_secs(24 * 3600);
+const RENEW_PERIOD: Duration = Duration::from_secs(24 * 3600);
 /// The longest pause until it is asked again, when that failed or was of no use.
-const PASS_PAUSE: Duration = Duration::from_secs(60);
+const RETRY_PAUSE_MAX: Duration = Duration::from_secs(60);
 /// How often it looks whether the cluster trusts other authorities.
 const TRUST_PERIOD: Duration = Duration::from_secs(1);
 /// A host that has not been heard for so long may show a certificate that is worth nothing any more.
-const UNHEARD: Duration = Duration::from_secs(15);
+const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long giving the volume up may take.
 const STOP: Duration = Duration::from_secs(10);
 
@@ -60,9 +62,9 @@ pub async fn run(platform: &Platform, args: &AttachArgs) -> Result<(), Failure> 
         None => None,
     };
     let admin = Admin::new(platform, &args.access)?;
-    let pass = ask(&admin, &host).await?;
-    let (cluster, secret) = pass.cluster()?;
-    let held = &pass.certificates;
+    let credentials = fetch_credentials(&admin, &host).await?;
+    let (cluster, secret) = cluster_of(&credentials)?;
+    let held = &credentials.certificates;
     let (authorities, certificate, key) =
         (held.authorities.as_bytes(), held.certificate.as_bytes(), held.key.as_bytes());
     let tls = MutualTls::new(&member_name(cluster), authorities, certificate, key)
@@ -70,12 +72,13 @@ pub async fn run(platform: &Platform, args: &AttachArgs) -> Result<(), Failure> 
     let peers = Peers::secured(platform.clone(), cluster, secret.to_vec(), Some(tls.clone()));
     // The same for whoever serves this socket next: what is left of this process is not waited for then.
     let owner = format!("{host}:{}", socket.display());
-    let meta = MetaClient::new(peers, &owner, pass.addresses);
+    let meta = MetaClient::new(peers, &owner, credentials.addresses);
     meta.register().await.map_err(|error| Failure::caused("the cluster is not reached", &error))?;
-    platform.tasks().spawn(Announced::default().heartbeat(meta.clone(), None));
-    platform.tasks().spawn(keep_pass(platform.clone(), admin, host, meta.clone(), tls));
+    platform.spawn_worker(Heartbeat::without_disks(meta.clone()));
+    let due = platform.clock().now() + RENEW_PERIOD;
+    platform.spawn_worker(CredentialRenewal { admin, host, meta: meta.clone(), tls, due, pause: TRUST_PERIOD });
     let layer = ChunkLayer::new(&meta, usize::try_from(cache).unwrap_or(usize::MAX));
-    let registry = doors::volumes(&meta, &layer, &owner);
+    let registry = gateways::volumes(&meta, &layer, &owner);
     let lease = registry.open(&args.name).await.map_err(|error| match error {
         VolumeError::NotFound(text) => Failure::not_found(text),
         error => Failure::conflict(error.to_string()),
@@ -86,16 +89,16 @@ pub async fn run(platform: &Platform, args: &AttachArgs) -> Result<(), Failure> 
             let stop = Stop::default();
             let serving = nbd::server::serve_one(platform.clone(), listener, registry.clone(), only, stop.clone());
             platform.tasks().spawn(serving);
-            greet(&args.name, &lease, &volume_lines::nbd(&args.name, &Door::Unix(&socket)))?;
+            print_banner(&args.name, &lease, &volume_lines::nbd(&args.name, &NbdAddress::Unix(&socket)))?;
             let lost = {
-                let told = std::pin::pin!(platform::signal::wait_for_stop());
+                let signal = std::pin::pin!(platform::signal::wait_for_stop());
                 let lost = std::pin::pin!(taken(platform, &args.name, &lease));
-                match select(told, lost).await {
+                match select(signal, lost).await {
                     Either::Left(_) => Ok(()),
                     Either::Right((failure, _)) => Err(failure),
                 }
             };
-            doors::finish(platform, &stop).await;
+            gateways::finish(platform, &stop).await;
             lost
         }
         None => {
@@ -110,7 +113,7 @@ pub async fn run(platform: &Platform, args: &AttachArgs) -> Result<(), Failure> 
                     return Err(Failure::caused("cannot serve", &error));
                 }
             };
-            greet(&args.name, &lease, &volume_lines::vhost_user(&socket))?;
+            print_banner(&args.name, &lease, &volume_lines::vhost_user(&socket))?;
             let failed = {
                 let stop = std::pin::pin!(platform::signal::wait_for_stop());
                 let ended = std::pin::pin!(server.ended());
@@ -143,46 +146,61 @@ async fn taken(platform: &Platform, name: &str, lease: &Lease) -> Failure {
 async fn close(platform: &Platform, lease: Lease, registry: &Registry) {
     drop(lease);
     if platform.clock().timeout(STOP, registry.close()).await.is_err() {
-        tracing::warn!("the volume is not given up in time; who comes next takes it over");
+        tracing::warn!("the volume was not detached in time; the next owner takes it over");
     }
 }
 
-async fn ask(admin: &Admin, host: &str) -> Result<Pass, Failure> {
-    let told = admin.call("POST", "/v1/volumes/door", Some(&json!({ "host": host }))).await?;
-    serde_json::from_value(told).map_err(|error| Failure::caused("the server's pass", &error))
+async fn fetch_credentials(admin: &Admin, host: &str) -> Result<HostCredentials, Failure> {
+    Ok(admin.call(&IssueHostCredentials { host: host.to_owned() }).await?.body)
 }
 
-/// Exchanges the certificate long before it ends, and when the cluster exchanges its authority; hears where the metaservers
-/// are.
-async fn keep_pass(platform: Platform, admin: Admin, host: String, meta: MetaClient, tls: MutualTls) {
-    let clock = platform.clock();
-    let (mut due, mut pause) = (clock.now() + PASS_PERIOD, TRUST_PERIOD);
-    loop {
-        clock.sleep(pause).await;
-        let (trust, heard) = meta.trust();
-        let is_heard = clock.now().saturating_since(heard) < UNHEARD;
+/// Renews the host's certificate long before it expires, and when the cluster rotates its authority. Each renewal also
+/// updates the addresses of the metaservers.
+struct CredentialRenewal {
+    admin: Admin,
+    host: String,
+    meta: MetaClient,
+    tls: MutualTls,
+    due: Instant,
+    pause: Duration,
+}
+
+impl Worker for CredentialRenewal {
+    fn name(&self) -> String {
+        "host-certificate-renewal".to_owned()
+    }
+
+    fn state(&self) -> String {
+        if self.pause == TRUST_PERIOD { "up to date" } else { "renewing" }.to_owned()
+    }
+
+    async fn step(&mut self) -> Next {
+        let clock = self.meta.platform().clock();
+        let (trust, heard) = self.meta.trust();
+        let is_heard = clock.now().saturating_since(heard) < HEARTBEAT_TIMEOUT;
         // Servers before this version do not say whom they trust.
-        if clock.now() < due && is_heard && (trust == 0 || trust == tls.trust()) {
-            pause = TRUST_PERIOD;
-            continue;
+        if clock.now() < self.due && is_heard && (trust == 0 || trust == self.tls.trust()) {
+            self.pause = TRUST_PERIOD;
+            return Next::After(self.pause);
         }
         // The server that was asked may trust the others a moment later; after an exchange that was cut short, never.
-        pause = (pause * 2).min(PASS_PAUSE);
-        match ask(&admin, &host).await {
-            Ok(pass) => {
-                let held = &pass.certificates;
+        self.pause = (self.pause * 2).min(RETRY_PAUSE_MAX);
+        match fetch_credentials(&self.admin, &self.host).await {
+            Ok(credentials) => {
+                let held = &credentials.certificates;
                 let exchanged =
-                    tls.replace(held.authorities.as_bytes(), held.certificate.as_bytes(), held.key.as_bytes());
+                    self.tls.replace(held.authorities.as_bytes(), held.certificate.as_bytes(), held.key.as_bytes());
                 if let Err(error) = exchanged {
                     tracing::warn!(%error, "a new certificate cannot be used");
                 }
-                pass.addresses.iter().for_each(|address| meta.add_address(address));
-                due = clock.now() + PASS_PERIOD;
+                credentials.addresses.iter().for_each(|address| self.meta.add_address(address));
+                self.due = clock.now() + RENEW_PERIOD;
             }
             Err(failure) => {
                 tracing::warn!(why = failure.message, "no new certificate yet");
             }
         }
+        Next::After(self.pause)
     }
 }
 
@@ -196,7 +214,7 @@ fn absolute(socket: &Path) -> Result<PathBuf, Failure> {
     std::path::absolute(socket).map_err(|error| Failure::caused("the socket's path", &error))
 }
 
-fn greet(name: &str, lease: &Lease, lines: &[String]) -> Result<(), Failure> {
+fn print_banner(name: &str, lease: &Lease, lines: &[String]) -> Result<(), Failure> {
     print_line(&format!("volume {name} of {}", format_size(lease.device().size())))?;
     for line in lines {
         print_line(line)?;

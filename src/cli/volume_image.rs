@@ -9,22 +9,25 @@ use std::io::{Read, Seek, SeekFrom};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
+use admin_api::volume_data::{MapVolume, ReadVolume, WriteVolume, ZeroVolume};
+use admin_api::volume_trash::DeleteVolume;
+use admin_api::volumes::{CreateVolume, DetachVolume, RenameVolume};
 use block_gateway::image::qcow2::{self, ReadStep, SMALL_CLUSTER, SMALL_SIZE_MAX};
 use block_gateway::image::{self, Extent, FileWrite, Format, HEAD_LEN, ImageError, Kind, Rest, Span, raw};
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use platform::Platform;
 use platform::disk::real::written_before;
-use serde_json::{Value, json};
+use serde_json::json;
 use types::size::format_size;
 use types::volume::{SIZE_MAX, VolumeName};
 
+use super::admin::Admin;
 use super::download::Partial;
 use super::failure::Failure;
 use super::output::{print_json, print_line, print_would};
 use super::progress::Progress;
-use super::session::Admin;
-use super::volume::{cipher, halves};
+use super::volume::{cipher, split_snapshot};
 use crate::args::{ExportArgs, ImageFormat, ImportArgs, Output};
 
 /// Bytes of one request.
@@ -36,45 +39,45 @@ const GRAIN: u64 = 64 << 10;
 
 /// A stretch of a volume.
 #[derive(Clone, Copy)]
-struct Stretch {
+struct MappedRange {
     start: u64,
     len: u64,
     /// It is stored, or it has changed.
     is_set: bool,
 }
 
-impl Stretch {
+impl MappedRange {
     fn end(&self) -> u64 {
         self.start + self.len
     }
 }
 
 /// What of a volume is stored, or has changed, as the server tells it piece by piece.
-struct Map<'a> {
+struct RangeMap<'a> {
     admin: &'a Admin,
     name: &'a str,
     since: &'a str,
     at: u64,
     size: u64,
-    told: VecDeque<Stretch>,
+    pending: VecDeque<MappedRange>,
 }
 
-impl Map<'_> {
-    async fn next(&mut self) -> Result<Option<Stretch>, Failure> {
-        if self.told.is_empty() && self.at < self.size {
-            let body = json!({ "name": self.name, "start": self.at, "since": self.since });
-            let page = self.admin.call("POST", "/v1/volumes/map", Some(&body)).await?;
-            let pieces: Vec<(u64, u8)> = serde_json::from_value(page["pieces"].clone())
-                .map_err(|error| Failure::failed(format!("the server's map is none: {error}")))?;
-            for (len, state) in pieces {
-                self.told.push_back(Stretch { start: self.at, len, is_set: state != 0 });
+impl RangeMap<'_> {
+    async fn next(&mut self) -> Result<Option<MappedRange>, Failure> {
+        if self.pending.is_empty() && self.at < self.size {
+            let page = self
+                .admin
+                .call(&MapVolume { name: self.name.to_owned(), start: self.at, since: self.since.to_owned() })
+                .await?;
+            for (len, state) in page.body.pieces {
+                self.pending.push_back(MappedRange { start: self.at, len, is_set: state != 0 });
                 self.at += len;
             }
-            if self.told.is_empty() {
+            if self.pending.is_empty() {
                 return Err(Failure::failed("the server's map ends too early"));
             }
         }
-        Ok(self.told.pop_front())
+        Ok(self.pending.pop_front())
     }
 }
 
@@ -117,7 +120,7 @@ impl Writer {
     }
 }
 
-fn unfit(error: ImageError) -> Failure {
+fn image_failure(error: ImageError) -> Failure {
     Failure::failed(error.to_string())
 }
 
@@ -127,9 +130,9 @@ fn cannot(what: &str, path: &Path, error: &std::io::Error) -> Failure {
 
 /// Writes a snapshot to a file.
 pub async fn export(platform: &Platform, args: &ExportArgs) -> Result<(), Failure> {
-    let (volume, _) = halves(&args.name)?;
+    let (volume, _) = split_snapshot(&args.name)?;
     if args.out.as_os_str() == "-" {
-        let text = "an image is written with holes, which a pipe has not: name a file, or copy from the NBD door (nbdcopy URI -)";
+        let text = "an image is written with holes, which a pipe has not: name a file, or copy from the NBD export (nbdcopy URI -)";
         return Err(Failure::usage(text));
     }
     let since = match &args.since {
@@ -145,21 +148,20 @@ pub async fn export(platform: &Platform, args: &ExportArgs) -> Result<(), Failur
         return Err(Failure::usage("a raw file cannot say what has not changed; --since writes qcow2"));
     }
     let admin = Admin::new(platform, &args.access)?;
-    let first = json!({ "name": args.name, "start": 0, "since": since });
-    let size = admin.call("POST", "/v1/volumes/map", Some(&first)).await?["size"].as_u64().unwrap_or(0);
+    let size = admin.call(&MapVolume { name: args.name.clone(), start: 0, since: since.to_owned() }).await?.size;
     let (writer, grain) = match format {
         ImageFormat::Raw => (Writer::Raw(raw::Writer::new(size)), 1),
         ImageFormat::Qcow2 if !since.is_empty() && size <= SMALL_SIZE_MAX => {
-            (Writer::Qcow2(Box::new(qcow2::Writer::small(size).map_err(unfit)?.of_changes())), SMALL_CLUSTER)
+            (Writer::Qcow2(Box::new(qcow2::Writer::small(size).map_err(image_failure)?.of_changes())), SMALL_CLUSTER)
         }
         ImageFormat::Qcow2 => {
-            let writer = qcow2::Writer::new(size).map_err(unfit)?;
+            let writer = qcow2::Writer::new(size).map_err(image_failure)?;
             let writer = if since.is_empty() { writer } else { writer.of_changes() };
             (Writer::Qcow2(Box::new(writer)), qcow2::CLUSTER)
         }
     };
-    let map = |since| Map { admin: &admin, name: &args.name, since, at: 0, size, told: VecDeque::new() };
-    let mut wanted = Wanted {
+    let map = |since| RangeMap { admin: &admin, name: &args.name, since, at: 0, size, pending: VecDeque::new() };
+    let mut wanted = ExportPlan {
         stored: map(""),
         changed: (!since.is_empty()).then(|| map(since)),
         grain,
@@ -169,7 +171,7 @@ pub async fn export(platform: &Platform, args: &ExportArgs) -> Result<(), Failur
         upto: 0,
     };
     // What is encrypted on the disks is not for everybody in a file.
-    let is_secret = !admin.volume(volume).await?["encryption"].is_null();
+    let is_secret = admin.volume(volume).await?.volume.encryption.is_some();
     let (partial, file) = Partial::create(&args.out, if is_secret { 0o600 } else { 0o666 })?;
     let progress = Progress::start(platform);
     let moved = copy_out(platform, &admin, &args.name, &mut wanted, writer, file, partial.path(), &progress).await;
@@ -192,25 +194,25 @@ pub async fn export(platform: &Platform, args: &ExportArgs) -> Result<(), Failur
 }
 
 /// The parts that an export needs, in order.
-struct Wanted<'a> {
-    stored: Map<'a>,
+struct ExportPlan<'a> {
+    stored: RangeMap<'a>,
     /// Only what is in here.
-    changed: Option<Map<'a>>,
+    changed: Option<RangeMap<'a>>,
     /// Parts are widened to whole blocks of so many bytes.
     grain: u64,
-    part: Option<Stretch>,
-    stretch: Option<Stretch>,
+    part: Option<MappedRange>,
+    stretch: Option<MappedRange>,
     parts: VecDeque<Part>,
     /// End of what was answered.
     upto: u64,
 }
 
-impl Wanted<'_> {
+impl ExportPlan<'_> {
     /// The next stretch that has changed, in whole blocks.
-    async fn next_changed(&mut self) -> Result<Option<Stretch>, Failure> {
+    async fn next_changed(&mut self) -> Result<Option<MappedRange>, Failure> {
         let size = self.stored.size;
         let Some(changed) = &mut self.changed else {
-            let all = Stretch { start: self.upto, len: size - self.upto, is_set: true };
+            let all = MappedRange { start: self.upto, len: size - self.upto, is_set: true };
             return Ok((all.len > 0).then_some(all));
         };
         loop {
@@ -222,7 +224,7 @@ impl Wanted<'_> {
             let start = (next.start / self.grain * self.grain).max(self.upto);
             let end = next.end().next_multiple_of(self.grain).min(size);
             if next.is_set && start < end {
-                return Ok(Some(Stretch { start, len: end - start, is_set: true }));
+                return Ok(Some(MappedRange { start, len: end - start, is_set: true }));
             }
         }
     }
@@ -262,7 +264,7 @@ impl Wanted<'_> {
             }
             self.upto = at;
             if at < range.end() && self.changed.is_some() {
-                self.part = Some(Stretch { start: at, len: range.end() - at, is_set: true });
+                self.part = Some(MappedRange { start: at, len: range.end() - at, is_set: true });
             }
         }
     }
@@ -273,7 +275,7 @@ async fn copy_out(
     platform: &Platform,
     admin: &Admin,
     name: &str,
-    wanted: &mut Wanted<'_>,
+    wanted: &mut ExportPlan<'_>,
     mut writer: Writer,
     file: File,
     path: &Path,
@@ -284,8 +286,7 @@ async fn copy_out(
         if !part.is_data {
             return Ok::<(Part, Bytes), Failure>((part, Bytes::new()));
         }
-        let body = json!({ "name": name, "start": part.start, "len": part.len });
-        Ok((part, admin.call_for_bytes("POST", "/v1/volumes/read", Bytes::from(body.to_string())).await?))
+        Ok((part, admin.call_for_bytes(&ReadVolume { name: name.to_owned(), start: part.start, len: part.len }).await?))
     });
     let mut reads = std::pin::pin!(reads.try_buffered(DEPTH));
     let (mut file, mut moved) = (file, 0);
@@ -330,7 +331,7 @@ pub async fn import(platform: &Platform, args: &ImportArgs) -> Result<(), Failur
     // A device has a length too, but only its end tells.
     let file_len = file.seek(SeekFrom::End(0)).map_err(|error| match error.kind() {
         std::io::ErrorKind::NotSeekable => Failure::usage(format!(
-            "{} is a pipe, and an image is read here and there: write it to a file first, or copy to the NBD door (nbdcopy - URI)",
+            "{} is a pipe, and an image is read here and there: write it to a file first, or copy to the NBD export (nbdcopy - URI)",
             args.file.display()
         )),
         _ => broken(&error),
@@ -358,7 +359,7 @@ pub async fn import(platform: &Platform, args: &ImportArgs) -> Result<(), Failur
             let written = written_before(&file, file_len).map_err(|error| broken(&error))?;
             Source::Raw(raw::extents(file_len, &written))
         }
-        Format::Qcow2 => Source::Qcow2(Box::new(qcow2::Reader::open(&head, file_len).map_err(unfit)?)),
+        Format::Qcow2 => Source::Qcow2(Box::new(qcow2::Reader::open(&head, file_len).map_err(image_failure)?)),
     };
     let size = source.size(file_len);
     if size == 0 {
@@ -388,14 +389,13 @@ pub async fn import(platform: &Platform, args: &ImportArgs) -> Result<(), Failur
     if !args.onto {
         let cipher = cipher(args.encrypt.as_deref())?;
         let redundancy = args.redundancy.clone().unwrap_or_default();
-        let body = json!({ "name": name, "size": size, "redundancy": redundancy, "cipher": cipher });
-        admin.call("POST", "/v1/volumes", Some(&body)).await?;
+        admin.call(&CreateVolume { name: name.clone(), size, redundancy, cipher: cipher.to_owned() }).await?;
     }
     let progress = Progress::start(platform);
     let copying = async {
         let moved = copy_in(&admin, &name, args.onto, &mut source, file, &progress).await?;
         if !args.onto {
-            admin.call("POST", "/v1/volumes/rename", Some(&json!({ "name": name, "to": args.name }))).await?;
+            admin.call(&RenameVolume { name: name.clone(), to: args.name.clone() }).await?;
         }
         Ok(moved)
     };
@@ -413,7 +413,7 @@ pub async fn import(platform: &Platform, args: &ImportArgs) -> Result<(), Failur
         Err(failure) => {
             if !args.onto {
                 // Half a volume is none; the failure itself is the one to tell.
-                let _ = admin.call("POST", "/v1/volumes/delete", Some(&json!({ "name": name, "keep_days": 0 }))).await;
+                let _ = admin.apply(&DeleteVolume { name, keep_days: Some(0.0), dry_run: false }).await;
             }
             Err(failure)
         }
@@ -428,7 +428,7 @@ fn unfinished(platform: &Platform, name: &str) -> String {
 
 /// Whether an image of `size` bytes may be applied to a volume.
 async fn check_target(admin: &Admin, name: &str, size: u64) -> Result<(), Failure> {
-    let have = admin.volume(name).await?["size"].as_u64().unwrap_or(0);
+    let have = admin.volume(name).await?.volume.size;
     // What an incremental image leaves out behind its end is not what the volume has there, but nothing.
     if size.next_multiple_of(512) != have.next_multiple_of(512) {
         let hint = if size > have {
@@ -440,7 +440,7 @@ async fn check_target(admin: &Admin, name: &str, size: u64) -> Result<(), Failur
         return Err(Failure::conflict(text));
     }
     // Whoever uses it would find other bytes under their hands.
-    admin.call("POST", "/v1/volumes/detach", Some(&json!({ "name": name, "force": false }))).await?;
+    admin.call(&DetachVolume { name: name.to_owned(), force: false }).await?;
     Ok(())
 }
 
@@ -466,8 +466,8 @@ impl Source {
         match self {
             Source::Raw(extents) => Ok(extents.pop_front()),
             Source::Qcow2(reader) => loop {
-                match reader.step().map_err(unfit)? {
-                    ReadStep::Read(span) => reader.feed(read(file, span)?).map_err(unfit)?,
+                match reader.step().map_err(image_failure)? {
+                    ReadStep::Read(span) => reader.feed(read(file, span)?).map_err(image_failure)?,
                     ReadStep::Extent(extent) => return Ok(Some(extent)),
                     ReadStep::End => return Ok(None),
                 }
@@ -494,7 +494,7 @@ fn read(file: &File, span: Span) -> Result<Bytes, Failure> {
 }
 
 /// What the server is to do with a stretch of the volume.
-enum Order {
+enum ImportOp {
     Write(u64, Bytes),
     Zero(u64, u64),
 }
@@ -508,7 +508,7 @@ async fn copy_in(
     progress: &Progress,
 ) -> Result<u64, Failure> {
     let mut moved = 0;
-    let mut orders: Vec<Order> = Vec::new();
+    let mut operations: Vec<ImportOp> = Vec::new();
     while let Some(extent) = source.next(&file)? {
         match extent.kind {
             Kind::Data { file_offset } => {
@@ -516,27 +516,27 @@ async fn copy_in(
                 while at < extent.len {
                     let len = (extent.len - at).min(PART);
                     let bytes = read(&file, Span { offset: file_offset + at, len })?;
-                    put_parts(&mut orders, extent.start + at, bytes, onto);
+                    put_parts(&mut operations, extent.start + at, bytes, onto);
                     at += len;
-                    moved += send_full(admin, name, &mut orders, progress, DEPTH).await?;
+                    moved += send_full(admin, name, &mut operations, progress, DEPTH).await?;
                 }
             }
             Kind::Packed(span) => {
                 let Source::Qcow2(reader) = &*source else { continue };
-                let bytes = reader.inflate(&extent, &read(&file, span)?).map_err(unfit)?;
-                put_parts(&mut orders, extent.start, bytes.into(), onto);
+                let bytes = reader.inflate(&extent, &read(&file, span)?).map_err(image_failure)?;
+                put_parts(&mut operations, extent.start, bytes.into(), onto);
             }
-            Kind::Zero if onto => orders.push(Order::Zero(extent.start, extent.len)),
+            Kind::Zero if onto => operations.push(ImportOp::Zero(extent.start, extent.len)),
             Kind::Zero | Kind::Unallocated => {}
         }
-        moved += send_full(admin, name, &mut orders, progress, DEPTH).await?;
+        moved += send_full(admin, name, &mut operations, progress, DEPTH).await?;
     }
-    moved += send_full(admin, name, &mut orders, progress, 1).await?;
+    moved += send_full(admin, name, &mut operations, progress, 1).await?;
     Ok(moved)
 }
 
 /// Splits bytes into what is written and zeroes, which need not be written to a new volume.
-fn put_parts(orders: &mut Vec<Order>, start: u64, bytes: Bytes, onto: bool) {
+fn put_parts(operations: &mut Vec<ImportOp>, start: u64, bytes: Bytes, onto: bool) {
     let (mut from, len) = (0, bytes.len());
     while from < len {
         let is_zero = |at: usize| bytes[at..(at + GRAIN as usize).min(len)].iter().all(|byte| *byte == 0);
@@ -547,9 +547,9 @@ fn put_parts(orders: &mut Vec<Order>, start: u64, bytes: Bytes, onto: bool) {
         }
         let place = start + from as u64;
         if !zero {
-            orders.push(Order::Write(place, bytes.slice(from..upto)));
+            operations.push(ImportOp::Write(place, bytes.slice(from..upto)));
         } else if onto {
-            orders.push(Order::Zero(place, (upto - from) as u64));
+            operations.push(ImportOp::Zero(place, (upto - from) as u64));
         }
         from = upto;
     }
@@ -559,23 +559,22 @@ fn put_parts(orders: &mut Vec<Order>, start: u64, bytes: Bytes, onto: bool) {
 async fn send_full(
     admin: &Admin,
     name: &str,
-    orders: &mut Vec<Order>,
+    operations: &mut Vec<ImportOp>,
     progress: &Progress,
     least: usize,
 ) -> Result<u64, Failure> {
-    if orders.len() < least {
+    if operations.len() < least {
         return Ok(0);
     }
-    let sends = std::mem::take(orders).into_iter().map(|order| async move {
-        match order {
-            Order::Write(start, bytes) => {
+    let sends = std::mem::take(operations).into_iter().map(|operation| async move {
+        match operation {
+            ImportOp::Write(start, bytes) => {
                 let len = bytes.len() as u64;
-                admin.call_for_bytes("PUT", &format!("/v1/volumes/data/{name}/{start}"), bytes).await?;
+                admin.call(&WriteVolume { name: name.to_owned(), start, data: bytes }).await?;
                 Ok::<u64, Failure>(len)
             }
-            Order::Zero(start, len) => {
-                let body = json!({ "name": name, "start": start, "len": len });
-                let _told: Value = admin.call("POST", "/v1/volumes/zero", Some(&body)).await?;
+            ImportOp::Zero(start, len) => {
+                admin.call(&ZeroVolume { name: name.to_owned(), start, len }).await?;
                 Ok(0)
             }
         }

@@ -2,10 +2,10 @@
 
 use std::path::Path;
 
-use serde_json::Value;
+use admin_api::volumes::{NbdEndpoint, Volume};
 
 /// Where a volume is served by NBD.
-pub(super) enum Door<'a> {
+pub(super) enum NbdAddress<'a> {
     /// A socket file of this host.
     Unix(&'a Path),
     /// HOST:PORT, and whether it speaks TLS only.
@@ -13,9 +13,9 @@ pub(super) enum Door<'a> {
 }
 
 /// For a volume that is served by NBD.
-pub(super) fn nbd(name: &str, door: &Door) -> Vec<String> {
-    let (server, host, linux) = match door {
-        Door::Unix(socket) => {
+pub(super) fn nbd(name: &str, endpoint: &NbdAddress) -> Vec<String> {
+    let (server, host, linux) = match endpoint {
+        NbdAddress::Unix(socket) => {
             let socket = socket.display();
             (
                 format!("server.type=unix,server.path={socket}"),
@@ -23,7 +23,7 @@ pub(super) fn nbd(name: &str, door: &Door) -> Vec<String> {
                 format!("-unix {socket}"),
             )
         }
-        Door::Tcp(address, _) => {
+        NbdAddress::Tcp(address, _) => {
             let (host, port) = address.rsplit_once(':').unwrap_or((address, "10809"));
             let host = host.trim_matches(['[', ']']);
             (
@@ -33,8 +33,8 @@ pub(super) fn nbd(name: &str, door: &Door) -> Vec<String> {
             )
         }
     };
-    let is_tls = matches!(door, Door::Tcp(_, true));
-    let (object, creds, wanted, papers) = match is_tls {
+    let is_tls = matches!(endpoint, NbdAddress::Tcp(_, true));
+    let (object, creds, wanted, certificates) = match is_tls {
         true => (
             "-object tls-creds-x509,id=bixi,endpoint=client,dir=/etc/pki/qemu ",
             ",tls-creds=bixi",
@@ -52,7 +52,7 @@ pub(super) fn nbd(name: &str, door: &Door) -> Vec<String> {
             "  libvirt: <disk type='network' device='disk'><driver name='qemu' type='raw' cache='none' discard='unmap'/>\
              <source protocol='nbd' name='{name}'{wanted}>{host}</source><target dev='vdb' bus='virtio'/></disk>"
         ),
-        format!("  Linux:   nbd-client {linux} /dev/nbd0 -N {name}{papers}"),
+        format!("  Linux:   nbd-client {linux} /dev/nbd0 -N {name}{certificates}"),
     ]
 }
 
@@ -74,17 +74,17 @@ pub(super) fn vhost_user(socket: &Path) -> Vec<String> {
 }
 
 /// For what a server tells of a volume; none if it exports none.
-pub(super) fn of_told(told: &Value) -> Vec<String> {
-    let (Some(name), Some(address)) = (told["name"].as_str(), told["nbd"]["address"].as_str()) else {
+pub(super) fn for_volume(volume: &Volume) -> Vec<String> {
+    let Volume { name, nbd: Some(NbdEndpoint { address, tls }), .. } = volume else {
         return Vec::new();
     };
     // Whoever runs `bixi volume attach` is called by host and socket, and serves it alone.
-    if let Some((host, socket)) = told["attached_by"].as_str().and_then(|owner| owner.split_once(":/")) {
+    if let Some((host, socket)) = volume.attached_by.as_deref().and_then(|owner| owner.split_once(":/")) {
         return vec![format!("It is served on {host} by the socket /{socket}, and nowhere else meanwhile.")];
     }
     match address.strip_prefix("unix:") {
-        Some(socket) => nbd(name, &Door::Unix(Path::new(socket))),
-        None => nbd(name, &Door::Tcp(address, told["nbd"]["tls"].as_bool().unwrap_or(false))),
+        Some(socket) => nbd(name, &NbdAddress::Unix(Path::new(socket))),
+        None => nbd(name, &NbdAddress::Tcp(address, *tls)),
     }
 }
 
@@ -94,24 +94,28 @@ mod tests {
 
     use serde_json::json;
 
-    use super::{Door, nbd, of_told};
+    use super::{NbdAddress, nbd};
+
+    fn for_volume(json: &serde_json::Value) -> Vec<String> {
+        super::for_volume(&serde_json::from_value(json.clone()).expect("a volume"))
+    }
 
     #[test]
-    fn lines_name_the_door() {
-        let told = json!({ "name": "vm1", "nbd": { "address": "[::1]:10809", "tls": true } });
-        let lines = of_told(&told).join("\n");
+    fn lines_name_the_endpoint() {
+        let volume = json!({ "name": "vm1", "nbd": { "address": "[::1]:10809", "tls": true } });
+        let lines = for_volume(&volume).join("\n");
         for part in
             ["server.host=::1,server.port=10809", "tls-creds=bixi", "name='::1' port='10809'", "nbd-client ::1 10809"]
         {
             assert!(lines.contains(part), "{part} in {lines}");
         }
-        let lines = nbd("vm1", &Door::Unix(Path::new("/run/vm1.sock"))).join("\n");
+        let lines = nbd("vm1", &NbdAddress::Unix(Path::new("/run/vm1.sock"))).join("\n");
         assert!(lines.contains("server.path=/run/vm1.sock,export=vm1,reconnect"), "{lines}");
-        let told = json!({ "name": "vm1", "nbd": { "address": "unix:/run/bixi.sock", "tls": false } });
-        assert!(of_told(&told).join("\n").contains("server.type=unix,server.path=/run/bixi.sock"));
-        assert_eq!(of_told(&json!({ "name": "vm1" })), Vec::<String>::new());
+        let volume = json!({ "name": "vm1", "nbd": { "address": "unix:/run/bixi.sock", "tls": false } });
+        assert!(for_volume(&volume).join("\n").contains("server.type=unix,server.path=/run/bixi.sock"));
+        assert_eq!(for_volume(&json!({ "name": "vm1" })), Vec::<String>::new());
         let address = json!({ "address": "127.0.0.1:10809" });
-        let told = json!({ "name": "vm1", "attached_by": "host:/run/vm1.sock", "nbd": address });
-        assert!(of_told(&told).join("").contains("on host by the socket /run/vm1.sock"));
+        let volume = json!({ "name": "vm1", "attached_by": "host:/run/vm1.sock", "nbd": address });
+        assert!(for_volume(&volume).join("").contains("on host by the socket /run/vm1.sock"));
     }
 }

@@ -1,13 +1,14 @@
 //! `bixi volume delete|trash|restore|purge`.
 
+use admin_api::volume_trash::{DeleteVolume, DeletedVolume, ListVolumeTrash, PurgeVolume, RestoreVolume};
 use platform::Platform;
-use serde_json::{Value, json};
+use s3_gateway::dates::iso8601;
 use types::size::format_size;
 
+use super::admin::Admin;
 use super::failure::Failure;
 use super::output::{print_bytes, print_json, print_line, print_would, table};
-use super::session::Admin;
-use super::trash::{confirm, text, time};
+use super::trash::confirm;
 use crate::args::{ChangeArgs, Output, ReadArgs};
 
 const DAY_S: f64 = 86_400.0;
@@ -26,11 +27,11 @@ pub async fn delete(
     }
     let what = if is_snapshot { "snapshot" } else { "volume" };
     let admin = Admin::new(platform, &change.access)?;
-    let body = json!({ "name": name, "keep_days": keep_days, "dry_run": true });
+    let request = |dry_run| DeleteVolume { name: name.to_owned(), keep_days, dry_run };
     // Asks only about what is there.
-    let found = admin.call("POST", "/v1/volumes/delete", Some(&body)).await?;
-    let days = found["keep_seconds"].as_f64().unwrap_or(0.0) / DAY_S;
-    let fate = match found["has_trash"].as_bool() {
+    let found = admin.preview(&request(true)).await?;
+    let days = found.keep_seconds.unwrap_or(0.0) / DAY_S;
+    let fate = match found.has_trash {
         _ if days > 0.0 => format!("go to the trash with all it holds, for {days:.1} days"),
         Some(false) => "be gone for good: the cluster has no trash for volumes before `bixi cluster finalize`".into(),
         _ => "be gone for good".into(),
@@ -40,16 +41,15 @@ pub async fn delete(
         return Err(Failure::would_change());
     }
     confirm(yes, what, name, &fate)?;
-    let body = json!({ "name": name, "keep_days": keep_days });
-    let done = admin.call("POST", "/v1/volumes/delete", Some(&body)).await?;
-    match change.output {
-        Output::Json => print_json(&done),
-        Output::Table if done["state"] == "kept" => print_line(&format!(
+    let done = admin.apply(&request(false)).await?;
+    match (change.output, &done.body) {
+        (Output::Json, _) => print_json(&done.json),
+        (Output::Table, DeletedVolume::Kept(kept)) => print_line(&format!(
             "volume {name} is in the trash until {}; bixi volume restore {} takes it out again",
-            time(&done, "kept_until_ms"),
-            text(&done, "id"),
+            iso8601(kept.kept_until_ms),
+            kept.id,
         )),
-        Output::Table => {
+        (Output::Table, DeletedVolume::Deleted { .. }) => {
             print_line(&format!("deleted {what} {name} for good; what only it held comes back step by step"))
         }
     }
@@ -57,21 +57,20 @@ pub async fn delete(
 
 /// Lists what is in the trash.
 pub async fn list(platform: &Platform, args: &ReadArgs) -> Result<(), Failure> {
-    let found = Admin::new(platform, &args.access)?.call("GET", "/v1/volumes/trash", None).await?;
+    let found = Admin::new(platform, &args.access)?.call(&ListVolumeTrash).await?;
     if args.output == Output::Json {
-        return print_json(&found);
+        return print_json(&found.json);
     }
-    let size = |one: &Value, key: &str| format_size(one[key].as_u64().unwrap_or(0));
-    let rows = found["volumes"].as_array().map(Vec::as_slice).unwrap_or_default().iter().map(|one| {
+    let rows = found.volumes.iter().map(|one| {
         vec![
-            text(one, "id"),
-            text(one, "name"),
-            size(one, "size"),
-            size(one, "used"),
-            size(one, "stored"),
-            one["snapshots"].as_u64().unwrap_or(0).to_string(),
-            time(one, "deleted_ms"),
-            time(one, "kept_until_ms"),
+            one.volume.id.clone(),
+            one.volume.name.clone(),
+            format_size(one.volume.size),
+            format_size(one.volume.used),
+            format_size(one.stored),
+            one.snapshots.to_string(),
+            iso8601(one.volume.deleted_ms),
+            iso8601(one.volume.kept_until_ms),
         ]
     });
     let rows: Vec<Vec<String>> = rows.collect();
@@ -87,34 +86,35 @@ pub async fn restore(
     change: &ChangeArgs,
 ) -> Result<(), Failure> {
     let admin = Admin::new(platform, &change.access)?;
-    let body = json!({ "volume": volume, "as": new_name.unwrap_or(""), "dry_run": change.dry_run });
-    let done = admin.call("POST", "/v1/volumes/restore", Some(&body)).await?;
+    let new_name = new_name.unwrap_or_default().to_owned();
+    let request = RestoreVolume { volume: volume.to_owned(), new_name, dry_run: change.dry_run };
     if change.dry_run {
-        print_would(change.output, &format!("would be restored: {} as {}", text(&done, "id"), text(&done, "name")))?;
+        let found = admin.preview(&request).await?;
+        print_would(change.output, &format!("would be restored: {} as {}", found.id, found.name))?;
         return Err(Failure::would_change());
     }
+    let done = admin.apply(&request).await?;
     match change.output {
-        Output::Json => print_json(&done),
-        Output::Table => print_line(&format!("restored volume {}", text(&done, "name"))),
+        Output::Json => print_json(&done.json),
+        Output::Table => print_line(&format!("restored volume {}", done.volume.name)),
     }
 }
 
 /// Gives a volume in the trash up.
 pub async fn purge(platform: &Platform, volume: &str, yes: bool, change: &ChangeArgs) -> Result<(), Failure> {
     let admin = Admin::new(platform, &change.access)?;
-    let body = json!({ "volume": volume, "dry_run": true });
-    let found = admin.call("POST", "/v1/volumes/purge", Some(&body)).await?;
-    let (name, id) = (text(&found, "name"), text(&found, "id"));
+    let found = admin.preview(&PurgeVolume { volume: volume.to_owned(), dry_run: true }).await?;
+    let (name, id) = (found.volume.name, found.volume.id);
     if change.dry_run {
-        let stored = format_size(found["stored"].as_u64().unwrap_or(0));
+        let stored = format_size(found.stored);
         print_would(change.output, &format!("would be purged: {id}, volume {name}, {stored} on all disks"))?;
         return Err(Failure::would_change());
     }
     confirm(yes, "volume", &name, "be removed for good")?;
     // By its id: another one of this name may come to the trash meanwhile.
-    let done = admin.call("POST", "/v1/volumes/purge", Some(&json!({ "volume": id }))).await?;
+    let done = admin.apply(&PurgeVolume { volume: id, dry_run: false }).await?;
     match change.output {
-        Output::Json => print_json(&done),
+        Output::Json => print_json(&done.json),
         Output::Table => print_line(&format!("volume {name} is gone for good; its space comes back step by step")),
     }
 }

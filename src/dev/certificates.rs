@@ -16,9 +16,9 @@ use crate::cli::failure::Failure;
 use crate::cli::output;
 use crate::node::NodeError;
 use crate::node::certificates::{AUTHORITY_FILE, Authority, FILE, NODE_DAYS, NodeCertificates, RELOAD_PERIOD, is_old};
-use crate::node::cluster::{NODE_FILE, NodeFile};
 use crate::node::document::{read, write};
 use crate::node::identity;
+use crate::node::naming::{NODE_FILE, NodeFile};
 
 /// What a process may be.
 fn roles(process: &ProcessConfig) -> Roles {
@@ -86,7 +86,7 @@ pub async fn rotate(platform: &Platform, data: &Path, args: &RotateArgs) -> Resu
 /// Long enough for every process to have taken its file over.
 const TAKEN_OVER: Duration = Duration::from_secs(2 * RELOAD_PERIOD.as_secs() + 2);
 
-fn tell(args: &RotateArgs, count: usize, text: &str) -> Result<(), Failure> {
+fn print_result(args: &RotateArgs, count: usize, text: &str) -> Result<(), Failure> {
     match args.change.output {
         Output::Json => output::print_json(&json!({ "certificates": count })),
         Output::Table => output::print_line(text),
@@ -118,7 +118,7 @@ async fn exchange_of_node(
     let trusted = trusted.unwrap_or_else(|| authority.certificate.clone());
     let made = authority.issue(platform, node, Roles::ALL, NODE_DAYS, &trusted)?;
     write(disk, FILE, &made).await?;
-    tell(
+    print_result(
         args,
         1,
         &format!("exchanged the certificate of node {node}; its process takes it over within {RELOAD_PERIOD:?}"),
@@ -166,7 +166,7 @@ async fn exchange(platform: &Platform, data: &Path, args: &RotateArgs) -> Result
             write(&disk, FILE, &held).await?;
         }
     }
-    tell(
+    print_result(
         args,
         count,
         &format!("exchanged {count} certificates; running processes take them over within {RELOAD_PERIOD:?}"),

@@ -11,9 +11,9 @@ use types::redundancy::Redundancy;
 
 use super::{DevConfig, LOOPBACK, ProcessConfig, Role, io};
 use crate::args::DevArgs;
+use crate::node::bootstrap::default_redundancy;
 use crate::node::identity::{self, Members};
 use crate::node::{NodeError, root_key};
-use crate::server::default_redundancy;
 
 /// Ports of processes: below those that Linux gives to clients, and not those of tests/harness.py.
 const PORTS: std::ops::Range<u64> = 24_000..32_000;
@@ -35,11 +35,11 @@ pub fn check_same(config: &DevConfig, args: &DevArgs) -> Result<(), NodeError> {
             return Err(NodeError::conflict(format!("this cluster was made with {flag} {known}")));
         }
     }
-    let door = config.processes.iter().find(|process| process.role == Role::S3);
+    let gateway = config.processes.iter().find(|process| process.role == Role::S3);
     for (flag, asked, known) in [
-        ("--s3-addr", &args.s3_addr, door.map(|door| &door.listen)),
-        ("--admin-addr", &args.admin_addr, door.map(|door| &door.admin)),
-        ("--nbd-addr", &args.nbd_addr, door.map(|door| &door.nbd)),
+        ("--s3-addr", &args.s3_addr, gateway.map(|gateway| &gateway.listen)),
+        ("--admin-addr", &args.admin_addr, gateway.map(|gateway| &gateway.admin)),
+        ("--nbd-addr", &args.nbd_addr, gateway.map(|gateway| &gateway.nbd)),
     ] {
         if let (Some(asked), Some(known)) = (asked, known)
             && asked != known
@@ -72,7 +72,7 @@ pub async fn found(platform: &Platform, data: &Path, args: &DevArgs) -> Result<D
     let cluster = ClusterId(identity::random_id(platform));
     let mut secret = [0; 32];
     platform.random().fill(&mut secret);
-    let mut homes = Vec::new();
+    let mut data_dirs = Vec::new();
     let mut founders = BTreeMap::new();
     let mut processes = Vec::new();
     let zones = args.zones.unwrap_or(1);
@@ -88,8 +88,8 @@ pub async fn found(platform: &Platform, data: &Path, args: &DevArgs) -> Result<D
     let mut held = Vec::new();
     for (name, role, zone) in names {
         let dir = data.join(&name);
-        let mut home = identity::open(platform, &dir).await?;
-        if home.members.is_some() || home.lacks_members {
+        let mut data_dir = identity::open(platform, &dir).await?;
+        if data_dir.members.is_some() || data_dir.lacks_members {
             return Err(NodeError::conflict(format!(
                 "{} holds data of a cluster but dev.json is missing; restore it or choose another --data",
                 dir.display()
@@ -113,9 +113,9 @@ pub async fn found(platform: &Platform, data: &Path, args: &DevArgs) -> Result<D
         if own.raft_id != 0 {
             founders.insert(own.raft_id, listen.clone());
         }
-        identity::write_identity(&mut home, own).await?;
-        identity::begin_founding(&home).await?;
-        homes.push(home);
+        identity::write_identity(&mut data_dir, own).await?;
+        identity::begin_founding(&data_dir).await?;
+        data_dirs.push(data_dir);
         processes.push(ProcessConfig {
             name,
             role,
@@ -129,16 +129,16 @@ pub async fn found(platform: &Platform, data: &Path, args: &DevArgs) -> Result<D
             zone,
         });
     }
-    let metas: Vec<&Disk> = homes
+    let metas: Vec<&Disk> = data_dirs
         .iter()
         .zip(&processes)
         .filter(|(_, process)| process.role == Role::Meta)
-        .map(|(home, _)| &home.disk)
+        .map(|(data_dir, _)| &data_dir.disk)
         .collect();
     root_key::keep(platform, &metas, true).await?;
     let members = Members::of(&founders);
-    for home in &mut homes {
-        identity::write_members(home, &members).await?;
+    for data_dir in &mut data_dirs {
+        identity::write_members(data_dir, &members).await?;
     }
     for process in &mut processes {
         process.metas = members.founders.clone();

@@ -32,8 +32,8 @@ use types::ids::StoreId;
 
 use super::NodeError;
 use super::certificates::{AUTHORITY_FILE, Authority, NODE_DAYS, NodeCertificates};
-use super::cluster::Inside;
-use super::papers::{self, Papers};
+use super::cluster::NodeService;
+use super::identity_files::{self, IdentityFiles};
 
 /// Between two steps, for hosts that attach volumes.
 const PAUSE: Duration = Duration::from_secs(10);
@@ -42,10 +42,10 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// Until a node that was not reached is asked again.
 const TRY_AGAIN: Duration = Duration::from_millis(300);
 /// An exchange that was not heard of for so long was given up.
-const GIVEN_UP: Duration = Duration::from_secs(60);
+const ABANDONED_AFTER: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Copy)]
-struct Current {
+struct Rotation {
     /// The new authority.
     authority: u64,
     heard: Instant,
@@ -55,31 +55,31 @@ struct Current {
 
 /// The exchange that a node takes part in.
 #[derive(Clone, Default)]
-pub struct UnderWay {
-    current: Rc<RefCell<Option<Current>>>,
+pub struct RotationState {
+    current: Rc<RefCell<Option<Rotation>>>,
     /// Held by who reads certificates, makes others of them and writes these.
-    pub papers: Rc<Mutex<()>>,
+    pub identity_files: Rc<Mutex<()>>,
 }
 
-impl UnderWay {
+impl RotationState {
     /// Whether a step may be taken now. Only the first step begins an exchange.
     fn admit(&self, authority: u64, step: u32, now: Instant) -> Result<(), &'static str> {
         let mut current = self.current.borrow_mut();
-        let is_on = |one: &Current| !one.is_over && now.saturating_since(one.heard) < GIVEN_UP;
-        let is_other = |one: &Current| one.authority != authority && (step > exchange::TRUST || is_on(one));
+        let is_on = |one: &Rotation| !one.is_over && now.saturating_since(one.heard) < ABANDONED_AFTER;
+        let is_other = |one: &Rotation| one.authority != authority && (step > exchange::TRUST || is_on(one));
         match &*current {
             Some(other) if is_other(other) => return Err("another exchange of the authority is under way"),
             _ if step == exchange::ASK => return Ok(()),
             None if step != exchange::TRUST => return Err("it has not heard of that exchange; give the command again"),
             _ => {}
         }
-        *current = Some(Current { authority, heard: now, is_over: step == exchange::FORGET });
+        *current = Some(Rotation { authority, heard: now, is_over: step == exchange::FORGET });
         Ok(())
     }
 
     /// Whether the authority is being exchanged. Who were let in now and started later would trust nobody.
     pub fn is_on(&self, now: Instant) -> bool {
-        self.current.borrow().is_some_and(|one| !one.is_over && now.saturating_since(one.heard) < GIVEN_UP)
+        self.current.borrow().is_some_and(|one| !one.is_over && now.saturating_since(one.heard) < ABANDONED_AFTER)
     }
 }
 
@@ -93,7 +93,7 @@ fn trusted(step: u32, held: &str, new: &str) -> String {
     }
 }
 
-impl Inside {
+impl NodeService {
     /// Exchanges the authority of the whole cluster; takes some 20 seconds. Answers how many nodes took part.
     ///
     /// # Errors
@@ -111,12 +111,12 @@ impl Inside {
             for address in nodes.iter().filter(|_| step > exchange::TRUST) {
                 for missed in exchange::TRUST..step {
                     if !taking_part.contains(address) {
-                        self.have_take(address, &text, missed).await?;
+                        self.send_step(address, &text, missed).await?;
                     }
                 }
             }
             for address in &nodes {
-                self.have_take(address, &text, step).await?;
+                self.send_step(address, &text, step).await?;
             }
             taking_part.extend(nodes);
         }
@@ -144,7 +144,7 @@ impl Inside {
         Ok(stores.chain(replicas).chain([self.file.internal.clone()]).collect())
     }
 
-    async fn have_take(&self, address: &str, authority: &str, step: u32) -> Result<(), NodeError> {
+    async fn send_step(&self, address: &str, authority: &str, step: u32) -> Result<(), NodeError> {
         let ask = ExchangeAuthority { authority: authority.to_owned(), step };
         let failed = |why: String| {
             let text = format!(
@@ -187,9 +187,9 @@ impl Inside {
         if new.cluster()? != self.cluster.0 {
             return Err(NodeError::new("the authority that came is of another cluster"));
         }
-        let _turn = self.exchange.papers.lock().await;
-        let homes = self.directories.homes();
-        let (Some(held), Some(present)) = Papers::of(&self.platform, &homes, true).await.trust() else {
+        let _turn = self.exchange.identity_files.lock().await;
+        let data_dirs = self.directories.data_dirs();
+        let (Some(held), Some(present)) = IdentityFiles::of(&self.platform, &data_dirs, true).await.trust() else {
             return Err(NodeError::new(format!("node {} does not keep {AUTHORITY_FILE}", self.file.name)));
         };
         let admitted = self.exchange.admit(new.serial, ask.step, self.platform.clock().now());
@@ -202,9 +202,9 @@ impl Inside {
         let made: NodeCertificates =
             signs.issue(&self.platform, &self.file.name, Roles::ALL, NODE_DAYS, &authorities)?;
         if ask.step != exchange::TRUST {
-            papers::put(&homes, AUTHORITY_FILE, &new).await?;
+            identity_files::put(&data_dirs, AUTHORITY_FILE, &new).await?;
         }
-        self.take_over(&homes, &made).await?;
+        self.install_certificates(&data_dirs, &made).await?;
         let what = ["it is trusted besides the old one", "it signs", "it alone is trusted"];
         let what = what.get(ask.step.saturating_sub(1) as usize).unwrap_or(&"");
         tracing::info!(authority = %format!("{:016x}", new.serial), "the cluster's authority is exchanged: {what}");
@@ -218,7 +218,7 @@ mod tests {
 
     use proto::members::exchange::{ASK, FORGET, SIGN, TRUST};
 
-    use super::{GIVEN_UP, Instant, UnderWay, trusted};
+    use super::{ABANDONED_AFTER, Instant, RotationState, trusted};
 
     #[test]
     fn every_node_trusts_the_certificates_of_every_other_one_while_an_authority_is_exchanged() {
@@ -241,20 +241,23 @@ mod tests {
 
     #[test]
     fn two_exchanges_do_not_mix() {
-        let (under_way, now) = (UnderWay::default(), Instant(1));
-        assert!(under_way.admit(1, SIGN, now).is_err(), "a node that has just started trusts nobody new");
+        let (under_way, now) = (RotationState::default(), Instant(1));
+        assert!(under_way.admit(1, SIGN, now).is_err(), "a node that has just started trusts no new authority");
         assert!(under_way.admit(3, ASK, now).is_ok(), "asking begins nothing");
         assert!(under_way.admit(1, TRUST, now).is_ok());
         assert!(under_way.admit(2, TRUST, now).is_err() && under_way.admit(2, ASK, now).is_err());
         assert!(under_way.admit(1, SIGN, now).is_ok());
-        assert!(under_way.admit(2, SIGN, now + GIVEN_UP * 2).is_err());
-        assert!(under_way.admit(2, TRUST, now + GIVEN_UP + Duration::from_secs(1)).is_ok(), "the first was given up");
-        assert!(under_way.admit(1, FORGET, now + GIVEN_UP * 2).is_err());
-        assert!(under_way.admit(2, SIGN, now + GIVEN_UP * 2).is_ok());
-        assert!(under_way.admit(2, FORGET, now + GIVEN_UP * 2).is_ok());
-        assert!(under_way.admit(2, FORGET, now + GIVEN_UP * 2).is_ok(), "its answer was lost");
-        assert!(!under_way.is_on(now + GIVEN_UP * 2));
-        assert!(under_way.admit(3, TRUST, now + GIVEN_UP * 2).is_ok(), "the next one begins at once");
-        assert!(under_way.is_on(now + GIVEN_UP * 2) && !under_way.is_on(now + GIVEN_UP * 4));
+        assert!(under_way.admit(2, SIGN, now + ABANDONED_AFTER * 2).is_err());
+        assert!(
+            under_way.admit(2, TRUST, now + ABANDONED_AFTER + Duration::from_secs(1)).is_ok(),
+            "the first was given up"
+        );
+        assert!(under_way.admit(1, FORGET, now + ABANDONED_AFTER * 2).is_err());
+        assert!(under_way.admit(2, SIGN, now + ABANDONED_AFTER * 2).is_ok());
+        assert!(under_way.admit(2, FORGET, now + ABANDONED_AFTER * 2).is_ok());
+        assert!(under_way.admit(2, FORGET, now + ABANDONED_AFTER * 2).is_ok(), "its answer was lost");
+        assert!(!under_way.is_on(now + ABANDONED_AFTER * 2));
+        assert!(under_way.admit(3, TRUST, now + ABANDONED_AFTER * 2).is_ok(), "the next one begins at once");
+        assert!(under_way.is_on(now + ABANDONED_AFTER * 2) && !under_way.is_on(now + ABANDONED_AFTER * 4));
     }
 }

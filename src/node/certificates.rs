@@ -11,6 +11,7 @@ use std::time::Duration;
 use platform::Platform;
 use platform::disk::Disk;
 use platform::tls::MutualTls;
+use platform::worker::{Next, Worker};
 use proto::roles::{Roles, member_name};
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
@@ -201,16 +202,39 @@ pub async fn load(platform: &Platform, disk: &Disk, cluster: ClusterId) -> Resul
     })?;
     let tls = secured(cluster, &held).map_err(|error| NodeError::new(format!("{place}: {error}")))?;
     let disks = vec![disk.clone()];
-    platform.tasks().spawn(follow(platform.clone(), move || disks.clone(), tls.clone(), held));
+    spawn_reload(platform, move || disks.clone(), tls.clone(), held);
     Ok(tls)
 }
 
-/// Takes certificates over that are exchanged in one of the directories, for ever; those that serve longest.
-pub async fn follow(platform: Platform, disks: impl Fn() -> Vec<Disk>, tls: MutualTls, mut held: NodeCertificates) {
-    loop {
-        platform.clock().sleep(RELOAD_PERIOD).await;
-        let (mut newest, now): (Option<NodeCertificates>, u64) = (None, seconds(&platform));
-        for disk in disks() {
+/// Starts the worker that watches `tls.json` on `disks` and switches to the certificates that are valid longest.
+pub fn spawn_reload(
+    platform: &Platform,
+    disks: impl Fn() -> Vec<Disk> + 'static,
+    tls: MutualTls,
+    held: NodeCertificates,
+) {
+    platform.spawn_worker(CertificateReload { platform: platform.clone(), disks: Box::new(disks), tls, held });
+}
+
+struct CertificateReload {
+    platform: Platform,
+    disks: Box<dyn Fn() -> Vec<Disk>>,
+    tls: MutualTls,
+    held: NodeCertificates,
+}
+
+impl Worker for CertificateReload {
+    fn name(&self) -> String {
+        "node-certificate-reload".to_owned()
+    }
+
+    fn state(&self) -> String {
+        format!("expires in {} days", self.held.ends.saturating_sub(seconds(&self.platform)) / DAY)
+    }
+
+    async fn step(&mut self) -> Next {
+        let (mut newest, now): (Option<NodeCertificates>, u64) = (None, seconds(&self.platform));
+        for disk in (self.disks)() {
             match read::<NodeCertificates>(&disk, FILE).await {
                 Ok(found) => {
                     let is_better = |found: &NodeCertificates| {
@@ -218,21 +242,22 @@ pub async fn follow(platform: Platform, disks: impl Fn() -> Vec<Disk>, tls: Mutu
                     };
                     newest = found.filter(is_better).or(newest);
                 }
-                Err(error) => tracing::warn!(%error, "the certificates read before serve on"),
+                Err(error) => tracing::warn!(%error, "the current certificates stay in use"),
             }
         }
         let Some(found) = newest else {
-            tracing::warn!("{FILE} is gone; the certificates read before serve on");
-            continue;
+            tracing::warn!("{FILE} is gone; the current certificates stay in use");
+            return Next::After(RELOAD_PERIOD);
         };
-        if found == held {
-            continue;
+        if found == self.held {
+            return Next::After(RELOAD_PERIOD);
         }
-        match tls.replace(found.authorities.as_bytes(), found.certificate.as_bytes(), found.key.as_bytes()) {
+        match self.tls.replace(found.authorities.as_bytes(), found.certificate.as_bytes(), found.key.as_bytes()) {
             Ok(()) => tracing::info!("certificates exchanged"),
-            Err(error) => tracing::warn!(%error, "unusable; the certificates read before serve on"),
+            Err(error) => tracing::warn!(%error, "unusable; the current certificates stay in use"),
         }
-        held = found;
+        self.held = found;
+        Next::After(RELOAD_PERIOD)
     }
 }
 

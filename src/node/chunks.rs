@@ -15,21 +15,14 @@ use proto::query::{Ask, AskAll};
 use proto::rows::DiskRow;
 use types::ids::StoreId;
 
-use super::directories::Directories;
-use super::identity::Home;
+use super::identity::{DataDir, SLOT};
 use super::{NodeError, memory};
-
-/// A heartbeat is due this often.
-const PERIOD: Duration = Duration::from_secs(1);
-
-/// Bytes of a slot of a store's data file.
-pub const SLOT: u64 = 4 << 20;
 
 /// Days of a scrub unless somebody says otherwise.
 pub const SCRUB_DAYS: f64 = 14.0;
 
 /// A store and the number the metaserver knows its disk by (0 = not registered yet).
-pub struct Member {
+pub struct LocalDisk {
     /// The store.
     pub store: Store,
     /// Its disk.
@@ -42,7 +35,7 @@ pub struct Member {
 }
 
 /// Where a store is, for the metaserver.
-pub struct Place<'a> {
+pub struct DiskLocation<'a> {
     /// Process name.
     pub node: &'a str,
     /// Failure domain.
@@ -55,7 +48,7 @@ pub struct Place<'a> {
 
 /// The stores of a process as they are announced.
 #[derive(Clone, Default)]
-pub struct Announced(Rc<RefCell<Vec<Member>>>);
+pub struct RegisteredDisks(Rc<RefCell<Vec<LocalDisk>>>);
 
 /// How stores of this process are kept.
 pub fn config() -> StoreConfig {
@@ -70,14 +63,14 @@ pub fn config() -> StoreConfig {
 pub async fn start(
     platform: &Platform,
     service: &ChunkService,
-    home: &Home,
+    data_dir: &DataDir,
     config: StoreConfig,
     scrub: Option<Duration>,
 ) -> Result<Store, NodeError> {
-    let Some(identity) = &home.identity else { return Err(NodeError::new("directory without identity")) };
-    let store = Store::open(platform.clone(), home.disk.clone(), identity.store, config)
+    let Some(identity) = &data_dir.identity else { return Err(NodeError::new("directory without identity")) };
+    let store = Store::open(platform.clone(), data_dir.disk.clone(), identity.store, config)
         .await
-        .map_err(|error| NodeError::new(format!("store in {}: {error}", home.disk.path().display())))?;
+        .map_err(|error| NodeError::new(format!("store in {}: {error}", data_dir.disk.path().display())))?;
     service.add(store.clone());
     store.start_maintenance();
     if let Some(cycle) = scrub {
@@ -96,9 +89,9 @@ pub fn scrub_cycle(days: f64) -> Result<Option<Duration>, NodeError> {
     Ok((!cycle.is_zero()).then_some(cycle))
 }
 
-impl Announced {
+impl RegisteredDisks {
     /// Adds a store.
-    pub fn add(&self, store: Store, place: &Place<'_>) {
+    pub fn add(&self, store: Store, place: &DiskLocation<'_>) {
         let row = DiskRow {
             store: store.id().0,
             node: place.node.to_owned(),
@@ -108,7 +101,7 @@ impl Announced {
             replica: place.replica.to_owned(),
             ..DiskRow::default()
         };
-        self.0.borrow_mut().push(Member { store, disk: 0, row, refused: false, stale: false });
+        self.0.borrow_mut().push(LocalDisk { store, disk: 0, row, refused: false, stale: false });
     }
 
     /// Whether a store is among them.
@@ -119,7 +112,7 @@ impl Announced {
     /// The disk of a store; `None` if the metaserver did not take it.
     pub fn disk_of(&self, store: StoreId) -> Option<u64> {
         let members = self.0.borrow();
-        let is_it = |member: &&Member| member.store.id() == store && member.disk != 0 && !member.refused;
+        let is_it = |member: &&LocalDisk| member.store.id() == store && member.disk != 0 && !member.refused;
         members.iter().find(is_it).map(|member| member.disk)
     }
 
@@ -185,7 +178,7 @@ impl Announced {
                 Err(MetaError::Refused { code: proto::meta::refusal::DISK, text, .. }) => {
                     tracing::error!(
                         dir = %member.row.path, %text,
-                        "this disk is not taken, the others serve on; a node of which nothing is taken any more joins anew, with \
+                        "this disk is not taken, the others keep serving; if all are refused, join again with \
                          empty directories and `bixi cluster join`"
                     );
                     let removed = known.iter().find(|entry| entry.row.store == store && entry.row.removed);
@@ -215,26 +208,6 @@ impl Announced {
                 }
             })
             .collect()
-    }
-
-    /// Says for ever that this process and its disks live; gives up those that were removed.
-    pub async fn heartbeat(self, meta: MetaClient, directories: Option<Directories>) {
-        let clock = meta.platform().clock().clone();
-        loop {
-            if let Err(error) = self.register(&meta).await {
-                tracing::warn!(%error, "a disk is not registered");
-            }
-            match (meta.heartbeat(self.reports()).await, &directories) {
-                (Ok(ack), Some(directories)) => {
-                    directories.drop_removed(&ack.removed).await;
-                    directories.move_last_replica();
-                    directories.raise(ack.level).await;
-                }
-                (Ok(_), None) => {}
-                (Err(error), _) => tracing::debug!(%error, "heartbeat was not heard"),
-            }
-            clock.sleep(PERIOD).await;
-        }
     }
 
     /// Writes checkpoints (orderly stop).

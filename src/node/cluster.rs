@@ -14,6 +14,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
+use admin_api::volumes::{HostCertificates, HostCredentials};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
@@ -23,6 +24,7 @@ use crypto::hash::hex_encode;
 use metaserver::server::keyring::Keyring;
 use platform::Platform;
 use platform::tls::MutualTls;
+use platform::worker::{Next, Worker};
 use proto::members::{JoinNode, NodeJoined};
 use proto::query::{Ask, AskAll};
 use proto::roles::{Roles, member_name};
@@ -33,140 +35,23 @@ use rpc::peers::Peers;
 use serde::{Deserialize, Serialize};
 use types::ids::{ClusterId, StoreId};
 
-use super::authority::UnderWay;
+use super::authority::RotationState;
 use super::certificates::{AUTHORITY_FILE, Authority, FILE, NODE_DAYS, NodeCertificates, is_old};
 use super::directories::Directories;
-use super::document::read_copies;
-use super::identity::Home;
-use super::papers::{self, Papers};
-use super::replicas::{Replicas, local};
-use super::{NodeError, root_key, tend};
+use super::identity::DataDir;
+use super::identity_files::{self, IdentityFiles};
+use super::naming::NodeFile;
+use super::replicas::Replicas;
+use super::{NodeError, discovery, root_key};
 
-/// What a node is called and where it is reached, in its first directory.
-pub const NODE_FILE: &str = "node.json";
 /// How a token begins; its version is the number.
 const TOKEN_PREFIX: &str = "bixi-join-1.";
 /// How long the certificate of a host serves that attaches volumes; it gets another one in time.
-pub const PASS_DAYS: u64 = 30;
+pub const HOST_CERTIFICATE_DAYS: u64 = 30;
 const ASK_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often a node looks whether its certificate grows old, or was made while its clock was ahead.
 const RENEW_PERIOD: Duration = Duration::from_secs(300);
 const RENEW_FIRST: Duration = Duration::from_secs(30);
-
-/// Checks where a person says that a node is reached.
-///
-/// # Errors
-/// It is not `HOST:PORT`.
-pub fn check_address(flag: &str, address: &str) -> Result<(), NodeError> {
-    let port = address.rsplit_once(':').filter(|(host, _)| !host.is_empty()).map(|(_, port)| port);
-    if port.is_none_or(|port| port.parse::<u16>().is_err()) || address.contains('#') {
-        return Err(NodeError { text: format!("{flag} `{address}`: HOST:PORT"), exit: 2 });
-    }
-    Ok(())
-}
-
-/// The file `node.json`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct NodeFile {
-    /// Format version, 1.
-    pub version: u32,
-    /// Unique in the cluster.
-    pub name: String,
-    /// HOST:PORT where the other nodes reach it.
-    pub internal: String,
-    /// The zone it stands in; may be empty.
-    #[serde(default)]
-    pub zone: String,
-    /// The rack it stands in; may be empty.
-    #[serde(default)]
-    pub rack: String,
-    /// Metaserver replicas that it knew last: Raft id (hex) to address.
-    #[serde(default)]
-    pub contacts: BTreeMap<String, String>,
-}
-
-impl NodeFile {
-    /// The file of the first directory that has one.
-    ///
-    /// # Errors
-    /// Unreadable or damaged.
-    pub async fn find(homes: &[Home]) -> Result<Option<NodeFile>, NodeError> {
-        Ok(read_copies(homes, NODE_FILE).await?.map(|(_, found)| found))
-    }
-
-    /// Checks what a person gave.
-    ///
-    /// # Errors
-    /// Names or the address cannot be.
-    pub fn check(&self) -> Result<(), NodeError> {
-        let usage = |text: String| NodeError { text, exit: 2 };
-        let is_word = |text: &str| text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte));
-        for (what, text) in [("--name", &self.name), ("--zone", &self.zone), ("--rack", &self.rack)] {
-            if text.len() > 63 || !is_word(text) || what == "--name" && text.is_empty() {
-                return Err(usage(format!("{what} `{text}`: 1 to 63 letters, digits, `-`, `_` and `.`")));
-            }
-        }
-        check_address("--internal-addr", &self.internal)?;
-        if ["0.0.0.0:", "[::]:"].iter().any(|any| self.internal.starts_with(any)) {
-            return Err(usage(format!("--internal-addr {}: the other nodes must reach it there", self.internal)));
-        }
-        Ok(())
-    }
-
-    /// The replicas it knew last.
-    pub fn contacts(&self) -> BTreeMap<u64, String> {
-        let parsed =
-            self.contacts.iter().filter_map(|(id, address)| Some((u64::from_str_radix(id, 16).ok()?, address.clone())));
-        parsed.collect()
-    }
-}
-
-/// How the parts of a process are called: to each other, or to the other nodes as well.
-#[derive(Clone, Debug)]
-pub struct Naming {
-    /// The node's name.
-    pub node: String,
-    /// Where its stores are reached.
-    pub stores: String,
-    file: Option<NodeFile>,
-}
-
-impl Naming {
-    /// Of a node of a cluster, or of a process that is all of it.
-    pub fn new(file: Option<NodeFile>, alone: (&str, &str)) -> Naming {
-        match &file {
-            Some(own) => Naming { node: own.name.clone(), stores: own.internal.clone(), file },
-            None => Naming { node: alone.0.to_owned(), stores: alone.1.to_owned(), file },
-        }
-    }
-
-    /// Whether other nodes can reach it.
-    pub fn is_reached(&self) -> bool {
-        self.file.is_some()
-    }
-
-    /// Where a replica of the process is reached.
-    pub fn replica(&self, raft_id: u64) -> String {
-        match &self.file {
-            Some(own) => format!("{}#{raft_id:016x}", own.internal),
-            None => local(raft_id),
-        }
-    }
-
-    /// What a replica says when it is asked for its name.
-    pub fn replica_name(&self, alone: &str) -> String {
-        self.file.as_ref().map_or_else(|| alone.to_owned(), |own| own.name.clone())
-    }
-
-    /// The failure domain of a disk: the disk itself in a process that is alone, else the path to it.
-    pub fn domain(&self, disk: &str) -> String {
-        let Some(own) = &self.file else { return format!("disk-{disk}") };
-        let disk = format!("disk-{disk}");
-        let path = [own.zone.as_str(), own.rack.as_str(), own.name.as_str(), disk.as_str()];
-        path.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join("/")
-    }
-}
 
 /// What `bixi cluster token` gives: enough to ask, and nothing else. No `Debug`: it holds secrets.
 #[derive(Serialize, Deserialize)]
@@ -257,30 +142,11 @@ async fn ask_for_certificate(peers: &Peers, address: &str, name: &str, renews: b
     }
 }
 
-/// What a host needs to attach volumes itself. No `Debug`: it holds secrets.
-#[derive(Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct Pass {
-    /// 16 hex digits.
-    pub cluster: String,
-    /// The cluster's secret, hex.
-    pub secret: String,
-    /// Where the metaserver is.
-    pub addresses: Vec<String>,
-    /// Of the role that attaches volumes.
-    pub certificates: NodeCertificates,
-}
-
-impl Pass {
-    /// The cluster and its secret.
-    ///
-    /// # Errors
-    /// They are none.
-    pub fn cluster(&self) -> Result<(ClusterId, [u8; 32]), NodeError> {
-        let damaged = || NodeError::new("the server's pass is damaged");
-        let cluster = u64::from_str_radix(&self.cluster, 16).map_err(|_| damaged())?;
-        Ok((ClusterId(cluster), secret_of(&self.secret).ok_or_else(damaged)?))
-    }
+/// Parses the cluster's id and secret in a host's credentials.
+pub fn cluster_of(credentials: &HostCredentials) -> Result<(ClusterId, [u8; 32]), NodeError> {
+    let damaged = || NodeError::new("the credentials from the server are damaged");
+    let cluster = u64::from_str_radix(&credentials.cluster, 16).map_err(|_| damaged())?;
+    Ok((ClusterId(cluster), secret_of(&credentials.secret).ok_or_else(damaged)?))
 }
 
 /// 32 bytes of hex digits.
@@ -297,7 +163,7 @@ fn secret_of(digits: &str) -> Option<[u8; 32]> {
 
 /// What a node serves to the others.
 #[derive(Clone)]
-pub struct Inside {
+pub struct NodeService {
     /// The machine.
     pub platform: Platform,
     /// Its directories: each has its certificates and the cluster's authority.
@@ -315,14 +181,14 @@ pub struct Inside {
     /// Its stores.
     pub stores: Handler,
     /// The cluster's root key.
-    pub root_key: RootKeyPlace,
+    pub root_key: RootKeySource,
     /// An exchange of the authority that it takes part in.
-    pub exchange: UnderWay,
+    pub exchange: RotationState,
 }
 
 /// The root key of a process.
 #[derive(Clone)]
-pub struct RootKeyPlace {
+pub struct RootKeySource {
     /// The key, once there is one.
     pub keyring: Keyring,
     /// The operator gives it to each node, and no node to another.
@@ -353,10 +219,10 @@ pub fn authority_of(joined: &NodeJoined) -> Result<Option<Authority>, NodeError>
     parsed.map(Some).map_err(|error| NodeError::new(format!("the authority that came: {error}")))
 }
 
-impl Inside {
+impl NodeService {
     /// The cluster's authority, if a directory has it, and whom this node trusts.
     async fn authority(&self) -> Result<Option<(Authority, String)>, NodeError> {
-        papers::authority(&self.platform, &self.directories.homes()).await
+        identity_files::authority(&self.platform, &self.directories.data_dirs()).await
     }
 
     /// The same for who cannot go on without it.
@@ -374,7 +240,7 @@ impl Inside {
             let this = Rc::clone(&this);
             Box::pin(async move {
                 match &call.body {
-                    Request::JoinNode(ask) => return this.let_in(ask).await.unwrap_or_else(Reply::of),
+                    Request::JoinNode(ask) => return this.admit_node(ask).await.unwrap_or_else(Reply::of),
                     Request::ExchangeAuthority(ask) => return this.exchange_step(ask).await,
                     _ => {}
                 }
@@ -391,7 +257,7 @@ impl Inside {
         })
     }
 
-    async fn let_in(&self, ask: &JoinNode) -> Result<Reply, Answer> {
+    async fn admit_node(&self, ask: &JoinNode) -> Result<Reply, Answer> {
         let refused = |code: u32, text: String| Answer::Failed(Failure::new(class::GIVE_UP, code, text));
         let other = |error: &dyn std::fmt::Display| refused(code::OTHER, error.to_string());
         let (authority, trusted) = self.authority_here().await.map_err(|error| refused(code::CONFLICT, error.text))?;
@@ -412,7 +278,7 @@ impl Inside {
         let group = self.group().await.map_err(|error| other(&error))?;
         let (member_ids, members) = group.into_iter().unzip();
         tracing::info!(node = %ask.name, renews = ask.renews, "a node was given a certificate");
-        let RootKeyPlace { keyring, is_given } = &self.root_key;
+        let RootKeySource { keyring, is_given } = &self.root_key;
         let root = keyring.root().filter(|_| !is_given);
         let root_key = root.map_or_else(String::new, |root| root.text().expose().clone());
         let authority = serde_json::to_string(&authority).map_err(|error| other(&error))?;
@@ -443,7 +309,7 @@ impl Inside {
             return Ok(known);
         }
         let contacts = self.file.contacts().into_values().collect();
-        let group = tend::ask_group(&self.meta, &contacts).await?;
+        let group = discovery::ask_group(&self.meta, &contacts).await?;
         Ok(group.member_ids.into_iter().zip(group.members).collect())
     }
 
@@ -451,35 +317,30 @@ impl Inside {
     ///
     /// # Errors
     /// The authority's key is not here.
-    pub async fn pass(&self, host: &str) -> Result<Pass, NodeError> {
+    pub async fn host_credentials(&self, host: &str) -> Result<HostCredentials, NodeError> {
         let (authority, trusted) = self.authority_here().await?;
         let name = format!("volumes of {}", host.chars().take(200).collect::<String>());
-        let certificates = authority.issue(&self.platform, &name, Roles::VOLUME, PASS_DAYS, &trusted)?;
+        let NodeCertificates { version, authorities, certificate, key, ends } =
+            authority.issue(&self.platform, &name, Roles::VOLUME, HOST_CERTIFICATE_DAYS, &trusted)?;
         tracing::info!(host, "a host was given a certificate to attach volumes");
-        Ok(Pass {
+        Ok(HostCredentials {
             cluster: format!("{:016x}", self.cluster.0.0),
             secret: hex_encode(&self.cluster.1),
             addresses: self.group().await?.into_values().collect(),
-            certificates,
+            certificates: HostCertificates { version, authorities, certificate, key, ends },
         })
     }
 
-    /// Gets itself a new certificate when its own grows old; and the authority and the root key, should it have joined
-    /// before nodes were given them.
-    pub async fn renew(self) {
-        self.platform.clock().sleep(RENEW_FIRST).await;
-        loop {
-            if let Err(error) = self.renew_if_old().await {
-                tracing::warn!(%error, "the node's certificate was not renewed; it is tried again");
-            }
-            self.platform.clock().sleep(RENEW_PERIOD).await;
-        }
+    /// The worker that renews this node's certificate. It also fetches the authority and the root key if the node
+    /// joined under a version that did not hand them out.
+    pub fn renewal(self) -> impl Worker {
+        CertificateRenewal { node: self, has_waited: false, last: None }
     }
 
     async fn renew_if_old(&self) -> Result<(), NodeError> {
-        let turn = self.exchange.papers.lock().await;
-        let homes = self.directories.homes();
-        let held = Papers::of(&self.platform, &homes, true).await.trust().0;
+        let turn = self.exchange.identity_files.lock().await;
+        let data_dirs = self.directories.data_dirs();
+        let held = IdentityFiles::of(&self.platform, &data_dirs, true).await.trust().0;
         let is_old = held.is_none_or(|held| is_old(&self.platform, &held));
         let lacks_root = self.root_key.keyring.root().is_none() && !self.root_key.is_given;
         let authority = self.authority().await?;
@@ -488,7 +349,7 @@ impl Inside {
         {
             let name = &self.file.name;
             let made = authority.issue(&self.platform, name, Roles::ALL, NODE_DAYS, trusted)?;
-            self.take_over(&homes, &made).await?;
+            self.install_certificates(&data_dirs, &made).await?;
         }
         drop(turn);
         if authority.is_some() && !lacks_root {
@@ -506,15 +367,15 @@ impl Inside {
                         .map_err(|error| NodeError::new(format!("{address}: {error}")))?;
                     // First the root key: who has the authority and none would make one.
                     if let Some(root) = root_key_of(&joined)?.filter(|_| lacks_root) {
-                        for home in &homes {
-                            root_key::write(&home.disk, &root).await?;
+                        for data_dir in &data_dirs {
+                            root_key::write(&data_dir.disk, &root).await?;
                         }
                         self.root_key.keyring.set(root);
                     }
                     if let Some(authority) = authority_of(&joined)? {
-                        papers::put(&homes, AUTHORITY_FILE, &authority).await?;
+                        identity_files::put(&data_dirs, AUTHORITY_FILE, &authority).await?;
                     }
-                    return self.take_over(&homes, &made).await;
+                    return self.install_certificates(&data_dirs, &made).await;
                 }
                 Err(error) => last = error,
             }
@@ -522,61 +383,55 @@ impl Inside {
         Err(last)
     }
 
-    pub(super) async fn take_over(&self, homes: &[Home], made: &NodeCertificates) -> Result<(), NodeError> {
-        papers::put(homes, FILE, made).await?;
+    pub(super) async fn install_certificates(
+        &self,
+        data_dirs: &[DataDir],
+        made: &NodeCertificates,
+    ) -> Result<(), NodeError> {
+        identity_files::put(data_dirs, FILE, made).await?;
         let replaced = self.tls.replace(made.authorities.as_bytes(), made.certificate.as_bytes(), made.key.as_bytes());
         replaced.map_err(|error| NodeError::new(format!("{FILE}: {error}")))
     }
 }
 
+struct CertificateRenewal {
+    node: NodeService,
+    has_waited: bool,
+    last: Option<Result<(), NodeError>>,
+}
+
+impl Worker for CertificateRenewal {
+    fn name(&self) -> String {
+        "certificate-renewal".to_owned()
+    }
+
+    fn state(&self) -> String {
+        match &self.last {
+            None => "not checked yet".to_owned(),
+            Some(Ok(())) => "up to date".to_owned(),
+            Some(Err(error)) => error.to_string(),
+        }
+    }
+
+    async fn step(&mut self) -> Next {
+        if !std::mem::replace(&mut self.has_waited, true) {
+            return Next::After(RENEW_FIRST);
+        }
+        if let Err(error) = self.last.insert(self.node.renew_if_old().await) {
+            tracing::warn!(%error, "the node's certificate was not renewed; it is tried again");
+        }
+        Next::After(RENEW_PERIOD)
+    }
+}
+
 #[cfg(test)]
 mod tests {
-    use super::{Naming, NodeFile, Token};
-
-    fn file(name: &str, internal: &str) -> NodeFile {
-        NodeFile {
-            version: 1,
-            name: name.to_owned(),
-            internal: internal.to_owned(),
-            zone: String::new(),
-            rack: String::new(),
-            contacts: Default::default(),
-        }
-    }
-
-    #[test]
-    fn names_and_addresses_that_cannot_be_are_refused() {
-        assert!(file("node-1", "10.0.0.1:9100").check().is_ok());
-        assert!(file("node-1", "[fd00::1]:9100").check().is_ok());
-        for (name, internal) in
-            [("", "h:1"), ("a/b", "h:1"), ("a", "h"), ("a", ":1"), ("a", "h:x"), ("a", "0.0.0.0:1"), ("a", "h:1#2")]
-        {
-            assert!(file(name, internal).check().is_err(), "{name} {internal}");
-        }
-    }
-
-    #[test]
-    fn domain_of_a_disk_is_the_path_to_it() {
-        let mut own = file("n", "h:1");
-        assert_eq!(Naming::new(None, ("server", "local")).domain("2"), "disk-2");
-        assert_eq!(Naming::new(Some(own.clone()), ("server", "local")).domain("2"), "n/disk-2");
-        own.zone = "z".into();
-        assert_eq!(Naming::new(Some(own.clone()), ("server", "local")).domain("2"), "z/n/disk-2");
-        let naming = Naming::new(Some(own), ("server", "local"));
-        assert_eq!((naming.replica(0xab).as_str(), naming.stores.as_str()), ("h:1#00000000000000ab", "h:1"));
-    }
+    use super::Token;
 
     #[test]
     fn what_is_no_token_is_refused() {
         for text in ["", "bixi-join-1.", "bixi-join-1.@", "bixi-join-2.e30", "bixi-join-1.e30"] {
             assert!(Token::parse(text).is_err(), "{text}");
         }
-    }
-
-    #[test]
-    fn golden_bytes_of_node_json() {
-        let text = r#"{"version":1,"name":"n","internal":"h:1","zone":"","rack":"","contacts":{}}"#;
-        assert_eq!(serde_json::to_string(&file("n", "h:1")).ok().as_deref(), Some(text));
-        assert_eq!(serde_json::from_str::<NodeFile>(text).ok(), Some(file("n", "h:1")));
     }
 }

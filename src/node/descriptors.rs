@@ -33,11 +33,11 @@ pub fn connections(wanted: Connections) -> Connections {
             libc::getrlimit(libc::RLIMIT_NOFILE, &mut limit);
         }
     }
-    room(wanted, usize::try_from(limit.rlim_cur).unwrap_or(usize::MAX), open_now())
+    share_out(wanted, usize::try_from(limit.rlim_cur).unwrap_or(usize::MAX), open_now())
 }
 
 /// Half of what is left for S3, a quarter for volumes, an eighth for the admin API; the rest is for files and nodes.
-fn room(wanted: Connections, limit: usize, open: usize) -> Connections {
+fn share_out(wanted: Connections, limit: usize, open: usize) -> Connections {
     let left = limit.saturating_sub(open).saturating_sub(RESERVE);
     let share = |part: usize, wanted: usize| (left / part).max(CONNECTIONS_MIN).min(wanted);
     let found = Connections { s3: share(2, wanted.s3), admin: share(8, wanted.admin), nbd: share(4, wanted.nbd) };
@@ -54,14 +54,14 @@ fn open_now() -> usize {
 
 #[cfg(test)]
 mod tests {
-    use super::{Connections, room};
+    use super::{Connections, share_out};
 
     #[test]
     fn connections_leave_descriptors_for_files_and_for_each_other() {
         let wanted = Connections { s3: 4096, admin: 256, nbd: 512 };
-        assert_eq!(room(wanted, 1 << 20, 60), wanted);
-        assert_eq!(room(wanted, 256, 64), Connections { s3: 80, admin: 20, nbd: 40 });
-        assert_eq!(room(wanted, 64, 60), Connections { s3: 8, admin: 8, nbd: 8 });
-        assert_eq!(room(Connections { s3: 5, ..wanted }, 64, 60).s3, 5);
+        assert_eq!(share_out(wanted, 1 << 20, 60), wanted);
+        assert_eq!(share_out(wanted, 256, 64), Connections { s3: 80, admin: 20, nbd: 40 });
+        assert_eq!(share_out(wanted, 64, 60), Connections { s3: 8, admin: 8, nbd: 8 });
+        assert_eq!(share_out(Connections { s3: 5, ..wanted }, 64, 60).s3, 5);
     }
 }

@@ -14,7 +14,7 @@ use serde::de::DeserializeOwned;
 use types::checksum::crc64;
 
 use super::NodeError;
-use super::identity::Home;
+use super::identity::DataDir;
 
 /// Blanks and tabs of a check.
 const CHECK_LEN: usize = 64;
@@ -90,17 +90,17 @@ pub async fn write<T: Serialize>(disk: &Disk, name: &str, value: &T) -> Result<(
 /// # Errors
 /// Some are damaged and none is whole.
 pub async fn read_copies<'a, T: Serialize + DeserializeOwned>(
-    homes: &'a [Home],
+    data_dirs: &'a [DataDir],
     name: &str,
 ) -> Result<Option<(&'a Disk, T)>, NodeError> {
     let (mut found, mut damaged) = (None, Vec::new());
-    for home in homes {
-        match read::<T>(&home.disk, name).await {
+    for data_dir in data_dirs {
+        match read::<T>(&data_dir.disk, name).await {
             Ok(None) => {}
             Ok(Some(value)) => {
-                found.get_or_insert((&home.disk, value));
+                found.get_or_insert((&data_dir.disk, value));
             }
-            Err(error) => damaged.push((&home.disk, error)),
+            Err(error) => damaged.push((&data_dir.disk, error)),
         }
     }
     let Some((disk, value)) = found else {
@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn text_of_older_programs_and_of_people_is_read_and_older_programs_read_ours() {
+    fn files_without_a_checksum_are_read_and_older_programs_read_ours() {
         let plain = serde_json::to_vec_pretty(&members()).expect("written");
         assert_eq!(decode::<Members>(&plain).expect("read"), members());
         assert_eq!(decode::<Members>(&[&plain[..], b"\n"].concat()).expect("read"), members());

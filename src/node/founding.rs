@@ -18,17 +18,18 @@ use rpc::call::CallError;
 use rpc::peers::Peers;
 use types::ids::StoreId;
 
+use super::bootstrap::{found_or_join, open_data_dirs};
 use super::certificates::{AUTHORITY_FILE, Authority, FILE, NODE_DAYS, NodeCertificates, is_old};
-use super::cluster::{NODE_FILE, NodeFile, Token, authority_of, root_key_of};
+use super::cluster::{Token, authority_of, root_key_of};
 use super::document::{read, write};
-use super::identity::{self, Home, Members};
-use super::papers::{self, Papers};
+use super::identity::{self, DataDir, Members};
+use super::identity_files::{self, IdentityFiles};
+use super::naming::{NODE_FILE, NodeFile};
 use super::{NodeError, root_key};
-use crate::server::{found_or_join, open_homes};
 
 /// What a person says of a node.
 #[derive(Clone, Debug, Default)]
-pub struct Said {
+pub struct NodeOptions {
     /// Its name; the machine's if none is given.
     pub name: Option<String>,
     /// Where the others reach it.
@@ -39,9 +40,9 @@ pub struct Said {
     pub rack: String,
 }
 
-impl Said {
+impl NodeOptions {
     fn file(self) -> Result<NodeFile, NodeError> {
-        let Said { name, internal, zone, rack } = self;
+        let NodeOptions { name, internal, zone, rack } = self;
         let name = name.or_else(machine_name).unwrap_or_default();
         let file = NodeFile { version: 1, name, internal, zone, rack, contacts: BTreeMap::new() };
         file.check()?;
@@ -49,7 +50,7 @@ impl Said {
     }
 }
 
-#[expect(clippy::disallowed_methods, reason = "the machine's name, for people")]
+#[expect(clippy::disallowed_methods, reason = "the host name is only a default")]
 fn machine_name() -> Option<String> {
     let text = std::fs::read_to_string("/proc/sys/kernel/hostname").ok()?;
     Some(text.trim().to_owned()).filter(|name| !name.is_empty())
@@ -60,41 +61,41 @@ fn machine_name() -> Option<String> {
 ///
 /// # Errors
 /// In use, of several clusters, or the disk.
-pub async fn init(platform: &Platform, dirs: &[PathBuf], said: Said) -> Result<NodeFile, NodeError> {
-    let file = said.file()?;
-    let (mut homes, _) = open_homes(platform, dirs).await?;
-    if let Some(old) = NodeFile::find(&homes).await? {
+pub async fn init(platform: &Platform, dirs: &[PathBuf], options: NodeOptions) -> Result<NodeFile, NodeError> {
+    let file = options.file()?;
+    let (mut data_dirs, _) = open_data_dirs(platform, dirs).await?;
+    if let Some(old) = NodeFile::find(&data_dirs).await? {
         return Err(NodeError::conflict(format!(
             "these directories are node {} of a cluster already; start it with bixi server",
             old.name
         )));
     }
-    found_or_join(platform, &mut homes, None).await?;
-    root_key::load(platform, &homes, None, is_source(&homes)).await?;
-    certify(platform, &homes, &file).await?;
+    found_or_join(platform, &mut data_dirs, None).await?;
+    root_key::load(platform, &data_dirs, None, is_source(&data_dirs)).await?;
+    certify(platform, &data_dirs, &file).await?;
     Ok(file)
 }
 
 /// The authority and the first node's certificates, then the file that makes it a node.
-async fn certify(platform: &Platform, homes: &[Home], file: &NodeFile) -> Result<(), NodeError> {
-    let Some(own) = homes.iter().find_map(|home| home.identity.as_ref()) else {
+async fn certify(platform: &Platform, data_dirs: &[DataDir], file: &NodeFile) -> Result<(), NodeError> {
+    let Some(own) = data_dirs.iter().find_map(|data_dir| data_dir.identity.as_ref()) else {
         return Err(NodeError::new("directory without identity"));
     };
     let mut known = None;
-    for home in homes {
-        known = known.or(read::<Authority>(&home.disk, AUTHORITY_FILE).await?);
+    for data_dir in data_dirs {
+        known = known.or(read::<Authority>(&data_dir.disk, AUTHORITY_FILE).await?);
     }
     let authority = match known {
         Some(authority) => authority,
         None => Authority::new(platform, own.cluster)?,
     };
     let made = authority.issue(platform, &file.name, Roles::ALL, NODE_DAYS, &authority.certificate)?;
-    for home in homes {
-        write(&home.disk, AUTHORITY_FILE, &authority).await?;
-        write(&home.disk, FILE, &made).await?;
+    for data_dir in data_dirs {
+        write(&data_dir.disk, AUTHORITY_FILE, &authority).await?;
+        write(&data_dir.disk, FILE, &made).await?;
     }
-    for home in homes {
-        write(&home.disk, NODE_FILE, file).await?;
+    for data_dir in data_dirs {
+        write(&data_dir.disk, NODE_FILE, file).await?;
     }
     Ok(())
 }
@@ -103,50 +104,58 @@ async fn certify(platform: &Platform, homes: &[Home], file: &NodeFile) -> Result
 ///
 /// # Errors
 /// Not let in, not empty, or the disk.
-pub async fn join(platform: &Platform, token: &str, dirs: &[PathBuf], said: Said) -> Result<NodeFile, NodeError> {
+pub async fn join(
+    platform: &Platform,
+    token: &str,
+    dirs: &[PathBuf],
+    options: NodeOptions,
+) -> Result<NodeFile, NodeError> {
     let token = Token::parse(token)?;
     let (cluster, secret) = (token.cluster()?, token.secret()?);
-    let mut file = said.file()?;
-    let (mut homes, _) = open_homes(platform, dirs).await?;
-    for home in &homes {
-        let is_other = home.identity.as_ref().is_some_and(|own| own.cluster != cluster);
-        if is_other || read::<NodeFile>(&home.disk, NODE_FILE).await?.is_some() {
+    let mut file = options.file()?;
+    let (mut data_dirs, _) = open_data_dirs(platform, dirs).await?;
+    for data_dir in &data_dirs {
+        let is_other = data_dir.identity.as_ref().is_some_and(|own| own.cluster != cluster);
+        if is_other || read::<NodeFile>(&data_dir.disk, NODE_FILE).await?.is_some() {
             let whose = if is_other { "belongs to another cluster" } else { "is part of a node already" };
-            return Err(NodeError::conflict(format!("{} {whose}; give empty directories", home.disk.path().display())));
+            return Err(NodeError::conflict(format!(
+                "{} {whose}; give empty directories",
+                data_dir.disk.path().display()
+            )));
         }
     }
-    homes.iter().filter(|home| home.members.is_none()).try_for_each(Home::check_new)?;
+    data_dirs.iter().filter(|data_dir| data_dir.members.is_none()).try_for_each(DataDir::check_new)?;
     let joined = token.ask(platform, &file.name).await?;
     let made: NodeCertificates = serde_json::from_str(&joined.certificates)
         .map_err(|error| NodeError::new(format!("the certificate that came cannot be read: {error}")))?;
     let (root, authority) = (root_key_of(&joined)?, authority_of(&joined)?);
     let known = joined.member_ids.iter().zip(joined.members);
     file.contacts = known.map(|(id, address)| (format!("{id:016x}"), address)).collect();
-    let nobody = Members::of(&BTreeMap::new());
-    for home in &mut homes {
-        if home.members.is_none() {
+    let no_founders = Members::of(&BTreeMap::new());
+    for data_dir in &mut data_dirs {
+        if data_dir.members.is_none() {
             let fresh = identity::fresh(platform, cluster, secret, level::FIRST, false);
-            identity::write_identity(home, fresh).await?;
-            identity::write_members(home, &nobody).await?;
+            identity::write_identity(data_dir, fresh).await?;
+            identity::write_members(data_dir, &no_founders).await?;
         }
-        write(&home.disk, FILE, &made).await?;
+        write(&data_dir.disk, FILE, &made).await?;
         if let Some(root) = &root {
-            root_key::write(&home.disk, root).await?;
+            root_key::write(&data_dir.disk, root).await?;
         }
         if let Some(authority) = &authority {
-            write(&home.disk, AUTHORITY_FILE, authority).await?;
+            write(&data_dir.disk, AUTHORITY_FILE, authority).await?;
         }
     }
-    for home in &homes {
-        write(&home.disk, NODE_FILE, &file).await?;
+    for data_dir in &data_dirs {
+        write(&data_dir.disk, NODE_FILE, &file).await?;
     }
     Ok(file)
 }
 
 /// Whether a process with these directories would be the one to make a root key: the cluster was founded in one of them.
 /// Nodes that joined know no founders.
-pub fn is_source(homes: &[Home]) -> bool {
-    homes.iter().filter_map(|home| home.members.as_ref()).any(|members| !members.founders.is_empty())
+pub fn is_source(data_dirs: &[DataDir]) -> bool {
+    data_dirs.iter().filter_map(|data_dir| data_dir.members.as_ref()).any(|members| !members.founders.is_empty())
 }
 
 /// What node a process is, from its directories; with `internal` it becomes the first node of a cluster
@@ -157,11 +166,11 @@ pub fn is_source(homes: &[Home]) -> bool {
 /// The disk, or an address that cannot be.
 pub async fn node_file(
     platform: &Platform,
-    homes: &[Home],
+    data_dirs: &[DataDir],
     bases: usize,
     internal: Option<&str>,
 ) -> Result<(Option<NodeFile>, Option<String>), NodeError> {
-    let bases = homes.get(..bases).unwrap_or(homes);
+    let bases = data_dirs.get(..bases).unwrap_or(data_dirs);
     let found = NodeFile::find(bases).await?;
     let Some(internal) = internal else { return Ok((found, None)) };
     match found {
@@ -172,7 +181,7 @@ pub async fn node_file(
             Ok((Some(file), Some(known.internal)))
         }
         None => {
-            let file = Said { internal: internal.to_owned(), ..Said::default() }.file()?;
+            let file = NodeOptions { internal: internal.to_owned(), ..NodeOptions::default() }.file()?;
             certify(platform, bases, &file).await?;
             Ok((Some(file), None))
         }
@@ -183,7 +192,7 @@ pub async fn node_file(
 ///
 /// # Errors
 /// Another machine serves disks under the node's name.
-pub async fn is_only_one(meta: &MetaClient, own: &NodeFile) -> Result<(), NodeError> {
+pub async fn check_name_unique(meta: &MetaClient, own: &NodeFile) -> Result<(), NodeError> {
     let disks = meta.query(Ask::Disks(AskAll {})).await.map_err(|error| NodeError::new(error.to_string()))?.disks;
     let is_other = |row: &DiskRow| row.node == own.name && row.state() == DiskState::In && row.address != own.internal;
     let peers = meta.peers();
@@ -211,9 +220,9 @@ const TWIN_TIMEOUT: Duration = Duration::from_secs(2);
 ///
 /// # Errors
 /// Somebody is there; the disk.
-pub async fn move_to(peers: &Peers, homes: &[Home], file: &NodeFile, before: &str) -> Result<(), NodeError> {
-    for home in homes {
-        let Some(own) = &home.identity else { continue };
+pub async fn move_to(peers: &Peers, data_dirs: &[DataDir], file: &NodeFile, before: &str) -> Result<(), NodeError> {
+    for data_dir in data_dirs {
+        let Some(own) = &data_dir.identity else { continue };
         let ask = Request::ListShards(ListShards { after: u64::MAX });
         let called = peers.call(before, own.store, peers.new_request(), ask, Bytes::new(), TWIN_TIMEOUT).await;
         match called {
@@ -221,7 +230,7 @@ pub async fn move_to(peers: &Peers, homes: &[Home], file: &NodeFile, before: &st
                 return Err(NodeError::conflict(format!(
                     "{} is a copy: the same store is served at {before}, where node {} runs; stop that one first, or give \
                      empty directories",
-                    home.disk.path().display(),
+                    data_dir.disk.path().display(),
                     file.name
                 )));
             }
@@ -230,15 +239,15 @@ pub async fn move_to(peers: &Peers, homes: &[Home], file: &NodeFile, before: &st
             Err(_) => break,
         }
     }
-    remember(homes, file).await
+    remember(data_dirs, file).await
 }
 
 /// Writes `node.json` anew wherever it is. The first directory's copy is what the next start goes by, so it is written last:
 /// a crash before that has the next start move the node once more, as a whole.
-async fn remember(homes: &[Home], file: &NodeFile) -> Result<(), NodeError> {
-    for home in homes.iter().rev() {
-        if read::<NodeFile>(&home.disk, NODE_FILE).await.is_ok_and(|held| held.is_some()) {
-            write(&home.disk, NODE_FILE, file).await?;
+async fn remember(data_dirs: &[DataDir], file: &NodeFile) -> Result<(), NodeError> {
+    for data_dir in data_dirs.iter().rev() {
+        if read::<NodeFile>(&data_dir.disk, NODE_FILE).await.is_ok_and(|held| held.is_some()) {
+            write(&data_dir.disk, NODE_FILE, file).await?;
         }
     }
     Ok(())
@@ -249,43 +258,50 @@ async fn remember(homes: &[Home], file: &NodeFile) -> Result<(), NodeError> {
 ///
 /// # Errors
 /// No directory has any; the disk.
-pub async fn certificates(platform: &Platform, homes: &[Home], name: &str) -> Result<NodeCertificates, NodeError> {
-    let lacking = || NodeError::new(format!("no directory of this node holds {FILE}; restore it, or join anew"));
-    let held = Papers::of(platform, homes, true).await.trust().0.ok_or_else(lacking)?;
-    let authority = papers::authority(platform, homes).await?;
+pub async fn certificates(
+    platform: &Platform,
+    data_dirs: &[DataDir],
+    name: &str,
+) -> Result<NodeCertificates, NodeError> {
+    let lacking = || NodeError::new(format!("no directory of this node holds {FILE}; restore it, or join again"));
+    let held = IdentityFiles::of(platform, data_dirs, true).await.trust().0.ok_or_else(lacking)?;
+    let authority = identity_files::authority(platform, data_dirs).await?;
     let Some((authority, trusted)) = authority.filter(|_| is_old(platform, &held)) else { return Ok(held) };
     let made = authority.issue(platform, name, Roles::ALL, NODE_DAYS, &trusted)?;
-    papers::put(homes, FILE, &made).await?;
+    identity_files::put(data_dirs, FILE, &made).await?;
     Ok(made)
 }
 
 #[cfg(test)]
 #[expect(clippy::disallowed_methods, reason = "a test makes directories and cleans up behind itself")]
 mod tests {
-    use super::{Home, NODE_FILE, NodeFile, Said, identity, read, remember, write};
+    use super::{DataDir, NODE_FILE, NodeFile, NodeOptions, identity, read, remember, write};
 
     #[test]
     fn a_node_whose_move_was_cut_short_moves_at_the_next_start() {
         let dir = std::env::temp_dir().join(format!("bixi-move-{}", std::process::id()));
         let path = dir.clone();
         platform::run(|platform| async move {
-            let said =
-                |internal: &str| Said { internal: internal.to_owned(), name: Some("n".into()), ..Said::default() };
-            let (old, new) = (said("h:1").file().expect("file"), said("h:2").file().expect("file"));
-            let mut homes: Vec<Home> = Vec::new();
+            let options = |internal: &str| NodeOptions {
+                internal: internal.to_owned(),
+                name: Some("n".into()),
+                ..NodeOptions::default()
+            };
+            let (old, new) = (options("h:1").file().expect("file"), options("h:2").file().expect("file"));
+            let mut data_dirs: Vec<DataDir> = Vec::new();
             for name in ["a", "b", "c"] {
-                let Ok(home) = identity::open(&platform, &path.join(name)).await else { panic!("no directory") };
-                write(&home.disk, NODE_FILE, &old).await.expect("written");
-                homes.push(home);
+                let Ok(data_dir) = identity::open(&platform, &path.join(name)).await else { panic!("no directory") };
+                write(&data_dir.disk, NODE_FILE, &old).await.expect("written");
+                data_dirs.push(data_dir);
             }
             // The second directory takes nothing more.
             for number in 0..4 {
                 std::fs::create_dir(path.join("b").join(format!(".{NODE_FILE}.{number}.tmp"))).expect("in the way");
             }
-            assert!(remember(&homes, &new).await.is_err());
-            let found = NodeFile::find(&homes).await.expect("read").expect("there");
+            assert!(remember(&data_dirs, &new).await.is_err());
+            let found = NodeFile::find(&data_dirs).await.expect("read").expect("there");
             assert_eq!(found.internal, "h:1", "the next start sees that it has to move");
-            let last = read::<NodeFile>(&homes[2].disk, NODE_FILE).await.expect("read").expect("there");
+            let last = read::<NodeFile>(&data_dirs[2].disk, NODE_FILE).await.expect("read").expect("there");
             assert_eq!(last.internal, "h:2");
         });
         std::fs::remove_dir_all(&dir).expect("clean up");

@@ -16,6 +16,9 @@ use types::ids::{ClusterId, StoreId};
 
 use super::{NodeError, document};
 
+/// Bytes of a slot of a store's data file.
+pub const SLOT: u64 = 4 << 20;
+
 const IDENTITY: &str = "identity";
 const MEMBERS: &str = "members";
 /// How often a locked directory is tried again, and the pause between.
@@ -52,7 +55,7 @@ impl Members {
 
 /// A directory with what it says of itself.
 #[derive(Clone)]
-pub struct Home {
+pub struct DataDir {
     /// The directory, locked by this process.
     pub disk: Disk,
     /// Absent in a directory that is new or whose founding was cut short.
@@ -66,10 +69,10 @@ pub struct Home {
     foreign: Option<String>,
 }
 
-impl Home {
+impl DataDir {
     /// A directory that belongs to no cluster yet.
-    pub fn new(disk: Disk, identity: Option<Identity>) -> Home {
-        Home { disk, identity, members: None, lacks_members: false, foreign: None }
+    pub fn new(disk: Disk, identity: Option<Identity>) -> DataDir {
+        DataDir { disk, identity, members: None, lacks_members: false, foreign: None }
     }
 
     /// Whether a new store can begin here.
@@ -86,14 +89,14 @@ impl Home {
         }
         match &self.foreign {
             Some(name) => {
-                Err(NodeError::conflict(format!("{path} is not empty, `{name}` lies there; give an empty directory")))
+                Err(NodeError::conflict(format!("{path} is not empty, it contains `{name}`; give an empty directory")))
             }
             None => Ok(()),
         }
     }
 }
 
-/// Files of a directory that was served. Until then it has only [`PAPERS`].
+/// Files of a directory that was served. Until then it has only [`IDENTITY_FILES`].
 fn is_of_a_store(name: &str) -> bool {
     matches!(name, "data" | "checkpoint" | "reserve" | "ballot")
         || name.starts_with("log-")
@@ -101,7 +104,7 @@ fn is_of_a_store(name: &str) -> bool {
 }
 
 /// What may lie in a directory before it is served: who it is, what a process needs to start, and what file systems make.
-const PAPERS: [&str; 12] = [
+const IDENTITY_FILES: [&str; 12] = [
     IDENTITY,
     MEMBERS,
     FOUNDING,
@@ -140,7 +143,7 @@ fn failed(disk: &Disk, error: &DiskError) -> NodeError {
 ///
 /// # Errors
 /// Locked by another process, unreadable, or its identity is damaged.
-pub async fn open(platform: &Platform, path: &std::path::Path) -> Result<Home, OpenError> {
+pub async fn open(platform: &Platform, path: &std::path::Path) -> Result<DataDir, OpenError> {
     let disk = platform.open_disk(path).map_err(|error| {
         let text = format!("{}: {error}; choose another directory or fix its permissions", path.display());
         OpenError::Disk(NodeError::new(text))
@@ -168,9 +171,9 @@ pub async fn open(platform: &Platform, path: &std::path::Path) -> Result<Home, O
             "file `identity` is missing but the directory is not empty; restore it, or empty the directory so that it joins as a new store".to_owned(),
         ));
     }
-    let is_known = |name: &str| PAPERS.contains(&name) || is_of_a_store(name) || name.starts_with('.');
+    let is_known = |name: &str| IDENTITY_FILES.contains(&name) || is_of_a_store(name) || name.starts_with('.');
     let foreign = names.into_iter().find(|name| !is_known(name));
-    Ok(Home { members, lacks_members: is_served, foreign, ..Home::new(disk, identity) })
+    Ok(DataDir { members, lacks_members: is_served, foreign, ..DataDir::new(disk, identity) })
 }
 
 /// Locks a directory. A process that was killed may hold it for a moment longer, until the kernel has
@@ -229,7 +232,7 @@ pub fn fresh(
         store: StoreId(random_id(platform)),
         generation: 1,
         feature_level,
-        slot_size: super::chunks::SLOT,
+        slot_size: SLOT,
         raft_id: if with_replica { random_id(platform) } else { 0 },
         cluster_secret: secret,
     }
@@ -239,20 +242,20 @@ pub fn fresh(
 ///
 /// # Errors
 /// The disk.
-pub async fn raised(mut home: Home, feature_level: u64) -> Result<Home, NodeError> {
-    if let Some(own) = home.identity.clone().filter(|own| own.feature_level < feature_level) {
-        write_identity(&mut home, Identity { feature_level, ..own }).await?;
+pub async fn raised(mut data_dir: DataDir, feature_level: u64) -> Result<DataDir, NodeError> {
+    if let Some(own) = data_dir.identity.clone().filter(|own| own.feature_level < feature_level) {
+        write_identity(&mut data_dir, Identity { feature_level, ..own }).await?;
     }
-    Ok(home)
+    Ok(data_dir)
 }
 
 /// Writes a directory's identity, durably.
 ///
 /// # Errors
 /// The disk.
-pub async fn write_identity(home: &mut Home, identity: Identity) -> Result<(), NodeError> {
-    home.disk.write_file(IDENTITY, &identity.encode()).await.map_err(|error| failed(&home.disk, &error))?;
-    home.identity = Some(identity);
+pub async fn write_identity(data_dir: &mut DataDir, identity: Identity) -> Result<(), NodeError> {
+    data_dir.disk.write_file(IDENTITY, &identity.encode()).await.map_err(|error| failed(&data_dir.disk, &error))?;
+    data_dir.identity = Some(identity);
     Ok(())
 }
 
@@ -260,19 +263,20 @@ pub async fn write_identity(home: &mut Home, identity: Identity) -> Result<(), N
 ///
 /// # Errors
 /// The disk.
-pub async fn begin_founding(home: &Home) -> Result<(), NodeError> {
-    home.disk
+pub async fn begin_founding(data_dir: &DataDir) -> Result<(), NodeError> {
+    data_dir
+        .disk
         .write_file(FOUNDING, b"the replica here has not been started yet\n")
         .await
-        .map_err(|error| failed(&home.disk, &error))
+        .map_err(|error| failed(&data_dir.disk, &error))
 }
 
 /// Whether the replica in this directory is yet to be started for the first time.
 ///
 /// # Errors
 /// The disk.
-pub async fn is_founding(home: &Home) -> Result<bool, NodeError> {
-    let found = home.disk.read_file(FOUNDING).await.map_err(|error| failed(&home.disk, &error))?;
+pub async fn is_founding(data_dir: &DataDir) -> Result<bool, NodeError> {
+    let found = data_dir.disk.read_file(FOUNDING).await.map_err(|error| failed(&data_dir.disk, &error))?;
     Ok(found.is_some())
 }
 
@@ -280,10 +284,10 @@ pub async fn is_founding(home: &Home) -> Result<bool, NodeError> {
 ///
 /// # Errors
 /// The disk.
-pub async fn founding_is_over(home: &Home) -> Result<(), NodeError> {
-    match home.disk.remove(FOUNDING).await {
+pub async fn founding_is_over(data_dir: &DataDir) -> Result<(), NodeError> {
+    match data_dir.disk.remove(FOUNDING).await {
         Ok(()) | Err(DiskError::NotFound { .. }) => Ok(()),
-        Err(error) => Err(failed(&home.disk, &error)),
+        Err(error) => Err(failed(&data_dir.disk, &error)),
     }
 }
 
@@ -291,10 +295,10 @@ pub async fn founding_is_over(home: &Home) -> Result<(), NodeError> {
 ///
 /// # Errors
 /// The disk.
-pub async fn write_members(home: &mut Home, members: &Members) -> Result<(), NodeError> {
+pub async fn write_members(data_dir: &mut DataDir, members: &Members) -> Result<(), NodeError> {
     let text = document::encode(members).map_err(|error| NodeError::new(error.to_string()))?;
-    home.disk.write_file(MEMBERS, &text).await.map_err(|error| failed(&home.disk, &error))?;
-    (home.members, home.lacks_members) = (Some(members.clone()), false);
+    data_dir.disk.write_file(MEMBERS, &text).await.map_err(|error| failed(&data_dir.disk, &error))?;
+    (data_dir.members, data_dir.lacks_members) = (Some(members.clone()), false);
     Ok(())
 }
 

@@ -1,27 +1,41 @@
-//! Assembling processes out of the crates below: stores, replicas, doors.
+//! The parts of a server process, which `bixi server` and `bixi dev` assemble. Nothing here knows the command line.
 
-pub mod authority;
-pub mod certificates;
-pub mod chunks;
-pub mod cluster;
-pub mod descriptors;
-pub mod directories;
+// Files in a data directory.
+pub mod directory_list;
 pub mod document;
-pub mod doors;
-pub mod founding;
 pub mod identity;
-pub mod members;
-pub mod memory;
-pub mod metas;
-pub mod papers;
-pub mod replicas;
+pub mod identity_files;
+pub mod naming;
 pub mod root_key;
-pub mod status;
-pub mod survival;
-pub mod tend;
-pub mod trashed_volumes;
-pub mod volumes;
+
+// Creating and joining a cluster, and trust between its nodes.
+pub mod authority;
+pub mod bootstrap;
+pub mod certificates;
+pub mod cluster;
+pub mod founding;
+
+// Stores.
+pub mod chunks;
+pub mod directories;
+pub mod heartbeat;
+
+// Metadata replicas.
+pub mod discovery;
+pub mod membership;
+pub mod replica_files;
+pub mod replicas;
+pub mod supervisor;
 pub mod voters;
+
+// Serving clients and operators.
+pub mod admin;
+pub mod gateways;
+pub mod survival;
+
+// Resource limits.
+pub mod descriptors;
+pub mod memory;
 
 use std::fmt;
 
@@ -53,9 +67,3 @@ impl fmt::Display for NodeError {
 }
 
 impl std::error::Error for NodeError {}
-
-impl From<NodeError> for crate::cli::failure::Failure {
-    fn from(error: NodeError) -> crate::cli::failure::Failure {
-        crate::cli::failure::Failure { message: error.text, exit_code: i32::from(error.exit) }
-    }
-}

@@ -19,30 +19,25 @@ use proto::query::{Ask, AskAll};
 use proto::rows::DiskState;
 use rpc::peers::{Peers, split_address};
 
-use super::cluster::Naming;
-use super::identity::{self, Home};
-use super::metas::{Group, KeptReplica, Start};
-use super::tend::left_over;
-use super::{NodeError, chunks::Announced};
-
-/// Where the replica of a Raft id is reached within its process.
-pub fn local(raft_id: u64) -> String {
-    format!("local-meta-{raft_id:016x}")
-}
+use super::identity::{self, DataDir};
+use super::naming::Naming;
+use super::replica_files::left_over;
+use super::supervisor::{Group, ReplicaSpec, SupervisedReplica};
+use super::{NodeError, chunks::RegisteredDisks};
 
 /// How often a replica in a removed directory tries to leave the group, and the pause between.
 const LEAVE_TRIES: u32 = 100;
 const LEAVE_PAUSE: Duration = Duration::from_secs(3);
 
 /// How long a replica that has left may take to end, and the pause between two looks.
-const LET_GO: Duration = Duration::from_secs(20);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(20);
 /// As many as a process has with three directories or more.
 const REPLICAS: usize = 3;
-const LET_GO_PAUSE: Duration = Duration::from_millis(50);
+const CLOSE_POLL: Duration = Duration::from_millis(50);
 
 /// What is to be done so that the last replica of the metadata is where it can stay.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Step {
+pub enum ReplicaAction {
     /// It is.
     Nothing,
     /// Another one begins in this directory.
@@ -51,39 +46,39 @@ pub enum Step {
     Leave(u64),
 }
 
-struct Inner {
+struct SharedReplicas {
     platform: Platform,
     peers: Peers,
     meta: MetaClient,
-    announced: Announced,
+    registered_disks: RegisteredDisks,
     naming: Naming,
     /// How many the process is to hold if it has the directories; none for itself in a cluster of several nodes, where `tend` decides.
     wanted: usize,
     keyring: Keyring,
-    running: RefCell<Vec<KeptReplica>>,
+    running: RefCell<Vec<SupervisedReplica>>,
 }
 
 /// The replicas. Cheap to clone.
 #[derive(Clone)]
-pub struct Replicas(Rc<Inner>);
+pub struct Replicas(Rc<SharedReplicas>);
 
 impl Replicas {
     /// Those that run.
     pub fn new(
         peers: &Peers,
         meta: &MetaClient,
-        announced: &Announced,
+        registered_disks: &RegisteredDisks,
         naming: &Naming,
-        running: Vec<KeptReplica>,
+        running: Vec<SupervisedReplica>,
         keyring: Keyring,
     ) -> Replicas {
-        Replicas(Rc::new(Inner {
+        Replicas(Rc::new(SharedReplicas {
             platform: meta.platform().clone(),
             peers: peers.clone(),
             meta: meta.clone(),
-            announced: announced.clone(),
+            registered_disks: registered_disks.clone(),
             naming: naming.clone(),
-            wanted: if naming.is_reached() { 0 } else { REPLICAS },
+            wanted: if naming.is_cluster_node() { 0 } else { REPLICAS },
             keyring,
             running: RefCell::new(running),
         }))
@@ -91,7 +86,7 @@ impl Replicas {
 
     /// All that run.
     pub fn servers(&self) -> Vec<MetaServer> {
-        self.0.running.borrow().iter().map(KeptReplica::server).collect()
+        self.0.running.borrow().iter().map(SupervisedReplica::server).collect()
     }
 
     /// The one that a call is meant for, by its Raft id or the number in its address, which it keeps when it begins a new life
@@ -107,10 +102,10 @@ impl Replicas {
     }
 
     /// The Raft id of the replica in this directory, 0 = it has none.
-    pub fn raft_id_in(&self, home: &Home) -> u64 {
+    pub fn raft_id_in(&self, data_dir: &DataDir) -> u64 {
         let running = self.0.running.borrow();
-        let here = running.iter().find(|one| one.dir() == home.disk.path());
-        let named = || home.identity.as_ref().map_or(0, |own| own.raft_id);
+        let here = running.iter().find(|one| one.dir() == data_dir.disk.path());
+        let named = || data_dir.identity.as_ref().map_or(0, |own| own.raft_id);
         here.map_or_else(named, |one| one.server().replica().raft_id())
     }
 
@@ -133,7 +128,7 @@ impl Replicas {
     /// The replica in a directory that was removed stops; in a cluster of several nodes when it has left
     /// the group.
     pub fn stop_in(&self, dir: &Path) {
-        if self.0.naming.is_reached() {
+        if self.0.naming.is_cluster_node() {
             let raft_id = {
                 let running = self.0.running.borrow();
                 running.iter().find(|one| one.dir() == dir).map(|one| one.server().replica().raft_id())
@@ -166,7 +161,7 @@ impl Replicas {
 
     /// Starts replicas in directories without one, in place of those whose directories were removed.
     /// Answers the directories as they are now.
-    pub async fn fill(&self, homes: &[Home]) -> Vec<Home> {
+    pub async fn fill(&self, data_dirs: &[DataDir]) -> Vec<DataDir> {
         let mut begun = Vec::new();
         let mut gone = match self.gone().await {
             Ok(gone) => gone,
@@ -175,17 +170,17 @@ impl Replicas {
                 return begun;
             }
         };
-        for home in homes {
-            let has_one = home.identity.as_ref().is_none_or(|own| own.raft_id != 0);
+        for data_dir in data_dirs {
+            let has_one = data_dir.identity.as_ref().is_none_or(|own| own.raft_id != 0);
             if has_one || self.0.running.borrow().len() >= self.0.wanted {
                 continue;
             }
             let Some(replaces) = gone.pop() else { break };
             let contacts = self.contacts();
-            match self.start_in(home, replaces, contacts).await {
-                Ok(home) => {
-                    tracing::warn!(dir = %home.disk.path().display(), "a metaserver replica begins here");
-                    begun.push(home);
+            match self.start_in(data_dir, replaces, contacts).await {
+                Ok(data_dir) => {
+                    tracing::warn!(dir = %data_dir.disk.path().display(), "a metaserver replica begins here");
+                    begun.push(data_dir);
                 }
                 Err(error) => tracing::error!(%error, "no metaserver replica begins here"),
             }
@@ -194,19 +189,19 @@ impl Replicas {
     }
 
     /// Whether [`Replicas::next_step`] may find something to do.
-    pub fn are_odd(&self) -> bool {
+    pub fn need_attention(&self) -> bool {
         !self.0.running.borrow().is_empty()
             && (self.known().len() < REPLICAS || self.has_too_many() || self.lacks_one())
     }
 
     /// A replica of the group does not run: its directory may have been removed, and [`Replicas::fill`] is to begin another one.
     pub fn lacks_one(&self) -> bool {
-        !self.0.naming.is_reached() && self.0.running.borrow().len() < self.known().len()
+        !self.0.naming.is_cluster_node() && self.0.running.borrow().len() < self.known().len()
     }
 
     /// One whose directory was not there was replaced, and came back. In a cluster of several nodes `tend` sees to it.
     fn has_too_many(&self) -> bool {
-        !self.0.naming.is_reached() && self.known().len() > REPLICAS
+        !self.0.naming.is_cluster_node() && self.known().len() > REPLICAS
     }
 
     /// Of more than three replicas one that does not run leaves, since each counts for the majority that is needed.
@@ -218,58 +213,62 @@ impl Replicas {
     ///
     /// # Errors
     /// No leader in time.
-    pub async fn next_step(&self, homes: &[Home]) -> Result<Step, NodeError> {
+    pub async fn next_step(&self, data_dirs: &[DataDir]) -> Result<ReplicaAction, NodeError> {
         let runs = |id: &u64| self.servers().iter().any(|server| server.replica().raft_id() == *id);
         if self.has_too_many() {
             let group = self.known();
             let leaving = group.keys().find(|id| !runs(id)).or_else(|| group.keys().last());
-            return Ok(leaving.map_or(Step::Nothing, |id| Step::Leave(*id)));
+            return Ok(leaving.map_or(ReplicaAction::Nothing, |id| ReplicaAction::Leave(*id)));
         }
         let disks =
             self.0.meta.query(Ask::Disks(AskAll {})).await.map_err(|error| NodeError::new(error.to_string()))?;
-        let row = |home: &Home| {
-            let store = home.identity.as_ref().map(|own| own.store.0);
+        let row = |data_dir: &DataDir| {
+            let store = data_dir.identity.as_ref().map(|own| own.store.0);
             disks.disks.iter().map(|disk| &disk.row).find(|row| Some(row.store) == store)
         };
-        let stays = |home: &&Home| row(home).is_some_and(|row| row.state() == DiskState::In && !row.draining);
-        let leaves = |home: &&Home| row(home).is_some_and(|row| row.draining && !row.removed);
-        let raft_id = |home: &Home| self.raft_id_in(home);
+        let stays =
+            |data_dir: &&DataDir| row(data_dir).is_some_and(|row| row.state() == DiskState::In && !row.draining);
+        let leaves = |data_dir: &&DataDir| row(data_dir).is_some_and(|row| row.draining && !row.removed);
+        let raft_id = |data_dir: &DataDir| self.raft_id_in(data_dir);
         let group = self.known();
         let votes = |id: u64| self.servers().iter().any(|server| server.replica().voters().contains(&id));
-        let holders = |of: &dyn Fn(&&Home) -> bool| -> Vec<u64> {
-            homes.iter().filter(|home| of(home)).map(raft_id).filter(|id| group.contains_key(id)).collect()
+        let holders = |of: &dyn Fn(&&DataDir) -> bool| -> Vec<u64> {
+            data_dirs.iter().filter(|data_dir| of(data_dir)).map(raft_id).filter(|id| group.contains_key(id)).collect()
         };
         let is_removed =
             |address: &String| disks.disks.iter().any(|disk| disk.row.removed && disk.row.replica == *address);
-        let has_free = homes.iter().filter(stays).any(|home| raft_id(home) == 0);
-        if !self.0.naming.is_reached() && !has_free && !holders(&leaves).is_empty() {
+        let has_free = data_dirs.iter().filter(stays).any(|data_dir| raft_id(data_dir) == 0);
+        if !self.0.naming.is_cluster_node() && !has_free && !holders(&leaves).is_empty() {
             // Nothing begins in the place of one whose directory was removed, and with it too few would be left.
             if let Some((dead, _)) = group.iter().find(|(id, address)| is_removed(address) && !runs(id)) {
-                return Ok(Step::Leave(*dead));
+                return Ok(ReplicaAction::Leave(*dead));
             }
         }
         let is_settled = !group.is_empty() && group.keys().all(|id| votes(*id));
-        let has_room = homes.iter().filter(stays).count() >= REPLICAS;
-        let may_grow = !self.0.naming.is_reached() && is_settled && has_room;
+        let has_room = data_dirs.iter().filter(stays).count() >= REPLICAS;
+        let may_grow = !self.0.naming.is_cluster_node() && is_settled && has_room;
         Ok(match (&holders(&leaves)[..], &holders(&stays)[..]) {
-            ([old, ..], [other, ..]) if votes(*other) => Step::Leave(*old),
+            ([old, ..], [other, ..]) if votes(*other) => ReplicaAction::Leave(*old),
             ([], [_] | [_, _]) if may_grow && group.len() < REPLICAS => {
-                for home in homes.iter().filter(stays).filter(|home| raft_id(home) == 0) {
-                    if !left_over(home).await? {
-                        return Ok(Step::Begin(home.disk.path().to_owned()));
+                for data_dir in data_dirs.iter().filter(stays).filter(|data_dir| raft_id(data_dir) == 0) {
+                    if !left_over(data_dir).await? {
+                        return Ok(ReplicaAction::Begin(data_dir.disk.path().to_owned()));
                     }
                 }
-                Step::Nothing
+                ReplicaAction::Nothing
             }
             // In a cluster of several nodes there may be more to come (`voters`).
-            ([], [one, other]) if group.len() == 2 && !self.0.naming.is_reached() && votes(*one) && votes(*other) => {
-                Step::Leave(*other)
+            ([], [one, other])
+                if group.len() == 2 && !self.0.naming.is_cluster_node() && votes(*one) && votes(*other) =>
+            {
+                ReplicaAction::Leave(*other)
             }
-            ([_, ..], []) if homes.iter().filter(stays).all(|home| raft_id(home) == 0) => {
-                let mut free = homes.iter().filter(stays);
-                free.next().map_or(Step::Nothing, |home| Step::Begin(home.disk.path().to_owned()))
+            ([_, ..], []) if data_dirs.iter().filter(stays).all(|data_dir| raft_id(data_dir) == 0) => {
+                let mut free = data_dirs.iter().filter(stays);
+                free.next()
+                    .map_or(ReplicaAction::Nothing, |data_dir| ReplicaAction::Begin(data_dir.disk.path().to_owned()))
             }
-            _ => Step::Nothing,
+            _ => ReplicaAction::Nothing,
         })
     }
 
@@ -277,19 +276,19 @@ impl Replicas {
     ///
     /// # Errors
     /// The disk.
-    pub async fn begin_in(&self, home: &Home) -> Result<Home, NodeError> {
-        if left_over(home).await? {
-            return Err(NodeError::new(format!("{} still holds an earlier replica", home.disk.path().display())));
+    pub async fn begin_in(&self, data_dir: &DataDir) -> Result<DataDir, NodeError> {
+        if left_over(data_dir).await? {
+            return Err(NodeError::new(format!("{} still holds an earlier replica", data_dir.disk.path().display())));
         }
-        tracing::warn!(dir = %home.disk.path().display(), "a replica of the metadata begins here");
-        self.start_in(home, 0, self.contacts()).await
+        tracing::warn!(dir = %data_dir.disk.path().display(), "a replica of the metadata begins here");
+        self.start_in(data_dir, 0, self.contacts()).await
     }
 
     /// Has a replica here leave the group. Answers whether nothing of it is open any more.
     ///
     /// # Errors
     /// The others do not let it go.
-    pub async fn leave_for_good(&self, raft_id: u64) -> Result<bool, NodeError> {
+    pub async fn leave_group(&self, raft_id: u64) -> Result<bool, NodeError> {
         self.0.meta.leave_replica(raft_id).await.map_err(|error| NodeError::new(error.to_string()))?;
         let gone = {
             let mut running = self.0.running.borrow_mut();
@@ -298,14 +297,14 @@ impl Replicas {
         };
         let Some(gone) = gone else { return Ok(false) };
         gone.retire("it has left the group");
-        self.0.announced.has_no_replica(gone.server().replica().address());
+        self.0.registered_disks.has_no_replica(gone.server().replica().address());
         let clock = self.0.platform.clock();
-        let deadline = clock.now() + LET_GO;
+        let deadline = clock.now() + CLOSE_TIMEOUT;
         while !gone.server().replica().let_go() {
             if clock.now() >= deadline {
                 return Ok(false);
             }
-            clock.sleep(LET_GO_PAUSE).await;
+            clock.sleep(CLOSE_POLL).await;
         }
         Ok(true)
     }
@@ -323,7 +322,7 @@ impl Replicas {
     }
 
     fn contacts(&self) -> BTreeMap<u64, String> {
-        let address = |one: &KeptReplica| {
+        let address = |one: &SupervisedReplica| {
             let server = one.server();
             (server.replica().raft_id(), server.replica().address().to_owned())
         };
@@ -336,27 +335,27 @@ impl Replicas {
     /// The disk.
     pub async fn start_in(
         &self,
-        home: &Home,
+        data_dir: &DataDir,
         replaces: u64,
         contacts: BTreeMap<u64, String>,
-    ) -> Result<Home, NodeError> {
+    ) -> Result<DataDir, NodeError> {
         let platform = &self.0.platform;
-        let Some(mut own) = home.identity.clone() else { return Err(NodeError::new("directory without identity")) };
+        let Some(mut own) = data_dir.identity.clone() else { return Err(NodeError::new("directory without identity")) };
         own.raft_id = identity::random_id(platform);
         let (raft_id, address, store) = (own.raft_id, self.0.naming.replica(own.raft_id), own.store);
-        let mut home = home.clone();
-        identity::begin_founding(&home).await?;
-        identity::write_identity(&mut home, own).await?;
+        let mut data_dir = data_dir.clone();
+        identity::begin_founding(&data_dir).await?;
+        identity::write_identity(&mut data_dir, own).await?;
         let group = Group { contacts, replaces, ..Group::default() };
         let name = self.0.naming.replica_name(&format!("meta-{raft_id:x}"));
         let (peers, keyring) = (self.0.peers.clone(), self.0.keyring.clone());
         let (platform, at) = (platform.clone(), address.clone());
-        let start = Start { platform, peers, home: home.clone(), name, address: at, group, keyring };
-        let replica = KeptReplica::start(start).await?;
-        crate::server::register_meta(&self.0.peers, &address, &replica);
+        let start = ReplicaSpec { platform, peers, data_dir: data_dir.clone(), name, address: at, group, keyring };
+        let replica = SupervisedReplica::start(start).await?;
+        self.0.peers.register_local(&address, replica.handler());
         self.0.meta.add_address(&address);
-        self.0.announced.has_replica(store, &address);
+        self.0.registered_disks.has_replica(store, &address);
         self.0.running.borrow_mut().push(replica);
-        Ok(home)
+        Ok(data_dir)
     }
 }

@@ -21,7 +21,7 @@ use platform::disk::Disk;
 use proto::level;
 
 use super::NodeError;
-use super::identity::Home;
+use super::identity::DataDir;
 
 /// The file in a directory.
 pub const FILE: &str = "root-key";
@@ -103,7 +103,7 @@ async fn held(disks: &[&Disk]) -> Result<Option<RootKey>, NodeError> {
         for disk in found.iter().skip(1).flat_map(|(_, places)| places) {
             let (odd, right) = (disk.path().join(FILE), one.display());
             tracing::error!(
-                "{} is another key than {right}, which more directories have; remove it, and it is copied anew",
+                "{} is another key than {right}, which more directories have; remove it, and it is copied again",
                 odd.display()
             );
         }
@@ -135,10 +135,10 @@ pub async fn keep(platform: &Platform, disks: &[&Disk], may_make: bool) -> Resul
 ///
 /// # Errors
 /// The disk, or a file that is none.
-pub async fn found(platform: &Platform, homes: &[Home], path: Option<&Path>) -> Result<(), NodeError> {
+pub async fn found(platform: &Platform, data_dirs: &[DataDir], path: Option<&Path>) -> Result<(), NodeError> {
     match path {
         Some(path) => make_at(platform, path),
-        None => keep(platform, &disks(homes), true).await.map(|_| ()),
+        None => keep(platform, &disks(data_dirs), true).await.map(|_| ()),
     }
 }
 
@@ -148,14 +148,14 @@ pub async fn found(platform: &Platform, homes: &[Home], path: Option<&Path>) -> 
 /// The disk, a damaged file, different keys; the operator's file is not there.
 pub async fn load(
     platform: &Platform,
-    homes: &[Home],
+    data_dirs: &[DataDir],
     path: Option<&Path>,
     is_source: bool,
 ) -> Result<Keyring, NodeError> {
     let root = match path {
         Some(path) => {
             let root = read_at(path)?;
-            match held(&disks(homes)).await? {
+            match held(&disks(data_dirs)).await? {
                 Some(other) if other.name() != root.name() => {
                     let text = format!("{} is another key than the one in {FILE} of the directories", path.display());
                     return Err(NodeError::conflict(text));
@@ -166,9 +166,10 @@ pub async fn load(
             Some(root)
         }
         None => {
-            let is_older =
-                |home: &Home| home.identity.as_ref().is_some_and(|own| own.feature_level < level::ENCRYPTION);
-            keep(platform, &disks(homes), is_source && homes.iter().any(is_older)).await?
+            let is_older = |data_dir: &DataDir| {
+                data_dir.identity.as_ref().is_some_and(|own| own.feature_level < level::ENCRYPTION)
+            };
+            keep(platform, &disks(data_dirs), is_source && data_dirs.iter().any(is_older)).await?
         }
     };
     if root.is_none() {
@@ -177,11 +178,11 @@ pub async fn load(
     Ok(Keyring::new(root))
 }
 
-fn disks(homes: &[Home]) -> Vec<&Disk> {
-    homes.iter().map(|home| &home.disk).collect()
+fn disks(data_dirs: &[DataDir]) -> Vec<&Disk> {
+    data_dirs.iter().map(|data_dir| &data_dir.disk).collect()
 }
 
-#[expect(clippy::disallowed_methods, reason = "it lies wherever its owner put it")]
+#[expect(clippy::disallowed_methods, reason = "the operator chooses its location")]
 fn read_at(path: &Path) -> Result<RootKey, NodeError> {
     let failed = |error: std::io::Error| NodeError::conflict(format!("{}: {error}", path.display()));
     let mut text = Secret::new(Vec::with_capacity(FILE_MAX as usize));
@@ -192,7 +193,7 @@ fn read_at(path: &Path) -> Result<RootKey, NodeError> {
 
 /// Makes the operator's file unless it is there. A crash leaves the whole file or none; beside it may lie one whose name
 /// ends in `.tmp`, which nobody reads.
-#[expect(clippy::disallowed_methods, reason = "it lies wherever its owner wants it")]
+#[expect(clippy::disallowed_methods, reason = "the operator chooses its location")]
 fn make_at(platform: &Platform, path: &Path) -> Result<(), NodeError> {
     let failed = |error: std::io::Error| NodeError::new(format!("{}: {error}", path.display()));
     if path.exists() {
@@ -233,7 +234,7 @@ mod tests {
             make_at(&platform, &path).expect("it is there");
             assert_eq!(read_at(&path).expect("read").name(), made, "it stays what it was");
             assert_eq!(std::fs::metadata(&path).expect("there").permissions().mode() & 0o777, 0o600);
-            assert_eq!(std::fs::read_dir(&dir).expect("listed").count(), 1, "nothing lies beside it");
+            assert_eq!(std::fs::read_dir(&dir).expect("listed").count(), 1, "no other file is left");
             std::fs::write(&path, b"").expect("cut short");
             assert!(make_at(&platform, &path).is_err(), "a file that is no key is not replaced");
             assert!(make_at(&platform, &dir.join("absent/key")).is_err());

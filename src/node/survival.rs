@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 
 use proto::query::{DiskEntry, StatusView};
+use proto::rows::DiskState;
 use types::redundancy::Redundancy;
 
 /// On how many disks and machines something lies.
@@ -26,7 +27,7 @@ pub fn folded(pieces: u64, spare: u64, parts: u64) -> (u64, u64) {
 
 /// Where chunks can lie, and where the replicas of the metadata do.
 pub fn spreads(disks: &[DiskEntry], voters: u64) -> (Spread, Spread) {
-    let in_use = || disks.iter().filter(|entry| entry.row.state == 0 && !entry.row.removed);
+    let in_use = || disks.iter().filter(|entry| entry.row.state() == DiskState::In && !entry.row.removed);
     let spread = |entries: Vec<&DiskEntry>| {
         let nodes: BTreeSet<&str> = entries.iter().map(|entry| entry.row.node.as_str()).collect();
         Spread {

@@ -19,7 +19,7 @@ use rpc::peers::split_address;
 const WANTED: usize = 3;
 /// How long a need must last before the first in line acts, and what each one behind it waits more.
 const SETTLED: Duration = Duration::from_secs(3);
-const IN_LINE: Duration = Duration::from_secs(15);
+const RANK_DELAY: Duration = Duration::from_secs(15);
 
 /// A node as its disks say.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -47,7 +47,7 @@ impl Node {
 
 /// What all nodes know.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Facts {
+pub struct ClusterFacts {
     /// Raft id to address of those that belong to the group.
     pub group: BTreeMap<u64, String>,
     /// Those of them that vote.
@@ -60,7 +60,7 @@ pub struct Facts {
 
 /// What a node is to do.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Step {
+pub enum MembershipAction {
     /// All is well, or it is for others to act.
     Nothing,
     /// Begin a replica, if the need has lasted for so long.
@@ -70,24 +70,24 @@ pub enum Step {
 }
 
 /// The step of the node at `own`.
-pub fn step(facts: &Facts, own: &str) -> Step {
+pub fn step(facts: &ClusterFacts, own: &str) -> MembershipAction {
     let mut by_node: BTreeMap<&str, Vec<u64>> = BTreeMap::new();
     for (id, address) in &facts.group {
         by_node.entry(split_address(address).0).or_default().push(*id);
     }
     if !facts.group.keys().all(|id| facts.voters.contains(id)) {
-        return Step::Nothing;
+        return MembershipAction::Nothing;
     }
     let is_few = facts.nodes.len() < WANTED;
     if let Some(id) = gone_here(facts, &by_node, own, is_few) {
-        return Step::Leave(id);
+        return MembershipAction::Leave(id);
     }
     if is_few { with_few(facts, &by_node, own) } else { with_many(facts, &by_node, own) }
 }
 
 /// A replica of this node that will not answer any more, if another one can take its place. With few nodes that has to be here,
 /// unless the disk was removed by somebody.
-fn gone_here(facts: &Facts, by_node: &BTreeMap<&str, Vec<u64>>, own: &str, is_few: bool) -> Option<u64> {
+fn gone_here(facts: &ClusterFacts, by_node: &BTreeMap<&str, Vec<u64>>, own: &str, is_few: bool) -> Option<u64> {
     let (node, held) = (facts.nodes.iter().find(|node| node.address == own)?, by_node.get(own)?);
     let gone = held.iter().copied().find(|id| facts.gone.contains(id))?;
     let alive = held.iter().filter(|id| !facts.gone.contains(id)).count();
@@ -95,31 +95,31 @@ fn gone_here(facts: &Facts, by_node: &BTreeMap<&str, Vec<u64>>, own: &str, is_fe
 }
 
 /// One node, or two.
-fn with_few(facts: &Facts, by_node: &BTreeMap<&str, Vec<u64>>, own: &str) -> Step {
+fn with_few(facts: &ClusterFacts, by_node: &BTreeMap<&str, Vec<u64>>, own: &str) -> MembershipAction {
     let held = |node: &str| by_node.get(node).map_or(0, Vec::len);
     let staying: Vec<&Node> = facts.nodes.iter().filter(|node| node.stays()).collect();
     let rank = |node: &&&Node| (node.given().min(2), held(&node.address), node.given(), Reverse(node.address.clone()));
-    let Some(home) = staying.iter().max_by_key(rank) else { return Step::Nothing };
-    let is_settled = held(&home.address) == WANTED && facts.group.len() == WANTED;
+    let Some(primary) = staying.iter().max_by_key(rank) else { return MembershipAction::Nothing };
+    let is_settled = held(&primary.address) == WANTED && facts.group.len() == WANTED;
     let find = |address: &str| facts.nodes.iter().find(|node| node.address == address);
     let are_known = by_node.keys().all(|address| find(address).is_some());
     if is_settled || !are_known || staying.iter().any(|node| !node.alive) {
-        return Step::Nothing;
+        return MembershipAction::Nothing;
     }
-    let (at_home, beside) = match (home.given(), staying.len()) {
+    let (on_primary, beside) = match (primary.given(), staying.len()) {
         (2.., 2) => (WANTED - 1, 1),
         (WANTED.., _) => (WANTED, 0),
         _ => (1, 0),
     };
     let wanted = |address: &str| match find(address) {
-        Some(node) if node.address == home.address => at_home,
+        Some(node) if node.address == primary.address => on_primary,
         Some(node) if node.stays() => beside,
         _ => 0,
     };
     // The home comes first.
-    let lacking = std::iter::once(home).chain(&staying).find(|node| held(&node.address) < wanted(&node.address));
+    let lacking = std::iter::once(primary).chain(&staying).find(|node| held(&node.address) < wanted(&node.address));
     if let Some(node) = lacking.filter(|_| facts.group.len() < WANTED) {
-        return if node.address == own { Step::Begin(SETTLED) } else { Step::Nothing };
+        return if node.address == own { MembershipAction::Begin(SETTLED) } else { MembershipAction::Nothing };
     }
     // Off nodes that are going first, for what stays must be able to decide.
     let surplus = by_node.iter().filter(|(address, ids)| ids.len() > wanted(address));
@@ -128,49 +128,49 @@ fn with_few(facts: &Facts, by_node: &BTreeMap<&str, Vec<u64>>, own: &str) -> Ste
         |address: &str| find(address).is_some_and(Node::stays),
     );
     let Some((address, ids)) = surplus.min_by_key(|(address, _)| (is_alive(address), stays(address))) else {
-        return Step::Nothing;
+        return MembershipAction::Nothing;
     };
     // One that is silent has the home act for it.
-    let actor = if is_alive(address) { *address } else { &*home.address };
-    ids.last().filter(|_| actor == own).map_or(Step::Nothing, |id| Step::Leave(*id))
+    let actor = if is_alive(address) { *address } else { &*primary.address };
+    ids.last().filter(|_| actor == own).map_or(MembershipAction::Nothing, |id| MembershipAction::Leave(*id))
 }
 
 /// Three nodes or more.
-fn with_many(facts: &Facts, by_node: &BTreeMap<&str, Vec<u64>>, own: &str) -> Step {
+fn with_many(facts: &ClusterFacts, by_node: &BTreeMap<&str, Vec<u64>>, own: &str) -> MembershipAction {
     let which = |is: fn(&Node) -> bool| -> BTreeSet<&str> {
         facts.nodes.iter().filter(|node| is(node)).map(|node| &*node.address).collect()
     };
     let (alive, stays) = (which(|node| node.alive), which(Node::stays));
     let usable: Vec<&str> = alive.intersection(&stays).copied().collect();
     if usable.len() < WANTED {
-        return Step::Nothing;
+        return MembershipAction::Nothing;
     }
     if facts.group.len() > WANTED {
         // Off nodes that are going first, then off those that hold several.
         let most = by_node.iter().max_by_key(|(node, held)| (!stays.contains(**node), held.len(), **node));
-        let Some((node, held)) = most else { return Step::Nothing };
+        let Some((node, held)) = most else { return MembershipAction::Nothing };
         // A node that is gone has others act for it.
         let actor = if alive.contains(*node) { Some(*node) } else { usable.first().copied() };
         let leaving = held.last().filter(|_| actor == Some(own));
-        return leaving.map_or(Step::Nothing, |id| Step::Leave(*id));
+        return leaving.map_or(MembershipAction::Nothing, |id| MembershipAction::Leave(*id));
     }
     let badly_placed = by_node.iter().any(|(node, held)| held.len() > 1 || !stays.contains(node));
     let is_needed = facts.group.len() < WANTED || badly_placed;
     let mut waiting = usable.iter().filter(|node| !by_node.contains_key(**node));
     match waiting.position(|node| *node == own) {
-        Some(place) if is_needed => Step::Begin(SETTLED + IN_LINE * place as u32),
-        _ => Step::Nothing,
+        Some(place) if is_needed => MembershipAction::Begin(SETTLED + RANK_DELAY * place as u32),
+        _ => MembershipAction::Nothing,
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Facts, Node, SETTLED, Step, step};
+    use super::{ClusterFacts, MembershipAction, Node, SETTLED, step};
     use std::collections::BTreeMap;
 
-    fn facts(group: &[(u64, &str)], usable: &[&str], others: &[&str]) -> Facts {
+    fn facts(group: &[(u64, &str)], usable: &[&str], others: &[&str]) -> ClusterFacts {
         let node = |disks| move |address: &&str| Node { address: (*address).to_owned(), alive: true, disks, lost: 0 };
-        Facts {
+        ClusterFacts {
             group: group.iter().map(|(id, node)| (*id, format!("{node}#{id:016x}"))).collect(),
             voters: group.iter().map(|(id, _)| *id).collect(),
             gone: Default::default(),
@@ -179,7 +179,7 @@ mod tests {
     }
 
     /// Lets everybody act in turn until nobody has anything to do; answers who holds how many.
-    fn settled(mut facts: Facts) -> BTreeMap<String, usize> {
+    fn settled(mut facts: ClusterFacts) -> BTreeMap<String, usize> {
         let mut next = 100;
         for _ in 0..50 {
             let nodes: Vec<String> = facts.nodes.iter().map(|node| node.address.clone()).collect();
@@ -187,13 +187,13 @@ mod tests {
             // Whoever is first in line acts alone.
             for node in &nodes {
                 match step(&facts, node) {
-                    Step::Begin(wait) if wait == SETTLED => {
+                    MembershipAction::Begin(wait) if wait == SETTLED => {
                         next += 1;
                         facts.group.insert(next, format!("{node}#{next:016x}"));
                         facts.voters.insert(next);
                         quiet = false;
                     }
-                    Step::Leave(id) => {
+                    MembershipAction::Leave(id) => {
                         let least = if nodes.len() < 3 || facts.gone.contains(&id) { 1 } else { 3 };
                         assert!(facts.group.len() > least, "too few are left");
                         facts.group.remove(&id);
@@ -225,7 +225,7 @@ mod tests {
         assert!(one_each(settled(facts(&[(1, "a"), (2, "b"), (3, "c"), (4, "d")], &["a", "b", "c", "d"], &[]))));
         // Six nodes are no reason to move anything.
         let six = facts(&[(1, "a"), (2, "b"), (3, "c")], &["a", "b", "c", "d", "e", "f"], &[]);
-        assert!(six.nodes.iter().all(|node| step(&six, &node.address) == Step::Nothing));
+        assert!(six.nodes.iter().all(|node| step(&six, &node.address) == MembershipAction::Nothing));
     }
 
     #[test]
@@ -238,7 +238,7 @@ mod tests {
     fn node_that_is_gone_is_replaced_and_one_that_is_silent_is_not() {
         let mut down = facts(&[(1, "a"), (2, "b"), (3, "c")], &["a", "b", "c", "d"], &[]);
         down.nodes[0].alive = false;
-        assert!(["b", "c", "d"].iter().all(|node| step(&down, node) == Step::Nothing), "it may come back");
+        assert!(["b", "c", "d"].iter().all(|node| step(&down, node) == MembershipAction::Nothing), "it may come back");
         down.nodes.remove(0);
         let held = settled(down);
         assert_eq!(held.keys().map(String::as_str).collect::<Vec<_>>(), ["b", "c", "d"]);
@@ -247,7 +247,7 @@ mod tests {
     #[test]
     fn with_two_nodes_one_holds_the_majority() {
         let of = |held: &[(&str, usize)]| held.iter().map(|(node, count)| ((*node).to_owned(), *count)).collect();
-        let disks = |mut facts: Facts, disks: &[usize]| {
+        let disks = |mut facts: ClusterFacts, disks: &[usize]| {
             for (node, disks) in facts.nodes.iter_mut().zip(disks) {
                 node.disks = *disks;
             }
@@ -271,25 +271,25 @@ mod tests {
 
     #[test]
     fn replica_whose_disk_is_gone_makes_room_on_its_node() {
-        let held = |facts: &Facts| -> Vec<u64> { facts.group.keys().copied().collect() };
+        let held = |facts: &ClusterFacts| -> Vec<u64> { facts.group.keys().copied().collect() };
         // Of two nodes: a second disk of the first one is gone, and it has no other.
         let mut two = facts(&[(1, "a"), (2, "a"), (3, "b")], &["a", "b"], &[]);
         (two.gone, two.nodes[0].lost) = ([2].into(), 1);
         assert!(
-            ["a", "b"].iter().all(|node| step(&two, node) == Step::Nothing),
-            "nobody has said that there are to be fewer"
+            ["a", "b"].iter().all(|node| step(&two, node) == MembershipAction::Nothing),
+            "the operator has not asked for fewer"
         );
         // It has another one.
         two.nodes[0].disks = 2;
-        assert_eq!((step(&two, "a"), step(&two, "b")), (Step::Leave(2), Step::Nothing));
+        assert_eq!((step(&two, "a"), step(&two, "b")), (MembershipAction::Leave(2), MembershipAction::Nothing));
         two.group.remove(&2);
         two.voters.remove(&2);
-        assert_eq!((step(&two, "a"), held(&two)), (Step::Begin(SETTLED), vec![1, 3]));
+        assert_eq!((step(&two, "a"), held(&two)), (MembershipAction::Begin(SETTLED), vec![1, 3]));
         // Of three nodes, and when there are four replicas the dead one leaves, not the last.
         for group in [&[(1, "a"), (2, "b"), (3, "c")][..], &[(1, "a"), (2, "a"), (3, "b"), (4, "c")]] {
             let mut many = facts(group, &["a", "b", "c"], &[]);
             many.gone = [1].into();
-            assert_eq!((step(&many, "a"), step(&many, "b")), (Step::Leave(1), Step::Nothing));
+            assert_eq!((step(&many, "a"), step(&many, "b")), (MembershipAction::Leave(1), MembershipAction::Nothing));
             assert_eq!(settled(many).len(), 3);
         }
     }
@@ -298,16 +298,16 @@ mod tests {
     fn of_two_nodes_none_acts_while_one_is_silent() {
         let mut two = facts(&[(1, "a"), (2, "a"), (3, "b")], &["a", "b"], &[]);
         two.nodes[1].alive = false;
-        assert!(["a", "b"].iter().all(|node| step(&two, node) == Step::Nothing));
+        assert!(["a", "b"].iter().all(|node| step(&two, node) == MembershipAction::Nothing));
         // A third one is gone for good, and nobody has said so.
         let three = facts(&[(1, "a"), (2, "b"), (3, "c")], &["a", "b"], &[]);
-        assert!(["a", "b"].iter().all(|node| step(&three, node) == Step::Nothing));
+        assert!(["a", "b"].iter().all(|node| step(&three, node) == MembershipAction::Nothing));
     }
 
     #[test]
-    fn nobody_acts_while_a_new_replica_learns() {
+    fn no_node_acts_while_a_new_replica_catches_up() {
         let mut learning = facts(&[(1, "a"), (2, "a"), (3, "a"), (4, "b")], &["a", "b", "c"], &[]);
         learning.voters.remove(&4);
-        assert!(["a", "b", "c"].iter().all(|node| step(&learning, node) == Step::Nothing));
+        assert!(["a", "b", "c"].iter().all(|node| step(&learning, node) == MembershipAction::Nothing));
     }
 }

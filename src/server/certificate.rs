@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use platform::Platform;
 use platform::tls::{ServerTls, TlsError};
+use platform::worker::{Next, Worker};
 
 use crate::args::ServerArgs;
 use crate::node::NodeError;
@@ -16,11 +17,18 @@ const PERIOD: Duration = Duration::from_secs(30);
 /// `--tls-cert` and `--tls-key`, and what is served with them.
 #[derive(Clone, Default)]
 pub struct Certificate {
-    files: Option<(PathBuf, PathBuf)>,
+    files: Option<CertificateFiles>,
     /// For S3, if it is given.
     pub s3: Option<ServerTls>,
     /// For NBD, if that is asked for.
     pub nbd: Option<ServerTls>,
+}
+
+#[derive(Clone)]
+struct CertificateFiles {
+    cert: PathBuf,
+    key: PathBuf,
+    last_read: Pem,
 }
 
 type Pem = (Vec<u8>, Vec<u8>);
@@ -43,35 +51,54 @@ impl Certificate {
             }
             None => args.nbd_tls.then(|| s3.clone()),
         };
-        Ok(Certificate { files: Some((cert.clone(), key.clone())), s3: Some(s3), nbd })
+        let files = CertificateFiles { cert: cert.clone(), key: key.clone(), last_read: (cert_pem, key_pem) };
+        Ok(Certificate { files: Some(files), s3: Some(s3), nbd })
     }
 
-    /// Takes up renewed files for as long as the process lives.
-    pub async fn follow(self, platform: Platform) {
-        let Some((cert, key)) = self.files.clone() else { return };
-        let mut seen = read(&platform, &cert, &key).await.ok();
-        loop {
-            // Either of the two ends the wait.
-            let _ = platform.clock().timeout(PERIOD, platform::signal::wait_for_hangup()).await;
-            let found = match read(&platform, &cert, &key).await {
-                Ok(found) if seen.as_ref() != Some(&found) => found,
-                Ok(_) => continue,
-                Err(error) => {
-                    tracing::warn!(%error, "the certificate's files cannot be read; the one in use stays");
-                    continue;
-                }
-            };
-            let renewed = [&self.s3, &self.nbd].into_iter().flatten().try_for_each(|tls| tls.renew(&found.0, &found.1));
-            match renewed {
-                Ok(()) => tracing::info!(file = %cert.display(), "a renewed certificate is shown to clients"),
-                // Certificate and key are often written one after the other: the next look finds both.
-                Err(error) => {
-                    let why = with_cause(&error);
-                    tracing::warn!(file = %cert.display(), why, "the new certificate cannot be used; the old one stays");
-                }
+    /// Starts the worker that reloads the files when they change.
+    pub fn spawn_reload(self, platform: &Platform) {
+        let Some(files) = self.files else { return };
+        let listeners = self.s3.into_iter().chain(self.nbd).collect();
+        platform.spawn_worker(Reload { platform: platform.clone(), files, listeners });
+    }
+}
+
+struct Reload {
+    platform: Platform,
+    files: CertificateFiles,
+    listeners: Vec<ServerTls>,
+}
+
+impl Worker for Reload {
+    fn name(&self) -> String {
+        "gateway-certificate-reload".to_owned()
+    }
+
+    fn state(&self) -> String {
+        format!("watching {}", self.files.cert.display())
+    }
+
+    async fn step(&mut self) -> Next {
+        // The timeout and the signal both lead to a check.
+        let _ = self.platform.clock().timeout(PERIOD, platform::signal::wait_for_hangup()).await;
+        let CertificateFiles { cert, key, last_read } = &mut self.files;
+        match read(&self.platform, cert, key).await {
+            Ok(found) if found != *last_read => *last_read = found,
+            Ok(_) => return Next::Now,
+            Err(error) => {
+                tracing::warn!(%error, "the certificate's files cannot be read; the one in use stays");
+                return Next::Now;
             }
-            seen = Some(found);
         }
+        match self.listeners.iter().try_for_each(|tls| tls.renew(&last_read.0, &last_read.1)) {
+            Ok(()) => tracing::info!(file = %cert.display(), "a renewed certificate is shown to clients"),
+            // Certificate and key are often written one after the other: the next check finds both.
+            Err(error) => {
+                let why = with_cause(&error);
+                tracing::warn!(file = %cert.display(), why, "the new certificate cannot be used; the old one stays");
+            }
+        }
+        Next::Now
     }
 }
 
@@ -81,7 +108,7 @@ async fn read(platform: &Platform, cert: &Path, key: &Path) -> Result<Pem, NodeE
 }
 
 /// A file that an operator names.
-#[expect(clippy::disallowed_methods, reason = "it lies wherever its owner put it")]
+#[expect(clippy::disallowed_methods, reason = "the operator chooses its location")]
 fn named_file(path: &Path) -> Result<Vec<u8>, NodeError> {
     std::fs::read(path).map_err(|error| NodeError::new(format!("{}: {error}", path.display())))
 }

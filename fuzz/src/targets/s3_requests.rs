@@ -10,7 +10,7 @@ use s3_gateway::auth::Verifier;
 use s3_gateway::auth::signer::{Credentials, Signer, UNSIGNED_PAYLOAD, Unsigned, joined};
 use s3_gateway::dates;
 use s3_gateway::range::{Wanted, copy_source, wanted};
-use s3_gateway::target::Target;
+use s3_gateway::target::RequestTarget;
 use s3_gateway::uri::{Query, decode, encode, encode_path};
 
 use crate::input::Input;
@@ -82,7 +82,7 @@ pub fn sigv4(input: &mut Input) {
         return;
     }
     assert!(is_taken(&parts, now_ms), "our own signature is taken: {} {}", wire.method, wire.target);
-    let _ = Target::read(&parts, &["localhost".to_owned()]);
+    let _ = RequestTarget::read(&parts, &["localhost".to_owned()]);
 
     let mut changed = wire.clone();
     change(input, &mut changed);
@@ -90,7 +90,7 @@ pub fn sigv4(input: &mut Input) {
     if is_taken(&changed_parts, now_ms) {
         assert_eq!(meaning(&parts), meaning(&changed_parts), "a changed request was taken");
     }
-    let _ = Target::read(&changed_parts, &["localhost".to_owned()]);
+    let _ = RequestTarget::read(&changed_parts, &["localhost".to_owned()]);
 }
 
 fn signed(input: &mut Input, now_ms: u64) -> Option<Wire> {

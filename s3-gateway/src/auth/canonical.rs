@@ -8,7 +8,7 @@
 use http::HeaderMap;
 use http::request::Parts;
 
-use super::claim::{Carrier, Claim};
+use super::authorization::{Authorization, SignatureLocation};
 use crate::uri;
 
 /// How path and query are spelt.
@@ -27,22 +27,22 @@ pub fn has_other_spelling(parts: &Parts) -> bool {
 }
 
 /// The canonical request's bytes (header values need not be UTF-8).
-pub fn request(parts: &Parts, claim: &Claim, spelling: Spelling) -> Vec<u8> {
+pub fn request(parts: &Parts, authorization: &Authorization, spelling: Spelling) -> Vec<u8> {
     let mut text = String::with_capacity(1024);
     text.push_str(parts.method.as_str());
     text.push('\n');
     push_path(&mut text, parts.uri.path(), spelling);
     text.push('\n');
-    push_query(&mut text, parts.uri.query().unwrap_or(""), claim.carrier == Carrier::Query, spelling);
+    push_query(&mut text, parts.uri.query().unwrap_or(""), authorization.carrier == SignatureLocation::Query, spelling);
     text.push('\n');
     let mut out = text.into_bytes();
-    for name in &claim.signed_headers {
+    for name in &authorization.signed_headers {
         push_header(&mut out, name, &parts.headers);
     }
     out.push(b'\n');
-    out.extend_from_slice(claim.signed_headers_text.as_bytes());
+    out.extend_from_slice(authorization.signed_headers_text.as_bytes());
     out.push(b'\n');
-    out.extend_from_slice(claim.payload_hash.as_bytes());
+    out.extend_from_slice(authorization.payload_hash.as_bytes());
     out
 }
 

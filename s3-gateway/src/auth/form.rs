@@ -3,7 +3,7 @@
 use client::object::api::{AccessKey, ObjectError};
 use crypto::hash::{constant_time_eq, hex_decode, hmac_sha256};
 
-use super::claim::{ALGORITHM, Scope};
+use super::authorization::{ALGORITHM, Scope};
 use super::policy_document::PolicyDocument;
 use super::{Authenticated, Identity, Payload, Proof, Verifier};
 use crate::body::form::Fields;

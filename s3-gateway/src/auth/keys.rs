@@ -4,14 +4,14 @@
 //! deleted and made again does not verify with the old one.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::num::NonZeroUsize;
 
 use client::object::api::AccessKey;
 use crypto::hash::{constant_time_eq, hmac_sha256};
 use crypto::secret::Secret;
+use lru::LruCache;
 
-/// Entries kept; beyond that the cache starts afresh.
-const ENTRIES_MAX: usize = 4_096;
+const ENTRIES_MAX: NonZeroUsize = NonZeroUsize::new(4_096).unwrap();
 
 struct Entry {
     date: String,
@@ -22,13 +22,13 @@ struct Entry {
 /// The cache, for one region.
 pub struct SigningKeys {
     region: String,
-    entries: RefCell<BTreeMap<String, Entry>>,
+    entries: RefCell<LruCache<String, Entry>>,
 }
 
 impl SigningKeys {
     /// Empty.
     pub fn new(region: &str) -> SigningKeys {
-        SigningKeys { region: region.to_owned(), entries: RefCell::new(BTreeMap::new()) }
+        SigningKeys { region: region.to_owned(), entries: RefCell::new(LruCache::new(ENTRIES_MAX)) }
     }
 
     /// The signing key of `key` on `date` (`20260131`).
@@ -41,11 +41,8 @@ impl SigningKeys {
             }
         }
         let derived = Secret::new(signing_key(key.secret_key.expose(), date, &self.region));
-        if entries.len() >= ENTRIES_MAX {
-            entries.clear();
-        }
         let entry = Entry { date: date.to_owned(), secret: key.secret_key.clone(), key: derived.clone() };
-        entries.insert(key.access_key.clone(), entry);
+        entries.put(key.access_key.clone(), entry);
         derived
     }
 }

@@ -11,9 +11,9 @@
 //! `x-amz-*` header that arrived unsigned is refused; comparison takes constant time; nothing here
 //! prints a secret.
 
+pub mod authorization;
 pub mod canonical;
 pub mod chunk_signature;
-pub mod claim;
 mod form;
 pub mod keys;
 pub mod policy_document;
@@ -26,18 +26,15 @@ use crypto::hash::{constant_time_eq, hex_decode, hex_encode, hmac_sha256, sha256
 use crypto::secret::Secret;
 use http::request::Parts;
 
+use self::authorization::{Authorization, SignatureLocation};
 use self::canonical::Spelling;
 use self::chunk_signature::{ChunkSigning, SignedHead};
-use self::claim::{Carrier, Claim};
 use self::keys::SigningKeys;
 use self::signer::UNSIGNED_PAYLOAD;
 use crate::errors::{Code, S3Error, S3Result, invalid_argument};
 
-/// How far a request's date may lie from ours, in milliseconds.
-pub const SKEW_MAX_MS: u64 = 15 * 60 * 1_000;
-
 /// Who sent a request.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Identity {
     /// The user the key belongs to.
     pub user: String,
@@ -98,22 +95,22 @@ impl Verifier {
         lookup: impl AsyncFnOnce(&str) -> Result<Option<AccessKey>, ObjectError>,
     ) -> S3Result<Authenticated> {
         let region = asked_by(parts).unwrap_or(&self.region);
-        let claim = claim::read(parts, region)?;
-        claim.check_time(now_ms)?;
-        claim.check_signed_headers(&parts.headers)?;
-        let key = lookup(&claim.access_key)
-            .await?
-            .ok_or_else(|| S3Error::from(Code::InvalidAccessKeyId).field("AWSAccessKeyId", claim.access_key.clone()))?;
-        claim.check_scope_date()?;
+        let authorization = authorization::read(parts, region)?;
+        authorization.check_time(now_ms)?;
+        authorization.check_signed_headers(&parts.headers)?;
+        let key = lookup(&authorization.access_key).await?.ok_or_else(|| {
+            S3Error::from(Code::InvalidAccessKeyId).field("AWSAccessKeyId", authorization.access_key.clone())
+        })?;
+        authorization.check_scope_date()?;
         let signing_key = if region == self.region {
-            self.keys.derive(&key, &claim.date)
+            self.keys.derive(&key, &authorization.date)
         } else {
-            Secret::new(keys::signing_key(key.secret_key.expose(), &claim.date, region))
+            Secret::new(keys::signing_key(key.secret_key.expose(), &authorization.date, region))
         };
-        let head = verify(parts, &claim, signing_key.expose())?;
-        let payload = payload(&claim, signing_key, head)?;
+        let head = verify(parts, &authorization, signing_key.expose())?;
+        let payload = payload(&authorization, signing_key, head)?;
         let identity = Identity { user: key.user, access_key: key.access_key, is_root: key.is_root };
-        Ok(Authenticated { identity, scope: claim.scope, payload, proof: Proof })
+        Ok(Authenticated { identity, scope: authorization.scope, payload, proof: Proof })
     }
 }
 
@@ -132,17 +129,17 @@ fn asked_by(parts: &Parts) -> Option<&str> {
 }
 
 /// Compares the signature with the one this request should have; gives back what was signed.
-fn verify(parts: &Parts, claim: &Claim, signing_key: &[u8]) -> S3Result<SignedHead> {
+fn verify(parts: &Parts, authorization: &Authorization, signing_key: &[u8]) -> S3Result<SignedHead> {
     let mut first = None;
     for spelling in [Spelling::Normal, Spelling::AsSent] {
-        let canonical = canonical::request(parts, claim, spelling);
-        let to_sign = string_to_sign(claim, &canonical);
+        let canonical = canonical::request(parts, authorization, spelling);
+        let to_sign = string_to_sign(authorization, &canonical);
         let expected = hmac_sha256(signing_key, &[to_sign.as_bytes()]);
-        if hex_decode(&claim.signature).is_some_and(|given| constant_time_eq(&given, &expected)) {
+        if hex_decode(&authorization.signature).is_some_and(|given| constant_time_eq(&given, &expected)) {
             return Ok(SignedHead {
-                access_key: claim.access_key.clone(),
-                amz_date: claim.amz_date.clone(),
-                scope: claim.scope.clone(),
+                access_key: authorization.access_key.clone(),
+                amz_date: authorization.amz_date.clone(),
+                scope: authorization.scope.clone(),
                 canonical,
                 signature: hex_encode(&expected),
             });
@@ -154,7 +151,7 @@ fn verify(parts: &Parts, claim: &Claim, signing_key: &[u8]) -> S3Result<SignedHe
         }
     }
     let (canonical, to_sign) = first.unwrap_or_default();
-    Err(mismatch(&claim.access_key, to_sign, &claim.signature, &canonical))
+    Err(mismatch(&authorization.access_key, to_sign, &authorization.signature, &canonical))
 }
 
 /// Says what should have been signed, so that whoever writes a client finds the difference.
@@ -176,28 +173,30 @@ fn mismatch(access_key: &str, to_sign: String, given: &str, canonical: &[u8]) ->
         .field("CanonicalRequestBytes", spelled(canonical))
 }
 
-fn string_to_sign(claim: &Claim, canonical: &[u8]) -> String {
+fn string_to_sign(authorization: &Authorization, canonical: &[u8]) -> String {
     let digest = hex_encode(&sha256(canonical));
-    format!("AWS4-HMAC-SHA256\n{}\n{}\n{digest}", claim.amz_date, claim.scope)
+    format!("AWS4-HMAC-SHA256\n{}\n{}\n{digest}", authorization.amz_date, authorization.scope)
 }
 
 /// What the signed `x-amz-content-sha256` promises about the body, and one that was added to a presigned request.
-fn payload(claim: &Claim, key: Secret<[u8; 32]>, head: SignedHead) -> S3Result<Payload> {
-    let is_new = |added: &&str| *added != claim.payload_hash && *added != UNSIGNED_PAYLOAD;
-    if let Some(added) = claim.added_hash.as_deref().filter(is_new) {
-        if claim.payload_hash != UNSIGNED_PAYLOAD {
+fn payload(authorization: &Authorization, key: Secret<[u8; 32]>, head: SignedHead) -> S3Result<Payload> {
+    let is_new = |added: &&str| *added != authorization.payload_hash && *added != UNSIGNED_PAYLOAD;
+    if let Some(added) = authorization.added_hash.as_deref().filter(is_new) {
+        if authorization.payload_hash != UNSIGNED_PAYLOAD {
             return Err(no_such_body(added));
         }
         return Ok(Payload::Exact(added.to_owned()));
     }
     let signed = |trailer| Payload::Chunked { signing: Some(ChunkSigning::new(key, head)), trailer };
-    match claim.payload_hash.as_str() {
+    match authorization.payload_hash.as_str() {
         UNSIGNED_PAYLOAD => Ok(Payload::Unsigned),
         "STREAMING-AWS4-HMAC-SHA256-PAYLOAD" => Ok(signed(false)),
         "STREAMING-AWS4-HMAC-SHA256-PAYLOAD-TRAILER" => Ok(signed(true)),
         "STREAMING-UNSIGNED-PAYLOAD-TRAILER" => Ok(Payload::Chunked { signing: None, trailer: true }),
         // Only who reads the body can say that it has another.
-        text if claim.carrier == Carrier::Query || is_sha256(text) => Ok(Payload::Exact(text.to_owned())),
+        text if authorization.carrier == SignatureLocation::Query || is_sha256(text) => {
+            Ok(Payload::Exact(text.to_owned()))
+        }
         text => Err(bad_payload_hash(text)),
     }
 }

@@ -97,9 +97,9 @@ fn aws_example_get_object_is_accepted() {
             ),
         ],
     );
-    let who = check(&parts).unwrap_or_else(|error| panic!("{error:?}"));
-    assert_eq!(who.identity.user, "alice");
-    assert!(matches!(who.payload, Payload::Exact(_)));
+    let caller = check(&parts).unwrap_or_else(|error| panic!("{error:?}"));
+    assert_eq!(caller.identity.user, "alice");
+    assert!(matches!(caller.payload, Payload::Exact(_)));
 }
 
 #[test]
@@ -158,7 +158,7 @@ fn aws_example_presigned_is_accepted_until_it_expires() {
 }
 
 #[test]
-fn nobody_and_strangers_are_refused() {
+fn anonymous_requests_and_unknown_keys_are_refused() {
     assert_eq!(refused(&request("GET", "/b/k", &[("host", "h")])), Code::AccessDenied);
     let mut stranger = signed("GET", "/b/k", &[], &[]);
     let value = stranger.headers["authorization"].to_str().unwrap().replace(ACCESS, "AKIAUNKNOWN");
@@ -270,11 +270,14 @@ fn a_hash_added_to_a_presigned_request_only_asks_for_more() {
     let target = presigned("/b/k", 60);
     let with =
         |hash: &str| check(&request("GET", &target, &[("host", "localhost:9000"), ("x-amz-content-sha256", hash)]));
-    assert!(with(EMPTY).is_ok_and(|who| matches!(who.payload, Payload::Exact(_))));
-    assert!(with(UNSIGNED_PAYLOAD).is_ok_and(|who| matches!(who.payload, Payload::Unsigned)));
+    assert!(with(EMPTY).is_ok_and(|caller| matches!(caller.payload, Payload::Exact(_))));
+    assert!(with(UNSIGNED_PAYLOAD).is_ok_and(|caller| matches!(caller.payload, Payload::Unsigned)));
     // No body has these: whoever reads one finds out, and a GET has none.
     for wrong in ["invalid-sha256", "STREAMING-UNSIGNED-PAYLOAD-TRAILER", ""] {
-        assert!(with(wrong).is_ok_and(|who| matches!(who.payload, Payload::Exact(hash) if hash == wrong)), "{wrong}");
+        assert!(
+            with(wrong).is_ok_and(|caller| matches!(caller.payload, Payload::Exact(hash) if hash == wrong)),
+            "{wrong}"
+        );
     }
 }
 

@@ -96,7 +96,7 @@ impl ChecksumKind {
 
 /// What a request announces about its body's checksum.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Announced {
+pub struct DeclaredChecksum {
     /// The kind, if there is one.
     pub kind: Option<ChecksumKind>,
     /// Its raw value, if it came in a header.
@@ -114,8 +114,8 @@ const NO_CHECKSUMS: [&str; 3] = ["x-amz-checksum-algorithm", "x-amz-checksum-typ
 ///
 /// # Errors
 /// One that is malformed, several, or of a kind that would not be checked.
-pub fn announced(headers: &HeaderMap) -> S3Result<Announced> {
-    let mut found = Announced::default();
+pub fn announced(headers: &HeaderMap) -> S3Result<DeclaredChecksum> {
+    let mut found = DeclaredChecksum::default();
     let is_unknown = |name: &&str| {
         name.starts_with("x-amz-checksum-") && !NO_CHECKSUMS.contains(name) && ChecksumKind::by_header(name).is_none()
     };
@@ -219,11 +219,11 @@ fn several() -> S3Error {
 
 #[cfg(test)]
 mod tests {
-    use super::{Announced, ChecksumKind, announced};
+    use super::{ChecksumKind, DeclaredChecksum, announced};
     use crate::errors::Code;
     use http::HeaderMap;
 
-    fn with(pairs: &[(&'static str, &str)]) -> Result<Announced, Code> {
+    fn with(pairs: &[(&'static str, &str)]) -> Result<DeclaredChecksum, Code> {
         let mut headers = HeaderMap::new();
         for (name, value) in pairs {
             headers.append(*name, value.parse().unwrap());
@@ -238,7 +238,7 @@ mod tests {
         let trailer = with(&[("x-amz-trailer", "x-amz-checksum-crc64nvme")]).unwrap();
         assert_eq!((trailer.kind, trailer.in_trailer), (Some(ChecksumKind::Crc64Nvme), true));
         assert_eq!(with(&[("x-amz-trailer", "x-amz-checksum-crc64nvme,,")]), Ok(trailer));
-        assert_eq!(with(&[]), Ok(Announced::default()));
+        assert_eq!(with(&[]), Ok(DeclaredChecksum::default()));
     }
 
     #[test]

@@ -29,7 +29,7 @@ const SIGNATURE: &str = "x-amz-trailer-signature";
 /// The longest chunk, in bytes.
 const CHUNK_MAX: u64 = 5 << 30;
 
-enum State {
+enum DecoderState {
     /// Inside `size;chunk-signature=...\r\n`.
     Header,
     /// Inside a chunk's bytes.
@@ -44,7 +44,7 @@ enum State {
 
 /// The decoder of one body.
 pub struct Decoder {
-    state: State,
+    state: DecoderState,
     line: Vec<u8>,
     signing: Option<ChunkSigning>,
     trailer: bool,
@@ -61,7 +61,7 @@ impl Decoder {
     /// For chunks signed with `signing`, and with a trailer or not.
     pub fn new(signing: Option<ChunkSigning>, trailer: bool) -> Decoder {
         Decoder {
-            state: State::Header,
+            state: DecoderState::Header,
             line: Vec::new(),
             signing,
             trailer,
@@ -76,12 +76,12 @@ impl Decoder {
     pub fn push(&mut self, mut input: Bytes, out: &mut Vec<Bytes>) -> S3Result<()> {
         while !input.is_empty() {
             match self.state {
-                State::Header => {
+                DecoderState::Header => {
                     if self.take_line(&mut input, LINE_MAX)? {
                         self.chunk_header()?;
                     }
                 }
-                State::Data { left } => {
+                DecoderState::Data { left } => {
                     let len = usize::try_from(left).unwrap_or(usize::MAX).min(input.len());
                     let data = input.split_to(len);
                     if self.signing.is_some() {
@@ -89,26 +89,26 @@ impl Decoder {
                     }
                     out.push(data);
                     let left = left - len as u64;
-                    self.state = if left == 0 { State::DataEnd } else { State::Data { left } };
+                    self.state = if left == 0 { DecoderState::DataEnd } else { DecoderState::Data { left } };
                     if left == 0 {
                         self.check_chunk()?;
                     }
                 }
-                State::DataEnd => {
+                DecoderState::DataEnd => {
                     if self.take_line(&mut input, 2)? {
                         if !self.line.is_empty() {
                             return Err(malformed("a chunk is longer than its size says"));
                         }
-                        self.state = State::Header;
+                        self.state = DecoderState::Header;
                     }
                 }
-                State::Trailer => {
+                DecoderState::Trailer => {
                     if self.take_line(&mut input, TRAILER_MAX)? {
                         self.trailer_line()?;
                     }
                 }
                 // S3 takes no notice of what follows the last chunk; nobody can keep a request open with it, though.
-                State::Done => {
+                DecoderState::Done => {
                     self.trailer_len += input.len();
                     if self.trailer_len > TRAILER_MAX {
                         return Err(malformed("too many bytes follow the last chunk"));
@@ -123,10 +123,10 @@ impl Decoder {
     /// Ends the body; gives its trailing headers.
     pub fn finish(mut self) -> S3Result<Vec<(String, String)>> {
         match self.state {
-            State::Done => Ok(self.trailers),
+            DecoderState::Done => Ok(self.trailers),
             // Some clients leave out the last empty line. A trailer that was announced is missed where it is needed.
             // A signature over none, though, is no trailer.
-            State::Trailer if self.line.is_empty() && (self.signing.is_none() || self.trailers.len() != 1) => {
+            DecoderState::Trailer if self.line.is_empty() && (self.signing.is_none() || self.trailers.len() != 1) => {
                 self.check_trailer()?;
                 Ok(self.trailers)
             }
@@ -149,7 +149,7 @@ impl Decoder {
         self.line.pop();
         if self.line.last() == Some(&b'\r') {
             self.line.pop();
-        } else if !matches!(self.state, State::Trailer) {
+        } else if !matches!(self.state, DecoderState::Trailer) {
             return Err(malformed("a line does not end with CRLF"));
         }
         Ok(true)
@@ -176,10 +176,10 @@ impl Decoder {
             value.trim().clone_into(&mut self.signature);
         }
         if size > 0 {
-            self.state = State::Data { left: size };
+            self.state = DecoderState::Data { left: size };
             return Ok(());
         }
-        self.state = State::Trailer;
+        self.state = DecoderState::Trailer;
         self.check_chunk()
     }
 
@@ -201,7 +201,7 @@ impl Decoder {
                 // The signature is still to come.
                 return Ok(());
             }
-            self.state = State::Done;
+            self.state = DecoderState::Done;
             return self.check_trailer();
         }
         if !self.trailer || self.trailer_len > TRAILER_MAX {

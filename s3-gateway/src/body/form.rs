@@ -42,7 +42,7 @@ impl Fields {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum State {
+enum FormState {
     /// Before the first delimiter.
     Preamble,
     /// Behind a delimiter: `--` or the end of its line follows.
@@ -58,10 +58,10 @@ enum State {
 pub struct FormReader {
     /// `\r\n--BOUNDARY`.
     delimiter: Vec<u8>,
-    held: BytesMut,
+    buffer: BytesMut,
     /// In so many bytes of `held` begins nothing that is looked for.
     searched: usize,
-    state: State,
+    state: FormState,
     field: String,
     fields_len: usize,
     fields: Fields,
@@ -90,12 +90,12 @@ impl FormReader {
     /// For a form with this boundary.
     pub fn new(boundary: &str) -> FormReader {
         // The first delimiter may be the very beginning; this stands for the line before it.
-        let held = BytesMut::from(&b"\r\n"[..]);
+        let buffer = BytesMut::from(&b"\r\n"[..]);
         FormReader {
             delimiter: format!("\r\n--{boundary}").into_bytes(),
-            held,
+            buffer,
             searched: 0,
-            state: State::Preamble,
+            state: FormState::Preamble,
             field: String::new(),
             fields_len: 0,
             fields: Fields::default(),
@@ -109,12 +109,12 @@ impl FormReader {
 
     /// Whether the file has begun.
     pub fn at_file(&self) -> bool {
-        matches!(self.state, State::File | State::Done)
+        matches!(self.state, FormState::File | FormState::Done)
     }
 
     /// Whether the file has ended.
     pub fn is_done(&self) -> bool {
-        self.state == State::Done
+        self.state == FormState::Done
     }
 
     /// Takes bytes; answers what of the file is now known, if the file has begun.
@@ -122,69 +122,69 @@ impl FormReader {
     /// # Errors
     /// The form is malformed or its fields are too long.
     pub fn push(&mut self, data: &[u8]) -> S3Result<Bytes> {
-        if self.state == State::Done {
+        if self.state == FormState::Done {
             return Ok(Bytes::new());
         }
-        self.held.extend_from_slice(data);
+        self.buffer.extend_from_slice(data);
         loop {
             match self.state {
-                State::Preamble => match find(&self.held, &self.delimiter, &mut self.searched) {
+                FormState::Preamble => match find(&self.buffer, &self.delimiter, &mut self.searched) {
                     Some(at) => {
-                        let _ = self.held.split_to(at + self.delimiter.len());
-                        self.state = State::AfterDelimiter;
+                        let _ = self.buffer.split_to(at + self.delimiter.len());
+                        self.state = FormState::AfterDelimiter;
                     }
                     None => {
                         self.forget_all_but(self.delimiter.len());
                         return Ok(Bytes::new());
                     }
                 },
-                State::AfterDelimiter => {
-                    if self.held.len() < 2 {
+                FormState::AfterDelimiter => {
+                    if self.buffer.len() < 2 {
                         return Ok(Bytes::new());
                     }
-                    let two = self.held.split_to(2);
+                    let two = self.buffer.split_to(2);
                     match &two[..] {
-                        b"\r\n" => self.state = State::Head,
+                        b"\r\n" => self.state = FormState::Head,
                         b"--" => return Err(no_file()),
                         // Transport padding (RFC 2046): no client sends it.
                         _ => return Err(malformed()),
                     }
                 }
-                State::Head => match find(&self.held, b"\r\n\r\n", &mut self.searched) {
+                FormState::Head => match find(&self.buffer, b"\r\n\r\n", &mut self.searched) {
                     Some(at) => {
-                        let head = self.held.split_to(at + 4);
+                        let head = self.buffer.split_to(at + 4);
                         self.begin(&head[..at])?;
                     }
-                    None if self.held.len() > HEAD_LEN_MAX => return Err(malformed()),
+                    None if self.buffer.len() > HEAD_LEN_MAX => return Err(malformed()),
                     None => return Ok(Bytes::new()),
                 },
-                State::Field => match find(&self.held, &self.delimiter, &mut self.searched) {
+                FormState::Field => match find(&self.buffer, &self.delimiter, &mut self.searched) {
                     Some(at) => {
-                        let value = self.held.split_to(at + self.delimiter.len());
+                        let value = self.buffer.split_to(at + self.delimiter.len());
                         self.end_field(&value[..at])?;
                     }
-                    None if self.held.len() > FIELDS_LEN_MAX => return Err(too_long()),
+                    None if self.buffer.len() > FIELDS_LEN_MAX => return Err(too_long()),
                     None => return Ok(Bytes::new()),
                 },
-                State::File => {
-                    if let Some(at) = find(&self.held, &self.delimiter, &mut self.searched) {
-                        let data = self.held.split_to(at).freeze();
-                        self.held.clear();
-                        self.state = State::Done;
+                FormState::File => {
+                    if let Some(at) = find(&self.buffer, &self.delimiter, &mut self.searched) {
+                        let data = self.buffer.split_to(at).freeze();
+                        self.buffer.clear();
+                        self.state = FormState::Done;
                         return Ok(data);
                     }
                     // The end of what is held may be the beginning of the delimiter.
                     let sure = std::mem::take(&mut self.searched);
-                    return Ok(self.held.split_to(sure).freeze());
+                    return Ok(self.buffer.split_to(sure).freeze());
                 }
-                State::Done => return Ok(Bytes::new()),
+                FormState::Done => return Ok(Bytes::new()),
             }
         }
     }
 
     fn forget_all_but(&mut self, len: usize) {
-        let extra = self.held.len().saturating_sub(len);
-        let _ = self.held.split_to(extra);
+        let extra = self.buffer.len().saturating_sub(len);
+        let _ = self.buffer.split_to(extra);
         self.searched = self.searched.saturating_sub(extra);
     }
 
@@ -200,10 +200,10 @@ impl FormReader {
         if name == "file" {
             let filename = parameter(disposition, "filename").unwrap_or_default();
             self.fields.filename = filename.rsplit(['/', '\\']).next().unwrap_or_default().to_owned();
-            self.state = State::File;
+            self.state = FormState::File;
         } else {
             self.field = name;
-            self.state = State::Field;
+            self.state = FormState::Field;
         }
         Ok(())
     }
@@ -218,7 +218,7 @@ impl FormReader {
         if self.fields.values.insert(name.clone(), value.to_owned()).is_some() {
             return Err(invalid_argument(&name, value, "A form field must not be repeated."));
         }
-        self.state = State::AfterDelimiter;
+        self.state = FormState::AfterDelimiter;
         Ok(())
     }
 }

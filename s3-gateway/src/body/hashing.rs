@@ -29,12 +29,12 @@ const IN_PLACE_MAX: usize = 128 << 10;
 /// The running hashes of one body.
 pub struct Hashes {
     md5: Option<md5_lanes::Stream>,
-    others: Others,
+    others: OtherHashes,
 }
 
 /// Those that are made message by message.
 #[derive(Default)]
-struct Others {
+struct OtherHashes {
     sha256: Option<Sha256>,
     sha1: Option<Sha1>,
     crc: Option<Crc>,
@@ -54,7 +54,7 @@ pub struct Digests {
 impl Hashes {
     /// `md5` always pays for an ETag; `sha256` only if the payload was signed.
     pub fn new(md5: bool, sha256: bool, kind: Option<ChecksumKind>) -> Hashes {
-        let others = Others {
+        let others = OtherHashes {
             sha256: (sha256 || kind == Some(ChecksumKind::Sha256)).then(Sha256::new),
             sha1: (kind == Some(ChecksumKind::Sha1)).then(Sha1::new),
             crc: kind.and_then(ChecksumKind::crc).map(Crc::new),
@@ -76,7 +76,7 @@ impl Hashes {
     }
 }
 
-impl Others {
+impl OtherHashes {
     fn any(&self) -> bool {
         self.sha256.is_some() || self.sha1.is_some() || self.crc.is_some()
     }
@@ -282,7 +282,7 @@ mod tests {
     use crypto::hash::{md5, sha256};
 
     #[test]
-    fn pieces_on_the_lane_hash_like_the_whole() {
+    fn pieces_on_the_blocking_pool_hash_like_the_whole() {
         for len in [0, 1, 100_000, JOB_LEN, 3 * JOB_LEN + 17] {
             let data: Vec<u8> = (0..len).map(|index| (index * 7 % 251) as u8).collect();
             let copy = Bytes::from(data.clone());

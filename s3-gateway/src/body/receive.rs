@@ -10,7 +10,7 @@ use client::object::writer::ObjectWriter;
 use crypto::hash::{base64_decode, base64_encode, hex_encode};
 use http::HeaderMap;
 
-use super::checksum::{self, Announced, ChecksumKind};
+use super::checksum::{self, ChecksumKind, DeclaredChecksum};
 use super::hashing::{Digests, HashPipeline, Hashes};
 use super::payload::Payload;
 use crate::errors::{Code, S3Error, S3Result};
@@ -31,7 +31,7 @@ pub struct Expected {
     /// `Content-MD5`.
     pub md5: Option<Vec<u8>>,
     /// `x-amz-checksum-*`.
-    pub announced: Announced,
+    pub announced: DeclaredChecksum,
 }
 
 /// Reads `Content-MD5` and the checksum headers.

@@ -92,7 +92,7 @@ struct Counted {
 }
 
 /// An answer whose body is read by the caller.
-pub struct Answer {
+pub struct ClientResponse {
     /// Its status.
     pub status: StatusCode,
     /// Its headers.
@@ -149,7 +149,7 @@ impl Connection {
         target: &str,
         headers: &[(String, String)],
         body: RequestBody,
-    ) -> Result<Answer, ClientError> {
+    ) -> Result<ClientResponse, ClientError> {
         self.sender.ready().await?;
         let mut request = Request::builder().method(method).uri(target);
         for (name, value) in headers {
@@ -163,7 +163,7 @@ impl Connection {
         }
         let answer = self.sender.send_request(request.body(body)?).await?;
         let (parts, body) = answer.into_parts();
-        Ok(Answer { status: parts.status, headers: parts.headers, body })
+        Ok(ClientResponse { status: parts.status, headers: parts.headers, body })
     }
 
     /// Sends a request with a whole body and reads the whole answer.
@@ -230,7 +230,7 @@ impl Counted {
     }
 }
 
-impl Answer {
+impl ClientResponse {
     /// A header as text.
     pub fn header(&self, name: &str) -> Option<&str> {
         self.headers.get(name).and_then(|value| value.to_str().ok())

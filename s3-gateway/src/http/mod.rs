@@ -1,7 +1,7 @@
 //! The door to hyper: connections, replies, and a small client.
 
 pub mod client;
-pub mod late;
+pub mod delayed;
 pub mod reply;
 pub mod server;
 pub mod watch;

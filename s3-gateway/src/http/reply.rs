@@ -16,7 +16,7 @@ use types::ids::RequestId;
 
 use super::watch::Tracked;
 use crate::errors::S3Error;
-use crate::gateway::Held;
+use crate::gateway::MemoryReservation;
 use crate::xml::write::Writer;
 
 /// Objects up to this many bytes are sent in one write with their head.
@@ -41,24 +41,24 @@ pub enum ReplyBody {
     /// Piece by piece.
     Stream(ObjectStream),
     /// A document that is not known yet.
-    Late(LateDocument),
+    Delayed(DelayedDocument),
 }
 
 /// Blanks, and then a document.
-pub type LateDocument = Pin<Box<dyn Stream<Item = Bytes>>>;
+pub type DelayedDocument = Pin<Box<dyn Stream<Item = Bytes>>>;
 
 /// The bytes of an object as hyper asks for them.
 pub struct ObjectStream {
     #[expect(dead_code, reason = "memory is set aside while it lives")]
-    held: Held,
-    pieces: Pin<Box<dyn Stream<Item = Result<Bytes, BrokenOff>>>>,
+    reservation: MemoryReservation,
+    pieces: Pin<Box<dyn Stream<Item = Result<Bytes, BodyAborted>>>>,
     left: u64,
 }
 
 /// The stored bytes could not be read to their end.
 #[derive(Debug, thiserror::Error)]
 #[error("the object could not be read to its end: {0}")]
-pub struct BrokenOff(String);
+pub struct BodyAborted(String);
 
 impl Reply {
     /// A status alone.
@@ -110,7 +110,7 @@ impl Reply {
 
 impl ObjectStream {
     /// `first` has been read already; `left` counts it and all that follow.
-    pub fn new(first: Bytes, reader: ObjectReader, left: u64, held: Held) -> ObjectStream {
+    pub fn new(first: Bytes, reader: ObjectReader, left: u64, reservation: MemoryReservation) -> ObjectStream {
         let rest = stream::unfold(Some(reader), |reader| async move {
             let mut reader = reader?;
             match reader.next().await {
@@ -118,12 +118,12 @@ impl ObjectStream {
                 Ok(None) => None,
                 Err(error) => {
                     tracing::error!(%error, "an object could not be read to its end");
-                    Some((Err(BrokenOff(error.to_string())), None))
+                    Some((Err(BodyAborted(error.to_string())), None))
                 }
             }
         });
         let pieces = Box::pin(futures_util::StreamExt::chain(stream::iter([Ok(first)]), rest));
-        ObjectStream { held, pieces, left }
+        ObjectStream { reservation, pieces, left }
     }
 }
 
@@ -137,9 +137,9 @@ pub struct OutgoingBody {
 
 impl Body for OutgoingBody {
     type Data = Bytes;
-    type Error = BrokenOff;
+    type Error = BodyAborted;
 
-    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BrokenOff>>> {
+    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BodyAborted>>> {
         let request = self.tracked.request();
         match &mut self.body {
             ReplyBody::Empty => Poll::Ready(None),
@@ -149,7 +149,7 @@ impl Body for OutgoingBody {
                 self.tracked.sent(bytes.len() as u64);
                 if bytes.is_empty() { Poll::Ready(None) } else { Poll::Ready(Some(Ok(Frame::data(bytes)))) }
             }
-            ReplyBody::Late(pieces) => match during(request, || pieces.as_mut().poll_next(cx)) {
+            ReplyBody::Delayed(pieces) => match during(request, || pieces.as_mut().poll_next(cx)) {
                 Poll::Pending => Poll::Pending,
                 Poll::Ready(None) => Poll::Ready(None),
                 Poll::Ready(Some(piece)) => {
@@ -160,14 +160,14 @@ impl Body for OutgoingBody {
             ReplyBody::Stream(stream) => match during(request, || stream.pieces.as_mut().poll_next(cx)) {
                 Poll::Pending => Poll::Pending,
                 Poll::Ready(None) if stream.left > 0 => {
-                    Poll::Ready(Some(Err(BrokenOff("it is shorter than its size".to_owned()))))
+                    Poll::Ready(Some(Err(BodyAborted("it is shorter than its size".to_owned()))))
                 }
                 Poll::Ready(None) => Poll::Ready(None),
                 Poll::Ready(Some(Err(error))) => Poll::Ready(Some(Err(error))),
                 Poll::Ready(Some(Ok(piece))) => {
                     let len = piece.len() as u64;
                     if len > stream.left {
-                        return Poll::Ready(Some(Err(BrokenOff("it is longer than its size".to_owned()))));
+                        return Poll::Ready(Some(Err(BodyAborted("it is longer than its size".to_owned()))));
                     }
                     stream.left -= len;
                     self.tracked.sent(len);
@@ -182,7 +182,7 @@ impl Body for OutgoingBody {
             ReplyBody::Empty => true,
             ReplyBody::Whole(bytes) => bytes.is_empty(),
             ReplyBody::Stream(stream) => stream.left == 0,
-            ReplyBody::Late(_) => false,
+            ReplyBody::Delayed(_) => false,
         }
     }
 
@@ -191,7 +191,7 @@ impl Body for OutgoingBody {
             ReplyBody::Empty => SizeHint::with_exact(0),
             ReplyBody::Whole(bytes) => SizeHint::with_exact(bytes.len() as u64),
             ReplyBody::Stream(stream) => SizeHint::with_exact(stream.left),
-            ReplyBody::Late(_) => SizeHint::default(),
+            ReplyBody::Delayed(_) => SizeHint::default(),
         }
     }
 }

@@ -68,12 +68,12 @@ pub async fn serve_s3(gateway: Rc<Gateway>, listener: Listener) -> Result<(), Ne
         };
         let watch = Rc::new(Watch::new(now, permit));
         gateway.metrics.connections.set(limiter.taken() as u64);
-        let (task_gateway, task_room) = (gateway.clone(), limiter.clone());
+        let (task_gateway, task_limiter) = (gateway.clone(), limiter.clone());
         let working = gateway.stop.work();
         let task = async move {
             serve_connection(&task_gateway, stream, watch).await;
             drop(working);
-            task_gateway.metrics.connections.set(task_room.taken() as u64);
+            task_gateway.metrics.connections.set(task_limiter.taken() as u64);
         };
         gateway.platform.tasks().spawn(task).detach();
     }
@@ -107,7 +107,7 @@ async fn serve_connection(gateway: &Rc<Gateway>, stream: Stream, watch: Rc<Watch
         gateway.stop.begun().await;
         gateway.platform.clock().sleep(LAST_REQUEST).await;
     };
-    let (mut stopping, mut is_told) = (pin!(stopping), false);
+    let (mut stopping, mut is_stopping) = (pin!(stopping), false);
     loop {
         let now = gateway.platform.clock().now();
         let deadline = watch.deadline(&gateway.config);
@@ -129,8 +129,8 @@ async fn serve_connection(gateway: &Rc<Gateway>, stream: Stream, watch: Rc<Watch
                 }
             },
             () = watch.permit.evicted() => return,
-            () = &mut stopping, if !is_told => {
-                is_told = true;
+            () = &mut stopping, if !is_stopping => {
+                is_stopping = true;
                 Pin::new(&mut connection).graceful_shutdown();
             }
             () = gateway.platform.clock().sleep_until(wake) => {}

@@ -20,7 +20,7 @@ const PAGE_MAX: usize = 10_000;
 /// `GET /`: the caller's buckets; all of them for the root user.
 pub async fn list(call: &Call) -> S3Result<Reply> {
     let query = &call.target.query;
-    let identity = &call.who.identity;
+    let identity = &call.caller.identity;
     let owner = (!identity.is_root).then_some(identity.user.as_str());
     let prefix = query.get("prefix").unwrap_or("");
     let after = query.get("continuation-token").unwrap_or("");
@@ -60,7 +60,7 @@ pub async fn create(call: &mut Call) -> S3Result<Reply> {
     let payload = call.payload_or_empty()?;
     let document = receive::document(payload, &call.parts.headers, CONFIGURATION.bytes, false).await?;
     check_configuration(&document, &call.gateway.config.region)?;
-    match call.gateway.objects.create_bucket(&name, &call.who.identity.user).await {
+    match call.gateway.objects.create_bucket(&name, &call.caller.identity.user).await {
         Ok(_) | Err(ObjectError::BucketAlreadyOwnedByYou) => Ok(Reply::ok().with("location", &format!("/{name}"))),
         Err(error) => Err(error.into()),
     }

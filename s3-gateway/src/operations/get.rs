@@ -92,7 +92,7 @@ pub fn no_version(version: &str) -> S3Error {
 }
 
 /// Which bytes are to be served, and how that is said.
-struct Piece {
+struct SelectedRange {
     range: std::ops::Range<u64>,
     status: StatusCode,
     content_range: Option<String>,
@@ -101,7 +101,7 @@ struct Piece {
     checksum: Option<String>,
 }
 
-impl Piece {
+impl SelectedRange {
     /// What the bytes that are served must add up to, as far as it is known.
     fn checksums(&self, info: &ObjectInfo) -> BTreeMap<String, String> {
         match &self.checksum {
@@ -118,7 +118,7 @@ pub fn part_checksum(info: &ObjectInfo, value: &str) -> BTreeMap<String, String>
     kind.map(|kind| (kind.clone(), value.to_owned())).into_iter().collect()
 }
 
-fn piece(call: &Call, info: &ObjectInfo) -> S3Result<Piece> {
+fn piece(call: &Call, info: &ObjectInfo) -> S3Result<SelectedRange> {
     let (range_header, if_range) = (call.header("range")?, call.header("if-range")?);
     if call.target.query.get("partNumber").is_some() && range_header.is_some() {
         return Err(S3Error::new(
@@ -134,9 +134,9 @@ fn piece(call: &Call, info: &ObjectInfo) -> S3Result<Piece> {
     match range::wanted(range_header, info.size) {
         Wanted::Whole => {
             let status = StatusCode::OK;
-            Ok(Piece { range: 0..info.size, status, content_range: None, parts_count: None, checksum: None })
+            Ok(SelectedRange { range: 0..info.size, status, content_range: None, parts_count: None, checksum: None })
         }
-        Wanted::Part(range) => Ok(Piece {
+        Wanted::Part(range) => Ok(SelectedRange {
             content_range: Some(content_range(&range, info.size)),
             range,
             status: StatusCode::PARTIAL_CONTENT,
@@ -159,7 +159,7 @@ pub fn part_number(query: &Query) -> S3Result<Option<u32>> {
     }
 }
 
-fn part(info: &ObjectInfo, number: u32) -> S3Result<Piece> {
+fn part(info: &ObjectInfo, number: u32) -> S3Result<SelectedRange> {
     let outside = || {
         S3Error::from(Code::InvalidPartNumber)
             .field("PartNumberRequested", number.to_string())
@@ -171,13 +171,13 @@ fn part(info: &ObjectInfo, number: u32) -> S3Result<Piece> {
         }
         let content_range = (info.size > 0).then(|| content_range(&(0..info.size), info.size));
         let status = if info.size > 0 { StatusCode::PARTIAL_CONTENT } else { StatusCode::OK };
-        return Ok(Piece { range: 0..info.size, status, content_range, parts_count: None, checksum: None });
+        return Ok(SelectedRange { range: 0..info.size, status, content_range, parts_count: None, checksum: None });
     }
     // Parts are counted as they were completed, whatever numbers they were uploaded with.
     let start = info.parts.iter().take(number as usize - 1).map(|part| part.size).sum();
     let part = info.parts.get(number as usize - 1).ok_or_else(outside)?;
     let range = start..start + part.size;
-    Ok(Piece {
+    Ok(SelectedRange {
         content_range: (info.size > 0).then(|| content_range(&range, info.size)),
         range,
         status: StatusCode::PARTIAL_CONTENT,
@@ -204,12 +204,12 @@ async fn body(call: &Call, info: &ObjectInfo, range: std::ops::Range<u64>) -> S3
     if len == 0 {
         return Ok(ReplyBody::Empty);
     }
-    let held = call.gateway.hold_out(len)?;
+    let reservation = call.gateway.reserve_outgoing(len)?;
     let short = || S3Error::new(Code::InternalError, "The object is shorter than its size");
     let mut reader = call.gateway.objects.open(info, range);
     let first = reader.next().await?.ok_or_else(short)?;
     if len > WHOLE_MAX && (first.len() as u64) < len {
-        return Ok(ReplyBody::Stream(ObjectStream::new(first, reader, len, held)));
+        return Ok(ReplyBody::Stream(ObjectStream::new(first, reader, len, reservation)));
     }
     let whole = if first.len() as u64 == len {
         first

@@ -31,9 +31,9 @@ use self::route::Operation;
 use crate::errors::{Code, S3Error, S3Result};
 use crate::gateway::{Call, Gateway};
 use crate::headers;
-use crate::http::late;
+use crate::http::delayed;
 use crate::http::reply::Reply;
-use crate::target::Target;
+use crate::target::RequestTarget;
 
 /// What became of a request.
 pub struct Outcome {
@@ -119,7 +119,7 @@ async fn try_handle(
         progress.operation = "Health";
         return Ok(reply);
     }
-    let target = Target::read(&parts, &gateway.config.domains)?;
+    let target = RequestTarget::read(&parts, &gateway.config.domains)?;
     if parts.method == Method::OPTIONS {
         // A browser's question before a request of another origin; without one it is no such question.
         let no_origin = || S3Error::new(Code::BadRequest, "Insufficient information. Origin request header needed.");
@@ -133,20 +133,20 @@ async fn try_handle(
         return Box::pin(post::object(gateway, parts, target, progress, &boundary)).await;
     }
     let objects = gateway.objects.clone();
-    let who = gateway.verifier.authenticate(&parts, now_ms, async |key| objects.access_key(key).await).await;
-    let who = who.inspect_err(|_| progress.resource = target.resource())?;
-    progress.access_key = Some(who.identity.access_key.clone());
+    let caller = gateway.verifier.authenticate(&parts, now_ms, async |key| objects.access_key(key).await).await;
+    let caller = caller.inspect_err(|_| progress.resource = target.resource())?;
+    progress.access_key = Some(caller.identity.access_key.clone());
     let taken = headers::take_from_query(&mut parts.headers, &target.query);
     let operation = taken.and_then(|()| route::route(&parts.method, &target, &parts.headers));
     let operation = operation.inspect_err(|_| progress.resource = target.resource())?;
     progress.operation = operation.name();
-    headers::refuse_unbuilt(&parts.headers).inspect_err(|_| progress.resource = target.resource())?;
+    headers::refuse_unimplemented(&parts.headers).inspect_err(|_| progress.resource = target.resource())?;
     if matches!(operation, Operation::CopyObject | Operation::UploadPartCopy) {
-        let call = Call { gateway: gateway.clone(), parts, target, who, incoming: None, held: None };
-        return Ok(late::reply(gateway.platform.clock(), Box::pin(copy(operation, call, request_id))).await);
+        let call = Call { gateway: gateway.clone(), parts, target, caller, incoming: None, reservation: None };
+        return Ok(delayed::reply(gateway.platform.clock(), Box::pin(copy(operation, call, request_id))).await);
     }
     let mut call =
-        Call { gateway: gateway.clone(), parts, target, who, incoming: progress.incoming.take(), held: None };
+        Call { gateway: gateway.clone(), parts, target, caller, incoming: progress.incoming.take(), reservation: None };
     let result = run(operation, &mut call).await;
     progress.incoming = call.incoming.take();
     result.map_err(|error| {
@@ -168,7 +168,7 @@ async fn copy(operation: Operation, mut call: Call, request_id: RequestId) -> Re
 }
 
 /// Adds what AWS names in the errors about absent things.
-fn with_names(mut error: S3Error, target: &Target) -> S3Error {
+fn with_names(mut error: S3Error, target: &RequestTarget) -> S3Error {
     let (field, value) = match error.code {
         Code::NoSuchKey => ("Key", target.key.clone()),
         Code::NoSuchUpload | Code::InvalidPart => ("UploadId", target.query.get("uploadId").map(str::to_owned)),

@@ -18,7 +18,7 @@ use crate::errors::{Code, S3Error, S3Result, invalid_argument};
 use crate::gateway::{Call, Gateway};
 use crate::headers;
 use crate::http::reply::Reply;
-use crate::target::Target;
+use crate::target::RequestTarget;
 use crate::uri;
 use crate::xml::write::Writer;
 
@@ -39,7 +39,7 @@ const SIGNATURE: [&str; 4] = ["x-amz-algorithm", "x-amz-credential", "x-amz-date
 const FORM_LEN_MAX: u64 = 2 * form::FIELDS_LEN_MAX as u64;
 
 /// The boundary, if the request is a form posted to a bucket.
-pub fn boundary(parts: &Parts, target: &Target) -> Option<String> {
+pub fn boundary(parts: &Parts, target: &RequestTarget) -> Option<String> {
     if parts.method != Method::POST || target.bucket.is_none() || target.key.is_some() || target.query.has("delete") {
         return None;
     }
@@ -50,16 +50,16 @@ pub fn boundary(parts: &Parts, target: &Target) -> Option<String> {
 pub(super) async fn object(
     gateway: &Rc<Gateway>,
     mut parts: Parts,
-    mut target: Target,
+    mut target: RequestTarget,
     progress: &mut Progress,
     boundary: &str,
 ) -> S3Result<Reply> {
-    let vouched = crate::auth::Payload::Unsigned;
-    let len = decoded_len(&parts.headers, &vouched)?.ok_or(Code::MissingContentLength)?;
+    let signed = crate::auth::Payload::Unsigned;
+    let len = decoded_len(&parts.headers, &signed)?.ok_or(Code::MissingContentLength)?;
     if len > BODY_MAX + FORM_LEN_MAX {
         return Err(Code::EntityTooLarge.into());
     }
-    let held_for_fields = gateway.hold_in(len.min(form::FIELDS_LEN_MAX as u64))?;
+    let held_for_fields = gateway.reserve_incoming(len.min(form::FIELDS_LEN_MAX as u64))?;
     let body = progress.incoming.take().ok_or(Code::InternalError)?;
     let idle = gateway.config.body_timeout();
     let mut payload = Payload::form(&gateway.platform, body, len, idle);
@@ -88,16 +88,17 @@ pub(super) async fn object(
     let objects = gateway.objects.clone();
     let now_ms = gateway.platform.clock().unix_ms();
     let lookup = async |key: &str| objects.access_key(key).await;
-    let (who, policy) = gateway.verifier.authenticate_form(&fields, &bucket, now_ms, lookup).await?;
-    progress.access_key = Some(who.identity.access_key.clone());
+    let (caller, policy) = gateway.verifier.authenticate_form(&fields, &bucket, now_ms, lookup).await?;
+    progress.access_key = Some(caller.identity.access_key.clone());
     drop(held_for_fields);
-    let held = gateway.hold_in(len)?;
+    let reservation = gateway.reserve_incoming(len)?;
     let host = parts.headers.get(http::header::HOST).and_then(|host| host.to_str().ok()).unwrap_or_default().to_owned();
     // From here on the form stands for the headers of a PUT.
     parts.headers = as_headers(&fields)?;
-    headers::refuse_unbuilt(&parts.headers)?;
+    headers::refuse_unimplemented(&parts.headers)?;
     target.key = Some(key);
-    let mut call = Call { gateway: gateway.clone(), parts, target, who, incoming: None, held: Some(held) };
+    let mut call =
+        Call { gateway: gateway.clone(), parts, target, caller, incoming: None, reservation: Some(reservation) };
     let upload = Upload { payload, reader, first };
     let etag = store(&mut call, upload, &policy).await.map_err(|error| super::with_names(error, &call.target))?;
     Ok(answer(&call, &fields, &host, &etag))

@@ -8,7 +8,7 @@ use http::{HeaderMap, Method};
 
 use super::settings::Setting;
 use crate::errors::{Code, S3Error, S3Result};
-use crate::target::Target;
+use crate::target::RequestTarget;
 
 /// Everything the gateway can do.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -81,7 +81,7 @@ impl Operation {
 }
 
 /// Subresources of buckets and objects that S3 has and this gateway does not serve in any way.
-const UNBUILT: [&str; 22] = [
+const UNIMPLEMENTED: [&str; 22] = [
     "analytics",
     "annotation",
     "append",
@@ -110,7 +110,7 @@ const UNBUILT: [&str; 22] = [
 const PLAIN: [&str; 5] = ["delete", "partNumber", "uploadId", "uploads", "versionId"];
 
 /// Finds the operation.
-pub fn route(method: &Method, target: &Target, headers: &HeaderMap) -> S3Result<Operation> {
+pub fn route(method: &Method, target: &RequestTarget, headers: &HeaderMap) -> S3Result<Operation> {
     match (&target.bucket, &target.key) {
         (None, _) => match *method {
             Method::GET => Ok(Operation::ListBuckets),
@@ -121,7 +121,7 @@ pub fn route(method: &Method, target: &Target, headers: &HeaderMap) -> S3Result<
     }
 }
 
-fn bucket(method: &Method, target: &Target) -> S3Result<Operation> {
+fn bucket(method: &Method, target: &RequestTarget) -> S3Result<Operation> {
     let query = &target.query;
     if let Some(setting) = Setting::of(query) {
         return match (method, setting) {
@@ -131,10 +131,10 @@ fn bucket(method: &Method, target: &Target) -> S3Result<Operation> {
             (&Method::PUT, Setting::OwnershipControls) => Ok(Operation::PutOwnership),
             (&Method::GET, setting) => Ok(Operation::ReadSetting(setting)),
             (&Method::DELETE, setting) if setting.is_removable() => Ok(Operation::RemoveSetting),
-            _ => Err(not_built(setting.name())),
+            _ => Err(not_implemented(setting.name())),
         };
     }
-    refuse_unbuilt(method, target)?;
+    refuse_unimplemented(method, target)?;
     match *method {
         Method::GET if query.has("location") => Ok(Operation::GetBucketLocation),
         Method::GET if query.has("uploads") => Ok(Operation::ListMultipartUploads),
@@ -154,7 +154,7 @@ fn bucket(method: &Method, target: &Target) -> S3Result<Operation> {
     }
 }
 
-fn object(method: &Method, target: &Target, headers: &HeaderMap) -> S3Result<Operation> {
+fn object(method: &Method, target: &RequestTarget, headers: &HeaderMap) -> S3Result<Operation> {
     let query = &target.query;
     let upload = query.has("uploadId");
     match *method {
@@ -171,10 +171,10 @@ fn object(method: &Method, target: &Target, headers: &HeaderMap) -> S3Result<Ope
     }
     for name in ["acl", "tagging", "versions", "policy"] {
         if query.has(name) {
-            return Err(not_built(name));
+            return Err(not_implemented(name));
         }
     }
-    refuse_unbuilt(method, target)?;
+    refuse_unimplemented(method, target)?;
     match *method {
         Method::GET if upload => Ok(Operation::ListParts),
         Method::GET => Ok(Operation::GetObject),
@@ -196,9 +196,9 @@ fn object(method: &Method, target: &Target, headers: &HeaderMap) -> S3Result<Ope
     }
 }
 
-fn refuse_unbuilt(method: &Method, target: &Target) -> S3Result<()> {
-    if let Some(name) = UNBUILT.iter().find(|name| target.query.has(name)) {
-        return Err(not_built(name));
+fn refuse_unimplemented(method: &Method, target: &RequestTarget) -> S3Result<()> {
+    if let Some(name) = UNIMPLEMENTED.iter().find(|name| target.query.has(name)) {
+        return Err(not_implemented(name));
     }
     if matches!(*method, Method::GET | Method::HEAD) {
         return Ok(());
@@ -206,12 +206,12 @@ fn refuse_unbuilt(method: &Method, target: &Target) -> S3Result<()> {
     // A name alone is how subresources look; what clients add for themselves has a value or begins with x-.
     let is_unknown = |name: &str| !PLAIN.contains(&name) && !name.to_ascii_lowercase().starts_with("x-");
     match target.query.pairs().iter().find(|(name, value)| value.is_empty() && is_unknown(name)) {
-        Some((name, _)) => Err(not_built(name)),
+        Some((name, _)) => Err(not_implemented(name)),
         None => Ok(()),
     }
 }
 
-fn not_built(what: &str) -> S3Error {
+fn not_implemented(what: &str) -> S3Error {
     S3Error::new(Code::NotImplemented, format!("{what:?} is not implemented")).field("Resource", what)
 }
 
@@ -224,13 +224,13 @@ mod tests {
     use super::{Operation, route};
     use crate::errors::Code;
     use crate::operations::settings::Setting;
-    use crate::target::Target;
+    use crate::target::RequestTarget;
     use http::HeaderMap;
 
     fn of(method: &str, uri: &str) -> Result<Operation, Code> {
         let parts =
             http::Request::builder().method(method).uri(uri).header("host", "h").body(()).unwrap().into_parts().0;
-        let target = Target::read(&parts, &[]).unwrap();
+        let target = RequestTarget::read(&parts, &[]).unwrap();
         route(&parts.method, &target, &HeaderMap::new()).map_err(|error| error.code)
     }
 

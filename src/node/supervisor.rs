@@ -16,12 +16,16 @@ use metaserver::server::times::ServerTimes;
 use metaserver::store::StateStore;
 use metaserver::store::rocks::RocksStore;
 use platform::Platform;
+use platform::clock::Instant;
 use platform::injected::InjectedBugs;
+use platform::worker::{Next, Worker};
 use proto::level;
+use proto::service::{class, code};
+use rpc::call::{Handler, Reply};
 use rpc::peers::Peers;
 
 use super::NodeError;
-use super::identity::{self, Home};
+use super::identity::{self, DataDir};
 
 /// What a replica is told beside its directory.
 #[derive(Clone, Default)]
@@ -38,20 +42,20 @@ pub struct Group {
 
 /// How often it is looked whether the replica still runs, and how long is waited before it is started again: at
 /// first, and at most.
-const LOOK: Duration = Duration::from_secs(1);
-const AGAIN: Duration = Duration::from_secs(2);
-const AGAIN_MAX: Duration = Duration::from_secs(120);
+const CHECK_PERIOD: Duration = Duration::from_secs(1);
+const RESTART_PAUSE: Duration = Duration::from_secs(2);
+const RESTART_PAUSE_MAX: Duration = Duration::from_secs(120);
 /// Bytes that opening the state may take on the disk.
 const OPEN_BYTES: u64 = 8 << 20;
 
 /// What a replica is started with, each time.
-pub struct Start {
+pub struct ReplicaSpec {
     /// The process.
     pub platform: Platform,
     /// The way to others.
     pub peers: Peers,
     /// Its directory.
-    pub home: Home,
+    pub data_dir: DataDir,
     /// Its name, for people.
     pub name: String,
     /// Where it is reached.
@@ -62,26 +66,35 @@ pub struct Start {
     pub keyring: Keyring,
 }
 
-struct Inner {
-    start: Start,
+struct SharedReplica {
+    start: ReplicaSpec,
     server: RefCell<MetaServer>,
-    is_over: Cell<bool>,
+    is_retired: Cell<bool>,
 }
 
 /// A replica that is kept running. Cheap to clone.
 #[derive(Clone)]
-pub struct KeptReplica(Rc<Inner>);
+pub struct SupervisedReplica(Rc<SharedReplica>);
 
-impl KeptReplica {
+impl SupervisedReplica {
     /// Starts the replica.
     ///
     /// # Errors
     /// Damage that only its peers can repair, if there are none; the disk.
-    pub async fn start(start: Start) -> Result<KeptReplica, NodeError> {
+    pub async fn start(start: ReplicaSpec) -> Result<SupervisedReplica, NodeError> {
         let server = start_once(&start).await?;
         let platform = start.platform.clone();
-        let kept = KeptReplica(Rc::new(Inner { start, server: RefCell::new(server), is_over: Cell::new(false) }));
-        platform.tasks().spawn(kept.clone().keep());
+        let kept = SupervisedReplica(Rc::new(SharedReplica {
+            start,
+            server: RefCell::new(server),
+            is_retired: Cell::new(false),
+        }));
+        platform.spawn_worker(ReplicaSupervisor {
+            replica: kept.clone(),
+            pause: RESTART_PAUSE,
+            started: platform.clock().now(),
+            is_restart_due: false,
+        });
         Ok(kept)
     }
 
@@ -92,52 +105,86 @@ impl KeptReplica {
 
     /// Its directory.
     pub fn dir(&self) -> &Path {
-        self.0.start.home.disk.path()
+        self.0.start.data_dir.disk.path()
     }
 
     /// Stops it for good.
     pub fn retire(&self, why: &str) {
-        self.0.is_over.set(true);
+        self.0.is_retired.set(true);
         self.server().replica().retire(why);
     }
 
-    async fn keep(self) {
-        let clock = self.0.start.platform.clock();
-        let mut pause = AGAIN;
-        let mut since = clock.now();
-        while !self.0.is_over.get() {
-            clock.sleep(LOOK).await;
-            let server = self.server();
-            if server.replica().stopped().is_none() {
-                continue;
-            }
-            if clock.now().saturating_since(since) > AGAIN_MAX * 2 {
-                pause = AGAIN;
-            }
-            clock.sleep(pause).await;
-            pause = (pause * 2).min(AGAIN_MAX);
-            if self.0.is_over.get() || !server.replica().let_go() {
-                continue;
-            }
-            match start_once(&self.0.start).await {
-                Ok(again) => {
-                    tracing::warn!(name = self.0.start.name, "a metaserver replica that had stopped runs again");
-                    *self.0.server.borrow_mut() = again;
-                }
-                Err(error) => tracing::warn!(%error, "a metaserver replica that has stopped does not start yet"),
-            }
-            since = clock.now();
-        }
+    /// Passes calls to the running replica, also after a restart.
+    pub fn handler(&self) -> Handler {
+        let replica = self.clone();
+        Rc::new(move |call| {
+            let server = replica.server();
+            Box::pin(async move {
+                let reply = server.handle(call).await;
+                reply.unwrap_or_else(|| Reply::failed(class::GIVE_UP, code::BAD_REQUEST, "not a metaserver's request"))
+            })
+        })
     }
 }
 
-async fn start_once(start: &Start) -> Result<MetaServer, NodeError> {
-    let Start { platform, peers, home, name, address, group, keyring } = start;
-    let Some(identity) = &home.identity else { return Err(NodeError::new("directory without identity")) };
-    let path = home.disk.path().to_owned();
+struct ReplicaSupervisor {
+    replica: SupervisedReplica,
+    /// The delay before the next restart.
+    pause: Duration,
+    /// The time of the last attempt to start.
+    started: Instant,
+    is_restart_due: bool,
+}
+
+impl Worker for ReplicaSupervisor {
+    fn name(&self) -> String {
+        "replica-supervisor".to_owned()
+    }
+
+    fn state(&self) -> String {
+        let state = if self.replica.server().replica().stopped().is_some() { "stopped" } else { "running" };
+        format!("{}: {state}", self.replica.0.start.name)
+    }
+
+    async fn step(&mut self) -> Next {
+        let (shared, server) = (&self.replica.0, self.replica.server());
+        let clock = shared.start.platform.clock();
+        if shared.is_retired.get() {
+            return Next::Done;
+        }
+        if server.replica().stopped().is_none() {
+            return Next::After(CHECK_PERIOD);
+        }
+        if !self.is_restart_due {
+            if clock.now().saturating_since(self.started) > RESTART_PAUSE_MAX * 2 {
+                self.pause = RESTART_PAUSE;
+            }
+            self.is_restart_due = true;
+            return Next::After(self.pause);
+        }
+        self.is_restart_due = false;
+        self.pause = (self.pause * 2).min(RESTART_PAUSE_MAX);
+        if server.replica().let_go() {
+            match start_once(&shared.start).await {
+                Ok(again) => {
+                    tracing::warn!(name = shared.start.name, "a metaserver replica that had stopped runs again");
+                    *shared.server.borrow_mut() = again;
+                }
+                Err(error) => tracing::warn!(%error, "a metaserver replica that has stopped does not start yet"),
+            }
+            self.started = clock.now();
+        }
+        Next::After(CHECK_PERIOD)
+    }
+}
+
+async fn start_once(start: &ReplicaSpec) -> Result<MetaServer, NodeError> {
+    let ReplicaSpec { platform, peers, data_dir, name, address, group, keyring } = start;
+    let Some(identity) = &data_dir.identity else { return Err(NodeError::new("directory without identity")) };
+    let path = data_dir.disk.path().to_owned();
     let failed = |error: &dyn std::fmt::Display| NodeError::new(format!("metaserver in {}: {error}", path.display()));
     // The state's files are RocksDB's, which knows nothing of the reserve.
-    if let Err(error) = home.disk.make_room(OPEN_BYTES).await {
+    if let Err(error) = data_dir.disk.make_room(OPEN_BYTES).await {
         tracing::debug!(%error, "no room is made for the state");
     }
     // It blocks while it reads; replicas and stores start side by side.
@@ -154,7 +201,7 @@ async fn start_once(start: &Start) -> Result<MetaServer, NodeError> {
         contacts: group.contacts.clone(),
         machines: group.machines.clone(),
         replaces: group.replaces,
-        founding: identity::is_founding(home).await?,
+        founding: identity::is_founding(data_dir).await?,
         injected: InjectedBugs::default(),
         state_damaged,
         store: identity.store,
@@ -167,26 +214,41 @@ async fn start_once(start: &Start) -> Result<MetaServer, NodeError> {
         hash_every: Duration::from_secs(3600),
     };
     let state = StateStore::Disk(Rc::new(opened));
-    let (disk, times) = (home.disk.clone(), ServerTimes::default());
+    let (disk, times) = (data_dir.disk.clone(), ServerTimes::default());
     let server =
         MetaServer::start(platform.clone(), disk, state, peers.clone(), name.clone(), config, times, keyring.clone())
             .await
             .map_err(|error| failed(&error))?;
-    identity::founding_is_over(home).await?;
+    identity::founding_is_over(data_dir).await?;
     Ok(server)
 }
 
 /// How often a replica's process looks at the cluster's feature level.
 const LEVEL_PERIOD: Duration = Duration::from_secs(2);
 
-/// Keeps the feature level in the directory's identity what the replica's state says.
-pub async fn follow_level(platform: Platform, mut home: Home, replica: KeptReplica) {
-    loop {
-        platform.clock().sleep(LEVEL_PERIOD).await;
-        match identity::raised(home.clone(), replica.server().level()).await {
-            Ok(raised) => home = raised,
-            Err(error) => tracing::warn!(%error, "the directory does not say yet that the feature level has risen"),
+/// The worker that copies the cluster's feature level from a replica's state to the directory's identity.
+pub struct FeatureLevelSync {
+    /// The replica's directory.
+    pub data_dir: DataDir,
+    /// The replica.
+    pub replica: SupervisedReplica,
+}
+
+impl Worker for FeatureLevelSync {
+    fn name(&self) -> String {
+        "feature-level-sync".to_owned()
+    }
+
+    fn state(&self) -> String {
+        format!("level {}", self.data_dir.identity.as_ref().map_or(0, |own| own.feature_level))
+    }
+
+    async fn step(&mut self) -> Next {
+        match identity::raised(self.data_dir.clone(), self.replica.server().level()).await {
+            Ok(raised) => self.data_dir = raised,
+            Err(error) => tracing::warn!(%error, "the new feature level was not written to the directory"),
         }
+        Next::After(LEVEL_PERIOD)
     }
 }
 
@@ -202,7 +264,7 @@ mod tests {
     use types::ids::ClusterId;
     use types::redundancy::Redundancy;
 
-    use super::{Group, KeptReplica, Start};
+    use super::{Group, ReplicaSpec, SupervisedReplica};
     use crate::node::identity::{self, Members};
 
     #[test]
@@ -210,26 +272,28 @@ mod tests {
         let dir = std::env::temp_dir().join(format!("bixi-kept-{}", std::process::id()));
         let path = dir.clone();
         platform::run(|platform| async move {
-            let Ok(mut home) = identity::open(&platform, &path).await else { panic!("the directory cannot be opened") };
+            let Ok(mut data_dir) = identity::open(&platform, &path).await else {
+                panic!("the directory cannot be opened")
+            };
             let own = identity::fresh(&platform, ClusterId(7), [1; 32], level::CURRENT, true);
             let raft_id = own.raft_id;
-            identity::write_identity(&mut home, own).await.expect("identity");
-            identity::begin_founding(&home).await.expect("founding");
-            identity::write_members(&mut home, &Members::of(&[(raft_id, "m".to_owned())].into()))
+            identity::write_identity(&mut data_dir, own).await.expect("identity");
+            identity::begin_founding(&data_dir).await.expect("founding");
+            identity::write_members(&mut data_dir, &Members::of(&[(raft_id, "m".to_owned())].into()))
                 .await
                 .expect("members");
             let peers = Peers::new(platform.clone(), ClusterId(7), vec![1; 32]);
             let group = Group { founders: [(raft_id, "m".to_owned())].into(), ..Group::default() };
-            let start = Start {
+            let start = ReplicaSpec {
                 platform: platform.clone(),
                 peers,
-                home,
+                data_dir,
                 name: "m".into(),
                 address: "m".into(),
                 group,
                 keyring: Default::default(),
             };
-            let kept = KeptReplica::start(start).await.expect("start");
+            let kept = SupervisedReplica::start(start).await.expect("start");
             let clock = platform.clock();
             let leads = async || {
                 while !kept.server().replica().is_leader() || kept.server().replica().read_barrier().await.is_err() {

@@ -6,12 +6,13 @@
 use http::HeaderMap;
 use http::request::Parts;
 
-use super::SKEW_MAX_MS;
 use super::signer::UNSIGNED_PAYLOAD;
 use crate::dates;
 use crate::errors::{Code, S3Error, S3Result, invalid_argument};
 use crate::uri::Query;
 
+/// The largest accepted difference between a request's date and our clock.
+const SKEW_MAX_MS: u64 = 15 * 60 * 1_000;
 pub(super) const ALGORITHM: &str = "AWS4-HMAC-SHA256";
 const EXPIRES_MAX_S: i64 = 604_800;
 const QUERY_NAMES: [&str; 6] =
@@ -19,7 +20,7 @@ const QUERY_NAMES: [&str; 6] =
 
 /// Where the claim was found.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Carrier {
+pub enum SignatureLocation {
     /// The `Authorization` header.
     Header,
     /// A presigned query.
@@ -28,9 +29,9 @@ pub enum Carrier {
 
 /// What a request says about itself.
 #[derive(Clone, Debug)]
-pub struct Claim {
+pub struct Authorization {
     /// Header or query.
-    pub carrier: Carrier,
+    pub carrier: SignatureLocation,
     /// The public half of the key.
     pub access_key: String,
     /// `20260131`, of the scope.
@@ -59,7 +60,7 @@ pub struct Claim {
 const PAYLOAD_HASH: &str = "x-amz-content-sha256";
 
 /// Reads the claim of a request.
-pub fn read(parts: &Parts, region: &str) -> S3Result<Claim> {
+pub fn read(parts: &Parts, region: &str) -> S3Result<Authorization> {
     let query = Query::parse(parts.uri.query().unwrap_or("")).ok_or(Code::InvalidURI)?;
     for name in ["host", "authorization", "x-amz-date", "x-amz-content-sha256"] {
         if parts.headers.get_all(name).iter().nth(1).is_some() {
@@ -82,7 +83,7 @@ pub fn read(parts: &Parts, region: &str) -> S3Result<Claim> {
     }
 }
 
-impl Claim {
+impl Authorization {
     /// The request's date against ours.
     pub fn check_time(&self, now_ms: u64) -> S3Result<()> {
         let early = self.signed_ms > now_ms.saturating_add(SKEW_MAX_MS);
@@ -118,11 +119,11 @@ impl Claim {
         let why =
             format!("Invalid credential date \"{date}\". This date is not the same as X-Amz-Date: \"{amz_date}\".");
         Err(match self.carrier {
-            Carrier::Header => S3Error::new(
+            SignatureLocation::Header => S3Error::new(
                 Code::AuthorizationHeaderMalformed,
                 format!("The authorization header is malformed; {why}"),
             ),
-            Carrier::Query => S3Error::new(Code::AuthorizationQueryParametersError, why),
+            SignatureLocation::Query => S3Error::new(Code::AuthorizationQueryParametersError, why),
         })
     }
 
@@ -142,7 +143,7 @@ impl Claim {
         if !signed("host") {
             return Err(not_signed("host"));
         }
-        let may_be_added = |name: &str| self.carrier == Carrier::Query && name == PAYLOAD_HASH;
+        let may_be_added = |name: &str| self.carrier == SignatureLocation::Query && name == PAYLOAD_HASH;
         let is_stray = |name: &&str| name.starts_with("x-amz-") && !signed(name) && !may_be_added(name);
         match headers.keys().map(http::HeaderName::as_str).find(is_stray) {
             Some(name) => Err(not_signed(name)),
@@ -151,7 +152,7 @@ impl Claim {
     }
 }
 
-fn from_header(value: &str, headers: &HeaderMap, region: &str) -> S3Result<Claim> {
+fn from_header(value: &str, headers: &HeaderMap, region: &str) -> S3Result<Authorization> {
     let malformed = |why: &str| {
         S3Error::new(Code::AuthorizationHeaderMalformed, format!("The authorization header is malformed; {why}"))
     };
@@ -183,8 +184,8 @@ fn from_header(value: &str, headers: &HeaderMap, region: &str) -> S3Result<Claim
     let wrong = |why: String| malformed(&why);
     let scope = Scope::read(&credential, region, &wrong)?;
     let signed_headers = header_names(&signed).ok_or_else(|| malformed("SignedHeaders is not valid."))?;
-    Ok(Claim {
-        carrier: Carrier::Header,
+    Ok(Authorization {
+        carrier: SignatureLocation::Header,
         access_key: scope.access_key,
         date: scope.date,
         scope: scope.text,
@@ -199,7 +200,7 @@ fn from_header(value: &str, headers: &HeaderMap, region: &str) -> S3Result<Claim
     })
 }
 
-fn from_query(query: &Query, headers: &HeaderMap, region: &str) -> S3Result<Claim> {
+fn from_query(query: &Query, headers: &HeaderMap, region: &str) -> S3Result<Authorization> {
     let malformed = |why: &str| S3Error::new(Code::AuthorizationQueryParametersError, why.to_owned());
     if query.has("Signature") && !query.has("X-Amz-Signature") {
         return Err(other_mechanism("AWS query:signature"));
@@ -244,8 +245,8 @@ fn from_query(query: &Query, headers: &HeaderMap, region: &str) -> S3Result<Clai
     };
     let in_query = || query.get("X-Amz-Content-Sha256").unwrap_or(UNSIGNED_PAYLOAD).to_owned();
     let payload_hash = in_header.unwrap_or_else(in_query);
-    Ok(Claim {
-        carrier: Carrier::Query,
+    Ok(Authorization {
+        carrier: SignatureLocation::Query,
         access_key: scope.access_key,
         date: scope.date,
         scope: scope.text,

@@ -7,21 +7,21 @@ use client::object::api::AccessKey;
 use types::redundancy::Redundancy;
 
 use crate::cli::output;
-use crate::node::cluster::NodeFile;
-use crate::node::identity::Home;
-use crate::node::{NodeError, papers};
+use crate::node::identity::DataDir;
+use crate::node::naming::NodeFile;
+use crate::node::{NodeError, identity_files};
 
 /// Keeps the root user's key in every directory; also answers whether the first one did not have it yet.
-pub async fn write_credentials(homes: &[Home], objects: &Objects) -> Result<(AccessKey, bool), NodeError> {
+pub async fn write_credentials(data_dirs: &[DataDir], objects: &Objects) -> Result<(AccessKey, bool), NodeError> {
     let root = objects.root_key().await.map_err(|error| NodeError::new(error.to_string()))?;
     let text = format!("access_key={}\nsecret_key={}\n", root.access_key, root.secret_key.expose());
     let mut is_new = false;
-    for (at, home) in homes.iter().enumerate() {
-        let written = match home.disk.read_file(papers::CREDENTIALS).await {
+    for (at, data_dir) in data_dirs.iter().enumerate() {
+        let written = match data_dir.disk.read_file(identity_files::CREDENTIALS).await {
             Ok(Some(stored)) if stored == text.as_bytes() => Ok(()),
             _ => {
                 is_new |= at == 0;
-                home.disk.write_file(papers::CREDENTIALS, text.as_bytes()).await
+                data_dir.disk.write_file(identity_files::CREDENTIALS, text.as_bytes()).await
             }
         };
         match written {
@@ -35,7 +35,7 @@ pub async fn write_credentials(homes: &[Home], objects: &Objects) -> Result<(Acc
 }
 
 /// The root user's key, as far as people are shown it: its secret once, later only where it is kept.
-pub struct Shown<'a> {
+pub struct RootCredentials<'a> {
     /// The key.
     pub root: &'a AccessKey,
     /// It was not shown yet.
@@ -50,17 +50,17 @@ pub fn survived(policy: Redundancy, dirs: usize) -> usize {
 }
 
 /// Says where everything is, and what to paste to try it.
-pub fn greet(
+pub fn print_banner(
     (endpoint, region): (&str, &str),
     admin: &str,
-    shown: &Shown<'_>,
+    shown: &RootCredentials<'_>,
     policy: Redundancy,
     (dirs, replicas): (usize, usize),
     node: Option<&NodeFile>,
 ) {
     let losses = if node.is_some() { policy.parity() } else { survived(policy, dirs) };
     let safety = if dirs == 0 {
-        "NOTHING IS STORED HERE: the cluster has removed this node. To join anew: `bixi cluster join` with empty directories"
+        "NOTHING IS STORED HERE: the cluster has removed this node. To join again: `bixi cluster join` with empty directories"
             .to_owned()
     } else if let Some(own) = node {
         let warning = if losses == 0 { "ONE COPY ONLY: losing a disk loses data. " } else { "" };

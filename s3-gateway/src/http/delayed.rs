@@ -39,7 +39,7 @@ pub async fn reply(clock: &Clock, mut work: LocalBoxFuture<'static, Reply>) -> R
     let first = stream::iter([Bytes::from_static(DECLARATION.as_bytes())]);
     let mut reply = Reply::empty(StatusCode::OK);
     reply.headers.insert("content-type", HeaderValue::from_static("application/xml"));
-    reply.body = ReplyBody::Late(Box::pin(first.chain(rest)));
+    reply.body = ReplyBody::Delayed(Box::pin(first.chain(rest)));
     reply
 }
 
@@ -48,7 +48,7 @@ fn document(reply: Reply) -> Bytes {
     match reply.body {
         ReplyBody::Whole(text) if text.starts_with(DECLARATION.as_bytes()) => text.slice(DECLARATION.len()..),
         ReplyBody::Whole(text) => text,
-        ReplyBody::Empty | ReplyBody::Stream(_) | ReplyBody::Late(_) => Bytes::new(),
+        ReplyBody::Empty | ReplyBody::Stream(_) | ReplyBody::Delayed(_) => Bytes::new(),
     }
 }
 
@@ -77,7 +77,7 @@ mod tests {
             });
             let mut reply = reply(&clock, work).await;
             let text = match std::mem::replace(&mut reply.body, ReplyBody::Empty) {
-                ReplyBody::Late(pieces) => pieces.collect::<Vec<_>>().await.concat(),
+                ReplyBody::Delayed(pieces) => pieces.collect::<Vec<_>>().await.concat(),
                 ReplyBody::Whole(text) => text.to_vec(),
                 _ => Vec::new(),
             };

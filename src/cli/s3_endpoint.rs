@@ -3,10 +3,10 @@
 //! The server tells the address it listens on, which may mean nothing here: `0.0.0.0`, a container's own, one behind a proxy. The
 //! host that a person typed for the admin API is tried first then.
 
+use admin_api::status::Status;
 use platform::Platform;
 use platform::tls::ClientTls;
 use s3_gateway::http::client::Connection;
-use serde_json::Value;
 
 use super::failure::Failure;
 use crate::args::Access;
@@ -20,19 +20,19 @@ const SYSTEM_ROOTS: [&str; 4] = [
 ];
 
 /// An endpoint.
-pub struct Place {
+pub struct S3Endpoint {
     /// HOST:PORT.
     pub addr: String,
     /// Whom to believe, if it is served with TLS.
     pub tls: Option<ClientTls>,
 }
 
-impl Place {
+impl S3Endpoint {
     /// From `http://HOST[:PORT]`, `https://...` or `HOST:PORT`.
     ///
     /// # Errors
     /// It is none of these.
-    pub fn of_url(url: &str, access: &Access) -> Result<Place, Failure> {
+    pub fn of_url(url: &str, access: &Access) -> Result<S3Endpoint, Failure> {
         let (with_tls, rest) = match url.split_once("://") {
             None => (false, url),
             Some((scheme, rest)) if scheme.eq_ignore_ascii_case("http") => (false, rest),
@@ -47,49 +47,49 @@ impl Place {
         }
         let has_port = split(host).is_some();
         let addr = if has_port { host.to_owned() } else { format!("{host}:{}", if with_tls { 443 } else { 80 }) };
-        Ok(Place { addr, tls: if with_tls { Some(trust(access, None)?) } else { None } })
+        Ok(S3Endpoint { addr, tls: if with_tls { Some(trust(access, None)?) } else { None } })
     }
 
     /// As the server's status tells it.
     ///
     /// # Errors
     /// It does not say, or `--ca-file` cannot be used.
-    pub async fn told(platform: &Platform, status: &Value, access: &Access) -> Result<Place, Failure> {
-        let told = status["s3"].as_str().unwrap_or("");
-        let (addr, with_tls) = match (told.strip_prefix("https://"), told.strip_prefix("http://")) {
+    pub async fn from_status(platform: &Platform, status: &Status, access: &Access) -> Result<S3Endpoint, Failure> {
+        let advertised = status.s3.as_str();
+        let (addr, with_tls) = match (advertised.strip_prefix("https://"), advertised.strip_prefix("http://")) {
             (Some(addr), _) => (addr, true),
             (None, Some(addr)) => (addr, false),
-            (None, None) => (told, status["s3_tls"].as_bool().unwrap_or(false)),
+            (None, None) => (advertised, status.s3_tls),
         };
         if addr.is_empty() {
             return Err(Failure::failed("the server does not say where S3 is; name it with --s3-url"));
         }
         // What a server of this machine says of its certificate nobody can have changed on the way.
         let typed = split(&access.admin_addr).map_or(access.admin_addr.as_str(), |(host, _)| host);
-        let shown = status["s3_certificate_sha256"].as_str().filter(|_| is_loopback(typed));
+        let shown = status.s3_certificate_sha256.as_deref().filter(|_| is_loopback(typed));
         let tls = if with_tls { Some(trust(access, shown)?) } else { None };
         let mut places = candidates(addr, typed);
         let last = places.pop().unwrap_or_else(|| addr.to_owned());
         for addr in places {
             if Connection::open(platform, &addr, tls.as_ref()).await.is_ok() {
-                return Ok(Place { addr, tls });
+                return Ok(S3Endpoint { addr, tls });
             }
         }
-        Ok(Place { addr: last, tls })
+        Ok(S3Endpoint { addr: last, tls })
     }
 }
 
 /// Where S3 may be that listens at `told`, for somebody who reached the admin API at the host `typed`: the likeliest first.
-fn candidates(told: &str, typed: &str) -> Vec<String> {
-    let Some((host, port)) = split(told) else { return vec![told.to_owned()] };
+fn candidates(advertised: &str, typed: &str) -> Vec<String> {
+    let Some((host, port)) = split(advertised) else { return vec![advertised.to_owned()] };
     let by_typed = format!("{typed}:{port}");
     let is_everywhere = matches!(host, "0.0.0.0" | "[::]" | "*");
-    if is_everywhere || by_typed == told {
+    if is_everywhere || by_typed == advertised {
         vec![by_typed]
     } else if is_loopback(typed) {
-        vec![told.to_owned(), by_typed]
+        vec![advertised.to_owned(), by_typed]
     } else {
-        vec![by_typed, told.to_owned()]
+        vec![by_typed, advertised.to_owned()]
     }
 }
 
@@ -103,11 +103,6 @@ fn is_loopback(host: &str) -> bool {
     let bare = host.trim_matches(['[', ']']);
     bare.eq_ignore_ascii_case("localhost")
         || bare.parse::<std::net::IpAddr>().is_ok_and(|address| address.is_loopback())
-}
-
-/// The region that requests are signed for; servers of older versions do not say it.
-pub fn region_of(status: &Value) -> Option<String> {
-    status["s3_region"].as_str().map(str::to_owned)
 }
 
 /// The certificates of `--ca-file`, or else those that this machine trusts and the one `shown` by the server.
@@ -131,7 +126,7 @@ mod tests {
 
     #[test]
     fn the_host_that_was_typed_wins() {
-        let of = |told, typed| candidates(told, typed).join(" ");
+        let of = |advertised, typed| candidates(advertised, typed).join(" ");
         assert_eq!(of("127.0.0.1:9000", "127.0.0.1"), "127.0.0.1:9000");
         assert_eq!(of("0.0.0.0:9000", "10.0.0.5"), "10.0.0.5:9000");
         assert_eq!(of("[::]:9000", "[fd00::5]"), "[fd00::5]:9000");

@@ -1,12 +1,11 @@
 //! The doors of a process: S3 and the admin API, over one object layer.
 
-use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
+use admin_api::volumes::NbdEndpoint;
 use block_gateway::nbd;
 use block_gateway::registry::Registry;
-use chunkserver::service::ChunkService;
 use client::background;
 use client::chunk::reader::ChunkReader;
 use client::chunk::shards::Shards;
@@ -22,14 +21,11 @@ use platform::tls::ServerTls;
 use proto::level;
 use proto::query::{Ask, AskAll};
 use proto::rows::ClusterRow;
-use s3_gateway::admin::AdminHooks;
 use s3_gateway::gateway::Gateway;
 use types::redundancy::Redundancy;
 
-use super::cluster::Inside;
 use super::descriptors::{self, Connections};
-use super::volumes::NbdDoor;
-use super::{NodeError, members, memory, status, volumes};
+use super::{NodeError, memory};
 
 /// The chunk layer of a process.
 #[derive(Clone)]
@@ -97,75 +93,7 @@ pub const TRASH_DAYS: f64 = 7.0;
 /// No number of days.
 pub fn trash_keep(days: f64) -> Result<Duration, NodeError> {
     let text = format!("--trash-days {days} is not between 0 and 36525");
-    s3_gateway::admin::trash::keep_time(days).ok_or(NodeError { text, exit: 2 })
-}
-
-/// What the admin door needs to know.
-pub struct AdminParts {
-    /// Set once the process can serve.
-    pub ready: Rc<Cell<bool>>,
-    /// Where S3 listens, for people.
-    pub s3: String,
-    /// What serves it.
-    pub gateway: Rc<Gateway>,
-    /// The stores of this process.
-    pub stores: ChunkService,
-    /// What it serves to other nodes, if it does.
-    pub inside: Option<Inside>,
-    /// How long buckets and volumes are kept in the trash, unless the request says.
-    pub trash_keep: Duration,
-    /// Clients of the admin API at once.
-    pub connections_max: usize,
-    /// Its volumes.
-    pub registry: Registry,
-    /// Where it exports them, if it does.
-    pub nbd: Option<NbdDoor>,
-}
-
-/// Serves the admin API as a task.
-pub fn spawn_admin(platform: &Platform, listener: Listener, objects: &Objects, meta: &MetaClient, parts: AdminParts) {
-    let ready = Rc::clone(&parts.ready);
-    let (meta, s3, inside) = (meta.clone(), parts.s3, parts.inside.map(Rc::new));
-    let gateway = parts.gateway;
-    objects.follow_policy();
-    let policy_objects = objects.clone();
-    let metrics_objects = objects.clone();
-    let (checks, changes, stores) = (meta.clone(), meta.clone(), parts.stores);
-    let (registry, reached, door) = (parts.registry, inside.clone(), parts.nbd);
-    let (counted, trash_keep, served) = (registry.clone(), parts.trash_keep, gateway.clone());
-    let hooks = AdminHooks {
-        ready: Rc::new(move || ready.get()),
-        status: Rc::new(move || {
-            let (meta, policy) = (meta.clone(), policy_objects.policy().to_string());
-            let config = &served.config;
-            let s3 = status::S3 { addr: s3.clone(), region: config.region.clone(), tls: config.tls.clone() };
-            Box::pin(async move { status::tree(&meta, &s3, &policy).await })
-        }),
-        fsck: Rc::new(move |disk, after| {
-            let meta = checks.clone();
-            Box::pin(async move { status::disk_page(&meta, disk, after).await })
-        }),
-        members: Rc::new(move |asked| {
-            let (meta, inside) = (changes.clone(), inside.clone());
-            Box::pin(async move { members::carry_out(&meta, inside.as_deref(), asked).await })
-        }),
-        volumes: Rc::new(move |asked| {
-            let (registry, inside, door) = (registry.clone(), reached.clone(), door.clone());
-            Box::pin(
-                async move { volumes::carry_out(&registry, inside.as_deref(), door.as_ref(), trash_keep, asked).await },
-            )
-        }),
-        metrics: Rc::new(move || {
-            gateway.metrics.render() + &status::metrics(&metrics_objects, &stores.stores(), &counted.counts())
-        }),
-        trash_keep,
-    };
-    let (inner, objects) = (platform.clone(), objects.clone());
-    let most = parts.connections_max;
-    platform.tasks().spawn(async move {
-        let Err(error) = s3_gateway::admin::serve(inner, listener, objects, most, hooks).await;
-        panic!("the admin API is not served any more: {error}: {:?}", std::error::Error::source(&error));
-    });
+    super::admin::trash::keep_time(days).ok_or(NodeError { text, exit: 2 })
 }
 
 /// The volumes of a process, which `node` names to others.
@@ -174,7 +102,7 @@ pub fn volumes(meta: &MetaClient, chunks: &ChunkLayer, node: &str) -> Registry {
 }
 
 /// Keeps volumes in order that nobody has attached, as a task. `node` names this process to others.
-pub fn spawn_tender(meta: &MetaClient, chunks: &ChunkLayer, node: &str) {
+pub fn spawn_volume_maintenance(meta: &MetaClient, chunks: &ChunkLayer, node: &str) {
     let (shards, reader) = (chunks.shards.clone(), chunks.reader.clone());
     start_idle_maintenance(
         VolumeContext { meta: meta.clone(), shards, reader, owner: node.to_owned() },
@@ -199,11 +127,11 @@ pub fn spawn_nbd(
     tls: Option<ServerTls>,
     connections_max: usize,
     stop: &Stop,
-) -> NbdDoor {
-    let door = NbdDoor { address: listener.local_addr(), is_tls: tls.is_some() };
+) -> NbdEndpoint {
+    let endpoint = NbdEndpoint { address: listener.local_addr(), tls: tls.is_some() };
     let serving = nbd::server::serve(platform.clone(), listener, registry.clone(), tls, connections_max, stop.clone());
     platform.tasks().spawn(serving);
-    door
+    endpoint
 }
 
 /// Serves S3 as a task. What is answered counts its requests.

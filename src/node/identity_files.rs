@@ -10,10 +10,10 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::certificates::{AUTHORITY_FILE, Authority, FILE as CERTIFICATES_FILE, NodeCertificates, seconds};
-use super::cluster::{NODE_FILE, NodeFile};
-use super::directories::{Added, FILE as DIRECTORIES_FILE};
+use super::directory_list::{DirectoryList, FILE as DIRECTORIES_FILE};
 use super::document::{read, read_copies, write};
-use super::identity::Home;
+use super::identity::DataDir;
+use super::naming::{NODE_FILE, NodeFile};
 use super::{NodeError, root_key};
 
 /// The root user's access key, for people.
@@ -21,30 +21,30 @@ pub const CREDENTIALS: &str = "credentials";
 
 /// What the directories of a process have together. No `Debug`: it holds secrets.
 #[derive(Default)]
-pub struct Papers {
+pub struct IdentityFiles {
     /// Seconds since 1970.
     now: u64,
     root_key: Option<Vec<u8>>,
     credentials: Option<Vec<u8>>,
     authority: Option<Authority>,
     certificates: Option<NodeCertificates>,
-    added: Option<Added>,
+    added: Option<DirectoryList>,
     node: Option<NodeFile>,
 }
 
-impl Papers {
+impl IdentityFiles {
     /// Of directories of one cluster; those that cannot be read do not count. With `is_given` the operator keeps the root
     /// key, and it is none of them.
-    pub async fn of(platform: &Platform, homes: &[Home], is_given: bool) -> Papers {
+    pub async fn of(platform: &Platform, data_dirs: &[DataDir], is_given: bool) -> IdentityFiles {
         let now = seconds(platform);
-        let (mut found, mut authorities) = (Papers { now, ..Papers::default() }, Vec::new());
-        for home in homes {
-            let disk = &home.disk;
+        let (mut found, mut authorities) = (IdentityFiles { now, ..IdentityFiles::default() }, Vec::new());
+        for data_dir in data_dirs {
+            let disk = &data_dir.disk;
             found.credentials = found.credentials.or(plain(disk, CREDENTIALS).await);
             authorities.extend(known::<Authority>(disk, AUTHORITY_FILE).await);
             let held = known::<NodeCertificates>(disk, CERTIFICATES_FILE).await;
             found.certificates = later(found.certificates, held, |held| held.rank(now));
-            found.added = later(found.added, known(disk, DIRECTORIES_FILE).await, Added::generation);
+            found.added = later(found.added, known(disk, DIRECTORIES_FILE).await, DirectoryList::generation);
             found.node = found.node.or(known(disk, NODE_FILE).await);
         }
         // A directory that was away while the authority was exchanged has the one before.
@@ -54,7 +54,7 @@ impl Papers {
         let at = authorities.iter().position(signs).unwrap_or(0);
         found.authority = authorities.into_iter().nth(at);
         if !is_given {
-            let root = root_key::most_held(&homes.iter().map(|home| &home.disk).collect::<Vec<_>>()).await;
+            let root = root_key::most_held(&data_dirs.iter().map(|data_dir| &data_dir.disk).collect::<Vec<_>>()).await;
             found.root_key = root.map(|root| root.text().expose().as_bytes().to_vec());
         }
         found
@@ -64,8 +64,8 @@ impl Papers {
     ///
     /// # Errors
     /// The disk. What was copied stays.
-    pub async fn give(&self, home: &Home) -> Result<(), NodeError> {
-        let disk = &home.disk;
+    pub async fn copy_to(&self, data_dir: &DataDir) -> Result<(), NodeError> {
+        let disk = &data_dir.disk;
         for (name, text) in [(root_key::FILE, &self.root_key), (CREDENTIALS, &self.credentials)] {
             let failed = |error| NodeError::new(format!("{}: {error}", disk.path().join(name).display()));
             if let Some(text) = text
@@ -76,14 +76,14 @@ impl Papers {
         }
         let authority = self.authority.as_ref();
         let is_other = |held: &Authority| authority.is_some_and(|one| one.certificate != held.certificate);
-        give(disk, AUTHORITY_FILE, authority, is_other).await?;
+        copy_to(disk, AUTHORITY_FILE, authority, is_other).await?;
         let (newest, now) = (self.certificates.as_ref(), self.now);
         let is_older = |held: &NodeCertificates| newest.is_some_and(|newest| held.rank(now) < newest.rank(now));
-        give(disk, CERTIFICATES_FILE, newest, is_older).await?;
+        copy_to(disk, CERTIFICATES_FILE, newest, is_older).await?;
         let list = self.added.as_ref();
-        give(disk, DIRECTORIES_FILE, list, |held| list.is_some_and(|list| held.generation() < list.generation()))
+        copy_to(disk, DIRECTORIES_FILE, list, |held| list.is_some_and(|list| held.generation() < list.generation()))
             .await?;
-        give(disk, NODE_FILE, self.node.as_ref(), |_| false).await
+        copy_to(disk, NODE_FILE, self.node.as_ref(), |_| false).await
     }
 
     /// The certificates that serve best, and the authority that signs.
@@ -93,10 +93,10 @@ impl Papers {
 }
 
 /// Gives every directory the papers that others have. One that does not take them is told of and is not in the way.
-pub async fn spread(platform: &Platform, homes: &[Home], is_given: bool) {
-    let papers = Papers::of(platform, homes, is_given).await;
-    for home in homes {
-        if let Err(error) = papers.give(home).await {
+pub async fn spread(platform: &Platform, data_dirs: &[DataDir], is_given: bool) {
+    let files = IdentityFiles::of(platform, data_dirs, is_given).await;
+    for data_dir in data_dirs {
+        if let Err(error) = files.copy_to(data_dir).await {
             tracing::warn!(%error, "the process could not be started from this directory alone");
         }
     }
@@ -107,9 +107,9 @@ pub async fn spread(platform: &Platform, homes: &[Home], is_given: bool) {
 ///
 /// # Errors
 /// Some are damaged and none is whole.
-pub async fn authority(platform: &Platform, homes: &[Home]) -> Result<Option<(Authority, String)>, NodeError> {
-    let Some((_, first)) = read_copies::<Authority>(homes, AUTHORITY_FILE).await? else { return Ok(None) };
-    let (held, authority) = Papers::of(platform, homes, true).await.trust();
+pub async fn authority(platform: &Platform, data_dirs: &[DataDir]) -> Result<Option<(Authority, String)>, NodeError> {
+    let Some((_, first)) = read_copies::<Authority>(data_dirs, AUTHORITY_FILE).await? else { return Ok(None) };
+    let (held, authority) = IdentityFiles::of(platform, data_dirs, true).await.trust();
     let authority = authority.unwrap_or(first);
     // What it signs is worth something only among those who trust it.
     let trusted = held.map(|held| held.authorities).filter(|trusted| trusted.contains(&authority.certificate));
@@ -121,10 +121,10 @@ pub async fn authority(platform: &Platform, homes: &[Home]) -> Result<Option<(Au
 ///
 /// # Errors
 /// No directory took it.
-pub async fn put<T: Serialize>(homes: &[Home], name: &str, value: &T) -> Result<(), NodeError> {
+pub async fn put<T: Serialize>(data_dirs: &[DataDir], name: &str, value: &T) -> Result<(), NodeError> {
     let (mut written, mut last) = (false, NodeError::new("there is no directory"));
-    for home in homes {
-        match write(&home.disk, name, value).await {
+    for data_dir in data_dirs {
+        match write(&data_dir.disk, name, value).await {
             Ok(()) => written = true,
             Err(error) => last = error,
         }
@@ -132,7 +132,7 @@ pub async fn put<T: Serialize>(homes: &[Home], name: &str, value: &T) -> Result<
     if written { Ok(()) } else { Err(last) }
 }
 
-async fn give<T: Serialize + DeserializeOwned>(
+async fn copy_to<T: Serialize + DeserializeOwned>(
     disk: &Disk,
     name: &str,
     value: Option<&T>,
@@ -155,14 +155,14 @@ fn later<T, R: PartialOrd>(one: Option<T>, other: Option<T>, of: impl Fn(&T) -> 
 
 async fn known<T: DeserializeOwned>(disk: &Disk, name: &str) -> Option<T> {
     read(disk, name).await.unwrap_or_else(|error| {
-        tracing::warn!(%error, "a copy of this file is not counted on");
+        tracing::warn!(%error, "an unreadable copy of this file is ignored");
         None
     })
 }
 
 async fn plain(disk: &Disk, name: &str) -> Option<Vec<u8>> {
     disk.read_file(name).await.unwrap_or_else(|error| {
-        tracing::warn!(%error, "a copy of this file is not counted on");
+        tracing::warn!(%error, "an unreadable copy of this file is ignored");
         None
     })
 }
@@ -176,34 +176,34 @@ mod tests {
     use crate::node::identity;
 
     #[test]
-    fn a_directory_that_lacks_papers_gets_them_and_the_certificates_that_serve_longest_win() {
-        let dir = std::env::temp_dir().join(format!("bixi-papers-{}", std::process::id()));
+    fn missing_identity_files_are_copied_and_the_longest_valid_certificates_win() {
+        let dir = std::env::temp_dir().join(format!("bixi-identity-files-{}", std::process::id()));
         let path = dir.clone();
         platform::run(|platform| async move {
-            let mut homes = Vec::new();
+            let mut data_dirs = Vec::new();
             for name in ["a", "b", "c"] {
-                let Ok(home) = identity::open(&platform, &path.join(name)).await else { panic!("no directory") };
-                homes.push(home);
+                let Ok(data_dir) = identity::open(&platform, &path.join(name)).await else { panic!("no directory") };
+                data_dirs.push(data_dir);
             }
             let authority = Authority::new(&platform, ClusterId(7)).expect("authority");
             let issue = |days| authority.issue(&platform, "n", proto::roles::Roles::ALL, days, &authority.certificate);
             let (old, new) = (issue(10).expect("issued"), issue(20).expect("issued"));
-            write(&homes[0].disk, AUTHORITY_FILE, &authority).await.expect("written");
-            write(&homes[0].disk, CERTIFICATES_FILE, &old).await.expect("written");
-            write(&homes[1].disk, CERTIFICATES_FILE, &new).await.expect("written");
-            homes[1].disk.write_file(CREDENTIALS, b"access_key=a\n").await.expect("written");
+            write(&data_dirs[0].disk, AUTHORITY_FILE, &authority).await.expect("written");
+            write(&data_dirs[0].disk, CERTIFICATES_FILE, &old).await.expect("written");
+            write(&data_dirs[1].disk, CERTIFICATES_FILE, &new).await.expect("written");
+            data_dirs[1].disk.write_file(CREDENTIALS, b"access_key=a\n").await.expect("written");
             // A copy that is damaged does not keep the others from it, and is mended.
-            homes[2].disk.write_file(AUTHORITY_FILE, b"{").await.expect("written");
-            root_key::keep(&platform, &[&homes[1].disk], true).await.expect("root key");
-            spread(&platform, &homes, true).await;
-            let has = |name: &str| homes.iter().filter(|home| home.disk.path().join(name).exists()).count();
+            data_dirs[2].disk.write_file(AUTHORITY_FILE, b"{").await.expect("written");
+            root_key::keep(&platform, &[&data_dirs[1].disk], true).await.expect("root key");
+            spread(&platform, &data_dirs, true).await;
+            let has = |name: &str| data_dirs.iter().filter(|data_dir| data_dir.disk.path().join(name).exists()).count();
             assert_eq!((has(AUTHORITY_FILE), has(CREDENTIALS), has(NODE_FILE), has(root_key::FILE)), (3, 3, 0, 1));
-            spread(&platform, &homes, false).await;
+            spread(&platform, &data_dirs, false).await;
             assert_eq!(has(root_key::FILE), 3);
-            for home in &homes {
-                let held: Option<NodeCertificates> = read(&home.disk, CERTIFICATES_FILE).await.expect("read");
-                assert!(held == Some(new.clone()), "in {}", home.disk.path().display());
-                assert!(read::<Authority>(&home.disk, AUTHORITY_FILE).await.expect("read").is_some());
+            for data_dir in &data_dirs {
+                let held: Option<NodeCertificates> = read(&data_dir.disk, CERTIFICATES_FILE).await.expect("read");
+                assert!(held == Some(new.clone()), "in {}", data_dir.disk.path().display());
+                assert!(read::<Authority>(&data_dir.disk, AUTHORITY_FILE).await.expect("read").is_some());
             }
         });
         std::fs::remove_dir_all(&dir).expect("clean up");

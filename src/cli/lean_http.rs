@@ -12,14 +12,14 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 const BUFFER_LEN: usize = 64 << 10;
 
 /// One connection, kept alive.
-pub struct Lean {
+pub struct LeanHttp {
     stream: Stream,
     buffer: Vec<u8>,
     filled: usize,
 }
 
 /// An answer, its body read to the end.
-pub struct Heard {
+pub struct ResponseSummary {
     /// HTTP status.
     pub status: u16,
     /// Bytes of its body.
@@ -29,19 +29,19 @@ pub struct Heard {
 /// The connection broke or said something unexpected.
 #[derive(Debug, thiserror::Error)]
 #[error("lost the connection of the bench: {0}")]
-pub struct LeanError(String);
+pub struct LeanHttpError(String);
 
-impl From<std::io::Error> for LeanError {
-    fn from(error: std::io::Error) -> LeanError {
-        LeanError(error.to_string())
+impl From<std::io::Error> for LeanHttpError {
+    fn from(error: std::io::Error) -> LeanHttpError {
+        LeanHttpError(error.to_string())
     }
 }
 
-impl Lean {
+impl LeanHttp {
     /// Connects.
-    pub async fn open(platform: &Platform, addr: &str) -> Result<Lean, LeanError> {
-        let stream = platform.net().connect(addr).await.map_err(|error| LeanError(error.to_string()))?;
-        Ok(Lean { stream, buffer: vec![0; BUFFER_LEN], filled: 0 })
+    pub async fn open(platform: &Platform, addr: &str) -> Result<LeanHttp, LeanHttpError> {
+        let stream = platform.net().connect(addr).await.map_err(|error| LeanHttpError(error.to_string()))?;
+        Ok(LeanHttp { stream, buffer: vec![0; BUFFER_LEN], filled: 0 })
     }
 
     /// Sends a request and reads its answer; `see` is shown the body's bytes.
@@ -50,7 +50,7 @@ impl Lean {
         head: &[u8],
         body: &Bytes,
         mut see: impl FnMut(&[u8]),
-    ) -> Result<Heard, LeanError> {
+    ) -> Result<ResponseSummary, LeanHttpError> {
         if body.len() <= 16 << 10 {
             // Small ones go out in one write.
             let mut whole = Vec::with_capacity(head.len() + body.len());
@@ -66,7 +66,7 @@ impl Lean {
                 break parsed?;
             }
             if self.filled == self.buffer.len() {
-                return Err(LeanError("an answer's head is too long".to_owned()));
+                return Err(LeanHttpError("an answer's head is too long".to_owned()));
             }
             self.fill().await?;
         };
@@ -85,12 +85,12 @@ impl Lean {
         }
         self.buffer.copy_within(start..self.filled, 0);
         self.filled -= start;
-        Ok(Heard { status, len })
+        Ok(ResponseSummary { status, len })
     }
 
-    async fn fill(&mut self) -> Result<(), LeanError> {
+    async fn fill(&mut self) -> Result<(), LeanHttpError> {
         match self.stream.read(&mut self.buffer[self.filled..]).await? {
-            0 => Err(LeanError("the server closed it".to_owned())),
+            0 => Err(LeanHttpError("the server closed it".to_owned())),
             len => {
                 self.filled += len;
                 Ok(())
@@ -100,9 +100,9 @@ impl Lean {
 }
 
 /// Status, body length and head length, once the head is whole.
-fn parse_head(bytes: &[u8]) -> Option<Result<(u16, u64, usize), LeanError>> {
+fn parse_head(bytes: &[u8]) -> Option<Result<(u16, u64, usize), LeanHttpError>> {
     let end = bytes.windows(4).position(|window| window == b"\r\n\r\n")? + 4;
-    let bad = || LeanError("an answer cannot be understood".to_owned());
+    let bad = || LeanHttpError("an answer cannot be understood".to_owned());
     let parse = || {
         let head = std::str::from_utf8(&bytes[..end]).ok()?;
         let status: u16 = head.get(9..12)?.parse().ok()?;

@@ -1,0 +1,221 @@
+//! The cluster as a whole: nodes, planned moves, redundancy, certificates and upgrades.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::body::{display_as_serialized, request_without_body};
+use crate::outcome::Disposition;
+
+request_without_body! {
+    /// Requests the planned shard moves.
+    GetPlan
+}
+
+/// The shard moves that the leader would make now.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct Plan {
+    /// Version of this document: 1.
+    pub schema: u32,
+    /// All moves.
+    pub moves_total: u64,
+    /// Bytes of the new shards.
+    pub bytes_total: u64,
+    /// The speed that the estimate assumes.
+    pub bytes_per_second: u64,
+    /// Estimated duration.
+    pub eta_seconds: u64,
+    /// All moves by reason.
+    pub totals: Vec<PlanTotal>,
+    /// The first moves, in starting order.
+    pub moves: Vec<PlannedMove>,
+}
+
+/// The moves for one reason.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct PlanTotal {
+    /// The reason.
+    pub why: MoveReason,
+    /// Their number.
+    pub moves: u64,
+    /// Bytes of the new shards.
+    pub bytes: u64,
+    /// Moves that no disk can take now.
+    pub blocked: u64,
+}
+
+/// One move.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct PlannedMove {
+    /// The reason.
+    pub why: MoveReason,
+    /// The chunk's id.
+    pub chunk: String,
+    /// Bytes of the new shards.
+    pub bytes: u64,
+    /// Disks whose shards are replaced.
+    pub from: Vec<u64>,
+    /// Disks of the new shards; empty for a compaction or a blocked move.
+    pub to: Vec<u64>,
+    /// It has started.
+    pub under_way: bool,
+}
+
+/// Why shards move.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum MoveReason {
+    /// A shard is missing or damaged.
+    Repair,
+    /// A disk is draining.
+    Drain,
+    /// Shards share a failure domain.
+    Spread,
+    /// Disks are filled unevenly.
+    Balance,
+    /// A chunk holds too much garbage.
+    Compact,
+    /// A chunk changes its redundancy.
+    Transcode,
+    /// A value that this version does not know.
+    #[default]
+    #[serde(other)]
+    Other,
+}
+
+display_as_serialized!(MoveReason);
+
+/// Asks whether these disks and nodes can all be removed now.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct CheckRemoval {
+    /// Disk numbers.
+    #[serde(default)]
+    pub disks: Vec<u64>,
+    /// Node names.
+    #[serde(default)]
+    pub nodes: Vec<String>,
+}
+
+/// What a removal would cost.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct RemovalImpact {
+    /// Version of this document: 1.
+    pub schema: u32,
+    /// No data is lost and the metadata keeps its majority.
+    pub safe: bool,
+    /// The explanation, in one line.
+    pub reason: String,
+    /// Chunks that would become unreadable.
+    pub chunks_lost: u64,
+    /// User bytes in them.
+    pub bytes_lost: u64,
+    /// Chunks that would lose shards but stay readable.
+    pub chunks_degraded: u64,
+    /// Bytes that their repair would write.
+    pub bytes_to_repair: u64,
+    /// The effect on the metadata.
+    pub meta: QuorumImpact,
+}
+
+/// What a removal leaves of the metadata's replicas.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct QuorumImpact {
+    /// Replicas now.
+    pub replicas: u64,
+    /// Reachable replicas that would remain.
+    pub left: u64,
+    /// Replicas needed.
+    pub majority: u64,
+}
+
+/// Removes a node's metadata replicas and disks permanently.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct RemoveNode {
+    /// Its name.
+    pub node: String,
+    /// Remove it although it is not drained.
+    #[serde(default)]
+    pub lost: bool,
+}
+
+/// A removed node.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct RemovedNode {
+    /// Its name.
+    pub node: String,
+    /// The removed disks.
+    pub disks: Vec<u64>,
+    /// The number of removed metadata replicas.
+    pub replicas: u64,
+    /// `removed`.
+    pub state: Disposition,
+}
+
+/// Creates a token with which a machine can join.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct CreateToken {
+    /// Its lifetime, clamped to 1 to 30.
+    pub days: u64,
+}
+
+/// A token for `bixi cluster join`.
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct JoinToken {
+    /// One line of text that contains secrets.
+    pub token: String,
+}
+
+/// Changes the redundancy of new data.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct SetRedundancy {
+    /// `copies:N` or `ec:K+M`.
+    pub policy: String,
+}
+
+/// The redundancy now in force.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct ClusterRedundancy {
+    /// `copies:N` or `ec:K+M`.
+    pub redundancy: String,
+}
+
+/// Replaces the cluster's certificate authority.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct RotateAuthority {
+    /// Only count the nodes that would take part.
+    pub dry_run: bool,
+}
+
+/// The result of a rotation.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct RotatedAuthority {
+    /// Nodes that took part, or would.
+    pub nodes: u64,
+}
+
+request_without_body! {
+    /// Raises the feature level to the highest that this program supports.
+    Finalize
+}
+
+/// The result of finalizing an upgrade.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct Finalized {
+    /// The level now.
+    pub feature_level: u64,
+    /// The previous level.
+    pub before: u64,
+}

@@ -1,0 +1,70 @@
+//! Access keys. A secret key is returned only once, when it is created.
+
+use bytes::Bytes;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::body::{RequestBody, request_without_body};
+use crate::error::ApiResult;
+
+request_without_body! {
+    /// Requests all access keys.
+    ListKeys
+}
+
+/// All access keys.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct KeyList {
+    /// The keys.
+    pub keys: Vec<Key>,
+}
+
+/// An access key without its secret.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct Key {
+    /// Its owner.
+    pub user: String,
+    /// Its id.
+    pub access_key: String,
+    /// It has the root user's rights.
+    pub is_root: bool,
+    /// Creation time, Unix milliseconds.
+    pub created_ms: u64,
+}
+
+/// Creates an access key.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct CreateKey {
+    /// Its owner: 1 to 64 letters, digits, `.`, `_`, `@` and `-`.
+    pub user: String,
+}
+
+/// A new access key with its secret.
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct CreatedKey {
+    /// Its owner.
+    pub user: String,
+    /// Its id.
+    pub access_key: String,
+    /// Its secret.
+    pub secret_key: String,
+}
+
+/// Deletes an access key.
+pub struct DeleteKey {
+    /// Its id, percent-encoded.
+    pub access_key: String,
+}
+
+impl RequestBody for DeleteKey {
+    fn encode(&self) -> (String, Bytes) {
+        (self.access_key.clone(), Bytes::new())
+    }
+
+    fn decode(parameters: &str, _: Bytes) -> ApiResult<DeleteKey> {
+        Ok(DeleteKey { access_key: parameters.to_owned() })
+    }
+}

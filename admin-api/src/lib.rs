@@ -1,0 +1,25 @@
+//! The admin API as types: the route table, every request and response, and the OpenAPI document made from them.
+//!
+//! No IO happens here. `s3-gateway` has the listener and checks signatures, `src/node/admin` has the handlers, and the
+//! command line is the client. docs/admin-api.md shows how to add a route.
+//!
+//! Requests refuse unknown keys, so that a misspelt option is never ignored. Responses accept unknown and missing keys,
+//! so that client and server may differ in version. Types that hold secrets have no defaults and no `Debug`.
+
+pub mod routes;
+
+pub mod buckets;
+pub mod cluster;
+pub mod disks;
+pub mod keys;
+pub mod process;
+pub mod status;
+pub mod volume_data;
+pub mod volume_trash;
+pub mod volumes;
+
+pub mod body;
+pub mod error;
+pub mod outcome;
+
+pub mod openapi;

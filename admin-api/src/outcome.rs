@@ -1,0 +1,47 @@
+//! Results that several routes share.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// What became of a bucket, volume, disk or node.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum Disposition {
+    /// It is in the trash.
+    Kept,
+    /// It is being deleted from the trash.
+    Purging,
+    /// It was restored from the trash.
+    Restored,
+    /// It was deleted permanently.
+    Deleted,
+    /// It was removed from the cluster.
+    Removed,
+    /// It has no owner.
+    Detached,
+    /// A value that this version does not know.
+    #[default]
+    #[serde(other)]
+    Other,
+}
+
+/// The bucket or volume that would be restored.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct RestorePreview {
+    /// Its id in the trash.
+    pub id: String,
+    /// The name it would get.
+    pub name: String,
+}
+
+/// A response whose form depends on `dry_run` in the request.
+#[derive(Serialize, JsonSchema)]
+#[serde(untagged)]
+#[schemars(inline)]
+pub enum Outcome<P, D> {
+    /// The response to a dry run.
+    Preview(P),
+    /// The response after the change.
+    Done(D),
+}

@@ -1,0 +1,249 @@
+//! The route table. The server's dispatch, the client's calls and the OpenAPI document all come from it.
+
+use bytes::Bytes;
+use schemars::SchemaGenerator;
+
+use crate::body::{Binary, Content, Encoded, NoContent, RequestBody, ResponseBody, Text};
+use crate::error::ApiResult;
+use crate::outcome::{Outcome, RestorePreview};
+use crate::{buckets, cluster, disks, keys, process, status, volume_data, volume_trash, volumes};
+
+/// The region that admin requests are signed for, whatever S3's region is.
+pub const REGION: &str = "us-east-1";
+
+/// The credentials that a route requires.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Access {
+    /// None.
+    Public,
+    /// A signature with any access key.
+    AnyKey,
+    /// A signature with a key of the root user.
+    Root,
+}
+
+/// A row of the table.
+pub struct Route {
+    /// The HTTP method.
+    pub method: &'static str,
+    /// The path. Parameters are in braces and come last.
+    pub path: &'static str,
+    /// The credentials it requires.
+    pub access: Access,
+    /// The longest request body, in bytes.
+    pub body_max: usize,
+    pub(crate) name: &'static str,
+    pub(crate) summary: &'static str,
+    pub(crate) status: u16,
+    pub(crate) request: fn(&mut SchemaGenerator) -> Content,
+    pub(crate) response: fn(&mut SchemaGenerator) -> Content,
+}
+
+impl Route {
+    /// The route of a request, and the part of the path that holds its parameters.
+    pub fn find<'a>(method: &str, path: &'a str) -> Option<(&'static Route, &'a str)> {
+        ROUTES.iter().filter(|route| route.method == method).find_map(|route| {
+            let parameters = path.strip_prefix(route.prefix())?;
+            (parameters.is_empty() || route.path.contains('{')).then_some((route, parameters))
+        })
+    }
+
+    /// The path up to its first parameter.
+    pub fn prefix(&self) -> &'static str {
+        self.path.split_once('{').map_or(self.path, |(prefix, _)| prefix)
+    }
+}
+
+/// A request type with a row in the table.
+pub trait Request: RequestBody {
+    /// Its row.
+    const ROUTE: Route;
+    /// The response on success.
+    type Response: ResponseBody;
+}
+
+/// The server's handler of one request type.
+pub trait Handle<R: Request> {
+    /// Executes a request whose sender has the route's [`Access`].
+    fn handle(&self, request: R) -> impl Future<Output = ApiResult<R::Response>>;
+}
+
+async fn run<R: Request>(server: &impl Handle<R>, parameters: &str, body: Bytes) -> ApiResult<Encoded> {
+    // Boxed, or the future of `dispatch` would be as large as that of the largest handler.
+    let response = Box::pin(server.handle(R::decode(parameters, body)?)).await?;
+    Ok(response.encode(R::ROUTE.status))
+}
+
+macro_rules! routes {
+    ($(
+        #[doc = $summary:literal]
+        $access:ident $method:ident $path:literal $module:ident::$request:ident => $status:literal $response:ty;
+    )*) => {
+        $(impl Request for $module::$request {
+            const ROUTE: Route = Route {
+                method: stringify!($method),
+                path: $path,
+                access: Access::$access,
+                body_max: Self::LEN_MAX,
+                name: stringify!($request),
+                summary: $summary,
+                status: $status,
+                request: <Self as RequestBody>::content,
+                response: <$response as ResponseBody>::content,
+            };
+            type Response = $response;
+        })*
+
+        /// All routes.
+        pub static ROUTES: &[Route] = &[$($module::$request::ROUTE),*];
+
+        /// Decodes a request, runs its handler and encodes the response. The caller has checked [`Route::access`].
+        /// A server that lacks a handler does not compile.
+        pub async fn dispatch<S>(server: &S, route: &Route, parameters: &str, body: Bytes) -> ApiResult<Encoded>
+        where
+            $(S: Handle<$module::$request>,)*
+        {
+            match (route.method, route.path) {
+                $((stringify!($method), $path) => run::<$module::$request>(server, parameters, body).await,)*
+                _ => unreachable!("routes come from the table"),
+            }
+        }
+    };
+}
+
+routes! {
+    /// Whether the process runs.
+    Public GET "/health/live" process::GetLiveness => 200 Text;
+    /// Whether the process serves requests; 503 in plain text if not.
+    Public GET "/health/ready" process::GetReadiness => 200 process::Readiness;
+    /// Metrics in the Prometheus text format.
+    Public GET "/metrics" process::GetMetrics => 200 Text;
+    /// List the background workers of this process.
+    Root GET "/v1/tasks" process::ListTasks => 200 process::TaskList;
+    /// Show the state of the cluster.
+    AnyKey GET "/v1/status" status::GetStatus => 200 status::Status;
+
+    /// List access keys.
+    Root GET "/v1/keys" keys::ListKeys => 200 keys::KeyList;
+    /// Create an access key.
+    Root POST "/v1/keys" keys::CreateKey => 201 keys::CreatedKey;
+    /// Delete an access key, unless it is the last root key.
+    Root DELETE "/v1/keys/{access_key}" keys::DeleteKey => 204 NoContent;
+
+    /// Add a directory to the pool.
+    Root POST "/v1/disks" disks::AddDisk => 200 disks::AddedDisk;
+    /// Start or cancel a drain.
+    Root POST "/v1/disks/drain" disks::DrainDisks => 200 disks::DrainedDisks;
+    /// Remove a disk.
+    Root POST "/v1/disks/remove" disks::RemoveDisk => 200 disks::RemovedDisk;
+    /// Compare a disk with the metadata.
+    Root POST "/v1/fsck" disks::CheckDisk => 200 disks::DiskCheckPage;
+
+    /// Show the planned shard moves.
+    Root GET "/v1/plan" cluster::GetPlan => 200 cluster::Plan;
+    /// Check whether disks and nodes can be removed now.
+    Root POST "/v1/safe-to-remove" cluster::CheckRemoval => 200 cluster::RemovalImpact;
+    /// Remove a node.
+    Root POST "/v1/nodes/remove" cluster::RemoveNode => 200 cluster::RemovedNode;
+    /// Create a join token.
+    Root POST "/v1/cluster/token" cluster::CreateToken => 200 cluster::JoinToken;
+    /// Change the redundancy of new data.
+    Root POST "/v1/cluster/redundancy" cluster::SetRedundancy => 200 cluster::ClusterRedundancy;
+    /// Rotate the certificate authority.
+    Root POST "/v1/cluster/authority" cluster::RotateAuthority => 200 cluster::RotatedAuthority;
+    /// Finalize an upgrade.
+    Root POST "/v1/cluster/finalize" cluster::Finalize => 200 cluster::Finalized;
+
+    /// Count unfinished uploads in the caller's buckets; for the root user, in all buckets.
+    AnyKey GET "/v1/uploads" buckets::ListUploads => 200 buckets::UploadList;
+    /// List the buckets in the trash.
+    Root GET "/v1/trash" buckets::ListBucketTrash => 200 buckets::BucketTrash;
+    /// Move a bucket to the trash.
+    Root POST "/v1/trash" buckets::TrashBucket => 200 Outcome<buckets::TrashBucketPreview, buckets::TrashedBucket>;
+    /// Restore a bucket.
+    Root POST "/v1/trash/restore" buckets::RestoreBucket => 200 Outcome<RestorePreview, buckets::RestoredBucket>;
+    /// Purge a bucket from the trash.
+    Root POST "/v1/trash/purge" buckets::PurgeBucket
+        => 200 Outcome<buckets::TrashedBucketUsage, buckets::TrashedBucket>;
+
+    /// List volumes.
+    Root GET "/v1/volumes" volumes::ListVolumes => 200 volumes::VolumeList;
+    /// Create a volume.
+    Root POST "/v1/volumes" volumes::CreateVolume => 200 volumes::Volume;
+    /// Show a volume and its snapshots.
+    Root POST "/v1/volumes/status" volumes::GetVolume => 200 volumes::VolumeStatus;
+    /// Resize a volume.
+    Root POST "/v1/volumes/resize" volumes::ResizeVolume => 200 volumes::Volume;
+    /// Rename a volume.
+    Root POST "/v1/volumes/rename" volumes::RenameVolume => 200 volumes::NamedVolume;
+    /// Detach a volume.
+    Root POST "/v1/volumes/detach" volumes::DetachVolume => 200 volumes::DetachedVolume;
+    /// Take a snapshot.
+    Root POST "/v1/volumes/snapshot" volumes::TakeSnapshot => 200 volumes::Snapshot;
+    /// Reset a volume to a snapshot.
+    Root POST "/v1/volumes/rollback" volumes::RollBackVolume => 200 volumes::RolledBackVolume;
+    /// Clone a snapshot.
+    Root POST "/v1/volumes/clone" volumes::CloneVolume => 200 volumes::Volume;
+    /// Start or cancel flattening a clone.
+    Root POST "/v1/volumes/flatten" volumes::FlattenVolume => 200 volumes::Volume;
+    /// Set the rate limits of a volume.
+    Root POST "/v1/volumes/qos" volumes::SetRateLimits => 200 volumes::Volume;
+    /// Issue credentials with which a host attaches volumes directly.
+    Root POST "/v1/volumes/door" volumes::IssueHostCredentials => 200 volumes::HostCredentials;
+
+    /// Delete a volume or snapshot.
+    Root POST "/v1/volumes/delete" volume_trash::DeleteVolume
+        => 200 Outcome<volume_trash::DeleteVolumePreview, volume_trash::DeletedVolume>;
+    /// List the volumes in the trash.
+    Root GET "/v1/volumes/trash" volume_trash::ListVolumeTrash => 200 volume_trash::VolumeTrash;
+    /// Restore a volume.
+    Root POST "/v1/volumes/restore" volume_trash::RestoreVolume
+        => 200 Outcome<RestorePreview, volume_trash::RestoredVolume>;
+    /// Purge a volume from the trash.
+    Root POST "/v1/volumes/purge" volume_trash::PurgeVolume
+        => 200 Outcome<volume_trash::TrashedVolumeUsage, volume_trash::DeletedVolume>;
+
+    /// Map the allocated or changed ranges of a volume.
+    Root POST "/v1/volumes/map" volume_data::MapVolume => 200 volume_data::VolumeMap;
+    /// Read a range.
+    Root POST "/v1/volumes/read" volume_data::ReadVolume => 200 Binary;
+    /// Zero a range.
+    Root POST "/v1/volumes/zero" volume_data::ZeroVolume => 200 volumes::NamedVolume;
+    /// Write up to 8 MiB at a byte offset.
+    Root PUT "/v1/volumes/data/{name}/{start}" volume_data::WriteVolume => 200 volumes::NamedVolume;
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Access, ROUTES, Route};
+    use crate::body::RequestBody;
+    use crate::disks::{AddDisk, DiskCondition, RemoveDisk};
+    use crate::status::Status;
+    use crate::volume_data::WriteVolume;
+
+    #[test]
+    fn no_route_hides_another_and_none_under_v1_is_public() {
+        for route in ROUTES {
+            assert_eq!(Route::find(route.method, route.path).map(|(found, _)| found.name), Some(route.name));
+            assert_eq!(route.path.starts_with("/v1/"), route.access != Access::Public, "{}", route.path);
+        }
+        assert!(Route::find("GET", "/v1/disks").is_none() && Route::find("GET", "/metrics/more").is_none());
+    }
+
+    #[test]
+    fn malformed_requests_are_refused() {
+        assert!(RemoveDisk::decode("", r#"{"disk":3}"#.into()).is_ok_and(|request| !request.lost));
+        let misspelt = RemoveDisk::decode("", r#"{"disk":3,"lsot":true}"#.into()).err();
+        for error in [misspelt, AddDisk::decode("", "{}".into()).err(), WriteVolume::decode("v/x", "".into()).err()] {
+            assert_eq!(error.map(|error| error.status), Some(400));
+        }
+    }
+
+    #[test]
+    fn responses_of_older_and_newer_servers_are_read() {
+        let text = r#"{"meta":{"voters":3},"disks":[{"state":"asleep"}],"new":1}"#;
+        let status: Status = serde_json::from_str(text).expect("keys may be missing or unknown");
+        assert_eq!((status.meta.voters, status.disks[0].state), (3, DiskCondition::Other));
+        assert!(status.survives.is_none(), "unknown is not zero");
+    }
+}

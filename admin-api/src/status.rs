@@ -1,0 +1,163 @@
+//! The state of the cluster: is it safe, is it repairing, is it full.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::body::request_without_body;
+use crate::disks::Disk;
+
+request_without_body! {
+    /// Requests the state of the cluster.
+    GetStatus
+}
+
+/// The state of the cluster.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct Status {
+    /// Version of this document: 1.
+    pub schema: u32,
+    /// Version of the program that responds.
+    pub version: String,
+    /// 16 hex digits.
+    pub cluster_id: String,
+    /// Requests are served.
+    pub ready: bool,
+    /// HOST:PORT on which this process serves S3.
+    pub s3: String,
+    /// The region that S3 requests are signed for.
+    pub s3_region: Option<String>,
+    /// S3 is served with TLS.
+    pub s3_tls: bool,
+    /// Fingerprint of the S3 certificate, in hex.
+    pub s3_certificate_sha256: Option<String>,
+    /// Redundancy of new data: `copies:N` or `ec:K+M`.
+    pub redundancy: String,
+    /// Whether an upgrade can be finalized.
+    pub upgrade: FeatureLevels,
+    /// The Raft group of the metadata.
+    pub meta: MetadataStatus,
+    /// Chunks by health.
+    pub chunks: Option<ChunkCounts>,
+    /// Outstanding repairs.
+    pub repair: RepairProgress,
+    /// Outstanding drains.
+    pub drain: DrainProgress,
+    /// Failures that both data and metadata survive now. Older servers omit it.
+    pub survives: Option<FaultTolerance>,
+    /// Failure domains in use. Older servers omit it.
+    pub spread: Option<FailureDomains>,
+    /// Something is stored, if only in the trash.
+    pub used: bool,
+    /// Referenced bytes in chunks, without redundancy.
+    pub live_bytes: u64,
+    /// Capacity of all disks; a shared file system counts once.
+    pub total_bytes: u64,
+    /// Free capacity, counted the same way.
+    pub available_bytes: u64,
+    /// All disks except removed ones.
+    pub disks: Vec<Disk>,
+}
+
+/// The feature levels of the cluster and of the program.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct FeatureLevels {
+    /// The cluster's level.
+    pub level: u64,
+    /// The highest level that this program supports.
+    pub known: u64,
+}
+
+/// The Raft group of the metadata.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct MetadataStatus {
+    /// Name of the leader.
+    pub leader: String,
+    /// Raft term.
+    pub term: u64,
+    /// Index of the last applied log entry.
+    pub applied: u64,
+    /// Voting replicas.
+    pub voters: u64,
+    /// Voters that the leader heard from recently, itself included.
+    pub answering: u64,
+    /// Further replicas that can fail without loss of the majority.
+    pub survives_losses: u64,
+    /// The leader's disk is nearly full: only commands that free space are accepted.
+    pub full: bool,
+}
+
+/// Chunks by health.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct ChunkCounts {
+    /// With full redundancy.
+    pub healthy: u64,
+    /// Complete, but with shards that share a failure domain.
+    #[serde(rename = "crowded")]
+    pub co_located: u64,
+    /// Readable, but missing shards.
+    pub degraded: u64,
+    /// Unreadable.
+    pub lost: u64,
+    /// Further disk failures that every chunk survives; null without chunks.
+    pub survives_losses: Option<u64>,
+}
+
+/// Outstanding repairs.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct RepairProgress {
+    /// Damaged or missing shards that are not replaced yet.
+    pub bad_shards: u64,
+    /// Chunks that can be repaired.
+    pub chunks_left: u64,
+    /// Bytes that their repair writes.
+    pub bytes_left: u64,
+    /// Speed over the last minute.
+    pub bytes_per_second: u64,
+    /// Time left at that speed, if known.
+    pub eta_seconds: Option<u64>,
+}
+
+/// Outstanding drains.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct DrainProgress {
+    /// Disks marked as draining.
+    pub disks: u64,
+    /// Shards still on them.
+    pub shards_left: u64,
+    /// Bytes of those shards.
+    pub bytes_left: u64,
+    /// Speed over the last minute.
+    pub bytes_per_second: u64,
+    /// Time left at that speed, if known.
+    pub eta_seconds: Option<u64>,
+}
+
+/// How many simultaneous failures leave everything readable.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct FaultTolerance {
+    /// Disk failures; directories on one file system are one disk.
+    pub disks: u64,
+    /// Node failures.
+    pub nodes: u64,
+}
+
+/// The number of file systems and nodes in use.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct FailureDomains {
+    /// File systems for chunks.
+    pub disks: u64,
+    /// Nodes for chunks.
+    pub nodes: u64,
+    /// File systems with metadata replicas.
+    pub metadata_disks: u64,
+    /// Nodes with metadata replicas.
+    pub metadata_nodes: u64,
+}

@@ -1,0 +1,307 @@
+//! Volumes, snapshots and clones. Sizes are bytes, rounded up to sectors of 512.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::body::request_without_body;
+use crate::outcome::Disposition;
+
+request_without_body! {
+    /// Requests all volumes.
+    ListVolumes
+}
+
+/// All volumes.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct VolumeList {
+    /// The volumes, sorted by name.
+    pub volumes: Vec<Volume>,
+}
+
+/// A volume.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct Volume {
+    /// Its name.
+    pub name: String,
+    /// Its size in bytes.
+    pub size: u64,
+    /// Allocated bytes.
+    pub used: u64,
+    /// `copies:N` or `ec:K+M`.
+    pub redundancy: Option<String>,
+    /// Creation time, Unix milliseconds.
+    pub created_ms: u64,
+    /// The process that serves it to clients.
+    pub attached_by: Option<String>,
+    /// The snapshot that a clone depends on.
+    pub cloned_from: Option<String>,
+    /// Bytes that a clone still reads from that snapshot.
+    pub borrowed: u64,
+    /// Those bytes are being copied.
+    pub flattening: bool,
+    /// Its cipher.
+    pub encryption: Option<String>,
+    /// Its rate limits.
+    pub qos: RateLimits,
+    /// Where this process exports it. Only in the responses to create, clone and status.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub nbd: Option<NbdEndpoint>,
+}
+
+/// The rate limits of a volume.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct RateLimits {
+    /// Requests per second; 0: unlimited.
+    pub iops: u64,
+    /// Bytes per second; 0: unlimited.
+    pub bytes: u64,
+    /// Seconds for which unused allowance accumulates.
+    pub burst_s: u32,
+}
+
+/// An NBD listener.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct NbdEndpoint {
+    /// HOST:PORT or unix:PATH.
+    pub address: String,
+    /// It requires TLS.
+    pub tls: bool,
+}
+
+/// Requests one volume with its space usage and snapshots.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct GetVolume {
+    /// The volume.
+    pub name: String,
+}
+
+/// A volume with its space usage and snapshots.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct VolumeStatus {
+    /// The volume.
+    #[serde(flatten)]
+    pub volume: Volume,
+    /// Bytes in its journal chunks, without redundancy.
+    pub journal: u64,
+    /// Bytes in chunks that only snapshots need, without redundancy.
+    pub kept_for_snapshots: u64,
+    /// Bytes on all disks.
+    pub stored: u64,
+    /// Its snapshots.
+    pub snapshots: Vec<SnapshotUsage>,
+}
+
+/// A snapshot.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct Snapshot {
+    /// Its name, without the volume's.
+    pub name: String,
+    /// The volume's size at the time, in bytes.
+    pub size: u64,
+    /// Allocated bytes.
+    pub used: u64,
+    /// Creation time, Unix milliseconds.
+    pub created_ms: u64,
+    /// Clones that depend on it.
+    pub clones: u32,
+    /// Its index is stored.
+    pub ready: bool,
+}
+
+/// A snapshot with its space usage.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct SnapshotUsage {
+    /// The snapshot.
+    #[serde(flatten)]
+    pub snapshot: Snapshot,
+    /// Bytes that only it references. Null until its index is stored, and with very many snapshots.
+    pub unique: Option<u64>,
+}
+
+/// The volume that a request changed.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct NamedVolume {
+    /// Its name now.
+    pub name: String,
+}
+
+/// Creates a volume.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct CreateVolume {
+    /// Its name.
+    pub name: String,
+    /// Its size in bytes.
+    pub size: u64,
+    /// `copies:N` or `ec:K+M`; by default the cluster's.
+    #[serde(default)]
+    pub redundancy: String,
+    /// Its cipher; by default it is not encrypted.
+    #[serde(default)]
+    pub cipher: String,
+}
+
+/// Resizes a volume.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ResizeVolume {
+    /// The volume.
+    pub name: String,
+    /// The new size in bytes.
+    pub size: u64,
+    /// Shrink it even if data is stored beyond the new size.
+    #[serde(default)]
+    pub discard: bool,
+}
+
+/// Renames a volume.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct RenameVolume {
+    /// The volume.
+    pub name: String,
+    /// The new name.
+    pub to: String,
+}
+
+/// Detaches a volume.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct DetachVolume {
+    /// The volume.
+    pub name: String,
+    /// Fence its owner even if that is alive.
+    #[serde(default)]
+    pub force: bool,
+}
+
+/// A detached volume.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct DetachedVolume {
+    /// Its name.
+    pub name: String,
+    /// `detached`.
+    pub state: Disposition,
+}
+
+/// Takes a snapshot.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct TakeSnapshot {
+    /// The volume.
+    pub name: String,
+    /// The new snapshot's name.
+    pub snapshot: String,
+}
+
+/// Resets a volume to one of its snapshots.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct RollBackVolume {
+    /// The volume.
+    pub name: String,
+    /// The snapshot.
+    pub snapshot: String,
+}
+
+/// A volume that was reset.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct RolledBackVolume {
+    /// The volume.
+    pub name: String,
+    /// The snapshot.
+    pub snapshot: String,
+}
+
+/// Creates a volume from a snapshot.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct CloneVolume {
+    /// The source volume.
+    pub from: String,
+    /// Its snapshot.
+    pub snapshot: String,
+    /// The new volume.
+    pub name: String,
+    /// Its size in bytes; by default the snapshot's.
+    #[serde(default)]
+    pub size: u64,
+    /// `copies:N` or `ec:K+M`; by default the source's.
+    #[serde(default)]
+    pub redundancy: String,
+}
+
+/// Makes a clone copy the data that it still reads from its snapshot.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct FlattenVolume {
+    /// The clone.
+    pub name: String,
+    /// Cancel the copying.
+    #[serde(default)]
+    pub stop: bool,
+}
+
+/// Replaces the rate limits of a volume.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct SetRateLimits {
+    /// The volume.
+    pub name: String,
+    /// Requests per second; 0: unlimited.
+    #[serde(default)]
+    pub iops: u64,
+    /// Bytes per second; 0: unlimited.
+    #[serde(default)]
+    pub bytes: u64,
+    /// Seconds for which unused allowance accumulates.
+    #[serde(default)]
+    pub burst_s: u32,
+}
+
+/// Requests what a host needs to attach volumes directly.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct IssueHostCredentials {
+    /// The host's name.
+    pub host: String,
+}
+
+/// The secrets and addresses with which a host attaches volumes directly.
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct HostCredentials {
+    /// The cluster's id, 16 hex digits.
+    pub cluster: String,
+    /// The cluster's secret, in hex.
+    pub secret: String,
+    /// Addresses of the metadata replicas.
+    pub addresses: Vec<String>,
+    /// Certificates with the role that may attach volumes.
+    pub certificates: HostCertificates,
+}
+
+/// A host's identity for mutual TLS.
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct HostCertificates {
+    /// Format version: 1.
+    pub version: u32,
+    /// The trusted certificate authorities, PEM.
+    pub authorities: String,
+    /// The host's certificate, PEM.
+    pub certificate: String,
+    /// Its private key, PKCS 8 in PEM.
+    pub key: String,
+    /// Its expiry, Unix seconds.
+    pub ends: u64,
+}

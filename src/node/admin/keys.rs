@@ -1,0 +1,51 @@
+//! Handlers for access keys.
+
+use admin_api::body::NoContent;
+use admin_api::error::{ApiError, ApiResult};
+use admin_api::keys::{CreateKey, CreatedKey, DeleteKey, Key, KeyList, ListKeys};
+use admin_api::routes::Handle;
+use client::object::api::ObjectError;
+
+use super::AdminCall;
+use super::errors::object_error;
+
+const USER_LEN_MAX: usize = 64;
+
+impl Handle<ListKeys> for AdminCall {
+    async fn handle(&self, _: ListKeys) -> ApiResult<KeyList> {
+        let keys = self.objects().list_access_keys().await.map_err(object_error)?;
+        let keys = keys.into_iter().map(|key| Key {
+            user: key.user,
+            access_key: key.access_key,
+            is_root: key.is_root,
+            created_ms: key.created_ms,
+        });
+        Ok(KeyList { keys: keys.collect() })
+    }
+}
+
+impl Handle<CreateKey> for AdminCall {
+    async fn handle(&self, CreateKey { user }: CreateKey) -> ApiResult<CreatedKey> {
+        let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'@' | b'-');
+        if user.is_empty() || user.len() > USER_LEN_MAX || !user.bytes().all(is_allowed) {
+            let why = "a user's name has 1 to 64 of a-z, A-Z, 0-9, '.', '_', '@' and '-'";
+            return Err(ApiError::new(400, "InvalidUser", why));
+        }
+        let key = self.objects().create_access_key(&user).await.map_err(object_error)?;
+        Ok(CreatedKey { user: key.user, access_key: key.access_key, secret_key: key.secret_key.expose().clone() })
+    }
+}
+
+impl Handle<DeleteKey> for AdminCall {
+    async fn handle(&self, DeleteKey { access_key }: DeleteKey) -> ApiResult<NoContent> {
+        let keys = self.objects().list_access_keys().await.map_err(object_error)?;
+        let Some(key) = keys.iter().find(|key| key.access_key == access_key) else {
+            return Err(object_error(ObjectError::NoSuchAccessKey));
+        };
+        if key.is_root && keys.iter().filter(|key| key.is_root).count() == 1 {
+            return Err(ApiError::new(409, "LastRootKey", "this is the only root key; make another one first"));
+        }
+        self.objects().delete_access_key(&access_key).await.map_err(object_error)?;
+        Ok(NoContent)
+    }
+}

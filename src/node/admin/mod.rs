@@ -1,0 +1,87 @@
+//! The handlers of the admin API: one `impl Handle<Request> for AdminCall` for each row of [`admin_api::routes`].
+//!
+//! Each file serves the module of `admin_api` with the same name. The listener has already checked the caller's access.
+
+mod buckets;
+mod cluster;
+mod disks;
+mod keys;
+mod process;
+mod status;
+mod volume_data;
+mod volume_trash;
+mod volumes;
+
+mod errors;
+pub mod trash;
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use admin_api::volumes::NbdEndpoint;
+use block_gateway::registry::Registry;
+use chunkserver::service::ChunkService;
+use client::meta::MetaClient;
+use client::object::Objects;
+use platform::net::Listener;
+use s3_gateway::admin::Dispatch;
+use s3_gateway::auth::Identity;
+use s3_gateway::gateway::Gateway;
+
+use super::cluster::NodeService;
+
+/// The parts of a process that the handlers work with.
+pub struct AdminParts {
+    /// The address on which S3 listens.
+    pub s3: String,
+    /// The S3 gateway.
+    pub gateway: Rc<Gateway>,
+    /// The local stores.
+    pub stores: ChunkService,
+    /// The service for other nodes; `None` unless this process is a cluster node.
+    pub node_service: Option<NodeService>,
+    /// The default retention of buckets and volumes in the trash.
+    pub trash_keep: Duration,
+    /// The volumes attached here.
+    pub registry: Registry,
+    /// The NBD listener, if there is one.
+    pub nbd: Option<NbdEndpoint>,
+}
+
+impl AdminParts {
+    /// Serves the admin API in a task.
+    pub fn spawn(self, listener: Listener, connections_max: usize) {
+        let (platform, objects) = (self.gateway.platform.clone(), self.gateway.objects.clone());
+        objects.follow_policy();
+        let parts = Rc::new(self);
+        let dispatch: Dispatch = Box::new(move |route, parameters, body, caller| {
+            let call = AdminCall { parts: Rc::clone(&parts), caller };
+            Box::pin(async move { admin_api::routes::dispatch(&call, route, &parameters, body).await })
+        });
+        let serving = s3_gateway::admin::serve(platform.clone(), listener, objects, connections_max, dispatch);
+        platform.tasks().spawn(async move {
+            let Err(error) = serving.await;
+            panic!("the admin API is not served any more: {error}: {:?}", std::error::Error::source(&error));
+        });
+    }
+}
+
+/// The context of one request.
+struct AdminCall {
+    parts: Rc<AdminParts>,
+    caller: Identity,
+}
+
+impl AdminCall {
+    fn meta(&self) -> &MetaClient {
+        self.parts.registry.meta()
+    }
+
+    fn objects(&self) -> &Objects {
+        &self.parts.gateway.objects
+    }
+
+    fn registry(&self) -> &Registry {
+        &self.parts.registry
+    }
+}

@@ -1,0 +1,40 @@
+//! What the trash for buckets and the trash for volumes share: retention times and ids.
+
+use std::time::Duration;
+
+use s3_gateway::dates;
+
+/// The longest time a bucket is kept, days.
+const KEEP_DAYS_MAX: f64 = 36_525.0;
+
+/// Days as time, if they are a time for which a bucket can be kept.
+pub fn keep_time(days: f64) -> Option<Duration> {
+    (0.0..=KEEP_DAYS_MAX).contains(&days).then(|| Duration::from_secs_f64(days * 86_400.0))
+}
+
+/// Several in the trash had one name. `kept`: their numbers, and when each came there.
+pub fn ambiguous_name(what: &str, wanted: &str, kept: &[(u64, u64)]) -> String {
+    let describe =
+        |(number, trashed_ms): &(u64, u64)| format!("{} (deleted {})", id(*number), dates::iso8601(*trashed_ms));
+    let ids: Vec<String> = kept.iter().map(describe).collect();
+    format!("{} {what} in the trash were called {wanted}; name one by its id: {}", kept.len(), ids.join(", "))
+}
+
+/// The number of a bucket or volume as people are told it.
+pub fn id(number: u64) -> String {
+    format!("{}:{}", number >> 48, number & ((1 << 48) - 1))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::keep_time;
+
+    #[test]
+    fn only_days_that_are_a_time_are_taken() {
+        assert_eq!(keep_time(0.5).map(|time| time.as_secs()), Some(43_200));
+        assert_eq!(keep_time(0.0).map(|time| time.as_secs()), Some(0));
+        for days in [-1.0, f64::NAN, f64::INFINITY, 1e9] {
+            assert_eq!(keep_time(days), None, "{days}");
+        }
+    }
+}

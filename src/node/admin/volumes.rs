@@ -1,0 +1,281 @@
+//! Handlers for volumes, snapshots and clones.
+
+use std::collections::BTreeMap;
+
+use admin_api::error::{ApiError, ApiResult};
+use admin_api::outcome::Disposition;
+use admin_api::routes::Handle;
+use admin_api::volumes::{
+    CloneVolume, CreateVolume, DetachVolume, DetachedVolume, FlattenVolume, GetVolume, HostCredentials,
+    IssueHostCredentials, ListVolumes, NamedVolume, RateLimits, RenameVolume, ResizeVolume, RollBackVolume,
+    RolledBackVolume, SetRateLimits, Snapshot, SnapshotUsage, TakeSnapshot, Volume, VolumeList, VolumeStatus,
+};
+use client::meta::MetaClient;
+use client::volume::{self, CHUNK_LEN as VOLUME_CHUNK};
+use crypto::suite::Suite;
+use proto::query::{Ask, AskAll, AskChunks};
+use proto::rows::{ChunkState, DiskState};
+use proto::volume::{Qos, SnapshotRow, VolumeChunk, VolumeRow};
+use types::ids::Partition;
+use types::redundancy::{BadRedundancy, Redundancy};
+
+use super::AdminCall;
+use super::errors::{unavailable, volume_error};
+
+/// Chunks asked about at once.
+const CHUNKS_AT_ONCE: usize = 256;
+
+/// Virtual machines know disks of whole sectors only: what lies behind the last one could not be written by them.
+const SECTOR: u64 = 512;
+
+fn in_sectors(size: u64) -> u64 {
+    size.checked_next_multiple_of(SECTOR).unwrap_or(size)
+}
+
+impl Handle<ListVolumes> for AdminCall {
+    async fn handle(&self, _: ListVolumes) -> ApiResult<VolumeList> {
+        let mut volumes = Vec::new();
+        for row in volume::list(self.meta()).await.map_err(volume_error)? {
+            volumes.push(describe(&with_base(self.meta(), row).await?));
+        }
+        volumes.sort_by(|one, other| one.name.cmp(&other.name));
+        Ok(VolumeList { volumes })
+    }
+}
+
+impl Handle<GetVolume> for AdminCall {
+    async fn handle(&self, request: GetVolume) -> ApiResult<VolumeStatus> {
+        let (meta, registry, name) = (self.meta(), self.registry(), request.name.as_str());
+        let row = volume::named(meta, name).await.map_err(volume_error)?;
+        let chunks = volume::chunks(meta, row.id).await.map_err(volume_error)?;
+        let snapshots = volume::snapshots(meta, row.id).await.map_err(volume_error)?;
+        let usage = space_usage(meta, &chunks, &registry.filled(name)).await?;
+        let row = with_base(meta, row).await?;
+        let unique = registry.unique(name).await.unwrap_or_else(|error| {
+            // Given back while it was read, or a disk does not answer: the rest of the status is worth telling.
+            tracing::debug!(volume = name, %error, "what only snapshots have is not known");
+            BTreeMap::new()
+        });
+        let snapshots = snapshots
+            .iter()
+            .filter(|row| !row.hidden)
+            .map(|row| SnapshotUsage { snapshot: describe_snapshot(row), unique: unique.get(&row.number).copied() });
+        Ok(VolumeStatus {
+            volume: Volume { nbd: self.parts.nbd.clone(), ..describe(&row) },
+            journal: usage.journal,
+            kept_for_snapshots: usage.for_snapshots,
+            stored: usage.stored,
+            snapshots: snapshots.collect(),
+        })
+    }
+}
+
+impl Handle<CreateVolume> for AdminCall {
+    async fn handle(&self, request: CreateVolume) -> ApiResult<Volume> {
+        let meta = self.meta();
+        let view = meta.query(Ask::Cluster(AskAll {})).await.map_err(unavailable)?;
+        let cluster = view.cluster.ok_or_else(|| ApiError::unavailable("the cluster is not initialised"))?;
+        let policy = if request.redundancy.is_empty() {
+            cluster.redundancy.policy().ok_or_else(|| ApiError::conflict("the cluster's redundancy is unknown here"))?
+        } else {
+            can_hold(meta, policy_of(&request.redundancy)?).await?
+        };
+        // Volumes are dealt out to partitions, so that they need not all have one leader.
+        let partition = meta.platform().random().below(u64::from(cluster.partitions.max(1)));
+        let cipher = match request.cipher.as_str() {
+            "" => None,
+            name => Some(name.parse::<Suite>().map_err(|error| ApiError::invalid(error.to_string()))?),
+        };
+        let partition = Partition(partition as u16);
+        let row = volume::create(meta, &request.name, in_sectors(request.size), policy, partition, cipher)
+            .await
+            .map_err(volume_error)?;
+        Ok(Volume { nbd: self.parts.nbd.clone(), ..describe(&row) })
+    }
+}
+
+impl Handle<CloneVolume> for AdminCall {
+    async fn handle(&self, request: CloneVolume) -> ApiResult<Volume> {
+        let meta = self.meta();
+        let policy = if request.redundancy.is_empty() {
+            None
+        } else {
+            Some(can_hold(meta, policy_of(&request.redundancy)?).await?)
+        };
+        let of = volume::snapshots(meta, volume::named(meta, &request.from).await.map_err(volume_error)?.id).await;
+        let of = of.map_err(volume_error)?.into_iter().find(|row| !row.hidden && row.name == request.snapshot);
+        if let Some(of) = of.filter(|of| request.size != 0 && request.size < of.size) {
+            let text = format!("the snapshot has {} bytes, a clone cannot have {}", of.size, request.size);
+            return Err(ApiError::invalid(text));
+        }
+        let size = in_sectors(request.size);
+        let made = volume::clone(meta, &request.from, &request.snapshot, &request.name, size, policy).await;
+        Ok(Volume { nbd: self.parts.nbd.clone(), ..describe(&made.map_err(volume_error)?) })
+    }
+}
+
+impl Handle<ResizeVolume> for AdminCall {
+    async fn handle(&self, ResizeVolume { name, size, discard }: ResizeVolume) -> ApiResult<Volume> {
+        Ok(describe(&self.registry().resize(&name, in_sectors(size), discard).await.map_err(volume_error)?))
+    }
+}
+
+impl Handle<RenameVolume> for AdminCall {
+    async fn handle(&self, RenameVolume { name, to }: RenameVolume) -> ApiResult<NamedVolume> {
+        self.registry().release(&name).await;
+        volume::rename(self.meta(), &name, &to).await.map_err(volume_error)?;
+        Ok(NamedVolume { name: to })
+    }
+}
+
+impl Handle<DetachVolume> for AdminCall {
+    async fn handle(&self, DetachVolume { name, force }: DetachVolume) -> ApiResult<DetachedVolume> {
+        // This process keeps a volume attached for a moment after its last client has left.
+        self.registry().release(&name).await;
+        let row = volume::named(self.meta(), &name).await.map_err(volume_error)?;
+        if let Some(owner) = attached_by(&row) {
+            if !force {
+                return Err(ApiError::conflict(format!("volume {name} is attached by {owner}, which lives: --force")));
+            }
+            self.registry().take_away(&name).await.map_err(volume_error)?;
+        }
+        Ok(DetachedVolume { name, state: Disposition::Detached })
+    }
+}
+
+impl Handle<TakeSnapshot> for AdminCall {
+    async fn handle(&self, TakeSnapshot { name, snapshot }: TakeSnapshot) -> ApiResult<Snapshot> {
+        Ok(describe_snapshot(&self.registry().take_snapshot(&name, &snapshot).await.map_err(volume_error)?))
+    }
+}
+
+impl Handle<RollBackVolume> for AdminCall {
+    async fn handle(&self, RollBackVolume { name, snapshot }: RollBackVolume) -> ApiResult<RolledBackVolume> {
+        self.registry().roll_back(&name, &snapshot).await.map_err(volume_error)?;
+        Ok(RolledBackVolume { name, snapshot })
+    }
+}
+
+impl Handle<FlattenVolume> for AdminCall {
+    async fn handle(&self, FlattenVolume { name, stop }: FlattenVolume) -> ApiResult<Volume> {
+        Ok(describe(&volume::flatten(self.meta(), &name, stop).await.map_err(volume_error)?))
+    }
+}
+
+impl Handle<SetRateLimits> for AdminCall {
+    async fn handle(&self, SetRateLimits { name, iops, bytes, burst_s }: SetRateLimits) -> ApiResult<Volume> {
+        let qos = (iops > 0 || bytes > 0).then_some(Qos { iops, bytes, burst_s });
+        Ok(describe(&volume::set_qos(self.meta(), &name, qos).await.map_err(volume_error)?))
+    }
+}
+
+impl Handle<IssueHostCredentials> for AdminCall {
+    async fn handle(&self, request: IssueHostCredentials) -> ApiResult<HostCredentials> {
+        let text = "this process is not reachable from other hosts: start it with --internal-addr HOST:PORT";
+        let node_service = self.parts.node_service.as_ref().ok_or_else(|| ApiError::conflict(text))?;
+        node_service.host_credentials(&request.host).await.map_err(|error| ApiError::conflict(error.text))
+    }
+}
+
+fn policy_of(text: &str) -> ApiResult<Redundancy> {
+    text.parse::<Redundancy>().map_err(|error: BadRedundancy| ApiError::invalid(error.to_string()))
+}
+
+/// Refuses a redundancy that the disks there are could not keep: it would be one in name only.
+async fn can_hold(meta: &MetaClient, policy: Redundancy) -> ApiResult<Redundancy> {
+    let view = meta.query(Ask::Disks(AskAll {})).await.map_err(unavailable)?;
+    let disks = view.disks.iter().filter(|disk| !disk.row.removed && disk.row.state() == DiskState::In).count();
+    if policy.parity() == 0 || policy.losses_on(disks) > 0 {
+        return Ok(policy);
+    }
+    let needed = policy.shards().div_ceil(policy.parity());
+    Err(ApiError::conflict(format!(
+        "{policy} takes {needed} disks or more, and there are {disks}: losing one would lose data"
+    )))
+}
+
+/// Bytes of chunks.
+#[derive(Default)]
+pub(super) struct SpaceUsage {
+    /// Of the journal, once, and of what only snapshots need of it.
+    journal: u64,
+    for_snapshots: u64,
+    /// On all disks together.
+    pub(super) stored: u64,
+}
+
+/// A clone that has no index yet holds what its snapshot does, which may have become known since it was made.
+async fn with_base(meta: &MetaClient, mut row: VolumeRow) -> ApiResult<VolumeRow> {
+    if row.used == 0
+        && let Some(base) = row.base_to_read()
+    {
+        let of = volume::snapshots(meta, base.volume).await.map_err(volume_error)?;
+        row.used = of.iter().find(|snapshot| snapshot.number == base.snapshot).map_or(0, |snapshot| snapshot.used);
+    }
+    Ok(row)
+}
+
+/// What the chunks of a volume hold. Of those that are still open only their owner knows how much; if that is another
+/// process and `filled` does not say, one counts as if it were full.
+pub(super) async fn space_usage(
+    meta: &MetaClient,
+    chunks: &[VolumeChunk],
+    filled: &BTreeMap<u64, u64>,
+) -> ApiResult<SpaceUsage> {
+    let (mut usage, mut is_first_open) = (SpaceUsage::default(), true);
+    for some in chunks.chunks(CHUNKS_AT_ONCE) {
+        let asked = some.iter().map(|chunk| chunk.chunk).collect();
+        let view = meta.query(Ask::Chunks(AskChunks { chunks: asked })).await;
+        for entry in view.map_err(unavailable)?.chunks {
+            let Some(policy) = entry.row.redundancy.policy() else { continue };
+            let needed = policy.needed() as u64;
+            let is_open = entry.row.state() == ChunkState::Open;
+            let shard = match is_open {
+                true if !filled.is_empty() => filled.get(&entry.chunk).map_or(0, |bytes| bytes.div_ceil(needed)),
+                true if std::mem::take(&mut is_first_open) => entry.row.capacity.min(VOLUME_CHUNK) / needed,
+                true => 0,
+                false => entry.row.sealed_len,
+            };
+            let is_dropped = some.iter().any(|chunk| chunk.chunk == entry.chunk && chunk.row.dropped > 0);
+            *(if is_dropped { &mut usage.for_snapshots } else { &mut usage.journal }) += shard * needed;
+            usage.stored += shard * policy.shards() as u64;
+        }
+    }
+    Ok(usage)
+}
+
+/// Who has the volume; nobody if that one died, or only keeps it in order.
+fn attached_by(row: &VolumeRow) -> Option<&str> {
+    (row.session != 0 && !row.is_abandoned && !row.is_maintained).then_some(row.owner.as_str())
+}
+
+pub(super) fn describe(row: &VolumeRow) -> Volume {
+    let Qos { iops, bytes, burst_s } = row.qos.unwrap_or_default();
+    let cipher = row.encryption.as_ref().map(|how| Suite::of_number(how.suite).map_or("unknown", Suite::name));
+    Volume {
+        name: row.name.clone(),
+        size: row.size,
+        used: row.used,
+        redundancy: row.redundancy.policy().map(|policy| policy.to_string()),
+        created_ms: row.created_ms,
+        attached_by: attached_by(row).map(str::to_owned),
+        cloned_from: row.base.as_ref().map(|base| base.name.clone()),
+        // Before its first checkpoint a clone reads everything from its base.
+        borrowed: if row.base_to_read().is_some() { row.used } else { row.borrowed },
+        flattening: row.is_flattening,
+        encryption: cipher.map(str::to_owned),
+        qos: RateLimits { iops, bytes, burst_s },
+        nbd: None,
+    }
+}
+
+fn describe_snapshot(row: &SnapshotRow) -> Snapshot {
+    Snapshot {
+        name: row.name.clone(),
+        size: row.size,
+        used: row.used,
+        created_ms: row.created_ms,
+        clones: row.clones,
+        ready: row.ready,
+    }
+}

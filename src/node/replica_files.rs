@@ -1,0 +1,88 @@
+//! Cleans up a directory after its metadata replica has left the group.
+
+use super::NodeError;
+use super::identity::{self, DataDir};
+
+/// The directory's identity names no replica any more, durably. What the replica left is cleared away by
+/// the next start: it may still be open.
+///
+/// # Errors
+/// The disk.
+pub async fn without_replica(mut data_dir: DataDir) -> Result<DataDir, NodeError> {
+    let Some(own) = data_dir.identity.clone() else { return Ok(data_dir) };
+    identity::write_identity(&mut data_dir, proto::identity::Identity { raft_id: 0, ..own }).await?;
+    Ok(data_dir)
+}
+
+/// Whether an earlier replica's files lie there.
+///
+/// # Errors
+/// The disk.
+pub async fn left_over(data_dir: &DataDir) -> Result<bool, NodeError> {
+    let found = data_dir.disk.read_file("ballot").await;
+    Ok(found.map_err(|error| NodeError::new(format!("{}: {error}", data_dir.disk.path().display())))?.is_some())
+}
+
+/// Clears away what a replica left in a directory that has none now; done before anything is started.
+#[expect(clippy::disallowed_methods, reason = "removes files of a replica that is gone, before the start")]
+pub fn clear(data_dir: &DataDir) -> Result<(), NodeError> {
+    if data_dir.identity.as_ref().is_none_or(|own| own.raft_id != 0) {
+        return Ok(());
+    }
+    let path = data_dir.disk.path();
+    let failed = |error: std::io::Error| NodeError::new(format!("{}: {error}", path.display()));
+    let mut found = Vec::new();
+    for entry in std::fs::read_dir(path).map_err(failed)? {
+        let entry = entry.map_err(failed)?;
+        let name = entry.file_name().to_string_lossy().into_owned();
+        if name == "ballot" || ["log-", "state-", "ahead"].iter().any(|like| name.starts_with(like)) {
+            found.push((name, entry.path()));
+        }
+    }
+    // The ballot goes last: it is what tells that the others may lie there.
+    found.sort_by_key(|(name, _)| name == "ballot");
+    for (_, path) in found {
+        let gone = if path.is_dir() { std::fs::remove_dir_all(&path) } else { std::fs::remove_file(&path) };
+        gone.map_err(failed)?;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use types::ids::ClusterId;
+
+    use super::{clear, identity};
+
+    #[test]
+    #[expect(clippy::disallowed_methods, reason = "the test creates and inspects files directly")]
+    fn only_what_a_replica_left_is_cleared_away_and_only_where_none_is() {
+        let path = std::env::temp_dir().join(format!("bixi-clear-{}", std::process::id()));
+        let kept = ["identity", "data", "checkpoint", "node.json", "logs"];
+        let left = ["ballot", "log-0000000000000001", "ahead-unfinished", "state-current"];
+        let there =
+            || -> Vec<&str> { kept.iter().chain(&left).copied().filter(|name| path.join(name).exists()).collect() };
+        std::fs::create_dir_all(path.join("state-1")).expect("directory");
+        for name in kept.iter().chain(&left) {
+            std::fs::write(path.join(name), name).expect("file");
+        }
+        let inner = path.clone();
+        let cleared = platform::run(move |platform| async move {
+            let disk = platform.open_disk(&inner).expect("disk");
+            let mut own = identity::fresh(&platform, ClusterId(1), [0; 32], 1, true);
+            let data_dir = |own| identity::DataDir::new(disk.clone(), own);
+            clear(&data_dir(Some(own.clone()))).expect("nothing to do");
+            clear(&data_dir(None)).expect("nothing to do");
+            let before = inner.join("ballot").exists() && inner.join("state-1").exists();
+            own.raft_id = 0;
+            clear(&data_dir(Some(own.clone()))).expect("cleared");
+            // As after a crash in the middle: once more.
+            clear(&data_dir(Some(own))).expect("cleared");
+            before
+        });
+        assert!(cleared, "a replica lives there");
+        assert_eq!(there(), kept);
+        assert!(!path.join("state-1").exists());
+        std::fs::remove_dir_all(&path).expect("removed");
+    }
+}

@@ -1,0 +1,124 @@
+//! The second stage of startup: locks the directories and learns from them which cluster and node this process is.
+
+use std::collections::BTreeMap;
+
+use metaserver::server::keyring::Keyring;
+use platform::Platform;
+use platform::net::Listener;
+use platform::tls::MutualTls;
+use rpc::peers::Peers;
+use types::ids::ClusterId;
+
+use super::settings::{Settings, listen};
+use crate::node::bootstrap::{found_or_join, open_data_dirs};
+use crate::node::certificates::{self, NodeCertificates};
+use crate::node::directory_list::DirectoryList;
+use crate::node::identity::DataDir;
+use crate::node::naming::{Naming, NodeFile};
+use crate::node::{NodeError, founding, identity_files, replica_files, root_key};
+
+/// The name of a standalone server, and the in-process address of its stores.
+const STANDALONE: (&str, &str) = ("server", "local-chunks");
+
+/// The directories and identity of this process.
+pub struct LocalNode {
+    /// The directories from the command line, followed by those that were added at run time.
+    pub data_dirs: Vec<DataDir>,
+    /// How many came from the command line.
+    pub given_count: usize,
+    /// A name for each directory, used in failure domains and replica names.
+    pub names: Vec<String>,
+    /// The list of added directories.
+    pub added: DirectoryList,
+    /// The founding replicas, Raft id to address; empty on a node that joined later.
+    pub founders: BTreeMap<u64, String>,
+    /// `node.json`; `None` for a standalone server.
+    pub file: Option<NodeFile>,
+    /// Names and addresses of the local parts.
+    pub naming: Naming,
+    /// The cluster's id and secret.
+    pub cluster: (ClusterId, [u8; 32]),
+    /// The root key.
+    pub keyring: Keyring,
+    /// RPC to local and remote parts.
+    pub peers: Peers,
+}
+
+/// The port for other nodes, bound but not served yet.
+pub struct InternalPort {
+    /// `--internal-addr`.
+    pub listener: Listener,
+    /// Mutual TLS with `certificates`.
+    pub tls: MutualTls,
+    /// The node's certificates at startup.
+    pub certificates: NodeCertificates,
+}
+
+impl LocalNode {
+    /// Opens the directories, and creates a cluster in them if all are new. A cluster node also gets its internal port.
+    pub async fn open(
+        platform: &Platform,
+        settings: &Settings,
+    ) -> Result<(LocalNode, Option<InternalPort>), NodeError> {
+        let (args, key_file) = (&settings.args, settings.args.root_key.as_deref());
+        let (mut data_dirs, mut names) = open_data_dirs(platform, &args.dirs).await?;
+        let given_count = data_dirs.len();
+        let added = DirectoryList::read(&data_dirs).await?;
+        for data_dir in added.open(platform).await {
+            names.extend(data_dir.identity.as_ref().map(|own| own.store.to_string()));
+            data_dirs.push(data_dir);
+        }
+        check_redundancy(settings, &data_dirs)?;
+        let founders = found_or_join(platform, &mut data_dirs, key_file).await?;
+        let (file, moved_from) =
+            founding::node_file(platform, &data_dirs, given_count, args.internal_addr.as_deref()).await?;
+        let listener = match &file {
+            Some(own) => Some(listen(platform, &own.internal, "--internal-addr").await?),
+            None if args.contact.is_empty() => None,
+            None => {
+                return Err(NodeError {
+                    text: "--contact is for nodes of a cluster, and this is none".into(),
+                    exit: 2,
+                });
+            }
+        };
+        let keyring =
+            root_key::load(platform, &data_dirs, key_file, founding::is_source(&data_dirs[..given_count])).await?;
+        data_dirs.iter().try_for_each(replica_files::clear)?;
+        let identity = data_dirs[0].identity.as_ref().ok_or_else(|| NodeError::new("directory without identity"))?;
+        let (id, secret) = (identity.cluster, identity.cluster_secret);
+        identity_files::spread(platform, &data_dirs, key_file.is_some()).await;
+
+        let port = match file.as_ref().zip(listener) {
+            Some((own, listener)) => {
+                let certificates = founding::certificates(platform, &data_dirs, &own.name).await?;
+                Some(InternalPort { listener, tls: certificates::secured(id, &certificates)?, certificates })
+            }
+            None => None,
+        };
+        let peers = Peers::secured(platform.clone(), id, secret.to_vec(), port.as_ref().map(|port| port.tls.clone()));
+        if let (Some(file), Some(before)) = (&file, &moved_from) {
+            founding::move_to(&peers, &data_dirs, file, before).await?;
+        }
+        let naming = Naming::new(file.clone(), STANDALONE);
+        let founders = founders.into_keys().map(|raft_id| (raft_id, naming.replica(raft_id))).collect();
+        let cluster = (id, secret);
+        Ok((LocalNode { data_dirs, given_count, names, added, founders, file, naming, cluster, keyring, peers }, port))
+    }
+}
+
+/// Refuses to create a standalone server with too few directories for its redundancy.
+fn check_redundancy(settings: &Settings, data_dirs: &[DataDir]) -> Result<(), NodeError> {
+    let Some(wanted) = settings.redundancy else { return Ok(()) };
+    let is_new_standalone =
+        settings.args.internal_addr.is_none() && data_dirs.iter().all(|data_dir| data_dir.members.is_none());
+    if is_new_standalone && wanted.parity() > 0 && wanted.losses_on(data_dirs.len()) == 0 {
+        let text = format!(
+            "--redundancy {wanted} takes {} directories or more, and there are {}: losing one would lose data",
+            wanted.shards().div_ceil(wanted.parity()),
+            data_dirs.len()
+        );
+        return Err(NodeError { text, exit: 2 });
+    }
+    Ok(())
+}

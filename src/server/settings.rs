@@ -1,0 +1,126 @@
+//! The first stage of startup: merges and checks the settings, and binds the ports. No directory is touched yet.
+
+use std::error::Error as _;
+use std::time::Duration;
+
+use platform::Platform;
+use platform::net::Listener;
+use types::redundancy::Redundancy;
+
+use super::certificate::Certificate;
+use crate::args::ServerArgs;
+use crate::cli::failure::Failure;
+use crate::node::naming::check_address;
+use crate::node::{NodeError, gateways};
+
+const S3_ADDR: &str = "127.0.0.1:9000";
+const ADMIN_ADDR: &str = "127.0.0.1:9001";
+
+/// Flags, environment and configuration file, merged and checked.
+pub struct Settings {
+    /// The arguments, completed from the file.
+    pub args: ServerArgs,
+    /// The S3 gateway's settings.
+    pub s3: s3_gateway::config::Config,
+    /// `--redundancy`, if given.
+    pub redundancy: Option<Redundancy>,
+    /// `--trash-days`.
+    pub trash_keep: Duration,
+}
+
+impl Settings {
+    /// Reads the configuration file, if there is one, and checks the result.
+    pub fn load(args: ServerArgs) -> Result<Settings, Failure> {
+        let (args, mut s3) = merged(args)?;
+        s3.domains.extend(args.s3_domain.iter().cloned());
+        s3.normalise_domains();
+        s3.region = args.s3_region.clone().unwrap_or(s3.region);
+        if !is_region(&s3.region) {
+            return Err(Failure::usage(format!("the region {:?} is not 1 to 63 of a-z, 0-9 and '-'", s3.region)));
+        }
+        let redundancy = args.redundancy.as_deref().map(str::parse::<Redundancy>).transpose();
+        let redundancy = redundancy.map_err(|error| Failure::usage(error.to_string()))?;
+        let trash_keep = gateways::trash_keep(args.trash_days)?;
+        args.contact.iter().try_for_each(|address| check_address("--contact", address))?;
+        Ok(Settings { args, s3, redundancy, trash_keep })
+    }
+}
+
+/// The ports for clients, bound but not served yet.
+pub struct Listeners {
+    /// `--s3-addr`.
+    pub s3: Listener,
+    /// `--admin-addr`.
+    pub admin: Listener,
+    /// `--nbd-addr`, if given.
+    pub nbd: Option<Listener>,
+    /// The certificate for S3 and NBD.
+    pub certificate: Certificate,
+}
+
+impl Listeners {
+    /// Binds the ports and loads their certificate.
+    pub async fn bind(platform: &Platform, args: &ServerArgs) -> Result<Listeners, NodeError> {
+        let s3 = listen(platform, args.s3_addr.as_deref().unwrap_or(S3_ADDR), "--s3-addr").await?;
+        let admin = listen(platform, args.admin_addr.as_deref().unwrap_or(ADMIN_ADDR), "--admin-addr").await?;
+        let nbd = match &args.nbd_addr {
+            Some(address) => Some(listen(platform, address, "--nbd-addr").await?),
+            None => None,
+        };
+        Ok(Listeners { s3, admin, nbd, certificate: Certificate::load(args)? })
+    }
+}
+
+/// Binds `address`; an error names the `flag` that sets it.
+pub async fn listen(platform: &Platform, address: &str, flag: &str) -> Result<Listener, NodeError> {
+    platform.net().listen(address).await.map_err(|error| {
+        let cause = error.source().map(|cause| format!(": {cause}")).unwrap_or_default();
+        match address.parse::<std::net::SocketAddr>() {
+            Ok(_) => NodeError::new(format!("{error}{cause}; is another server running? choose another with {flag}")),
+            Err(_) => NodeError { text: format!("{error}{cause}; {flag} takes IP:PORT"), exit: 2 },
+        }
+    })
+}
+
+/// Clients write it into host names and signatures.
+fn is_region(text: &str) -> bool {
+    let fine = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
+    (1..=63).contains(&text.len()) && text.bytes().all(fine)
+}
+
+/// Flags and environment win over the file.
+fn merged(mut args: ServerArgs) -> Result<(ServerArgs, s3_gateway::config::Config), Failure> {
+    let Some(path) = &args.config else { return Ok((args, s3_gateway::config::Config::default())) };
+    let file = crate::cli::config::load(path)?;
+    let section = file.server;
+    if args.dirs.is_empty() {
+        args.dirs = section.dirs;
+    }
+    args.s3_addr = args.s3_addr.or(section.s3_addr);
+    args.admin_addr = args.admin_addr.or(section.admin_addr);
+    args.redundancy = args.redundancy.or(section.redundancy);
+    args.tls_cert = args.tls_cert.or(section.tls_cert);
+    args.tls_key = args.tls_key.or(section.tls_key);
+    Ok((args, file.s3))
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+
+    use super::merged;
+    use crate::args::{Cli, Command};
+
+    #[test]
+    #[expect(clippy::disallowed_methods, reason = "an operator's file")]
+    fn a_flag_wins_over_the_file_also_at_its_default_value() {
+        let file = std::env::temp_dir().join(format!("bixi-merged-{}.toml", std::process::id()));
+        std::fs::write(&file, "[server]\ns3_addr = \"0.0.0.0:9000\"\nadmin_addr = \"0.0.0.0:9001\"\n").expect("a file");
+        let path = file.display().to_string();
+        let cli = Cli::parse_from(["bixi", "server", "x", "--config", &path, "--s3-addr", "127.0.0.1:9000"]);
+        let Command::Server(args) = cli.command else { panic!("a server was asked for") };
+        let merged = merged(args).map(|(args, _)| (args.s3_addr, args.admin_addr));
+        std::fs::remove_file(&file).expect("cleared");
+        assert_eq!(merged.expect("a good file"), (Some("127.0.0.1:9000".into()), Some("0.0.0.0:9001".into())));
+    }
+}

@@ -1,0 +1,307 @@
+//! The third and fourth stage of startup: starts the stores and metadata replicas, then registers with the leader.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use chunkserver::service::ChunkService;
+use chunkserver::store::Store;
+use client::meta::MetaClient;
+use futures_util::future::{join, join_all};
+use platform::Platform;
+use platform::tasks::TaskHandle;
+use proto::rows::ClusterRow;
+use rpc::budget::Budget;
+use rpc::peers::split_address;
+use rpc::server::{LOOK_AGAIN, ServerConfig};
+use types::redundancy::Redundancy;
+
+use super::local_node::{InternalPort, LocalNode};
+use super::settings::Settings;
+use crate::args::ServerArgs;
+use crate::node::authority::RotationState;
+use crate::node::chunks::{DiskLocation, RegisteredDisks};
+use crate::node::cluster::{NodeService, RootKeySource};
+use crate::node::directories::{Directories, DirectoryContext, chunk_handler};
+use crate::node::discovery::{GroupDiscovery, ask_group};
+use crate::node::heartbeat::Heartbeat;
+use crate::node::membership::ReplicaMembership;
+use crate::node::naming::{NodeFile, local};
+use crate::node::replicas::Replicas;
+use crate::node::supervisor::{Group, ReplicaSpec, SupervisedReplica};
+use crate::node::{NodeError, bootstrap, certificates, chunks, founding, gateways, memory};
+
+/// The running stores and metadata replicas of this process.
+pub struct Storage {
+    /// The metadata client.
+    pub meta: MetaClient,
+    /// The stores.
+    pub service: ChunkService,
+    /// The service for other nodes; `None` for a standalone server.
+    pub node_service: Option<NodeService>,
+    registered_disks: RegisteredDisks,
+    replicas: Replicas,
+    directories: Directories,
+    /// Runs until the leader has responded once.
+    discovery: TaskHandle<()>,
+}
+
+/// What a process learns when it registers.
+pub struct Registration {
+    /// The cluster's settings.
+    pub cluster: ClusterRow,
+    /// The redundancy in force.
+    pub policy: Redundancy,
+    /// The number of metadata replicas.
+    pub voters: usize,
+    /// The cluster has removed this node and refuses all its disks.
+    pub is_refused: bool,
+}
+
+impl Storage {
+    /// Recovers the stores, starts the replicas and serves both to other nodes. It needs no leader.
+    pub async fn start(
+        platform: &Platform,
+        args: &ServerArgs,
+        node: &LocalNode,
+        port: Option<InternalPort>,
+    ) -> Result<Storage, NodeError> {
+        let LocalNode { data_dirs, naming, peers, .. } = node;
+        let (service, config, scrub) =
+            (ChunkService::default(), chunks::config(), chunks::scrub_cycle(args.scrub_days)?);
+        let contacts = node.file.as_ref().map(NodeFile::contacts).unwrap_or_default();
+        // `node.json` and `--contact` may have newer addresses of the other nodes than the local metadata.
+        let machines = contacts.values().map(|address| split_address(address).0).filter(|at| *at != naming.stores);
+        let machines: BTreeSet<String> = machines.map(str::to_owned).chain(args.contact.iter().cloned()).collect();
+        // All recover concurrently, so startup takes as long as the slowest.
+        let stores =
+            join_all(data_dirs.iter().map(|data_dir| chunks::start(platform, &service, data_dir, config, scrub)));
+        let (servers, stores) = join(start_replicas(platform, node, &contacts, &machines), stores).await;
+        let servers = servers?;
+        let registered_disks = describe_disks(node, stores)?;
+
+        let mut addresses: Vec<String> =
+            servers.iter().map(|one| one.server().replica().address().to_owned()).collect();
+        addresses.extend(contacts.values().filter(|address| !addresses.contains(address)).cloned().collect::<Vec<_>>());
+        addresses.extend(args.contact.iter().cloned());
+        let meta = MetaClient::new(peers.clone(), &naming.node, addresses);
+        let replicas = Replicas::new(peers, &meta, &registered_disks, naming, servers, node.keyring.clone());
+        let discovery =
+            platform.spawn_worker(GroupDiscovery { meta: meta.clone(), replicas: replicas.clone(), machines });
+        let parts = DirectoryContext {
+            platform: platform.clone(),
+            service: service.clone(),
+            registered_disks: registered_disks.clone(),
+            meta: meta.clone(),
+            naming: naming.clone(),
+            domain: None,
+            scrub,
+            replicas: Some(replicas.clone()),
+            is_root_key_given: args.root_key.is_some(),
+        };
+        let (given, added) = data_dirs.split_at(node.given_count);
+        let directories = Directories::new(given, node.added.clone(), parts)?;
+        directories.add_served(added);
+        peers.register_local(&naming.stores, chunk_handler(platform.clock(), &service, &directories));
+        let mut storage =
+            Storage { meta, service, node_service: None, registered_disks, replicas, directories, discovery };
+        storage.node_service =
+            node.file.clone().zip(port).map(|(file, port)| storage.serve_other_nodes(args, node, file, port));
+        Ok(storage)
+    }
+
+    fn serve_other_nodes(
+        &self,
+        args: &ServerArgs,
+        node: &LocalNode,
+        file: NodeFile,
+        port: InternalPort,
+    ) -> NodeService {
+        let (platform, directories) = (self.meta.platform(), self.directories.clone());
+        let disks = move || directories.data_dirs().into_iter().map(|data_dir| data_dir.disk).collect();
+        certificates::spawn_reload(platform, disks, port.tls.clone(), port.certificates);
+        let node_service = NodeService {
+            platform: platform.clone(),
+            directories: self.directories.clone(),
+            tls: port.tls.clone(),
+            file,
+            cluster: node.cluster,
+            meta: self.meta.clone(),
+            replicas: self.replicas.clone(),
+            stores: chunk_handler(platform.clock(), &self.service, &self.directories),
+            root_key: RootKeySource { keyring: node.keyring.clone(), is_given: args.root_key.is_some() },
+            exchange: RotationState::default(),
+        };
+        let (cluster, secret) = node.cluster;
+        let config = ServerConfig {
+            cluster,
+            secret: secret.to_vec(),
+            tls: Some(port.tls),
+            budget: Budget::new(usize::try_from(memory::shares().calls).unwrap_or(usize::MAX)),
+            slow: Duration::from_secs(1),
+            look_again: LOOK_AGAIN,
+        };
+        platform.tasks().spawn(rpc::server::serve(
+            platform.clone(),
+            port.listener,
+            config,
+            node_service.clone().handler(),
+        ));
+        platform.spawn_worker(node_service.clone().renewal());
+        node_service
+    }
+
+    /// Waits for a leader, initializes a new cluster, registers the disks and starts the heartbeat.
+    pub async fn register(&self, settings: &Settings, node: &LocalNode) -> Result<Registration, NodeError> {
+        let Storage { meta, registered_disks, directories, .. } = self;
+        let file = node.file.as_ref();
+        // Only the founding node can find the cluster uninitialized.
+        if !node.founders.is_empty() {
+            let policy = settings.redundancy.unwrap_or_else(|| bootstrap::default_redundancy(node.data_dirs.len()));
+            meta.bare_command(bootstrap::init_command(node.cluster.0, policy)).await.map_err(|error| {
+                let text = format!("{error}; are more than half of the metaserver's directories there and sound?");
+                with_contact_hint(NodeError::new(text), file)
+            })?;
+        }
+        let (cluster, policy) = gateways::cluster(meta).await.map_err(|error| with_contact_hint(error, file))?;
+        self.discovery.abort();
+        if settings.redundancy.is_some_and(|wanted| wanted != policy) {
+            return Err(NodeError::conflict(format!(
+                "the cluster was made with --redundancy {policy}; start without the flag (changing it is not built yet)"
+            )));
+        }
+        if let Some(own) = file {
+            founding::check_name_unique(meta, own).await?;
+        }
+        registered_disks.register(meta).await.map_err(|error| NodeError::new(error.to_string()))?;
+        meta.heartbeat(registered_disks.reports()).await.map_err(|error| NodeError::new(error.to_string()))?;
+        let is_refused = registered_disks.is_refused();
+        directories.spawn_replica_check();
+        meta.platform().spawn_worker(Heartbeat::with_disks(
+            meta.clone(),
+            registered_disks.clone(),
+            directories.clone(),
+        ));
+        let voters = match file {
+            Some(file) => self.start_membership(file, &settings.args.contact).await?,
+            None => self.replicas.servers().len(),
+        };
+        Ok(Registration { cluster, policy, voters, is_refused })
+    }
+
+    /// Starts the membership worker of a cluster node. Returns the number of voters.
+    async fn start_membership(&self, file: &NodeFile, contacts: &[String]) -> Result<usize, NodeError> {
+        let known = file.contacts().into_values().chain(self.replicas.known().into_values());
+        let group = ask_group(&self.meta, &known.chain(contacts.iter().cloned()).collect()).await?;
+        let (meta, replicas, directories) = (self.meta.clone(), self.replicas.clone(), self.directories.clone());
+        let membership = ReplicaMembership::new(meta, replicas, directories, file.clone(), contacts.to_vec());
+        self.meta.platform().spawn_worker(membership);
+        Ok(group.voters.len())
+    }
+
+    /// Checkpoints stores and replicas, so that the next start has little to replay.
+    pub async fn settle(&self) {
+        self.registered_disks.settle().await;
+        for server in self.replicas.servers() {
+            server.replica().settle().await;
+        }
+    }
+}
+
+/// Lists the opened stores for registration. A store that failed to open is fatal only if it is the only one.
+fn describe_disks(node: &LocalNode, stores: Vec<Result<Store, NodeError>>) -> Result<RegisteredDisks, NodeError> {
+    let LocalNode { data_dirs, names, naming, .. } = node;
+    let registered_disks = RegisteredDisks::default();
+    for ((opened, name), data_dir) in stores.into_iter().zip(names).zip(data_dirs) {
+        let raft_id = data_dir.identity.as_ref().map_or(0, |own| own.raft_id);
+        let replica = if raft_id == 0 { String::new() } else { naming.replica(raft_id) };
+        match opened {
+            Ok(store) => {
+                let (domain, node, address) = (naming.domain(name), &naming.node, &naming.stores);
+                registered_disks.add(store, &DiskLocation { node, domain: &domain, address, replica: &replica });
+            }
+            Err(error) if data_dirs.len() > 1 => {
+                tracing::error!(%error, "this directory is not served; its chunks are read from the others");
+            }
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(registered_disks)
+}
+
+/// Starts the replica of every directory that has one. `known` are the group's members as last seen, `machines` the
+/// nodes to ask if all of those have moved.
+async fn start_replicas(
+    platform: &Platform,
+    node: &LocalNode,
+    known: &BTreeMap<u64, String>,
+    machines: &BTreeSet<String>,
+) -> Result<Vec<SupervisedReplica>, NodeError> {
+    let LocalNode { peers, data_dirs, names, founders, naming, keyring, .. } = node;
+    let mut servers = Vec::new();
+    let mut broken = None;
+    // Alone, all replicas live in this process, founders and those that replaced some.
+    let present =
+        data_dirs.iter().filter_map(|data_dir| data_dir.identity.as_ref().map(|own| own.raft_id)).filter(|id| *id != 0);
+    let mut contacts: BTreeMap<u64, String> = present.map(|id| (id, naming.replica(id))).collect();
+    let is_empty = contacts.is_empty();
+    // Founders whose directories are not here any more: those that join take their places.
+    let is_gone = |id: &u64| !contacts.contains_key(id) && !naming.is_cluster_node();
+    let mut gone: Vec<u64> = founders.keys().copied().filter(is_gone).collect();
+    contacts.extend(known.iter().map(|(id, address)| (*id, address.clone())));
+    let starting = data_dirs.iter().zip(names).filter_map(|(data_dir, name)| {
+        let raft_id = data_dir.identity.as_ref().map(|own| own.raft_id).filter(|id| *id != 0)?;
+        let founder = founders.contains_key(&raft_id);
+        let group = Group {
+            founders: if founder { founders.clone() } else { BTreeMap::new() },
+            contacts: contacts.clone(),
+            machines: machines.iter().cloned().collect(),
+            replaces: if founder { 0 } else { gone.pop().unwrap_or(0) },
+        };
+        Some(async move {
+            let (name, address) = (naming.replica_name(&format!("meta-{name}")), naming.replica(raft_id));
+            let (platform, peers, data_dir, keyring) =
+                (platform.clone(), peers.clone(), data_dir.clone(), keyring.clone());
+            SupervisedReplica::start(ReplicaSpec { platform, peers, data_dir, name, address, group, keyring }).await
+        })
+    });
+    let starting: Vec<_> = starting.collect();
+    for started in join_all(starting).await {
+        match started {
+            Ok(replica) => {
+                let server = replica.server();
+                peers.register_local(server.replica().address(), replica.handler());
+                // As those here called it before the process became a node of a cluster.
+                peers.register_local(&local(server.replica().raft_id()), replica.handler());
+                servers.push(replica);
+            }
+            Err(error) => {
+                tracing::error!(%error, "this replica does not run; the others go on if they are more than half");
+                broken = Some(error);
+            }
+        }
+    }
+    let founder = servers
+        .iter()
+        .map(SupervisedReplica::server)
+        .find(|server| server.replica().voters().contains(&server.replica().raft_id()));
+    match (founder, broken) {
+        (Some(founder), _) => founder.replica().campaign(),
+        (None, Some(error)) => return Err(error),
+        (None, None) if naming.is_cluster_node() && (is_empty || !servers.is_empty()) => {}
+        (None, None) => {
+            return Err(NodeError::new(
+                "none of these directories holds a metaserver replica; add the cluster's other directories",
+            ));
+        }
+    }
+    Ok(servers)
+}
+
+/// Why a node may hear of nobody.
+fn with_contact_hint(error: NodeError, node: Option<&NodeFile>) -> NodeError {
+    if node.is_none() || error.exit != 1 {
+        return error;
+    }
+    let text = format!("{}; if all nodes were given new addresses, name another one with --contact", error.text);
+    NodeError { text, ..error }
+}
