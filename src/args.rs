@@ -32,7 +32,7 @@ pub enum Command {
     Dev(DevArgs),
     /// Show whether the cluster is safe, fast and how full
     Status(ReadArgs),
-    /// Compare what disks hold with what the metadata says; ends with 1 if they differ
+    /// Compare what disks hold with what the metadata says; exits with 1 if they differ
     Fsck(ReadArgs),
     /// Make, list and delete buckets
     #[command(subcommand)]
@@ -56,12 +56,12 @@ pub enum Command {
     Task(TaskCommand),
     /// Show what the cluster would move now, and why
     Plan(ReadArgs),
-    /// Ask whether disks or nodes can be removed at once, now, without losing data or the metadata's
-    /// majority; ends with 1 if not
+    /// Ask whether disks or nodes can be removed at once, now, without losing data or the metadata's majority; exits
+    /// with 1 if not
     SafeToRemove(SafeArgs),
     /// Estimate how likely the cluster as it stands loses data within a year
     Durability(DurabilityArgs),
-    /// Look after a cluster of several processes
+    /// Create, join and manage a cluster of several nodes
     #[command(subcommand)]
     Cluster(ClusterCommand),
     /// Check configuration files
@@ -83,7 +83,7 @@ pub enum Command {
 /// `bixi server DIR [DIR...]`.
 #[derive(Args, Clone, Debug)]
 pub struct ServerArgs {
-    /// Directories to store in; absent ones are made. Several give redundancy among them
+    /// Data directories, created if missing. With several, data is stored redundantly across them
     #[arg(required_unless_present = "config", value_name = "DIR")]
     pub dirs: Vec<PathBuf>,
     /// Where S3 is served [default: 127.0.0.1:9000]
@@ -92,11 +92,11 @@ pub struct ServerArgs {
     /// Where health, metrics and the admin API are served [default: 127.0.0.1:9001]
     #[arg(long, value_name = "HOST:PORT", env = "BIXI_ADMIN_ADDR")]
     pub admin_addr: Option<String>,
-    /// Where volumes are served to NBD clients, each by its name: HOST:PORT, or unix:PATH on this machine; without it none are
+    /// Export every volume by name over NBD at HOST:PORT or unix:PATH; off by default
     #[arg(long, value_name = "HOST:PORT", env = "BIXI_NBD_ADDR")]
     pub nbd_addr: Option<String>,
-    /// Where the other nodes of the cluster reach this one, by mutual TLS; remembered. Without it nothing
-    /// internal listens
+    /// The address at which other nodes reach this one over mutual TLS; kept for later starts. Without it no internal
+    /// port is opened
     #[arg(long, value_name = "HOST:PORT", env = "BIXI_INTERNAL_ADDR")]
     pub internal_addr: Option<String>,
     /// Where another node is reached now; needed when all nodes were given new addresses since they last ran. May be
@@ -118,14 +118,14 @@ pub struct ServerArgs {
     /// Serve NBD inside TLS only (STARTTLS), with the certificate of --tls-cert
     #[arg(long, requires = "tls_cert", requires = "nbd_addr")]
     pub nbd_tls: bool,
-    /// Let only NBD clients in that show a certificate of these authorities (PEM)
+    /// Accept only NBD clients with a certificate from these authorities (PEM)
     #[arg(long, value_name = "FILE", requires = "nbd_tls")]
     pub nbd_client_ca: Option<PathBuf>,
-    /// The file with the root key, which volumes' keys are wrapped by (one line of 64 hex digits; made if the cluster
-    /// is founded by this start). Without it it lies in the directories, beside the data
+    /// File with the root key that wraps the keys of volumes (one line of 64 hex digits; created if this start creates
+    /// the cluster). By default the key is stored in the data directories
     #[arg(long, value_name = "FILE", env = "BIXI_ROOT_KEY")]
     pub root_key: Option<PathBuf>,
-    /// Within how many days everything at rest is read once to find rot (0: not at all)
+    /// Days in which the scrub reads all stored data once to find corruption (0: no scrub)
     #[arg(long, value_name = "DAYS", env = "BIXI_SCRUB_DAYS", default_value_t = crate::node::chunks::SCRUB_DAYS)]
     pub scrub_days: f64,
     /// For how many days a volume, or a bucket that was deleted with its objects, can be restored, unless its deletion
@@ -155,8 +155,8 @@ pub struct DevArgs {
     /// Chunkservers [default: 6]
     #[arg(long, value_name = "N")]
     pub chunk: Option<u32>,
-    /// Zones that metaservers and chunkservers are dealt out to in turn; data then survives the loss of
-    /// any zone, if there are enough
+    /// Zones that metaservers and chunkservers are assigned to round-robin; data then survives the loss of any zone, if
+    /// there are enough
     #[arg(long, value_name = "N")]
     pub zones: Option<u32>,
     /// copies:N or ec:K+M; by default by the number of chunkservers
@@ -245,7 +245,7 @@ pub enum DiskCommand {
     },
     /// Add a directory in a disk's place, and drain that disk
     Replace {
-        /// Number of the disk that goes
+        /// Number of the disk to replace
         #[arg(value_name = "ID")]
         disk: u64,
         /// The new directory, on the machine of the disk's node
@@ -253,12 +253,12 @@ pub enum DiskCommand {
         #[command(flatten)]
         change: ChangeArgs,
     },
-    /// Take a drained disk out of the pool for good
+    /// Take a drained disk out of the pool permanently
     Remove {
         /// Its number
         #[arg(value_name = "ID")]
         disk: u64,
-        /// It will not come back: what lies there is rebuilt elsewhere from the rest
+        /// It will not come back: rebuild its data elsewhere from the remaining shards
         #[arg(long, requires = "yes")]
         lost: bool,
         /// With --lost: yes, I mean it
@@ -272,7 +272,7 @@ pub enum DiskCommand {
 /// Whether a command waits for what it has begun.
 #[derive(Args, Clone, Debug)]
 pub struct WaitArgs {
-    /// Return when nothing is left there, telling how far it is
+    /// Wait until the drain is complete, and print its progress
     #[arg(long)]
     pub wait: bool,
 }
@@ -280,7 +280,7 @@ pub struct WaitArgs {
 /// `bixi safe-to-remove`.
 #[derive(Args, Clone, Debug)]
 pub struct SafeArgs {
-    /// `disk ID` or `node NAME`, as many as shall go together
+    /// `disk ID` or `node NAME`; repeat for all that would be removed together
     #[arg(required = true, num_args = 2.., value_name = "KIND NAME")]
     pub what: Vec<String>,
     /// Where the server is.
@@ -294,10 +294,10 @@ pub struct SafeArgs {
 /// `bixi durability`.
 #[derive(Args, Clone, Debug)]
 pub struct DurabilityArgs {
-    /// Disks that fail for good in a year, of a hundred
+    /// Annual rate of permanent disk failures
     #[arg(long, default_value_t = 2.0, value_name = "PERCENT", value_parser = parse_percent)]
     pub disk_failures_percent: f64,
-    /// Nodes that are gone for good in a year, of a hundred
+    /// Annual rate of permanent node failures
     #[arg(long, default_value_t = 0.5, value_name = "PERCENT", value_parser = parse_percent)]
     pub node_failures_percent: f64,
     /// What one node rebuilds in a second
@@ -317,7 +317,7 @@ pub struct DurabilityArgs {
 /// How log lines look.
 #[derive(ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]
 pub enum LogFormat {
-    /// For people
+    /// Human-readable
     Text,
     /// For machines
     Json,
@@ -326,13 +326,13 @@ pub enum LogFormat {
 /// How results are printed.
 #[derive(ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Output {
-    /// For people
+    /// Human-readable
     Table,
     /// For machines: JSON and nothing else on standard output
     Json,
 }
 
-/// How a command finds the server and who it is.
+/// The server's address and the credentials for it.
 #[derive(Args, Clone, Debug)]
 pub struct Access {
     /// Where the server's admin API is
@@ -347,7 +347,7 @@ pub struct Access {
     /// Certificates in PEM to trust when S3 is served with TLS; without it those that this machine trusts
     #[arg(long, value_name = "FILE", env = "BIXI_CA_FILE")]
     pub ca_file: Option<PathBuf>,
-    /// Seconds to wait for an answer
+    /// Seconds to wait for a response
     #[arg(long, value_name = "SECONDS", default_value_t = 60)]
     pub timeout: u64,
 }
@@ -391,7 +391,7 @@ pub enum ClusterCommand {
     },
     /// Print a token by which a machine can join, for a day
     Token {
-        /// For how long it serves
+        /// Days for which it is valid
         #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..=30))]
         days: u64,
         /// Where the server is.
@@ -408,11 +408,11 @@ pub enum ClusterCommand {
         #[command(flatten)]
         node: NodeDescription,
     },
-    /// Take a drained node out of the cluster for good
+    /// Take a drained node out of the cluster permanently
     Remove {
         /// Its name in `bixi node list`
         name: String,
-        /// It will not come back: what lies there is rebuilt elsewhere from the rest
+        /// It will not come back: rebuild its data elsewhere from the remaining shards
         #[arg(long, requires = "yes")]
         lost: bool,
         /// With --lost: yes, I mean it
@@ -427,7 +427,7 @@ pub enum ClusterCommand {
         #[command(flatten)]
         change: ChangeArgs,
     },
-    /// Change the redundancy of new data; what is there and has less is laid out anew behind it
+    /// Change the redundancy of new data; existing data with less is transcoded in the background
     SetRedundancy {
         /// copies:N or ec:K+M
         policy: String,
@@ -437,11 +437,11 @@ pub enum ClusterCommand {
         #[command(flatten)]
         change: ChangeArgs,
     },
-    /// Exchange certificates, or the authority that signs them, without a restart
+    /// Rotate certificates, or the authority that signs them, without a restart
     RotateCertificates(RotateArgs),
 }
 
-/// What a node is called and where it stands.
+/// A node's name, address and failure domain.
 #[derive(Args, Clone, Debug)]
 pub struct NodeDescription {
     /// Where the other nodes reach it, by mutual TLS
@@ -450,10 +450,10 @@ pub struct NodeDescription {
     /// Its name, unique in the cluster; by default the machine's
     #[arg(long, value_name = "NAME")]
     pub name: Option<String>,
-    /// The zone it stands in (give all nodes of a cluster one, or none)
+    /// Its zone (set it on all nodes or on none)
     #[arg(long, value_name = "ZONE", default_value = "", hide_default_value = true)]
     pub zone: String,
-    /// The rack it stands in (the same)
+    /// Its rack (set it on all nodes or on none)
     #[arg(long, value_name = "RACK", default_value = "", hide_default_value = true)]
     pub rack: String,
 }
@@ -462,11 +462,11 @@ pub struct NodeDescription {
 #[derive(Args, Clone, Debug)]
 #[command(group(clap::ArgGroup::new("what").required(true).multiple(true).args(["data", "authority"])))]
 pub struct RotateArgs {
-    /// The directory of `bixi dev`, or one of a node of a cluster: then that node's certificate is exchanged
+    /// The directory of `bixi dev`, or a directory of the cluster node whose certificate is to be rotated
     #[arg(long, value_name = "DIR")]
     pub data: Option<PathBuf>,
-    /// Exchange the certificate authority too (takes half a minute): of all nodes of a running cluster, or with --data of
-    /// `bixi dev`. What the present one signed is worth nothing afterwards
+    /// Rotate the certificate authority too (takes half a minute): on all nodes of a running cluster, or with --data
+    /// for `bixi dev`. Certificates of the old authority become invalid
     #[arg(long)]
     pub authority: bool,
     #[command(flatten)]
@@ -478,7 +478,7 @@ pub struct RotateArgs {
 pub enum KeyCommand {
     /// Make a key for a user; its secret is shown once
     Create {
-        /// Whom it belongs to; buckets belong to users
+        /// The key's owner; buckets belong to users
         #[arg(long)]
         user: String,
         #[command(flatten)]
@@ -489,7 +489,7 @@ pub enum KeyCommand {
     List(ReadArgs),
     /// Delete a key
     Delete {
-        /// Its public half
+        /// The access key id
         access_key: String,
         #[command(flatten)]
         change: ChangeArgs,
@@ -533,7 +533,7 @@ pub enum DebugCommand {
     },
 }
 
-/// What can fail in a year, of a hundred: with all of them nothing could be told.
+/// Parses an annual failure rate. The model is undefined at 100 %.
 fn parse_percent(text: &str) -> Result<f64, String> {
     match text.parse() {
         Ok(percent) if (0.0..100.0).contains(&percent) => Ok(percent),

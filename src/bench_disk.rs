@@ -54,7 +54,7 @@ const COPY_LEN: u64 = 4 << 20;
 const MIB: usize = 1 << 20;
 /// Bytes of a shard given to the coders.
 const SHARD_LEN: usize = 64 << 10;
-/// The longest latency told apart, nanoseconds.
+/// The upper bound of the latency histogram, nanoseconds.
 const LATENCY_MAX_NS: u64 = 60_000_000_000;
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 const LOCAL: &str = "local";
@@ -90,7 +90,7 @@ pub enum BenchDiskError {
     /// A call over loopback failed.
     #[error("calls could not be measured")]
     Call(#[from] CallError),
-    /// The coders refused their own shapes.
+    /// The erasure coder refused the benchmark's parameters.
     #[error("erasure coding could not be measured")]
     Erasure(#[from] ErasureError),
     /// The scratch directory could not be removed, or the output not be written.
@@ -114,8 +114,8 @@ struct Figure {
     bytes_per_sec: f64,
 }
 
-/// Measures the disk that `dir` lies on and the machine around it (about 10 seconds, 270 MiB of
-/// scratch), and prints a table, or JSON.
+/// Measures the disk under `dir`, the network stack and the CPU (about 10 seconds, 270 MiB of scratch), and prints a
+/// table, or JSON.
 ///
 /// # Errors
 /// See [`BenchDiskError`]. Nothing is left in `dir` in any case.
@@ -129,7 +129,7 @@ pub async fn run(platform: Platform, dir: &Path, json: bool) -> Result<(), Bench
     figures.extend(coders(platform.clock())?);
     let text = if json { as_json(dir, &figures) } else { as_table(dir, &figures) };
     match std::io::stdout().write_all(text.as_bytes()) {
-        // Whoever closed the output has seen enough.
+        // A closed pipe is not an error.
         Err(source) if source.kind() != std::io::ErrorKind::BrokenPipe => {
             Err(BenchDiskError::Io { what: "write the result", source })
         }
@@ -218,7 +218,7 @@ impl Scratch {
     }
 }
 
-/// Runs `depth` of `operation` beside each other until the window is over.
+/// Keeps `depth` calls of `operation` in flight until the window ends.
 async fn timed<E>(
     clock: &Clock,
     name: &'static str,
@@ -296,7 +296,7 @@ async fn calls(platform: &Platform) -> Result<Vec<Figure>, BenchDiskError> {
     Ok(figures)
 }
 
-/// The same ends as two processes of a cluster have them.
+/// Both ends with mutual TLS, as between two processes of a cluster.
 fn inside_tls(
     platform: &Platform,
     cluster: ClusterId,

@@ -52,7 +52,7 @@ pub enum Role {
     Meta,
     /// A chunkserver.
     Chunk,
-    /// The S3 and admin doors.
+    /// The S3 gateway and the admin API.
     S3,
 }
 
@@ -66,9 +66,9 @@ pub struct ProcessConfig {
     pub role: Role,
     /// Its directory.
     pub dir: PathBuf,
-    /// Where it listens for frames; S3: where S3 clients connect.
+    /// Its RPC address; for the gateway, its S3 address.
     pub listen: String,
-    /// S3: where the admin door listens.
+    /// S3: where the admin API listens.
     pub admin: String,
     /// S3: where volumes are exported by NBD; empty in what an earlier version wrote.
     #[serde(default, skip_serializing_if = "String::is_empty")]
@@ -79,7 +79,7 @@ pub struct ProcessConfig {
     pub redundancy: String,
     /// Bytes of memory for hot data.
     pub cache_bytes: usize,
-    /// The zone it stands in; none in a cluster of one zone.
+    /// The zone it is in; none in a cluster of one zone.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub zone: String,
 }
@@ -103,7 +103,7 @@ fn io(path: &Path) -> impl Fn(std::io::Error) -> NodeError + '_ {
 /// Founds or reopens the cluster, starts its processes, and stops them on SIGINT or SIGTERM.
 ///
 /// # Errors
-/// With what to do about it.
+/// The message says what to do.
 pub fn run(args: DevArgs) -> Result<(), Failure> {
     platform::run(|platform| supervise(platform, args)).map_err(Failure::from)
 }
@@ -137,7 +137,7 @@ async fn supervise(platform: Platform, args: DevArgs) -> Result<(), NodeError> {
         .find(|process| process.role == Role::S3)
         .ok_or_else(|| NodeError::new("dev.json without an S3 process"))?;
     let ready = wait_ready(&platform, gateway, &mut children);
-    // One wait from here to the end: a signal that comes while nobody waits is lost.
+    // One future for the whole run: a signal that arrives between two waits would be lost.
     let mut stop = std::pin::pin!(platform::signal::wait_for_stop());
     let up = tokio::select! {
         biased;
@@ -158,7 +158,7 @@ async fn supervise(platform: Platform, args: DevArgs) -> Result<(), NodeError> {
     Ok(())
 }
 
-/// Has the metaservers hold the root key, also those of a cluster that was founded before there was one.
+/// Ensures that all metaservers have the root key, also in a cluster that predates root keys.
 async fn keep_root_key(platform: &Platform, config: &DevConfig) -> Result<(), NodeError> {
     let (mut disks, mut is_older) = (Vec::new(), false);
     for process in config.processes.iter().filter(|process| process.role == Role::Meta) {
@@ -212,7 +212,7 @@ impl Children {
     }
 
     async fn stop(&mut self, platform: &Platform) {
-        // The doors first: they give up what they hold at the others.
+        // Stop the gateway first: it needs the other processes to release what it holds.
         for is_turn in [|name: &str| name == "s3", |name: &str| name != "s3"] {
             let mut some: Vec<&mut Child> =
                 self.0.iter_mut().filter(|(name, _)| is_turn(name)).map(|(_, child)| child).collect();
@@ -307,14 +307,14 @@ fn print_banner(data: &Path, gateway: &ProcessConfig) {
         data.join("s3/credentials").display(),
         data.display(),
     );
-    // Nobody listening to the greeting is no reason to stop serving.
+    // A closed standard output is no reason to stop serving.
     let _ = output::print_bytes(text.as_bytes());
 }
 
 /// Runs one process until SIGINT or SIGTERM.
 ///
 /// # Errors
-/// With what to do about it.
+/// The message says what to do.
 pub fn run_node(spec: &Path) -> Result<(), Failure> {
     platform::run(|platform| process(platform, spec)).map_err(Failure::from)
 }
@@ -450,7 +450,7 @@ async fn serve_gateways(
         nbd,
     };
     parts.spawn(admin_listener, held.admin);
-    // Ready = enough disks for new chunks have been heard of.
+    // Ready once enough disks for new chunks are alive.
     let (meta, clock) = (meta.clone(), platform.clock().clone());
     platform.tasks().spawn(async move {
         loop {

@@ -1,5 +1,5 @@
-//! `bixi`: one program for everything. Arguments in `args.rs`; what talks to a running server in
-//! `cli/`; what is a server in `server.rs` and `dev.rs`.
+//! `bixi`: one program foreverything. Arguments in `args.rs`; what talks to a running server in `cli/`; what is a
+//! server in `server.rs` and `dev.rs`.
 
 mod args;
 mod bench_disk;

@@ -31,7 +31,7 @@ use crate::errors::{Code, S3Error};
 
 /// Connections held at once, where there are descriptors for them.
 pub const CONNECTIONS_MAX: usize = 256;
-/// A connection's whole life.
+/// The longest lifetime of a connection.
 const LIFETIME: Duration = Duration::from_secs(300);
 /// How long it waits for its client's next request.
 const IDLE: Duration = Duration::from_secs(30);
@@ -106,7 +106,7 @@ async fn serve_connection(admin: Rc<Admin>, stream: Stream, permit: Permit) {
             tracing::debug!(%error, "an admin connection ended badly");
         }
     };
-    // Neither its end nor its eviction says anything that was not said.
+    // Neither a timeout nor an eviction needs logging.
     let _ = permit.unless_evicted(clock.timeout(LIFETIME, served)).await;
 }
 

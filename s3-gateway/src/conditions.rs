@@ -5,7 +5,7 @@
 
 use crate::dates;
 
-/// What a reader asked of the object's state.
+/// The preconditions of a read.
 #[derive(Clone, Debug, Default)]
 pub struct ReadConditions {
     /// `If-Match`.
@@ -47,8 +47,8 @@ impl ReadConditions {
     }
 }
 
-/// Whether a range that depends on `If-Range` is served: the object is still the one that the client knows, by its tag or its
-/// time (RFC 9110 section 13.1.5). A weak tag says nothing of bytes.
+/// Whether a range that depends on `If-Range` is served: the object is still the one that the client knows, by its tag
+/// or its time (RFC 9110 section 13.1.5). A weak tag does not promise identical bytes.
 pub fn is_unchanged(if_range: &str, etag: &str, modified_ms: u64) -> bool {
     let known = if_range.trim();
     match dates::parse_http_date(known) {

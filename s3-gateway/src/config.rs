@@ -20,11 +20,11 @@ pub struct Config {
     pub header_timeout_s: u64,
     /// Seconds a connection may be idle between requests. Default 120.
     pub idle_timeout_s: u64,
-    /// Seconds for which a client may send nothing of a request's body; and take nothing of an answer's before its connection
-    /// makes room for others that need it. Default 30.
+    /// Seconds for which a request body may stall. A client that reads nothing of a response for this long may also be
+    /// evicted for another. Default 30.
     pub body_timeout_s: u64,
-    /// Bytes that bodies under way, in both directions, may hold; beyond it requests get 503
-    /// SlowDown. Default: a quarter of the memory that the process may use, at most 2 GiB.
+    /// Bytes that bodies in flight, in both directions, may hold; beyond it requests get 503 SlowDown. Default: a
+    /// quarter of the memory that the process may use, at most 2 GiB.
     pub memory_budget_bytes: Option<u64>,
     /// Requests that took longer than this many milliseconds are logged. Default 1000.
     pub slow_request_ms: u64,

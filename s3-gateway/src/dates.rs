@@ -1,7 +1,7 @@
-//! The four spellings of a moment that S3 uses, and their readers. Pure; milliseconds since 1970.
+//! The four date formats that S3 uses, and their parsers. Pure; milliseconds since 1970.
 //!
-//! ISO 8601 in documents (`2026-01-31T12:00:00.000Z`), HTTP dates in headers, `20260131T120000Z`
-//! and `20260131` in signatures. Civil dates by Hinnant's days algorithm.
+//! ISO 8601 in documents (`2026-01-31T12:00:00.000Z`), HTTP dates in headers, `20260131T120000Z` and `20260131` in
+//! signatures. Civil dates by Hinnant's days algorithm.
 
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -9,7 +9,7 @@ const MONTHS: [&str; 12] = ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Au
 /// The end of the year 9999, beyond which `httpdate` panics.
 const HTTP_DATE_MAX_MS: u64 = 253_402_300_799_999;
 
-/// A moment cut into what people read.
+/// A calendar date and time in UTC.
 struct Civil {
     year: u64,
     month: u64,

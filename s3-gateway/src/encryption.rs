@@ -1,6 +1,6 @@
-//! The headers that ask for server-side encryption. Nobody built it, so each request with one is refused; but one that
-//! contradicts itself is told its own mistake, as by S3 (its developer guide, "server-side encryption with
-//! customer-provided keys"), because no other server would take it either.
+//! The headers for server-side encryption. It is not implemented, so every request with one is refused. Contradictory
+//! headers get the specific error that S3 returns (its developer guide, "server-side encryption with customer-provided
+//! keys"), because no server would accept them.
 
 use crypto::hash::{base64_decode, constant_time_eq, md5};
 use http::HeaderMap;
@@ -16,8 +16,8 @@ const KEY: &str = "x-amz-server-side-encryption-customer-key";
 const KEY_MD5: &str = "x-amz-server-side-encryption-customer-key-md5";
 const KEY_BYTES: usize = 32;
 
-/// Refuses every header whose name begins like [`METHOD`]: with `InvalidArgument` if no server could do what is asked for,
-/// otherwise with `NotImplemented`.
+/// Refuses every header whose name begins like [`METHOD`]: with `InvalidArgument` if no server could do what is asked
+/// for, otherwise with `NotImplemented`.
 pub fn refuse(headers: &HeaderMap) -> S3Result<()> {
     let Some(first) = headers.keys().find(|name| name.as_str().starts_with(METHOD)) else { return Ok(()) };
     let value = |name: &str| headers.get(name).map(|value| value.to_str().unwrap_or(""));
@@ -44,7 +44,7 @@ pub fn refuse(headers: &HeaderMap) -> S3Result<()> {
     Err(header_not_implemented(first.as_str()))
 }
 
-/// Whether the three headers of a customer's key fit each other. The key itself is in no answer.
+/// Checks that the three headers of a customer key agree. Errors never contain the key.
 fn customer_key(algorithm: Option<&str>, key: Option<&str>, key_md5: Option<&str>) -> S3Result<()> {
     let (name, why) = match (algorithm, key.map(base64_decode), key_md5) {
         (Some("AES256"), Some(Some(key)), Some(sum)) if key.len() == KEY_BYTES => {

@@ -24,7 +24,7 @@ macro_rules! codes {
             pub fn status(self) -> u16 {
                 match self { $(Code::$name => $status,)* }
             }
-            /// What it says when nothing more particular is known.
+            /// The default message.
             pub fn message(self) -> &'static str {
                 match self { $(Code::$name => $message,)* }
             }
@@ -104,16 +104,16 @@ codes! {
     XAmzContentSHA256Mismatch 400 "The provided 'x-amz-content-sha256' header does not match what was computed.";
 }
 
-/// A refusal on its way to the client.
+/// An error response.
 #[derive(Debug)]
 pub struct S3Error {
     /// What happened.
     pub code: Code,
-    /// For people.
+    /// The human-readable message.
     pub message: Cow<'static, str>,
     /// Elements of the error document beyond the usual ones.
     pub fields: Vec<(&'static str, String)>,
-    /// Headers that belong to the answer (ETag of a 304, Allow of a 405, Content-Range of a 416).
+    /// Headers that belong to the response (ETag of a 304, Allow of a 405, Content-Range of a 416).
     pub headers: Vec<(&'static str, String)>,
 }
 
@@ -133,7 +133,7 @@ impl S3Error {
         self
     }
 
-    /// Adds a header to the answer.
+    /// Adds a header to the response.
     #[must_use]
     pub fn header(mut self, name: &'static str, value: impl Into<String>) -> S3Error {
         self.headers.push((name, value.into()));
@@ -147,18 +147,18 @@ impl From<Code> for S3Error {
     }
 }
 
-/// An argument (query parameter or header) with a value that cannot be.
+/// The error for an invalid query parameter or header.
 pub fn invalid_argument(name: &str, value: &str, message: impl Into<Cow<'static, str>>) -> S3Error {
     S3Error::new(Code::InvalidArgument, message).field("ArgumentName", name).field("ArgumentValue", value)
 }
 
-/// A header that asks for something nobody built.
+/// The error for a header that requests an unimplemented feature.
 pub fn header_not_implemented(name: &str) -> S3Error {
     let text = format!("A header you provided implies functionality that is not implemented: {name}");
     S3Error::new(Code::NotImplemented, text).field("Header", name)
 }
 
-/// The table for everything the object layer can say.
+/// Maps every error of the object layer.
 impl From<ObjectError> for S3Error {
     fn from(error: ObjectError) -> S3Error {
         let simple = |code: Code| S3Error::from(code);
@@ -167,7 +167,7 @@ impl From<ObjectError> for S3Error {
             ObjectError::BucketAlreadyExists => simple(Code::BucketAlreadyExists),
             ObjectError::BucketAlreadyOwnedByYou => simple(Code::BucketAlreadyOwnedByYou),
             ObjectError::BucketNotEmpty => simple(Code::BucketNotEmpty),
-            // The admin API has words of its own for the trash: here the cluster does not know yet what it is asked.
+            // The admin API maps trash errors itself. Here it means that the cluster's feature level is too low.
             ObjectError::Trash(why) => S3Error::new(Code::NotImplemented, why),
             ObjectError::NoSuchKey => simple(Code::NoSuchKey),
             ObjectError::NoSuchUpload => simple(Code::NoSuchUpload),

@@ -25,33 +25,33 @@ use crate::errors::{Code, S3Error, S3Result};
 use crate::metrics::Metrics;
 use crate::target::RequestTarget;
 
-/// What one large body may hold on its way in: two hash jobs, the connection's buffer, decoding, and
-/// the appends under way with their parity.
+/// What one large body may hold on its way in: two hash jobs, the connection's buffer, decoding, and the appends in
+/// flight with their parity.
 const BODY_IN_MAX: u64 = 8 << 20;
 /// And on its way out: the pieces that are read ahead.
 const BODY_OUT_MAX: u64 = 6 << 20;
-/// If nobody says how much there is for all.
+/// The memory budget for all bodies, unless one is configured.
 const BUDGET_DEFAULT: u64 = 256 << 20;
 
 /// One gateway.
 pub struct Gateway {
-    /// The machine.
+    /// Clock, tasks, network and disks.
     pub platform: Platform,
-    /// What it is a door to.
+    /// The object layer.
     pub objects: Objects,
     /// Its settings.
     pub config: Config,
     /// Checks signatures.
     pub verifier: Verifier,
-    /// Where the bodies under way meet for MD5.
+    /// Batches MD5 across the bodies in flight.
     pub md5_queue: Md5Queue,
-    /// Counts.
+    /// Its metrics.
     pub metrics: Metrics,
     /// Its connections.
     pub limiter: ConnectionLimiter,
-    /// The end of the process.
+    /// The shutdown signal.
     pub stop: Stop,
-    /// Whether the process can serve; what a load balancer is told.
+    /// The readiness that health checks report.
     pub is_ready: Rc<Cell<bool>>,
     /// The text of `x-amz-id-2`.
     pub host_id: String,
@@ -106,7 +106,7 @@ impl Gateway {
 
     /// Sets memory aside for a body of `len` bytes on its way in, until the guard is dropped.
     pub fn reserve_incoming(self: &Rc<Gateway>, len: u64) -> S3Result<MemoryReservation> {
-        // A small one is there twice at most: as it came, and packed with others.
+        // A small body is in memory at most twice: as received, and packed with others.
         self.reserve(len.saturating_mul(2).min(BODY_IN_MAX))
     }
 
@@ -118,7 +118,7 @@ impl Gateway {
     fn reserve(self: &Rc<Gateway>, bytes: u64) -> S3Result<MemoryReservation> {
         let sum = self.reserved_bytes.get() + bytes;
         if sum > self.config.memory_budget_bytes.unwrap_or(BUDGET_DEFAULT) {
-            // The client comes again in a moment, and finds what the pause held.
+            // Evict a paused download, so that its memory is free when the client retries.
             self.limiter.end_a_pause();
             return Err(Code::SlowDown.into());
         }
@@ -147,7 +147,7 @@ pub struct Call {
     pub parts: Parts,
     /// What it points at.
     pub target: RequestTarget,
-    /// Who sent it.
+    /// The sender.
     pub caller: Authenticated,
     /// Its body until a handler takes it.
     pub incoming: Option<Incoming>,
@@ -161,9 +161,9 @@ impl Call {
         crate::headers::text(&self.parts.headers, name)
     }
 
-    /// The bucket's name, if it can be one.
+    /// The bucket's name, if it is valid.
     pub fn bucket_name(&self) -> S3Result<BucketName> {
-        // What cannot be a name cannot exist either; only creating says why.
+        // A bucket with an invalid name cannot exist; only CreateBucket explains the rule.
         BucketName::new(self.target.bucket.as_deref().unwrap_or("")).map_err(|_| Code::NoSuchBucket.into())
     }
 

@@ -1,7 +1,6 @@
-//! Headers of objects: what is stored and given back, and what is refused because nobody built it.
+//! Headers of objects: what is stored and returned, and what is refused as unimplemented.
 //!
-//! Invariant: a header that asks for a guarantee (encryption, lock, access list, tags, storage
-//! class) is never ignored.
+//! Invariant: a header that asks for a guarantee (encryption, lock, access list, tags, storage class) is never ignored.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -27,7 +26,7 @@ const CONTENT_HEADERS_MAX: usize = 8_192;
 const STORED: [&str; 6] =
     ["content-type", "cache-control", "content-disposition", "content-encoding", "content-language", "expires"];
 
-/// Beginnings of headers that ask for something nobody built.
+/// Prefixes of headers that request unimplemented features.
 const UNIMPLEMENTED: [&str; 12] = [
     "x-amz-copy-source-server-side-encryption",
     "x-amz-object-lock-",
@@ -43,7 +42,7 @@ const UNIMPLEMENTED: [&str; 12] = [
     "x-amz-snowball",
 ];
 
-/// Storage classes that promise no more than what every object has: to be read at once. They are noted, and change nothing.
+/// Storage classes that promise only immediate reads, which every object offers. They are stored and have no effect.
 const STORAGE_CLASSES: [&str; 6] =
     ["STANDARD", "REDUCED_REDUNDANCY", "STANDARD_IA", "ONEZONE_IA", "INTELLIGENT_TIERING", "GLACIER_IR"];
 
@@ -58,7 +57,7 @@ const CANNED_ACLS: [&str; 8] = [
     "log-delivery-write",
 ];
 
-/// How a word of RFC 2047 begins and ends that is UTF-8 in base64.
+/// The delimiters of an RFC 2047 encoded word with UTF-8 in base64.
 const WORD: &str = "=?UTF-8?B?";
 const WORD_END: &str = "?=";
 
@@ -111,7 +110,7 @@ pub fn object_meta(headers: &HeaderMap, owner: &str) -> S3Result<ObjectMeta> {
         let Some(value) = headers.get(name) else { continue };
         let mut value = lossless(value.as_bytes());
         if name == "content-encoding" {
-            // The transport's coding is undone here and is none of the object's; the others stay as they were written.
+            // aws-chunked is a transport encoding and is not stored; other encodings are kept as sent.
             let kept: Vec<&str> = headers
                 .get_all(name)
                 .iter()
@@ -142,11 +141,11 @@ pub fn storage_class(headers: &HeaderMap) -> S3Result<String> {
 const OF_SIGNATURE: [&str; 8] =
     ["algorithm", "credential", "date", "signedheaders", "expires", "signature", "security-token", "content-sha256"];
 
-/// Takes the parameters of a presigned request that stand for headers: some clients write all of them so. Checksums
-/// stay where they are: they are of the empty body that there was when it was signed.
+/// Turns the query parameters of a presigned request into the headers they stand for; some clients send all headers
+/// that way. Checksums are skipped: they describe the empty body at signing time.
 ///
 /// # Errors
-/// One cannot be a header.
+/// A parameter is not a valid header.
 pub fn take_from_query(headers: &mut HeaderMap, query: &Query) -> S3Result<()> {
     if !query.has("X-Amz-Signature") {
         return Ok(());
@@ -197,7 +196,7 @@ fn lossless(bytes: &[u8]) -> String {
     }
 }
 
-/// A value as a header may have it, which is ASCII: any other is one word of RFC 2047.
+/// Encodes a non-ASCII header value as one RFC 2047 word.
 fn encoded_word(value: &str) -> Cow<'_, str> {
     if value.is_ascii() { Cow::Borrowed(value) } else { format!("{WORD}{}{WORD_END}", STANDARD.encode(value)).into() }
 }
@@ -209,7 +208,7 @@ fn decoded_word(value: String) -> String {
     text.filter(|text| !text.contains(char::is_control)).unwrap_or(value)
 }
 
-/// The headers a GET or HEAD of an object answers with, but for its length and range.
+/// The response headers of a GET or HEAD, except length and range.
 pub fn object_headers(out: &mut HeaderMap, info: &ObjectInfo) {
     set(out, "etag", &format!("\"{}\"", info.meta.etag));
     set(out, "last-modified", &dates::http_date(info.modified_ms));
@@ -328,7 +327,7 @@ mod tests {
             let refused = refuse_unimplemented(&headers(&[(name, value)])).map_err(|error| error.code);
             assert_eq!(refused, Err(Code::NotImplemented), "{name}");
         }
-        // With codes that clients do not try again for.
+        // With error codes that clients do not retry.
         for (name, value, code) in [
             ("x-amz-acl", "public-read", Code::AccessControlListNotSupported),
             ("x-amz-acl", "mine", Code::InvalidArgument),

@@ -16,7 +16,7 @@ pub struct Metrics {
     latency_sum_us: Cell<u64>,
     /// Connections open now.
     pub connections: Cell<u64>,
-    /// Requests under way now.
+    /// Requests in flight now.
     pub in_flight: Cell<u64>,
     /// Body bytes taken in.
     pub received_bytes: Cell<u64>,

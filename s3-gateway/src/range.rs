@@ -1,7 +1,7 @@
 //! `Range` and `x-amz-copy-source-range`. Pure.
 //!
-//! One range is served. A header with several ranges, or one that cannot be read, is ignored as
-//! RFC 9110 permits and AWS does; one that lies outside the object is refused.
+//! One range is served. A header with several ranges, or one that cannot be read, is ignored as RFC 9110 permits and
+//! AWS does; one outside the object is refused.
 
 use std::ops::Range;
 

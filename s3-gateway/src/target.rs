@@ -75,7 +75,7 @@ fn host(headers: &HeaderMap) -> S3Result<String> {
 /// The first label of AWS's own hosts: no bucket can have a name of two letters.
 const API: &str = "s3";
 
-/// `bucket` of `bucket.domain`; of several domains the longest counts, as one may lie in another.
+/// `bucket` of `bucket.domain`; of several domains the longest counts, as one may be a subdomain of another.
 fn bucket_of_host<'a>(host: &'a str, domains: &[String]) -> Option<&'a str> {
     if domains.iter().any(|domain| domain == host) {
         return None;

@@ -11,7 +11,7 @@ use super::{Access, Output};
 pub enum BenchCommand {
     /// Measure a running server through S3
     S3(BenchS3Args),
-    /// Measure a volume through a running server's NBD door
+    /// Measure a volume through a running server's NBD export
     Volume(BenchVolumeArgs),
     /// Measure what this machine can do at best
     Disk {
@@ -43,7 +43,7 @@ pub struct BenchS3Args {
     /// Bytes of an object
     #[arg(long, default_value = "4k", value_parser = parse_size)]
     pub size: u64,
-    /// Requests under way at once
+    /// Requests in flight
     #[arg(long, short, default_value_t = 16, value_parser = clap::value_parser!(u32).range(1..=1024))]
     pub concurrency: u32,
     /// How long
@@ -70,15 +70,15 @@ pub struct BenchS3Args {
 /// What `bixi bench volume` does.
 #[derive(ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]
 pub enum VolumeOperation {
-    /// Write anywhere
+    /// Random writes
     Write,
-    /// Write by Zipf's law: few places take most
+    /// Zipf-distributed writes: a few blocks get most of them
     Zipf,
-    /// Read anywhere
+    /// Random reads
     Read,
-    /// Write from the start on
+    /// Sequential writes
     SeqWrite,
-    /// Read from the start on
+    /// Sequential reads
     SeqRead,
 }
 
@@ -88,7 +88,7 @@ impl VolumeOperation {
         !matches!(self, VolumeOperation::Read | VolumeOperation::SeqRead)
     }
 
-    /// As it is told.
+    /// Its name in reports.
     pub fn name(self) -> &'static str {
         match self {
             VolumeOperation::Write => "write",
@@ -109,7 +109,7 @@ pub struct BenchVolumeArgs {
     /// Bytes of a request, with --op
     #[arg(long, default_value = "4k", value_parser = parse_request_size)]
     pub size: u64,
-    /// Requests under way at once, with --op
+    /// Requests in flight, with --op
     #[arg(long, short, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1024))]
     pub depth: u32,
     /// Connections that share them, at most

@@ -17,7 +17,7 @@ pub enum BucketCommand {
     /// List buckets
     #[command(visible_alias = "ls")]
     List(ReadArgs),
-    /// Delete a bucket: an empty one for good, or one with all it holds into the trash
+    /// Delete a bucket: an empty one permanently, or one with all it holds into the trash
     Delete {
         /// Its name, also as s3://NAME
         name: String,
@@ -28,7 +28,7 @@ pub enum BucketCommand {
     },
     /// List the buckets in the trash
     Trash {
-        /// What to do there: list, which is also done without a word
+        /// The action; list is the default
         #[arg(value_enum, default_value_t = TrashCommand::List, hide_default_value = true)]
         what: TrashCommand,
         #[command(flatten)]
@@ -45,12 +45,12 @@ pub enum BucketCommand {
         #[command(flatten)]
         change: ChangeArgs,
     },
-    /// Remove a bucket in the trash for good, before its time is over
+    /// Remove a bucket in the trash permanently, before its time is over
     Purge {
         /// The name it had, or its id in the trash
         #[arg(value_name = "NAME|ID")]
         bucket: String,
-        /// Do not ask whether it is meant
+        /// Do not ask for confirmation
         #[arg(long)]
         yes: bool,
         #[command(flatten)]
@@ -64,7 +64,7 @@ pub struct TrashArgs {
     /// With all it holds, into the trash (needs the root user's key)
     #[arg(long)]
     pub with_objects: bool,
-    /// Do not ask whether it is meant
+    /// Do not ask for confirmation
     #[arg(long, requires = "with_objects")]
     pub yes: bool,
     /// Days for which it can be restored; by default what the server was started with
@@ -86,7 +86,7 @@ pub enum ObjectCommand {
     Cp {
         /// File, directory (with --recursive), - for standard input, or s3://BUCKET/KEY
         source: String,
-        /// File, directory or s3://BUCKET/KEY; a name ending in / keeps the source's last name
+        /// File, directory or s3://BUCKET/KEY; a name ending in / keeps the source's base name
         target: String,
         /// Copy everything below the source
         #[arg(long, short)]

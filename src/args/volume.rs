@@ -6,7 +6,7 @@ use clap::{ArgGroup, Args, Subcommand, ValueEnum};
 
 use super::{Access, ChangeArgs, Output, ReadArgs, TrashCommand};
 
-/// What `--encrypt` means when it says no more.
+/// The cipher of `--encrypt` without a value.
 const DEFAULT_CIPHER: &str = "aes-256-xts";
 
 /// `bixi volume ...`.
@@ -22,12 +22,11 @@ pub enum VolumeCommand {
         /// copies:N or ec:K+M; by default the cluster's
         #[arg(long, value_name = "POLICY")]
         redundancy: Option<String>,
-        /// Encrypt it, by a key of its own: aes-256-xts, which is meant when none is said, or sm4-xts. A clone is
-        /// encrypted as what it is made of
+        /// Encrypt it with its own key: aes-256-xts (the default) or sm4-xts. A clone is encrypted like its source
         #[arg(long, value_name = "CIPHER", num_args = 0..=1, default_missing_value = DEFAULT_CIPHER,
               conflicts_with = "from_snapshot")]
         encrypt: Option<String>,
-        /// Reads as this snapshot does, and is written apart from it
+        /// Create it as a writable clone of this snapshot
         #[arg(long, value_name = "VOLUME@SNAPSHOT")]
         from_snapshot: Option<String>,
         #[command(flatten)]
@@ -43,21 +42,21 @@ pub enum VolumeCommand {
         #[command(flatten)]
         read: ReadArgs,
     },
-    /// Make a volume larger, or smaller if nothing is stored behind its new end; who has it attached by NBD sees that when
-    /// it connects anew
+    /// Grow a volume, or shrink it if no data is stored beyond the new end; NBD clients see the new size when they
+    /// reconnect
     Resize {
         /// Its name
         name: String,
         /// How large it is to be, like 20G
         #[arg(long, value_name = "SIZE")]
         size: String,
-        /// Discard what is stored behind the new end
+        /// Discard data beyond the new end
         #[arg(long)]
         force: bool,
         #[command(flatten)]
         change: ChangeArgs,
     },
-    /// Give a volume that nobody has attached another name
+    /// Rename a detached volume
     Rename {
         /// Its name
         name: String,
@@ -66,15 +65,16 @@ pub enum VolumeCommand {
         #[command(flatten)]
         change: ChangeArgs,
     },
-    /// Delete a volume that nobody has attached: into the trash, with all it holds; or a snapshot, for good
+    /// Move a detached volume to the trash with all it holds, or delete a snapshot permanently
     #[command(visible_alias = "rm")]
     Delete {
         /// The volume, or VOLUME@SNAPSHOT
         name: String,
-        /// Days for which the volume can be restored, 0: it is gone for good; by default what the server was started with
+        /// Days for which the volume can be restored, 0: it is gone permanently; by default what the server was started
+        /// with
         #[arg(long, value_name = "DAYS")]
         keep_days: Option<f64>,
-        /// Do not ask whether it is meant
+        /// Do not ask for confirmation
         #[arg(long)]
         yes: bool,
         #[command(flatten)]
@@ -82,7 +82,7 @@ pub enum VolumeCommand {
     },
     /// List the volumes in the trash
     Trash {
-        /// What to do there: list, which is also done without a word
+        /// The action; list is the default
         #[arg(value_enum, default_value_t = TrashCommand::List, hide_default_value = true)]
         what: TrashCommand,
         #[command(flatten)]
@@ -99,39 +99,39 @@ pub enum VolumeCommand {
         #[command(flatten)]
         change: ChangeArgs,
     },
-    /// Remove a volume in the trash for good, before its time is over
+    /// Remove a volume in the trash permanently, before its time is over
     Purge {
         /// The name it had, or its id in the trash
         #[arg(value_name = "NAME|ID")]
         volume: String,
-        /// Do not ask whether it is meant
+        /// Do not ask for confirmation
         #[arg(long)]
         yes: bool,
         #[command(flatten)]
         change: ChangeArgs,
     },
-    /// Keep a volume as it is now under a name; who writes to it is not held up
+    /// Take a named snapshot of a volume without pausing its writers
     Snapshot {
-        /// What it is called
+        /// The volume and the new snapshot's name
         #[arg(value_name = "VOLUME@SNAPSHOT")]
         name: String,
         #[command(flatten)]
         change: ChangeArgs,
     },
-    /// Make a volume that nobody has attached what it was at a snapshot; what was written since is gone
+    /// Reset a detached volume to a snapshot; later writes are lost
     Rollback {
-        /// The volume and what it becomes
+        /// The volume and the snapshot
         #[arg(value_name = "VOLUME@SNAPSHOT")]
         name: String,
-        /// Yes, what was written since may go
+        /// Confirm that later writes are lost
         #[arg(long)]
         yes: bool,
         #[command(flatten)]
         change: ChangeArgs,
     },
-    /// Make a volume that reads as a snapshot does, and is written apart from it
+    /// Create a writable clone of a snapshot
     Clone {
-        /// What it is made of
+        /// The source snapshot
         #[arg(value_name = "VOLUME@SNAPSHOT")]
         from: String,
         /// The new volume
@@ -139,8 +139,8 @@ pub enum VolumeCommand {
         #[command(flatten)]
         change: ChangeArgs,
     },
-    /// Have a clone copy what it reads of what it was made of, in the background, and then need that no more; `bixi volume
-    /// status` shows how far it is
+    /// Make a clone independent of its source by copying the shared data in the background; `bixi volume status` shows
+    /// the progress
     Flatten {
         /// The clone
         name: String,
@@ -150,28 +150,27 @@ pub enum VolumeCommand {
         #[command(flatten)]
         change: ChangeArgs,
     },
-    /// Limit what a volume's clients may ask for; it holds at once. What is not named stays as it is; without any, the limits
-    /// are shown
+    /// Set a volume's rate limits, effective immediately. Omitted limits stay unchanged; without any, show the limits
     Qos {
         /// Its name
         name: String,
-        /// Requests a second, 0: as many as they like
+        /// Requests a second, 0: unlimited
         #[arg(long, value_name = "COUNT")]
         iops: Option<u64>,
-        /// Bytes a second, like 100M, 0: as many as they like
+        /// Bytes a second, like 100M, 0: unlimited
         #[arg(long, value_name = "SIZE")]
         bandwidth: Option<String>,
-        /// Seconds for which unused room is kept
+        /// Seconds for which unused allowance accumulates
         #[arg(long, value_name = "SECONDS")]
         burst: Option<u32>,
         #[command(flatten)]
         change: ChangeArgs,
     },
-    /// Give a volume up that no client has; with --force take it from whoever has it, should its host be dead
+    /// Detach a volume that has no clients; with --force take it from its owner, for example after a host has died
     Detach {
         /// Its name
         name: String,
-        /// Whoever has it attached loses it: its clients get errors, what they were answered is kept
+        /// Fence the current owner: its clients get errors, and acknowledged writes are kept
         #[arg(long)]
         force: bool,
         #[command(flatten)]
@@ -185,29 +184,29 @@ pub enum VolumeCommand {
     Import(ImportArgs),
 }
 
-/// How a disk lies in a file.
+/// The format of an image file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
 pub enum ImageFormat {
-    /// As it is, with holes
+    /// A sparse raw image
     Raw,
-    /// QEMU's
+    /// QEMU's copy-on-write format
     Qcow2,
 }
 
 /// `bixi volume export`.
 #[derive(Args, Clone, Debug)]
 pub struct ExportArgs {
-    /// What is written
+    /// The snapshot to export
     #[arg(value_name = "VOLUME@SNAPSHOT")]
     pub name: String,
-    /// Where to
+    /// The output file
     #[arg(long = "out", short = 'o', value_name = "FILE")]
     pub out: PathBuf,
     /// Only what has changed since this earlier snapshot of the same volume, as qcow2, whose backing file
     /// is then the earlier one (qemu-img rebase -u)
     #[arg(long, value_name = "VOLUME@SNAPSHOT")]
     pub since: Option<String>,
-    /// How it lies in the file; by default raw, and qcow2 with --since
+    /// The image format; by default raw, and qcow2 with --since
     #[arg(long, value_enum)]
     pub format: Option<ImageFormat>,
     /// How to print
@@ -228,13 +227,13 @@ pub struct ImportArgs {
     /// copies:N or ec:K+M; by default the cluster's
     #[arg(long, value_name = "POLICY", conflicts_with = "onto")]
     pub redundancy: Option<String>,
-    /// Encrypt the volume that is made: aes-256-xts, which is meant when none is said, or sm4-xts
+    /// Encrypt the new volume: aes-256-xts (the default) or sm4-xts
     #[arg(long, value_name = "CIPHER", num_args = 0..=1, default_missing_value = DEFAULT_CIPHER, conflicts_with = "onto")]
     pub encrypt: Option<String>,
     /// Apply the file to a volume of the same size that is there: what the image does not hold stays as it is
     #[arg(long)]
     pub onto: bool,
-    /// How the disk lies in the file; by default what its first bytes show
+    /// The image format; by default detected from the first bytes
     #[arg(long, value_enum)]
     pub format: Option<ImageFormat>,
     #[command(flatten)]
@@ -253,7 +252,7 @@ pub struct AttachArgs {
     /// Serve it by NBD on this socket file
     #[arg(long, value_name = "SOCKET", group = "socket")]
     pub nbd_unix: Option<PathBuf>,
-    /// Memory for what is read again, like 256M
+    /// Size of the read cache, like 256M
     #[arg(long, value_name = "SIZE", default_value = "128M")]
     pub cache: String,
     /// Where the server is.

@@ -20,7 +20,7 @@ use super::failure::Failure;
 use super::timeout::unless_silent;
 use crate::args::Access;
 
-/// Speaks to the admin API.
+/// A client of the admin API.
 pub struct Admin {
     platform: Platform,
     addr: String,
@@ -63,7 +63,7 @@ impl Admin {
         self.call(&GetVolume { name: name.to_owned() }).await
     }
 
-    /// Whether a volume can be made under this name.
+    /// Fails if a volume has this name.
     pub async fn has_no_volume(&self, name: &str) -> Result<(), Failure> {
         match self.volume(name).await {
             Ok(_) => Err(Failure::conflict(format!("there is a volume {name}"))),

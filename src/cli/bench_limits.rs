@@ -124,7 +124,7 @@ pub async fn direct_reads(platform: &Platform, directory: &Path, size: usize, de
     Some(count.get() as f64 / clock.now().saturating_since(start).as_secs_f64())
 }
 
-/// Requests a second against a server in this process that reads and answers without thought.
+/// Requests per second against an in-process server that does no work.
 async fn loopback(platform: &Platform, size: usize, concurrency: u32, upload: bool) -> Option<f64> {
     let listener = platform.net().listen("127.0.0.1:0").await.ok()?;
     let addr = listener.local_addr().to_owned();

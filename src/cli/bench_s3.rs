@@ -1,11 +1,10 @@
-//! `bixi bench s3`: loads a running server through S3 and says what it answered.
+//! `bixi bench s3`: loads a running server through S3 and reports throughput and latency.
 //!
-//! Bodies are random and made once; requests are signed one by one with an unsigned payload. The
-//! bucket of the measurement is made for it and removed again. Latencies are of whole requests.
+//! Bodies are random and made once; requests are signed one by one with an unsigned payload. The bucket of the
+//! measurement is made for it and removed again. Latencies are of whole requests.
 //!
-//! Reads are hot (a working set, over and over: the server's cache has it soon) or cold (each
-//! object once: writes fill no cache, and data files are read past the page cache where the file
-//! system lets them).
+//! Reads are hot (a working set, over and over: the server's cache has it soon) or cold (each object once: writes fill
+//! no cache, and data files are read past the page cache where the file system lets them).
 
 use std::cell::{Cell, RefCell};
 use std::path::{Path, PathBuf};
@@ -38,7 +37,7 @@ const COLD_SET: u64 = 1 << 30;
 const COLD_OBJECTS_MAX: u64 = 50_000;
 /// Keys a list is measured over.
 const LIST_KEYS: u64 = 5_000;
-/// The longest latency told apart.
+/// The upper bound of the latency histogram.
 const LATENCY_MAX_US: u64 = 120_000_000;
 
 /// What all workers share.
@@ -166,7 +165,7 @@ fn report(figures: &Figures, args: &BenchS3Args, seconds: f64, limit: Value) -> 
         BenchOperation::List => "list",
     };
     let rounded = |value: f64| (value * 10.0).round() / 10.0;
-    // Of a listing the keys count, not the pages they come in.
+    // For listings, count keys and not pages.
     let done = if args.op == BenchOperation::List { figures.keys } else { figures.requests };
     json!({
         "schema": 1,
@@ -205,7 +204,7 @@ fn as_text(report: &Value) -> String {
     )
 }
 
-/// The disk the server most likely stores on: its credentials lie in its first directory.
+/// The disk the server most likely stores on: its credentials are in its first directory.
 pub(super) fn disk_of(credentials: &Path) -> PathBuf {
     match credentials.parent() {
         Some(directory) if directory.is_dir() => directory.to_owned(),

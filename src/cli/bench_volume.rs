@@ -1,9 +1,9 @@
-//! `bixi bench volume`: loads a volume through a server's NBD door and says what it answered.
+//! `bixi bench volume`: loads a volume through a server's NBD export and reports throughput and latency.
 //!
-//! The volume of the measurement is made for it, written once from end to end with random bytes, and
-//! removed again. All bytes are random, so nothing can be packed. Latencies are of whole requests; a write
-//! is answered when it is durable. Amplification is bytes of the journal, counted once however many copies
-//! there are, against bytes written in the same time.
+//! The volume of the measurement is made for it, written once from end to end with random bytes, and removed again. All
+//! bytes are random, so nothing can be compressed. Latencies are of whole requests; a write is answered when it is
+//! durable. Amplification is bytes of the journal, counted once however many copies there are, against bytes written in
+//! the same time.
 
 use std::path::Path;
 use std::time::Duration;
@@ -25,9 +25,9 @@ use super::lean_nbd::{LeanNbd, LeanNbdError};
 use super::output::{print_json, print_line};
 use crate::args::{BenchVolumeArgs, Output, VolumeOperation};
 
-/// The longest latency told apart.
+/// The upper bound of the latency histogram.
 const LATENCY_MAX_US: u64 = 120_000_000;
-/// Bytes that writes are cut from.
+/// Size of the random buffer that write payloads come from.
 const NOISE_LEN: usize = 4 << 20;
 /// How the volume is filled.
 const FILL_SIZE: u64 = 1 << 20;
@@ -35,7 +35,7 @@ const FILL_DEPTH: u32 = 8;
 /// How uneven the skewed load is: the usual value of YCSB (Cooper et al., SoCC 2010).
 const THETA: f64 = 0.99;
 
-/// One figure: what is asked, of which size, how many at once.
+/// The operation, request size and queue depth of one measurement.
 #[derive(Clone, Copy)]
 struct Workload {
     op: VolumeOperation,
@@ -235,7 +235,7 @@ impl Load {
         })
     }
 
-    /// Keeps requests under way until the time is over.
+    /// Keeps requests in flight until the time is over.
     async fn run(&mut self, args: &BenchVolumeArgs, name: &str) -> Result<(), LeanNbdError> {
         let mut nbd = LeanNbd::open(&self.platform, &args.nbd, name, args.volume_size).await?;
         let (clock, len) = (self.platform.clock().clone(), self.step.size as usize);
@@ -321,12 +321,12 @@ impl Zipf {
         } else {
             (self.blocks as f64 * (self.eta * uniform - self.eta + 1.0).powf(self.alpha)) as u64
         };
-        // An odd factor: neighbours in rank are none on the volume.
+        // An odd multiplier scatters blocks of adjacent rank over the volume.
         rank.wrapping_mul(0x9e37_79b9_7f4a_7c15) % self.blocks
     }
 }
 
-/// Bytes that a server's metrics tell of a volume: written, changes, moved, index.
+/// A volume's byte counters from the server's metrics: written, changes, moved, index.
 async fn journal(admin: &Admin, name: &str) -> Result<[f64; 4], Failure> {
     let text = admin.call_for_bytes(&GetMetrics).await?;
     let text = String::from_utf8_lossy(&text).into_owned();
@@ -349,7 +349,7 @@ fn amplification(before: &[f64; 4], after: &[f64; 4]) -> Value {
     })
 }
 
-/// What the volume holds against what is in use.
+/// The volume's space amplification.
 async fn space(admin: &Admin, name: &str) -> Result<Value, Failure> {
     let found = admin.volume(name).await?;
     let used = found.volume.used;

@@ -1,4 +1,4 @@
-//! `bixi bucket create|list|delete`, and the way to the trash.
+//! `bixi bucket create|list|delete`. The trash commands are in `trash.rs`.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use super::session::{Call, S3};
 use super::trash;
 use crate::args::{BucketCommand, ChangeArgs, Output, ReadArgs};
 
-/// How long a list waits for what it can do without.
+/// How long the listing waits for the optional count of unfinished uploads.
 const OPTIONAL_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Runs the command.
@@ -74,7 +74,7 @@ pub async fn list(platform: &Platform, args: ReadArgs) -> Result<(), Failure> {
     let document = s3.document(&Call { method: "GET", path: "", query: &[], headers: &[] }, Bytes::new()).await?;
     let buckets = document.child("Buckets").map(|buckets| buckets.children.as_slice()).unwrap_or_default();
     let text = |index: usize, name: &str| buckets[index].child_text(name).unwrap_or("").to_owned();
-    // The admin API need not be reachable from here, or is of an earlier release.
+    // The admin API may be unreachable from here, or too old for this route.
     let admin = Admin::new(platform, &args.access)?;
     let asked = platform.clock().timeout(OPTIONAL_TIMEOUT, admin.call(&ListUploads)).await;
     let unfinished = asked.ok().and_then(Result::ok);

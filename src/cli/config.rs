@@ -23,7 +23,7 @@ use super::failure::Failure;
 use super::output::{print_json, print_line};
 use crate::args::Output;
 
-/// Sections and keys there are; the structs below read them.
+/// The known sections and keys; the structs below parse them.
 const SECTIONS: [(&str, &[&str]); 2] = [
     ("server", &["dirs", "s3_addr", "admin_addr", "redundancy", "tls_cert", "tls_key", "log_format"]),
     (
@@ -155,7 +155,7 @@ fn parse(text: &str) -> (Option<FileConfig>, Vec<Fault>) {
     (config, faults)
 }
 
-/// What a value of the right kind can still get wrong.
+/// Checks the values beyond their types.
 fn meaning(config: &FileConfig, faults: &mut Vec<Fault>) {
     let mut fault = |text: String| faults.push(Fault { line: 1, text });
     for (name, addr) in [("s3_addr", &config.server.s3_addr), ("admin_addr", &config.server.admin_addr)] {

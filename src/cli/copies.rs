@@ -1,7 +1,7 @@
 //! What `bixi object cp` has to copy: one job a file, and what must be left out.
 //!
-//! A name that cannot be used does not stop the others. Keys never lead out of the target directory, and no two of them end in
-//! one file. A folder ends at its `/`: `a/` holds `a/b` but not `ab`.
+//! A name that cannot be used does not stop the others. Keys never lead out of the target directory, and no two of them
+//! end in one file. A folder ends at its `/`: `a/` holds `a/b` but not `ab`.
 
 use std::collections::HashMap;
 use std::ffi::OsStr;
@@ -14,7 +14,7 @@ use super::session::S3;
 
 /// One thing to copy.
 pub enum Job {
-    /// From a file, or from what can only be read to its end.
+    /// From a file, or from a source of unknown length such as a pipe.
     Up { source: PathBuf, bucket: String, key: String },
     /// From standard input.
     UpInput { bucket: String, key: String },
@@ -36,7 +36,7 @@ impl Job {
     }
 }
 
-/// What a copy comes to.
+/// The plan of a copy.
 #[derive(Default)]
 pub struct Copies {
     /// What can be copied.
@@ -90,7 +90,7 @@ impl Copies {
         Ok(copies)
     }
 
-    /// What lies in a directory, by name.
+    /// The entries of a directory, sorted by name.
     fn entries(&mut self, directory: &Path) -> Vec<PathBuf> {
         let mut found = Vec::new();
         match std::fs::read_dir(directory) {
@@ -113,7 +113,7 @@ impl Copies {
         match std::fs::metadata(entry) {
             Ok(about) if about.is_file() => {}
             Ok(_) => {
-                // A pipe would wait for ever, a device has no end. As other tools do: said, and no failure.
+                // A pipe could block forever and a device may have no end. Like other tools, warn and do not fail.
                 eprintln!("bixi: skipped {}: not a regular file", printable(&entry.to_string_lossy()));
                 return None;
             }
@@ -212,12 +212,12 @@ pub async fn all_keys(mut pages: Pages<'_>) -> Result<Vec<String>, Failure> {
     Ok(keys)
 }
 
-/// `target` if it names a key, else with the source's last name behind it.
+/// `target` if it names a key, else `target` with the source's base name appended.
 fn key_for(target: &str, source_name: &str) -> String {
     if target.is_empty() || target.ends_with('/') { format!("{target}{source_name}") } else { target.to_owned() }
 }
 
-/// A prefix that keys can be put behind.
+/// The prefix as a folder, ready for a name to be appended.
 pub fn as_folder(prefix: &str) -> String {
     if prefix.is_empty() || prefix.ends_with('/') { prefix.to_owned() } else { format!("{prefix}/") }
 }
@@ -233,7 +233,7 @@ fn below(root: &Path, name: &str) -> Result<PathBuf, Failure> {
         let name = printable(name);
         return Err(Failure::failed(format!("the key {name:?} cannot be a file below {}", root.display())));
     }
-    // Put together anew: `a//b` and `a/b` are one file, and must be one path.
+    // Normalised: `a//b` and `a/b` are the same file and must compare equal.
     Ok(root.join(relative.components().collect::<PathBuf>()))
 }
 

@@ -1,8 +1,8 @@
-//! `bixi debug records DIR`: what the records of a data directory say of themselves.
+//! `bixi debug records DIR`: prints the record headers in a data directory.
 //!
-//! Reads `identity` and `data` and changes nothing; a running server is not disturbed. Behind a
-//! damaged header the next one is looked for block by block; a block of zeros ends its slot. What
-//! is left of deleted shards is listed too, until their slots are used again.
+//! Reads `identity` and `data` and changes nothing; a running server is not disturbed. After a damaged header the next
+//! one is looked for block by block; a block of zeros ends its slot. What is left of deleted shards is listed too,
+//! until their slots are used again.
 
 use std::fs::File;
 use std::io::Read;
@@ -43,7 +43,7 @@ pub fn records(dir: &Path, request: Option<u64>, output: Output) -> Result<(), F
                 }
                 at += record_len(header.payload_len as usize) as u64;
             }
-            // Nothing was ever written here: so it is with the rest of the slot.
+            // This block was never written, so neither was the rest of the slot.
             Err(_) if block.iter().all(|byte| *byte == 0) => at = slot_end,
             Err(_) => at += BLOCK as u64,
         }

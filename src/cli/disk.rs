@@ -15,7 +15,7 @@ use super::failure::Failure;
 use super::output::{print_bytes, print_json, print_line, print_would, table};
 use crate::args::{ChangeArgs, DiskCommand, Output, ReadArgs};
 
-/// Time between two looks at a drain that is waited for, and between two lines about it.
+/// The intervals between polls of a drain, and between progress lines.
 const POLL_PERIOD: Duration = Duration::from_secs(1);
 const LINE_EVERY: Duration = Duration::from_secs(10);
 
@@ -69,7 +69,7 @@ fn as_table(disks: &[Disk]) -> String {
     table(&["DISK", "STATE", "NODE", "SHARDS", "HELD", "AVAILABLE", "DIRECTORY"], &rows)
 }
 
-/// The path as the node's machine knows it, if that is this one.
+/// Resolves a relative path on this machine, assuming that the node runs here.
 fn absolute(dir: &Path) -> Result<String, Failure> {
     let path = std::path::absolute(dir).map_err(|error| Failure::caused(&dir.display().to_string(), &error))?;
     path.into_os_string().into_string().map_err(|path| Failure::usage(format!("{} is not UTF-8", path.display())))
@@ -107,7 +107,7 @@ async fn set_draining(platform: &Platform, disks: &[u64], draining: bool, change
     print_draining(&done, change.output)
 }
 
-/// Says which disks are drained now, or not any more.
+/// Prints which disks have started or stopped draining.
 pub fn print_draining(done: &Reply<DrainedDisks>, output: Output) -> Result<(), Failure> {
     if output == Output::Json {
         return print_json(&done.json);
@@ -124,7 +124,7 @@ pub fn print_draining(done: &Reply<DrainedDisks>, output: Output) -> Result<(), 
     Ok(())
 }
 
-/// Waits until nothing is left on the disks; tells on standard error how far it is.
+/// Waits until the disks are empty, with progress on standard error.
 pub async fn wait_drained(platform: &Platform, disks: &[u64], change: &ChangeArgs) -> Result<(), Failure> {
     let admin = Admin::new(platform, &change.access)?;
     let clock = platform.clock();
@@ -203,8 +203,8 @@ async fn remove(platform: &Platform, disk: u64, lost: bool, change: &ChangeArgs)
     }
 }
 
-/// With which directories the node of a removed disk is to be started from now on: those it was started with may all be
-/// gone, and a start with none that holds anything makes a new cluster.
+/// Names the directories for the node's next start. All of its original ones may have been removed, and a start with
+/// only empty directories would create a new cluster.
 fn start_with(rows: &[Disk], own: Option<&Disk>) -> String {
     let Some(own) = own else { return String::new() };
     let stays = |row: &&Disk| row.node == own.node && row.disk != own.disk && row.state != DiskCondition::Lost;

@@ -19,7 +19,7 @@ use super::output::print_bytes;
 use super::progress::Progress;
 use super::session::{Call, S3};
 
-/// How the name ends of a file that is not whole yet.
+/// The suffix of an incomplete download.
 const PARTIAL: &str = ".bixi-partial";
 /// Bytes of a name, in the file systems of Linux.
 const NAME_MAX: usize = 255;
@@ -93,13 +93,14 @@ pub(super) struct Partial {
 }
 
 impl Partial {
-    /// Begins one. What is there already must be a file that may be written; its mode stays. A new one gets `mode`, less the umask.
+    /// Creates the temporary file. An existing target must be a writable file and keeps its mode; a new one gets `mode`
+    /// less the umask.
     pub(super) fn create(target: &Path, mode: u32) -> Result<(Partial, File), Failure> {
         let failed = |what: &str, path: &Path, error: &std::io::Error| {
             Failure::failed(format!("cannot {what} {}: {error}", path.display()))
         };
         let there = std::fs::symlink_metadata(target).is_ok();
-        // A link stays one, and what it names is written.
+        // A symbolic link is kept, and the file it points to is written.
         let target =
             if there { target.canonicalize().map_err(|error| failed("write", target, &error))? } else { target.into() };
         let kept = if there {
@@ -132,7 +133,7 @@ impl Partial {
         &self.path
     }
 
-    /// It is whole.
+    /// Renames the complete file to its target.
     pub(super) fn finish(self) -> Result<(), Failure> {
         std::fs::rename(&self.path, &self.target).map_err(|error| {
             let _ = std::fs::remove_file(&self.path);
@@ -140,7 +141,7 @@ impl Partial {
         })
     }
 
-    /// What is there is not what was wanted; why that is so is told already.
+    /// Removes the incomplete file. The caller reports the cause.
     pub(super) fn give_up(self) {
         let _ = std::fs::remove_file(&self.path);
     }

@@ -1,10 +1,10 @@
-//! `bixi durability`: how likely the cluster as it stands loses data within a year, and what that hangs on.
+//! `bixi durability`: how likely the cluster as it stands loses data within a year, and what that depends on.
 //!
-//! A chain of births and deaths (Angus, "On computing MTBF for a k-out-of-n:G repairable system", 1988; for
+//! The model is a birth-death Markov chain (Angus, "On computing MTBF for a k-out-of-n:G repairable system", 1988; for
 //! copysets Cidon et al., "Copysets: Reducing the Frequency of Data Loss in Cloud Storage", 2013): one of `N` parts
-//! fails, another one before the first is rebuilt, and so on until more have failed than a chunk survives; then a
-//! chunk must lie on just these. It counts parts that never come back, independent of each other. It does not count
-//! mistakes of people and programs, which are likelier than anything it prints beyond nine nines.
+//! fails, another one before the first is rebuilt, and so on until more have failed than a chunk survives; then a chunk
+//! must have shards on exactly these. It counts parts that never come back, independent of each other. It does not
+//! count operator errors and bugs, which are likelier than anything it prints beyond nine nines.
 
 use std::collections::BTreeSet;
 
@@ -21,7 +21,7 @@ use crate::args::{DurabilityArgs, Output};
 use crate::node::survival::folded;
 
 const YEAR_S: f64 = 365.25 * 86_400.0;
-/// Until a new replica of the metadata has learnt everything, seconds.
+/// Seconds for a new metadata replica to catch up.
 const REPLICA_S: f64 = 60.0;
 
 /// Runs the command.
@@ -34,24 +34,24 @@ pub async fn run(platform: Platform, args: DurabilityArgs) -> Result<(), Failure
     }
 }
 
-/// Parts of one kind, disks or nodes, and what a chunk has on them.
+/// The model's parameters for one kind of part: disks or nodes.
 #[derive(Clone, Copy, Debug)]
 struct FailureModel {
     /// How many there are.
     count: u64,
-    /// On how many of them a chunk lies.
+    /// How many of them hold shards of one chunk.
     width: u64,
     /// How many of those a chunk can lose.
     survives: u64,
     /// Chunks.
     chunks: u64,
-    /// Likelihood that a part fails for good within a year.
+    /// Likelihood that a part fails permanently within a year.
     yearly: f64,
     /// From a failure to the last byte rebuilt, seconds.
     rebuild_s: f64,
 }
 
-/// Chance that so many parts failed at once hold more of some chunk than it can lose.
+/// The probability that `survives + 1` simultaneous failures destroy some chunk.
 fn hit(parts: &FailureModel) -> f64 {
     let fatal = parts.survives + 1;
     // Of all sets of `fatal` parts, those that one chunk cannot lose; chunks are spread independently.
@@ -125,14 +125,14 @@ fn of_cluster(status: &Status, args: &DurabilityArgs) -> Result<Estimate, Failur
     let least = counts.survives_losses.unwrap_or(parity);
     let part = |count: u64, percent: f64| {
         let (width, survives) = folded(shards, parity.min(least), count);
-        // Everybody who is left rebuilds.
+        // All surviving parts share the rebuild.
         let speed = args.repair_mib_per_s * 1_048_576.0 * count.saturating_sub(1).max(1) as f64;
         let rebuild_s = args.notice_minutes * 60.0 + bytes as f64 / count.max(1) as f64 / speed;
         FailureModel { count, width, survives, chunks, yearly: percent / 100.0, rebuild_s }
     };
     let disk = part(domains.disks, args.disk_failures_percent);
     let node = part(domains.nodes, args.node_failures_percent);
-    // Whoever loses the metadata's majority for good loses everything. A replica goes with its disk or its node.
+    // Losing the metadata's majority permanently loses everything. A replica fails with its disk or its node.
     let replicas = status.meta.voters.max(1);
     let either = 1.0 - (1.0 - args.disk_failures_percent / 100.0) * (1.0 - args.node_failures_percent / 100.0);
     let spare = status.meta.survives_losses;
@@ -142,7 +142,7 @@ fn of_cluster(status: &Status, args: &DurabilityArgs) -> Result<Estimate, Failur
         count: width,
         width,
         survives,
-        // Small objects lie in it, and without it nobody knows what the chunks mean.
+        // The metadata holds tiny objects, and chunks are meaningless without it.
         chunks: u64::from(is_used),
         yearly: either,
         rebuild_s: args.notice_minutes * 60.0 + REPLICA_S,
@@ -210,8 +210,8 @@ mod tests {
 
     use super::*;
 
-    /// The same by playing it through: parts fail and are rebuilt, a chunk lies on `width` parts drawn at random.
-    /// Losses in so many years; a loss ends with everything rebuilt.
+    /// A Monte Carlo check of the formula: parts fail and are rebuilt, and a chunk is on `width` random parts. Returns
+    /// the losses in `years`; after a loss everything counts as rebuilt.
     fn simulated(parts: &FailureModel, years: f64, seed: u64) -> f64 {
         let mut state = seed;
         let mut draw = move || {

@@ -18,9 +18,9 @@ const TIMED_OUT: i32 = 124;
 /// A command that did not do all it was asked to.
 #[derive(Debug)]
 pub struct Failure {
-    /// What the process ends with.
+    /// The exit code of the process.
     pub exit_code: i32,
-    /// What failed, why, and what to do; empty if it was said already.
+    /// What failed, why, and what to do; empty if it was printed already.
     pub message: String,
 }
 
@@ -34,7 +34,7 @@ impl Failure {
         Failure::new(FAILED, message)
     }
 
-    /// It failed because of `cause`, which is told with its own causes.
+    /// A failure whose message includes `cause` and its chain of sources.
     pub fn caused(what: &str, cause: &dyn std::error::Error) -> Failure {
         let mut message = format!("{what}: {cause}");
         let mut next = cause.source();
@@ -45,12 +45,12 @@ impl Failure {
         Failure::new(FAILED, message)
     }
 
-    /// The arguments cannot be right.
+    /// Invalid arguments.
     pub fn usage(message: impl Into<String>) -> Failure {
         Failure::new(USAGE, message)
     }
 
-    /// What is there stands against it.
+    /// The current state does not allow the command.
     pub fn conflict(message: impl Into<String>) -> Failure {
         Failure::new(CONFLICT, message)
     }
@@ -65,7 +65,7 @@ impl Failure {
         Failure::new(PARTIAL, message)
     }
 
-    /// What was named is not there.
+    /// Whether this is a [`Failure::not_found`].
     pub fn is_not_found(&self) -> bool {
         self.exit_code == NOT_FOUND
     }
@@ -75,12 +75,12 @@ impl Failure {
         Failure::new(WOULD_CHANGE, "")
     }
 
-    /// Standard output was closed: there is nobody left to tell.
+    /// Standard output was closed: exit quietly with 0.
     pub fn output_closed() -> Failure {
         Failure::new(0, "")
     }
 
-    /// No answer from a server.
+    /// No response from a server.
     pub fn no_answer(error: &ClientError) -> Failure {
         let code = match error {
             ClientError::Connect { .. } | ClientError::Lost(_) => UNREACHABLE,
@@ -94,7 +94,7 @@ impl Failure {
         Failure::new(code, format!("{error}{advice}"))
     }
 
-    /// A refusal of the admin API, whose sentences say what they are about.
+    /// An error response of the admin API. Its message already names the subject.
     pub fn from_admin_api(status: u16, code: &str, message: &str) -> Failure {
         let text = match message {
             "" => format!("the server refused it ({status} {code})"),

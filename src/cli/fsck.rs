@@ -1,6 +1,6 @@
-//! `bixi fsck`: goes over all disks page by page and prints where the shards that they hold differ from
-//! what the metadata says: which there are, and how long. It changes nothing; the same comparison runs all
-//! the time behind the scenes and repairs what it finds. Bytes are read by the scrub.
+//! `bixi fsck`: compares every disk with the metadata, page by page, and prints the shards whose presence or length
+//! differs. It changes nothing; the leader runs the same check continuously and repairs what it finds. Shard contents
+//! are verified by the scrub.
 
 use admin_api::disks::{CheckDisk, Disk, DiskCondition, ShardDifference};
 use admin_api::status::{ChunkCounts, GetStatus};

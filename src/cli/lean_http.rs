@@ -18,7 +18,7 @@ pub struct LeanHttp {
     filled: usize,
 }
 
-/// An answer, its body read to the end.
+/// A response, its body read to the end.
 pub struct ResponseSummary {
     /// HTTP status.
     pub status: u16,
@@ -26,7 +26,7 @@ pub struct ResponseSummary {
     pub len: u64,
 }
 
-/// The connection broke or said something unexpected.
+/// The connection broke or the server violated the protocol.
 #[derive(Debug, thiserror::Error)]
 #[error("lost the connection of the bench: {0}")]
 pub struct LeanHttpError(String);
@@ -44,7 +44,7 @@ impl LeanHttp {
         Ok(LeanHttp { stream, buffer: vec![0; BUFFER_LEN], filled: 0 })
     }
 
-    /// Sends a request and reads its answer; `see` is shown the body's bytes.
+    /// Sends a request and reads its response; `see` is shown the body's bytes.
     pub async fn exchange(
         &mut self,
         head: &[u8],

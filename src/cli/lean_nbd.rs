@@ -1,5 +1,5 @@
-//! An NBD client that costs next to nothing: the bench uses it so that it measures the server and not
-//! itself. Fixed newstyle, simple replies, one connection with any number of requests under way.
+//! An NBD client that costs next to nothing: the bench uses it so that it measures the server and not itself. Fixed
+//! newstyle, simple replies, one connection with any number of requests in flight.
 
 use block_gateway::nbd::wire::{INIT, OPTION, OPTION_REPLY, cmd, handshake, info, option, rep};
 use platform::Platform;
@@ -11,10 +11,10 @@ const BUFFER_LEN: usize = 1 << 20;
 const REQUEST_MAGIC: u32 = 0x2560_9513;
 const REPLY_MAGIC: u32 = 0x6744_6698;
 const REPLY_LEN: usize = 16;
-/// The longest answer to an option that is listened to.
+/// The longest accepted option reply, in bytes.
 const ANSWER_MAX: u32 = 64 << 10;
 
-/// The connection broke or said something unexpected.
+/// The connection broke or the server violated the protocol.
 #[derive(Debug, thiserror::Error)]
 #[error("lost the connection of the bench: {0}")]
 pub struct LeanNbdError(String);
@@ -38,7 +38,7 @@ pub struct LeanNbd {
     upto: usize,
 }
 
-/// An answer, its data passed over.
+/// A reply, without its data.
 #[derive(Clone, Copy, Debug)]
 pub struct NbdReply {
     /// The number the request had.
@@ -51,7 +51,7 @@ impl LeanNbd {
     /// Connects to `HOST:PORT` or `unix:PATH` and opens an export of that many bytes at least.
     ///
     /// # Errors
-    /// Nobody listens, there is no such export, what is said is not the protocol.
+    /// The connection fails, the export does not exist, or the server violates the protocol.
     pub async fn open(platform: &Platform, addr: &str, export: &str, size_min: u64) -> Result<LeanNbd, LeanNbdError> {
         let mut stream = platform.net().connect(addr).await.map_err(|error| bad(error.to_string()))?;
         if stream.read_u64().await? != INIT || stream.read_u64().await? != OPTION {
@@ -91,12 +91,12 @@ impl LeanNbd {
         Ok(LeanNbd { stream, out: Vec::new(), buffer: vec![0; BUFFER_LEN], from: 0, upto: 0 })
     }
 
-    /// Notes a read; it is sent with the next [`LeanNbd::answer`].
+    /// Queues a read; it is sent with the next [`LeanNbd::answer`].
     pub fn read(&mut self, cookie: u64, offset: u64, len: u32) {
         self.request(cmd::READ, cookie, offset, len);
     }
 
-    /// Notes a write; it is sent with the next [`LeanNbd::answer`].
+    /// Queues a write; it is sent with the next [`LeanNbd::answer`].
     pub fn write(&mut self, cookie: u64, offset: u64, data: &[u8]) {
         self.request(cmd::WRITE, cookie, offset, data.len() as u32);
         self.out.extend_from_slice(data);
@@ -111,12 +111,12 @@ impl LeanNbd {
         self.out.extend_from_slice(&len.to_be_bytes());
     }
 
-    /// Whether an answer has come already.
+    /// Whether a response has come already.
     pub fn has_answer(&self) -> bool {
         self.upto - self.from >= REPLY_LEN
     }
 
-    /// Sends what was noted and takes the next answer. `data_len` says how many bytes follow a good one.
+    /// Sends the queued requests and reads the next reply. `data_len` returns the payload length of a successful one.
     ///
     /// # Errors
     /// The connection broke.
@@ -161,10 +161,10 @@ impl LeanNbd {
         }
     }
 
-    /// Says goodbye.
+    /// Sends the disconnect request.
     pub async fn close(mut self) {
         self.request(cmd::DISC, 0, 0, 0);
-        // Whoever does not hear it sees the connection end.
+        // If this fails, the server still sees the connection close.
         let _ = self.stream.write_all(&self.out).await;
     }
 }

@@ -31,7 +31,7 @@ pub struct Pages<'a> {
     prefix: &'a str,
     delimiter: &'a str,
     token: Option<String>,
-    /// The object of just this name, which comes before what lies in the folder of the same name.
+    /// The object with exactly this name, listed before the folder of the same name.
     itself: Option<&'a str>,
     done: bool,
 }
@@ -42,8 +42,8 @@ impl<'a> Pages<'a> {
         Pages { s3, bucket, prefix, delimiter, token: None, itself: None, done: false }
     }
 
-    /// The object `name`, if there is one, and all that lies in the folder `name/`: not `name-2`, which begins alike.
-    /// `folder` is `name` as a folder.
+    /// The object `name`, if it exists, and everything under `name/`, but not `name-2`. `folder` is `name` with its
+    /// slash.
     pub fn of_tree(s3: &'a S3, bucket: &'a str, name: &'a str, folder: &'a str) -> Pages<'a> {
         Pages { itself: (name != folder).then_some(name), ..Pages::new(s3, bucket, folder, "") }
     }

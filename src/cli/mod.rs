@@ -4,7 +4,7 @@
 //! (`bench_disk.rs`). Invariants: results on standard output, everything else on standard error;
 //! a closed standard output ends quietly; no escape codes unless it is a terminal.
 
-// A person's files and environment are what a command works on; no cluster's decisions hang on them.
+// Commands work on the user's files and environment; no cluster decision depends on them.
 #![allow(clippy::disallowed_methods)]
 
 pub mod failure;
@@ -62,7 +62,7 @@ use self::failure::Failure;
 use crate::args::{BenchCommand, Cli, Command, ConfigCommand, DebugCommand, LogFormat, NodeArgs, Output};
 use crate::{bench_disk, dev, server};
 
-/// Runs the command of this process' arguments; gives its exit code.
+/// Runs the command of this process' arguments; returns its exit code.
 pub fn main() -> i32 {
     let cli = match Cli::try_parse() {
         Ok(cli) => cli,

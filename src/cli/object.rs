@@ -19,7 +19,7 @@ use super::session::{Call, S3, remote, remote_or_usage};
 use super::{download, server_copy, upload};
 use crate::args::{ChangeArgs, ObjectCommand, Output};
 
-/// Files under way at once.
+/// Files in flight.
 const AT_ONCE: usize = 8;
 
 /// Runs the command.
@@ -113,7 +113,7 @@ async fn remove(platform: &Platform, target: &str, recursive: bool, change: &Cha
         if key.is_empty() {
             return Err(Failure::usage(format!("{target} is a bucket; name a key, or add --recursive")));
         }
-        // S3 deletes what is not there without a word; people want to know.
+        // S3 silently accepts the deletion of a missing key, but the user should get an error.
         let path = format!("{bucket}/{key}");
         s3.call(&Call { method: "HEAD", path: &path, query: &[], headers: &[] }, Bytes::new()).await?;
         vec![key.to_owned()]
@@ -142,7 +142,7 @@ async fn remove(platform: &Platform, target: &str, recursive: bool, change: &Cha
     Err(Failure::partial(format!("{} objects were not removed", refused.len())))
 }
 
-/// Deletes up to 1,000 keys in one request. Gives, for each that was not removed, its name and why.
+/// Deletes up to 1,000 keys in one request. Returns, for each that was not removed, its name and why.
 pub async fn delete_page(s3: &S3, bucket: &str, keys: &[String]) -> Result<Vec<String>, Failure> {
     let mut document = Writer::with_root("Delete", keys.len() * 64).exact();
     document.boolean("Quiet", true);

@@ -29,7 +29,7 @@ pub fn print_json(value: &impl Serialize) -> Result<(), Failure> {
     print_line(&to_json(value))
 }
 
-/// Tells what a dry run would have done.
+/// Prints what a dry run would have done.
 pub fn print_would(output: Output, text: &str) -> Result<(), Failure> {
     match output {
         Output::Json => print_json(&json!({ "dry_run": true, "would_change": text })),

@@ -9,7 +9,7 @@ use super::failure::Failure;
 use super::output::{print_bytes, print_json, table};
 use crate::args::{Output, ReadArgs};
 
-/// Moves shown to people one by one.
+/// The most moves that the table lists.
 const SHOWN: usize = 20;
 
 /// Runs the command.

@@ -24,7 +24,7 @@ pub struct Progress {
 }
 
 impl Progress {
-    /// Starts at nothing of nothing.
+    /// Starts with nothing done and nothing expected.
     pub fn start(platform: &Platform) -> Progress {
         let bar = std::io::stderr().is_terminal().then(|| {
             let bar = ProgressBar::with_draw_target(Some(0), ProgressDrawTarget::stderr());
@@ -41,7 +41,7 @@ impl Progress {
         }
     }
 
-    /// More has been found to do.
+    /// Adds to the expected total.
     pub fn expect(&self, bytes: u64) {
         self.bytes_in_all.set(self.bytes_in_all.get() + bytes);
         if let Some(bar) = &self.bar {
@@ -63,7 +63,7 @@ impl Progress {
         }
     }
 
-    /// How far it has come; of what has no known length only how much was done.
+    /// The progress as text; without a known total, only the bytes done.
     fn line(&self) -> String {
         let (done, all) = (self.bytes.get(), self.bytes_in_all.get());
         if all < done {

@@ -1,7 +1,7 @@
-//! Where a command finds S3, and which certificate it believes there.
+//! Finds the S3 endpoint and the certificates to trust there.
 //!
-//! The server tells the address it listens on, which may mean nothing here: `0.0.0.0`, a container's own, one behind a proxy. The
-//! host that a person typed for the admin API is tried first then.
+//! The server reports its listening address, which may be useless to the client: `0.0.0.0`, a container's address, or
+//! one behind a proxy. The host of `--admin-addr` is then tried first.
 
 use admin_api::status::Status;
 use platform::Platform;
@@ -23,7 +23,7 @@ const SYSTEM_ROOTS: [&str; 4] = [
 pub struct S3Endpoint {
     /// HOST:PORT.
     pub addr: String,
-    /// Whom to believe, if it is served with TLS.
+    /// The trusted certificates, if S3 is served with TLS.
     pub tls: Option<ClientTls>,
 }
 
@@ -50,10 +50,10 @@ impl S3Endpoint {
         Ok(S3Endpoint { addr, tls: if with_tls { Some(trust(access, None)?) } else { None } })
     }
 
-    /// As the server's status tells it.
+    /// The endpoint that the server's status reports.
     ///
     /// # Errors
-    /// It does not say, or `--ca-file` cannot be used.
+    /// The status has no address, or `--ca-file` is unusable.
     pub async fn from_status(platform: &Platform, status: &Status, access: &Access) -> Result<S3Endpoint, Failure> {
         let advertised = status.s3.as_str();
         let (addr, with_tls) = match (advertised.strip_prefix("https://"), advertised.strip_prefix("http://")) {
@@ -64,7 +64,7 @@ impl S3Endpoint {
         if addr.is_empty() {
             return Err(Failure::failed("the server does not say where S3 is; name it with --s3-url"));
         }
-        // What a server of this machine says of its certificate nobody can have changed on the way.
+        // The reported fingerprint is trusted only over loopback, where it cannot be altered in transit.
         let typed = split(&access.admin_addr).map_or(access.admin_addr.as_str(), |(host, _)| host);
         let shown = status.s3_certificate_sha256.as_deref().filter(|_| is_loopback(typed));
         let tls = if with_tls { Some(trust(access, shown)?) } else { None };
@@ -79,7 +79,8 @@ impl S3Endpoint {
     }
 }
 
-/// Where S3 may be that listens at `told`, for somebody who reached the admin API at the host `typed`: the likeliest first.
+/// Addresses to try for S3, most likely first. The server listens on `advertised`; `typed` is the host of
+/// `--admin-addr`.
 fn candidates(advertised: &str, typed: &str) -> Vec<String> {
     let Some((host, port)) = split(advertised) else { return vec![advertised.to_owned()] };
     let by_typed = format!("{typed}:{port}");

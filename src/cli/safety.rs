@@ -17,7 +17,7 @@ pub async fn run(platform: Platform, args: SafeArgs) -> Result<(), Failure> {
         Output::Json => print_json(&answer.json)?,
         Output::Table => print_line(&format!("{}: {reason}", if safe { "yes" } else { "no" }))?,
     }
-    // The reason was told.
+    // The reason is already printed.
     if safe { Ok(()) } else { Err(Failure::failed("")) }
 }
 

@@ -15,9 +15,9 @@ use super::upload;
 const SINGLE_MAX: u64 = 5 << 30;
 /// The least bytes of a part; more if there would be more than 10,000.
 const PART_LEN: u64 = 512 << 20;
-/// Parts under way at once.
+/// Parts in flight.
 const AT_ONCE: usize = 4;
-/// What a copy in parts has to be told of the object, besides its `x-amz-meta-` headers.
+/// Headers that a multipart copy must carry over, in addition to `x-amz-meta-*`.
 const KEPT: [&str; 6] =
     ["cache-control", "content-disposition", "content-encoding", "content-language", "content-type", "expires"];
 
@@ -52,7 +52,7 @@ async fn in_parts(
         is_kept.then(|| Some((name.as_str().to_owned(), value.to_str().ok()?.to_owned()))).flatten()
     });
     let upload = upload::start(s3, target, &kept.collect::<Vec<_>>()).await?;
-    // What is copied is what was looked at, though somebody may write the source meanwhile.
+    // Pin the ETag, because another client may overwrite the source during the copy.
     let unchanged = about.etag.clone().map(|etag| ("x-amz-copy-source-if-match".to_owned(), etag));
     let part_len = PART_LEN.max(len.div_ceil(10_000));
     let work = futures_util::stream::iter(0..len.div_ceil(part_len)).map(|index| {

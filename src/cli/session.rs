@@ -27,7 +27,7 @@ const DOCUMENT: Limits = Limits { bytes: 64 << 20, elements: 1 << 20 };
 /// Idle connections kept.
 const SPARE_MAX: usize = 16;
 
-/// Speaks S3.
+/// An S3 client with a connection pool.
 pub struct S3 {
     platform: Platform,
     /// host:port.
@@ -53,7 +53,7 @@ pub struct Call<'a> {
     pub headers: &'a [(String, String)],
 }
 
-/// A whole answer.
+/// A whole response.
 pub struct S3Response {
     /// The ETag header, with its quotes.
     pub etag: Option<String>,
@@ -69,7 +69,7 @@ impl S3Response {
         self.headers.get(name).and_then(|value| value.to_str().ok())
     }
 
-    /// The body as the document it is.
+    /// Parses the body as XML.
     pub fn document(&self) -> Result<Element, Failure> {
         read::parse(&self.body, &DOCUMENT).map_err(|_| Failure::failed("the server's document cannot be read"))
     }
@@ -81,7 +81,7 @@ impl S3 {
         let credentials = credentials::read(&access.credentials)?;
         let admin = Admin::new(platform, access)?;
         let (place, region) = match &access.s3_url {
-            // The admin port need not be reachable from here; the region is then the usual one.
+            // The admin port may be unreachable from here; then the default region is used.
             Some(url) => {
                 let region = admin.call(&GetStatus).await.ok().and_then(|status| status.body.s3_region);
                 (S3Endpoint::of_url(url, access)?, region)
@@ -109,12 +109,12 @@ impl S3 {
         Signer::new(self.credentials.clone(), &self.region, &self.addr)
     }
 
-    /// The machine.
+    /// Clock, tasks, network and disks.
     pub fn platform(&self) -> &Platform {
         &self.platform
     }
 
-    /// Sends a request and waits for the answer's head. The connection is the answer's alone.
+    /// Sends a request and waits for the response head. The returned connection is busy until the body is read.
     pub async fn send(&self, call: &Call<'_>, body: RequestBody) -> Result<(ClientResponse, Connection), Failure> {
         let payload_hash = match &body {
             RequestBody::Whole(bytes) if bytes.len() <= 64 << 10 => hex_encode(&sha256(bytes)),
@@ -150,7 +150,7 @@ impl S3 {
         Err(self.refusal(call, answer).await)
     }
 
-    /// Sends a request and reads the whole answer.
+    /// Sends a request and reads the whole response.
     pub async fn call(&self, call: &Call<'_>, body: Bytes) -> Result<S3Response, Failure> {
         self.call_with(call, RequestBody::Whole(body)).await
     }
@@ -167,17 +167,17 @@ impl S3 {
         Ok(S3Response { etag, headers: answer.headers, body: Bytes::from(whole) })
     }
 
-    /// [`S3::call`] whose answer is a document.
+    /// [`S3::call`] whose response is a document.
     pub async fn document(&self, call: &Call<'_>, body: Bytes) -> Result<Element, Failure> {
         self.call(call, body).await?.document()
     }
 
-    /// The next piece of an answer.
+    /// The next piece of a response.
     pub async fn next(&self, answer: &mut ClientResponse) -> Result<Option<Bytes>, Failure> {
         within(&self.platform, self.timeout, answer.next()).await.map_err(|error| Failure::no_answer(&error))
     }
 
-    /// Keeps a connection whose answer was read to its end.
+    /// Keeps a connection whose response was read to its end.
     pub fn give_back(&self, connection: Connection) {
         let mut spare = self.spare.borrow_mut();
         if spare.len() < SPARE_MAX && !connection.is_closed() {

@@ -1,5 +1,5 @@
-//! `bixi status`: is it safe, is it fast, is it full. The server's tree is printed as it is with
-//! `--output json`; for people the three answers come first.
+//! `bixi status`: a one-line verdict, then every value of the server's response. `--output json` prints the response
+//! unchanged.
 
 use admin_api::status::{ChunkCounts, GetStatus, MetadataStatus, Status};
 use platform::Platform;
@@ -31,7 +31,7 @@ fn as_text(status: &Status, json: &Value) -> String {
     out
 }
 
-/// Never a green lamp for an empty or unchecked cluster.
+/// Never reports an empty or unchecked cluster as safe.
 fn verdict(status: &Status) -> String {
     let Some(ChunkCounts { healthy, co_located, degraded, lost, survives_losses }) = status.chunks else {
         return "not checked: the server gives no count of chunks".to_owned();
@@ -71,7 +71,7 @@ fn verdict(status: &Status) -> String {
 fn flatten(name: &str, value: &Value, rows: &mut Vec<(String, String)>) {
     let below = |key: &str| if name.is_empty() { key.to_owned() } else { format!("{name}.{key}") };
     match value {
-        // The tree is the server's own; its depth is that of the code that makes it, and bounded here.
+        // The JSON comes from the network, so the recursion is bounded.
         Value::Object(map) if name.matches('.').count() < 8 => {
             for (key, value) in map {
                 flatten(&below(key), value, rows);

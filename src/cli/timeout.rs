@@ -6,7 +6,7 @@ use std::time::Duration;
 use platform::Platform;
 use s3_gateway::http::client::{ClientError, Traffic};
 
-/// How often a wait looks whether bytes still move, in its time.
+/// How many times within one timeout the connection is checked for traffic.
 const CHECKS_PER_TIMEOUT: u32 = 8;
 
 /// Waits for `exchange` for at most `timeout`.

@@ -17,7 +17,7 @@ use crate::args::{ChangeArgs, Output, ReadArgs, TrashArgs};
 pub async fn delete(platform: &Platform, name: &str, how: &TrashArgs, change: &ChangeArgs) -> Result<(), Failure> {
     let admin = Admin::new(platform, &change.access)?;
     let request = |dry_run| TrashBucket { bucket: name.to_owned(), keep_days: how.keep_days, dry_run };
-    // Asks only about what is there.
+    // A dry run first, so that confirmation is requested only for something that exists.
     let found = admin.preview(&request(true)).await?;
     if change.dry_run {
         let days = found.keep_seconds as f64 / 86_400.0;
@@ -89,7 +89,7 @@ pub async fn restore(
     }
 }
 
-/// Gives a bucket in the trash up.
+/// Deletes a bucket in the trash permanently.
 pub async fn purge(platform: &Platform, bucket: &str, yes: bool, change: &ChangeArgs) -> Result<(), Failure> {
     let admin = Admin::new(platform, &change.access)?;
     let found = admin.preview(&PurgeBucket { bucket: bucket.to_owned(), dry_run: true }).await?;
@@ -109,7 +109,7 @@ pub async fn purge(platform: &Platform, bucket: &str, yes: bool, change: &Change
     }
 }
 
-/// Asks for the name of the bucket or volume (`kind`), unless `--yes` was given; without a terminal nobody is asked.
+/// Has the user type the name of the bucket or volume (`kind`), unless `--yes` was given. Fails without a terminal.
 pub(super) fn confirm(yes: bool, kind: &str, name: &str, what: &str) -> Result<(), Failure> {
     if yes {
         return Ok(());

@@ -1,8 +1,8 @@
-//! From a file to an object: one PUT, or parts side by side when it is large. What does not tell its length (a pipe, a device,
-//! a file of /proc) is read to its end, one part after the other.
+//! From a file to an object: one PUT, or concurrent parts when it is large. A source of unknown length (a pipe, a
+//! device, a file of /proc) is read to its end, one part after the other.
 //!
-//! The file is read on the worker lane, a piece ahead of the network, so memory stays bounded.
-//! A failed upload of parts is aborted.
+//! The file is read on the blocking pool, a piece ahead of the network, so memory stays bounded. A failed upload of
+//! parts is aborted.
 
 use std::fs::File;
 use std::io::Read;
@@ -26,9 +26,9 @@ use super::session::{Call, S3, S3Response};
 const SINGLE_MAX: u64 = 32 << 20;
 /// The least bytes of a part; more if there would be more than 10,000.
 const PART_LEN: u64 = 16 << 20;
-/// The most that is held of what does not tell its length; reached after a terabyte.
+/// The largest part buffered from a source of unknown length; reached after a terabyte.
 const PART_MAX: u64 = 1 << 30;
-/// Parts under way at once.
+/// Parts in flight.
 const AT_ONCE: usize = 4;
 /// Bytes read from a file at a time.
 const PIECE_LEN: usize = 1 << 20;
@@ -37,7 +37,7 @@ const PIECE_LEN: usize = 1 << 20;
 pub async fn file(s3: &S3, path: &Path, bucket: &str, key: &str, progress: &Progress) -> Result<(), Failure> {
     let failed = |error: std::io::Error| Failure::failed(format!("cannot read {}: {error}", path.display()));
     let opening = path.to_owned();
-    // To open a pipe waits for who writes to it.
+    // Opening a pipe blocks until it has a writer.
     let opened = s3.platform().blocking_pool().run(move || File::open(&opening)).await;
     let source = Arc::new(opened.map_err(failed)?);
     let about = source.metadata().map_err(failed)?;
@@ -84,7 +84,7 @@ async fn to_its_end(s3: &S3, source: Arc<File>, bucket: &str, key: &str, progres
             let got = part(s3, &target, &upload, number, &[], RequestBody::Whole(piece)).await?;
             parts.push((number, got.etag.unwrap_or_default()));
             progress.add(len);
-            // 10,000 parts must do for 5 TiB.
+            // Parts grow, so that 10,000 of them cover 5 TiB.
             if number % 1_000 == 0 {
                 part_len = (part_len * 2).min(PART_MAX);
             }
@@ -125,7 +125,7 @@ async fn in_parts(s3: &S3, source: Arc<File>, len: u64, target: &str, progress: 
     finish(s3, target, &upload, results.into_iter().collect()).await
 }
 
-/// Begins an upload in parts; gives its id.
+/// Starts a multipart upload and returns its id.
 pub async fn start(s3: &S3, target: &str, headers: &[(String, String)]) -> Result<String, Failure> {
     let call = Call { method: "POST", path: target, query: &[("uploads", "")], headers };
     let document = s3.document(&call, Bytes::new()).await?;
@@ -147,7 +147,7 @@ pub async fn part(
     s3.call_with(&Call { method: "PUT", path: target, query: &query, headers }, body).await
 }
 
-/// What came of a request whose answer begins before it is done: it may say 200 and then that it failed.
+/// Checks a delayed response, which may carry an error document despite status 200.
 pub fn settled(target: &str, response: Element) -> Result<Element, Failure> {
     if response.name != "Error" {
         return Ok(response);
@@ -168,7 +168,7 @@ pub async fn finish(
         Ok(parts) => parts,
         Err(failure) => {
             let abort = Call { method: "DELETE", path: target, query: &query, headers: &[] };
-            // The first failure is the one to tell.
+            // Report the original failure, not that of the abort.
             let _ = s3.call(&abort, Bytes::new()).await;
             return Err(failure);
         }

@@ -109,7 +109,7 @@ pub async fn run(platform: Platform, command: VolumeCommand) -> Result<(), Failu
     }
 }
 
-/// A cipher that is asked for; empty: none.
+/// The canonical name of the requested cipher; empty for none.
 pub(super) fn cipher(name: Option<&str>) -> Result<&'static str, Failure> {
     let Some(name) = name else { return Ok("") };
     let suite = name.parse::<Suite>().map_err(|error| Failure::usage(error.to_string()))?;
@@ -125,7 +125,7 @@ fn bytes(text: &str) -> Result<u64, Failure> {
     parse_size(text).map_err(|error| Failure::usage(error.to_string()))
 }
 
-/// A volume's size: whole sectors, which is what it gets.
+/// Parses a volume size and rounds it up to whole sectors, as the server does.
 fn sectors(text: &str) -> Result<u64, Failure> {
     let size = bytes(text)?;
     Ok(size.checked_next_multiple_of(512).unwrap_or(size))

@@ -1,8 +1,8 @@
-//! `bixi volume attach`: a volume's device in the host of the virtual machine, one hop from its disks.
+//! `bixi volume attach`: serves a volume on the virtual machine's host, one network hop from the disks.
 //!
-//! The process asks the server's admin door for a certificate that may attach volumes, and speaks to
-//! metaserver and chunkservers by itself from then on. Started again for the same socket, it takes the volume
-//! over from the one before at once; QEMU comes back to the socket (`reconnect=1`).
+//! The process gets a certificate for attaching volumes from the admin API, and then talks to metaservers and
+//! chunkservers directly. Restarted on the same socket, it takes the volume over from its predecessor immediately, and
+//! QEMU reconnects (`reconnect=1`).
 
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -33,18 +33,18 @@ use crate::node::cluster::cluster_of;
 use crate::node::gateways::{self, ChunkLayer};
 use crate::node::heartbeat::Heartbeat;
 
-/// How often it is asked for a new certificate and for where the metaservers are.
+/// The interval for fetching a new certificate and the metaservers' addresses.
 const RENEW_PERIOD: Duration = Duration::from_secs(24 * 3600);
-/// The longest pause until it is asked again, when that failed or was of no use.
+/// The longest backoff after a renewal that failed or did not help.
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(60);
-/// How often it looks whether the cluster trusts other authorities.
+/// The interval for checking whether the cluster's trusted authorities have changed.
 const TRUST_PERIOD: Duration = Duration::from_secs(1);
-/// A host that has not been heard for so long may show a certificate that is worth nothing any more.
+/// Without an acknowledged heartbeat for this long, the host's certificate may have become invalid.
 const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(15);
-/// How long giving the volume up may take.
+/// The time allowed for detaching the volume.
 const STOP: Duration = Duration::from_secs(10);
 
-/// Serves a volume until the process is told to stop.
+/// Serves a volume until SIGINT or SIGTERM.
 pub async fn run(platform: &Platform, args: &AttachArgs) -> Result<(), Failure> {
     let cache = parse_size(&args.cache).map_err(|error| Failure::usage(error.to_string()))?;
     let host = host_name(platform).await;
@@ -52,7 +52,7 @@ pub async fn run(platform: &Platform, args: &AttachArgs) -> Result<(), Failure> 
         (Some(socket), _) | (None, Some(socket)) => absolute(socket)?,
         (None, None) => return Err(Failure::usage("say --vhost-user SOCKET or --nbd-unix SOCKET")),
     };
-    // A socket that somebody serves is the commonest mistake and must leave no trace.
+    // Bind first: a socket in use is the most common mistake and must have no side effects.
     let listener = match &args.nbd_unix {
         Some(_) => {
             let address = format!("unix:{}", socket.display());
@@ -70,7 +70,7 @@ pub async fn run(platform: &Platform, args: &AttachArgs) -> Result<(), Failure> 
     let tls = MutualTls::new(&member_name(cluster), authorities, certificate, key)
         .map_err(|error| Failure::caused("the server's certificate", &error))?;
     let peers = Peers::secured(platform.clone(), cluster, secret.to_vec(), Some(tls.clone()));
-    // The same for whoever serves this socket next: what is left of this process is not waited for then.
+    // A successor on this socket has the same owner name, so it need not wait for this process's session to end.
     let owner = format!("{host}:{}", socket.display());
     let meta = MetaClient::new(peers, &owner, credentials.addresses);
     meta.register().await.map_err(|error| Failure::caused("the cluster is not reached", &error))?;
@@ -133,7 +133,7 @@ pub async fn run(platform: &Platform, args: &AttachArgs) -> Result<(), Failure> 
     served
 }
 
-/// Waits until another process has the volume for good: whoever started this one is to hear so.
+/// Waits until another process has taken the volume permanently, and returns the failure to exit with.
 async fn taken(platform: &Platform, name: &str, lease: &Lease) -> Failure {
     loop {
         platform.clock().sleep(TRUST_PERIOD).await;
@@ -178,12 +178,12 @@ impl Worker for CredentialRenewal {
         let clock = self.meta.platform().clock();
         let (trust, heard) = self.meta.trust();
         let is_heard = clock.now().saturating_since(heard) < HEARTBEAT_TIMEOUT;
-        // Servers before this version do not say whom they trust.
+        // Older servers do not report their trusted authorities (0).
         if clock.now() < self.due && is_heard && (trust == 0 || trust == self.tls.trust()) {
             self.pause = TRUST_PERIOD;
             return Next::After(self.pause);
         }
-        // The server that was asked may trust the others a moment later; after an exchange that was cut short, never.
+        // Back off: our server may adopt the new authorities a moment later, or never if the rotation was interrupted.
         self.pause = (self.pause * 2).min(RETRY_PAUSE_MAX);
         match fetch_credentials(&self.admin, &self.host).await {
             Ok(credentials) => {
@@ -204,7 +204,7 @@ impl Worker for CredentialRenewal {
     }
 }
 
-/// What the machine is called.
+/// The host name.
 async fn host_name(platform: &Platform) -> String {
     let read = platform.blocking_pool().run(|| std::fs::read_to_string("/proc/sys/kernel/hostname")).await;
     read.map_or_else(|_| "host".to_owned(), |name| name.trim().to_owned())

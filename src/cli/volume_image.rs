@@ -1,6 +1,6 @@
 //! `bixi volume export|import`: between snapshots and files.
 //!
-//! A file is written beside its target under another name and renamed when it is whole and kept, so a broken
+//! A file is written beside its target under another name and renamed when it is complete and synced, so a broken
 //! export never looks like an image. A volume has another name until its import is over, and is deleted if that fails.
 
 use std::collections::VecDeque;
@@ -32,12 +32,12 @@ use crate::args::{ExportArgs, ImageFormat, ImportArgs, Output};
 
 /// Bytes of one request.
 const PART: u64 = 4 << 20;
-/// Requests under way.
+/// Requests in flight.
 const DEPTH: usize = 4;
-/// Zeroes of an imported file are looked for in pieces of so many bytes.
+/// The granularity of zero detection on import, in bytes.
 const GRAIN: u64 = 64 << 10;
 
-/// A stretch of a volume.
+/// A range of a volume.
 #[derive(Clone, Copy)]
 struct MappedRange {
     start: u64,
@@ -52,7 +52,7 @@ impl MappedRange {
     }
 }
 
-/// What of a volume is stored, or has changed, as the server tells it piece by piece.
+/// Iterates over a volume's allocated or changed ranges, fetching them page by page.
 struct RangeMap<'a> {
     admin: &'a Admin,
     name: &'a str,
@@ -170,7 +170,7 @@ pub async fn export(platform: &Platform, args: &ExportArgs) -> Result<(), Failur
         parts: VecDeque::new(),
         upto: 0,
     };
-    // What is encrypted on the disks is not for everybody in a file.
+    // The export of an encrypted volume is plain text, so only its owner may read the file.
     let is_secret = admin.volume(volume).await?.volume.encryption.is_some();
     let (partial, file) = Partial::create(&args.out, if is_secret { 0o600 } else { 0o666 })?;
     let progress = Progress::start(platform);
@@ -196,14 +196,14 @@ pub async fn export(platform: &Platform, args: &ExportArgs) -> Result<(), Failur
 /// The parts that an export needs, in order.
 struct ExportPlan<'a> {
     stored: RangeMap<'a>,
-    /// Only what is in here.
+    /// With `--since`: export only these ranges.
     changed: Option<RangeMap<'a>>,
     /// Parts are widened to whole blocks of so many bytes.
     grain: u64,
     part: Option<MappedRange>,
     stretch: Option<MappedRange>,
     parts: VecDeque<Part>,
-    /// End of what was answered.
+    /// The end of the parts planned so far.
     upto: u64,
 }
 
@@ -328,7 +328,7 @@ pub async fn import(platform: &Platform, args: &ImportArgs) -> Result<(), Failur
     let admin = Admin::new(platform, &args.change.access)?;
     let broken = |error: &std::io::Error| cannot("read", &args.file, error);
     let mut file = File::open(&args.file).map_err(|error| broken(&error))?;
-    // A device has a length too, but only its end tells.
+    // Seeking to the end also finds the length of a block device.
     let file_len = file.seek(SeekFrom::End(0)).map_err(|error| match error.kind() {
         std::io::ErrorKind::NotSeekable => Failure::usage(format!(
             "{} is a pipe, and an image is read here and there: write it to a file first, or copy to the NBD export (nbdcopy - URI)",
@@ -376,7 +376,7 @@ pub async fn import(platform: &Platform, args: &ImportArgs) -> Result<(), Failur
     if args.onto {
         check_target(&admin, &args.name, size).await?
     } else {
-        // It is named last, and must not fail then.
+        // Check the name now, so that the final rename does not fail.
         VolumeName::new(&args.name).map_err(|error| Failure::usage(error.to_string()))?;
         admin.has_no_volume(&args.name).await?
     }
@@ -384,7 +384,7 @@ pub async fn import(platform: &Platform, args: &ImportArgs) -> Result<(), Failur
         print_would(args.change.output, &format!("would be imported: {what}"))?;
         return Err(Failure::would_change());
     }
-    // It gets its name when it is whole: what is broken off, by whatever, is not taken for the image.
+    // Import under a temporary name, so that an interrupted import is never mistaken for the image.
     let name = if args.onto { args.name.clone() } else { unfinished(platform, &args.name) };
     if !args.onto {
         let cipher = cipher(args.encrypt.as_deref())?;
@@ -412,7 +412,7 @@ pub async fn import(platform: &Platform, args: &ImportArgs) -> Result<(), Failur
         Ok(moved) => print_line(&format!("imported {what}, {} of data", format_size(moved))),
         Err(failure) => {
             if !args.onto {
-                // Half a volume is none; the failure itself is the one to tell.
+                // Delete the partial volume, and report the original failure.
                 let _ = admin.apply(&DeleteVolume { name, keep_days: Some(0.0), dry_run: false }).await;
             }
             Err(failure)
@@ -420,7 +420,7 @@ pub async fn import(platform: &Platform, args: &ImportArgs) -> Result<(), Failur
     }
 }
 
-/// What a volume is called while it is filled; `name` is one that a volume may have.
+/// The temporary name of a volume during import. `name` must be a valid volume name.
 fn unfinished(platform: &Platform, name: &str) -> String {
     let most = name.len().min(63 - ".import-0123".len());
     format!("{}.import-{:04x}", &name[..most], platform.random().below(1 << 16))
@@ -429,7 +429,7 @@ fn unfinished(platform: &Platform, name: &str) -> String {
 /// Whether an image of `size` bytes may be applied to a volume.
 async fn check_target(admin: &Admin, name: &str, size: u64) -> Result<(), Failure> {
     let have = admin.volume(name).await?.volume.size;
-    // What an incremental image leaves out behind its end is not what the volume has there, but nothing.
+    // The sizes must match: the old data beyond the end of a smaller image would wrongly survive.
     if size.next_multiple_of(512) != have.next_multiple_of(512) {
         let hint = if size > have {
             format!("; bixi volume resize {name} --size {size} makes it larger")
@@ -439,7 +439,7 @@ async fn check_target(admin: &Admin, name: &str, size: u64) -> Result<(), Failur
         let text = format!("the image has {size} bytes and volume {name} has {have}: is it that one?{hint}");
         return Err(Failure::conflict(text));
     }
-    // Whoever uses it would find other bytes under their hands.
+    // Fails if the volume is attached: its clients would see the data change under them.
     admin.call(&DetachVolume { name: name.to_owned(), force: false }).await?;
     Ok(())
 }
@@ -457,7 +457,7 @@ impl Source {
         }
     }
 
-    /// It says nothing of what has not changed since something else.
+    /// Whether the image is incremental and omits unchanged ranges.
     fn is_partial(&self) -> bool {
         matches!(self, Source::Qcow2(reader) if reader.is_partial())
     }
@@ -493,7 +493,7 @@ fn read(file: &File, span: Span) -> Result<Bytes, Failure> {
     Ok(bytes.into())
 }
 
-/// What the server is to do with a stretch of the volume.
+/// A change to one range of the volume.
 enum ImportOp {
     Write(u64, Bytes),
     Zero(u64, u64),
@@ -555,7 +555,7 @@ fn put_parts(operations: &mut Vec<ImportOp>, start: u64, bytes: Bytes, onto: boo
     }
 }
 
-/// Carries out orders when there are so many. Answers how many bytes were written.
+/// Sends the queued operations once there are `least` of them. Returns the bytes written.
 async fn send_full(
     admin: &Admin,
     name: &str,

@@ -73,12 +73,12 @@ pub(super) fn vhost_user(socket: &Path) -> Vec<String> {
     ]
 }
 
-/// For what a server tells of a volume; none if it exports none.
+/// For a volume in a server's response; empty if that server has no NBD listener.
 pub(super) fn for_volume(volume: &Volume) -> Vec<String> {
     let Volume { name, nbd: Some(NbdEndpoint { address, tls }), .. } = volume else {
         return Vec::new();
     };
-    // Whoever runs `bixi volume attach` is called by host and socket, and serves it alone.
+    // An owner named HOST:SOCKET is a `bixi volume attach`, which serves the volume exclusively.
     if let Some((host, socket)) = volume.attached_by.as_deref().and_then(|owner| owner.split_once(":/")) {
         return vec![format!("It is served on {host} by the socket /{socket}, and nowhere else meanwhile.")];
     }

@@ -13,7 +13,8 @@ use crate::args::{ChangeArgs, Output, ReadArgs};
 
 const DAY_S: f64 = 86_400.0;
 
-/// Deletes a snapshot for good, or a volume: into the trash, unless it is to be kept for no time or the cluster has none.
+/// Deletes a snapshot permanently, or a volume: into the trash, unless it is to be kept for no time or the cluster has
+/// none.
 pub async fn delete(
     platform: &Platform,
     name: &str,
@@ -28,7 +29,7 @@ pub async fn delete(
     let what = if is_snapshot { "snapshot" } else { "volume" };
     let admin = Admin::new(platform, &change.access)?;
     let request = |dry_run| DeleteVolume { name: name.to_owned(), keep_days, dry_run };
-    // Asks only about what is there.
+    // A dry run first, so that confirmation is requested only for something that exists.
     let found = admin.preview(&request(true)).await?;
     let days = found.keep_seconds.unwrap_or(0.0) / DAY_S;
     let fate = match found.has_trash {
@@ -100,7 +101,7 @@ pub async fn restore(
     }
 }
 
-/// Gives a volume in the trash up.
+/// Deletes a volume in the trash permanently.
 pub async fn purge(platform: &Platform, volume: &str, yes: bool, change: &ChangeArgs) -> Result<(), Failure> {
     let admin = Admin::new(platform, &change.access)?;
     let found = admin.preview(&PurgeVolume { volume: volume.to_owned(), dry_run: true }).await?;

@@ -1,5 +1,5 @@
-//! Certificates of a `bixi dev` cluster: made when it is founded, renewed when it starts, exchanged
-//! while it runs by `bixi cluster rotate-certificates`, which does so for a node of a cluster too.
+//! Certificates of a `bixi dev` cluster: issued at creation, renewed at startup, and rotated at run time by `bixi
+//! cluster rotate-certificates`. That command also handles a single cluster node.
 
 use std::path::Path;
 use std::time::Duration;
@@ -20,7 +20,7 @@ use crate::node::document::{read, write};
 use crate::node::identity;
 use crate::node::naming::{NODE_FILE, NodeFile};
 
-/// What a process may be.
+/// The roles in a process's certificate.
 fn roles(process: &ProcessConfig) -> Roles {
     match process.role {
         Role::Meta => Roles::META,
@@ -33,11 +33,11 @@ fn directory(platform: &Platform, path: &Path) -> Result<Disk, NodeError> {
     platform.open_disk(path).map_err(|error| NodeError::new(format!("{}: {error}", path.display())))
 }
 
-/// Gives every process a certificate that will serve for a while. Done before they start; a crash
-/// in the middle is made good by the next start.
+/// Before the processes start, gives each a certificate that is not near expiry. After a crash the next start completes
+/// it.
 ///
 /// # Errors
-/// The disk, or a damaged file.
+/// A disk error, or a damaged file.
 pub async fn ensure(platform: &Platform, root: &Disk, config: &DevConfig) -> Result<(), NodeError> {
     let authority: Authority = match read(root, AUTHORITY_FILE).await? {
         Some(authority) => authority,
@@ -72,7 +72,7 @@ async fn cluster(platform: &Platform, config: &DevConfig) -> Result<ClusterId, N
 /// `bixi cluster rotate-certificates`: exchanges the certificates of a cluster that may be running.
 ///
 /// # Errors
-/// With what to do about it.
+/// The message says what to do.
 pub async fn rotate(platform: &Platform, data: &Path, args: &RotateArgs) -> Result<(), Failure> {
     if data.join(NODE_FILE).exists() {
         let disk = directory(platform, data)?;
@@ -83,7 +83,7 @@ pub async fn rotate(platform: &Platform, data: &Path, args: &RotateArgs) -> Resu
     exchange(platform, data, args).await
 }
 
-/// Long enough for every process to have taken its file over.
+/// Long enough forevery process to reload its file.
 const TAKEN_OVER: Duration = Duration::from_secs(2 * RELOAD_PERIOD.as_secs() + 2);
 
 fn print_result(args: &RotateArgs, count: usize, text: &str) -> Result<(), Failure> {
@@ -93,7 +93,7 @@ fn print_result(args: &RotateArgs, count: usize, text: &str) -> Result<(), Failu
     }
 }
 
-/// A node has a directory of its own, with the authority in it.
+/// Rotates the certificate of one cluster node, with the authority in its directory.
 async fn exchange_of_node(
     platform: &Platform,
     data: &Path,
@@ -137,9 +137,8 @@ async fn exchange(platform: &Platform, data: &Path, args: &RotateArgs) -> Result
     let missing = || NodeError::new(format!("{} has no {AUTHORITY_FILE}", data.display()));
     let mut authority: Authority = read(&root, AUTHORITY_FILE).await?.ok_or_else(missing)?;
     if args.authority {
-        // First everybody trusts the new one besides the old; then everybody shows certificates
-        // of the new one; last, the old one is forgotten. Cut short anywhere, all still trust
-        // each other, and the command can be given again.
+        // Three phases: all processes trust both authorities, all present certificates of the new one, all drop the old
+        // one. After an interruption at any point they still trust each other, and the command can be repeated.
         let new = Authority::new(platform, cluster(platform, &config).await?)?;
         for process in &config.processes {
             let disk = directory(platform, &process.dir)?;

@@ -1,4 +1,4 @@
-//! How a `bixi dev` cluster is founded, and whether one that is there is what was asked for.
+//! Creates a `bixi dev` cluster, or checks that an existing one matches the flags.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -55,10 +55,10 @@ pub fn check_same(config: &DevConfig, args: &DevArgs) -> Result<(), NodeError> {
     Ok(())
 }
 
-/// Founds a cluster.
+/// Creates a cluster.
 ///
 /// # Errors
-/// What was asked cannot be; the disk; there is another cluster.
+/// Invalid flags, a disk error, or another cluster in the directory.
 pub async fn found(platform: &Platform, data: &Path, args: &DevArgs) -> Result<DevConfig, NodeError> {
     let usage = |text: String| NodeError { text, exit: 2 };
     let (metas, chunks) = (args.meta.unwrap_or(3), args.chunk.unwrap_or(6));
@@ -149,8 +149,8 @@ pub async fn found(platform: &Platform, data: &Path, args: &DevArgs) -> Result<D
     Ok(DevConfig { version: 1, processes })
 }
 
-/// Not one that the kernel would choose: it also gives those to clients, and a client may have it
-/// when the process comes back (one that calls the dead process even connects to itself).
+/// Avoids the ephemeral range: a client could hold such a port when the process restarts, and a client of the dead
+/// process could even connect to itself.
 async fn free_port(platform: &Platform, held: &mut Vec<platform::net::Listener>) -> Result<String, NodeError> {
     let mut last = None;
     for _ in 0..1000 {

@@ -1,17 +1,17 @@
-//! The exchange of a cluster's certificate authority while all goes on (`bixi cluster rotate-certificates --authority`):
-//! what the one before signed is worth nothing afterwards.
+//! Online rotation of the cluster's certificate authority (`bixi cluster rotate-certificates --authority`). Afterwards
+//! certificates of the old authority are invalid.
 //!
 //! ```text
-//! ask     everybody answers and could take part
-//! trust   everybody trusts the new one besides the present one
-//! sign    everybody shows certificates of the new one
-//! forget  everybody trusts the new one alone
+//! ask     every node responds and can take part
+//! trust   every node trusts the new authority and the old one
+//! sign    every node presents a certificate of the new authority
+//! forget  every node trusts only the new authority
 //! ```
 //!
-//! One node has all others take a step, and goes on when each of them has. Cut short anywhere, all still trust each other,
-//! and the command can be given again. A second exchange is refused by the first node that takes part in another one: all are
-//! asked in the same order. Hosts that attach volumes hear with their heartbeats that others are trusted, and ask for
-//! new certificates during the pauses.
+//! One node coordinates, and starts a phase when all nodes have completed the previous one. After an interruption at
+//! any point the nodes still trust each other, and the command can be repeated. Nodes are always contacted in the same
+//! order, so the first one refuses a concurrent rotation. Hosts that attach volumes learn of the change from heartbeat
+//! replies and fetch new certificates between the phases.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -35,13 +35,13 @@ use super::certificates::{AUTHORITY_FILE, Authority, NODE_DAYS, NodeCertificates
 use super::cluster::NodeService;
 use super::identity_files::{self, IdentityFiles};
 
-/// Between two steps, for hosts that attach volumes.
+/// The pause between phases, in which hosts that attach volumes renew their certificates.
 const PAUSE: Duration = Duration::from_secs(10);
 /// How long a node may take for a step.
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// Until a node that was not reached is asked again.
+/// The retry interval for an unreachable node.
 const TRY_AGAIN: Duration = Duration::from_millis(300);
-/// An exchange that was not heard of for so long was given up.
+/// A rotation without a message for this long counts as abandoned.
 const ABANDONED_AFTER: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Copy)]
@@ -53,16 +53,16 @@ struct Rotation {
     is_over: bool,
 }
 
-/// The exchange that a node takes part in.
+/// This node's state in a rotation.
 #[derive(Clone, Default)]
 pub struct RotationState {
     current: Rc<RefCell<Option<Rotation>>>,
-    /// Held by who reads certificates, makes others of them and writes these.
+    /// Serializes read-modify-write of the certificate files.
     pub identity_files: Rc<Mutex<()>>,
 }
 
 impl RotationState {
-    /// Whether a step may be taken now. Only the first step begins an exchange.
+    /// Checks that a phase may run now, and records it. Only `TRUST` starts a rotation.
     fn admit(&self, authority: u64, step: u32, now: Instant) -> Result<(), &'static str> {
         let mut current = self.current.borrow_mut();
         let is_on = |one: &Rotation| !one.is_over && now.saturating_since(one.heard) < ABANDONED_AFTER;
@@ -77,13 +77,13 @@ impl RotationState {
         Ok(())
     }
 
-    /// Whether the authority is being exchanged. Who were let in now and started later would trust nobody.
+    /// Whether a rotation is in progress. A node that joined now and started later would trust only the old authority.
     pub fn is_on(&self, now: Instant) -> bool {
         self.current.borrow().is_some_and(|one| !one.is_over && now.saturating_since(one.heard) < ABANDONED_AFTER)
     }
 }
 
-/// Whom a node trusts after a step: who signs comes first.
+/// The trusted authorities after a phase, the signing one first.
 fn trusted(step: u32, held: &str, new: &str) -> String {
     let others = held.replace(new, "");
     match step {
@@ -94,10 +94,10 @@ fn trusted(step: u32, held: &str, new: &str) -> String {
 }
 
 impl NodeService {
-    /// Exchanges the authority of the whole cluster; takes some 20 seconds. Answers how many nodes took part.
+    /// Rotates the authority on all nodes, in about 20 seconds. Returns the number of nodes.
     ///
     /// # Errors
-    /// Which node did not take which step.
+    /// The message names the node that failed a phase.
     pub async fn exchange_authority(&self) -> Result<usize, NodeError> {
         let new = Authority::new(&self.platform, self.cluster.0)?;
         let text = serde_json::to_string(&new).map_err(|error| NodeError::new(error.to_string()))?;
@@ -107,7 +107,7 @@ impl NodeService {
                 self.platform.clock().sleep(PAUSE).await;
             }
             let nodes = self.nodes().await?;
-            // One that joined just before and has been started since: it comes after before anybody goes on.
+            // A node that joined just before the rotation and has started since first catches up on the missed phases.
             for address in nodes.iter().filter(|_| step > exchange::TRUST) {
                 for missed in exchange::TRUST..step {
                     if !taking_part.contains(address) {
@@ -137,7 +137,7 @@ impl NodeService {
         let in_use = |row: &DiskRow| row.state() == DiskState::In;
         let present: BTreeSet<String> =
             disks.disks.iter().filter(|disk| in_use(&disk.row)).map(|disk| disk.row.node.clone()).collect();
-        // Of a node that has been off for so long that all its disks count as lost it is not known whether it comes back.
+        // A node that has been down until all its disks count as lost may still return, so it must take part.
         let counts = |row: &DiskRow| in_use(row) || !row.removed && !present.contains(&row.node);
         let stores = disks.disks.into_iter().filter(|disk| counts(&disk.row)).map(|disk| disk.row.address);
         let replicas = self.group().await?.into_values().map(|address| split_address(&address).0.to_owned());
@@ -166,13 +166,13 @@ impl NodeService {
                 Ok(_) => return Ok(()),
                 Err(CallError::Refused(failure)) => return Err(failed(failure.text)),
                 Err(error) if clock.now() >= deadline => return Err(failed(error.to_string())),
-                // It may have been started just now. A step that is taken twice is taken.
+                // The node may be starting. Phases are idempotent, so retry.
                 Err(_) => clock.sleep(TRY_AGAIN).await,
             }
         }
     }
 
-    /// Answers another node that exchanges the authority.
+    /// Handles one phase for the coordinating node.
     pub(super) async fn exchange_step(&self, ask: &ExchangeAuthority) -> Reply {
         match self.take_step(ask).await {
             Ok(()) => Reply::of(Answer::Done(Default::default())),
@@ -180,7 +180,7 @@ impl NodeService {
         }
     }
 
-    /// A crash in it leaves the certificates before, or those after.
+    /// Runs one phase locally. A crash leaves either the old certificates or the new ones.
     async fn take_step(&self, ask: &ExchangeAuthority) -> Result<(), NodeError> {
         let new: Authority = serde_json::from_str(&ask.authority)
             .map_err(|error| NodeError::new(format!("the authority that came: {error}")))?;
@@ -234,7 +234,7 @@ mod tests {
                 assert!(held[one as usize].contains(signer(other)), "{one} {other}");
             }
         }
-        // Given again after it was cut short, with another new one.
+        // The command is repeated after an interruption, with yet another authority.
         assert_eq!(trusted(TRUST, "new;old;", "newer;"), "new;old;newer;");
         assert_eq!(trusted(FORGET, "newer;new;old;", "newer;"), "newer;");
     }

@@ -43,8 +43,8 @@ pub fn init_command(cluster: ClusterId, policy: Redundancy) -> Body {
     })
 }
 
-/// Opens the directories; each is known by its place in the list, from 1. One whose disk fails is
-/// left out if others hold a cluster: they serve on.
+/// Opens the directories and names each by its position in the list, from 1. A directory on a failed disk is skipped if
+/// others belong to a cluster.
 ///
 /// # Errors
 /// In use, given twice, copies of each other, or none can be opened.
@@ -52,7 +52,7 @@ pub async fn open_data_dirs(platform: &Platform, dirs: &[PathBuf]) -> Result<(Ve
     let (mut data_dirs, mut names): (Vec<DataDir>, Vec<String>) = Default::default();
     let mut broken = Vec::new();
     for (at, path) in dirs.iter().enumerate() {
-        // As lists of directories have them, wherever the next start is made from.
+        // Absolute, as in the file `directories`, so that the working directory of the next start does not matter.
         let path = &std::path::absolute(path).unwrap_or_else(|_| path.clone());
         let data_dir = match identity::open(platform, path).await {
             Ok(data_dir) => data_dir,
@@ -91,11 +91,11 @@ pub async fn open_data_dirs(platform: &Platform, dirs: &[PathBuf]) -> Result<(Ve
     Ok((data_dirs, names))
 }
 
-/// Makes a new cluster in directories that are all new, or lets new ones join the cluster of the
-/// others. `root_key`: where the operator keeps that. Answers the founding replicas.
+/// Creates a cluster if all directories are new; otherwise adds the new ones to the cluster of the others. `root_key`
+/// is the operator's key file. Returns the founding replicas.
 ///
 /// # Errors
-/// Of several clusters, or the disk.
+/// The directories belong to several clusters, or a disk fails.
 pub async fn found_or_join(
     platform: &Platform,
     data_dirs: &mut [DataDir],
@@ -118,7 +118,7 @@ pub async fn found_or_join(
             )));
         }
     }
-    // What one directory has lost the others have.
+    // Restore a lost `members` file from another directory.
     for data_dir in data_dirs.iter_mut().filter(|data_dir| data_dir.lacks_members) {
         if data_dir.identity.as_ref().is_some_and(|own| own.cluster == first.cluster) {
             tracing::warn!(dir = %data_dir.disk.path().display(), "its file `members` was missing and is written again");

@@ -1,10 +1,9 @@
 //! The cluster's own certificate authority, and the certificates of its processes.
 //!
-//! A process keeps its certificate, its key and the authorities it trusts in one file, `tls.json`
-//! of its directory, which is replaced whole: a crash leaves the old one or the new one. It reads
-//! the file again every few seconds, so certificates are exchanged without a restart. The
-//! authority's key lies where `bixi dev` keeps it; of a cluster of nodes each of them has it, so
-//! that certificates can be renewed whichever are left (docs/decisions/directories.md).
+//! A process keeps its certificate, its key and the authorities it trusts in one file, `tls.json` of its directory,
+//! which is replaced whole: a crash leaves the old one or the new one. It reads the file again every few seconds, so
+//! certificates are rotated without a restart. The authority's key is in the directory of `bixi dev`; in a cluster
+//! every node has it, so that any surviving node can renew certificates (docs/decisions/directories.md).
 
 use std::time::Duration;
 
@@ -27,16 +26,16 @@ use super::document::read;
 pub const FILE: &str = "tls.json";
 /// The authority, in the directory of `bixi dev`, or in those of nodes.
 pub const AUTHORITY_FILE: &str = "authority.json";
-/// How often a process looks whether its certificates were exchanged.
+/// The interval for checking whether the file has changed.
 pub const RELOAD_PERIOD: Duration = Duration::from_secs(5);
 
 const DAY: u64 = 86_400;
 const AUTHORITY_DAYS: u64 = 3_650;
-/// How long a process's certificate serves.
+/// The lifetime of a process's certificate.
 pub const NODE_DAYS: u64 = 365;
-/// A certificate serves from so long before it was made: clocks of machines differ.
+/// Certificates are backdated by this much, to allow for clock skew.
 const EARLIER_DAYS: u64 = 2;
-/// 2026-01-01. A clock that says less has been reset, and is no reason to renew anything.
+/// 2026-01-01. A clock before this date has been reset and must not trigger a renewal.
 const FIRST_CLOCK: u64 = 1_767_225_600;
 
 /// The file `tls.json`: PEM texts. No `Debug`: it holds a private key.
@@ -45,9 +44,9 @@ const FIRST_CLOCK: u64 = 1_767_225_600;
 pub struct NodeCertificates {
     /// Format version, 1.
     pub version: u32,
-    /// Authorities trusted; two while the authority is exchanged.
+    /// The trusted authorities; two during a rotation.
     pub authorities: String,
-    /// The own certificate.
+    /// This process's certificate.
     pub certificate: String,
     /// Its private key (PKCS 8).
     pub key: String,
@@ -56,12 +55,12 @@ pub struct NodeCertificates {
 }
 
 impl NodeCertificates {
-    /// The higher, the better it serves at `now` (seconds since 1970).
+    /// Orders certificates at `now` (Unix seconds): those already valid rank higher, then those that expire later.
     pub fn rank(&self, now: u64) -> (bool, u64) {
         (self.has_begun(now), self.ends)
     }
 
-    /// Its end tells when it was made: none serves longer.
+    /// Whether its validity has begun, derived from its expiry and the longest lifetime.
     fn has_begun(&self, now: u64) -> bool {
         self.ends <= now + (NODE_DAYS + EARLIER_DAYS) * DAY
     }
@@ -126,7 +125,7 @@ impl Authority {
         Ok(this)
     }
 
-    /// Name and rights, the same whenever this authority signs.
+    /// The subject and key usages, which must be the same forevery signature.
     fn params(&self) -> Result<CertificateParams, NodeError> {
         let mut params = CertificateParams::new(Vec::new()).map_err(failed)?;
         params.distinguished_name = named(&format!("Bixi cluster {} authority {:016x}", self.cluster, self.serial));
@@ -135,7 +134,7 @@ impl Authority {
         Ok(params)
     }
 
-    /// Whose it is.
+    /// The cluster it belongs to.
     ///
     /// # Errors
     /// The file was altered.
@@ -145,8 +144,8 @@ impl Authority {
             .map_err(|_| NodeError::new(format!("{AUTHORITY_FILE}: `{}` is no cluster", self.cluster)))
     }
 
-    /// A certificate for the process `name`, which may be what `roles` say, for `days` days.
-    /// `authorities` is what the process is to trust.
+    /// Issues a certificate with `roles` for the process `name`, valid for `days`. The process is to trust
+    /// `authorities`.
     ///
     /// # Errors
     /// The authority's key is unusable.
@@ -181,7 +180,7 @@ impl Authority {
     }
 }
 
-/// What a process secures its calls with.
+/// Builds the mutual TLS configuration.
 ///
 /// # Errors
 /// The certificates are unusable.
@@ -191,7 +190,7 @@ pub fn secured(cluster: ClusterId, held: &NodeCertificates) -> Result<MutualTls,
         .map_err(|error| NodeError::new(format!("{FILE}: {error}")))
 }
 
-/// What a process of one directory secures its calls with. Starts a task that takes over exchanged certificates.
+/// Loads the mutual TLS configuration of a process with one directory, and starts the worker that reloads it.
 ///
 /// # Errors
 /// No certificates in the directory, or unusable ones.
@@ -261,7 +260,8 @@ impl Worker for CertificateReload {
     }
 }
 
-/// Whether a certificate has used up two thirds of its life, or serves only later: it was made while the clock was ahead.
+/// Whether a certificate needs renewal: two thirds of its lifetime have passed, or it is not valid yet because the
+/// clock was ahead when it was issued.
 pub fn is_old(platform: &Platform, held: &NodeCertificates) -> bool {
     let now = seconds(platform);
     now >= FIRST_CLOCK && (now + NODE_DAYS * DAY / 3 >= held.ends || !held.has_begun(now))
@@ -285,7 +285,7 @@ mod tests {
         assert!(new.rank(now) > old.rank(now) && old.rank(now) > ahead.rank(now));
         assert!(made(now + EARLIER_DAYS * DAY - 1).has_begun(now), "clocks of machines differ");
         assert!(!ahead.has_begun(now));
-        // With a clock that was reset there is nothing to choose by but their ends.
+        // After a clock reset only the expiry can decide.
         assert!(new.rank(7) > old.rank(7));
     }
 }

@@ -1,4 +1,4 @@
-//! Starting chunkserver stores, telling the metaserver of them, and the heartbeat.
+//! Starts chunkserver stores and registers their disks with the metaserver.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -18,7 +18,7 @@ use types::ids::StoreId;
 use super::identity::{DataDir, SLOT};
 use super::{NodeError, memory};
 
-/// Days of a scrub unless somebody says otherwise.
+/// The default of `--scrub-days`.
 pub const SCRUB_DAYS: f64 = 14.0;
 
 /// A store and the number the metaserver knows its disk by (0 = not registered yet).
@@ -28,9 +28,9 @@ pub struct LocalDisk {
     /// Its disk.
     pub disk: u64,
     row: DiskRow,
-    /// The metaserver does not take it.
+    /// The metaserver refused to register it.
     refused: bool,
-    /// What the metaserver was told of it is not true any more.
+    /// Its row has changed and must be registered again.
     stale: bool,
 }
 
@@ -46,11 +46,11 @@ pub struct DiskLocation<'a> {
     pub replica: &'a str,
 }
 
-/// The stores of a process as they are announced.
+/// The local stores and the state of their registration. Cheap to clone.
 #[derive(Clone, Default)]
 pub struct RegisteredDisks(Rc<RefCell<Vec<LocalDisk>>>);
 
-/// How stores of this process are kept.
+/// The configuration of this process's stores.
 pub fn config() -> StoreConfig {
     let tables_bytes = usize::try_from(memory::shares().tables).unwrap_or(usize::MAX);
     StoreConfig { slot_size: SLOT, tables_bytes, ..StoreConfig::default() }
@@ -59,7 +59,7 @@ pub fn config() -> StoreConfig {
 /// Opens the store of a directory and serves it; everything in it is read once within `scrub`.
 ///
 /// # Errors
-/// The disk.
+/// A disk error.
 pub async fn start(
     platform: &Platform,
     service: &ChunkService,
@@ -79,10 +79,10 @@ pub async fn start(
     Ok(store)
 }
 
-/// The time of a scrub; none if it is not wanted.
+/// The duration of a scrub round; `None` turns the scrub off.
 ///
 /// # Errors
-/// No number of days.
+/// `days` is negative or not a number.
 pub fn scrub_cycle(days: f64) -> Result<Option<Duration>, NodeError> {
     let cycle = Duration::try_from_secs_f64(days * 86_400.0)
         .map_err(|_| NodeError { text: format!("--scrub-days {days} is no number of days"), exit: 2 })?;
@@ -109,14 +109,14 @@ impl RegisteredDisks {
         self.0.borrow().iter().any(|member| member.store.id() == store)
     }
 
-    /// The disk of a store; `None` if the metaserver did not take it.
+    /// The disk of a store; `None` if the metaserver has not registered it.
     pub fn disk_of(&self, store: StoreId) -> Option<u64> {
         let members = self.0.borrow();
         let is_it = |member: &&LocalDisk| member.store.id() == store && member.disk != 0 && !member.refused;
         members.iter().find(is_it).map(|member| member.disk)
     }
 
-    /// A metaserver replica begins in a store's directory; told with the next heartbeat.
+    /// Records a new metadata replica in a store's directory, to be registered with the next heartbeat.
     pub fn has_replica(&self, store: StoreId, address: &str) {
         if let Some(member) = self.0.borrow_mut().iter_mut().find(|member| member.store.id() == store) {
             address.clone_into(&mut member.row.replica);
@@ -124,7 +124,7 @@ impl RegisteredDisks {
         }
     }
 
-    /// The metaserver replica of that address has left its directory; told with the next heartbeat.
+    /// Records that the replica at `address` has left, to be registered with the next heartbeat.
     pub fn has_no_replica(&self, address: &str) {
         if let Some(member) = self.0.borrow_mut().iter_mut().find(|member| member.row.replica == address) {
             member.row.replica.clear();
@@ -163,7 +163,7 @@ impl RegisteredDisks {
         let is_refused = |answer: &Result<_, MetaError>| {
             matches!(answer, Err(MetaError::Refused { code: proto::meta::refusal::DISK, .. }))
         };
-        // One that was removed while nobody served it is given up like any other: by its number.
+        // A disk that was removed while offline needs its number, so that a heartbeat reply can retire it.
         let known = if answers.iter().any(|(_, answer)| is_refused(answer)) {
             meta.query(Ask::Disks(AskAll {})).await?.disks
         } else {

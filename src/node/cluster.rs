@@ -1,14 +1,13 @@
-//! A cluster of several nodes: what a node is called and where it is reached, how a machine becomes one,
-//! and what it serves to the others.
+//! Join tokens, and the service that a cluster node offers to other nodes.
 //!
 //! ```text
 //! cluster init  -> directories founded, authority.json, tls.json, node.json   (first node)
 //! cluster token -> a certificate that may ask to join, for a day, with the cluster's secret
 //! cluster join  -> JoinNode by that certificate -> tls.json, identity, members, node.json
-//! server        -> finds node.json, opens its internal address, serves stores, replicas and doors
+//! server        -> finds node.json, opens its internal address, serves stores, replicas and gateways
 //! ```
 //!
-//! `node.json` is written last: a crash before it leaves directories that `cluster join` takes again.
+//! `node.json` is written last: after an earlier crash, `cluster join` accepts the directories again.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -44,21 +43,21 @@ use super::naming::NodeFile;
 use super::replicas::Replicas;
 use super::{NodeError, discovery, root_key};
 
-/// How a token begins; its version is the number.
+/// The prefix of a token, with its format version.
 const TOKEN_PREFIX: &str = "bixi-join-1.";
-/// How long the certificate of a host serves that attaches volumes; it gets another one in time.
+/// The lifetime of the certificate of a host that attaches volumes. The host renews it early.
 pub const HOST_CERTIFICATE_DAYS: u64 = 30;
 const ASK_TIMEOUT: Duration = Duration::from_secs(10);
-/// How often a node looks whether its certificate grows old, or was made while its clock was ahead.
+/// The interval for checking whether the node's certificate needs renewal.
 const RENEW_PERIOD: Duration = Duration::from_secs(300);
 const RENEW_FIRST: Duration = Duration::from_secs(30);
 
-/// What `bixi cluster token` gives: enough to ask, and nothing else. No `Debug`: it holds secrets.
+/// A join token. It permits a join request and nothing else. No `Debug`: it holds secrets.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Token {
     cluster: String,
-    /// Where the node is reached that lets others in.
+    /// The address of the node that issued it.
     address: String,
     /// The cluster's secret, hex.
     secret: String,
@@ -75,10 +74,10 @@ impl Token {
         Ok(format!("{TOKEN_PREFIX}{}", URL_SAFE_NO_PAD.encode(json)))
     }
 
-    /// Reads one.
+    /// Parses a token.
     ///
     /// # Errors
-    /// It is none, or of another version.
+    /// It is malformed or of another version.
     pub fn parse(text: &str) -> Result<Token, NodeError> {
         let bad = |why: &str| NodeError { text: format!("this is no token of `bixi cluster token`: {why}"), exit: 2 };
         let body = text.trim().strip_prefix(TOKEN_PREFIX).ok_or_else(|| bad("it does not begin like one"))?;
@@ -86,7 +85,7 @@ impl Token {
         serde_json::from_slice(&json).map_err(|_| bad("it is cut short or altered"))
     }
 
-    /// Whom it lets in.
+    /// The cluster to join.
     ///
     /// # Errors
     /// It is altered.
@@ -103,7 +102,7 @@ impl Token {
         secret_of(&self.secret).ok_or_else(|| NodeError { text: "the token is altered".into(), exit: 2 })
     }
 
-    /// Asks to be let in as node `name`.
+    /// Requests to join as node `name`.
     ///
     /// # Errors
     /// Not reached, or refused, with the cause.
@@ -149,7 +148,7 @@ pub fn cluster_of(credentials: &HostCredentials) -> Result<(ClusterId, [u8; 32])
     Ok((ClusterId(cluster), secret_of(&credentials.secret).ok_or_else(damaged)?))
 }
 
-/// 32 bytes of hex digits.
+/// Parses 64 hex digits.
 fn secret_of(digits: &str) -> Option<[u8; 32]> {
     let mut secret = [0; 32];
     if digits.len() != 64 || !digits.is_ascii() {
@@ -164,17 +163,17 @@ fn secret_of(digits: &str) -> Option<[u8; 32]> {
 /// What a node serves to the others.
 #[derive(Clone)]
 pub struct NodeService {
-    /// The machine.
+    /// Clock, tasks, network and disks.
     pub platform: Platform,
     /// Its directories: each has its certificates and the cluster's authority.
     pub directories: Directories,
-    /// What secures its calls.
+    /// Its mutual TLS configuration.
     pub tls: MutualTls,
-    /// What it is.
+    /// Its `node.json`.
     pub file: NodeFile,
     /// The cluster and its secret.
     pub cluster: (ClusterId, [u8; 32]),
-    /// The way to the metaserver.
+    /// The metadata client.
     pub meta: MetaClient,
     /// Its replicas.
     pub replicas: Replicas,
@@ -182,7 +181,7 @@ pub struct NodeService {
     pub stores: Handler,
     /// The cluster's root key.
     pub root_key: RootKeySource,
-    /// An exchange of the authority that it takes part in.
+    /// Its state in a rotation of the authority.
     pub exchange: RotationState,
 }
 
@@ -191,14 +190,14 @@ pub struct NodeService {
 pub struct RootKeySource {
     /// The key, once there is one.
     pub keyring: Keyring,
-    /// The operator gives it to each node, and no node to another.
+    /// It comes from `--root-key`, and is never sent to other nodes.
     pub is_given: bool,
 }
 
 /// The root key that came with a certificate, if one did.
 ///
 /// # Errors
-/// It is none.
+/// It cannot be parsed.
 pub fn root_key_of(joined: &NodeJoined) -> Result<Option<RootKey>, NodeError> {
     if joined.root_key.is_empty() {
         return Ok(None);
@@ -210,7 +209,7 @@ pub fn root_key_of(joined: &NodeJoined) -> Result<Option<RootKey>, NodeError> {
 /// The cluster's authority that came with a certificate; older nodes give none.
 ///
 /// # Errors
-/// It is none.
+/// It cannot be parsed.
 pub fn authority_of(joined: &NodeJoined) -> Result<Option<Authority>, NodeError> {
     if joined.authority.is_empty() {
         return Ok(None);
@@ -220,12 +219,12 @@ pub fn authority_of(joined: &NodeJoined) -> Result<Option<Authority>, NodeError>
 }
 
 impl NodeService {
-    /// The cluster's authority, if a directory has it, and whom this node trusts.
+    /// The cluster's authority, if a directory has it, and the authorities that this node trusts.
     async fn authority(&self) -> Result<Option<(Authority, String)>, NodeError> {
         identity_files::authority(&self.platform, &self.directories.data_dirs()).await
     }
 
-    /// The same for who cannot go on without it.
+    /// Like [`Self::authority`], but its absence is an error.
     async fn authority_here(&self) -> Result<(Authority, String), NodeError> {
         self.authority().await?.ok_or_else(|| {
             let text = format!("node {} does not keep {AUTHORITY_FILE} yet; ask another node", self.file.name);
@@ -233,7 +232,7 @@ impl NodeService {
         })
     }
 
-    /// Carries out what another node asks.
+    /// The handler of calls from other nodes.
     pub fn handler(self) -> Handler {
         let this = Rc::new(self);
         Rc::new(move |call: Call| {
@@ -261,7 +260,7 @@ impl NodeService {
         let refused = |code: u32, text: String| Answer::Failed(Failure::new(class::GIVE_UP, code, text));
         let other = |error: &dyn std::fmt::Display| refused(code::OTHER, error.to_string());
         let (authority, trusted) = self.authority_here().await.map_err(|error| refused(code::CONFLICT, error.text))?;
-        // Nor is the new one given to who shows a certificate of the old one.
+        // This also keeps the new authority from a caller that has only a certificate of the old one.
         if self.exchange.is_on(self.platform.clock().now()) {
             return Err(refused(code::CONFLICT, "the cluster's authority is being exchanged; join in a minute".into()));
         }
@@ -285,7 +284,7 @@ impl NodeService {
         Ok(Reply::of(Answer::NodeJoined(NodeJoined { certificates, member_ids, members, root_key, authority })))
     }
 
-    /// A token for one who is to join within `days`.
+    /// Issues a join token that is valid for `days`.
     ///
     /// # Errors
     /// The authority's key is not here.
@@ -313,7 +312,7 @@ impl NodeService {
         Ok(group.member_ids.into_iter().zip(group.members).collect())
     }
 
-    /// What a host needs to attach volumes itself.
+    /// Issues the credentials with which a host attaches volumes directly.
     ///
     /// # Errors
     /// The authority's key is not here.
@@ -365,7 +364,7 @@ impl NodeService {
                 Ok(joined) => {
                     let made: NodeCertificates = serde_json::from_str(&joined.certificates)
                         .map_err(|error| NodeError::new(format!("{address}: {error}")))?;
-                    // First the root key: who has the authority and none would make one.
+                    // Store the root key first: a node with the authority but no root key would generate a new one.
                     if let Some(root) = root_key_of(&joined)?.filter(|_| lacks_root) {
                         for data_dir in &data_dirs {
                             root_key::write(&data_dir.disk, &root).await?;

@@ -1,11 +1,11 @@
 //! How many connections this process can hold, by the file descriptors it may have.
 
-/// Descriptors that files, other processes and a moment of crowding may need.
+/// Descriptors kept for files, internal connections and bursts.
 const RESERVE: usize = 32;
-/// With fewer connections a door gives no service.
+/// The fewest connections with which a listener is useful.
 const CONNECTIONS_MIN: usize = 8;
 
-/// Connections that each door holds at most.
+/// The connection limit of each listener.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Connections {
     /// S3.
@@ -16,8 +16,8 @@ pub struct Connections {
     pub nbd: usize,
 }
 
-/// Raises the limit of descriptors as far as it goes, and answers how many of the `wanted` connections
-/// there is room for beside what is open now: whoever fills one door takes nothing from the others, nor from files.
+/// Raises the descriptor limit to its maximum and reduces `wanted` to fit beside the descriptors open now. A flood on
+/// one listener then cannot starve the other listeners or files.
 pub fn connections(wanted: Connections) -> Connections {
     let mut limit = libc::rlimit { rlim_cur: 0, rlim_max: 0 };
     // SAFETY: both calls read or write the struct they are given and nothing else.

@@ -1,8 +1,8 @@
 //! The directories of a process: those it was started with, and those that were added while it ran.
 //!
-//! The file `directories` in every directory of the process lists the added ones;
-//! the highest generation counts. A directory is in the list before its disk is registered, so that a
-//! crash in between is mended by the next start; one that was taken out of the pool leaves the list.
+//! The file `directories` in every directory of the process lists the added ones; the highest generation counts. A
+//! directory is in the list before its disk is registered, so that a crash in between is repaired by the next start;
+//! one that was taken out of the pool leaves the list.
 
 use std::cell::{Cell, RefCell};
 use std::path::Path;
@@ -30,23 +30,23 @@ use super::{NodeError, document, replica_files};
 
 /// What a process needs to open one more directory.
 pub struct DirectoryContext {
-    /// The machine.
+    /// Clock, tasks, network and disks.
     pub platform: Platform,
     /// Where its stores are served.
     pub service: ChunkService,
-    /// Where they are announced.
+    /// The registration of its disks.
     pub registered_disks: RegisteredDisks,
-    /// The way to the metaserver.
+    /// The metadata client.
     pub meta: MetaClient,
-    /// How it is called and where it is reached.
+    /// Its name and addresses.
     pub naming: Naming,
-    /// The failure domain of all disks; one for each if there is none.
+    /// The failure domain of all disks; `None` gives each disk its own.
     pub domain: Option<String>,
     /// Time of a scrub.
     pub scrub: Option<Duration>,
     /// The metaserver replicas of the process, if it may hold several.
     pub replicas: Option<Replicas>,
-    /// The operator keeps the root key: it lies in no directory.
+    /// The root key comes from `--root-key` and is not stored in the directories.
     pub is_root_key_given: bool,
 }
 
@@ -58,9 +58,9 @@ struct SharedDirectories {
     added: RefCell<DirectoryList>,
     /// All that are served.
     data_dirs: RefCell<Vec<DataDir>>,
-    /// Two changes at once would lose one.
+    /// Serializes changes, which would otherwise overwrite each other.
     changing: tokio::sync::Mutex<()>,
-    /// It is being looked whether the last replica of the metadata has to move.
+    /// A task of `move_last_replica` is running.
     moving: Cell<bool>,
 }
 
@@ -69,8 +69,8 @@ struct SharedDirectories {
 pub struct Directories(Rc<SharedDirectories>);
 
 impl Directories {
-    /// Those of a process that was started with `bases`, of which one at least belongs to its
-    /// cluster; `added` is what they say.
+    /// `bases` are the directories from the command line, at least one of which belongs to a cluster; `added` is the
+    /// list read from them.
     ///
     /// # Errors
     /// None belongs to a cluster.
@@ -83,7 +83,7 @@ impl Directories {
         Ok(Directories(Rc::new(SharedDirectories { parts, own, members, bases, added, data_dirs, changing, moving })))
     }
 
-    /// These were added before this start and are served already.
+    /// Records directories from the list whose stores are already running.
     pub fn add_served(&self, data_dirs: &[DataDir]) {
         self.0.data_dirs.borrow_mut().extend(data_dirs.iter().cloned());
     }
@@ -114,7 +114,7 @@ impl Directories {
         Ok(id)
     }
 
-    /// One without an identity is nobody's yet.
+    /// Refuses a directory of another cluster. One without an identity passes.
     fn is_of_cluster(&self, data_dir: &DataDir) -> Result<(), NodeError> {
         if data_dir.identity.as_ref().is_some_and(|own| own.cluster != self.0.own.cluster) {
             let text =
@@ -124,7 +124,7 @@ impl Directories {
         Ok(())
     }
 
-    /// Takes a directory into the pool; answers its disk.
+    /// Adds a directory to the pool and returns its disk number.
     async fn add(&self, path: &Path) -> Result<u64, NodeError> {
         let _one = self.0.changing.lock().await;
         if !path.is_absolute() {
@@ -152,7 +152,7 @@ impl Directories {
             identity::write_members(&mut data_dir, &self.0.members).await?;
         }
         if self.0.parts.replicas.is_some() {
-            // One day it may be the only one that is left.
+            // The process must be able to start from this directory alone.
             let parts = &self.0.parts;
             IdentityFiles::of(&parts.platform, &self.data_dirs(), parts.is_root_key_given)
                 .await
@@ -175,7 +175,7 @@ impl Directories {
         registered_disks.register(&self.0.parts.meta).await.map_err(|error| NodeError::new(error.to_string()))?;
         match registered_disks.disk_of(store) {
             Some(disk) => {
-                // Whoever drains another one for it next has it counted.
+                // Report the disk now, so that a drain that follows immediately can count on it.
                 if let Err(error) = self.0.parts.meta.heartbeat(registered_disks.reports()).await {
                     tracing::debug!(%error, "the new disk is reported with the next heartbeat");
                 }
@@ -192,8 +192,7 @@ impl Directories {
         }
     }
 
-    /// Says in every directory that the cluster's feature level has risen, durably: an older program
-    /// refuses it then.
+    /// Durably records a raised feature level in every directory, so that older programs refuse it.
     pub async fn raise(&self, level: u64) {
         let is_behind = |data_dir: &DataDir| data_dir.identity.as_ref().is_some_and(|own| own.feature_level < level);
         if !self.0.data_dirs.borrow().iter().any(is_behind) {
@@ -208,7 +207,7 @@ impl Directories {
         }
     }
 
-    /// Serves disks that were taken out of the pool no more, and does not open them again.
+    /// Stops serving removed disks and drops them from the list.
     pub async fn drop_removed(&self, disks: &[u64]) {
         for disk in disks {
             let Some(store) = self.0.parts.registered_disks.remove(*disk) else { continue };
@@ -222,8 +221,7 @@ impl Directories {
         }
     }
 
-    /// Looks behind the caller's back whether a metaserver replica is to begin in one of the
-    /// directories.
+    /// Checks in the background whether a metadata replica must be replaced.
     pub fn spawn_replica_check(&self) {
         let this = self.clone();
         self.0.parts.platform.tasks().spawn(async move {
@@ -232,8 +230,8 @@ impl Directories {
         });
     }
 
-    /// Looks behind the caller's back whether the last replica of the metadata has to leave a directory that is drained, or one
-    /// has to leave that is too many.
+    /// Checks in the background whether the last metadata replica must leave a draining directory, or a surplus replica
+    /// must leave the group.
     pub fn move_last_replica(&self) {
         let Some(replicas) = self.0.parts.replicas.clone() else { return };
         if self.0.data_dirs.borrow().len() < 2 || !replicas.need_attention() || self.0.moving.replace(true) {
@@ -248,7 +246,7 @@ impl Directories {
         });
     }
 
-    /// Directories are held only while one changes: others may wait for them.
+    /// Takes the lock only while a directory changes, because other tasks wait for it.
     async fn move_a_step(&self, replicas: &Replicas) -> Result<(), NodeError> {
         match replicas.next_step(&self.data_dirs()).await? {
             ReplicaAction::Nothing if replicas.lacks_one() => {
@@ -270,11 +268,11 @@ impl Directories {
         Ok(())
     }
 
-    /// A replica here leaves the group for good, and another one may begin in its directory: now, or if something of it
-    /// is open still, after the next start.
+    /// Removes a local replica from the group. Its directory can take a new replica immediately or, if its files are
+    /// still open, after the next start.
     ///
     /// # Errors
-    /// The others do not let it go; the disk.
+    /// The leader refuses, or the disk fails.
     pub async fn remove_replica(&self, replicas: &Replicas, raft_id: u64) -> Result<(), NodeError> {
         let its = self.data_dirs().into_iter().find(|data_dir| replicas.raft_id_in(data_dir) == raft_id);
         let is_closed = replicas.leave_group(raft_id).await?;
@@ -293,7 +291,7 @@ impl Directories {
         }
     }
 
-    /// A metaserver replica whose directory is gone begins anew in another one.
+    /// Starts replacements for replicas whose directories were removed.
     async fn fill_replicas(&self) {
         let Some(replicas) = &self.0.parts.replicas else { return };
         let data_dirs = self.0.data_dirs.borrow().clone();
@@ -302,24 +300,24 @@ impl Directories {
         }
     }
 
-    /// Directories that are served, as they are now; hold `changing` while one is exchanged.
+    /// A snapshot of the served directories. Hold `changing` while updating one.
     pub fn data_dirs(&self) -> Vec<DataDir> {
         self.0.data_dirs.borrow().clone()
     }
 
-    /// A directory's identity has changed.
+    /// Replaces the entry of a directory whose identity has changed.
     pub fn update(&self, data_dir: DataDir) {
         let mut data_dirs = self.0.data_dirs.borrow_mut();
         data_dirs.retain(|old| old.disk.path() != data_dir.disk.path());
         data_dirs.push(data_dir);
     }
 
-    /// Nobody else changes directories until the guard goes.
+    /// Locks the directories against other changes.
     pub async fn changing(&self) -> tokio::sync::MutexGuard<'_, ()> {
         self.0.changing.lock().await
     }
 
-    /// Puts a directory on the list. Answers whether it was not there, nor given at the start.
+    /// Adds a directory to the list. Returns false if it is already listed or was on the command line.
     async fn remember(&self, new: &Disk) -> Result<bool, NodeError> {
         let (mut added, path) = (self.0.added.borrow().clone(), new.path());
         if self.0.bases.iter().any(|base| base.path() == path) || added.added.iter().any(|other| other == path) {
@@ -342,12 +340,12 @@ impl Directories {
         }
     }
 
-    /// Durable in one directory at least; `new` is not served yet.
+    /// Writes the list to the served directories and to `new`. Succeeds if at least one copy is durable.
     async fn write(&self, mut added: DirectoryList, new: Option<&Disk>) -> Result<(), NodeError> {
         added.generation += 1;
         let bytes = document::encode(&added).map_err(|error| NodeError::new(error.to_string()))?;
         let (mut written, mut last) = (0, String::new());
-        // Any of them may be what the process is started with next.
+        // The next start may name any of them.
         let served = self.data_dirs().into_iter().map(|data_dir| data_dir.disk);
         for disk in served.chain(new.cloned()) {
             match disk.write_file(FILE, &bytes).await {
@@ -362,7 +360,7 @@ impl Directories {
         Ok(())
     }
 
-    /// Carries out a request that is meant for the process; `None` if it is not.
+    /// Handles a request to add a directory.
     pub async fn answer(&self, ask: &AddDisk) -> Reply {
         match self.add(Path::new(&ask.path)).await {
             Ok(disk) => Reply::of(Answer::DiskAdded(DiskAdded { disk })),
@@ -378,7 +376,7 @@ impl Directories {
     }
 }
 
-/// Serves what chunkservers are asked.
+/// The handler of chunkserver requests.
 pub fn chunk_handler(clock: &Clock, service: &ChunkService, directories: &Directories) -> Handler {
     let (clock, service, directories) = (clock.clone(), service.clone(), directories.clone());
     Rc::new(move |call| {
@@ -388,7 +386,7 @@ pub fn chunk_handler(clock: &Clock, service: &ChunkService, directories: &Direct
                 return Box::pin(directories.answer(ask)).await;
             }
             let reply = match &call.body {
-                // Of a disk that answers nothing no more reads are kept than somebody waits for. A write goes on.
+                // Reads are dropped at the caller's deadline, so they do not pile up on a hung disk. Writes continue.
                 Request::Read(_) => {
                     let left = call.deadline.saturating_since(clock.now());
                     let timed_out =

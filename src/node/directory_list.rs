@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::identity::{self, DataDir};
 use super::{NodeError, document};
 
-/// The list, in each of them.
+/// The name of the list in each directory.
 pub const FILE: &str = "directories";
 
 /// The file `directories`.
@@ -29,10 +29,10 @@ impl DirectoryList {
         self.generation
     }
 
-    /// What directories that a process was started with say.
+    /// Reads the newest list in the directories from the command line.
     ///
     /// # Errors
-    /// No list is whole, and one is damaged.
+    /// A copy is damaged and none is intact.
     pub async fn read(bases: &[DataDir]) -> Result<DirectoryList, NodeError> {
         let mut found = DirectoryList { version: 1, ..DirectoryList::default() };
         let (mut are_read, mut damaged) = (0, None);
@@ -47,12 +47,12 @@ impl DirectoryList {
             }
         }
         match damaged {
-            // Each directory has a copy, and gets a whole one again.
+            // The damaged copy is replaced later in the start.
             Some(error) if are_read > 0 => tracing::warn!(%error, "the copy of another directory is used"),
             Some(error) => return Err(error),
             None => {}
         }
-        // Some may be given by now.
+        // An added directory may be on the command line by now.
         found.added.retain(|path| !bases.iter().any(|base| base.disk.path() == path));
         Ok(found)
     }

@@ -15,10 +15,10 @@ use super::replicas::Replicas;
 
 const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Who belongs to the group, as the one says who knows most of those that answer.
+/// The group's members, according to the responding replica with the highest applied index.
 ///
 /// # Errors
-/// Nobody answers.
+/// No replica responds.
 pub async fn ask_group(meta: &MetaClient, known: &BTreeSet<String>) -> Result<LogEnd, NodeError> {
     let peers = meta.peers();
     let asks = known.iter().map(|address| async move {

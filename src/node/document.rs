@@ -1,8 +1,8 @@
-//! The JSON files of a directory (`members`, `directories`, `node.json`, `tls.json`, `authority.json`): replaced whole,
-//! and with a check, so that no flipped bit passes for another address or generation.
+//! The JSON files of a directory (`members`, `directories`, `node.json`, `tls.json`, `authority.json`): replaced
+//! atomically, and with a checksum, so that no flipped bit passes for another address or generation.
 //!
-//! The check is the CRC-64 of the text, as 64 blanks and tabs behind it. JSON allows them there, so an older program reads
-//! the file as ever, and an editor shows what it always did (docs/decisions/directories.md).
+//! The checksum is the CRC-64 of the text, as 64 spaces and tabs after it. JSON allows them there, so an older program
+//! still reads the file, and an editor shows plain JSON (docs/decisions/directories.md).
 //!
 //! ```text
 //! { ...text... } LF  64 x (blank = 0 | tab = 1), highest bit first  LF
@@ -16,26 +16,26 @@ use types::checksum::crc64;
 use super::NodeError;
 use super::identity::DataDir;
 
-/// Blanks and tabs of a check.
+/// The length of the encoded checksum.
 const CHECK_LEN: usize = 64;
 
-/// Why a text is not read.
+/// Why a file cannot be decoded.
 #[derive(Debug, thiserror::Error)]
 pub enum DocumentError {
-    /// It is not what was written.
+    /// The checksum does not match.
     #[error(
         "damaged: the text does not fit the check behind it; if it was changed by hand, remove all blanks at its end"
     )]
     Check,
-    /// It is no JSON, or not of this kind.
+    /// It is not JSON of the expected type.
     #[error("damaged: {0}")]
     Text(#[from] serde_json::Error),
 }
 
-/// The text of a file.
+/// Encodes a value with its checksum.
 ///
 /// # Errors
-/// The value has no JSON.
+/// The value cannot be serialized.
 pub fn encode<T: Serialize>(value: &T) -> Result<Vec<u8>, serde_json::Error> {
     let mut text = serde_json::to_vec_pretty(value)?;
     let check = crc64(&text);
@@ -45,7 +45,7 @@ pub fn encode<T: Serialize>(value: &T) -> Result<Vec<u8>, serde_json::Error> {
     Ok(text)
 }
 
-/// Reads the text of a file. One without any check is taken as it is: older programs wrote none, and people change files.
+/// Decodes a file. A missing checksum is accepted: older programs wrote none, and operators edit files.
 ///
 /// # Errors
 /// Damaged.
@@ -76,7 +76,7 @@ pub async fn read<T: DeserializeOwned>(disk: &Disk, name: &str) -> Result<Option
 /// Replaces a file of a directory, durably and whole, readable by its owner alone.
 ///
 /// # Errors
-/// The disk.
+/// A disk error.
 pub async fn write<T: Serialize>(disk: &Disk, name: &str, value: &T) -> Result<(), NodeError> {
     let failed =
         |error: &dyn std::fmt::Display| NodeError::new(format!("{}: {error}", disk.path().join(name).display()));
@@ -84,11 +84,11 @@ pub async fn write<T: Serialize>(disk: &Disk, name: &str, value: &T) -> Result<(
     disk.write_file(name, &text).await.map_err(|error| failed(&error))
 }
 
-/// What a file says of which every directory of a process has a copy, and where it was found. Damaged copies are
-/// replaced by a whole one; a crash in between leaves them for the next start.
+/// Reads a file that every directory has a copy of, and returns the first intact copy with its directory. Damaged
+/// copies are overwritten; after a crash the next start does it.
 ///
 /// # Errors
-/// Some are damaged and none is whole.
+/// A copy is damaged and none is intact.
 pub async fn read_copies<'a, T: Serialize + DeserializeOwned>(
     data_dirs: &'a [DataDir],
     name: &str,
@@ -131,7 +131,7 @@ mod tests {
         for bit in 0..text.len() * 8 {
             let mut flipped = text.clone();
             flipped[bit / 8] ^= 1 << (bit % 8);
-            // Of the line feed behind the text and the last one nothing depends, and each flip makes them something else.
+            // The checksum does not cover the two line feeds, but a flip turns them into bytes that are refused.
             assert!(decode::<Members>(&flipped).is_err(), "bit {bit} of {}", text.len() * 8);
         }
     }

@@ -27,7 +27,7 @@ use super::identity_files::{self, IdentityFiles};
 use super::naming::{NODE_FILE, NodeFile};
 use super::{NodeError, root_key};
 
-/// What a person says of a node.
+/// A node's name, address and failure domain, from the command line.
 #[derive(Clone, Debug, Default)]
 pub struct NodeOptions {
     /// Its name; the machine's if none is given.
@@ -56,11 +56,11 @@ fn machine_name() -> Option<String> {
     Some(text.trim().to_owned()).filter(|name| !name.is_empty())
 }
 
-/// Makes directories the first node of a cluster that others can join. They may hold a cluster of one
-/// process already, whose server does not run. Answers what it wrote.
+/// Makes directories the first node of a cluster that others can join. They may hold the data of a stopped standalone
+/// server. Returns the new `node.json`.
 ///
 /// # Errors
-/// In use, of several clusters, or the disk.
+/// They are in use or belong to several clusters, or a disk fails.
 pub async fn init(platform: &Platform, dirs: &[PathBuf], options: NodeOptions) -> Result<NodeFile, NodeError> {
     let file = options.file()?;
     let (mut data_dirs, _) = open_data_dirs(platform, dirs).await?;
@@ -76,7 +76,7 @@ pub async fn init(platform: &Platform, dirs: &[PathBuf], options: NodeOptions) -
     Ok(file)
 }
 
-/// The authority and the first node's certificates, then the file that makes it a node.
+/// Writes the authority and the first node's certificates, then `node.json`.
 async fn certify(platform: &Platform, data_dirs: &[DataDir], file: &NodeFile) -> Result<(), NodeError> {
     let Some(own) = data_dirs.iter().find_map(|data_dir| data_dir.identity.as_ref()) else {
         return Err(NodeError::new("directory without identity"));
@@ -100,10 +100,10 @@ async fn certify(platform: &Platform, data_dirs: &[DataDir], file: &NodeFile) ->
     Ok(())
 }
 
-/// Makes empty directories a node of the cluster that gave the token. Answers what it wrote.
+/// Makes empty directories a node of the token's cluster. Returns the new `node.json`.
 ///
 /// # Errors
-/// Not let in, not empty, or the disk.
+/// The join is refused, a directory is not empty, or a disk fails.
 pub async fn join(
     platform: &Platform,
     token: &str,
@@ -152,18 +152,18 @@ pub async fn join(
     Ok(file)
 }
 
-/// Whether a process with these directories would be the one to make a root key: the cluster was founded in one of them.
-/// Nodes that joined know no founders.
+/// Whether a process with these directories would be the one to make a root key: the cluster was founded in one of
+/// them. Nodes that joined know no founders.
 pub fn is_source(data_dirs: &[DataDir]) -> bool {
     data_dirs.iter().filter_map(|data_dir| data_dir.members.as_ref()).any(|members| !members.founders.is_empty())
 }
 
-/// What node a process is, from its directories; with `internal` it becomes the first node of a cluster
-/// if it is none, or is reached there from now on: `move_to` has that remembered. `bases` of the homes were given by a
-/// person. Also answers where it was reached before, if that was elsewhere.
+/// Reads `node.json` from the first `bases` directories, those from the command line. With `internal`, a standalone
+/// server becomes the first node of a cluster, and a node changes its address. In that case the old address is returned
+/// too, and `move_to` must persist the change.
 ///
 /// # Errors
-/// The disk, or an address that cannot be.
+/// A disk error or an invalid address.
 pub async fn node_file(
     platform: &Platform,
     data_dirs: &[DataDir],
@@ -212,14 +212,14 @@ pub async fn check_name_unique(meta: &MetaClient, own: &NodeFile) -> Result<(), 
     }
 }
 
-/// How long the process at the earlier address may take to say that it is there.
+/// The timeout for probing whether another process serves the same node.
 const TWIN_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The node is reached elsewhere from now on. It is not while another process serves the same stores at its earlier
-/// address: then these directories are copies, and two that vote under one name would undo what was decided.
+/// Persists a new address. Refused while a process serves the same stores at the old address: these directories are
+/// then copies, and two voters with one Raft id could undo committed entries.
 ///
 /// # Errors
-/// Somebody is there; the disk.
+/// The stores are served at the old address, or a disk fails.
 pub async fn move_to(peers: &Peers, data_dirs: &[DataDir], file: &NodeFile, before: &str) -> Result<(), NodeError> {
     for data_dir in data_dirs {
         let Some(own) = &data_dir.identity else { continue };
@@ -235,15 +235,15 @@ pub async fn move_to(peers: &Peers, data_dirs: &[DataDir], file: &NodeFile, befo
                 )));
             }
             Err(CallError::Refused(_)) => {}
-            // Nobody is there: neither are the others.
+            // The old address is unreachable, so the other stores need no probe.
             Err(_) => break,
         }
     }
     remember(data_dirs, file).await
 }
 
-/// Writes `node.json` anew wherever it is. The first directory's copy is what the next start goes by, so it is written last:
-/// a crash before that has the next start move the node once more, as a whole.
+/// Rewrites every copy of `node.json`. The next start reads the first directory's copy, so that is written last: after
+/// an earlier crash the whole move is repeated.
 async fn remember(data_dirs: &[DataDir], file: &NodeFile) -> Result<(), NodeError> {
     for data_dir in data_dirs.iter().rev() {
         if read::<NodeFile>(&data_dir.disk, NODE_FILE).await.is_ok_and(|held| held.is_some()) {
@@ -253,11 +253,11 @@ async fn remember(data_dirs: &[DataDir], file: &NodeFile) -> Result<(), NodeErro
     Ok(())
 }
 
-/// The certificates of a node that starts. Such as grow old are renewed before anybody is spoken to, if the authority is
-/// here: nobody listens to who shows one that has ended.
+/// Loads a node's certificates at startup. If the authority is here, old ones are renewed before the first connection,
+/// because peers refuse an expired certificate.
 ///
 /// # Errors
-/// No directory has any; the disk.
+/// No directory has certificates, or a disk fails.
 pub async fn certificates(
     platform: &Platform,
     data_dirs: &[DataDir],
@@ -294,7 +294,7 @@ mod tests {
                 write(&data_dir.disk, NODE_FILE, &old).await.expect("written");
                 data_dirs.push(data_dir);
             }
-            // The second directory takes nothing more.
+            // Make writes to the second directory fail.
             for number in 0..4 {
                 std::fs::create_dir(path.join("b").join(format!(".{NODE_FILE}.{number}.tmp"))).expect("in the way");
             }

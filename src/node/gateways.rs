@@ -1,4 +1,4 @@
-//! The doors of a process: S3 and the admin API, over one object layer.
+//! Builds the client layers of a process and starts the S3 and NBD gateways on them.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -39,7 +39,7 @@ pub struct ChunkLayer {
 }
 
 impl ChunkLayer {
-    /// Over the metaserver `meta` speaks to.
+    /// Builds the layer with a read cache of `cache_bytes`.
     pub fn new(meta: &MetaClient, cache_bytes: usize) -> ChunkLayer {
         let shards = Shards::new(meta.peers().clone(), DiskMap::new(meta.clone()));
         let writer = ChunkWriter::new(meta.clone(), shards.clone());
@@ -84,24 +84,24 @@ pub fn objects(
     Objects::new(meta.clone(), chunks.writer.clone(), chunks.reader.clone(), row, config)
 }
 
-/// Days for which buckets and volumes are kept in the trash, unless somebody says otherwise.
+/// The default of `--trash-days`.
 pub const TRASH_DAYS: f64 = 7.0;
 
 /// The time for which buckets and volumes are kept in the trash.
 ///
 /// # Errors
-/// No number of days.
+/// `days` is out of range.
 pub fn trash_keep(days: f64) -> Result<Duration, NodeError> {
     let text = format!("--trash-days {days} is not between 0 and 36525");
     super::admin::trash::keep_time(days).ok_or(NodeError { text, exit: 2 })
 }
 
-/// The volumes of a process, which `node` names to others.
+/// The volume registry of a process; `node` is its name as an owner.
 pub fn volumes(meta: &MetaClient, chunks: &ChunkLayer, node: &str) -> Registry {
     Registry::new(meta.clone(), chunks.shards.clone(), chunks.reader.clone(), node)
 }
 
-/// Keeps volumes in order that nobody has attached, as a task. `node` names this process to others.
+/// Starts the maintenance of detached volumes; `node` is this process's name as an owner.
 pub fn spawn_volume_maintenance(meta: &MetaClient, chunks: &ChunkLayer, node: &str) {
     let (shards, reader) = (chunks.shards.clone(), chunks.reader.clone());
     start_idle_maintenance(
@@ -110,7 +110,7 @@ pub fn spawn_volume_maintenance(meta: &MetaClient, chunks: &ChunkLayer, node: &s
     );
 }
 
-/// Connections that the doors of this process hold, by its memory and descriptors; S3's go into its settings.
+/// Derives the connection limits from memory and descriptors, and stores S3's in `config`.
 pub fn connections(config: &mut s3_gateway::config::Config) -> Connections {
     let s3 = config.connections_max.min(memory::shares().connections);
     let wanted = Connections { s3, admin: s3_gateway::admin::CONNECTIONS_MAX, nbd: nbd::server::CONNECTIONS_MAX };
@@ -134,7 +134,7 @@ pub fn spawn_nbd(
     endpoint
 }
 
-/// Serves S3 as a task. What is answered counts its requests.
+/// Serves S3 in a task. The returned gateway holds the metrics.
 pub fn spawn_s3(
     platform: &Platform,
     listener: Listener,
@@ -146,7 +146,7 @@ pub fn spawn_s3(
     let gateway = Rc::new(Gateway::new(platform, objects.clone(), config, stop.clone()));
     let served = gateway.clone();
     platform.tasks().spawn(async move {
-        // Only a mistake of ours breaks a listener. To live on without it would look healthy and serve nobody.
+        // Only a bug breaks a listener. Without it the process would look healthy and serve nothing.
         if let Err(error) = s3_gateway::http::server::serve_s3(served, listener).await {
             panic!("S3 is not served any more: {error}: {:?}", std::error::Error::source(&error));
         }
@@ -154,7 +154,7 @@ pub fn spawn_s3(
     gateway
 }
 
-/// How long what clients have under way may take when the process is about to end.
+/// The grace period for requests in flight at shutdown.
 const LAST_REQUESTS: Duration = Duration::from_secs(25);
 
 /// Takes no new clients and lets those that are there finish.

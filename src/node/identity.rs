@@ -1,8 +1,8 @@
-//! Who a directory is: its identity file, and which replicas the cluster was founded with.
+//! The identity of a data directory: its identity file, and which replicas the cluster was founded with.
 //!
-//! A cluster is founded in two steps: identities first, then the file `members` in every
-//! directory. A crash in between leaves directories without `members`, which are founded anew; a
-//! directory with `members` belongs to a cluster for ever.
+//! A cluster is founded in two steps: identities first, then the file `members` in every directory. A crash in between
+//! leaves directories without `members`, which are founded again; a directory with `members` belongs to a cluster
+//! forever.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -24,8 +24,8 @@ const MEMBERS: &str = "members";
 /// How often a locked directory is tried again, and the pause between.
 const LOCK_TRIES: u32 = 20;
 const LOCK_PAUSE: Duration = Duration::from_millis(50);
-/// Present from before a replica is named in a directory until it was started there: tells an empty directory that is
-/// new from one that was emptied. A replica that was emptied must not vote again as who it was.
+/// A marker that exists from before a replica is assigned to a directory until its first start. It distinguishes a new
+/// replica from a wiped one, which must not vote again under its old id.
 const FOUNDING: &str = "founding";
 
 /// The file `members`.
@@ -39,33 +39,32 @@ pub struct Members {
 }
 
 impl Members {
-    /// Founders by number.
+    /// The founders by Raft id.
     pub fn founders(&self) -> BTreeMap<u64, String> {
         let parsed =
             self.founders.iter().filter_map(|(id, address)| Some((u64::from_str_radix(id, 16).ok()?, address.clone())));
         parsed.collect()
     }
 
-    /// From numbers.
+    /// The inverse of [`Members::founders`].
     pub fn of(founders: &BTreeMap<u64, String>) -> Members {
         let founders = founders.iter().map(|(id, address)| (format!("{id:016x}"), address.clone()));
         Members { version: 1, founders: founders.collect() }
     }
 }
 
-/// A directory with what it says of itself.
+/// An open data directory with its identity.
 #[derive(Clone)]
 pub struct DataDir {
     /// The directory, locked by this process.
     pub disk: Disk,
-    /// Absent in a directory that is new or whose founding was cut short.
+    /// Absent in a directory that is new or whose founding was interrupted.
     pub identity: Option<Identity>,
     /// Present once the founding was complete.
     pub members: Option<Members>,
-    /// `members` is missing although the directory was served: it must not be founded anew, which would be the end of what is
-    /// stored there.
+    /// `members` is missing although the directory holds a store. Initializing it again would destroy the data.
     pub lacks_members: bool,
-    /// Something in a directory that is nobody's yet, and not Bixi's.
+    /// The name of a foreign file in an uninitialized directory.
     foreign: Option<String>,
 }
 
@@ -75,10 +74,10 @@ impl DataDir {
         DataDir { disk, identity, members: None, lacks_members: false, foreign: None }
     }
 
-    /// Whether a new store can begin here.
+    /// Checks that a new store can be created here.
     ///
     /// # Errors
-    /// Something lies there.
+    /// The directory is not empty.
     pub fn check_new(&self) -> Result<(), NodeError> {
         let path = self.disk.path().display();
         if self.lacks_members {
@@ -103,7 +102,7 @@ fn is_of_a_store(name: &str) -> bool {
         || name.starts_with("state-")
 }
 
-/// What may lie in a directory before it is served: who it is, what a process needs to start, and what file systems make.
+/// The entries allowed in a directory that has no store yet: identity files, and what file systems create.
 const IDENTITY_FILES: [&str; 12] = [
     IDENTITY,
     MEMBERS,
@@ -121,9 +120,10 @@ const IDENTITY_FILES: [&str; 12] = [
 
 /// Why a directory was not opened.
 pub enum OpenError {
-    /// Its disk or file system fails, or what it says of itself is damaged: the process can do without it if it has others.
+    /// Its disk or file system fails, or its identity files are damaged: the process can do without it if it has
+    /// others.
     Disk(NodeError),
-    /// It must not be used as it is; somebody has to look.
+    /// It must not be used until an operator has intervened.
     Refused(NodeError),
 }
 
@@ -139,7 +139,7 @@ fn failed(disk: &Disk, error: &DiskError) -> NodeError {
     NodeError::new(format!("{}: {error}", disk.path().display()))
 }
 
-/// Opens and locks a directory and reads what it says of itself.
+/// Opens and locks a directory and reads its identity.
 ///
 /// # Errors
 /// Locked by another process, unreadable, or its identity is damaged.
@@ -238,10 +238,10 @@ pub fn fresh(
     }
 }
 
-/// The directory with the cluster's feature level in its identity, durably.
+/// Durably raises the feature level in the directory's identity.
 ///
 /// # Errors
-/// The disk.
+/// A disk error.
 pub async fn raised(mut data_dir: DataDir, feature_level: u64) -> Result<DataDir, NodeError> {
     if let Some(own) = data_dir.identity.clone().filter(|own| own.feature_level < feature_level) {
         write_identity(&mut data_dir, Identity { feature_level, ..own }).await?;
@@ -252,17 +252,17 @@ pub async fn raised(mut data_dir: DataDir, feature_level: u64) -> Result<DataDir
 /// Writes a directory's identity, durably.
 ///
 /// # Errors
-/// The disk.
+/// A disk error.
 pub async fn write_identity(data_dir: &mut DataDir, identity: Identity) -> Result<(), NodeError> {
     data_dir.disk.write_file(IDENTITY, &identity.encode()).await.map_err(|error| failed(&data_dir.disk, &error))?;
     data_dir.identity = Some(identity);
     Ok(())
 }
 
-/// Says that the replica in this directory is yet to be started for the first time, durably.
+/// Durably marks the directory's replica as never started.
 ///
 /// # Errors
-/// The disk.
+/// A disk error.
 pub async fn begin_founding(data_dir: &DataDir) -> Result<(), NodeError> {
     data_dir
         .disk
@@ -274,16 +274,16 @@ pub async fn begin_founding(data_dir: &DataDir) -> Result<(), NodeError> {
 /// Whether the replica in this directory is yet to be started for the first time.
 ///
 /// # Errors
-/// The disk.
+/// A disk error.
 pub async fn is_founding(data_dir: &DataDir) -> Result<bool, NodeError> {
     let found = data_dir.disk.read_file(FOUNDING).await.map_err(|error| failed(&data_dir.disk, &error))?;
     Ok(found.is_some())
 }
 
-/// The replica was started.
+/// Removes the marker after the replica's first start.
 ///
 /// # Errors
-/// The disk.
+/// A disk error.
 pub async fn founding_is_over(data_dir: &DataDir) -> Result<(), NodeError> {
     match data_dir.disk.remove(FOUNDING).await {
         Ok(()) | Err(DiskError::NotFound { .. }) => Ok(()),
@@ -294,7 +294,7 @@ pub async fn founding_is_over(data_dir: &DataDir) -> Result<(), NodeError> {
 /// Writes a directory's `members`, durably: from then on it belongs to the cluster.
 ///
 /// # Errors
-/// The disk.
+/// A disk error.
 pub async fn write_members(data_dir: &mut DataDir, members: &Members) -> Result<(), NodeError> {
     let text = document::encode(members).map_err(|error| NodeError::new(error.to_string()))?;
     data_dir.disk.write_file(MEMBERS, &text).await.map_err(|error| failed(&data_dir.disk, &error))?;

@@ -1,8 +1,8 @@
-//! Papers: the small files without which a process does not start, or cannot read all that is stored.
+//! Node identity files: the small files that a process needs to start and to read all stored data.
 //!
-//! Every directory of a process has them, so that whichever are left after others were replaced suffice. They are
-//! copied to directories that lack them at each start, and to one that is added before it is served. `node.json` is
-//! written last, as by who makes a node: a directory that has it has all of them.
+//! Every directory has them, so any surviving directory suffices. Missing copies are restored at each start, and an
+//! added directory gets them before it is served. `node.json` is always written last: a directory that has it has all
+//! of them.
 
 use platform::Platform;
 use platform::disk::Disk;
@@ -16,10 +16,10 @@ use super::identity::DataDir;
 use super::naming::{NODE_FILE, NodeFile};
 use super::{NodeError, root_key};
 
-/// The root user's access key, for people.
+/// The file with the root user's access key, for the operator.
 pub const CREDENTIALS: &str = "credentials";
 
-/// What the directories of a process have together. No `Debug`: it holds secrets.
+/// The best copy of each file across the directories. No `Debug`: it holds secrets.
 #[derive(Default)]
 pub struct IdentityFiles {
     /// Seconds since 1970.
@@ -33,8 +33,8 @@ pub struct IdentityFiles {
 }
 
 impl IdentityFiles {
-    /// Of directories of one cluster; those that cannot be read do not count. With `is_given` the operator keeps the root
-    /// key, and it is none of them.
+    /// Collects the files from directories of one cluster, skipping unreadable copies. With `is_given` the root key
+    /// comes from `--root-key` and is left out.
     pub async fn of(platform: &Platform, data_dirs: &[DataDir], is_given: bool) -> IdentityFiles {
         let now = seconds(platform);
         let (mut found, mut authorities) = (IdentityFiles { now, ..IdentityFiles::default() }, Vec::new());
@@ -47,7 +47,7 @@ impl IdentityFiles {
             found.added = later(found.added, known(disk, DIRECTORIES_FILE).await, DirectoryList::generation);
             found.node = found.node.or(known(disk, NODE_FILE).await);
         }
-        // A directory that was away while the authority was exchanged has the one before.
+        // A directory that was offline during a rotation still has the old authority.
         let signs = |one: &Authority| {
             found.certificates.as_ref().is_some_and(|held| held.authorities.starts_with(&one.certificate))
         };
@@ -60,10 +60,10 @@ impl IdentityFiles {
         found
     }
 
-    /// Gives a directory what it lacks, or has an older one of.
+    /// Writes the files that a directory lacks or has in an older version.
     ///
     /// # Errors
-    /// The disk. What was copied stays.
+    /// A disk error. Files already copied stay.
     pub async fn copy_to(&self, data_dir: &DataDir) -> Result<(), NodeError> {
         let disk = &data_dir.disk;
         for (name, text) in [(root_key::FILE, &self.root_key), (CREDENTIALS, &self.credentials)] {
@@ -86,13 +86,13 @@ impl IdentityFiles {
         copy_to(disk, NODE_FILE, self.node.as_ref(), |_| false).await
     }
 
-    /// The certificates that serve best, and the authority that signs.
+    /// The highest-ranked certificates, and the signing authority.
     pub fn trust(self) -> (Option<NodeCertificates>, Option<Authority>) {
         (self.certificates, self.authority)
     }
 }
 
-/// Gives every directory the papers that others have. One that does not take them is told of and is not in the way.
+/// Brings the files in every directory up to date. Failures are only logged.
 pub async fn spread(platform: &Platform, data_dirs: &[DataDir], is_given: bool) {
     let files = IdentityFiles::of(platform, data_dirs, is_given).await;
     for data_dir in data_dirs {
@@ -102,8 +102,8 @@ pub async fn spread(platform: &Platform, data_dirs: &[DataDir], is_given: bool) 
     }
 }
 
-/// The authority that signs, and the authorities that the process trusts; none if no directory has one. Damaged copies are
-/// replaced by whole ones.
+/// The authority that signs, and the authorities that the process trusts; none if no directory has one. Damaged copies
+/// are replaced by whole ones.
 ///
 /// # Errors
 /// Some are damaged and none is whole.
@@ -111,16 +111,16 @@ pub async fn authority(platform: &Platform, data_dirs: &[DataDir]) -> Result<Opt
     let Some((_, first)) = read_copies::<Authority>(data_dirs, AUTHORITY_FILE).await? else { return Ok(None) };
     let (held, authority) = IdentityFiles::of(platform, data_dirs, true).await.trust();
     let authority = authority.unwrap_or(first);
-    // What it signs is worth something only among those who trust it.
+    // The trusted set must include the signing authority.
     let trusted = held.map(|held| held.authorities).filter(|trusted| trusted.contains(&authority.certificate));
     let trusted = trusted.unwrap_or_else(|| authority.certificate.clone());
     Ok(Some((authority, trusted)))
 }
 
-/// Writes a paper to all directories; one that fails does not keep the others from it.
+/// Writes a file to all directories, continuing after failures.
 ///
 /// # Errors
-/// No directory took it.
+/// Every write failed.
 pub async fn put<T: Serialize>(data_dirs: &[DataDir], name: &str, value: &T) -> Result<(), NodeError> {
     let (mut written, mut last) = (false, NodeError::new("there is no directory"));
     for data_dir in data_dirs {
@@ -192,7 +192,7 @@ mod tests {
             write(&data_dirs[0].disk, CERTIFICATES_FILE, &old).await.expect("written");
             write(&data_dirs[1].disk, CERTIFICATES_FILE, &new).await.expect("written");
             data_dirs[1].disk.write_file(CREDENTIALS, b"access_key=a\n").await.expect("written");
-            // A copy that is damaged does not keep the others from it, and is mended.
+            // A damaged copy does not block the others, and is repaired.
             data_dirs[2].disk.write_file(AUTHORITY_FILE, b"{").await.expect("written");
             root_key::keep(&platform, &[&data_dirs[1].disk], true).await.expect("root key");
             spread(&platform, &data_dirs, true).await;

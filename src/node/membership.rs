@@ -1,5 +1,5 @@
-//! A node looks after its part of the metadata: it knows who belongs to the group, begins a replica or
-//! has one leave as `voters` says, and clears away what is left of one that has left.
+//! Replica membership on one node: tracks the Raft group, starts or removes local replicas by the rule in `voters`, and
+//! retires those that have left the group.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -20,7 +20,7 @@ use super::voters::{ClusterFacts, MembershipAction, Node, step};
 use super::{NodeError, document};
 
 const PERIOD: Duration = Duration::from_secs(2);
-/// A replica here that the group does not name for so long has left it.
+/// A local replica that the group has not listed for this long has left it.
 const UNLISTED_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The worker that keeps this node's replicas in line with the placement rule.
@@ -39,14 +39,14 @@ pub struct ReplicaMembership {
     unlisted: BTreeMap<u64, Instant>,
 }
 
-/// What the cluster's disks tell.
+/// Facts derived from the cluster's disk rows.
 struct Disks {
     nodes: Vec<Node>,
     /// Stores that are to stay in use.
     staying: BTreeSet<u64>,
-    /// Numbers in the addresses of replicas that lay on disks which are not in use any more.
+    /// Replicas whose disks are no longer in use, by the number in their address.
     gone: BTreeSet<u64>,
-    /// Where the others are by now, by the same number: the group may not have decided yet that they have moved.
+    /// The current addresses of the other replicas, by the same number. The group may not have committed a move yet.
     placed: BTreeMap<u64, String>,
 }
 
@@ -85,7 +85,7 @@ impl ReplicaMembership {
     async fn reconcile(&mut self) -> Result<(), NodeError> {
         let mut known: BTreeSet<String> = self.file.contacts().into_values().collect();
         known.extend(self.replicas.known().into_values().chain(self.contacts.iter().cloned()));
-        // All may have moved at once, and who told the way at the start may know nothing any more.
+        // All nodes may have moved at once, and the contact given at startup may no longer know the group.
         known.extend(self.meta.addresses());
         let end = ask_group(&self.meta, &known).await?;
         self.replicas.servers().iter().for_each(|server| server.replica().hear_of_members(&end));
@@ -104,7 +104,7 @@ impl ReplicaMembership {
             MembershipAction::Nothing => self.needed = None,
             MembershipAction::Begin(wait) => {
                 let since = *self.needed.get_or_insert(now);
-                // One that has begun is let in first.
+                // Wait until a replica that was started earlier has joined.
                 let are_in =
                     self.replicas.servers().iter().all(|one| facts.group.contains_key(&one.replica().raft_id()));
                 if now.saturating_since(since) >= wait && are_in {
@@ -147,7 +147,7 @@ impl ReplicaMembership {
         let number = |disk: &DiskEntry| split_address(&disk.row.replica).1;
         let mut gone: BTreeSet<u64> = unused.iter().map(number).collect();
         gone.remove(&0);
-        // A lost disk is not missed once another one is in its place.
+        // A lost disk no longer counts once another one has its path.
         let place = |disk: &DiskEntry| (disk.row.address.clone(), disk.row.path.clone());
         let mut missed: BTreeSet<_> = unused.iter().filter(|disk| !disk.row.removed).map(place).collect();
         let mut placed = BTreeMap::new();
@@ -189,7 +189,7 @@ impl ReplicaMembership {
         Err(NodeError::new("no directory here is free for a replica of the metadata until the next start"))
     }
 
-    /// Replicas here that have left the group stop for good.
+    /// Retires local replicas that have left the group.
     async fn retire_unlisted(&mut self, facts: &ClusterFacts) -> Result<(), NodeError> {
         let now = self.meta.platform().clock().now();
         let here: Vec<u64> = self.replicas.servers().iter().map(|server| server.replica().raft_id()).collect();
@@ -202,7 +202,7 @@ impl ReplicaMembership {
             if now.saturating_since(since) < UNLISTED_TIMEOUT {
                 continue;
             }
-            // What was heard may be old; the leader knows, and what it says is for good.
+            // Our view may be stale, so the removal goes through the leader, whose decision is final.
             self.directories.remove_replica(&self.replicas, raft_id).await?;
         }
         Ok(())

@@ -1,14 +1,14 @@
 //! How much memory this process may use, and what it sets aside for what.
 //!
-//! The limit is the machine's memory, or less if the process lives in a control group with a limit.
-//! The shares leave half for the state of the metaserver, indexes and what nobody counts.
+//! The limit is the machine's memory, or less if the process lives in a control group with a limit. The shares leave
+//! half for the state of the metaserver, indexes and untracked allocations.
 
 /// Shares of the limit.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Shares {
     /// Bytes of chunks kept for hot reads.
     pub cache: u64,
-    /// Bytes that S3 bodies under way may hold.
+    /// Bytes that S3 bodies in flight may hold.
     pub bodies: u64,
     /// Connections of S3 clients, each of which may have its buffers full.
     pub connections: usize,
@@ -19,7 +19,7 @@ pub struct Shares {
 }
 
 const MIB: u64 = 1 << 20;
-/// Bytes of a connection's buffers: a request's head as it came and as it is understood.
+/// Bytes of a connection's buffers: the request head, raw and parsed.
 const CONNECTION: u64 = 256 << 10;
 
 /// What this process sets aside.

@@ -39,7 +39,7 @@ pub mod memory;
 
 use std::fmt;
 
-/// Why a process cannot start or go on: for people, with what to do.
+/// Why a process cannot start or continue, with advice for the operator.
 #[derive(Debug)]
 pub struct NodeError {
     /// What failed, why, what to do.

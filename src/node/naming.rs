@@ -8,7 +8,7 @@ use super::NodeError;
 use super::document::read_copies;
 use super::identity::DataDir;
 
-/// What a node is called and where it is reached, in its first directory.
+/// The file with a node's name and address.
 pub const NODE_FILE: &str = "node.json";
 
 /// The file `node.json`.
@@ -21,10 +21,10 @@ pub struct NodeFile {
     pub name: String,
     /// HOST:PORT where the other nodes reach it.
     pub internal: String,
-    /// The zone it stands in; may be empty.
+    /// The zone it is in; may be empty.
     #[serde(default)]
     pub zone: String,
-    /// The rack it stands in; may be empty.
+    /// The rack it is in; may be empty.
     #[serde(default)]
     pub rack: String,
     /// Metaserver replicas that it knew last: Raft id (hex) to address.
@@ -41,10 +41,10 @@ impl NodeFile {
         Ok(read_copies(data_dirs, NODE_FILE).await?.map(|(_, found)| found))
     }
 
-    /// Checks what a person gave.
+    /// Validates the values from the command line.
     ///
     /// # Errors
-    /// Names or the address cannot be.
+    /// A name or the address is invalid.
     pub fn check(&self) -> Result<(), NodeError> {
         let usage = |text: String| NodeError { text, exit: 2 };
         let is_word = |text: &str| text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte));
@@ -68,7 +68,7 @@ impl NodeFile {
     }
 }
 
-/// How the parts of a process are called: to each other, or to the other nodes as well.
+/// The names and addresses of a process's parts: in-process ones for a standalone server, network ones for a node.
 #[derive(Clone, Debug)]
 pub struct Naming {
     /// The node's name.
@@ -79,7 +79,7 @@ pub struct Naming {
 }
 
 impl Naming {
-    /// Of a node of a cluster, or of a process that is all of it.
+    /// Without `file`, `alone` supplies the node's name and the address of its stores.
     pub fn new(file: Option<NodeFile>, alone: (&str, &str)) -> Naming {
         match &file {
             Some(own) => Naming { node: own.name.clone(), stores: own.internal.clone(), file },
@@ -100,12 +100,12 @@ impl Naming {
         }
     }
 
-    /// What a replica says when it is asked for its name.
+    /// A replica's display name: the node's name, or `alone` on a standalone server.
     pub fn replica_name(&self, alone: &str) -> String {
         self.file.as_ref().map_or_else(|| alone.to_owned(), |own| own.name.clone())
     }
 
-    /// The failure domain of a disk: the disk itself in a process that is alone, else the path to it.
+    /// A disk's failure domain: the disk itself on a standalone server, else `zone/rack/node/disk`.
     pub fn domain(&self, disk: &str) -> String {
         let Some(own) = &self.file else { return format!("disk-{disk}") };
         let disk = format!("disk-{disk}");
@@ -114,7 +114,7 @@ impl Naming {
     }
 }
 
-/// Checks where a person says that a node is reached.
+/// Validates the node address given with `flag`.
 ///
 /// # Errors
 /// It is not `HOST:PORT`.

@@ -3,27 +3,27 @@
 use super::NodeError;
 use super::identity::{self, DataDir};
 
-/// The directory's identity names no replica any more, durably. What the replica left is cleared away by
-/// the next start: it may still be open.
+/// Durably removes the replica from the directory's identity. Its files may still be open, so they stay until
+/// [`clear`].
 ///
 /// # Errors
-/// The disk.
+/// A disk error.
 pub async fn without_replica(mut data_dir: DataDir) -> Result<DataDir, NodeError> {
     let Some(own) = data_dir.identity.clone() else { return Ok(data_dir) };
     identity::write_identity(&mut data_dir, proto::identity::Identity { raft_id: 0, ..own }).await?;
     Ok(data_dir)
 }
 
-/// Whether an earlier replica's files lie there.
+/// Whether files of an earlier replica remain.
 ///
 /// # Errors
-/// The disk.
+/// A disk error.
 pub async fn left_over(data_dir: &DataDir) -> Result<bool, NodeError> {
     let found = data_dir.disk.read_file("ballot").await;
     Ok(found.map_err(|error| NodeError::new(format!("{}: {error}", data_dir.disk.path().display())))?.is_some())
 }
 
-/// Clears away what a replica left in a directory that has none now; done before anything is started.
+/// Deletes the replica files in a directory whose identity names no replica. None of them may be open.
 #[expect(clippy::disallowed_methods, reason = "removes files of a replica that is gone, before the start")]
 pub fn clear(data_dir: &DataDir) -> Result<(), NodeError> {
     if data_dir.identity.as_ref().is_none_or(|own| own.raft_id != 0) {
@@ -39,7 +39,7 @@ pub fn clear(data_dir: &DataDir) -> Result<(), NodeError> {
             found.push((name, entry.path()));
         }
     }
-    // The ballot goes last: it is what tells that the others may lie there.
+    // The vote state (`ballot`) goes last, because it marks that the other files may exist.
     found.sort_by_key(|(name, _)| name == "ballot");
     for (_, path) in found {
         let gone = if path.is_dir() { std::fs::remove_dir_all(&path) } else { std::fs::remove_file(&path) };
@@ -76,7 +76,7 @@ mod tests {
             let before = inner.join("ballot").exists() && inner.join("state-1").exists();
             own.raft_id = 0;
             clear(&data_dir(Some(own.clone()))).expect("cleared");
-            // As after a crash in the middle: once more.
+            // Repeated, as after a crash.
             clear(&data_dir(Some(own))).expect("cleared");
             before
         });

@@ -1,9 +1,9 @@
-//! The metaserver replicas of a process that holds several: when the directory of one is removed,
-//! another directory takes its place. One that cannot be spared moves before its directory is removed.
+//! The metaserver replicas of a process that holds several: when the directory of one is removed, another directory
+//! takes its place. One that cannot be spared moves before its directory is removed.
 //!
-//! The new replica asks the group to be let in, learns, and then votes (`metaserver/src/consensus`,
-//! `membership`); the old one leaves in the same change. Its number is in the directory's identity
-//! before it starts, so that a crash in between is mended by the next start.
+//! The new replica joins as a learner, catches up, and then votes (`metaserver/src/consensus`, `membership`); the old
+//! one leaves in the same change. The new Raft id is in the directory's identity before it starts, so that a crash in
+//! between is repaired by the next start.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -29,20 +29,20 @@ use super::{NodeError, chunks::RegisteredDisks};
 const LEAVE_TRIES: u32 = 100;
 const LEAVE_PAUSE: Duration = Duration::from_secs(3);
 
-/// How long a replica that has left may take to end, and the pause between two looks.
+/// How long a removed replica may take to close its files.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(20);
-/// As many as a process has with three directories or more.
+/// The number of replicas in a process with three or more directories.
 const REPLICAS: usize = 3;
 const CLOSE_POLL: Duration = Duration::from_millis(50);
 
-/// What is to be done so that the last replica of the metadata is where it can stay.
+/// The next change to the local replicas; see [`Replicas::next_step`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum ReplicaAction {
-    /// It is.
+    /// No change.
     Nothing,
-    /// Another one begins in this directory.
+    /// Start a replica in this directory.
     Begin(PathBuf),
-    /// This one leaves.
+    /// Remove the replica with this Raft id.
     Leave(u64),
 }
 
@@ -52,7 +52,7 @@ struct SharedReplicas {
     meta: MetaClient,
     registered_disks: RegisteredDisks,
     naming: Naming,
-    /// How many the process is to hold if it has the directories; none for itself in a cluster of several nodes, where `tend` decides.
+    /// The target number of replicas, given enough directories; 0 on a cluster node, where `membership` decides.
     wanted: usize,
     keyring: Keyring,
     running: RefCell<Vec<SupervisedReplica>>,
@@ -63,7 +63,7 @@ struct SharedReplicas {
 pub struct Replicas(Rc<SharedReplicas>);
 
 impl Replicas {
-    /// Those that run.
+    /// Takes over the replicas that were started with the process.
     pub fn new(
         peers: &Peers,
         meta: &MetaClient,
@@ -84,13 +84,13 @@ impl Replicas {
         }))
     }
 
-    /// All that run.
+    /// The running replicas.
     pub fn servers(&self) -> Vec<MetaServer> {
         self.0.running.borrow().iter().map(SupervisedReplica::server).collect()
     }
 
-    /// The one that a call is meant for, by its Raft id or the number in its address, which it keeps when it begins a new life
-    /// under another id; with 0 the one that leads, or any.
+    /// The replica that a call addresses: by Raft id, or by the number in its address, which stays the same in a new
+    /// incarnation. 0 means the leader, or else any.
     pub fn addressed(&self, number: u64) -> Option<MetaServer> {
         let servers = self.servers();
         if number != 0 {
@@ -116,7 +116,7 @@ impl Replicas {
         newest.map(|server| server.replica().group()).unwrap_or_default()
     }
 
-    /// Takes a replica that belongs to the group no more out of the process; answers its directory.
+    /// Stops a replica that has left the group, and returns its directory.
     pub fn take_out(&self, raft_id: u64, why: &str) -> Option<PathBuf> {
         let mut running = self.0.running.borrow_mut();
         let at = running.iter().position(|one| one.server().replica().raft_id() == raft_id)?;
@@ -125,8 +125,7 @@ impl Replicas {
         Some(gone.dir().to_owned())
     }
 
-    /// The replica in a directory that was removed stops; in a cluster of several nodes when it has left
-    /// the group.
+    /// Stops the replica in a removed directory. On a cluster node it leaves the group first.
     pub fn stop_in(&self, dir: &Path) {
         if self.0.naming.is_cluster_node() {
             let raft_id = {
@@ -159,8 +158,8 @@ impl Replicas {
         }
     }
 
-    /// Starts replicas in directories without one, in place of those whose directories were removed.
-    /// Answers the directories as they are now.
+    /// Starts replicas in directories without one, in place of those whose directories were removed. Returns the
+    /// updated directories.
     pub async fn fill(&self, data_dirs: &[DataDir]) -> Vec<DataDir> {
         let mut begun = Vec::new();
         let mut gone = match self.gone().await {
@@ -194,22 +193,27 @@ impl Replicas {
             && (self.known().len() < REPLICAS || self.has_too_many() || self.lacks_one())
     }
 
-    /// A replica of the group does not run: its directory may have been removed, and [`Replicas::fill`] is to begin another one.
+    /// A replica of the group does not run: its directory may have been removed, and [`Replicas::fill`] is to begin
+    /// another one.
     pub fn lacks_one(&self) -> bool {
         !self.0.naming.is_cluster_node() && self.0.running.borrow().len() < self.known().len()
     }
 
-    /// One whose directory was not there was replaced, and came back. In a cluster of several nodes `tend` sees to it.
+    /// Happens when a replaced replica returns with its directory. On a cluster node `membership` handles it.
     fn has_too_many(&self) -> bool {
         !self.0.naming.is_cluster_node() && self.known().len() > REPLICAS
     }
 
-    /// Of more than three replicas one that does not run leaves, since each counts for the majority that is needed.
-    /// The last replica of the metadata moves out of a directory that is drained, a step at a time: another one begins in a
-    /// directory here that stays; once that one votes, the old one leaves. A crash between two steps leaves both, and so does
-    /// who takes the drain back meanwhile: then one too many leaves as well, for two replicas need each other. A process that has got
-    /// directories for three replicas begins those that it lacks, and one that has none for them any more forgets the replica of a
-    /// removed directory before another directory goes.
+    /// Decides the next change.
+    ///
+    /// With more than three replicas one leaves, preferably one that is not running, because each raises the quorum.
+    ///
+    /// The last replica leaves a draining directory in two steps: a new one starts in a directory that stays, and the
+    /// old one leaves once the new one votes. A crash or a cancelled drain in between leaves both; one is then removed,
+    /// because a group of two tolerates no failure.
+    ///
+    /// With enough directories the group grows to three. Without a free directory, the replica of a removed directory
+    /// is dropped before another directory goes.
     ///
     /// # Errors
     /// No leader in time.
@@ -239,7 +243,7 @@ impl Replicas {
             |address: &String| disks.disks.iter().any(|disk| disk.row.removed && disk.row.replica == *address);
         let has_free = data_dirs.iter().filter(stays).any(|data_dir| raft_id(data_dir) == 0);
         if !self.0.naming.is_cluster_node() && !has_free && !holders(&leaves).is_empty() {
-            // Nothing begins in the place of one whose directory was removed, and with it too few would be left.
+            // The replica of a removed directory cannot be replaced, and counting it would cost the majority.
             if let Some((dead, _)) = group.iter().find(|(id, address)| is_removed(address) && !runs(id)) {
                 return Ok(ReplicaAction::Leave(*dead));
             }
@@ -272,10 +276,10 @@ impl Replicas {
         })
     }
 
-    /// Begins a replica beside those that there are.
+    /// Starts an additional replica.
     ///
     /// # Errors
-    /// The disk.
+    /// A disk error.
     pub async fn begin_in(&self, data_dir: &DataDir) -> Result<DataDir, NodeError> {
         if left_over(data_dir).await? {
             return Err(NodeError::new(format!("{} still holds an earlier replica", data_dir.disk.path().display())));
@@ -284,10 +288,10 @@ impl Replicas {
         self.start_in(data_dir, 0, self.contacts()).await
     }
 
-    /// Has a replica here leave the group. Answers whether nothing of it is open any more.
+    /// Removes a local replica from the group. Returns whether all its files are closed.
     ///
     /// # Errors
-    /// The others do not let it go.
+    /// The leader refuses.
     pub async fn leave_group(&self, raft_id: u64) -> Result<bool, NodeError> {
         self.0.meta.leave_replica(raft_id).await.map_err(|error| NodeError::new(error.to_string()))?;
         let gone = {
@@ -329,10 +333,10 @@ impl Replicas {
         self.0.running.borrow().iter().map(address).collect()
     }
 
-    /// Begins a replica in a directory without one; it asks `contacts` to be let in.
+    /// Starts a replica in a directory without one; it joins through `contacts`.
     ///
     /// # Errors
-    /// The disk.
+    /// A disk error.
     pub async fn start_in(
         &self,
         data_dir: &DataDir,

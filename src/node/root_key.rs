@@ -1,12 +1,12 @@
 //! The cluster's root key: a file of one line, readable by its owner alone.
 //!
-//! It lies in the directories of every process that may hold a metaserver replica (`root-key`), or wherever the
-//! operator wants it (`--root-key FILE`); never in the log or the state. It is made when a cluster is founded,
-//! or by the first start of this version on a cluster of an older feature level, and handed to nodes that join
-//! by mutual TLS. One that the operator keeps is handed to nobody.
+//! It is stored in the directories of every process that may hold a metaserver replica (`root-key`), or wherever the
+//! operator wants it (`--root-key FILE`); never in the log or the state. It is made when a cluster is founded, or by
+//! the first start of this version on a cluster of an older feature level, and handed to nodes that join by mutual TLS.
+//! One that the operator keeps is never sent.
 //!
-//! A crash leaves some directories without it; the next start copies it there. Without it everything is served
-//! but encrypted volumes.
+//! A crash leaves some directories without it; the next start copies it there. Without it everything is served except
+//! encrypted volumes.
 
 use std::fs::{File, OpenOptions};
 use std::io::{Read, Write};
@@ -26,7 +26,7 @@ use super::identity::DataDir;
 /// The file in a directory.
 pub const FILE: &str = "root-key";
 
-/// Bytes of a root key's file that are looked at: more than one has.
+/// The most bytes read from a key file; more than a valid one has.
 const FILE_MAX: u64 = 256;
 
 /// Draws a root key.
@@ -48,14 +48,14 @@ async fn read(disk: &Disk) -> Result<Option<RootKey>, NodeError> {
 /// Keeps a root key in a directory, durably.
 ///
 /// # Errors
-/// The disk.
+/// A disk error.
 pub async fn write(disk: &Disk, root: &RootKey) -> Result<(), NodeError> {
     let place = disk.path().join(FILE);
     let written = disk.write_file(FILE, root.text().expose().as_bytes()).await;
     written.map_err(|error| NodeError::new(format!("{}: {error}", place.display())))
 }
 
-/// The keys that these directories hold, each with where it lies, the most frequent one first; and a file that is none.
+/// The distinct keys with the directories that hold them, most frequent first, and the error of a damaged copy.
 async fn counted<'a>(disks: &[&'a Disk]) -> (Vec<(RootKey, Vec<&'a Disk>)>, Option<NodeError>) {
     let mut found: Vec<(RootKey, Vec<&Disk>)> = Vec::new();
     let mut damaged = None;
@@ -84,11 +84,11 @@ pub async fn most_held(disks: &[&Disk]) -> Option<RootKey> {
     found.next().is_none_or(|(_, next)| next.len() < places.len()).then_some(root)
 }
 
-/// The root key that these directories hold: the one that most of them do. A file may have rotted, and passes for another key.
+/// The key that most directories hold. A corrupted file can look like a different valid key.
 async fn held(disks: &[&Disk]) -> Result<Option<RootKey>, NodeError> {
     let (found, damaged) = counted(disks).await;
     match damaged {
-        // None is made in its place.
+        // Never generate a new key in place of a damaged one.
         Some(error) if found.is_empty() => return Err(error),
         Some(error) => tracing::error!(%error, "this copy of the root key is not counted on"),
         None => {}
@@ -111,10 +111,10 @@ async fn held(disks: &[&Disk]) -> Result<Option<RootKey>, NodeError> {
     Ok(found.into_iter().next().map(|(root, _)| root))
 }
 
-/// Has all these directories hold the root key: one that some hold, or a new one if `may_make`.
+/// Ensures that all directories hold the root key. If none has one and `may_make` is set, generates it.
 ///
 /// # Errors
-/// The disk, a damaged file, or different keys.
+/// A disk error, a damaged file, or conflicting keys.
 pub async fn keep(platform: &Platform, disks: &[&Disk], may_make: bool) -> Result<Option<RootKey>, NodeError> {
     let root = match held(disks).await? {
         Some(root) => root,
@@ -131,10 +131,10 @@ pub async fn keep(platform: &Platform, disks: &[&Disk], may_make: bool) -> Resul
     Ok(Some(root))
 }
 
-/// The root key of a cluster that is being founded, before anything else of it is kept.
+/// Creates the root key of a new cluster, before anything else is stored.
 ///
 /// # Errors
-/// The disk, or a file that is none.
+/// A disk error or an invalid key file.
 pub async fn found(platform: &Platform, data_dirs: &[DataDir], path: Option<&Path>) -> Result<(), NodeError> {
     match path {
         Some(path) => make_at(platform, path),
@@ -142,10 +142,11 @@ pub async fn found(platform: &Platform, data_dirs: &[DataDir], path: Option<&Pat
     }
 }
 
-/// The root key of a process that starts. `is_source`: nobody else could have it.
+/// Loads the root key at startup. With `is_source` no other node can have one, so a cluster that predates encryption
+/// gets its key here.
 ///
 /// # Errors
-/// The disk, a damaged file, different keys; the operator's file is not there.
+/// A disk error, a damaged file, conflicting keys, or a missing `--root-key` file.
 pub async fn load(
     platform: &Platform,
     data_dirs: &[DataDir],
@@ -186,13 +187,13 @@ fn disks(data_dirs: &[DataDir]) -> Vec<&Disk> {
 fn read_at(path: &Path) -> Result<RootKey, NodeError> {
     let failed = |error: std::io::Error| NodeError::conflict(format!("{}: {error}", path.display()));
     let mut text = Secret::new(Vec::with_capacity(FILE_MAX as usize));
-    // Whatever the path names, a device say, no more of it is taken.
+    // Bounded, because the path may name a device.
     File::open(path).and_then(|file| file.take(FILE_MAX).read_to_end(text.expose_mut())).map_err(failed)?;
     parsed(&text, path)
 }
 
-/// Makes the operator's file unless it is there. A crash leaves the whole file or none; beside it may lie one whose name
-/// ends in `.tmp`, which nobody reads.
+/// Creates the operator's key file unless it exists. A crash leaves the whole file or none, and perhaps an unused
+/// `.tmp` file.
 #[expect(clippy::disallowed_methods, reason = "the operator chooses its location")]
 fn make_at(platform: &Platform, path: &Path) -> Result<(), NodeError> {
     let failed = |error: std::io::Error| NodeError::new(format!("{}: {error}", path.display()));
@@ -207,7 +208,7 @@ fn make_at(platform: &Platform, path: &Path) -> Result<(), NodeError> {
         file.write_all(drawn(platform).text().expose().as_bytes())?;
         file.sync_all()
     };
-    // A link, not a rename: it never takes the place of a key that somebody else has put there meanwhile.
+    // Unlike a rename, a link never replaces a key that another process has created meanwhile.
     let done = write().and_then(|()| std::fs::hard_link(&temporary, path));
     let removed = std::fs::remove_file(&temporary);
     done.and(removed).map_err(failed)?;

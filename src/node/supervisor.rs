@@ -1,7 +1,7 @@
-//! Metaserver replicas of a process: started, and started again when they stop.
+//! Starts metadata replicas and restarts them when they stop.
 //!
-//! A replica stops when its disk fails it, or when its state is not that of the others. What a new process would
-//! make of its directory is tried again then, with pauses that grow.
+//! A replica stops when its disk fails or its state diverges from the others. It is then recovered from its directory
+//! as at process start, with exponential backoff.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -27,21 +27,20 @@ use rpc::peers::Peers;
 use super::NodeError;
 use super::identity::{self, DataDir};
 
-/// What a replica is told beside its directory.
+/// What a starting replica knows about its Raft group.
 #[derive(Clone, Default)]
 pub struct Group {
     /// The founding replicas (Raft id to address); empty for a replica that joins.
     pub founders: BTreeMap<u64, String>,
     /// Replicas that it can reach at the start.
     pub contacts: BTreeMap<u64, String>,
-    /// Where other nodes are now (HOST:PORT), should those not be reached.
+    /// Addresses of other nodes (HOST:PORT), in case `contacts` are unreachable.
     pub machines: Vec<String>,
     /// The founder in whose place it joins, 0 = none.
     pub replaces: u64,
 }
 
-/// How often it is looked whether the replica still runs, and how long is waited before it is started again: at
-/// first, and at most.
+/// The interval for checking that the replica runs, and the first and the longest delay before a restart.
 const CHECK_PERIOD: Duration = Duration::from_secs(1);
 const RESTART_PAUSE: Duration = Duration::from_secs(2);
 const RESTART_PAUSE_MAX: Duration = Duration::from_secs(120);
@@ -52,17 +51,17 @@ const OPEN_BYTES: u64 = 8 << 20;
 pub struct ReplicaSpec {
     /// The process.
     pub platform: Platform,
-    /// The way to others.
+    /// RPC to the other replicas.
     pub peers: Peers,
     /// Its directory.
     pub data_dir: DataDir,
-    /// Its name, for people.
+    /// Its display name.
     pub name: String,
     /// Where it is reached.
     pub address: String,
-    /// Who else there is.
+    /// Its Raft group.
     pub group: Group,
-    /// What opens the keys of volumes.
+    /// The root key, which unwraps the keys of volumes.
     pub keyring: Keyring,
 }
 
@@ -80,7 +79,7 @@ impl SupervisedReplica {
     /// Starts the replica.
     ///
     /// # Errors
-    /// Damage that only its peers can repair, if there are none; the disk.
+    /// A disk error, or damage that only peers could repair when there are none.
     pub async fn start(start: ReplicaSpec) -> Result<SupervisedReplica, NodeError> {
         let server = start_once(&start).await?;
         let platform = start.platform.clone();
@@ -108,7 +107,7 @@ impl SupervisedReplica {
         self.0.start.data_dir.disk.path()
     }
 
-    /// Stops it for good.
+    /// Stops it permanently.
     pub fn retire(&self, why: &str) {
         self.0.is_retired.set(true);
         self.server().replica().retire(why);
@@ -183,15 +182,15 @@ async fn start_once(start: &ReplicaSpec) -> Result<MetaServer, NodeError> {
     let Some(identity) = &data_dir.identity else { return Err(NodeError::new("directory without identity")) };
     let path = data_dir.disk.path().to_owned();
     let failed = |error: &dyn std::fmt::Display| NodeError::new(format!("metaserver in {}: {error}", path.display()));
-    // The state's files are RocksDB's, which knows nothing of the reserve.
+    // RocksDB writes its files directly and cannot draw on the disk's reserve, so free space for it first.
     if let Err(error) = data_dir.disk.make_room(OPEN_BYTES).await {
         tracing::debug!(%error, "no room is made for the state");
     }
-    // It blocks while it reads; replicas and stores start side by side.
+    // Opening blocks, and other replicas and stores are starting concurrently.
     let state_dir = path.clone();
     let (opened, state_damaged) = match platform.blocking_pool().run(move || RocksStore::open(&state_dir)).await {
         Ok(opened) => (opened, None),
-        // Peers can fill an empty one; without peers the start fails with the reason.
+        // Start with an empty state, which peers can fill. Without peers the start fails with this fault.
         Err(fault) => (RocksStore::open_beside(&path).map_err(|error| failed(&error))?, Some(fault.to_string())),
     };
     let config = ReplicaConfig {

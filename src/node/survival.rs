@@ -1,7 +1,7 @@
 //! How many disks and machines can be lost while everything stays readable.
 //!
-//! Directories of one file system are one disk. A chunk is lost with more shards than its redundancy can spare, and everything is
-//! lost with the majority of the metadata's replicas.
+//! Directories of one file system are one disk. A chunk is lost with more shards than its redundancy can spare, and
+//! everything is lost with the majority of the metadata's replicas.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +9,7 @@ use proto::query::{DiskEntry, StatusView};
 use proto::rows::DiskState;
 use types::redundancy::Redundancy;
 
-/// On how many disks and machines something lies.
+/// A number of disks and of machines.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Spread {
     /// File systems.
@@ -18,14 +18,14 @@ pub struct Spread {
     pub nodes: u64,
 }
 
-/// What lies on `parts` disks or machines as evenly as can be: (how many it lies on, how many of them it can lose), if it is in
-/// `pieces` of which it can lose `spare`.
+/// Spreads `pieces`, of which `spare` may be lost, evenly over `parts` disks or machines. Returns how many parts are
+/// used and how many of those may fail.
 pub fn folded(pieces: u64, spare: u64, parts: u64) -> (u64, u64) {
     let each = pieces.div_ceil(parts.max(1)).max(1);
     (pieces.div_ceil(each), spare / each)
 }
 
-/// Where chunks can lie, and where the replicas of the metadata do.
+/// The failure domains available to chunks, and those that hold metadata replicas.
 pub fn spreads(disks: &[DiskEntry], voters: u64) -> (Spread, Spread) {
     let in_use = || disks.iter().filter(|entry| entry.row.state() == DiskState::In && !entry.row.removed);
     let spread = |entries: Vec<&DiskEntry>| {
@@ -36,24 +36,24 @@ pub fn spreads(disks: &[DiskEntry], voters: u64) -> (Spread, Spread) {
         }
     };
     let beside: Vec<&DiskEntry> = in_use().filter(|entry| !entry.row.replica.is_empty()).collect();
-    // Those that lie beside no chunks have a process and a directory of their own.
+    // A replica that shares no directory with a store has its own process and directory.
     let apart = voters.saturating_sub(beside.len() as u64);
     let metadata = spread(beside);
     (spread(in_use().collect()), Spread { disks: metadata.disks + apart, nodes: metadata.nodes + apart })
 }
 
-/// The file system of a disk; each its own where nobody says.
+/// Identifies a disk's file system. A disk that reports none counts as a separate one.
 fn place(entry: &DiskEntry) -> (u64, u64) {
     if entry.filesystem == 0 { (0, entry.disk) } else { (entry.filesystem, 0) }
 }
 
-/// Disks, and machines, of which any can be lost now.
+/// How many arbitrary disks, and machines, can fail now.
 pub fn survives(policy: Redundancy, status: &StatusView, (chunks, metadata): (Spread, Spread)) -> Spread {
     let voters = status.voters.len() as u64;
     let answering = if status.answering.is_empty() { voters } else { status.answering.len() as u64 };
     let spare = answering.saturating_sub(voters / 2 + 1);
     let shards = policy.shards() as u64;
-    // Nothing is written yet if it is 255.
+    // 255 means that no chunk exists.
     let least = u64::from(status.survives);
     let of = |chunks: u64, metadata: u64| {
         let of_chunks = if least == 255 { u64::MAX } else { folded(shards, least, chunks).1 };
@@ -114,7 +114,7 @@ mod tests {
         assert_eq!(survive("copies:3", 1, &[("a", 1, true), ("b", 2, false), ("c", 3, false)]), (0, 0));
         // Replicas with directories of their own.
         assert_eq!(survive("copies:3", 3, &[("a", 1, false), ("b", 2, false), ("c", 3, false)]), (1, 1));
-        // Nobody says which file system it is: an older release.
+        // An older release reports no file system.
         assert_eq!(survive("copies:3", 5, &[("a", 0, true), ("b", 0, true), ("c", 0, true)]), (2, 2));
         assert_eq!(folded(6, 2, 3), (3, 1));
         assert_eq!(folded(6, 2, 2), (2, 0));

@@ -1,13 +1,12 @@
-//! Where metaserver replicas live in a cluster of several nodes: on three of them, once there are so many.
+//! The placement rule for metadata replicas in a cluster: one each on three nodes, once there are three.
 //!
-//! With fewer nodes one of them, the home, holds the majority: with one replica on each of two, the loss of either would
-//! stop the metadata. There are three if the home has disks for more than one, else it has the only one. A node that is
-//! gone without a word keeps its place until somebody removes it: then a second copy is worth more than not to stop.
-//! A replica whose disk is gone, while its node has others, makes room for one there.
+//! With fewer nodes one of them, the primary, holds the majority: with one replica on each of two nodes, losing either
+//! would stop the metadata. There are three replicas if the primary has disks for more than one; otherwise it has the
+//! only one. A node that disappears keeps its replica until an operator removes it, because a second copy then matters
+//! more than availability. A replica on a lost disk is replaced on another disk of its node.
 //!
-//! Every node looks at the same facts (who belongs to the group, which nodes there are) and does its own
-//! part: a node without a replica begins one, a node with one too many has it leave. Nodes in line wait
-//! for those before them; what two do at once is mended by the next look.
+//! Every node evaluates the same facts (members and nodes) and acts for itself: it starts a missing replica or removes
+//! a surplus one. Candidates wait according to their rank; if two act at once, the next evaluation corrects it.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,20 +16,20 @@ use rpc::peers::split_address;
 
 /// As many replicas as a cluster needs, and as many nodes as it takes to have them apart.
 const WANTED: usize = 3;
-/// How long a need must last before the first in line acts, and what each one behind it waits more.
+/// How long a need must last before the first candidate acts, and the extra delay for each further one.
 const SETTLED: Duration = Duration::from_secs(3);
 const RANK_DELAY: Duration = Duration::from_secs(15);
 
-/// A node as its disks say.
+/// A node, as derived from its disk rows.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Node {
     /// HOST:PORT.
     pub address: String,
     /// It answers.
     pub alive: bool,
-    /// How many of its disks are in use and not drained. One that is silent for long loses them.
+    /// Its disks that are in use and not draining. After a long silence they count as lost.
     pub disks: usize,
-    /// How many of its disks are lost, and nobody has removed them yet.
+    /// Its lost disks that have not been removed yet.
     pub lost: usize,
 }
 
@@ -39,7 +38,7 @@ impl Node {
         self.disks > 0
     }
 
-    /// What people have given it: a disk that fails is no reason for fewer replicas.
+    /// The disks that the operator has provided. A failed disk is no reason for fewer replicas.
     fn given(&self) -> usize {
         self.disks + self.lost
     }
@@ -52,7 +51,7 @@ pub struct ClusterFacts {
     pub group: BTreeMap<u64, String>,
     /// Those of them that vote.
     pub voters: BTreeSet<u64>,
-    /// Members whose disk is gone for good.
+    /// Members whose disk is gone permanently.
     pub gone: BTreeSet<u64>,
     /// All nodes by address.
     pub nodes: Vec<Node>,
@@ -63,9 +62,9 @@ pub struct ClusterFacts {
 pub enum MembershipAction {
     /// All is well, or it is for others to act.
     Nothing,
-    /// Begin a replica, if the need has lasted for so long.
+    /// Start a replica once the need has lasted this long.
     Begin(Duration),
-    /// Have this replica of its own leave.
+    /// Remove this replica from the group.
     Leave(u64),
 }
 
@@ -85,8 +84,8 @@ pub fn step(facts: &ClusterFacts, own: &str) -> MembershipAction {
     if is_few { with_few(facts, &by_node, own) } else { with_many(facts, &by_node, own) }
 }
 
-/// A replica of this node that will not answer any more, if another one can take its place. With few nodes that has to be here,
-/// unless the disk was removed by somebody.
+/// A replica of this node whose disk is lost, if it can be replaced. With fewer than three nodes the replacement must
+/// be on this node, unless an operator has removed the disk.
 fn gone_here(facts: &ClusterFacts, by_node: &BTreeMap<&str, Vec<u64>>, own: &str, is_few: bool) -> Option<u64> {
     let (node, held) = (facts.nodes.iter().find(|node| node.address == own)?, by_node.get(own)?);
     let gone = held.iter().copied().find(|id| facts.gone.contains(id))?;
@@ -116,12 +115,12 @@ fn with_few(facts: &ClusterFacts, by_node: &BTreeMap<&str, Vec<u64>>, own: &str)
         Some(node) if node.stays() => beside,
         _ => 0,
     };
-    // The home comes first.
+    // The primary comes first.
     let lacking = std::iter::once(primary).chain(&staying).find(|node| held(&node.address) < wanted(&node.address));
     if let Some(node) = lacking.filter(|_| facts.group.len() < WANTED) {
         return if node.address == own { MembershipAction::Begin(SETTLED) } else { MembershipAction::Nothing };
     }
-    // Off nodes that are going first, for what stays must be able to decide.
+    // Remove from departing nodes first, so that the remaining replicas keep a majority.
     let surplus = by_node.iter().filter(|(address, ids)| ids.len() > wanted(address));
     let (is_alive, stays) = (
         |address: &str| find(address).is_some_and(|node| node.alive),
@@ -130,7 +129,7 @@ fn with_few(facts: &ClusterFacts, by_node: &BTreeMap<&str, Vec<u64>>, own: &str)
     let Some((address, ids)) = surplus.min_by_key(|(address, _)| (is_alive(address), stays(address))) else {
         return MembershipAction::Nothing;
     };
-    // One that is silent has the home act for it.
+    // The primary acts for an unresponsive node.
     let actor = if is_alive(address) { *address } else { &*primary.address };
     ids.last().filter(|_| actor == own).map_or(MembershipAction::Nothing, |id| MembershipAction::Leave(*id))
 }
@@ -146,10 +145,10 @@ fn with_many(facts: &ClusterFacts, by_node: &BTreeMap<&str, Vec<u64>>, own: &str
         return MembershipAction::Nothing;
     }
     if facts.group.len() > WANTED {
-        // Off nodes that are going first, then off those that hold several.
+        // Remove from departing nodes first, then from nodes with several replicas.
         let most = by_node.iter().max_by_key(|(node, held)| (!stays.contains(**node), held.len(), **node));
         let Some((node, held)) = most else { return MembershipAction::Nothing };
-        // A node that is gone has others act for it.
+        // Another node acts for an unresponsive one.
         let actor = if alive.contains(*node) { Some(*node) } else { usable.first().copied() };
         let leaving = held.last().filter(|_| actor == Some(own));
         return leaving.map_or(MembershipAction::Nothing, |id| MembershipAction::Leave(*id));
@@ -178,13 +177,13 @@ mod tests {
         }
     }
 
-    /// Lets everybody act in turn until nobody has anything to do; answers who holds how many.
+    /// Lets the nodes act in turn until none has work. Returns the number of replicas on each.
     fn settled(mut facts: ClusterFacts) -> BTreeMap<String, usize> {
         let mut next = 100;
         for _ in 0..50 {
             let nodes: Vec<String> = facts.nodes.iter().map(|node| node.address.clone()).collect();
             let mut quiet = true;
-            // Whoever is first in line acts alone.
+            // Only the first candidate acts.
             for node in &nodes {
                 match step(&facts, node) {
                     MembershipAction::Begin(wait) if wait == SETTLED => {
@@ -261,7 +260,7 @@ mod tests {
         assert_eq!(disks(facts(&[(1, "a"), (2, "b")], &["a", "b"], &[]), &[1, 1]), of(&[("a", 1)]));
         assert_eq!(disks(facts(&[(1, "a"), (2, "b")], &["a", "b"], &[]), &[1, 2]), of(&[("a", 1), ("b", 2)]));
         assert_eq!(disks(facts(&[(1, "a"), (2, "b")], &["a", "b"], &[]), &[4, 4]), of(&[("a", 2), ("b", 1)]));
-        // The home is drained, and then alone.
+        // The primary is drained, and then alone.
         assert_eq!(settled(facts(&[(1, "b")], &["a"], &["b"])), of(&[("a", 1)]));
         assert_eq!(settled(facts(&[(1, "b"), (2, "b"), (3, "b")], &["a"], &["b"])), of(&[("a", 1)]));
         assert_eq!(disks(facts(&[(1, "a"), (2, "b"), (3, "b")], &["a"], &["b"]), &[4, 0]), of(&[("a", 3)]));
@@ -299,7 +298,7 @@ mod tests {
         let mut two = facts(&[(1, "a"), (2, "a"), (3, "b")], &["a", "b"], &[]);
         two.nodes[1].alive = false;
         assert!(["a", "b"].iter().all(|node| step(&two, node) == MembershipAction::Nothing));
-        // A third one is gone for good, and nobody has said so.
+        // A third node is permanently down but has not been removed.
         let three = facts(&[(1, "a"), (2, "b"), (3, "c")], &["a", "b"], &[]);
         assert!(["a", "b"].iter().all(|node| step(&three, node) == MembershipAction::Nothing));
     }

@@ -1,4 +1,4 @@
-//! What a server says when it is ready, and the root user's key, which it shows once.
+//! The startup banner, and the root user's key, which it shows once.
 
 use std::path::Path;
 
@@ -11,7 +11,7 @@ use crate::node::identity::DataDir;
 use crate::node::naming::NodeFile;
 use crate::node::{NodeError, identity_files};
 
-/// Keeps the root user's key in every directory; also answers whether the first one did not have it yet.
+/// Writes the root user's key to every directory. Also returns whether it is new to the first one.
 pub async fn write_credentials(data_dirs: &[DataDir], objects: &Objects) -> Result<(AccessKey, bool), NodeError> {
     let root = objects.root_key().await.map_err(|error| NodeError::new(error.to_string()))?;
     let text = format!("access_key={}\nsecret_key={}\n", root.access_key, root.secret_key.expose());
@@ -25,7 +25,7 @@ pub async fn write_credentials(data_dirs: &[DataDir], objects: &Objects) -> Resu
             }
         };
         match written {
-            // People are told that it is there.
+            // The banner points to the copy in the first directory.
             Err(error) if at == 0 => return Err(NodeError::new(error.to_string())),
             Err(error) => tracing::warn!(%error, "this directory does not have the root user's key"),
             Ok(()) => {}
@@ -34,7 +34,7 @@ pub async fn write_credentials(data_dirs: &[DataDir], objects: &Objects) -> Resu
     Ok((root, is_new))
 }
 
-/// The root user's key, as far as people are shown it: its secret once, later only where it is kept.
+/// The root user's key in the banner: the secret at the first start, later only its file.
 pub struct RootCredentials<'a> {
     /// The key.
     pub root: &'a AccessKey,
@@ -49,7 +49,7 @@ pub fn survived(policy: Redundancy, dirs: usize) -> usize {
     policy.losses_on(dirs)
 }
 
-/// Says where everything is, and what to paste to try it.
+/// Prints the endpoints, and commands to try them.
 pub fn print_banner(
     (endpoint, region): (&str, &str),
     admin: &str,
@@ -76,7 +76,7 @@ pub fn print_banner(
             if replicas >= 3 { "of 1 of its three" } else { "of none yet: it is about to be copied to others" };
         format!("{policy}: data survives the loss of {losses} directories, metadata {metadata}")
     };
-    // As it was started: it need not lie where a shell looks for programs.
+    // The path as invoked, because the program may not be on `PATH`.
     let program = std::env::args().next().unwrap_or_else(|| "bixi".to_owned());
     let key = &shown.root.access_key;
     let file = shown.file.display();
@@ -103,7 +103,7 @@ pub fn print_banner(
          \n  {program} status\n\
          \nStop with Ctrl-C; start again with the same directories.\n",
     );
-    // Nobody listening to the greeting is no reason to stop serving.
+    // A closed standard output is no reason to stop serving.
     let _ = output::print_bytes(text.as_bytes());
 }
 

@@ -1,5 +1,5 @@
-//! The certificate that an operator gives a server for its clients: read at the start, and again while it serves, so that a
-//! renewed one is taken up without a restart.
+//! The certificate that an operator gives a server for its clients: read at the start, and again while it serves, so
+//! that a renewed one is taken up without a restart.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -34,7 +34,7 @@ struct CertificateFiles {
 type Pem = (Vec<u8>, Vec<u8>);
 
 impl Certificate {
-    /// As the flags have it.
+    /// Loads the files that the flags name.
     ///
     /// # Errors
     /// A file cannot be read or used, with the reason.

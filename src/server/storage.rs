@@ -239,7 +239,7 @@ async fn start_replicas(
     let LocalNode { peers, data_dirs, names, founders, naming, keyring, .. } = node;
     let mut servers = Vec::new();
     let mut broken = None;
-    // Alone, all replicas live in this process, founders and those that replaced some.
+    // In a standalone server all replicas are local, both founders and their replacements.
     let present =
         data_dirs.iter().filter_map(|data_dir| data_dir.identity.as_ref().map(|own| own.raft_id)).filter(|id| *id != 0);
     let mut contacts: BTreeMap<u64, String> = present.map(|id| (id, naming.replica(id))).collect();
@@ -270,7 +270,7 @@ async fn start_replicas(
             Ok(replica) => {
                 let server = replica.server();
                 peers.register_local(server.replica().address(), replica.handler());
-                // As those here called it before the process became a node of a cluster.
+                // Its address from before the process became a cluster node, which local replicas may still use.
                 peers.register_local(&local(server.replica().raft_id()), replica.handler());
                 servers.push(replica);
             }
@@ -297,7 +297,7 @@ async fn start_replicas(
     Ok(servers)
 }
 
-/// Why a node may hear of nobody.
+/// Suggests `--contact` when a cluster node finds no leader.
 fn with_contact_hint(error: NodeError, node: Option<&NodeFile>) -> NodeError {
     if node.is_none() || error.exit != 1 {
         return error;

@@ -1,7 +1,7 @@
-//! Reads what a request claims about itself: key, scope, date, signed headers, signature. Pure.
+//! Parses a request's authorization: key, scope, date, signed headers, signature. Pure.
 //!
-//! Invariant: a claim comes whole from the `Authorization` header or whole from the query, never
-//! from both; nothing in it is believed before the signature is checked.
+//! Invariant: it comes entirely from the `Authorization` header or entirely from the query, and none of it is trusted
+//! before the signature is checked.
 
 use http::HeaderMap;
 use http::request::Parts;
@@ -18,7 +18,7 @@ const EXPIRES_MAX_S: i64 = 604_800;
 const QUERY_NAMES: [&str; 6] =
     ["X-Amz-Algorithm", "X-Amz-Credential", "X-Amz-Signature", "X-Amz-Date", "X-Amz-SignedHeaders", "X-Amz-Expires"];
 
-/// Where the claim was found.
+/// Where the authorization was found.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum SignatureLocation {
     /// The `Authorization` header.
@@ -27,12 +27,12 @@ pub enum SignatureLocation {
     Query,
 }
 
-/// What a request says about itself.
+/// The unverified signature parameters of a request.
 #[derive(Clone, Debug)]
 pub struct Authorization {
     /// Header or query.
     pub carrier: SignatureLocation,
-    /// The public half of the key.
+    /// The access key id.
     pub access_key: String,
     /// `20260131`, of the scope.
     pub date: String,
@@ -52,14 +52,14 @@ pub struct Authorization {
     pub expires_s: Option<u64>,
     /// `x-amz-content-sha256`, or what stands for it.
     pub payload_hash: String,
-    /// `x-amz-content-sha256` of a presigned request that was made without it: what the body must be, besides.
+    /// An unsigned `x-amz-content-sha256` header on a presigned request. The body must match it too.
     pub added_hash: Option<String>,
 }
 
-/// The one header that may come unsigned to a presigned request: it can only ask for more.
+/// The only header that a presigned request may add unsigned, because it only adds a check.
 const PAYLOAD_HASH: &str = "x-amz-content-sha256";
 
-/// Reads the claim of a request.
+/// Reads the authorization of a request.
 pub fn read(parts: &Parts, region: &str) -> S3Result<Authorization> {
     let query = Query::parse(parts.uri.query().unwrap_or("")).ok_or(Code::InvalidURI)?;
     for name in ["host", "authorization", "x-amz-date", "x-amz-content-sha256"] {
@@ -84,7 +84,7 @@ pub fn read(parts: &Parts, region: &str) -> S3Result<Authorization> {
 }
 
 impl Authorization {
-    /// The request's date against ours.
+    /// Checks clock skew and expiry.
     pub fn check_time(&self, now_ms: u64) -> S3Result<()> {
         let early = self.signed_ms > now_ms.saturating_add(SKEW_MAX_MS);
         let Some(expires_s) = self.expires_s else {
@@ -110,7 +110,8 @@ impl Authorization {
         Ok(())
     }
 
-    /// The scope's date is the request's. Looked at after the key: strangers are strangers first.
+    /// Checks that the scope has the request's date. Called after the key lookup, so that an unknown key is reported
+    /// first.
     pub fn check_scope_date(&self) -> S3Result<()> {
         let (date, amz_date) = (&self.date, &self.amz_date);
         if amz_date.get(..8) == Some(date.as_str()) {
@@ -288,7 +289,7 @@ impl Scope {
         }
         if scope_region != region {
             let why = format!("the region '{scope_region}' is wrong; expecting '{region}'");
-            // Clients that ask where a bucket is try again with what the header says.
+            // Clients that are discovering a bucket's region retry with the one in this header.
             return Err(wrong(why).field("Region", region).header("x-amz-bucket-region", region));
         }
         if access_key.is_empty() {

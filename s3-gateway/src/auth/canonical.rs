@@ -1,9 +1,9 @@
-//! The canonical request of Signature Version 4, S3's flavour: paths are encoded once and not
-//! normalised (`//`, `/./` and `/../` stay as they are).
+//! The canonical request of Signature Version 4, S3's flavour: paths are encoded once and not normalised (`//`, `/./`
+//! and `/../` stay as they are).
 //!
-//! Two spellings are tried. `Normal` decodes what was sent and encodes it by the rule, which is
-//! what the rule's authors meant; `AsSent` takes the bytes of path and query as they stand, which
-//! is what some clients sign. Both are one to one with the request, so neither opens a door.
+//! Two spellings are tried. `Normal` decodes what was sent and encodes it by the rule, which is what the rule's authors
+//! meant; `AsSent` takes the bytes of path and query as they stand, which is what some clients sign. Both are one to
+//! one with the request, so neither lets a signature cover a different request.
 
 use http::HeaderMap;
 use http::request::Parts;

@@ -16,7 +16,7 @@ const EMPTY_SHA256: &str = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495
 /// The head of a request whose signature was right.
 #[derive(Default)]
 pub struct SignedHead {
-    /// Who signed.
+    /// The key that signed.
     pub access_key: String,
     /// `20130524T000000Z`.
     pub amz_date: String,

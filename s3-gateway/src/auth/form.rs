@@ -1,4 +1,4 @@
-//! Who sent a POST form: the signature of Signature Version 4 over its policy, which must hold.
+//! Authenticates a POST form: checks the Signature Version 4 over its policy, and the policy's conditions.
 
 use client::object::api::{AccessKey, ObjectError};
 use crypto::hash::{constant_time_eq, hex_decode, hmac_sha256};
@@ -21,7 +21,7 @@ impl Verifier {
         lookup: impl AsyncFnOnce(&str) -> Result<Option<AccessKey>, ObjectError>,
     ) -> S3Result<(Authenticated, PolicyDocument)> {
         let Some(policy) = fields.get("policy") else {
-            // Nobody may write into a bucket without a name.
+            // Anonymous uploads are not allowed.
             return Err(Code::AccessDenied.into());
         };
         if fields.get("awsaccesskeyid").is_some() || fields.get("signature").is_some() {

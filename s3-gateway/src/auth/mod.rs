@@ -1,15 +1,14 @@
-//! Who asks: from a raw request to [`Authenticated`], which no handler is reachable without.
+//! Authentication: from a raw request to [`Authenticated`], which every handler requires.
 //!
 //! ```text
-//! request --claim--> Claim --lookup--> secret --canonical + keys--> signature equal? --> Authenticated
+//! request --parse--> Authorization --lookup--> secret --canonical + keys--> signature equal? --> Authenticated
 //! ```
 //!
-//! Leaves to others: what the identity may touch (`operations/access.rs`), and the bytes of the
-//! body, which are checked as they stream (`body/`), before anything is committed.
+//! Leaves to others: what the identity may access (`gateway.rs`), and the bytes of the body, which are checked as they
+//! stream (`body/`), before anything is committed.
 //!
-//! Invariants: identity and signature come from the same place (header or query, never both); an
-//! `x-amz-*` header that arrived unsigned is refused; comparison takes constant time; nothing here
-//! prints a secret.
+//! Invariants: identity and signature come from the same place (header or query, never both); an `x-amz-*` header that
+//! arrived unsigned is refused; comparison takes constant time; nothing here prints a secret.
 
 pub mod authorization;
 pub mod canonical;
@@ -33,7 +32,7 @@ use self::keys::SigningKeys;
 use self::signer::UNSIGNED_PAYLOAD;
 use crate::errors::{Code, S3Error, S3Result, invalid_argument};
 
-/// Who sent a request.
+/// The sender of a request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Identity {
     /// The user the key belongs to.
@@ -44,11 +43,12 @@ pub struct Identity {
     pub is_root: bool,
 }
 
-/// How the body is vouched for.
+/// How the signature covers the body.
 pub enum Payload {
     /// The signature says nothing about it.
     Unsigned,
-    /// Its SHA-256 must be this, in hex as the client wrote it. A presigned request may promise what no body has.
+    /// Its SHA-256 must be this, in hex as the client wrote it. A presigned request may carry a value that is not a
+    /// valid hash.
     Exact(String),
     /// aws-chunked.
     Chunked {
@@ -59,20 +59,20 @@ pub enum Payload {
     },
 }
 
-/// A request whose signature was found right. Only this module makes one.
+/// A request whose signature was verified. Only this module makes one.
 pub struct Authenticated {
-    /// Who.
+    /// The sender.
     pub identity: Identity,
     /// `20260131/us-east-1/s3/aws4_request`.
     pub scope: String,
     /// What the signature says about the body.
     pub payload: Payload,
-    /// Keeps others from making one.
+    /// Private, so that other modules cannot construct this type.
     #[allow(dead_code)]
     proof: Proof,
 }
 
-/// That [`verify`] has said yes.
+/// A witness that [`verify`] has succeeded.
 struct Proof;
 
 /// Checks signatures for one region.
@@ -114,8 +114,8 @@ impl Verifier {
     }
 }
 
-/// The region that a request is signed for by somebody who cannot know the right one: who asks where a bucket is, or which
-/// there are. For anything else there is one region.
+/// The signed region of a GetBucketLocation or ListBuckets, whose sender cannot know the right one yet. All other
+/// requests must use the configured region.
 fn asked_by(parts: &Parts) -> Option<&str> {
     let asks =
         parts.uri.query().is_some_and(|query| query.split('&').any(|part| matches!(part, "location" | "location=")));
@@ -128,7 +128,7 @@ fn asked_by(parts: &Parts) -> Option<&str> {
     (!region.is_empty()).then_some(region)
 }
 
-/// Compares the signature with the one this request should have; gives back what was signed.
+/// Compares the signature with the one this request should have; returns what was signed.
 fn verify(parts: &Parts, authorization: &Authorization, signing_key: &[u8]) -> S3Result<SignedHead> {
     let mut first = None;
     for spelling in [Spelling::Normal, Spelling::AsSent] {
@@ -154,7 +154,7 @@ fn verify(parts: &Parts, authorization: &Authorization, signing_key: &[u8]) -> S
     Err(mismatch(&authorization.access_key, to_sign, &authorization.signature, &canonical))
 }
 
-/// Says what should have been signed, so that whoever writes a client finds the difference.
+/// The error for a wrong signature. It includes the expected string to sign, which helps client authors.
 fn mismatch(access_key: &str, to_sign: String, given: &str, canonical: &[u8]) -> S3Error {
     let spelled = |bytes: &[u8]| {
         let mut text = String::with_capacity(bytes.len() * 3);
@@ -193,7 +193,7 @@ fn payload(authorization: &Authorization, key: Secret<[u8; 32]>, head: SignedHea
         "STREAMING-AWS4-HMAC-SHA256-PAYLOAD" => Ok(signed(false)),
         "STREAMING-AWS4-HMAC-SHA256-PAYLOAD-TRAILER" => Ok(signed(true)),
         "STREAMING-UNSIGNED-PAYLOAD-TRAILER" => Ok(Payload::Chunked { signing: None, trailer: true }),
-        // Only who reads the body can say that it has another.
+        // A mismatch is detected only when the body is read.
         text if authorization.carrier == SignatureLocation::Query || is_sha256(text) => {
             Ok(Payload::Exact(text.to_owned()))
         }
@@ -205,7 +205,7 @@ fn is_sha256(text: &str) -> bool {
     hex_decode(text).is_some_and(|bytes| bytes.len() == 32)
 }
 
-/// No body has two hashes: a presigned request is refused as AWS refuses it.
+/// The error, as AWS sends it, for a presigned request whose payload hash no body can match.
 fn no_such_body(hash: &str) -> S3Error {
     S3Error::from(Code::XAmzContentSHA256Mismatch).field("ClientComputedContentSHA256", hash)
 }

@@ -22,7 +22,7 @@ enum Condition {
     Length(u64, u64),
 }
 
-/// A policy that was read, not yet held against anything.
+/// A parsed policy, not checked yet.
 #[derive(Debug)]
 pub struct PolicyDocument {
     ends_ms: u64,
@@ -66,8 +66,7 @@ impl PolicyDocument {
         Ok(PolicyDocument { ends_ms, conditions })
     }
 
-    /// Holds the policy against the form. `bucket` is the one that was posted to; `fields` has its
-    /// key expanded.
+    /// Checks the policy against the form. `bucket` is the one that was posted to; `fields` has its key expanded.
     ///
     /// # Errors
     /// `AccessDenied` with the condition that does not hold.

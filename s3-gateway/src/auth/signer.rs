@@ -18,9 +18,9 @@ pub const UNSIGNED_PAYLOAD: &str = "UNSIGNED-PAYLOAD";
 /// A key pair.
 #[derive(Clone)]
 pub struct Credentials {
-    /// The public half.
+    /// The access key id.
     pub access_key: String,
-    /// The secret half.
+    /// The secret access key.
     pub secret_key: Secret<String>,
 }
 

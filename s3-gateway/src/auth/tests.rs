@@ -272,7 +272,7 @@ fn a_hash_added_to_a_presigned_request_only_asks_for_more() {
         |hash: &str| check(&request("GET", &target, &[("host", "localhost:9000"), ("x-amz-content-sha256", hash)]));
     assert!(with(EMPTY).is_ok_and(|caller| matches!(caller.payload, Payload::Exact(_))));
     assert!(with(UNSIGNED_PAYLOAD).is_ok_and(|caller| matches!(caller.payload, Payload::Unsigned)));
-    // No body has these: whoever reads one finds out, and a GET has none.
+    // No body matches these. That shows only when the body is read, and a GET has none.
     for wrong in ["invalid-sha256", "STREAMING-UNSIGNED-PAYLOAD-TRAILER", ""] {
         assert!(
             with(wrong).is_ok_and(|caller| matches!(caller.payload, Payload::Exact(hash) if hash == wrong)),

@@ -26,7 +26,7 @@ pub const KINDS: [ChecksumKind; 5] =
 
 /// The checksum covers the whole object.
 pub const FULL_OBJECT: &str = "FULL_OBJECT";
-/// The checksum is one of the parts' checksums.
+/// The checksum is computed over the checksums of the parts.
 pub const COMPOSITE: &str = "COMPOSITE";
 
 impl ChecksumKind {
@@ -107,7 +107,7 @@ pub struct DeclaredChecksum {
 
 const SINGLE: &str = "Expecting a single x-amz-checksum- header";
 
-/// What begins like the header of a checksum and is none.
+/// Headers with the checksum prefix that carry no checksum.
 const NO_CHECKSUMS: [&str; 3] = ["x-amz-checksum-algorithm", "x-amz-checksum-type", "x-amz-checksum-mode"];
 
 /// Reads `x-amz-checksum-*`, `x-amz-trailer` and `x-amz-sdk-checksum-algorithm`.
@@ -135,7 +135,7 @@ pub fn announced(headers: &HeaderMap) -> S3Result<DeclaredChecksum> {
         }
     }
     for value in headers.get_all("x-amz-trailer") {
-        // Commas at the end are nothing; an empty name before them is one that is not supported.
+        // Trailing commas are ignored; any other empty name is unsupported.
         let names = value.to_str().unwrap_or("").trim_end_matches(',');
         for name in names.split(',').map(str::trim).filter(|_| !names.is_empty()) {
             let Some(kind) = ChecksumKind::by_header(name) else {
@@ -194,17 +194,17 @@ pub fn invalid(kind: ChecksumKind) -> S3Error {
     S3Error::new(Code::InvalidRequest, format!("Value for {} header is invalid.", kind.header()))
 }
 
-/// The same of one in the trailer.
+/// Like [`invalid`], for a value in the trailer.
 pub fn invalid_trailer(kind: ChecksumKind) -> S3Error {
     S3Error::new(Code::InvalidRequest, format!("Value for {} trailing header is invalid.", kind.header()))
 }
 
-/// A value that is another than the body's.
+/// The error for a checksum that does not match the body.
 pub fn mismatch(kind: ChecksumKind) -> S3Error {
     other_than_calculated(kind.name())
 }
 
-/// A value that is another than what the parts of an upload make. S3 writes the kind in lower case here.
+/// The error for a checksum that does not match an upload's parts. S3 writes the kind in lower case here.
 pub fn mismatch_of_whole(kind: ChecksumKind) -> S3Error {
     other_than_calculated(&kind.name().to_ascii_lowercase())
 }

@@ -8,11 +8,11 @@
 //! \r\n
 //! ```
 //!
-//! minio-go ends the trailer's headers with `\n\r\n`, as the text to be signed is written, and has their signature after
-//! that; S3 takes both ways.
+//! minio-go ends the trailer's headers with `\n\r\n`, as the text to be signed is written, and has their signature
+//! after that; S3 takes both ways.
 //!
-//! Invariants: at most [`LINE_MAX`] bytes of a line and [`TRAILER_MAX`] bytes of trailer are kept;
-//! data is passed on without a copy; a body that ends early is never complete.
+//! Invariants: at most [`LINE_MAX`] bytes of a line and [`TRAILER_MAX`] bytes of trailer are kept; data is passed on
+//! without a copy; a body that ends early is never complete.
 
 use bytes::{Buf, Bytes};
 use crypto::hash::Sha256;
@@ -49,9 +49,9 @@ pub struct Decoder {
     signing: Option<ChunkSigning>,
     trailer: bool,
     trailer_len: usize,
-    /// Of the chunk under way, when chunks are signed.
+    /// Of the chunk in flight, when chunks are signed.
     data_hash: Sha256,
-    /// What the chunk under way says its signature is.
+    /// What the chunk in flight says its signature is.
     signature: String,
     /// Trailing headers, names in lower case.
     trailers: Vec<(String, String)>,
@@ -107,7 +107,7 @@ impl Decoder {
                         self.trailer_line()?;
                     }
                 }
-                // S3 takes no notice of what follows the last chunk; nobody can keep a request open with it, though.
+                // S3 ignores bytes after the last chunk. They are bounded, so that they cannot keep a request open.
                 DecoderState::Done => {
                     self.trailer_len += input.len();
                     if self.trailer_len > TRAILER_MAX {
@@ -120,12 +120,12 @@ impl Decoder {
         Ok(())
     }
 
-    /// Ends the body; gives its trailing headers.
+    /// Ends the body; returns its trailing headers.
     pub fn finish(mut self) -> S3Result<Vec<(String, String)>> {
         match self.state {
             DecoderState::Done => Ok(self.trailers),
-            // Some clients leave out the last empty line. A trailer that was announced is missed where it is needed.
-            // A signature over none, though, is no trailer.
+            // Some clients omit the last empty line. A missing declared trailer is reported where it is needed, but a
+            // trailer signature without trailing headers is refused.
             DecoderState::Trailer if self.line.is_empty() && (self.signing.is_none() || self.trailers.len() != 1) => {
                 self.check_trailer()?;
                 Ok(self.trailers)
@@ -168,7 +168,7 @@ impl Decoder {
             return Err(malformed("a chunk size is out of range"));
         }
         if self.signing.is_some() {
-            // S3 takes the first parameter for it, whatever its name is, and nothing may follow the right one.
+            // S3 treats the first parameter as the signature, whatever its name, and allows nothing after it.
             let (name, value) = extension.split_once('=').unwrap_or_default();
             if value.trim().is_empty() || name.trim() == "chunk-signature" && value.contains(';') {
                 return Err(malformed("a chunk has no signature"));
@@ -192,7 +192,7 @@ impl Decoder {
 
     fn trailer_line(&mut self) -> S3Result<()> {
         let line = std::mem::take(&mut self.line);
-        // An empty line counts too: nobody sends them for ever.
+        // Empty lines count too, so that a client cannot send them forever.
         self.trailer_len += line.len() + 1;
         let is_signed = || self.trailers.iter().any(|(name, _)| name == SIGNATURE);
         if line.is_empty() {
@@ -223,7 +223,7 @@ impl Decoder {
     }
 }
 
-/// S3 says the same whatever is wrong with the chunks; the log says more.
+/// S3 returns one error for all malformed chunks; the log has the reason.
 fn malformed(why: &'static str) -> S3Error {
     tracing::debug!(why, "an aws-chunked body is malformed");
     S3Error::new(Code::IncompleteBody, "The request body terminated unexpectedly")

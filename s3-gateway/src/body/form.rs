@@ -1,7 +1,7 @@
 //! `multipart/form-data` as it arrives (RFC 7578, RFC 2046 section 5.1): fields, then one file. Pure.
 //!
-//! Invariants: never looks back further than what it looks for is long; what is kept of fields and
-//! heads is bounded; bytes of the file are handed on as slices of what arrived, not copied.
+//! Invariants: a search rescans at most the length of its pattern; what is kept of fields and heads is bounded; bytes
+//! of the file are handed on as slices of what arrived, not copied.
 
 use std::collections::BTreeMap;
 
@@ -54,12 +54,12 @@ enum FormState {
     Done,
 }
 
-/// Takes a form apart.
+/// A streaming parser of a form.
 pub struct FormReader {
     /// `\r\n--BOUNDARY`.
     delimiter: Vec<u8>,
     buffer: BytesMut,
-    /// In so many bytes of `held` begins nothing that is looked for.
+    /// No match starts in this many leading bytes of `buffer`.
     searched: usize,
     state: FormState,
     field: String,
@@ -117,7 +117,7 @@ impl FormReader {
         self.state == FormState::Done
     }
 
-    /// Takes bytes; answers what of the file is now known, if the file has begun.
+    /// Consumes bytes, and returns those that are now known to belong to the file.
     ///
     /// # Errors
     /// The form is malformed or its fields are too long.
@@ -267,8 +267,8 @@ fn parameter(disposition: &str, wanted: &str) -> Option<String> {
     }
 }
 
-/// Where `needle` begins in `hay`, of which `searched` bytes are known not to begin it: none after a find, and
-/// what one byte more could complete is looked at again.
+/// Finds `needle` in `hay`, skipping the first `searched` bytes. A match resets `searched` to 0; otherwise it advances
+/// up to where more input could still complete a match.
 fn find(hay: &[u8], needle: &[u8], searched: &mut usize) -> Option<usize> {
     let end = (hay.len() + 1).saturating_sub(needle.len());
     let mut from = std::mem::replace(searched, end);

@@ -1,11 +1,11 @@
 //! Computes all hashes a body needs in one pass.
 //!
-//! Small bodies are hashed where they are. Of large ones a job of at least [`JOB_LEN`] bytes is
-//! kept under way on the worker lane while the bytes themselves go on to the disks, so that MD5
-//! does not stand in the path of the data. MD5 of all bodies that are there at the same time goes side by side
-//! ([`Md5Queue`]): one alone makes about 500 MiB/s, eight together 2,800.
+//! Small bodies are hashed inline. Of large ones a job of at least [`JOB_LEN`] bytes is kept in flight on the blocking
+//! pool while the bytes themselves go on to the disks, so that MD5 does not stand in the path of the data. MD5 of all
+//! bodies that are there at the same time runs in parallel SIMD lanes ([`Md5Queue`]): one alone makes about 500 MiB/s,
+//! eight together 2,800.
 //!
-//! Invariant: of a body at most one job is under way and less than two jobs' bytes are held.
+//! Invariant: of a body at most one job is in flight and less than two jobs' bytes are held.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -21,7 +21,7 @@ use types::checksum::Crc;
 use super::checksum::ChecksumKind;
 use crate::errors::{Code, S3Result};
 
-/// Bytes hashed by one job on the lane.
+/// Bytes hashed by one job on the blocking pool.
 pub const JOB_LEN: usize = 256 << 10;
 /// Bodies up to this many bytes are hashed in place.
 const IN_PLACE_MAX: usize = 128 << 10;
@@ -32,7 +32,7 @@ pub struct Hashes {
     others: OtherHashes,
 }
 
-/// Those that are made message by message.
+/// The hashes other than MD5, which are not batched across bodies.
 #[derive(Default)]
 struct OtherHashes {
     sha256: Option<Sha256>,
@@ -40,7 +40,7 @@ struct OtherHashes {
     crc: Option<Crc>,
 }
 
-/// What came out.
+/// The finished hashes.
 #[derive(Default, Debug)]
 pub struct Digests {
     /// For ETag and Content-MD5.
@@ -52,7 +52,7 @@ pub struct Digests {
 }
 
 impl Hashes {
-    /// `md5` always pays for an ETag; `sha256` only if the payload was signed.
+    /// `md5` is needed for an ETag, `sha256` only for a signed payload.
     pub fn new(md5: bool, sha256: bool, kind: Option<ChecksumKind>) -> Hashes {
         let others = OtherHashes {
             sha256: (sha256 || kind == Some(ChecksumKind::Sha256)).then(Sha256::new),
@@ -107,9 +107,9 @@ impl OtherHashes {
     }
 }
 
-/// Where the bodies of a gateway meet for MD5. One thread of the lane takes what waits, up to [`LANES`] at once;
-/// what comes meanwhile is its next turn, so that the busier the gateway is, the more go side by side. A second
-/// thread helps once more waits than one takes.
+/// Batches MD5 across the bodies of a gateway. One pool thread takes up to [`LANES`] waiting jobs at a time; jobs that
+/// arrive meanwhile form its next batch, so batches grow with load. A second thread helps when more jobs wait than fit
+/// a batch.
 #[derive(Clone, Default)]
 pub struct Md5Queue(Arc<Mutex<Waiting>>);
 
@@ -126,7 +126,7 @@ struct Md5Work {
 }
 
 impl Md5Queue {
-    /// Adds `pieces` to a message. None: the machine stops.
+    /// Adds `pieces` to a hash. Returns `None` if the process is shutting down.
     async fn update(
         &self,
         platform: &Platform,
@@ -135,14 +135,14 @@ impl Md5Queue {
     ) -> Option<md5_lanes::Stream> {
         let (done, answer) = oneshot::channel();
         if self.push(Md5Work { stream, pieces, done }) {
-            // A task of its own: it goes on with others' works after ours, and when we are dropped.
+            // A separate task, because it also runs the jobs of other bodies, even if this future is dropped.
             let (queue, blocking_pool) = (self.clone(), platform.blocking_pool().clone());
             platform.tasks().spawn(async move { blocking_pool.run(move || queue.work()).await });
         }
         answer.await.ok()
     }
 
-    /// Whether another thread should help.
+    /// Queues a job. Returns whether another thread should start.
     fn push(&self, work: Md5Work) -> bool {
         let mut waiting = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         waiting.works.push_back(work);
@@ -169,19 +169,19 @@ impl Md5Queue {
                 streams.iter_mut().zip(&pieces).map(|(stream, pieces)| md5_lanes::Job { stream, pieces }).collect();
             md5_lanes::update_all(&mut jobs);
             for (work, stream) in works.into_iter().zip(streams) {
-                // The body's reader may have gone away; then nobody wants it.
+                // The request may have been cancelled.
                 let _ = work.done.send(stream);
             }
         }
     }
 }
 
-/// Hashes a stream, beside the thread that serves it once it grows.
+/// Hashes a stream: inline while it is small, then on the blocking pool.
 pub struct HashPipeline {
     platform: Platform,
     queue: Md5Queue,
     kind: Option<ChecksumKind>,
-    /// Here unless a job has them.
+    /// `None` while a job has them.
     hashes: Option<Hashes>,
     job: Option<TaskHandle<Option<Hashes>>>,
     waiting: Vec<Bytes>,

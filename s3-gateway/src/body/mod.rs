@@ -2,11 +2,11 @@
 //!
 //! ```text
 //! hyper -> payload (length, aws-chunked, signatures) -> receive -> ObjectWriter
-//!                                                          \---> hashing (worker lane if large)
+//!                                                          \---> hashing (blocking pool if large)
 //! ```
 //!
-//! Invariants: memory is bounded whatever the size; nothing is committed before length, signature
-//! and every checksum that was announced have been found right.
+//! Invariants: memory is bounded whatever the size; nothing is committed before length, signature and every checksum
+//! that was announced have been verified.
 
 pub mod checksum;
 pub mod chunked;

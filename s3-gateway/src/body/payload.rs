@@ -1,8 +1,8 @@
-//! The body of a request as decoded pieces: length checked, chunks opened, signatures verified.
+//! The body of a request as decoded pieces: length checked, chunks decoded, signatures verified.
 //!
-//! Invariant: `next` gives `None` only if exactly the announced bytes came and every signature and
-//! the signed hash's owner can rely on it; anything else is an error. Reading waits for the client
-//! at most [`Payload::idle`] between two pieces, so a stalled client frees what it holds.
+//! Invariant: `next` returns `None` only if exactly the announced bytes came and every signature was valid; anything
+//! else is an error. Reading waits for the client at most [`Payload::idle`] between two pieces, so a stalled client
+//! frees what it holds.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -61,7 +61,7 @@ pub fn decoded_len(headers: &HeaderMap, payload: &auth::Payload) -> S3Result<Opt
     number("content-length")
 }
 
-/// As they are, or as one if they are small: each costs what its bookkeeping costs, however few bytes it has.
+/// Merges small pieces into one, because each piece has a fixed overhead.
 fn joined(pieces: Vec<Bytes>) -> Vec<Bytes> {
     let len: usize = pieces.iter().map(Bytes::len).sum();
     if pieces.len() < 2 || len / pieces.len() >= PIECE_MIN { pieces } else { vec![Bytes::from(pieces.concat())] }
@@ -106,7 +106,7 @@ impl Payload {
         })
     }
 
-    /// The body of a form, which says nothing of itself but its length.
+    /// The body of a form, of which only the length is declared.
     pub fn form(platform: &Platform, incoming: Incoming, len: u64, idle: Duration) -> Payload {
         Payload {
             platform: platform.clone(),
@@ -160,7 +160,7 @@ impl Payload {
         if self.left > 0 { Err(self.incomplete(self.len - self.left)) } else { Ok(None) }
     }
 
-    /// Another number of bytes came than was announced.
+    /// The error for a body whose length differs from the declared one.
     fn incomplete(&self, provided: u64) -> S3Error {
         S3Error::from(Code::IncompleteBody)
             .field("NumberBytesExpected", self.len.to_string())
@@ -200,7 +200,7 @@ impl Payload {
                 Some(Ok(frame)) => match frame.into_data() {
                     Ok(data) if data.is_empty() => {}
                     Ok(data) => return Ok(Some(data)),
-                    // Trailers of the HTTP coding itself say nothing to S3.
+                    // S3 ignores HTTP trailers.
                     Err(_) => {}
                 },
             }

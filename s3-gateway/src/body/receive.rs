@@ -16,7 +16,7 @@ use super::payload::Payload;
 use crate::errors::{Code, S3Error, S3Result};
 use crate::gateway::Gateway;
 
-/// What a body turned out to be.
+/// The hashes of a verified body.
 #[derive(Debug)]
 pub struct Received {
     /// Its MD5 in hex: the ETag.
@@ -66,7 +66,7 @@ pub async fn into_writer(
     received(digests)
 }
 
-/// What was received, once everything announced about it was found right.
+/// What was received, once everything announced about it was verified.
 fn received(digests: Digests) -> S3Result<Received> {
     let md5 = digests.md5.ok_or(Code::InternalError)?;
     let checksums = digests.checksum.map(|(kind, raw)| (kind.name().to_owned(), base64_encode(&raw)));
@@ -81,7 +81,7 @@ pub struct Receiver {
 }
 
 impl Receiver {
-    /// Nothing yet.
+    /// A receiver at the start of a body.
     pub fn new(gateway: &Gateway, expected: Expected) -> Receiver {
         let kind = expected.announced.kind;
         let pipeline = HashPipeline::new(&gateway.platform, &gateway.md5_queue, Hashes::new(true, false, kind), kind);

@@ -1,7 +1,7 @@
 //! A small HTTP/1.1 client for the command line, the bench and tests: one connection, kept alive.
 //!
-//! It signs nothing itself (`auth::signer` does) and retries nothing. How long to wait is the caller's: [`Connection::traffic`]
-//! tells a slow line from a silent one.
+//! It signs nothing itself (`auth::signer` does) and retries nothing. Timeouts are left to the caller:
+//! [`Connection::traffic`] distinguishes a slow connection from a stalled one.
 
 use std::cell::Cell;
 use std::io::{self, IoSlice};
@@ -24,15 +24,15 @@ use platform::tls::ClientTls;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::mpsc;
 
-/// Why a request got no answer.
+/// Why a request got no response.
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
-    /// Nobody answers there: is the server running?
+    /// The connection could not be established.
     #[error("cannot connect to {addr}: {why}")]
     Connect {
-        /// What was asked for.
+        /// The server's address.
         addr: String,
-        /// The system's word.
+        /// The operating system's error.
         why: String,
     },
     /// The connection broke.
@@ -91,7 +91,7 @@ struct Counted {
     traffic: Traffic,
 }
 
-/// An answer whose body is read by the caller.
+/// A response whose body is read by the caller.
 pub struct ClientResponse {
     /// Its status.
     pub status: StatusCode,
@@ -131,7 +131,7 @@ impl Connection {
         Ok(Connection { sender, traffic })
     }
 
-    /// What it has carried, for whoever waits for an answer: as long as this grows, nothing is stuck.
+    /// Its byte counter. While that grows, the connection is not stalled.
     pub fn traffic(&self) -> Traffic {
         self.traffic.clone()
     }
@@ -141,7 +141,7 @@ impl Connection {
         self.sender.is_closed()
     }
 
-    /// Sends a request (`target` = path and query) and waits for the head of its answer.
+    /// Sends a request (`target` = path and query) and waits for the head of its response.
     #[boxed(?Send)]
     pub async fn send(
         &mut self,
@@ -155,7 +155,7 @@ impl Connection {
         for (name, value) in headers {
             request = request.header(name.as_str(), value.as_str());
         }
-        // An empty body says so: hyper would leave the length out, and S3 asks for it.
+        // Send an explicit length of 0: hyper would omit it, and S3 requires it.
         let is_empty = matches!(&body, RequestBody::Whole(bytes) if bytes.is_empty())
             || matches!(body, RequestBody::Channel { len: 0, .. });
         if is_empty && matches!(method, "PUT" | "POST") {
@@ -166,7 +166,7 @@ impl Connection {
         Ok(ClientResponse { status: parts.status, headers: parts.headers, body })
     }
 
-    /// Sends a request with a whole body and reads the whole answer.
+    /// Sends a request with a whole body and reads the whole response.
     #[boxed(?Send)]
     pub async fn call(
         &mut self,

@@ -1,8 +1,8 @@
-//! Answers that may take long: after a moment the client gets its 200 and then a blank every second, so that neither
-//! it nor anything between gives up. What came of it, an error too, is the document that follows (AWS: CopyObject,
-//! "a 200 OK response can contain either a success or an error").
+//! Delayed responses for slow operations. After a moment the client gets status 200 and then a space every second, so
+//! that neither it nor a proxy times out. The result or error follows as the document (AWS: CopyObject, "a 200 OK
+//! response can contain either a success or an error").
 //!
-//! A client that has left takes the work with it: blanks cannot be sent to it any more.
+//! If the client disconnects, sending a space fails and the operation is cancelled.
 
 use std::time::Duration;
 
@@ -16,10 +16,10 @@ use platform::clock::Clock;
 use super::reply::{Reply, ReplyBody};
 use crate::xml::write::DECLARATION;
 
-/// How long the work may take before the answer begins, and between two blanks.
+/// How long the work may take before the response begins, and between two blanks.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// Does the work; its answer is what it would be, or one that has begun.
+/// Runs `work`. Returns its reply if it finishes in time, else a delayed one.
 pub async fn reply(clock: &Clock, mut work: LocalBoxFuture<'static, Reply>) -> Reply {
     if let Ok(reply) = clock.timeout(PAUSE, &mut work).await {
         return reply;
@@ -43,7 +43,7 @@ pub async fn reply(clock: &Clock, mut work: LocalBoxFuture<'static, Reply>) -> R
     reply
 }
 
-/// What is left of a reply whose status is out.
+/// The document of a reply, for a response whose status was already sent.
 fn document(reply: Reply) -> Bytes {
     match reply.body {
         ReplyBody::Whole(text) if text.starts_with(DECLARATION.as_bytes()) => text.slice(DECLARATION.len()..),

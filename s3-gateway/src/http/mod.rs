@@ -1,4 +1,4 @@
-//! The door to hyper: connections, replies, and a small client.
+//! HTTP with hyper: connections, replies, and a small client.
 
 pub mod client;
 pub mod delayed;

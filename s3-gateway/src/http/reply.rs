@@ -1,7 +1,7 @@
-//! Answers: a status, headers and a body that is empty, whole, or streamed with back pressure.
+//! Responses: a status, headers and a body that is empty, whole, or streamed with back pressure.
 //!
-//! Invariant: a streamed body that breaks off ends the connection, so that a client never takes
-//! half an object for the whole.
+//! Invariant: a streamed body that breaks off ends the connection, so that a client never takes half an object for the
+//! whole.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -22,11 +22,11 @@ use crate::xml::write::Writer;
 /// Objects up to this many bytes are sent in one write with their head.
 pub const WHOLE_MAX: u64 = 64 << 10;
 
-/// An answer under construction.
+/// A response under construction.
 pub struct Reply {
     /// Its status.
     pub status: StatusCode,
-    /// Its headers, without those every answer has.
+    /// Its headers, without those every response has.
     pub headers: HeaderMap,
     /// Its body.
     pub body: ReplyBody,
@@ -127,11 +127,11 @@ impl ObjectStream {
     }
 }
 
-/// What hyper is given: the body, and what ends with it.
+/// The body handed to hyper, with the guard that tracks its request.
 pub struct OutgoingBody {
     /// The body itself.
     pub body: ReplyBody,
-    /// Marks the request as under way until the last byte is out.
+    /// Marks the request as in flight until the last byte is out.
     pub tracked: Tracked,
 }
 

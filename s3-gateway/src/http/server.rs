@@ -1,11 +1,11 @@
-//! Accepts connections and turns requests into answers.
+//! Accepts connections and turns requests into responses.
 //!
-//! One task a connection, HTTP/1.1 with keep-alive and pipelining; bodies are read only when a
-//! handler asks, so `Expect: 100-continue` is answered after authentication.
+//! One task a connection, HTTP/1.1 with keep-alive and pipelining; bodies are read only when a handler asks, so
+//! `Expect: 100-continue` is answered after authentication.
 //!
-//! Invariants: heads are bounded (128 KiB, 200 lines) and timed; connections are bounded, the one
-//! that has waited longest for its client makes room; a panic-free answer for every request, with
-//! one request id in headers, document and log.
+//! Invariants: heads are bounded (128 KiB, 200 lines) and timed; connections are bounded, the one that has waited
+//! longest for its client is evicted; a panic-free response forevery request, with one request id in headers, document
+//! and log.
 
 use std::convert::Infallible;
 use std::pin::pin;
@@ -35,7 +35,7 @@ use crate::operations;
 const BUFFER_MAX: usize = 128 << 10;
 /// Header lines of a head.
 const HEADERS_MAX: usize = 200;
-/// Of a body nobody wants, this much is read so that the client sees the answer.
+/// The most bytes drained from an unread body, so that the client sees the response.
 const DRAIN_MAX: usize = 64 << 20;
 /// And for this long.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
@@ -43,11 +43,11 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 const LINGER_MAX: usize = 4 << 20;
 /// And for this long.
 const LINGER_TIMEOUT: Duration = Duration::from_secs(2);
-/// When the process is about to end, a client that asks one thing after the other gets so long to send the next request. Its
-/// answer says that it is the last here; a connection closed between two requests could cut one off on its way.
+/// At shutdown, a keep-alive client has this long to send one more request, whose response closes the connection.
+/// Closing between requests could cut off one in transit.
 const LAST_REQUEST: Duration = Duration::from_millis(300);
 
-/// Serves S3 until the process is about to end. Who has connected by then is served once more.
+/// Serves S3 until shutdown. Clients that are connected by then get one more request.
 ///
 /// # Errors
 /// The listener is broken.
@@ -117,7 +117,7 @@ async fn serve_connection(gateway: &Rc<Gateway>, stream: Stream, watch: Rc<Watch
             }
             continue;
         }
-        // Deadlines move while we sleep, at the earliest to one head's time from now.
+        // The deadline can change during the sleep, but never to less than one header timeout from now.
         let wake = deadline.unwrap_or(Instant(u64::MAX)).min(now + gateway.config.header_timeout());
         tokio::select! {
             biased;
@@ -139,8 +139,8 @@ async fn serve_connection(gateway: &Rc<Gateway>, stream: Stream, watch: Rc<Watch
     linger(gateway, connection.into_parts().io.into_inner()).await;
 }
 
-/// After a refusal without a request (a head too large, say) the rest of what the client sends is
-/// read for a moment: closing at once would reset the connection before the answer is seen.
+/// After a refusal without a request (a head too large, say) the rest of what the client sends is read for a moment:
+/// closing at once would reset the connection before the response is seen.
 async fn linger(gateway: &Gateway, mut stream: WatchedStream) {
     let rest = async {
         let mut buffer = vec![0; 16 << 10];
@@ -157,13 +157,13 @@ async fn linger(gateway: &Gateway, mut stream: WatchedStream) {
     let _ = gateway.platform.clock().timeout(LINGER_TIMEOUT, rest).await;
 }
 
-/// One request in, one answer out.
+/// One request in, one response out.
 async fn answer(gateway: Rc<Gateway>, watch: Rc<Watch>, request: Request<Incoming>) -> Response<OutgoingBody> {
     let request_id = gateway.next_request_id();
     let tracked = Tracked::start(&gateway, &watch, request_id, &request);
     let is_head = request.method() == Method::HEAD;
-    // A client that waits for `100 Continue` before an empty body never gets one: its body is
-    // never read. Some (botocore) then misread the next answer on the same connection.
+    // A client that waits for `100 Continue` before an empty body never gets one: its body is never read. Some
+    // (botocore) then misread the next response on the same connection.
     let unasked =
         request.headers().contains_key(hyper::header::EXPECT) && http_body::Body::is_end_stream(request.body());
     let handling = Box::pin(operations::handle(&gateway, request, request_id));
@@ -182,7 +182,7 @@ async fn answer(gateway: Rc<Gateway>, watch: Rc<Watch>, request: Request<Incomin
     finish(&gateway, reply, request_id, tracked)
 }
 
-/// Adds what every answer has.
+/// Adds what every response has.
 fn finish(gateway: &Gateway, reply: Reply, request_id: RequestId, tracked: Tracked) -> Response<OutgoingBody> {
     let mut response = Response::new(OutgoingBody { body: reply.body, tracked });
     *response.status_mut() = reply.status;
@@ -195,8 +195,8 @@ fn finish(gateway: &Gateway, reply: Reply, request_id: RequestId, tracked: Track
     response
 }
 
-/// Reads on what a client still sends after its request was refused: closing at once would reset
-/// the connection and the client might never see the answer.
+/// Reads on what a client still sends after its request was refused: closing at once would reset the connection and the
+/// client might never see the response.
 fn drain(gateway: &Gateway, mut unread: Incoming) {
     // Most bodies of refused requests have already arrived with the head.
     let mut read = 0;

@@ -1,13 +1,12 @@
-//! Keeps an eye on a connection: slow heads, idle clients, stalled readers, requests under way.
+//! Connection timeouts for slow heads, idle clients and stalled readers, and the tracking of requests in flight.
 //!
 //! ```text
 //! Idle --first byte--> Head --service called--> InFlight --last byte out--> Idle
 //! ```
 //!
-//! The stream tells what it sees, the connection's task sleeps until the next deadline. Nothing
-//! here waits for storage: a slow disk is not the client's fault. A client that takes nothing of its answer may pause for
-//! hours. After a while its connection counts as idle: it goes if all others are busy and a new one comes, or if others need
-//! the memory that its answer holds.
+//! The stream reports its activity, and the connection's task sleeps until the next deadline. Time spent on storage
+//! does not count against the client. A client may stop reading a response for hours. After a while its connection
+//! counts as idle: it is evicted if a new one arrives while all others are busy, or if its memory is needed.
 
 use std::cell::{Cell, RefCell};
 use std::io;
@@ -39,11 +38,11 @@ enum Phase {
 pub struct Watch {
     phase: Cell<Phase>,
     since: Cell<Instant>,
-    /// The client has not taken what was written since then.
+    /// Since when the client has read nothing of the response.
     stalled: Cell<Option<Instant>>,
-    /// For so long that others may have its place.
+    /// It has stalled long enough to be evictable.
     is_paused: Cell<bool>,
-    /// Its place among the connections.
+    /// Its permit from the connection limiter.
     pub permit: Permit,
 }
 
@@ -69,8 +68,8 @@ impl Watch {
         }
     }
 
-    /// Whether its client has had enough time, when the deadline has passed. One that pauses in the middle of an answer only
-    /// makes room for others from now on.
+    /// Called after the deadline: whether to close the connection. A client that pauses during a response only becomes
+    /// evictable.
     pub fn is_over(&self) -> bool {
         match (self.phase.get(), self.stalled.get()) {
             (Phase::InFlight, Some(since)) => {
@@ -164,19 +163,19 @@ impl AsyncWrite for WatchedStream {
 /// The access log is what goes to this target: `BIXI_LOG=warn,access=info`.
 const ACCESS: &str = "access";
 
-/// A request under way; counted and logged when its last byte is out.
+/// A request in flight; counted and logged when its last byte is out.
 pub struct Tracked {
     gateway: Rc<Gateway>,
     watch: Rc<Watch>,
     start: Instant,
     request: RequestId,
-    /// Method and target as they came, if somebody wants the access log.
+    /// The method and request target, if the access log is on.
     line: Option<String>,
     outcome: RefCell<Outcome>,
     sent_bytes: Cell<u64>,
 }
 
-/// What a request turned out to be, once it is known.
+/// The result of a request, for metrics and logs.
 struct Outcome {
     operation: &'static str,
     status: u16,
@@ -207,7 +206,7 @@ impl Tracked {
         self.request
     }
 
-    /// What it turned out to be.
+    /// Records the result.
     pub fn outcome(&self, operation: &'static str, status: u16, access_key: Option<String>) {
         *self.outcome.borrow_mut() = Outcome { operation, status, access_key };
     }
@@ -237,7 +236,7 @@ impl Drop for Tracked {
         }
         if let Some(line) = &self.line {
             let (access_key, sent_bytes) = (outcome.access_key.as_deref().unwrap_or("-"), self.sent_bytes.get());
-            // What a client wrote is quoted, so that it cannot write lines of its own.
+            // Client input is quoted to prevent log injection.
             tracing::info!(target: ACCESS, %request, operation, status, took_us, sent_bytes, access_key, ?line);
         }
     }

@@ -66,7 +66,7 @@ pub async fn create(call: &mut Call) -> S3Result<Reply> {
     }
 }
 
-/// The only thing a bucket may be asked to be is where it is anyway.
+/// Accepts only this gateway's region as the location constraint.
 fn check_configuration(document: &[u8], region: &str) -> S3Result<()> {
     if document.iter().all(u8::is_ascii_whitespace) {
         return Ok(());

@@ -1,8 +1,8 @@
-//! CompleteMultipartUpload: checks what the client names against what was uploaded, computes the
-//! whole's ETag and checksum from the parts', and commits one command. No bytes are copied.
+//! CompleteMultipartUpload: checks what the client names against what was uploaded, computes the whole's ETag and
+//! checksum from the parts', and commits one command. No bytes are copied.
 //!
-//! Completing again with the same list succeeds while the object is still the one it made: the
-//! answer to the first attempt may have been lost on its way.
+//! Completing again with the same list succeeds while the object is still the one it made: the response to the first
+//! attempt may have been lost on its way.
 
 use std::collections::BTreeMap;
 
@@ -249,7 +249,7 @@ fn whole_checksum(upload: &UploadInfo, chosen: &[&PartInfo]) -> S3Result<BTreeMa
 /// Checksum headers of the request must agree with what the parts make.
 fn check_announced(call: &Call, whole: &BTreeMap<String, String>, whole_type: &str) -> S3Result<()> {
     if whole.is_empty() {
-        // The upload was created without: S3 takes no notice of them.
+        // The upload was created without a checksum, so S3 ignores these headers.
         return Ok(());
     }
     for kind in KINDS {

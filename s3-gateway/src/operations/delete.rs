@@ -20,7 +20,7 @@ use crate::xml::write::Writer;
 const KEYS_MAX: usize = 1_000;
 /// Bounds of its document: a key of 1,024 bytes may take six times as many.
 const DOCUMENT: Limits = Limits { bytes: 8 << 20, elements: KEYS_MAX * 8 + 8 };
-/// Deletes under way at once.
+/// Deletes in flight.
 const AT_ONCE: usize = 32;
 
 /// `DELETE /BUCKET/KEY`: 204 whether it was there or not.
@@ -118,7 +118,7 @@ fn read_object(element: &Element) -> Option<Wanted> {
         key: text("Key").filter(|key| !key.is_empty())?,
         version: text("VersionId").filter(|version| !version.is_empty()),
         conditions: WriteConditions { etag, ..WriteConditions::default() },
-        // Conditions that apply does not decide are refused, not checked too early.
+        // Conditions that the state machine cannot decide are refused; checking them here would be a race.
         unbuilt: element.child("LastModifiedTime").is_some() || element.child("Size").is_some(),
     })
 }

@@ -16,7 +16,7 @@ use crate::http::reply::{ObjectStream, Reply, ReplyBody, WHOLE_MAX};
 use crate::range::{self, Wanted};
 use crate::uri::Query;
 
-/// Query parameters that replace a header of the answer.
+/// Query parameters that replace a header of the response.
 const OVERRIDES: [(&str, &str); 6] = [
     ("response-content-type", "content-type"),
     ("response-content-language", "content-language"),
@@ -46,7 +46,7 @@ pub async fn object(call: &Call) -> S3Result<Reply> {
             let unchanged = S3Error::from(Code::NotModified)
                 .header("etag", format!("\"{}\"", info.meta.etag))
                 .header("last-modified", dates::http_date(info.modified_ms));
-            // What a cache has to be told anew (RFC 9110, 15.4.5).
+            // The headers that a 304 must repeat for caches (RFC 9110, 15.4.5).
             let kept =
                 ["cache-control", "expires"].into_iter().filter_map(|name| Some((name, info.meta.content.get(name)?)));
             return Err(kept.fold(unchanged, |answer, (name, value)| answer.header(name, value.clone())));
@@ -81,7 +81,7 @@ pub fn check_version(query: &Query) -> S3Result<()> {
     }
 }
 
-/// Only what looks like the id of a version can be one that is not there.
+/// The error for a version id: not found if it is well-formed, otherwise invalid.
 pub fn no_version(version: &str) -> S3Error {
     let is_id =
         version.len() == 32 && version.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte));
@@ -91,7 +91,7 @@ pub fn no_version(version: &str) -> S3Error {
     invalid_argument("versionId", version, "Invalid version id specified")
 }
 
-/// Which bytes are to be served, and how that is said.
+/// The bytes to serve, and how the response describes them.
 struct SelectedRange {
     range: std::ops::Range<u64>,
     status: StatusCode,
@@ -102,7 +102,7 @@ struct SelectedRange {
 }
 
 impl SelectedRange {
-    /// What the bytes that are served must add up to, as far as it is known.
+    /// The checksums of the served bytes, if known.
     fn checksums(&self, info: &ObjectInfo) -> BTreeMap<String, String> {
         match &self.checksum {
             Some(value) => part_checksum(info, value),

@@ -140,7 +140,7 @@ impl Listing {
     }
 }
 
-/// What every kind of row says of an object.
+/// Writes the object fields that all listings share.
 fn describe(document: &mut Writer, object: &ObjectSummary) {
     document.time("LastModified", object.modified_ms).etag("ETag", &object.etag);
     for kind in &object.checksum_kinds {

@@ -1,7 +1,7 @@
 //! From a request to an operation, and the operations themselves.
 //!
-//! Invariant: [`handle`] is the only way in; it authenticates before it looks for an operation, and
-//! whatever happens the client gets S3's kind of answer.
+//! Invariant: [`handle`] is the only way in; it authenticates before it looks for an operation, and whatever happens
+//! the client gets S3's kind of response.
 
 pub mod route;
 
@@ -37,15 +37,15 @@ use crate::target::RequestTarget;
 
 /// What became of a request.
 pub struct Outcome {
-    /// The answer.
+    /// The response.
     pub reply: Reply,
     /// The operation's name, for counts and logs.
     pub operation: &'static str,
-    /// The key it was signed with, once that was found right.
+    /// The key it was signed with, once that was verified.
     pub access_key: Option<String>,
-    /// A body nobody read, if the client is sending it.
+    /// An unread body that the client is sending.
     pub unread: Option<Incoming>,
-    /// The client waits to be asked for its body, and nobody did: it may come or not, so nothing can follow it.
+    /// The client expects `100 Continue` and got none. Its body may still arrive, so the connection cannot be reused.
     pub is_unasked: bool,
 }
 
@@ -57,10 +57,10 @@ struct Progress {
     incoming: Option<Incoming>,
 }
 
-/// Answers any request.
+/// Handles any request.
 pub async fn handle(gateway: &Rc<Gateway>, request: Request<Incoming>, request_id: RequestId) -> Outcome {
     let (parts, incoming) = request.into_parts();
-    // A client that waits for 100 Continue sends nothing once it has its answer.
+    // A client that waits for 100 Continue sends nothing once it has its response.
     let sends_anyway = !parts.headers.contains_key(http::header::EXPECT);
     let is_head = parts.method == Method::HEAD;
     let mut progress = Progress {
@@ -76,7 +76,7 @@ pub async fn handle(gateway: &Rc<Gateway>, request: Request<Incoming>, request_i
         Err(error) => {
             tracing::debug!(request = %request_id, operation, code = error.code.name(), "refused");
             let reply = Reply::error(&error, &resource, request_id, &gateway.host_id);
-            // Some clients ask so where a bucket is, and sign later.
+            // Some clients discover a bucket's region with an unsigned HEAD.
             if is_head && reply.status == StatusCode::FORBIDDEN {
                 reply.with("x-amz-bucket-region", &gateway.config.region)
             } else {
@@ -89,8 +89,8 @@ pub async fn handle(gateway: &Rc<Gateway>, request: Request<Incoming>, request_i
     Outcome { reply, operation, access_key, unread, is_unasked }
 }
 
-/// Where load balancers and container engines ask, who sign nothing. MinIO's paths are here too, since they stand in many
-/// people's settings; a signed request to one of these is for a bucket of that name.
+/// Unsigned health checks for load balancers and container engines. MinIO's paths are included because many
+/// configurations use them. A signed request to such a path addresses the bucket of that name.
 const HEALTH: [(&str, bool); 6] = [
     ("/health/live", false),
     ("/health/ready", true),
@@ -100,7 +100,7 @@ const HEALTH: [(&str, bool); 6] = [
     ("/minio/health/cluster/read", true),
 ];
 
-/// What such a question is answered: 200, or 503 if the process cannot serve now.
+/// Responds to a health check: 200, or 503 if the process is not ready.
 fn health(gateway: &Gateway, parts: &http::request::Parts) -> Option<Reply> {
     let is_unsigned = !parts.headers.contains_key(http::header::AUTHORIZATION) && parts.uri.query().is_none();
     let asked = HEALTH.iter().find(|(path, _)| *path == parts.uri.path());
@@ -121,7 +121,7 @@ async fn try_handle(
     }
     let target = RequestTarget::read(&parts, &gateway.config.domains)?;
     if parts.method == Method::OPTIONS {
-        // A browser's question before a request of another origin; without one it is no such question.
+        // A CORS preflight, which is invalid without an `Origin`.
         let no_origin = || S3Error::new(Code::BadRequest, "Insufficient information. Origin request header needed.");
         return Err(if parts.headers.contains_key("origin") { Code::AccessForbidden.into() } else { no_origin() });
     }
@@ -129,7 +129,7 @@ async fn try_handle(
     if let Some(boundary) = post::boundary(&parts, &target) {
         progress.operation = "PostObject";
         progress.resource = target.resource();
-        // The form has to be read before anybody knows who sent it.
+        // A form carries its credentials in the body, so it authenticates itself.
         return Box::pin(post::object(gateway, parts, target, progress, &boundary)).await;
     }
     let objects = gateway.objects.clone();
@@ -155,7 +155,7 @@ async fn try_handle(
     })
 }
 
-/// Copies, and makes a refusal an answer too.
+/// Runs a copy and turns an error into a reply.
 async fn copy(operation: Operation, mut call: Call, request_id: RequestId) -> Reply {
     match run(operation, &mut call).await {
         Ok(reply) => reply,
@@ -196,8 +196,7 @@ fn with_names(mut error: S3Error, target: &RequestTarget) -> S3Error {
     error
 }
 
-/// The operation's future, in a box of its own: a connection at rest then holds no room for the
-/// largest of them.
+/// Boxes the operation's future, so that an idle connection does not reserve memory for the largest one.
 fn run(operation: Operation, call: &mut Call) -> LocalBoxFuture<'_, S3Result<Reply>> {
     match operation {
         Operation::ListBuckets => Box::pin(bucket::list(call)),

@@ -1,8 +1,8 @@
 //! PostObject: the upload of a browser's form, with a signed policy (AWS: "POST Object").
 //!
-//! The fields come first and say who asks and for what; they are checked whole before a byte of the
-//! file is stored. What comes after the file is read to its end and ignored. Until the policy's signature is
-//! checked a form gets memory for its fields alone, and the time of one pause.
+//! The fields come first and carry the credentials and the request; they are checked whole before a byte of the file is
+//! stored. What comes after the file is read to its end and ignored. Until the policy's signature is checked a form
+//! gets memory for its fields alone, and one body timeout.
 
 use std::rc::Rc;
 
@@ -180,7 +180,7 @@ fn answer(call: &Call, fields: &Fields, host: &str, etag: &str) -> Reply {
     let (bucket, key) = (call.target.bucket.as_deref().unwrap_or(""), call.target.key.as_deref().unwrap_or(""));
     let quoted = format!("\"{etag}\"");
     let redirect = fields.get("success_action_redirect").or_else(|| fields.get("redirect"));
-    // What is no address counts as absent.
+    // An invalid URL counts as absent.
     let redirect = redirect
         .filter(|url| (url.starts_with("http://") || url.starts_with("https://")) && url.parse::<http::Uri>().is_ok());
     if let Some(url) = redirect {

@@ -1,8 +1,7 @@
 //! Which operation a request asks for: the one table of method, level and subresource. Pure.
 //!
-//! Invariant: a subresource of S3 that nobody built answers NotImplemented; it is never taken for
-//! the plain operation (a `PUT ?tagging` must not become a PutObject), not even one that S3 gets after this was
-//! written.
+//! Invariant: an unimplemented subresource returns NotImplemented; it is never taken for the plain operation (a `PUT
+//! ?tagging` must not become a PutObject), not even one that S3 adds later.
 
 use http::{HeaderMap, Method};
 
@@ -106,7 +105,7 @@ const UNIMPLEMENTED: [&str; 22] = [
     "vector",
 ];
 
-/// Parameters of requests that change something which may come without a value.
+/// The parameters that a mutating request may send without a value.
 const PLAIN: [&str; 5] = ["delete", "partNumber", "uploadId", "uploads", "versionId"];
 
 /// Finds the operation.
@@ -203,7 +202,7 @@ fn refuse_unimplemented(method: &Method, target: &RequestTarget) -> S3Result<()>
     if matches!(*method, Method::GET | Method::HEAD) {
         return Ok(());
     }
-    // A name alone is how subresources look; what clients add for themselves has a value or begins with x-.
+    // Subresources are bare names; client-specific parameters have a value or start with `x-`.
     let is_unknown = |name: &str| !PLAIN.contains(&name) && !name.to_ascii_lowercase().starts_with("x-");
     match target.query.pairs().iter().find(|(name, value)| value.is_empty() && is_unknown(name)) {
         Some((name, _)) => Err(not_implemented(name)),

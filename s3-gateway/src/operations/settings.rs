@@ -1,5 +1,5 @@
-//! Settings of buckets and objects that nobody can change yet: reading them says truthfully that
-//! there are none, removing what is not there succeeds, setting them is refused (`route.rs`).
+//! Settings of buckets and objects that cannot be changed yet: reading them says truthfully that there are none,
+//! removing what is not there succeeds, setting them is refused (`route.rs`).
 
 use client::object::api::BucketInfo;
 use http::StatusCode;
@@ -107,7 +107,7 @@ impl Setting {
     }
 }
 
-/// Reads a setting: an empty document or S3's word for "there is none".
+/// Reads a setting: an empty document, or S3's error for its absence.
 pub async fn read(call: &Call, setting: Setting) -> S3Result<Reply> {
     let bucket = call.bucket().await?;
     let empty = |root: &str| Ok(Reply::xml(Writer::with_root(root, 0).finish(root)));
@@ -165,7 +165,7 @@ pub async fn put_object_lock(call: &Call) -> S3Result<Reply> {
     Err(S3Error::new(Code::InvalidBucketState, why))
 }
 
-/// The only ownership there is can be set; the others are not built.
+/// Accepts the one supported ownership; the others are not implemented.
 pub async fn put_ownership(call: &mut Call) -> S3Result<Reply> {
     call.bucket().await?;
     let payload = call.payload()?;
@@ -202,7 +202,7 @@ pub async fn acl(call: &Call) -> S3Result<Reply> {
     Ok(Reply::xml(document.finish("AccessControlPolicy")))
 }
 
-/// Setting the access list there is anyway succeeds (s3cmd copies it along); any other is not built.
+/// Accepts the default ACL, which s3cmd sets when it copies. Any other is not implemented.
 pub async fn put_acl(call: &mut Call) -> S3Result<Reply> {
     let bucket = call.bucket().await?;
     existing(call, &bucket).await?;
@@ -217,7 +217,7 @@ pub async fn put_acl(call: &mut Call) -> S3Result<Reply> {
     }
 }
 
-/// Whether an AccessControlPolicy says that `owner`, and nobody else, may do everything.
+/// Whether an AccessControlPolicy grants full control to `owner` and nothing else.
 fn gives_all_to(document: &[u8], owner: &str) -> S3Result<bool> {
     let malformed = || S3Error::from(Code::MalformedACLError);
     let root = read::parse(document, &ACL_DOCUMENT).map_err(|_| malformed())?;

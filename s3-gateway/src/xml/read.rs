@@ -22,7 +22,7 @@ pub struct Limits {
     pub elements: usize,
 }
 
-/// The document cannot be taken.
+/// The document is malformed or exceeds its limits.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("document is not well-formed or beyond its bounds")]
 pub struct Malformed;

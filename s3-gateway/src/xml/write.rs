@@ -1,8 +1,9 @@
 //! Writes the documents S3 answers with.
 //!
-//! Invariant: what comes out is well-formed XML 1.0 whatever a key contains. Characters that XML 1.0 has no way to say come out
-//! as U+FFFD: AWS writes `&#xN;`, which parsers refuse, so that clients take a deletion for failed that took place.
-//! `encoding-type=url` is the way for clients that care. Only [`Writer::exact`] writes them as `&#xN;`, for a server of ours.
+//! Invariant: what comes out is well-formed XML 1.0 whatever a key contains. Characters that XML 1.0 cannot represent
+//! come out as U+FFFD: AWS writes `&#xN;`, which parsers refuse, so that clients would report a successful deletion as
+//! failed. `encoding-type=url` is the way for clients that care. Only [`Writer::exact`] writes them as `&#xN;`, for a
+//! server of ours.
 
 use std::fmt::Write;
 
@@ -130,7 +131,7 @@ fn push_escaped(out: &mut String, text: &str, is_exact: bool) {
             '<' => out.push_str("&lt;"),
             '>' => out.push_str("&gt;"),
             '"' => out.push_str("&quot;"),
-            // Between tags it stays what it is.
+            // A line feed in text content needs no escape.
             '\n' => out.push('\n'),
             '\t' | '\r' | '\u{7f}' => push_reference(out, character),
             '\u{0}'..='\u{1f}' | '\u{fffe}' | '\u{ffff}' if is_exact => push_reference(out, character),

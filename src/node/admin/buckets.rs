@@ -15,7 +15,7 @@ use super::AdminCall;
 use super::errors::object_error;
 use super::trash::{ambiguous_name, id, keep_time};
 
-/// Where changes are logged.
+/// The log target for changes.
 const LOG: &str = "bixi::admin";
 
 impl Handle<ListUploads> for AdminCall {
@@ -110,10 +110,10 @@ impl Handle<PurgeBucket> for AdminCall {
     }
 }
 
-/// The one in the trash that a name or an id stands for.
+/// Finds the trash entry with this name or id.
 fn select(trash: Vec<TrashedBucket>, wanted: &str) -> ApiResult<TrashedBucket> {
     let is_wanted = |one: &TrashedBucket| one.bucket.name == wanted || id(one.bucket.id) == wanted;
-    // What is being purged already is meant only if there is nothing else.
+    // A bucket that is being purged matches only if no other does.
     let (purging, mut kept): (Vec<_>, Vec<_>) = trash.into_iter().filter(is_wanted).partition(|one| one.is_purging);
     if kept.len() > 1 {
         let kept: Vec<(u64, u64)> = kept.iter().map(|one| (one.bucket.id, one.trashed_ms)).collect();

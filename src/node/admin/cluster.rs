@@ -27,10 +27,10 @@ use super::AdminCall;
 use super::errors::meta_error;
 use crate::node::discovery::ask_group;
 
-/// How long a node that is removed may wait for another one to take over its metadata, and the pause between two looks.
+/// How long a removal waits for another node to take over the metadata, and the polling interval.
 const TAKE_OVER: Duration = Duration::from_secs(50);
 const TAKE_OVER_PAUSE: Duration = Duration::from_millis(500);
-/// How long replicas that are needed may be silent before they are taken for gone: one may have been started just now.
+/// How long to wait for needed replicas that do not respond: one may have just started.
 const SILENCE: Duration = Duration::from_secs(5);
 
 impl Handle<GetPlan> for AdminCall {
@@ -141,14 +141,14 @@ impl Handle<RemoveNode> for AdminCall {
         if let Some(entry) = in_use.filter(|_| !lost) {
             return Err(ApiError::conflict(format!("disk {} of {node} is in use; drain the node first", entry.disk)));
         }
-        // First its replicas: who removes a disk with one in its directory has it stop.
-        // Where it was once, another one may be by now.
+        // Replicas leave first, because removing a disk stops the replica in its directory. An old address of this node
+        // may now belong to another node.
         let is_others = |address: &str| {
             all.iter().any(|entry| entry.row.node != node && !entry.row.removed && entry.row.address == address)
         };
         let machines = own.iter().map(|entry| entry.row.address.as_str());
         let machines: BTreeSet<&str> = machines.filter(|address| !is_others(address)).collect();
-        // A replica that has just begun is named in no row yet, but its node answers for it.
+        // A new replica is in no disk row yet, but it responds at its node's address.
         let places =
             all.iter().filter(|entry| !entry.row.removed).flat_map(|entry| [&entry.row.replica, &entry.row.address]);
         let known = places.filter(|address| !address.is_empty()).cloned().collect();
@@ -168,8 +168,8 @@ impl Handle<RemoveNode> for AdminCall {
     }
 }
 
-/// Who belongs to the metadata's group. With `waits` only once a replica that votes is elsewhere than at `machines`:
-/// another node takes over what a drained one has (`voters`).
+/// The members of the Raft group. With `waits`, waits for a voter outside `machines`: another node takes over the
+/// replicas of a drained one (see `voters`).
 async fn group_without(
     meta: &MetaClient,
     machines: &BTreeSet<&str>,
@@ -181,7 +181,7 @@ async fn group_without(
     loop {
         let group = match ask_group(meta, known).await {
             Ok(group) => group,
-            // One has left, and the other one is about to answer.
+            // The old replica has left, and the new one will respond shortly.
             Err(_) if waits && clock.now() < deadline => {
                 clock.sleep(TAKE_OVER_PAUSE).await;
                 continue;
@@ -203,7 +203,7 @@ async fn group_without(
     }
 }
 
-/// Has a replica leave the metadata's group, as soon as enough others answer.
+/// Removes a replica from the Raft group, retrying while too few others respond.
 async fn remove_replica(meta: &MetaClient, raft_id: u64) -> Result<(), MetaError> {
     let clock = meta.platform().clock();
     let deadline = clock.now() + SILENCE;

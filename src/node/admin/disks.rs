@@ -29,11 +29,11 @@ impl Handle<AddDisk> for AdminCall {
     async fn handle(&self, AddDisk { path, node }: AddDisk) -> ApiResult<AddedDisk> {
         let meta = self.meta();
         let mut all = meta.query(Ask::Disks(AskAll {})).await.map_err(meta_error)?.disks;
-        // A node whose disks were all removed is asked where it was last.
+        // A node whose disks were all removed is contacted at its last address.
         let has_disks = all.iter().any(|entry| !entry.row.removed && entry.row.node == node);
         all.retain(|entry| !entry.row.removed || !node.is_empty() && !has_disks);
         let last = all.iter().filter(|entry| entry.row.node == node).map(|entry| entry.disk).max();
-        // Where it was, another node may be by now.
+        // That address may now belong to another node.
         let is_others = |address: &str| {
             all.iter().any(|entry| !entry.row.removed && entry.row.node != node && entry.row.address == address)
         };

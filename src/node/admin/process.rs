@@ -99,7 +99,7 @@ fn metrics(objects: &Objects, stores: &[Store], volumes: &[(String, Counts)]) ->
     out
 }
 
-/// Volumes that are attached here; their counters begin anew when they are attached again.
+/// Metrics of the volumes attached here. Their counters restart at each attach.
 fn volume_metrics(out: &mut String, volumes: &[(String, Counts)]) {
     type Of = fn(&Counts) -> u64;
     let rows: [(&str, &str, Of); 7] = [

@@ -4,15 +4,15 @@ use std::time::Duration;
 
 use s3_gateway::dates;
 
-/// The longest time a bucket is kept, days.
+/// The longest retention.
 const KEEP_DAYS_MAX: f64 = 36_525.0;
 
-/// Days as time, if they are a time for which a bucket can be kept.
+/// Converts a retention in days; `None` if it is out of range.
 pub fn keep_time(days: f64) -> Option<Duration> {
     (0.0..=KEEP_DAYS_MAX).contains(&days).then(|| Duration::from_secs_f64(days * 86_400.0))
 }
 
-/// Several in the trash had one name. `kept`: their numbers, and when each came there.
+/// The message for a name that several trash entries share. `kept` has their numbers and deletion times.
 pub fn ambiguous_name(what: &str, wanted: &str, kept: &[(u64, u64)]) -> String {
     let describe =
         |(number, trashed_ms): &(u64, u64)| format!("{} (deleted {})", id(*number), dates::iso8601(*trashed_ms));
@@ -20,7 +20,7 @@ pub fn ambiguous_name(what: &str, wanted: &str, kept: &[(u64, u64)]) -> String {
     format!("{} {what} in the trash were called {wanted}; name one by its id: {}", kept.len(), ids.join(", "))
 }
 
-/// The number of a bucket or volume as people are told it.
+/// Formats the number of a bucket or volume as `PARTITION:NUMBER`.
 pub fn id(number: u64) -> String {
     format!("{}:{}", number >> 48, number & ((1 << 48) - 1))
 }

@@ -9,7 +9,7 @@ use admin_api::volumes::NamedVolume;
 use super::AdminCall;
 use super::errors::volume_error;
 
-/// Pieces that one map tells of at most.
+/// The most ranges in one page.
 const MAP_PIECES: usize = 4096;
 
 impl Handle<MapVolume> for AdminCall {

@@ -56,7 +56,7 @@ impl Handle<DeleteVolume> for AdminCall {
                 keep_seconds: Some(keep.as_secs_f64()),
             }));
         }
-        // It may be this process's for a moment still.
+        // This process keeps a volume attached for a moment after its last client has left.
         registry.release(&request.name).await;
         if is_kept {
             let row = volume::discard(meta, &request.name, keep).await.map_err(volume_error)?;
@@ -113,7 +113,7 @@ impl Handle<PurgeVolume> for AdminCall {
     }
 }
 
-/// The one that a name or an id stands for.
+/// Finds the trash entry with this name or id.
 fn select(mut trash: Vec<TrashedVolumeRow>, wanted: &str) -> ApiResult<TrashedVolumeRow> {
     trash.retain(|one| one.volume.name == wanted || id(one.volume.id) == wanted);
     if trash.len() > 1 {

@@ -22,10 +22,10 @@ use types::redundancy::{BadRedundancy, Redundancy};
 use super::AdminCall;
 use super::errors::{unavailable, volume_error};
 
-/// Chunks asked about at once.
+/// Chunks in one metadata query.
 const CHUNKS_AT_ONCE: usize = 256;
 
-/// Virtual machines know disks of whole sectors only: what lies behind the last one could not be written by them.
+/// Virtual machines address whole sectors and could not write a partial last one.
 const SECTOR: u64 = 512;
 
 fn in_sectors(size: u64) -> u64 {
@@ -52,7 +52,7 @@ impl Handle<GetVolume> for AdminCall {
         let usage = space_usage(meta, &chunks, &registry.filled(name)).await?;
         let row = with_base(meta, row).await?;
         let unique = registry.unique(name).await.unwrap_or_else(|error| {
-            // Given back while it was read, or a disk does not answer: the rest of the status is worth telling.
+            // Its chunks were reclaimed during the read, or a disk is down. The rest of the status is still useful.
             tracing::debug!(volume = name, %error, "what only snapshots have is not known");
             BTreeMap::new()
         });
@@ -80,7 +80,7 @@ impl Handle<CreateVolume> for AdminCall {
         } else {
             can_hold(meta, policy_of(&request.redundancy)?).await?
         };
-        // Volumes are dealt out to partitions, so that they need not all have one leader.
+        // Volumes are spread over partitions, so that they need not all have one leader.
         let partition = meta.platform().random().below(u64::from(cluster.partitions.max(1)));
         let cipher = match request.cipher.as_str() {
             "" => None,
@@ -181,7 +181,7 @@ fn policy_of(text: &str) -> ApiResult<Redundancy> {
     text.parse::<Redundancy>().map_err(|error: BadRedundancy| ApiError::invalid(error.to_string()))
 }
 
-/// Refuses a redundancy that the disks there are could not keep: it would be one in name only.
+/// Refuses a redundancy that would not survive one disk failure with the present number of disks.
 async fn can_hold(meta: &MetaClient, policy: Redundancy) -> ApiResult<Redundancy> {
     let view = meta.query(Ask::Disks(AskAll {})).await.map_err(unavailable)?;
     let disks = view.disks.iter().filter(|disk| !disk.row.removed && disk.row.state() == DiskState::In).count();
@@ -194,17 +194,17 @@ async fn can_hold(meta: &MetaClient, policy: Redundancy) -> ApiResult<Redundancy
     )))
 }
 
-/// Bytes of chunks.
+/// The space that a volume's chunks take, in bytes.
 #[derive(Default)]
 pub(super) struct SpaceUsage {
-    /// Of the journal, once, and of what only snapshots need of it.
+    /// Without redundancy: the live journal, and the chunks that only snapshots need.
     journal: u64,
     for_snapshots: u64,
     /// On all disks together.
     pub(super) stored: u64,
 }
 
-/// A clone that has no index yet holds what its snapshot does, which may have become known since it was made.
+/// Fills in `used` of a clone without an index from its snapshot, where it may have become known after cloning.
 async fn with_base(meta: &MetaClient, mut row: VolumeRow) -> ApiResult<VolumeRow> {
     if row.used == 0
         && let Some(base) = row.base_to_read()
@@ -215,8 +215,8 @@ async fn with_base(meta: &MetaClient, mut row: VolumeRow) -> ApiResult<VolumeRow
     Ok(row)
 }
 
-/// What the chunks of a volume hold. Of those that are still open only their owner knows how much; if that is another
-/// process and `filled` does not say, one counts as if it were full.
+/// Sums a volume's chunks. Only the owner knows the lengths of open chunks (`filled`); if that is another process, the
+/// first open chunk counts as full.
 pub(super) async fn space_usage(
     meta: &MetaClient,
     chunks: &[VolumeChunk],
@@ -244,7 +244,7 @@ pub(super) async fn space_usage(
     Ok(usage)
 }
 
-/// Who has the volume; nobody if that one died, or only keeps it in order.
+/// The volume's owner, unless it has died or is only doing maintenance.
 fn attached_by(row: &VolumeRow) -> Option<&str> {
     (row.session != 0 && !row.is_abandoned && !row.is_maintained).then_some(row.owner.as_str())
 }
