@@ -298,7 +298,9 @@ fn describe(data: &Path, config: &DevConfig, children: &Children) -> Result<Stri
 
 fn print_banner(data: &Path, gateway: &ProcessConfig) {
     let text = format!(
-        "\nThe cluster is ready.\n\n  S3 endpoint   http://{}\n  admin         http://{}\n  volumes       nbd://{}/NAME\n  processes     {}\n\n  export BIXI_ADMIN_ADDR={} BIXI_CREDENTIALS={}\n  bixi status\n\nStop with Ctrl-C; `bixi dev --data {}` brings it back.\n",
+        "\nThe cluster is ready.\n\n  S3 endpoint   http://{}\n  admin         http://{}\
+         \n  volumes       nbd://{}/NAME\n  processes     {}\n\n  export BIXI_ADMIN_ADDR={} BIXI_CREDENTIALS={}\
+         \n  bixi status\n\nStop with Ctrl-C; `bixi dev --data {}` brings it back.\n",
         gateway.listen,
         gateway.admin,
         gateway.nbd,

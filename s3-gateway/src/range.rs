@@ -59,7 +59,7 @@ fn number(text: &str) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use super::{Wanted, copy_source, wanted};
-    use proptest::prelude::{any, proptest};
+    use proptest::prelude::proptest;
 
     #[test]
     fn one_range_is_served() {
@@ -100,7 +100,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn never_beyond_the_object(header in any::<String>(), a in any::<u64>(), b in any::<u64>(), size in any::<u64>()) {
+        fn never_beyond_the_object(header: String, a: u64, b: u64, size: u64) {
             for text in [header, format!("bytes={a}-{b}"), format!("bytes=-{a}"), format!("bytes={a}-")] {
                 if let Wanted::Part(range) = wanted(Some(&text), size) {
                     assert!(range.start < range.end && range.end <= size);

@@ -228,7 +228,8 @@ pub struct ImportArgs {
     #[arg(long, value_name = "POLICY", conflicts_with = "onto")]
     pub redundancy: Option<String>,
     /// Encrypt the new volume: aes-256-xts (the default) or sm4-xts
-    #[arg(long, value_name = "CIPHER", num_args = 0..=1, default_missing_value = DEFAULT_CIPHER, conflicts_with = "onto")]
+    #[arg(long, value_name = "CIPHER", num_args = 0..=1, default_missing_value = DEFAULT_CIPHER,
+          conflicts_with = "onto")]
     pub encrypt: Option<String>,
     /// Apply the file to a volume of the same size that is there: what the image does not hold stays as it is
     #[arg(long)]

@@ -80,8 +80,8 @@ async fn remove(platform: &Platform, name: &str, lost: bool, change: &ChangeArgs
     match change.output {
         Output::Json => print_json(&done.json),
         Output::Table => print_line(&format!(
-            "removed node {name}: disks {}, {} replicas of the metadata; stop its process. Its certificate lets it in until \
-             bixi cluster rotate-certificates --authority",
+            "removed node {name}: disks {}, {} replicas of the metadata; stop its process. Its certificate lets it in \
+             until bixi cluster rotate-certificates --authority",
             to_json(&done.disks),
             done.replicas
         )),

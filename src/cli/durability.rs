@@ -179,11 +179,9 @@ fn lines(answer: &Estimate) -> Vec<String> {
     }
     let metadata = &answer.metadata;
     out.push(format!(
-        "metadata on {} disks, {:.1}% of which fail for good in a year; it survives the loss of {}: {:.2e} losses a year",
-        metadata.count,
-        metadata.failures_percent_per_year,
-        metadata.survives,
-        metadata.losses_per_year,
+        "metadata on {} disks, {:.1}% of which fail for good in a year; it survives the loss of {}: {:.2e} losses a \
+         year",
+        metadata.count, metadata.failures_percent_per_year, metadata.survives, metadata.losses_per_year,
     ));
     out.push(match answer.nines {
         None if !answer.used => "nothing that could be lost is stored yet".to_owned(),

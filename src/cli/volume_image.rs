@@ -132,7 +132,8 @@ fn cannot(what: &str, path: &Path, error: &std::io::Error) -> Failure {
 pub async fn export(platform: &Platform, args: &ExportArgs) -> Result<(), Failure> {
     let (volume, _) = split_snapshot(&args.name)?;
     if args.out.as_os_str() == "-" {
-        let text = "an image is written with holes, which a pipe has not: name a file, or copy from the NBD export (nbdcopy URI -)";
+        let text = "an image is written with holes, which a pipe has not: name a file, or copy from the NBD export \
+            (nbdcopy URI -)";
         return Err(Failure::usage(text));
     }
     let since = match &args.since {
@@ -331,7 +332,8 @@ pub async fn import(platform: &Platform, args: &ImportArgs) -> Result<(), Failur
     // Seeking to the end also finds the length of a block device.
     let file_len = file.seek(SeekFrom::End(0)).map_err(|error| match error.kind() {
         std::io::ErrorKind::NotSeekable => Failure::usage(format!(
-            "{} is a pipe, and an image is read here and there: write it to a file first, or copy to the NBD export (nbdcopy - URI)",
+            "{} is a pipe, and an image is read here and there: write it to a file first, or copy to the NBD export \
+             (nbdcopy - URI)",
             args.file.display()
         )),
         _ => broken(&error),
@@ -345,8 +347,8 @@ pub async fn import(platform: &Platform, args: &ImportArgs) -> Result<(), Failur
         None => {
             if let Some(kind) = image::foreign(&head) {
                 let text = format!(
-                    "{file} is {kind}, which is not read: qemu-img convert -O qcow2 (or unpacking it) makes an image that is; \
-                     --format raw takes its bytes as they are",
+                    "{file} is {kind}, which is not read: qemu-img convert -O qcow2 (or unpacking it) makes an image \
+                     that is; --format raw takes its bytes as they are",
                     file = args.file.display()
                 );
                 return Err(Failure::usage(text));

@@ -49,8 +49,9 @@ pub(super) fn nbd(name: &str, endpoint: &NbdAddress) -> Vec<String> {
              reconnect-delay=60,discard=unmap,cache=none,if=virtio"
         ),
         format!(
-            "  libvirt: <disk type='network' device='disk'><driver name='qemu' type='raw' cache='none' discard='unmap'/>\
-             <source protocol='nbd' name='{name}'{wanted}>{host}</source><target dev='vdb' bus='virtio'/></disk>"
+            "  libvirt: <disk type='network' device='disk'><driver name='qemu' type='raw' cache='none' \
+             discard='unmap'/><source protocol='nbd' name='{name}'{wanted}>{host}</source><target dev='vdb' \
+             bus='virtio'/></disk>"
         ),
         format!("  Linux:   nbd-client {linux} /dev/nbd0 -N {name}{certificates}"),
     ]
@@ -61,8 +62,9 @@ pub(super) fn vhost_user(socket: &Path) -> Vec<String> {
     let socket = socket.display();
     vec![
         format!(
-            "  QEMU:    qemu-system-x86_64 -m 2G -object memory-backend-memfd,id=mem,size=2G,share=on -numa node,memdev=mem \
-             -chardev socket,id=bixi0,path={socket},reconnect=1 -device vhost-user-blk-pci,chardev=bixi0"
+            "  QEMU:    qemu-system-x86_64 -m 2G -object memory-backend-memfd,id=mem,size=2G,share=on -numa \
+             node,memdev=mem -chardev socket,id=bixi0,path={socket},reconnect=1 -device \
+             vhost-user-blk-pci,chardev=bixi0"
         ),
         "  libvirt: <memoryBacking><source type='memfd'/><access mode='shared'/></memoryBacking>".into(),
         format!(

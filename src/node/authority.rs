@@ -148,8 +148,8 @@ impl NodeService {
         let ask = ExchangeAuthority { authority: authority.to_owned(), step };
         let failed = |why: String| {
             let text = format!(
-                "{address} does not exchange its authority: {why}. All nodes still trust each other; give the command again \
-                 in a minute, when each of them answers, or remove those that are gone"
+                "{address} does not exchange its authority: {why}. All nodes still trust each other; give the command \
+                 again in a minute, when each of them answers, or remove those that are gone"
             );
             NodeError::conflict(text)
         };

@@ -211,7 +211,8 @@ impl Directories {
     pub async fn drop_removed(&self, disks: &[u64]) {
         for disk in disks {
             let Some(store) = self.0.parts.registered_disks.remove(*disk) else { continue };
-            tracing::info!(disk, dir = %store.disk().path().display(), "this disk was removed, its directory is given up");
+            tracing::info!(disk, dir = %store.disk().path().display(), "this disk was removed, its directory is given \
+                up");
             self.0.parts.service.remove(store.id());
             store.retire();
             let _one = self.0.changing.lock().await;

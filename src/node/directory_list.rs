@@ -66,7 +66,8 @@ impl DirectoryList {
                 Ok(data_dir) if data_dir.identity.is_some() && data_dir.members.is_some() => data_dirs.push(data_dir),
                 Ok(_) => tracing::error!(
                     dir = %path.display(),
-                    "this directory was added to the pool and is empty; if its disk is gone for good, say `bixi disk remove --lost`"
+                    "this directory was added to the pool and is empty; if its disk is gone for good, say `bixi disk \
+                     remove --lost`"
                 ),
                 Err(error) => {
                     let error = NodeError::from(error);

@@ -204,8 +204,8 @@ pub async fn check_name_unique(meta: &MetaClient, own: &NodeFile) -> Result<(), 
     });
     match futures_util::future::join_all(asked).await.into_iter().flatten().next() {
         Some(address) => Err(NodeError::conflict(format!(
-            "another machine is node {} already, at {address}: this one joined by the same name. Empty its directories and let \
-             it join again, with another --name",
+            "another machine is node {} already, at {address}: this one joined by the same name. Empty its \
+             directories and let it join again, with another --name",
             own.name
         ))),
         None => Ok(()),
@@ -228,8 +228,8 @@ pub async fn move_to(peers: &Peers, data_dirs: &[DataDir], file: &NodeFile, befo
         match called {
             Ok(_) => {
                 return Err(NodeError::conflict(format!(
-                    "{} is a copy: the same store is served at {before}, where node {} runs; stop that one first, or give \
-                     empty directories",
+                    "{} is a copy: the same store is served at {before}, where node {} runs; stop that one first, or \
+                     give empty directories",
                     data_dir.disk.path().display(),
                     file.name
                 )));

@@ -82,8 +82,8 @@ impl DataDir {
         let path = self.disk.path().display();
         if self.lacks_members {
             return Err(NodeError::conflict(format!(
-                "{path} holds a store, but its file `members` is missing; restore it, or start with the other directories of the \
-                 same server, which have it too"
+                "{path} holds a store, but its file `members` is missing; restore it, or start with the other \
+                 directories of the same server, which have it too"
             )));
         }
         match &self.foreign {
@@ -168,7 +168,9 @@ pub async fn open(platform: &Platform, path: &std::path::Path) -> Result<DataDir
     let is_served = names.iter().any(|name| is_of_a_store(name));
     if identity.is_none() && (members.is_some() || is_served) {
         return Err(damaged(
-            "file `identity` is missing but the directory is not empty; restore it, or empty the directory so that it joins as a new store".to_owned(),
+            "file `identity` is missing but the directory is not empty; restore it, or empty the directory so that it \
+             joins as a new store"
+                .to_owned(),
         ));
     }
     let is_known = |name: &str| IDENTITY_FILES.contains(&name) || is_of_a_store(name) || name.starts_with('.');
@@ -197,7 +199,8 @@ pub async fn read_identity(disk: &Disk) -> Result<Option<Identity>, OpenError> {
     let Some(bytes) = disk.read_file(IDENTITY).await.map_err(unreadable)? else { return Ok(None) };
     let identity = Identity::decode(&bytes).map_err(|error| {
         OpenError::Disk(NodeError::new(format!(
-            "{}: {error}; the directory cannot be trusted. Restore the file `identity`, or empty the directory so that it joins as a new store",
+            "{}: {error}; the directory cannot be trusted. Restore the file `identity`, or empty the directory so \
+             that it joins as a new store",
             disk.path().display()
         )))
     })?;

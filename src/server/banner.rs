@@ -60,7 +60,8 @@ pub fn print_banner(
 ) {
     let losses = if node.is_some() { policy.parity() } else { survived(policy, dirs) };
     let safety = if dirs == 0 {
-        "NOTHING IS STORED HERE: the cluster has removed this node. To join again: `bixi cluster join` with empty directories"
+        "NOTHING IS STORED HERE: the cluster has removed this node. To join again: `bixi cluster join` with empty \
+         directories"
             .to_owned()
     } else if let Some(own) = node {
         let warning = if losses == 0 { "ONE COPY ONLY: losing a disk loses data. " } else { "" };
@@ -93,7 +94,8 @@ pub fn print_banner(
     };
     let text = format!(
         "\nBixi is ready.\n{founded}\
-         \n  S3 endpoint   {endpoint}\n  admin         http://{admin}\n  access key    {key}\n  secret key    {secret}\n  kept in       {file}\n  redundancy    {safety}\n\
+         \n  S3 endpoint   {endpoint}\n  admin         http://{admin}\n  access key    {key}\
+         \n  secret key    {secret}\n  kept in       {file}\n  redundancy    {safety}\n\
          \nPaste this to try it:\n\
          \n  {exports} AWS_DEFAULT_REGION={region}\
          \n  aws --endpoint-url {endpoint} s3 mb s3://first\

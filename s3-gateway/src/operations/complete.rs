@@ -270,7 +270,8 @@ fn check_announced(call: &Call, whole: &BTreeMap<String, String>, whole_type: &s
         Some(asked) if !asked.eq_ignore_ascii_case(whole_type) => Err(S3Error::new(
             Code::InvalidRequest,
             format!(
-                "The upload was created using the {whole_type} checksum mode. The complete request must use the same checksum mode."
+                "The upload was created using the {whole_type} checksum mode. The complete request must use the same \
+                 checksum mode."
             ),
         )),
         _ => Ok(()),

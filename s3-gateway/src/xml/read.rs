@@ -140,7 +140,8 @@ mod tests {
 
     #[test]
     fn namespaces_references_and_cdata_are_read() {
-        let document = b"\xef\xbb\xbf<?xml version='1.0'?><!-- c --><s:Delete xmlns:s='x'><Object><Key>a&amp;b&#x31;<![CDATA[<]]></Key></Object><Quiet/></s:Delete>\n";
+        let document = b"\xef\xbb\xbf<?xml version='1.0'?><!-- c --><s:Delete xmlns:s='x'><Object><Key>\
+            a&amp;b&#x31;<![CDATA[<]]></Key></Object><Quiet/></s:Delete>\n";
         let root = parse(document, &LIMITS).unwrap();
         assert_eq!(root.name, "Delete");
         assert_eq!(root.child("Object").unwrap().child_text("Key"), Some("a&b1<"));
