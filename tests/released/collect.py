@@ -1,4 +1,4 @@
-"""What programs that use Bixi go by: commands with their flags, keys of JSON answers, names of metrics.
+"""The interface that scripts rely on: commands and flags, keys of JSON output, metric names, admin routes.
 
 `python collect.py PROGRAM OUT.json` writes them down for a program. The file of a release is made once, by that release.
 """
@@ -14,6 +14,7 @@ import tempfile
 sys.path.insert(0, str(pathlib.Path(__file__).parent.parent))
 
 import harness  # noqa: E402
+import routes  # noqa: E402
 from nbd import Nbd  # noqa: E402
 
 MIB = 1 << 20
@@ -55,43 +56,43 @@ def answers(server, nbd: str) -> dict:
     client.put_object(Bucket="gone", Key="k", Body=b"x")
     found = {}
 
-    def told(*words: str):
+    def record(*words: str):
         done = server.command(*words, "--output", "json", text=True)
         assert done.returncode in (0, 1, 8), (words, done)
         found[" ".join(words)] = sorted(keys(json.loads(done.stdout)))
 
-    told("bucket", "create", "made")
-    told("bucket", "list")
-    told("bucket", "delete", "made")
-    told("bucket", "delete", "gone", "--with-objects", "--yes")
-    told("bucket", "trash")
-    told("bucket", "restore", "gone")
-    told("object", "ls", "s3://bucket/")
-    told("object", "ls", "-r", "s3://bucket/")
-    told("key", "list")
-    told("volume", "create", "disk", "--size", "16M")
+    record("bucket", "create", "made")
+    record("bucket", "list")
+    record("bucket", "delete", "made")
+    record("bucket", "delete", "gone", "--with-objects", "--yes")
+    record("bucket", "trash")
+    record("bucket", "restore", "gone")
+    record("object", "ls", "s3://bucket/")
+    record("object", "ls", "-r", "s3://bucket/")
+    record("key", "list")
+    record("volume", "create", "disk", "--size", "16M")
     device = Nbd(nbd).go("disk")
     device.write(0, os.urandom(MIB))
     device.disconnect()
-    told("volume", "snapshot", "disk@one")
-    told("volume", "clone", "disk@one", "clone")
-    told("volume", "list")
-    told("volume", "status", "disk")
-    told("volume", "qos", "disk", "--iops", "1000")
-    told("volume", "resize", "disk", "--size", "32M")
-    told("volume", "create", "unwanted", "--size", "1M")
-    told("volume", "delete", "unwanted", "--yes")
-    told("volume", "trash")
-    told("volume", "restore", "unwanted")
+    record("volume", "snapshot", "disk@one")
+    record("volume", "clone", "disk@one", "clone")
+    record("volume", "list")
+    record("volume", "status", "disk")
+    record("volume", "qos", "disk", "--iops", "1000")
+    record("volume", "resize", "disk", "--size", "32M")
+    record("volume", "create", "unwanted", "--size", "1M")
+    record("volume", "delete", "unwanted", "--yes")
+    record("volume", "trash")
+    record("volume", "restore", "unwanted")
     harness.wait_for("chunks are counted", lambda: server.status()["chunks"]["healthy"])
-    told("status")
-    told("fsck")
-    told("plan")
-    told("durability")
-    told("safe-to-remove", "disk", "1")
-    told("disk", "list")
-    told("node", "list")
-    told("cluster", "finalize")
+    record("status")
+    record("fsck")
+    record("plan")
+    record("durability")
+    record("safe-to-remove", "disk", "1")
+    record("disk", "list")
+    record("node", "list")
+    record("cluster", "finalize")
     return found
 
 
@@ -103,7 +104,8 @@ def collect(folder: pathlib.Path) -> dict:
         found = {"commands": commands(harness.program()), "answers": answers(server, nbd), "metrics": sorted(server.metrics())}
     finally:
         server.stop()
-    return found
+    shapes = routes.shapes(folder / "routes")
+    return found | {"routes": sorted({name.split(",")[0] for name in shapes}), "shapes": shapes}
 
 
 if __name__ == "__main__":

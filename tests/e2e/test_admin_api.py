@@ -1,0 +1,45 @@
+"""Access to the routes of the admin API, and `bixi task list`. test_released.py checks the responses."""
+
+import json
+import pathlib
+
+import pytest
+
+import harness
+from raw import Raw
+
+OPENAPI = json.loads((pathlib.Path(__file__).parents[2] / "docs/openapi.json").read_text())
+
+
+@pytest.fixture(scope="module")
+def server(tmp_path_factory):
+    server = harness.Server(tmp_path_factory.mktemp("admin"), dirs=1)
+    server.start()
+    yield server
+    server.stop()
+
+
+def test_only_health_and_metrics_are_public_and_only_status_and_uploads_take_any_key(server):
+    key = json.loads(server.command("key", "create", "--user", "user", "--output", "json").stdout)
+    user = Raw(harness.Access(server.admin, key["access_key"], key["secret_key"]))
+    routes = [(method.upper(), path) for path, methods in OPENAPI["paths"].items() for method in methods]
+
+    def admitted(sign: bool) -> set:
+        return {path for method, path in routes if user.send(method, path, sign=sign).status != 403}
+
+    public = {"/health/live", "/health/ready", "/metrics"}
+    assert admitted(sign=False) == public
+    assert admitted(sign=True) == public | {"/v1/status", "/v1/uploads"}
+
+
+def test_task_list_shows_the_workers_and_their_progress(server):
+    def tasks() -> dict:
+        return {task["name"]: task for task in json.loads(server.command("task", "list", "--output", "json").stdout)["tasks"]}
+
+    before = tasks()
+    assert before["replica-supervisor"]["state"] == "meta-1: running"
+    assert "group-discovery" not in before, "a finished worker leaves the list"
+    harness.wait_for("another heartbeat", lambda: tasks()["heartbeat"]["steps"] > before["heartbeat"]["steps"])
+    heading, *rows = server.command("task", "list", text=True).stdout.splitlines()
+    assert heading.split() == ["TASK", "STEPS", "NEXT", "STEP", "STATE"]
+    assert any(row.startswith("heartbeat ") and row.endswith("acknowledged") for row in rows), rows

@@ -1,0 +1,132 @@
+"""Calls every route of the admin API and records the shape of each response: status, keys and JSON types."""
+
+import json
+import os
+import pathlib
+
+import harness
+from raw import Raw
+
+MIB = 1 << 20
+TYPES = {dict: "object", list: "array", str: "string", bool: "boolean", int: "integer", float: "number", type(None): "null"}
+# Null until something was measured, which depends on timing.
+MEASURED_LATER = ("eta_seconds", "unique", "next_step_in_ms")
+
+
+def shape(value, path: str = "") -> set:
+    """The path and type of every value: `.disks[].scrub.rounds integer`."""
+    found = set()
+    if isinstance(value, (dict, list)):
+        below = [(f".{key}", one) for key, one in value.items()] if isinstance(value, dict) else [("[]", one) for one in value]
+        found = {line for step, one in below for line in shape(one, path + step)}
+    return found or {f"{path} {'integer' if value is None and path.endswith(MEASURED_LATER) else TYPES[type(value)]}"}
+
+
+class Recorder:
+    """A client of the admin API. `shapes` has an entry for each route and case that it has called."""
+
+    def __init__(self, server: harness.Server):
+        self.raw = Raw(harness.Access(server.admin, server.access.access_key, server.access.secret_key))
+        self.shapes = {}
+
+    def __call__(self, route: str, body=b"", case: str = "", **parameters):
+        method, path = route.format(**parameters).split()
+        answer = self.raw.send(method, path, body=body if isinstance(body, bytes) else json.dumps(body).encode())
+        if answer.status == 404 and b"no such admin resource" in answer.body:
+            return None  # The program is older than the route.
+        assert (answer.status >= 400) == case.startswith("error"), (route, answer.body)
+        media_type = answer.headers["content-type"]
+        value = json.loads(answer.body) if answer.body and media_type == "application/json" else None
+        lines = sorted(shape(value)) if value else []
+        self.shapes[f"{route}, {case}" if case else route] = [f"{answer.status} {media_type}", *lines]
+        return value
+
+    def with_dry_run(self, route: str, body: dict, case: str = ""):
+        self(route, {**body, "dry_run": True}, f"{case} dry run".strip())
+        self(route, body, case)
+
+
+def keys_and_buckets(call: Recorder, s3):
+    key = call("POST /v1/keys", {"user": "user"})
+    call("POST /v1/keys", {"usr": "user"}, "error of a misspelt key")
+    call("GET /v1/keys")
+    call("DELETE /v1/keys/{access_key}", access_key=key["access_key"])
+    call("DELETE /v1/keys/{access_key}", case="error of an unknown key", access_key=key["access_key"])
+    s3.create_bucket(Bucket="bucket")
+    s3.create_multipart_upload(Bucket="bucket", Key="unfinished")
+    call("GET /v1/uploads")
+    call.with_dry_run("POST /v1/trash", {"bucket": "bucket", "keep_days": 1})
+    call("GET /v1/trash")
+    call.with_dry_run("POST /v1/trash/restore", {"bucket": "bucket", "as": "restored"})
+    call("POST /v1/trash", {"bucket": "restored"})
+    call.with_dry_run("POST /v1/trash/purge", {"bucket": "restored"})
+
+
+def volumes(call: Recorder):
+    disk = {"name": "disk"}
+    call("POST /v1/volumes", {**disk, "size": 16 * MIB, "redundancy": "copies:3", "cipher": ""})
+    call("PUT /v1/volumes/data/{name}/{start}", os.urandom(MIB), name="disk", start=0)
+    call("POST /v1/volumes/zero", {**disk, "start": 0, "len": 4096})
+    call("POST /v1/volumes/read", {**disk, "start": 0, "len": 4096})
+    call("POST /v1/volumes/map", {**disk, "start": 0, "since": ""})
+    call("POST /v1/volumes/snapshot", {**disk, "snapshot": "one"})
+    call("POST /v1/volumes/rollback", {**disk, "snapshot": "one"})
+    call("POST /v1/volumes/detach", {**disk, "force": True})
+    call("POST /v1/volumes/qos", {**disk, "iops": 1000, "bytes": 0, "burst_s": 1})
+    call("POST /v1/volumes/clone", {"from": "disk", "snapshot": "one", "name": "clone", "size": 0, "redundancy": ""})
+    call("GET /v1/volumes")
+    call("POST /v1/volumes/status", disk)
+    call("POST /v1/volumes/flatten", {"name": "clone", "stop": True})
+    call("POST /v1/volumes/resize", {"name": "clone", "size": 32 * MIB, "discard": False})
+    call("POST /v1/volumes/rename", {"name": "clone", "to": "renamed"})
+    call.with_dry_run("POST /v1/volumes/delete", {"name": "renamed", "keep_days": 1})
+    call("GET /v1/volumes/trash")
+    call.with_dry_run("POST /v1/volumes/restore", {"volume": "renamed", "as": "restored"})
+    call("POST /v1/volumes/delete", {"name": "restored"})
+    call.with_dry_run("POST /v1/volumes/purge", {"volume": "restored"})
+    call.with_dry_run("POST /v1/volumes/delete", {"name": "disk@one"}, "snapshot")
+    call("POST /v1/volumes/door", {"host": "host"})
+
+
+def cluster(call: Recorder, folder: pathlib.Path):
+    harness.wait_for("chunks are counted", lambda: call("GET /v1/status")["chunks"]["healthy"])
+    harness.wait_for("a disk has no leftovers", lambda: not call("POST /v1/fsck", {"disk": 1, "after": 0})["differences"])
+    call("POST /v1/safe-to-remove", {"disks": [1], "nodes": []})
+    call("POST /v1/cluster/redundancy", {"policy": "copies:3"})
+    call("POST /v1/cluster/authority", {"dry_run": True})
+    call("POST /v1/cluster/finalize")
+    added = call("POST /v1/disks", {"path": str(folder / "added"), "node": ""})
+    call("POST /v1/disks/drain", {"draining": True}, "error without disks")
+    call("POST /v1/disks/drain", {"disks": [1], "node": "", "draining": True})
+    harness.wait_for("moves are planned", lambda: any(move["from"] and move["to"] for move in call("GET /v1/plan")["moves"]))
+    call("POST /v1/disks/drain", {"disks": [1], "draining": False})
+    call("POST /v1/disks/remove", {"disk": added["disk"], "lost": True})
+
+    token = call("POST /v1/cluster/token", {"days": 1})["token"]
+    second = harness.Server(folder / "second", dirs=1)
+    joined = second.command("cluster", "join", token, *second.dirs, "--name", "second", "--internal-addr", address())
+    assert joined.returncode == 0, joined.stderr
+    second.start()
+    try:
+        call("POST /v1/nodes/remove", {"node": "second", "lost": True})
+    finally:
+        second.kill()
+
+
+def address() -> str:
+    return f"127.0.0.1:{harness.free_port()}"
+
+
+def shapes(folder: pathlib.Path) -> dict:
+    server = harness.Server(folder, extra=("--nbd-addr", address(), "--internal-addr", address()))
+    server.start()
+    try:
+        call = Recorder(server)
+        for path in ("/health/live", "/health/ready", "/metrics", "/v1/tasks"):
+            call(f"GET {path}")
+        keys_and_buckets(call, server.client())
+        volumes(call)
+        cluster(call, folder)
+    finally:
+        server.kill()
+    return call.shapes
