@@ -1,0 +1,103 @@
+//! `bixi cluster`.
+
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand};
+
+use super::{Access, ChangeArgs};
+
+/// `bixi cluster ...`.
+#[derive(Subcommand)]
+pub enum ClusterCommand {
+    /// Make directories the first node of a cluster that others can join; they may hold data already,
+    /// with the server stopped
+    Init {
+        /// Directories of the node
+        #[arg(required = true, value_name = "DIR")]
+        dirs: Vec<PathBuf>,
+        #[command(flatten)]
+        node: NodeDescription,
+    },
+    /// Print a token by which a machine can join, for a day
+    Token {
+        /// Days for which it is valid
+        #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..=30))]
+        days: u64,
+        /// Where the server is.
+        #[command(flatten)]
+        access: Access,
+    },
+    /// Make empty directories a node of a running cluster; start it with `bixi server DIR...`
+    Join {
+        /// What `bixi cluster token` printed, or - to read it from standard input
+        token: String,
+        /// Directories of the node
+        #[arg(required = true, value_name = "DIR")]
+        dirs: Vec<PathBuf>,
+        #[command(flatten)]
+        node: NodeDescription,
+    },
+    /// Take a drained node out of the cluster permanently
+    Remove {
+        /// Its name in `bixi node list`
+        name: String,
+        /// It will not come back: rebuild its data elsewhere from the remaining shards
+        #[arg(long, requires = "yes")]
+        lost: bool,
+        /// With --lost: yes, I mean it
+        #[arg(long)]
+        yes: bool,
+        #[command(flatten)]
+        change: ChangeArgs,
+    },
+    /// End an upgrade: raise the feature level to what this version knows; older versions are shut out from
+    /// then on
+    Finalize {
+        #[command(flatten)]
+        change: ChangeArgs,
+    },
+    /// Change the redundancy of new data; existing data with less is transcoded in the background
+    SetRedundancy {
+        /// copies:N or ec:K+M
+        policy: String,
+        /// Yes, also if data then survives fewer losses than now
+        #[arg(long)]
+        yes: bool,
+        #[command(flatten)]
+        change: ChangeArgs,
+    },
+    /// Rotate certificates, or the authority that signs them, without a restart
+    RotateCertificates(RotateArgs),
+}
+
+/// A node's name, address and failure domain.
+#[derive(Args, Clone, Debug)]
+pub struct NodeDescription {
+    /// Where the other nodes reach it, by mutual TLS
+    #[arg(long, value_name = "HOST:PORT", env = "BIXI_INTERNAL_ADDR")]
+    pub internal_addr: String,
+    /// Its name, unique in the cluster; by default the machine's
+    #[arg(long, value_name = "NAME")]
+    pub name: Option<String>,
+    /// Its zone (set it on all nodes or on none)
+    #[arg(long, value_name = "ZONE", default_value = "", hide_default_value = true)]
+    pub zone: String,
+    /// Its rack (set it on all nodes or on none)
+    #[arg(long, value_name = "RACK", default_value = "", hide_default_value = true)]
+    pub rack: String,
+}
+
+/// `bixi cluster rotate-certificates`.
+#[derive(Args, Clone, Debug)]
+#[command(group(clap::ArgGroup::new("what").required(true).multiple(true).args(["data", "authority"])))]
+pub struct RotateArgs {
+    /// The directory of `bixi dev`, or a directory of the cluster node whose certificate is to be rotated
+    #[arg(long, value_name = "DIR")]
+    pub data: Option<PathBuf>,
+    /// Rotate the certificate authority too (takes half a minute): on all nodes of a running cluster, or with --data
+    /// for `bixi dev`. Certificates of the old authority become invalid
+    #[arg(long)]
+    pub authority: bool,
+    #[command(flatten)]
+    pub change: ChangeArgs,
+}
