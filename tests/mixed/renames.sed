@@ -20,6 +20,6 @@ s/"replica in doubt has heard the others"/"recovering replica has all log ends"/
 s/"offer of a snapshot made anew"/"snapshot offer is repeated"/
 s/"replica begins a new life"/"replica starts a new incarnation"/
 s/"replica with another state begins anew"/"diverged replica drops its state"/
-s/"volume edge is encrypted again"/"volume edge is encrypted again"/
-s/"volume is taken from its maintenance owner"/"volume is taken from its maintenance owner"/
-s/"idle volume was maintained"/"idle volume was maintained"/
+s/"volume edge is encrypted anew"/"volume edge is encrypted again"/
+s/"volume is taken from its tender"/"volume is taken from its maintenance owner"/
+s/"volume was tended"/"idle volume was maintained"/
