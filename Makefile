@@ -90,8 +90,9 @@ setup:
 	  exit 1
 	fi
 
-# RocksDB is compiled once for all checkouts. The first time cargo compiles beside it what does not need it: the processors would
-# else have nothing to do for a third of the time. It is expected to fail where RocksDB is asked for; `build` goes on from there.
+# RocksDB is compiled once for all checkouts. The first time, cargo meanwhile compiles what does not need it, or the
+# processors would idle for a third of the time. That run is expected to fail when it reaches RocksDB; `build` continues
+# from there.
 rocksdb:
 	@if compgen -G "$(CARGO_TARGET_DIR)/rocksdb/*/librocksdb.a" >/dev/null; then
 	  exec metaserver/rocksdb.sh "$(CARGO_TARGET_DIR)/rocksdb"
@@ -163,7 +164,7 @@ faultdev:
 	@cargo build --release --quiet --locked --manifest-path tests/faultdev/Cargo.toml \
 	  --target-dir "$(CARGO_TARGET_DIR)/faultdev"
 
-# A test file that cannot even be loaded is said before anything is built.
+# A test file that cannot even be loaded is reported before anything is built.
 collect: venv
 	@"$(VENV)/bin/pytest" -c tests/pytest.ini --collect-only --quiet tests >"$(VENV)/collected" || { cat "$(VENV)/collected"; exit 1; }
 
@@ -187,7 +188,7 @@ previous: rocksdb
 soak: setup programs faultdev venv previous
 	"$(VENV)/bin/python" tests/soak.py --hours $(HOURS) $(ARGS)
 
-# What `make test` only tries or prints, because a figure asks for a machine of one's own.
+# What `make test` only tries or prints, because the figures need an otherwise idle machine.
 figures: setup programs faultdev venv
 	run() { "$(VENV)/bin/pytest" -c tests/pytest.ini -s "$$@"; }
 	BIXI_TEST_KILLS=20 BIXI_TEST_READY_SECONDS=5 run tests/clients/test_kill.py

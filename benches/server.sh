@@ -59,7 +59,7 @@ measure() { # OP SIZE CONCURRENCY [--cold]
 job() { # WHAT RW SIZE CONCURRENCY [fio's words]
   local what=$1 rw=$2 size=$3 depth=$4
   shift 4
-  # The third form of fio's terse lines: its fields 7, 8 and 18 to 37 tell of reads, 48, 49 and 59 to 78 of writes.
+  # The third form of fio's terse lines: its fields 7, 8 and 18 to 37 are those of reads, 48, 49 and 59 to 78 of writes.
   fio --name=job --ioengine=nbd --uri="nbd+unix:///attached?socket=$BENCH_DIR/attached" --rw="$rw" --bs="$size" --iodepth="$depth" \
     --size="${VOLUME:-2g}" --randrepeat=0 --norandommap=1 --percentile_list=50:99 --minimal --terse-version=3 "$@" |
     awk -F ';' -v what="$what" '$1 == 3 {

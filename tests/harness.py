@@ -51,7 +51,7 @@ def program(name: str = "bixi") -> str:
 
 
 def client_path(name: str) -> str:
-    """Programs of others lie beside the interpreter of the virtual environment."""
+    """Programs of others are installed beside the interpreter of the virtual environment."""
     beside = pathlib.Path(sys.executable).parent / name
     path = str(beside) if beside.exists() else shutil.which(name)
     assert path, f"{name} is lacking: install tests/requirements.txt"
@@ -72,9 +72,9 @@ ports_tried = itertools.count(random.SystemRandom().randrange(len(MY_PORTS)))
 
 
 def free_port() -> int:
-    """A port of the loopback that nobody listens on now, and that the kernel gives to no client
-    while the server is down: one from below its range. None is given twice in a run, for a server that is not yet
-    started, or is down for a while, does not hold its own."""
+    """A port of the loopback that is free now, and that the kernel gives to no client while the server is down: one
+    from below its range. None is given twice in a run, for a server that is not yet started, or is down for a while,
+    does not hold its own."""
     while True:
         port = MY_PORTS[next(ports_tried) % len(MY_PORTS)]
         with socket.socket() as listener:
@@ -154,7 +154,7 @@ def read_credentials(directory: pathlib.Path) -> dict:
 
 
 def is_ready(admin: str) -> bool:
-    """Whether the server whose admin door is at `admin` takes requests."""
+    """Whether the server whose admin endpoint is at `admin` takes requests."""
     host, port = admin.split(":")
     connection = http.client.HTTPConnection(host, int(port), timeout=2)
     try:
@@ -167,7 +167,7 @@ def is_ready(admin: str) -> bool:
 
 
 def command(argv, admin: str, credentials: pathlib.Path, **more) -> subprocess.CompletedProcess:
-    """Runs a `bixi` command against the server whose admin door is at `admin`."""
+    """Runs a `bixi` command against the server whose admin endpoint is at `admin`."""
     environment = {**os.environ, "BIXI_ADMIN_ADDR": admin, "BIXI_CREDENTIALS": str(credentials)}
     argv = [program(), *map(str, argv)]
     return subprocess.run(argv, env=environment, stdin=subprocess.DEVNULL, capture_output=True, timeout=300, **more)
@@ -280,7 +280,7 @@ class Server:
 
 
 class Cluster:
-    """A `bixi dev` cluster: one process for each metaserver, chunkserver and the S3 door."""
+    """A `bixi dev` cluster: one process for each metaserver, chunkserver and the S3 gateway."""
 
     def __init__(
         self, directory: pathlib.Path, *, meta=3, chunk=6, redundancy="ec:4+2", environment=None, extra: tuple = ()

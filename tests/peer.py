@@ -96,11 +96,11 @@ def frame(identity: Identity, kind: int, body: bytes, payload: bytes = b"", stor
 
 
 class Peer:
-    """A connection that has proved itself, by the certificates in `papers`, to the process whose directory is `home`."""
+    """A connection that has proved itself, by the certificates in `certs`, to the process whose directory is `home`."""
 
-    def __init__(self, papers: pathlib.Path, home: pathlib.Path, listen: str, folder: pathlib.Path):
+    def __init__(self, certs: pathlib.Path, home: pathlib.Path, listen: str, folder: pathlib.Path):
         self.identity = Identity(home)
-        held = json.loads((papers / "tls.json").read_text())
+        held = json.loads((certs / "tls.json").read_text())
         chain = folder / "peer.pem"
         chain.write_text(held["certificate"] + held["key"])
         context = ssl.create_default_context(cadata=held["authorities"])

@@ -64,7 +64,7 @@ class Raw:
             try:
                 connection.endheaders(body or None)
             except (BrokenPipeError, ConnectionResetError):
-                # A refusal may come before the body is read; it still lies in the socket.
+                # A refusal may come before the body is read; it can still be read from the socket.
                 pass
             return Answer(connection.getresponse())
         finally:

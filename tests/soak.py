@@ -2,7 +2,7 @@
 
 The tests of faults run in parts, each time with a seed of its own; next is the part that is furthest from what is
 wanted of it. What is counted is what tests say they came to and survived, in lines such as `count of kills: 20`. At the
-end it says how the tests of each row of the promise sheet went, how much was wanted and reached, and which promises
+end it says how the tests of each row of the fault table went, how much was wanted and reached, and which promises
 were broken. With `--ledger` a line goes into the ledger. Ends with code 1 if anything failed, or if two hours or more
 did not suffice for what is wanted. Files of what failed are kept, and it is said what repeats it.
 
@@ -28,7 +28,7 @@ import xml.etree.ElementTree
 from harness import target_dir
 
 ROOT = pathlib.Path(__file__).parent
-# Modules, and the rows of the promise sheet that each puts to the test.
+# Modules, and the rows of the fault table that each puts to the test.
 ROWS = {
     "clients.test_kill": "1",
     "faults.test_power_cut": "2",
@@ -52,7 +52,7 @@ ROWS = {
     "faults.test_leader_dies": "27",
     "e2e.test_drain": "29",
     "e2e.test_nodes": "29",
-    "e2e.test_new_lives": "8 9 19",
+    "e2e.test_incarnations": "8 9 19",
     "e2e.test_node_volumes": "1 22",
     "e2e.test_upgrade": "30",
     "faults.test_scarcity": "31 32",
@@ -126,7 +126,7 @@ def all_parts(args) -> list:
         Part("e2e/test_client_dies.py"),
         Part("e2e/test_drain.py"),
         Part("e2e/test_nodes.py"),
-        Part("e2e/test_new_lives.py"),
+        Part("e2e/test_incarnations.py"),
         Part("e2e/test_node_volumes.py"),
         Part("e2e/test_upgrade.py"),
         Part("e2e/test_trash.py"),
@@ -198,7 +198,7 @@ def run(part: Part, folder: pathlib.Path, seed: int, seconds: float, tally: Tall
     words = [sys.executable, "-m", "pytest", "-c", str(ROOT / "pytest.ini")]
     again = shlex.join(["env", *(f"{name}={value}" for name, value in settings.items()), *words])
     report = folder / "report.xml"
-    # A short name: sockets lie below it.
+    # A short name, because the paths of sockets below it are limited in length.
     more = [f"--basetemp={folder / 't'}", f"--junitxml={report}", "-o", "junit_logging=system-out"]
     more += [f"--session-timeout={math.ceil(seconds)}", str(ROOT / part.tests)]
     with open(folder / "output", "wb") as output:

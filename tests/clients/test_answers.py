@@ -1,4 +1,4 @@
-"""Answers as AWS gives them, where clients go by them."""
+"""Responses match AWS's wherever clients depend on them."""
 
 import pytest
 
@@ -35,7 +35,7 @@ def test_keys_with_control_characters_are_deleted_and_uploaded(s3, bucket, key):
     assert "Contents" not in s3.list_objects_v2(Bucket=bucket)
 
 
-def test_ownership_that_was_asked_for_is_told(s3):
+def test_requested_ownership_is_reported(s3):
     s3.create_bucket(Bucket="enforced", ObjectOwnership="BucketOwnerEnforced")
     rules = s3.get_bucket_ownership_controls(Bucket="enforced")["OwnershipControls"]["Rules"]
     assert rules == [{"ObjectOwnership": "BucketOwnerEnforced"}]

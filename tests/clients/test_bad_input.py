@@ -35,7 +35,7 @@ def absent(raw, bucket):
     return check
 
 
-# --- who asks ---------------------------------------------------------------------------------
+# --- authentication ---------------------------------------------------------------------------
 
 
 def test_a_good_request_of_this_client_is_taken(raw, bucket):
@@ -281,7 +281,7 @@ def raw_put(raw, path, content_length, body, more=None):
             response.begin()
             return response.status
         except (OSError, http.client.HTTPException):
-            # A connection that just ends is an answer too: nothing was promised.
+            # A connection that just ends is an answer too: nothing was acknowledged.
             return None
 
 

@@ -1,4 +1,4 @@
-"""Of any number of racing conditional writers exactly one wins (issue: 32 writers, 200 keys)."""
+"""Of any number of racing conditional writers exactly one wins (32 writers, 200 keys)."""
 
 import threading
 from concurrent.futures import ThreadPoolExecutor

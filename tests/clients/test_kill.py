@@ -1,8 +1,7 @@
 """kill -9 loses nothing acked, and the server is back soon.
 
-BIXI_TEST_KILLS sets how often (default 5; the issue's gate is 100), BIXI_TEST_READY_SECONDS how
-soon (the gate is 2 on an idle machine; a loaded one gets a minute), BIXI_TEST_SEED other moments.
-"""
+BIXI_TEST_KILLS sets how often (default 5; a full run uses 100), BIXI_TEST_READY_SECONDS how soon (2 on an idle machine;
+a loaded one gets a minute), BIXI_TEST_SEED other moments."""
 
 import hashlib
 import os
@@ -160,7 +159,7 @@ def test_kill_while_starting_loses_nothing_acked(server):
         except AssertionError:
             pass
         killer.join()
-        # If it was not yet there when its killer came.
+        # The kill may have come before it was created.
         kill(server)
     server.start()
     load.verify()

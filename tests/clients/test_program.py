@@ -1,4 +1,4 @@
-"""The program's own manners: credentials, health, wrong directories."""
+"""The program's own behaviour: credentials, health, wrong directories."""
 
 import http.client
 import os
@@ -110,7 +110,7 @@ def test_a_damaged_identity_is_refused_not_formatted(server):
     for path, body in kept.items():
         path.write_bytes(bytes(byte ^ 0xFF for byte in body))
     before = sorted(path.name for path in server.dirs[1].iterdir())
-    # Two of three can serve, or nobody does; either way what is there stays.
+    # Two of three can serve, or the server refuses to start; either way what is there stays.
     server.launch()
     wait_for("it serves or has ended", lambda: is_ready(server.admin) or server.process.poll() is not None)
     server.kill()

@@ -26,7 +26,7 @@ def test_metadata_that_is_not_ascii_comes_back_as_a_word(raw, bucket):
     assert raw.send("HEAD", f"/{bucket}/k").headers["x-amz-meta-name"] == word
 
 
-def test_who_is_refused_is_told_where_the_bucket_is(raw, bucket):
+def test_a_refusal_says_where_the_bucket_is(raw, bucket):
     refused = raw.send("HEAD", f"/{bucket}", sign=False)
     assert refused.status == 403 and refused.headers["x-amz-bucket-region"] == "us-east-1"
 

@@ -1,4 +1,4 @@
-"""What somebody can do who has no key, or only a link that somebody else signed: nothing that others notice."""
+"""A client without a key, or with only a presigned link, cannot affect other clients."""
 
 import contextlib
 import http.client
@@ -22,7 +22,7 @@ MIB = 1 << 20
 def server(tmp_path_factory):
     if "BIXI_TEST_S3" in os.environ:
         pytest.skip("needs a server of its own")
-    # As a directory is that somebody made by hand.
+    # Like a directory that an operator made by hand.
     folder = tmp_path_factory.mktemp("strangers")
     directory = folder / "data"
     directory.mkdir(mode=0o755)
@@ -48,7 +48,7 @@ def connections(address: str, count: int, first: bytes = b""):
         yield held
 
 
-def test_a_link_for_s3_opens_nothing_at_the_admin_door(server):
+def test_a_link_for_s3_opens_nothing_at_the_admin_endpoint(server):
     keys = server.access
     admin = Raw(Access(server.admin, keys.access_key, keys.secret_key))
     before = len(keys_of(server))
@@ -62,7 +62,7 @@ def test_a_link_for_s3_opens_nothing_at_the_admin_door(server):
     assert len(keys_of(server)) == before + 1
 
 
-def test_silent_connections_keep_nobody_out_of_the_admin_door(server):
+def test_silent_connections_do_not_block_the_admin_endpoint(server):
     with connections(server.admin, 400):
         for _ in range(5):
             connection = http.client.HTTPConnection(server.admin, timeout=20)
@@ -113,7 +113,7 @@ def test_the_secret_is_shown_at_the_first_start_alone(server):
     assert done.returncode == 0 and done.stdout, done
 
 
-def test_parameters_that_nobody_knows_change_no_object(server):
+def test_unknown_parameters_change_no_object(server):
     s3, raw = server.client(), Raw(server.access)
     s3.create_bucket(Bucket="subresources")
     s3.put_object(Bucket="subresources", Key="k", Body=b"mine")
@@ -153,10 +153,10 @@ def test_a_region_of_its_own(tmp_path):
         done = server.command("object", "cp", str(path), "s3://here/file")
         assert done.returncode == 0, done.stderr
         assert s3.get_object(Bucket="here", Key="file")["Body"].read() == b"text"
-        # Who signs for another one is told which it is.
+        # A request signed for another region gets the right one in its error.
         refused = Raw(keys).send("HEAD", "/here")
         assert (refused.status, refused.headers["x-amz-bucket-region"]) == (400, "cn-room-7")
-        # Who asks which buckets there are, or where one is, cannot know yet.
+        # A client that lists buckets or asks for a bucket's location cannot know the region yet.
         assert Raw(keys).send("GET", "/").status == 200
         where = Raw(keys).send("GET", "/here", query=[("location", "")])
         assert where.status == 200 and b"cn-room-7" in where.body, where

@@ -20,7 +20,7 @@ SIZES = [0, 1, 100, 4096, 8192, 8193, 70_000, 300_000, 1 << 20, (3 << 20) + 17]
 
 
 def pattern(seed: str, size: int) -> bytes:
-    """Told apart at every offset, and still small when packed."""
+    """Different at every offset, and still small when packed."""
     unit = random.Random(f"corpus {seed}").randbytes(8191)
     return (unit * (size // len(unit) + 1))[:size]
 

@@ -23,7 +23,7 @@ def internal_address(cluster: Cluster, name: str) -> tuple:
 
 
 def authority_seen_at(address: tuple) -> bytes:
-    """The certificate that a process shows to anybody who asks."""
+    """The certificate that a process shows to any client."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
     with socket.create_connection(address, timeout=10) as raw, context.wrap_socket(raw) as inside:
@@ -100,11 +100,11 @@ def test_certificates(tmp_path):
         cluster.stop()
 
 
-def is_let_in(address: str, papers: dict, folder) -> bool:
-    """Whether a node answers who shows these certificates."""
+def is_let_in(address: str, certs: dict, folder) -> bool:
+    """Whether a node answers a client that presents these certificates."""
     files = {name: folder / name for name in ("certificate", "key")}
     for name, path in files.items():
-        path.write_text(papers[name])
+        path.write_text(certs[name])
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
     context.load_cert_chain(files["certificate"], files["key"])
@@ -113,7 +113,7 @@ def is_let_in(address: str, papers: dict, folder) -> bool:
         try:
             with context.wrap_socket(raw) as inside:
                 inside.settimeout(2)
-                # Who is not let in is told so; to others nothing is said before they speak.
+                # A rejected client gets an alert; an accepted one receives nothing until it sends.
                 return inside.recv(1) != b""
         except TimeoutError:
             return True
@@ -133,14 +133,14 @@ def test_the_authority_of_a_cluster_is_exchanged_while_it_works(tmp_path):
         told(first, "cluster", "set-redundancy", "copies:3", "--yes")
         make = ["volume", "create", "v", "--size", "64M", "--redundancy", "copies:3"]
         wait_for("a volume can be made", lambda: first.command(*make).returncode == 0)
-        door = tmp_path / "v.sock"
+        socket_path = tmp_path / "v.sock"
         environment = {**first.environment, "BIXI_ADMIN_ADDR": first.admin, "BIXI_CREDENTIALS": str(first.credentials_path)}
         log = tmp_path / "attach.log"
         with open(log, "wb") as out:
-            argv = [program(), "volume", "attach", "v", "--nbd-unix", str(door)]
+            argv = [program(), "volume", "attach", "v", "--nbd-unix", str(socket_path)]
             host = subprocess.Popen(argv, stdin=subprocess.DEVNULL, stdout=out, stderr=out, env=environment)
         wait_for("it is attached", lambda: "ready" in log.read_text().splitlines())
-        client = Nbd(f"unix:{door}").go("v")
+        client = Nbd(f"unix:{socket_path}").go("v")
         client.write(0, b"before")
         stolen = json.loads((second.dirs[0] / "tls.json").read_text())
         token = told(first, "cluster", "token").strip()
@@ -168,7 +168,7 @@ def test_the_authority_of_a_cluster_is_exchanged_while_it_works(tmp_path):
         argv = ["cluster", "join", "-", str(late.dirs[0]), "--internal-addr", late.internal, "--name", "d"]
         told_so = subprocess.run([program(), *argv], input=token, capture_output=True, text=True, timeout=60)
         assert told_so.returncode != 0, "an old token lets a node in"
-        # Whoever starts anew finds the others, and so does a host that has the volume attached.
+        # A restarted node finds the others, and so does a host that has the volume attached.
         for node in nodes:
             assert node.stop() == 0
             node.start()

@@ -1,5 +1,5 @@
-"""A client dies in the middle of an upload: nothing of it is seen, and the space that it took comes back. Row 24 of the
-promises."""
+"""A client dies in the middle of an upload: nothing of it is seen, and the space that it took comes back. Row 24 of
+the fault table in docs/semantics.md."""
 
 import socket
 import struct
@@ -41,7 +41,7 @@ def die_in_the_middle(server, path: str, query=()) -> None:
         connection.sendall(head.encode())
         for _ in range(SENT // MIB):
             connection.sendall(piece)
-        # No farewell: the other end is told that nobody is there.
+        # Reset the connection instead of closing it.
         connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
 
 
@@ -66,7 +66,7 @@ def test_the_space_of_a_half_sent_upload_comes_back(server, what):
     if what == "a part":
         ask = {"Bucket": "half", "Key": "k", "UploadId": upload}
         assert "Parts" not in client.list_parts(**ask)
-        # Parts that did arrive stay for whoever goes on with the upload, and go when it is given up.
+        # Parts that did arrive stay so that the upload can continue, and go when it is aborted.
         for number in range(1, 6):
             client.upload_part(**ask, PartNumber=number, Body=noise(str(number), 60 * MIB))
         assert taken(server) >= before + 300 * MIB

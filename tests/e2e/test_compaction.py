@@ -1,4 +1,4 @@
-"""A chunk with one live object gives its space back, and who reads that object goes on reading."""
+"""A chunk with one live object gives its space back, and a read of that object continues."""
 
 import hashlib
 import random

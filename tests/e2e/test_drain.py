@@ -111,7 +111,7 @@ def test_a_directory_is_drained_and_removed_under_load(server):
         assert safe.returncode == 0 and safe.stdout.startswith(b"yes"), (safe.stdout, safe.stderr)
         assert server.command("disk", "remove", disk).returncode == 0
         assert disk not in disks(server)
-        # Its process gives it up, and then its directory is nobody's.
+        # Its process releases the directory.
         wait_for("the directory is given up", lambda: "its directory is given up" in server.log.read_text())
         shutil.rmtree(gone)
         load.more(30)
@@ -165,7 +165,7 @@ def test_safe_to_remove_says_what_would_happen(server):
     load.end()
     two = ask(server.dirs[4], server.dirs[5])
     assert two["safe"] and two["chunks_degraded"] > 0, two
-    # Six of seven hold a chunk, so three of its shards lie on these four.
+    # Six of seven hold a chunk, so three of its shards are on these four.
     four = ask(*server.dirs[3:7])
     assert not four["safe"] and four["chunks_lost"] > 0 and "could not be read" in four["reason"], four
     one_replica = ask(server.dirs[0])
@@ -371,7 +371,7 @@ def test_a_node_whose_disks_were_all_removed_is_given_another(tmp_path):
         cluster.stop()
 
 
-def test_who_asks_for_removal_hears_of_a_disk_that_has_just_died(tmp_path):
+def test_the_removal_check_sees_a_disk_that_has_just_died(tmp_path):
     cluster = Cluster(tmp_path / "cluster", meta=1, chunk=3, redundancy="copies:2").start()
     try:
         client = cluster.client()

@@ -91,7 +91,7 @@ def test_a_volume_on_a_full_disk_is_read_and_trimmed_and_then_written_again(smal
         assert refused.value.number == ENOSPC, refused.value
         for number in range(0, written, 7):
             assert client.read(number * mib, mib) == noise(f"full {number}", mib)
-        # What is left lies in chunks that are mostly free, one of eight MiB.
+        # What is left is in chunks that are mostly free, one of eight MiB.
         for number in range(written + 1):
             if number % 8:
                 client.trim(number * mib, mib)
@@ -156,7 +156,7 @@ def test_a_neighbour_takes_the_last_byte_and_what_gives_space_back_still_works(s
                 device.write(number * mib, noise(f"{name} {number}", mib))
             device.disconnect()
         fill_up(small_disk)
-        # Also for one that begins now, and that nobody had in order before: kill -9.
+        # Also for a server that starts on the full disk after kill -9.
         server.kill()
         fill_up(small_disk)
         server.start()

@@ -1,9 +1,8 @@
 """Volumes over NBD: the tools of others, requests by hand, what a server that was killed has kept.
 
-`qemu-nbd` on a raw file is the yardstick: the same operations give the same flags and the same map.
+`qemu-nbd` on a raw file is the reference: the same operations give the same flags and the same map.
 
-`BIXI_TEST_LONG=1` runs all steps of `bixi bench volume`; two are the smoke.
-"""
+`BIXI_TEST_LONG=1` runs all steps of `bixi bench volume`; two are the smoke."""
 
 import json
 import random
@@ -97,7 +96,7 @@ def test_volumes_are_made_listed_made_larger_and_deleted(server):
     assert server.command("volume", "delete", "first", "--dry-run").returncode == 8
 
     def deleted():
-        # It is given up a moment after its last client has gone.
+        # It is detached a moment after its last client has gone.
         return server.command("volume", "delete", "first", "--yes").returncode == 0
 
     wait_for("it can be deleted", deleted, pause=0.3)
@@ -225,7 +224,7 @@ def test_a_volume_is_taken_from_a_client_that_will_not_let_go(server, name):
     other.write(5, b"next")
     assert other.read(5, 4) == b"next"
     other.disconnect()
-    # Nobody has it but the server, for a moment still: that needs no force.
+    # Only the server still has it attached, without clients: that needs no force.
     assert server.command("volume", "detach", name).returncode == 0
     assert server.command("volume", "delete", name, "--yes").returncode == 0
     assert server.command("volume", "detach", name).returncode == 3
@@ -315,7 +314,7 @@ def test_wrong_requests_get_their_error_and_the_session_lives_on(server, name):
     refused(EINVAL, WRITE, 0, 1, b"x", flags=DF)
     client.write(5, b"alive")
     assert client.read(5, 5) == b"alive"
-    # A header that is none: it hangs up, and serves others.
+    # An invalid header: it hangs up, and serves others.
     client.socket.sendall(bytes(28))
     with pytest.raises((EOFError, ConnectionError)):
         client.take(1)
@@ -344,7 +343,7 @@ def test_oldest_way_in(server, name):
     client.disconnect()
 
 
-def test_what_is_rubbish_harms_nobody(server, name):
+def test_rubbish_does_not_affect_other_clients(server, name):
     rng = random.Random(4)
     for _ in range(60):
         client = Nbd(server.nbd)
@@ -430,7 +429,7 @@ def test_what_was_acknowledged_outlives_the_server(tmp_path):
             client.close()
         assert server.stop() == 0
         server.start()
-        # The only volume is meant by no name at all; of two neither.
+        # An empty name selects the only volume; with two volumes it selects none.
         assert writers.check(Nbd(server.nbd).go("")) > 0
         server.make("other")
         with pytest.raises(NbdError) as refused:
@@ -471,7 +470,7 @@ def test_space_comes_back(tmp_path):
 
 @pytest.mark.long
 def test_space_comes_back_of_what_was_trimmed_here_and_there(tmp_path):
-    """Every chunk keeps half of its bytes; when nobody writes they are put together."""
+    """Every chunk keeps half of its bytes; they are compacted once the volume is idle."""
     server = Nbdserver(tmp_path / "holes", dirs=1)
     server.start()
     try:

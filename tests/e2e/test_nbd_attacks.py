@@ -1,8 +1,8 @@
-"""Clients of NBD that break its rules (SECURITY, attack list 48 to 52): the protocol's own error, the session lives on
-where the protocol says so, and nobody else notices.
+"""Clients of NBD that break its rules get the protocol's own error, the session lives on where the protocol says so,
+and other clients are not affected.
 
-What it leaves to others: errors of ordinary requests (test_nbd.py), the socket of vhost-user (test_vhost_attacks.py).
-"""
+What it leaves to others: errors of ordinary requests (test_nbd.py), the socket of vhost-user
+(test_vhost_attacks.py)."""
 
 import os
 import pathlib
@@ -115,7 +115,7 @@ def test_options_that_do_not_begin_as_one(server, magic):
 
 @pytest.mark.parametrize("option", [GO, INFO, LIST, SET_CONTEXT, EXPORT_NAME, ABORT, 0, 4, 77, 1 << 31, 0xFFFFFFFF])
 @pytest.mark.parametrize("length", [33 * MIB, 1 << 31, 0xFFFFFFFF])
-def test_lengths_that_nobody_would_read_to_their_end(server, option, length):
+def test_lengths_too_large_to_skip(server, option, length):
     client, before = Nbd(server.nbd), rss(server)
     raw_option(client, option, length)
     hangs_up(client)
@@ -302,10 +302,10 @@ def test_a_refused_choice_of_contexts_takes_back_the_one_before(server):
     refused(client, EINVAL, STATUS, 0, 4096)
 
 
-def test_a_volume_in_crumbs_is_served_on(server):
+def test_a_volume_fragmented_by_tiny_writes_is_still_served(server):
     """A page of its index, for 4 MiB, must be stored in one piece: writes of a byte are refused before it no longer can be."""
-    server.make("crumbs", 8 * MIB)
-    client = Nbd(server.nbd).go("crumbs")
+    server.make("tiny_writes", 8 * MIB)
+    client = Nbd(server.nbd).go("tiny_writes")
     errors = []
     for first in range(0, 40_000, 1000):
         for number in range(first, first + 1000):
@@ -316,8 +316,8 @@ def test_a_volume_in_crumbs_is_served_on(server):
     client.write(MIB + 50, b"z")
     client.disconnect()
     # It was stored, and is read back.
-    assert server.command("volume", "detach", "crumbs").returncode == 0
-    client = Nbd(server.nbd).go("crumbs")
+    assert server.command("volume", "detach", "tiny_writes").returncode == 0
+    client = Nbd(server.nbd).go("tiny_writes")
     assert client.read(MIB - 1, 100) == b"y" + bytes(24) + b"x" + bytes(25) + b"z" + bytes(48)
 
 
@@ -358,7 +358,7 @@ def test_half_handshakes_in_numbers(server):
     client.write(0, b"among them")
     assert client.read(0, 10) == b"among them"
     assert rss(server) < before + SLACK
-    # Beyond its limit those that said nothing for longest go, and who uses a volume goes on.
+    # At the limit the longest-idle connections are evicted; clients that use a volume stay.
     for _ in range(80):
         held.append(socket.create_connection((host, int(port)), timeout=20))
     client.write(0, b"still here")

@@ -1,4 +1,4 @@
-"""NBD inside TLS: a server that was told to speaks nothing else, and lets in only whom it should."""
+"""NBD inside TLS: with --nbd-tls a server speaks nothing else, and admits only authorised clients."""
 
 import struct
 import subprocess
@@ -33,19 +33,19 @@ def authority(folder, name: str) -> None:
 
 
 @pytest.fixture(scope="module")
-def papers(tmp_path_factory):
-    folder = tmp_path_factory.mktemp("papers")
+def certs(tmp_path_factory):
+    folder = tmp_path_factory.mktemp("certs")
     authority(folder, "ours")
     authority(folder, "theirs")
-    # Nobody's client: it trusts us and has nothing to show.
+    # A client that trusts the server but has no certificate.
     (folder / "bare").mkdir()
     (folder / "bare" / "ca-cert.pem").write_bytes((folder / "ours" / "ca-cert.pem").read_bytes())
     return folder
 
 
-def serve(tmp_path, papers, *more) -> Server:
+def serve(tmp_path, certs, *more) -> Server:
     nbd = f"127.0.0.1:{free_port()}"
-    ours = papers / "ours"
+    ours = certs / "ours"
     extra = ("--nbd-addr", nbd, "--tls-cert", ours / "server-cert.pem", "--tls-key", ours / "server-key.pem", "--nbd-tls", *more)
     server = Server(tmp_path, extra=tuple(map(str, extra)))
     server.nbd = nbd
@@ -63,26 +63,26 @@ def info(server, folder) -> subprocess.CompletedProcess:
     return subprocess.run(["nbdinfo", secure(server, folder)], capture_output=True, text=True, timeout=60)
 
 
-def test_everything_is_inside_tls(tmp_path, papers):
-    server = serve(tmp_path / "server", papers)
+def test_everything_is_inside_tls(tmp_path, certs):
+    server = serve(tmp_path / "server", certs)
     try:
-        told = info(server, papers / "bare")
+        told = info(server, certs / "bare")
         assert told.returncode == 0 and f"export-size: {SIZE}" in told.stdout, told
         image = tmp_path / "image"
         image.write_bytes(bytes(range(256)) * (SIZE // 256))
-        tool("nbdcopy", image, secure(server, papers / "bare"))
-        tool("nbdcopy", "--connections=4", secure(server, papers / "bare"), tmp_path / "back")
+        tool("nbdcopy", image, secure(server, certs / "bare"))
+        tool("nbdcopy", "--connections=4", secure(server, certs / "bare"), tmp_path / "back")
         assert (tmp_path / "back").read_bytes() == image.read_bytes()
-        # Somebody who does not trust us hangs up.
-        assert info(server, papers / "theirs").returncode != 0
-        # In the clear nothing is told but that TLS is wanted, and the session lives on.
+        # A client that does not trust us hangs up.
+        assert info(server, certs / "theirs").returncode != 0
+        # Without TLS every option is answered with "TLS required", and the session continues.
         client = Nbd(server.nbd)
         for option, data in [(LIST, b""), (GO, b"\0\0\0\4disk\0\0"), (99, b"x" * 5000)]:
             assert client.option(option, data)[-1][0] == ERR_TLS_REQD
         assert client.option(STARTTLS, b"x")[-1][0] == ERR_INVALID
-        # What comes with an ABORT is nobody's business.
+        # The payload of an ABORT is ignored.
         assert client.option(ABORT, b"bye")[-1][0] == ACK
-        # Who cannot be told so is hung up on.
+        # A client that cannot receive that error is disconnected.
         old = Nbd(server.nbd, flags=0)
         assert old.socket.recv(1) == b""
         with pytest.raises(NbdError):
@@ -93,10 +93,10 @@ def test_everything_is_inside_tls(tmp_path, papers):
         assert server.stop() == 0
 
 
-def test_what_is_said_in_the_clear_behind_starttls_is_never_obeyed(tmp_path, papers):
-    server = serve(tmp_path / "server", papers)
+def test_what_is_said_in_the_clear_behind_starttls_is_never_obeyed(tmp_path, certs):
+    server = serve(tmp_path / "server", certs)
     try:
-        # Somebody on the way puts options behind the client's STARTTLS, to have them taken for the client's own.
+        # A man in the middle injects options after the client's STARTTLS, to have them taken for the client's own.
         client = Nbd(server.nbd)
         injected = struct.pack(">QII", OPTION, GO, 10) + b"\0\0\0\4disk\0\0"
         client.socket.sendall(struct.pack(">QII", OPTION, STARTTLS, 0) + injected)
@@ -109,22 +109,22 @@ def test_what_is_said_in_the_clear_behind_starttls_is_never_obeyed(tmp_path, pap
             pass
         # At most an alert: no reply to an option, and no size.
         assert REPLY.to_bytes(8, "big") not in said and SIZE.to_bytes(8, "big") not in said, said
-        assert info(server, papers / "bare").returncode == 0
+        assert info(server, certs / "bare").returncode == 0
     finally:
         assert server.stop() == 0
 
 
-def test_only_clients_with_papers_come_in(tmp_path, papers):
-    server = serve(tmp_path / "server", papers, "--nbd-client-ca", papers / "ours" / "ca-cert.pem")
+def test_only_clients_with_certificates_are_admitted(tmp_path, certs):
+    server = serve(tmp_path / "server", certs, "--nbd-client-ca", certs / "ours" / "ca-cert.pem")
     try:
-        assert info(server, papers / "ours").returncode == 0
-        assert info(server, papers / "bare").returncode != 0
+        assert info(server, certs / "ours").returncode == 0
+        assert info(server, certs / "bare").returncode != 0
         # A stranger's certificate, though it trusts us.
         stranger = tmp_path / "stranger"
         stranger.mkdir()
         for name, source in [("ca-cert.pem", "ours"), ("client-cert.pem", "theirs"), ("client-key.pem", "theirs")]:
-            (stranger / name).write_bytes((papers / source / name).read_bytes())
+            (stranger / name).write_bytes((certs / source / name).read_bytes())
         assert info(server, stranger).returncode != 0
-        assert info(server, papers / "ours").returncode == 0
+        assert info(server, certs / "ours").returncode == 0
     finally:
         assert server.stop() == 0

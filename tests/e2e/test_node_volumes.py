@@ -1,4 +1,4 @@
-"""Volumes in a cluster of nodes, each of which is metaserver, chunkserver and door."""
+"""Volumes in a cluster of nodes, each of which is metaserver, chunkserver and gateway."""
 
 import time
 
@@ -10,7 +10,7 @@ KIB, MIB = 1 << 10, 1 << 20
 
 
 def test_volumes_outlive_the_node_that_had_them(tmp_path):
-    """The node dies with one shard of each chunk, those granted ahead included, which nobody has written to yet."""
+    """The node dies with one shard of each chunk, those granted ahead included, which are still empty."""
     nodes = [Node(tmp_path, name, dirs=2) for name in "abc"]
     for node in nodes:
         node.nbd = f"127.0.0.1:{free_port()}"

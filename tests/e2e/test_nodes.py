@@ -94,7 +94,7 @@ def voters(server) -> int:
 
 
 def whole(server) -> bool:
-    """Nothing is to be repaired, moved or laid out anew."""
+    """Nothing is to be repaired, moved or transcoded."""
     plan = json.loads(told(server, "plan", "--output", "json"))
     chunks = server.status()["chunks"]
     return plan["moves_total"] == 0 and chunks["degraded"] == chunks["lost"] == chunks["crowded"] == 0
@@ -106,7 +106,7 @@ def test_one_machine_becomes_three_then_more_and_one_again(tmp_path):
     first = nodes[0]
     started = []
     try:
-        # A server as anybody starts it, with data.
+        # An ordinary server, with data.
         first.start()
         started.append(first)
         client = first.client()
@@ -140,7 +140,7 @@ def test_one_machine_becomes_three_then_more_and_one_again(tmp_path):
         keys += load.end()
         wait_for("all data has three copies", lambda: whole(first) and first.status()["chunks"]["survives_losses"] == 2)
 
-        # Any of them can go without a word.
+        # Any of them can fail without warning.
         first.kill()
         check(nodes[1], keys)
         more = [f"without/{number}" for number in range(10)]
@@ -261,7 +261,7 @@ def test_a_damaged_copy_of_what_a_node_knows_of_itself_is_replaced(tmp_path):
             node.start()
             assert path.read_bytes() == whole, f"{name} is as it was"
             assert node.stop() == 0
-        # Nobody else can say who the directory's founders were.
+        # No other source records the directory's founders.
         path = node.dirs[0] / "members"
         path.write_bytes(path.read_bytes().replace(b"1", b"0", 1))
         done = subprocess.run([program(), "server", *map(str, node.dirs)], capture_output=True, text=True, timeout=60)
@@ -362,7 +362,7 @@ def test_all_nodes_get_new_addresses_at_once(tmp_path):
         for node in nodes:
             assert node.stop() == 0
             node.internal = f"127.0.0.1:{free_port()}"
-        # Each is told of one other, whether that leads or not.
+        # Each is given the address of one other, whether that leads or not.
         for node, other in zip(nodes, nodes[1:] + nodes[:1]):
             node.extra = ["--internal-addr", node.internal, "--contact", other.internal]
             node.launch()

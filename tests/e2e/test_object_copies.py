@@ -165,7 +165,7 @@ def test_a_silent_server_is_given_up_in_time(server):
 
 
 def test_the_address_that_was_typed_wins(tmp_path):
-    """As through a container's port: the server tells an address that leads nowhere from here."""
+    """As through a container's port: the server advertises an address that leads nowhere from here."""
     server = Server(tmp_path, dirs=1)
     server.s3 = f"0.0.0.0:{server.s3.split(':')[1]}"
     server.start()

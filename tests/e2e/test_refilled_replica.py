@@ -1,5 +1,5 @@
-"""One of three metaserver replicas comes back damaged: the others fill it anew, and after that it
-counts again, so that losing another one loses nothing."""
+"""One of three metaserver replicas comes back damaged: the others refill it, and after that it counts again, so that
+losing another one loses nothing."""
 
 import hashlib
 import shutil

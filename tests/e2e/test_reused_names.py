@@ -1,4 +1,4 @@
-"""Names of volumes and snapshots are given to others. Who knew the one before must not take the other for it."""
+"""Names of volumes and snapshots can be reused. A client that knew the old one must not mistake the new one for it."""
 
 import struct
 
@@ -96,7 +96,7 @@ def test_changes_since_a_snapshot_are_those_since_the_one_that_was_meant(server)
     snapshot(server, "disk@a")
     assert changed(since(server, "a")) == [], "nothing was written since the new one"
     client.write(3 * MIB, b"z" * 4096)
-    # Whoever asked by the old one may be told too much, and never too little.
+    # A client that selected the old one may see too many changes, never too few.
     places = changed(first)
     assert all(any(start <= at < end for start, end in places) for at in (2 * MIB, 3 * MIB)), places
     # Gone before the first question: everything may have changed, and the session lives.
@@ -117,7 +117,7 @@ def test_a_listing_of_contexts_names_the_kind_if_there_are_many(server):
     assert told[0] == "base:allocation" and "bixi:changed-since/s69" in told and "bixi:changed-since/" in told
     assert [name for _, name in client.contexts("disk", "bixi:changed-since/s1", option=LIST_CONTEXT)] == ["bixi:changed-since/s1"]
     assert client.contexts("disk", "bixi:changed-since/s1") == [(1, "bixi:changed-since/s1")]
-    # By the kind all are told. All at once are more than one may have.
+    # The namespace prefix lists them all, which is more than a client may select.
     kinds = [f"bixi:changed-since/s{number}" for number in range(70)]
     assert [name for _, name in client.contexts("disk", "bixi:changed-since/", option=LIST_CONTEXT)] == kinds
     with pytest.raises(NbdError) as refused:

@@ -73,7 +73,7 @@ def check(client, sums):
 
 
 def flip(path: pathlib.Path, needle: bytes) -> None:
-    """Flips a bit in the middle of the one place where `needle` lies in the file."""
+    """Flips a bit in the middle of the one place where `needle` is in the file."""
     content = path.read_bytes()
     at = content.find(needle)
     assert at >= 0, "the bytes are not where they should be"

@@ -29,6 +29,6 @@ def test_every_file_and_fuzz_target_that_the_page_names_is_there():
     assert named and not named - targets, sorted(named - targets)
 
 
-def test_the_sheet_of_faults_has_every_row():
-    rows = re.findall(r"^\| (\d+(?:, \d+)*) \|", PAGE[PAGE.index("## The sheet of faults") :], re.MULTILINE)
+def test_the_fault_table_has_every_row():
+    rows = re.findall(r"^\| (\d+(?:, \d+)*) \|", PAGE[PAGE.index("## Fault table") :], re.MULTILINE)
     assert [int(row) for several in rows for row in several.split(", ")] == list(range(1, 37))

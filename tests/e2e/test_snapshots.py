@@ -104,7 +104,7 @@ def test_snapshots_hold_what_was_there_through_a_kill(tmp_path):
         held[f"s{number}"] = written.some(60)
         snapshot(server, f"v@s{number}")
         if number == 5:
-            # Indexes of the last ones are not kept yet: who comes next makes them from the journal.
+            # Indexes of the last ones are not stored yet: the next owner makes them from the journal.
             server.kill()
             server.start()
             written.client = Nbd(server.nbd)
@@ -393,7 +393,7 @@ def test_limits_hold_at_once(server, name):
     assert status(server, name)["qos"]["iops"] == 0
 
 
-def test_who_waits_for_a_limit_goes_on_when_it_is_raised(server, name):
+def test_a_throttled_request_continues_when_the_limit_is_raised(server, name):
     volume(server, "qos", name, "--iops", 1)
     clients = [Nbd(server.nbd).go(name) for _ in range(8)]
 
@@ -427,14 +427,14 @@ def test_a_flat_clone_needs_nothing_of_what_it_was_made_of(tmp_path):
     was = written.some(600)
     written.client.disconnect()
     snapshot(server, "v@s")
-    # Before that nobody knows how much a clone will read there.
+    # Until then it is not known how much a clone reads there.
     wait_for("the snapshot's index is stored", lambda: status(server, "v")["snapshots"][0]["ready"])
     volume(server, "clone", "v@s", "c")
     assert "reads nothing of another" in flatten(server, "v", code=1).stderr
     assert flatten(server, "none", code=3).stderr
     assert flatten(server, "c", "--dry-run", code=8).stdout
     assert status(server, "c")["borrowed"] > MIB and not status(server, "c")["flattening"]
-    # Somebody writes all the while, and everything is killed in the middle.
+    # A client writes all the while, and everything is killed in the middle.
     copy = Written(server, "c", seed=3)
     copy.copy = bytearray(was)
     assert "status" in flatten(server, "c").stdout
@@ -447,7 +447,7 @@ def test_a_flat_clone_needs_nothing_of_what_it_was_made_of(tmp_path):
     copy.client.go("c")
     copy.some(50)
     copy.client.disconnect()
-    # Nobody has it any more: it is flattened all the same.
+    # It is flattened even though it is detached.
     wait_for("the clone is flat", lambda: not status(server, "c")["cloned_from"], pause=0.3)
     assert not status(server, "c")["flattening"]
     assert [one["clones"] for one in status(server, "v")["snapshots"]] == [0]

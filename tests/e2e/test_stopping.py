@@ -1,4 +1,5 @@
-"""A server that is asked to stop finishes what its clients have under way, and says to new ones that it is the last time."""
+"""A server that is asked to stop finishes the requests in flight, and marks further responses as the last on their
+connection."""
 
 import http.client
 import signal

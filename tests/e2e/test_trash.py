@@ -1,4 +1,4 @@
-"""An operator deletes a bucket with all it holds, and takes it back, or gives it up for good."""
+"""An operator deletes a bucket with all it holds, and restores or purges it."""
 
 import json
 import random
@@ -74,7 +74,7 @@ def test_a_bucket_that_was_deleted_with_its_objects_comes_back_as_it_was(server)
     assert entry["id"] == told["id"] and entry["objects"] == len(SIZES) and entry["bytes"] == sum(SIZES)
     assert b"photos" in server.command("bucket", "trash", "list").stdout
 
-    # Nobody reaches it, whatever they knew of it.
+    # It is unreachable, also for clients that used it before.
     assert "photos" not in names(client)
     for call, more in [
         (client.head_bucket, {}),
@@ -89,7 +89,7 @@ def test_a_bucket_that_was_deleted_with_its_objects_comes_back_as_it_was(server)
     ]:
         assert refusal(call, Bucket="photos", **more) == "NoSuchBucket", call
 
-    # Its name is free, and somebody takes it.
+    # Its name is free, and is reused.
     client.create_bucket(Bucket="photos")
     client.put_object(Bucket="photos", Key="of/700", Body=b"another")
     assert [row["Key"] for row in client.list_objects_v2(Bucket="photos")["Contents"]] == ["of/700"]
@@ -186,7 +186,7 @@ def test_the_space_comes_back_when_it_is_purged_or_its_time_is_over(server):
     wait_for("the bucket is gone", lambda: is_empty(server))
     wait_for("its space is free", lambda: free(server) >= before + 100 * MIB)
     assert server.command("bucket", "purge", "big", "--yes").returncode == 3
-    # Another one is not given up: its time is over.
+    # Another one is not purged by hand: its retention ends.
     fill(server, "big")
     before = free(server)
     brief = server.command("bucket", "delete", "big", "--with-objects", "--yes", "--keep-days", "0.0001")
@@ -223,7 +223,7 @@ def test_a_purge_goes_on_after_kill_9_in_the_middle(tmp_path):
 
         seen = count
         for turn in range(3):
-            # At once, before anybody could be too late; then whenever more of it is gone.
+            # At once, before the purge can finish; then whenever more of it is gone.
             if turn > 0:
                 wait_for("some more of it is gone", lambda upto=seen: left() < upto, pause=0)
                 seen = left()
@@ -232,7 +232,7 @@ def test_a_purge_goes_on_after_kill_9_in_the_middle(tmp_path):
             print(f"killed with {seen} of {count} objects left")
             server.kill()
             server.start()
-            # It was given up: a part of it may be gone.
+            # It is being purged: a part of it may be gone.
             refused = server.command("bucket", "restore", "many")
             assert refused.returncode in (3, 4), refused.stderr
         wait_for("the purge ends", lambda: is_empty(server))

@@ -12,7 +12,7 @@ SIZES = [100, 40_000, 300_000, 2_000_000]
 
 # What was open when a server stopped is sealed half a minute after its next start.
 @pytest.mark.parametrize("dirs, mounted, open_s", [pytest.param(6, 3, 45, marks=pytest.mark.long), (2, 1, 0)])
-def test_what_lies_on_unmounted_disks_is_there_when_they_are_mounted_again(tmp_path, dirs, mounted, open_s):
+def test_data_on_unmounted_disks_is_there_when_they_are_mounted_again(tmp_path, dirs, mounted, open_s):
     server = Server(tmp_path, dirs=dirs)
     server.start()
     try:

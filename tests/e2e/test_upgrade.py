@@ -45,7 +45,7 @@ def test_a_store_of_the_first_level_stays_so_until_it_is_finalized(tmp_path):
         done = server.command("cluster", "finalize", text=True)
         assert done.returncode == 0, done
         assert upgrade(server) == (known, known)
-        # The directories say so a moment later; then a level that nobody here knows is refused.
+        # The directories say so a moment later; then an unknown level is refused.
         wait_for("the identities have risen", lambda: all(identity(path)[32] == known for path in server.dirs))
         assert server.command("cluster", "set-redundancy", "copies:2", "--yes").returncode == 0
         make_store.check(server.client())
@@ -120,7 +120,7 @@ def test_two_versions_side_by_side_and_back(tmp_path, monkeypatch):
         load.end()
         check(cluster, load.acked)
         run_by("s3", newer)
-        wait_for("the door is open", lambda: cluster.command("status").returncode == 0)
+        wait_for("the gateway is ready", lambda: cluster.command("status").returncode == 0)
         before, known = upgrade(cluster)
         assert before < known
         done = cluster.command("cluster", "finalize")

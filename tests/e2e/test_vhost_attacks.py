@@ -1,8 +1,7 @@
-"""The socket of vhost-user against frontends and drivers that break its rules: the process lives, the session of who
-does so ends or its queue stands still, and the next proper frontend finds its disk.
+"""The socket of vhost-user against frontends and drivers that break its rules: the process lives, the offending session
+ends or its queue stops, and the next proper frontend finds its disk.
 
-What it leaves to others: descriptors by chance (block-gateway's own tests), a guest that behaves (test_guest.py).
-"""
+What it leaves to others: descriptors by chance (block-gateway's own tests), a guest that behaves (test_guest.py)."""
 
 import mmap
 import os
@@ -519,7 +518,7 @@ def test_kicks_before_anything_is_set_up(attached):
     struct.pack("=QQHHI", 4096, END - 4095, 1, 64, 0), struct.pack("=QQHHI", 4096, 1, 1, 64, 0),
     struct.pack("=QQHHI", 64, 0, 1, 64, 0), struct.pack("=QQHHI", 0, 0, 0, 0, 0), struct.pack("=QQHHI", MIB, 0, 1, 65535, 0),
 ], ids=range(7))
-def test_memory_of_what_is_under_way_that_lies(attached, told):
+def test_corrupt_inflight_region(attached, told):
     master = Master(attached).negotiate()
     fd = memory_file(4096)
     assert master.do(SET_INFLIGHT_FD, told, [fd]) != 0
@@ -618,7 +617,7 @@ def test_a_table_as_large_as_can_be_said(attached):
 
 
 @pytest.mark.parametrize("first, available", [(QUEUE, None), (65535, None), (0, 1 + QUEUE + 1), (0, 40_000)])
-def test_available_rings_that_lie(attached, first, available):
+def test_corrupt_available_rings(attached, first, available):
     spoiled(attached, lambda master: master.offer(first, available))
 
 

@@ -110,7 +110,7 @@ def test_smaller_than_what_is_stored(server, size):
 
 
 def test_sizes_of_odd_bytes(server):
-    """A volume has whole sectors: a guest could not write what lies behind the last one."""
+    """A volume has whole sectors: a guest could not write a partial one at the end."""
     for size in (1, 511, 512, 4097, MIB + 1):
         server.make("odd", size)
         client = Nbd(server.nbd).go("odd")
@@ -121,7 +121,7 @@ def test_sizes_of_odd_bytes(server):
         wait_for("given up", lambda: server.command("volume", "delete", "odd", "--yes").returncode == 0, pause=0.2)
 
 
-def test_snapshot_that_somebody_reads_is_not_deleted(server):
+def test_snapshot_in_use_is_not_deleted(server):
     server.make("read", MIB)
     assert server.command("volume", "snapshot", "read@x").returncode == 0
     reader = Nbd(server.nbd).go("read@x")
@@ -248,7 +248,7 @@ def test_attaching_twice(server, tmp_path):
         said = refused(server, "attach", "mine", "--nbd-unix", str(two), code=CONFLICT)
         assert "attached" in said or "has it" in said, said
         assert not two.exists()
-        # The same socket: somebody serves it.
+        # The same socket, which is in use.
         refused(server, "attach", "mine", "--nbd-unix", str(one), code=FAILED)
         assert one.exists()
         refused(server, "rollback", "mine@none", "--yes", code=(NOT_FOUND, CONFLICT))
@@ -256,7 +256,7 @@ def test_attaching_twice(server, tmp_path):
         refused(server, "rollback", "mine@s", "--yes", code=CONFLICT)
         refused(server, "delete", "mine", "--yes", code=CONFLICT)
         refused(server, "rename", "mine", "yours", code=CONFLICT)
-        # Its server's own door is another client, too.
+        # Its server's own gateway is another client, too.
         client = Nbd(server.nbd)
         with pytest.raises(Exception):
             client.go("mine")
@@ -314,7 +314,7 @@ FIELDS = {
 
 
 @pytest.mark.parametrize("field", FIELDS.values(), ids=FIELDS.keys())
-def test_images_with_a_head_that_lies(server, image, tmp_path, field):
+def test_images_with_a_false_header(server, image, tmp_path, field):
     bytes_ = bytearray((image / "plain").read_bytes())
     struct.pack_into(field[1], bytes_, field[0], *field[2:])
     (tmp_path / "bad").write_bytes(bytes_)
@@ -366,7 +366,7 @@ def test_a_device_whose_volume_was_taken_by_force_ends_and_says_why(server, tmp_
     server.make("mine", MIB)
     with Attached(server, "mine", tmp_path / "one") as attached:
         assert server.command("volume", "detach", "mine", "--force").returncode == 0
-        # Whoever comes next has it; the process before asks for nothing, and hears of it all the same.
+        # The next process gets the volume; the previous one notices although it is idle.
         client = Nbd(server.nbd).go("mine")
         client.write(0, b"theirs")
         assert attached.process.wait(30) == CONFLICT

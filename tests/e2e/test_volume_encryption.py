@@ -1,6 +1,5 @@
-"""Encrypted volumes: no disk holds what was written to them, everything that volumes can do works, and without the
-root key nothing is told, and nothing is lost.
-"""
+"""Encrypted volumes: no disk holds what was written to them, everything that volumes can do works, and without the root
+key nothing is served, and nothing is lost."""
 
 import itertools
 import json
@@ -86,7 +85,7 @@ class Written:
         client = go(self.server, self.name)
         for _ in range(count):
             length = self.random.randrange(1, self.random.choice([20, 700, most]))
-            # A narrow place, so that edges lie in blocks that others wrote.
+            # A narrow place, so that edges fall into blocks that others wrote.
             start = self.random.choice([0, 4 * MIB - 6_000, len(self.copy) - 60_000]) + self.random.randrange(50_000)
             what = self.random.random()
             if what < 0.3:
@@ -142,7 +141,7 @@ def test_no_disk_holds_what_was_written(policy, tmp_path):
         for canary in canaries[name]:
             found = holders(tmp_path, canary[:48])
             assert bool(found) == (name == "open"), (name, canary[:20], found)
-    # The root key lies in its files and nowhere else.
+    # The root key is in its files and nowhere else.
     assert {path.name for path in holders(tmp_path, root.encode())} == {"root-key"}
     assert holders(tmp_path, bytes.fromhex(root)) == []
     for path in server.dirs:
@@ -299,7 +298,7 @@ def test_without_its_root_key_a_volume_is_not_served_and_nothing_is_lost(tmp_pat
     for path in keys:
         path.write_text("7" * 64 + "\n")
     is_refused("root key")
-    # Which of two is right nobody can tell; of three the odd one is left out.
+    # Two differing copies cannot be decided; of three the odd one is left out.
     keys[0].write_text(key)
     keys[1].unlink()
     server.launch()
@@ -323,7 +322,7 @@ def test_without_its_root_key_a_volume_is_not_served_and_nothing_is_lost(tmp_pat
     assert server.stop() == 0
 
 
-def test_the_root_key_lies_where_the_operator_wants_it(tmp_path):
+def test_the_root_key_is_stored_where_the_operator_wants_it(tmp_path):
     key = tmp_path / "elsewhere" / "key"
     key.parent.mkdir()
     server = Nbdserver(tmp_path / "server")
@@ -397,14 +396,14 @@ def test_nodes_that_join_can_serve_it_and_so_can_a_host(tmp_path):
     assert holders(tmp_path, b" and a host") == []
 
 
-def test_a_cluster_of_processes_encrypts_in_the_door(tmp_path):
+def test_a_cluster_of_processes_encrypts_in_the_gateway(tmp_path):
     cluster = Cluster(tmp_path / "cluster", chunk=3, redundancy="copies:3").start()
     try:
         done = cluster.command("volume", "create", "v", "--size", "64M", "--encrypt")
         assert done.returncode == 0, done
         client = Nbd(cluster.description["nbd"]).go("v")
         client.write(12_345, b"CANARY " * 1000)
-        # One metaserver after the other can tell the key.
+        # One metaserver after the other can unwrap the key.
         leader = cluster.leader()
         cluster.kill(leader)
         cluster.kill("s3")
@@ -413,7 +412,7 @@ def test_a_cluster_of_processes_encrypts_in_the_door(tmp_path):
         assert client.read(12_345, 7000) == b"CANARY " * 1000
         cluster.restart(leader)
         roots = {path.parent.name for path in (tmp_path / "cluster").rglob("root-key")}
-        assert roots == {"meta-1", "meta-2", "meta-3"}, "neither chunkservers nor doors have it"
+        assert roots == {"meta-1", "meta-2", "meta-3"}, "neither chunkservers nor gateways have it"
     finally:
         cluster.stop()
     assert holders(tmp_path, b"CANARY CANARY") == []

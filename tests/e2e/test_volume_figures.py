@@ -111,7 +111,7 @@ def test_stripes_take_little_more_than_they_hold(stripes):
     server, size = stripes, min(SIZE, 4096 * MIB)
     server.make("v", size, "--redundancy", "ec:4+2")
     fill(server, "v", size)
-    # What is not full yet lies in copies: nothing beside a volume of some size.
+    # Chunks that are not full yet are stored as copies, which is negligible for a large volume.
     spare = 0 if GIB else 4 * 64 * MIB
     held = lambda: json.loads(server.command("volume", "status", "v", "--output", "json").stdout)["stored"]
     began = time.monotonic()

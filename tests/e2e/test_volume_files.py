@@ -47,7 +47,7 @@ def test_an_export_replaces_nothing_but_files(server, tmp_path):
     assert [path.name for path in tmp_path.iterdir() if "partial" in path.name] == []
 
 
-def test_what_was_encrypted_is_not_for_everybody_in_a_file(server, tmp_path):
+def test_an_export_of_an_encrypted_volume_is_private(server, tmp_path):
     volume(server, "create", "secret", "--size", "1M", "--encrypt")
     snapshot(server, "secret@a")
     volume(server, "export", "secret@a", "-o", tmp_path / "secret")

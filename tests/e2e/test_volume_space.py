@@ -1,7 +1,6 @@
-"""What volumes take on the disk: what was trimmed or overwritten comes back, whoever has gone and whatever snapshots there are.
+"""What volumes take on the disk: what was trimmed or overwritten comes back, also without clients and with snapshots.
 
-Sizes are those of the data directory, so what is asserted is what an operator sees.
-"""
+Sizes are those of the data directory, so what is asserted is what an operator sees."""
 
 import json
 import random
@@ -62,12 +61,12 @@ def test_trimmed_space_comes_back_when_the_client_has_gone(disk):
     half = SIZE // MIB // 2
 
     def is_back() -> bool:
-        # Whoever keeps the volume in order is no client, and in nobody's way.
+        # A maintenance owner does not count as a client and blocks nothing.
         assert disk.volume("list")["volumes"][0]["attached_by"] is None
         assert disk.volume("detach", "v")["state"] == "detached"
         return disk.taken() - empty < half * 1.125 + 160
 
-    # An eighth may lie dead, 80 MiB are kept written for quick appends, and the last slot of a chunk is not full.
+    # An eighth may be dead, 80 MiB are kept written for quick appends, and the last slot of a chunk is not full.
     wait_for("half of it comes back", is_back)
     client = disk.client()
     assert client.read(MIB, MIB) == kept and client.read(0, MIB) == bytes(MIB)

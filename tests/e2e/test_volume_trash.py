@@ -1,4 +1,4 @@
-"""An operator deletes a volume, and takes it back, or gives it up for good."""
+"""An operator deletes a volume, and restores or purges it."""
 
 import json
 
@@ -52,7 +52,7 @@ def test_a_deleted_volume_comes_back_as_it_was(server):
     assert entry["stored"] > 0 and entry["size"] == SIZE
     assert "disk" in volume(server, "trash", "list").stdout
 
-    # Nobody reaches it, and its name is free.
+    # It is unreachable, and its name is free.
     assert set(server.volumes()) == {"copy"}
     for name in ("disk", "disk@s"):
         with pytest.raises(NbdError):

@@ -38,7 +38,7 @@ def run(*argv, **more) -> str:
 
 
 def make_file_system(kind: str, path) -> None:
-    """ext4 or xfs, without zeroing in the background: that would be writes nobody asked for."""
+    """ext4 or xfs, without zeroing in the background: that would add unrelated writes."""
     if kind == "ext4":
         run("mkfs.ext4", "-q", "-F", "-E", "lazy_itable_init=0,lazy_journal_init=0,nodiscard", path)
     else:

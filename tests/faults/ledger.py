@@ -81,7 +81,7 @@ class Promises:
 
 
 class Ledger:
-    """The lines, in order; `also` is told each of them too (a mark in a stream, say)."""
+    """The lines, in order; `also` receives each of them too (a mark in a stream, say)."""
 
     def __init__(self, also=None):
         self.lines = []

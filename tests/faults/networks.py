@@ -7,7 +7,7 @@
     net.heal()
 
 The cluster is founded by `bixi dev`; then its processes are started one by one, each in its
-namespace, with addresses of a network that this machine's bridge joins. The doors for clients stay
+namespace, with addresses of a network that this machine's bridge joins. The gateways for clients stay
 open whatever is cut.
 
 Promise: only namespaces, links and processes that this module made are undone by `stop`.
@@ -44,13 +44,13 @@ def lacking() -> str:
 
 
 class Networked:
-    """Three metaservers, some chunkservers, one S3 door."""
+    """Three metaservers, some chunkservers, one S3 gateway."""
 
     def __init__(self, folder: pathlib.Path, *, chunk: int = 4, redundancy: str = "copies:3"):
         self.folder = folder
         self.cluster = Cluster(folder / "cluster", meta=3, chunk=chunk, redundancy=redundancy)
         self.bridge = f"bx{os.getpid() % 100000}"
-        # Of 10/8 nobody here uses these; told apart by process, as several tests may run.
+        # An otherwise unused part of 10/8, chosen by pid because several tests may run at once.
         self.net = f"10.{64 + os.getpid() // 250 % 128}.{os.getpid() % 250}"
         self.names, self.address, self.processes = [], {}, {}
         self.argv, self.listens = {}, {}
@@ -98,8 +98,8 @@ class Networked:
             paths[name].write_text(json.dumps(spec))
             self.argv[name] = [program(), "node", "--spec", str(paths[name])]
             self.listens[name] = spec["listen"]
-        door = json.loads(text)["s3"]
-        self.s3, self.admin = door["listen"], door["admin"]
+        gateway = json.loads(text)["s3"]
+        self.s3, self.admin = gateway["listen"], gateway["admin"]
 
     def space(self, name: str) -> str:
         return f"{self.bridge}-{name}"

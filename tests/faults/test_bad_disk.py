@@ -1,7 +1,8 @@
 """One disk of several fails under load: every flush, write or read of it answers EIO, or it answers
 nothing at all. Clients see no error, and everything that was acked reads back right.
 
-Rows 3, 4, 5 and 13 of the promises. Real file systems on disks that fail on demand (devices.py).
+Rows 3, 4, 5 and 13 of the fault table in docs/semantics.md. Real file systems on disks that fail on demand
+(devices.py).
 """
 
 import time
@@ -151,7 +152,7 @@ def redundancy_of(server: Server) -> str:
 
 def test_a_volume_goes_on_beside_a_slow_disk(tmp_path):
     """One disk of six takes 50 ms longer for everything. Prints how long writes take before and after; that they pass
-    the disk by is not asserted: where no other chunk is granted soon a volume makes do with the one it has."""
+    the disk by is not asserted: where no other chunk is granted soon a volume keeps using the one it has."""
     nbd, block, blocks = f"127.0.0.1:{free_port()}", 4096, 4096
     with Devices(tmp_path, 6, 1024) as devices:
         server = Server(tmp_path / "server", [mount / "data" for mount in devices.mounts], ("--nbd-addr", nbd))

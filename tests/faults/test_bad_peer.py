@@ -50,24 +50,24 @@ def cluster(tmp_path):
     cluster.stop()
 
 
-def connect(cluster, tmp_path, papers: str, to: str) -> Peer:
-    """As the process `papers` to the process `to`."""
+def connect(cluster, tmp_path, certs: str, to: str) -> Peer:
+    """As the process `certs` to the process `to`."""
     spec = json.loads((cluster.data(to) / "process.json").read_text())
-    return Peer(cluster.data(papers), cluster.data(to), spec["listen"], tmp_path)
+    return Peer(cluster.data(certs), cluster.data(to), spec["listen"], tmp_path)
 
 
 def log_of(cluster, name: str) -> str:
     return (cluster.directory / f"{name}.log").read_text(errors="replace")
 
 
-def test_a_peer_that_sends_rubbish_is_refused_and_harms_nobody(cluster, tmp_path):
+def test_a_peer_that_sends_rubbish_is_refused_and_does_no_harm(cluster, tmp_path):
     cluster.client().create_bucket(Bucket="peer")
     load = Load(cluster)
     wait_for("something is stored", lambda: len(load.keys) > 20)
 
-    def refuses(to: str, papers: str, data: bytes, cause: str) -> None:
+    def refuses(to: str, certs: str, data: bytes, cause: str) -> None:
         """The connection ends, and one line of the log says why."""
-        peer, before = connect(cluster, tmp_path, papers, to), len(log_of(cluster, to))
+        peer, before = connect(cluster, tmp_path, certs, to), len(log_of(cluster, to))
         peer.send(data)
         assert peer.is_ended(), f"{cause}: it was answered"
         wait_for(f"the log of {to} says: {cause}", lambda: cause in log_of(cluster, to)[before:])
@@ -87,34 +87,34 @@ def test_a_peer_that_sends_rubbish_is_refused_and_harms_nobody(cluster, tmp_path
         assert kind == FAILED, f"{tag} was done: {answer}"
         assert answer[2] == [code] and answer[3][0], answer
 
-    leader, door = connect(cluster, tmp_path, "meta-2", "chunk-1"), connect(cluster, tmp_path, "s3", "chunk-1")
+    leader, gateway = connect(cluster, tmp_path, "meta-2", "chunk-1"), connect(cluster, tmp_path, "s3", "chunk-1")
     _, held = leader.ask(LIST_SHARDS, message({1: 0}))
     shards = held[1][-20:]
     assert shards
     nobody = message({1: 1 << 50, 2: 1 << 30, 3: 0})
     for shard in shards:
-        # Epoch 0 is older than every other one; who is sealed already says so.
+        # Epoch 0 is older than every other one; a shard that is sealed already says so.
         kind, answer = leader.ask(FENCE, message({1: shard, 2: 0}))
         assert kind == FAILED and answer[2] == [FENCED] or kind == SHARD and answer[4] == [1], (kind, answer)
         named = {name: value[0] for name, value in fields(shard).items()}
         assert named[1] and named[2]
         other = message({**named, 2: named[2] + 1})
-        refused(door, READ, message({1: other, 2: 0, 3: 10}), NO_SHARD)
-        kind, answer = door.ask(APPEND, message({1: shard, 2: 0, 3: 0}), b"an older writer")
+        refused(gateway, READ, message({1: other, 2: 0, 3: 10}), NO_SHARD)
+        kind, answer = gateway.ask(APPEND, message({1: shard, 2: 0, 3: 0}), b"an older writer")
         assert kind == FAILED, f"fenced writer acked: {answer}"
-    refused(door, READ, message({1: nobody, 2: 0, 3: 10}), NO_SHARD)
-    refused(door, READ, message({1: shards[0], 2: 0, 3: 10}), WRONG_TARGET, store=door.identity.store ^ 1)
+    refused(gateway, READ, message({1: nobody, 2: 0, 3: 10}), NO_SHARD)
+    refused(gateway, READ, message({1: shards[0], 2: 0, 3: 10}), WRONG_TARGET, store=gateway.identity.store ^ 1)
     # Only metaservers fence and delete.
-    refused(door, FENCE, message({1: shards[0], 2: 99}), NOT_PERMITTED)
-    refused(door, DELETE, message({1: fields(shards[0])[1][0]}), NOT_PERMITTED)
-    refused(door, SEAL, message({1: shards[0], 2: 99, 3: 0}), NOT_PERMITTED)
-    refused(door, 99, b"", BAD_REQUEST)
+    refused(gateway, FENCE, message({1: shards[0], 2: 99}), NOT_PERMITTED)
+    refused(gateway, DELETE, message({1: fields(shards[0])[1][0]}), NOT_PERMITTED)
+    refused(gateway, SEAL, message({1: shards[0], 2: 99, 3: 0}), NOT_PERMITTED)
+    refused(gateway, 99, b"", BAD_REQUEST)
 
     rng = random.Random(7)
     other = connect(cluster, tmp_path, "meta-2", "meta-1")
     for _ in range(200):
         refused(other, RAFT, rng.randbytes(rng.randrange(1, 200)), BAD_REQUEST, store=0)
-        kind, answer = door.ask(rng.choice([APPEND, READ, SEAL]), rng.randbytes(rng.randrange(1, 60)))
+        kind, answer = gateway.ask(rng.choice([APPEND, READ, SEAL]), rng.randbytes(rng.randrange(1, 60)))
         assert kind == FAILED, answer
 
     load.end()

@@ -1,5 +1,5 @@
-"""The machine's wall clock jumps by an hour, there and back. Nothing but S3's date window notices.
-Row 17 of the promises. Needs libfaketime (Debian: faketime)."""
+"""The machine's wall clock jumps by an hour, there and back. Nothing but S3's date window notices. Row 17 of the
+fault table in docs/semantics.md. Needs libfaketime (Debian: faketime)."""
 
 import datetime
 import pathlib
@@ -64,7 +64,7 @@ def test_only_the_date_window_notices_a_clock_that_jumps(tmp_path, clock):
         clock(0)
         all_there(utc_now())
         assert raw.send("GET", "/clock/refused", now=utc_now()).status == 404
-        # Nobody lost a lease, a session or an election over it.
+        # No lease, session or election was lost over it.
         assert server.status()["meta"]["term"] == term
         server.kill()
         clock(-3 * 3600)

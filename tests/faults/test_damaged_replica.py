@@ -1,5 +1,5 @@
-"""A metaserver replica whose log, state or directory is not what it was: rotten, rolled back, or
-wiped. The others serve on, and it does no harm. Rows 8, 9, 10, 19, 20 and 28 of the promises.
+"""A metaserver replica whose log, state or directory is not what it was: rotten, rolled back, or wiped. The others
+serve on, and it does no harm. Rows 8, 9, 10, 19, 20 and 28 of the fault table in docs/semantics.md.
 
 BIXI_TEST_SEED: other moments."""
 
@@ -152,7 +152,7 @@ def test_a_wiped_directory_joins_again_and_is_filled(server, victim):
     check(server, ledger)
 
 
-# Objects that lie in the metadata as a whole: a snapshot of them takes a while.
+# Objects that are stored in the metadata as a whole: a snapshot of them takes a while.
 SMALL, COUNT = 8_000, 2_000
 
 

@@ -1,8 +1,8 @@
-"""The metaservers' leader dies again and again while clients race to create the same keys, each only if there is none:
-of those who try exactly one does it, and a client that was told nothing learns by asking again. Row 27 of the promises.
+"""The metaservers' leader dies again and again while clients race to create the same keys, each only if there is
+none: exactly one succeeds, and a client that got no answer learns the outcome by asking again. Row 27 of the fault
+table in docs/semantics.md.
 
-BIXI_TEST_KILLS: how often the leader dies (default 3); BIXI_TEST_SEED: other moments.
-"""
+BIXI_TEST_KILLS: how often the leader dies (default 3); BIXI_TEST_SEED: other moments."""
 
 import os
 import random
@@ -18,7 +18,7 @@ from harness import Cluster, wait_for
 KILLS = int(os.environ.get("BIXI_TEST_KILLS", "3"))
 SEED = int(os.environ.get("BIXI_TEST_SEED", "27"))
 CREATORS = 32
-# A body that lies in the metadata, and one that lies in a chunk.
+# One body stored in the metadata, and one in a chunk.
 SIZES = [100, 20_000]
 # AWS's answer to a writer that lost while another was at work is to try again.
 CREATED, CONFLICT, EXISTS, UNKNOWN = 200, 409, 412, 0
@@ -78,7 +78,7 @@ class Race:
             return UNKNOWN
 
     def check(self) -> int:
-        """One try made each key, and it is as that try made it; returns how often a client was told nothing."""
+        """One try made each key, and it is as that try made it; returns how often a client got no answer."""
         untold = 0
         for key, tries in enumerate(self.tries):
             stored = self.client.get_object(Bucket="race", Key=str(key))["Body"].read()

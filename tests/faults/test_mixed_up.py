@@ -1,5 +1,5 @@
-"""Directories that do not belong together: of two clusters, copied, given twice, in another order.
-What is wrong is refused at the start and named; what is harmless works. Row 33 of the promises."""
+"""Directories that do not belong together: of two clusters, copied, given twice, in another order. What is wrong is
+refused at the start and named; what is harmless works. Row 33 of the fault table in docs/semantics.md."""
 
 import shutil
 import subprocess
@@ -101,7 +101,7 @@ def test_two_servers_do_not_share_a_directory(server):
     wait_for("it is undisturbed", lambda: server.ledger.promises().check(server.client()) > 0)
 
 
-def test_a_store_without_its_members_file_is_not_founded_anew(tmp_path):
+def test_a_store_without_its_members_file_is_not_founded_again(tmp_path):
     """It would be the end of what lies there."""
     server = Server(tmp_path / "one", dirs=1)
     server.start()
@@ -139,7 +139,7 @@ def test_what_one_directory_has_lost_the_others_have(tmp_path):
         server.kill()
 
 
-def test_directories_in_which_something_lies_are_left_alone(tmp_path):
+def test_directories_that_are_not_empty_are_left_alone(tmp_path):
     server = Server(tmp_path / "server", dirs=3)
     taken = tmp_path / "taken"
     taken.mkdir()

@@ -74,9 +74,8 @@ class Load:
 
 
 def limit(directory, wrapper: tuple) -> float:
-    """MiB/s at which this disk alone could rebuild shards of ec:4+2, with 1 MiB blocks, eight at a time: for each one that is
-    written four are read, and itself once more. All nodes lie on the one disk.
-    """
+    """MiB/s at which this disk alone could rebuild shards of ec:4+2, with 1 MiB blocks, eight at a time: for each one
+    that is written four are read, and itself once more. All nodes share the one disk."""
     argv = [*wrapper, program(), "bench", "disk", str(directory), "-o", "json"]
     done = subprocess.run(argv, capture_output=True, timeout=300)
     figures = {figure["name"].split(",")[0]: figure["mib_per_sec"] for figure in json.loads(done.stdout)["figures"]}
@@ -88,7 +87,7 @@ def disks_of(cluster, node: str) -> list:
 
 
 def lose(cluster, node: str) -> int:
-    """Declares the disks of a dead node lost; answers the bytes that lay there."""
+    """Declares the disks of a dead node lost; returns the bytes they held."""
     rows = disks_of(cluster, node)
     for row in rows:
         done = cluster.command("disk", "remove", row["disk"], "--lost", "--yes")
@@ -105,7 +104,7 @@ def processor_times() -> list:
 def rebuilt(cluster, node: str) -> tuple:
     """Declares the disks of a dead node lost and waits until all is whole: bytes, and seconds it took."""
     held, began = lose(cluster, node), time.monotonic()
-    # Little is rebuilt before anybody has counted.
+    # A small amount may be rebuilt before it is first counted.
     while time.monotonic() - began < 2 and not cluster.status()["chunks"]["degraded"]:
         time.sleep(0.05)
     cluster.wait_whole()

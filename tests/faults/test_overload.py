@@ -1,9 +1,8 @@
-"""Far more is asked of a server than it can do: goodput stays, what is refused is told SlowDown, and soon after the
-load ends a request takes no longer than before. Row 23 of the promises.
+"""Far more is asked of a server than it can do: goodput stays, refused requests get SlowDown, and soon after the
+load ends a request takes no longer than before. Row 23 of the fault table in docs/semantics.md.
 
 BIXI_TEST_OVERLOAD: seconds of a load (default 3). From 20 on the figures are asserted, which asks for a machine that
-does nothing else; below they are only printed.
-"""
+does nothing else; below they are only printed."""
 
 import concurrent.futures
 import http.client
@@ -125,7 +124,7 @@ def test_goodput_stays_under_overload_and_all_is_as_usual_soon_after(tmp_path):
         assert witness.failure is None, witness.failure
         assert witness.done > 0
         assert told.keys() <= {200, 503}, told
-        # Nobody was left without an answer.
+        # Every request was answered.
         refused = sum(load.errors for load in [*before, over]) + witness.refused
         assert refused == told.get(503, 0), (over.first_errors, told)
         assert server.process.poll() is None

@@ -1,6 +1,6 @@
 """The network between servers breaks: both ways, one way, or now and then; or it delays what it carries, breaks off
-in the middle of a frame, and changes bytes. Whoever is cut off stops deciding, the others go on, and it heals alone.
-Rows 14, 15 and 16 of the promises."""
+in the middle of a frame, and changes bytes. A process that is cut off stops deciding, the others go on, and it heals
+alone. Rows 14, 15 and 16 of the fault table in docs/semantics.md."""
 
 import time
 
@@ -56,7 +56,7 @@ def test_a_leader_that_is_cut_off_is_replaced_without_an_error(net, how):
     assert load.errors == [], load.errors[:3]
     assert check(client, ledger) > 0
     print("count of partitions: 1")
-    # It comes back as a follower, and nobody fights over it.
+    # It comes back as a follower, without causing elections.
     term = settled(net)
     time.sleep(3)
     assert net.status()["meta"]["term"] == term, "elections without end"
@@ -80,7 +80,7 @@ def test_lost_packets_change_nothing(net, percent):
 
 
 @pytest.mark.parametrize("how", variants(["all"], ["delay", "cut", "damage"]))
-def test_wires_that_delay_cut_and_change_bytes_harm_nobody(net, how):
+def test_wires_that_delay_cut_and_change_bytes_do_no_harm(net, how):
     spoils = {"delay": 0.01, "cut": 0.001, "damage": 0.001}
     if how != "all":
         spoils = {how: 5 * spoils[how]}

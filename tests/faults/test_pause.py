@@ -1,9 +1,8 @@
-"""A process is paused (SIGSTOP) for longer than others wait for it, and goes on as if nothing had
-been. Nobody notices while it is away, and nothing that it does late counts. Rows 13 and 18 of the
-promises.
+"""A process is paused (SIGSTOP) for longer than others wait for it, and goes on as if nothing had been. No client
+notices while it is away, and nothing that it does late counts. Rows 13 and 18 of the fault table in
+docs/semantics.md.
 
-BIXI_TEST_PAUSE: seconds of a pause (default 5).
-"""
+BIXI_TEST_PAUSE: seconds of a pause (default 5)."""
 
 import os
 import signal
@@ -22,7 +21,7 @@ pytestmark = pytest.mark.alone
 
 @pytest.fixture
 def cluster(tmp_path):
-    # Metaservers then tell of sessions that end.
+    # Metaservers then log sessions that end.
     cluster = Cluster(tmp_path / "cluster", chunk=7, environment={"BIXI_LOG": "warn,metaserver=info"})
     try:
         yield cluster.start()
@@ -62,8 +61,8 @@ def test_a_paused_process_is_not_noticed_by_clients(cluster, who):
 @pytest.mark.timeout(600)
 @pytest.mark.skipif(PAUSE < 40, reason="a session lives for 30 s; BIXI_TEST_PAUSE=40 for the long run")
 def test_a_writer_that_was_away_for_longer_than_its_session_lives_writes_nothing_old(cluster):
-    """The gateway is the writer of chunks. While it is away its session ends, its chunks are fenced
-    and sealed; afterwards it begins anew."""
+    """The gateway is the writer of chunks. While it is away its session ends, its chunks are fenced and sealed;
+    afterwards it starts a new session."""
 
     def has_ended() -> bool:
         logs = cluster.directory.glob("meta-*.log")
@@ -80,10 +79,10 @@ def test_a_writer_that_was_away_for_longer_than_its_session_lives_writes_nothing
         load.run_for_steps(STEPS)
     # Requests that were under way may have failed, never been half done.
     assert ledger.promises().check(client) > 0
-    # Nor is anything only in the memory of who was away.
+    # Nor is anything only in the memory of the paused process.
     cluster.kill("s3")
     cluster.restart("s3")
-    wait_for("the door is open again", lambda: is_ready(cluster.description["admin"]))
+    wait_for("the gateway is ready again", lambda: is_ready(cluster.description["admin"]))
     assert ledger.promises().check(client) > 0
     cluster.wait_whole()
     print(f"{len(load.errors)} refused\ncount of zombie writers: 1")

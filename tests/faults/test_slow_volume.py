@@ -1,6 +1,6 @@
-"""A disk answers nothing for some seconds and then goes on, while a volume is written, snapshots are taken and opened: what was
-acknowledged is there for the next owner, and nobody loses the volume. Rows 1 and 13 of the promises.
-"""
+"""A disk answers nothing for some seconds and then goes on, while a volume is written, snapshots are taken and
+opened: what was acknowledged is there for the next owner, and the owner keeps the volume. Rows 1 and 13 of the fault
+table in docs/semantics.md."""
 
 import threading
 import time
@@ -79,7 +79,7 @@ def test_a_write_that_outlasts_its_chunk_is_there_for_the_next_owner(tmp_path):
             server.kill()
 
 
-def test_who_opens_a_fresh_snapshot_takes_the_volume_from_nobody(tmp_path):
+def test_opening_a_fresh_snapshot_does_not_fence_the_owner(tmp_path):
     nbd = f"127.0.0.1:{free_port()}"
     with Devices(tmp_path, 3, 1024) as devices:
         dirs = [mount / "data" for mount in devices.mounts]

@@ -1,5 +1,6 @@
 """Volumes when processes and machines fail: an owner is paused and another takes over, a node dies, the metaservers'
-leader dies, all metaservers are gone for a while, the power goes. Rows 2, 13, 17 and 18 of the promises.
+leader dies, all metaservers are gone for a while, the power goes. Rows 2, 13, 17 and 18 of the fault table in
+docs/semantics.md.
 
 BIXI_TEST_TAKE_OVERS, BIXI_TEST_KILLS, BIXI_TEST_CUTS: how often (default 1, 1 and 4); BIXI_TEST_OUTAGE: seconds
 without metaservers (default 12), BIXI_TEST_PACE: MiB/s of writes meanwhile (default 30, at most 100);
@@ -20,7 +21,7 @@ import devices
 import power_cut
 from harness import Cluster, Server, free_port, program, variants, wait_for
 from nbd import EXTENDED, Nbd, NbdError
-from volumes import BLOCK, MIB, Attached, DevDoor, Load, Nodes, Notes, content, whole
+from volumes import BLOCK, MIB, Attached, DevEndpoint, Load, Nodes, Notes, content, whole
 
 TAKE_OVERS = int(os.environ.get("BIXI_TEST_TAKE_OVERS", "1"))
 KILLS = int(os.environ.get("BIXI_TEST_KILLS", "1"))
@@ -36,7 +37,7 @@ BY_HAND = SIZE // BLOCK
 pytestmark = pytest.mark.timeout(300 + 60 * (TAKE_OVERS + KILLS + CUTS) + OUTAGE)
 
 
-class Doors(Server):
+class VolumeServer(Server):
     """A server that also gives passes to hosts that attach volumes themselves."""
 
     def __init__(self, folder, dirs=3, more: tuple = ()):
@@ -54,7 +55,7 @@ class Doors(Server):
 
 
 def extended(connection: Nbd, name: str) -> Nbd:
-    """A client that is told of holes."""
+    """A client that negotiates holes in replies."""
     connection.upgrade(EXTENDED)
     return connection.go(name)
 
@@ -84,7 +85,7 @@ class Zombie:
         disk.write(BY_HAND * BLOCK, content(BY_HAND, 2) + content(BY_HAND + 1, 2))
 
     def goes_on(self) -> None:
-        """All at once, at the moment in which the owner goes on: who was asked by others is ahead of what tells it."""
+        """All at once, just as the owner resumes, so that the requests overtake the news of the take-over."""
         asked = [(self.plain, BY_HAND), (self.told, BY_HAND + 1)]
         for client, block in asked:
             client.cookies = [client.send(0, block * BLOCK, BLOCK) for _ in range(20)]
@@ -114,7 +115,7 @@ class Zombie:
 @pytest.mark.parametrize("under", [pytest.param("load", marks=pytest.mark.long), "reads"])
 def test_take_over_from_an_owner_that_is_paused(tmp_path, under):
     """`reads`: the old owner writes nothing, so what it knew last is all that it knows."""
-    server = Doors(tmp_path / "server")
+    server = VolumeServer(tmp_path / "server")
     server.start()
     holders = []
     try:
@@ -211,8 +212,8 @@ class Dev:
         try:
             done = self.cluster.command("volume", "create", "disk", "--size", str(self.size))
             assert done.returncode == 0, done
-            self.door = DevDoor(self.cluster).__enter__()
-            self.attached = Attached(self.door, "disk", self.folder / "disk.socket").wait()
+            self.gateway = DevEndpoint(self.cluster).__enter__()
+            self.attached = Attached(self.gateway, "disk", self.folder / "disk.socket").wait()
         except BaseException:
             self.cluster.stop()
             raise
@@ -225,14 +226,14 @@ class Dev:
             except ProcessLookupError:
                 pass
         self.attached.kill()
-        self.door.__exit__()
+        self.gateway.__exit__()
         self.cluster.stop()
 
     def check_again(self, notes: Notes) -> None:
         """Here, and after it was given up and attached again."""
         notes.check(self.attached.connect())
         assert self.attached.stop() == 0
-        self.attached = Attached(self.door, "disk", self.folder / "again.socket").wait()
+        self.attached = Attached(self.gateway, "disk", self.folder / "again.socket").wait()
         notes.check(self.attached.connect())
 
 
@@ -322,7 +323,7 @@ def test_a_power_cut_at_any_moment_loses_nothing_acked(tmp_path, redundancy):
     size, mib = 8 * MIB, 768
     more = ("--redundancy", redundancy)
     with devices.Devices(tmp_path, 3, mib, KIND) as disks:
-        server = Doors(tmp_path / "server", [mount / "data" for mount in disks.mounts], more)
+        server = VolumeServer(tmp_path / "server", [mount / "data" for mount in disks.mounts], more)
         try:
             server.start()
             server.volume("create", "disk", "--size", size)
@@ -361,7 +362,7 @@ def check_cut(folder, images, marks, size: int, more: tuple, what: str) -> None:
         notes.follow(mark)
     mounts = [devices.Mounted(image, folder / f"mount{disk}") for disk, image in enumerate(images)]
     with mounts[0] as one, mounts[1] as two, mounts[2] as three:
-        server = Doors(folder / "server", [mount / "data" for mount in (one, two, three)], more)
+        server = VolumeServer(folder / "server", [mount / "data" for mount in (one, two, three)], more)
         try:
             server.start()
             found = notes.check(server.connect("disk"))
@@ -380,7 +381,7 @@ def check_cut(folder, images, marks, size: int, more: tuple, what: str) -> None:
 
 
 def test_what_cannot_be_is_refused_with_the_reason(tmp_path):
-    server = Doors(tmp_path / "server")
+    server = VolumeServer(tmp_path / "server")
     server.start()
     held = None
     try:
@@ -395,7 +396,7 @@ def test_what_cannot_be_is_refused_with_the_reason(tmp_path):
             argv = [program(), "volume", "attach", name, "--nbd-unix", str(tmp_path / socket)]
             return subprocess.run(argv, env=environment, capture_output=True, text=True, timeout=60)
 
-        # A second owner, from another host, from the server's own door, at the same socket.
+        # A second owner, from another host, from the server's own gateway, at the same socket.
         second = attach("disk", "second.socket")
         assert second.returncode == 4 and "attached by" in second.stderr and "held.socket" in second.stderr, second
         same = attach("other", "held.socket")
@@ -408,7 +409,7 @@ def test_what_cannot_be_is_refused_with_the_reason(tmp_path):
         assert "attached by" in server.volume("delete", "disk", "--yes", code=4).stderr
         assert "attached by" in server.volume("rename", "disk", "else", code=4).stderr
         assert "there is a volume disk" in server.volume("create", "disk", "--size", SIZE, code=4).stderr
-        # Another size at once for who connects anew; smaller only if nothing is lost, or that is said.
+        # A new connection sees the new size at once; shrinking loses no data unless it is forced.
         server.volume("resize", "disk", "--size", 2 * SIZE)
         wait_for("the owner sees the new size", lambda: held.connect().size == 2 * SIZE)
         last = held.connect()

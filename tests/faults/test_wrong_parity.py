@@ -1,6 +1,5 @@
-"""A processor that errs in parity now and then: it is noticed before the parity is stored, told and counted, and what any
-disk lacks later is rebuilt right.
-"""
+"""A processor that errs in parity now and then: it is noticed before the parity is stored, logged and counted, and what
+any disk lacks later is rebuilt right."""
 
 import urllib.request
 
@@ -9,7 +8,7 @@ from harness import Cluster, noise
 SIZE = 3_000_000
 
 
-def test_parity_that_comes_out_wrong_is_computed_anew(tmp_path):
+def test_wrong_parity_is_recomputed(tmp_path):
     environment = {"BIXI_TEST_WRONG_PARITY": "1"}
     cluster = Cluster(tmp_path / "parity", meta=1, chunk=3, redundancy="ec:2+1", environment=environment).start()
     try:

@@ -1,12 +1,11 @@
-"""Volumes under load: what each block may hold, who writes to it, and nodes and processes that serve it.
+"""Volumes under load: what each block may hold, its writers, and nodes and processes that serve it.
 
     notes = Notes(SIZE)
     with Load(lambda: Nbd(address).go("disk"), notes) as load: ...      things happen
     notes.check(Nbd(other).go("disk"))       every block holds what it may, byte for byte
 
-Each block belongs to one writer, which writes or clears it over and over, one step after the other. While a
-step is under way, and after one that failed, a block of it is as before or as that step makes it.
-"""
+Each block belongs to one writer, which writes or clears it over and over, one step after the other. While a step is
+under way, and after one that failed, a block of it is as before or as that step makes it."""
 
 import http.server
 import json
@@ -38,7 +37,7 @@ class Notes:
     """For each block: the version that was acked last, and those that may have come since."""
 
     def __init__(self, size: int, also=None):
-        """`also` is told each step too (a mark in a stream, say)."""
+        """`also` receives each step too (a mark in a stream, say)."""
         self.count, self.also = size // BLOCK, also
         self.acked, self.tried = [0] * self.count, {}
         self.versions = 0
@@ -200,11 +199,11 @@ class Load:
 
 
 class Attached:
-    """A `bixi volume attach` process that serves a volume by NBD on a socket. `door`: a server, or a `DevDoor`."""
+    """A `bixi volume attach` process that serves a volume by NBD on a socket. `gateway`: a server, or a `DevEndpoint`."""
 
-    def __init__(self, door, name: str, socket: pathlib.Path):
+    def __init__(self, gateway, name: str, socket: pathlib.Path):
         self.socket, self.log, self.name = socket, socket.with_suffix(".log"), name
-        environment = {**os.environ, "BIXI_ADMIN_ADDR": door.admin, "BIXI_CREDENTIALS": str(door.credentials_path)}
+        environment = {**os.environ, "BIXI_ADMIN_ADDR": gateway.admin, "BIXI_CREDENTIALS": str(gateway.credentials_path)}
         self.began = time.monotonic()
         with open(self.log, "wb") as out:
             argv = [program(), "volume", "attach", name, "--nbd-unix", str(socket)]
@@ -261,7 +260,7 @@ class Node(Server):
 
 
 class Nodes:
-    """A cluster of nodes, each with a directory, a door for volumes and, three of them, a metaserver."""
+    """A cluster of nodes, each with a directory, a gateway for volumes and, three of them, a metaserver."""
 
     def __init__(self, folder: pathlib.Path, count: int):
         self.all = [Node(folder, name) for name in "abcdefgh"[:count]]
@@ -298,7 +297,7 @@ class Nodes:
         return next(node for node in self.all if node.name == leader or node.internal == leader)
 
 
-class DevDoor:
+class DevEndpoint:
     """Has hosts attach volumes of a `bixi dev` cluster, whose metaservers are processes of their own: it gives out
     the pass of the cluster's S3 process, which may read and write as those may that nodes give out."""
 
@@ -312,11 +311,11 @@ class DevDoor:
             "addresses": list(json.loads((home / "members").read_text())["founders"].values()),
             "certificates": json.loads((home / "tls.json").read_text()),
         }
-        door = self
+        gateway = self
 
         class Handler(http.server.BaseHTTPRequestHandler):
             def do_POST(self):
-                body = json.dumps(door.told).encode()
+                body = json.dumps(gateway.told).encode()
                 self.send_response(200)
                 self.send_header("content-length", str(len(body)))
                 self.end_headers()
@@ -328,7 +327,7 @@ class DevDoor:
         self.http = http.server.HTTPServer(("127.0.0.1", 0), Handler)
         self.admin = f"127.0.0.1:{self.http.server_port}"
 
-    def __enter__(self) -> "DevDoor":
+    def __enter__(self) -> "DevEndpoint":
         threading.Thread(target=self.http.serve_forever, daemon=True).start()
         return self
 

@@ -6,11 +6,10 @@
 
 A process in the namespace of each server takes its connections (a redirection by nftables) and makes one of its own to
 the server for each: `python wires.py LISTEN TO` is that process. It is told what to do by lines of JSON, answers each
-with what it did so far, and ends when nobody is there to tell it more.
+with what it did so far, and ends when its input is closed.
 
-What it leaves to others: networks and processes (networks.py). Between servers all is TLS: a changed byte reaches
-nobody as a frame.
-"""
+What it leaves to others: networks and processes (networks.py). Between servers all is TLS: a changed byte never arrives
+as a frame."""
 
 import asyncio
 import contextlib
@@ -27,7 +26,7 @@ TABLE = "ip bixiwire"
 
 
 class Wire:
-    """One process's share: carries bytes between those who connect and the server at `to`."""
+    """One process's share: carries bytes between its clients and the server at `to`."""
 
     def __init__(self, to: str):
         self.host, self.port = to.split(":")
@@ -43,7 +42,7 @@ class Wire:
             return
         ways = [asyncio.ensure_future(self.carry(reader, there[1])), asyncio.ensure_future(self.carry(there[0], writer))]
         await asyncio.wait(ways, return_when=asyncio.FIRST_COMPLETED)
-        # Whoever hangs up, for whatever reason: neither end hears more of the other.
+        # If either end disconnects, so does the other.
         for way in ways:
             way.cancel()
         for end in (writer, there[1]):

@@ -1,10 +1,9 @@
-"""The guest as a process: starts QEMU, reads what the guest tells, kills it; and what the guest was told to have kept.
+"""The guest as a process: starts QEMU, reads what the guest reports, kills it, and tracks what must have survived.
 
 QEMU emulates the processor (no KVM), so a boot takes some seconds. The first serial port is the kernel's (`console`),
-on the second the guest tells what it does (`report`; its lines are listed at the head of worker.rs).
+on the second the guest reports what it does (`report`; its lines are listed at the head of worker.rs).
 
-Promise: only the QEMU that this module started is ever signalled, by its pid.
-"""
+Promise: only the QEMU that this module started is ever signalled, by its pid."""
 
 import os
 import pathlib
@@ -22,7 +21,7 @@ TROUBLE = re.compile(
     r"I/O error|EXT4-fs (error|warning)|EXT4-fs .*(abort|remount)|XFS .*(orrupt|rror|shut)"
     r"|Call Trace|Kernel panic|blocked for more than|Out of memory"
 )
-# Seconds in which something must have been told: emulated, on a machine that builds at the same time.
+# Seconds in which the guest must report something: emulated, on a machine that builds at the same time.
 PATIENCE = 240.0
 
 
@@ -84,7 +83,7 @@ class Machine:
             self.process = subprocess.Popen(argv, stdin=subprocess.DEVNULL, stdout=log, stderr=log, env=environment)
 
     def lines(self) -> list:
-        """What the guest has told, as words; not the line that it is at."""
+        """The guest's complete report lines, split into words."""
         text = self.report.read_text(errors="replace") if self.report.exists() else ""
         return [line.split() for line in text.split("\n")[:-1]]
 
@@ -122,16 +121,15 @@ class Machine:
 
 
 class Ledger:
-    """What each file of each file system may be after a kill, by what the guest has told: (length, hash), or None for
-    a file that is not there. A file that is not in here may be anything.
-    """
+    """What each file of each file system may be after a kill, by what the guest has reported: (length, hash), or None
+    for a file that is not there. A file that is not in here may be anything."""
 
     def __init__(self):
         self.files = {name: {} for name in SYSTEMS}
         self.first = 0
 
     def take(self, lines: list) -> dict:
-        """Notes what one boot has told; returns how many changes it told to be durable, for each file system."""
+        """Notes what one boot has reported; returns how many changes it reported as durable, for each file system."""
         for verb, *words in lines:
             if verb not in ("begin", "synced", "deleted"):
                 continue
@@ -161,14 +159,14 @@ class Ledger:
                 if found[system].get(number) not in states:
                     wrong.append(f"{system} file {number}: {found[system].get(number)}, none of {states}")
                 compared += number in found[system]
-            # What was read after the crash stays, be it told before or not.
+            # What was read after the crash stays, reported before or not.
             self.files[system] = {number: {found[system].get(number)} for number in range(self.first)}
         assert not wrong, "\n".join(wrong)
         return compared
 
 
 def durable(lines: list, system: str) -> int:
-    """How many changes of this file system the guest has told to be durable."""
+    """How many changes of this file system the guest has reported as durable."""
     return sum(words[0] in ("synced", "deleted") and words[1] == system for words in lines)
 
 

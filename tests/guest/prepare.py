@@ -115,7 +115,7 @@ def unpack(apt: pathlib.Path, root: pathlib.Path) -> None:
     """Unpacks what was downloaded, and forgets the archives."""
     for package in sorted((apt / "archives").glob("*.deb")):
         tell("dpkg-deb", "--extract", package, root)
-    # Some hundred megabytes that nobody needs twice.
+    # Some hundred megabytes that are not needed again.
     shutil.rmtree(apt)
 
 

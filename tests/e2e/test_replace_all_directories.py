@@ -36,7 +36,7 @@ def disk_in(server, path) -> int:
 
 
 def replace(server, old, new):
-    """Returns when the old directory is nobody's."""
+    """Returns when the old directory is released."""
     number = disk_in(server, old)
     told(server, "disk", "replace", number, new)
     told(server, "disk", "drain", number, "--wait")
@@ -97,7 +97,7 @@ def test_a_server_that_grows_has_three_replicas_of_the_metadata(tmp_path):
         wait_for("all has three copies", lambda: server.status()["chunks"]["survives_losses"] == 2)
         first = disk_in(server, server.dirs[0])
         assert server.stop() == 0
-        # The first directory is gone without a word.
+        # The first directory disappears.
         shutil.rmtree(server.dirs.pop(0))
         server.start()
         check(server, bodies)
@@ -180,7 +180,7 @@ def test_a_directory_that_was_not_mounted_once_leaves_no_replica_behind(tmp_path
         server.start()
         time.sleep(3)
         wait_for("three of them are left", lambda: voters() == (3, 3))
-        # As the log says: the store there is lost, and joins anew when it is empty.
+        # As the log says: the store there is lost, and joins again when it is empty.
         assert server.stop() == 0
         shutil.rmtree(third)
         server.start()
@@ -347,7 +347,7 @@ def test_a_cluster_lives_on_without_the_node_that_founded_it(tmp_path):
         fifth.start()
         started.append(fifth)
         check(fifth, bodies)
-        # Certificates are renewed by whoever is there.
+        # Certificates are renewed by the remaining nodes.
         rotated = subprocess.run([program(), "cluster", "rotate-certificates", "--data", str(second.dirs[0])], capture_output=True, text=True)
         assert rotated.returncode == 0 and "node b" in rotated.stdout, rotated
         wait_for("the certificate is taken over", lambda: "certificates exchanged" in second.log.read_text())
@@ -382,7 +382,7 @@ def test_a_replica_that_was_started_just_now_counts(tmp_path):
 
 
 @pytest.mark.long
-def test_a_replica_that_does_not_answer_is_told(tmp_path):
+def test_a_replica_that_does_not_answer_is_reported(tmp_path):
     nodes = [Node(tmp_path, name) for name in "abc"]
     try:
         nodes[0].init()

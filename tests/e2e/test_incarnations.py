@@ -1,6 +1,5 @@
-"""A node's replica of the metadata that has lost what it knew begins anew, under a number of its own: it does not vote as who
-it was, and the other nodes reach it, also when it leads.
-"""
+"""A metadata replica that has lost its state starts a new incarnation with a new Raft id: it never votes under the old
+id, and the other nodes reach it, also when it leads."""
 
 import json
 
@@ -27,7 +26,7 @@ def leader(node: Node) -> str:
 
 
 @pytest.mark.long
-def test_the_others_reach_a_replica_that_began_anew_when_it_leads(tmp_path):
+def test_the_others_reach_a_new_incarnation_when_it_leads(tmp_path):
     nodes = [Node(tmp_path, name) for name in "abc"]
     first, second, third = nodes
     try:
