@@ -1,5 +1,5 @@
 //! The Network Block Device protocol: fixed newstyle handshake, structured replies and extended headers, as the
-//! NetworkBlockDevice project's "proto.md" has them. `qemu-nbd` on a raw file is the reference for behaviour.
+//! NetworkBlockDevice project specifies them. `qemu-nbd` on a raw file is the reference for behaviour.
 //!
 //! ```text
 //! server: accept -> handshake (wire) -> transmission (a task for each request, one writer)

@@ -1,4 +1,4 @@
-//! Bytes of the NBD protocol (the "proto.md" of the NetworkBlockDevice project): numbers, and the parsers
+//! Bytes of the NBD protocol (as specified by the NetworkBlockDevice project): numbers, and the parsers
 //! of what clients send. No IO; nothing here panics on untrusted bytes.
 
 use crate::device::Fault;
