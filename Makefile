@@ -223,7 +223,7 @@ sim-mixed: setup rocksdb
 	"$$program" --seeds $(SEEDS) $(if $(SEED),--seed $(SEED)) $(if $(VOLUMES),--volumes) $(ARGS)
 
 sim-mutants: setup programs
-	@"$(BIN_SIM)" --mutants $(MUTANT_SEEDS) --report docs/injected-bugs.md $(if $(BUG),--planted $(BUG))
+	@"$(BIN_SIM)" --mutants $(MUTANT_SEEDS) --report docs/injected-bugs.md $(if $(BUG),--injected $(BUG))
 
 # About a minute and a half; SEED=s draws other placements.
 scale: setup programs
