@@ -10,6 +10,7 @@
 pub mod background;
 pub mod chunk;
 pub mod disks;
+pub mod file;
 pub mod meta;
 pub mod object;
 mod redundancy;

@@ -185,6 +185,16 @@ impl MetaClient {
     }
 
     async fn ask_for(&self, request: RequestId, body: &Request, patience: Duration) -> Result<Reply, MetaError> {
+        Ok(self.ask_counting(request, body, patience).await?.0)
+    }
+
+    /// The reply, and how many attempts failed before it.
+    async fn ask_counting(
+        &self,
+        request: RequestId,
+        body: &Request,
+        patience: Duration,
+    ) -> Result<(Reply, usize), MetaError> {
         let clock = self.0.peers.platform().clock();
         let deadline = clock.now() + patience;
         let mut pause = Duration::from_millis(5);
@@ -198,7 +208,7 @@ impl MetaClient {
             let timeout = if matches!(body, Request::CheckDisk(_)) { CHECK_TIMEOUT } else { CALL_TIMEOUT };
             let called = self.0.peers.call(&address, StoreId(0), request, body.clone(), Bytes::new(), timeout).await;
             match called {
-                Ok(reply) => return Ok(reply),
+                Ok(reply) => return Ok((reply, tried)),
                 Err(CallError::Refused(failure)) if failure.class == class::ELSEWHERE => {
                     last = failure.text;
                     self.0.at.set(self.0.at.get() + 1);
@@ -279,16 +289,43 @@ impl MetaClient {
     #[boxed(?Send)]
     pub async fn command(&self, partition: Partition, body: Body) -> Result<Box<Outcome>, MetaError> {
         let ticket = self.ticket().await?;
-        let command = Command {
+        let reply = self.ask(self.0.peers.new_request(), &self.proposal(&ticket, partition, body)).await?;
+        self.checked_outcome(&ticket, reply)
+    }
+
+    /// [`MetaClient::command`], but only in `session`, and for as long as the caller wants to wait.
+    ///
+    /// # Errors
+    /// `SessionEnded` only if the command was certainly not applied. Outcomes end with their session, so after an
+    /// attempt without an answer the error is `Unavailable`.
+    pub(crate) async fn command_in_session(
+        &self,
+        session: u64,
+        partition: Partition,
+        body: Body,
+        patience: Duration,
+    ) -> Result<Box<Outcome>, MetaError> {
+        let ticket =
+            self.ticket().await.ok().filter(|ticket| ticket.session == session).ok_or(MetaError::SessionEnded)?;
+        let proposal = self.proposal(&ticket, partition, body);
+        let (reply, failed_attempts) = self.ask_counting(self.0.peers.new_request(), &proposal, patience).await?;
+        match self.checked_outcome(&ticket, reply) {
+            Err(MetaError::SessionEnded) if failed_attempts > 0 => {
+                Err(MetaError::Unavailable("the session ended before the outcome was known".into()))
+            }
+            outcome => outcome,
+        }
+    }
+
+    fn proposal(&self, ticket: &Ticket, partition: Partition, body: Body) -> Request {
+        Request::Propose(Box::new(Command {
             session: ticket.session,
             sequence: ticket.sequence,
             floor: self.floor().min(ticket.sequence - 1),
             partition: u32::from(partition.0),
             now_ms: 0,
             body: Some(body),
-        };
-        let reply = self.ask(self.0.peers.new_request(), &Request::Propose(Box::new(command))).await?;
-        self.checked_outcome(&ticket, reply)
+        }))
     }
 
     fn checked_outcome(&self, ticket: &Ticket, reply: Reply) -> Result<Box<Outcome>, MetaError> {
@@ -310,7 +347,16 @@ impl MetaClient {
     /// No leader in time.
     #[boxed(?Send)]
     pub async fn query(&self, ask: Ask) -> Result<Box<View>, MetaError> {
-        match self.ask(self.0.peers.new_request(), &Request::Query(Query { ask: Some(ask) })).await?.answer {
+        self.query_within(ask, PATIENCE).await
+    }
+
+    /// [`MetaClient::query`] for as long as the caller wants to wait.
+    pub(crate) async fn query_within(&self, ask: Ask, patience: Duration) -> Result<Box<View>, MetaError> {
+        match self
+            .ask_for(self.0.peers.new_request(), &Request::Query(Query { ask: Some(ask) }), patience)
+            .await?
+            .answer
+        {
             Answer::View(view) => Ok(view),
             _ => Err(unexpected_answer()),
         }

@@ -29,6 +29,8 @@
 //! | snapshot | `54` volume u64, number u64 | SnapshotRow |
 //! | volume to sweep | `55` partition u16, volume u64 | SweepRow |
 //! | volume in the trash | `56` partition u16, volume u64 | TrashedVolumeRow |
+//! | tree that is not in the trash | `60` bucket u64 | empty |
+//! | row of a tree | `61` bucket u64, see `tree::keys` | see there |
 //! | applied | `f0` | applied index, term, configuration (the store's own) |
 //!
 //! All integers are big-endian. "Escaped" writes `00` as `00 ff` and ends with `00 01`, which
@@ -65,6 +67,8 @@ pub mod table {
     pub const SNAPSHOT: u8 = 0x54;
     pub const SWEEP: u8 = 0x55;
     pub const TRASHED_VOLUME: u8 = 0x56;
+    pub const TREE_BUCKET: u8 = 0x60;
+    pub const TREE_ROW: u8 = 0x61;
     pub const APPLIED: u8 = 0xf0;
 }
 
@@ -270,6 +274,22 @@ pub fn reference(chunk: ChunkId, offset: u64, blob: BlobId) -> Vec<u8> {
 /// All references to a chunk.
 pub fn references(chunk: ChunkId) -> Vec<u8> {
     Key::table(table::REFERENCE).u64(chunk.0).0
+}
+
+pub fn tree_bucket(bucket: u64) -> Vec<u8> {
+    Key::table(table::TREE_BUCKET).u64(bucket).0
+}
+
+/// Bytes that [`tree_row`] puts in front of a tree's own key.
+pub const TREE_PREFIX_LEN: usize = 9;
+
+pub fn tree_row(bucket: u64, key: &[u8]) -> Vec<u8> {
+    Key::table(table::TREE_ROW).u64(bucket).bytes(key).0
+}
+
+/// The partition of a bucket, which is in the top bits of its number.
+pub fn partition_of(bucket: u64) -> Partition {
+    Partition((bucket >> 48) as u16)
 }
 
 pub fn access_key(access_key: &str) -> Vec<u8> {

@@ -15,11 +15,12 @@
 //! | 7 | unfinished uploads go with their bucket; objects keep the checksums of their parts; writes can ask for another ETag than one; a re-attach names the volume by number; a disk is not lost because another one lies at its path |
 //! | 8 | detached volumes are compacted |
 //! | 9 | idle uploads are removed; chunks of a lost disk or an ended session are changed by pages |
+//! | 10 | tree buckets |
 
 /// The first level there was.
 pub const FIRST: u64 = 1;
 /// The level of this version.
-pub const CURRENT: u64 = 9;
+pub const CURRENT: u64 = 10;
 /// From this level on chunks are transcoded, redundancy can be changed and buckets go to the trash.
 pub const TRANSCODE: u64 = 2;
 /// From this level on there are volumes.
@@ -50,3 +51,5 @@ pub const IDLE_MAINTENANCE: u64 = 8;
 pub const UPLOADS_EXPIRE: u64 = 9;
 /// From this level on the loss of a disk and the end of a session change their chunks by pages, not in one command.
 pub const PAGES: u64 = 9;
+/// From this level on there are tree buckets.
+pub const TREES: u64 = 10;

@@ -22,6 +22,7 @@ pub mod roles;
 pub mod rows;
 pub mod service;
 pub mod trash;
+pub mod tree;
 pub mod volume;
 pub mod vote_state;
 
@@ -29,6 +30,11 @@ pub mod vote_state;
 pub const MESSAGE_LEN_MAX: usize = 16 << 20;
 /// The largest payload of a frame, bytes.
 pub const PAYLOAD_LEN_MAX: usize = 4 << 20;
+
+/// A message or row, for code that is generic over them without naming prost.
+pub trait Encodable: prost::Message + Default {}
+
+impl<M: prost::Message + Default> Encodable for M {}
 
 /// Encodes a prost message to bytes.
 pub fn encode<M: prost::Message>(message: &M) -> Vec<u8> {

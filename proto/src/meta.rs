@@ -9,6 +9,7 @@ use crate::rows::{
     AccessKeyRow, BucketRow, ChunkRow, ClusterRow, DiskRow, ExtentRow, MetaRow, ObjectRow, PartRow, RedundancyRow,
     ShardRow, TrashRow, UploadRow,
 };
+use crate::tree::change;
 use crate::{trash, volume};
 
 /// A command for the log. (session, sequence) make it exactly-once; session 0 is the leader
@@ -33,7 +34,7 @@ pub struct Command {
     /// What to do.
     #[prost(
         oneof = "Body",
-        tags = "10,11,12,13,14,15,16,17,18,19,20,21,22,23,24,25,26,27,28,30,31,32,33,34,35,36,37,38,39,40,41,50,51,52,53,54,55,56,60,61,62,63,64,65,66,67,68,69,70,71,72,73,74,75,76,77"
+        tags = "10,11,12,13,14,15,16,17,18,19,20,21,22,23,24,25,26,27,28,30,31,32,33,34,35,36,37,38,39,40,41,50,51,52,53,54,55,56,60,61,62,63,64,65,66,67,68,69,70,71,72,73,74,75,76,77,80,81,82"
     )]
     pub body: Option<Body>,
 }
@@ -153,6 +154,12 @@ pub enum Body {
     WantSize(volume::WantSize),
     #[prost(message, tag = "77")]
     FlattenVolume(volume::FlattenVolume),
+    #[prost(message, tag = "80")]
+    ChangeTree(change::ChangeTree),
+    #[prost(message, tag = "81")]
+    ManageTree(change::ManageTree),
+    #[prost(message, tag = "82")]
+    MaintainTree(change::MaintainTree),
 }
 
 /// Opens a session. `nonce` makes a retry find the session it made.
@@ -300,8 +307,8 @@ pub struct CreateBucket {
     #[prost(string, tag = "2")]
     pub owner: String,
     /// 0 flat, 1 tree.
-    #[prost(uint32, tag = "3")]
-    pub kind: u32,
+    #[prost(enumeration = "crate::rows::BucketKind", tag = "3")]
+    pub kind: i32,
 }
 
 /// Deletes an empty bucket.
@@ -523,6 +530,8 @@ pub mod refusal {
     pub const VOLUME_BUSY: u32 = 41;
     /// Another owner has taken the volume over, or it was detached.
     pub const VOLUME_FENCED: u32 = 42;
+    /// An operation on a tree failed: this plus its errno.
+    pub const ERRNO: u32 = 1000;
 }
 
 /// The result of applying a command.
@@ -564,6 +573,9 @@ pub struct Outcome {
     /// The snapshot as it is now.
     #[prost(message, optional, tag = "31")]
     pub snapshot: Option<volume::SnapshotRow>,
+    /// Of an operation on a tree.
+    #[prost(message, optional, tag = "40")]
+    pub changed: Option<change::Changed>,
 }
 
 /// A chunk with its number.

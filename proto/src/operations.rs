@@ -5,6 +5,8 @@ use crate::level::{self, FIRST};
 use crate::meta::Body;
 use crate::query::Ask;
 use crate::roles::Roles;
+use crate::rows::BucketKind;
+use crate::tree::change::Change;
 
 /// What holds for a command or a query.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -25,18 +27,22 @@ const GATEWAY: Roles = Roles::GATEWAY;
 const MEMBERS: Roles = Roles::CHUNK.and(Roles::GATEWAY);
 /// These, and hosts of virtual machines, which may do to volumes what a device does and nothing else.
 const AND_HOSTS: Roles = MEMBERS.and(Roles::VOLUME);
+/// Gateways, and hosts that mount tree buckets.
+const MOUNTS: Roles = GATEWAY.and(Roles::MOUNT);
+/// All that read and write chunks.
+const CLIENTS: Roles = AND_HOSTS.and(Roles::MOUNT);
 
 /// Whether a command is refused when the metadata's disk is nearly full.
 const GROWS: bool = true;
 const ALWAYS: bool = false;
 
 macro_rules! rules {
-    ($kind:ident: $($name:ident $level:expr, $callers:expr, $grows:expr;)*) => {
+    ($kind:ident: $($name:ident $(($body:ident))? => $level:expr, $callers:expr, $grows:expr;)*) => {
         impl $kind {
             /// What holds for it.
             pub fn rule(&self) -> Rule {
                 match self {
-                    $($kind::$name(_) => Rule { level: $level, callers: $callers, grows: $grows },)*
+                    $($kind::$name($($body,)? ..) => Rule { level: $level, callers: $callers, grows: $grows },)*
                 }
             }
 
@@ -52,91 +58,96 @@ macro_rules! rules {
 
 rules! { Body:
     // The cluster, its processes and disks.
-    InitCluster     FIRST, MEMBERS, ALWAYS;
-    RegisterSession FIRST, AND_HOSTS, ALWAYS;
-    EndSession      FIRST, LEADER, ALWAYS;
-    RegisterDisk    FIRST, MEMBERS, ALWAYS;
-    LoseDisk        FIRST, LEADER, ALWAYS;
-    DrainDisks      FIRST, MEMBERS, ALWAYS;
-    RemoveDisk      FIRST, MEMBERS, ALWAYS;
-    SetRedundancy   level::TRANSCODE, MEMBERS, ALWAYS;
-    RaiseLevel      FIRST, MEMBERS, ALWAYS;
-    DropShards      level::PAGES, LEADER, ALWAYS;
-    ReleaseChunks   level::PAGES, LEADER, ALWAYS;
+    InitCluster     => FIRST, MEMBERS, ALWAYS;
+    RegisterSession => FIRST, CLIENTS, ALWAYS;
+    EndSession      => FIRST, LEADER, ALWAYS;
+    RegisterDisk    => FIRST, MEMBERS, ALWAYS;
+    LoseDisk        => FIRST, LEADER, ALWAYS;
+    DrainDisks      => FIRST, MEMBERS, ALWAYS;
+    RemoveDisk      => FIRST, MEMBERS, ALWAYS;
+    SetRedundancy   => level::TRANSCODE, MEMBERS, ALWAYS;
+    RaiseLevel      => FIRST, MEMBERS, ALWAYS;
+    DropShards      => level::PAGES, LEADER, ALWAYS;
+    ReleaseChunks   => level::PAGES, LEADER, ALWAYS;
     // Chunks.
-    GrantChunks     FIRST, LEADER, ALWAYS;
-    RaiseEpoch      FIRST, LEADER, ALWAYS;
-    SealChunk       FIRST, LEADER, ALWAYS;
-    StartMove       FIRST, LEADER, ALWAYS;
-    FinishMove      FIRST, LEADER, ALWAYS;
-    Deleted         FIRST, LEADER, ALWAYS;
-    MarkBad         FIRST, LEADER, ALWAYS;
-    DropUnknown     FIRST, LEADER, ALWAYS;
-    MoveExtents     FIRST, MEMBERS, ALWAYS;
+    GrantChunks     => FIRST, LEADER, ALWAYS;
+    RaiseEpoch      => FIRST, LEADER, ALWAYS;
+    SealChunk       => FIRST, LEADER, ALWAYS;
+    StartMove       => FIRST, LEADER, ALWAYS;
+    FinishMove      => FIRST, LEADER, ALWAYS;
+    Deleted         => FIRST, LEADER, ALWAYS;
+    MarkBad         => FIRST, LEADER, ALWAYS;
+    DropUnknown     => FIRST, LEADER, ALWAYS;
+    MoveExtents     => FIRST, MEMBERS, ALWAYS;
     // Buckets and objects.
-    CreateBucket    FIRST, MEMBERS, GROWS;
-    DeleteBucket    FIRST, MEMBERS, ALWAYS;
-    PutObject       FIRST, MEMBERS, GROWS;
-    DeleteObject    FIRST, MEMBERS, ALWAYS;
-    CreateUpload    FIRST, MEMBERS, GROWS;
-    PutPart         FIRST, MEMBERS, GROWS;
-    CompleteUpload  FIRST, MEMBERS, ALWAYS;
-    AbortUpload     FIRST, MEMBERS, ALWAYS;
-    ExpireUpload    level::UPLOADS_EXPIRE, LEADER, ALWAYS;
-    PutAccessKey    FIRST, GATEWAY, GROWS;
-    DeleteAccessKey FIRST, GATEWAY, ALWAYS;
+    CreateBucket(body) => if body.kind() == BucketKind::Tree { level::TREES } else { FIRST }, MEMBERS, GROWS;
+    DeleteBucket    => FIRST, MEMBERS, ALWAYS;
+    PutObject       => FIRST, MEMBERS, GROWS;
+    DeleteObject    => FIRST, MEMBERS, ALWAYS;
+    CreateUpload    => FIRST, MEMBERS, GROWS;
+    PutPart         => FIRST, MEMBERS, GROWS;
+    CompleteUpload  => FIRST, MEMBERS, ALWAYS;
+    AbortUpload     => FIRST, MEMBERS, ALWAYS;
+    ExpireUpload    => level::UPLOADS_EXPIRE, LEADER, ALWAYS;
+    PutAccessKey    => FIRST, GATEWAY, GROWS;
+    DeleteAccessKey => FIRST, GATEWAY, ALWAYS;
     // The trash.
-    TrashBucket     level::TRANSCODE, MEMBERS, ALWAYS;
-    RestoreBucket   FIRST, MEMBERS, ALWAYS;
-    PurgeBucket     FIRST, MEMBERS, ALWAYS;
-    PurgePage       FIRST, LEADER, ALWAYS;
-    TrashVolume     level::VOLUME_TRASH, MEMBERS, ALWAYS;
-    RestoreVolume   level::VOLUME_TRASH, MEMBERS, ALWAYS;
-    GiveUpVolume    level::VOLUME_TRASH, MEMBERS, ALWAYS;
+    TrashBucket     => level::TRANSCODE, MEMBERS, ALWAYS;
+    RestoreBucket   => FIRST, MEMBERS, ALWAYS;
+    PurgeBucket     => FIRST, MEMBERS, ALWAYS;
+    PurgePage       => FIRST, LEADER, ALWAYS;
+    TrashVolume     => level::VOLUME_TRASH, MEMBERS, ALWAYS;
+    RestoreVolume   => level::VOLUME_TRASH, MEMBERS, ALWAYS;
+    GiveUpVolume    => level::VOLUME_TRASH, MEMBERS, ALWAYS;
     // Volumes.
-    CreateVolume    level::VOLUMES, MEMBERS, ALWAYS;
-    DeleteVolume    FIRST, MEMBERS, ALWAYS;
-    PurgeVolume     FIRST, LEADER, ALWAYS;
-    ResizeVolume    FIRST, AND_HOSTS, ALWAYS;
-    AttachVolume    FIRST, AND_HOSTS, ALWAYS;
-    DetachVolume    FIRST, AND_HOSTS, ALWAYS;
-    TakeChunks      FIRST, AND_HOSTS, ALWAYS;
-    Checkpoint      FIRST, AND_HOSTS, ALWAYS;
-    WantSnapshot    level::SNAPSHOTS, MEMBERS, ALWAYS;
-    TakeSnapshot    level::SNAPSHOTS, AND_HOSTS, ALWAYS;
-    DeleteSnapshot  level::SNAPSHOTS, MEMBERS, ALWAYS;
-    CloneVolume     level::SNAPSHOTS, MEMBERS, ALWAYS;
-    RollBack        level::SNAPSHOTS, AND_HOSTS, ALWAYS;
-    SetQos          level::SNAPSHOTS, MEMBERS, ALWAYS;
-    RenameVolume    level::SNAPSHOTS, MEMBERS, ALWAYS;
-    SweepVolume     FIRST, LEADER, ALWAYS;
-    WantSize        level::VOLUME_TRASH, AND_HOSTS, ALWAYS;
-    FlattenVolume   level::FLATTEN, AND_HOSTS, ALWAYS;
+    CreateVolume    => level::VOLUMES, MEMBERS, ALWAYS;
+    DeleteVolume    => FIRST, MEMBERS, ALWAYS;
+    PurgeVolume     => FIRST, LEADER, ALWAYS;
+    ResizeVolume    => FIRST, AND_HOSTS, ALWAYS;
+    AttachVolume    => FIRST, AND_HOSTS, ALWAYS;
+    DetachVolume    => FIRST, AND_HOSTS, ALWAYS;
+    TakeChunks      => FIRST, AND_HOSTS, ALWAYS;
+    Checkpoint      => FIRST, AND_HOSTS, ALWAYS;
+    WantSnapshot    => level::SNAPSHOTS, MEMBERS, ALWAYS;
+    TakeSnapshot    => level::SNAPSHOTS, AND_HOSTS, ALWAYS;
+    DeleteSnapshot  => level::SNAPSHOTS, MEMBERS, ALWAYS;
+    CloneVolume     => level::SNAPSHOTS, MEMBERS, ALWAYS;
+    RollBack        => level::SNAPSHOTS, AND_HOSTS, ALWAYS;
+    SetQos          => level::SNAPSHOTS, MEMBERS, ALWAYS;
+    RenameVolume    => level::SNAPSHOTS, MEMBERS, ALWAYS;
+    SweepVolume     => FIRST, LEADER, ALWAYS;
+    WantSize        => level::VOLUME_TRASH, AND_HOSTS, ALWAYS;
+    FlattenVolume   => level::FLATTEN, AND_HOSTS, ALWAYS;
+    // Trees.
+    ChangeTree(body) => level::TREES, MOUNTS, body.change.as_ref().is_some_and(Change::grows);
+    ManageTree      => level::TREES, MOUNTS, ALWAYS;
+    MaintainTree    => level::TREES, LEADER, ALWAYS;
 }
 
 rules! { Ask:
-    Bucket            FIRST, MEMBERS, ALWAYS;
-    Buckets           FIRST, MEMBERS, ALWAYS;
-    Object            FIRST, MEMBERS, ALWAYS;
-    Objects           FIRST, MEMBERS, ALWAYS;
-    Uploads           FIRST, MEMBERS, ALWAYS;
-    UnfinishedUploads FIRST, MEMBERS, ALWAYS;
-    Parts             FIRST, MEMBERS, ALWAYS;
-    Blob              FIRST, MEMBERS, ALWAYS;
+    Bucket            => FIRST, MEMBERS, ALWAYS;
+    Buckets           => FIRST, MEMBERS, ALWAYS;
+    Object            => FIRST, MEMBERS, ALWAYS;
+    Objects           => FIRST, MEMBERS, ALWAYS;
+    Uploads           => FIRST, MEMBERS, ALWAYS;
+    UnfinishedUploads => FIRST, MEMBERS, ALWAYS;
+    Parts             => FIRST, MEMBERS, ALWAYS;
+    Blob              => FIRST, MEMBERS, ALWAYS;
     // The answers hold sealed secrets.
-    AccessKey         FIRST, GATEWAY, ALWAYS;
-    AccessKeys        FIRST, GATEWAY, ALWAYS;
-    Chunks            FIRST, AND_HOSTS, ALWAYS;
-    Disks             FIRST, AND_HOSTS, ALWAYS;
-    Cluster           FIRST, AND_HOSTS, ALWAYS;
-    Status            FIRST, MEMBERS, ALWAYS;
-    Safety            FIRST, MEMBERS, ALWAYS;
-    Plan              FIRST, MEMBERS, ALWAYS;
-    Trash             FIRST, MEMBERS, ALWAYS;
-    TrashedVolumes    FIRST, MEMBERS, ALWAYS;
-    Volumes           FIRST, AND_HOSTS, ALWAYS;
-    Volume            FIRST, AND_HOSTS, ALWAYS;
-    VolumeChunks      FIRST, AND_HOSTS, ALWAYS;
-    Snapshots         FIRST, AND_HOSTS, ALWAYS;
-    WatchVolume       FIRST, AND_HOSTS, ALWAYS;
+    AccessKey         => FIRST, GATEWAY, ALWAYS;
+    AccessKeys        => FIRST, GATEWAY, ALWAYS;
+    Chunks            => FIRST, CLIENTS, ALWAYS;
+    Disks             => FIRST, CLIENTS, ALWAYS;
+    Cluster           => FIRST, CLIENTS, ALWAYS;
+    Status            => FIRST, MEMBERS, ALWAYS;
+    Safety            => FIRST, MEMBERS, ALWAYS;
+    Plan              => FIRST, MEMBERS, ALWAYS;
+    Trash             => FIRST, MEMBERS, ALWAYS;
+    TrashedVolumes    => FIRST, MEMBERS, ALWAYS;
+    Volumes           => FIRST, AND_HOSTS, ALWAYS;
+    Volume            => FIRST, AND_HOSTS, ALWAYS;
+    VolumeChunks      => FIRST, AND_HOSTS, ALWAYS;
+    Snapshots         => FIRST, AND_HOSTS, ALWAYS;
+    WatchVolume       => FIRST, AND_HOSTS, ALWAYS;
+    Tree              => level::TREES, MOUNTS, ALWAYS;
 }

@@ -6,12 +6,13 @@ use crate::chunk::ScrubState;
 use crate::members;
 use crate::meta::ChunkEntry;
 use crate::rows::{AccessKeyRow, BlobRow, BucketRow, ClusterRow, DiskRow, ObjectRow, PartRow, UploadRow};
+use crate::tree::query::{AskTree, TreeView};
 use crate::{trash, volume};
 
 /// A linearizable read.
 #[derive(Clone, PartialEq, Message)]
 pub struct Query {
-    #[prost(oneof = "Ask", tags = "1,2,3,4,5,6,7,8,9,10,11,12,13,14,15,20,21,22,30,31,32,33,34")]
+    #[prost(oneof = "Ask", tags = "1,2,3,4,5,6,7,8,9,10,11,12,13,14,15,20,21,22,30,31,32,33,34,40")]
     pub ask: Option<Ask>,
 }
 
@@ -64,6 +65,8 @@ pub enum Ask {
     Snapshots(volume::AskSnapshots),
     #[prost(message, tag = "34")]
     WatchVolume(volume::AskWatch),
+    #[prost(message, tag = "40")]
+    Tree(Box<AskTree>),
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
@@ -204,6 +207,9 @@ pub struct View {
     pub volume_chunks: Vec<volume::VolumeChunk>,
     #[prost(message, repeated, tag = "32")]
     pub snapshots: Vec<volume::SnapshotRow>,
+    /// The answer of a tree. With `object`: the first pieces of that file, in place of `blobs`.
+    #[prost(message, optional, boxed, tag = "40")]
+    pub tree: Option<Box<TreeView>>,
 }
 
 /// The space used by the unfinished uploads of a bucket.
@@ -352,4 +358,20 @@ pub struct StatusView {
     /// The leader's disk is nearly full: only commands that free space are accepted.
     #[prost(bool, tag = "23")]
     pub is_full: bool,
+}
+
+impl AskObjects {
+    /// What a key is rolled up to in this listing.
+    pub fn common_prefix<'a>(&self, key: &'a str) -> Option<&'a str> {
+        common_prefix(key, &self.prefix, &self.delimiter)
+    }
+}
+
+/// A key up to the first delimiter after the prefix, if there is one.
+pub fn common_prefix<'a>(key: &'a str, prefix: &str, delimiter: &str) -> Option<&'a str> {
+    if delimiter.is_empty() {
+        return None;
+    }
+    let at = key.get(prefix.len()..)?.find(delimiter)?;
+    key.get(..prefix.len() + at + delimiter.len())
 }

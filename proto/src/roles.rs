@@ -13,14 +13,15 @@ use crate::service::Request;
 pub struct Roles(u8);
 
 /// The roles that read and write chunks.
-const READERS_AND_WRITERS: Roles = Roles::CHUNK.and(Roles::GATEWAY).and(Roles::VOLUME);
+const READERS_AND_WRITERS: Roles = Roles::CHUNK.and(Roles::GATEWAY).and(Roles::VOLUME).and(Roles::MOUNT);
 
-const NAMES: [(Roles, &str); 5] = [
+const NAMES: [(Roles, &str); 6] = [
     (Roles::META, "meta"),
     (Roles::CHUNK, "chunk"),
     (Roles::GATEWAY, "gateway"),
     (Roles::JOIN, "join"),
     (Roles::VOLUME, "volume"),
+    (Roles::MOUNT, "mount"),
 ];
 
 impl Roles {
@@ -36,6 +37,8 @@ impl Roles {
     pub const JOIN: Roles = Roles(8);
     /// A volume's device in the host of a virtual machine.
     pub const VOLUME: Roles = Roles(16);
+    /// A host that mounts tree buckets.
+    pub const MOUNT: Roles = Roles(32);
     /// Every role of a member: the parts of one process among themselves.
     pub const ALL: Roles = Roles(7);
 

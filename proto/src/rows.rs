@@ -193,6 +193,15 @@ pub struct OutcomeRow {
     pub outcome: Bytes,
 }
 
+/// How a bucket keeps its keys; fixed when it is made.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Enumeration)]
+pub enum BucketKind {
+    /// A sorted list of objects.
+    Flat = 0,
+    /// A file system.
+    Tree = 1,
+}
+
 /// A bucket.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct BucketRow {
@@ -209,8 +218,8 @@ pub struct BucketRow {
     #[prost(uint64, tag = "4")]
     pub created_ms: u64,
     /// 0 flat, 1 tree.
-    #[prost(uint32, tag = "5")]
-    pub kind: u32,
+    #[prost(enumeration = "BucketKind", tag = "5")]
+    pub kind: i32,
     /// 0 unversioned, 1 enabled, 2 suspended.
     #[prost(uint32, tag = "6")]
     pub versioning: u32,
@@ -301,7 +310,7 @@ pub struct BlobRef {
 /// A blob: immutable list of extents, or tiny bytes.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct BlobRow {
-    /// In logical order, without gaps.
+    /// In logical order, without gaps. In a tree they need not begin at 0: blobs are split there.
     #[prost(message, repeated, tag = "1")]
     pub extents: Vec<ExtentRow>,
     /// The bytes themselves, when tiny; then there are no extents.
@@ -504,5 +513,18 @@ impl RedundancyRow {
             format!("ec:{}+{}", self.data, self.parity)
         };
         text.parse().ok()
+    }
+}
+
+impl ExtentRow {
+    /// The part inside a range of logical offsets; `None` if there is none.
+    pub fn slice(&self, range: std::ops::Range<u64>) -> Option<ExtentRow> {
+        let (start, end) = (self.logical.max(range.start), (self.logical + self.len).min(range.end));
+        (start < end).then(|| ExtentRow {
+            logical: start,
+            offset: self.offset + (start - self.logical),
+            len: end - start,
+            ..*self
+        })
     }
 }

@@ -6,7 +6,7 @@ const PAGE: &str = include_str!("../../docs/messages.md");
 const PAGE_PATH: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/messages.md");
 
 /// Which section of the page tells of which source.
-const SECTIONS: [(&str, &str); 10] = [
+const SECTIONS: [(&str, &str); 13] = [
     ("## Rows of the metadata", include_str!("../src/rows.rs")),
     ("## Checkpoint of a store", include_str!("../src/checkpoint.rs")),
     ("## Requests and answers", include_str!("../src/service.rs")),
@@ -17,6 +17,9 @@ const SECTIONS: [(&str, &str); 10] = [
     ("## Disks and nodes that come and go", include_str!("../src/members.rs")),
     ("## Buckets and volumes in the trash", include_str!("../src/trash.rs")),
     ("## Volumes", include_str!("../src/volume.rs")),
+    ("## Rows of a tree", include_str!("../src/tree/rows.rs")),
+    ("## Commands of a tree", include_str!("../src/tree/change.rs")),
+    ("## Queries of a tree", include_str!("../src/tree/query.rs")),
 ];
 
 #[test]

@@ -52,6 +52,8 @@ codes! {
     InvalidAccessKeyId 403 "The AWS Access Key Id you provided does not exist in our records.";
     InvalidArgument 400 "Invalid Argument";
     InvalidBucketName 400 "The specified bucket is not valid.";
+    KeyConflict 409 "The key cannot be a path in this tree bucket.";
+    QuotaExceeded 403 "The quota of a directory above this key is used up.";
     InvalidBucketState 409 "The request is not valid with the current state of the bucket.";
     InvalidChunkSizeError 400 "Only the last chunk is allowed to have a size less than 8192 bytes";
     InvalidDigest 400 "The Content-MD5 you specified was invalid.";
@@ -201,6 +203,10 @@ impl From<ObjectError> for S3Error {
                 tracing::error!(why, "data damaged");
                 S3Error::new(Code::InternalError, "The stored data is damaged beyond its redundancy.")
             }
+            ObjectError::PathConflict(why) => {
+                S3Error::new(Code::KeyConflict, format!("The key cannot be a path in this tree bucket: {why}."))
+            }
+            ObjectError::QuotaExceeded => Code::QuotaExceeded.into(),
             ObjectError::Invalid(why) => S3Error::new(Code::InvalidRequest, why),
         }
     }

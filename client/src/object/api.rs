@@ -66,6 +66,12 @@ pub enum ObjectError {
     /// A request that can never succeed.
     #[error("invalid: {0}")]
     Invalid(String),
+    /// In a tree bucket: the key is no possible path, or a file or directory is in its way.
+    #[error("the key does not fit into the tree: {0}")]
+    PathConflict(String),
+    /// A quota of a directory above the key is used up.
+    #[error("quota exceeded")]
+    QuotaExceeded,
 }
 
 /// A bucket.
@@ -75,6 +81,8 @@ pub struct BucketInfo {
     pub name: String,
     /// Stable number, never reused.
     pub id: u64,
+    /// Flat, or a file system.
+    pub kind: proto::rows::BucketKind,
     /// The user it belongs to.
     pub owner: String,
     /// Milliseconds since 1970.

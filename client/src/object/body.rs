@@ -1,7 +1,10 @@
 //! Where an object's bytes are stored, as one list of segments.
 
+use std::ops::Range;
+
 use bytes::Bytes;
 use proto::rows::{BlobRow, ObjectRow};
+use proto::tree::query::{Span, TreeView};
 use types::extent::Extent;
 use types::ids::ChunkId;
 
@@ -24,6 +27,10 @@ pub(super) enum BodySegment {
         /// The blob's first byte inside the object.
         base: u64,
     },
+    /// A hole in a file.
+    Zeros(Range<u64>),
+    /// The rest of a file that has more pieces than one answer holds; they are looked up as they are read.
+    Unmapped { bucket: u64, inode: u64, range: Range<u64> },
 }
 
 impl BodySegment {
@@ -31,6 +38,7 @@ impl BodySegment {
         match self {
             BodySegment::Inline { logical, bytes } => (*logical, *logical + bytes.len() as u64),
             BodySegment::Extent { extent, .. } => (extent.logical, extent.logical + extent.len),
+            BodySegment::Zeros(range) | BodySegment::Unmapped { range, .. } => (range.start, range.end),
         }
     }
 }
@@ -42,6 +50,29 @@ pub struct Body {
 }
 
 impl Body {
+    /// The body of a file in a tree bucket. `None` if the answer has no map.
+    pub(super) fn of_file(bucket: u64, file: TreeView) -> Option<Body> {
+        let (map, mut segments, mut at) = (file.map?, Vec::new(), 0);
+        for Span { piece, extents } in map.spans {
+            segments.push(BodySegment::Zeros(at..piece.start));
+            segments.extend(extents.into_iter().map(|row| BodySegment::Extent {
+                extent: Extent { logical: row.logical, chunk: ChunkId(row.chunk), offset: row.offset, len: row.len },
+                blob: piece.blob,
+                base: piece.start - piece.blob_offset,
+            }));
+            segments.push(BodySegment::Inline { logical: piece.start, bytes: piece.inline });
+            at = piece.start + piece.len;
+        }
+        segments.push(BodySegment::Zeros(at..map.end));
+        segments.push(BodySegment::Unmapped {
+            bucket,
+            inode: file.attributes.inode,
+            range: map.end..file.attributes.size,
+        });
+        segments.retain(|segment| segment.range().0 < segment.range().1);
+        Some(Body { segments })
+    }
+
     /// Joins an object's blobs. `None` if row and blobs do not fit together.
     pub(super) fn of(row: &ObjectRow, blobs: &[BlobRow]) -> Option<Body> {
         if row.body.blobs.len() != blobs.len() {

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use proto::meta::{Conditions, refusal};
 use proto::query::{ListedObject, ListedPart, ListedUpload};
 use proto::rows::{BucketRow, MetaRow, Pair, PartBound};
+use proto::tree::errno::Errno;
 
 use super::api::{
     BucketInfo, ObjectError, ObjectMeta, ObjectPart, ObjectSummary, PartInfo, UploadInfo, WriteConditions,
@@ -51,7 +52,7 @@ pub(super) fn object_part(row: PartBound) -> ObjectPart {
 }
 
 pub(super) fn bucket(row: BucketRow) -> BucketInfo {
-    BucketInfo { name: row.name, id: row.id, owner: row.owner, created_ms: row.created_ms }
+    BucketInfo { kind: row.kind(), name: row.name, id: row.id, owner: row.owner, created_ms: row.created_ms }
 }
 
 pub(super) fn summary(row: ListedObject) -> ObjectSummary {
@@ -144,7 +145,17 @@ fn refused(code: u32, text: String) -> ObjectError {
         refusal::TRASH => ObjectError::Trash(text),
         refusal::NO_ACCESS_KEY => ObjectError::NoSuchAccessKey,
         refusal::CHUNK | refusal::NOT_INITIALISED | refusal::DISK | refusal::EPOCH => ObjectError::Unavailable(text),
-        _ => ObjectError::Invalid(text),
+        _ => match Errno::of_refusal(code) {
+            Some(Errno::Quota) => ObjectError::QuotaExceeded,
+            Some(Errno::NoSpace) => ObjectError::NoSpace("the tree is full".into()),
+            Some(Errno::Io) => ObjectError::Damaged("rows of the tree are missing".into()),
+            Some(Errno::Range) => {
+                ObjectError::Invalid("names of metadata have at most 250 bytes in a tree bucket".into())
+            }
+            Some(Errno::Invalid) => ObjectError::PathConflict("a part of it is empty, . or .., or holds NUL".into()),
+            Some(errno) => ObjectError::PathConflict(errno.to_string()),
+            None => ObjectError::Invalid(text),
+        },
     }
 }
 

@@ -23,7 +23,7 @@ use platform::clock::Instant;
 use proto::level;
 use proto::meta::{Body as CommandBody, CreateBucket, DeleteBucket, DeleteObject, Outcome, PutObject};
 use proto::query::{Ask, AskAll, AskBucket, AskObject, AskObjects, View};
-use proto::rows::{ClusterRow, ObjectRow};
+use proto::rows::{BucketKind, ClusterRow, ObjectRow};
 use types::checksum::crc32;
 use types::ids::Partition;
 use types::names::{BucketName, ObjectKey};
@@ -149,11 +149,28 @@ impl Objects {
     /// `BucketAlreadyExists`, `BucketAlreadyOwnedByYou`.
     #[boxed(?Send)]
     pub async fn create_bucket(&self, name: &BucketName, owner: &str) -> Result<BucketInfo, ObjectError> {
+        self.create_bucket_of_kind(name, owner, BucketKind::Flat).await
+    }
+
+    /// Makes a flat or a tree bucket.
+    ///
+    /// # Errors
+    /// As [`Objects::create_bucket`]; for a tree also a feature level that is too low.
+    #[boxed(?Send)]
+    pub async fn create_bucket_of_kind(
+        &self,
+        name: &BucketName,
+        owner: &str,
+        kind: BucketKind,
+    ) -> Result<BucketInfo, ObjectError> {
+        if kind == BucketKind::Tree {
+            self.needs_level(level::TREES, "tree buckets").await?;
+        }
         let partition = Partition((crc32(name.as_str().as_bytes()) % self.0.partitions) as u16);
         let body = CommandBody::CreateBucket(CreateBucket {
             name: name.as_str().to_owned(),
             owner: owner.to_owned(),
-            kind: 0,
+            kind: kind.into(),
         });
         let outcome = self.0.meta.command(partition, body).await?;
         outcome.bucket.map(convert::bucket).ok_or_else(|| ObjectError::Unavailable("outcome without a bucket".into()))
@@ -255,14 +272,33 @@ impl Objects {
         let view = self.query_in(bucket, ask).await?;
         let row = view.object.ok_or(ObjectError::NoSuchKey)?;
         self.0.reader.learn(view.chunks);
-        let body = Body::of(&row, &view.blobs)
-            .ok_or_else(|| ObjectError::Damaged(format!("extents of {key} do not add up to {} bytes", row.size)))?;
+        let body = match view.tree {
+            Some(file) => Body::of_file(bucket.id, *file),
+            None => Body::of(&row, &view.blobs),
+        };
+        let body =
+            body.ok_or_else(|| ObjectError::Damaged(format!("extents of {key} do not add up to {} bytes", row.size)))?;
         Ok(info_of(key.as_str(), row, body))
     }
 
     /// Starts reading `range` (bytes, end exclusive, inside the object) of an object.
     pub fn open(&self, object: &ObjectInfo, range: Range<u64>) -> ObjectReader {
-        ObjectReader::new(self.0.reader.clone(), &object.body, range)
+        ObjectReader::new(self.0.meta.clone(), self.0.reader.clone(), &object.body, range)
+    }
+
+    /// Stores bytes that will be at `offset` of a file. Only the beginning of a file may travel inside its command.
+    pub(crate) async fn store_run(
+        &self,
+        partition: Partition,
+        offset: u64,
+        parts: &[bytes::Bytes],
+    ) -> Result<(proto::meta::NewBody, Vec<crate::chunk::writer::Pin>), ObjectError> {
+        let mut writer = ObjectWriter::new(Rc::clone(&self.0), partition);
+        writer.inline_max = (writer.inline_max as u64).saturating_sub(offset) as usize;
+        for part in parts {
+            writer.write(part.clone()).await?;
+        }
+        writer.finish().await
     }
 
     /// Starts a PUT. `size` is the exact number of bytes that will come, if known.
@@ -305,11 +341,16 @@ impl Objects {
         if conditions.other_etag.is_none() {
             return Ok(());
         }
+        self.needs_level(level::OTHER_ETAG, "such condition").await
+    }
+
+    /// An older leader would accept fields that it does not know, so the level is checked here too.
+    async fn needs_level(&self, level: u64, what: &str) -> Result<(), ObjectError> {
         let cluster = self.0.meta.query(Ask::Cluster(AskAll {})).await?.cluster;
-        if cluster.is_some_and(|row| row.feature_level >= level::OTHER_ETAG) {
+        if cluster.is_some_and(|row| row.feature_level >= level) {
             return Ok(());
         }
-        Err(ObjectError::Trash("the cluster's feature level knows no such condition yet: bixi cluster finalize".into()))
+        Err(ObjectError::Trash(format!("the cluster's feature level knows no {what} yet: bixi cluster finalize")))
     }
 
     /// Deletes; a missing key is fine (`Ok(false)`) unless a condition asks for it.
@@ -344,7 +385,11 @@ impl Objects {
             after: query.after.clone(),
             max: u32::try_from(query.max_keys).unwrap_or(u32::MAX),
         });
-        let view = self.query_in(bucket, ask).await?;
+        let mut view = self.query_in(bucket, ask).await?;
+        // Files that a mount wrote belong to the bucket's owner.
+        for file in view.listed.iter_mut().filter(|listed| listed.owner.is_empty() && bucket.kind == BucketKind::Tree) {
+            file.owner.clone_from(&bucket.owner);
+        }
         Ok(ListPage {
             objects: view.listed.into_iter().map(convert::summary).collect(),
             common_prefixes: view.prefixes,

@@ -15,11 +15,16 @@ use types::ids::ChunkId;
 use super::api::ObjectError;
 use super::body::{Body, BodySegment};
 use crate::chunk::reader::{ChunkReader, READ_MAX, ReadError};
+use crate::file::remote::TreeClient;
+use crate::meta::MetaClient;
 
 /// Pieces read ahead.
 const AHEAD: usize = 3;
 /// How often one read looks up a blob that has moved.
 const RELOCATIONS_MAX: usize = 4;
+
+/// How long a read of a file waits for a leader.
+const FILE_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(20);
 
 enum Prefetch {
     Here(Bytes),
@@ -28,6 +33,7 @@ enum Prefetch {
 
 /// A stream of an object's verified bytes. Dropping it stops the read-ahead.
 pub struct ObjectReader {
+    meta: MetaClient,
     reader: ChunkReader,
     /// What is still to be asked for, in order.
     wanted: VecDeque<BodySegment>,
@@ -35,7 +41,7 @@ pub struct ObjectReader {
 }
 
 impl ObjectReader {
-    pub(super) fn new(reader: ChunkReader, body: &Body, range: Range<u64>) -> ObjectReader {
+    pub(super) fn new(meta: MetaClient, reader: ChunkReader, body: &Body, range: Range<u64>) -> ObjectReader {
         let mut wanted = VecDeque::new();
         for piece in &body.segments {
             let (start, end) = piece.range();
@@ -44,6 +50,10 @@ impl ObjectReader {
                 continue;
             }
             match piece {
+                BodySegment::Zeros(_) => wanted.push_back(BodySegment::Zeros(from..to)),
+                &BodySegment::Unmapped { bucket, inode, .. } => {
+                    wanted.push_back(BodySegment::Unmapped { bucket, inode, range: from..to })
+                }
                 BodySegment::Inline { logical, bytes } => {
                     let bytes = bytes.slice((from - logical) as usize..(to - logical) as usize);
                     wanted.push_back(BodySegment::Inline { logical: from, bytes });
@@ -61,14 +71,41 @@ impl ObjectReader {
                 }
             }
         }
-        ObjectReader { reader, wanted, prefetched: VecDeque::new() }
+        ObjectReader { meta, reader, wanted, prefetched: VecDeque::new() }
+    }
+
+    /// The next segment. Holes and unmapped ranges can be of any length, so they are cut only here.
+    fn next_wanted(&mut self) -> Option<BodySegment> {
+        let (start, end) = self.wanted.front()?.range();
+        let first = start..start + READ_MAX;
+        match self.wanted.front_mut()? {
+            BodySegment::Zeros(rest) if first.end < end => {
+                rest.start = first.end;
+                Some(BodySegment::Zeros(first))
+            }
+            BodySegment::Unmapped { bucket, inode, range: rest } if first.end < end => {
+                rest.start = first.end;
+                Some(BodySegment::Unmapped { bucket: *bucket, inode: *inode, range: first })
+            }
+            _ => self.wanted.pop_front(),
+        }
     }
 
     fn fill(&mut self) {
         while self.prefetched.len() < AHEAD {
-            let Some(piece) = self.wanted.pop_front() else { return };
+            let Some(piece) = self.next_wanted() else { return };
             self.prefetched.push_back(match piece {
                 BodySegment::Inline { bytes, .. } => Prefetch::Here(bytes),
+                BodySegment::Zeros(range) => Prefetch::Here(vec![0; (range.end - range.start) as usize].into()),
+                BodySegment::Unmapped { bucket, inode, range } => {
+                    let work = read_file(
+                        TreeClient::new(self.meta.clone(), bucket, FILE_TIMEOUT),
+                        self.reader.clone(),
+                        inode,
+                        range,
+                    );
+                    Prefetch::Reading(self.reader.platform().tasks().spawn(carried(work)))
+                }
                 BodySegment::Extent { extent, blob, base } => {
                     let work = read_piece(self.reader.clone(), extent, blob, extent.logical - base);
                     Prefetch::Reading(self.reader.platform().tasks().spawn(carried(work)))
@@ -133,6 +170,14 @@ fn parts_of(row: &BlobRow, start: u64, end: u64) -> Vec<Extent> {
         len: extent.len,
     });
     whole.filter_map(|extent| extent.slice(start, end)).collect()
+}
+
+async fn read_file(tree: TreeClient, reader: ChunkReader, inode: u64, range: Range<u64>) -> Result<Bytes, ReadError> {
+    match crate::file::content::read(&tree, &reader, inode, range.clone()).await {
+        Ok(content) if content.bytes.len() as u64 == range.end - range.start => Ok(content.bytes),
+        Ok(_) => Err(ReadError::TooFewShards("the file was truncated while it was read".into())),
+        Err(errno) => Err(ReadError::TooFewShards(errno.to_string())),
+    }
 }
 
 impl Drop for ObjectReader {

@@ -35,6 +35,8 @@ pub struct ObjectWriter {
     partition: Partition,
     /// Fixed when the writer is created.
     policy: Redundancy,
+    /// A body up to this many bytes travels inside its command.
+    pub(super) inline_max: usize,
     pending: VecDeque<Bytes>,
     pending_len: usize,
     written: u64,
@@ -48,6 +50,7 @@ impl ObjectWriter {
     pub(super) fn new(objects: Rc<ObjectContext>, partition: Partition) -> ObjectWriter {
         let policy = objects.policy.get();
         ObjectWriter {
+            inline_max: objects.inline_max,
             objects,
             partition,
             policy,
@@ -149,7 +152,7 @@ impl ObjectWriter {
     /// live until it is applied.
     pub(super) async fn finish(mut self) -> Result<(NewBody, Vec<Pin>), ObjectError> {
         let nothing_out = self.running.is_empty() && self.extents.is_empty();
-        if nothing_out && self.pending_len <= self.objects.inline_max {
+        if nothing_out && self.pending_len <= self.inline_max {
             let len = self.pending_len;
             let inline = self.take(len);
             return Ok((NewBody { inline, extents: Vec::new(), size: self.written }, Vec::new()));

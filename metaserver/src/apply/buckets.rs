@@ -3,11 +3,11 @@
 use proto::keys::{self, Counter};
 use proto::level;
 use proto::meta::{CreateBucket, DeleteAccessKey, DeleteBucket, Outcome, PutAccessKey, refusal};
-use proto::rows::{AccessKeyRow, BucketRow};
+use proto::rows::{AccessKeyRow, BucketKind, BucketRow};
 
 use super::context::{Applied, Env, Stop, refuse};
-use super::trash;
 use super::txn::Txn;
+use super::{trash, trees};
 
 /// The bucket of a number, which must be in the command's partition.
 pub(super) fn bucket_row(txn: &Txn<'_>, env: &Env, bucket: u64) -> Result<BucketRow, Stop> {
@@ -42,6 +42,9 @@ pub(super) fn create(txn: &mut Txn<'_>, env: &Env, body: &CreateBucket) -> Appli
         versioning: 0,
     };
     remember(txn, env, &row);
+    if row.kind() == BucketKind::Tree {
+        trees::format(txn, env, id)?;
+    }
     Ok(Outcome { number: id, bucket: Some(row), ..Outcome::default() })
 }
 
@@ -60,17 +63,30 @@ pub(super) fn named(txn: &Txn<'_>, env: &Env, name: &str) -> Result<BucketRow, S
 pub(super) fn remember(txn: &mut Txn<'_>, env: &Env, row: &BucketRow) {
     txn.put(keys::bucket(&row.name), row);
     txn.put_bytes(keys::bucket_number(env.partition, row.id), row.name.clone().into_bytes());
+    if row.kind() == BucketKind::Tree {
+        txn.put_bytes(keys::tree_bucket(row.id), Vec::new());
+    }
 }
 
 /// Deletes the rows that find the bucket.
 pub(super) fn forget(txn: &mut Txn<'_>, env: &Env, row: &BucketRow) {
     txn.delete(keys::bucket(&row.name));
     txn.delete(keys::bucket_number(env.partition, row.id));
+    txn.delete(keys::tree_bucket(row.id));
 }
 
 /// Deletes a bucket without objects. Unfinished uploads go with it, as in S3.
 pub(super) fn delete(txn: &mut Txn<'_>, env: &Env, body: &DeleteBucket) -> Applied {
     let row = named(txn, env, &body.name)?;
+    if row.kind() == BucketKind::Tree {
+        let status = trees::run(txn, env, row.id, |tree| tree::operations::status(tree))?;
+        if status.usage.files + status.usage.directories > 0 || !status.snapshots.is_empty() {
+            return refuse(refusal::BUCKET_NOT_EMPTY, "bucket holds files or snapshots");
+        }
+        // Orphans and unfinished uploads may be left.
+        trash::give_up(txn, env, row);
+        return Ok(Outcome::default());
+    }
     let objects = keys::object(env.partition, row.id, "");
     if !txn.scan_prefix(&objects, 1)?.is_empty() {
         return refuse(refusal::BUCKET_NOT_EMPTY, "bucket holds objects or unfinished uploads");

@@ -14,6 +14,7 @@ mod references;
 pub(crate) mod snapshots;
 mod trash;
 mod trashed_volumes;
+pub mod trees;
 pub mod txn;
 mod uploads;
 pub(crate) mod volumes;
@@ -176,6 +177,9 @@ fn run(txn: &mut Txn<'_>, env: &Env, command: &Command) -> Applied {
         Body::WantSize(body) => volumes::want_size(txn, env, body),
         Body::FlattenVolume(body) => snapshots::flatten(txn, env, body),
         Body::SweepVolume(body) => snapshots::sweep(txn, env, body),
+        Body::ChangeTree(body) => trees::change(txn, env, body),
+        Body::ManageTree(body) => trees::manage(txn, env, body),
+        Body::MaintainTree(body) => trees::maintain(txn, env, body),
     }
 }
 

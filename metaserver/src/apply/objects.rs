@@ -8,8 +8,8 @@ use types::names::KEY_LEN_MAX;
 
 use super::buckets::bucket_row;
 use super::context::{Applied, Env, Stop, refuse};
-use super::references;
 use super::txn::Txn;
+use super::{references, trees};
 
 /// Decides `If-None-Match` and `If-Match` against what is there.
 pub(super) fn check(txn: &Txn<'_>, conditions: &Conditions, old: Option<&ObjectRow>) -> Result<(), Stop> {
@@ -32,6 +32,14 @@ pub(super) fn check(txn: &Txn<'_>, conditions: &Conditions, old: Option<&ObjectR
     }
 }
 
+/// The object that a key has now. That of a tree comes without its body.
+pub(super) fn current(txn: &mut Txn<'_>, env: &Env, bucket: u64, key: &str) -> Result<Option<ObjectRow>, Stop> {
+    if trees::exists(txn, bucket)? {
+        return Ok(trees::run(txn, env, bucket, |tree| tree::objects::head(tree, key))?.map(|(_, row)| row));
+    }
+    Ok(txn.get(&keys::object(env.partition, bucket, key))?)
+}
+
 /// Puts a row in place of the present one and releases what that held.
 pub(super) fn replace(
     txn: &mut Txn<'_>,
@@ -41,6 +49,10 @@ pub(super) fn replace(
     row: &ObjectRow,
     old: Option<ObjectRow>,
 ) -> Result<(), Stop> {
+    if trees::exists(txn, bucket)? {
+        let pieces = trees::into_pieces(txn, env, &row.body)?;
+        return trees::run(txn, env, bucket, |tree| tree::objects::put(tree, key, row, &pieces));
+    }
     if let Some(old) = old {
         references::release(txn, env, &old.body)?;
     }
@@ -53,7 +65,7 @@ pub(super) fn put(txn: &mut Txn<'_>, env: &Env, body: &PutObject) -> Applied {
     if body.key.is_empty() || body.key.len() > KEY_LEN_MAX {
         return refuse(refusal::MALFORMED, "key length");
     }
-    let old: Option<ObjectRow> = txn.get(&keys::object(env.partition, body.bucket, &body.key))?;
+    let old = current(txn, env, body.bucket, &body.key)?;
     check(txn, &body.conditions, old.as_ref())?;
     let row = ObjectRow {
         size: body.body.size,
@@ -70,13 +82,14 @@ pub(super) fn put(txn: &mut Txn<'_>, env: &Env, body: &PutObject) -> Applied {
 
 pub(super) fn delete(txn: &mut Txn<'_>, env: &Env, body: &DeleteObject) -> Applied {
     bucket_row(txn, env, body.bucket)?;
-    let key = keys::object(env.partition, body.bucket, &body.key);
-    let old: Option<ObjectRow> = txn.get(&key)?;
+    let old = current(txn, env, body.bucket, &body.key)?;
     check(txn, &body.conditions, old.as_ref())?;
     let existed = old.is_some();
-    if let Some(old) = old {
+    if trees::exists(txn, body.bucket)? {
+        trees::run(txn, env, body.bucket, |tree| tree::objects::delete(tree, &body.key))?;
+    } else if let Some(old) = old {
         references::release(txn, env, &old.body)?;
-        txn.delete(key);
+        txn.delete(keys::object(env.partition, body.bucket, &body.key));
     }
     Ok(Outcome { existed, ..Outcome::default() })
 }

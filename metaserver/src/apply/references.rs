@@ -29,6 +29,11 @@ pub(super) fn take(txn: &mut Txn<'_>, env: &Env, new: &NewBody) -> Result<BodyRo
         txn.put(keys::blob(env.partition, blob), &BlobRow { extents: Vec::new(), inline: new.inline.clone() });
         return Ok(BodyRow { blobs: vec![BlobRef { blob: blob.0, len: new.size }] });
     }
+    Ok(BodyRow { blobs: vec![BlobRef { blob: create_blob(txn, env, new)?.0, len: new.size }] })
+}
+
+/// Makes a blob of extents that the command's session has stored.
+pub(super) fn create_blob(txn: &mut Txn<'_>, env: &Env, new: &NewBody) -> Result<BlobId, Stop> {
     if !new.inline.is_empty() || new.extents.len() > EXTENTS_MAX {
         return refuse(refusal::MALFORMED, "both inline bytes and extents, or too many");
     }
@@ -50,7 +55,7 @@ pub(super) fn take(txn: &mut Txn<'_>, env: &Env, new: &NewBody) -> Result<BodyRo
         refer(txn, env, blob, extent)?;
     }
     txn.put(keys::blob(env.partition, blob), &BlobRow { extents: new.extents.clone(), inline: bytes::Bytes::new() });
-    Ok(BodyRow { blobs: vec![BlobRef { blob: blob.0, len: new.size }] })
+    Ok(blob)
 }
 
 /// Notes that a blob uses bytes that the session has stored: its chunk must be its own, not
@@ -129,19 +134,40 @@ pub(super) fn move_extents(txn: &mut Txn<'_>, env: &Env, body: &MoveExtents) -> 
 /// Gives a body's bytes back; chunks nothing refers to any more are marked for deletion. Returns how many
 /// extents there were.
 pub(super) fn release(txn: &mut Txn<'_>, env: &Env, body: &BodyRow) -> Result<usize, Stop> {
-    let mut extents = 0;
-    if txn.injected(InjectedBug::ReferencesKept) {
-        return Ok(extents);
+    body.blobs.iter().map(|part| release_blob(txn, env, BlobId(part.blob))).sum()
+}
+
+/// [`release`] of one blob.
+pub(super) fn release_blob(txn: &mut Txn<'_>, env: &Env, blob: BlobId) -> Result<usize, Stop> {
+    let key = keys::blob(env.partition, blob);
+    let Some(row) = txn.get::<BlobRow>(&key)?.filter(|_| !txn.injected(InjectedBug::ReferencesKept)) else {
+        return Ok(0);
+    };
+    txn.delete(key);
+    for extent in &row.extents {
+        unrefer(txn, blob, extent)?;
     }
-    for part in &body.blobs {
-        let blob = BlobId(part.blob);
-        let key = keys::blob(env.partition, blob);
-        let Some(row) = txn.get::<BlobRow>(&key)? else { continue };
-        txn.delete(key);
-        for extent in &row.extents {
-            unrefer(txn, blob, extent)?;
-        }
-        extents += row.extents.len();
+    Ok(row.extents.len())
+}
+
+/// Divides a blob at a logical offset. The half with more extents keeps the number, so fewer references are rewritten.
+pub(super) fn split_blob(txn: &mut Txn<'_>, env: &Env, blob: BlobId, offset: u64) -> Result<[BlobId; 2], Stop> {
+    let extents = txn.get::<BlobRow>(&keys::blob(env.partition, blob))?.unwrap_or_default().extents;
+    let [left, right]: [Vec<ExtentRow>; 2] = [0..offset, offset..u64::MAX]
+        .map(|range| extents.iter().filter_map(|extent| extent.slice(range.clone())).collect());
+    let new = BlobId(txn.next(env.partition, Counter::Blob)?);
+    let reference = |extent: &ExtentRow, blob| keys::reference(ChunkId(extent.chunk), extent.offset, blob);
+    let (blobs, renumbered) = if left.len() >= right.len() { ([blob, new], &right) } else { ([new, blob], &left) };
+    for extent in renumbered {
+        txn.delete(reference(extent, blob));
+        txn.put_bytes(reference(extent, new), Vec::new());
     }
-    Ok(extents)
+    // It may be the tail of an extent that was cut, which has no reference yet.
+    if let Some(first) = right.first() {
+        txn.put_bytes(reference(first, blobs[1]), Vec::new());
+    }
+    for (blob, extents) in blobs.into_iter().zip([left, right]) {
+        txn.put(keys::blob(env.partition, blob), &BlobRow { extents, ..BlobRow::default() });
+    }
+    Ok(blobs)
 }

@@ -10,6 +10,7 @@ use proto::keys;
 use proto::meta::{Outcome, refusal};
 use proto::rows::{BucketRow, ObjectRow, PartRow, TrashRow};
 use proto::trash::{PurgeBucket, PurgePage, RestoreBucket, TrashBucket};
+use types::ids::BlobId;
 use types::names::BucketName;
 
 use super::context::{Applied, Env, Stop, refuse};
@@ -88,7 +89,9 @@ pub(super) fn purge_page(txn: &mut Txn<'_>, env: &Env, body: &PurgePage) -> Appl
     }
     row.purging = true;
     let mut page = Page { work: 0, upto: std::mem::take(&mut row.purged_upto) };
-    let is_gone = page.objects(txn, env, body.bucket)? && page.uploads(txn, env, body.bucket)?;
+    let is_gone = page.objects(txn, env, body.bucket)?
+        && page.uploads(txn, env, body.bucket)?
+        && page.tree(txn, env, body.bucket)?;
     let key = keys::trash(env.partition, body.bucket);
     if is_gone {
         txn.delete(key);
@@ -99,7 +102,7 @@ pub(super) fn purge_page(txn: &mut Txn<'_>, env: &Env, body: &PurgePage) -> Appl
     Ok(Outcome { number: body.bucket, existed: !is_gone, ..Outcome::default() })
 }
 
-/// Progress of a page. Objects sort before uploads, so one key marks the position and earlier rows are not scanned
+/// Progress of a page. Tables go in key order, so one key marks the position and earlier rows are not scanned
 /// again.
 struct Page {
     work: usize,
@@ -143,6 +146,21 @@ impl Page {
             self.remove(txn, key);
         }
         Ok(is_last)
+    }
+
+    /// Removes the rows of a tree; returns whether none is left.
+    fn tree(&mut self, txn: &mut Txn<'_>, env: &Env, bucket: u64) -> Result<bool, Stop> {
+        for (key, value) in txn.scan_prefix_from(&keys::tree_row(bucket, &[]), &self.upto, PAGE_WORK + 1)? {
+            if self.work >= PAGE_WORK {
+                return Ok(false);
+            }
+            if let Some(piece) = tree::content::blob_holder(&key[keys::TREE_PREFIX_LEN..], &value)? {
+                self.work += references::release_blob(txn, env, BlobId(piece.blob))?;
+            }
+            self.work += 1;
+            self.remove(txn, key);
+        }
+        Ok(true)
     }
 
     fn remove(&mut self, txn: &mut Txn<'_>, key: Vec<u8>) {

@@ -10,10 +10,10 @@ use types::names::KEY_LEN_MAX;
 
 use super::buckets::bucket_row;
 use super::context::{Applied, Env, Stop, refuse};
-use super::objects::{check, replace};
-use super::references;
+use super::objects::{check, current, replace};
 use super::txn::Txn;
 use super::txn::prost_free::Row;
+use super::{references, trees};
 
 /// The smallest part that is not the last, bytes.
 const PART_MIN: u64 = 5 << 20;
@@ -32,6 +32,9 @@ pub(super) fn create(txn: &mut Txn<'_>, env: &Env, body: &CreateUpload) -> Appli
     bucket_row(txn, env, body.bucket)?;
     if body.key.is_empty() || body.key.len() > KEY_LEN_MAX {
         return refuse(refusal::MALFORMED, "key length");
+    }
+    if trees::exists(txn, body.bucket)? {
+        tree::objects::check_key(&body.key)?;
     }
     let upload = txn.next(env.partition, Counter::Upload)?;
     let row = UploadRow {
@@ -67,7 +70,6 @@ pub(super) fn put_part(txn: &mut Txn<'_>, env: &Env, body: &PutPart) -> Applied 
 }
 
 pub(super) fn complete(txn: &mut Txn<'_>, env: &Env, body: &CompleteUpload) -> Applied {
-    let object_key = keys::object(env.partition, body.bucket, &body.key);
     let upload = upload_row(txn, env, body.bucket, &body.key, body.upload)?;
     let mut stored = BTreeMap::new();
     for (key, value) in txn.scan_prefix(&keys::parts(env.partition, body.upload), usize::MAX)? {
@@ -103,7 +105,7 @@ pub(super) fn complete(txn: &mut Txn<'_>, env: &Env, body: &CompleteUpload) -> A
         let checksum = part.checksums.iter().find(|sum| Some(&sum.name) == kept).map(|sum| sum.value.clone());
         parts.push(PartBound { number: named.number, size: part.size, checksum: checksum.unwrap_or_default() });
     }
-    let old: Option<ObjectRow> = txn.get(&object_key)?;
+    let old = current(txn, env, body.bucket, &body.key)?;
     check(txn, &body.conditions, old.as_ref())?;
     for named in &body.parts {
         let Some((key, part)) = stored.remove(&named.number) else { continue };

@@ -142,6 +142,15 @@ impl Context {
         fault.map_or(Ok(()), Err)
     }
 
+    /// Runs a function on a tree and discards what it writes.
+    pub(crate) fn read_tree<T>(
+        &self,
+        bucket: u64,
+        read: impl FnOnce(&mut tree::store::Tree<'_>) -> tree::rows::Result<T>,
+    ) -> tree::rows::Result<T> {
+        crate::apply::trees::inspect(self.replica.store(), bucket, self.platform.clock().unix_ms(), read)
+    }
+
     /// The buckets in the trash, by number.
     pub(crate) fn trashed_buckets(&self) -> Result<Vec<TrashRow>, StoreFault> {
         let rows = Txn::new(self.replica.store()).scan_prefix(&[keys::table::TRASH], usize::MAX)?;
@@ -199,14 +208,9 @@ pub(crate) fn address_of(disks: &BTreeMap<u64, DiskRow>, disk: u64) -> Option<(S
     Some((row.address.clone(), StoreId(row.store)))
 }
 
-/// The partition, which is encoded in a bucket's number.
-pub(crate) fn partition_of(bucket: u64) -> Partition {
-    Partition((bucket >> 48) as u16)
-}
-
 /// Whether there is a bucket of this number that is not in the trash.
 pub(crate) fn bucket_exists(txn: &Txn<'_>, bucket: u64) -> Result<bool, StoreFault> {
-    Ok(txn.get_bytes(&keys::bucket_number(partition_of(bucket), bucket))?.is_some())
+    Ok(txn.get_bytes(&keys::bucket_number(keys::partition_of(bucket), bucket))?.is_some())
 }
 
 /// The partition and the bucket in the key of an upload.

@@ -1,6 +1,7 @@
 //! The service's error, and the failure that a caller receives for it.
 
 use proto::service::{Failure, class, code};
+use tree::rows::TreeError;
 
 use crate::consensus::replica::ReplicaError;
 use crate::store::StoreFault;
@@ -22,6 +23,15 @@ impl From<ReplicaError> for MetaServerError {
 impl From<StoreFault> for MetaServerError {
     fn from(fault: StoreFault) -> MetaServerError {
         MetaServerError::State(fault)
+    }
+}
+
+impl From<TreeError> for MetaServerError {
+    fn from(error: TreeError) -> MetaServerError {
+        match error {
+            TreeError::Damaged(text) => MetaServerError::State(StoreFault(text)),
+            error => MetaServerError::new(class::GIVE_UP, code::OTHER, error.to_string()),
+        }
     }
 }
 

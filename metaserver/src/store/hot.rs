@@ -40,7 +40,9 @@ pub(super) fn is_hot(key: &[u8]) -> bool {
                 | table::BUCKET_NUMBER
                 | table::ACCESS_KEY
                 | table::VOLUME
-                | table::VOLUME_NUMBER)
+                | table::VOLUME_NUMBER
+                | table::TREE_BUCKET
+                | table::TREE_ROW)
         )
     )
 }

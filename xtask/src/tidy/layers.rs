@@ -10,7 +10,7 @@ use super::workspace::Workspace;
 const LAYERS: [&[&str]; 8] = [
     &["types"],
     &["proto", "erasure", "crypto", "admin-api"],
-    &["platform"],
+    &["platform", "tree"],
     &["rpc"],
     &["client", "metaserver", "chunkserver"],
     &["s3-gateway", "block-gateway", "file-gateway", "console"],

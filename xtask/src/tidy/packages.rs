@@ -45,7 +45,7 @@ const PACKAGES: [Rule; 25] = [
     rule("hyper-util", &["hyper_util"], &["s3-gateway/"]),
     rule("ring", &["ring"], &["crypto/", "platform/src/random", "platform/src/tls"]),
     rule("md-5", &["md5"], &["crypto/"]),
-    rule("fuser", &["fuser"], &["tests/faultdev/"]),
+    rule("fuser", &["fuser"], &["file-gateway/src/fuse/", "tests/faultdev/"]),
     rule("tikv-jemallocator", &["tikv_jemallocator"], &["platform/src/allocator"]),
     rule("miniz_oxide", &["miniz_oxide"], &["block-gateway/src/image/"]),
     rule("aws-lc-rs", &["aws_lc_rs"], &["crypto/"]),

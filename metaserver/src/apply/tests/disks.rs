@@ -133,7 +133,7 @@ fn another_store_at_a_path_does_not_make_the_old_one_lost() {
         let chunk = world.sealed_chunk();
         let other = DiskRow { store: 99, node: "n1".into(), path: "/d".into(), ..DiskRow::default() };
         assert_eq!(world.bare(Body::RegisterDisk(other)).number, 4);
-        assert_eq!(world.disk(1).state, state);
+        assert_eq!(world.disk(1).state(), state);
         let holds = world.row(chunk).expect("chunk").shards.iter().any(|shard| shard.disk == 1);
         assert_eq!(holds, state == DiskState::In);
         let again = DiskRow { store: 1, node: "n1".into(), path: "/d".into(), ..DiskRow::default() };

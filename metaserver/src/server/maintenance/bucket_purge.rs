@@ -5,12 +5,13 @@
 
 use std::time::Duration;
 
+use proto::keys::partition_of;
 use proto::meta::{Body, Command, refusal};
 use proto::rows::TrashRow;
 use proto::trash::PurgePage;
 
 use super::periodic::{Periodic, RunsOn};
-use crate::server::context::{Context, partition_of};
+use crate::server::context::Context;
 use crate::server::error::MetaServerError;
 
 /// The pause after a page is this multiple of the time the page took, and at least `PAUSE_MIN`.

@@ -13,6 +13,7 @@ mod reserve;
 mod session_expiry;
 mod shard_deletion;
 mod state_hash_check;
+mod tree_maintenance;
 pub(super) mod upload_expiry;
 mod volume_purge;
 
@@ -27,6 +28,7 @@ use self::reserve::Reserve;
 use self::session_expiry::SessionExpiry;
 use self::shard_deletion::ShardDeletion;
 use self::state_hash_check::StateHashCheck;
+use self::tree_maintenance::TreeMaintenance;
 use self::upload_expiry::UploadExpiry;
 use self::volume_purge::VolumePurge;
 use super::parts::Parts;
@@ -43,6 +45,7 @@ pub(super) fn start(parts: &Parts, disk: Disk) {
     periodic::spawn(context, InventoryCheck::new(inventory, repairs));
     periodic::spawn(context, BucketPurge::default());
     periodic::spawn(context, VolumePurge::default());
+    periodic::spawn(context, TreeMaintenance::default());
     periodic::spawn(context, UploadExpiry::default());
     periodic::spawn(context, StateHashCheck::default());
 }

@@ -1,7 +1,7 @@
 //! Listings: range scans that roll keys up to common prefixes by jumping over them.
 
 use proto::keys;
-use proto::query::{AskObjects, AskUploads, ListedObject, ListedUpload, View};
+use proto::query::{AskObjects, AskUploads, ListedObject, ListedUpload, View, common_prefix};
 use proto::rows::{ObjectGlance, UploadRow};
 use types::ids::Partition;
 
@@ -10,15 +10,6 @@ use crate::store::{StateStore, StoreFault};
 
 /// The most rows of one page.
 const PAGE_MAX: usize = 1000;
-
-/// The common prefix of a key: up to the first delimiter after the prefix, if there is one.
-fn rolled<'a>(key: &'a str, prefix: &str, delimiter: &str) -> Option<&'a str> {
-    if delimiter.is_empty() {
-        return None;
-    }
-    let at = key.get(prefix.len()..)?.find(delimiter)?;
-    key.get(..prefix.len() + at + delimiter.len())
-}
 
 /// A page of objects.
 pub(super) fn objects(store: &StateStore, ask: &AskObjects) -> Result<View, StoreFault> {
@@ -32,7 +23,7 @@ pub(super) fn objects(store: &StateStore, ask: &AskObjects) -> Result<View, Stor
     let end = keys::after_prefix(&keys::object(partition, ask.bucket, &ask.prefix));
     let mut start = keys::object(partition, ask.bucket, &ask.prefix);
     if !ask.after.is_empty() && ask.after.as_str() >= ask.prefix.as_str() {
-        let after_rolled = rolled(&ask.after, &ask.prefix, &ask.delimiter).filter(|rolled| *rolled == ask.after);
+        let after_rolled = common_prefix(&ask.after, &ask.prefix, &ask.delimiter).filter(|rolled| *rolled == ask.after);
         start = match after_rolled {
             // The marker is itself a common prefix: everything below it was already listed.
             Some(rolled) => match keys::after_prefix(&keys::object(partition, ask.bucket, rolled)) {
@@ -61,7 +52,7 @@ pub(super) fn objects(store: &StateStore, ask: &AskObjects) -> Result<View, Stor
                 full = true;
                 return false;
             }
-            if let Some(prefix) = rolled(name, &ask.prefix, &ask.delimiter) {
+            if let Some(prefix) = common_prefix(name, &ask.prefix, &ask.delimiter) {
                 view.prefixes.push(prefix.to_owned());
                 view.next_after = prefix.to_owned();
                 jump = keys::after_prefix(&keys::object(partition, ask.bucket, prefix));
@@ -141,7 +132,7 @@ pub(super) fn uploads(store: &StateStore, ask: &AskUploads) -> Result<View, Stor
         if !behind {
             return true;
         }
-        let prefix = rolled(&row.key, &ask.prefix, &ask.delimiter);
+        let prefix = common_prefix(&row.key, &ask.prefix, &ask.delimiter);
         if let Some(prefix) = prefix
             && (view.prefixes.last().is_some_and(|last| last == prefix) || prefix == ask.after_key)
         {

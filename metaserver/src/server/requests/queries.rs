@@ -12,12 +12,13 @@ use proto::service::{class, code};
 use proto::volume::VolumeRow;
 use types::ids::{BlobId, ChunkId, Partition};
 
-use super::listing;
 use super::removal::safety;
 use super::status::{StatusCache, disk_entries};
 use super::trash::list_trash;
 use super::uploads::unfinished_uploads;
 use super::volumes::VolumeWatch;
+use super::{listing, trees};
+use crate::apply::trees::exists as is_tree;
 use crate::apply::txn::Txn;
 use crate::apply::txn::prost_free::Row;
 use crate::apply::{snapshots, volumes};
@@ -74,6 +75,9 @@ impl Queries {
                     view.buckets.push(BucketRow::from_bytes(&value)?);
                 }
             }
+            Some(Ask::Tree(ask)) => view = trees::answer(context, &ask)?,
+            Some(Ask::Object(ask)) if is_tree(&txn, ask.bucket)? => view = trees::object(context, &ask)?,
+            Some(Ask::Objects(ask)) if is_tree(&txn, ask.bucket)? => view = trees::objects(context, &ask)?,
             Some(Ask::Object(ask)) => {
                 let partition = Partition((ask.bucket >> 48) as u16);
                 let row: Option<ObjectRow> = txn.get(&keys::object(partition, ask.bucket, &ask.key))?;
@@ -155,6 +159,7 @@ fn bucket_of(ask: &Ask) -> Option<u64> {
         Ask::Objects(ask) => Some(ask.bucket),
         Ask::Uploads(ask) => Some(ask.bucket),
         Ask::Parts(ask) => Some(ask.bucket),
+        Ask::Tree(ask) => Some(ask.bucket),
         _ => None,
     }
 }

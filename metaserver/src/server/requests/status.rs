@@ -117,7 +117,7 @@ fn compute(parts: &Parts, now: Instant) -> Result<StatusView, MetaServerError> {
 fn is_used(context: &Context) -> Result<bool, MetaServerError> {
     let txn = Txn::new(context.replica.store());
     // These tables include the contents of the trash.
-    let tables = [keys::table::OBJECT, keys::table::PART, keys::table::VOLUME_CHUNK];
+    let tables = [keys::table::OBJECT, keys::table::PART, keys::table::VOLUME_CHUNK, keys::table::TREE_ROW];
     for table in tables {
         if !txn.scan_prefix(&[table], 1)?.is_empty() {
             return Ok(true);

@@ -1,11 +1,12 @@
 //! The list of buckets in the trash.
 
 use proto::keys;
+use proto::keys::partition_of;
 use proto::rows::{ObjectGlance, TrashRow};
 use proto::trash::TrashEntry;
 
 use crate::apply::txn::prost_free::Row;
-use crate::server::context::{Context, partition_of};
+use crate::server::context::Context;
 use crate::store::StoreFault;
 
 /// Objects of a bucket that are counted for a list.
@@ -17,6 +18,15 @@ pub(super) fn list_trash(context: &Context) -> Result<Vec<TrashEntry>, StoreFaul
 }
 
 fn counted(context: &Context, row: TrashRow) -> Result<TrashEntry, StoreFault> {
+    // A tree knows its totals until its purge begins.
+    if let Ok(status) = context.read_tree(row.bucket.id, |tree| tree::operations::status(tree)) {
+        return Ok(TrashEntry {
+            row,
+            objects: status.usage.files as u64,
+            bytes: status.usage.bytes as u64,
+            more: false,
+        });
+    }
     let prefix = keys::object(partition_of(row.bucket.id), row.bucket.id, "");
     let start = prefix.as_slice().max(&row.purged_upto);
     let (mut objects, mut bytes, mut more, mut fault) = (0, 0, false, None);

@@ -7,9 +7,9 @@ use proto::rows::{ClusterRow, PartRow, UploadRow};
 
 use super::{World, story};
 use crate::apply::txn::Txn;
-use crate::server::context::partition_of;
 use crate::server::maintenance::upload_expiry::old_uploads;
 use crate::server::requests::uploads::unfinished_uploads;
+use proto::keys::partition_of;
 
 impl World {
     async fn part(&self, sequence: u64, bucket: u64, upload: u64) {

@@ -1,0 +1,60 @@
+//! What the parts of one mount share.
+
+use std::cell::{Cell, RefCell};
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use platform::Platform;
+use tokio::sync::Semaphore;
+
+use super::content;
+use super::fragments::Fragments;
+use super::remote::{Result, TreeClient};
+use crate::object::Objects;
+
+/// Written bytes that a mount holds until they are committed.
+pub(super) const DIRTY_BYTES_MAX: usize = 64 << 20;
+/// Large batches being stored at once. More would only queue at the disks, in front of small ones.
+const UPLOADS_MAX: usize = 2;
+
+pub(super) struct Context {
+    pub tree: TreeClient,
+    pub objects: Objects,
+    /// One permit for each dirty byte.
+    pub dirty_budget: Arc<Semaphore>,
+    pub uploads: Semaphore,
+    /// The pool's free bytes as last heard, less what this mount has written since.
+    pub free_bytes: Cell<u64>,
+    /// A snapshot waits for the mounts to flush, so nothing is buffered.
+    pub is_snapshot_pending: Cell<bool>,
+    /// Random at the start; changes whenever buffered writes are dropped.
+    pub write_verifier: Cell<u64>,
+    pub fragments: RefCell<Fragments>,
+}
+
+impl Context {
+    pub fn new(tree: TreeClient, objects: Objects) -> Context {
+        Context {
+            write_verifier: Cell::new(tree.meta().platform().random().next_u64()),
+            tree,
+            objects,
+            dirty_budget: Arc::new(Semaphore::new(DIRTY_BYTES_MAX)),
+            uploads: Semaphore::new(UPLOADS_MAX),
+            free_bytes: Cell::new(0),
+            is_snapshot_pending: Cell::new(false),
+            fragments: RefCell::default(),
+        }
+    }
+
+    pub fn platform(&self) -> &Platform {
+        self.tree.meta().platform()
+    }
+
+    /// Reads committed bytes.
+    pub async fn read(&self, inode: u64, range: Range<u64>) -> Result<Bytes> {
+        let content = content::read(&self.tree, self.objects.reader(), inode, range.clone()).await?;
+        self.fragments.borrow_mut().note_read(inode, range.start, content.piece_count);
+        Ok(content.bytes)
+    }
+}

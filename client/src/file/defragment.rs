@@ -1,0 +1,76 @@
+//! The worker that rewrites stretches of many small pieces as one. It loses against any concurrent write to the stretch.
+
+use std::ops::Range;
+use std::rc::Rc;
+use std::time::Duration;
+
+use platform::worker::{Next, Worker};
+use proto::tree::change::{Change, Rewrite};
+use proto::tree::errno::Errno;
+
+use super::content;
+use super::context::Context;
+use super::fragments::{PIECES, WINDOW};
+use super::remote::Result;
+
+const IDLE: Duration = Duration::from_secs(1);
+/// Pause nine times as long as a window took (10 % duty cycle).
+const PAUSE_FACTOR: u32 = 9;
+/// Rewriting takes space before it frees any.
+const FREE_BYTES_MIN: u64 = 64 << 20;
+
+pub(super) struct Defragmenter {
+    context: Rc<Context>,
+    rewritten_count: u64,
+}
+
+impl Defragmenter {
+    pub fn new(context: Rc<Context>) -> Defragmenter {
+        Defragmenter { context, rewritten_count: 0 }
+    }
+
+    async fn window(&mut self, inode: u64, start: u64) -> Result<()> {
+        let (map, _) =
+            content::map(&self.context.tree, self.context.objects.reader(), inode, start..start + WINDOW).await?;
+        // Holes stay holes.
+        let stretches = map.spans.chunk_by(|one, next| one.piece.start + one.piece.len == next.piece.start);
+        for spans in stretches.filter(|spans| spans.len() >= PIECES) {
+            let last = &spans[spans.len() - 1].piece;
+            self.rewrite(inode, spans[0].piece.start..last.start + last.len).await?;
+            self.rewritten_count += 1;
+        }
+        Ok(())
+    }
+
+    async fn rewrite(&self, inode: u64, range: Range<u64>) -> Result<()> {
+        let Context { tree, objects, .. } = &*self.context;
+        let (session, offset) = (tree.session().await?, range.start);
+        let (map, _) = content::map(tree, objects.reader(), inode, range).await?;
+        let bytes = content::fetch(objects.reader(), offset, &map).await.map_err(|_| Errno::Io)?;
+        let (body, _pins) = objects.store_run(tree.partition(), offset, &[bytes]).await.map_err(|_| Errno::Io)?;
+        tree.change_in(session, Change::Rewrite(Rewrite { inode, offset, body, fingerprint: map.fingerprint })).await?;
+        Ok(())
+    }
+}
+
+impl Worker for Defragmenter {
+    fn name(&self) -> String {
+        "file-defragmentation".into()
+    }
+
+    fn state(&self) -> String {
+        format!("bucket {}: {} stretches rewritten", self.context.tree.bucket(), self.rewritten_count)
+    }
+
+    async fn step(&mut self) -> Next {
+        let due = self.context.fragments.borrow_mut().next_due();
+        let Some((inode, start)) = due.filter(|_| self.context.free_bytes.get() >= FREE_BYTES_MIN) else {
+            return Next::After(IDLE);
+        };
+        let began = self.context.platform().clock().now();
+        if let Err(errno) = self.window(inode, start).await {
+            tracing::debug!(inode, start, %errno, "a window stays fragmented");
+        }
+        Next::After(self.context.platform().clock().now().saturating_since(began).min(IDLE) * PAUSE_FACTOR)
+    }
+}

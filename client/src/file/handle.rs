@@ -1,0 +1,285 @@
+//! An open file: reads, writes and locks. Permissions are the gateway's to check.
+
+use std::cell::Cell;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_recursion::async_recursion as boxed;
+use bytes::Bytes;
+use proto::tree::change::{Allocate, Caller, Change, SetLock};
+use proto::tree::errno::Errno;
+use proto::tree::query::Question;
+use proto::tree::rows::{Lock, LockKind};
+use tokio::sync::OwnedSemaphorePermit;
+use tree::content::{FILE_SIZE_MAX, end_of};
+
+use super::content;
+use super::context::Context;
+use super::dirty::Position;
+use super::open_files::{OpenFile, OpenFiles};
+use super::read_ahead::{ReadAhead, Streak};
+use super::remote::{Result, SendError};
+
+/// The most bytes of one read or write.
+pub const IO_LEN_MAX: usize = 16 << 20;
+/// What a write costs of the budget at least, for its bookkeeping.
+const WRITE_COST_MIN: usize = 128;
+/// A waiting lock is tested again after a pause that doubles between these.
+const LOCK_PAUSE_MIN: Duration = Duration::from_millis(1);
+const LOCK_PAUSE_MAX: Duration = Duration::from_millis(50);
+
+/// An open file or directory. While it exists the file is not purged. If it is dropped, its writes are still committed.
+pub struct Handle {
+    context: Rc<Context>,
+    files: Rc<OpenFiles>,
+    read_ahead: Rc<ReadAhead>,
+    pub(super) file: Rc<OpenFile>,
+    id: u64,
+    streak: Cell<Streak>,
+    /// Failed batches of the file that were before the open or have been reported.
+    known_failures: Cell<u64>,
+    lock_losses_at_open: u64,
+}
+
+impl Handle {
+    pub(super) fn new(
+        context: &Rc<Context>,
+        files: &Rc<OpenFiles>,
+        read_ahead: &Rc<ReadAhead>,
+        inode: u64,
+        id: u64,
+    ) -> Handle {
+        let file = files.open(context, inode);
+        Handle {
+            context: Rc::clone(context),
+            files: Rc::clone(files),
+            read_ahead: Rc::clone(read_ahead),
+            id,
+            streak: Cell::default(),
+            known_failures: Cell::new(file.writes.failures().count),
+            lock_losses_at_open: file.locks.loss_count(context.tree.meta().session()),
+            file,
+        }
+    }
+
+    /// Unique within its mount.
+    pub fn id(&self) -> u64 {
+        self.id
+    }
+
+    /// The file's number.
+    pub fn inode(&self) -> u64 {
+        self.file.inode
+    }
+
+    /// Returns fewer bytes only at the end of the file. It sees all writes of this mount, and at least those of other mounts that
+    /// were committed before this mount last asked for the file's attributes.
+    #[boxed(?Send)]
+    pub async fn read(&self, offset: u64, len: usize) -> Result<Bytes> {
+        self.check_locks()?;
+        self.file.writes.drain().await?;
+        let (start, committed) = (offset.min(FILE_SIZE_MAX), self.file.writes.committed());
+        let range = start..start + len.min(IO_LEN_MAX) as u64;
+        self.streak.update(|streak| streak.after(committed.version, &range));
+        self.read_ahead.read(&self.context, self.inode(), committed, self.streak.get(), range).await
+    }
+
+    /// Buffers a write, or commits it if space is short. Fails while an earlier failure waits to be reported by [`Handle::flush`].
+    #[boxed(?Send)]
+    pub async fn write(&self, position: Position, data: Bytes) -> Result<()> {
+        let end = self.buffer(position, data).await?;
+        if self.file.writes.may_buffer(end) { Ok(()) } else { self.flush().await }
+    }
+
+    /// Writes and commits.
+    #[boxed(?Send)]
+    pub async fn write_through(&self, position: Position, data: Bytes) -> Result<()> {
+        self.buffer(position, data).await?;
+        self.flush().await
+    }
+
+    /// `fsync`: makes the file's writes durable and visible everywhere. Reports, once, that buffered writes were dropped.
+    #[boxed(?Send)]
+    pub async fn flush(&self) -> Result<()> {
+        let known = self.known_failures.get();
+        self.file.writes.drain().await?;
+        let failures = self.file.writes.failures();
+        self.known_failures.set(failures.count);
+        if failures.count == known { self.check_locks() } else { Err(failures.last) }
+    }
+
+    /// `fallocate`.
+    #[boxed(?Send)]
+    pub async fn allocate(&self, allocate: Allocate) -> Result<()> {
+        self.check_locks()?;
+        self.file.writes.drain().await?;
+        let change = Change::Allocate(Allocate { inode: self.inode(), ..allocate });
+        let changed = self.context.tree.change_fenced(self.file.locks.session(), &Caller::default(), change).await?;
+        self.file.writes.observe(&changed.attributes);
+        Ok(())
+    }
+
+    /// `SEEK_DATA`.
+    #[boxed(?Send)]
+    pub async fn seek_data(&self, offset: u64) -> Result<u64> {
+        self.file.writes.drain().await?;
+        let mut len: u64 = 1 << 16;
+        loop {
+            let (map, size) = self.map(offset, len).await?;
+            match map.spans.first() {
+                Some(span) => return Ok(span.piece.start),
+                None if map.end >= size => return Err(Errno::PastEnd),
+                None => len = len.saturating_mul(32),
+            }
+        }
+    }
+
+    /// `SEEK_HOLE`.
+    #[boxed(?Send)]
+    pub async fn seek_hole(&self, offset: u64) -> Result<u64> {
+        self.file.writes.drain().await?;
+        let (mut at, mut len) = (offset, 1_u64 << 16);
+        loop {
+            let (map, size) = self.map(at, len).await?;
+            if offset >= size {
+                return Err(Errno::PastEnd);
+            }
+            at = map.spans.iter().fold(at, |at, span| if span.piece.start == at { at + span.piece.len } else { at });
+            if at < map.end || at >= size {
+                return Ok(at);
+            }
+            len = len.saturating_mul(32);
+        }
+    }
+
+    /// A lock that stands in the way of this one. Its `pid` is 0 if another mount holds it.
+    #[boxed(?Send)]
+    pub async fn test_lock(&self, lock: Lock) -> Result<Option<Lock>> {
+        let _turn = self.file.locks.turn.lock().await;
+        let session = self.context.tree.session().await?;
+        let wanted = SetLock { inode: self.inode(), lock: Lock { session, ..lock } };
+        let conflict = self.context.tree.ask(Question::TestLock(wanted)).await?.conflict;
+        Ok(conflict.map(|held| Lock { pid: if held.session == session { held.pid } else { 0 }, ..held }))
+    }
+
+    /// Takes, changes or releases a lock, or fails with EAGAIN. Writes are committed first, so the next holder sees them.
+    #[boxed(?Send)]
+    pub async fn try_lock(&self, lock: Lock) -> Result<()> {
+        let (tree, locks) = (&self.context.tree, &self.file.locks);
+        let _turn = locks.turn.lock().await;
+        self.file.writes.drain().await?;
+        loop {
+            let session = tree.session().await?;
+            self.check_locks()?;
+            if lock.kind() == LockKind::Unlocked && !locks.holds((lock.owner, lock.is_flock)) {
+                return Ok(());
+            }
+            match locks.set(tree, session, self.id, SetLock { inode: self.inode(), lock }).await {
+                Err(SendError::NotApplied) => {}
+                Err(SendError::Refused(Errno::WouldBlock)) if lock.is_flock => {
+                    // As on Linux, a failed conversion gives up the old lock; otherwise two upgrades would wait for each other.
+                    locks.release(tree, self.inode(), (lock.owner, true)).await?;
+                    return Err(Errno::WouldBlock);
+                }
+                done => return Ok(done?),
+            }
+        }
+    }
+
+    /// Waits for a lock, or fails with EINTR once `is_interrupted` is set.
+    #[boxed(?Send)]
+    pub async fn wait_for_lock(&self, lock: Lock, is_interrupted: &Cell<bool>) -> Result<()> {
+        let (mut result, mut pause) = (self.try_lock(lock).await, LOCK_PAUSE_MIN);
+        while result == Err(Errno::WouldBlock) {
+            self.context.platform().clock().sleep(pause).await;
+            pause = (pause * 2).min(LOCK_PAUSE_MAX);
+            if is_interrupted.get() {
+                return Err(Errno::Interrupted);
+            }
+            if self.test_lock(lock).await?.is_none() {
+                result = self.try_lock(lock).await;
+            }
+        }
+        result
+    }
+
+    /// Releases a process's `fcntl` locks on the file, as closing any of its descriptors does.
+    #[boxed(?Send)]
+    pub async fn release_locks_of(&self, owner: u64) -> Result<()> {
+        if !self.file.locks.holds((owner, false)) {
+            return Ok(());
+        }
+        let _turn = self.file.locks.turn.lock().await;
+        self.file.writes.drain().await?;
+        self.file.locks.release(&self.context.tree, self.inode(), (owner, false)).await
+    }
+
+    /// The last close: releases the locks that were taken through this handle, after the writes, however long that takes.
+    #[boxed(?Send)]
+    pub async fn release(&self) {
+        let _turn = self.file.locks.turn.lock().await;
+        for owner in self.file.locks.of_handle(self.id) {
+            while self.file.writes.drain().await.is_err() {}
+            if let Err(errno) = self.file.locks.release(&self.context.tree.without_timeout(), self.inode(), owner).await
+            {
+                tracing::debug!(%errno, "a lock went with its session or its file");
+            }
+        }
+    }
+
+    /// Fails if locks on the file were lost since it was opened: another client may have changed what they protected.
+    pub fn check_locks(&self) -> Result<()> {
+        let losses = self.file.locks.loss_count(self.context.tree.meta().session());
+        if losses == self.lock_losses_at_open { Ok(()) } else { Err(Errno::Io) }
+    }
+
+    /// Adds a write to the file's batch and returns where it is expected to end.
+    async fn buffer(&self, position: Position, data: Bytes) -> Result<u64> {
+        let writes = &self.file.writes;
+        let start = if let Position::At(offset) = position { offset } else { writes.committed().size };
+        let end = end_of(start, data.len() as u64)?;
+        match data.len() {
+            _ if tree::inode::is_in_snapshot(self.inode()) => return Err(Errno::ReadOnly),
+            0 => return Ok(0),
+            1..=IO_LEN_MAX => {}
+            _ => return Err(Errno::Invalid),
+        }
+        let budget = self.reserve(data.len().max(WRITE_COST_MIN) as u32).await?;
+        self.check_locks()?;
+        if writes.failures().count != self.known_failures.get() {
+            return Err(writes.failures().last);
+        }
+        writes.add(position, data, budget, self.file.locks.session());
+        Ok(end)
+    }
+
+    async fn reserve(&self, len: u32) -> Result<OwnedSemaphorePermit> {
+        let context = &self.context;
+        if let Ok(budget) = Arc::clone(&context.dirty_budget).try_acquire_many_owned(len) {
+            return Ok(budget);
+        }
+        // Batches under way will free some. Without any, the budget is spread over files that are still gathering.
+        if context.uploads.available_permits() > 0 {
+            self.files.send_all();
+        }
+        let waiting = Arc::clone(&context.dirty_budget).acquire_many_owned(len);
+        context
+            .platform()
+            .clock()
+            .timeout(context.tree.timeout(), waiting)
+            .await
+            .map_err(|_| Errno::Io)?
+            .map_err(|_| Errno::Io)
+    }
+
+    async fn map(&self, offset: u64, len: u64) -> Result<(proto::tree::query::FileMap, u64)> {
+        content::map(
+            &self.context.tree,
+            self.context.objects.reader(),
+            self.inode(),
+            offset..offset.saturating_add(len),
+        )
+        .await
+    }
+}

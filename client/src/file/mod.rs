@@ -1,0 +1,20 @@
+//! Files: the mount core that FUSE and NFS share.
+//!
+//! Names and attributes are never cached: every one is asked of the leader, so all mounts agree. Only content is buffered:
+//! writes for at most half a second, and blocks read ahead for as long as the file's version stays the same.
+//! What an operation means is decided by the crate `tree`, in the metaserver.
+
+pub(crate) mod content;
+mod context;
+mod defragment;
+pub mod dirty;
+mod fragments;
+pub mod handle;
+mod locks;
+pub mod mount;
+mod open_files;
+mod read_ahead;
+pub mod remote;
+mod reporter;
+pub mod space;
+mod write_behind;

@@ -1,0 +1,89 @@
+//! The files that a mount has open, and its promise about orphans: one that it has reported as closed it never opens again.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+
+use proto::tree::query::Poll;
+use proto::tree::rows::{Attributes, MountRow};
+
+use super::context::Context;
+use super::locks::LockOwners;
+use super::remote::Result;
+use super::write_behind::WriteBehind;
+
+/// What the handles of one file share.
+pub(super) struct OpenFile {
+    pub inode: u64,
+    pub writes: Rc<WriteBehind>,
+    pub locks: LockOwners,
+}
+
+#[derive(Default)]
+pub(super) struct OpenFiles {
+    /// A file is open while a handle holds it too, or it has writes to commit.
+    files: RefCell<BTreeMap<u64, Rc<OpenFile>>>,
+    promise: RefCell<OrphanPromise>,
+    /// Shared by creates until their file is in `files`: it could lose its name before the outcome arrives.
+    pub creating: tokio::sync::RwLock<()>,
+}
+
+#[derive(Default)]
+struct OrphanPromise {
+    upto: u64,
+    except: BTreeSet<u64>,
+}
+
+impl OpenFiles {
+    pub fn get(&self, inode: u64) -> Option<Rc<OpenFile>> {
+        self.files.borrow().get(&inode).cloned()
+    }
+
+    pub fn open(&self, context: &Rc<Context>, inode: u64) -> Rc<OpenFile> {
+        let new = || OpenFile {
+            inode,
+            writes: Rc::new(WriteBehind::new(Rc::clone(context), inode)),
+            locks: LockOwners::default(),
+        };
+        Rc::clone(self.files.borrow_mut().entry(inode).or_insert_with(|| Rc::new(new())))
+    }
+
+    /// Whether the file is safe from being purged, provided it was entered here before its attributes were asked for.
+    pub fn may_open(&self, attributes: &Attributes) -> bool {
+        let promise = self.promise.borrow();
+        attributes.links > 0 || attributes.orphan > promise.upto || promise.except.contains(&attributes.inode)
+    }
+
+    /// Forgets closed files and extends the promise to the orphans of a poll. Returns what to report.
+    pub async fn promise(&self, poll: Poll) -> MountRow {
+        let _no_creates = if poll.orphans.is_empty() { None } else { Some(self.creating.write().await) };
+        let (mut files, mut promise) = (self.files.borrow_mut(), self.promise.borrow_mut());
+        files.retain(|_, file| Rc::strong_count(file) > 1 || file.writes.is_dirty());
+        promise.upto = promise.upto.max(poll.orphans_upto);
+        promise.except.extend(poll.orphans);
+        promise.except.retain(|inode| files.contains_key(inode));
+        MountRow {
+            orphans_upto: promise.upto,
+            open_orphans: promise.except.iter().copied().collect(),
+            flushed_request: 0,
+        }
+    }
+
+    pub fn is_any_dirty(&self) -> bool {
+        self.files.borrow().values().any(|file| file.writes.is_dirty())
+    }
+
+    pub fn send_all(&self) {
+        self.files.borrow().values().for_each(|file| file.writes.send());
+    }
+
+    /// Waits until all writes so far are committed or have failed.
+    pub async fn drain_all(&self) -> Result<()> {
+        self.send_all();
+        let dirty: Vec<_> = self.files.borrow().values().filter(|file| file.writes.is_dirty()).cloned().collect();
+        for file in dirty {
+            file.writes.drain().await?;
+        }
+        Ok(())
+    }
+}

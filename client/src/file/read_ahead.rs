@@ -1,0 +1,117 @@
+//! Read-ahead: blocks fetched in front of sequential readers. A block serves only the version of the file it was fetched for.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::FutureExt;
+use futures_util::future::Shared;
+use platform::clock::Instant;
+use platform::tasks::TaskHandle;
+
+use super::content;
+use super::context::Context;
+use super::remote::Result;
+use super::write_behind::Committed;
+
+const BLOCK: u64 = 1 << 20;
+/// Blocks of a mount, and in front of one reader.
+const BLOCKS_MAX: usize = 128;
+const AHEAD_MAX: u64 = 4;
+/// Read-ahead begins after this many bytes in sequence.
+const SEQUENTIAL_BYTES: u64 = 128 << 10;
+const BLOCK_LIFETIME: Duration = Duration::from_secs(10);
+
+/// How sequentially one handle reads.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Streak {
+    version: u64,
+    end: u64,
+    len: u64,
+}
+
+impl Streak {
+    /// After one more read. Kernels send large reads side by side, so those may arrive slightly out of order.
+    pub fn after(self, version: u64, range: &Range<u64>) -> Streak {
+        let len = range.end - range.start;
+        let goes_on = version == self.version && self.end > 0 && range.start.abs_diff(self.end) <= 4 * len;
+        Streak { version, end: range.end, len: if goes_on { self.len + len } else { 0 } }
+    }
+}
+
+struct Block {
+    bytes: Shared<TaskHandle<Result<Bytes>>>,
+    version: u64,
+    unread: u64,
+    expires: Instant,
+}
+
+/// The blocks of a mount, by inode and index.
+#[derive(Default)]
+pub(super) struct ReadAhead(RefCell<BTreeMap<(u64, u64), Block>>);
+
+impl ReadAhead {
+    pub async fn read(
+        &self,
+        context: &Rc<Context>,
+        inode: u64,
+        file: Committed,
+        streak: Streak,
+        range: Range<u64>,
+    ) -> Result<Bytes> {
+        if streak.len < SEQUENTIAL_BYTES {
+            return context.read(inode, range).await;
+        }
+        let first = range.start.div_ceil(BLOCK);
+        let end = range.end.div_ceil(BLOCK) + streak.len.div_ceil(BLOCK).min(AHEAD_MAX);
+        (first..end.min(file.size.div_ceil(BLOCK))).for_each(|index| self.fetch(context, (inode, index), file));
+        let mut parts = Vec::new();
+        for index in range.start / BLOCK..range.end.div_ceil(BLOCK) {
+            let wanted = range.start.max(index * BLOCK)..range.end.min((index + 1) * BLOCK);
+            let part = match self.take(inode, file.version, &wanted).await {
+                Some(part) => part,
+                None => context.read(inode, wanted.clone()).await?,
+            };
+            let is_end_of_file = (part.len() as u64) < wanted.end - wanted.start;
+            parts.push(part);
+            if is_end_of_file {
+                break;
+            }
+        }
+        Ok(content::joined(parts))
+    }
+
+    /// Drops the blocks that readers have left behind.
+    pub fn expire(&self, now: Instant) {
+        self.0.borrow_mut().retain(|_, block| block.expires > now);
+    }
+
+    fn fetch(&self, context: &Rc<Context>, key: (u64, u64), file: Committed) {
+        let mut blocks = self.0.borrow_mut();
+        if blocks.get(&key).map_or(blocks.len() >= BLOCKS_MAX, |block| block.version == file.version) {
+            return;
+        }
+        let (reader, inode, start) = (Rc::clone(context), key.0, key.1 * BLOCK);
+        let bytes =
+            context.platform().tasks().spawn(async move { reader.read(inode, start..start + BLOCK).await }).shared();
+        let expires = context.platform().clock().now() + BLOCK_LIFETIME;
+        blocks.insert(key, Block { bytes, version: file.version, unread: BLOCK.min(file.size - start), expires });
+    }
+
+    /// A range inside one block, if that block was fetched.
+    async fn take(&self, inode: u64, version: u64, range: &Range<u64>) -> Option<Bytes> {
+        let (key, len) = ((inode, range.start / BLOCK), range.end - range.start);
+        let coming = self.0.borrow().get(&key).filter(|block| block.version == version)?.bytes.clone();
+        let bytes = coming.await.ok()?.ok()?;
+        let is_used_up = |_: &(u64, u64), block: &mut Block| {
+            block.unread = block.unread.saturating_sub(len);
+            block.unread == 0
+        };
+        self.0.borrow_mut().extract_if(key..=key, is_used_up).for_each(drop);
+        let start = bytes.len().min((range.start % BLOCK) as usize);
+        Some(bytes.slice(start..bytes.len().min(start + len as usize)))
+    }
+}

@@ -1,0 +1,207 @@
+//! Commands and queries of one tree. They wait through leader changes and restarts.
+
+use std::time::Duration;
+
+use async_recursion::async_recursion as boxed;
+use proto::meta::{Body, ChunkEntry, refusal};
+use proto::query::Ask;
+use proto::service::code;
+use proto::tree::change::{Action, Caller, Change, ChangeTree, Changed, Dentry, ManageTree, SnapshotName};
+use proto::tree::errno::Errno;
+use proto::tree::query::{AskInode, AskStatus, AskTree, Question, TreeStatus, TreeView};
+use proto::tree::rows::SnapshotRow;
+use tree::inode::ROOT;
+use types::ids::Partition;
+
+use crate::meta::{MetaClient, MetaError};
+
+/// The result of an operation on files.
+pub type Result<T> = std::result::Result<T, Errno>;
+
+/// As a timeout: never give up.
+pub const FOR_EVER: Duration = Duration::from_secs(10 * 365 * 86_400);
+/// Between two looks whether a requested snapshot has been taken.
+const SNAPSHOT_POLL: Duration = Duration::from_millis(50);
+
+/// Why a command has no outcome.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum SendError {
+    /// The tree refused it.
+    Refused(Errno),
+    /// Its session or its chunks were gone before it arrived: it may be made again.
+    NotApplied,
+    /// It may or may not have been applied.
+    Unknown,
+}
+
+impl From<SendError> for Errno {
+    fn from(error: SendError) -> Errno {
+        match error {
+            SendError::Refused(errno) => errno,
+            SendError::NotApplied | SendError::Unknown => Errno::Io,
+        }
+    }
+}
+
+/// One tree bucket. Cheap to clone.
+#[derive(Clone)]
+pub struct TreeClient {
+    meta: MetaClient,
+    bucket: u64,
+    timeout: Duration,
+}
+
+impl TreeClient {
+    /// A call that no leader has answered after `timeout` fails with EIO. Calls to a bucket that is no tree fail with ESTALE.
+    pub fn new(meta: MetaClient, bucket: u64, timeout: Duration) -> TreeClient {
+        TreeClient { meta, bucket, timeout }
+    }
+
+    /// The bucket's number.
+    pub fn bucket(&self) -> u64 {
+        self.bucket
+    }
+
+    /// The metadata client beneath.
+    pub fn meta(&self) -> &MetaClient {
+        &self.meta
+    }
+
+    /// Asks as root.
+    #[boxed(?Send)]
+    pub async fn ask(&self, question: Question) -> Result<TreeView> {
+        Ok(self.ask_as(&Caller::default(), question).await?.0)
+    }
+
+    /// Looks a path up from the root of the tree, without following symbolic links.
+    #[boxed(?Send)]
+    pub async fn resolve(&self, path: &[u8]) -> Result<TreeView> {
+        let mut view = self.ask(Question::Stat(AskInode { inode: ROOT })).await?;
+        for name in path.split(|byte| *byte == b'/').filter(|name| !name.is_empty()) {
+            view = self.ask(Question::Lookup(Dentry::new(view.attributes.inode, name))).await?;
+        }
+        Ok(view)
+    }
+
+    /// Totals, snapshots and pending work.
+    #[boxed(?Send)]
+    pub async fn status(&self) -> Result<TreeStatus> {
+        self.ask(Question::Status(AskStatus {})).await?.status.ok_or(Errno::Io)
+    }
+
+    /// Carries out an operator's command.
+    #[boxed(?Send)]
+    pub async fn manage(&self, action: Action) -> Result<()> {
+        self.complete(None, Body::ManageTree(ManageTree { bucket: self.bucket, action: Some(action) })).await.map(drop)
+    }
+
+    /// Requests a snapshot and waits until the mounts have flushed and it is taken.
+    #[boxed(?Send)]
+    pub async fn take_snapshot(&self, name: &str) -> Result<SnapshotRow> {
+        self.manage(Action::TakeSnapshot(SnapshotName { name: name.to_owned() })).await?;
+        loop {
+            let status = self.status().await?;
+            if status.requested.iter().all(|snapshot| snapshot.name != name) {
+                return status.snapshots.into_iter().find(|snapshot| snapshot.name == name).ok_or(Errno::NotFound);
+            }
+            self.meta.platform().clock().sleep(SNAPSHOT_POLL).await;
+        }
+    }
+
+    pub(super) fn timeout(&self) -> Duration {
+        self.timeout
+    }
+
+    /// The same tree, for work that no application waits for.
+    pub(super) fn without_timeout(&self) -> TreeClient {
+        TreeClient { timeout: FOR_EVER, ..self.clone() }
+    }
+
+    pub(super) fn partition(&self) -> Partition {
+        proto::keys::partition_of(self.bucket)
+    }
+
+    /// The answer, and the layouts of the chunks it names.
+    #[boxed(?Send)]
+    pub(super) async fn ask_as(&self, caller: &Caller, question: Question) -> Result<(TreeView, Vec<ChunkEntry>)> {
+        let ask =
+            Ask::Tree(Box::new(AskTree { bucket: self.bucket, caller: caller.clone(), question: Some(question) }));
+        let view = self.meta.query_within(ask, self.timeout).await.map_err(classify)?;
+        let answer = *view.tree.ok_or(Errno::Stale)?;
+        match answer.refusal {
+            refusal::NONE => Ok((answer, view.chunks)),
+            code => Err(Errno::of_refusal(code).unwrap_or(Errno::Io)),
+        }
+    }
+
+    /// Carries out a change that names no stored bytes, in whichever session the process has.
+    pub(super) async fn change(&self, caller: &Caller, change: Change) -> Result<Changed> {
+        self.change_fenced(None, caller, change).await
+    }
+
+    /// The same, but it fails with EIO if it relies on a lock whose session has ended.
+    pub(super) async fn change_fenced(
+        &self,
+        lock_session: Option<u64>,
+        caller: &Caller,
+        change: Change,
+    ) -> Result<Changed> {
+        self.complete(lock_session, self.body(caller, change)).await
+    }
+
+    /// Carries out a change only if `session` is still alive.
+    pub(super) async fn change_in(&self, session: u64, change: Change) -> std::result::Result<Changed, SendError> {
+        self.send(session, self.body(&Caller::default(), change)).await
+    }
+
+    /// The process's session, registering one if it has none.
+    pub(super) async fn session(&self) -> Result<u64> {
+        let clock = self.meta.platform().clock();
+        let deadline = clock.now() + self.timeout;
+        loop {
+            match self.meta.register().await {
+                Err(MetaError::Unavailable(_)) if clock.now() < deadline => {}
+                registered => return Ok(registered.map_err(classify)?),
+            }
+        }
+    }
+
+    fn body(&self, caller: &Caller, change: Change) -> Body {
+        Body::ChangeTree(ChangeTree { bucket: self.bucket, caller: caller.clone(), change: Some(change) })
+    }
+
+    #[boxed(?Send)]
+    async fn complete(&self, lock_session: Option<u64>, mut body: Body) -> Result<Changed> {
+        loop {
+            match self.send(lock_session.unwrap_or(self.session().await?), body.clone()).await {
+                Ok(changed) if changed.is_partial => {
+                    // The first step has checked the guard, and changed the ctime.
+                    if let Body::ChangeTree(ChangeTree { change: Some(Change::SetAttributes(set)), .. }) = &mut body {
+                        set.if_changed = None;
+                    }
+                }
+                Err(SendError::NotApplied) if lock_session.is_none() => {}
+                done => return Ok(done?),
+            }
+        }
+    }
+
+    async fn send(&self, session: u64, body: Body) -> std::result::Result<Changed, SendError> {
+        let outcome =
+            self.meta.command_in_session(session, self.partition(), body, self.timeout).await.map_err(classify)?;
+        Ok(outcome.changed.unwrap_or_default())
+    }
+}
+
+pub(super) fn classify(error: MetaError) -> SendError {
+    match error {
+        MetaError::Refused { code, .. } if let Some(errno) = Errno::of_refusal(code) => SendError::Refused(errno),
+        MetaError::Refused { code: refusal::NO_BUCKET, .. } => SendError::Refused(Errno::Stale),
+        MetaError::SessionEnded | MetaError::Refused { code: refusal::CHUNK, .. } => SendError::NotApplied,
+        MetaError::Failed(failure) if failure.code == code::FULL => SendError::Refused(Errno::NoSpace),
+        error => {
+            tracing::warn!(%error, "a call about files failed");
+            if matches!(error, MetaError::Unavailable(_)) { SendError::Unknown } else { SendError::Refused(Errno::Io) }
+        }
+    }
+}

@@ -1,0 +1,82 @@
+//! The worker that keeps a mount's row current: which orphans it has open, and that it has flushed for a snapshot.
+
+use std::collections::VecDeque;
+use std::rc::Rc;
+use std::time::Duration;
+
+use platform::worker::{Next, Worker};
+use proto::tree::change::{Change, Report};
+use proto::tree::errno::Errno;
+use proto::tree::query::{AskOrphans, Poll, Question};
+use proto::tree::rows::MountRow;
+
+use super::context::Context;
+use super::open_files::OpenFiles;
+use super::read_ahead::ReadAhead;
+use super::remote::Result;
+use super::space;
+
+const PERIOD: Duration = Duration::from_millis(500);
+/// Orphans are reported this many polls late, so that an open still succeeds if the name went just after its lookup.
+const POLLS_BEHIND: usize = 2;
+/// The pool's free space is asked for in every this many rounds.
+const SPACE_ROUNDS: u64 = 4;
+
+pub(super) struct Reporter {
+    context: Rc<Context>,
+    files: Rc<OpenFiles>,
+    read_ahead: Rc<ReadAhead>,
+    polls: VecDeque<Poll>,
+    /// The session and its row, as last committed.
+    reported: (u64, MountRow),
+    round_count: u64,
+}
+
+impl Reporter {
+    pub fn new(context: Rc<Context>, files: Rc<OpenFiles>, read_ahead: Rc<ReadAhead>) -> Reporter {
+        let polls = VecDeque::from(vec![Poll::default(); POLLS_BEHIND]);
+        Reporter { context, files, read_ahead, polls, reported: Default::default(), round_count: 0 }
+    }
+
+    /// Polls and reports once. The first round of a session registers the mount.
+    pub async fn round(&mut self) -> Result<()> {
+        let (context, tree) = (&self.context, &self.context.tree);
+        let session = tree.session().await?;
+        let after = self.polls.back().map_or(0, |poll| poll.orphans_upto);
+        let poll = tree.ask(Question::Poll(AskOrphans { after })).await?.poll.ok_or(Errno::Io)?;
+        context.is_snapshot_pending.set(poll.snapshot_request != 0);
+        let flushed_request = self.reported.1.flushed_request.max(poll.snapshot_request);
+        if flushed_request != self.reported.1.flushed_request {
+            self.files.drain_all().await?;
+        }
+        self.polls.push_back(poll);
+        let row = MountRow { flushed_request, ..self.files.promise(self.polls.pop_front().unwrap_or_default()).await };
+        if session != self.reported.0 || row != self.reported.1 {
+            tree.change_in(session, Change::Report(Report { mount: Some(row.clone()) })).await?;
+            self.reported = (session, row);
+        }
+        if self.round_count.is_multiple_of(SPACE_ROUNDS) {
+            context.free_bytes.set(space::pool_free_bytes(tree, context.objects.policy()).await?);
+        }
+        self.round_count += 1;
+        Ok(())
+    }
+}
+
+impl Worker for Reporter {
+    fn name(&self) -> String {
+        "mount-report".into()
+    }
+
+    fn state(&self) -> String {
+        format!("bucket {}: {} deleted files open", self.context.tree.bucket(), self.reported.1.open_orphans.len())
+    }
+
+    async fn step(&mut self) -> Next {
+        self.read_ahead.expire(self.context.platform().clock().now());
+        if let Err(errno) = self.round().await {
+            tracing::debug!(%errno, "the mount has not reported");
+        }
+        Next::After(PERIOD)
+    }
+}

@@ -1,0 +1,268 @@
+//! Write-behind of one file: writes gather into batches, which are stored side by side and committed in order.
+//!
+//! A batch keeps its bytes until it is committed, so it can store them again if its session ends. Two kinds are never sent again:
+//! appends whose fate is unknown, and writes made under a lock that ended with the session. A batch that fails takes all that
+//! were written before the failure was known with it, so that the file does not go on behind a gap.
+
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::try_join_all;
+use platform::tasks::TaskHandle;
+use proto::tree::change::{Change, Changed, Run, Write};
+use proto::tree::errno::Errno;
+use proto::tree::rows::Attributes;
+use tokio::sync::{Notify, OwnedSemaphorePermit};
+
+use super::context::{Context, DIRTY_BYTES_MAX};
+use super::dirty::{Dirty, DirtyRun, Position};
+use super::remote::{Result, SendError};
+use crate::chunk::writer::Pin;
+use crate::object::api::ObjectError;
+
+/// A batch is sent when it has this many bytes or runs, or is this old.
+const BATCH_BYTES: usize = 8 << 20;
+const BATCH_RUNS: usize = 256;
+const BATCH_AGE: Duration = Duration::from_millis(500);
+/// A batch above this size waits for its turn to be stored.
+const LARGE_BYTES: usize = 1 << 20;
+/// With less room than this nothing is buffered, so that ENOSPC and EDQUOT come from the write itself.
+const POOL_MARGIN: u64 = 1 << 30;
+const QUOTA_MARGIN: u64 = 4 * DIRTY_BYTES_MAX as u64;
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+
+/// The newest committed state of a file that this mount has seen.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Committed {
+    pub version: u64,
+    pub size: u64,
+}
+
+/// Failed batches of a file: how many, and why the last one did.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Failures {
+    pub count: u64,
+    pub last: Errno,
+}
+
+/// The batch that writes are added to.
+struct Gathering {
+    dirty: Dirty,
+    terms: Terms,
+    timer: TaskHandle<()>,
+}
+
+/// What a batch holds and depends on, apart from its bytes.
+struct Terms {
+    budget: OwnedSemaphorePermit,
+    /// The session whose lock protects these writes.
+    lock_session: Option<u64>,
+    failures_before: u64,
+}
+
+pub(super) struct WriteBehind {
+    context: Rc<Context>,
+    inode: u64,
+    gathering: RefCell<Option<Gathering>>,
+    sent_count: Cell<u64>,
+    finished_count: Cell<u64>,
+    finished: Notify,
+    failures: Cell<Failures>,
+    committed: Cell<Committed>,
+    quota_left: Cell<Option<u64>>,
+}
+
+impl WriteBehind {
+    pub fn new(context: Rc<Context>, inode: u64) -> WriteBehind {
+        WriteBehind {
+            context,
+            inode,
+            gathering: RefCell::default(),
+            sent_count: Cell::default(),
+            finished_count: Cell::default(),
+            finished: Notify::new(),
+            failures: Cell::default(),
+            committed: Cell::default(),
+            quota_left: Cell::default(),
+        }
+    }
+
+    pub fn committed(&self) -> Committed {
+        self.committed.get()
+    }
+
+    pub fn failures(&self) -> Failures {
+        self.failures.get()
+    }
+
+    /// Notes attributes that came from the leader.
+    pub fn observe(&self, attributes: &Attributes) {
+        if attributes.version >= self.committed().version {
+            self.committed.set(Committed { version: attributes.version, size: attributes.size });
+        }
+    }
+
+    pub fn observe_quota(&self, quota_left: Option<u64>) {
+        self.quota_left.set(quota_left);
+    }
+
+    pub fn is_dirty(&self) -> bool {
+        self.gathering.borrow().is_some() || self.finished_count.get() < self.sent_count.get()
+    }
+
+    /// Whether a write that ends here may be acknowledged before it is committed.
+    pub fn may_buffer(&self, end: u64) -> bool {
+        let growth = end.saturating_sub(self.committed().size);
+        self.quota_left.get().is_none_or(|left| left >= growth + QUOTA_MARGIN)
+            && self.context.free_bytes.get() >= POOL_MARGIN
+            && !self.context.is_snapshot_pending.get()
+    }
+
+    pub fn add(
+        self: &Rc<Self>,
+        position: Position,
+        data: Bytes,
+        budget: OwnedSemaphorePermit,
+        lock_session: Option<u64>,
+    ) {
+        self.context.free_bytes.update(|free| free.saturating_sub(data.len() as u64));
+        let failures_before = self.failures().count;
+        let fits = |batch: &Gathering| {
+            batch.dirty.accepts(position)
+                && (batch.terms.lock_session, batch.terms.failures_before) == (lock_session, failures_before)
+        };
+        if !self.gathering.borrow().as_ref().is_none_or(fits) {
+            self.send();
+        }
+        let mut batch = match self.gathering.take() {
+            Some(mut batch) => {
+                batch.terms.budget.merge(budget);
+                batch
+            }
+            None => Gathering {
+                dirty: Dirty::default(),
+                terms: Terms { budget, lock_session, failures_before },
+                timer: self.send_later(),
+            },
+        };
+        batch.dirty.add(position, data);
+        let is_full = batch.terms.budget.num_permits() >= BATCH_BYTES || batch.dirty.seek_count() >= BATCH_RUNS;
+        self.gathering.replace(Some(batch));
+        if is_full {
+            self.send();
+        }
+    }
+
+    /// Starts to store and commit what has gathered.
+    pub fn send(self: &Rc<Self>) {
+        let Some(Gathering { dirty, terms, timer }) = self.gathering.take() else { return };
+        timer.abort();
+        let (this, earlier) = (Rc::clone(self), self.sent_count.replace(self.sent_count.get() + 1));
+        self.context.platform().tasks().spawn(async move {
+            let runs = dirty.into_runs();
+            let result = this.commit(&runs, &terms, earlier).await;
+            this.wait_for(earlier).await;
+            this.finish(&runs, result);
+        });
+    }
+
+    /// Waits until everything written so far is committed or has failed. After a timeout it is still being tried.
+    pub async fn drain(self: &Rc<Self>) -> Result<()> {
+        if !self.is_dirty() {
+            return Ok(());
+        }
+        self.send();
+        let waiting = self.wait_for(self.sent_count.get());
+        self.context.platform().clock().timeout(self.context.tree.timeout(), waiting).await.map_err(|_| Errno::Io)
+    }
+
+    fn send_later(self: &Rc<Self>) -> TaskHandle<()> {
+        let this = Rc::clone(self);
+        self.context.platform().tasks().spawn(async move {
+            this.context.platform().clock().sleep(BATCH_AGE).await;
+            this.send();
+        })
+    }
+
+    async fn wait_for(&self, batch_count: u64) {
+        while self.finished_count.get() < batch_count {
+            self.finished.notified().await;
+        }
+    }
+
+    async fn commit(&self, runs: &[DirtyRun], terms: &Terms, earlier: u64) -> Result<Changed> {
+        let tree = self.context.tree.without_timeout();
+        let can_repeat = runs.iter().all(|run| run.position != Position::End);
+        loop {
+            let session = tree.session().await?;
+            if terms.lock_session.is_some_and(|locked| locked != session) {
+                return Err(Errno::Io);
+            }
+            match self.store(runs, terms.budget.num_permits()).await {
+                // The pins keep the chunks from being released before the command is applied.
+                Ok((runs, _pins)) => {
+                    self.wait_for(earlier).await;
+                    if self.failures().count != terms.failures_before {
+                        return Err(self.failures().last);
+                    }
+                    match tree.change_in(session, Change::Write(Write { inode: self.inode, runs })).await {
+                        Err(SendError::NotApplied) => {}
+                        Err(SendError::Unknown) if can_repeat => {}
+                        done => return Ok(done?),
+                    }
+                }
+                Err(ObjectError::NoSpace(_)) => return Err(Errno::NoSpace),
+                Err(error) => tracing::warn!(inode = self.inode, %error, "written bytes are not stored yet"),
+            }
+            self.context.platform().clock().sleep(RETRY_PAUSE).await;
+        }
+    }
+
+    async fn store(
+        &self,
+        runs: &[DirtyRun],
+        len: usize,
+    ) -> std::result::Result<(Vec<Run>, Vec<Vec<Pin>>), ObjectError> {
+        let context = &self.context;
+        let _turn = if len > LARGE_BYTES { context.uploads.acquire().await.ok() } else { None };
+        let stored = try_join_all(runs.iter().map(async |run| {
+            let offset = if let Position::At(offset) = run.position { Some(offset) } else { None };
+            let start = offset.unwrap_or(self.committed().size);
+            let (body, pins) = context.objects.store_run(context.tree.partition(), start, &run.parts).await?;
+            Ok::<_, ObjectError>((Run { offset, body }, pins))
+        }));
+        Ok(stored.await?.into_iter().unzip())
+    }
+
+    fn finish(&self, runs: &[DirtyRun], result: Result<Changed>) {
+        match result {
+            Ok(changed) => {
+                self.observe(&changed.attributes);
+                self.observe_quota(changed.quota_left);
+                for run in runs {
+                    let offset = if let Position::At(offset) = run.position {
+                        offset
+                    } else {
+                        changed.attributes.size - run.len
+                    };
+                    self.context.fragments.borrow_mut().note_write(self.inode, offset);
+                }
+            }
+            Err(errno) => {
+                match errno {
+                    Errno::NoSpace => self.context.free_bytes.set(0),
+                    Errno::Quota => self.observe_quota(Some(0)),
+                    _ => {
+                        tracing::warn!(inode = self.inode, %errno, "buffered writes are dropped; fsync and close report it")
+                    }
+                }
+                self.failures.set(Failures { count: self.failures().count + 1, last: errno });
+                self.context.write_verifier.update(|verifier| verifier.wrapping_add(1));
+            }
+        }
+        self.finished_count.update(|count| count + 1);
+        self.finished.notify_waiters();
+    }
+}

@@ -1,0 +1,173 @@
+//! The reactor's side of a FUSE mount: its handles, and the requests that are more than one call of the mount core.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::num::NonZeroUsize;
+use std::rc::Rc;
+
+use bytes::Bytes;
+use client::file::handle::Handle;
+use client::file::mount::Mount;
+use client::file::remote::Result;
+use fuser::{FileHandle, FopenFlags};
+use lru::LruCache;
+use proto::tree::change::{Caller, Create, SetAttributes};
+use proto::tree::errno::Errno;
+use proto::tree::rows::{Attributes, Lock};
+use tree::{access, mode};
+
+use super::convert;
+
+/// Files whose pages the kernel may keep from one open to the next.
+const CACHED_FILES: NonZeroUsize = NonZeroUsize::new(65_536).unwrap();
+
+/// What the kernel is told of an open file.
+pub(super) struct Opened {
+    pub handle: FileHandle,
+    pub flags: FopenFlags,
+    pub attributes: Attributes,
+}
+
+pub(super) struct Service {
+    pub mount: Rc<Mount>,
+    /// Each with the flags it was opened with.
+    handles: RefCell<BTreeMap<u64, (Rc<Handle>, i32)>>,
+    /// The version of a file and the write verifier at its last open. While both stay, the kernel's pages are right.
+    last_opened: RefCell<LruCache<u64, (u64, u64)>>,
+    /// Requests that wait for a lock, and whether a signal has interrupted them.
+    waiters: RefCell<BTreeMap<u64, Rc<Cell<bool>>>>,
+}
+
+impl Service {
+    pub fn new(mount: Rc<Mount>) -> Service {
+        Service {
+            mount,
+            handles: RefCell::default(),
+            last_opened: RefCell::new(LruCache::new(CACHED_FILES)),
+            waiters: RefCell::default(),
+        }
+    }
+
+    pub fn handle(&self, handle: FileHandle) -> Result<Rc<Handle>> {
+        Ok(self.handle_and_flags(handle)?.0)
+    }
+
+    pub async fn open(&self, inode: u64, flags: i32) -> Result<Opened> {
+        if is_for_writing(flags) && tree::inode::is_in_snapshot(inode) {
+            return Err(Errno::ReadOnly);
+        }
+        Ok(self.register(self.mount.open(inode).await?, flags))
+    }
+
+    /// `open` with `O_CREAT` of a name that the kernel has just found free. Another mount may have taken it since.
+    pub async fn create(&self, caller: Caller, create: Create, flags: i32) -> Result<Opened> {
+        loop {
+            match self.mount.create_and_open(&caller, create.clone()).await {
+                Err(Errno::Exists) if flags & libc::O_EXCL == 0 => {}
+                created => return Ok(self.register(created?, flags)),
+            }
+            match self.mount.lookup(&caller, create.at.clone()).await {
+                Err(Errno::NotFound) => {}
+                found => return self.open_unchecked(caller, found?, flags).await,
+            }
+        }
+    }
+
+    /// Opens a file whose permissions the kernel has not seen. In all but the plain case ESTALE makes it look again itself.
+    async fn open_unchecked(&self, caller: Caller, mut attributes: Attributes, flags: i32) -> Result<Opened> {
+        let caller = Caller { is_checked: false, ..caller };
+        let may_open =
+            access::owns(&caller, &attributes) && access::permits(&caller, &attributes, access::READ | access::WRITE);
+        if !may_open || !mode::is_file(attributes.mode) {
+            return Err(Errno::Stale);
+        }
+        let (handle, _) = self.mount.open(attributes.inode).await?;
+        if flags & libc::O_TRUNC != 0 {
+            let truncate = SetAttributes { inode: attributes.inode, size: Some(0), ..SetAttributes::default() };
+            attributes = self.mount.set_attributes(&caller, truncate).await?;
+        }
+        Ok(self.register((handle, attributes), flags))
+    }
+
+    pub async fn read(&self, handle: FileHandle, offset: u64, len: usize) -> Result<Bytes> {
+        let (handle, flags) = self.handle_and_flags(handle)?;
+        // The kernel asks for attributes before each read, except on descriptors that bypass its cache.
+        if bypasses_cache(flags) {
+            self.mount.attributes(handle.inode()).await?;
+        }
+        handle.read(offset, len).await
+    }
+
+    pub async fn set_attributes(&self, handle: Option<FileHandle>, set: SetAttributes) -> Result<Attributes> {
+        if let Some(handle) = handle {
+            self.handle(handle)?.check_locks()?;
+        }
+        self.mount.set_attributes(&convert::checked(), set).await
+    }
+
+    /// A process closes one descriptor.
+    pub async fn close(&self, handle: FileHandle, lock_owner: u64) -> Result<()> {
+        let (handle, flags) = self.handle_and_flags(handle)?;
+        let flushed = if is_for_writing(flags) { handle.flush().await } else { Ok(()) };
+        flushed.and(handle.release_locks_of(lock_owner).await)
+    }
+
+    /// The last descriptor and mapping of an open file are gone.
+    pub async fn release(&self, handle: FileHandle) -> Result<()> {
+        let released = self.handle(handle)?;
+        released.release().await;
+        self.handles.borrow_mut().remove(&handle.0);
+        Ok(())
+    }
+
+    /// Releases what the kernel had not when it unmounted.
+    pub async fn release_all(&self) {
+        for (handle, _) in self.handles.take().into_values() {
+            handle.release().await;
+        }
+    }
+
+    pub async fn wait_for_lock(&self, request: u64, handle: FileHandle, lock: Lock) -> Result<()> {
+        let (handle, is_interrupted) = (self.handle(handle)?, Rc::default());
+        self.waiters.borrow_mut().insert(request, Rc::clone(&is_interrupted));
+        let result = handle.wait_for_lock(lock, &is_interrupted).await;
+        self.waiters.borrow_mut().remove(&request);
+        result
+    }
+
+    /// Only waiting for a lock can be interrupted: programs expect no EINTR from other calls on files.
+    pub fn interrupt(&self, request: u64) {
+        if let Some(is_interrupted) = self.waiters.borrow().get(&request) {
+            is_interrupted.set(true);
+        }
+    }
+
+    fn handle_and_flags(&self, handle: FileHandle) -> Result<(Rc<Handle>, i32)> {
+        self.handles.borrow().get(&handle.0).cloned().ok_or(Errno::Stale)
+    }
+
+    fn register(&self, (handle, attributes): (Handle, Attributes), open_flags: i32) -> Opened {
+        let mut flags = FopenFlags::empty();
+        if bypasses_cache(open_flags) {
+            flags = FopenFlags::FOPEN_DIRECT_IO;
+        } else if mode::is_file(attributes.mode) {
+            let now = (attributes.version, self.mount.write_verifier());
+            flags.set(
+                FopenFlags::FOPEN_KEEP_CACHE,
+                self.last_opened.borrow_mut().put(attributes.inode, now) == Some(now),
+            );
+        }
+        let id = handle.id();
+        self.handles.borrow_mut().insert(id, (Rc::new(handle), open_flags));
+        Opened { handle: FileHandle(id), flags, attributes }
+    }
+}
+
+fn is_for_writing(flags: i32) -> bool {
+    flags & libc::O_ACCMODE != libc::O_RDONLY
+}
+
+/// The page cache cuts writes at page boundaries, and another mount's append could land between the parts.
+fn bypasses_cache(flags: i32) -> bool {
+    is_for_writing(flags) && flags & libc::O_APPEND != 0
+}

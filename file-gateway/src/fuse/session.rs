@@ -1,0 +1,113 @@
+//! Mounting and unmounting.
+
+use std::io;
+use std::path::PathBuf;
+use std::rc::Rc;
+
+use async_recursion::async_recursion as boxed;
+use client::file::mount::Mount;
+use fuser::{Config, MountOption, SessionACL, SessionUnmounter};
+use platform::Platform;
+use platform::stop::Stop;
+use tokio::sync::mpsc;
+
+use super::requests::{Job, Requests, Root};
+use super::service::Service;
+
+/// What is mounted where, and how.
+#[derive(Clone, Default, Debug)]
+pub struct Options {
+    /// What `mount` and `df` show as the source.
+    pub source: String,
+    /// The inode of the directory that becomes the root.
+    pub root: u64,
+    pub place: PathBuf,
+    /// Users other than the one that mounts may use it.
+    pub allow_other: bool,
+    pub read_only: bool,
+    /// Every write is committed before it returns.
+    pub sync: bool,
+    pub no_exec: bool,
+    /// Set-uid bits take effect.
+    pub suid: bool,
+    /// Device nodes can be opened.
+    pub dev: bool,
+}
+
+/// A file system that the kernel has mounted. The thread that serves it must not touch its files.
+pub struct Session {
+    platform: Platform,
+    service: Rc<Service>,
+    unmounter: SessionUnmounter,
+    ended: Stop,
+}
+
+impl Session {
+    /// Mounts, and serves in the background.
+    #[boxed(?Send)]
+    pub async fn start(platform: &Platform, mount: Rc<Mount>, options: Options) -> io::Result<Session> {
+        mark_io_flusher();
+        let (jobs, mut queue) = mpsc::unbounded_channel::<Job>();
+        let requests = Requests { root: Root(options.root), jobs };
+        let mounting = move || fuser::Session::new(requests, &options.place, &config(&options));
+        let mut session = platform.blocking_pool().run(mounting).await?;
+        let unmounter = session.unmount_callable();
+        let (service, ended) = (Rc::new(Service::new(mount)), Stop::default());
+        let (tasks, serving, ending) = (platform.tasks().clone(), Rc::clone(&service), ended.clone());
+        platform.tasks().spawn(async move {
+            while let Some(job) = queue.recv().await {
+                tasks.spawn(job(Rc::clone(&serving)));
+            }
+            ending.begin();
+        });
+        platform.blocking_pool().start_thread("fuse", move || {
+            if let Err(error) = session.run() {
+                tracing::error!(%error, "the kernel's requests cannot be read");
+            }
+        })?;
+        Ok(Session { platform: platform.clone(), service, unmounter, ended })
+    }
+
+    /// Waits until it has been unmounted.
+    pub async fn ended(&self) {
+        self.ended.begun().await;
+    }
+
+    /// Unmounts if it is still mounted, and releases all locks. The caller stops the mount core afterwards.
+    #[boxed(?Send)]
+    pub async fn stop(self) -> io::Result<()> {
+        let mut unmounter = self.unmounter;
+        let unmounted = self.platform.blocking_pool().run(move || unmounter.unmount()).await;
+        self.service.release_all().await;
+        unmounted
+    }
+}
+
+fn config(options: &Options) -> Config {
+    let mut config = Config::default();
+    config.acl = if options.allow_other { SessionACL::All } else { SessionACL::Owner };
+    config.mount_options = vec![
+        // A comma would begin another option.
+        MountOption::FSName(options.source.replace([',', '\\'], "_")),
+        MountOption::Subtype("bixi".into()),
+        MountOption::DefaultPermissions,
+        MountOption::NoAtime,
+    ];
+    let chosen = [
+        (options.read_only, MountOption::RO),
+        (options.sync, MountOption::Sync),
+        (options.no_exec, MountOption::NoExec),
+        (options.suid, MountOption::Suid),
+        (options.dev, MountOption::Dev),
+    ];
+    config.mount_options.extend(chosen.into_iter().filter_map(|(is_on, option)| is_on.then_some(option)));
+    config
+}
+
+/// Keeps the kernel from waiting for this file system's write-back when this thread, or one it starts, needs memory. Only a
+/// privileged process may; others go without.
+fn mark_io_flusher() {
+    const PR_SET_IO_FLUSHER: libc::c_int = 57;
+    // SAFETY: the call takes no pointers.
+    unsafe { libc::prctl(PR_SET_IO_FLUSHER, 1_usize, 0_usize, 0_usize, 0_usize) };
+}

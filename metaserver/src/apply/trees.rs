@@ -1,0 +1,168 @@
+//! Tree buckets: runs the operations of the crate `tree` on the transaction.
+
+use proto::keys;
+use proto::meta::{NewBody, Outcome, refusal};
+use proto::rows::{BlobRow, BodyRow, ExtentRow};
+use proto::tree::change::{ChangeTree, MaintainTree, ManageTree};
+use proto::tree::rows::Piece;
+use tree::operations;
+use tree::rows::{KeyValue, Rows, TreeError};
+use tree::store::Tree;
+use types::ids::{BlobId, SessionId};
+
+use super::chunks::live_session;
+use super::context::{Applied, Env, Refused, Stop, refuse};
+use super::references;
+use super::txn::Txn;
+use crate::store::{StateStore, StoreFault};
+
+/// Rows of each kind that one command of background work handles.
+const MAINTENANCE_PAGE: usize = 256;
+
+/// Runs a function on a tree as it is stored, in or out of the trash. What the function writes is discarded.
+pub fn inspect<T>(
+    store: &StateStore,
+    bucket: u64,
+    now_ms: u64,
+    read: impl FnOnce(&mut Tree<'_>) -> tree::rows::Result<T>,
+) -> tree::rows::Result<T> {
+    let env = Env { partition: keys::partition_of(bucket), now_ms, session: SessionId(0), level: 0 };
+    Tree::run(&mut TreeRows { txn: &mut Txn::new(store), env: &env, bucket }, now_ms, read)
+}
+
+/// Whether the bucket is a tree and not in the trash.
+pub(crate) fn exists(txn: &Txn<'_>, bucket: u64) -> Result<bool, StoreFault> {
+    Ok(txn.get_bytes(&keys::tree_bucket(bucket))?.is_some())
+}
+
+pub(super) fn format(txn: &mut Txn<'_>, env: &Env, bucket: u64) -> Result<(), Stop> {
+    Ok(operations::format(&mut TreeRows { txn, env, bucket }, env.now_ms)?)
+}
+
+pub(super) fn run<T>(
+    txn: &mut Txn<'_>,
+    env: &Env,
+    bucket: u64,
+    operation: impl FnOnce(&mut Tree<'_>) -> tree::rows::Result<T>,
+) -> Result<T, Stop> {
+    if keys::partition_of(bucket) != env.partition || !exists(txn, bucket)? {
+        return refuse(refusal::NO_BUCKET, "no such tree bucket");
+    }
+    Ok(Tree::run(&mut TreeRows { txn, env, bucket }, env.now_ms, operation)?)
+}
+
+pub(super) fn change(txn: &mut Txn<'_>, env: &Env, body: &ChangeTree) -> Applied {
+    let Some(change) = &body.change else { return refuse(refusal::MALFORMED, "unknown operation") };
+    let changed = run(txn, env, body.bucket, |tree| operations::change(tree, env.session.0, &body.caller, change))?;
+    Ok(Outcome { changed: Some(changed), ..Outcome::default() })
+}
+
+pub(super) fn manage(txn: &mut Txn<'_>, env: &Env, body: &ManageTree) -> Applied {
+    let Some(action) = &body.action else { return refuse(refusal::MALFORMED, "unknown operation") };
+    run(txn, env, body.bucket, |tree| operations::manage(tree, action))?;
+    Ok(Outcome::default())
+}
+
+/// Returns in `existed` whether there was any work.
+pub(super) fn maintain(txn: &mut Txn<'_>, env: &Env, body: &MaintainTree) -> Applied {
+    let existed = run(txn, env, body.bucket, |tree| operations::maintain(tree, MAINTENANCE_PAGE))?;
+    Ok(Outcome { existed, ..Outcome::default() })
+}
+
+/// Turns an object's body into the pieces of a file. Inline bytes move from their blob into the piece.
+pub(super) fn into_pieces(txn: &mut Txn<'_>, env: &Env, body: &BodyRow) -> Result<Vec<Piece>, Stop> {
+    let (mut pieces, mut start) = (Vec::new(), 0);
+    for part in &body.blobs {
+        let key = keys::blob(env.partition, BlobId(part.blob));
+        let inline = txn.get::<BlobRow>(&key)?.unwrap_or_default().inline;
+        if !inline.is_empty() {
+            txn.delete(key);
+        }
+        pieces.push(Piece {
+            start,
+            len: part.len,
+            blob: if inline.is_empty() { part.blob } else { 0 },
+            blob_offset: 0,
+            inline,
+        });
+        start += part.len;
+    }
+    Ok(pieces)
+}
+
+struct TreeRows<'a, 'store> {
+    txn: &'a mut Txn<'store>,
+    env: &'a Env,
+    bucket: u64,
+}
+
+impl Rows for TreeRows<'_, '_> {
+    fn get(&self, key: &[u8]) -> tree::rows::Result<Option<Vec<u8>>> {
+        Ok(self.txn.get_bytes(&keys::tree_row(self.bucket, key))?)
+    }
+
+    fn scan(&self, prefix: &[u8], from: &[u8], max: usize) -> tree::rows::Result<Vec<KeyValue>> {
+        let [prefix, from] = [prefix, from].map(|key| keys::tree_row(self.bucket, key));
+        let mut rows = self.txn.scan_prefix_from(&prefix, &from, max)?;
+        rows.iter_mut().for_each(|(key, _)| drop(key.drain(..keys::TREE_PREFIX_LEN)));
+        Ok(rows)
+    }
+
+    fn put(&mut self, key: &[u8], value: Vec<u8>) {
+        self.txn.put_bytes(keys::tree_row(self.bucket, key), value);
+    }
+
+    fn delete(&mut self, key: &[u8]) {
+        self.txn.delete(keys::tree_row(self.bucket, key));
+    }
+
+    fn is_session_alive(&self, session: u64) -> tree::rows::Result<bool> {
+        match live_session(self.txn, SessionId(session)) {
+            Err(Stop::Fault(fault)) => Err(fault.into()),
+            checked => Ok(checked.is_ok()),
+        }
+    }
+
+    fn create_blob(&mut self, body: &NewBody) -> tree::rows::Result<u64> {
+        Ok(references::create_blob(self.txn, self.env, body)?.0)
+    }
+
+    fn extents(&self, blob: u64) -> tree::rows::Result<Vec<ExtentRow>> {
+        Ok(self.txn.get::<BlobRow>(&keys::blob(self.env.partition, BlobId(blob)))?.unwrap_or_default().extents)
+    }
+
+    fn split_blob(&mut self, blob: u64, offset: u64) -> tree::rows::Result<(u64, u64)> {
+        let [left, right] = references::split_blob(self.txn, self.env, BlobId(blob), offset)?;
+        Ok((left.0, right.0))
+    }
+
+    fn release_blob(&mut self, blob: u64) -> tree::rows::Result<()> {
+        Ok(references::release_blob(self.txn, self.env, BlobId(blob)).map(drop)?)
+    }
+}
+
+impl From<StoreFault> for TreeError {
+    fn from(fault: StoreFault) -> TreeError {
+        TreeError::Damaged(fault.0)
+    }
+}
+
+impl From<Stop> for TreeError {
+    fn from(stop: Stop) -> TreeError {
+        match stop {
+            Stop::Refused(Refused { code, text }) => TreeError::Refused { code, text },
+            Stop::Fault(fault) => fault.into(),
+        }
+    }
+}
+
+impl From<TreeError> for Stop {
+    fn from(error: TreeError) -> Stop {
+        match error {
+            // Outcomes are part of the replicated state, so the wording of errors stays out of them.
+            TreeError::Errno(errno) => Stop::Refused(Refused { code: errno.refusal(), text: String::new() }),
+            TreeError::Refused { code, text } => Stop::Refused(Refused { code, text }),
+            TreeError::Damaged(text) => Stop::Fault(StoreFault(text)),
+        }
+    }
+}

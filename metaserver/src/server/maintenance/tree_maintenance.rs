@@ -1,0 +1,65 @@
+//! Background work in tree buckets: orphans, removed subtrees, and snapshots that are due or deleted.
+//!
+//! A dry run shows whether a tree has work, so idle trees put nothing into the log. `apply` decides again.
+
+use std::time::Duration;
+
+use proto::keys;
+use proto::meta::{Body, Command};
+use proto::tree::change::MaintainTree;
+
+use super::periodic::{Periodic, RunsOn};
+use crate::apply::txn::Txn;
+use crate::server::context::Context;
+use crate::server::error::MetaServerError;
+
+/// After this long a round ends, and the next one looks at all trees again.
+const ROUND: Duration = Duration::from_millis(900);
+
+#[derive(Default)]
+pub(super) struct TreeMaintenance {
+    page_count: u64,
+}
+
+impl Periodic for TreeMaintenance {
+    const NAME: &str = "tree-maintenance";
+    const RUNS_ON: RunsOn = RunsOn::Leader;
+
+    fn state(&self) -> String {
+        format!("{} pages done", self.page_count)
+    }
+
+    async fn round(&mut self, context: &Context) -> Result<(), MetaServerError> {
+        let trees = Txn::new(context.replica.store()).scan_prefix(&[keys::table::TREE_BUCKET], usize::MAX)?;
+        let mut busy: Vec<u64> = trees.iter().filter_map(|(key, _)| keys::last_u64(key)).collect();
+        let end = context.platform.clock().now() + ROUND;
+        while !busy.is_empty() && context.platform.clock().now() < end {
+            for bucket in std::mem::take(&mut busy) {
+                if self.page(context, bucket).await? {
+                    busy.push(bucket);
+                }
+                platform::tasks::yield_now().await;
+            }
+        }
+        Ok(())
+    }
+}
+
+impl TreeMaintenance {
+    /// Does a page of a tree's work, then pauses as long as it took. Returns whether there was any.
+    async fn page(&mut self, context: &Context, bucket: u64) -> Result<bool, MetaServerError> {
+        let has_work = context.read_tree(bucket, |tree| tree::operations::maintain(tree, 1));
+        if !has_work.inspect_err(|error| tracing::warn!(bucket, %error, "a tree cannot be maintained")).unwrap_or(false)
+        {
+            return Ok(false);
+        }
+        let clock = context.platform.clock();
+        let (began, body) = (clock.now(), Some(Body::MaintainTree(MaintainTree { bucket })));
+        let outcome = context
+            .propose(Command { partition: keys::partition_of(bucket).0.into(), body, ..Command::default() })
+            .await?;
+        self.page_count += 1;
+        clock.sleep(clock.now().saturating_since(began)).await;
+        Ok(outcome.existed)
+    }
+}

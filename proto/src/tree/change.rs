@@ -1,0 +1,328 @@
+//! Commands that change a tree.
+
+use prost::bytes::Bytes;
+use prost::{Enumeration, Message, Oneof};
+
+use super::rows::{Attributes, Lock, MountRow, Quota, Schedule, Time};
+use crate::meta::NewBody;
+
+/// The user on whose behalf an operation runs. The default is root.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Caller {
+    #[prost(uint32, tag = "1")]
+    pub uid: u32,
+    #[prost(uint32, tag = "2")]
+    pub gid: u32,
+    #[prost(uint32, repeated, tag = "3")]
+    pub groups: Vec<u32>,
+    /// The client's kernel has checked permissions already; the ids only say who owns new files.
+    #[prost(bool, tag = "4")]
+    pub is_checked: bool,
+}
+
+/// One operation of a mount.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct ChangeTree {
+    #[prost(uint64, tag = "1")]
+    pub bucket: u64,
+    #[prost(message, required, tag = "2")]
+    pub caller: Caller,
+    #[prost(oneof = "Change", tags = "10,11,12,13,14,15,16,17,18,19,20")]
+    pub change: Option<Change>,
+}
+
+/// The operations of a mount.
+#[derive(Clone, PartialEq, Eq, Oneof)]
+pub enum Change {
+    #[prost(message, tag = "10")]
+    Create(Create),
+    #[prost(message, tag = "11")]
+    Link(Link),
+    #[prost(message, tag = "12")]
+    Remove(Remove),
+    #[prost(message, tag = "13")]
+    Rename(Rename),
+    #[prost(message, tag = "14")]
+    SetAttributes(SetAttributes),
+    #[prost(message, tag = "15")]
+    Write(Write),
+    #[prost(message, tag = "16")]
+    Rewrite(Rewrite),
+    #[prost(message, tag = "17")]
+    Allocate(Allocate),
+    #[prost(message, tag = "18")]
+    SetXattr(SetXattr),
+    #[prost(message, tag = "19")]
+    SetLock(SetLock),
+    #[prost(message, tag = "20")]
+    Report(Report),
+}
+
+impl Change {
+    /// Whether it makes the metadata larger, and so is refused while the metadata's disk is nearly full.
+    pub fn grows(&self) -> bool {
+        match self {
+            Change::Create(_) | Change::Link(_) | Change::Write(_) => true,
+            Change::SetXattr(set) => set.value.is_some(),
+            Change::Remove(_)
+            | Change::Rename(_)
+            | Change::SetAttributes(_)
+            | Change::Rewrite(_)
+            | Change::Allocate(_)
+            | Change::SetLock(_)
+            | Change::Report(_) => false,
+        }
+    }
+}
+
+/// A name in a directory.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Dentry {
+    #[prost(uint64, tag = "1")]
+    pub parent: u64,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub name: Bytes,
+}
+
+impl Dentry {
+    /// `name` in the directory `parent`.
+    pub fn new(parent: u64, name: impl AsRef<[u8]>) -> Dentry {
+        Dentry { parent, name: Bytes::copy_from_slice(name.as_ref()) }
+    }
+}
+
+/// Makes an inode of any type. Fails if the name exists.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Create {
+    #[prost(message, required, tag = "1")]
+    pub at: Dentry,
+    /// File type and permission bits.
+    #[prost(uint32, tag = "2")]
+    pub mode: u32,
+    #[prost(uint32, tag = "3")]
+    pub device: u32,
+    /// Of a symbolic link.
+    #[prost(bytes = "bytes", tag = "4")]
+    pub target: Bytes,
+    /// A repeated create with the same verifier succeeds (NFS).
+    #[prost(uint64, optional, tag = "5")]
+    pub verifier: Option<u64>,
+}
+
+/// Gives a file another name.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Link {
+    #[prost(uint64, tag = "1")]
+    pub inode: u64,
+    #[prost(message, required, tag = "2")]
+    pub at: Dentry,
+}
+
+/// `unlink` or `rmdir`.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Remove {
+    #[prost(message, required, tag = "1")]
+    pub at: Dentry,
+    #[prost(bool, tag = "2")]
+    pub is_directory: bool,
+}
+
+/// What a rename does if the new name exists.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Enumeration)]
+pub enum RenameMode {
+    /// Replaces it.
+    Replace = 0,
+    /// Fails.
+    NoReplace = 1,
+    /// Swaps the two; both must exist.
+    Exchange = 2,
+}
+
+/// Moves a name.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Rename {
+    #[prost(message, required, tag = "1")]
+    pub from: Dentry,
+    #[prost(message, required, tag = "2")]
+    pub to: Dentry,
+    /// 0 replace, 1 fail if the new name exists, 2 exchange.
+    #[prost(enumeration = "RenameMode", tag = "3")]
+    pub mode: i32,
+}
+
+/// A timestamp to set.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct NewTime {
+    /// Absent = the leader's present time.
+    #[prost(message, optional, tag = "1")]
+    pub time: Option<Time>,
+}
+
+/// `chmod`, `chown`, `truncate` and `utimens`; absent fields stay.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct SetAttributes {
+    #[prost(uint64, tag = "1")]
+    pub inode: u64,
+    #[prost(uint32, optional, tag = "2")]
+    pub mode: Option<u32>,
+    #[prost(uint32, optional, tag = "3")]
+    pub uid: Option<u32>,
+    #[prost(uint32, optional, tag = "4")]
+    pub gid: Option<u32>,
+    #[prost(uint64, optional, tag = "5")]
+    pub size: Option<u64>,
+    #[prost(message, optional, tag = "6")]
+    pub accessed: Option<NewTime>,
+    #[prost(message, optional, tag = "7")]
+    pub modified: Option<NewTime>,
+    /// Fails with EAGAIN unless this is the ctime (NFS).
+    #[prost(message, optional, tag = "8")]
+    pub if_changed: Option<Time>,
+}
+
+/// Stored bytes and their place in a file.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Run {
+    /// Absent = the end of the file.
+    #[prost(uint64, optional, tag = "1")]
+    pub offset: Option<u64>,
+    #[prost(message, required, tag = "2")]
+    pub body: NewBody,
+}
+
+/// Makes stored bytes part of a file, all runs or none.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Write {
+    #[prost(uint64, tag = "1")]
+    pub inode: u64,
+    #[prost(message, repeated, tag = "2")]
+    pub runs: Vec<Run>,
+}
+
+/// Replaces many small pieces by one with the same bytes. Fails with EAGAIN if they have changed.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Rewrite {
+    #[prost(uint64, tag = "1")]
+    pub inode: u64,
+    #[prost(uint64, tag = "2")]
+    pub offset: u64,
+    #[prost(message, required, tag = "3")]
+    pub body: NewBody,
+    /// Of the map of exactly this range, from which the bytes were read.
+    #[prost(uint64, tag = "4")]
+    pub fingerprint: u64,
+}
+
+/// `fallocate`. It reserves no space.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct Allocate {
+    #[prost(uint64, tag = "1")]
+    pub inode: u64,
+    #[prost(uint64, tag = "2")]
+    pub offset: u64,
+    #[prost(uint64, tag = "3")]
+    pub len: u64,
+    /// The range becomes a hole.
+    #[prost(bool, tag = "4")]
+    pub punches: bool,
+    #[prost(bool, tag = "5")]
+    pub keeps_size: bool,
+}
+
+/// Sets or removes an extended attribute.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct SetXattr {
+    #[prost(uint64, tag = "1")]
+    pub inode: u64,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub name: Bytes,
+    /// Absent = remove it.
+    #[prost(bytes = "bytes", optional, tag = "3")]
+    pub value: Option<Bytes>,
+    /// Whether it must or must not exist; absent = either.
+    #[prost(bool, optional, tag = "4")]
+    pub must_exist: Option<bool>,
+}
+
+/// Takes, changes or releases a lock. Fails with EAGAIN on a conflict.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct SetLock {
+    #[prost(uint64, tag = "1")]
+    pub inode: u64,
+    #[prost(message, required, tag = "2")]
+    pub lock: Lock,
+}
+
+/// Registers the session as a mount, updates its row, or unmounts.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Report {
+    /// Absent = unmount.
+    #[prost(message, optional, tag = "1")]
+    pub mount: Option<MountRow>,
+}
+
+/// The outcome of an operation.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct Changed {
+    /// Of the inode that was made or changed.
+    #[prost(message, required, tag = "1")]
+    pub attributes: Attributes,
+    /// After a create or write: bytes left under the tightest quota above the file.
+    #[prost(uint64, optional, tag = "2")]
+    pub quota_left: Option<u64>,
+    /// There was more to do than one command may: send it again.
+    #[prost(bool, tag = "3")]
+    pub is_partial: bool,
+    /// After a change of locks: the owner still has some on the file.
+    #[prost(bool, tag = "4")]
+    pub holds_locks: bool,
+}
+
+/// An operator's command.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct ManageTree {
+    #[prost(uint64, tag = "1")]
+    pub bucket: u64,
+    #[prost(oneof = "Action", tags = "10,11,12,13,14")]
+    pub action: Option<Action>,
+}
+
+/// What an operator does to a tree.
+#[derive(Clone, PartialEq, Eq, Oneof)]
+pub enum Action {
+    #[prost(message, tag = "10")]
+    SetQuota(SetQuota),
+    /// Removes a name with everything below it; the space comes back in the background.
+    #[prost(message, tag = "11")]
+    RemoveAll(Dentry),
+    /// The snapshot appears when the mounts have flushed.
+    #[prost(message, tag = "12")]
+    TakeSnapshot(SnapshotName),
+    #[prost(message, tag = "13")]
+    DeleteSnapshot(SnapshotName),
+    #[prost(message, tag = "14")]
+    SetSchedule(Schedule),
+}
+
+/// Sets the limits of a directory.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct SetQuota {
+    #[prost(uint64, tag = "1")]
+    pub inode: u64,
+    #[prost(message, required, tag = "2")]
+    pub quota: Quota,
+}
+
+/// Names a snapshot.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct SnapshotName {
+    #[prost(string, tag = "1")]
+    pub name: String,
+}
+
+/// A page of background work: orphans, removed subtrees, due and deleted snapshots.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct MaintainTree {
+    #[prost(uint64, tag = "1")]
+    pub bucket: u64,
+}

@@ -1,0 +1,8 @@
+//! Tree buckets (file systems): their rows, the commands that change them and the queries that read them.
+//!
+//! What they mean is in the crate `tree`.
+
+pub mod change;
+pub mod errno;
+pub mod query;
+pub mod rows;

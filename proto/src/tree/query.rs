@@ -1,0 +1,217 @@
+//! Queries of a tree and their answers.
+
+use prost::bytes::Bytes;
+use prost::{Message, Oneof};
+
+use super::change::{Caller, Dentry, SetLock};
+use super::rows::{Attributes, Directory, Lock, Piece, Schedule, SnapshotRow, Usage};
+use crate::rows::ExtentRow;
+
+/// A linearizable read of a tree.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct AskTree {
+    #[prost(uint64, tag = "1")]
+    pub bucket: u64,
+    /// Checked by `Lookup` and `List`.
+    #[prost(message, required, tag = "2")]
+    pub caller: Caller,
+    #[prost(oneof = "Question", tags = "10,11,12,13,14,15,16,17,18,19")]
+    pub question: Option<Question>,
+}
+
+/// What is asked of a tree.
+#[derive(Clone, PartialEq, Eq, Oneof)]
+pub enum Question {
+    /// Also of `.`, `..` and `.snap`.
+    #[prost(message, tag = "10")]
+    Lookup(Dentry),
+    #[prost(message, tag = "11")]
+    Stat(AskInode),
+    /// As `Stat`, with `quota_left`.
+    #[prost(message, tag = "12")]
+    Open(AskInode),
+    #[prost(message, tag = "13")]
+    List(AskEntries),
+    #[prost(message, tag = "14")]
+    Map(AskMap),
+    #[prost(message, tag = "15")]
+    Xattr(AskXattr),
+    #[prost(message, tag = "16")]
+    XattrNames(AskInode),
+    #[prost(message, tag = "17")]
+    TestLock(SetLock),
+    /// What a mount has to report on.
+    #[prost(message, tag = "18")]
+    Poll(AskOrphans),
+    #[prost(message, tag = "19")]
+    Status(AskStatus),
+}
+
+/// Names an inode.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct AskInode {
+    #[prost(uint64, tag = "1")]
+    pub inode: u64,
+}
+
+/// A page of a directory in the order of cookies, beginning with `.` and `..`.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct AskEntries {
+    #[prost(uint64, tag = "1")]
+    pub inode: u64,
+    /// The cookie of the last entry seen; 0 = from the start.
+    #[prost(uint64, tag = "2")]
+    pub after: u64,
+    #[prost(uint32, tag = "3")]
+    pub max: u32,
+    #[prost(bool, tag = "4")]
+    pub with_attributes: bool,
+}
+
+/// Where a range of a file is stored.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct AskMap {
+    #[prost(uint64, tag = "1")]
+    pub inode: u64,
+    #[prost(uint64, tag = "2")]
+    pub offset: u64,
+    #[prost(uint64, tag = "3")]
+    pub len: u64,
+}
+
+/// An extended attribute.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct AskXattr {
+    #[prost(uint64, tag = "1")]
+    pub inode: u64,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub name: Bytes,
+}
+
+/// A page of orphans.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct AskOrphans {
+    /// An orphan number.
+    #[prost(uint64, tag = "1")]
+    pub after: u64,
+}
+
+/// Totals, snapshots and pending work.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct AskStatus {}
+
+/// The answer; only the fields of the question are filled.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct TreeView {
+    /// 0, or see `Errno::refusal`.
+    #[prost(uint32, tag = "1")]
+    pub refusal: u32,
+    /// Of the inode that was asked about.
+    #[prost(message, required, tag = "2")]
+    pub attributes: Attributes,
+    /// Of a symbolic link.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub target: Bytes,
+    #[prost(message, optional, tag = "4")]
+    pub directory: Option<Directory>,
+    /// Bytes left under the tightest quota above the file.
+    #[prost(uint64, optional, tag = "5")]
+    pub quota_left: Option<u64>,
+    #[prost(message, repeated, tag = "6")]
+    pub entries: Vec<Entry>,
+    /// More entries follow.
+    #[prost(bool, tag = "7")]
+    pub has_more: bool,
+    #[prost(message, optional, tag = "8")]
+    pub map: Option<FileMap>,
+    /// An extended attribute, or the names of all, each ended by NUL.
+    #[prost(bytes = "bytes", tag = "9")]
+    pub value: Bytes,
+    #[prost(message, optional, tag = "10")]
+    pub conflict: Option<Lock>,
+    #[prost(message, optional, tag = "11")]
+    pub poll: Option<Poll>,
+    #[prost(message, optional, tag = "12")]
+    pub status: Option<TreeStatus>,
+}
+
+/// An entry of a directory.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Entry {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub name: Bytes,
+    #[prost(uint64, tag = "2")]
+    pub inode: u64,
+    /// The file type bits of its mode.
+    #[prost(uint32, tag = "3")]
+    pub kind: u32,
+    /// Its position: a hash of the name below 2^63, valid for ever and on every gateway.
+    #[prost(uint64, tag = "4")]
+    pub cookie: u64,
+    #[prost(message, optional, tag = "5")]
+    pub attributes: Option<Attributes>,
+}
+
+/// The pieces of a range, in order and cut to it. What they leave out reads as zeros.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct FileMap {
+    #[prost(message, repeated, tag = "1")]
+    pub spans: Vec<Span>,
+    /// How far the map reaches: the end of the range or file, or less if there are too many pieces.
+    #[prost(uint64, tag = "2")]
+    pub end: u64,
+    /// Changes when a piece in the range does.
+    #[prost(uint64, tag = "3")]
+    pub fingerprint: u64,
+}
+
+/// A piece and where its bytes are.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Span {
+    #[prost(message, required, tag = "1")]
+    pub piece: Piece,
+    /// `logical` is the offset in the file.
+    #[prost(message, repeated, tag = "2")]
+    pub extents: Vec<ExtentRow>,
+}
+
+/// What a mount has to report on.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Poll {
+    /// Inode numbers.
+    #[prost(uint64, repeated, tag = "1")]
+    pub orphans: Vec<u64>,
+    /// The orphan number up to which that list is complete.
+    #[prost(uint64, tag = "2")]
+    pub orphans_upto: u64,
+    /// The number of the request that waits for mounts to flush; 0 = none.
+    #[prost(uint64, tag = "3")]
+    pub snapshot_request: u64,
+}
+
+/// A tree as a whole.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct TreeStatus {
+    #[prost(message, required, tag = "1")]
+    pub usage: Usage,
+    /// Oldest first.
+    #[prost(message, repeated, tag = "2")]
+    pub snapshots: Vec<SnapshotRow>,
+    /// Not taken yet.
+    #[prost(message, repeated, tag = "3")]
+    pub requested: Vec<SnapshotRow>,
+    #[prost(message, required, tag = "4")]
+    pub schedule: Schedule,
+    /// Sessions that have it mounted.
+    #[prost(uint64, repeated, tag = "5")]
+    pub mounts: Vec<u64>,
+    /// Files without a name whose space has not come back yet, counted up to 10,000.
+    #[prost(uint64, tag = "6")]
+    pub orphans: u64,
+    /// Orphans that a mount has open.
+    #[prost(uint64, tag = "7")]
+    pub open_orphans: u64,
+    /// Removed subtrees or deleted snapshots are still being worked off.
+    #[prost(bool, tag = "8")]
+    pub is_freeing: bool,
+}

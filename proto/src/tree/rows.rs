@@ -1,0 +1,307 @@
+//! Rows of a tree. Their keys are in `tree::keys`.
+
+use prost::bytes::Bytes;
+use prost::{Enumeration, Message};
+
+use crate::rows::{MetaRow, PartBound};
+
+/// Counters and settings of a tree.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct TreeRow {
+    /// Inode numbers are never reused.
+    #[prost(uint64, tag = "1")]
+    pub last_inode: u64,
+    /// Rises with each snapshot. Every row records the tick at which it was written.
+    #[prost(uint32, tag = "2")]
+    pub tick: u32,
+    /// Tick of the newest snapshot that is not deleted; 0 = none.
+    #[prost(uint32, tag = "3")]
+    pub newest_snapshot: u32,
+    /// The mtime of `.snap`.
+    #[prost(message, required, tag = "4")]
+    pub snapshots_changed: Time,
+    /// Orphans are numbered in the order in which they lose their last name.
+    #[prost(uint64, tag = "5")]
+    pub last_orphan: u64,
+    /// All orphans up to this number are gone.
+    #[prost(uint64, tag = "6")]
+    pub purged_orphan: u64,
+    /// A quota was set at some time.
+    #[prost(bool, tag = "7")]
+    pub has_quotas: bool,
+    #[prost(message, required, tag = "8")]
+    pub schedule: Schedule,
+    /// When the schedule last asked for a snapshot, milliseconds since 1970.
+    #[prost(uint64, tag = "9")]
+    pub scheduled_ms: u64,
+    /// Snapshots that wait for the mounts to flush.
+    #[prost(message, repeated, tag = "10")]
+    pub requested: Vec<SnapshotRow>,
+    /// Counts requests for snapshots.
+    #[prost(uint64, tag = "11")]
+    pub last_request: u64,
+}
+
+/// Automatic snapshots.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct Schedule {
+    /// 0 = none are taken.
+    #[prost(uint64, tag = "1")]
+    pub every_ms: u64,
+    /// Older automatic snapshots beyond this count are deleted.
+    #[prost(uint32, tag = "2")]
+    pub keep: u32,
+}
+
+/// A timestamp.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Message)]
+pub struct Time {
+    /// Since 1970; may be negative.
+    #[prost(sint64, tag = "1")]
+    pub seconds: i64,
+    #[prost(uint32, tag = "2")]
+    pub nanos: u32,
+}
+
+/// What `stat` returns.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct Attributes {
+    #[prost(uint64, tag = "1")]
+    pub inode: u64,
+    /// File type and permission bits, as in `st_mode`.
+    #[prost(uint32, tag = "2")]
+    pub mode: u32,
+    #[prost(uint32, tag = "3")]
+    pub uid: u32,
+    #[prost(uint32, tag = "4")]
+    pub gid: u32,
+    /// 0 for an orphan.
+    #[prost(uint32, tag = "5")]
+    pub links: u32,
+    #[prost(uint64, tag = "6")]
+    pub size: u64,
+    /// The size without holes.
+    #[prost(uint64, tag = "7")]
+    pub stored_bytes: u64,
+    /// Of a device node, in Linux's 32-bit encoding.
+    #[prost(uint32, tag = "8")]
+    pub device: u32,
+    /// Changed only on request, never by a read.
+    #[prost(message, required, tag = "9")]
+    pub accessed: Time,
+    #[prost(message, required, tag = "10")]
+    pub modified: Time,
+    #[prost(message, required, tag = "11")]
+    pub changed: Time,
+    /// Counts changes of a file's content or of a directory's entries.
+    #[prost(uint64, tag = "12")]
+    pub version: u64,
+    /// Its number as an orphan; 0 = it is none.
+    #[prost(uint64, tag = "13")]
+    pub orphan: u64,
+}
+
+/// A file, directory or other inode.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Node {
+    #[prost(message, required, tag = "1")]
+    pub attributes: Attributes,
+    /// Of a symbolic link.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub target: Bytes,
+    #[prost(message, optional, tag = "3")]
+    pub directory: Option<Directory>,
+    /// Headers, ETag and checksums, if S3 wrote it. User metadata are extended attributes.
+    #[prost(message, optional, tag = "4")]
+    pub object: Option<MetaRow>,
+    /// It has a `PartsRow`.
+    #[prost(bool, tag = "5")]
+    pub has_parts: bool,
+    /// Length of the list of its extended attributes.
+    #[prost(uint32, tag = "6")]
+    pub xattr_name_bytes: u32,
+    /// Of an exclusive create by NFS, until attributes are set.
+    #[prost(uint64, optional, tag = "7")]
+    pub verifier: Option<u64>,
+}
+
+/// What only directories have.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct Directory {
+    #[prost(uint64, tag = "1")]
+    pub entries: u64,
+    /// Of everything below it.
+    #[prost(message, required, tag = "2")]
+    pub usage: Usage,
+    #[prost(message, required, tag = "3")]
+    pub quota: Quota,
+    /// S3 made it for a key below it, and removes it with its last key.
+    #[prost(bool, tag = "4")]
+    pub is_implicit: bool,
+}
+
+/// Totals of a subtree. A file with several names counts at one of them.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct Usage {
+    /// Sum of the sizes of regular files.
+    #[prost(sint64, tag = "1")]
+    pub bytes: i64,
+    /// Inodes other than directories.
+    #[prost(sint64, tag = "2")]
+    pub files: i64,
+    #[prost(sint64, tag = "3")]
+    pub directories: i64,
+}
+
+/// Limits of a subtree; 0 = none.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct Quota {
+    #[prost(uint64, tag = "1")]
+    pub bytes: u64,
+    /// Files and directories together.
+    #[prost(uint64, tag = "2")]
+    pub inodes: u64,
+}
+
+/// A name in a directory.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct DentryRow {
+    #[prost(uint64, tag = "1")]
+    pub inode: u64,
+    /// Present for a file that has only ever had one name at a time, so that a listing is one scan.
+    #[prost(message, optional, tag = "2")]
+    pub node: Option<Node>,
+}
+
+/// An inode by its number.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct InodeRow {
+    /// The directory in whose usage it counts; 0 for the root and for orphans.
+    #[prost(uint64, tag = "1")]
+    pub parent: u64,
+    /// Its name there.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub name: Bytes,
+    /// Absent if the dentry holds it.
+    #[prost(message, optional, tag = "3")]
+    pub node: Option<Node>,
+}
+
+/// An inode and its file type: the value of cookie and orphan rows.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct InodeRef {
+    #[prost(uint64, tag = "1")]
+    pub inode: u64,
+    /// The file type bits of its mode.
+    #[prost(uint32, tag = "2")]
+    pub kind: u32,
+}
+
+/// A run of a file's bytes. It is the only holder of its blob.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Piece {
+    /// Offset in the file.
+    #[prost(uint64, tag = "1")]
+    pub start: u64,
+    #[prost(uint64, tag = "2")]
+    pub len: u64,
+    /// 0 = the bytes are inline.
+    #[prost(uint64, tag = "3")]
+    pub blob: u64,
+    /// Logical offset of its first byte in the blob.
+    #[prost(uint64, tag = "4")]
+    pub blob_offset: u64,
+    #[prost(bytes = "bytes", tag = "5")]
+    pub inline: Bytes,
+}
+
+/// An extended attribute.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct XattrRow {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub value: Bytes,
+}
+
+/// The parts of a file that a multipart upload made.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct PartsRow {
+    #[prost(message, repeated, tag = "1")]
+    pub parts: Vec<PartBound>,
+}
+
+/// What a lock excludes.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Enumeration)]
+pub enum LockKind {
+    /// Nothing: a request of this kind unlocks.
+    Unlocked = 0,
+    /// Exclusive locks of other owners.
+    Shared = 1,
+    /// All locks of other owners.
+    Exclusive = 2,
+}
+
+/// An advisory lock. It ends with its session.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct Lock {
+    #[prost(uint64, tag = "1")]
+    pub session: u64,
+    /// The process or open file within the session.
+    #[prost(uint64, tag = "2")]
+    pub owner: u64,
+    /// Locks of `flock` and of `fcntl` do not see each other.
+    #[prost(bool, tag = "3")]
+    pub is_flock: bool,
+    /// 0 unlocked, 1 shared, 2 exclusive.
+    #[prost(enumeration = "LockKind", tag = "4")]
+    pub kind: i32,
+    #[prost(uint64, tag = "5")]
+    pub first: u64,
+    /// Inclusive.
+    #[prost(uint64, tag = "6")]
+    pub last: u64,
+    #[prost(uint32, tag = "7")]
+    pub pid: u32,
+}
+
+/// All locks of a file.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct LocksRow {
+    #[prost(message, repeated, tag = "1")]
+    pub locks: Vec<Lock>,
+}
+
+/// What a mount has last reported.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct MountRow {
+    /// It will never again open an orphan up to this number, except those in `open_orphans`.
+    #[prost(uint64, tag = "1")]
+    pub orphans_upto: u64,
+    /// Inode numbers.
+    #[prost(uint64, repeated, tag = "2")]
+    pub open_orphans: Vec<u64>,
+    /// It has flushed its writes for snapshot requests up to this one.
+    #[prost(uint64, tag = "3")]
+    pub flushed_request: u64,
+}
+
+/// A snapshot of the whole tree.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct SnapshotRow {
+    #[prost(string, tag = "1")]
+    pub name: String,
+    /// It sees rows written up to this tick.
+    #[prost(uint32, tag = "2")]
+    pub tick: u32,
+    #[prost(uint64, tag = "3")]
+    pub created_ms: u64,
+    #[prost(bool, tag = "4")]
+    pub is_automatic: bool,
+}
+
+/// A deleted snapshot whose old rows are being dropped.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct SweepRow {
+    /// The key at which the next page begins.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub next: Bytes,
+}

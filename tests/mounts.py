@@ -1,0 +1,85 @@
+"""Tree buckets and their FUSE mounts, for tests."""
+
+import itertools
+import json
+import os
+import pathlib
+import shutil
+import signal
+import subprocess
+import tempfile
+
+import pytest
+
+from harness import Cluster, program, wait_for
+
+numbers = itertools.count()
+
+
+def is_mounted(path: pathlib.Path) -> bool:
+    """Asks the kernel's table, which answers also for a mount whose process is stopped or dead."""
+    return f" {path} " in pathlib.Path("/proc/self/mounts").read_text()
+
+
+class Tree:
+    """A new tree bucket of a `Server` or `Cluster`. Leaving its `with` block ends its mounts."""
+
+    def __init__(self, server):
+        self.server, self.name, self.mounts = server, f"tree{next(numbers)}", []
+        self.run("bucket", "create", self.name, "--kind", "tree")
+        # Not below pytest's directory, which other users cannot enter.
+        self.folder = pathlib.Path(tempfile.mkdtemp(prefix="bixi-"))
+        self.folder.chmod(0o755)
+
+    def __enter__(self) -> "Tree":
+        return self
+
+    def __exit__(self, *_) -> None:
+        for mount in self.mounts:
+            mount.kill()
+            print(mount.log.read_text(errors="replace")[-3000:])
+        shutil.rmtree(self.folder)
+
+    def environment(self) -> dict:
+        if isinstance(self.server, Cluster):
+            admin, credentials = self.server.description["admin"], self.server.directory / "s3" / "credentials"
+        else:
+            admin, credentials = self.server.admin, self.server.credentials_path
+        return {**os.environ, "BIXI_ADMIN_ADDR": admin, "BIXI_CREDENTIALS": str(credentials)}
+
+    def run(self, *argv):
+        """A `bixi` command that must succeed; returns its JSON."""
+        done = self.server.command(*argv, "--output", "json")
+        assert done.returncode == 0, (done.stdout, done.stderr)
+        return json.loads(done.stdout or "null")
+
+    def mount(self, *options: str, directory: str = "") -> "Mount":
+        if os.geteuid() != 0 or not os.path.exists("/dev/fuse"):
+            pytest.skip("mounting needs root and /dev/fuse")
+        mount = Mount(self, f"{self.name}/{directory}".rstrip("/"), self.folder / f"m{len(self.mounts)}", options)
+        self.mounts.append(mount)
+        wait_for("it is mounted", lambda: is_mounted(mount.path) or mount.process.poll() is not None, pause=0.01)
+        assert is_mounted(mount.path), mount.log.read_text()
+        return mount
+
+
+class Mount:
+    """One `bixi mount` process."""
+
+    def __init__(self, tree: Tree, source: str, path: pathlib.Path, options):
+        self.path, self.log = path, path.with_suffix(".log")
+        path.mkdir()
+        argv = [program(), "mount", source, str(path), *(["-o", ",".join(options)] if options else [])]
+        with open(self.log, "wb") as log:
+            self.process = subprocess.Popen(argv, stdin=subprocess.DEVNULL, stdout=log, stderr=log, env=tree.environment())
+
+    def unmount(self) -> None:
+        subprocess.run(["umount", self.path], check=True)
+        assert self.process.wait(60) == 0, self.log.read_text()
+
+    def kill(self) -> None:
+        """kill -9, and takes the dead mount away."""
+        self.process.send_signal(signal.SIGKILL)
+        self.process.wait()
+        if is_mounted(self.path):
+            subprocess.run(["umount", "--lazy", self.path], check=True)

@@ -1,0 +1,253 @@
+//! The content of files: pieces that do not overlap, keyed by their end. What no piece covers reads as zeros.
+//!
+//! Overwriting part of a piece first splits it, with its blob, into pieces that keep the tick of the original:
+//!
+//! ```text
+//! before   |------------ a, tick 1 ------------|
+//! after    |- a', tick 1 -|- b, 2 -|- a''', 1 -|      a'' is freed, or kept aside if a snapshot sees it
+//! ```
+//!
+//! So every stored byte has one holder, and is freed exactly when neither the file nor a snapshot can read it.
+
+use std::ops::Range;
+
+use proto::meta::NewBody;
+use proto::tree::change::{Allocate, Changed, Rewrite, Write};
+use proto::tree::errno::Errno;
+use proto::tree::query::{FileMap, Span};
+use proto::tree::rows::{Piece, Usage};
+
+use crate::inode::{self, Inode};
+use crate::rows::{Result, require};
+use crate::store::{self, Tree, Version};
+use crate::{keys, mode, usage};
+
+/// The largest file: 1 PiB.
+pub const FILE_SIZE_MAX: u64 = 1 << 50;
+/// Runs of one write, pieces of one map, and pieces that one command truncates.
+pub const PIECES_MAX: usize = 1024;
+const INLINE_LEN_MAX: usize = 64 << 10;
+/// A map ends early once it has about this many bytes.
+const MAP_BYTES_MAX: usize = 1 << 20;
+
+/// The end of a range of a file.
+///
+/// # Errors
+/// It is beyond [`FILE_SIZE_MAX`].
+pub fn end_of(offset: u64, len: u64) -> std::result::Result<u64, Errno> {
+    offset.checked_add(len).filter(|end| *end <= FILE_SIZE_MAX).ok_or(Errno::FileTooLarge)
+}
+
+/// The piece in a stored row of a tree, current or old, if it is one and holds a blob.
+pub fn blob_holder(key: &[u8], value: &[u8]) -> Result<Option<Piece>> {
+    match key {
+        [keys::PIECE, ..] | [keys::OLD, keys::PIECE, ..] => {
+            Ok(Some(store::decode::<Piece>(value)?).filter(|piece| piece.blob != 0))
+        }
+        _ => Ok(None),
+    }
+}
+
+pub(crate) fn write(tree: &mut Tree<'_>, write: &Write) -> Result<Inode> {
+    let mut file = load_file(tree, write.inode)?;
+    require(write.runs.len() <= PIECES_MAX, Errno::Invalid)?;
+    let mut size = file.node.attributes.size;
+    for run in &write.runs {
+        size = size.max(replace(tree, &mut file, run.offset.unwrap_or(size), &run.body, size)?);
+    }
+    set_new_content(tree, &mut file, size)?;
+    file.save(tree)?;
+    Ok(file)
+}
+
+/// Changes no attribute: the bytes are the same.
+pub(crate) fn rewrite(tree: &mut Tree<'_>, rewrite: &Rewrite) -> Result<()> {
+    let mut file = load_file(tree, rewrite.inode)?;
+    let (size, end) = (file.node.attributes.size, end_of(rewrite.offset, rewrite.body.size)?);
+    let now = map(tree, &file, rewrite.offset..end)?;
+    require(now.end == end && now.fingerprint == rewrite.fingerprint, Errno::WouldBlock)?;
+    require(now.spans.iter().map(|span| span.piece.len).sum::<u64>() == rewrite.body.size, Errno::Invalid)?;
+    replace(tree, &mut file, rewrite.offset, &rewrite.body, size).map(drop)
+}
+
+pub(crate) fn allocate(tree: &mut Tree<'_>, allocate: &Allocate) -> Result<Changed> {
+    let mut file = load_file(tree, allocate.inode)?;
+    require(allocate.len > 0, Errno::Invalid)?;
+    let (size, end) = (file.node.attributes.size, end_of(allocate.offset, allocate.len)?);
+    let is_partial = allocate.punches && punch(tree, &mut file, allocate.offset..end, PIECES_MAX)? == PIECES_MAX;
+    let new_size = if allocate.keeps_size { size } else { size.max(end) };
+    if allocate.punches || new_size != size {
+        set_new_content(tree, &mut file, new_size)?;
+    } else {
+        file.mark_changed(tree);
+    }
+    file.save(tree)?;
+    Ok(Changed { attributes: file.node.attributes, is_partial, ..Changed::default() })
+}
+
+/// Sets the size. If too many pieces would go at once, it only cuts off the last of them and the size stays above `size`.
+pub(crate) fn truncate(tree: &mut Tree<'_>, file: &mut Inode, mut size: u64) -> Result<()> {
+    check_file(file)?;
+    end_of(size, 0)?;
+    let old = file.node.attributes.size;
+    while pieces(tree, file, size..old, PIECES_MAX + 1)?.len() > PIECES_MAX {
+        size = size.midpoint(old);
+    }
+    punch(tree, file, size..old, PIECES_MAX)?;
+    set_new_content(tree, file, size)
+}
+
+pub(crate) fn map(tree: &Tree<'_>, file: &Inode, range: Range<u64>) -> Result<FileMap> {
+    check_file(file)?;
+    let mut map = FileMap { end: range.end.min(file.node.attributes.size).max(range.start), ..FileMap::default() };
+    let (mut encoded, mut extent_count) = (Vec::new(), 0);
+    for found in pieces(tree, file, range.start..map.end, PIECES_MAX + 1)? {
+        if map.spans.len() == PIECES_MAX || encoded.len() + extent_count * 32 > MAP_BYTES_MAX {
+            map.end = found.row.start;
+            break;
+        }
+        let piece = clip(&found.row, range.clone());
+        let mut extents = Vec::new();
+        if piece.blob != 0 {
+            let all = tree.rows.extents(piece.blob)?;
+            extents
+                .extend(all.iter().filter_map(|extent| extent.slice(piece.blob_offset..piece.blob_offset + piece.len)));
+            // Bytes that are missing must not pass for a hole.
+            require(extents.iter().map(|extent| extent.len).sum::<u64>() == piece.len, Errno::Io)?;
+            extents.iter_mut().for_each(|extent| extent.logical += piece.start - piece.blob_offset);
+        }
+        extent_count += extents.len();
+        encoded.extend(proto::encode(&piece));
+        map.spans.push(Span { piece, extents });
+    }
+    map.fingerprint = types::checksum::crc64(&encoded);
+    Ok(map)
+}
+
+/// A piece of stored bytes, to be placed at `start`.
+pub(crate) fn new_piece(tree: &mut Tree<'_>, start: u64, body: &NewBody) -> Result<Piece> {
+    let piece = Piece { start, len: body.size, ..Piece::default() };
+    if !body.extents.is_empty() {
+        return Ok(Piece { blob: tree.rows.create_blob(body)?, ..piece });
+    }
+    require(
+        body.inline.len() as u64 == body.size && (1..=INLINE_LEN_MAX).contains(&body.inline.len()),
+        Errno::Invalid,
+    )?;
+    Ok(Piece { inline: body.inline.clone(), ..piece })
+}
+
+/// Adds a piece where the file has none.
+pub(crate) fn insert(tree: &mut Tree<'_>, file: &mut Inode, piece: &Piece) -> Result<()> {
+    file.node.attributes.stored_bytes += piece.len;
+    tree.put(&key_of(file, piece), piece)
+}
+
+/// Deletes a piece. Its blob stays if the row is kept for a snapshot.
+pub(crate) fn discard(tree: &mut Tree<'_>, piece: &Version<Piece>) -> Result<()> {
+    if piece.row.blob != 0 && !tree.is_in_snapshot(piece.since) {
+        tree.rows.release_blob(piece.row.blob)?;
+    }
+    tree.delete(&piece.key)
+}
+
+fn load_file(tree: &Tree<'_>, inode: u64) -> Result<Inode> {
+    let file = Inode::load_live(tree, inode)?;
+    check_file(&file).map(|()| file)
+}
+
+fn check_file(inode: &Inode) -> Result<()> {
+    require(mode::is_file(inode.mode()), if inode.is_directory() { Errno::IsDirectory } else { Errno::Invalid })
+}
+
+/// Puts `body` at `offset` of a file whose pieces end at or before `size`, and returns where it ends.
+fn replace(tree: &mut Tree<'_>, file: &mut Inode, offset: u64, body: &NewBody, size: u64) -> Result<u64> {
+    let end = end_of(offset, body.size)?;
+    let piece = new_piece(tree, offset, body)?;
+    punch(tree, file, offset..end.min(size), usize::MAX)?;
+    insert(tree, file, &piece)?;
+    Ok(end)
+}
+
+/// Updates size, usage and times, and drops what S3 knew of the old bytes.
+fn set_new_content(tree: &mut Tree<'_>, file: &mut Inode, size: u64) -> Result<()> {
+    let bytes = size as i64 - file.node.attributes.size as i64;
+    if bytes != 0 && file.parent != 0 {
+        usage::charge(tree, Inode::load(tree, file.parent)?, Usage { bytes, ..Usage::default() })?;
+    }
+    file.node.attributes.size = size;
+    file.mark_modified(tree);
+    if let Some(object) = &mut file.node.object {
+        object.etag.clear();
+        object.checksums.clear();
+        object.checksum_type.clear();
+    }
+    if std::mem::take(&mut file.node.has_parts) {
+        tree.delete(&file.key(keys::PARTS))?;
+    }
+    Ok(())
+}
+
+/// Takes a range out of its first `max` pieces, and returns how many there were.
+fn punch(tree: &mut Tree<'_>, file: &mut Inode, range: Range<u64>, max: usize) -> Result<usize> {
+    let found = pieces(tree, file, range.clone(), max)?;
+    let count = found.len();
+    for mut piece in found {
+        if piece.row.start < range.start {
+            [_, piece] = split(tree, file, &piece, range.start)?;
+        }
+        if piece.row.start + piece.row.len > range.end {
+            [piece, _] = split(tree, file, &piece, range.end)?;
+        }
+        file.node.attributes.stored_bytes -= piece.row.len;
+        discard(tree, &piece)?;
+    }
+    Ok(count)
+}
+
+/// Divides a piece at an offset inside it. Snapshots see both halves in its place, so nothing is kept aside.
+fn split(tree: &mut Tree<'_>, file: &Inode, piece: &Version<Piece>, offset: u64) -> Result<[Version<Piece>; 2]> {
+    let (mut left, mut right) = (clip(&piece.row, 0..offset), clip(&piece.row, offset..u64::MAX));
+    if piece.row.blob != 0 {
+        (left.blob, right.blob) = tree.rows.split_blob(piece.row.blob, right.blob_offset)?;
+    }
+    Ok([left, right].map(|row| {
+        let key = key_of(file, &row);
+        tree.rows.put(&key, store::encode(piece.since, &row));
+        Version { key, since: piece.since, row }
+    }))
+}
+
+/// The part of a piece inside a range that overlaps it.
+fn clip(piece: &Piece, range: Range<u64>) -> Piece {
+    let start = piece.start.max(range.start);
+    let (skipped, len) = (start - piece.start, (piece.start + piece.len).min(range.end) - start);
+    if piece.blob == 0 {
+        return Piece {
+            start,
+            len,
+            inline: piece.inline.slice(skipped as usize..(skipped + len) as usize),
+            ..Piece::default()
+        };
+    }
+    Piece { start, len, blob: piece.blob, blob_offset: piece.blob_offset + skipped, ..Piece::default() }
+}
+
+fn key_of(file: &Inode, piece: &Piece) -> Vec<u8> {
+    keys::of(keys::PIECE, &[file.number(), piece.start + piece.len])
+}
+
+/// The first `max` pieces that overlap a range. Pages grow, since most ranges have one piece.
+fn pieces(tree: &Tree<'_>, file: &Inode, mut range: Range<u64>, max: usize) -> Result<Vec<Version<Piece>>> {
+    let (at, number) = inode::split(file.number());
+    let mut found: Vec<Version<Piece>> = Vec::new();
+    while !range.is_empty() && found.len() < max {
+        let (before, page) = (found.len(), (3 * found.len() + 1).min(max - found.len()));
+        let rows =
+            tree.scan::<Piece>(at, &file.key(keys::PIECE), &keys::of(keys::PIECE, &[number, range.start + 1]), page)?;
+        found.extend(rows.into_iter().take_while(|piece| piece.row.start < range.end));
+        let Some(last) = found.get(before + page - 1) else { break };
+        range.start = last.row.start + last.row.len;
+    }
+    Ok(found)
+}

@@ -1,0 +1,32 @@
+//! What each operation on a tree bucket means: a POSIX file system as pure functions over sorted rows.
+//!
+//! The metaserver runs them on its transaction ([`rows::Rows`]) and discards the changes of one that fails. Chunks, sessions
+//! and the log are the metaserver's business; buffering and open files are the mount's.
+//!
+//! Invariants:
+//! - the usage of a directory is the sum over everything below it, after every operation;
+//! - no directory is below itself;
+//! - a blob is held by exactly one piece, current or old;
+//! - an orphan stays until every live mount has reported that it does not have it open;
+//! - a snapshot reads as the tree did when it was taken.
+
+pub mod access;
+mod attributes;
+pub mod content;
+mod directory;
+pub mod inode;
+pub mod keys;
+pub mod listing;
+mod locks;
+pub mod mode;
+mod mounts;
+mod names;
+pub mod objects;
+pub mod operations;
+mod orphans;
+pub mod rows;
+pub mod snapshots;
+pub mod store;
+pub mod time;
+mod usage;
+pub mod xattrs;

@@ -1,0 +1,274 @@
+//! Changing directories: create, link, remove and rename.
+
+use bytes::Bytes;
+use proto::tree::change::{Caller, Create, Dentry, Link, Remove, Rename, RenameMode};
+use proto::tree::errno::Errno;
+use proto::tree::rows::{Attributes, DentryRow, Directory, InodeRef, Node, Usage};
+
+use crate::inode::{self, Inode};
+use crate::rows::{Result, require};
+use crate::store::Tree;
+use crate::{access, directory, keys, mode, orphans, time, usage};
+
+const DEPTH_MAX: usize = 1000;
+const LINKS_MAX: u32 = 65_000;
+const TARGET_LEN_MAX: usize = 4095;
+/// The size that directories show.
+const DIRECTORY_SIZE: u64 = 4096;
+
+/// A name about to be changed: its directory, and what it stands for now.
+struct Slot {
+    directory: Attributes,
+    occupant: Option<Inode>,
+}
+
+impl Slot {
+    /// `if_reserved` is the error for `.`, `..` and `.snap`.
+    fn find(tree: &Tree<'_>, caller: &Caller, at: &Dentry, if_reserved: Errno) -> Result<Slot> {
+        require(!inode::is_in_snapshot(at.parent), Errno::ReadOnly)?;
+        let directory = directory::open(tree, caller, at.parent, access::EXECUTE)?;
+        directory::check_name(&at.name)?;
+        require(!directory::is_reserved(&at.name), if_reserved)?;
+        require(directory.node.attributes.links > 0, Errno::NotFound)?;
+        Ok(Slot { occupant: directory::child(tree, &directory, &at.name)?, directory: directory.node.attributes })
+    }
+
+    fn check_change(&self, caller: &Caller) -> Result<()> {
+        require(access::permits(caller, &self.directory, access::WRITE), Errno::Access)?;
+        let passes = |inode: &Inode| access::passes_sticky(caller, &self.directory, &inode.node.attributes);
+        require(self.occupant.as_ref().is_none_or(passes), Errno::NotPermitted)
+    }
+
+    fn occupant_to_remove(self, caller: &Caller) -> Result<Inode> {
+        let permitted = self.check_change(caller);
+        let inode = self.occupant.ok_or(Errno::NotFound)?;
+        permitted.map(|()| inode)
+    }
+}
+
+/// A new inode without a name, not saved yet.
+pub(crate) fn allocate(tree: &mut Tree<'_>, owner: &Caller, mode: u32) -> Result<Inode> {
+    require(tree.head.last_inode < inode::NUMBER_MAX, Errno::NoSpace)?;
+    tree.head.last_inode += 1;
+    let (now, is_directory) = (time::of_ms(tree.now_ms), mode::is_directory(mode));
+    let attributes = Attributes {
+        inode: tree.head.last_inode,
+        mode: mode & (mode::KIND | mode::PERMISSIONS),
+        uid: owner.uid,
+        gid: owner.gid,
+        links: 1 + u32::from(is_directory),
+        size: if is_directory { DIRECTORY_SIZE } else { 0 },
+        accessed: now,
+        modified: now,
+        changed: now,
+        ..Attributes::default()
+    };
+    let node = Node { attributes, directory: is_directory.then(Directory::default), ..Node::default() };
+    Ok(Inode { parent: 0, name: Bytes::new(), node, is_embedded: !is_directory })
+}
+
+pub(crate) fn create(tree: &mut Tree<'_>, caller: &Caller, create: &Create) -> Result<Inode> {
+    let slot = Slot::find(tree, caller, &create.at, Errno::Exists)?;
+    if let Some(existing) = slot.occupant {
+        require(create.verifier.is_some() && existing.node.verifier == create.verifier, Errno::Exists)?;
+        return Ok(existing);
+    }
+    slot.check_change(caller)?;
+    let mut inode = allocate(tree, caller, create.mode)?;
+    let attributes = &mut inode.node.attributes;
+    match create.mode & mode::KIND {
+        mode::FILE => inode.node.verifier = create.verifier,
+        mode::FIFO | mode::SOCKET => {}
+        mode::DIRECTORY => {
+            check_new_parent(tree, attributes.inode, create.at.parent)?;
+            attributes.mode |= slot.directory.mode & mode::SET_GID;
+        }
+        mode::CHARACTER_DEVICE | mode::BLOCK_DEVICE => {
+            require(access::is_privileged(caller), Errno::NotPermitted)?;
+            attributes.device = create.device;
+        }
+        mode::SYMLINK => {
+            require(create.target.len() <= TARGET_LEN_MAX, Errno::NameTooLong)?;
+            require(!create.target.is_empty() && !create.target.contains(&0), Errno::Invalid)?;
+            (attributes.mode, attributes.size) = (mode::SYMLINK | 0o777, create.target.len() as u64);
+            inode.node.target = create.target.clone();
+        }
+        _ => return Err(Errno::Invalid.into()),
+    }
+    if slot.directory.mode & mode::SET_GID != 0 {
+        attributes.gid = slot.directory.gid;
+    }
+    if !mode::is_directory(create.mode) && !access::is_in_group(caller, attributes.gid) {
+        attributes.mode &= !mode::SET_GID;
+    }
+    add_name(tree, &create.at, &mut inode)?;
+    Ok(inode)
+}
+
+pub(crate) fn link(tree: &mut Tree<'_>, caller: &Caller, link: &Link) -> Result<Inode> {
+    let slot = Slot::find(tree, caller, &link.at, Errno::Exists)?;
+    require(slot.occupant.is_none(), Errno::Exists)?;
+    slot.check_change(caller)?;
+    require(!inode::is_in_snapshot(link.inode), Errno::CrossDevice)?;
+    let mut inode = Inode::load(tree, link.inode)?;
+    require(!inode.is_directory(), Errno::NotPermitted)?;
+    require(inode.node.attributes.links > 0, Errno::NotFound)?;
+    require(inode.node.attributes.links < LINKS_MAX, Errno::TooMany)?;
+    if inode.is_embedded {
+        inode.is_embedded = false;
+        inode.save_dentry(tree, inode.parent, &inode.name)?;
+        tree.put(&keys::named(keys::LINK, &[link.inode, inode.parent], &inode.name), &())?;
+    }
+    inode.node.attributes.links += 1;
+    inode.mark_changed(tree);
+    add_name(tree, &link.at, &mut inode)?;
+    Ok(inode)
+}
+
+pub(crate) fn remove(tree: &mut Tree<'_>, caller: &Caller, remove: &Remove) -> Result<()> {
+    let inode = Slot::find(tree, caller, &remove.at, Errno::Invalid)?.occupant_to_remove(caller)?;
+    check_removable(&inode, remove.is_directory)?;
+    unlink(tree, &remove.at, inode)
+}
+
+pub(crate) fn remove_all(tree: &mut Tree<'_>, at: &Dentry) -> Result<()> {
+    let root = Caller::default();
+    let inode = Slot::find(tree, &root, at, Errno::Invalid)?.occupant_to_remove(&root)?;
+    unlink(tree, at, inode)
+}
+
+/// Unlinks up to `budget` entries of directories that [`remove_all`] took away. Returns whether there was anything to do.
+pub(crate) fn empty_removed(tree: &mut Tree<'_>, mut budget: usize) -> Result<bool> {
+    let removals = tree.first::<()>(&[keys::REMOVAL], budget)?;
+    for removal in &removals {
+        let number = keys::number(&removal.key, 0);
+        for dentry in tree.first::<DentryRow>(&keys::of(keys::DENTRY, &[number]), budget)? {
+            let name = keys::name(&dentry.key, 1);
+            let at = Dentry::new(number, name.strip_suffix(b"/").unwrap_or(name));
+            let inode = Inode::of_dentry(tree, number, &at.name, dentry.row)?;
+            unlink(tree, &at, inode)?;
+            budget -= 1;
+        }
+        let directory = Inode::load(tree, number)?;
+        if directory.has_entries() {
+            break;
+        }
+        tree.delete(&removal.key)?;
+        orphans::add(tree, directory)?;
+    }
+    Ok(!removals.is_empty())
+}
+
+pub(crate) fn rename(tree: &mut Tree<'_>, caller: &Caller, rename: &Rename) -> Result<()> {
+    let Rename { from, to, .. } = rename;
+    let source = Slot::find(tree, caller, from, Errno::Invalid)?;
+    let target = Slot::find(tree, caller, to, Errno::Invalid)?;
+    let mut moved = source.occupant_to_remove(caller)?;
+    match (rename.mode(), &target.occupant) {
+        (RenameMode::NoReplace, Some(_)) => return Err(Errno::Exists.into()),
+        (RenameMode::Exchange, None) => return Err(Errno::NotFound.into()),
+        (_, Some(other)) if other.number() == moved.number() => return Ok(()),
+        _ => target.check_change(caller)?,
+    }
+    check_move(tree, caller, &moved, to.parent)?;
+    match target.occupant {
+        Some(mut other) if rename.mode() == RenameMode::Exchange => {
+            check_move(tree, caller, &other, from.parent)?;
+            drop_name(tree, from, &mut moved)?;
+            drop_name(tree, to, &mut other)?;
+            other.mark_changed(tree);
+            add_name(tree, from, &mut other)?;
+        }
+        Some(replaced) => {
+            check_removable(&replaced, moved.is_directory())?;
+            unlink(tree, to, replaced)?;
+            drop_name(tree, from, &mut moved)?;
+        }
+        None => drop_name(tree, from, &mut moved)?,
+    }
+    moved.mark_changed(tree);
+    add_name(tree, to, &mut moved)
+}
+
+fn check_removable(inode: &Inode, as_directory: bool) -> Result<()> {
+    require(inode.is_directory() == as_directory, if as_directory { Errno::NotDirectory } else { Errno::IsDirectory })?;
+    require(!inode.has_entries(), Errno::NotEmpty)
+}
+
+fn check_move(tree: &Tree<'_>, caller: &Caller, inode: &Inode, parent: u64) -> Result<()> {
+    if !inode.is_directory() || inode.parent == parent {
+        return Ok(());
+    }
+    check_new_parent(tree, inode.number(), parent)?;
+    // Its `..` changes.
+    require(access::permits(caller, &inode.node.attributes, access::WRITE), Errno::Access)
+}
+
+fn check_new_parent(tree: &Tree<'_>, directory: u64, parent: u64) -> Result<()> {
+    let above = usage::ancestors(tree, parent)?;
+    require(above.iter().all(|ancestor| ancestor.number() != directory), Errno::Invalid)?;
+    require(above.len() <= DEPTH_MAX, Errno::NameTooLong)
+}
+
+/// Removes a name without any check. An inode that loses its last one becomes an orphan.
+pub(crate) fn unlink(tree: &mut Tree<'_>, at: &Dentry, mut inode: Inode) -> Result<()> {
+    drop_name(tree, at, &mut inode)?;
+    inode.mark_changed(tree);
+    inode.node.attributes.links = if inode.is_directory() { 0 } else { inode.node.attributes.links - 1 };
+    if inode.has_entries() {
+        tree.put(&inode.key(keys::REMOVAL), &())?;
+    } else if inode.node.attributes.links == 0 {
+        return orphans::add(tree, inode);
+    } else if inode.parent == 0 {
+        // It counted under this name; from now on it counts under another.
+        let other = tree.first::<()>(&inode.key(keys::LINK), 1)?.pop().ok_or(Errno::Io)?.key;
+        (inode.parent, inode.name) = (keys::number(&other, 1), Bytes::copy_from_slice(keys::name(&other, 2)));
+        usage::charge(tree, Inode::load(tree, inode.parent)?, usage::weight(&inode))?;
+    }
+    inode.save(tree)
+}
+
+/// Enters an inode under a free name and saves it. It counts there unless it counts elsewhere already.
+pub(crate) fn add_name(tree: &mut Tree<'_>, at: &Dentry, inode: &mut Inode) -> Result<()> {
+    let mut delta = Usage::default();
+    if inode.parent == 0 {
+        (inode.parent, inode.name, delta) = (at.parent, at.name.clone(), usage::weight(inode));
+    }
+    inode.save_row(tree)?;
+    inode.save_dentry(tree, at.parent, &at.name)?;
+    tree.put(&keys::cookie(at.parent, &at.name), &InodeRef { inode: inode.number(), kind: inode.mode() & mode::KIND })?;
+    if let Some(key) = link_key(at, inode) {
+        tree.put(&key, &())?;
+    }
+    count_entry(tree, at.parent, inode, 1, delta)
+}
+
+/// The reverse of [`add_name`]. The caller saves the inode.
+fn drop_name(tree: &mut Tree<'_>, at: &Dentry, inode: &mut Inode) -> Result<()> {
+    let mut delta = Usage::default();
+    if inode.parent == at.parent && inode.name == at.name {
+        (inode.parent, inode.name, delta) = (0, Bytes::new(), usage::negated(usage::weight(inode)));
+    }
+    tree.delete(&keys::dentry(at.parent, &at.name, inode.mode()))?;
+    tree.delete(&keys::cookie(at.parent, &at.name))?;
+    if let Some(key) = link_key(at, inode) {
+        tree.delete(&key)?;
+    }
+    count_entry(tree, at.parent, inode, -1, delta)
+}
+
+fn link_key(at: &Dentry, inode: &Inode) -> Option<Vec<u8>> {
+    (!inode.is_embedded && !inode.is_directory())
+        .then(|| keys::named(keys::LINK, &[inode.number(), at.parent], &at.name))
+}
+
+fn count_entry(tree: &mut Tree<'_>, parent: u64, child: &Inode, step: i32, delta: Usage) -> Result<()> {
+    let mut parent = Inode::load(tree, parent)?;
+    let directory = parent.node.directory.as_mut().ok_or(Errno::Io)?;
+    directory.entries = directory.entries.saturating_add_signed(step.into());
+    if child.is_directory() {
+        parent.node.attributes.links = parent.node.attributes.links.saturating_add_signed(step);
+    }
+    parent.mark_modified(tree);
+    usage::charge(tree, parent, delta)
+}

@@ -1,0 +1,185 @@
+//! A tree as S3 sees it: regular files are objects, `dir/` is a directory, and user metadata are `user.` attributes.
+//!
+//! Symbolic links are neither shown nor followed, and file permissions do not apply.
+
+use bytes::Bytes;
+use proto::rows::{MetaRow, ObjectRow, Pair};
+use proto::tree::change::{Caller, Dentry};
+use proto::tree::errno::Errno;
+use proto::tree::rows::{PartsRow, Piece};
+
+use crate::inode::{Inode, ROOT};
+use crate::rows::{Result, require};
+use crate::store::Tree;
+use crate::{content, directory, keys, mode, names, snapshots, time, usage, xattrs};
+
+const USER: &[u8] = b"user.";
+/// Bytes of attributes that are shown as user metadata: clients refuse long headers.
+const METADATA_BYTES_MAX: usize = 8 << 10;
+/// The MD5 of no bytes.
+const EMPTY_ETAG: &str = "d41d8cd98f00b204e9800998ecf8427e";
+
+/// The inode number of a key, and its row without a body.
+pub fn head(tree: &Tree<'_>, key: &str) -> Result<Option<(u64, ObjectRow)>> {
+    let Some(inode) = resolve(tree, key)? else { return Ok(None) };
+    let mut row = summary(&inode);
+    row.meta.user = user_metadata(tree, &inode)?;
+    if inode.node.has_parts {
+        row.parts = tree.get::<PartsRow>(inode.at(), &inode.key(keys::PARTS))?.unwrap_or_default().parts;
+    }
+    Ok(Some((inode.number(), row)))
+}
+
+/// Whether a key can be a path in a tree.
+pub fn check_key(key: &str) -> Result<()> {
+    components(key).try_for_each(|name| {
+        directory::check_name(name)?;
+        require(name != snapshots::DIRECTORY, Errno::ReadOnly)?;
+        require(!directory::is_reserved(name), Errno::Invalid)
+    })
+}
+
+/// Gives a finished file of these pieces its name, making missing directories. A file that had the name stays intact for the
+/// mounts that have it open, and passes on its owner and permissions.
+pub fn put(tree: &mut Tree<'_>, key: &str, object: &ObjectRow, pieces: &[Piece]) -> Result<()> {
+    check_key(key)?;
+    let (path, name) = key.rsplit_once('/').unwrap_or(("", key));
+    let mut parent = make_directories(tree, path)?;
+    if name.is_empty() {
+        require(object.size == 0, Errno::IsDirectory)?;
+        describe(tree, &mut parent, &object.meta)?;
+        parent.make_explicit();
+        parent.mark_changed(tree);
+        parent.save(tree)?;
+        return usage::enforce_quotas(tree);
+    }
+    let at = Dentry::new(parent.number(), name);
+    let (mut owner, mut permissions) = (owner_of(&parent), 0o644);
+    if let Some(old) = directory::child(tree, &parent, &at.name)? {
+        require(mode::is_file(old.mode()), if old.is_directory() { Errno::IsDirectory } else { Errno::Exists })?;
+        (owner, permissions) = (owner_of(&old), old.mode() & 0o777);
+        names::unlink(tree, &at, old)?;
+    }
+    let mut file = names::allocate(tree, &owner, mode::FILE | permissions)?;
+    file.node.attributes.size = content::end_of(0, object.size)?;
+    pieces.iter().try_for_each(|piece| content::insert(tree, &mut file, piece))?;
+    describe(tree, &mut file, &object.meta)?;
+    if !object.parts.is_empty() {
+        file.node.has_parts = true;
+        tree.put(&file.key(keys::PARTS), &PartsRow { parts: object.parts.clone() })?;
+    }
+    names::add_name(tree, &at, &mut file)?;
+    usage::enforce_quotas(tree)
+}
+
+/// Deletes a key, and the directories that were only there for it. A directory that is not empty goes with its last key.
+pub fn delete(tree: &mut Tree<'_>, key: &str) -> Result<()> {
+    let Some(mut inode) = resolve(tree, key)?.filter(|inode| inode.number() != ROOT) else { return Ok(()) };
+    check_key(key)?;
+    if let Some(directory) = inode.node.directory.as_mut().filter(|directory| directory.entries > 0) {
+        directory.is_implicit = true;
+        return inode.save(tree);
+    }
+    // A file with several names may count under another one.
+    let (path, name) = key.split_at(key.trim_end_matches('/').rfind('/').map_or(0, |slash| slash + 1));
+    let parent = resolve(tree, path)?.ok_or(Errno::Io)?;
+    let mut at = Dentry::new(parent.number(), name.trim_end_matches('/'));
+    loop {
+        names::unlink(tree, &at, inode)?;
+        inode = Inode::load(tree, at.parent)?;
+        if !inode.node.directory.is_some_and(|directory| directory.is_implicit && directory.entries == 0) {
+            return Ok(());
+        }
+        at = Dentry { parent: inode.parent, name: inode.name.clone() };
+    }
+}
+
+/// The regular file of a key, or the directory if the key is empty or ends with a slash.
+pub(crate) fn resolve(tree: &Tree<'_>, key: &str) -> Result<Option<Inode>> {
+    let mut inode = Inode::load(tree, ROOT)?;
+    for name in components(key) {
+        let child = if inode.is_directory() { directory::child(tree, &inode, name)? } else { None };
+        let Some(child) = child else { return Ok(None) };
+        inode = child;
+    }
+    let kind = if key.is_empty() || key.ends_with('/') { mode::DIRECTORY } else { mode::FILE };
+    Ok((inode.mode() & mode::KIND == kind).then_some(inode))
+}
+
+/// What a listing shows of an inode. The hyphen in the ETag of a file that a mount wrote tells clients that it is no MD5.
+pub(crate) fn summary(inode: &Inode) -> ObjectRow {
+    let attributes = &inode.node.attributes;
+    let mut meta = inode.node.object.clone().unwrap_or_default();
+    if meta.etag.is_empty() {
+        let number = crate::inode::split(attributes.inode).1;
+        meta.etag = if inode.is_directory() { EMPTY_ETAG.into() } else { format!("{number}-{}", attributes.version) };
+    }
+    let size = if inode.is_directory() { 0 } else { attributes.size };
+    ObjectRow { size, modified_ms: time::to_ms(attributes.modified), meta, ..ObjectRow::default() }
+}
+
+fn components(key: &str) -> impl Iterator<Item = &[u8]> {
+    key.split_terminator('/').map(str::as_bytes)
+}
+
+fn owner_of(inode: &Inode) -> Caller {
+    Caller { uid: inode.node.attributes.uid, gid: inode.node.attributes.gid, ..Caller::default() }
+}
+
+/// `mkdir -p`. New directories belong to the owner of their parent.
+fn make_directories(tree: &mut Tree<'_>, path: &str) -> Result<Inode> {
+    let mut parent = Inode::load(tree, ROOT)?;
+    let mut missing = components(path).peekable();
+    while let Some(name) = missing.peek()
+        && let Some(child) = directory::child(tree, &parent, name)?
+    {
+        require(child.is_directory(), Errno::NotDirectory)?;
+        parent = child;
+        missing.next();
+    }
+    // The new ones are linked from the deepest up, so that usage is carried to the root once and not for each.
+    let mut links = Vec::new();
+    for name in missing {
+        let mut new =
+            names::allocate(tree, &owner_of(&parent), mode::DIRECTORY | 0o755 | parent.mode() & mode::SET_GID)?;
+        new.node.directory.get_or_insert_default().is_implicit = true;
+        new.save(tree)?;
+        links.push((Dentry::new(parent.number(), name), new.number()));
+        parent = new;
+    }
+    for (at, number) in links.iter().rev() {
+        names::add_name(tree, at, &mut Inode::load(tree, *number)?)?;
+    }
+    Inode::load(tree, parent.number())
+}
+
+/// Replaces headers and user metadata. The caller saves the inode.
+fn describe(tree: &mut Tree<'_>, inode: &mut Inode, meta: &MetaRow) -> Result<()> {
+    for name in xattrs::names(tree, inode)?.iter().filter(|name| name.starts_with(USER)) {
+        xattrs::remove(tree, inode, name)?;
+    }
+    for pair in &meta.user {
+        xattrs::put(tree, inode, &[USER, pair.name.as_bytes()].concat(), Bytes::from(pair.value.clone()))?;
+    }
+    inode.node.object = Some(MetaRow { user: Vec::new(), ..meta.clone() });
+    Ok(())
+}
+
+/// The `user.` attributes that an HTTP header can carry.
+fn user_metadata(tree: &Tree<'_>, inode: &Inode) -> Result<Vec<Pair>> {
+    let is_token = |byte: &u8| byte.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(byte);
+    let (mut pairs, mut room) = (Vec::new(), METADATA_BYTES_MAX);
+    for full_name in xattrs::names(tree, inode)? {
+        if let Some(name) = full_name.strip_prefix(USER)
+            && name.iter().all(is_token)
+            && let Some(value) = xattrs::get(tree, inode, &full_name)?
+            && let Some(left) = room.checked_sub(name.len() + value.len())
+            && let Ok(value) = str::from_utf8(&value)
+            && !value.contains(|letter: char| letter.is_ascii_control() && letter != '\t')
+        {
+            room = left;
+            pairs.push(Pair { name: String::from_utf8_lossy(name).to_ascii_lowercase(), value: value.to_owned() });
+        }
+    }
+    Ok(pairs)
+}

@@ -1,0 +1,130 @@
+//! The entry points: one function for each kind of command and query.
+
+use std::collections::BTreeSet;
+
+use proto::tree::change::{Action, Caller, Change, Changed};
+use proto::tree::errno::Errno;
+use proto::tree::query::{Question, TreeStatus, TreeView};
+use proto::tree::rows::{Lock, TreeRow};
+
+use crate::inode::{Inode, ROOT};
+use crate::rows::{Result, Rows};
+use crate::store::{self, Tree};
+use crate::{
+    attributes, content, directory, keys, locks, mode, mounts, names, orphans, snapshots, time, usage, xattrs,
+};
+
+/// Makes an empty tree. Any user may write to its root until an operator changes the mode.
+pub fn format(rows: &mut dyn Rows, now_ms: u64) -> Result<()> {
+    let head = TreeRow { tick: 1, snapshots_changed: time::of_ms(now_ms), ..TreeRow::default() };
+    rows.put(&[keys::HEAD], store::encode(head.tick, &head));
+    Tree::run(rows, now_ms, |tree| names::allocate(tree, &Caller::default(), mode::DIRECTORY | 0o777)?.save(tree))
+}
+
+/// Carries out an operation of the mount that has `session`. Permissions for content, locks and extended attributes are the
+/// gateway's to check, since they depend on how the file was opened.
+pub fn change(tree: &mut Tree<'_>, session: u64, caller: &Caller, change: &Change) -> Result<Changed> {
+    let nothing = |()| Changed::default();
+    let changed = match change {
+        Change::Create(create) => names::create(tree, caller, create).and_then(|inode| outcome(tree, &inode)),
+        Change::Link(link) => names::link(tree, caller, link).and_then(|inode| outcome(tree, &inode)),
+        // No quota stops a removal, though a file with several names may count elsewhere afterwards.
+        Change::Remove(remove) => return names::remove(tree, caller, remove).map(nothing),
+        Change::Rename(rename) => names::rename(tree, caller, rename).map(nothing),
+        Change::SetAttributes(set) => attributes::set(tree, caller, set),
+        Change::Write(write) => content::write(tree, write).and_then(|inode| outcome(tree, &inode)),
+        Change::Rewrite(rewrite) => content::rewrite(tree, rewrite).map(nothing),
+        Change::Allocate(allocate) => content::allocate(tree, allocate),
+        Change::SetXattr(set) => xattrs::set(tree, set).and_then(|inode| outcome(tree, &inode)),
+        Change::SetLock(set) => {
+            let holds_locks = locks::set(tree, set.inode, Lock { session, ..set.lock })?;
+            Ok(Changed { holds_locks, ..Changed::default() })
+        }
+        Change::Report(report) => {
+            mounts::report(tree, session, report)?;
+            snapshots::take_requested(tree).map(|_| Changed::default())
+        }
+    }?;
+    usage::enforce_quotas(tree)?;
+    Ok(changed)
+}
+
+/// Carries out an operator's command.
+pub fn manage(tree: &mut Tree<'_>, action: &Action) -> Result<()> {
+    match action {
+        Action::SetQuota(set) => usage::set_quota(tree, set),
+        Action::RemoveAll(at) => names::remove_all(tree, at),
+        Action::TakeSnapshot(snapshot) => snapshots::request(tree, &snapshot.name),
+        Action::DeleteSnapshot(snapshot) => snapshots::delete(tree, &snapshot.name),
+        Action::SetSchedule(schedule) => snapshots::set_schedule(tree, *schedule),
+    }
+}
+
+/// Does background work, up to `budget` rows of each kind. Returns whether there was any.
+pub fn maintain(tree: &mut Tree<'_>, budget: usize) -> Result<bool> {
+    Ok(mounts::forget_dead(tree)?
+        | snapshots::take_requested(tree)?
+        | snapshots::follow_schedule(tree)?
+        | snapshots::sweep(tree, budget)?
+        | names::empty_removed(tree, budget)?
+        | orphans::purge(tree, budget)?)
+}
+
+/// Answers a query.
+pub fn answer(tree: &Tree<'_>, caller: &Caller, question: &Question) -> Result<TreeView> {
+    Ok(match question {
+        Question::Lookup(at) => view(directory::lookup(tree, caller, at)?),
+        Question::Stat(ask) => view(Inode::load(tree, ask.inode)?),
+        Question::Open(ask) => {
+            let inode = Inode::load(tree, ask.inode)?;
+            TreeView { quota_left: usage::quota_left(tree, &inode)?, ..view(inode) }
+        }
+        Question::List(ask) => directory::list(tree, caller, ask)?,
+        Question::Map(ask) => {
+            let file = Inode::load(tree, ask.inode)?;
+            TreeView {
+                map: Some(content::map(tree, &file, ask.offset..ask.offset.saturating_add(ask.len))?),
+                ..view(file)
+            }
+        }
+        Question::Xattr(ask) => {
+            let value = xattrs::get(tree, &Inode::load(tree, ask.inode)?, &ask.name)?.ok_or(Errno::NoAttribute)?;
+            TreeView { value, ..TreeView::default() }
+        }
+        Question::XattrNames(ask) => {
+            let names = xattrs::names(tree, &Inode::load(tree, ask.inode)?)?;
+            TreeView {
+                value: names.into_iter().flat_map(|name| name.into_iter().chain([0])).collect(),
+                ..TreeView::default()
+            }
+        }
+        Question::TestLock(wanted) => TreeView { conflict: locks::conflict(tree, wanted)?, ..TreeView::default() },
+        Question::Poll(ask) => TreeView { poll: Some(orphans::poll(tree, ask.after)?), ..TreeView::default() },
+        Question::Status(_) => TreeView { status: Some(status(tree)?), ..TreeView::default() },
+    })
+}
+
+/// Totals, snapshots and pending work.
+pub fn status(tree: &Tree<'_>) -> Result<TreeStatus> {
+    let mounts = mounts::live(tree)?;
+    let open: BTreeSet<&u64> = mounts.values().flat_map(|mount| &mount.open_orphans).collect();
+    let has_rows = |table: u8| tree.first::<()>(&[table], 1).map(|rows| !rows.is_empty());
+    Ok(TreeStatus {
+        usage: Inode::load(tree, ROOT)?.node.directory.unwrap_or_default().usage,
+        snapshots: snapshots::all(tree)?,
+        requested: tree.head.requested.clone(),
+        schedule: tree.head.schedule,
+        orphans: orphans::poll(tree, 0)?.orphans.len() as u64,
+        open_orphans: open.len() as u64,
+        is_freeing: has_rows(keys::REMOVAL)? || has_rows(keys::SWEEP)?,
+        mounts: mounts.keys().copied().collect(),
+    })
+}
+
+fn outcome(tree: &Tree<'_>, inode: &Inode) -> Result<Changed> {
+    Ok(Changed { attributes: inode.node.attributes, quota_left: usage::quota_left(tree, inode)?, ..Changed::default() })
+}
+
+fn view(Inode { node, .. }: Inode) -> TreeView {
+    TreeView { attributes: node.attributes, target: node.target, directory: node.directory, ..TreeView::default() }
+}

@@ -1,0 +1,94 @@
+//! Orphans: inodes that have lost their last name and may still be open.
+//!
+//! Opens are not recorded. Instead orphans are numbered, and each mount reports up to which number it has looked and which of
+//! those it has open; it never opens the others again. An orphan is purged once every live mount has passed it. A new mount
+//! starts at number 0, so it protects all orphans that still exist.
+
+use std::collections::BTreeSet;
+
+use proto::tree::query::Poll;
+use proto::tree::rows::{InodeRef, Piece};
+
+use crate::inode::Inode;
+use crate::rows::Result;
+use crate::store::{LIVE, Tree, Version};
+use crate::{content, keys, mode, mounts, xattrs};
+
+/// Orphans in one answer.
+const PAGE: usize = 10_000;
+
+/// Saves an inode as an orphan.
+pub(crate) fn add(tree: &mut Tree<'_>, mut inode: Inode) -> Result<()> {
+    tree.head.last_orphan += 1;
+    inode.node.attributes.orphan = tree.head.last_orphan;
+    inode.is_embedded = false;
+    let row = InodeRef { inode: inode.number(), kind: inode.mode() & mode::KIND };
+    tree.put(&keys::of(keys::ORPHAN, &[tree.head.last_orphan]), &row)?;
+    inode.save(tree)
+}
+
+pub(crate) fn poll(tree: &Tree<'_>, after: u64) -> Result<Poll> {
+    let orphans = page(tree, after, PAGE)?;
+    Ok(Poll {
+        orphans_upto: orphans.get(PAGE - 1).map_or(tree.head.last_orphan, |last| keys::number(&last.key, 0)),
+        orphans: orphans.iter().map(|orphan| orphan.row.inode).collect(),
+        snapshot_request: if tree.head.requested.is_empty() { 0 } else { tree.head.last_request },
+    })
+}
+
+/// Deletes up to `budget` inodes and pieces of orphans that no mount can use. Returns whether there were any.
+pub(crate) fn purge(tree: &mut Tree<'_>, budget: usize) -> Result<bool> {
+    let mounts = mounts::live(tree)?;
+    let passed = mounts.values().map(|mount| mount.orphans_upto).min().unwrap_or(u64::MAX);
+    let open: BTreeSet<u64> = mounts.into_values().flat_map(|mount| mount.open_orphans).collect();
+    let (mut left, mut is_oldest) = (budget, true);
+    for orphan in page(tree, 0, budget + open.len())? {
+        let number = keys::number(&orphan.key, 0);
+        if number > passed || left == 0 {
+            break;
+        }
+        if open.contains(&orphan.row.inode) {
+            is_oldest = false;
+            continue;
+        }
+        left -= delete_rows(tree, orphan.row.inode, left)?;
+        if left > 0 {
+            left -= 1;
+            tree.delete(&orphan.key)?;
+            if is_oldest {
+                tree.head.purged_orphan = number;
+            }
+        }
+    }
+    Ok(left < budget)
+}
+
+/// Deletes an inode and up to `max` of its pieces, and returns how many those were. The inode goes first, so that a half-purged
+/// file cannot be read.
+fn delete_rows(tree: &mut Tree<'_>, number: u64, max: usize) -> Result<usize> {
+    if let Some(mut inode) = Inode::try_load(tree, number)? {
+        for name in xattrs::names(tree, &inode)? {
+            xattrs::remove(tree, &mut inode, &name)?;
+        }
+        for key in [keys::INODE, keys::LOCKS, keys::PARTS].map(|table| inode.key(table)) {
+            // A needless deletion would leave a tombstone.
+            if tree.rows.get(&key)?.is_some() {
+                tree.delete(&key)?;
+            }
+        }
+        if inode.node.attributes.stored_bytes == 0 {
+            return Ok(0);
+        }
+    }
+    let pieces = tree.first::<Piece>(&keys::of(keys::PIECE, &[number]), max)?;
+    pieces.iter().try_for_each(|piece| content::discard(tree, piece))?;
+    Ok(pieces.len())
+}
+
+fn page(tree: &Tree<'_>, after: u64, max: usize) -> Result<Vec<Version<InodeRef>>> {
+    let after = after.max(tree.head.purged_orphan);
+    if after >= tree.head.last_orphan {
+        return Ok(Vec::new());
+    }
+    tree.scan(LIVE, &[keys::ORPHAN], &keys::of(keys::ORPHAN, &[after + 1]), max)
+}

@@ -1,0 +1,59 @@
+//! What a tree needs of the place that keeps it.
+
+use proto::meta::NewBody;
+use proto::rows::ExtentRow;
+use proto::tree::errno::Errno;
+
+/// Why an operation did not happen.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum TreeError {
+    /// The answer for the application.
+    #[error(transparent)]
+    Errno(#[from] Errno),
+    /// Stored bytes were not accepted, for instance because their session has ended: store them again.
+    #[error("{text}")]
+    Refused {
+        /// See `proto::meta::refusal`.
+        code: u32,
+        /// The reason.
+        text: String,
+    },
+    /// Rows cannot be read: the replica stops.
+    #[error("{0}")]
+    Damaged(String),
+}
+
+/// The result of an operation.
+pub type Result<T> = std::result::Result<T, TreeError>;
+
+/// A row as it is stored.
+pub type KeyValue = (Vec<u8>, Vec<u8>);
+
+/// The rows of one tree, and the blobs and sessions they refer to. Reads see earlier writes.
+pub trait Rows {
+    /// The value of a key.
+    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>>;
+    /// At most `max` rows whose keys begin with `prefix` and are not below `from`, in order.
+    fn scan(&self, prefix: &[u8], from: &[u8], max: usize) -> Result<Vec<KeyValue>>;
+    /// Writes a row.
+    fn put(&mut self, key: &[u8], value: Vec<u8>);
+    /// Deletes a row.
+    fn delete(&mut self, key: &[u8]);
+
+    /// Whether a session has begun and not ended.
+    fn is_session_alive(&self, session: u64) -> Result<bool>;
+
+    /// Makes a blob of extents that the caller has stored.
+    fn create_blob(&mut self, body: &NewBody) -> Result<u64>;
+    /// The extents of a blob.
+    fn extents(&self, blob: u64) -> Result<Vec<ExtentRow>>;
+    /// Divides a blob into the bytes before a logical offset and the rest. Both halves keep their logical offsets.
+    fn split_blob(&mut self, blob: u64, offset: u64) -> Result<(u64, u64)>;
+    /// Frees a blob.
+    fn release_blob(&mut self, blob: u64) -> Result<()>;
+}
+
+/// Fails with `errno` unless the condition holds.
+pub(crate) fn require(condition: bool, errno: Errno) -> Result<()> {
+    if condition { Ok(()) } else { Err(errno.into()) }
+}

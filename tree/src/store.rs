@@ -1,0 +1,151 @@
+//! A tree's rows in versions: replacing a row that a snapshot sees keeps the old one aside.
+//!
+//! A row written at tick `since` and replaced at `until` is seen by the snapshots `s` with `since <= s < until`.
+
+use std::collections::BTreeMap;
+
+use proto::Encodable;
+use proto::tree::errno::Errno;
+use proto::tree::rows::{TreeRow, Usage};
+
+use crate::keys;
+use crate::rows::{Result, Rows, TreeError};
+
+/// In place of a snapshot's tick: the tree as it is now.
+pub(crate) const LIVE: u32 = 0;
+
+/// A tree for the duration of one operation.
+pub struct Tree<'a> {
+    pub(crate) rows: &'a mut dyn Rows,
+    pub(crate) head: TreeRow,
+    /// The leader's time, milliseconds since 1970.
+    pub(crate) now_ms: u64,
+    /// Directories with a quota whose usage this operation has changed, and their usage before it.
+    pub(crate) charged: BTreeMap<u64, Usage>,
+}
+
+/// A row from a scan.
+pub(crate) struct Version<M> {
+    pub key: Vec<u8>,
+    /// The tick at which it was written.
+    pub since: u32,
+    pub row: M,
+}
+
+impl Tree<'_> {
+    /// Runs one operation at the time `now_ms`. If it fails, the caller discards what it wrote.
+    pub fn run<T>(rows: &mut dyn Rows, now_ms: u64, operation: impl FnOnce(&mut Tree<'_>) -> Result<T>) -> Result<T> {
+        let before: TreeRow = decode(&rows.get(&[keys::HEAD])?.ok_or(Errno::Stale)?)?;
+        let mut tree = Tree { rows, head: before.clone(), now_ms, charged: BTreeMap::new() };
+        let result = operation(&mut tree)?;
+        if tree.head != before {
+            tree.rows.put(&[keys::HEAD], encode(tree.head.tick, &tree.head));
+        }
+        Ok(result)
+    }
+
+    /// A row as the snapshot `at` sees it.
+    pub(crate) fn get<M: Encodable>(&self, at: u32, key: &[u8]) -> Result<Option<M>> {
+        let mut value = self.rows.get(key)?.filter(|value| at == LIVE || since(value) <= at);
+        if value.is_none() && at != LIVE {
+            let from = keys::old(key, u64::from(at) + 1);
+            let old = self.rows.scan(&from[..from.len() - 8], &from, 1)?.pop();
+            value = old.map(|(_, value)| value).filter(|value| since(value) <= at);
+        }
+        value.map(|value| decode(&value)).transpose()
+    }
+
+    /// The first `max` current rows with a prefix.
+    pub(crate) fn first<M: Encodable>(&self, prefix: &[u8], max: usize) -> Result<Vec<Version<M>>> {
+        self.scan(LIVE, prefix, prefix, max)
+    }
+
+    /// At most `max` rows with a prefix from `from` on, as the snapshot `at` sees them.
+    pub(crate) fn scan<M: Encodable>(
+        &self,
+        at: u32,
+        prefix: &[u8],
+        from: &[u8],
+        max: usize,
+    ) -> Result<Vec<Version<M>>> {
+        let version =
+            |(key, value): (Vec<u8>, Vec<u8>)| Ok(Version { key, since: since(&value), row: decode(&value)? });
+        if at == LIVE {
+            return self.rows.scan(prefix, from, max)?.into_iter().map(version).collect();
+        }
+        self.merge_old(at, prefix, from, max)?.into_iter().take(max).map(version).collect()
+    }
+
+    /// Reads current and old rows in step, so that neither scan runs far ahead over rows that the snapshot does not see.
+    fn merge_old(&self, at: u32, prefix: &[u8], from: &[u8], max: usize) -> Result<BTreeMap<Vec<u8>, Vec<u8>>> {
+        let page = max.clamp(16, 1024);
+        let mut seen = BTreeMap::new();
+        // Where each scan goes on; `None` once it has ended.
+        let (mut current, mut old) = (Some(from.to_vec()), Some(keys::old(from, 0)));
+        loop {
+            let old_position = old.as_deref().map(|old| keys::parse_old(old).0);
+            let Some(behind) = current.iter().chain(&old_position).min().cloned() else { return Ok(seen) };
+            if seen.len() >= max && seen.keys().take(max).all(|key| *key < behind) {
+                return Ok(seen);
+            }
+            if current.as_ref() == Some(&behind) {
+                let rows = self.rows.scan(prefix, &behind, page)?;
+                current = rows.get(page - 1).map(|(key, _)| keys::after(key));
+                seen.extend(rows.into_iter().filter(|(_, value)| since(value) <= at));
+            } else if let Some(from) = old.take() {
+                let mut rows = self.rows.scan(&keys::old_prefix(prefix), &from, page + 1)?;
+                old = rows.split_off(page.min(rows.len())).pop().map(|(key, _)| key);
+                for (key, value) in rows {
+                    let (key, until) = keys::parse_old(&key);
+                    if since(&value) <= at && u64::from(at) < until {
+                        seen.insert(key, value);
+                    }
+                }
+            }
+        }
+    }
+
+    pub(crate) fn put<M: Encodable>(&mut self, key: &[u8], row: &M) -> Result<()> {
+        self.keep_for_snapshots(key)?;
+        self.rows.put(key, encode(self.head.tick, row));
+        Ok(())
+    }
+
+    pub(crate) fn delete(&mut self, key: &[u8]) -> Result<()> {
+        self.keep_for_snapshots(key)?;
+        self.rows.delete(key);
+        Ok(())
+    }
+
+    /// Whether a snapshot sees a current row that was written at this tick.
+    pub(crate) fn is_in_snapshot(&self, since: u32) -> bool {
+        since <= self.head.newest_snapshot
+    }
+
+    fn keep_for_snapshots(&mut self, key: &[u8]) -> Result<()> {
+        if self.head.newest_snapshot != 0
+            && keys::is_seen_by_snapshots(key)
+            && let Some(value) = self.rows.get(key)?
+            && self.is_in_snapshot(since(&value))
+        {
+            let until = u64::from(self.head.tick);
+            self.rows.put(&keys::named(keys::OLD_BY_TICK, &[until], key), encode(since(&value), &()));
+            self.rows.put(&keys::old(key, until), value);
+        }
+        Ok(())
+    }
+}
+
+pub(crate) fn encode<M: Encodable>(since: u32, row: &M) -> Vec<u8> {
+    [&since.to_be_bytes()[..], &proto::encode(row)].concat()
+}
+
+/// The row in a stored value.
+pub fn decode<M: Encodable>(value: &[u8]) -> Result<M> {
+    let row = value.get(4..).ok_or_else(|| TreeError::Damaged("a tree's row has no tick".into()))?;
+    proto::decode(row).map_err(|error| TreeError::Damaged(error.to_string()))
+}
+
+fn since(value: &[u8]) -> u32 {
+    value.first_chunk().map_or(0, |bytes| u32::from_be_bytes(*bytes))
+}

@@ -1,0 +1,86 @@
+//! Usage and quotas. Every directory holds the totals of its subtree, so `du` is one lookup and a change costs its depth.
+
+use proto::tree::change::SetQuota;
+use proto::tree::errno::Errno;
+use proto::tree::rows::Usage;
+
+use crate::inode::Inode;
+use crate::mode;
+use crate::rows::{Result, require};
+use crate::store::Tree;
+
+/// What an inode adds to the usage of the directories above it.
+pub(crate) fn weight(inode: &Inode) -> Usage {
+    match inode.node.directory {
+        Some(directory) => Usage { directories: directory.usage.directories + 1, ..directory.usage },
+        None if mode::is_file(inode.mode()) => {
+            Usage { bytes: inode.node.attributes.size as i64, files: 1, directories: 0 }
+        }
+        None => Usage { bytes: 0, files: 1, directories: 0 },
+    }
+}
+
+pub(crate) fn negated(usage: Usage) -> Usage {
+    Usage { bytes: -usage.bytes, files: -usage.files, directories: -usage.directories }
+}
+
+/// Adds `delta` to a directory and to all above it, and saves them.
+pub(crate) fn charge(tree: &mut Tree<'_>, mut inode: Inode, delta: Usage) -> Result<()> {
+    loop {
+        let number = inode.number();
+        let directory = inode.node.directory.as_mut().ok_or(Errno::Io)?;
+        if directory.quota.bytes != 0 || directory.quota.inodes != 0 {
+            tree.charged.entry(number).or_insert(directory.usage);
+        }
+        // Sparse files can add up to more than 2^63 bytes.
+        directory.usage.bytes = directory.usage.bytes.checked_add(delta.bytes).ok_or(Errno::NoSpace)?;
+        directory.usage.files += delta.files;
+        directory.usage.directories += delta.directories;
+        inode.save(tree)?;
+        if inode.parent == 0 || delta == Usage::default() {
+            return Ok(());
+        }
+        inode = Inode::load(tree, inode.parent)?;
+    }
+}
+
+/// Fails if the operation as a whole has grown a directory beyond its quota. Moving files inside a full one stays possible.
+pub(crate) fn enforce_quotas(tree: &Tree<'_>) -> Result<()> {
+    let fits = |before: i64, now: i64, limit: u64| limit == 0 || now <= before || now as u64 <= limit;
+    let inodes = |usage: Usage| usage.files + usage.directories;
+    for (number, before) in &tree.charged {
+        let now = Inode::load(tree, *number)?.node.directory.unwrap_or_default();
+        require(fits(before.bytes, now.usage.bytes, now.quota.bytes), Errno::Quota)?;
+        require(fits(inodes(*before), inodes(now.usage), now.quota.inodes), Errno::Quota)?;
+    }
+    Ok(())
+}
+
+/// Bytes left under the tightest quota above an inode of the live tree.
+pub(crate) fn quota_left(tree: &Tree<'_>, inode: &Inode) -> Result<Option<u64>> {
+    if !tree.head.has_quotas || crate::inode::is_in_snapshot(inode.number()) {
+        return Ok(None);
+    }
+    let directories = ancestors(tree, inode.parent)?.into_iter().filter_map(|inode| inode.node.directory);
+    let limited = directories.filter(|directory| directory.quota.bytes != 0);
+    Ok(limited.map(|directory| directory.quota.bytes.saturating_sub(directory.usage.bytes as u64)).min())
+}
+
+/// A directory and all above it.
+pub(crate) fn ancestors(tree: &Tree<'_>, mut directory: u64) -> Result<Vec<Inode>> {
+    let mut all = Vec::new();
+    while directory != 0 {
+        let inode = Inode::load(tree, directory)?;
+        directory = inode.parent;
+        all.push(inode);
+    }
+    Ok(all)
+}
+
+pub(crate) fn set_quota(tree: &mut Tree<'_>, set: &SetQuota) -> Result<()> {
+    let mut inode = Inode::load_live(tree, set.inode)?;
+    inode.node.directory.as_mut().ok_or(Errno::NotDirectory)?.quota = set.quota;
+    inode.make_explicit();
+    tree.head.has_quotas = true;
+    inode.save(tree)
+}

@@ -1,0 +1,83 @@
+//! Extended attributes.
+
+use bytes::Bytes;
+use proto::tree::change::SetXattr;
+use proto::tree::errno::Errno;
+use proto::tree::rows::XattrRow;
+
+use crate::inode::Inode;
+use crate::keys;
+use crate::rows::{Result, require};
+use crate::store::Tree;
+
+const NAME_LEN_MAX: usize = 255;
+/// Linux's limit for a value and for the list of names.
+const LEN_MAX: usize = 64 << 10;
+/// Attributes that one scan holds in memory.
+const PAGE: usize = 64;
+
+/// Whether a file can have an attribute of this name. ACLs (`system.`) would not be enforced. File capabilities are left out
+/// because the kernel asks for them before every write, which would cost a round trip each time.
+pub fn is_supported(name: &[u8]) -> bool {
+    let has_namespace = ["user.", "trusted.", "security."].iter().any(|prefix| name.starts_with(prefix.as_bytes()));
+    has_namespace && name != b"security.capability"
+}
+
+pub(crate) fn get(tree: &Tree<'_>, inode: &Inode, name: &[u8]) -> Result<Option<Bytes>> {
+    if inode.node.xattr_name_bytes == 0 {
+        return Ok(None);
+    }
+    Ok(tree.get::<XattrRow>(inode.at(), &key_of(inode, name))?.map(|row| row.value))
+}
+
+pub(crate) fn names(tree: &Tree<'_>, inode: &Inode) -> Result<Vec<Vec<u8>>> {
+    let (mut names, mut listed_bytes, mut from) = (Vec::new(), 0, Vec::new());
+    while listed_bytes < inode.node.xattr_name_bytes as usize {
+        let page = tree.scan::<()>(inode.at(), &inode.key(keys::XATTR), &from, PAGE)?;
+        from = keys::after(&page.last().ok_or(Errno::Io)?.key);
+        for name in page.iter().map(|found| keys::name(&found.key, 1)) {
+            listed_bytes += name.len() + 1;
+            names.push(name.to_vec());
+        }
+    }
+    Ok(names)
+}
+
+pub(crate) fn set(tree: &mut Tree<'_>, set: &SetXattr) -> Result<Inode> {
+    let mut inode = Inode::load_live(tree, set.inode)?;
+    require(is_supported(&set.name), Errno::Unsupported)?;
+    if let Some(must_exist) = if set.value.is_none() { Some(true) } else { set.must_exist } {
+        let exists = get(tree, &inode, &set.name)?.is_some();
+        require(exists == must_exist, if exists { Errno::Exists } else { Errno::NoAttribute })?;
+    }
+    match &set.value {
+        Some(value) => put(tree, &mut inode, &set.name, value.clone())?,
+        None => remove(tree, &mut inode, &set.name)?,
+    }
+    inode.mark_changed(tree);
+    inode.make_explicit();
+    inode.save(tree)?;
+    Ok(inode)
+}
+
+/// The caller saves the inode.
+pub(crate) fn put(tree: &mut Tree<'_>, inode: &mut Inode, name: &[u8], value: Bytes) -> Result<()> {
+    require(name.len() <= NAME_LEN_MAX, Errno::Range)?;
+    require(!name.contains(&0), Errno::Invalid)?;
+    require(value.len() <= LEN_MAX, Errno::ValueTooLarge)?;
+    if get(tree, inode, name)?.is_none() {
+        inode.node.xattr_name_bytes += name.len() as u32 + 1;
+        require(inode.node.xattr_name_bytes as usize <= LEN_MAX, Errno::NoSpace)?;
+    }
+    tree.put(&key_of(inode, name), &XattrRow { value })
+}
+
+/// Removes an attribute that exists. The caller saves the inode.
+pub(crate) fn remove(tree: &mut Tree<'_>, inode: &mut Inode, name: &[u8]) -> Result<()> {
+    inode.node.xattr_name_bytes -= name.len() as u32 + 1;
+    tree.delete(&key_of(inode, name))
+}
+
+fn key_of(inode: &Inode, name: &[u8]) -> Vec<u8> {
+    [&inode.key(keys::XATTR), name].concat()
+}
