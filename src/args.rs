@@ -5,6 +5,7 @@
 mod bench;
 mod bucket;
 mod cluster;
+mod file;
 mod volume;
 
 use std::path::PathBuf;
@@ -14,6 +15,7 @@ use clap::{Args, Parser, Subcommand, ValueEnum};
 pub use self::bench::*;
 pub use self::bucket::*;
 pub use self::cluster::*;
+pub use self::file::*;
 pub use self::volume::*;
 
 /// A distributed storage engine: one pool of disks, S3 in front.
@@ -42,6 +44,8 @@ pub enum Command {
     /// Copy, list, show and remove objects (remote names are s3://BUCKET/KEY)
     #[command(subcommand)]
     Object(ObjectCommand),
+    /// Mount a tree bucket as a file system
+    Mount(MountArgs),
     /// Make, list and delete access keys
     #[command(subcommand)]
     Key(KeyCommand),
@@ -97,8 +101,8 @@ pub struct ServerArgs {
     /// Export every volume by name over NBD at HOST:PORT or unix:PATH; off by default
     #[arg(long, value_name = "HOST:PORT", env = "BIXI_NBD_ADDR")]
     pub nbd_addr: Option<String>,
-    /// The address at which other nodes reach this one over mutual TLS; kept for later starts. Without it no internal
-    /// port is opened
+    /// The address at which other nodes reach this one over mutual TLS; kept for later starts. Without it the only
+    /// internal port is one on 127.0.0.1, opened for the first mount
     #[arg(long, value_name = "HOST:PORT", env = "BIXI_INTERNAL_ADDR")]
     pub internal_addr: Option<String>,
     /// Where another node is reached now; needed when all nodes were given new addresses since they last ran. May be

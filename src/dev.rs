@@ -34,6 +34,7 @@ use crate::node::directories::{Directories, DirectoryContext, chunk_handler};
 use crate::node::directory_list::DirectoryList;
 use crate::node::gateways::{self, ChunkLayer};
 use crate::node::heartbeat::Heartbeat;
+use crate::node::hosts::MountIssuer;
 use crate::node::identity::{self, Members};
 use crate::node::naming::Naming;
 use crate::node::supervisor::{FeatureLevelSync, Group, ReplicaSpec, SupervisedReplica};
@@ -447,6 +448,11 @@ async fn serve_gateways(
         gateway,
         stores: ChunkService::default(),
         node_service: None,
+        mounts: MountIssuer::Dev {
+            cluster: certificates::directory(platform, &config.dir.join(".."))?,
+            own: data_dir.disk.clone(),
+        },
+        metadata_copies: replicas,
         trash_keep: gateways::trash_keep(gateways::TRASH_DAYS)?,
         registry: registry.clone(),
         nbd,

@@ -82,7 +82,9 @@ async fn start_gateways(
     certificate.spawn_reload(platform);
     let running = RunningGateways { is_ready: Rc::clone(&gateway.is_ready), stop, registry: registry.clone() };
     let (stores, node_service) = (storage.service.clone(), storage.node_service.clone());
-    AdminParts { s3, gateway, stores, node_service, trash_keep, registry, nbd }.spawn(listeners.admin, limits.admin);
+    let mounts = storage.mount_issuer();
+    AdminParts { s3, gateway, stores, node_service, mounts, metadata_copies: voters, trash_keep, registry, nbd }
+        .spawn(listeners.admin, limits.admin);
 
     let credentials = node.data_dirs[0].disk.path().join(identity_files::CREDENTIALS);
     let key = RootCredentials { root: &root, is_new, file: &credentials };

@@ -14,6 +14,7 @@ pub mod disks;
 pub mod keys;
 pub mod process;
 pub mod status;
+pub mod trees;
 pub mod volume_data;
 pub mod volume_trash;
 pub mod volumes;

@@ -6,7 +6,7 @@ use schemars::SchemaGenerator;
 use crate::body::{Binary, Content, Encoded, NoContent, RequestBody, ResponseBody, Text};
 use crate::error::ApiResult;
 use crate::outcome::{Outcome, RestorePreview};
-use crate::{buckets, cluster, disks, keys, process, status, volume_data, volume_trash, volumes};
+use crate::{buckets, cluster, disks, keys, process, status, trees, volume_data, volume_trash, volumes};
 
 /// The region that admin requests are signed for, whatever S3's region is.
 pub const REGION: &str = "us-east-1";
@@ -165,6 +165,13 @@ routes! {
     /// Purge a bucket from the trash.
     Root POST "/v1/trash/purge" buckets::PurgeBucket
         => 200 Outcome<buckets::TrashedBucketUsage, buckets::TrashedBucket>;
+
+    /// Create a tree bucket.
+    Root POST "/v1/trees" trees::CreateTree => 200 trees::Tree;
+    /// Look a tree bucket up.
+    Root POST "/v1/trees/lookup" trees::GetTree => 200 trees::Tree;
+    /// Issue credentials with which a host mounts trees.
+    Root POST "/v1/trees/credentials" trees::IssueMountCredentials => 200 trees::MountCredentials;
 
     /// List volumes.
     Root GET "/v1/volumes" volumes::ListVolumes => 200 volumes::VolumeList;

@@ -278,7 +278,7 @@ pub struct IssueHostCredentials {
     pub host: String,
 }
 
-/// The secrets and addresses with which a host attaches volumes directly.
+/// The secrets and addresses with which a host calls the cluster directly.
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct HostCredentials {
     /// The cluster's id, 16 hex digits.
@@ -287,7 +287,7 @@ pub struct HostCredentials {
     pub secret: String,
     /// Addresses of the metadata replicas.
     pub addresses: Vec<String>,
-    /// Certificates with the role that may attach volumes.
+    /// Certificates with the role that was asked for.
     pub certificates: HostCertificates,
 }
 

@@ -50,6 +50,7 @@ struct PeersState {
     secret: RefCell<Vec<u8>>,
     tls: Option<MutualTls>,
     local: RefCell<BTreeMap<String, Handler>>,
+    redirect: RefCell<Option<Rc<str>>>,
     links: RefCell<BTreeMap<String, Link>>,
     next_request: Cell<u64>,
     slow: Cell<Duration>,
@@ -74,6 +75,7 @@ impl Peers {
             secret: RefCell::new(secret),
             tls,
             local: RefCell::new(BTreeMap::new()),
+            redirect: RefCell::new(None),
             links: RefCell::new(BTreeMap::new()),
             next_request: Cell::new(first),
             slow: Cell::new(SLOW),
@@ -103,6 +105,11 @@ impl Peers {
     /// Calls to `address` become function calls to `handler`, as the whole of it says.
     pub fn register_local(&self, address: &str, handler: Handler) {
         self.0.local.borrow_mut().insert(address.to_owned(), handler);
+    }
+
+    /// Sends every call to `address`, if one is given. The parts of a standalone server have no addresses of their own.
+    pub fn redirect_all(&self, address: Option<String>) {
+        self.0.redirect.replace(address.map(Rc::from));
     }
 
     /// Calls inside the process that take this long are logged; 1 s by default.
@@ -136,6 +143,8 @@ impl Peers {
     ) -> Result<Reply, CallError> {
         let clock = self.0.platform.clock();
         let started = clock.now();
+        let redirect = self.0.redirect.borrow().clone();
+        let address = redirect.as_deref().unwrap_or(address);
         let work = self.dispatch(address, store, request, body, payload, timeout);
         let reply = match clock.timeout(timeout, work).await {
             Ok(reply) => reply?,

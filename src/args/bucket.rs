@@ -4,6 +4,15 @@ use clap::{Args, Subcommand, ValueEnum};
 
 use super::{Access, ChangeArgs, ReadArgs};
 
+/// `--kind`.
+#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum BucketKind {
+    /// Objects, for S3
+    Flat,
+    /// Files and directories, for mounts and S3
+    Tree,
+}
+
 /// `bixi bucket ...`.
 #[derive(Subcommand)]
 pub enum BucketCommand {
@@ -11,6 +20,9 @@ pub enum BucketCommand {
     Create {
         /// Its name, also as s3://NAME
         name: String,
+        /// What it holds; this cannot be changed later
+        #[arg(long, value_enum, default_value_t = BucketKind::Flat)]
+        kind: BucketKind,
         #[command(flatten)]
         change: ChangeArgs,
     },

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use admin_api::buckets::ListUploads;
+use admin_api::trees::CreateTree;
 use bytes::Bytes;
 use platform::Platform;
 use serde_json::json;
@@ -13,7 +14,7 @@ use super::failure::Failure;
 use super::output::{print_bytes, print_json, print_line, print_would, table};
 use super::session::{Call, S3};
 use super::trash;
-use crate::args::{BucketCommand, ChangeArgs, Output, ReadArgs};
+use crate::args::{BucketCommand, BucketKind, ChangeArgs, Output, ReadArgs};
 
 /// How long the listing waits for the optional count of unfinished uploads.
 const OPTIONAL_TIMEOUT: Duration = Duration::from_secs(3);
@@ -21,7 +22,12 @@ const OPTIONAL_TIMEOUT: Duration = Duration::from_secs(3);
 /// Runs the command.
 pub async fn run(platform: Platform, command: BucketCommand) -> Result<(), Failure> {
     match command {
-        BucketCommand::Create { name, change } => alter(&platform, &name, &change, "PUT", "created").await,
+        BucketCommand::Create { name, kind: BucketKind::Tree, change } if !change.dry_run => {
+            let request = CreateTree { bucket: bare(&name).to_owned() };
+            Admin::new(&platform, &change.access)?.call(&request).await?;
+            print_done(change.output, &request.bucket, "created")
+        }
+        BucketCommand::Create { name, change, .. } => alter(&platform, &name, &change, "PUT", "created").await,
         BucketCommand::Delete { name, trash: how, change } if how.with_objects => {
             trash::delete(&platform, bare(&name), &how, &change).await
         }
@@ -54,7 +60,11 @@ async fn alter(platform: &Platform, name: &str, change: &ChangeArgs, method: &st
         return Err(Failure::would_change());
     }
     s3.call(&Call { method, path: name, query: &[], headers: &[] }, Bytes::new()).await?;
-    match change.output {
+    print_done(change.output, name, done)
+}
+
+fn print_done(output: Output, name: &str, done: &str) -> Result<(), Failure> {
+    match output {
         Output::Json => print_json(&json!({"bucket": name, "state": done})),
         Output::Table => print_line(&format!("{done} bucket {name}")),
     }

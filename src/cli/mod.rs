@@ -12,9 +12,11 @@ pub mod output;
 
 mod admin;
 pub mod credentials;
+mod host;
 mod s3_endpoint;
 pub mod session;
 mod timeout;
+mod tree;
 
 pub mod bucket;
 pub mod cluster;
@@ -22,6 +24,7 @@ pub mod disk;
 pub mod durability;
 pub mod fsck;
 pub mod key;
+mod mount;
 pub mod node;
 pub mod plan;
 pub mod safety;
@@ -106,6 +109,7 @@ fn run(command: Command) -> Result<(), Failure> {
         Command::Fsck(args) => with_platform(|platform| fsck::run(platform, args)),
         Command::Bucket(command) => with_platform(|platform| bucket::run(platform, command)),
         Command::Object(command) => with_platform(|platform| object::run(platform, command)),
+        Command::Mount(args) => mount::run(&args),
         Command::Key(command) => with_platform(|platform| key::run(platform, command)),
         Command::Cluster(command) => with_platform(|platform| cluster::run(platform, command)),
         Command::Config(ConfigCommand::Check { file, output }) => config::check(file, output),

@@ -8,46 +8,32 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::Duration;
 
-use admin_api::volumes::{HostCredentials, IssueHostCredentials};
 use block_gateway::nbd;
 use block_gateway::registry::{Lease, Registry};
 use block_gateway::vhost;
-use client::meta::MetaClient;
 use client::volume::VolumeError;
 use futures_util::future::{Either, select};
 use platform::Platform;
-use platform::clock::Instant;
 use platform::stop::Stop;
-use platform::tls::MutualTls;
-use platform::worker::{Next, Worker};
-use proto::roles::member_name;
-use rpc::peers::Peers;
 use types::size::{format_size, parse_size};
 
 use super::admin::Admin;
 use super::failure::Failure;
+use super::host::{self, Purpose};
 use super::output::print_line;
 use super::volume_lines::{self, NbdAddress};
 use crate::args::AttachArgs;
-use crate::node::cluster::cluster_of;
 use crate::node::gateways::{self, ChunkLayer};
-use crate::node::heartbeat::Heartbeat;
 
-/// The interval for fetching a new certificate and the metaservers' addresses.
-const RENEW_PERIOD: Duration = Duration::from_secs(24 * 3600);
-/// The longest backoff after a renewal that failed or did not help.
-const RETRY_PAUSE_MAX: Duration = Duration::from_secs(60);
-/// The interval for checking whether the cluster's trusted authorities have changed.
-const TRUST_PERIOD: Duration = Duration::from_secs(1);
-/// Without an acknowledged heartbeat for this long, the host's certificate may have become invalid.
-const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(15);
+/// The interval for checking whether the volume is still ours.
+const LEASE_PERIOD: Duration = Duration::from_secs(1);
 /// The time allowed for detaching the volume.
 const STOP: Duration = Duration::from_secs(10);
 
 /// Serves a volume until SIGINT or SIGTERM.
 pub async fn run(platform: &Platform, args: &AttachArgs) -> Result<(), Failure> {
     let cache = parse_size(&args.cache).map_err(|error| Failure::usage(error.to_string()))?;
-    let host = host_name(platform).await;
+    let host = host::name(platform).await;
     let socket = match (&args.vhost_user, &args.nbd_unix) {
         (Some(socket), _) | (None, Some(socket)) => absolute(socket)?,
         (None, None) => return Err(Failure::usage("say --vhost-user SOCKET or --nbd-unix SOCKET")),
@@ -62,21 +48,9 @@ pub async fn run(platform: &Platform, args: &AttachArgs) -> Result<(), Failure> 
         None => None,
     };
     let admin = Admin::new(platform, &args.access)?;
-    let credentials = fetch_credentials(&admin, &host).await?;
-    let (cluster, secret) = cluster_of(&credentials)?;
-    let held = &credentials.certificates;
-    let (authorities, certificate, key) =
-        (held.authorities.as_bytes(), held.certificate.as_bytes(), held.key.as_bytes());
-    let tls = MutualTls::new(&member_name(cluster), authorities, certificate, key)
-        .map_err(|error| Failure::caused("the server's certificate", &error))?;
-    let peers = Peers::secured(platform.clone(), cluster, secret.to_vec(), Some(tls.clone()));
     // A successor on this socket has the same owner name, so it need not wait for this process's session to end.
     let owner = format!("{host}:{}", socket.display());
-    let meta = MetaClient::new(peers, &owner, credentials.addresses);
-    meta.register().await.map_err(|error| Failure::caused("the cluster is not reached", &error))?;
-    platform.spawn_worker(Heartbeat::without_disks(meta.clone()));
-    let due = platform.clock().now() + RENEW_PERIOD;
-    platform.spawn_worker(CredentialRenewal { admin, host, meta: meta.clone(), tls, due, pause: TRUST_PERIOD });
+    let meta = host::connect(platform, admin, Purpose::Volumes, &owner).await?;
     let layer = ChunkLayer::new(&meta, usize::try_from(cache).unwrap_or(usize::MAX));
     let registry = gateways::volumes(&meta, &layer, &owner);
     let lease = registry.open(&args.name).await.map_err(|error| match error {
@@ -136,7 +110,7 @@ pub async fn run(platform: &Platform, args: &AttachArgs) -> Result<(), Failure> 
 /// Waits until another process has taken the volume permanently, and returns the failure to exit with.
 async fn taken(platform: &Platform, name: &str, lease: &Lease) -> Failure {
     loop {
-        platform.clock().sleep(TRUST_PERIOD).await;
+        platform.clock().sleep(LEASE_PERIOD).await;
         if let Some(why) = lease.lost().await {
             return Failure::conflict(format!("volume {name} is served here no more: {why}"));
         }
@@ -148,66 +122,6 @@ async fn close(platform: &Platform, lease: Lease, registry: &Registry) {
     if platform.clock().timeout(STOP, registry.close()).await.is_err() {
         tracing::warn!("the volume was not detached in time; the next owner takes it over");
     }
-}
-
-async fn fetch_credentials(admin: &Admin, host: &str) -> Result<HostCredentials, Failure> {
-    Ok(admin.call(&IssueHostCredentials { host: host.to_owned() }).await?.body)
-}
-
-/// Renews the host's certificate long before it expires, and when the cluster rotates its authority. Each renewal also
-/// updates the addresses of the metaservers.
-struct CredentialRenewal {
-    admin: Admin,
-    host: String,
-    meta: MetaClient,
-    tls: MutualTls,
-    due: Instant,
-    pause: Duration,
-}
-
-impl Worker for CredentialRenewal {
-    fn name(&self) -> String {
-        "host-certificate-renewal".to_owned()
-    }
-
-    fn state(&self) -> String {
-        if self.pause == TRUST_PERIOD { "up to date" } else { "renewing" }.to_owned()
-    }
-
-    async fn step(&mut self) -> Next {
-        let clock = self.meta.platform().clock();
-        let (trust, heard) = self.meta.trust();
-        let is_heard = clock.now().saturating_since(heard) < HEARTBEAT_TIMEOUT;
-        // Older servers do not report their trusted authorities (0).
-        if clock.now() < self.due && is_heard && (trust == 0 || trust == self.tls.trust()) {
-            self.pause = TRUST_PERIOD;
-            return Next::After(self.pause);
-        }
-        // Back off: our server may adopt the new authorities a moment later, or never if the rotation was interrupted.
-        self.pause = (self.pause * 2).min(RETRY_PAUSE_MAX);
-        match fetch_credentials(&self.admin, &self.host).await {
-            Ok(credentials) => {
-                let held = &credentials.certificates;
-                let exchanged =
-                    self.tls.replace(held.authorities.as_bytes(), held.certificate.as_bytes(), held.key.as_bytes());
-                if let Err(error) = exchanged {
-                    tracing::warn!(%error, "a new certificate cannot be used");
-                }
-                credentials.addresses.iter().for_each(|address| self.meta.add_address(address));
-                self.due = clock.now() + RENEW_PERIOD;
-            }
-            Err(failure) => {
-                tracing::warn!(why = failure.message, "no new certificate yet");
-            }
-        }
-        Next::After(self.pause)
-    }
-}
-
-/// The host name.
-async fn host_name(platform: &Platform) -> String {
-    let read = platform.blocking_pool().run(|| std::fs::read_to_string("/proc/sys/kernel/hostname")).await;
-    read.map_or_else(|_| "host".to_owned(), |name| name.trim().to_owned())
 }
 
 fn absolute(socket: &Path) -> Result<PathBuf, Failure> {

@@ -29,7 +29,7 @@ fn roles(process: &ProcessConfig) -> Roles {
     }
 }
 
-fn directory(platform: &Platform, path: &Path) -> Result<Disk, NodeError> {
+pub(super) fn directory(platform: &Platform, path: &Path) -> Result<Disk, NodeError> {
     platform.open_disk(path).map_err(|error| NodeError::new(format!("{}: {error}", path.display())))
 }
 

@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use admin_api::volumes::{HostCertificates, HostCredentials};
+use admin_api::volumes::HostCredentials;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
@@ -45,8 +45,6 @@ use super::{NodeError, discovery, root_key};
 
 /// The prefix of a token, with its format version.
 const TOKEN_PREFIX: &str = "bixi-join-1.";
-/// The lifetime of the certificate of a host that attaches volumes. The host renews it early.
-pub const HOST_CERTIFICATE_DAYS: u64 = 30;
 const ASK_TIMEOUT: Duration = Duration::from_secs(10);
 /// The interval for checking whether the node's certificate needs renewal.
 const RENEW_PERIOD: Duration = Duration::from_secs(300);
@@ -148,6 +146,19 @@ pub fn cluster_of(credentials: &HostCredentials) -> Result<(ClusterId, [u8; 32])
     Ok((ClusterId(cluster), secret_of(&credentials.secret).ok_or_else(damaged)?))
 }
 
+/// Hands a call from another process to the local stores or to the replica that it names.
+pub async fn serve_storage(replicas: &Replicas, stores: &Handler, call: Call) -> Reply {
+    if call.body.servers().meets(Roles::CHUNK) {
+        return stores(call).await;
+    }
+    let Some(server) = replicas.addressed(call.store.0) else {
+        let text = "that metaserver replica is not here";
+        return Reply::failed(class::ELSEWHERE, code::NOT_LEADER, text);
+    };
+    let reply = server.handle(call).await;
+    reply.unwrap_or_else(|| Reply::failed(class::GIVE_UP, code::BAD_REQUEST, "not a metaserver's request"))
+}
+
 /// Parses 64 hex digits.
 fn secret_of(digits: &str) -> Option<[u8; 32]> {
     let mut secret = [0; 32];
@@ -243,15 +254,7 @@ impl NodeService {
                     Request::ExchangeAuthority(ask) => return this.exchange_step(ask).await,
                     _ => {}
                 }
-                if call.body.servers().meets(Roles::CHUNK) {
-                    return (this.stores)(call).await;
-                }
-                let Some(server) = this.replicas.addressed(call.store.0) else {
-                    let text = "that metaserver replica is not here";
-                    return Reply::failed(class::ELSEWHERE, code::NOT_LEADER, text);
-                };
-                let reply = server.handle(call).await;
-                reply.unwrap_or_else(|| Reply::failed(class::GIVE_UP, code::BAD_REQUEST, "not a metaserver's request"))
+                serve_storage(&this.replicas, &this.stores, call).await
             })
         })
     }
@@ -312,22 +315,14 @@ impl NodeService {
         Ok(group.member_ids.into_iter().zip(group.members).collect())
     }
 
-    /// Issues the credentials with which a host attaches volumes directly.
+    /// Issues the credentials with which a host attaches volumes or mounts trees.
     ///
     /// # Errors
     /// The authority's key is not here.
-    pub async fn host_credentials(&self, host: &str) -> Result<HostCredentials, NodeError> {
+    pub async fn host_credentials(&self, host: &str, roles: Roles) -> Result<HostCredentials, NodeError> {
         let (authority, trusted) = self.authority_here().await?;
-        let name = format!("volumes of {}", host.chars().take(200).collect::<String>());
-        let NodeCertificates { version, authorities, certificate, key, ends } =
-            authority.issue(&self.platform, &name, Roles::VOLUME, HOST_CERTIFICATE_DAYS, &trusted)?;
-        tracing::info!(host, "a host was given a certificate to attach volumes");
-        Ok(HostCredentials {
-            cluster: format!("{:016x}", self.cluster.0.0),
-            secret: hex_encode(&self.cluster.1),
-            addresses: self.group().await?.into_values().collect(),
-            certificates: HostCertificates { version, authorities, certificate, key, ends },
-        })
+        let credentials = super::hosts::credentials(&self.meta, &authority, &trusted, host, roles)?;
+        Ok(HostCredentials { addresses: self.group().await?.into_values().collect(), ..credentials })
     }
 
     /// The worker that renews this node's certificate. It also fetches the authority and the root key if the node

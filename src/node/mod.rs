@@ -31,6 +31,7 @@ pub mod voters;
 // Serving clients and operators.
 pub mod admin;
 pub mod gateways;
+pub mod hosts;
 pub mod survival;
 
 // Resource limits.

@@ -24,6 +24,7 @@ use crate::node::cluster::{NodeService, RootKeySource};
 use crate::node::directories::{Directories, DirectoryContext, chunk_handler};
 use crate::node::discovery::{GroupDiscovery, ask_group};
 use crate::node::heartbeat::Heartbeat;
+use crate::node::hosts::MountIssuer;
 use crate::node::membership::ReplicaMembership;
 use crate::node::naming::{NodeFile, local};
 use crate::node::replicas::Replicas;
@@ -196,6 +197,18 @@ impl Storage {
         let membership = ReplicaMembership::new(meta, replicas, directories, file.clone(), contacts.to_vec());
         self.meta.platform().spawn_worker(membership);
         Ok(group.voters.len())
+    }
+
+    /// The issuer of credentials for mounts.
+    pub fn mount_issuer(&self) -> MountIssuer {
+        match &self.node_service {
+            Some(node) => MountIssuer::Node(Box::new(node.clone())),
+            None => MountIssuer::Standalone {
+                replicas: self.replicas.clone(),
+                stores: chunk_handler(self.meta.platform().clock(), &self.service, &self.directories),
+                port: Default::default(),
+            },
+        }
     }
 
     /// Checkpoints stores and replicas, so that the next start has little to replay.

@@ -147,7 +147,7 @@ fn with_usage(one: &TrashedBucket) -> TrashedBucketUsage {
     }
 }
 
-fn refused(error: ObjectError, name: &str) -> ApiError {
+pub(super) fn refused(error: ObjectError, name: &str) -> ApiError {
     match error {
         ObjectError::NoSuchBucket => ApiError::new(404, "NoSuchBucket", format!("there is no bucket {name}")),
         ObjectError::BucketAlreadyExists => {
@@ -158,7 +158,7 @@ fn refused(error: ObjectError, name: &str) -> ApiError {
     }
 }
 
-fn bucket_name(name: &str) -> ApiResult<BucketName> {
+pub(super) fn bucket_name(name: &str) -> ApiResult<BucketName> {
     BucketName::new(name).map_err(|error| ApiError::invalid(error.to_string()))
 }
 

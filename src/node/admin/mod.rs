@@ -8,6 +8,7 @@ mod disks;
 mod keys;
 mod process;
 mod status;
+mod trees;
 mod volume_data;
 mod volume_trash;
 mod volumes;
@@ -29,6 +30,7 @@ use s3_gateway::auth::Identity;
 use s3_gateway::gateway::Gateway;
 
 use super::cluster::NodeService;
+use super::hosts::MountIssuer;
 
 /// The parts of a process that the handlers work with.
 pub struct AdminParts {
@@ -40,6 +42,10 @@ pub struct AdminParts {
     pub stores: ChunkService,
     /// The service for other nodes; `None` unless this process is a cluster node.
     pub node_service: Option<NodeService>,
+    /// Issues credentials for mounts.
+    pub mounts: MountIssuer,
+    /// The number of metadata replicas at startup.
+    pub metadata_copies: usize,
     /// The default retention of buckets and volumes in the trash.
     pub trash_keep: Duration,
     /// The volumes attached here.

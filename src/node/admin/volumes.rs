@@ -14,6 +14,7 @@ use client::meta::MetaClient;
 use client::volume::{self, CHUNK_LEN as VOLUME_CHUNK};
 use crypto::suite::Suite;
 use proto::query::{Ask, AskAll, AskChunks};
+use proto::roles::Roles;
 use proto::rows::{ChunkState, DiskState};
 use proto::volume::{Qos, SnapshotRow, VolumeChunk, VolumeRow};
 use types::ids::Partition;
@@ -173,7 +174,10 @@ impl Handle<IssueHostCredentials> for AdminCall {
     async fn handle(&self, request: IssueHostCredentials) -> ApiResult<HostCredentials> {
         let text = "this process is not reachable from other hosts: start it with --internal-addr HOST:PORT";
         let node_service = self.parts.node_service.as_ref().ok_or_else(|| ApiError::conflict(text))?;
-        node_service.host_credentials(&request.host).await.map_err(|error| ApiError::conflict(error.text))
+        node_service
+            .host_credentials(&request.host, Roles::VOLUME)
+            .await
+            .map_err(|error| ApiError::conflict(error.text))
     }
 }
 
