@@ -55,9 +55,9 @@ TEST_WORKERS ?= 3
 TEST_SECONDS ?= 900
 
 PACKAGES := clang libclang-dev cmake make pkg-config protobuf-compiler fuse3 python3-venv curl ca-certificates gcc g++ \
-            e2fsprogs xfsprogs iproute2 nftables faketime libnbd-bin qemu-utils fio
+            e2fsprogs xfsprogs iproute2 nftables faketime libnbd-bin qemu-utils fio libacl1-dev rsync git
 
-.PHONY: help setup rocksdb build quick faultdev run test test-long check collect programs unit fuzz-smoke sim-smoke e2e e2e-long sim sim-mixed sim-mutants previous soak figures scale bench fuzz venv guest clean-data
+.PHONY: help setup rocksdb build quick faultdev posix-suites run test test-long check collect programs unit fuzz-smoke sim-smoke e2e e2e-long sim sim-mixed sim-mutants previous soak figures scale bench fuzz venv guest clean-data
 
 help:
 	@sed -n 's/^#   //p' Makefile
@@ -164,6 +164,13 @@ faultdev:
 	@cargo build --release --quiet --locked --manifest-path tests/faultdev/Cargo.toml \
 	  --target-dir "$(CARGO_TARGET_DIR)/faultdev"
 
+# Conformance suites for mounts, from the Rust registry: two minutes, once.
+posix-suites:
+	@for suite in pjdfstest@0.2.2 fsx@0.3.2; do
+	  [ -x "$(CARGO_TARGET_DIR)/suites/bin/$${suite%@*}" ] || CARGO_PROFILE_DEV_DEBUG=0 \
+	    cargo install --quiet --debug --root "$(CARGO_TARGET_DIR)/suites" "$$suite"
+	done
+
 # A test file that cannot even be loaded is reported before anything is built.
 collect: venv
 	@"$(VENV)/bin/pytest" -c tests/pytest.ini --collect-only --quiet tests >"$(VENV)/collected" || { cat "$(VENV)/collected"; exit 1; }
@@ -176,7 +183,7 @@ e2e: programs faultdev venv guest
 	"$(VENV)/bin/pytest" -c tests/pytest.ini -m "alone and not long" tests
 
 # Those marked `long` too. The released program is built for them, to be upgraded and to go back to.
-e2e-long: programs faultdev venv guest previous
+e2e-long: programs faultdev posix-suites venv guest previous
 	@"$(VENV)/bin/pytest" -c tests/pytest.ini -n $(TEST_WORKERS) --dist loadfile --no-loadscope-reorder -m "not alone" tests
 	"$(VENV)/bin/pytest" -c tests/pytest.ini -m alone tests
 

@@ -1,0 +1,56 @@
+"""pjdfstest and fsx on a mount. `make posix-suites` builds them."""
+
+import re
+import subprocess
+
+import pytest
+
+from harness import target_dir
+
+pytestmark = pytest.mark.long
+
+PJDFSTEST = """
+[features]
+posix_fallocate = {}
+rename_ctime = {}
+utime_now = {}
+utimensat = {}
+[settings]
+naptime = 0.02
+allow_remount = false
+expected_failures = []
+[dummy_auth]
+entries = [["nobody", "nogroup"], ["daemon", "daemon"], ["bin", "bin"]]
+"""
+ALL = "close_open invalidate fsync fdatasync posix_fallocate punch_hole sendfile posix_fadvise copy_file_range".split()
+FSX = {
+    "mmap": (2000, "nomsyncafterwrite = true\n[weights]\nmapread = 30\nmapwrite = 30\nclose_open = 1\n"),
+    "holes": (2000, "[weights]\n" + "".join(f"{name} = 4\n" for name in ALL)),
+    "tiny": (2000, "flen = 16384\n[opsize]\nmax = 300\n[weights]\ntruncate = 0.1\n"),
+    "large": (150, "flen = 33554432\n[opsize]\nmax = 3000000\n[weights]\npunch_hole = 2\ntruncate = 1\n"),
+}
+
+
+def suite(name, *argv):
+    return subprocess.run([target_dir() / "suites" / "bin" / name, *map(str, argv)], capture_output=True, text=True)
+
+
+def test_pjdfstest_gives_what_it_gives_on_the_local_file_system(tree):
+    (config := tree.folder / "pjdfstest.toml").write_text(PJDFSTEST)
+    (local := tree.folder / "local").mkdir()
+    passed = []
+    for place in local, tree.mount("suid", "dev").path:
+        done = suite("pjdfstest", "-c", config, "-p", place)
+        print(*(line for line in done.stdout.splitlines() if not line.endswith("ok")), done.stderr, sep="\n")
+        passed.append(set(re.findall(r"^(\S+)\s+ok$", done.stdout, re.MULTILINE)))
+    assert len(passed[0]) > 300
+    # It skips this case where the C library does not know LINK_MAX, as for every FUSE file system.
+    assert passed[0] - passed[1] <= {"link::link_count_max"}
+
+
+@pytest.mark.parametrize("profile", FSX)
+def test_fsx_reads_what_it_wrote(tree, tmp_path, profile):
+    operations, settings = FSX[profile]
+    (config := tmp_path / "fsx.toml").write_text(settings)
+    done = suite("fsx", "-f", config, "-N", operations, "-S", 7, "-P", tmp_path, tree.mount().path / "file")
+    assert done.returncode == 0, done.stdout[-2000:] + done.stderr[-2000:]
