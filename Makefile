@@ -5,7 +5,7 @@
 #   make test-long  every test there is, in an hour and a half at most
 #   make build    the program, at $(CARGO_TARGET_DIR)/release/bixi
 #   make quick    the same while you change it: compiles only what a change touches, serves a sixth slower
-#   make sim      SEEDS=n seeds of the simulator; SEED=s replays one; VOLUMES=1 works on volumes
+#   make sim      SEEDS=n seeds of the simulator; SEED=s replays one; VOLUMES=1 works on volumes, FILES=1 on files
 #   make sim-mixed  SEEDS=n seeds in which nodes run the program of tests/previous-revision, are upgraded and go back
 #   make soak     HOURS=n of faults on real processes, disks and networks, with a report
 #   make sim-mutants  hunts every injected bug, MUTANT_SEEDS seeds each, and writes docs/injected-bugs.md
@@ -222,7 +222,7 @@ guest:
 # Ends with the line `n seeds, f failed, r seeds/min`; fails if f > 0.
 sim: setup rocksdb
 	@cargo build --profile sim --quiet --package bixi-simulator --bin bixi-sim
-	"$(CARGO_TARGET_DIR)/sim/bixi-sim" --seeds $(SEEDS) $(if $(SEED),--seed $(SEED)) $(if $(VOLUMES),--volumes)
+	"$(CARGO_TARGET_DIR)/sim/bixi-sim" --seeds $(SEEDS) $(if $(SEED),--seed $(SEED)) $(if $(VOLUMES),--volumes) $(if $(FILES),--files)
 
 # Compiles the engines of two revisions: some minutes, once for each.
 sim-mixed: setup rocksdb

@@ -16,6 +16,8 @@ pub enum Checker {
     Appends,
     /// Volumes, snapshots and clones return only permitted values (`volumes`).
     Volumes,
+    /// Mounts and snapshots of a tree show what a plain tree does (`files`).
+    Files,
     /// Every error is one that an injected fault can explain.
     Answers,
     /// No term has two leaders.
@@ -48,11 +50,12 @@ pub enum Checker {
 
 impl Checker {
     /// All of them.
-    pub const ALL: [Checker; 18] = [
+    pub const ALL: [Checker; 19] = [
         Checker::Histories,
         Checker::Bytes,
         Checker::Appends,
         Checker::Volumes,
+        Checker::Files,
         Checker::Answers,
         Checker::Leaders,
         Checker::Replicas,

@@ -22,6 +22,7 @@ use types::ids::ClusterId;
 
 use crate::checkers::{Checker, Violation};
 use crate::draw::Draw;
+use crate::files::history::Files;
 use crate::history::History;
 use crate::previous::{Previous, REVISION};
 use crate::shape::{CHUNKS, METAS, Node, Shape};
@@ -117,6 +118,8 @@ pub struct Cluster {
     pub moves: SeenPlacements,
     /// The history of operations on volumes.
     pub volumes: Volumes,
+    /// The expected state of the tree bucket.
+    pub files: Files,
     /// Nodes that run the previous version.
     older: RefCell<BTreeSet<Node>>,
     /// The previous version's real code, if it is linked in.
@@ -156,6 +159,7 @@ impl Cluster {
             seen: RefCell::default(),
             moves: SeenPlacements::default(),
             volumes: Volumes::default(),
+            files: Files::default(),
             states: (0..METAS).map(|_| MemoryStore::default()).collect(),
             started: RefCell::default(),
             excused: RefCell::default(),

@@ -4,21 +4,41 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use chunkserver::store::Store;
 use metaserver::server::MetaServer;
+use metaserver::store::StateStore;
 use proto::chunk::ShardState;
 use proto::keys::{self, table};
 use proto::rows::{
-    BlobRow, BodyRow, ChunkRow, ChunkState, DeleteRow, DiskRow, DiskState, ObjectRow, PartRow, ShardRow, TrashRow,
+    BlobRow, BodyRow, ChunkRow, ChunkState, DeleteRow, DiskRow, DiskState, ObjectRow, PartRow, SessionRow, ShardRow,
+    TrashRow,
 };
 use proto::volume::VolumeChunkRow;
-use types::ids::PlacementId;
+use types::ids::{BlobId, ChunkId, PlacementId};
 
 use crate::cluster::Cluster;
 
+/// A running replica, or a state without one.
+pub trait Metadata {
+    /// Its rows.
+    fn state(&self) -> &StateStore;
+}
+
+impl Metadata for MetaServer {
+    fn state(&self) -> &StateStore {
+        self.replica().store()
+    }
+}
+
+impl Metadata for StateStore {
+    fn state(&self) -> &StateStore {
+        self
+    }
+}
+
 /// All rows of a table.
-pub fn rows(meta: &MetaServer, table: u8) -> Vec<(Vec<u8>, Vec<u8>)> {
+pub fn rows(meta: &impl Metadata, table: u8) -> Vec<(Vec<u8>, Vec<u8>)> {
     let mut rows = Vec::new();
     let prefix = [table];
-    let scanned = meta.replica().store().scan(&prefix, keys::after_prefix(&prefix).as_deref(), &mut |key, value| {
+    let scanned = meta.state().scan(&prefix, keys::after_prefix(&prefix).as_deref(), &mut |key, value| {
         rows.push((key.to_vec(), value.to_vec()));
         true
     });
@@ -26,7 +46,7 @@ pub fn rows(meta: &MetaServer, table: u8) -> Vec<(Vec<u8>, Vec<u8>)> {
     rows
 }
 
-fn decoded<R: prost_row::Row>(meta: &MetaServer, table: u8) -> BTreeMap<u64, R> {
+fn decoded<R: prost_row::Row>(meta: &impl Metadata, table: u8) -> BTreeMap<u64, R> {
     rows(meta, table).into_iter().map(|(key, value)| (keys::last_u64(&key).unwrap_or(0), R::read(&value))).collect()
 }
 
@@ -58,13 +78,14 @@ mod prost_row {
         super::BlobRow,
         super::ObjectRow,
         super::PartRow,
+        super::SessionRow,
         super::TrashRow,
         super::VolumeChunkRow
     );
 }
 
 /// Chunks by id.
-pub fn chunks(meta: &MetaServer) -> BTreeMap<u64, ChunkRow> {
+pub fn chunks(meta: &impl Metadata) -> BTreeMap<u64, ChunkRow> {
     decoded(meta, table::CHUNK)
 }
 
@@ -74,9 +95,23 @@ pub fn disks(meta: &MetaServer) -> BTreeMap<u64, DiskRow> {
 }
 
 /// Chunks of volumes' journals, in no order.
-pub fn volume_chunks(meta: &MetaServer) -> Vec<(u64, VolumeChunkRow)> {
+pub fn volume_chunks(meta: &impl Metadata) -> Vec<(u64, VolumeChunkRow)> {
     let rows = rows(meta, table::VOLUME_CHUNK).into_iter();
     rows.map(|(key, value)| (keys::last_u64(&key).unwrap_or(0), prost_row::Row::read(&value))).collect()
+}
+
+/// Whether a session that was registered has ended.
+pub fn has_session_ended(meta: &MetaServer, session: u64) -> bool {
+    let sessions = decoded::<SessionRow>(meta, table::SESSION);
+    // A replica that knows no later session may not have applied the registration yet.
+    sessions.range(session..).next().is_some_and(|(id, row)| *id != session || row.ended)
+}
+
+/// Rows of trees that an empty tree does not have.
+pub fn tree_leftovers(meta: &impl Metadata) -> Vec<String> {
+    let permanent = [vec![tree::keys::HEAD], tree::keys::of(tree::keys::INODE, &[tree::inode::ROOT])];
+    let all = rows(meta, table::TREE_ROW).into_iter().map(|(key, _)| key[keys::TREE_PREFIX_LEN..].to_vec());
+    all.filter(|key| !permanent.contains(key)).map(|key| format!("row {key:02x?} is left in an empty tree")).collect()
 }
 
 /// Whether every chunk can be read without the disks of these chunkservers, and there is a leader
@@ -267,7 +302,7 @@ pub fn strays(cluster: &Cluster, meta: &MetaServer) -> Vec<String> {
 }
 
 /// Finds objects and uploads without a bucket (even in the trash), and parts without an upload.
-fn without_parent(meta: &MetaServer) -> Vec<String> {
+fn without_parent(meta: &impl Metadata) -> Vec<String> {
     // Partition and number follow the table byte.
     let owner_of = |key: &[u8]| key[1..11].to_vec();
     let numbers = |table: u8| rows(meta, table).into_iter().map(|(key, _)| owner_of(&key));
@@ -284,9 +319,9 @@ fn without_parent(meta: &MetaServer) -> Vec<String> {
     out
 }
 
-/// Every extent of every object and part is counted exactly once in its chunk; no blob is left over, and nothing is
-/// outside a bucket.
-pub fn references(meta: &MetaServer) -> Vec<String> {
+/// Every extent of every object, part and file is counted exactly once in its chunk; no blob is left over, and nothing
+/// is outside a bucket.
+pub fn references(meta: &impl Metadata) -> Vec<String> {
     let mut out = without_parent(meta);
     // A blob's number is unique in its partition: the key after the table byte.
     let blobs: BTreeMap<Vec<u8>, BlobRow> = rows(meta, table::BLOB)
@@ -306,6 +341,19 @@ pub fn references(meta: &MetaServer) -> Vec<String> {
     for (key, value) in rows(meta, table::PART) {
         note(&key, <PartRow as prost_row::Row>::read(&value).body);
     }
+    for (key, value) in rows(meta, table::TREE_ROW) {
+        let holder = tree::content::blob_holder(&key[keys::TREE_PREFIX_LEN..], &value);
+        let Some(piece) = holder.expect("apply wrote the row") else { continue };
+        // A bucket's number begins with its partition.
+        let id = [&key[1..3], &piece.blob.to_be_bytes()].concat();
+        let mut extents = blobs.get(&id).into_iter().flat_map(|blob| &blob.extents);
+        let end = extents.try_fold(piece.blob_offset, |at, extent| (extent.logical == at).then_some(at + extent.len));
+        if end != Some(piece.blob_offset + piece.len) {
+            out.push(format!("blob {id:02x?} does not have exactly the bytes of {piece:?}"));
+        }
+        *used.entry(id).or_default() += 1;
+    }
+    let references: BTreeSet<Vec<u8>> = rows(meta, table::REFERENCE).into_iter().map(|(key, _)| key).collect();
     let mut live: BTreeMap<u64, u64> = BTreeMap::new();
     let mut extents = 0;
     for (id, blob) in &blobs {
@@ -316,6 +364,10 @@ pub fn references(meta: &MetaServer) -> Vec<String> {
         for extent in &blob.extents {
             *live.entry(extent.chunk).or_default() += extent.len;
             extents += 1;
+            let number = BlobId(keys::last_u64(id).unwrap_or(0));
+            if !references.contains(&keys::reference(ChunkId(extent.chunk), extent.offset, number)) {
+                out.push(format!("{extent:?} of blob {id:02x?} has no reference"));
+            }
         }
     }
     for (chunk, row) in volume_chunks(meta) {
@@ -333,9 +385,8 @@ pub fn references(meta: &MetaServer) -> Vec<String> {
     if let Some((chunk, bytes)) = live.first_key_value() {
         out.push(format!("chunk {chunk:x} does not exist but {bytes} bytes refer to it"));
     }
-    let references = rows(meta, table::REFERENCE).len();
-    if references != extents {
-        out.push(format!("{references} references for {extents} extents"));
+    if references.len() != extents {
+        out.push(format!("{} references for {extents} extents", references.len()));
     }
     out
 }

@@ -49,8 +49,12 @@ struct Args {
     /// Run the volume workload in every seed, and less of the others.
     #[arg(long)]
     volumes: bool,
-    /// Run seeds of a model instead: `index`, a volume's index against a map.
-    #[arg(long, value_parser = ["index"])]
+    /// Let every client mount a tree bucket, and run less of the other workloads.
+    #[arg(long)]
+    files: bool,
+    /// Run seeds of a model instead: `index`, a volume's index against a map; `tree`, a tree bucket against a
+    /// plain tree.
+    #[arg(long, value_parser = ["index", "tree"])]
     model: Option<String>,
     /// Search for every injectable bug (or those of --injected) in at most this many seeds each.
     #[arg(long)]
@@ -83,7 +87,7 @@ fn injected(text: &str) -> Result<InjectedBug, String> {
 impl Args {
     fn options(&self, trace_events: usize) -> Options {
         let profile = self.profile.or(self.injected.first().copied());
-        Options { injected: self.injected.clone(), profile, trace_events, volumes: self.volumes }
+        Options { injected: self.injected.clone(), profile, trace_events, volumes: self.volumes, files: self.files }
     }
 }
 
@@ -122,8 +126,8 @@ pub fn main() -> ! {
     if let Some(seeds_max) = args.mutants {
         std::process::exit(hunt(&args, seeds_max));
     }
-    if args.model.is_some() {
-        std::process::exit(model(&args));
+    if let Some(name) = &args.model {
+        std::process::exit(model(name, &args));
     }
     if let Some(seed) = args.seed.filter(|_| args.seeds <= 1 || args.from.is_none() && args.seconds.is_none()) {
         std::process::exit(replay(seed, &args));
@@ -146,8 +150,8 @@ fn hunt(args: &Args, seeds_max: u64) -> i32 {
     i32::from(!good)
 }
 
-/// Runs seeds of the model of a volume's index.
-fn model(args: &Args) -> i32 {
+/// Runs seeds of a model.
+fn model(name: &str, args: &Args) -> i32 {
     let first = args.seed.or(args.from).unwrap_or(0);
     let seeds = if args.seed.is_some() { 1 } else { args.seeds };
     if seeds > 1 {
@@ -164,13 +168,19 @@ fn model(args: &Args) -> i32 {
                         break;
                     }
                     let seed = first + number;
-                    let run = std::panic::catch_unwind(|| crate::models::index::run(seed));
+                    let run = std::panic::catch_unwind(|| {
+                        if name == "index" {
+                            return crate::models::index::run(seed);
+                        }
+                        crate::models::tree::run(seed);
+                        Ok(())
+                    });
                     let why = match run {
                         Ok(Ok(())) => continue,
                         Ok(Err(why)) => why,
                         Err(_) => "it panicked".to_owned(),
                     };
-                    println!("seed {seed}: {why}; replay it with: bixi-sim --model index --seed {seed}");
+                    println!("seed {seed}: {why}; replay it with: bixi-sim --model {name} --seed {seed}");
                     failed.lock().unwrap_or_else(std::sync::PoisonError::into_inner).push(seed);
                 }
             });
@@ -178,7 +188,7 @@ fn model(args: &Args) -> i32 {
     });
     let failed = failed.into_inner().unwrap_or_else(std::sync::PoisonError::into_inner);
     let rate = seeds as f64 / started.elapsed().as_secs_f64().max(0.001);
-    let line = format!("model index: {seeds} seeds from {first}, {} failed, {rate:.0} seeds/s", failed.len());
+    let line = format!("model {name}: {seeds} seeds from {first}, {} failed, {rate:.0} seeds/s", failed.len());
     if let Some(ledger) = &args.ledger
         && let Err(error) = append(ledger, &format!("{}: {line}\n", args.revision))
     {
@@ -257,7 +267,7 @@ fn many(args: &Args) -> i32 {
 }
 
 fn print_failure(report: &Report, args: &Args) {
-    let more = if args.volumes { " VOLUMES=1" } else { "" };
+    let more = [if args.volumes { " VOLUMES=1" } else { "" }, if args.files { " FILES=1" } else { "" }].concat();
     let target = if REVISION.get().is_some() { "sim-mixed" } else { "sim" };
     println!("seed {} failed; replay it with: make {target} SEEDS=1 SEED={}{more}", report.seed, report.seed);
     if !args.injected.is_empty() {
@@ -309,11 +319,12 @@ fn finish(sum: &Sum, took: Duration, args: &Args) -> i32 {
         eprintln!("cannot write {}: {error}", ledger.display());
     }
     println!("{line}");
-    // Some situations need the objects that seeds of volumes have little of.
+    // Some situations need the objects that seeds of volumes or files have little of.
     let enough = sum.seeds < SEEDS_FOR_ALL
         || never == 0
         || !args.injected.is_empty()
         || args.volumes
+        || args.files
         || REVISION.get().is_some();
     i32::from(!sum.failed.is_empty() || !enough)
 }

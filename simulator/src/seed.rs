@@ -18,7 +18,7 @@ use crate::moves;
 use crate::nodes::client::{heartbeat, layers};
 use crate::shape::{CHUNKS, METAS, Node, Shape};
 use crate::workload::bucket_name;
-use crate::{settle, situations, volumes};
+use crate::{files, settle, situations, volumes};
 
 /// Virtual time after which a seed is given up.
 const LIMIT: Duration = Duration::from_secs(900);
@@ -70,6 +70,8 @@ pub struct Options {
     pub trace_events: usize,
     /// Always run the volume workload, and less of the others.
     pub volumes: bool,
+    /// Run the file workload, and less of the others.
+    pub files: bool,
 }
 
 impl Options {
@@ -81,7 +83,10 @@ impl Options {
 
 /// Runs a seed.
 pub fn run(seed: u64, options: &Options) -> Report {
-    let shape = Shape::draw_with(seed, &options.injected, options.profile, options.trace_events, options.volumes);
+    let mut shape = Shape::draw_with(seed, &options.injected, options.profile, options.trace_events, options.volumes);
+    if options.files {
+        shape.have_files();
+    }
     tracing::info!("{shape:#?}");
     // This is the owning handle: dropping it ends everything in the simulation.
     let simulation = Simulation::new(seed, shape.machine.clone());
@@ -128,7 +133,9 @@ fn reached(cluster: &Cluster) -> BTreeMap<&'static str, u64> {
     for (name, count) in found {
         match counts.get_mut(name) {
             Some(known) => *known += count,
-            None if situations::RARE.contains(&name) => _ = counts.insert(name, count),
+            None if situations::RARE.contains(&name) || situations::FILES.contains(&name) => {
+                _ = counts.insert(name, count)
+            }
             None => cluster.violated(Checker::Situations, format!("{name:?} is not in the list of situations")),
         }
     }
@@ -144,6 +151,11 @@ async fn story(cluster: Rc<Cluster>) {
     let Some(layers) = found(&cluster).await else { return };
     if let Err(error) = volumes::finish::found(&cluster, &layers).await {
         return cluster.violated(Checker::Service, format!("volumes cannot be made: {error}"));
+    }
+    if cluster.shape.work.files
+        && let Err(error) = files::driver::create(&cluster, &layers).await
+    {
+        return cluster.violated(Checker::Service, format!("the tree cannot be made: {error}"));
     }
     for client in 0..cluster.shape.work.clients {
         cluster.boot(Node::Client(client));

@@ -19,6 +19,7 @@ use types::redundancy::Redundancy;
 
 use crate::checkers::Checker;
 use crate::cluster::Cluster;
+use crate::files;
 use crate::history::Ask;
 use crate::inspect;
 use crate::layers::Layers;
@@ -69,6 +70,11 @@ pub async fn run(cluster: Rc<Cluster>, layers: &Layers) {
     check_shards(&cluster, layers).await;
     no_strays(&cluster, &clock).await;
     read_all(&actor).await;
+    if cluster.shape.work.files
+        && let Err(errno) = files::driver::finish(&cluster, layers).await
+    {
+        cluster.violated(Checker::Files, format!("the tree fails without faults: {errno}"));
+    }
     all_vote(&cluster, &clock).await;
     agree(&cluster, &clock).await;
 }

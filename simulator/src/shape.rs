@@ -108,7 +108,7 @@ pub struct Rates {
     pub redundancy: Option<Duration>,
     /// Something in a metaserver's directory is damaged, put back from an older copy, or gone.
     pub meta_damage: Option<Duration>,
-    /// A client that may own volumes is cut off from the metaservers only.
+    /// A client that may own volumes or has a mount is cut off from the metaservers only.
     pub split_owner: Option<Duration>,
     /// The owner of a volume loses its power at a critical moment, or is paused there.
     pub owner: Option<Duration>,
@@ -131,6 +131,8 @@ pub struct Work {
     pub trash: Option<Duration>,
     /// Work on volumes, if there is any.
     pub volumes: Option<VolumeWork>,
+    /// Whether every client mounts a tree bucket.
+    pub files: bool,
     /// Mean pause between two operations of a worker.
     pub think: Duration,
     /// Keys that are written again and again.
@@ -236,6 +238,7 @@ fn work(draw: &Draw) -> Work {
         journal: draw.millis(50, 600),
         trash: None,
         volumes: None,
+        files: false,
         think,
         registers: draw.between(1, 6) as u32,
         mix: [tilt(3.0), tilt(2.0), tilt(4.0) + 0.1, tilt(1.0), tilt(0.6), tilt(2.0) + 0.3, tilt(2.0), tilt(0.5)],
@@ -422,11 +425,26 @@ impl Shape {
         self.rates.owner = rate(draw, 0.6, 2, 10);
         self.rates.split_owner = rate(draw, 0.4, 4, 15);
         if above_all {
-            (self.level, self.rates.finalize) = (level::CURRENT, None);
-            (self.older, self.rates.upgrade) = (Vec::new(), None);
-            (self.work.journals, self.work.trash) = (0, None);
-            self.work.think *= 5;
+            self.reduce_other_work();
         }
+    }
+
+    /// Adds mounts, with frequent crashes and with sessions short enough for a partition to end them.
+    pub fn have_files(&mut self) {
+        let draw = Draw::new(self.seed ^ 0x6669_6c65);
+        self.work.files = true;
+        self.times.session_silent = draw.millis(4000, 8000);
+        self.rates.crash_client = rate(&draw, 0.7, 4, 15);
+        self.rates.split_owner = rate(&draw, 0.7, 6, 20);
+        self.reduce_other_work();
+    }
+
+    /// No upgrade, journals or trash, and few operations on objects.
+    fn reduce_other_work(&mut self) {
+        (self.level, self.rates.finalize) = (level::CURRENT, None);
+        (self.older, self.rates.upgrade) = (Vec::new(), None);
+        (self.work.journals, self.work.trash) = (0, None);
+        self.work.think *= 5;
     }
 
     /// What the seed drew, in a line: what sets it apart from others.

@@ -111,3 +111,7 @@ pub const FAULTS: &[&str] = &[
     "writes go astray",
     "zone is lost",
 ];
+
+/// Situations of the file workload, which runs only with `--files`.
+pub const FILES: &[&str] =
+    &["file operation fails with EIO", "file operation has an unknown outcome", "unlinked file is read"];

@@ -21,9 +21,12 @@ const PATIENCE: Duration = Duration::from_secs(5);
 
 impl Faults {
     /// An owner is cut off from the metaservers: it does not learn that another owner has taken its volume.
+    /// A mount that is cut off may lose its session.
     pub(super) fn split_owner(self: &Rc<Faults>) {
-        let Some(work) = self.cluster.shape.work.volumes.as_ref() else { return };
-        let name = Node::Client(self.below(work.owners)).name();
+        let work = &self.cluster.shape.work;
+        let owners = work.volumes.as_ref().map(|volumes| volumes.owners);
+        let Some(count) = work.files.then_some(work.clients).or(owners) else { return };
+        let name = Node::Client(self.below(count)).name();
         self.cluster.fault("owner is cut off from the metaservers", &format!("{name} cut off from the metaservers"));
         for meta in (0..METAS).map(Node::Meta) {
             self.simulation().partition(&name, &meta.name(), true);

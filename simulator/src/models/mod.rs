@@ -3,7 +3,7 @@
 //! that lose data, so that the search is seen to find what it looks for.
 //!
 //! Where the code has the decision as a plain function (`seal::decide`, `Redundancy::seal_is_safe`) the
-//! model calls that one. Too large to be searched is [`index`], which is run from seeds.
+//! model calls that one. Too large to be searched are [`index`] and [`tree`], which are run from seeds.
 
 #[cfg(test)]
 mod exactly_once;
@@ -20,6 +20,7 @@ mod seal_law;
 mod take_over;
 #[cfg(test)]
 mod torn_or_rot;
+pub mod tree;
 
 #[cfg(test)]
 use std::collections::{BTreeMap, VecDeque};

@@ -20,7 +20,7 @@ use crate::layers::Layers;
 use crate::shape::Node;
 use crate::trash::Trasher;
 use crate::volumes::VolumeActor;
-use crate::workload;
+use crate::{files, workload};
 
 /// Builds the layers on `platform`.
 pub fn layers(cluster: &Cluster, platform: &Platform, name: &str, row: &ClusterRow, cache_bytes: usize) -> Layers {
@@ -85,6 +85,9 @@ pub async fn run(cluster: Rc<Cluster>, platform: Platform, index: usize) {
             let name = format!("operator-{}", node.name());
             platform.tasks().spawn(VolumeActor::new(cluster.clone(), &layers, name).administer()).detach();
         }
+    }
+    if cluster.shape.work.files {
+        platform.tasks().spawn(files::actor::run(cluster.clone(), layers.clone())).detach();
     }
     cluster.serves_objects(index, layers.objects.clone());
     for worker in 0..cluster.shape.work.workers {

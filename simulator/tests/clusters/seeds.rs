@@ -37,6 +37,13 @@ fn injected_bug_is_found_volume_trimmed_early() {
 }
 
 #[test]
+fn mounts_agree_with_a_plain_tree_in_six_seeds() {
+    for seed in 0..6 {
+        assert!(passes(seed, &Options { files: true, ..Options::default() }).operations > 100);
+    }
+}
+
+#[test]
 fn six_seeds_pass() {
     for seed in 100..106 {
         let report = passes(seed, &Options::default());
@@ -49,7 +56,11 @@ fn seeds_that_found_bugs_pass() {
     for line in OLD_SEEDS.lines() {
         let mut words = line.split_whitespace();
         let Some(seed) = words.next().and_then(|word| word.parse().ok()) else { continue };
-        passes(seed, &Options { volumes: words.next() == Some("--volumes"), ..Options::default() });
+        let flag = words.next();
+        passes(
+            seed,
+            &Options { volumes: flag == Some("--volumes"), files: flag == Some("--files"), ..Options::default() },
+        );
     }
 }
 

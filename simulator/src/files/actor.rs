@@ -1,0 +1,269 @@
+//! What one mount does. Its calls have no timeout, so a command whose call has returned cannot be applied later.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use client::file::dirty::Position;
+use client::file::handle::{Handle, IO_LEN_MAX};
+use client::file::mount::Mount;
+use client::file::remote::{FOR_EVER, Result, TreeClient};
+use futures_util::future::{join, join_all};
+use proto::tree::change::{Action, Change, RenameMode, SnapshotName};
+use proto::tree::errno::Errno;
+use proto::tree::query::{Question, TreeView};
+use proto::tree::rows::Attributes;
+
+use super::history::Directory;
+use crate::checkers::Checker;
+use crate::cluster::{Cluster, Running};
+use crate::inspect;
+use crate::layers::Layers;
+use crate::plain_tree::{Label, Operation, PlainTree};
+use crate::real_tree::{RealTree, Request, difference};
+
+/// Mean pause of each task of a mount.
+const THINK: Duration = Duration::from_millis(500);
+/// Offsets and lengths go up to one of these.
+const SCALES: [u64; 3] = [200, 10_000, 60_000];
+
+/// Mounts the tree and works in it until the cluster stops.
+pub async fn run(cluster: Rc<Cluster>, layers: Layers) {
+    let _running = Running::new(&cluster);
+    let actor = loop {
+        match FileActor::start(&cluster, &layers).await {
+            Ok(actor) => break actor,
+            Err(_) => layers.meta.platform().clock().sleep(THINK).await,
+        }
+    };
+    let turns = join_all(cluster.files.directories.iter().map(|directory| actor.take_turns(directory)));
+    join(turns, actor.append_records()).await;
+    actor.judge("unmounting", actor.mount.stop().await);
+}
+
+pub(super) struct FileActor<'a> {
+    pub cluster: &'a Cluster,
+    pub mount: Mount,
+}
+
+/// A file that stays open while other turns change or unlink it.
+struct OpenFile {
+    handle: Handle,
+    label: Label,
+    /// The session in which the mount was registered before the open.
+    session: u64,
+}
+
+impl<'a> FileActor<'a> {
+    pub async fn start(cluster: &'a Cluster, layers: &Layers) -> Result<FileActor<'a>> {
+        let tree = TreeClient::new(layers.meta.clone(), cluster.files.bucket.get(), FOR_EVER);
+        Ok(FileActor { cluster, mount: Mount::start(tree, layers.objects.clone()).await? })
+    }
+
+    pub fn report(&self, violation: Option<String>) {
+        if let Some(what) = violation {
+            self.cluster.violated(Checker::Files, what);
+        }
+    }
+
+    pub async fn sleep(&self, duration: Duration) {
+        self.mount.tree().meta().platform().clock().sleep(duration).await;
+    }
+
+    /// Whether no command of a crashed mount can still change the directory.
+    pub fn is_quiet(&self, directory: &Directory) -> bool {
+        let session = directory.crashed_session.get();
+        session == 0 || self.cluster.leader().is_some_and(|leader| inspect::has_session_ended(&leader, session))
+    }
+
+    /// Reads the whole directory, which must be in one of its possible states.
+    pub async fn verify(&self, directory: &Directory) -> Result<()> {
+        let found = self.mount.walk(directory.inode.get(), 5).await?;
+        match directory.possible.take().into_iter().find(|plain| plain.contents() == found) {
+            Some(plain) => directory.confirm(plain),
+            None => self.report(difference(&found, &directory.plain.borrow().contents())),
+        }
+        Ok(())
+    }
+
+    /// Reads the directory's snapshot, if it has one, and deletes it.
+    pub async fn verify_snapshot(&self, directory: &Directory) -> Result<()> {
+        let Some((name, plain)) = directory.snapshot.take() else { return Ok(()) };
+        let top = self.mount.resolve(directory.inode.get(), &format!(".snap/{name}")).await?;
+        let found = self.mount.walk(top, 100).await?;
+        self.report(difference(&found, &plain.contents()).map(|what| format!("in snapshot {name}: {what}")));
+        self.mount.tree().manage(Action::DeleteSnapshot(SnapshotName { name })).await
+    }
+
+    /// Pauses, and returns whether to go on.
+    async fn think(&self) -> bool {
+        self.sleep(self.cluster.draw.wait(THINK)).await;
+        !self.cluster.stopping.get() && self.cluster.violations().is_empty()
+    }
+
+    /// Counts an operation, and reports an error that no fault explains.
+    fn judge(&self, what: &str, result: Result<()>) {
+        self.cluster.counts.operations.update(|count| count + 1);
+        match result {
+            Ok(()) => {}
+            Err(Errno::Io) => self.cluster.situation("file operation fails with EIO"),
+            Err(Errno::NoSpace) => self.cluster.check_no_space_error(what, &Errno::NoSpace),
+            Err(errno) => self.report(Some(format!("{what} failed: {errno}"))),
+        }
+    }
+
+    async fn append_records(&self) {
+        while self.think().await {
+            self.judge("an append", self.append_record().await);
+        }
+    }
+
+    async fn append_record(&self) -> Result<()> {
+        let files = &self.cluster.files;
+        let (handle, _) = self.mount.open(files.log.get()).await?;
+        let number = files.records.borrow().len();
+        files.records.borrow_mut().push(false);
+        handle.write_through(Position::End, Bytes::copy_from_slice(&(number as u64).to_be_bytes())).await?;
+        files.records.borrow_mut()[number] = true;
+        Ok(())
+    }
+
+    async fn take_turns(&self, directory: &Directory) {
+        let mut open = None;
+        while self.think().await {
+            if self.is_quiet(directory)
+                && let Some(turn) = directory.begin_turn(self.mount.tree().meta())
+            {
+                self.judge("a turn", self.turn(directory, &mut open).await);
+                turn.end();
+            }
+        }
+    }
+
+    async fn turn(&self, directory: &Directory, open: &mut Option<OpenFile>) -> Result<()> {
+        if !directory.possible.borrow().is_empty() {
+            self.cluster.situation("file operation has an unknown outcome");
+            self.verify(directory).await?;
+        }
+        let (draw, plain) = (&self.cluster.draw, directory.plain.borrow().clone());
+        match draw.below(30) {
+            0..2 => self.verify(directory).await,
+            2 => {
+                self.verify_snapshot(directory).await?;
+                let snapshot = self.mount.tree().take_snapshot(&format!("{:x}", draw.word())).await?;
+                directory.snapshot.replace(Some((snapshot.name, plain)));
+                Ok(())
+            }
+            3..8 => {
+                if let Some(file) = open.take() {
+                    self.verify_open(file, &plain).await?;
+                }
+                *open = self.open_some_file(directory, &plain).await?;
+                Ok(())
+            }
+            _ => self.change(directory, plain).await,
+        }
+    }
+
+    async fn is_registered(&self, session: u64) -> Result<bool> {
+        Ok(self.mount.tree().status().await?.mounts.contains(&session))
+    }
+
+    async fn open_some_file(&self, directory: &Directory, plain: &PlainTree) -> Result<Option<OpenFile>> {
+        let session = self.mount.tree().meta().session();
+        let is_registered = self.is_registered(session).await?;
+        let Some(path) = plain.draw_file(&self.cluster.draw).filter(|_| is_registered) else { return Ok(None) };
+        let (handle, _) = self.mount.open(self.mount.resolve(directory.inode.get(), &path).await?).await?;
+        Ok(Some(OpenFile { handle, label: plain.names[&path], session }))
+    }
+
+    /// An open file may be gone only if it has no name and the session has ended.
+    async fn verify_open(&self, file: OpenFile, plain: &PlainTree) -> Result<()> {
+        let is_unlinked = plain.names.values().all(|label| *label != file.label);
+        let read = file.handle.read(0, IO_LEN_MAX).await;
+        if is_unlinked {
+            self.cluster.situation("unlinked file is read");
+            if read == Err(Errno::Stale) && !self.is_registered(file.session).await? {
+                return Ok(());
+            }
+        }
+        self.report((read? != plain.files[&file.label]).then(|| format!("open file {} differs", file.label)));
+        Ok(())
+    }
+
+    /// One operation, or buffered writes to a file and perhaps a rename, which must not overtake them.
+    fn draw_operations(&self, plain: &PlainTree) -> Vec<Operation> {
+        let draw = &self.cluster.draw;
+        let scale = *draw.pick(&SCALES);
+        let mut operations = vec![plain.draw_operation(draw, scale)];
+        if let Operation::Write { path, .. } = operations[0].clone() {
+            operations.extend((0..draw.below(5)).map(|_| Operation::draw_write(draw, path.clone(), scale)));
+            if draw.chance(0.3) {
+                operations.push(Operation::Rename { from: path, to: plain.draw_path(draw), mode: RenameMode::Replace });
+            }
+        }
+        operations
+    }
+
+    async fn change(&self, directory: &Directory, mut plain: PlainTree) -> Result<()> {
+        let mut written = None;
+        let sending = async {
+            for operation in self.draw_operations(&plain) {
+                let request = self.mount.request(directory.inode.get(), &operation).await?;
+                let expected = plain.apply(&operation);
+                directory.possible.borrow_mut().push(plain.clone());
+                let result = self.send(request, &mut written).await;
+                tracing::debug!(directory = directory.inode.get(), ?operation, ?result, "file operation");
+                if matches!(result, Err(Errno::Io | Errno::NoSpace)) {
+                    return result;
+                }
+                self.report((result != expected).then(|| format!("{operation:?} gave {result:?}, not {expected:?}")));
+            }
+            Ok(())
+        };
+        let sent = sending.await;
+        if let Some(handle) = written {
+            handle.flush().await?;
+        }
+        sent.map(|()| directory.confirm(plain))
+    }
+
+    /// Writes go through the handle in `written`, which the caller flushes.
+    async fn send(&self, request: Request, written: &mut Option<Handle>) -> Result<()> {
+        let (mount, draw) = (&self.mount, &self.cluster.draw);
+        match request {
+            Request::RemoveAll(at) => mount.tree().manage(Action::RemoveAll(at)).await,
+            Request::Write { inode, offset, bytes } => {
+                let handle = match written {
+                    Some(handle) => handle,
+                    None => written.insert(mount.open(inode).await?.0),
+                };
+                handle.write(offset.map_or(Position::End, Position::At), bytes).await?;
+                if draw.chance(0.15) {
+                    // Long enough for the batch to be sent by its timer.
+                    self.sleep(draw.millis(0, 700)).await;
+                }
+                Ok(())
+            }
+            Request::Change(caller, change) => match *change {
+                Change::Create(create) => mount.create(&caller, create).await.map(drop),
+                Change::Link(link) => mount.link(&caller, link).await.map(drop),
+                Change::Remove(remove) => mount.remove(&caller, remove).await,
+                Change::Rename(rename) => mount.rename(&caller, rename).await,
+                Change::SetAttributes(set) => mount.set_attributes(&caller, set).await.map(drop),
+                Change::Allocate(allocate) => mount.open(allocate.inode).await?.0.allocate(allocate).await,
+                other => unreachable!("no operation becomes {other:?}"),
+            },
+        }
+    }
+}
+
+impl RealTree for Mount {
+    async fn ask(&self, question: Question) -> Result<TreeView> {
+        self.tree().ask(question).await
+    }
+
+    async fn read(&self, file: &Attributes) -> Result<Bytes> {
+        self.open(file.inode).await?.0.read(0, IO_LEN_MAX).await
+    }
+}

@@ -1,0 +1,96 @@
+//! What the mounts have done to the tree. It outlives their processes.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
+
+use client::meta::MetaClient;
+
+use crate::plain_tree::PlainTree;
+
+/// The expected state of the tree bucket.
+#[derive(Default)]
+pub struct Files {
+    pub(super) bucket: Cell<u64>,
+    pub(super) directories: [Directory; 3],
+    /// The inode to which all mounts append.
+    pub(super) log: Cell<u64>,
+    /// For each record, by its number, whether the append was acknowledged.
+    pub(super) records: RefCell<Vec<bool>>,
+}
+
+/// A directory that one mount changes at a time.
+#[derive(Default)]
+pub(super) struct Directory {
+    pub inode: Cell<u64>,
+    /// The last state that is known to have been reached.
+    pub plain: RefCell<PlainTree>,
+    /// The states after each operation that was sent since then.
+    pub possible: RefCell<Vec<PlainTree>>,
+    /// The name of a snapshot, and what it must show of this directory.
+    pub snapshot: RefCell<Option<(String, PlainTree)>>,
+    /// The session of a mount that died in its turn, whose commands may still arrive; 0 = none.
+    pub crashed_session: Cell<u64>,
+    is_taken: Cell<bool>,
+}
+
+/// A mount's turn in a directory. If it is dropped without [`Turn::end`], the process has died.
+pub(super) struct Turn<'a> {
+    directory: &'a Directory,
+    meta: Option<&'a MetaClient>,
+}
+
+impl Files {
+    /// What is wrong with the final content of the log, which consists of big-endian record numbers.
+    pub(super) fn judge_log(&self, bytes: &[u8]) -> Option<String> {
+        let (records, (numbers, rest)) = (self.records.borrow(), bytes.as_chunks::<8>());
+        let found: BTreeSet<usize> = numbers.iter().map(|number| u64::from_be_bytes(*number) as usize).collect();
+        if !rest.is_empty() || found.len() != numbers.len() || found.last() >= Some(&records.len()) {
+            return Some("the log has a torn, repeated or unknown record".into());
+        }
+        let lost = (0..records.len()).find(|number| records[*number] && !found.contains(number))?;
+        Some(format!("acknowledged record {lost} is not in the log"))
+    }
+}
+
+impl Directory {
+    /// `None` during another turn.
+    pub fn begin_turn<'a>(&'a self, meta: &'a MetaClient) -> Option<Turn<'a>> {
+        if self.is_taken.replace(true) { None } else { Some(Turn { directory: self, meta: Some(meta) }) }
+    }
+
+    /// Records that the directory is in this state.
+    pub fn confirm(&self, plain: PlainTree) {
+        self.plain.replace(plain);
+        self.possible.take();
+    }
+}
+
+impl Turn<'_> {
+    /// None of the turn's commands can be applied any more.
+    pub fn end(mut self) {
+        self.meta = None;
+    }
+}
+
+impl Drop for Turn<'_> {
+    fn drop(&mut self) {
+        if let Some(meta) = self.meta.filter(|_| !self.directory.possible.borrow().is_empty()) {
+            self.directory.crashed_session.set(meta.session());
+        }
+        self.directory.is_taken.set(false);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn lost_repeated_and_unknown_records_are_noticed() {
+        let files = super::Files::default();
+        files.records.replace(vec![true, false]);
+        let passes = |numbers: &[u64]| {
+            files.judge_log(&numbers.iter().flat_map(|number| number.to_be_bytes()).collect::<Vec<u8>>()).is_none()
+        };
+        assert!(passes(&[0]) && passes(&[1, 0]));
+        assert!(!passes(&[1]) && !passes(&[0, 0]) && !passes(&[0, 2]));
+    }
+}

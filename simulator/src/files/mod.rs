@@ -1,0 +1,13 @@
+//! The file workload and its checker: every client process runs the real mount core on one tree bucket.
+//!
+//! ```text
+//! /0, /1, /2   mounts take turns in each directory; every result is compared with a plain tree
+//! /log         all mounts append at once; an acknowledged record is there exactly once
+//! ```
+//!
+//! A turn that ends in a crash or with an unknown outcome may have applied any prefix of its operations. The next turn
+//! waits until the session of a crashed mount has ended, and must then find one of those states.
+
+pub mod actor;
+pub mod driver;
+pub mod history;
