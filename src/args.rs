@@ -127,6 +127,8 @@ pub struct ServerArgs {
     /// Accept only NBD clients with a certificate from these authorities (PEM)
     #[arg(long, value_name = "FILE", requires = "nbd_tls")]
     pub nbd_client_ca: Option<PathBuf>,
+    #[command(flatten)]
+    pub nfs: crate::server::nfs::NfsArgs,
     /// File with the root key that wraps the keys of volumes (one line of 64 hex digits; created if this start creates
     /// the cluster). By default the key is stored in the data directories
     #[arg(long, value_name = "FILE", env = "BIXI_ROOT_KEY")]

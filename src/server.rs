@@ -7,6 +7,7 @@
 mod banner;
 mod certificate;
 mod local_node;
+pub mod nfs;
 mod settings;
 mod storage;
 
@@ -53,7 +54,7 @@ struct RunningGateways {
     registry: Registry,
 }
 
-/// The last stage of startup: serves S3, NBD and the admin API, and prints the banner.
+/// The last stage of startup: serves S3, NBD, NFS and the admin API, and prints the banner.
 async fn start_gateways(
     settings: Settings,
     listeners: Listeners,
@@ -68,7 +69,7 @@ async fn start_gateways(
     let (root, is_new) = write_credentials(&node.data_dirs, &objects).await?;
     layer.spawn_executor(meta);
 
-    let Settings { s3: mut config, trash_keep, .. } = settings;
+    let Settings { s3: mut config, trash_keep, args, .. } = settings;
     let (s3, admin, certificate) = (listeners.s3.local_addr(), listeners.admin.local_addr(), listeners.certificate);
     config.tls = certificate.s3.clone();
     let url = format!("{}://{s3}", if config.tls.is_some() { "https" } else { "http" });
@@ -79,6 +80,10 @@ async fn start_gateways(
     let nbd = listeners
         .nbd
         .map(|listener| gateways::spawn_nbd(platform, listener, &registry, certificate.nbd.clone(), limits.nbd, &stop));
+    let nfs_commands = listeners.nfs.as_ref().map(nfs::mount_commands).unwrap_or_default();
+    if let Some(listener) = listeners.nfs {
+        nfs::spawn(listener, meta, &objects, &node.cluster.1, args.nfs.config(limits.nfs), &stop);
+    }
     certificate.spawn_reload(platform);
     let running = RunningGateways { is_ready: Rc::clone(&gateway.is_ready), stop, registry: registry.clone() };
     let (stores, node_service) = (storage.service.clone(), storage.node_service.clone());
@@ -89,7 +94,7 @@ async fn start_gateways(
     let credentials = node.data_dirs[0].disk.path().join(identity_files::CREDENTIALS);
     let key = RootCredentials { root: &root, is_new, file: &credentials };
     let dirs = if is_refused { 0 } else { node.data_dirs.len() };
-    print_banner((&url, &region), &admin, &key, policy, (dirs, voters), node.file.as_ref());
+    print_banner((&url, &region), &admin, &key, policy, (dirs, voters), node.file.as_ref(), &nfs_commands);
     Ok(running)
 }
 

@@ -8,6 +8,8 @@ pub mod messages;
 
 pub mod nbd;
 
+pub mod nfs;
+
 pub mod records;
 
 pub mod s3_bodies;
@@ -46,6 +48,7 @@ pub fn all() -> Vec<FuzzTarget> {
         target("post-form", "forms of browsers and their policies, in any pieces", s3_forms::forms),
         target("aws-chunked", "signed and unsigned chunked bodies in any pieces", s3_bodies::chunked),
         target("nbd", "sessions of clients, well meant and damaged", nbd::session),
+        target("nfs", "calls of NFS and MOUNT, and file handles", nfs::calls),
         target("journal", "records of volumes", volumes::journal),
         target("volume-index", "roots and pages of volumes' indexes", volumes::index),
         target("image", "qcow2 images written, made up, damaged", images::image),

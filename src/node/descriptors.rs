@@ -14,6 +14,8 @@ pub struct Connections {
     pub admin: usize,
     /// Volumes over NBD.
     pub nbd: usize,
+    /// Trees over NFS.
+    pub nfs: usize,
 }
 
 /// Raises the descriptor limit to its maximum and reduces `wanted` to fit beside the descriptors open now. A flood on
@@ -36,11 +38,17 @@ pub fn connections(wanted: Connections) -> Connections {
     share_out(wanted, usize::try_from(limit.rlim_cur).unwrap_or(usize::MAX), open_now())
 }
 
-/// Half of what is left for S3, a quarter for volumes, an eighth for the admin API; the rest is for files and nodes.
+/// Half of what is left for S3, a quarter for volumes, an eighth for the admin API, a sixteenth for NFS; the rest is
+/// for files and nodes.
 fn share_out(wanted: Connections, limit: usize, open: usize) -> Connections {
     let left = limit.saturating_sub(open).saturating_sub(RESERVE);
     let share = |part: usize, wanted: usize| (left / part).max(CONNECTIONS_MIN).min(wanted);
-    let found = Connections { s3: share(2, wanted.s3), admin: share(8, wanted.admin), nbd: share(4, wanted.nbd) };
+    let found = Connections {
+        s3: share(2, wanted.s3),
+        admin: share(8, wanted.admin),
+        nbd: share(4, wanted.nbd),
+        nfs: share(16, wanted.nfs),
+    };
     if found != wanted {
         tracing::warn!(limit, open, s3 = found.s3, nbd = found.nbd, "few file descriptors, few connections");
     }
@@ -58,10 +66,10 @@ mod tests {
 
     #[test]
     fn connections_leave_descriptors_for_files_and_for_each_other() {
-        let wanted = Connections { s3: 4096, admin: 256, nbd: 512 };
+        let wanted = Connections { s3: 4096, admin: 256, nbd: 512, nfs: 256 };
         assert_eq!(share_out(wanted, 1 << 20, 60), wanted);
-        assert_eq!(share_out(wanted, 256, 64), Connections { s3: 80, admin: 20, nbd: 40 });
-        assert_eq!(share_out(wanted, 64, 60), Connections { s3: 8, admin: 8, nbd: 8 });
+        assert_eq!(share_out(wanted, 256, 64), Connections { s3: 80, admin: 20, nbd: 40, nfs: 10 });
+        assert_eq!(share_out(wanted, 64, 60), Connections { s3: 8, admin: 8, nbd: 8, nfs: 8 });
         assert_eq!(share_out(Connections { s3: 5, ..wanted }, 64, 60).s3, 5);
     }
 }

@@ -113,7 +113,12 @@ pub fn spawn_volume_maintenance(meta: &MetaClient, chunks: &ChunkLayer, node: &s
 /// Derives the connection limits from memory and descriptors, and stores S3's in `config`.
 pub fn connections(config: &mut s3_gateway::config::Config) -> Connections {
     let s3 = config.connections_max.min(memory::shares().connections);
-    let wanted = Connections { s3, admin: s3_gateway::admin::CONNECTIONS_MAX, nbd: nbd::server::CONNECTIONS_MAX };
+    let wanted = Connections {
+        s3,
+        admin: s3_gateway::admin::CONNECTIONS_MAX,
+        nbd: nbd::server::CONNECTIONS_MAX,
+        nfs: file_gateway::nfs::server::CONNECTIONS_MAX,
+    };
     let found = descriptors::connections(wanted);
     config.connections_max = found.s3;
     found

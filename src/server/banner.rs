@@ -57,6 +57,7 @@ pub fn print_banner(
     policy: Redundancy,
     (dirs, replicas): (usize, usize),
     node: Option<&NodeFile>,
+    nfs_commands: &str,
 ) {
     let losses = if node.is_some() { policy.parity() } else { survived(policy, dirs) };
     let safety = if dirs == 0 {
@@ -103,7 +104,7 @@ pub fn print_banner(
          \n  aws --endpoint-url {endpoint} s3 ls s3://first/\n\
          \n  export BIXI_ADMIN_ADDR={admin} BIXI_CREDENTIALS={file}\
          \n  {program} status\n\
-         \nStop with Ctrl-C; start again with the same directories.\n",
+         {nfs_commands}\nStop with Ctrl-C; start again with the same directories.\n",
     );
     // A closed standard output is no reason to stop serving.
     let _ = output::print_bytes(text.as_bytes());

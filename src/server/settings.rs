@@ -54,6 +54,8 @@ pub struct Listeners {
     pub admin: Listener,
     /// `--nbd-addr`, if given.
     pub nbd: Option<Listener>,
+    /// `--nfs-addr`, if given.
+    pub nfs: Option<Listener>,
     /// The certificate for S3 and NBD.
     pub certificate: Certificate,
 }
@@ -67,7 +69,11 @@ impl Listeners {
             Some(address) => Some(listen(platform, address, "--nbd-addr").await?),
             None => None,
         };
-        Ok(Listeners { s3, admin, nbd, certificate: Certificate::load(args)? })
+        let nfs = match args.nfs.nfs_addr {
+            Some(address) => Some(listen(platform, &address.to_string(), "--nfs-addr").await?),
+            None => None,
+        };
+        Ok(Listeners { s3, admin, nbd, nfs, certificate: Certificate::load(args)? })
     }
 }
 

@@ -60,7 +60,7 @@ class VhostUser:
 class Machine:
     """One boot of the guest."""
 
-    def __init__(self, folder: pathlib.Path, disks, job: str, seed: int = 1, first: int = 0):
+    def __init__(self, folder: pathlib.Path, disks, job: str, seed: int = 1, first: int = 0, initramfs=None):
         folder.mkdir(parents=True, exist_ok=True)
         self.folder, self.console, self.report = folder, folder / "console.log", folder / "report.log"
         root = prepare.system()
@@ -72,7 +72,7 @@ class Machine:
         argv += ["-machine", "pc,accel=tcg", "-cpu", "max", "-smp", "2", "-m", MEMORY]
         for folder_of_firmware in ("qemu", "seabios"):
             argv += ["-L", str(root / "usr/share" / folder_of_firmware)]
-        argv += ["-kernel", str(prepare.kernel()), "-initrd", str(prepare.image() / "initramfs.gz"), "-append", words]
+        argv += ["-kernel", str(prepare.kernel()), "-initrd", str(initramfs or prepare.image() / "initramfs.gz"), "-append", words]
         argv += ["-serial", f"file:{self.console}", "-serial", f"file:{self.report}", *disks.machine()]
         for name in SYSTEMS:
             argv += disks.disk(name)

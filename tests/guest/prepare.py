@@ -169,15 +169,15 @@ def fill_image(target: pathlib.Path) -> None:
     cpio.file("lib64/ld-linux-x86-64.so.2", root / LOADER)
     for name, path in libraries.items():
         cpio.file(f"lib64/{name}", pathlib.Path(path))
-    order = module_order(root)
+    order = module_order(root, MODULES)
     for path in order:
         cpio.file(f"modules/{path.name}", path)
     cpio.add("modules/order", 0o100644, "".join(f"{path.name}\n" for path in order).encode())
     (target / "initramfs.gz").write_bytes(gzip.compress(cpio.end(), 6, mtime=0))
 
 
-def module_order(root: pathlib.Path) -> list:
-    """Files of MODULES and of all that they need, in an order in which they can be loaded."""
+def module_order(root: pathlib.Path, modules: list) -> list:
+    """Files of `modules` and of all that they need, in an order in which they can be loaded."""
     [home] = (root / "lib/modules").iterdir()
     plain = lambda name: name.replace("-", "_")  # noqa: E731, the kernel holds both for one
     files = {plain(path.stem): path for path in home.rglob("*.ko")}
@@ -193,7 +193,7 @@ def module_order(root: pathlib.Path) -> list:
                 take(plain(other))
         order.append(files[name])
 
-    for name in MODULES:
+    for name in modules:
         take(name)
     return order
 

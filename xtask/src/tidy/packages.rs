@@ -46,6 +46,7 @@ const PACKAGES: [Rule; 25] = [
     rule("ring", &["ring"], &["crypto/", "platform/src/random", "platform/src/tls"]),
     rule("md-5", &["md5"], &["crypto/"]),
     rule("fuser", &["fuser"], &["file-gateway/src/fuse/", "tests/faultdev/"]),
+    rule("nfs3_types", &["nfs3_types"], &["file-gateway/src/nfs/"]),
     rule("tikv-jemallocator", &["tikv_jemallocator"], &["platform/src/allocator"]),
     rule("miniz_oxide", &["miniz_oxide"], &["block-gateway/src/image/"]),
     rule("aws-lc-rs", &["aws_lc_rs"], &["crypto/"]),

@@ -1,0 +1,133 @@
+//! ONC RPC (RFC 5531): the headers of calls and replies.
+
+use bytes::Bytes;
+use nfs3_types::mount::{self, MOUNT_PROGRAM};
+use nfs3_types::nfs3::{self, NFS_PROGRAM};
+use nfs3_types::rpc::{RPC_VERSION_2, accept_stat, auth_flavor, auth_stat, msg_type, reject_stat, reply_stat};
+use proto::tree::change::Caller;
+
+use super::request::Request;
+use super::xdr::{self, Reader};
+
+/// The user and group of callers without credentials, and of a squashed root.
+pub(super) const ANONYMOUS: u32 = 65_534;
+const AUTH_LEN_MAX: usize = 400;
+const MACHINE_NAME_LEN_MAX: usize = 255;
+const GROUPS_MAX: u32 = 16;
+
+/// A decoded call.
+#[derive(Debug)]
+pub struct Call {
+    /// As the client states it.
+    pub caller: Caller,
+    pub procedure: Procedure,
+    /// The encoded arguments, by which a retransmission is recognised.
+    pub arguments: Bytes,
+}
+
+/// What a call asks for.
+#[derive(Debug)]
+pub enum Procedure {
+    /// NULL, and UMNT and UMNTALL, since no list of clients is kept.
+    Nothing,
+    /// MNT of a path.
+    Mount(Bytes),
+    /// DUMP.
+    ListClients,
+    /// EXPORT.
+    ListExports,
+    /// A procedure of NFS, with the handle that is its first argument.
+    File { number: NFS_PROGRAM, handle: Bytes, request: Box<Request> },
+}
+
+/// Why a call does not reach a procedure.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Rejection {
+    RpcVersion,
+    Credentials,
+    Program,
+    ProgramVersion,
+    Procedure,
+    Arguments,
+}
+
+/// The transaction id and the call in a record; `None` if it is not a call.
+pub fn decode(record: Bytes) -> Option<(u32, Result<Call, Rejection>)> {
+    let mut reader = Reader(record);
+    let xid = reader.word()?;
+    (reader.fixed::<msg_type>()? == msg_type::CALL).then(|| (xid, decode_body(reader)))
+}
+
+/// A reply up to the procedure's results.
+pub(super) fn reply_header(xid: u32, rejection: Option<Rejection>) -> Vec<u8> {
+    let accepted = |status: accept_stat, details: &[u32]| {
+        [&[reply_stat::MSG_ACCEPTED as u32, auth_flavor::AUTH_NULL as u32, 0, status as u32], details].concat()
+    };
+    let denied =
+        |status: reject_stat, details: &[u32]| [&[reply_stat::MSG_DENIED as u32, status as u32], details].concat();
+    let body = match rejection {
+        None => accepted(accept_stat::SUCCESS, &[]),
+        Some(Rejection::RpcVersion) => denied(reject_stat::RPC_MISMATCH, &[RPC_VERSION_2; 2]),
+        Some(Rejection::Credentials) => denied(reject_stat::AUTH_ERROR, &[auth_stat::AUTH_BADCRED as u32]),
+        Some(Rejection::Program) => accepted(accept_stat::PROG_UNAVAIL, &[]),
+        Some(Rejection::ProgramVersion) => accepted(accept_stat::PROG_MISMATCH, &[nfs3::VERSION; 2]),
+        Some(Rejection::Procedure) => accepted(accept_stat::PROC_UNAVAIL, &[]),
+        Some(Rejection::Arguments) => accepted(accept_stat::GARBAGE_ARGS, &[]),
+    };
+    xdr::words(&[&[xid, msg_type::REPLY as u32], &body[..]].concat())
+}
+
+fn decode_body(mut reader: Reader) -> Result<Call, Rejection> {
+    let mut word = || reader.word().ok_or(Rejection::Arguments);
+    if word()? != RPC_VERSION_2 {
+        return Err(Rejection::RpcVersion);
+    }
+    let (program, version, number) = (word()?, word()?, word()?);
+    let caller = credentials(&mut reader).ok_or(Rejection::Credentials)?;
+    let arguments = reader.0.clone();
+    let procedure = match (program, version) {
+        (nfs3::PROGRAM, nfs3::VERSION) => of_nfs(number.try_into().map_err(|_| Rejection::Procedure)?, &mut reader),
+        (mount::PROGRAM, mount::VERSION) => of_mount(number.try_into().map_err(|_| Rejection::Procedure)?, &mut reader),
+        (nfs3::PROGRAM | mount::PROGRAM, _) => return Err(Rejection::ProgramVersion),
+        _ => return Err(Rejection::Program),
+    };
+    Ok(Call { caller, procedure: procedure.ok_or(Rejection::Arguments)?, arguments })
+}
+
+fn credentials(reader: &mut Reader) -> Option<Caller> {
+    let (flavor, mut body) = (reader.fixed()?, Reader(reader.opaque(AUTH_LEN_MAX)?));
+    let _verifier = (reader.word()?, reader.opaque(AUTH_LEN_MAX)?);
+    match flavor {
+        auth_flavor::AUTH_NULL => Some(Caller { uid: ANONYMOUS, gid: ANONYMOUS, ..Caller::default() }),
+        auth_flavor::AUTH_UNIX => {
+            let (_stamp, _machine) = (body.word()?, body.opaque(MACHINE_NAME_LEN_MAX)?);
+            let (uid, gid, count) = (body.word()?, body.word()?, body.word().filter(|count| *count <= GROUPS_MAX)?);
+            Some(Caller {
+                uid,
+                gid,
+                groups: (0..count).map(|_| body.word()).collect::<Option<_>>()?,
+                is_checked: false,
+            })
+        }
+        auth_flavor::AUTH_SHORT | auth_flavor::AUTH_DES => None,
+    }
+}
+
+fn of_nfs(number: NFS_PROGRAM, reader: &mut Reader) -> Option<Procedure> {
+    if number == NFS_PROGRAM::NFSPROC3_NULL {
+        return Some(Procedure::Nothing);
+    }
+    let handle = reader.opaque(nfs3::NFS3_FHSIZE)?;
+    Some(Procedure::File { number, handle, request: Box::new(Request::decode(number, reader)?) })
+}
+
+fn of_mount(number: MOUNT_PROGRAM, reader: &mut Reader) -> Option<Procedure> {
+    Some(match number {
+        MOUNT_PROGRAM::MOUNTPROC3_MNT => Procedure::Mount(reader.opaque(mount::MNTPATHLEN)?),
+        MOUNT_PROGRAM::MOUNTPROC3_DUMP => Procedure::ListClients,
+        MOUNT_PROGRAM::MOUNTPROC3_EXPORT => Procedure::ListExports,
+        MOUNT_PROGRAM::MOUNTPROC3_NULL | MOUNT_PROGRAM::MOUNTPROC3_UMNT | MOUNT_PROGRAM::MOUNTPROC3_UMNTALL => {
+            Procedure::Nothing
+        }
+    })
+}

@@ -1,0 +1,126 @@
+//! The tree buckets as exports. A bucket's mount core starts with the first call that names it and stops when it is idle.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use client::file::mount::Mount;
+use client::file::remote::{FOR_EVER, Result, TreeClient};
+use client::meta::MetaClient;
+use client::object::Objects;
+use client::object::api::ObjectError;
+use platform::clock::Instant;
+use platform::worker::{Next, Worker};
+use proto::rows::BucketKind;
+use proto::tree::errno::Errno;
+use tokio::sync::Mutex;
+use tree::mode;
+use types::names::BucketName;
+
+use super::export::Export;
+use super::handles::FileId;
+
+const MOUNTED_FOR: Duration = Duration::from_secs(300);
+const EXPIRY_PERIOD: Duration = Duration::from_secs(1);
+
+pub(super) struct Exports {
+    meta: MetaClient,
+    objects: Objects,
+    /// By bucket, each with the time of its last use.
+    active: RefCell<BTreeMap<u64, (Rc<Export>, Instant)>>,
+    /// Held while a mount starts or stops: a process may have only one for each bucket.
+    changing: Mutex<()>,
+}
+
+impl Exports {
+    pub fn new(meta: MetaClient, objects: Objects) -> Exports {
+        Exports { meta, objects, active: RefCell::default(), changing: Mutex::new(()) }
+    }
+
+    /// `/BUCKET` for each tree bucket.
+    pub async fn paths(&self) -> Result<Vec<String>> {
+        let buckets = self.objects.list_buckets(None).await.map_err(errno)?;
+        Ok(buckets
+            .iter()
+            .filter(|bucket| bucket.kind == BucketKind::Tree)
+            .map(|tree| format!("/{}", tree.name))
+            .collect())
+    }
+
+    /// The directory `/BUCKET[/DIR]`.
+    pub async fn resolve(&self, path: &[u8]) -> Result<FileId> {
+        let mut parts = path.strip_prefix(b"/").unwrap_or(path).splitn(2, |byte| *byte == b'/');
+        let name = String::from_utf8_lossy(parts.next().unwrap_or_default());
+        let name = BucketName::new(&name).map_err(|_| Errno::NotFound)?;
+        let bucket = self.objects.bucket(&name).await.map_err(errno)?.id;
+        let found = self.tree(bucket).resolve(parts.next().unwrap_or_default()).await?.attributes;
+        mode::is_directory(found.mode).then_some(FileId { bucket, inode: found.inode }).ok_or(Errno::NotDirectory)
+    }
+
+    pub async fn get(&self, bucket: u64) -> Result<Rc<Export>> {
+        if let Some(export) = self.touch(bucket) {
+            return Ok(export);
+        }
+        let _changing = self.changing.lock().await;
+        if let Some(export) = self.touch(bucket) {
+            return Ok(export);
+        }
+        let export = Rc::new(Export::new(Mount::start(self.tree(bucket), self.objects.clone()).await?));
+        self.active.borrow_mut().insert(bucket, (Rc::clone(&export), self.now()));
+        Ok(export)
+    }
+
+    /// Commits and stops the mounts that no call has used for `idle`.
+    pub async fn stop_idle(&self, idle: Duration) {
+        let _changing = self.changing.lock().await;
+        let is_idle = |_: &u64, (export, used): &mut (Rc<Export>, Instant)| {
+            Rc::strong_count(export) == 1 && self.now().saturating_since(*used) >= idle
+        };
+        let removed: Vec<_> = self.active.borrow_mut().extract_if(.., is_idle).collect();
+        for (bucket, (export, _)) in removed {
+            if let Err(errno) = export.mount.stop().await {
+                tracing::warn!(bucket, %errno, "an NFS export did not stop cleanly");
+            }
+        }
+    }
+
+    fn touch(&self, bucket: u64) -> Option<Rc<Export>> {
+        let mut active = self.active.borrow_mut();
+        let (export, used) = active.get_mut(&bucket)?;
+        *used = self.now();
+        Some(Rc::clone(export))
+    }
+
+    /// Calls wait for a leader without limit: when to give up is the client's choice (`hard` or `soft`).
+    fn tree(&self, bucket: u64) -> TreeClient {
+        TreeClient::new(self.meta.clone(), bucket, FOR_EVER)
+    }
+
+    fn now(&self) -> Instant {
+        self.meta.platform().clock().now()
+    }
+}
+
+/// The worker that closes idle files and stops idle mounts.
+pub(super) struct Expiry(pub Rc<Exports>);
+
+impl Worker for Expiry {
+    fn name(&self) -> String {
+        "nfs-expiry".into()
+    }
+
+    fn state(&self) -> String {
+        format!("{} buckets in use", self.0.active.borrow().len())
+    }
+
+    async fn step(&mut self) -> Next {
+        self.0.active.borrow().values().for_each(|(export, _)| export.close_idle(self.0.now()));
+        self.0.stop_idle(MOUNTED_FOR).await;
+        Next::After(EXPIRY_PERIOD)
+    }
+}
+
+fn errno(error: ObjectError) -> Errno {
+    if matches!(error, ObjectError::NoSuchBucket) { Errno::NotFound } else { Errno::Io }
+}

@@ -1,0 +1,24 @@
+//! NFS version 3 and its MOUNT protocol (RFC 1813) on one TCP port, without a portmapper or a lock manager.
+//!
+//! ```text
+//! server -> connection -> call -> service -> procedures -> export -> mount core
+//! accepts   records       decodes repeats    one each      open files
+//! ```
+//!
+//! The gateway keeps nothing that a client needs after a restart: handles and cookies are valid on every gateway, and a
+//! new write verifier makes clients send their uncommitted writes again.
+
+pub mod call;
+pub mod config;
+mod connection;
+mod convert;
+mod errors;
+mod export;
+mod exports;
+pub mod handles;
+mod procedures;
+mod reply_cache;
+pub mod request;
+pub mod server;
+mod service;
+mod xdr;

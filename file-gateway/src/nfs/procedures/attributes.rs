@@ -1,0 +1,93 @@
+//! GETATTR, SETATTR, ACCESS, FSSTAT, FSINFO and PATHCONF.
+
+use nfs3_types::nfs3::{
+    self, ACCESS3resok, FSINFO3resok, FSSTAT3resok, Nfs3Option, PATHCONF3resok, nfstime3, sattr3, sattrguard3, wcc_data,
+};
+use proto::tree::change::SetAttributes;
+use tree::access::{self, EXECUTE, READ, WRITE};
+use tree::mode;
+
+use super::Operation;
+use crate::nfs::errors::Result;
+use crate::nfs::request::IO_LEN_MAX;
+use crate::nfs::{convert, xdr};
+
+/// The bits of ACCESS, and the permissions that they need.
+const FILE_RIGHTS: [(u32, u32); 3] = [
+    (nfs3::ACCESS3_READ, READ),
+    (nfs3::ACCESS3_EXECUTE, EXECUTE),
+    (nfs3::ACCESS3_MODIFY | nfs3::ACCESS3_EXTEND, WRITE),
+];
+const DIRECTORY_RIGHTS: [(u32, u32); 3] = [
+    (nfs3::ACCESS3_READ, READ),
+    (nfs3::ACCESS3_LOOKUP, EXECUTE),
+    (nfs3::ACCESS3_MODIFY | nfs3::ACCESS3_EXTEND | nfs3::ACCESS3_DELETE, WRITE | EXECUTE),
+];
+
+impl Operation<'_> {
+    pub(super) async fn get_attributes(&self) -> Result<Vec<u8>> {
+        Ok(xdr::success(&convert::attributes(self.file.bucket, &self.current().await?)))
+    }
+
+    pub(super) async fn set_attributes(&self, new: &sattr3, guard: sattrguard3) -> Result<Vec<u8>> {
+        // A deleted file may still be open in a FUSE mount, and must not change under it.
+        self.committed().await?;
+        let if_changed = convert::option(guard).map(convert::time);
+        let set = SetAttributes { if_changed, ..convert::set_attributes(self.file.inode, new) };
+        let attributes = self.export.mount.set_attributes(&self.caller, set).await?;
+        Ok(xdr::success(&wcc_data { before: Nfs3Option::None, after: self.post_op(&attributes) }))
+    }
+
+    pub(super) async fn access(&self, wanted: u32) -> Result<Vec<u8>> {
+        let attributes = self.current().await?;
+        let rights = if mode::is_directory(attributes.mode) { DIRECTORY_RIGHTS } else { FILE_RIGHTS };
+        let forbidden = if tree::inode::is_in_snapshot(self.file.inode) { WRITE } else { 0 };
+        let permits = |needed: u32| needed & forbidden == 0 && access::permits(&self.caller, &attributes, needed);
+        let granted = rights.into_iter().filter(|(_, needed)| permits(*needed)).fold(0, |all, (bits, _)| all | bits);
+        Ok(xdr::success(&ACCESS3resok { obj_attributes: self.post_op(&attributes), access: granted & wanted }))
+    }
+
+    pub(super) async fn space(&self) -> Result<Vec<u8>> {
+        // Clients ask about any file, but only directories have totals.
+        let is_directory = self.committed().await?.directory.is_some();
+        let space = self.export.mount.space(if is_directory { self.file.inode } else { tree::inode::ROOT }).await?;
+        Ok(xdr::success(&FSSTAT3resok {
+            obj_attributes: Nfs3Option::None,
+            tbytes: space.used_bytes + space.free_bytes,
+            fbytes: space.free_bytes,
+            abytes: space.free_bytes,
+            tfiles: space.used_inodes + space.free_inodes,
+            ffiles: space.free_inodes,
+            afiles: space.free_inodes,
+            invarsec: 0,
+        }))
+    }
+
+    pub(super) async fn capabilities(&self) -> Result<Vec<u8>> {
+        Ok(xdr::success(&FSINFO3resok {
+            obj_attributes: self.post_op(&self.current().await?),
+            rtmax: IO_LEN_MAX,
+            rtpref: IO_LEN_MAX,
+            rtmult: 4096,
+            wtmax: IO_LEN_MAX,
+            wtpref: IO_LEN_MAX,
+            wtmult: 4096,
+            dtpref: 64 << 10,
+            maxfilesize: tree::content::FILE_SIZE_MAX,
+            time_delta: nfstime3 { seconds: 0, nseconds: 1 },
+            properties: nfs3::FSF3_LINK | nfs3::FSF3_SYMLINK | nfs3::FSF3_HOMOGENEOUS | nfs3::FSF3_CANSETTIME,
+        }))
+    }
+
+    pub(super) async fn path_limits(&self) -> Result<Vec<u8>> {
+        Ok(xdr::success(&PATHCONF3resok {
+            obj_attributes: self.post_op(&self.current().await?),
+            linkmax: 65_000,
+            name_max: 255,
+            no_trunc: true,
+            chown_restricted: true,
+            case_insensitive: false,
+            case_preserving: true,
+        }))
+    }
+}

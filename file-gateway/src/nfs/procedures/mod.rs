@@ -1,0 +1,82 @@
+//! The procedures of NFS. Each returns its encoded results.
+//!
+//! Optional attributes are sent only where they are current and cost no further query; otherwise the client asks.
+
+mod attributes;
+mod content;
+mod listing;
+mod names;
+
+use nfs3_types::nfs3::{Nfs3Option, nfs_fh3, post_op_attr};
+use proto::tree::change::{Caller, Dentry};
+use proto::tree::errno::Errno;
+use proto::tree::query::{AskInode, Question, TreeView};
+use proto::tree::rows::Attributes;
+
+use super::convert;
+use super::errors::Result;
+use super::export::Export;
+use super::handles::{FileId, HandleKey};
+use super::request::Request;
+
+/// One call: the caller, and the file that its first handle names.
+pub(super) struct Operation<'a> {
+    pub export: &'a Export,
+    pub key: &'a HandleKey,
+    pub caller: Caller,
+    pub file: FileId,
+}
+
+impl Operation<'_> {
+    pub async fn run(&self, request: Request) -> Result<Vec<u8>> {
+        let at = |name| Dentry { parent: self.file.inode, name };
+        match request {
+            Request::GetAttributes => self.get_attributes().await,
+            Request::SetAttributes { new, guard } => self.set_attributes(&new, guard).await,
+            Request::Lookup { name } => self.lookup(at(name)).await,
+            Request::Access { wanted } => self.access(wanted).await,
+            Request::ReadLink => self.read_link().await,
+            Request::Read { offset, len } => self.read(offset, len).await,
+            Request::Write { offset, stable, data } => self.write(offset, stable, data).await,
+            Request::Create { name, how } => self.create(at(name), how).await,
+            Request::MakeDirectory { name, initial } => self.make_directory(at(name), &initial).await,
+            Request::MakeSymlink { name, initial, target } => self.make_symlink(at(name), &initial, target).await,
+            Request::MakeNode { name, what } => self.make_node(at(name), what).await,
+            Request::Remove { name, is_directory } => self.remove(at(name), is_directory).await,
+            Request::Rename { name, new_directory, new_name } => {
+                self.rename(at(name), self.destination(&new_directory, new_name)?).await
+            }
+            Request::Link { directory, name } => self.link(self.destination(&directory, name)?).await,
+            Request::List { cookie, len_max } => self.list(cookie, len_max).await,
+            Request::ListWithAttributes { cookie, len_max } => self.list_with_attributes(cookie, len_max).await,
+            Request::Space => self.space().await,
+            Request::Capabilities => self.capabilities().await,
+            Request::PathLimits => self.path_limits().await,
+            Request::Commit => self.commit().await,
+        }
+    }
+
+    /// The file's attributes after committing its buffered writes.
+    async fn current(&self) -> Result<Attributes> {
+        linked(self.export.mount.attributes(self.file.inode).await?)
+    }
+
+    /// The file without its buffered writes. Its size and times must not reach the client.
+    async fn committed(&self) -> Result<TreeView> {
+        let view = self.export.mount.tree().ask(Question::Stat(AskInode { inode: self.file.inode })).await?;
+        linked(view.attributes).map(|_| view)
+    }
+
+    fn handle(&self, inode: u64) -> nfs_fh3 {
+        nfs_fh3 { data: self.key.encode(FileId { inode, ..self.file }).into() }
+    }
+
+    fn post_op(&self, attributes: &Attributes) -> post_op_attr {
+        Nfs3Option::Some(convert::attributes(self.file.bucket, attributes))
+    }
+}
+
+/// A file without a name is gone for NFS, although it is purged only later.
+fn linked(attributes: Attributes) -> Result<Attributes> {
+    if attributes.links == 0 { Err(Errno::Stale.into()) } else { Ok(attributes) }
+}

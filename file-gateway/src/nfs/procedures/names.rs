@@ -1,0 +1,122 @@
+//! LOOKUP, and the procedures that change a directory. The tree checks names and permissions.
+
+use bytes::Bytes;
+use nfs3_types::nfs3::{
+    CREATE3resok, LINK3resok, LOOKUP3resok, Nfs3Option, RENAME3resok, createhow3, mknoddata3, nfsstat3, sattr3,
+    wcc_data,
+};
+use proto::tree::change::{Create, Dentry, Link, Remove, Rename, RenameMode, SetAttributes};
+use proto::tree::errno::Errno;
+use proto::tree::rows::Attributes;
+use tree::mode;
+
+use super::Operation;
+use crate::nfs::errors::{Result, Status};
+use crate::nfs::{convert, xdr};
+
+impl Operation<'_> {
+    pub(super) async fn lookup(&self, at: Dentry) -> Result<Vec<u8>> {
+        let found = self.export.mount.lookup(&self.caller, at).await?;
+        let (object, obj_attributes) = (self.handle(found.inode), self.post_op(&found));
+        Ok(xdr::success(&LOOKUP3resok { object, obj_attributes, dir_attributes: Nfs3Option::None }))
+    }
+
+    pub(super) async fn create(&self, at: Dentry, how: createhow3) -> Result<Vec<u8>> {
+        let create = Create { at, mode: mode::FILE, ..Create::default() };
+        match how {
+            createhow3::UNCHECKED(initial) => self.create_or_reuse(create, &initial).await,
+            createhow3::GUARDED(initial) => self.make(create, &initial).await,
+            createhow3::EXCLUSIVE(verifier) => {
+                self.make(Create { verifier: Some(u64::from_be_bytes(verifier.0)), ..create }, &sattr3::default()).await
+            }
+        }
+    }
+
+    pub(super) async fn make_directory(&self, at: Dentry, initial: &sattr3) -> Result<Vec<u8>> {
+        self.make(Create { at, mode: mode::DIRECTORY, ..Create::default() }, initial).await
+    }
+
+    pub(super) async fn make_symlink(&self, at: Dentry, initial: &sattr3, target: Bytes) -> Result<Vec<u8>> {
+        self.make(Create { at, mode: mode::SYMLINK, target, ..Create::default() }, initial).await
+    }
+
+    pub(super) async fn make_node(&self, at: Dentry, what: mknoddata3) -> Result<Vec<u8>> {
+        let (mode, device, initial) = match what {
+            mknoddata3::NF3CHR(node) => (mode::CHARACTER_DEVICE, convert::device(&node.spec)?, node.dev_attributes),
+            mknoddata3::NF3BLK(node) => (mode::BLOCK_DEVICE, convert::device(&node.spec)?, node.dev_attributes),
+            mknoddata3::NF3SOCK(initial) => (mode::SOCKET, 0, initial),
+            mknoddata3::NF3FIFO(initial) => (mode::FIFO, 0, initial),
+            mknoddata3::default => return Err(Status(nfsstat3::NFS3ERR_BADTYPE)),
+        };
+        self.make(Create { at, mode, device, ..Create::default() }, &initial).await
+    }
+
+    pub(super) async fn remove(&self, at: Dentry, is_directory: bool) -> Result<Vec<u8>> {
+        self.export.mount.remove(&self.caller, Remove { at, is_directory }).await?;
+        Ok(xdr::success(&wcc_data::default()))
+    }
+
+    pub(super) async fn rename(&self, from: Dentry, to: Dentry) -> Result<Vec<u8>> {
+        self.export.mount.rename(&self.caller, Rename { from, to, mode: RenameMode::Replace.into() }).await?;
+        Ok(xdr::success(&RENAME3resok { fromdir_wcc: wcc_data::default(), todir_wcc: wcc_data::default() }))
+    }
+
+    pub(super) async fn link(&self, at: Dentry) -> Result<Vec<u8>> {
+        let file = self.export.mount.link(&self.caller, Link { inode: self.file.inode, at }).await?;
+        Ok(xdr::success(&LINK3resok { file_attributes: self.post_op(&file), linkdir_wcc: wcc_data::default() }))
+    }
+
+    /// The new name of a rename or link.
+    pub(super) fn destination(&self, directory: &[u8], name: Bytes) -> Result<Dentry> {
+        let directory = self.key.decode(directory).ok_or(Status(nfsstat3::NFS3ERR_BADHANDLE))?;
+        if directory.bucket != self.file.bucket {
+            return Err(Errno::CrossDevice.into());
+        }
+        Ok(Dentry { parent: directory.inode, name })
+    }
+
+    /// As `open` with `O_CREAT`: of an existing file only the size is set.
+    async fn create_or_reuse(&self, create: Create, initial: &sattr3) -> Result<Vec<u8>> {
+        let existing = loop {
+            match self.make(create.clone(), initial).await {
+                Err(Status(nfsstat3::NFS3ERR_EXIST)) => {}
+                made => return made,
+            }
+            match self.export.mount.lookup(&self.caller, create.at.clone()).await {
+                Err(Errno::NotFound) => {}
+                found => break found?,
+            }
+        };
+        if !mode::is_file(existing.mode) {
+            return Err(Errno::Exists.into());
+        }
+        let size = convert::option(initial.size);
+        self.finish_create(existing, SetAttributes { inode: existing.inode, size, ..SetAttributes::default() }).await
+    }
+
+    /// `create.mode` holds only the file type.
+    async fn make(&self, mut create: Create, initial: &sattr3) -> Result<Vec<u8>> {
+        let private = if mode::is_directory(create.mode) { 0o700 } else { 0o600 };
+        create.mode |= convert::option(initial.mode).unwrap_or(private) & mode::PERMISSIONS;
+        let made = self.export.mount.create(&self.caller, create).await?;
+        let wanted = convert::set_attributes(made.inode, initial);
+        let rest = SetAttributes {
+            mode: None,
+            // As Linux's server: only root chooses the owner, since a squashed client sends ids that it cannot have.
+            uid: wanted.uid.filter(|uid| self.caller.uid == 0 && *uid != made.uid),
+            gid: wanted.gid.filter(|gid| self.caller.uid == 0 && *gid != made.gid),
+            size: wanted.size.filter(|size| *size != 0 && mode::is_file(made.mode)),
+            ..wanted
+        };
+        self.finish_create(made, rest).await
+    }
+
+    /// Sets the remaining attributes, if any. The results of CREATE, MKDIR, SYMLINK and MKNOD have the same form.
+    async fn finish_create(&self, mut file: Attributes, rest: SetAttributes) -> Result<Vec<u8>> {
+        if rest != (SetAttributes { inode: file.inode, ..SetAttributes::default() }) {
+            file = self.export.mount.set_attributes(&self.caller, rest).await?;
+        }
+        let obj = Nfs3Option::Some(self.handle(file.inode));
+        Ok(xdr::success(&CREATE3resok { obj, obj_attributes: self.post_op(&file), dir_wcc: wcc_data::default() }))
+    }
+}

@@ -1,0 +1,52 @@
+//! `--nfs-addr`: its flags, its start, and its lines in the banner.
+
+use std::net::SocketAddr;
+
+use clap::Args;
+use client::meta::MetaClient;
+use client::object::Objects;
+use file_gateway::nfs::config::{Config, Network};
+use file_gateway::nfs::handles::HandleKey;
+use file_gateway::nfs::server;
+use platform::net::Listener;
+use platform::stop::Stop;
+
+/// The flags of `bixi server` for NFS.
+#[derive(Args, Clone, Debug)]
+pub struct NfsArgs {
+    /// Export every tree bucket as /BUCKET over NFSv3 at this address; off by default
+    #[arg(long, value_name = "IP:PORT", env = "BIXI_NFS_ADDR")]
+    pub nfs_addr: Option<SocketAddr>,
+    /// Serve NFS clients of this network, and trust the user ids they send. May be repeated [default: loopback]
+    #[arg(long, value_name = "CIDR", requires = "nfs_addr", value_delimiter = ',')]
+    pub nfs_allow: Vec<Network>,
+    /// Let root on NFS clients act as root, not as user 65534
+    #[arg(long, requires = "nfs_addr")]
+    pub nfs_no_root_squash: bool,
+}
+
+impl NfsArgs {
+    /// The gateway's settings.
+    pub fn config(&self, connections_max: usize) -> Config {
+        Config { allowed: self.nfs_allow.clone(), squashes_root: !self.nfs_no_root_squash, connections_max }
+    }
+}
+
+/// Serves NFS in a task.
+pub fn spawn(listener: Listener, meta: &MetaClient, objects: &Objects, secret: &[u8], config: Config, stop: &Stop) {
+    let serving = server::serve(listener, meta.clone(), objects.clone(), HandleKey::new(secret), config, stop.clone());
+    meta.platform().tasks().spawn(serving);
+}
+
+/// The commands that mount an export.
+pub fn mount_commands(listener: &Listener) -> String {
+    let address = listener.local_addr();
+    let (host, port) = address.rsplit_once(':').unwrap_or_default();
+    let host = if matches!(host, "0.0.0.0" | "[::]") { "HOST" } else { host };
+    let command = format!("sudo mount -t nfs -o vers=3,tcp,port={port},mountport={port}");
+    format!(
+        "\nMount a tree bucket by NFS:\n\
+         \n  {command},nolock,noacl {host}:/BUCKET PLACE  # Linux\
+         \n  {command},locallocks {host}:/BUCKET PLACE  # macOS\n"
+    )
+}

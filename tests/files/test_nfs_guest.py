@@ -1,0 +1,41 @@
+"""A Linux guest mounts a tree with its kernel's NFS client and by FUSE, and works in both while the server is killed."""
+
+import re
+
+import pytest
+
+from guest import files, prepare
+from guest.machine import Machine
+from harness import free_port, program, wait_for
+from mounts import Tree
+from nfs import Client, NfsServer, status
+
+pytestmark = [pytest.mark.long, pytest.mark.skipif(not prepare.is_there(), reason="no guest is set up: make guest")]
+
+
+def test_guest_works_by_nfs_and_fuse_through_restarts(tmp_path):
+    internal_port = str(free_port())
+    flags = ["--nfs-no-root-squash", "--internal-addr", f"127.0.0.1:{internal_port}"]
+    with NfsServer(tmp_path, *flags) as server, Tree(server) as tree:
+        options = wait_for("the banner", lambda: re.search(r"-o (\S+) .*# Linux", server.log.read_text()))[1]
+        ports = {"admin_port": server.admin.split(":")[1], "internal_port": internal_port}
+        settings = {"bucket": tree.name, "nfs_options": options, **ports}
+        files.write_initramfs(tmp_path / "initramfs", program(), server.credentials_path, settings)
+        root = Client(server).mount(f"/{tree.name}")
+        guest = Machine(tmp_path / "guest", files.Network(), "files", initramfs=tmp_path / "initramfs")
+        try:
+            for name in ("nfs1", "fuse2"):
+                guest.wait_for(f"it works in {name}", lambda lines: ["working", name] in lines)
+                # The kill is aimed at the copy: a MKDIR that NFS repeats after a restart may find its own directory.
+                nfs = Client(server)
+                wait_for("it copies", lambda: status(nfs.mount, f"/{tree.name}/{name}/copy") == "NOTDIR", pause=0.002)
+                server.kill()
+                server.start()
+            nfs = Client(server)
+            nfs.create(root, "stop")
+            guest.wait_for_word("done")
+        finally:
+            guest.kill()
+            print(guest.tail())
+        rounds = b"".join(b"%d\n" % number for number in range(int(guest.lines()[-1][1])))
+        assert [nfs.read(nfs.lookup(root, name)) for name in ("nfs.log", "fuse.log")] == [rounds, rounds]
