@@ -106,7 +106,10 @@ impl Handle {
         self.file.writes.drain().await?;
         let failures = self.file.writes.failures();
         self.known_failures.set(failures.count);
-        if failures.count == known { self.check_locks() } else { Err(failures.last) }
+        if failures.count == known {
+            return self.check_locks();
+        }
+        Err(self.file.writes.take_unreported_failure().unwrap_or(failures.last))
     }
 
     /// `fallocate`.

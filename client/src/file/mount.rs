@@ -153,7 +153,7 @@ impl Mount {
     /// Moves a name, after the content under it: no crash leaves the new name without its bytes.
     #[boxed(?Send)]
     pub async fn rename(&self, caller: &Caller, rename: Rename) -> Result<()> {
-        if self.files.is_any_dirty() {
+        if self.files.has_uncommitted_writes() {
             let moved = self.tree().ask_as(caller, Question::Lookup(rename.from.clone())).await?.0.attributes;
             self.commit(moved.inode).await?;
             if mode::is_directory(moved.mode) || rename.mode() == RenameMode::Exchange {
@@ -189,9 +189,11 @@ impl Mount {
         file.writes.drain().await
     }
 
-    /// Waits for a file's buffered writes, and fails if they do.
+    /// Waits for a file's buffered writes, and fails if they do or if earlier ones were dropped unnoticed.
     async fn commit(&self, inode: u64) -> Result<()> {
-        self.handle(inode).flush().await
+        let handle = self.handle(inode);
+        handle.flush().await?;
+        handle.file.writes.take_unreported_failure().map_or(Ok(()), Err)
     }
 
     fn observe(&self, attributes: Attributes) -> Attributes {

@@ -69,8 +69,9 @@ impl OpenFiles {
         }
     }
 
-    pub fn is_any_dirty(&self) -> bool {
-        self.files.borrow().values().any(|file| file.writes.is_dirty())
+    /// Whether any file has buffered writes, or has lost some without an application knowing.
+    pub fn has_uncommitted_writes(&self) -> bool {
+        self.files.borrow().values().any(|file| file.writes.is_dirty() || file.writes.has_unreported_failure())
     }
 
     pub fn send_all(&self) {

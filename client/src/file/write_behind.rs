@@ -70,6 +70,8 @@ pub(super) struct WriteBehind {
     finished_count: Cell<u64>,
     finished: Notify,
     failures: Cell<Failures>,
+    /// Why a batch failed, until some call has returned that error.
+    unreported: Cell<Option<Errno>>,
     committed: Cell<Committed>,
     quota_left: Cell<Option<u64>>,
 }
@@ -84,6 +86,7 @@ impl WriteBehind {
             finished_count: Cell::default(),
             finished: Notify::new(),
             failures: Cell::default(),
+            unreported: Cell::default(),
             committed: Cell::default(),
             quota_left: Cell::default(),
         }
@@ -95,6 +98,15 @@ impl WriteBehind {
 
     pub fn failures(&self) -> Failures {
         self.failures.get()
+    }
+
+    pub fn has_unreported_failure(&self) -> bool {
+        self.unreported.get().is_some()
+    }
+
+    /// Returns a failure that no call has returned yet.
+    pub fn take_unreported_failure(&self) -> Option<Errno> {
+        self.unreported.take()
     }
 
     /// Notes attributes that came from the leader.
@@ -259,6 +271,7 @@ impl WriteBehind {
                     }
                 }
                 self.failures.set(Failures { count: self.failures().count + 1, last: errno });
+                self.unreported.set(Some(errno));
                 self.context.write_verifier.update(|verifier| verifier.wrapping_add(1));
             }
         }

@@ -1,0 +1,50 @@
+//! The mount core in a cluster without faults.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use client::file::dirty::Position;
+use client::file::mount::Mount;
+use client::file::remote::{FOR_EVER, TreeClient};
+use platform::sim::Simulation;
+use proto::rows::BucketKind;
+use proto::tree::change::{Action, Caller, Create, Dentry, Rename, SetQuota};
+use proto::tree::errno::Errno;
+use proto::tree::rows::Quota;
+use simulator::cluster::Cluster;
+use simulator::shape::{CHUNKS, METAS, Node, Shape};
+use tree::inode::ROOT;
+use types::names::BucketName;
+
+#[test]
+fn rename_fails_if_the_buffered_content_was_dropped() {
+    let mut shape = Shape::draw(0, &[], None, 0);
+    shape.have_files();
+    let simulation = Simulation::new(0, shape.machine.clone());
+    simulation.set_faults(false);
+    let cluster = Rc::new(Cluster::new(shape, simulation.clone(), simulator::nodes::start));
+    let story = async move {
+        let mount = mount(&cluster).await;
+        let (root, from, to) = (Caller::default(), Dentry::new(ROOT, "new"), Dentry::new(ROOT, "final"));
+        let create = Create { at: from.clone(), mode: tree::mode::FILE, ..Create::default() };
+        let (handle, _) = mount.create_and_open(&root, create).await.expect("a file");
+        let quota = SetQuota { inode: ROOT, quota: Quota { bytes: 1, inodes: 0 } };
+        mount.tree().manage(Action::SetQuota(quota)).await.expect("a quota");
+        handle.write(Position::At(0), Bytes::from_static(b"content")).await.expect("it is buffered");
+        cluster.simulation.platform().clock().sleep(Duration::from_secs(2)).await;
+
+        assert_eq!(mount.rename(&root, Rename { from, to, ..Rename::default() }).await, Err(Errno::Quota));
+        assert_eq!(handle.flush().await, Err(Errno::Quota));
+        cluster.close();
+    };
+    simulation.run(story, Duration::from_secs(60)).expect("the story ends");
+}
+
+async fn mount(cluster: &Rc<Cluster>) -> Mount {
+    (0..METAS).map(Node::Meta).chain((0..CHUNKS).map(Node::Chunk)).for_each(|node| cluster.boot(node));
+    let layers = simulator::seed::found(cluster).await.expect("a cluster");
+    let name = BucketName::new("tree").expect("a valid name");
+    let bucket = layers.objects.create_bucket_of_kind(&name, "owner", BucketKind::Tree).await.expect("a bucket");
+    Mount::start(TreeClient::new(layers.meta, bucket.id, FOR_EVER), layers.objects).await.expect("a mount")
+}
