@@ -11,6 +11,7 @@ import botocore.exceptions
 import pytest
 
 from harness import Server, free_port, noise, wait_for
+from mounts import Tree
 from nbd import ENOSPC, Nbd, NbdError
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="needs root for a loop device")
@@ -220,5 +221,24 @@ def test_chunks_that_fill_up_together_leave_the_reserve_alone(small_disk, tmp_pa
             gone = lambda: server.command("volume", "delete", f"v{number}", "--yes", "--keep-days", "0").returncode == 0
             wait_for("its client has gone", gone)
         wait_for("space comes back", lambda: shutil.disk_usage(small_disk).free > 200 * mib, pause=1)
+    finally:
+        server.stop()
+
+
+def test_write_to_a_mount_fails_when_the_disk_is_full_and_space_comes_back(small_disk, tmp_path):
+    server = Server(tmp_path / "server", [small_disk / "data"])
+    server.start()
+    try:
+        with Tree(server) as tree:
+            place, block, written = tree.mount().path, body(1), 0
+            with open(place / "large", "w+b", buffering=0) as file:
+                with pytest.raises(OSError) as refused:
+                    for _ in range(1000):
+                        written += file.write(block)
+                assert refused.value.errno == errno.ENOSPC and os.fstat(file.fileno()).st_size == written > 0
+                assert os.pread(file.fileno(), len(block), (written // len(block) - 1) * len(block)) == block
+            (place / "large").unlink()
+            again = ["dd", "if=/dev/zero", f"of={place}/again", "bs=1M", "count=20", "status=none"]
+            wait_for("space comes back", lambda: subprocess.run(again).returncode == 0, pause=1)
     finally:
         server.stop()

@@ -35,6 +35,7 @@ def suite(name, *argv):
     return subprocess.run([target_dir() / "suites" / "bin" / name, *map(str, argv)], capture_output=True, text=True)
 
 
+@pytest.mark.timeout(900)
 def test_pjdfstest_gives_what_it_gives_on_the_local_file_system(tree):
     (config := tree.folder / "pjdfstest.toml").write_text(PJDFSTEST)
     (local := tree.folder / "local").mkdir()
