@@ -5,7 +5,7 @@ import re
 import pytest
 
 from guest import files, prepare
-from guest.machine import Machine
+from guest.machine import PATIENCE, Machine
 from harness import free_port, program, wait_for
 from mounts import Tree
 from nfs import Client, NfsServer, status
@@ -13,6 +13,7 @@ from nfs import Client, NfsServer, status
 pytestmark = [pytest.mark.long, pytest.mark.skipif(not prepare.is_there(), reason="no guest is set up: make guest")]
 
 
+@pytest.mark.timeout(600)
 def test_guest_works_by_nfs_and_fuse_through_restarts(tmp_path):
     internal_port = str(free_port())
     flags = ["--nfs-no-root-squash", "--internal-addr", f"127.0.0.1:{internal_port}"]
@@ -24,11 +25,11 @@ def test_guest_works_by_nfs_and_fuse_through_restarts(tmp_path):
         root = Client(server).mount(f"/{tree.name}")
         guest = Machine(tmp_path / "guest", files.Network(), "files", initramfs=tmp_path / "initramfs")
         try:
-            for name in ("nfs1", "fuse2"):
-                guest.wait_for(f"it works in {name}", lambda lines: ["working", name] in lines)
+            guest.wait_for("it has worked by NFS", lambda lines: ["working", "fuse0"] in lines)
+            for name in ("nfs1", "fuse1"):
                 # The kill is aimed at the copy: a MKDIR that NFS repeats after a restart may find its own directory.
                 nfs = Client(server)
-                wait_for("it copies", lambda: status(nfs.mount, f"/{tree.name}/{name}/copy") == "NOTDIR", pause=0.002)
+                wait_for("it copies", lambda: status(nfs.mount, f"/{tree.name}/{name}/copy") == "NOTDIR", PATIENCE, 0.01)
                 server.kill()
                 server.start()
             nfs = Client(server)

@@ -26,7 +26,7 @@ const PLATFORM: &[&str] = &["platform/"];
 const VHOST: &[&str] = &["block-gateway/src/vhost/"];
 
 /// Whole packages.
-const PACKAGES: [Rule; 25] = [
+const PACKAGES: [Rule; 26] = [
     rule("io-uring", &["io_uring"], PLATFORM),
     rule("rustls", &["rustls"], PLATFORM),
     rule("tokio-rustls", &["tokio_rustls"], PLATFORM),
