@@ -46,6 +46,9 @@ pub enum Command {
     Object(ObjectCommand),
     /// Mount a tree bucket as a file system
     Mount(MountArgs),
+    /// Manage a tree bucket: usage, quotas, snapshots, restoring and removing
+    #[command(subcommand)]
+    Fs(FsCommand),
     /// Make, list and delete access keys
     #[command(subcommand)]
     Key(KeyCommand),

@@ -166,6 +166,8 @@ routes! {
     Root POST "/v1/trash/purge" buckets::PurgeBucket
         => 200 Outcome<buckets::TrashedBucketUsage, buckets::TrashedBucket>;
 
+    /// List tree buckets with their mounts and orphans.
+    Root GET "/v1/trees" trees::ListTrees => 200 trees::TreeList;
     /// Create a tree bucket.
     Root POST "/v1/trees" trees::CreateTree => 200 trees::Tree;
     /// Look a tree bucket up.

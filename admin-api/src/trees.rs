@@ -1,8 +1,9 @@
-//! Tree buckets: creating and mounting them.
+//! Tree buckets: creating, listing and mounting them.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::body::request_without_body;
 use crate::volumes::HostCredentials;
 
 /// Creates a tree bucket that the caller owns.
@@ -48,4 +49,37 @@ pub struct MountCredentials {
     pub credentials: HostCredentials,
     /// Of a standalone server: the loopback address to which all calls go, until it restarts.
     pub standalone: Option<String>,
+}
+
+request_without_body! {
+    /// Requests the totals of all tree buckets.
+    ListTrees
+}
+
+/// The tree buckets, except those in the trash.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct TreeList {
+    /// Version of this document: 1.
+    pub schema: u32,
+    /// The trees.
+    pub trees: Vec<TreeTotals>,
+}
+
+/// The totals of a tree bucket.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct TreeTotals {
+    /// Its name.
+    pub bucket: String,
+    /// Files and directories, without those that only snapshots hold.
+    pub inodes: u64,
+    /// Sessions that have it mounted.
+    pub mounts: usize,
+    /// Files without a name whose space has not come back yet, counted up to 10,000.
+    pub orphans: u64,
+    /// Orphans that a mount has open.
+    pub open_orphans: u64,
+    /// The space of removed directories or deleted snapshots is still being freed.
+    pub freeing: bool,
 }

@@ -13,6 +13,11 @@ pub enum BenchCommand {
     S3(BenchS3Args),
     /// Measure a volume through a running server's NBD export
     Volume(BenchVolumeArgs),
+    /// Measure a mounted tree, beside a local file system and FUSE alone
+    File(BenchFileArgs),
+    /// The child process of `bench file`
+    #[command(hide = true)]
+    FuseInMemory { place: PathBuf },
     /// Measure what this machine can do at best
     Disk {
         /// Directory on the disk to be measured
@@ -148,4 +153,27 @@ fn parse_request_size(text: &str) -> Result<u64, String> {
 
 fn parse_size(text: &str) -> Result<u64, String> {
     types::size::parse_size(text).map_err(|error| error.to_string())
+}
+
+/// `bixi bench file DIR`.
+#[derive(Args, Clone, Debug)]
+pub struct BenchFileArgs {
+    /// A directory in a mounted tree
+    pub dir: PathBuf,
+    /// A directory to compare with, best on the disk that the server uses
+    #[arg(long, value_name = "DIR", default_value = ".")]
+    pub local: PathBuf,
+    /// Files in each measurement of small operations
+    #[arg(long, value_name = "N", default_value_t = 1000, value_parser = clap::value_parser!(u32).range(1..))]
+    pub files: u32,
+    /// The numbers of threads to measure small operations with
+    #[arg(long, value_name = "N,...", value_delimiter = ',', default_value = "1,16")]
+    #[arg(value_parser = clap::value_parser!(u32).range(1..=256))]
+    pub threads: Vec<u32>,
+    /// Size of the large file, rounded up to whole MiB
+    #[arg(long, default_value = "256M", value_parser = types::size::parse_size)]
+    pub size: u64,
+    /// How to print
+    #[arg(long, short, value_enum, default_value_t = Output::Table)]
+    pub output: Output,
 }

@@ -1,9 +1,10 @@
 //! `bixi fsck`: compares every disk with the metadata, page by page, and prints the shards whose presence or length
 //! differs. It changes nothing; the leader runs the same check continuously and repairs what it finds. Shard contents
-//! are verified by the scrub.
+//! are verified by the scrub. It also lists the mounts and orphans of each tree.
 
 use admin_api::disks::{CheckDisk, Disk, DiskCondition, ShardDifference};
 use admin_api::status::{ChunkCounts, GetStatus};
+use admin_api::trees::{ListTrees, TreeTotals};
 use platform::Platform;
 use serde::Serialize;
 
@@ -20,6 +21,8 @@ struct Report {
     disks_unchecked: usize,
     chunks: Option<ChunkCounts>,
     disks: Vec<DiskReport>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    trees: Vec<TreeTotals>,
 }
 
 #[derive(Serialize)]
@@ -39,7 +42,12 @@ pub async fn run(platform: Platform, args: ReadArgs) -> Result<(), Failure> {
     for disk in &status.disks {
         disks.push(check_disk(&admin, disk).await?);
     }
-    let report = report(status.body.chunks, disks);
+    let trees = match admin.call(&ListTrees).await {
+        // The server is older than trees.
+        Err(failure) if failure.is_not_found() => Vec::new(),
+        listed => listed?.body.trees,
+    };
+    let report = Report { trees, ..report(status.body.chunks, disks) };
     match args.output {
         Output::Json => print_json(&report)?,
         Output::Table => print_bytes(as_text(&report).as_bytes())?,
@@ -76,6 +84,7 @@ fn report(chunks: Option<ChunkCounts>, disks: Vec<DiskReport>) -> Report {
         disks_unchecked,
         chunks,
         disks,
+        trees: Vec::new(),
     }
 }
 
@@ -103,6 +112,13 @@ fn as_text(report: &Report) -> String {
     if !rows.is_empty() {
         out.push('\n');
         out.push_str(&table(&["disk", "kind", "chunk", "placement", "have", "want"], &rows));
+    }
+    if !report.trees.is_empty() {
+        let row =
+            |tree: &TreeTotals| cells(&[&tree.bucket, &tree.inodes, &tree.mounts, &tree.orphans, &tree.open_orphans]);
+        let rows: Vec<_> = report.trees.iter().map(row).collect();
+        out.push('\n');
+        out.push_str(&table(&["tree", "inodes", "mounts", "orphans", "open orphans"], &rows));
     }
     out
 }

@@ -22,6 +22,7 @@ pub mod bucket;
 pub mod cluster;
 pub mod disk;
 pub mod durability;
+mod fs;
 pub mod fsck;
 pub mod key;
 mod mount;
@@ -45,6 +46,7 @@ pub mod progress;
 mod server_copy;
 pub mod upload;
 
+mod bench_file;
 pub mod bench_limits;
 pub mod bench_s3;
 pub mod bench_volume;
@@ -110,11 +112,14 @@ fn run(command: Command) -> Result<(), Failure> {
         Command::Bucket(command) => with_platform(|platform| bucket::run(platform, command)),
         Command::Object(command) => with_platform(|platform| object::run(platform, command)),
         Command::Mount(args) => mount::run(&args),
+        Command::Fs(command) => with_platform(|platform| fs::run(platform, command)),
         Command::Key(command) => with_platform(|platform| key::run(platform, command)),
         Command::Cluster(command) => with_platform(|platform| cluster::run(platform, command)),
         Command::Config(ConfigCommand::Check { file, output }) => config::check(file, output),
         Command::Bench(BenchCommand::S3(args)) => with_platform(|platform| bench_s3::run(platform, args)),
         Command::Bench(BenchCommand::Volume(args)) => with_platform(|platform| bench_volume::run(platform, args)),
+        Command::Bench(BenchCommand::File(args)) => bench_file::run(&args),
+        Command::Bench(BenchCommand::FuseInMemory { place }) => bench_file::serve_in_memory(&place),
         Command::Bench(BenchCommand::Disk { dir, output }) => with_platform(|platform| async move {
             let done = bench_disk::run(platform, &dir, output == Output::Json).await;
             done.map_err(|error| Failure::caused("cannot measure the disk", &error))

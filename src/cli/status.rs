@@ -1,7 +1,8 @@
 //! `bixi status`: a one-line verdict, then every value of the server's response. `--output json` prints the response
-//! unchanged.
+//! unchanged. Warnings go to standard error.
 
 use admin_api::status::{ChunkCounts, GetStatus, MetadataStatus, Status};
+use admin_api::trees::{ListTrees, TreeTotals};
 use platform::Platform;
 use serde_json::Value;
 
@@ -10,13 +11,32 @@ use super::failure::Failure;
 use super::output::{print_bytes, print_json, printable};
 use crate::args::{Output, ReadArgs};
 
+/// The inodes of all trees above which the command warns.
+const INODES_MAX: u64 = 2_000_000;
+
 /// Runs the command.
 pub async fn run(platform: Platform, args: ReadArgs) -> Result<(), Failure> {
-    let status = Admin::new(&platform, &args.access)?.call(&GetStatus).await?;
+    let admin = Admin::new(&platform, &args.access)?;
+    let status = admin.call(&GetStatus).await?;
     match args.output {
         Output::Json => print_json(&status.json),
         Output::Table => print_bytes(as_text(&status, &status.json).as_bytes()),
+    }?;
+    // Older servers lack the route, and only the root user may call it.
+    if let Some(warning) = admin.call(&ListTrees).await.ok().and_then(|list| inode_warning(&list.trees)) {
+        eprintln!("bixi: warning: {warning}");
     }
+    Ok(())
+}
+
+fn inode_warning(trees: &[TreeTotals]) -> Option<String> {
+    let inodes: u64 = trees.iter().map(|tree| tree.inodes).sum();
+    (inodes > INODES_MAX).then(|| {
+        format!(
+            "trees hold {inodes} inodes, more than {INODES_MAX}. Raft snapshots are built in memory, so adding or \
+             replacing a metadata replica may run out of it"
+        )
+    })
 }
 
 /// The lines of the table: the verdict, then every value of the tree.
@@ -93,6 +113,13 @@ mod tests {
 
     fn as_text(json: &Value) -> String {
         super::as_text(&serde_json::from_value(json.clone()).expect("a status"), json)
+    }
+
+    #[test]
+    fn inodes_of_all_trees_count_towards_the_warning() {
+        let tree = |inodes| super::TreeTotals { inodes, ..Default::default() };
+        assert!(super::inode_warning(&[tree(2_000_000)]).is_none());
+        assert!(super::inode_warning(&[tree(2_000_000), tree(1)]).is_some());
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! A connection to a tree bucket, for `bixi mount`, `bixi fs` and `bixi bench file`.
+//! A connection to a tree bucket, for `bixi mount` and `bixi fs`.
 
 use std::time::Duration;
 

@@ -104,6 +104,8 @@ pub fn print_banner(
          \n  aws --endpoint-url {endpoint} s3 ls s3://first/\n\
          \n  export BIXI_ADMIN_ADDR={admin} BIXI_CREDENTIALS={file}\
          \n  {program} status\n\
+         \nAnd this to mount a file system:\n\
+         \n  {program} bucket create files --kind tree && mkdir -p mnt && {program} mount files mnt --daemon\n\
          {nfs_commands}\nStop with Ctrl-C; start again with the same directories.\n",
     );
     // A closed standard output is no reason to stop serving.

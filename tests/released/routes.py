@@ -60,6 +60,10 @@ def keys_and_buckets(call: Recorder, s3):
     call.with_dry_run("POST /v1/trash/restore", {"bucket": "bucket", "as": "restored"})
     call("POST /v1/trash", {"bucket": "restored"})
     call.with_dry_run("POST /v1/trash/purge", {"bucket": "restored"})
+    call("POST /v1/trees", {"bucket": "tree"})
+    call("POST /v1/trees/lookup", {"bucket": "tree"})
+    call("POST /v1/trees/credentials", {"host": "host"})
+    call("GET /v1/trees")
 
 
 def volumes(call: Recorder):

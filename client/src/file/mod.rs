@@ -16,5 +16,6 @@ mod open_files;
 mod read_ahead;
 pub mod remote;
 mod reporter;
+pub mod restore;
 pub mod space;
 mod write_behind;

@@ -4,6 +4,7 @@
 //! write-back cache would ignore sizes that other mounts have changed.
 
 mod convert;
+pub mod in_memory;
 mod requests;
 mod service;
 pub mod session;

@@ -26,9 +26,9 @@ use super::convert::{self, checked};
 use super::service::Service;
 
 /// How long the kernel may keep names and attributes.
-const TTL: Duration = Duration::ZERO;
+pub(super) const TTL: Duration = Duration::ZERO;
 /// Inode numbers are never reused.
-const GENERATION: Generation = Generation(0);
+pub(super) const GENERATION: Generation = Generation(0);
 const WRITE_LEN_MAX: u32 = 1 << 20;
 /// Reads ahead and page write-backs that the kernel has under way.
 const BACKGROUND_MAX: u16 = 64;

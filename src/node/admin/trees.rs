@@ -1,14 +1,23 @@
 //! Handlers for tree buckets.
 
+use std::time::Duration;
+
 use admin_api::error::{ApiError, ApiResult};
 use admin_api::routes::Handle;
-use admin_api::trees::{CreateTree, GetTree, IssueMountCredentials, MountCredentials, Tree};
+use admin_api::trees::{
+    CreateTree, GetTree, IssueMountCredentials, ListTrees, MountCredentials, Tree, TreeList, TreeTotals,
+};
+use client::file::remote::TreeClient;
 use client::object::api::ObjectError;
 use proto::rows::BucketKind;
+use proto::tree::errno::Errno;
 
 use super::AdminCall;
 use super::buckets::{bucket_name, refused};
 use super::errors::object_error;
+
+/// How long the status of a tree waits for a leader.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Handle<CreateTree> for AdminCall {
     async fn handle(&self, CreateTree { bucket }: CreateTree) -> ApiResult<Tree> {
@@ -34,5 +43,28 @@ impl Handle<GetTree> for AdminCall {
 impl Handle<IssueMountCredentials> for AdminCall {
     async fn handle(&self, request: IssueMountCredentials) -> ApiResult<MountCredentials> {
         self.parts.mounts.issue(self.meta(), &request.host).await.map_err(|error| ApiError::conflict(error.text))
+    }
+}
+
+impl Handle<ListTrees> for AdminCall {
+    async fn handle(&self, _: ListTrees) -> ApiResult<TreeList> {
+        let mut trees = Vec::new();
+        let buckets = self.objects().list_buckets(None).await.map_err(object_error)?;
+        for bucket in buckets.into_iter().filter(|bucket| bucket.kind == BucketKind::Tree) {
+            match TreeClient::new(self.meta().clone(), bucket.id, STATUS_TIMEOUT).status().await {
+                Ok(status) => trees.push(TreeTotals {
+                    bucket: bucket.name,
+                    inodes: (status.usage.files + status.usage.directories).try_into().unwrap_or(0),
+                    mounts: status.mounts.len(),
+                    orphans: status.orphans,
+                    open_orphans: status.open_orphans,
+                    freeing: status.is_freeing,
+                }),
+                // Deleted since the listing.
+                Err(Errno::Stale) => {}
+                Err(errno) => return Err(ApiError::unavailable(format!("bucket {}: {errno}", bucket.name))),
+            }
+        }
+        Ok(TreeList { schema: 1, trees })
     }
 }

@@ -1,0 +1,153 @@
+//! Restores a file or directory from a snapshot: copies it under a temporary name, then swaps the two names.
+//!
+//! A crash leaves the target whole, old or restored, and may leave a `.bixi-restore-*` beside it.
+
+use std::collections::BTreeMap;
+
+use async_recursion::async_recursion as boxed;
+use futures_util::future::join_all;
+use proto::tree::change::{
+    Action, Caller, Create, Dentry, Link, NewTime, Rename, RenameMode, SetAttributes, SetQuota, SetXattr,
+};
+use proto::tree::errno::Errno;
+use proto::tree::query::{AskEntries, AskInode, AskXattr, Question};
+use proto::tree::rows::{Attributes, Quota};
+use tree::mode;
+
+use super::dirty::Position;
+use super::mount::Mount;
+use super::remote::Result;
+
+/// Entries of a directory that are copied at once.
+const PAGE_ENTRIES: u32 = 32;
+/// Bytes of one read and write.
+const COPY_LEN: u64 = 1 << 20;
+
+/// Makes `to` a copy of `source`, an inode in a snapshot, and removes what was there.
+#[boxed(?Send)]
+pub async fn restore(mount: &Mount, source: Attributes, to: Dentry) -> Result<()> {
+    let unique = mount.tree().meta().platform().random().next_u64();
+    let temporary = Dentry::new(to.parent, format!(".bixi-restore-{unique:016x}"));
+    let restored = match copy_subtree(mount, source, temporary.clone()).await {
+        Ok(()) => swap(mount, &temporary, &to).await,
+        failed => failed,
+    };
+    // The name now holds the replaced version, an incomplete copy, or nothing.
+    match mount.tree().manage(Action::RemoveAll(temporary)).await {
+        Err(Errno::NotFound) => restored,
+        removed => restored.and(removed),
+    }
+}
+
+async fn swap(mount: &Mount, from: &Dentry, to: &Dentry) -> Result<()> {
+    let rename = |mode: RenameMode| Rename { from: from.clone(), to: to.clone(), mode: mode.into() };
+    match mount.rename(&Caller::default(), rename(RenameMode::NoReplace)).await {
+        Err(Errno::Exists) => mount.rename(&Caller::default(), rename(RenameMode::Exchange)).await,
+        done => done,
+    }
+}
+
+async fn copy_subtree(mount: &Mount, source: Attributes, at: Dentry) -> Result<()> {
+    if !mode::is_directory(source.mode) {
+        return copy_file(mount, source, at).await.map(drop);
+    }
+    let (mut directories, mut linked) = (vec![(source, create(mount, source, at).await?)], BTreeMap::new());
+    let mut filled_count = 0;
+    while let Some(&(source, copy)) = directories.get(filled_count) {
+        directories.extend(copy_entries(mount, source.inode, copy, &mut linked).await?);
+        filled_count += 1;
+    }
+    // Last, and the top one last of all: no quota hinders the copy, and no user enters it before it is whole.
+    for (source, copy) in directories.into_iter().rev() {
+        let view = mount.tree().ask(Question::Stat(AskInode { inode: source.inode })).await?;
+        let quota = view.directory.unwrap_or_default().quota;
+        if quota != Quota::default() {
+            mount.tree().manage(Action::SetQuota(SetQuota { inode: copy, quota })).await?;
+        }
+        copy_attributes(mount, source, copy).await?;
+    }
+    Ok(())
+}
+
+/// Returns the subdirectories with their copies, which are still empty. `linked` maps hard-linked inodes to their copies.
+async fn copy_entries(
+    mount: &Mount,
+    from: u64,
+    to: u64,
+    linked: &mut BTreeMap<u64, u64>,
+) -> Result<Vec<(Attributes, u64)>> {
+    let mut ask = AskEntries { inode: from, after: 0, max: PAGE_ENTRIES, with_attributes: true };
+    let mut directories = Vec::new();
+    loop {
+        let (page, mut files) = (mount.tree().ask(Question::List(ask)).await?, Vec::new());
+        for entry in page.entries.iter().filter(|entry| entry.name != "." && entry.name != "..") {
+            let (source, at) = (entry.attributes.ok_or(Errno::Io)?, Dentry::new(to, &entry.name));
+            if mode::is_directory(source.mode) {
+                directories.push((source, create(mount, source, at).await?));
+            } else if source.links == 1 {
+                files.push(copy_file(mount, source, at));
+            } else if let Some(&inode) = linked.get(&source.inode) {
+                mount.link(&Caller::default(), Link { inode, at }).await?;
+            } else {
+                linked.insert(source.inode, copy_file(mount, source, at).await?);
+            }
+        }
+        join_all(files).await.into_iter().try_for_each(|copied| copied.map(drop))?;
+        match page.entries.last() {
+            Some(last) if page.has_more => ask.after = last.cookie,
+            _ => return Ok(directories),
+        }
+    }
+}
+
+/// Copies an inode that is no directory, and returns the copy's number.
+async fn copy_file(mount: &Mount, source: Attributes, at: Dentry) -> Result<u64> {
+    let copy = create(mount, source, at).await?;
+    if mode::is_file(source.mode) && source.size > 0 {
+        copy_content(mount, source.inode, copy).await?;
+    }
+    copy_attributes(mount, source, copy).await.map(|()| copy)
+}
+
+/// Makes an empty inode of the type of `source`, without any permissions.
+async fn create(mount: &Mount, source: Attributes, at: Dentry) -> Result<u64> {
+    let mut create = Create { at, mode: source.mode & mode::KIND, device: source.device, ..Create::default() };
+    if create.mode == mode::SYMLINK {
+        create.target = mount.tree().ask(Question::Stat(AskInode { inode: source.inode })).await?.target;
+    }
+    Ok(mount.create(&Caller::default(), create).await?.inode)
+}
+
+async fn copy_content(mount: &Mount, from: u64, to: u64) -> Result<()> {
+    let (from, to, mut end) = (mount.open(from).await?.0, mount.open(to).await?.0, 0);
+    loop {
+        let start = match from.seek_data(end).await {
+            Err(Errno::PastEnd) => return to.flush().await,
+            start => start?,
+        };
+        end = from.seek_hole(start).await?;
+        for offset in (start..end).step_by(COPY_LEN as usize) {
+            to.write(Position::At(offset), from.read(offset, COPY_LEN.min(end - offset) as usize).await?).await?;
+        }
+    }
+}
+
+async fn copy_attributes(mount: &Mount, source: Attributes, copy: u64) -> Result<()> {
+    let names = mount.tree().ask(Question::XattrNames(AskInode { inode: source.inode })).await?.value;
+    for name in names.split(|byte| *byte == 0).filter(|name| !name.is_empty()).map(|name| names.slice_ref(name)) {
+        let value =
+            mount.tree().ask(Question::Xattr(AskXattr { inode: source.inode, name: name.clone() })).await?.value;
+        mount.set_xattr(SetXattr { inode: copy, name, value: Some(value), must_exist: None }).await?;
+    }
+    let set = SetAttributes {
+        inode: copy,
+        mode: (source.mode & mode::KIND != mode::SYMLINK).then_some(source.mode & mode::PERMISSIONS),
+        uid: Some(source.uid),
+        gid: Some(source.gid),
+        size: mode::is_file(source.mode).then_some(source.size),
+        accessed: Some(NewTime { time: Some(source.accessed) }),
+        modified: Some(NewTime { time: Some(source.modified) }),
+        if_changed: None,
+    };
+    mount.set_attributes(&Caller::default(), set).await.map(drop)
+}

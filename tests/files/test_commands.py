@@ -1,0 +1,193 @@
+"""`bixi mount`, `bixi fs` and `bixi bench file`."""
+
+import contextlib
+import json
+import os
+import pathlib
+import stat
+import subprocess
+import zlib
+
+import pytest
+
+from harness import Cluster, Server, free_port, program, wait_for
+from mounts import Tree, is_mounted
+
+MIB = 1 << 20
+
+
+def test_umount_and_sigterm_end_a_mount_and_keep_its_files(tree):
+    first, data = tree.mount(), os.urandom(MIB)
+    (first.path / "dir").mkdir()
+    (first.path / "dir/file").write_bytes(data)
+    first.unmount()
+    second = tree.mount("ro", "_netdev", "x-systemd.automount", directory="dir")
+    assert (second.path / "file").read_bytes() == data
+    with pytest.raises(OSError, match="Read-only"):
+        (second.path / "new").touch()
+    second.process.terminate()
+    assert second.process.wait(20) == 0 and not is_mounted(second.path)
+
+
+def test_sigterm_ends_a_busy_mount_and_commits_its_writes(tree):
+    mount = tree.mount()
+    descriptor = os.open(mount.path / "file", os.O_CREAT | os.O_WRONLY)
+    try:
+        os.write(descriptor, b"buffered")
+        mount.process.terminate()
+        assert mount.process.wait(20) == 0 and not is_mounted(mount.path)
+    finally:
+        with contextlib.suppress(OSError):
+            os.close(descriptor)
+    assert (tree.mount().path / "file").read_bytes() == b"buffered"
+
+
+def test_mistakes_are_named(server, tree):
+    tree.run("bucket", "create", "flat")
+    for argv, code, text in [
+        (["mount", "flat", tree.folder], 4, "--kind tree"),
+        (["mount", "missing", tree.folder, "--daemon"], 3, "no bucket missing"),
+        (["mount", tree.name, tree.folder / "missing"], 3, "no such directory"),
+        (["mount", f"{tree.name}/missing", tree.folder], 3, "no such file"),
+        (["mount", tree.name, tree.folder, "-o", "ro,fast"], 2, "`fast`"),
+        (["bucket", "create", "flat", "--kind", "tree"], 4, "flat bucket"),
+        (["fs", "rm", f"{tree.name}/"], 2, "inside the bucket"),
+        (["fs", "rm", f"{tree.name}/a/.."], 2, "inside the bucket"),
+        (["fs", "restore", f"{tree.name}/a", "--from", ".."], 3, "no snapshot"),
+        (["fs", "snapshots", tree.name, "--every", "1"], 2, "such as"),
+    ]:
+        done = server.command(*argv)
+        assert done.returncode == code and text in done.stderr.decode(), (argv, done.stderr)
+
+
+def test_fstab_helper_returns_when_it_is_mounted(server, tree):
+    (tree.mount().path / "file").touch()
+    place, helper = tree.folder / "place", pathlib.Path(__file__).parents[2] / "deploy/mount.bixi"
+    place.mkdir()
+    argv = [helper, tree.name, place, "-n", "-o", f"rw,nofail,admin={server.admin},credentials={server.credentials_path}"]
+    subprocess.run(argv, env={"PATH": os.path.dirname(program())}, capture_output=True, check=True, timeout=30)
+    try:
+        assert os.listdir(place) == ["file"]
+    finally:
+        subprocess.run(["umount", place], check=True)
+    wait_for("the daemon has unregistered", lambda: totals(tree)["mounts"] == 1)
+
+
+@pytest.mark.parametrize("is_node", [False, pytest.param(True, marks=pytest.mark.long)])
+def test_a_mount_and_its_locks_outlive_a_restart_of_the_server(tmp_path, is_node):
+    server, data = Server(tmp_path, extra=("--internal-addr", f"127.0.0.1:{free_port()}") if is_node else ()), os.urandom(MIB)
+    server.start()
+    try:
+        with Tree(server) as tree:
+            # Another process holds the file: starting the server would close an inherited descriptor, which waits for the server.
+            path = tree.mount("timeout=20").path / "file"
+            with subprocess.Popen(["flock", path, "dd", f"of={path}", "bs=64k", "conv=fsync"], stdin=subprocess.PIPE) as writer:
+                writer.stdin.write(data)
+                server.kill()
+                server.start()
+                writer.stdin.write(data)
+            assert writer.returncode == 0
+            assert (tree.mount().path / "file").read_bytes() == data * 2
+    finally:
+        server.kill()
+
+
+def test_a_dev_cluster_can_be_mounted(tmp_path):
+    cluster, data = Cluster(tmp_path / "dev", meta=1, chunk=1, redundancy="copies:1").start(), os.urandom(MIB)
+    try:
+        with Tree(cluster) as tree:
+            (tree.mount().path / "file").write_bytes(data)
+            assert (tree.mount().path / "file").read_bytes() == data
+    finally:
+        cluster.stop()
+
+
+def test_usage_quota_and_rm(server, tree):
+    folder, path = tree.mount().path / "dir", f"{tree.name}/dir"
+    (folder / "sub").mkdir(parents=True)
+    (folder / "sub/file").write_bytes(bytes(1000))
+    tree.run("fs", "quota", path, "--bytes", "1M")
+    tree.run("fs", "quota", path, "--inodes", "2")
+    usage = tree.run("fs", "usage", path)
+    assert [usage[key] for key in ("bytes", "files", "directories", "quota_bytes", "quota_inodes")] == [1000, 1, 1, MIB, 2]
+    with pytest.raises(OSError, match="quota"):
+        (folder / "third").touch()
+    assert server.command("fs", "rm", path, "--dry-run").returncode == 8
+    with open(folder / "sub/file"):
+        tree.run("fs", "rm", path)
+        assert not folder.exists() and tree.run("fs", "usage", tree.name)["bytes"] == 0
+        wait_for("fsck shows the open file", lambda: totals(tree)["open_orphans"] == 1)
+    wait_for("it is purged", lambda: totals(tree)["orphans"] == 0)
+
+
+def test_snapshots_are_taken_by_hand_and_by_schedule(tree):
+    def snapshots(*flags):
+        return tree.run("fs", "snapshots", tree.name, *flags)
+
+    assert [one["name"] for one in snapshots("--take", "one")["snapshots"]] == ["one"]
+    assert snapshots("--delete", "one")["snapshots"] == []
+    snapshots("--every", "7d", "--keep", "50")
+    assert snapshots("--every", "1h")["schedule"] == {"every_ms": 3_600_000, "keep": 50}
+    wait_for("one is taken", lambda: any(one["automatic"] for one in snapshots()["snapshots"]))
+    assert snapshots("--every", "off")["schedule"] is None
+
+
+def test_restore_brings_back_content_and_attributes(server, tree):
+    folder, path = tree.mount().path / "dir", f"{tree.name}/dir"
+    (folder / "sub").mkdir(parents=True)
+    for number in range(35):
+        (folder / str(number)).write_text("x" * number)
+    with open(folder / "sparse", "wb") as file:
+        file.write(b"start")
+        file.seek(MIB)
+        file.write(os.urandom(MIB + 5))
+        file.truncate(3 * MIB)
+    os.link(folder / "sparse", folder / "sub/link")
+    os.symlink("nowhere", folder / "symlink")
+    os.mkfifo(folder / "fifo")
+    for one in (folder / "sparse", folder / "sub"):
+        os.chown(one, 12, 34)
+        os.chmod(one, 0o6751)
+        os.setxattr(one, "user.colour", b"red")
+    tree.run("fs", "quota", path, "--inodes", "5")
+    before = describe(folder)
+    tree.run("fs", "snapshots", tree.name, "--take", "one")
+    (folder / "sparse").write_text("changed")
+
+    tree.run("fs", "quota", tree.name, "--inodes", "50")
+    assert b"quota" in server.command("fs", "restore", path, "--from", "one").stderr
+    assert os.listdir(folder.parent) == ["dir"] and (folder / "sparse").read_text() == "changed"
+    tree.run("fs", "quota", tree.name, "--inodes", "0")
+    tree.run("fs", "restore", path, "--from", "one")
+    assert os.listdir(folder.parent) == ["dir"] and describe(folder) == before
+    assert tree.run("fs", "usage", path)["quota_inodes"] == 5
+
+    tree.run("fs", "quota", path, "--inodes", "0")
+    (folder / "3").unlink()
+    tree.run("fs", "restore", f"{path}/3", "--from", "one")
+    assert (folder / "3").read_text() == "xxx"
+
+
+def test_bench_measures_three_file_systems_and_cleans_up(tree, tmp_path):
+    place = tree.mount().path
+    results = tree.run("bench", "file", place, "--local", tmp_path, "--files", "4", "--threads", "1,2", "--size", "1M")["results"]
+    assert len(results) == 12 and all(row[system] > 0 for row in results for system in ("bixi", "local", "fuse"))
+    assert os.listdir(place) == os.listdir(tmp_path) == []
+
+
+def totals(tree: Tree) -> dict:
+    report = json.loads(tree.server.command("fsck", "--output", "json").stdout)
+    return next(one for one in report["trees"] if one["bucket"] == tree.name)
+
+
+def describe(path: pathlib.Path) -> tuple:
+    """Everything that a restore keeps."""
+    info = path.lstat()
+    if stat.S_ISDIR(info.st_mode):
+        content = {child.name: describe(child) for child in path.iterdir()}
+    elif stat.S_ISREG(info.st_mode):
+        content = zlib.crc32(path.read_bytes()), info.st_blocks
+    else:
+        content = path.is_symlink() and path.readlink()
+    xattrs = {name: os.getxattr(path, name) for name in os.listxattr(path, follow_symlinks=False)}
+    return info.st_mode, info.st_uid, info.st_gid, info.st_nlink, info.st_atime_ns, info.st_mtime_ns, xattrs, content
