@@ -33,8 +33,8 @@ pub(super) struct Directory {
     is_taken: Cell<bool>,
 }
 
-/// A mount's turn in a directory. If it is dropped without [`Turn::end`], the process has died.
-pub(super) struct Turn<'a> {
+/// A mount's turn in a directory. If it is dropped without [`DirectoryLease::end`], the process has died.
+pub(super) struct DirectoryLease<'a> {
     directory: &'a Directory,
     meta: Option<&'a MetaClient>,
 }
@@ -54,8 +54,8 @@ impl Files {
 
 impl Directory {
     /// `None` during another turn.
-    pub fn begin_turn<'a>(&'a self, meta: &'a MetaClient) -> Option<Turn<'a>> {
-        if self.is_taken.replace(true) { None } else { Some(Turn { directory: self, meta: Some(meta) }) }
+    pub fn begin_turn<'a>(&'a self, meta: &'a MetaClient) -> Option<DirectoryLease<'a>> {
+        if self.is_taken.replace(true) { None } else { Some(DirectoryLease { directory: self, meta: Some(meta) }) }
     }
 
     /// Records that the directory is in this state.
@@ -65,14 +65,14 @@ impl Directory {
     }
 }
 
-impl Turn<'_> {
+impl DirectoryLease<'_> {
     /// None of the turn's commands can be applied any more.
     pub fn end(mut self) {
         self.meta = None;
     }
 }
 
-impl Drop for Turn<'_> {
+impl Drop for DirectoryLease<'_> {
     fn drop(&mut self) {
         if let Some(meta) = self.meta.filter(|_| !self.directory.possible.borrow().is_empty()) {
             self.directory.crashed_session.set(meta.session());
