@@ -110,7 +110,8 @@ def test_a_volume_on_a_full_disk_is_read_and_trimmed_and_then_written_again(smal
         # What was given back to the file system is not taken for the store's after a restart.
         client.trim(0, 1000 * mib)
         free = lambda: shutil.disk_usage(small_disk).free
-        wait_for("the file system has space again", lambda: free() > 200 * mib, pause=1)
+        # The volume keeps the chunk that it appends to: up to 63 MiB, depending on when it was begun.
+        wait_for("the file system has space again", lambda: free() > (200 - 63) * mib, pause=1)
         client.disconnect()
         assert server.stop() == 0
         server.start()
