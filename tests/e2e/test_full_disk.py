@@ -2,6 +2,7 @@
 deletes go on, and space comes back without a restart. Needs root (loop device)."""
 
 import errno
+import json
 import os
 import random
 import shutil
@@ -111,7 +112,8 @@ def test_a_volume_on_a_full_disk_is_read_and_trimmed_and_then_written_again(smal
         client.trim(0, 1000 * mib)
         free = lambda: shutil.disk_usage(small_disk).free
         # The volume keeps the chunk that it appends to: up to 63 MiB, depending on when it was begun.
-        wait_for("the file system has space again", lambda: free() > (200 - 63) * mib, pause=1)
+        kept = lambda: json.loads(server.command("volume", "status", "full", "--output", "json").stdout)["stored"]
+        wait_for("the file system has space again", lambda: free() + min(kept(), 63 * mib) > 200 * mib, pause=1)
         client.disconnect()
         assert server.stop() == 0
         server.start()
