@@ -52,9 +52,10 @@ def test_the_longest_paused_downloads_are_evicted(tmp_path, limit):
     try:
         paused = [begun(server) for _ in range(3)]
         time.sleep(3)
-        for _ in range(3):
-            answer = boto3_client(server.access, attempts=6).get_object(Bucket="bucket", Key="film")["Body"]
-            assert answer.read() == TEXT
+        # The clients are kept: one that is garbage-collected closes its connection, and then none must be evicted.
+        others = [boto3_client(server.access, attempts=6) for _ in range(3)]
+        for client in others:
+            assert client.get_object(Bucket="bucket", Key="film")["Body"].read() == TEXT
         with pytest.raises(Exception):
             paused[0].read()
             paused[1].read()
