@@ -16,11 +16,12 @@
 //! | 8 | detached volumes are compacted |
 //! | 9 | idle uploads are removed; chunks of a lost disk or an ended session are changed by pages |
 //! | 10 | tree buckets |
+//! | 11 | bucket settings, versions, object lock, lifecycle, quotas, accounts, encrypted objects; the cluster clock |
 
 /// The first level there was.
 pub const FIRST: u64 = 1;
 /// The level of this version.
-pub const CURRENT: u64 = 10;
+pub const CURRENT: u64 = 11;
 /// From this level on chunks are transcoded, redundancy can be changed and buckets go to the trash.
 pub const TRANSCODE: u64 = 2;
 /// From this level on there are volumes.
@@ -53,3 +54,5 @@ pub const UPLOADS_EXPIRE: u64 = 9;
 pub const PAGES: u64 = 9;
 /// From this level on there are tree buckets.
 pub const TREES: u64 = 10;
+/// From this level on buckets have settings, versions and usage, objects have tags, locks and keys, and there are accounts.
+pub const S3_SETTINGS: u64 = 11;
