@@ -31,6 +31,10 @@ pub struct Cli {
 #[derive(Subcommand)]
 pub enum Command {
     /// Run everything in one process on the given directories
+    #[command(
+        after_help = "BIXI_ROOT_ACCESS_KEY and BIXI_ROOT_SECRET_KEY set the root user's key at the first start; \
+        with _FILE appended they name files that hold it. Without them a random key is made and printed."
+    )]
     Server(ServerArgs),
     /// Run a whole cluster of processes on this machine's loopback
     Dev(DevArgs),
@@ -143,6 +147,9 @@ pub struct ServerArgs {
     /// says otherwise
     #[arg(long, value_name = "DAYS", env = "BIXI_TRASH_DAYS", default_value_t = crate::node::gateways::TRASH_DAYS)]
     pub trash_days: f64,
+    /// Create this bucket for the root user unless it exists; may be repeated, or list names with commas
+    #[arg(long, value_name = "NAME", env = "BIXI_BUCKETS", value_delimiter = ',')]
+    pub bucket: Vec<String>,
     /// Domain under which BUCKET.DOMAIN is a bucket; may be repeated
     #[arg(long, value_name = "DOMAIN")]
     pub s3_domain: Vec<String>,

@@ -8,6 +8,7 @@ mod banner;
 mod certificate;
 mod local_node;
 pub mod nfs;
+mod provision;
 mod settings;
 mod storage;
 
@@ -66,10 +67,12 @@ async fn start_gateways(
     let Registration { cluster, policy, voters, is_refused } = registration;
     let layer = ChunkLayer::new(meta, usize::try_from(memory::shares().cache).unwrap_or(usize::MAX));
     let objects = gateways::objects(meta, &layer, &cluster, policy, voters);
-    let (root, is_new) = write_credentials(&node.data_dirs, &objects).await?;
+    let root = settings.provision.root_key(&objects).await?;
+    let is_new = write_credentials(&node.data_dirs, &root).await?;
+    settings.provision.create_buckets(&objects, &root).await?;
     layer.spawn_executor(meta);
 
-    let Settings { s3: mut config, trash_keep, args, .. } = settings;
+    let Settings { s3: mut config, trash_keep, args, provision, .. } = settings;
     let (s3, admin, certificate) = (listeners.s3.local_addr(), listeners.admin.local_addr(), listeners.certificate);
     config.tls = certificate.s3.clone();
     let url = format!("{}://{s3}", if config.tls.is_some() { "https" } else { "http" });
@@ -92,7 +95,7 @@ async fn start_gateways(
         .spawn(listeners.admin, limits.admin);
 
     let credentials = node.data_dirs[0].disk.path().join(identity_files::CREDENTIALS);
-    let key = RootCredentials { root: &root, is_new, file: &credentials };
+    let key = RootCredentials { root: &root, is_new, may_show: provision.may_show(&root), file: &credentials };
     let dirs = if is_refused { 0 } else { node.data_dirs.len() };
     print_banner((&url, &region), &admin, &key, policy, (dirs, voters), node.file.as_ref(), &nfs_commands);
     Ok(running)

@@ -20,6 +20,11 @@ pub fn make_access_key(random: &[u8; 15]) -> String {
     key
 }
 
+/// Whether an access key has the form of [`make_access_key`].
+pub fn is_generated(access_key: &str) -> bool {
+    access_key.len() == ACCESS_KEY_LEN && access_key.starts_with("BX")
+}
+
 /// A new secret key: 40 letters and digits (238 of the 240 bits given). Keep it in a
 /// [`crate::secret::Secret`].
 pub fn make_secret_key(random: &[u8; 30]) -> String {

@@ -25,7 +25,7 @@ use crate::args::Output;
 
 /// The known sections and keys; the structs below parse them.
 const SECTIONS: [(&str, &[&str]); 2] = [
-    ("server", &["dirs", "s3_addr", "admin_addr", "redundancy", "tls_cert", "tls_key", "log_format"]),
+    ("server", &["dirs", "s3_addr", "admin_addr", "redundancy", "tls_cert", "tls_key", "log_format", "buckets"]),
     (
         "s3",
         &[
@@ -69,6 +69,8 @@ pub struct ServerSection {
     pub tls_key: Option<PathBuf>,
     /// text or json. Default text.
     pub log_format: Option<String>,
+    /// Buckets to create at the start. Default: none.
+    pub buckets: Vec<String>,
 }
 
 /// Something wrong in a file.

@@ -8,6 +8,9 @@ use s3_gateway::auth::signer::Credentials;
 
 use super::failure::Failure;
 
+/// A single quote inside a shell's single quotes.
+const QUOTE: &str = r"'\''";
+
 /// Reads a credentials file.
 pub fn read(path: &Path) -> Result<Credentials, Failure> {
     let shown = path.display();
@@ -21,11 +24,23 @@ pub fn read(path: &Path) -> Result<Credentials, Failure> {
         .ok_or_else(|| Failure::usage(format!("credentials {shown} need the lines access_key=... and secret_key=...")))
 }
 
+/// The contents of a credentials file. Shells read it too, so a secret with characters special to them is quoted.
+pub fn text(access_key: &str, secret_key: &str) -> String {
+    let is_plain = secret_key.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.@+/=,:%".contains(&byte));
+    let secret_key = if is_plain { secret_key.to_owned() } else { format!("'{}'", secret_key.replace('\'', QUOTE)) };
+    format!("access_key={access_key}\nsecret_key={secret_key}\n")
+}
+
+fn unquoted(value: &str) -> String {
+    let quoted = value.strip_prefix('\'').and_then(|rest| rest.strip_suffix('\''));
+    quoted.map_or_else(|| value.to_owned(), |inner| inner.replace(QUOTE, "'"))
+}
+
 fn parse(text: &str) -> Option<Credentials> {
     let value = |name: &str| {
         let lines = text.lines().map(str::trim).filter(|line| !line.starts_with('#'));
         let mut pairs = lines.filter_map(|line| line.split_once('='));
-        pairs.find(|(key, _)| key.trim() == name).map(|(_, value)| value.trim().to_owned())
+        pairs.find(|(key, _)| key.trim() == name).map(|(_, value)| unquoted(value.trim()))
     };
     let (access_key, secret_key) = (value("access_key")?, value("secret_key")?);
     let complete = !access_key.is_empty() && !secret_key.is_empty();

@@ -2,19 +2,17 @@
 
 use std::path::Path;
 
-use client::object::Objects;
 use client::object::api::AccessKey;
 use types::redundancy::Redundancy;
 
-use crate::cli::output;
+use crate::cli::{credentials, output};
 use crate::node::identity::DataDir;
 use crate::node::naming::NodeFile;
 use crate::node::{NodeError, identity_files};
 
-/// Writes the root user's key to every directory. Also returns whether it is new to the first one.
-pub async fn write_credentials(data_dirs: &[DataDir], objects: &Objects) -> Result<(AccessKey, bool), NodeError> {
-    let root = objects.root_key().await.map_err(|error| NodeError::new(error.to_string()))?;
-    let text = format!("access_key={}\nsecret_key={}\n", root.access_key, root.secret_key.expose());
+/// Writes the root user's key to every directory. Returns whether it is new to the first one.
+pub async fn write_credentials(data_dirs: &[DataDir], root: &AccessKey) -> Result<bool, NodeError> {
+    let text = credentials::text(&root.access_key, root.secret_key.expose());
     let mut is_new = false;
     for (at, data_dir) in data_dirs.iter().enumerate() {
         let written = match data_dir.disk.read_file(identity_files::CREDENTIALS).await {
@@ -31,7 +29,7 @@ pub async fn write_credentials(data_dirs: &[DataDir], objects: &Objects) -> Resu
             Ok(()) => {}
         }
     }
-    Ok((root, is_new))
+    Ok(is_new)
 }
 
 /// The root user's key in the banner: the secret at the first start, later only its file.
@@ -40,6 +38,8 @@ pub struct RootCredentials<'a> {
     pub root: &'a AccessKey,
     /// It was not shown yet.
     pub is_new: bool,
+    /// The server drew the secret; one that an operator chose is never shown.
+    pub may_show: bool,
     /// Where it is kept.
     pub file: &'a Path,
 }
@@ -82,12 +82,15 @@ pub fn print_banner(
     let program = std::env::args().next().unwrap_or_else(|| "bixi".to_owned());
     let key = &shown.root.access_key;
     let file = shown.file.display();
-    let (secret, exports) = if shown.is_new {
+    let (secret, exports) = if shown.is_new && shown.may_show {
         let secret = shown.root.secret_key.expose().as_str();
         (secret, format!("export AWS_ACCESS_KEY_ID={key} AWS_SECRET_ACCESS_KEY={secret}"))
     } else {
         let exports = "export AWS_ACCESS_KEY_ID=$access_key AWS_SECRET_ACCESS_KEY=$secret_key";
-        ("shown at the first start", format!(". '{file}'; {exports}"))
+        (
+            if shown.may_show { "shown at the first start" } else { "as given at the first start" },
+            format!(". '{file}'; {exports}"),
+        )
     };
     let founded = match shown.is_new && node.is_none() {
         true => "\n  cluster       new: there was none in these directories",

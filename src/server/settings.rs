@@ -8,6 +8,7 @@ use platform::net::Listener;
 use types::redundancy::Redundancy;
 
 use super::certificate::Certificate;
+use super::provision::Provision;
 use crate::args::ServerArgs;
 use crate::cli::failure::Failure;
 use crate::node::naming::check_address;
@@ -26,6 +27,8 @@ pub struct Settings {
     pub redundancy: Option<Redundancy>,
     /// `--trash-days`.
     pub trash_keep: Duration,
+    /// The root user's key and `--bucket`.
+    pub provision: Provision,
 }
 
 impl Settings {
@@ -42,7 +45,8 @@ impl Settings {
         let redundancy = redundancy.map_err(|error| Failure::usage(error.to_string()))?;
         let trash_keep = gateways::trash_keep(args.trash_days)?;
         args.contact.iter().try_for_each(|address| check_address("--contact", address))?;
-        Ok(Settings { args, s3, redundancy, trash_keep })
+        let provision = Provision::load(&args.bucket)?;
+        Ok(Settings { args, s3, redundancy, trash_keep, provision })
     }
 }
 
@@ -101,6 +105,9 @@ fn merged(mut args: ServerArgs) -> Result<(ServerArgs, s3_gateway::config::Confi
     let section = file.server;
     if args.dirs.is_empty() {
         args.dirs = section.dirs;
+    }
+    if args.bucket.is_empty() {
+        args.bucket = section.buckets;
     }
     args.s3_addr = args.s3_addr.or(section.s3_addr);
     args.admin_addr = args.admin_addr.or(section.admin_addr);

@@ -74,7 +74,7 @@ impl Objects {
         if !fine {
             return Err(ObjectError::Invalid("user names have 1 to 64 letters, digits or -_.@+=,".into()));
         }
-        self.make_key(user, false).await
+        self.make_key(user, false, None).await
     }
 
     /// The root key: made once, then always the same.
@@ -83,11 +83,20 @@ impl Objects {
     /// `Unavailable`.
     #[boxed(?Send)]
     pub async fn root_key(&self) -> Result<AccessKey, ObjectError> {
+        self.root_key_or(None).await
+    }
+
+    /// The root key. If there is none yet, it is made of the `given` access key and secret, or else at random.
+    ///
+    /// # Errors
+    /// `Unavailable`.
+    #[boxed(?Send)]
+    pub async fn root_key_or(&self, given: Option<(&str, &str)>) -> Result<AccessKey, ObjectError> {
         for _ in 0..2 {
             if let Some(root) = self.list_access_keys().await?.into_iter().find(|key| key.is_root) {
                 return Ok(root);
             }
-            match self.make_key("root", true).await {
+            match self.make_key("root", true, given).await {
                 Ok(key) => return Ok(key),
                 // Another process was first.
                 Err(ObjectError::Invalid(_)) => {}
@@ -97,14 +106,16 @@ impl Objects {
         Err(ObjectError::Unavailable("no root key could be made".into()))
     }
 
-    async fn make_key(&self, user: &str, is_root: bool) -> Result<AccessKey, ObjectError> {
+    async fn make_key(&self, user: &str, is_root: bool, given: Option<(&str, &str)>) -> Result<AccessKey, ObjectError> {
         let random = self.0.meta.platform().random();
         let (mut id, mut secret, mut nonce) = ([0; 15], [0; 30], [0; 12]);
         random.fill(&mut id);
         random.fill(&mut secret);
         random.fill(&mut nonce);
-        let access_key = make_access_key(&id);
-        let secret_key = make_secret_key(&secret);
+        let (access_key, secret_key) = match given {
+            Some((access_key, secret_key)) => (access_key.to_owned(), secret_key.to_owned()),
+            None => (make_access_key(&id), make_secret_key(&secret)),
+        };
         let mut sealed_secret = nonce.to_vec();
         sealed_secret.extend(crypto::seal::seal(
             &sealing_key(self),
