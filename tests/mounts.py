@@ -1,5 +1,6 @@
 """Tree buckets and their FUSE mounts, for tests."""
 
+import concurrent.futures
 import itertools
 import json
 import os
@@ -8,6 +9,7 @@ import shutil
 import signal
 import subprocess
 import tempfile
+from typing import Self
 
 import pytest
 
@@ -21,6 +23,12 @@ def is_mounted(path: pathlib.Path) -> bool:
     return f" {path} " in pathlib.Path("/proc/self/mounts").read_text()
 
 
+def race(places, work):
+    """Runs `work(number, place)` for all places at once."""
+    with concurrent.futures.ThreadPoolExecutor(len(places)) as pool:
+        return list(pool.map(work, range(len(places)), places))
+
+
 class Tree:
     """A new tree bucket of a `Server` or `Cluster`. Leaving its `with` block ends its mounts."""
 
@@ -31,7 +39,7 @@ class Tree:
         self.folder = pathlib.Path(tempfile.mkdtemp(prefix="bixi-"))
         self.folder.chmod(0o755)
 
-    def __enter__(self) -> "Tree":
+    def __enter__(self) -> Self:
         return self
 
     def __exit__(self, *_) -> None:
@@ -52,6 +60,14 @@ class Tree:
         done = self.server.command(*argv, "--output", "json")
         assert done.returncode == 0, (done.stdout, done.stderr)
         return json.loads(done.stdout or "null")
+
+    def fsck(self) -> dict:
+        """Its part of the report of `bixi fsck`, which must have found it consistent."""
+        done = self.server.command("fsck", "--output", "json")
+        assert done.stdout, done.stderr
+        report = next(one for one in json.loads(done.stdout)["trees"] if one["bucket"] == self.name)
+        assert report["check"]["done"] and report["check"]["problems"] == [], report
+        return report
 
     def mount(self, *options: str, directory: str = "") -> "Mount":
         if os.geteuid() != 0 or not os.path.exists("/dev/fuse"):

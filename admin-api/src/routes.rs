@@ -172,6 +172,8 @@ routes! {
     Root POST "/v1/trees" trees::CreateTree => 200 trees::Tree;
     /// Look a tree bucket up.
     Root POST "/v1/trees/lookup" trees::GetTree => 200 trees::Tree;
+    /// Check a tree bucket for consistency.
+    Root POST "/v1/trees/check" trees::CheckTree => 200 trees::TreeCheck;
     /// Issue credentials with which a host mounts trees.
     Root POST "/v1/trees/credentials" trees::IssueMountCredentials => 200 trees::MountCredentials;
 

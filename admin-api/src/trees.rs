@@ -83,3 +83,31 @@ pub struct TreeTotals {
     /// The space of removed directories or deleted snapshots is still being freed.
     pub freeing: bool,
 }
+
+/// Starts the consistency check of a tree bucket, or asks for its result.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct CheckTree {
+    /// Its name.
+    pub bucket: String,
+    /// A random number that names this check. Repeat the request with it until `done` is true.
+    pub id: u64,
+}
+
+/// The result of a tree's consistency check.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct TreeCheck {
+    /// The check has ended. Until then the other fields are empty.
+    pub done: bool,
+    /// Inconsistencies found.
+    pub problem_count: u64,
+    /// The first 100 of them.
+    pub problems: Vec<String>,
+    /// Orphans that no live mount holds back, and that the leader has yet to purge.
+    pub unheld_orphans: u64,
+    /// Directories that hold more than their quota, as they may after it was lowered.
+    pub over_quota: u64,
+    /// What the tree's rows take in a Raft snapshot, with inline content and old versions.
+    pub metadata_bytes: u64,
+}

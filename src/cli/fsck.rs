@@ -1,28 +1,28 @@
 //! `bixi fsck`: compares every disk with the metadata, page by page, and prints the shards whose presence or length
 //! differs. It changes nothing; the leader runs the same check continuously and repairs what it finds. Shard contents
-//! are verified by the scrub. It also lists the mounts and orphans of each tree.
+//! are verified by the scrub. Trees are checked too, and not repaired.
 
 use admin_api::disks::{CheckDisk, Disk, DiskCondition, ShardDifference};
 use admin_api::status::{ChunkCounts, GetStatus};
-use admin_api::trees::{ListTrees, TreeTotals};
 use platform::Platform;
 use serde::Serialize;
 
 use super::admin::Admin;
 use super::failure::Failure;
+use super::fsck_trees::{self, TreeReport};
 use super::output::{print_bytes, print_json, table};
 use crate::args::{Output, ReadArgs};
 
 #[derive(Serialize)]
 struct Report {
-    /// Every disk that is not lost was compared, nothing differs, and no chunk lacks a shard.
+    /// Every disk that is not lost was compared, nothing differs, no chunk lacks a shard, and all trees are consistent.
     sound: bool,
     differences: usize,
     disks_unchecked: usize,
     chunks: Option<ChunkCounts>,
     disks: Vec<DiskReport>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    trees: Vec<TreeTotals>,
+    trees: Vec<TreeReport>,
 }
 
 #[derive(Serialize)]
@@ -42,18 +42,14 @@ pub async fn run(platform: Platform, args: ReadArgs) -> Result<(), Failure> {
     for disk in &status.disks {
         disks.push(check_disk(&admin, disk).await?);
     }
-    let trees = match admin.call(&ListTrees).await {
-        // The server is older than trees.
-        Err(failure) if failure.is_not_found() => Vec::new(),
-        listed => listed?.body.trees,
-    };
-    let report = Report { trees, ..report(status.body.chunks, disks) };
+    let report = report(status.body.chunks, disks, fsck_trees::check_all(&platform, &admin).await?);
     match args.output {
         Output::Json => print_json(&report)?,
         Output::Table => print_bytes(as_text(&report).as_bytes())?,
     }
     match (report.sound, report.differences) {
         (true, _) => Ok(()),
+        (_, 0) if fsck_trees::problem_count(&report.trees) > 0 => Err(Failure::failed("a tree is inconsistent")),
         (_, 0) => Err(Failure::failed("not everything is there, or could be compared")),
         _ => Err(Failure::failed("disks and metadata differ")),
     }
@@ -73,18 +69,18 @@ async fn check_disk(admin: &Admin, disk: &Disk) -> Result<DiskReport, Failure> {
     Ok(DiskReport { disk: disk.disk, path: disk.path.clone(), state: disk.state, shards, differences })
 }
 
-fn report(chunks: Option<ChunkCounts>, disks: Vec<DiskReport>) -> Report {
+fn report(chunks: Option<ChunkCounts>, disks: Vec<DiskReport>, trees: Vec<TreeReport>) -> Report {
     let differences = disks.iter().map(|disk| disk.differences.len()).sum();
     let disks_unchecked =
         disks.iter().filter(|disk| !disk.state.is_served() && disk.state != DiskCondition::Lost).count();
     let is_complete = chunks.as_ref().is_some_and(|chunks| chunks.degraded == 0 && chunks.lost == 0);
     Report {
-        sound: differences == 0 && disks_unchecked == 0 && is_complete,
+        sound: differences == 0 && disks_unchecked == 0 && is_complete && trees.iter().all(TreeReport::is_sound),
         differences,
         disks_unchecked,
         chunks,
         disks,
-        trees: Vec::new(),
+        trees,
     }
 }
 
@@ -95,8 +91,12 @@ fn as_text(report: &Report) -> String {
          the scrub (`bixi status`)\n\n"
             .to_owned()
     } else {
+        let trees = match report.trees.iter().filter(|tree| !tree.is_sound()).count() {
+            0 => String::new(),
+            count => format!(", {count} trees inconsistent or not checked"),
+        };
         format!(
-            "NOT SOUND: {} differences, {} disks not reached, {degraded} chunks degraded, {lost} lost\n\n",
+            "NOT SOUND: {} differences, {} disks not reached, {degraded} chunks degraded, {lost} lost{trees}\n\n",
             report.differences, report.disks_unchecked
         )
     };
@@ -113,28 +113,33 @@ fn as_text(report: &Report) -> String {
         out.push('\n');
         out.push_str(&table(&["disk", "kind", "chunk", "placement", "have", "want"], &rows));
     }
-    if !report.trees.is_empty() {
-        let row =
-            |tree: &TreeTotals| cells(&[&tree.bucket, &tree.inodes, &tree.mounts, &tree.orphans, &tree.open_orphans]);
-        let rows: Vec<_> = report.trees.iter().map(row).collect();
-        out.push('\n');
-        out.push_str(&table(&["tree", "inodes", "mounts", "orphans", "open orphans"], &rows));
-    }
-    out
+    out + &fsck_trees::as_text(&report.trees)
 }
 
 #[cfg(test)]
 mod tests {
     use admin_api::disks::DifferenceKind;
     use admin_api::disks::DiskCondition::{In, Lost, Silent};
+    use admin_api::trees::TreeCheck;
 
-    use super::{ChunkCounts, DiskReport, ShardDifference, as_text, report};
+    use super::{ChunkCounts, DiskReport, ShardDifference, TreeReport, as_text, report};
+
+    #[test]
+    fn tree_with_a_problem_or_without_a_check_is_not_sound() {
+        let of = |done, problems: Vec<String>| {
+            let check = TreeCheck { done, problem_count: problems.len() as u64, problems, ..TreeCheck::default() };
+            report(Some(ChunkCounts::default()), Vec::new(), vec![TreeReport { totals: Default::default(), check }])
+        };
+        assert!(of(true, vec![]).sound && !of(false, vec![]).sound);
+        let text = as_text(&of(true, vec!["inode 7 has no entry".into()]));
+        assert!(text.starts_with("NOT SOUND") && text.contains("inode 7 has no entry"), "{text}");
+    }
 
     #[test]
     fn only_a_whole_and_fully_compared_cluster_is_sound() {
         let of = |degraded, state, differences| {
             let disk = DiskReport { disk: 1, path: "/d".into(), state, shards: 3, differences };
-            report(Some(ChunkCounts { degraded, ..ChunkCounts::default() }), vec![disk])
+            report(Some(ChunkCounts { degraded, ..ChunkCounts::default() }), vec![disk], Vec::new())
         };
         assert!(of(0, In, vec![]).sound);
         assert!(of(0, Lost, vec![]).sound, "its chunks count as degraded until they are repaired");

@@ -2,17 +2,15 @@
 //! unchanged. Warnings go to standard error.
 
 use admin_api::status::{ChunkCounts, GetStatus, MetadataStatus, Status};
-use admin_api::trees::{ListTrees, TreeTotals};
+use admin_api::trees::ListTrees;
 use platform::Platform;
 use serde_json::Value;
 
 use super::admin::Admin;
 use super::failure::Failure;
 use super::output::{print_bytes, print_json, printable};
+use super::tree_limit::inode_warning;
 use crate::args::{Output, ReadArgs};
-
-/// The inodes of all trees above which the command warns.
-const INODES_MAX: u64 = 2_000_000;
 
 /// Runs the command.
 pub async fn run(platform: Platform, args: ReadArgs) -> Result<(), Failure> {
@@ -27,16 +25,6 @@ pub async fn run(platform: Platform, args: ReadArgs) -> Result<(), Failure> {
         eprintln!("bixi: warning: {warning}");
     }
     Ok(())
-}
-
-fn inode_warning(trees: &[TreeTotals]) -> Option<String> {
-    let inodes: u64 = trees.iter().map(|tree| tree.inodes).sum();
-    (inodes > INODES_MAX).then(|| {
-        format!(
-            "trees hold {inodes} inodes, more than {INODES_MAX}. Raft snapshots are built in memory, so adding or \
-             replacing a metadata replica may run out of it"
-        )
-    })
 }
 
 /// The lines of the table: the verdict, then every value of the tree.
@@ -113,13 +101,6 @@ mod tests {
 
     fn as_text(json: &Value) -> String {
         super::as_text(&serde_json::from_value(json.clone()).expect("a status"), json)
-    }
-
-    #[test]
-    fn inodes_of_all_trees_count_towards_the_warning() {
-        let tree = |inodes| super::TreeTotals { inodes, ..Default::default() };
-        assert!(super::inode_warning(&[tree(2_000_000)]).is_none());
-        assert!(super::inode_warning(&[tree(2_000_000), tree(1)]).is_some());
     }
 
     #[test]

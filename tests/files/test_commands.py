@@ -1,7 +1,6 @@
 """`bixi mount`, `bixi fs` and `bixi bench file`."""
 
 import contextlib
-import json
 import os
 import pathlib
 import stat
@@ -14,6 +13,7 @@ from harness import Cluster, Server, free_port, program, wait_for
 from mounts import Tree, is_mounted
 
 MIB = 1 << 20
+HELPER = pathlib.Path(__file__).parents[2] / "deploy/mount.bixi"
 
 
 def test_umount_and_sigterm_end_a_mount_and_keep_its_files(tree):
@@ -62,15 +62,33 @@ def test_mistakes_are_named(server, tree):
 
 def test_fstab_helper_returns_when_it_is_mounted(server, tree):
     (tree.mount().path / "file").touch()
-    place, helper = tree.folder / "place", pathlib.Path(__file__).parents[2] / "deploy/mount.bixi"
+    place = tree.folder / "place"
     place.mkdir()
-    argv = [helper, tree.name, place, "-n", "-o", f"rw,nofail,admin={server.admin},credentials={server.credentials_path}"]
+    argv = [HELPER, tree.name, place, "-n", "-o", f"rw,nofail,admin={server.admin},credentials={server.credentials_path}"]
     subprocess.run(argv, env={"PATH": os.path.dirname(program())}, capture_output=True, check=True, timeout=30)
     try:
         assert os.listdir(place) == ["file"]
     finally:
         subprocess.run(["umount", place], check=True)
-    wait_for("the daemon has unregistered", lambda: totals(tree)["mounts"] == 1)
+    wait_for("the daemon has unregistered", lambda: tree.fsck()["mounts"] == 1)
+
+
+# Its namespace holds copies of all mounts, which would delay the unmounts of other tests.
+@pytest.mark.alone
+@pytest.mark.parametrize("how", ['-t bixi -o "$OPTIONS" "$BUCKET" place', "--fstab fstab --all"], ids=["type", "fstab"])
+def test_the_mount_command_finds_the_helper(server, tree, how):
+    (tree.mount().path / "file").touch()
+    options = f"_netdev,admin={server.admin},credentials={server.credentials_path}"
+    (tree.folder / "fstab").write_text(f"{tree.name} {tree.folder}/place bixi {options} 0 0\n")
+    # Helper and program are installed in a mount namespace, where nothing else sees them.
+    script = f"""
+        mkdir place bin; cp '{HELPER}' bin; ln -s '{program()}' bin/bixi
+        mount --bind bin /sbin; mount --bind bin /usr/local/bin
+        mount {how}; ls place; umount place
+    """
+    argv, environment = ["unshare", "--mount", "sh", "-ec", script], {**os.environ, "OPTIONS": options, "BUCKET": tree.name}
+    done = subprocess.run(argv, cwd=tree.folder, env=environment, capture_output=True, text=True, timeout=60, check=False)
+    assert done.returncode == 0 and done.stdout.split()[-1] == "file", done
 
 
 @pytest.mark.parametrize("is_node", [False, pytest.param(True, marks=pytest.mark.long)])
@@ -116,8 +134,8 @@ def test_usage_quota_and_rm(server, tree):
     with open(folder / "sub/file"):
         tree.run("fs", "rm", path)
         assert not folder.exists() and tree.run("fs", "usage", tree.name)["bytes"] == 0
-        wait_for("fsck shows the open file", lambda: totals(tree)["open_orphans"] == 1)
-    wait_for("it is purged", lambda: totals(tree)["orphans"] == 0)
+        wait_for("fsck shows the open file", lambda: tree.fsck()["open_orphans"] == 1)
+    wait_for("it is purged", lambda: tree.fsck()["orphans"] == 0)
 
 
 def test_snapshots_are_taken_by_hand_and_by_schedule(tree):
@@ -173,11 +191,6 @@ def test_bench_measures_three_file_systems_and_cleans_up(tree, tmp_path):
     results = tree.run("bench", "file", place, "--local", tmp_path, "--files", "4", "--threads", "1,2", "--size", "1M")["results"]
     assert len(results) == 12 and all(row[system] > 0 for row in results for system in ("bixi", "local", "fuse"))
     assert os.listdir(place) == os.listdir(tmp_path) == []
-
-
-def totals(tree: Tree) -> dict:
-    report = json.loads(tree.server.command("fsck", "--output", "json").stdout)
-    return next(one for one in report["trees"] if one["bucket"] == tree.name)
 
 
 def describe(path: pathlib.Path) -> tuple:

@@ -1,5 +1,6 @@
 """Real programs, bad input and crashes on a mount."""
 
+import ctypes
 import errno
 import os
 import pathlib
@@ -23,7 +24,7 @@ while True:
 
 
 def shell(place, script, **more):
-    done = subprocess.run(["bash", "-euo", "pipefail", "-c", script], cwd=place, capture_output=True, text=True, **more)
+    done = subprocess.run(["bash", "-euo", "pipefail", "-c", script], cwd=place, capture_output=True, text=True, check=False, **more)
     assert done.returncode == 0, done.stdout + done.stderr
     return done.stdout
 
@@ -75,7 +76,7 @@ def test_postgresql_is_whole_after_its_mount_is_killed(tree):
 
     def start(mount):
         server = subprocess.Popen(["postgres", "-D", "pg", "-h", "", "-k", sockets], cwd=mount.path, start_new_session=True, **user)
-        wait_for("it is ready", lambda: subprocess.run(["pg_isready", "-q"], cwd="/", **user).returncode == 0, pause=0.5)
+        wait_for("it is ready", lambda: subprocess.call(["pg_isready", "-q"], cwd="/", **user) == 0, pause=0.5)
         return server
 
     def transactions():
@@ -117,17 +118,43 @@ def test_bad_names_and_offsets_get_their_errno(tree):
     assert "Contents" not in tree.server.client().list_objects_v2(Bucket=tree.name)
 
 
+def exchange(one, other):
+    at_cwd, rename_exchange = -100, 2
+    if ctypes.CDLL(None, use_errno=True).renameat2(at_cwd, bytes(one), at_cwd, bytes(other), rename_exchange):
+        raise OSError(ctypes.get_errno(), "renameat2")
+
+
+@pytest.mark.parametrize(
+    ("move", "old", "new"),
+    [(os.rename, "draft", "final"), (os.rename, "links", "final"), (exchange, "other", "draft"), (exchange, "other", "links/file")],
+)
+def test_no_name_is_published_above_dropped_writes(tree, move, old, new):
+    place = tree.mount().path
+    for name in "draft/sub", "links", "unrelated":
+        (place / name).mkdir(parents=True)
+    with open(place / "draft/sub/file", "wb", buffering=0) as file:
+        os.link(file.name, place / "links/file")
+        # The mount has not heard of the quota, so it buffers the write.
+        tree.run("fs", "quota", tree.name, "--bytes", "1")
+        file.write(b"dropped")
+        os.rename(place / "unrelated", place / "other")
+        assert errno_of(move, place / old, place / new) == errno_of(os.fsync, file.fileno()) == errno.EDQUOT
+    assert sorted(os.listdir(place)) == ["draft", "links", "other"] and os.listdir(place / "other") == []
+    move(place / old, place / new)
+
+
 def survives(tree, faults):
-    """Writes on while `faults` are done, then kills the mount: what was synced is there, and usage is exact."""
+    """Writes on while `faults` are done, then kills the mount: what was synced is there, and fsck agrees with the usage."""
+    tree.run("fs", "quota", tree.name, "--bytes", "1T")
     mount = tree.mount()
     (source := tree.folder / "source").write_bytes(data := noise("survives", 300_000))
-    loop = f"for ((n = 0; ; n++)); do dd if={source} of=new bs=64k conv=fsync status=none; mv new $n; echo $n; done"
+    loop = f"exec 3>orphan; rm orphan; for ((n = 0; ; n++)); do dd if={source} of=new bs=64k conv=fsync status=none; mv new $n; echo $n; done"
     synced = tree.folder / "synced"
     with open(synced, "w") as out, subprocess.Popen(["bash", "-ec", loop], cwd=mount.path, stdout=out) as writer:
         try:
             for fault in [*faults, mount.kill]:
                 wanted = len(synced.read_text().split()) + 5
-                wait_for("work goes on", lambda: len(synced.read_text().split()) >= wanted or writer.poll())
+                wait_for("work goes on", lambda wanted=wanted: len(synced.read_text().split()) >= wanted or writer.poll())
                 assert writer.poll() is None
                 fault()
         finally:
@@ -136,6 +163,10 @@ def survives(tree, faults):
     names = set(os.listdir(place)) - {"new"}
     assert names >= set(synced.read_text().split()) and all((place / name).read_bytes() == data for name in names)
     assert os.statvfs(place).f_files - os.statvfs(place).f_ffree == len(os.listdir(place))
+    assert tree.run("fs", "usage", tree.name)["bytes"] == sum(path.stat().st_size for path in place.iterdir())
+    # A killed chunkserver fails the command until the leader has noticed.
+    wait_for("fsck reports", lambda: tree.server.command("fsck").stdout, pause=0.5)
+    wait_for("only live sessions hold orphans", lambda: tree.fsck()["check"]["unheld_orphans"] == 0)
 
 
 def test_synced_files_survive_kills_of_server_and_mount(tree):
@@ -149,5 +180,6 @@ def test_synced_files_survive_kills_of_leader_and_chunkserver(tmp_path):
         with Tree(cluster.start()) as tree:
             chunkserver = next(name for name in cluster.processes if name.startswith("chunk"))
             survives(tree, [lambda: cluster.kill(cluster.leader()), lambda: cluster.kill(chunkserver)])
+            wait_for("the orphan goes with the killed mount's session", lambda: tree.fsck()["orphans"] == 0, pause=1)
     finally:
         cluster.stop()

@@ -1,6 +1,5 @@
 """Two mounts of one tree agree."""
 
-import concurrent.futures
 import contextlib
 import errno
 import fcntl
@@ -13,17 +12,12 @@ import time
 import pytest
 
 from harness import noise, wait_for
+from mounts import race
 
 
 @pytest.fixture
 def both(tree):
     return tree.mount().path, tree.mount().path
-
-
-def race(places, work):
-    """Runs `work(number, place)` for all places at once."""
-    with concurrent.futures.ThreadPoolExecutor(len(places)) as pool:
-        return list(pool.map(work, range(len(places)), places))
 
 
 def test_what_is_closed_on_one_mount_is_read_on_the_other(both):
@@ -39,8 +33,7 @@ def test_concurrent_appends_stay_whole_and_in_order(both):
     def append(number, place):
         for first in range(0, 200, 5):
             with open(place / "log", "ab", buffering=0) as log:
-                for count in range(first, first + 5):
-                    log.write(f"{number} {count} {'x' * 700}\n".encode())
+                log.writelines(f"{number} {count} {'x' * 700}\n".encode() for count in range(first, first + 5))
 
     race(both * 2, append)
     lines = (both[0] / "log").read_text().splitlines()
@@ -57,7 +50,7 @@ def test_of_racing_creates_exactly_one_wins(both, make):
                 won.append(name)
         return won
 
-    assert sorted(sum(race(both * 2, claim), [])) == list(range(50))
+    assert sorted(name for won in race(both * 2, claim) for name in won) == list(range(50))
 
 
 def test_replacing_by_rename_shows_the_old_or_the_new_content(both):
@@ -144,7 +137,7 @@ def test_counter_under_a_lock_loses_no_update(both, lock):
 def test_locks_cover_their_range_end_with_close_and_can_be_given_up_on(both):
     with open(both[0] / "file", "w") as first, open(both[1] / "file", "w") as second:
         fcntl.flock(first, fcntl.LOCK_EX)
-        assert subprocess.run(["flock", "--timeout", "0.3", second.name, "true"], timeout=60).returncode == 1
+        assert subprocess.call(["flock", "--timeout", "0.3", second.name, "true"], timeout=60) == 1
         fcntl.lockf(first, fcntl.LOCK_EX, 10, 0)
         fcntl.lockf(second, fcntl.LOCK_EX | fcntl.LOCK_NB, 10, 10)
         with pytest.raises(BlockingIOError):

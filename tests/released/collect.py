@@ -13,9 +13,9 @@ import tempfile
 
 sys.path.insert(0, str(pathlib.Path(__file__).parent.parent))
 
-import harness  # noqa: E402
-import routes  # noqa: E402
-from nbd import Nbd  # noqa: E402
+import harness
+import routes
+from nbd import Nbd
 
 MIB = 1 << 20
 
@@ -25,7 +25,7 @@ def commands(program: str, *words: str) -> dict:
     text = subprocess.run([program, *words, "--help"], capture_output=True, text=True, check=True).stdout
     options = [line.strip().split("  ")[0] for line in text.splitlines() if re.match(r" +--?\w", line)]
     found = {" ".join(words): sorted({flag for line in options for flag in re.findall(r"(?:^|(?<=, ))--?[\w-]+", line)})}
-    below = re.search(r"^Commands:\n(.*?)\n\n", text, re.M | re.S)
+    below = re.search(r"^Commands:\n(.*?)\n\n", text, re.MULTILINE | re.DOTALL)
     for line in below[1].splitlines() if below else []:
         name = re.match(r"  ([a-z][\w-]*)", line)
         if name and name[1] != "help":

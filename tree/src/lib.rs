@@ -12,6 +12,7 @@
 
 pub mod access;
 mod attributes;
+pub mod check;
 pub mod content;
 mod directory;
 pub mod inode;
@@ -30,3 +31,6 @@ pub mod store;
 pub mod time;
 mod usage;
 pub mod xattrs;
+
+#[cfg(test)]
+mod sample;

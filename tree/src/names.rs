@@ -190,6 +190,17 @@ pub(crate) fn rename(tree: &mut Tree<'_>, caller: &Caller, rename: &Rename) -> R
     add_name(tree, to, &mut moved)
 }
 
+/// The directories in which an inode of the live tree has a name; none if it is gone.
+pub(crate) fn parents(tree: &Tree<'_>, inode: u64) -> Result<Vec<u64>> {
+    let links = tree.first::<()>(&keys::of(keys::LINK, &[inode]), LINKS_MAX as usize)?;
+    let mut parents: Vec<u64> = links.iter().map(|link| keys::number(&link.key, 1)).collect();
+    if parents.is_empty() {
+        parents.extend(Inode::try_load(tree, inode)?.map(|inode| inode.parent).filter(|parent| *parent != 0));
+    }
+    parents.dedup();
+    Ok(parents)
+}
+
 fn check_removable(inode: &Inode, as_directory: bool) -> Result<()> {
     require(inode.is_directory() == as_directory, if as_directory { Errno::NotDirectory } else { Errno::IsDirectory })?;
     require(!inode.has_entries(), Errno::NotEmpty)

@@ -100,6 +100,9 @@ pub fn answer(tree: &Tree<'_>, caller: &Caller, question: &Question) -> Result<T
         }
         Question::TestLock(wanted) => TreeView { conflict: locks::conflict(tree, wanted)?, ..TreeView::default() },
         Question::Poll(ask) => TreeView { poll: Some(orphans::poll(tree, ask.after)?), ..TreeView::default() },
+        Question::Parents(ask) => TreeView { parents: names::parents(tree, ask.inode)?, ..TreeView::default() },
+        // It reads the whole tree, so it needs frozen rows: see `check::run`.
+        Question::Check(_) => return Err(Errno::Unsupported.into()),
         Question::Status(_) => TreeView { status: Some(status(tree)?), ..TreeView::default() },
     })
 }

@@ -154,10 +154,9 @@ impl Mount {
     #[boxed(?Send)]
     pub async fn rename(&self, caller: &Caller, rename: Rename) -> Result<()> {
         if self.files.has_uncommitted_writes() {
-            let moved = self.tree().ask_as(caller, Question::Lookup(rename.from.clone())).await?.0.attributes;
-            self.commit(moved.inode).await?;
-            if mode::is_directory(moved.mode) || rename.mode() == RenameMode::Exchange {
-                self.files.drain_all().await?;
+            self.commit_under(caller, &rename.from).await?;
+            if rename.mode() == RenameMode::Exchange {
+                self.commit_under(caller, &rename.to).await?;
             }
         }
         self.tree().change(caller, Change::Rename(rename)).await.map(drop)
@@ -194,6 +193,21 @@ impl Mount {
         let handle = self.handle(inode);
         handle.flush().await?;
         handle.file.writes.take_unreported_failure().map_or(Ok(()), Err)
+    }
+
+    /// The same for the file with this name, or for all files below the directory with it.
+    async fn commit_under(&self, caller: &Caller, at: &Dentry) -> Result<()> {
+        let named = self.tree().ask_as(caller, Question::Lookup(at.clone())).await?.0.attributes;
+        if !mode::is_directory(named.mode) {
+            return self.commit(named.inode).await;
+        }
+        self.files.drain_all().await?;
+        for file in self.files.with_unreported_failure() {
+            if self.tree().is_below(file.inode, named.inode).await? {
+                return Err(file.writes.take_unreported_failure().unwrap_or(file.writes.failures().last));
+            }
+        }
+        Ok(())
     }
 
     fn observe(&self, attributes: Attributes) -> Attributes {

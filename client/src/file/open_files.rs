@@ -74,6 +74,11 @@ impl OpenFiles {
         self.files.borrow().values().any(|file| file.writes.is_dirty() || file.writes.has_unreported_failure())
     }
 
+    /// The files that have lost writes without an application knowing.
+    pub fn with_unreported_failure(&self) -> Vec<Rc<OpenFile>> {
+        self.files.borrow().values().filter(|file| file.writes.has_unreported_failure()).cloned().collect()
+    }
+
     pub fn send_all(&self) {
         self.files.borrow().values().for_each(|file| file.writes.send());
     }

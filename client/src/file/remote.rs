@@ -1,5 +1,6 @@
 //! Commands and queries of one tree. They wait through leader changes and restarts.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
@@ -8,7 +9,7 @@ use proto::query::Ask;
 use proto::service::code;
 use proto::tree::change::{Action, Caller, Change, ChangeTree, Changed, Dentry, ManageTree, SnapshotName};
 use proto::tree::errno::Errno;
-use proto::tree::query::{AskInode, AskStatus, AskTree, Question, TreeStatus, TreeView};
+use proto::tree::query::{AskCheck, AskInode, AskStatus, AskTree, CheckReport, Question, TreeStatus, TreeView};
 use proto::tree::rows::SnapshotRow;
 use tree::inode::ROOT;
 use types::ids::Partition;
@@ -89,6 +90,12 @@ impl TreeClient {
         self.ask(Question::Status(AskStatus {})).await?.status.ok_or(Errno::Io)
     }
 
+    /// Starts the consistency check with this random id, or asks for its report. `None` until it has ended.
+    #[boxed(?Send)]
+    pub async fn check(&self, id: u64) -> Result<Option<CheckReport>> {
+        Ok(self.ask(Question::Check(AskCheck { id })).await?.check)
+    }
+
     /// Carries out an operator's command.
     #[boxed(?Send)]
     pub async fn manage(&self, action: Action) -> Result<()> {
@@ -106,6 +113,16 @@ impl TreeClient {
             }
             self.meta.platform().clock().sleep(SNAPSHOT_POLL).await;
         }
+    }
+
+    /// Whether any name of an inode is below the directory.
+    pub(super) async fn is_below(&self, inode: u64, directory: u64) -> Result<bool> {
+        let (mut above, mut pending) = (BTreeSet::new(), vec![inode]);
+        while let Some(inode) = pending.pop() {
+            let parents = self.ask(Question::Parents(AskInode { inode })).await?.parents;
+            pending.extend(parents.into_iter().filter(|parent| above.insert(*parent)));
+        }
+        Ok(above.contains(&directory))
     }
 
     pub(super) fn timeout(&self) -> Duration {

@@ -5,8 +5,7 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::rc::Rc;
 
-use super::row_hash::{OWN_ROWS, RowHash};
-use super::{Batch, StoreFault};
+use super::{Batch, FrozenState, StoreFault, Visit};
 
 #[derive(Default)]
 struct Contents {
@@ -85,15 +84,6 @@ impl MemoryStore {
         inner.since_flush.push(batch.clone());
     }
 
-    pub(super) fn hash(&self) -> u64 {
-        let mut hash = RowHash::default();
-        self.scan(&[], Some(OWN_ROWS), &mut |key, value| {
-            hash.add(key, value);
-            true
-        });
-        hash.finish()
-    }
-
     /// Corrupts a row in a way that no checksum detects.
     pub fn forge(&self, prefix: &[u8]) {
         let inner = &mut *self.0.borrow_mut();
@@ -118,5 +108,16 @@ impl MemoryStore {
         inner.durable = inner.live.clone();
         inner.since_flush.clear();
         inner.rotten = false;
+    }
+}
+
+/// Nothing runs beside a job in a simulation, so the map itself stands still for it.
+impl FrozenState for MemoryStore {
+    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StoreFault> {
+        self.check().map(|()| MemoryStore::get(self, key))
+    }
+
+    fn scan(&self, start: &[u8], end: Option<&[u8]>, visit: &mut Visit<'_>) -> Result<(), StoreFault> {
+        self.check().map(|()| MemoryStore::scan(self, start, end, visit))
     }
 }

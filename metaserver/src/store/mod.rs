@@ -22,6 +22,7 @@ use thiserror::Error;
 use tokio::sync::oneshot;
 
 use self::memory::MemoryStore;
+use self::row_hash::{OWN_ROWS, RowHash};
 
 /// The state can no longer be read or written: the replica stops rather than guess.
 #[derive(Debug, Error, Clone)]
@@ -36,6 +37,18 @@ pub type Visit<'a> = dyn FnMut(&[u8], &[u8]) -> bool + 'a;
 
 /// A hash that is being taken.
 pub type Hashing = oneshot::Receiver<Result<u64, StoreFault>>;
+
+/// The state at one instant. Reads may be nested, and fail only on damage.
+pub trait FrozenState {
+    /// See [`StateStore::get`].
+    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StoreFault>;
+
+    /// See [`StateStore::scan`].
+    fn scan(&self, start: &[u8], end: Option<&[u8]>, visit: &mut Visit<'_>) -> Result<(), StoreFault>;
+}
+
+/// A long read of the state.
+pub type FrozenJob = Box<dyn FnOnce(&dyn FrozenState) + Send>;
 
 /// A persistent store. The contract of each method is documented on [`StateStore`].
 pub trait DiskStore {
@@ -66,11 +79,11 @@ pub trait DiskStore {
     /// No thread could be started.
     fn tidy(&self, platform: &Platform) -> Result<(), StoreFault>;
 
-    /// See [`StateStore::hash`].
+    /// See [`StateStore::read_frozen`].
     ///
     /// # Errors
     /// No thread could be started.
-    fn hash(&self, platform: &Platform) -> Result<Hashing, StoreFault>;
+    fn read_frozen(&self, platform: &Platform, job: FrozenJob) -> Result<(), StoreFault>;
 
     /// See [`StateStore::close`].
     fn close(&self, platform: &Platform);
@@ -168,13 +181,29 @@ impl StateStore {
     /// # Errors
     /// No thread could be started.
     pub fn hash(&self, platform: &Platform) -> Result<Hashing, StoreFault> {
+        let (done, hashing) = oneshot::channel();
+        let job = move |state: &dyn FrozenState| {
+            let mut hash = RowHash::default();
+            let scanned = state.scan(&[], Some(OWN_ROWS), &mut |key, value| {
+                hash.add(key, value);
+                true
+            });
+            // The replica waits for it, unless it has stopped.
+            let _ = done.send(scanned.map(|()| hash.finish()));
+        };
+        self.read_frozen(platform, Box::new(job)).map(|()| hashing)
+    }
+
+    /// Starts `job` on the state as it is now; it does not see later writes. On disk it gets a thread of its own.
+    ///
+    /// # Errors
+    /// No thread could be started.
+    pub fn read_frozen(&self, platform: &Platform, job: FrozenJob) -> Result<(), StoreFault> {
         match self {
-            StateStore::Disk(store) => store.hash(platform),
+            StateStore::Disk(store) => store.read_frozen(platform, job),
             StateStore::Memory(store) => {
-                let (done, hashing) = oneshot::channel();
-                // The replica waits for it, unless it has stopped.
-                let _ = done.send(store.check().map(|()| store.hash()));
-                Ok(hashing)
+                job(store);
+                Ok(())
             }
         }
     }

@@ -22,12 +22,10 @@ use rocksdb::{
     BlockBasedOptions, Cache, CompactOptions, DB, DBCompressionType, Options, ReadOptions, Snapshot, WriteBatch,
     WriteOptions,
 };
-use tokio::sync::oneshot;
 
 use super::hot::{self, HotRows};
 use super::manifest;
-use super::row_hash::{OWN_ROWS, RowHash};
-use super::{Batch, DiskStore, Hashing, StoreFault, Visit};
+use super::{Batch, DiskStore, FrozenJob, FrozenState, StoreFault, Visit};
 
 /// Bytes of block cache.
 const CACHE_BYTES: usize = 16 << 20;
@@ -234,20 +232,18 @@ impl DiskStore for RocksStore {
         Box::new(move || db?.flush().map_err(|error| fault("flush", error)))
     }
 
-    fn hash(&self, platform: &Platform) -> Result<Hashing, StoreFault> {
+    fn read_frozen(&self, platform: &Platform, job: FrozenJob) -> Result<(), StoreFault> {
         let db = self.db()?;
-        let (done, hashing) = oneshot::channel();
         let (begun, is_begun) = std::sync::mpsc::channel();
         let job = move || {
             let snapshot = db.snapshot();
             // Sending fails only if the replica has stopped.
             let _ = begun.send(());
-            let _ = done.send(hash_of(&snapshot));
+            job(&snapshot);
         };
-        platform.blocking_pool().start_thread("state-hash", job).map_err(|error| fault("hash", error))?;
+        platform.blocking_pool().start_thread("state-read", job).map_err(|error| fault("read", error))?;
         // Block until the snapshot exists, so that no write gets in before it. Taking it needs no IO.
-        is_begun.recv().map_err(|error| fault("hash", error))?;
-        Ok(hashing)
+        is_begun.recv().map_err(|error| fault("read", error))
     }
 
     fn close(&self, platform: &Platform) {
@@ -283,18 +279,24 @@ impl DiskStore for RocksStore {
     }
 }
 
-fn hash_of(snapshot: &Snapshot) -> Result<u64, StoreFault> {
-    let mut options = ReadOptions::default();
-    options.set_iterate_upper_bound(OWN_ROWS);
-    options.fill_cache(false);
-    let (mut hash, mut rows) = (RowHash::default(), snapshot.raw_iterator_opt(options));
-    rows.seek_to_first();
-    while let Some((key, value)) = rows.item() {
-        hash.add(key, value);
-        rows.next();
+impl FrozenState for Snapshot<'_> {
+    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StoreFault> {
+        Snapshot::get(self, key).map_err(|error| fault("get", error))
     }
-    rows.status().map_err(|error| fault("hash", error))?;
-    Ok(hash.finish())
+
+    fn scan(&self, start: &[u8], end: Option<&[u8]>, visit: &mut Visit<'_>) -> Result<(), StoreFault> {
+        let mut options = ReadOptions::default();
+        if let Some(end) = end {
+            options.set_iterate_upper_bound(end);
+        }
+        options.fill_cache(false);
+        let mut rows = self.raw_iterator_opt(options);
+        rows.seek(start);
+        while rows.item().is_some_and(|(key, value)| visit(key, value)) {
+            rows.next();
+        }
+        rows.status().map_err(|error| fault("scan", error))
+    }
 }
 
 fn write<'a>(db: &DB, rows: impl Iterator<Item = (&'a [u8], Option<&'a [u8]>)>) -> Result<(), StoreFault> {

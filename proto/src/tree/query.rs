@@ -15,7 +15,7 @@ pub struct AskTree {
     /// Checked by `Lookup` and `List`.
     #[prost(message, required, tag = "2")]
     pub caller: Caller,
-    #[prost(oneof = "Question", tags = "10,11,12,13,14,15,16,17,18,19")]
+    #[prost(oneof = "Question", tags = "10,11,12,13,14,15,16,17,18,19,20,21")]
     pub question: Option<Question>,
 }
 
@@ -45,6 +45,11 @@ pub enum Question {
     Poll(AskOrphans),
     #[prost(message, tag = "19")]
     Status(AskStatus),
+    /// The directories in which an inode has a name.
+    #[prost(message, tag = "20")]
+    Parents(AskInode),
+    #[prost(message, tag = "21")]
+    Check(AskCheck),
 }
 
 /// Names an inode.
@@ -100,6 +105,14 @@ pub struct AskOrphans {
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct AskStatus {}
 
+/// Starts a consistency check, or asks for its report.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct AskCheck {
+    /// Drawn by the caller, and the same until it has the report.
+    #[prost(uint64, tag = "1")]
+    pub id: u64,
+}
+
 /// The answer; only the fields of the question are filled.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct TreeView {
@@ -133,6 +146,12 @@ pub struct TreeView {
     pub poll: Option<Poll>,
     #[prost(message, optional, tag = "12")]
     pub status: Option<TreeStatus>,
+    /// Inode numbers.
+    #[prost(uint64, repeated, tag = "13")]
+    pub parents: Vec<u64>,
+    /// Absent until the check has ended.
+    #[prost(message, optional, tag = "14")]
+    pub check: Option<CheckReport>,
 }
 
 /// An entry of a directory.
@@ -214,4 +233,23 @@ pub struct TreeStatus {
     /// Removed subtrees or deleted snapshots are still being worked off.
     #[prost(bool, tag = "8")]
     pub is_freeing: bool,
+}
+
+/// What the consistency check of a tree has found.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct CheckReport {
+    #[prost(uint64, tag = "1")]
+    pub problem_count: u64,
+    /// The first 100.
+    #[prost(string, repeated, tag = "2")]
+    pub problems: Vec<String>,
+    /// Orphans that no live mount holds back, and that the leader has yet to purge.
+    #[prost(uint64, tag = "3")]
+    pub unheld_orphans: u64,
+    /// Directories that hold more than their quota.
+    #[prost(uint64, tag = "4")]
+    pub over_quota: u64,
+    /// What the tree's rows take in a Raft snapshot.
+    #[prost(uint64, tag = "5")]
+    pub metadata_bytes: u64,
 }

@@ -5,12 +5,14 @@ use std::time::Duration;
 use admin_api::error::{ApiError, ApiResult};
 use admin_api::routes::Handle;
 use admin_api::trees::{
-    CreateTree, GetTree, IssueMountCredentials, ListTrees, MountCredentials, Tree, TreeList, TreeTotals,
+    CheckTree, CreateTree, GetTree, IssueMountCredentials, ListTrees, MountCredentials, Tree, TreeCheck, TreeList,
+    TreeTotals,
 };
 use client::file::remote::TreeClient;
 use client::object::api::ObjectError;
 use proto::rows::BucketKind;
 use proto::tree::errno::Errno;
+use proto::tree::query::CheckReport;
 
 use super::AdminCall;
 use super::buckets::{bucket_name, refused};
@@ -66,5 +68,19 @@ impl Handle<ListTrees> for AdminCall {
             }
         }
         Ok(TreeList { schema: 1, trees })
+    }
+}
+
+impl Handle<CheckTree> for AdminCall {
+    async fn handle(&self, CheckTree { bucket, id }: CheckTree) -> ApiResult<TreeCheck> {
+        let Tree { bucket, number, .. } = self.handle(GetTree { bucket }).await?;
+        match TreeClient::new(self.meta().clone(), number, STATUS_TIMEOUT).check(id).await {
+            Ok(Some(CheckReport { problem_count, problems, unheld_orphans, over_quota, metadata_bytes })) => {
+                Ok(TreeCheck { done: true, problem_count, problems, unheld_orphans, over_quota, metadata_bytes })
+            }
+            Ok(None) => Ok(TreeCheck::default()),
+            Err(Errno::Stale) => Err(ApiError::not_found(format!("no bucket {bucket}"))),
+            Err(errno) => Err(ApiError::unavailable(format!("bucket {bucket}: {errno}"))),
+        }
     }
 }

@@ -11,6 +11,7 @@ pub(super) mod removal;
 mod removal_impact;
 mod status;
 mod trash;
+mod tree_checks;
 mod trees;
 pub(super) mod uploads;
 mod volume_keys;

@@ -9,12 +9,14 @@ use proto::meta::ChunkEntry;
 use proto::query::{Ask, ListedAccessKey, ListedPart, Query, View};
 use proto::rows::{AccessKeyRow, BlobRef, BlobRow, BodyRow, BucketRow, ObjectRow, PartRow, UploadRow};
 use proto::service::{class, code};
+use proto::tree::query::Question;
 use proto::volume::VolumeRow;
 use types::ids::{BlobId, ChunkId, Partition};
 
 use super::removal::safety;
 use super::status::{StatusCache, disk_entries};
 use super::trash::list_trash;
+use super::tree_checks::TreeChecks;
 use super::uploads::unfinished_uploads;
 use super::volumes::VolumeWatch;
 use super::{listing, trees};
@@ -29,12 +31,18 @@ use crate::server::parts::Parts;
 pub(crate) struct Queries {
     parts: Rc<Parts>,
     volume_watch: Rc<VolumeWatch>,
+    tree_checks: TreeChecks,
     pub status: StatusCache,
 }
 
 impl Queries {
     pub(super) fn new(parts: &Rc<Parts>, volume_watch: &Rc<VolumeWatch>) -> Queries {
-        Queries { parts: Rc::clone(parts), volume_watch: Rc::clone(volume_watch), status: StatusCache::default() }
+        Queries {
+            parts: Rc::clone(parts),
+            volume_watch: Rc::clone(volume_watch),
+            tree_checks: TreeChecks::default(),
+            status: StatusCache::default(),
+        }
     }
 
     pub(crate) async fn query(&self, query: Query) -> Result<View, MetaServerError> {
@@ -74,6 +82,9 @@ impl Queries {
                 for (_, value) in txn.scan_prefix(&[keys::table::BUCKET], usize::MAX)? {
                     view.buckets.push(BucketRow::from_bytes(&value)?);
                 }
+            }
+            Some(Ask::Tree(ask)) if let Some(Question::Check(check)) = ask.question => {
+                view = self.tree_checks.poll(context, (ask.bucket, check.id))?;
             }
             Some(Ask::Tree(ask)) => view = trees::answer(context, &ask)?,
             Some(Ask::Object(ask)) if is_tree(&txn, ask.bucket)? => view = trees::object(context, &ask)?,

@@ -1,0 +1,41 @@
+//! Warnings before trees outgrow a Raft snapshot. `tests/files/test_snapshot_size.py` measures the figures.
+
+use admin_api::trees::TreeTotals;
+
+/// The leader does nothing else while it builds a snapshot, and must be done before its followers call an election.
+const SNAPSHOT_BYTES_MAX: u64 = 100_000_000;
+/// What a file with one piece in a chunk adds to a snapshot.
+const INODE_BYTES: u64 = 400;
+const WARN_ABOVE_PERCENT: u64 = 80;
+
+/// Goes by the number of inodes, which is known without a scan.
+pub(super) fn inode_warning(trees: &[TreeTotals]) -> Option<String> {
+    warning(trees.iter().map(|tree| tree.inodes).sum(), SNAPSHOT_BYTES_MAX / INODE_BYTES, "inodes")
+}
+
+/// Goes by the bytes that a check has counted.
+pub(super) fn size_warning(metadata_bytes: u64) -> Option<String> {
+    warning(metadata_bytes, SNAPSHOT_BYTES_MAX, "bytes of metadata")
+}
+
+fn warning(count: u64, limit: u64, unit: &str) -> Option<String> {
+    (count > limit * WARN_ABOVE_PERCENT / 100).then(|| {
+        format!(
+            "trees hold {count} {unit}, and {limit} are safe. Beyond that, filling a metadata replica that is new or far \
+             behind may stall the leader until it is voted out"
+        )
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{TreeTotals, inode_warning, size_warning};
+
+    #[test]
+    fn trees_are_warned_of_before_they_reach_the_limit_together() {
+        let tree = |inodes| TreeTotals { inodes, ..TreeTotals::default() };
+        assert!(inode_warning(&[tree(200_000)]).is_none());
+        assert!(inode_warning(&[tree(200_000), tree(1)]).is_some_and(|text| text.contains("250000 are safe")));
+        assert!(size_warning(80_000_000).is_none() && size_warning(80_000_001).is_some());
+    }
+}
