@@ -86,6 +86,9 @@ pub fn run(seed: u64, options: &Options) -> Report {
     let mut shape = Shape::draw_with(seed, &options.injected, options.profile, options.trace_events, options.volumes);
     if options.files {
         shape.have_files();
+        if !options.volumes {
+            (shape.work.volumes, shape.rates.owner) = (None, None);
+        }
     }
     tracing::info!("{shape:#?}");
     // This is the owning handle: dropping it ends everything in the simulation.
@@ -174,6 +177,8 @@ async fn story(cluster: Rc<Cluster>) {
     tracing::info!("LIVENESS: the faults stop");
     cluster.log_event("the faults stop");
     clock.sleep(CALM).await;
+    // Mounts would only work on without faults while the scrub is waited for.
+    cluster.stopping.set(cluster.shape.work.files);
     if faults.rot().await {
         // Two scrub cycles, because data may have rotted just after it was scrubbed.
         clock.sleep(cluster.shape.scrub * 2 + CALM).await;

@@ -433,6 +433,10 @@ impl Shape {
     pub fn have_files(&mut self) {
         let draw = Draw::new(self.seed ^ 0x6669_6c65);
         self.work.files = true;
+        if self.rates.rot.is_some() {
+            // The seed waits for two cycles after its mounts have stopped.
+            self.scrub = Duration::from_secs(8);
+        }
         self.times.session_silent = draw.millis(4000, 8000);
         self.rates.crash_client = rate(&draw, 0.7, 4, 15);
         self.rates.split_owner = rate(&draw, 0.7, 6, 20);

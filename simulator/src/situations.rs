@@ -113,5 +113,13 @@ pub const FAULTS: &[&str] = &[
 ];
 
 /// Situations of the file workload, which runs only with `--files`.
-pub const FILES: &[&str] =
-    &["file operation fails with EIO", "file operation has an unknown outcome", "unlinked file is read"];
+pub const FILES: &[&str] = &[
+    "file operation fails with EIO",
+    "file operation has an unknown outcome",
+    "unlinked file is read",
+    "mount finds a name taken",
+    "directory is not moved below itself",
+    "quota refuses a change",
+    "lock is refused",
+    "lock ends with its session",
+];

@@ -256,6 +256,9 @@ impl Replica {
                     }
                     is_hash_due = self.is_hash_due(core, command.now_ms);
                     let outcome = apply(&mut txn, &command)?;
+                    if let Some(observer) = &*self.0.observer.borrow() {
+                        observer(entry.index, &command, &outcome);
+                    }
                     if let Some(waiter) = self.waiter(core, &entry.context) {
                         outcomes.push((waiter, Box::new(outcome)));
                     }

@@ -107,6 +107,9 @@ pub enum StartError {
     Damaged(String),
 }
 
+/// Takes the log index, the command and its outcome. It must not call the replica.
+pub type ApplyObserver = Box<dyn Fn(u64, &Command, &Outcome)>;
+
 pub(super) type Waiter = oneshot::Sender<Result<Box<Outcome>, ReplicaError>>;
 pub(super) type ReadWaiter = oneshot::Sender<Result<(), ReplicaError>>;
 
@@ -225,6 +228,8 @@ pub(super) struct ReplicaShared {
     pub(super) saw_unknown_sender: Cell<bool>,
     /// Rises whenever rows of disks may have changed in the state.
     pub(super) disk_changes: Cell<u64>,
+    /// See [`Replica::observe_applied`].
+    pub(super) observer: RefCell<Option<ApplyObserver>>,
     /// See [`Replica::hashed`].
     pub(super) hashed: RefCell<Option<Hashed>>,
     /// Alive while the log's writer or its segment prewriter is.
@@ -246,6 +251,11 @@ impl Replica {
         }
         drop(core);
         self.0.work.notify_one();
+    }
+
+    /// Shows `observer` each command that this replica applies from now on, before its proposer learns the outcome.
+    pub fn observe_applied(&self, observer: ApplyObserver) {
+        self.0.observer.replace(Some(observer));
     }
 
     /// Proposes a command and waits until it is applied here.

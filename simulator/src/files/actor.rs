@@ -8,13 +8,14 @@ use client::file::dirty::Position;
 use client::file::handle::{Handle, IO_LEN_MAX};
 use client::file::mount::Mount;
 use client::file::remote::{FOR_EVER, Result, TreeClient};
-use futures_util::future::{join, join_all};
+use futures_util::future::{join_all, join3};
 use proto::tree::change::{Action, Change, RenameMode, SnapshotName};
 use proto::tree::errno::Errno;
 use proto::tree::query::{Question, TreeView};
 use proto::tree::rows::Attributes;
 
 use super::history::Directory;
+use super::racer::Racer;
 use crate::checkers::Checker;
 use crate::cluster::{Cluster, Running};
 use crate::inspect;
@@ -37,7 +38,7 @@ pub async fn run(cluster: Rc<Cluster>, layers: Layers) {
         }
     };
     let turns = join_all(cluster.files.directories.iter().map(|directory| actor.take_turns(directory)));
-    join(turns, actor.append_records()).await;
+    join3(turns, actor.append_records(), actor.race()).await;
     actor.judge("unmounting", actor.mount.stop().await);
 }
 
@@ -95,9 +96,25 @@ impl<'a> FileActor<'a> {
         self.mount.tree().manage(Action::DeleteSnapshot(SnapshotName { name })).await
     }
 
+    /// Runs the check of `bixi fsck`, which must find nothing at any time.
+    pub async fn fsck(&self) -> Result<()> {
+        let id = self.cluster.draw.word();
+        let mut report = loop {
+            if let Some(report) = self.mount.tree().check(id).await? {
+                break report;
+            }
+        };
+        self.report(report.problems.pop().map(|what| format!("fsck: {what}")));
+        Ok(())
+    }
+
     /// Pauses, and returns whether to go on.
     async fn think(&self) -> bool {
-        self.sleep(self.cluster.draw.wait(THINK)).await;
+        self.pause(self.cluster.draw.wait(THINK)).await
+    }
+
+    async fn pause(&self, duration: Duration) -> bool {
+        self.sleep(duration).await;
         !self.cluster.stopping.get() && self.cluster.violations().is_empty()
     }
 
@@ -109,6 +126,13 @@ impl<'a> FileActor<'a> {
             Err(Errno::Io) => self.cluster.situation("file operation fails with EIO"),
             Err(Errno::NoSpace) => self.cluster.check_no_space_error(what, &Errno::NoSpace),
             Err(errno) => self.report(Some(format!("{what} failed: {errno}"))),
+        }
+    }
+
+    async fn race(&self) {
+        let mut racer = Racer::new(self.cluster, &self.mount);
+        while self.pause(racer.until_next_round()).await {
+            self.judge("a call in the shared directory", racer.round().await);
         }
     }
 
@@ -154,6 +178,7 @@ impl<'a> FileActor<'a> {
                 directory.snapshot.replace(Some((snapshot.name, plain)));
                 Ok(())
             }
+            8 if draw.chance(0.3) => self.fsck().await,
             3..8 => {
                 if let Some(file) = open.take() {
                     self.verify_open(file, &plain).await?;

@@ -11,12 +11,14 @@ use tree::mode;
 use types::names::BucketName;
 
 use super::actor::FileActor;
+use super::racer::Racer;
 use crate::cluster::Cluster;
 use crate::inspect;
 use crate::layers::Layers;
 use crate::real_tree::RealTree;
 
 const LOG: &str = "log";
+const SHARED: &str = "shared";
 /// Without faults, dead mounts are forgotten and space is freed within this time.
 const IDLE_WITHIN_SECONDS: u64 = 90;
 
@@ -30,6 +32,8 @@ pub async fn create(cluster: &Cluster, layers: &Layers) -> std::result::Result<(
     for (index, directory) in files.directories.iter().enumerate() {
         directory.inode.set(mount.create(&root, new(&index.to_string(), mode::DIRECTORY)).await?.inode);
     }
+    let shared = mount.create(&root, new(SHARED, mode::DIRECTORY)).await?.inode;
+    files.shared.borrow_mut().watch(shared);
     files.log.set(mount.create(&root, new(LOG, mode::FILE)).await?.inode);
     Ok(mount.stop().await?)
 }
@@ -39,6 +43,8 @@ pub async fn finish(cluster: &Cluster, layers: &Layers) -> Result<()> {
     let actor = FileActor::start(cluster, layers).await?;
     let (files, mount) = (&cluster.files, &actor.mount);
     wait_until_idle(&actor).await?;
+    Racer::new(cluster, mount).verify_all().await?;
+    actor.fsck().await?;
     for directory in &files.directories {
         actor.verify(directory).await?;
         actor.verify_snapshot(directory).await?;
@@ -46,7 +52,7 @@ pub async fn finish(cluster: &Cluster, layers: &Layers) -> Result<()> {
         actor.report(mount.wrong_count(directory.inode.get(), &plain).await?);
     }
     actor.report(files.judge_log(&mount.read(&mount.attributes(files.log.get()).await?).await?));
-    for name in (0..files.directories.len()).map(|index| index.to_string()).chain([LOG.to_owned()]) {
+    for name in (0..files.directories.len()).map(|index| index.to_string()).chain([LOG, SHARED].map(str::to_owned)) {
         mount.tree().manage(Action::RemoveAll(Dentry::new(ROOT, name))).await?;
     }
     for snapshot in mount.tree().status().await?.snapshots {

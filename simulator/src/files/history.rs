@@ -4,7 +4,9 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 
 use client::meta::MetaClient;
+use proto::meta::{Command, Outcome};
 
+use super::log_checker::LogChecker;
 use crate::plain_tree::PlainTree;
 
 /// The expected state of the tree bucket.
@@ -12,6 +14,8 @@ use crate::plain_tree::PlainTree;
 pub struct Files {
     pub(super) bucket: Cell<u64>,
     pub(super) directories: [Directory; 3],
+    /// The directory in which all mounts race.
+    pub(super) shared: RefCell<LogChecker>,
     /// The inode to which all mounts append.
     pub(super) log: Cell<u64>,
     /// For each record, by its number, whether the append was acknowledged.
@@ -40,6 +44,11 @@ pub(super) struct DirectoryLease<'a> {
 }
 
 impl Files {
+    /// What is wrong with the outcome of an entry of the Raft log that a replica has just applied.
+    pub fn judge_entry(&self, index: u64, command: &Command, outcome: &Outcome) -> Option<String> {
+        self.shared.borrow_mut().on_applied(index, command, outcome).err()
+    }
+
     /// What is wrong with the final content of the log, which consists of big-endian record numbers.
     pub(super) fn judge_log(&self, bytes: &[u8]) -> Option<String> {
         let (records, (numbers, rest)) = (self.records.borrow(), bytes.as_chunks::<8>());

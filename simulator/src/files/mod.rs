@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! /0, /1, /2   mounts take turns in each directory; every result is compared with a plain tree
+//! /shared      all mounts race for names, locks and quotas; a plain tree follows the Raft log
 //! /log         all mounts append at once; an acknowledged record is there exactly once
 //! ```
 //!
@@ -11,3 +12,6 @@
 pub mod actor;
 pub mod driver;
 pub mod history;
+mod log_checker;
+mod model;
+mod racer;

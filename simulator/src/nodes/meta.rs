@@ -60,6 +60,7 @@ pub async fn run(cluster: Rc<Cluster>, platform: Platform, index: usize) {
     let serving: Rc<RefCell<Option<MetaServer>>> = Rc::default();
     loop {
         let Some(server) = start(&cluster, &platform, index, &peers, &config).await else { return };
+        check_applied_entries(&cluster, &server);
         cluster.has_started_now(index);
         cluster.serves_meta(index, server.clone());
         if serving.replace(Some(server.clone())).is_none() {
@@ -85,6 +86,17 @@ pub async fn run(cluster: Rc<Cluster>, platform: Platform, index: usize) {
         }
         platform.cover("replica that stopped is started again");
     }
+}
+
+fn check_applied_entries(cluster: &Rc<Cluster>, server: &MetaServer) {
+    let cluster = Rc::downgrade(cluster);
+    server.replica().observe_applied(Box::new(move |index, command, outcome| {
+        if let Some(cluster) = cluster.upgrade()
+            && let Some(what) = cluster.files.judge_entry(index, command, outcome)
+        {
+            cluster.violated(Checker::Files, what);
+        }
+    }));
 }
 
 fn handler(serving: &Rc<RefCell<Option<MetaServer>>>) -> Handler {
