@@ -11,6 +11,7 @@ import subprocess
 import botocore.exceptions
 import pytest
 
+import nfs
 from harness import Server, free_port, noise, wait_for
 from mounts import Tree
 from nbd import ENOSPC, Nbd, NbdError
@@ -245,3 +246,23 @@ def test_write_to_a_mount_fails_when_the_disk_is_full_and_space_comes_back(small
             wait_for("space comes back", lambda: subprocess.run(again).returncode == 0, pause=1)
     finally:
         server.stop()
+
+
+def test_write_by_nfs_fails_when_the_disk_is_full_and_space_comes_back(small_disk, tmp_path):
+    with nfs.NfsServer(tmp_path / "server", dirs=[small_disk / "data"]) as server, Tree(server) as tree:
+        client, block, count = nfs.Client(server), body(1), 0
+        root = client.mount(f"/{tree.name}")
+        large, again = client.create(root, "large"), client.create(root, "again")
+
+        def write(file, index):
+            return nfs.status(client.write, file, index * len(block), block, [nfs.UNSTABLE, nfs.FILE_SYNC][index % 2])
+
+        while (status := write(large, count)) == "OK":
+            count += 1
+        assert status == "NOSPC"
+        client.commit(large)
+        assert client.stat(large).size == count * len(block) > 0
+        assert all(client.read(large, index * len(block)) == block for index in range(count))
+        tree.fsck()
+        client.call(nfs.Op.REMOVE, root, "large")
+        wait_for("space comes back", lambda: all(write(again, index) == "OK" for index in range(20)), pause=1)
