@@ -14,6 +14,7 @@ import tempfile
 sys.path.insert(0, str(pathlib.Path(__file__).parent.parent))
 
 import harness  # noqa: E402
+import nfs  # noqa: E402
 from nbd import Nbd  # noqa: E402
 
 SIZES = [0, 1, 100, 4096, 8192, 8193, 70_000, 300_000, 1 << 20, (3 << 20) + 17]
@@ -31,7 +32,7 @@ def body(number: int) -> bytes:
 
 def server(root: pathlib.Path) -> harness.Server:
     nbd = f"127.0.0.1:{harness.free_port()}"
-    running = harness.Server(root, [root / f"d{number}" for number in (1, 2, 3)], ("--nbd-addr", nbd))
+    running = nfs.NfsServer(root, "--nbd-addr", nbd, dirs=[root / f"d{number}" for number in (1, 2, 3)])
     running.nbd = nbd
     return running
 
@@ -157,6 +158,53 @@ def check_later(running):
         assert client.get_object(Bucket="trashed", Key=str(size))["Body"].read() == pattern("trashed", size)
 
 
+# Since this level there are tree buckets.
+TREES = 10
+FILE_BEFORE = [(0, "file", 300_000), (MIB, "behind a hole", 5000)]
+FILE_AFTER = [(100_000, "overwritten", 20_000)]
+FILE_SIZE = MIB + 5000
+
+
+def fill_tree(running):
+    tell(running, "bucket", "create", "tree", "--kind", "tree")
+    running.client().put_object(Bucket="tree", Key="s3/small", Body=b"inline", Metadata={"colour": "red"})
+    client = nfs.Client(running)
+    root = client.mount("/tree")
+    directory = client.mkdir(root, "dir")
+    file = client.create(directory, "file", mode=0o640)
+    for offset, seed, size in FILE_BEFORE:
+        client.write(file, offset, pattern(seed, size))
+    client.write(client.create(directory, "removed"), 0, pattern("removed", 30_000))
+    client.call(nfs.Op.LINK, file, root, "link")
+    client.call(nfs.Op.SYMLINK, root, "symlink", nfs.sattr(), "dir/file")
+    tell(running, "fs", "quota", "tree/dir", "--bytes", "2M")
+    tell(running, "fs", "snapshots", "tree", "--take", "before")
+    for offset, seed, size in FILE_AFTER:
+        client.write(file, offset, pattern(seed, size))
+    client.call(nfs.Op.REMOVE, directory, "removed")
+
+
+def check_tree(running):
+    s3, client = running.client(), nfs.Client(running)
+    for key, content in {
+        "s3/small": b"inline",
+        "dir/file": image(FILE_BEFORE + FILE_AFTER)[:FILE_SIZE],
+        ".snap/before/link": image(FILE_BEFORE)[:FILE_SIZE],
+        ".snap/before/dir/removed": pattern("removed", 30_000),
+    }.items():
+        assert s3.get_object(Bucket="tree", Key=key)["Body"].read() == content, key
+    assert s3.head_object(Bucket="tree", Key="s3/small")["Metadata"] == {"colour": "red"}
+    root = client.mount("/tree")
+    assert sorted(name for _, name, _ in client.entries(root)) == [b".", b"..", b"dir", b"link", b"s3", b"symlink"]
+    link = client.stat(client.lookup(root, "link"))
+    assert (link.mode, link.links, link.uid) == (0o640, 2, 1000)
+    assert client.call(nfs.Op.READLINK, client.lookup(root, "symlink"))[1] == b"dir/file"
+    usage = json.loads(tell(running, "fs", "usage", "tree/dir", "--output", "json"))
+    assert (usage["bytes"], usage["files"], usage["quota_bytes"]) == (FILE_SIZE, 1, 2 * MIB)
+    check = json.loads(running.command("fsck", "--output", "json").stdout)["trees"][0]["check"]
+    assert check["done"] and check["problems"] == []
+
+
 if __name__ == "__main__":
     with tempfile.TemporaryDirectory() as name:
         root = pathlib.Path(name)
@@ -166,6 +214,7 @@ if __name__ == "__main__":
         check(running.client())
         fill_later(running)
         fill_trashed(running)
+        fill_tree(running)
         # Killed, not stopped: the store must be opened by recovery.
         running.kill()
         subprocess.run(["tar", "-C", root, "-czSf", pathlib.Path(sys.argv[1]).absolute(), "d1", "d2", "d3"], check=True)

@@ -24,5 +24,7 @@ def test_a_store_of_every_landed_version_opens(version, tmp_path):
                 make_store.check_later(server)
             if int(version[1:].split(".")[0]) >= make_store.TRASHED:
                 make_store.check_trashed(server)
+            if int(version[1:].split(".")[0]) >= make_store.TREES:
+                make_store.check_tree(server)
         finally:
             assert server.stop() == 0
