@@ -57,7 +57,7 @@ TEST_SECONDS ?= 900
 PACKAGES := clang libclang-dev cmake make pkg-config protobuf-compiler fuse3 python3-venv curl ca-certificates gcc g++ \
             e2fsprogs xfsprogs iproute2 nftables faketime libnbd-bin qemu-utils fio libacl1-dev rsync git
 
-.PHONY: help setup rocksdb build quick faultdev posix-suites run test test-long check collect programs unit fuzz-smoke sim-smoke e2e e2e-long sim sim-mixed sim-mutants previous soak figures scale bench fuzz venv guest clean-data
+.PHONY: help setup rocksdb build quick faultdev posix-suites run test test-long check ruff collect programs unit fuzz-smoke sim-smoke e2e e2e-long sim sim-mixed sim-mutants previous soak figures scale bench fuzz venv guest clean-data
 
 help:
 	@sed -n 's/^#   //p' Makefile
@@ -122,7 +122,7 @@ run: setup build
 test: setup
 	@report=()
 	step() { local since=$$SECONDS; $(MAKE) --no-print-directory "$$1"; report+=("$$(printf '%5d s  %s' $$((SECONDS - since)) "$$1")"); }
-	for one in rocksdb guest check collect unit fuzz-smoke sim-smoke e2e; do step "$$one"; done
+	for one in rocksdb guest check ruff collect unit fuzz-smoke sim-smoke e2e; do step "$$one"; done
 	printf '%s\n' "$${report[@]}"
 	if [ "$$SECONDS" -gt "$(TEST_SECONDS)" ]; then
 	  echo "make test: WARNING: took $$SECONDS s, $(TEST_SECONDS) s are allowed: mark the slowest tests \`long\`, or make them quicker"
@@ -130,7 +130,7 @@ test: setup
 	echo "make test: all good"
 
 test-long: setup
-	@for one in rocksdb guest check collect unit fuzz-smoke; do $(MAKE) --no-print-directory "$$one"; done
+	@for one in rocksdb guest check ruff collect unit fuzz-smoke; do $(MAKE) --no-print-directory "$$one"; done
 	$(MAKE) --no-print-directory sim-smoke SIM_SECONDS=300
 	$(MAKE) --no-print-directory e2e-long
 	echo "make test-long: all good"
@@ -170,6 +170,9 @@ posix-suites:
 	  [ -x "$(CARGO_TARGET_DIR)/suites/bin/$${suite%@*}" ] || CARGO_PROFILE_DEV_DEBUG=0 \
 	    cargo install --quiet --debug --root "$(CARGO_TARGET_DIR)/suites" "$$suite"
 	done
+
+ruff: venv
+	@"$(VENV)/bin/ruff" check --no-cache --quiet .
 
 # A test file that cannot even be loaded is reported before anything is built.
 collect: venv

@@ -45,7 +45,7 @@ def test_the_others_reach_a_new_incarnation_when_it_leads(tmp_path):
                 break
             leading = next(node for node in nodes if node.name == leader(second))
             leading.kill()
-            wait_for("somebody else leads", lambda: leader(second) not in ("", leading.name))
+            wait_for("somebody else leads", lambda leading=leading: leader(second) not in ("", leading.name))
             leading.start()
         assert leader(second) == second.name
         for node in (first, third):

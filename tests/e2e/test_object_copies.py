@@ -1,6 +1,7 @@
 """`bixi object` with the names, files and lines that people have: what cannot be copied is named, and the rest is copied."""
 
 import http.server
+import itertools
 import json
 import os
 import pathlib
@@ -242,7 +243,7 @@ def test_copies_of_more_than_5_gib_go_by_parts(server):
         ranges.append((int(first), int(last) + 1))
     ranges.sort()
     assert ranges[0][0] == 0 and ranges[-1][1] == HugeObject.len_bytes
-    assert all(one[1] == other[0] for one, other in zip(ranges, ranges[1:])) and max(b - a for a, b in ranges) <= 5 << 30
+    assert all(one[1] == other[0] for one, other in itertools.pairwise(ranges)) and max(b - a for a, b in ranges) <= 5 << 30
     assert completed.count("<Part>") == len(ranges)
 
 

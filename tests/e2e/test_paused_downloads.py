@@ -3,6 +3,7 @@
 import time
 
 import pytest
+from botocore.exceptions import BotoCoreError
 
 from harness import Server, boto3_client, noise
 
@@ -56,7 +57,7 @@ def test_the_longest_paused_downloads_are_evicted(tmp_path, limit):
         others = [boto3_client(server.access, attempts=6) for _ in range(3)]
         for client in others:
             assert client.get_object(Bucket="bucket", Key="film")["Body"].read() == TEXT
-        with pytest.raises(Exception):
+        with pytest.raises(BotoCoreError):
             paused[0].read()
             paused[1].read()
         # A stop would wait for them.

@@ -10,7 +10,7 @@ import pytest
 RELEASED = pathlib.Path(__file__).parent.parent / "released"
 sys.path.insert(0, str(RELEASED))
 
-import collect  # noqa: E402
+import collect
 
 
 @pytest.fixture(scope="module")

@@ -202,9 +202,9 @@ def test_a_drain_that_is_taken_back_leaves_one_replica_that_can_move_again(tmp_p
         for is_waited_for in (False, True, False, True):
             (holder,) = holders()
             told(server, "disk", "drain", disk_in(server, holder))
-            wait_for("another replica begins", lambda: len(holders()) == 2 or holders() != [holder])
+            wait_for("another replica begins", lambda holder=holder: len(holders()) == 2 or holders() != [holder])
             if is_waited_for:
-                wait_for("the replica has moved", lambda: is_alone() and holders() != [holder])
+                wait_for("the replica has moved", lambda holder=holder: is_alone() and holders() != [holder])
             told(server, "disk", "undrain", disk_in(server, holder))
             wait_for("there is one again", is_alone)
         check(server, bodies)
@@ -348,7 +348,7 @@ def test_a_cluster_lives_on_without_the_node_that_founded_it(tmp_path):
         started.append(fifth)
         check(fifth, bodies)
         # Certificates are renewed by the remaining nodes.
-        rotated = subprocess.run([program(), "cluster", "rotate-certificates", "--data", str(second.dirs[0])], capture_output=True, text=True)
+        rotated = subprocess.run([program(), "cluster", "rotate-certificates", "--data", str(second.dirs[0])], capture_output=True, text=True, check=False)
         assert rotated.returncode == 0 and "node b" in rotated.stdout, rotated
         wait_for("the certificate is taken over", lambda: "certificates exchanged" in second.log.read_text())
         check(second, bodies)

@@ -75,11 +75,11 @@ def test_a_renewed_certificate_is_taken_up_and_a_broken_one_is_not(server, folde
 def test_a_certificate_without_names_is_refused_with_the_reason(tmp_path, folder):
     argv = [program(), "server", tmp_path / "disk", "--s3-addr", f"127.0.0.1:{free_port()}", "--admin-addr", f"127.0.0.1:{free_port()}"]
     argv += ["--tls-cert", folder / "old.pem", "--tls-key", folder / "old.key"]
-    done = subprocess.run(list(map(str, argv)), stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=60)
+    done = subprocess.run(list(map(str, argv)), stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=60, check=False)
     assert done.returncode == 1 and "subjectAltName" in done.stderr, done
     argv[-1] = folder / "first.key"
     argv[-3] = folder / "second.pem"
-    done = subprocess.run(list(map(str, argv)), stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=60)
+    done = subprocess.run(list(map(str, argv)), stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=60, check=False)
     assert done.returncode == 1 and "key" in done.stderr.lower(), done
 
 

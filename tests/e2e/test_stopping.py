@@ -24,7 +24,7 @@ def test_writes_of_nbd_clients_are_answered_or_cut_off_but_never_refused(tmp_pat
         for turn in range(3):
             acked, refused, going = {}, [], threading.Event()
 
-            def write(worker: int):
+            def write(worker: int, turn=turn, acked=acked, going=going, refused=refused):
                 client, number = Nbd(server.nbd).go("disk"), 0
                 try:
                     while True:

@@ -28,8 +28,8 @@ def test_guest_works_by_nfs_and_fuse_through_restarts(tmp_path):
             guest.wait_for("it has worked by NFS", lambda lines: ["working", "fuse0"] in lines)
             for name in ("nfs1", "fuse1"):
                 # The kill is aimed at the copy: a MKDIR that NFS repeats after a restart may find its own directory.
-                nfs = Client(server)
-                wait_for("it copies", lambda: status(nfs.mount, f"/{tree.name}/{name}/copy") == "NOTDIR", PATIENCE, 0.01)
+                nfs, copy = Client(server), f"/{tree.name}/{name}/copy"
+                wait_for("it copies", lambda nfs=nfs, copy=copy: status(nfs.mount, copy) == "NOTDIR", PATIENCE, 0.01)
                 server.kill()
                 server.start()
             nfs = Client(server)

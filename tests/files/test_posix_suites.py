@@ -22,7 +22,7 @@ expected_failures = []
 [dummy_auth]
 entries = [["nobody", "nogroup"], ["daemon", "daemon"], ["bin", "bin"]]
 """
-ALL = "close_open invalidate fsync fdatasync posix_fallocate punch_hole sendfile posix_fadvise copy_file_range".split()
+ALL = ["close_open", "invalidate", "fsync", "fdatasync", "posix_fallocate", "punch_hole", "sendfile", "posix_fadvise", "copy_file_range"]
 FSX = {
     "mmap": (2000, "nomsyncafterwrite = true\n[weights]\nmapread = 30\nmapwrite = 30\nclose_open = 1\n"),
     "holes": (2000, "[weights]\n" + "".join(f"{name} = 4\n" for name in ALL)),
@@ -32,7 +32,7 @@ FSX = {
 
 
 def suite(name, *argv):
-    return subprocess.run([target_dir() / "suites" / "bin" / name, *map(str, argv)], capture_output=True, text=True)
+    return subprocess.run([target_dir() / "suites" / "bin" / name, *map(str, argv)], capture_output=True, text=True, check=False)
 
 
 @pytest.mark.timeout(900)
