@@ -325,6 +325,7 @@ impl MetaClient {
             partition: u32::from(partition.0),
             now_ms: 0,
             body: Some(body),
+            ..Command::default()
         }))
     }
 
@@ -381,6 +382,7 @@ impl MetaClient {
             let ask = GrantRequest {
                 redundancy: RedundancyRow::from(chunk_policy.policy),
                 target_redundancy: chunk_policy.target_redundancy.map(RedundancyRow::from),
+                class: chunk_policy.class,
                 count: count as u32,
                 session: ticket.session,
                 sequence: ticket.sequence,

@@ -12,11 +12,16 @@
 //! | missing shards | `07` chunk u64 | empty |
 //! | chunks of a disk | `08` disk u64, chunk u64 | empty |
 //! | delete | `09` disk u64, placement u64 | DeleteRow |
+//! | cluster clock | `0a` | ClockRow |
 //! | bucket | `10` name | BucketRow |
 //! | bucket of a number | `11` partition u16, bucket u64 | name |
 //! | trash | `12` partition u16, bucket u64 | TrashRow |
+//! | setting | `13` partition u16, bucket u64, kind u8 | see `SettingKind` |
+//! | usage | `14` partition u16, bucket u64 | UsageRow |
+//! | lifecycle scan | `15` partition u16, bucket u64 | LifecycleScanRow |
+//! | account with a quota | `16` name | UsageRow |
 //! | object | `20` partition u16, bucket u64, key bytes | ObjectRow |
-//! | old version | `21` partition u16, bucket u64, key bytes escaped, !version u64 | ObjectRow |
+//! | old version | `21` partition u16, bucket u64, key bytes escaped, !version u64 (null: 0) | ObjectRow |
 //! | upload | `22` partition u16, bucket u64, key escaped, upload u64 | UploadRow |
 //! | part | `23` partition u16, upload u64, number u32 | PartRow |
 //! | blob | `30` partition u16, blob u64 | BlobRow |
@@ -50,9 +55,14 @@ pub mod table {
     pub const MISSING: u8 = 0x07;
     pub const DISK_CHUNK: u8 = 0x08;
     pub const DELETE: u8 = 0x09;
+    pub const CLOCK: u8 = 0x0a;
     pub const BUCKET: u8 = 0x10;
     pub const BUCKET_NUMBER: u8 = 0x11;
     pub const TRASH: u8 = 0x12;
+    pub const SETTING: u8 = 0x13;
+    pub const USAGE: u8 = 0x14;
+    pub const LIFECYCLE_SCAN: u8 = 0x15;
+    pub const ACCOUNT_USAGE: u8 = 0x16;
     pub const OBJECT: u8 = 0x20;
     pub const OLD_VERSION: u8 = 0x21;
     pub const UPLOAD: u8 = 0x22;
@@ -85,6 +95,7 @@ pub enum Counter {
     Upload = 7,
     Move = 8,
     Volume = 9,
+    Version = 10,
 }
 
 struct Key(Vec<u8>);
@@ -116,14 +127,22 @@ impl Key {
         self
     }
 
-    fn escaped(mut self, value: &[u8]) -> Key {
+    fn of_bucket(table: u8, bucket: u64) -> Key {
+        Key::table(table).u16(partition_of(bucket).0).u64(bucket)
+    }
+
+    fn escaped(self, value: &[u8]) -> Key {
+        self.escaped_prefix(value).bytes(&[0, 1])
+    }
+
+    fn escaped_prefix(mut self, value: &[u8]) -> Key {
         for byte in value {
             self.0.push(*byte);
             if *byte == 0 {
                 self.0.push(0xff);
             }
         }
-        self.0.extend_from_slice(&[0, 1]);
+
         self
     }
 }
@@ -231,6 +250,66 @@ pub fn trash(partition: Partition, bucket: u64) -> Vec<u8> {
 
 pub fn object(partition: Partition, bucket: u64, key: &str) -> Vec<u8> {
     Key::table(table::OBJECT).u16(partition.0).u64(bucket).bytes(key.as_bytes()).0
+}
+
+/// The place of an old version: the null version (0) first, then the others from the newest.
+pub fn old_version(bucket: u64, key: &str, version: u64) -> Vec<u8> {
+    Key(old_versions(bucket, key)).u64(if version == 0 { 0 } else { !version }).0
+}
+
+/// All old versions of a key.
+pub fn old_versions(bucket: u64, key: &str) -> Vec<u8> {
+    Key::of_bucket(table::OLD_VERSION, bucket).escaped(key.as_bytes()).0
+}
+
+/// The tables that hold a bucket's content, in key order.
+pub const CONTENT_TABLES: [u8; 3] = [table::OBJECT, table::OLD_VERSION, table::UPLOAD];
+
+/// All rows in one of [`CONTENT_TABLES`] whose object keys have a prefix.
+pub fn content(table: u8, bucket: u64, prefix: &str) -> Vec<u8> {
+    let key = Key::of_bucket(table, bucket);
+    if table == table::OBJECT { key.bytes(prefix.as_bytes()).0 } else { key.escaped_prefix(prefix.as_bytes()).0 }
+}
+
+/// The object key in the key of such a row.
+pub fn object_key_of(row_key: &[u8]) -> Option<String> {
+    let own = row_key.get(11..)?;
+    if row_key[0] == table::OBJECT {
+        return String::from_utf8(own.to_vec()).ok();
+    }
+    // UTF-8 has no byte ff, so each one is an escape.
+    let escaped = own.get(..own.len().checked_sub(10)?)?;
+    String::from_utf8(escaped.iter().copied().filter(|byte| *byte != 0xff).collect()).ok()
+}
+
+pub fn clock() -> Vec<u8> {
+    Key::table(table::CLOCK).0
+}
+
+pub fn setting(bucket: u64, kind: u8) -> Vec<u8> {
+    Key(settings(bucket)).bytes(&[kind]).0
+}
+
+/// All settings of a bucket.
+pub fn settings(bucket: u64) -> Vec<u8> {
+    Key::of_bucket(table::SETTING, bucket).0
+}
+
+pub fn usage(bucket: u64) -> Vec<u8> {
+    Key::of_bucket(table::USAGE, bucket).0
+}
+
+pub fn lifecycle_scan(bucket: u64) -> Vec<u8> {
+    Key::of_bucket(table::LIFECYCLE_SCAN, bucket).0
+}
+
+pub fn account_usage(account: &str) -> Vec<u8> {
+    Key::table(table::ACCOUNT_USAGE).bytes(account.as_bytes()).0
+}
+
+/// The smallest key behind this one.
+pub fn after(key: &[u8]) -> Vec<u8> {
+    [key, &[0]].concat()
 }
 
 pub fn upload(partition: Partition, bucket: u64, key: &str, upload: u64) -> Vec<u8> {

@@ -3,14 +3,18 @@
 //! Leaves to others: when to write, where to send. Nothing here does IO; decoders answer an error
 //! for foreign bytes and never panic.
 
+pub mod bucket;
 pub mod checkpoint;
 pub mod chunk;
+pub mod class;
 pub mod error;
 pub mod frame;
 pub mod identity;
 pub mod journal;
 pub mod keys;
 pub mod level;
+pub mod lifecycle;
+pub mod lock;
 pub mod log_record;
 pub mod members;
 pub mod meta;
@@ -23,6 +27,7 @@ pub mod rows;
 pub mod service;
 pub mod trash;
 pub mod tree;
+pub mod version;
 pub mod volume;
 pub mod vote_state;
 

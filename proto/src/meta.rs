@@ -10,7 +10,7 @@ use crate::rows::{
     ShardRow, TrashRow, UploadRow,
 };
 use crate::tree::change;
-use crate::{trash, volume};
+use crate::{bucket, class, lifecycle, trash, version, volume};
 
 /// A command for the log. (session, sequence) make it exactly-once; session 0 is the leader
 /// itself, whose commands are idempotent by their conditions.
@@ -31,10 +31,13 @@ pub struct Command {
     /// Wall clock of the proposer, milliseconds since 1970: the source of all timestamps.
     #[prost(uint64, tag = "5")]
     pub now_ms: u64,
+    /// The leader's reading of the cluster clock, by which periods begin and end; 0 below feature level 11.
+    #[prost(uint64, tag = "9")]
+    pub clock_ms: u64,
     /// What to do.
     #[prost(
         oneof = "Body",
-        tags = "10,11,12,13,14,15,16,17,18,19,20,21,22,23,24,25,26,27,28,30,31,32,33,34,35,36,37,38,39,40,41,50,51,52,53,54,55,56,60,61,62,63,64,65,66,67,68,69,70,71,72,73,74,75,76,77,80,81,82"
+        tags = "10,11,12,13,14,15,16,17,18,19,20,21,22,23,24,25,26,27,28,30,31,32,33,34,35,36,37,38,39,40,41,50,51,52,53,54,55,56,60,61,62,63,64,65,66,67,68,69,70,71,72,73,74,75,76,77,80,81,82,90,91,92,93,94,95,96,97,98"
     )]
     pub body: Option<Body>,
 }
@@ -160,6 +163,24 @@ pub enum Body {
     ManageTree(change::ManageTree),
     #[prost(message, tag = "82")]
     MaintainTree(change::MaintainTree),
+    #[prost(message, tag = "90")]
+    ConfigureBucket(bucket::ConfigureBucket),
+    #[prost(message, tag = "91")]
+    CountUsage(bucket::CountUsage),
+    #[prost(message, tag = "92")]
+    SetQuota(bucket::SetQuota),
+    #[prost(message, tag = "93")]
+    CopyObject(version::CopyObject),
+    #[prost(message, tag = "94")]
+    UpdateObject(version::UpdateObject),
+    #[prost(message, tag = "95")]
+    RunLifecycle(lifecycle::RunLifecycle),
+    #[prost(message, tag = "96")]
+    Transition(lifecycle::Transition),
+    #[prost(message, tag = "97")]
+    SetClass(class::SetClass),
+    #[prost(message, tag = "98")]
+    StoreClock(lifecycle::StoreClock),
 }
 
 /// Opens a session. `nonce` makes a retry find the session it made.
@@ -226,6 +247,9 @@ pub struct GrantChunks {
     /// The redundancy they are transcoded to after their seal.
     #[prost(message, optional, tag = "6")]
     pub target_redundancy: Option<RedundancyRow>,
+    /// Their storage class; 0 = none.
+    #[prost(uint32, tag = "7")]
+    pub class: u32,
 }
 
 /// Raises a chunk's epoch before it is fenced.
@@ -309,6 +333,9 @@ pub struct CreateBucket {
     /// 0 flat, 1 tree.
     #[prost(enumeration = "crate::rows::BucketKind", tag = "3")]
     pub kind: i32,
+    /// Its first settings. Object lock also enables versioning.
+    #[prost(message, repeated, tag = "4")]
+    pub settings: Vec<bucket::SettingEntry>,
 }
 
 /// Deletes an empty bucket.
@@ -330,6 +357,12 @@ pub struct Conditions {
     /// Only if it has not this ETag. Empty = no condition.
     #[prost(string, tag = "3")]
     pub not_etag: String,
+    /// Only if it has this size, or does not exist.
+    #[prost(uint64, optional, tag = "4")]
+    pub size: Option<u64>,
+    /// Only if it was written in this second since 1970, or does not exist.
+    #[prost(uint64, optional, tag = "5")]
+    pub modified_s: Option<u64>,
 }
 
 /// Bytes of an object or part: inline, or extents that become a blob.
@@ -368,6 +401,12 @@ pub struct DeleteObject {
     pub key: String,
     #[prost(message, required, tag = "3")]
     pub conditions: Conditions,
+    /// Removes this version for good; 0 = the null version.
+    #[prost(uint64, optional, tag = "4")]
+    pub version: Option<u64>,
+    /// The gateway has checked the right to.
+    #[prost(bool, tag = "5")]
+    pub bypass_governance: bool,
 }
 
 /// Opens a multipart upload.
@@ -530,6 +569,13 @@ pub mod refusal {
     pub const VOLUME_BUSY: u32 = 41;
     /// Another owner has taken the volume over, or it was detached.
     pub const VOLUME_FENCED: u32 = 42;
+    /// Object lock protects the version.
+    pub const LOCKED: u32 = 50;
+    pub const QUOTA: u32 = 51;
+    /// The bucket's kind, versioning or object lock does not allow it.
+    pub const BUCKET_STATE: u32 = 52;
+    /// The version was replaced or deleted since the sender read it.
+    pub const REPLACED: u32 = 53;
     /// An operation on a tree failed: this plus its errno.
     pub const ERRNO: u32 = 1000;
 }

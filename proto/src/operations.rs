@@ -2,7 +2,7 @@
 //! it may use the reserved space of the metadata's disk. An operation without a row does not compile.
 
 use crate::level::{self, FIRST};
-use crate::meta::Body;
+use crate::meta::{Body, CreateBucket};
 use crate::query::Ask;
 use crate::roles::Roles;
 use crate::rows::BucketKind;
@@ -80,17 +80,27 @@ rules! { Body:
     DropUnknown     => FIRST, LEADER, ALWAYS;
     MoveExtents     => FIRST, MEMBERS, ALWAYS;
     // Buckets and objects.
-    CreateBucket(body) => if body.kind() == BucketKind::Tree { level::TREES } else { FIRST }, MEMBERS, GROWS;
+    CreateBucket(body) => level_of_bucket(body), MEMBERS, GROWS;
     DeleteBucket    => FIRST, MEMBERS, ALWAYS;
-    PutObject       => FIRST, MEMBERS, GROWS;
-    DeleteObject    => FIRST, MEMBERS, ALWAYS;
-    CreateUpload    => FIRST, MEMBERS, GROWS;
+    PutObject(body) => body.meta.level().max(body.conditions.level()), MEMBERS, GROWS;
+    DeleteObject(body) => if body.version.is_some() { level::S3_SETTINGS } else { body.conditions.level() }, MEMBERS, ALWAYS;
+    CreateUpload(body) => body.meta.level(), MEMBERS, GROWS;
     PutPart         => FIRST, MEMBERS, GROWS;
-    CompleteUpload  => FIRST, MEMBERS, ALWAYS;
+    CompleteUpload(body) => body.meta.level().max(body.conditions.level()), MEMBERS, ALWAYS;
     AbortUpload     => FIRST, MEMBERS, ALWAYS;
     ExpireUpload    => level::UPLOADS_EXPIRE, LEADER, ALWAYS;
     PutAccessKey    => FIRST, GATEWAY, GROWS;
     DeleteAccessKey => FIRST, GATEWAY, ALWAYS;
+    // Settings, versions and lifecycle. Lifecycle rules and released locks free space, so a full disk takes them.
+    ConfigureBucket => level::S3_SETTINGS, GATEWAY, ALWAYS;
+    CopyObject      => level::S3_SETTINGS, GATEWAY, GROWS;
+    UpdateObject    => level::S3_SETTINGS, GATEWAY, ALWAYS;
+    Transition      => level::S3_SETTINGS, GATEWAY, GROWS;
+    SetQuota        => level::S3_SETTINGS, GATEWAY, ALWAYS;
+    SetClass        => level::S3_SETTINGS, GATEWAY, ALWAYS;
+    CountUsage      => level::S3_SETTINGS, LEADER, ALWAYS;
+    RunLifecycle    => level::S3_SETTINGS, LEADER, ALWAYS;
+    StoreClock      => level::S3_SETTINGS, LEADER, ALWAYS;
     // The trash.
     TrashBucket     => level::TRANSCODE, MEMBERS, ALWAYS;
     RestoreBucket   => FIRST, MEMBERS, ALWAYS;
@@ -133,6 +143,9 @@ rules! { Ask:
     UnfinishedUploads => FIRST, MEMBERS, ALWAYS;
     Parts             => FIRST, MEMBERS, ALWAYS;
     Blob              => FIRST, MEMBERS, ALWAYS;
+    Versions          => level::S3_SETTINGS, MEMBERS, ALWAYS;
+    Usage             => level::S3_SETTINGS, MEMBERS, ALWAYS;
+    Transitions       => level::S3_SETTINGS, GATEWAY, ALWAYS;
     // The answers hold sealed secrets.
     AccessKey         => FIRST, GATEWAY, ALWAYS;
     AccessKeys        => FIRST, GATEWAY, ALWAYS;
@@ -150,4 +163,12 @@ rules! { Ask:
     Snapshots         => FIRST, AND_HOSTS, ALWAYS;
     WatchVolume       => FIRST, AND_HOSTS, ALWAYS;
     Tree              => level::TREES, MOUNTS, ALWAYS;
+}
+
+fn level_of_bucket(body: &CreateBucket) -> u64 {
+    match body.kind() {
+        _ if !body.settings.is_empty() => level::S3_SETTINGS,
+        BucketKind::Tree => level::TREES,
+        BucketKind::Flat => FIRST,
+    }
 }

@@ -85,6 +85,9 @@ pub struct GrantRequest {
     /// The redundancy the chunks are transcoded to after their seal.
     #[prost(message, optional, tag = "10")]
     pub target_redundancy: Option<RedundancyRow>,
+    /// Their storage class; 0 = none.
+    #[prost(uint32, tag = "11")]
+    pub class: u32,
 }
 
 /// Chunks with their layouts.

@@ -7,12 +7,12 @@ use crate::members;
 use crate::meta::ChunkEntry;
 use crate::rows::{AccessKeyRow, BlobRow, BucketRow, ClusterRow, DiskRow, ObjectRow, PartRow, UploadRow};
 use crate::tree::query::{AskTree, TreeView};
-use crate::{trash, volume};
+use crate::{bucket, lifecycle, trash, version, volume};
 
 /// A linearizable read.
 #[derive(Clone, PartialEq, Message)]
 pub struct Query {
-    #[prost(oneof = "Ask", tags = "1,2,3,4,5,6,7,8,9,10,11,12,13,14,15,20,21,22,30,31,32,33,34,40")]
+    #[prost(oneof = "Ask", tags = "1,2,3,4,5,6,7,8,9,10,11,12,13,14,15,20,21,22,30,31,32,33,34,40,50,51,52")]
     pub ask: Option<Ask>,
 }
 
@@ -67,6 +67,12 @@ pub enum Ask {
     WatchVolume(volume::AskWatch),
     #[prost(message, tag = "40")]
     Tree(Box<AskTree>),
+    #[prost(message, tag = "50")]
+    Versions(version::AskVersions),
+    #[prost(message, tag = "51")]
+    Usage(AskAll),
+    #[prost(message, tag = "52")]
+    Transitions(AskAll),
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
@@ -84,6 +90,9 @@ pub struct AskObject {
     pub bucket: u64,
     #[prost(string, tag = "2")]
     pub key: String,
+    /// Absent for the latest, 0 for the null version.
+    #[prost(uint64, optional, tag = "3")]
+    pub version: Option<u64>,
 }
 
 /// A page of a listing.
@@ -210,6 +219,18 @@ pub struct View {
     /// The answer of a tree. With `object`: the first pieces of that file, in place of `blobs`.
     #[prost(message, optional, boxed, tag = "40")]
     pub tree: Option<Box<TreeView>>,
+    /// Of `bucket`.
+    #[prost(message, repeated, tag = "50")]
+    pub settings: Vec<bucket::SettingEntry>,
+    #[prost(message, repeated, tag = "51")]
+    pub versions: Vec<version::ListedVersion>,
+    #[prost(message, repeated, tag = "52")]
+    pub usage: Vec<bucket::BucketUsage>,
+    #[prost(message, repeated, tag = "53")]
+    pub account_quotas: Vec<bucket::AccountQuota>,
+    /// Due transitions, without bodies, for the asker to carry out.
+    #[prost(message, repeated, tag = "54")]
+    pub transitions: Vec<lifecycle::Transition>,
 }
 
 /// The space used by the unfinished uploads of a bucket.

@@ -4,6 +4,8 @@
 use prost::bytes::Bytes;
 use prost::{Enumeration, Message};
 
+use crate::lock::LockRow;
+
 /// Redundancy as stored: parity 0 and `copies` > 0, or data and parity.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct RedundancyRow {
@@ -125,6 +127,9 @@ pub struct ChunkRow {
     /// It is in a volume's journal: its redundancy is the volume's, whatever the cluster's is.
     #[prost(bool, tag = "14")]
     pub of_volume: bool,
+    /// The storage class whose redundancy it keeps, whatever the cluster's is; 0 = none.
+    #[prost(uint32, tag = "15")]
+    pub class: u32,
 }
 
 /// Whether a disk's shards count; read with [`DiskRow::state()`].
@@ -202,6 +207,16 @@ pub enum BucketKind {
     Tree = 1,
 }
 
+/// Whether a bucket keeps replaced and deleted objects.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Enumeration)]
+pub enum Versioning {
+    /// It never did.
+    Unversioned = 0,
+    Enabled = 1,
+    /// It keeps the versions it has; new objects replace the null version.
+    Suspended = 2,
+}
+
 /// A bucket.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct BucketRow {
@@ -221,8 +236,14 @@ pub struct BucketRow {
     #[prost(enumeration = "BucketKind", tag = "5")]
     pub kind: i32,
     /// 0 unversioned, 1 enabled, 2 suspended.
-    #[prost(uint32, tag = "6")]
-    pub versioning: u32,
+    #[prost(enumeration = "Versioning", tag = "6")]
+    pub versioning: i32,
+    /// Rises with every change of its settings.
+    #[prost(uint64, tag = "7")]
+    pub generation: u64,
+    /// Object lock is enabled, for good.
+    #[prost(bool, tag = "8")]
+    pub has_lock: bool,
 }
 
 /// A bucket in the trash. Objects and uploads stay under its number.
@@ -243,6 +264,9 @@ pub struct TrashRow {
     /// Keys of objects and uploads below this one are gone.
     #[prost(bytes = "bytes", tag = "5")]
     pub purged_upto: Bytes,
+    /// The same by the cluster clock, which decides; 0 = trashed before there was one.
+    #[prost(uint64, tag = "6")]
+    pub keep_until_clock_ms: u64,
 }
 
 /// A pair of strings.
@@ -286,6 +310,15 @@ pub struct MetaRow {
     /// Reserved: compression kind.
     #[prost(uint32, tag = "9")]
     pub compression: u32,
+    /// By name.
+    #[prost(message, repeated, tag = "10")]
+    pub tags: Vec<Pair>,
+    /// Its access control list, encoded by the gateway; empty = private.
+    #[prost(bytes = "bytes", tag = "11")]
+    pub acl: Bytes,
+    /// Retention and holds.
+    #[prost(message, optional, tag = "12")]
+    pub lock: Option<LockRow>,
 }
 
 /// Where an object's or part's bytes are: blobs one behind another.
@@ -316,6 +349,9 @@ pub struct BlobRow {
     /// The bytes themselves, when tiny; then there are no extents.
     #[prost(bytes = "bytes", tag = "2")]
     pub inline: Bytes,
+    /// How many rows name it besides the first: copies of an object.
+    #[prost(uint64, tag = "3")]
+    pub shares: u64,
 }
 
 /// A part that an object was completed from.
@@ -341,7 +377,7 @@ pub struct ObjectRow {
     /// Milliseconds since 1970.
     #[prost(uint64, tag = "2")]
     pub modified_ms: u64,
-    /// 0 = the null version.
+    /// Orders the versions of a key; 0 = written before the bucket had versions.
     #[prost(uint64, tag = "3")]
     pub version: u64,
     /// Headers and checksums.
@@ -353,9 +389,18 @@ pub struct ObjectRow {
     /// Part boundaries.
     #[prost(message, repeated, tag = "6")]
     pub parts: Vec<PartBound>,
-    /// Reserved: a delete marker.
+    /// It is a delete marker.
     #[prost(bool, tag = "7")]
     pub delete_marker: bool,
+    /// It was written while versioning was suspended, so it is a null version despite its number.
+    #[prost(bool, tag = "8")]
+    pub is_suspended: bool,
+    /// The cluster clock when it was written; 0 = before there was one.
+    #[prost(uint64, tag = "9")]
+    pub clock_ms: u64,
+    /// The cluster clock when a newer version came; 0 = it is the latest.
+    #[prost(uint64, tag = "10")]
+    pub replaced_clock_ms: u64,
 }
 
 /// The part of an [`ObjectRow`] that a listing returns; the rest is skipped, not decoded.
@@ -407,6 +452,9 @@ pub struct UploadRow {
     /// Announced checksum kind.
     #[prost(string, tag = "4")]
     pub checksum_kind: String,
+    /// The cluster clock when it was created; 0 = before there was one.
+    #[prost(uint64, tag = "5")]
+    pub clock_ms: u64,
 }
 
 /// An uploaded part.
@@ -489,6 +537,27 @@ pub struct ClusterRow {
     /// When the feature level rose last, milliseconds since 1970; 0 = not since level 9.
     #[prost(uint64, tag = "7")]
     pub raised_ms: u64,
+    /// The storage classes that have a redundancy of their own.
+    #[prost(message, repeated, tag = "8")]
+    pub classes: Vec<ClassRow>,
+}
+
+/// The redundancy of a storage class.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct ClassRow {
+    /// Its number.
+    #[prost(uint32, tag = "1")]
+    pub class: u32,
+    #[prost(message, required, tag = "2")]
+    pub redundancy: RedundancyRow,
+}
+
+/// The cluster clock, as last stored.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct ClockRow {
+    /// It begins at the wall clock and stands still while there is no leader.
+    #[prost(uint64, tag = "1")]
+    pub clock_ms: u64,
 }
 
 impl From<types::redundancy::Redundancy> for RedundancyRow {

@@ -70,6 +70,9 @@ pub struct TrashedVolumeRow {
     /// When its retention ends.
     #[prost(uint64, tag = "3")]
     pub keep_until_ms: u64,
+    /// The same by the cluster clock, which decides; 0 = trashed before there was one.
+    #[prost(uint64, tag = "4")]
+    pub keep_until_clock_ms: u64,
 }
 
 /// Moves a detached volume to the trash. Its name is free at once.
@@ -102,4 +105,23 @@ pub struct GiveUpVolume {
     /// Only if its retention has ended.
     #[prost(bool, tag = "2")]
     pub only_if_due: bool,
+}
+
+impl TrashRow {
+    /// Whether it may be purged at this reading of the wall clock and of the cluster clock.
+    pub fn is_due(&self, now_ms: u64, clock_ms: u64) -> bool {
+        self.purging
+            || if self.keep_until_clock_ms == 0 {
+                now_ms >= self.keep_until_ms
+            } else {
+                clock_ms >= self.keep_until_clock_ms
+            }
+    }
+}
+
+impl TrashedVolumeRow {
+    /// See [`TrashRow::is_due`].
+    pub fn is_due(&self, now_ms: u64, clock_ms: u64) -> bool {
+        if self.keep_until_clock_ms == 0 { now_ms >= self.keep_until_ms } else { clock_ms >= self.keep_until_clock_ms }
+    }
 }

@@ -47,6 +47,7 @@ fn meta() -> MetaRow {
         owner: "anna".into(),
         encryption: vec![1, 2].into(),
         compression: 1,
+        ..MetaRow::default()
     }
 }
 
@@ -71,6 +72,7 @@ fn golden_bytes_of_chunk_rows() {
         pending_move: Some(MoveRow { id: 6, shards: vec![SHARD], target_redundancy: None, sealed_len: 0 }),
         target_redundancy: None,
         of_volume: false,
+        ..ChunkRow::default()
     };
     let move_row = MoveRow { id: 6, shards: vec![SHARD], target_redundancy: Some(EC), sealed_len: 8192 };
     assert_golden(move_row, "080612060801100718041a0410041802208040");
@@ -92,8 +94,11 @@ fn golden_bytes_of_chunk_rows() {
 #[test]
 fn golden_bytes_of_blob_rows() {
     assert_golden(EXTENT, "080a108202188020208827");
-    assert_golden(BlobRow { extents: vec![EXTENT], inline: Vec::new().into() }, "0a0b080a108202188020208827");
-    assert_golden(BlobRow { extents: Vec::new(), inline: b"abc".to_vec().into() }, "1203616263");
+    assert_golden(
+        BlobRow { extents: vec![EXTENT], inline: Vec::new().into(), ..BlobRow::default() },
+        "0a0b080a108202188020208827",
+    );
+    assert_golden(BlobRow { extents: Vec::new(), inline: b"abc".to_vec().into(), ..BlobRow::default() }, "1203616263");
 }
 
 #[test]
@@ -106,6 +111,7 @@ fn golden_bytes_of_object_rows() {
         body: body(),
         parts: vec![PartBound { number: 1, size: 5000, checksum: "AA==".into() }],
         delete_marker: true,
+        ..ObjectRow::default()
     };
     assert_golden(
         object,
@@ -116,6 +122,7 @@ fn golden_bytes_of_object_rows() {
         created_ms: NOON_MS,
         meta: MetaRow { owner: "anna".into(), ..MetaRow::default() },
         checksum_kind: "CRC32".into(),
+        ..UploadRow::default()
     };
     assert_golden(upload, "0a016b1080d095ffbc311a063a04616e6e6122054352433332");
     let part = PartRow {
@@ -138,6 +145,7 @@ fn golden_bytes_of_the_other_rows() {
         chunk_capacity: 128 << 20,
         cell_size: 65_536,
         raised_ms: 0,
+        ..ClusterRow::default()
     };
     assert_golden(cluster, "08c10110011810220410041802288080804030808004");
     assert_golden(CounterRow { last: 300 }, "08ac02");
@@ -159,8 +167,15 @@ fn golden_bytes_of_the_other_rows() {
     assert_golden(removed, &format!("{hex}380140014a036d3a31"));
     assert_golden(DrainDisks { disks: vec![3, 300], draining: true }, "0a0303ac021001");
     assert_golden(RemoveDisk { disk: 4, lost: true }, "08041001");
-    let bucket =
-        BucketRow { id: 4, name: "b".into(), owner: "anna".into(), created_ms: NOON_MS, kind: 1, versioning: 2 };
+    let bucket = BucketRow {
+        id: 4,
+        name: "b".into(),
+        owner: "anna".into(),
+        created_ms: NOON_MS,
+        kind: 1,
+        versioning: 2,
+        ..BucketRow::default()
+    };
     let hex = "08041201621a04616e6e612080d095ffbc3128013002";
     assert_golden(bucket.clone(), hex);
     let trashed = TrashRow {
@@ -169,6 +184,7 @@ fn golden_bytes_of_the_other_rows() {
         keep_until_ms: NOON_MS,
         purging: true,
         purged_upto: vec![0x20, 0].into(),
+        ..TrashRow::default()
     };
     assert_golden(trashed, &format!("0a16{hex}1080d095ffbc311880d095ffbc3120012a022000"));
     assert_golden(TrashBucket { name: "b".into(), keep_ms: 300 }, "0a016210ac02");
@@ -190,10 +206,17 @@ fn golden_bytes_of_a_command() {
         key: "k".into(),
         meta: MetaRow { etag: "e1".into(), ..MetaRow::default() },
         body: NewBody { inline: b"abc".to_vec().into(), extents: vec![EXTENT], size: 3 },
-        conditions: Conditions { absent: true, etag: "*".into(), not_etag: "e".into() },
+        conditions: Conditions { absent: true, etag: "*".into(), not_etag: "e".into(), ..Conditions::default() },
     };
-    let command =
-        Command { session: 11, sequence: 2, floor: 1, partition: 3, now_ms: NOON_MS, body: Some(Body::PutObject(put)) };
+    let command = Command {
+        session: 11,
+        sequence: 2,
+        floor: 1,
+        partition: 3,
+        now_ms: NOON_MS,
+        body: Some(Body::PutObject(put)),
+        ..Command::default()
+    };
     assert_golden(
         command,
         "080b1002180120032880d095ffbc3182022b080412016b1a040a02653122140a03616263120b080a10820218802020882718032a08080112012a1a0165",
@@ -289,7 +312,10 @@ fn golden_bytes_of_an_encrypted_volume() {
 #[test]
 fn golden_bytes_of_volumes_in_the_trash() {
     let volume = VolumeRow { id: 1, name: "v".into(), ..VolumeRow::default() };
-    assert_golden(TrashedVolumeRow { volume, trashed_ms: 5, keep_until_ms: 9 }, "0a070801120176220010051809");
+    assert_golden(
+        TrashedVolumeRow { volume, trashed_ms: 5, keep_until_ms: 9, ..TrashedVolumeRow::default() },
+        "0a070801120176220010051809",
+    );
     assert_golden(TrashVolume { name: "v".into(), keep_ms: 7 }, "0a01761007");
     assert_golden(RestoreVolume { volume: 1, name: "w".into() }, "0801120177");
     assert_golden(GiveUpVolume { volume: 1, only_if_due: true }, "08011001");

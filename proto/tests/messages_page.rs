@@ -6,7 +6,7 @@ const PAGE: &str = include_str!("../../docs/messages.md");
 const PAGE_PATH: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/messages.md");
 
 /// Which section of the page tells of which source.
-const SECTIONS: [(&str, &str); 13] = [
+const SECTIONS: &[(&str, &str)] = &[
     ("## Rows of the metadata", include_str!("../src/rows.rs")),
     ("## Checkpoint of a store", include_str!("../src/checkpoint.rs")),
     ("## Requests and answers", include_str!("../src/service.rs")),
@@ -16,6 +16,11 @@ const SECTIONS: [(&str, &str); 13] = [
     ("## Queries of the metaserver", include_str!("../src/query.rs")),
     ("## Disks and nodes that come and go", include_str!("../src/members.rs")),
     ("## Buckets and volumes in the trash", include_str!("../src/trash.rs")),
+    ("## Settings and usage of buckets", include_str!("../src/bucket.rs")),
+    ("## Versions", include_str!("../src/version.rs")),
+    ("## Object lock", include_str!("../src/lock.rs")),
+    ("## Lifecycle", include_str!("../src/lifecycle.rs")),
+    ("## Storage classes", include_str!("../src/class.rs")),
     ("## Volumes", include_str!("../src/volume.rs")),
     ("## Rows of a tree", include_str!("../src/tree/rows.rs")),
     ("## Commands of a tree", include_str!("../src/tree/change.rs")),

@@ -94,6 +94,23 @@ pub fn parse_iso8601(text: &str) -> Option<u64> {
     moment(number(0, 4)?, number(5, 7)?, number(8, 10)?, number(11, 13)?, number(14, 16)?, number(17, 19)?)
 }
 
+/// Reads an RFC 3339 time with its fraction of a second and its offset, or a bare date.
+pub fn parse_rfc3339(text: &str) -> Option<u64> {
+    if text.len() == 10 {
+        return parse_iso8601(&format!("{text}T00:00:00Z"));
+    }
+    let (seconds, rest) = text.split_at_checked(19)?;
+    let (fraction, zone) = rest.split_at(rest.find(['Z', '+', '-']).unwrap_or(rest.len()));
+    let fraction = if fraction.is_empty() { "" } else { fraction.strip_prefix('.')? };
+    let local_ms = parse_iso8601(&format!("{seconds}Z"))? + digits(format!("{fraction:0<3.3}").as_bytes())?;
+    if matches!(zone, "" | "Z") {
+        return Some(local_ms);
+    }
+    let offset = digits(zone[1..].replace(':', "").as_bytes()).filter(|_| zone.len() >= 5)?;
+    let offset_ms = (offset / 100 * 60 + offset % 100) * 60_000;
+    if zone.starts_with('-') { Some(local_ms + offset_ms) } else { local_ms.checked_sub(offset_ms) }
+}
+
 fn at(year: u64, month: &str, day: &str, clock: &str) -> Option<u64> {
     let month = MONTHS.iter().position(|name| name.eq_ignore_ascii_case(month))? as u64 + 1;
     let mut parts = clock.split(':').map(|part| digits(part.as_bytes()));

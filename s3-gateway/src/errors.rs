@@ -47,13 +47,14 @@ codes! {
     EntityTooLarge 400 "Your proposed upload exceeds the maximum allowed size";
     EntityTooSmall 400 "Your proposed upload is smaller than the minimum allowed size";
     IllegalLocationConstraintException 400 "The specified location constraint is not valid here.";
+    IllegalVersioningConfigurationException 400 "The Versioning element must be specified";
     IncompleteBody 400 "You did not provide the number of bytes specified by the Content-Length HTTP header";
     InternalError 500 "We encountered an internal error. Please try again.";
     InvalidAccessKeyId 403 "The AWS Access Key Id you provided does not exist in our records.";
     InvalidArgument 400 "Invalid Argument";
     InvalidBucketName 400 "The specified bucket is not valid.";
     KeyConflict 409 "The key cannot be a path in this tree bucket.";
-    QuotaExceeded 403 "The quota of a directory above this key is used up.";
+    QuotaExceeded 403 "A quota is used up.";
     InvalidBucketState 409 "The request is not valid with the current state of the bucket.";
     InvalidChunkSizeError 400 "Only the last chunk is allowed to have a size less than 8192 bytes";
     InvalidDigest 400 "The Content-MD5 you specified was invalid.";
@@ -65,6 +66,7 @@ codes! {
     InvalidPolicyDocument 400 "The content of the form does not meet the conditions specified in the policy document.";
     InvalidRange 416 "The requested range is not satisfiable";
     InvalidRequest 400 "Invalid Request";
+    InvalidRetentionPeriod 400 "The retention period must be a positive number of at most 100 years.";
     InvalidStorageClass 400 "The storage class you specified is not valid";
     InvalidTag 400 "The tag provided was not a valid tag.";
     InvalidToken 400 "The provided token is malformed or otherwise invalid.";
@@ -96,6 +98,7 @@ codes! {
     NotImplemented 501 "A header or query you provided implies functionality that is not implemented.";
     NotModified 304 "Not Modified";
     ObjectLockConfigurationNotFoundError 404 "Object Lock configuration does not exist for this bucket";
+    OperationAborted 409 "A conflicting operation is in progress against this resource. Please try again.";
     OwnershipControlsNotFoundError 404 "The bucket ownership controls were not found";
     PreconditionFailed 412 "At least one of the pre-conditions you specified did not hold";
     ReplicationConfigurationNotFoundError 404 "The replication configuration was not found";
@@ -206,10 +209,32 @@ impl From<ObjectError> for S3Error {
             ObjectError::PathConflict(why) => {
                 S3Error::new(Code::KeyConflict, format!("The key cannot be a path in this tree bucket: {why}."))
             }
-            ObjectError::QuotaExceeded => Code::QuotaExceeded.into(),
+            ObjectError::QuotaExceeded(of) => {
+                S3Error::new(Code::QuotaExceeded, format!("The quota of {of} is used up."))
+            }
+            ObjectError::NoSuchVersion => simple(Code::NoSuchVersion),
+            ObjectError::DeleteMarker { version, modified_ms, is_named } => {
+                delete_marker(version, modified_ms, is_named)
+            }
+            ObjectError::Locked => {
+                S3Error::new(Code::AccessDenied, "Access Denied because object protected by object lock.")
+            }
+            ObjectError::BucketState(why) => S3Error::new(Code::InvalidBucketState, why),
+            ObjectError::Replaced => simple(Code::OperationAborted),
             ObjectError::Invalid(why) => S3Error::new(Code::InvalidRequest, why),
         }
     }
+}
+
+/// A delete marker hides its key, and cannot be read by its id either.
+fn delete_marker(version: String, modified_ms: u64, is_named: bool) -> S3Error {
+    let error = if is_named {
+        let error = S3Error::from(Code::MethodNotAllowed).field("ResourceType", "DeleteMarker");
+        error.header("allow", "DELETE").header("last-modified", crate::dates::http_date(modified_ms))
+    } else {
+        Code::NoSuchKey.into()
+    };
+    error.header("x-amz-delete-marker", "true").header("x-amz-version-id", version)
 }
 
 impl From<NameError> for S3Error {

@@ -24,6 +24,7 @@ use crate::dates;
 use crate::errors::{Code, S3Error, S3Result};
 use crate::metrics::Metrics;
 use crate::target::RequestTarget;
+use crate::xml::read::{self, Element, Limits};
 
 /// What one large body may hold on its way in: two hash jobs, the connection's buffer, decoding, and the appends in
 /// flight with their parity.
@@ -187,6 +188,19 @@ impl Call {
             return Err(Code::AccessDenied.into());
         }
         Ok(bucket)
+    }
+
+    /// The bucket with its settings as they are now, for answers that consist of them.
+    pub async fn fresh_bucket(&self) -> S3Result<BucketInfo> {
+        self.gateway.objects.forget_bucket(self.bucket_name()?.as_str());
+        self.bucket().await
+    }
+
+    /// Takes the body as a document with this root element.
+    pub async fn document(&mut self, root: &str, limits: &Limits) -> S3Result<Element> {
+        let payload = self.payload_or_empty()?;
+        let bytes = crate::body::receive::document(payload, &self.parts.headers, limits.bytes, false).await?;
+        read::parse(&bytes, limits).ok().filter(|found| found.name == root).ok_or_else(|| Code::MalformedXML.into())
     }
 
     /// Takes the body; its length must be known. Memory is set aside for it.

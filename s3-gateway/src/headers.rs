@@ -27,24 +27,19 @@ const STORED: [&str; 6] =
     ["content-type", "cache-control", "content-disposition", "content-encoding", "content-language", "expires"];
 
 /// Prefixes of headers that request unimplemented features.
-const UNIMPLEMENTED: [&str; 12] = [
+const UNIMPLEMENTED: &[&str] = &[
     "x-amz-copy-source-server-side-encryption",
-    "x-amz-object-lock-",
     "x-amz-grant-",
     "x-amz-website-redirect-location",
     "x-amz-write-offset-bytes",
     "x-amz-rename-source",
-    "x-amz-if-match-",
+    "x-amz-if-match-initiated-time",
     "x-amz-source-if-",
     "x-amz-mfa",
     "x-amz-fwd-",
     "x-amz-restore",
     "x-amz-snowball",
 ];
-
-/// Storage classes that promise only immediate reads, which every object offers. They are stored and have no effect.
-const STORAGE_CLASSES: [&str; 6] =
-    ["STANDARD", "REDUCED_REDUNDANCY", "STANDARD_IA", "ONEZONE_IA", "INTELLIGENT_TIERING", "GLACIER_IR"];
 
 const CANNED_ACLS: [&str; 8] = [
     "private",
@@ -85,17 +80,15 @@ pub fn refuse_unimplemented(headers: &HeaderMap) -> S3Result<()> {
                 _ => return Err(invalid_argument(name, value, "The canned ACL you provided is not valid")),
             },
             "x-amz-storage-class" => match value {
-                known if STORAGE_CLASSES.contains(&known) => {}
+                known if proto::class::NAMES.contains(&known) => {}
                 _ => return Err(S3Error::from(Code::InvalidStorageClass).field("StorageClassRequested", value)),
             },
-            "x-amz-tagging" if !value.is_empty() => return Err(header_not_implemented(name)),
+
             "x-amz-tagging-directive" => match value {
                 "COPY" | "REPLACE" => {}
                 _ => return Err(invalid_argument(name, value, "Unknown tagging directive.")),
             },
-            "x-amz-bucket-object-lock-enabled" if !value.eq_ignore_ascii_case("false") => {
-                return Err(header_not_implemented(name));
-            }
+
             "x-amz-object-ownership" if value != "BucketOwnerEnforced" => return Err(header_not_implemented(name)),
             _ => {}
         }
@@ -223,6 +216,13 @@ pub fn object_headers(out: &mut HeaderMap, info: &ObjectInfo) {
     if !info.meta.storage_class.is_empty() && info.meta.storage_class != "STANDARD" {
         set(out, "x-amz-storage-class", &info.meta.storage_class);
     }
+    // Every class can be read at once; without this header clients would refuse to try.
+    if proto::class::number(&info.meta.storage_class).is_some_and(proto::class::is_archive) {
+        set(out, "x-amz-restore", "ongoing-request=\"false\"");
+    }
+    if !info.meta.tags.is_empty() {
+        out.insert("x-amz-tagging-count", HeaderValue::from(info.meta.tags.len()));
+    }
 }
 
 /// The name of a storage class as it is stored.
@@ -294,7 +294,20 @@ pub fn write_conditions(headers: &HeaderMap) -> S3Result<WriteConditions> {
         Some(tag) if tag.contains(',') => return Err(header_not_implemented("If-Match")),
         tag => tag.map(|tag| bare_tag(tag).to_owned()),
     };
-    Ok(WriteConditions { absent, etag, other_etag })
+    let size = parsed(headers, "x-amz-if-match-size", |text| text.parse().ok())?;
+    let modified_ms = parsed(headers, "x-amz-if-match-last-modified-time", dates::parse_http_date)?;
+    Ok(WriteConditions { absent, etag, other_etag, size, modified_s: modified_ms.map(|ms| ms / 1000) })
+}
+
+/// A header as `read` understands it.
+pub fn parsed<T>(headers: &HeaderMap, name: &'static str, read: impl FnOnce(&str) -> Option<T>) -> S3Result<Option<T>> {
+    let invalid = |value| invalid_argument(name, value, format!("The value of {name} is not valid."));
+    text(headers, name)?.map(|value| read(value.trim()).ok_or_else(|| invalid(value))).transpose()
+}
+
+/// A header that is `true` or `false` in any case; false if it is absent.
+pub fn flag(headers: &HeaderMap, name: &'static str) -> S3Result<bool> {
+    Ok(parsed(headers, name, |text| text.to_ascii_lowercase().parse().ok())?.unwrap_or(false))
 }
 
 #[cfg(test)]

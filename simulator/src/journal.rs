@@ -136,7 +136,7 @@ impl Journal {
             let Ok(bucket) = self.layers.objects.bucket(&bucket_name()).await else { continue };
             let partition = Partition((bucket.id >> 48) as u16);
             let conditions = Conditions::default();
-            let body = DeleteObject { bucket: bucket.id, key: "nobody".into(), conditions };
+            let body = DeleteObject { bucket: bucket.id, key: "nobody".into(), conditions, ..DeleteObject::default() };
             match self.layers.meta.command(partition, Body::DeleteObject(body)).await {
                 Ok(_) => return self.layers.meta.session() == session,
                 Err(MetaError::SessionEnded) => return false,

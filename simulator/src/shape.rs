@@ -281,6 +281,7 @@ fn times(draw: &Draw) -> ServerTimes {
         job_lease: draw.millis(5_000, 30_000),
         quarantine: Duration::from_secs(20),
         upload_life: Duration::from_secs(7 * 24 * 3600),
+        lifecycle_day: Duration::from_secs(2),
     }
 }
 

@@ -7,6 +7,7 @@ use std::rc::Rc;
 
 use client::object::Objects;
 use client::object::api::{BucketInfo, CompletePart, ListQuery, ObjectError, ObjectMeta, WriteConditions};
+use client::object::versions::Deletion;
 use client::object::writer::ObjectWriter;
 use platform::Platform;
 use platform::clock::Instant;
@@ -190,12 +191,13 @@ impl Actor {
             None => (Ask::Delete, WriteConditions::default()),
         };
         let handle = self.cluster.history.start(self.worker, key, ask, self.now());
-        let response = match self.objects.delete(bucket, &self.key(key), &conditions).await {
-            Ok(existed) => Response::Existed(existed),
-            Err(ObjectError::PreconditionFailed) => Response::Precondition,
-            Err(ObjectError::NoSuchKey) => Response::NoKey,
-            Err(error) => return Err(error),
-        };
+        let response =
+            match self.objects.delete(bucket, &self.key(key), &Deletion { conditions, ..Deletion::default() }).await {
+                Ok(deleted) => Response::Existed(deleted.existed),
+                Err(ObjectError::PreconditionFailed) => Response::Precondition,
+                Err(ObjectError::NoSuchKey) => Response::NoKey,
+                Err(error) => return Err(error),
+            };
         self.cluster.history.end(handle, response, self.now());
         Ok(())
     }

@@ -40,6 +40,7 @@ pub fn init_command(cluster: ClusterId, policy: Redundancy) -> Body {
         chunk_capacity: CHUNK_CAPACITY,
         cell_size: CELL,
         raised_ms: 0,
+        ..ClusterRow::default()
     })
 }
 

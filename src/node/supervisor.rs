@@ -309,6 +309,7 @@ mod tests {
                 chunk_capacity: 1 << 20,
                 cell_size: 4096,
                 raised_ms: 0,
+                ..ClusterRow::default()
             };
             let command = Command { body: Some(Body::InitCluster(cluster)), ..Command::default() };
             before.replica().propose(&command).await.expect("proposed");

@@ -72,6 +72,15 @@ pub fn put(tree: &mut Tree<'_>, key: &str, object: &ObjectRow, pieces: &[Piece])
     usage::enforce_quotas(tree)
 }
 
+/// Gives the file of a key the tags and the access control list of `meta`.
+pub fn relabel(tree: &mut Tree<'_>, key: &str, meta: MetaRow) -> Result<()> {
+    check_key(key)?;
+    let mut inode = resolve(tree, key)?.ok_or(Errno::Io)?;
+    let object = inode.node.object.get_or_insert_default();
+    (object.tags, object.acl) = (meta.tags, meta.acl);
+    inode.save(tree)
+}
+
 /// Deletes a key, and the directories that were only there for it. A directory that is not empty goes with its last key.
 pub fn delete(tree: &mut Tree<'_>, key: &str) -> Result<()> {
     let Some(mut inode) = resolve(tree, key)?.filter(|inode| inode.number() != ROOT) else { return Ok(()) };

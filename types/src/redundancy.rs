@@ -32,11 +32,13 @@ pub struct ChunkPolicy {
     pub policy: Redundancy,
     /// Its redundancy in the end; none = the same.
     pub target_redundancy: Option<Redundancy>,
+    /// The number of the storage class that chose this redundancy; 0 = the cluster or a volume did.
+    pub class: u32,
 }
 
 impl From<Redundancy> for ChunkPolicy {
     fn from(policy: Redundancy) -> ChunkPolicy {
-        ChunkPolicy { policy, target_redundancy: None }
+        ChunkPolicy { policy, target_redundancy: None, class: 0 }
     }
 }
 
@@ -90,7 +92,7 @@ impl Redundancy {
         match self {
             Redundancy::Copies(_) => self.into(),
             Redundancy::Erasure { parity, .. } => {
-                ChunkPolicy { policy: Redundancy::Copies(parity + 1), target_redundancy: Some(self) }
+                ChunkPolicy { policy: Redundancy::Copies(parity + 1), target_redundancy: Some(self), class: 0 }
             }
         }
     }
@@ -158,7 +160,7 @@ mod tests {
     fn small_data_survives_as_many_losses() {
         let stripes = Redundancy::Erasure { data: 4, parity: 2 };
         let small = stripes.small();
-        assert_eq!(small, ChunkPolicy { policy: Redundancy::Copies(3), target_redundancy: Some(stripes) });
+        assert_eq!(small, ChunkPolicy { policy: Redundancy::Copies(3), target_redundancy: Some(stripes), class: 0 });
         assert_eq!(small.policy.parity(), stripes.parity());
         assert_eq!(Redundancy::Copies(2).small(), Redundancy::Copies(2).into());
     }

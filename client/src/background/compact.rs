@@ -37,7 +37,7 @@ impl Compactor {
         let (mut chunk_policy, mut unit, grain) = self.unit(chunk, policy, &entry.row).await?;
         if live.iter().any(|one| !one.extent.len.is_multiple_of(grain)) {
             // Extents that are not whole stripes were first written as copies, and go back to a chunk of copies.
-            chunk_policy = policy.small();
+            chunk_policy = ChunkPolicy { class: entry.row.class, ..policy.small() };
             unit = APPEND_MAX;
         }
         let mut moves: Vec<ExtentMove> = Vec::new();
@@ -75,10 +75,11 @@ impl Compactor {
         policy: Redundancy,
         row: &ChunkRow,
     ) -> Result<(ChunkPolicy, usize, u64), String> {
-        let stripe = self.writer.stripe_len(chunk.partition(), policy).await.map_err(|error| error.to_string())?;
+        let target_redundancy = row.target_redundancy.and_then(|target| target.policy());
+        let chunk_policy = ChunkPolicy { policy, target_redundancy, class: row.class };
+        let stripe =
+            self.writer.stripe_len(chunk.partition(), chunk_policy).await.map_err(|error| error.to_string())?;
         let most = APPEND_MAX * policy.needed();
-        let chunk_policy =
-            ChunkPolicy { policy, target_redundancy: row.target_redundancy.and_then(|target| target.policy()) };
         Ok((chunk_policy, (most / stripe).max(1) * stripe, stripe as u64))
     }
 

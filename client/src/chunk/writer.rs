@@ -280,7 +280,7 @@ impl ChunkWriter {
         // Dropped outside the borrow: dropping the last reference to a chunk queues its release.
         let mut gone = Vec::new();
         self.0.pools.borrow_mut().retain(|(_, chunk_policy), pool| {
-            let keep = kept.contains(chunk_policy) || pool.granting.get();
+            let keep = kept.contains(chunk_policy) || chunk_policy.class != 0 || pool.granting.get();
             if !keep {
                 gone.push(Rc::clone(pool));
             }
@@ -310,11 +310,12 @@ impl ChunkWriter {
     ///
     /// # Errors
     /// No chunk can be had.
-    pub async fn stripe_len(&self, partition: Partition, policy: Redundancy) -> Result<usize, WriteError> {
-        match policy {
+    pub async fn stripe_len(&self, partition: Partition, policy: impl Into<ChunkPolicy>) -> Result<usize, WriteError> {
+        let chunk_policy = policy.into();
+        match chunk_policy.policy {
             Redundancy::Copies(_) => Ok(1),
             Redundancy::Erasure { data, .. } => {
-                let pool = self.pool(partition, policy.into());
+                let pool = self.pool(partition, chunk_policy);
                 let chunk = self.chunk_with_room(&pool, 1).await?;
                 Ok(usize::from(data) * chunk.cell)
             }

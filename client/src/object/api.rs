@@ -2,7 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use bytes::Bytes;
+use proto::lock::LockRow;
+use proto::rows::Versioning;
+use proto::version::VersionRef;
 use thiserror::Error;
+
+use super::settings::BucketSettings;
 
 /// What a caller can do about a failed object operation. Gateways map it in one table.
 #[derive(Debug, Error)]
@@ -69,13 +75,35 @@ pub enum ObjectError {
     /// In a tree bucket: the key is no possible path, or a file or directory is in its way.
     #[error("the key does not fit into the tree: {0}")]
     PathConflict(String),
-    /// A quota of a directory above the key is used up.
-    #[error("quota exceeded")]
-    QuotaExceeded,
+    /// The quota of what is named here is used up.
+    #[error("the quota of {0} is used up")]
+    QuotaExceeded(String),
+    /// The key has no such version.
+    #[error("version does not exist")]
+    NoSuchVersion,
+    /// The version that was found is a delete marker.
+    #[error("the version is a delete marker")]
+    DeleteMarker {
+        /// The marker's version id.
+        version: String,
+        /// Milliseconds since 1970.
+        modified_ms: u64,
+        /// It was asked for by its id.
+        is_named: bool,
+    },
+    /// Object lock protects the version.
+    #[error("the version is locked")]
+    Locked,
+    /// The bucket's kind, versioning or object lock does not allow it.
+    #[error("{0}")]
+    BucketState(String),
+    /// The object has changed since it was read: read it again.
+    #[error("the object has changed")]
+    Replaced,
 }
 
 /// A bucket.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct BucketInfo {
     /// Its name.
     pub name: String,
@@ -87,6 +115,14 @@ pub struct BucketInfo {
     pub owner: String,
     /// Milliseconds since 1970.
     pub created_ms: u64,
+    /// Rises with every change of its settings.
+    pub generation: u64,
+    /// Whether it keeps versions.
+    pub versioning: Versioning,
+    /// Object lock is enabled.
+    pub has_lock: bool,
+    /// Its settings. Only a lookup by name fills them.
+    pub settings: BucketSettings,
 }
 
 /// Space used by the unfinished uploads of a bucket.
@@ -140,6 +176,14 @@ pub struct ObjectMeta {
     pub storage_class: String,
     /// The owning user.
     pub owner: String,
+    /// Its tags.
+    pub tags: BTreeMap<String, String>,
+    /// Its access control list, encoded by the gateway; empty = private.
+    pub acl: Bytes,
+    /// How it is encrypted; empty = not at all.
+    pub encryption: Bytes,
+    /// Retention and holds.
+    pub lock: Option<LockRow>,
 }
 
 /// An object as it is stored.
@@ -151,8 +195,12 @@ pub struct ObjectInfo {
     pub size: u64,
     /// Milliseconds since 1970.
     pub modified_ms: u64,
-    /// `null` in unversioned buckets.
+    /// Its version id; `null` if it was written without versioning.
     pub version: String,
+    /// No newer version or delete marker exists.
+    pub is_latest: bool,
+    /// Names exactly this version in commands.
+    pub(super) reference: VersionRef,
     /// Metadata.
     pub meta: ObjectMeta,
     /// The parts it was completed from, in order; empty otherwise.
@@ -228,6 +276,10 @@ pub struct WriteConditions {
     pub etag: Option<String>,
     /// `If-None-Match` with an ETag (without quotes): only if the object does not have it.
     pub other_etag: Option<String>,
+    /// Only if the object has this size, or does not exist.
+    pub size: Option<u64>,
+    /// Only if it was written in this second since 1970, or does not exist.
+    pub modified_s: Option<u64>,
 }
 
 /// An unfinished multipart upload.

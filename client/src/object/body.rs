@@ -73,6 +73,17 @@ impl Body {
         Some(Body { segments })
     }
 
+    /// The extents of one blob.
+    pub(super) fn of_extents(blob: u64, row: &BlobRow) -> Body {
+        let extents = row.extents.iter().map(|row| Extent {
+            logical: row.logical,
+            chunk: ChunkId(row.chunk),
+            offset: row.offset,
+            len: row.len,
+        });
+        Body { segments: extents.map(|extent| BodySegment::Extent { extent, blob, base: 0 }).collect() }
+    }
+
     /// Joins an object's blobs. `None` if row and blobs do not fit together.
     pub(super) fn of(row: &ObjectRow, blobs: &[BlobRow]) -> Option<Body> {
         if row.body.blobs.len() != blobs.len() {

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 
 use proto::meta::{Conditions, refusal};
-use proto::query::{ListedObject, ListedPart, ListedUpload};
+use proto::query::{AskObjects, ListedObject, ListedPart, ListedUpload};
 use proto::rows::{BucketRow, MetaRow, Pair, PartBound};
 use proto::tree::errno::Errno;
 
 use super::api::{
-    BucketInfo, ObjectError, ObjectMeta, ObjectPart, ObjectSummary, PartInfo, UploadInfo, WriteConditions,
+    BucketInfo, ListQuery, ObjectError, ObjectMeta, ObjectPart, ObjectSummary, PartInfo, UploadInfo, WriteConditions,
 };
 use crate::chunk::reader::ReadError;
 use crate::chunk::writer::WriteError;
@@ -31,6 +31,10 @@ pub(super) fn meta_row(meta: &ObjectMeta) -> MetaRow {
         checksum_type: meta.checksum_type.clone(),
         storage_class: meta.storage_class.clone(),
         owner: meta.owner.clone(),
+        tags: pairs(&meta.tags),
+        acl: meta.acl.clone(),
+        encryption: meta.encryption.clone(),
+        lock: meta.lock,
         ..MetaRow::default()
     }
 }
@@ -44,6 +48,10 @@ pub(super) fn object_meta(row: MetaRow) -> ObjectMeta {
         checksum_type: row.checksum_type,
         storage_class: row.storage_class,
         owner: row.owner,
+        tags: map(row.tags),
+        acl: row.acl,
+        encryption: row.encryption,
+        lock: row.lock,
     }
 }
 
@@ -52,7 +60,27 @@ pub(super) fn object_part(row: PartBound) -> ObjectPart {
 }
 
 pub(super) fn bucket(row: BucketRow) -> BucketInfo {
-    BucketInfo { kind: row.kind(), name: row.name, id: row.id, owner: row.owner, created_ms: row.created_ms }
+    BucketInfo {
+        kind: row.kind(),
+        versioning: row.versioning(),
+        name: row.name,
+        id: row.id,
+        owner: row.owner,
+        created_ms: row.created_ms,
+        generation: row.generation,
+        has_lock: row.has_lock,
+        ..BucketInfo::default()
+    }
+}
+
+pub(super) fn listing(bucket: &BucketInfo, query: &ListQuery) -> AskObjects {
+    AskObjects {
+        bucket: bucket.id,
+        prefix: query.prefix.clone(),
+        delimiter: query.delimiter.clone(),
+        after: query.after.clone(),
+        max: u32::try_from(query.max_keys).unwrap_or(u32::MAX),
+    }
 }
 
 pub(super) fn summary(row: ListedObject) -> ObjectSummary {
@@ -71,6 +99,8 @@ pub(super) fn summary(row: ListedObject) -> ObjectSummary {
 pub(super) fn conditions(conditions: &WriteConditions) -> Conditions {
     Conditions {
         absent: conditions.absent,
+        size: conditions.size,
+        modified_s: conditions.modified_s,
         etag: conditions.etag.clone().unwrap_or_default(),
         not_etag: conditions.other_etag.clone().unwrap_or_default(),
     }
@@ -142,11 +172,15 @@ fn refused(code: u32, text: String) -> ObjectError {
             ObjectError::EntityTooSmall { number: number.parse().unwrap_or(0), size: size.parse().unwrap_or(0) }
         }
         refusal::PRECONDITION => ObjectError::PreconditionFailed,
+        refusal::LOCKED => ObjectError::Locked,
+        refusal::QUOTA => ObjectError::QuotaExceeded(text),
+        refusal::BUCKET_STATE => ObjectError::BucketState(text),
+        refusal::REPLACED => ObjectError::Replaced,
         refusal::TRASH => ObjectError::Trash(text),
         refusal::NO_ACCESS_KEY => ObjectError::NoSuchAccessKey,
         refusal::CHUNK | refusal::NOT_INITIALISED | refusal::DISK | refusal::EPOCH => ObjectError::Unavailable(text),
         _ => match Errno::of_refusal(code) {
-            Some(Errno::Quota) => ObjectError::QuotaExceeded,
+            Some(Errno::Quota) => ObjectError::QuotaExceeded("a directory above this key".into()),
             Some(Errno::NoSpace) => ObjectError::NoSpace("the tree is full".into()),
             Some(Errno::Io) => ObjectError::Damaged("rows of the tree are missing".into()),
             Some(Errno::Range) => {

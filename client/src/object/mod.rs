@@ -6,10 +6,14 @@
 mod access;
 pub mod api;
 pub mod body;
+mod classes;
 mod convert;
 mod multipart;
 pub mod reader;
+pub mod settings;
 mod trash;
+pub mod version_id;
+pub mod versions;
 pub mod writer;
 
 use std::cell::{Cell, RefCell};
@@ -20,10 +24,12 @@ use std::rc::Rc;
 use async_recursion::async_recursion as boxed;
 use lru::LruCache;
 use platform::clock::Instant;
+use proto::bucket::{ConfigureBucket, SettingEntry};
 use proto::level;
-use proto::meta::{Body as CommandBody, CreateBucket, DeleteBucket, DeleteObject, Outcome, PutObject};
-use proto::query::{Ask, AskAll, AskBucket, AskObject, AskObjects, View};
-use proto::rows::{BucketKind, ClusterRow, ObjectRow};
+use proto::meta::{Body as CommandBody, CreateBucket, DeleteBucket, Outcome, PutObject};
+use proto::query::{Ask, AskAll, AskBucket, AskObject, View};
+use proto::rows::{BucketKind, ClusterRow, ObjectRow, Versioning};
+use proto::version::VersionRef;
 use types::checksum::crc32;
 use types::ids::Partition;
 use types::names::{BucketName, ObjectKey};
@@ -34,6 +40,7 @@ use self::api::{
 };
 use self::body::Body;
 use self::reader::ObjectReader;
+use self::settings::BucketSettings;
 use self::writer::ObjectWriter;
 use crate::chunk::packer::Packer;
 use crate::chunk::reader::ChunkReader;
@@ -76,6 +83,8 @@ struct ObjectContext {
     inline_max: usize,
     append_unit: usize,
     partitions: u32,
+    /// The highest feature level that the cluster was seen at.
+    level: Cell<u64>,
     keys: RefCell<LruCache<String, (Instant, AccessKey)>>,
     buckets: RefCell<LruCache<String, (Instant, BucketInfo)>>,
 }
@@ -89,12 +98,20 @@ fn partition_of(bucket: u64) -> Partition {
     Partition((bucket >> 48) as u16)
 }
 
-fn info_of(key: &str, row: ObjectRow, body: Body) -> ObjectInfo {
+/// The object in the outcome of a write.
+fn committed(bucket: &BucketInfo, key: &ObjectKey, row: Option<ObjectRow>) -> Result<ObjectInfo, ObjectError> {
+    let row = row.ok_or_else(|| ObjectError::Unavailable("outcome without an object".into()))?;
+    Ok(info_of(bucket, key.as_str(), row, Body::default()))
+}
+
+fn info_of(bucket: &BucketInfo, key: &str, row: ObjectRow, body: Body) -> ObjectInfo {
     ObjectInfo {
         key: key.to_owned(),
         size: row.size,
         modified_ms: row.modified_ms,
-        version: "null".to_owned(),
+        version: version_id::format(bucket, row.id()),
+        is_latest: row.replaced_clock_ms == 0,
+        reference: VersionRef::of(bucket.id, key, &row),
         meta: convert::object_meta(row.meta),
         parts: row.parts.into_iter().map(convert::object_part).collect(),
         body,
@@ -119,6 +136,7 @@ impl Objects {
             inline_max: config.inline_max,
             append_unit: config.append_unit,
             partitions: cluster.partitions.max(1),
+            level: Cell::new(cluster.feature_level),
             keys: RefCell::new(LruCache::new(KEYS_MAX)),
             buckets: RefCell::new(LruCache::new(BUCKETS_MAX)),
         }))
@@ -163,6 +181,21 @@ impl Objects {
         owner: &str,
         kind: BucketKind,
     ) -> Result<BucketInfo, ObjectError> {
+        self.create_configured_bucket(name, owner, kind, Vec::new()).await
+    }
+
+    /// Makes a bucket that has these settings from the start.
+    ///
+    /// # Errors
+    /// As [`Objects::create_bucket_of_kind`].
+    #[boxed(?Send)]
+    pub async fn create_configured_bucket(
+        &self,
+        name: &BucketName,
+        owner: &str,
+        kind: BucketKind,
+        settings: Vec<SettingEntry>,
+    ) -> Result<BucketInfo, ObjectError> {
         if kind == BucketKind::Tree {
             self.needs_level(level::TREES, "tree buckets").await?;
         }
@@ -171,9 +204,40 @@ impl Objects {
             name: name.as_str().to_owned(),
             owner: owner.to_owned(),
             kind: kind.into(),
+            settings,
         });
+        self.needs_level(body.rule().level, "bucket settings").await?;
+        self.forget_bucket(name.as_str());
         let outcome = self.0.meta.command(partition, body).await?;
         outcome.bucket.map(convert::bucket).ok_or_else(|| ObjectError::Unavailable("outcome without a bucket".into()))
+    }
+
+    /// Stores or removes settings of a bucket, all or none.
+    ///
+    /// # Errors
+    /// `NoSuchBucket`, `BucketState`.
+    #[boxed(?Send)]
+    pub async fn configure(&self, bucket: &BucketInfo, settings: Vec<SettingEntry>) -> Result<(), ObjectError> {
+        self.change_bucket(bucket, ConfigureBucket { bucket: bucket.id, settings, versioning: 0 }).await
+    }
+
+    /// Enables or suspends versioning.
+    ///
+    /// # Errors
+    /// `NoSuchBucket`, `BucketState`.
+    #[boxed(?Send)]
+    pub async fn set_versioning(&self, bucket: &BucketInfo, versioning: Versioning) -> Result<(), ObjectError> {
+        self.change_bucket(
+            bucket,
+            ConfigureBucket { bucket: bucket.id, settings: Vec::new(), versioning: versioning.into() },
+        )
+        .await
+    }
+
+    async fn change_bucket(&self, bucket: &BucketInfo, change: ConfigureBucket) -> Result<(), ObjectError> {
+        let outcome = self.command_in(bucket, CommandBody::ConfigureBucket(change)).await;
+        self.forget_bucket(&bucket.name);
+        outcome.map(drop)
     }
 
     /// Deletes an empty bucket.
@@ -208,17 +272,19 @@ impl Objects {
             self.forget_bucket(name.as_str());
             return Err(ObjectError::NoSuchBucket);
         };
-        let bucket = convert::bucket(row);
+        let bucket = BucketInfo { settings: BucketSettings::new(view.settings), ..convert::bucket(row) };
         self.0.buckets.borrow_mut().put(bucket.name.clone(), (now, bucket.clone()));
         Ok(bucket)
     }
 
-    fn forget_bucket(&self, name: &str) {
+    /// Makes the next lookup of a bucket ask the leader.
+    pub fn forget_bucket(&self, name: &str) {
         self.0.buckets.borrow_mut().pop(name);
     }
 
     /// A command about a bucket. Evicts the bucket from the cache if it no longer exists.
     async fn command_in(&self, bucket: &BucketInfo, body: CommandBody) -> Result<Box<Outcome>, ObjectError> {
+        self.needs_level(body.rule().level, "such request").await?;
         let outcome = self.0.meta.command(partition_of(bucket.id), body).await.map_err(ObjectError::from);
         if matches!(outcome, Err(ObjectError::NoSuchBucket)) {
             self.forget_bucket(&bucket.name);
@@ -268,9 +334,31 @@ impl Objects {
     /// `NoSuchBucket`, `NoSuchKey`.
     #[boxed(?Send)]
     pub async fn head(&self, bucket: &BucketInfo, key: &ObjectKey) -> Result<ObjectInfo, ObjectError> {
-        let ask = Ask::Object(AskObject { bucket: bucket.id, key: key.as_str().to_owned() });
+        match self.head_version(bucket, key, None).await {
+            Err(ObjectError::DeleteMarker { .. }) => Err(ObjectError::NoSuchKey),
+            other => other,
+        }
+    }
+
+    /// [`Objects::head`] of a version, or of the latest one.
+    ///
+    /// # Errors
+    /// `NoSuchBucket`, `NoSuchKey`, `NoSuchVersion`, `DeleteMarker`.
+    #[boxed(?Send)]
+    pub async fn head_version(
+        &self,
+        bucket: &BucketInfo,
+        key: &ObjectKey,
+        version: Option<u64>,
+    ) -> Result<ObjectInfo, ObjectError> {
+        let ask = Ask::Object(AskObject { bucket: bucket.id, key: key.as_str().to_owned(), version });
         let view = self.query_in(bucket, ask).await?;
-        let row = view.object.ok_or(ObjectError::NoSuchKey)?;
+        let is_named = version.is_some() && bucket.versioning != Versioning::Unversioned;
+        let row = view.object.ok_or(if is_named { ObjectError::NoSuchVersion } else { ObjectError::NoSuchKey })?;
+        if row.delete_marker {
+            let version = version_id::format(bucket, row.id());
+            return Err(ObjectError::DeleteMarker { version, modified_ms: row.modified_ms, is_named });
+        }
         self.0.reader.learn(view.chunks);
         let body = match view.tree {
             Some(file) => Body::of_file(bucket.id, *file),
@@ -278,7 +366,7 @@ impl Objects {
         };
         let body =
             body.ok_or_else(|| ObjectError::Damaged(format!("extents of {key} do not add up to {} bytes", row.size)))?;
-        Ok(info_of(key.as_str(), row, body))
+        Ok(info_of(bucket, key.as_str(), row, body))
     }
 
     /// Starts reading `range` (bytes, end exclusive, inside the object) of an object.
@@ -320,7 +408,6 @@ impl Objects {
         meta: ObjectMeta,
         conditions: &WriteConditions,
     ) -> Result<ObjectInfo, ObjectError> {
-        self.check_supported(conditions).await?;
         let (body, pins) = body.finish().await?;
         let command = CommandBody::PutObject(PutObject {
             bucket: bucket.id,
@@ -332,44 +419,31 @@ impl Objects {
         let outcome = self.command_in(bucket, command).await;
         // Until here the chunks could not be released, so none could be reclaimed.
         drop(pins);
-        let row = outcome?.object.ok_or_else(|| ObjectError::Unavailable("outcome without an object".into()))?;
-        Ok(info_of(key.as_str(), row, Body::default()))
+        committed(bucket, key, outcome?.object)
     }
 
-    /// Refuses conditions above the cluster's feature level: an older leader would silently ignore them.
-    pub(super) async fn check_supported(&self, conditions: &WriteConditions) -> Result<(), ObjectError> {
-        if conditions.other_etag.is_none() {
-            return Ok(());
+    /// The cluster's row.
+    ///
+    /// # Errors
+    /// `Unavailable`.
+    #[boxed(?Send)]
+    pub async fn cluster(&self) -> Result<ClusterRow, ObjectError> {
+        Ok(self.0.meta.query(Ask::Cluster(AskAll {})).await?.cluster.unwrap_or_default())
+    }
+
+    async fn has_level(&self, level: u64) -> Result<bool, ObjectError> {
+        if self.0.level.get() < level {
+            self.0.level.set(self.cluster().await?.feature_level);
         }
-        self.needs_level(level::OTHER_ETAG, "such condition").await
+        Ok(self.0.level.get() >= level)
     }
 
     /// An older leader would accept fields that it does not know, so the level is checked here too.
     async fn needs_level(&self, level: u64, what: &str) -> Result<(), ObjectError> {
-        let cluster = self.0.meta.query(Ask::Cluster(AskAll {})).await?.cluster;
-        if cluster.is_some_and(|row| row.feature_level >= level) {
+        if self.has_level(level).await? {
             return Ok(());
         }
         Err(ObjectError::Trash(format!("the cluster's feature level knows no {what} yet: bixi cluster finalize")))
-    }
-
-    /// Deletes; a missing key is fine (`Ok(false)`) unless a condition asks for it.
-    ///
-    /// # Errors
-    /// `NoSuchBucket`, `PreconditionFailed`.
-    #[boxed(?Send)]
-    pub async fn delete(
-        &self,
-        bucket: &BucketInfo,
-        key: &ObjectKey,
-        conditions: &WriteConditions,
-    ) -> Result<bool, ObjectError> {
-        let command = CommandBody::DeleteObject(DeleteObject {
-            bucket: bucket.id,
-            key: key.as_str().to_owned(),
-            conditions: convert::conditions(conditions),
-        });
-        Ok(self.command_in(bucket, command).await?.existed)
     }
 
     /// A page of a listing.
@@ -378,13 +452,7 @@ impl Objects {
     /// `NoSuchBucket`, `Unavailable`.
     #[boxed(?Send)]
     pub async fn list(&self, bucket: &BucketInfo, query: &ListQuery) -> Result<ListPage, ObjectError> {
-        let ask = Ask::Objects(AskObjects {
-            bucket: bucket.id,
-            prefix: query.prefix.clone(),
-            delimiter: query.delimiter.clone(),
-            after: query.after.clone(),
-            max: u32::try_from(query.max_keys).unwrap_or(u32::MAX),
-        });
+        let ask = Ask::Objects(convert::listing(bucket, query));
         let mut view = self.query_in(bucket, ask).await?;
         // Files that a mount wrote belong to the bucket's owner.
         for file in view.listed.iter_mut().filter(|listed| listed.owner.is_empty() && bucket.kind == BucketKind::Tree) {

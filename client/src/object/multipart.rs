@@ -13,7 +13,7 @@ use super::api::{
 };
 use super::convert::{conditions, meta_row, pairs, part, upload, upload_number};
 use super::writer::ObjectWriter;
-use super::{Objects, info_of};
+use super::{Objects, committed};
 
 impl Objects {
     /// Opens an upload. `checksum_kind` and `meta.checksum_type` are what the client announced
@@ -133,7 +133,6 @@ impl Objects {
         meta: ObjectMeta,
         wanted: &WriteConditions,
     ) -> Result<ObjectInfo, ObjectError> {
-        self.check_supported(wanted).await?;
         let upload = upload_number(upload_id).ok_or(ObjectError::NoSuchUpload)?;
         let named = parts.iter().map(|part| NamedPart {
             number: part.number,
@@ -149,8 +148,7 @@ impl Objects {
             conditions: conditions(wanted),
         });
         let outcome = self.command_in(bucket, body).await?;
-        let row = outcome.object.ok_or_else(|| ObjectError::Unavailable("outcome without an object".into()))?;
-        Ok(info_of(key.as_str(), row, super::body::Body::default()))
+        committed(bucket, key, outcome.object)
     }
 
     /// Drops an upload and its parts.

@@ -15,7 +15,7 @@ use proto::rows::ExtentRow;
 use rpc::request::carried;
 use types::extent::Extent;
 use types::ids::Partition;
-use types::redundancy::Redundancy;
+use types::redundancy::{ChunkPolicy, Redundancy};
 
 use super::ObjectContext;
 use super::api::ObjectError;
@@ -33,8 +33,8 @@ type Stored = Result<(Extent, Pin), WriteError>;
 pub struct ObjectWriter {
     objects: Rc<ObjectContext>,
     partition: Partition,
-    /// Fixed when the writer is created.
-    policy: Redundancy,
+    /// Fixed before the first byte.
+    pub(super) policy: ChunkPolicy,
     /// A body up to this many bytes travels inside its command.
     pub(super) inline_max: usize,
     pending: VecDeque<Bytes>,
@@ -48,7 +48,7 @@ pub struct ObjectWriter {
 
 impl ObjectWriter {
     pub(super) fn new(objects: Rc<ObjectContext>, partition: Partition) -> ObjectWriter {
-        let policy = objects.policy.get();
+        let policy = objects.policy.get().into();
         ObjectWriter {
             inline_max: objects.inline_max,
             objects,
@@ -95,7 +95,7 @@ impl ObjectWriter {
     async fn unit_len(&self) -> Result<usize, ObjectError> {
         let policy = self.policy;
         let stripe = self.objects.writer.stripe_len(self.partition, policy).await?;
-        let unit = self.objects.append_unit.min(APPEND_MAX * policy.needed());
+        let unit = self.objects.append_unit.min(APPEND_MAX * policy.policy.needed());
         Ok((unit / stripe).max(1) * stripe)
     }
 
@@ -158,7 +158,7 @@ impl ObjectWriter {
             return Ok((NewBody { inline, extents: Vec::new(), size: self.written }, Vec::new()));
         }
         let policy = self.policy;
-        if let Redundancy::Erasure { .. } = policy {
+        if let Redundancy::Erasure { .. } = policy.policy {
             let stripe = self.objects.writer.stripe_len(self.partition, policy).await?;
             let whole = self.pending_len / stripe * stripe;
             if whole > 0 {
@@ -170,7 +170,7 @@ impl ObjectWriter {
             let len = self.pending_len.min(APPEND_MAX);
             let logical = self.written - self.pending_len as u64;
             let payload = self.take(len);
-            let small = policy.small();
+            let small = ChunkPolicy { class: policy.class, ..policy.policy.small() };
             let (extent, pin) = if len <= PACK_MAX {
                 self.objects.packer.append(self.partition, small, payload).await?
             } else {

@@ -1,22 +1,27 @@
 //! Buckets and access keys.
 
+use proto::bucket::{ConfigureBucket, SettingKind, UsageRow};
 use proto::keys::{self, Counter};
 use proto::level;
 use proto::meta::{CreateBucket, DeleteAccessKey, DeleteBucket, Outcome, PutAccessKey, refusal};
-use proto::rows::{AccessKeyRow, BucketKind, BucketRow};
+use proto::rows::{AccessKeyRow, BucketKind, BucketRow, Versioning};
 
 use super::context::{Applied, Env, Stop, refuse};
 use super::txn::Txn;
-use super::{trash, trees};
+use super::{settings, trash, trees};
+use crate::store::StoreFault;
+
+/// The bucket of a number, unless it is in the trash.
+pub(crate) fn by_number(txn: &Txn<'_>, bucket: u64) -> Result<Option<BucketRow>, StoreFault> {
+    match txn.get_bytes(&keys::bucket_number(keys::partition_of(bucket), bucket))? {
+        Some(name) => txn.get(&keys::bucket(&String::from_utf8_lossy(&name))),
+        None => Ok(None),
+    }
+}
 
 /// The bucket of a number, which must be in the command's partition.
 pub(super) fn bucket_row(txn: &Txn<'_>, env: &Env, bucket: u64) -> Result<BucketRow, Stop> {
-    let name = txn.get_bytes(&keys::bucket_number(env.partition, bucket))?;
-    let row = match name.and_then(|name| String::from_utf8(name).ok()) {
-        Some(name) => txn.get::<BucketRow>(&keys::bucket(&name))?,
-        None => None,
-    };
-    match row {
+    match by_number(txn, bucket)?.filter(|_| keys::partition_of(bucket) == env.partition) {
         Some(row) => Ok(row),
         None => refuse(refusal::NO_BUCKET, "no such bucket"),
     }
@@ -33,19 +38,33 @@ pub(super) fn create(txn: &mut Txn<'_>, env: &Env, body: &CreateBucket) -> Appli
     }
     // A bucket's number holds its partition in the top bits, as a chunk's does.
     let id = (u64::from(env.partition.0) << 48) | txn.next(env.partition, Counter::Bucket)?;
-    let row = BucketRow {
+    let mut row = BucketRow {
         id,
         name: body.name.clone(),
         owner: body.owner.clone(),
         created_ms: env.now_ms,
         kind: body.kind,
-        versioning: 0,
+        ..BucketRow::default()
     };
+    if !body.settings.is_empty() {
+        let has_lock = body.settings.iter().any(|entry| entry.kind() == SettingKind::ObjectLock);
+        let versioning = if has_lock { Versioning::Enabled } else { Versioning::Unversioned };
+        settings::change(txn, &mut row, versioning, &body.settings)?;
+    }
     remember(txn, env, &row);
     if row.kind() == BucketKind::Tree {
         trees::format(txn, env, id)?;
+    } else if env.level >= level::S3_SETTINGS {
+        txn.put(keys::usage(id), &UsageRow { is_counted: true, ..UsageRow::default() });
     }
     Ok(Outcome { number: id, bucket: Some(row), ..Outcome::default() })
+}
+
+pub(super) fn configure(txn: &mut Txn<'_>, env: &Env, body: &ConfigureBucket) -> Applied {
+    let mut row = bucket_row(txn, env, body.bucket)?;
+    settings::change(txn, &mut row, body.versioning(), &body.settings)?;
+    txn.put(keys::bucket(&row.name), &row);
+    Ok(Outcome::default())
 }
 
 /// The bucket of a name, which must be in the command's partition.
@@ -91,6 +110,9 @@ pub(super) fn delete(txn: &mut Txn<'_>, env: &Env, body: &DeleteBucket) -> Appli
     if !txn.scan_prefix(&objects, 1)?.is_empty() {
         return refuse(refusal::BUCKET_NOT_EMPTY, "bucket holds objects or unfinished uploads");
     }
+    if !txn.scan_prefix(&keys::content(keys::table::OLD_VERSION, row.id, ""), 1)?.is_empty() {
+        return refuse(refusal::BUCKET_NOT_EMPTY, "bucket holds versions or delete markers");
+    }
     let uploads = keys::uploads(env.partition, row.id);
     if !txn.scan_prefix(&uploads, 1)?.is_empty() {
         if env.level < level::UPLOADS_GO_ALONG {
@@ -101,6 +123,7 @@ pub(super) fn delete(txn: &mut Txn<'_>, env: &Env, body: &DeleteBucket) -> Appli
         return Ok(Outcome::default());
     }
     forget(txn, env, &row);
+    settings::erase(txn, row.id)?;
     Ok(Outcome::default())
 }
 

@@ -80,6 +80,7 @@ pub(super) fn grant(txn: &mut Txn<'_>, env: &Env, body: &GrantChunks) -> Applied
             session: body.session,
             shards,
             target_redundancy: body.target_redundancy,
+            class: body.class,
             ..ChunkRow::default()
         };
         for shard in &row.shards {

@@ -33,7 +33,16 @@ pub(crate) fn refuse<T>(code: u32, text: impl Into<String>) -> Result<T, Stop> {
 pub(crate) struct Env {
     pub partition: Partition,
     pub now_ms: u64,
+    /// The cluster clock; 0 while the cluster has none.
+    pub clock_ms: u64,
     pub session: SessionId,
     /// The cluster's feature level; 0 before it is known.
     pub level: u64,
+}
+
+impl Env {
+    /// The cluster clock at the end of a period that begins now; 0 while the cluster has none.
+    pub fn clock_after(&self, period_ms: u64) -> u64 {
+        if self.clock_ms == 0 { 0 } else { self.clock_ms.saturating_add(period_ms) }
+    }
 }

@@ -1,10 +1,11 @@
 //! The cluster itself: its first command, sessions, disks.
 
+use proto::class::SetClass;
 use proto::keys::{self, Counter};
 use proto::level;
 use proto::members::{DrainDisks, RaiseLevel, RemoveDisk, SetRedundancy};
 use proto::meta::{DropShards, Outcome, RegisterSession, refusal};
-use proto::rows::{ChunkRow, ChunkState, ClusterRow, DiskRow, DiskState, SessionRow};
+use proto::rows::{ChunkRow, ChunkState, ClassRow, ClusterRow, DiskRow, DiskState, SessionRow};
 use types::ids::{ChunkId, DiskId, Partition, SessionId};
 
 use super::context::{Applied, Env, Stop, refuse};
@@ -38,6 +39,17 @@ pub(super) fn raise_level(txn: &mut Txn<'_>, env: &Env, body: &RaiseLevel) -> Ap
     }
     let raised_ms = if body.level >= level::UPLOADS_EXPIRE { env.now_ms } else { 0 };
     txn.put(keys::cluster(), &ClusterRow { feature_level: body.level, raised_ms, ..row });
+    Ok(Outcome::default())
+}
+
+pub(super) fn set_class(txn: &mut Txn<'_>, mut cluster: ClusterRow, body: &SetClass) -> Applied {
+    let is_class = (1..proto::class::NAMES.len()).contains(&(body.class as usize));
+    if !is_class || body.redundancy.is_some_and(|row| row.policy().is_none()) {
+        return refuse(refusal::MALFORMED, "no such class or redundancy");
+    }
+    cluster.classes.retain(|row| row.class != body.class);
+    cluster.classes.extend(body.redundancy.map(|redundancy| ClassRow { class: body.class, redundancy }));
+    txn.put(keys::cluster(), &cluster);
     Ok(Outcome::default())
 }
 

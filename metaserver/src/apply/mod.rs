@@ -1,29 +1,35 @@
 //! `apply(command) -> outcome`: the state machine. Deterministic, without IO beyond the state
-//! store, without clock or randomness: time is the command's `now_ms`.
+//! store, without clock or randomness: time comes in the command.
 //!
 //! Exactly once: a command carries (session, sequence) and the floor up to which its client has all outcomes, and is
 //! recognised by the hash of its body. A retry returns the first outcome; a command below the floor, or of an unknown
 //! or ended session, is refused.
 
-mod buckets;
+mod bucket_rows;
+pub(crate) mod buckets;
 pub(crate) mod chunks;
 pub(crate) mod context;
 pub(crate) mod disks;
+pub(crate) mod lifecycle;
+mod locks;
 mod objects;
 mod references;
+pub(crate) mod settings;
 pub(crate) mod snapshots;
 mod trash;
 mod trashed_volumes;
 pub mod trees;
 pub mod txn;
 mod uploads;
+pub(crate) mod usage;
+pub(crate) mod versions;
 pub(crate) mod volumes;
 
 use bytes::Bytes;
 use platform::injected::InjectedBug;
 use proto::keys;
 use proto::meta::{Body, Command, Outcome, refusal};
-use proto::rows::{ClusterRow, OutcomeRow, SessionRow};
+use proto::rows::{ClockRow, ClusterRow, OutcomeRow, SessionRow};
 use proto::volume::{CreateVolume, Encryption};
 use types::checksum::crc64;
 use types::ids::{Partition, SessionId};
@@ -34,6 +40,8 @@ use crate::store::StoreFault;
 
 /// Outcomes a session may leave unacknowledged.
 const OUTSTANDING_MAX: u64 = 1024;
+/// The cluster clock is stored when it has advanced by this much.
+const CLOCK_STEP_MS: u64 = 1000;
 
 /// Applies one command. The changes are in `txn`; a refusal changes nothing but that its outcome
 /// is remembered.
@@ -44,9 +52,11 @@ pub fn apply(txn: &mut Txn<'_>, command: &Command) -> Result<Outcome, StoreFault
     let env = Env {
         partition: Partition(command.partition as u16),
         now_ms: command.now_ms,
+        clock_ms: command.clock_ms,
         session: SessionId(command.session),
         level: 0,
     };
+    store_clock(txn, command.clock_ms)?;
     let outcome =
         if command.session == 0 { txn.all_or_nothing(|txn| run(txn, &env, command)) } else { once(txn, &env, command) };
     match outcome {
@@ -54,6 +64,14 @@ pub fn apply(txn: &mut Txn<'_>, command: &Command) -> Result<Outcome, StoreFault
         Err(Stop::Fault(fault)) => Err(fault),
         Err(Stop::Refused(refused)) => Ok(Outcome { refusal: refused.code, text: refused.text, ..Outcome::default() }),
     }
+}
+
+/// Keeps the cluster clock for the next leader, which goes on from there.
+fn store_clock(txn: &mut Txn<'_>, clock_ms: u64) -> Result<(), StoreFault> {
+    if clock_ms > 0 && txn.get::<ClockRow>(&keys::clock())?.is_none_or(|row| clock_ms >= row.clock_ms + CLOCK_STEP_MS) {
+        txn.put(keys::clock(), &ClockRow { clock_ms });
+    }
+    Ok(())
 }
 
 fn once(txn: &mut Txn<'_>, env: &Env, command: &Command) -> Applied {
@@ -101,7 +119,7 @@ fn once(txn: &mut Txn<'_>, env: &Env, command: &Command) -> Applied {
 /// The hash of what a command does: its body and partition, not its time. Nor a volume's key: each leader that is
 /// asked draws another one, and a command that is sent again is still the same.
 fn body_hash(command: &Command) -> u64 {
-    let mut bare = Command { session: 0, sequence: 0, floor: 0, now_ms: 0, ..command.clone() };
+    let mut bare = Command { session: 0, sequence: 0, floor: 0, now_ms: 0, clock_ms: 0, ..command.clone() };
     if let Some(Body::CreateVolume(CreateVolume { encryption: Some(encryption), .. })) = &mut bare.body {
         *encryption = Encryption { suite: encryption.suite, ..Encryption::default() };
     }
@@ -152,6 +170,15 @@ fn run(txn: &mut Txn<'_>, env: &Env, command: &Command) -> Applied {
         Body::MoveExtents(body) => references::move_extents(txn, env, body),
         Body::PutAccessKey(body) => buckets::put_access_key(txn, env, body),
         Body::DeleteAccessKey(body) => buckets::delete_access_key(txn, body),
+        Body::ConfigureBucket(body) => buckets::configure(txn, env, body),
+        Body::CopyObject(body) => objects::copy(txn, env, body),
+        Body::UpdateObject(body) => objects::update(txn, env, body),
+        Body::CountUsage(body) => usage::count(txn, env, body),
+        Body::SetQuota(body) => usage::set_quota(txn, env, body),
+        Body::SetClass(body) => disks::set_class(txn, cluster, body),
+        Body::RunLifecycle(body) => lifecycle::run(txn, env, body),
+        Body::Transition(body) => lifecycle::transition(txn, env, body),
+        Body::StoreClock(_) => Ok(Outcome::default()),
         Body::TrashBucket(body) => trash::put_in(txn, env, body),
         Body::RestoreBucket(body) => trash::restore(txn, env, body),
         Body::PurgeBucket(body) => trash::purge(txn, env, body),

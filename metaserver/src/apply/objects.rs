@@ -1,15 +1,17 @@
-//! Objects: put and delete, with their conditions.
+//! Objects: put, copy, update and delete, with their conditions.
 
 use platform::injected::InjectedBug;
 use proto::keys;
 use proto::meta::{Conditions, DeleteObject, Outcome, PutObject, refusal};
-use proto::rows::ObjectRow;
+use proto::rows::{BodyRow, BucketKind, BucketRow, MetaRow, ObjectRow, Versioning};
+use proto::version::{CopyObject, NULL, ObjectUpdate, SHARED_BLOBS_MAX, UpdateObject, VersionRef};
 use types::names::KEY_LEN_MAX;
 
+use super::bucket_rows::{BucketRows, StoredVersion};
 use super::buckets::bucket_row;
 use super::context::{Applied, Env, Stop, refuse};
 use super::txn::Txn;
-use super::{references, trees};
+use super::{locks, references, trees, versions};
 
 /// Decides `If-None-Match` and `If-Match` against what is there.
 pub(super) fn check(txn: &Txn<'_>, conditions: &Conditions, old: Option<&ObjectRow>) -> Result<(), Stop> {
@@ -21,6 +23,12 @@ pub(super) fn check(txn: &Txn<'_>, conditions: &Conditions, old: Option<&ObjectR
     }
     if !conditions.not_etag.is_empty() && old.is_some_and(|old| old.meta.etag == conditions.not_etag) {
         return refuse(refusal::PRECONDITION, "the ETag is the one that it must not be");
+    }
+    if let Some(old) = old
+        && (conditions.size.is_some_and(|size| size != old.size)
+            || conditions.modified_s.is_some_and(|second| second != old.modified_ms / 1000))
+    {
+        return refuse(refusal::PRECONDITION, "the size or the time differs");
     }
     if conditions.etag.is_empty() {
         return Ok(());
@@ -40,56 +48,140 @@ pub(super) fn current(txn: &mut Txn<'_>, env: &Env, bucket: u64, key: &str) -> R
     Ok(txn.get(&keys::object(env.partition, bucket, key))?)
 }
 
-/// Puts a row in place of the present one and releases what that held.
+/// The version that a command names, if it is still the one that its sender read.
+pub(super) fn unchanged(txn: &Txn<'_>, seen: &VersionRef) -> Result<StoredVersion, Stop> {
+    match versions::find(txn, seen.bucket, &seen.key, seen.version)? {
+        Some(version) if seen.matches(&version.row) => Ok(version),
+        _ => refuse(refusal::REPLACED, "the object has changed"),
+    }
+}
+
+/// Makes `row` the object of a key in place of `old`, and returns it with its times and its version.
 pub(super) fn replace(
+    rows: &mut BucketRows<'_, '_>,
+    key: &str,
+    mut row: ObjectRow,
+    old: Option<ObjectRow>,
+) -> Result<ObjectRow, Stop> {
+    let (env, bucket) = (rows.env, rows.bucket);
+    (row.modified_ms, row.clock_ms) = (env.now_ms, env.clock_ms);
+    if bucket.kind() == BucketKind::Tree {
+        let pieces = trees::into_pieces(rows.txn, env, &row.body)?;
+        trees::run(rows.txn, env, bucket.id, |tree| tree::objects::put(tree, key, &row, &pieces))?;
+        return Ok(row);
+    }
+    locks::add_default(rows.txn, env, bucket, &mut row.meta)?;
+    versions::push(rows, key, row, old)
+}
+
+/// The outcome is stored for retries, so it leaves out up to 10,000 blobs and checksums.
+pub(super) fn brief_outcome(mut row: ObjectRow) -> Outcome {
+    row.body = BodyRow::default();
+    row.parts.iter_mut().for_each(|part| part.checksum.clear());
+    Outcome { object: Some(row), ..Outcome::default() }
+}
+
+pub(super) fn put(txn: &mut Txn<'_>, env: &Env, body: &PutObject) -> Applied {
+    let (bucket, old) = destination(txn, env, body.bucket, &body.key, &body.conditions)?;
+    let row = ObjectRow {
+        size: body.body.size,
+        meta: locks::started(env, &bucket, &body.meta)?,
+        body: references::take(txn, env, &body.body)?,
+        ..ObjectRow::default()
+    };
+    let row = BucketRows::change(txn, env, &bucket, |rows| replace(rows, &body.key, row, old))?;
+    Ok(Outcome { object: Some(row), ..Outcome::default() })
+}
+
+pub(super) fn copy(txn: &mut Txn<'_>, env: &Env, body: &CopyObject) -> Applied {
+    let (bucket, old) = destination(txn, env, body.bucket, &body.key, &body.conditions)?;
+    bucket_row(txn, env, body.source.bucket)?;
+    let source = unchanged(txn, &body.source)?.row;
+    if bucket.kind() == BucketKind::Tree || source.body.blobs.len() > SHARED_BLOBS_MAX {
+        return refuse(refusal::MALFORMED, "these blobs cannot be shared");
+    }
+    if source.meta.storage_class != body.meta.storage_class {
+        return refuse(refusal::REPLACED, "the source is in another class");
+    }
+    // The new row is counted before the old one is released: they are the same when an object is copied onto itself.
+    references::share(txn, env, &source.body)?;
+    let meta = locks::started(env, &bucket, &body.meta)?;
+    let row = ObjectRow { size: source.size, meta, body: source.body, parts: source.parts, ..ObjectRow::default() };
+    BucketRows::change(txn, env, &bucket, |rows| replace(rows, &body.key, row, old)).map(brief_outcome)
+}
+
+pub(super) fn update(txn: &mut Txn<'_>, env: &Env, body: &UpdateObject) -> Applied {
+    let UpdateObject { target, update } = body;
+    let bucket = bucket_row(txn, env, target.bucket)?;
+    if bucket.kind() == BucketKind::Tree {
+        let Some(file) = current(txn, env, bucket.id, &target.key)?.filter(|file| target.matches(file)) else {
+            return refuse(refusal::REPLACED, "the object has changed");
+        };
+        let meta = updated(env, &bucket, file.meta, update)?;
+        trees::run(txn, env, bucket.id, |tree| tree::objects::relabel(tree, &target.key, meta))?;
+        return Ok(Outcome::default());
+    }
+    let version = unchanged(txn, target)?;
+    let meta = updated(env, &bucket, version.row.meta.clone(), update)?;
+    BucketRows::change(txn, env, &bucket, |rows| {
+        rows.rewrite(version, |version| version.row.meta = meta);
+        Ok(Outcome::default())
+    })
+}
+
+/// The outcome's object is the delete marker that was added or removed.
+pub(super) fn delete(txn: &mut Txn<'_>, env: &Env, body: &DeleteObject) -> Applied {
+    let bucket = bucket_row(txn, env, body.bucket)?;
+    if bucket.kind() == BucketKind::Tree && body.version() == NULL {
+        let old = current(txn, env, bucket.id, &body.key)?;
+        check(txn, &body.conditions, old.as_ref())?;
+        trees::run(txn, env, bucket.id, |tree| tree::objects::delete(tree, &body.key))?;
+        return Ok(Outcome { existed: old.is_some(), ..Outcome::default() });
+    }
+    let old = match body.version {
+        Some(id) => versions::find(txn, bucket.id, &body.key, id)?,
+        None => versions::current(txn, bucket.id, &body.key)?,
+    };
+    let may_be_hidden = old.is_none() && body.version.is_none() && bucket.versioning() != Versioning::Unversioned;
+    if may_be_hidden && !body.conditions.etag.is_empty() && versions::marker(txn, bucket.id, &body.key)?.is_some() {
+        return refuse(refusal::PRECONDITION, "the latest version is a delete marker");
+    }
+    check(txn, &body.conditions, old.as_ref().map(|old| &old.row))?;
+    let existed = old.is_some();
+    let object = BucketRows::change(txn, env, &bucket, |rows| match (body.version, old) {
+        (None, old) => versions::hide(rows, &body.key, old),
+        (Some(_), None) => Ok(None),
+        (Some(_), Some(old)) => {
+            versions::remove(rows, &body.key, &old, body.bypass_governance)?;
+            Ok(Some(old.row).filter(|row| row.delete_marker))
+        }
+    })?;
+    Ok(Outcome { existed, object, ..Outcome::default() })
+}
+
+/// Checks the key and the conditions of a write; returns the bucket and the object that it replaces.
+fn destination(
     txn: &mut Txn<'_>,
     env: &Env,
     bucket: u64,
     key: &str,
-    row: &ObjectRow,
-    old: Option<ObjectRow>,
-) -> Result<(), Stop> {
-    if trees::exists(txn, bucket)? {
-        let pieces = trees::into_pieces(txn, env, &row.body)?;
-        return trees::run(txn, env, bucket, |tree| tree::objects::put(tree, key, row, &pieces));
-    }
-    if let Some(old) = old {
-        references::release(txn, env, &old.body)?;
-    }
-    txn.put(keys::object(env.partition, bucket, key), row);
-    Ok(())
-}
-
-pub(super) fn put(txn: &mut Txn<'_>, env: &Env, body: &PutObject) -> Applied {
-    bucket_row(txn, env, body.bucket)?;
-    if body.key.is_empty() || body.key.len() > KEY_LEN_MAX {
+    conditions: &Conditions,
+) -> Result<(BucketRow, Option<ObjectRow>), Stop> {
+    let row = bucket_row(txn, env, bucket)?;
+    if key.is_empty() || key.len() > KEY_LEN_MAX {
         return refuse(refusal::MALFORMED, "key length");
     }
-    let old = current(txn, env, body.bucket, &body.key)?;
-    check(txn, &body.conditions, old.as_ref())?;
-    let row = ObjectRow {
-        size: body.body.size,
-        modified_ms: env.now_ms,
-        version: 0,
-        meta: body.meta.clone(),
-        body: references::take(txn, env, &body.body)?,
-        parts: Vec::new(),
-        delete_marker: false,
-    };
-    replace(txn, env, body.bucket, &body.key, &row, old)?;
-    Ok(Outcome { object: Some(row), ..Outcome::default() })
+    let old = current(txn, env, bucket, key)?;
+    check(txn, conditions, old.as_ref())?;
+    Ok((row, old))
 }
 
-pub(super) fn delete(txn: &mut Txn<'_>, env: &Env, body: &DeleteObject) -> Applied {
-    bucket_row(txn, env, body.bucket)?;
-    let old = current(txn, env, body.bucket, &body.key)?;
-    check(txn, &body.conditions, old.as_ref())?;
-    let existed = old.is_some();
-    if trees::exists(txn, body.bucket)? {
-        trees::run(txn, env, body.bucket, |tree| tree::objects::delete(tree, &body.key))?;
-    } else if let Some(old) = old {
-        references::release(txn, env, &old.body)?;
-        txn.delete(keys::object(env.partition, body.bucket, &body.key));
-    }
-    Ok(Outcome { existed, ..Outcome::default() })
+fn updated(env: &Env, bucket: &BucketRow, old: MetaRow, update: &ObjectUpdate) -> Result<MetaRow, Stop> {
+    Ok(MetaRow {
+        lock: locks::updated(env, bucket, old.lock, update)?,
+        tags: update.tags.clone().map_or(old.tags, |set| set.tags),
+        acl: update.acl.clone().unwrap_or(old.acl),
+        encryption: update.encryption.clone().unwrap_or(old.encryption),
+        ..old
+    })
 }

@@ -26,7 +26,7 @@ pub(super) fn take(txn: &mut Txn<'_>, env: &Env, new: &NewBody) -> Result<BodyRo
             return Ok(BodyRow::default());
         }
         let blob = BlobId(txn.next(env.partition, Counter::Blob)?);
-        txn.put(keys::blob(env.partition, blob), &BlobRow { extents: Vec::new(), inline: new.inline.clone() });
+        txn.put(keys::blob(env.partition, blob), &BlobRow { inline: new.inline.clone(), ..BlobRow::default() });
         return Ok(BodyRow { blobs: vec![BlobRef { blob: blob.0, len: new.size }] });
     }
     Ok(BodyRow { blobs: vec![BlobRef { blob: create_blob(txn, env, new)?.0, len: new.size }] })
@@ -34,6 +34,37 @@ pub(super) fn take(txn: &mut Txn<'_>, env: &Env, new: &NewBody) -> Result<BodyRo
 
 /// Makes a blob of extents that the command's session has stored.
 pub(super) fn create_blob(txn: &mut Txn<'_>, env: &Env, new: &NewBody) -> Result<BlobId, Stop> {
+    let blob = BlobId(txn.next(env.partition, Counter::Blob)?);
+    fill_blob(txn, env, blob, new)?;
+    Ok(blob)
+}
+
+/// Counts one more row that names the blobs of a body.
+pub(super) fn share(txn: &mut Txn<'_>, env: &Env, body: &BodyRow) -> Result<(), Stop> {
+    for part in &body.blobs {
+        let key = keys::blob(env.partition, BlobId(part.blob));
+        let Some(row) = txn.get::<BlobRow>(&key)? else { return refuse(refusal::CHUNK, "a blob is missing") };
+        txn.put(key, &BlobRow { shares: row.shares + 1, ..row });
+    }
+    Ok(())
+}
+
+/// Exchanges one row's blob for a copy of its bytes. A blob that is not shared keeps its number, so that downloads in
+/// progress find the bytes again.
+pub(super) fn relocate(txn: &mut Txn<'_>, env: &Env, part: &BlobRef, copy: &NewBody) -> Result<BlobId, Stop> {
+    if copy.size != part.len {
+        return refuse(refusal::MALFORMED, "the copy has another length");
+    }
+    let blob = BlobId(part.blob);
+    release_blob(txn, env, blob)?;
+    if txn.get_bytes(&keys::blob(env.partition, blob))?.is_some() {
+        return create_blob(txn, env, copy);
+    }
+    fill_blob(txn, env, blob, copy)?;
+    Ok(blob)
+}
+
+fn fill_blob(txn: &mut Txn<'_>, env: &Env, blob: BlobId, new: &NewBody) -> Result<(), Stop> {
     if !new.inline.is_empty() || new.extents.len() > EXTENTS_MAX {
         return refuse(refusal::MALFORMED, "both inline bytes and extents, or too many");
     }
@@ -50,12 +81,11 @@ pub(super) fn create_blob(txn: &mut Txn<'_>, env: &Env, new: &NewBody) -> Result
     if at != new.size {
         return refuse(refusal::MALFORMED, "extents and size disagree");
     }
-    let blob = BlobId(txn.next(env.partition, Counter::Blob)?);
     for extent in &new.extents {
         refer(txn, env, blob, extent)?;
     }
-    txn.put(keys::blob(env.partition, blob), &BlobRow { extents: new.extents.clone(), inline: bytes::Bytes::new() });
-    Ok(blob)
+    txn.put(keys::blob(env.partition, blob), &BlobRow { extents: new.extents.clone(), ..BlobRow::default() });
+    Ok(())
 }
 
 /// Notes that a blob uses bytes that the session has stored: its chunk must be its own, not
@@ -143,6 +173,10 @@ pub(super) fn release_blob(txn: &mut Txn<'_>, env: &Env, blob: BlobId) -> Result
     let Some(row) = txn.get::<BlobRow>(&key)?.filter(|_| !txn.injected(InjectedBug::ReferencesKept)) else {
         return Ok(0);
     };
+    if row.shares > 0 {
+        txn.put(key, &BlobRow { shares: row.shares - 1, ..row });
+        return Ok(0);
+    }
     txn.delete(key);
     for extent in &row.extents {
         unrefer(txn, blob, extent)?;

@@ -37,6 +37,7 @@ impl World {
             chunk_capacity: 1 << 20,
             cell_size: 4096,
             raised_ms: 0,
+            ..ClusterRow::default()
         }));
         for disk in 1..=3 {
             let row = DiskRow { store: disk, node: format!("n{disk}"), path: "/d".into(), ..DiskRow::default() };
@@ -66,11 +67,21 @@ impl World {
             partition,
             now_ms: 9,
             body: Some(body),
+            ..Command::default()
         })
     }
 
     fn bucket(&mut self) -> u64 {
-        self.command(1, Body::CreateBucket(CreateBucket { name: "bucket".into(), owner: "u".into(), kind: 0 })).number
+        self.command(
+            1,
+            Body::CreateBucket(CreateBucket {
+                name: "bucket".into(),
+                owner: "u".into(),
+                kind: 0,
+                ..CreateBucket::default()
+            }),
+        )
+        .number
     }
 
     fn chunk(&mut self) -> u64 {
@@ -81,6 +92,7 @@ impl World {
             capacity: 1 << 20,
             chunks: vec![PlannedChunk { disks: vec![1, 2] }],
             target_redundancy: None,
+            ..GrantChunks::default()
         };
         self.command(1, Body::GrantChunks(grant)).chunks[0].chunk
     }
@@ -108,12 +120,23 @@ fn retried_command_returns_the_first_outcome_and_happens_once() {
         floor: 0,
         partition: 1,
         now_ms: 77,
-        body: Some(Body::CreateBucket(CreateBucket { name: "bucket".into(), owner: "u".into(), kind: 0 })),
+        body: Some(Body::CreateBucket(CreateBucket {
+            name: "bucket".into(),
+            owner: "u".into(),
+            kind: 0,
+            ..CreateBucket::default()
+        })),
+        ..Command::default()
     };
     let retried = world.run(&again);
     assert_eq!((retried.refusal, retried.number), (refusal::NONE, first));
     let other = Command {
-        body: Some(Body::CreateBucket(CreateBucket { name: "other".into(), owner: "u".into(), kind: 0 })),
+        body: Some(Body::CreateBucket(CreateBucket {
+            name: "other".into(),
+            owner: "u".into(),
+            kind: 0,
+            ..CreateBucket::default()
+        })),
         ..again.clone()
     };
     assert_eq!(world.run(&other).refusal, refusal::OTHER_BODY);
@@ -146,7 +169,7 @@ fn chunk_is_condemned_only_when_released_sealed_and_unreferenced() {
     let seal = |len, release| Body::SealChunk(SealChunk { chunk, epoch: 1, len, keep: keep.clone(), release });
     assert_eq!(world.bare(seal(50, false)).refusal, refusal::CHUNK, "below a committed extent");
     assert_eq!(world.bare(seal(100, false)).refusal, refusal::NONE);
-    let delete = DeleteObject { bucket, key: "k".into(), conditions: Conditions::default() };
+    let delete = DeleteObject { bucket, key: "k".into(), conditions: Conditions::default(), ..DeleteObject::default() };
     world.command(1, Body::DeleteObject(delete));
     assert!(world.row(chunk).is_some(), "its session may still commit");
     world.bare(seal(100, true));
@@ -292,8 +315,14 @@ fn extents_are_moved_by_compare_and_set_and_the_empty_chunk_goes() {
     }
     let keep = world.row(old).expect("chunk").shards.iter().map(|shard| shard.placement).collect();
     world.bare(Body::SealChunk(SealChunk { chunk: old, epoch: 1, len: 300, keep, release: true }));
-    let delete =
-        |key: &str| Body::DeleteObject(DeleteObject { bucket, key: key.into(), conditions: Conditions::default() });
+    let delete = |key: &str| {
+        Body::DeleteObject(DeleteObject {
+            bucket,
+            key: key.into(),
+            conditions: Conditions::default(),
+            ..DeleteObject::default()
+        })
+    };
     world.command(1, delete("dead"));
     let blobs: Vec<u64> = (1..=3).collect();
     let moved = |blob: usize, from: u64, to: u64| ExtentMove {

@@ -13,10 +13,11 @@ use proto::trash::{PurgeBucket, PurgePage, RestoreBucket, TrashBucket};
 use types::ids::BlobId;
 use types::names::BucketName;
 
+use super::bucket_rows::{BucketRows, StoredVersion};
 use super::context::{Applied, Env, Stop, refuse};
 use super::txn::Txn;
 use super::txn::prost_free::Row;
-use super::{buckets, references};
+use super::{buckets, locks, references, settings};
 
 /// The longest time a bucket or volume is kept: a hundred years.
 pub(super) const KEEP_MS_MAX: u64 = 36_525 * 86_400_000;
@@ -37,10 +38,12 @@ pub(super) fn put_in(txn: &mut Txn<'_>, env: &Env, body: &TrashBucket) -> Applie
     if body.keep_ms > KEEP_MS_MAX {
         return refuse(refusal::MALFORMED, "a bucket is kept for a hundred years at most");
     }
+    locks::require_none(txn, env, bucket.id)?;
     buckets::forget(txn, env, &bucket);
     let row = TrashRow {
         trashed_ms: env.now_ms,
         keep_until_ms: env.now_ms.saturating_add(body.keep_ms),
+        keep_until_clock_ms: env.clock_after(body.keep_ms),
         purging: false,
         purged_upto: Bytes::new(),
         bucket,
@@ -54,7 +57,7 @@ pub(super) fn give_up(txn: &mut Txn<'_>, env: &Env, bucket: BucketRow) {
     buckets::forget(txn, env, &bucket);
     let key = keys::trash(env.partition, bucket.id);
     let now_ms = env.now_ms;
-    let row = TrashRow { trashed_ms: now_ms, keep_until_ms: now_ms, purging: true, purged_upto: Bytes::new(), bucket };
+    let row = TrashRow { trashed_ms: now_ms, keep_until_ms: now_ms, purging: true, bucket, ..TrashRow::default() };
     txn.put(key, &row);
 }
 
@@ -84,16 +87,20 @@ pub(super) fn purge(txn: &mut Txn<'_>, env: &Env, body: &PurgeBucket) -> Applied
 
 pub(super) fn purge_page(txn: &mut Txn<'_>, env: &Env, body: &PurgePage) -> Applied {
     let mut row = trash_row(txn, env, body.bucket)?;
-    if !row.purging && env.now_ms < row.keep_until_ms {
+    if !row.is_due(env.now_ms, env.clock_ms) {
         return refuse(refusal::TRASH, "the bucket is to be kept");
     }
     row.purging = true;
     let mut page = Page { work: 0, upto: std::mem::take(&mut row.purged_upto) };
-    let is_gone = page.objects(txn, env, body.bucket)?
-        && page.uploads(txn, env, body.bucket)?
-        && page.tree(txn, env, body.bucket)?;
+    let is_gone = BucketRows::change(txn, env, &row.bucket, |rows| {
+        Ok(page.versions(rows, keys::table::OBJECT)?
+            && page.versions(rows, keys::table::OLD_VERSION)?
+            && page.uploads(rows)?
+            && page.tree(rows.txn, env, body.bucket)?)
+    })?;
     let key = keys::trash(env.partition, body.bucket);
     if is_gone {
+        settings::erase(txn, body.bucket)?;
         txn.delete(key);
     } else {
         row.purged_upto = page.upto;
@@ -110,40 +117,38 @@ struct Page {
 }
 
 impl Page {
-    /// Removes objects; returns whether none is left.
-    fn objects(&mut self, txn: &mut Txn<'_>, env: &Env, bucket: u64) -> Result<bool, Stop> {
-        let prefix = keys::object(env.partition, bucket, "");
-        let rows = txn.scan_prefix_from(&prefix, &self.upto, PAGE_ROWS)?;
-        let is_last = rows.len() < PAGE_ROWS;
-        for (key, value) in rows {
+    /// Removes current or old versions; returns whether none is left.
+    fn versions(&mut self, rows: &mut BucketRows<'_, '_>, table: u8) -> Result<bool, Stop> {
+        let found = rows.txn.scan_prefix_from(&keys::content(table, rows.bucket.id, ""), &self.upto, PAGE_ROWS)?;
+        let is_last = found.len() < PAGE_ROWS;
+        for (place, value) in found {
             if self.work >= PAGE_WORK {
                 return Ok(false);
             }
-            self.work += 1 + references::release(txn, env, &ObjectRow::from_bytes(&value)?.body)?;
-            self.remove(txn, key);
+            self.upto = keys::after(&place).into();
+            self.work += 1 + rows.destroy(&StoredVersion { place, row: ObjectRow::from_bytes(&value)? }, false)?;
         }
         Ok(is_last)
     }
 
     /// Removes uploads with their parts; returns whether none is left.
-    fn uploads(&mut self, txn: &mut Txn<'_>, env: &Env, bucket: u64) -> Result<bool, Stop> {
-        let prefix = keys::uploads(env.partition, bucket);
-        let rows = txn.scan_prefix_from(&prefix, &self.upto, PAGE_ROWS)?;
-        let is_last = rows.len() < PAGE_ROWS;
-        for (key, _) in rows {
-            let parts = keys::parts(env.partition, keys::upload_of(&key).unwrap_or(0));
-            for (part_key, value) in txn.scan_prefix(&parts, PAGE_WORK)? {
+    fn uploads(&mut self, rows: &mut BucketRows<'_, '_>) -> Result<bool, Stop> {
+        let partition = rows.env.partition;
+        let found = rows.txn.scan_prefix_from(&keys::uploads(partition, rows.bucket.id), &self.upto, PAGE_ROWS)?;
+        let is_last = found.len() < PAGE_ROWS;
+        for (key, _) in found {
+            let parts = keys::parts(partition, keys::upload_of(&key).unwrap_or(0));
+            for (part_key, value) in rows.txn.scan_prefix(&parts, PAGE_WORK)? {
                 if self.work >= PAGE_WORK {
                     return Ok(false);
                 }
-                self.work += 1 + references::release(txn, env, &PartRow::from_bytes(&value)?.body)?;
-                txn.delete(part_key);
+                self.work += 1 + rows.destroy_part(&key, part_key, &PartRow::from_bytes(&value)?)?;
             }
             if self.work >= PAGE_WORK {
                 return Ok(false);
             }
             self.work += 1;
-            self.remove(txn, key);
+            self.remove(rows.txn, key);
         }
         Ok(is_last)
     }
@@ -164,9 +169,7 @@ impl Page {
     }
 
     fn remove(&mut self, txn: &mut Txn<'_>, key: Vec<u8>) {
-        let mut next = key.clone();
-        next.push(0);
-        self.upto = Bytes::from(next);
+        self.upto = keys::after(&key).into();
         txn.delete(key);
     }
 }

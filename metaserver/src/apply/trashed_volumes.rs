@@ -31,7 +31,12 @@ pub(super) fn put_in(txn: &mut Txn<'_>, env: &Env, body: &TrashVolume) -> Applie
     // There is no owner to carry out pending requests.
     volume.wanted.clear();
     let keep_until_ms = env.now_ms.saturating_add(body.keep_ms);
-    let row = TrashedVolumeRow { volume, trashed_ms: env.now_ms, keep_until_ms };
+    let row = TrashedVolumeRow {
+        volume,
+        trashed_ms: env.now_ms,
+        keep_until_ms,
+        keep_until_clock_ms: env.clock_after(body.keep_ms),
+    };
     txn.put(keys::trashed_volume(env.partition, row.volume.id), &row);
     Ok(Outcome { number: row.volume.id, trashed_volume: Some(row), ..Outcome::default() })
 }
@@ -55,7 +60,7 @@ pub(super) fn restore(txn: &mut Txn<'_>, env: &Env, body: &RestoreVolume) -> App
 
 pub(super) fn give_up(txn: &mut Txn<'_>, env: &Env, body: &GiveUpVolume) -> Applied {
     let row = trashed(txn, env, body.volume)?;
-    if body.only_if_due && env.now_ms < row.keep_until_ms {
+    if body.only_if_due && !row.is_due(env.now_ms, env.clock_ms) {
         return refuse(refusal::TRASH, "the volume is to be kept");
     }
     txn.delete(keys::trashed_volume(env.partition, body.volume));

@@ -26,7 +26,7 @@ pub fn inspect<T>(
     now_ms: u64,
     read: impl FnOnce(&mut Tree<'_>) -> tree::rows::Result<T>,
 ) -> tree::rows::Result<T> {
-    let env = Env { partition: keys::partition_of(bucket), now_ms, session: SessionId(0), level: 0 };
+    let env = Env { partition: keys::partition_of(bucket), now_ms, clock_ms: 0, session: SessionId(0), level: 0 };
     Tree::run(&mut TreeRows { txn: &mut Txn::new(store), env: &env, bucket }, now_ms, read)
 }
 

@@ -34,10 +34,15 @@ pub mod prost_free {
     }
 
     rows!(
+        proto::bucket::UsageRow,
+        proto::lifecycle::Lifecycle,
+        proto::lifecycle::LifecycleScanRow,
+        proto::lock::DefaultRetention,
         proto::rows::AccessKeyRow,
         proto::rows::BlobRow,
         proto::rows::BucketRow,
         proto::rows::ChunkRow,
+        proto::rows::ClockRow,
         proto::rows::ClusterRow,
         proto::rows::CounterRow,
         proto::rows::DeleteRow,

@@ -5,15 +5,16 @@ use std::collections::BTreeMap;
 use proto::keys::{self, Counter};
 use proto::level;
 use proto::meta::{AbortUpload, CompleteUpload, CreateUpload, ExpireUpload, Outcome, PutPart, refusal};
-use proto::rows::{BodyRow, ObjectRow, PartBound, PartRow, UploadRow};
+use proto::rows::{BodyRow, BucketRow, MetaRow, ObjectRow, PartBound, PartRow, UploadRow};
 use types::names::KEY_LEN_MAX;
 
+use super::bucket_rows::BucketRows;
 use super::buckets::bucket_row;
 use super::context::{Applied, Env, Stop, refuse};
-use super::objects::{check, current, replace};
+use super::objects::{brief_outcome, check, current, replace};
 use super::txn::Txn;
 use super::txn::prost_free::Row;
-use super::{references, trees};
+use super::{locks, references, trees};
 
 /// The smallest part that is not the last, bytes.
 const PART_MIN: u64 = 5 << 20;
@@ -21,15 +22,15 @@ const PART_MIN: u64 = 5 << 20;
 const PART_NUMBER_MAX: u32 = 10_000;
 
 /// The upload, which may lie in a bucket that is in the trash: then it is refused like the bucket.
-fn upload_row(txn: &Txn<'_>, env: &Env, bucket: u64, key: &str, upload: u64) -> Result<UploadRow, Stop> {
+fn upload_row(txn: &Txn<'_>, env: &Env, bucket: u64, key: &str, upload: u64) -> Result<(BucketRow, UploadRow), Stop> {
     match txn.get(&keys::upload(env.partition, bucket, key, upload))? {
-        Some(row) => bucket_row(txn, env, bucket).map(|_| row),
+        Some(row) => bucket_row(txn, env, bucket).map(|bucket| (bucket, row)),
         None => refuse(refusal::NO_UPLOAD, "no such upload"),
     }
 }
 
 pub(super) fn create(txn: &mut Txn<'_>, env: &Env, body: &CreateUpload) -> Applied {
-    bucket_row(txn, env, body.bucket)?;
+    let bucket = bucket_row(txn, env, body.bucket)?;
     if body.key.is_empty() || body.key.len() > KEY_LEN_MAX {
         return refuse(refusal::MALFORMED, "key length");
     }
@@ -40,7 +41,8 @@ pub(super) fn create(txn: &mut Txn<'_>, env: &Env, body: &CreateUpload) -> Appli
     let row = UploadRow {
         key: body.key.clone(),
         created_ms: env.now_ms,
-        meta: body.meta.clone(),
+        clock_ms: env.clock_ms,
+        meta: locks::started(env, &bucket, &body.meta)?,
         checksum_kind: body.checksum_kind.clone(),
     };
     txn.put(keys::upload(env.partition, body.bucket, &body.key, upload), &row);
@@ -48,14 +50,12 @@ pub(super) fn create(txn: &mut Txn<'_>, env: &Env, body: &CreateUpload) -> Appli
 }
 
 pub(super) fn put_part(txn: &mut Txn<'_>, env: &Env, body: &PutPart) -> Applied {
-    upload_row(txn, env, body.bucket, &body.key, body.upload)?;
+    let (bucket, _) = upload_row(txn, env, body.bucket, &body.key, body.upload)?;
     if body.number == 0 || body.number > PART_NUMBER_MAX {
         return refuse(refusal::MALFORMED, "part number");
     }
     let key = keys::part(env.partition, body.upload, body.number);
-    if let Some(old) = txn.get::<PartRow>(&key)? {
-        references::release(txn, env, &old.body)?;
-    }
+    let upload_key = keys::upload(env.partition, body.bucket, &body.key, body.upload);
     let row = PartRow {
         size: body.body.size,
         etag: body.etag.clone(),
@@ -63,21 +63,48 @@ pub(super) fn put_part(txn: &mut Txn<'_>, env: &Env, body: &PutPart) -> Applied 
         checksums: body.checksums.clone(),
         body: references::take(txn, env, &body.body)?,
     };
-    txn.put(key, &row);
+    BucketRows::change(txn, env, &bucket, |rows| {
+        if let Some(old) = rows.txn.get(&key)? {
+            rows.destroy_part(&upload_key, key.clone(), &old)?;
+        }
+        rows.insert_part(&upload_key, key, &row);
+        Ok(())
+    })?;
     let mut told = row;
     told.body = BodyRow::default();
     Ok(Outcome { part: Some(told), ..Outcome::default() })
 }
 
 pub(super) fn complete(txn: &mut Txn<'_>, env: &Env, body: &CompleteUpload) -> Applied {
-    let upload = upload_row(txn, env, body.bucket, &body.key, body.upload)?;
+    let (bucket, upload) = upload_row(txn, env, body.bucket, &body.key, body.upload)?;
     let mut stored = BTreeMap::new();
     for (key, value) in txn.scan_prefix(&keys::parts(env.partition, body.upload), usize::MAX)? {
         stored.insert(keys::part_of(&key).unwrap_or(0), (key, PartRow::from_bytes(&value)?));
     }
-    let mut object_body = BodyRow::default();
+    let parts = check_parts(env, body, &stored)?;
+    let old = current(txn, env, body.bucket, &body.key)?;
+    check(txn, &body.conditions, old.as_ref())?;
+    let MetaRow { etag, checksums, checksum_type, .. } = body.meta.clone();
+    let meta = MetaRow { etag, checksums, checksum_type, ..upload.meta };
+    let mut row = ObjectRow { size: parts.iter().map(|part| part.size).sum(), meta, parts, ..ObjectRow::default() };
+    let upload_key = keys::upload(env.partition, body.bucket, &body.key, body.upload);
+    BucketRows::change(txn, env, &bucket, |rows| {
+        for (key, part) in body.parts.iter().filter_map(|named| stored.remove(&named.number)) {
+            rows.take_part(&upload_key, key, &part);
+            row.body.blobs.extend(part.body.blobs);
+        }
+        destroy(rows, &upload_key)?;
+        replace(rows, &body.key, row, old).map(brief_outcome)
+    })
+}
+
+/// Compares the parts that a client names with those that are stored.
+fn check_parts(
+    env: &Env,
+    body: &CompleteUpload,
+    stored: &BTreeMap<u32, (Vec<u8>, PartRow)>,
+) -> Result<Vec<PartBound>, Stop> {
     let mut parts = Vec::new();
-    let mut size = 0;
     let mut before = 0;
     if body.parts.is_empty() {
         return refuse(refusal::MALFORMED, "no parts");
@@ -101,50 +128,33 @@ pub(super) fn complete(txn: &mut Txn<'_>, env: &Env, body: &CompleteUpload) -> A
         if part.size < PART_MIN && at + 1 < body.parts.len() {
             return refuse(refusal::PART_TOO_SMALL, format!("{} {}", named.number, part.size));
         }
-        size += part.size;
+
         let checksum = part.checksums.iter().find(|sum| Some(&sum.name) == kept).map(|sum| sum.value.clone());
         parts.push(PartBound { number: named.number, size: part.size, checksum: checksum.unwrap_or_default() });
     }
-    let old = current(txn, env, body.bucket, &body.key)?;
-    check(txn, &body.conditions, old.as_ref())?;
-    for named in &body.parts {
-        let Some((key, part)) = stored.remove(&named.number) else { continue };
-        txn.delete(key);
-        object_body.blobs.extend(part.body.blobs);
-    }
-    for (_, (key, part)) in stored {
-        references::release(txn, env, &part.body)?;
-        txn.delete(key);
-    }
-    txn.delete(keys::upload(env.partition, body.bucket, &body.key, body.upload));
-    let mut meta = body.meta.clone();
-    meta.content = upload.meta.content;
-    meta.user = upload.meta.user;
-    meta.owner = upload.meta.owner;
-    meta.storage_class = upload.meta.storage_class;
-    let row =
-        ObjectRow { size, modified_ms: env.now_ms, version: 0, meta, body: object_body, parts, delete_marker: false };
-    replace(txn, env, body.bucket, &body.key, &row, old)?;
-    // The outcome is stored for retries, so it leaves out up to 10,000 blobs and checksums.
-    let mut told = row;
-    told.body = BodyRow::default();
-    told.parts.iter_mut().for_each(|part| part.checksum.clear());
-    Ok(Outcome { object: Some(told), ..Outcome::default() })
+    Ok(parts)
 }
 
 pub(super) fn abort(txn: &mut Txn<'_>, env: &Env, body: &AbortUpload) -> Applied {
-    upload_row(txn, env, body.bucket, &body.key, body.upload)?;
-    for (key, value) in txn.scan_prefix(&keys::parts(env.partition, body.upload), usize::MAX)? {
-        references::release(txn, env, &PartRow::from_bytes(&value)?.body)?;
-        txn.delete(key);
-    }
-    txn.delete(keys::upload(env.partition, body.bucket, &body.key, body.upload));
+    let (bucket, _) = upload_row(txn, env, body.bucket, &body.key, body.upload)?;
+    let upload_key = keys::upload(env.partition, body.bucket, &body.key, body.upload);
+    BucketRows::change(txn, env, &bucket, |rows| destroy(rows, &upload_key))?;
     Ok(Outcome::default())
+}
+
+/// Removes an upload with all its parts.
+pub(super) fn destroy(rows: &mut BucketRows<'_, '_>, upload_key: &[u8]) -> Result<(), Stop> {
+    let parts = keys::parts(rows.env.partition, keys::upload_of(upload_key).unwrap_or(0));
+    for (key, value) in rows.txn.scan_prefix(&parts, usize::MAX)? {
+        rows.destroy_part(upload_key, key, &PartRow::from_bytes(&value)?)?;
+    }
+    rows.txn.delete(upload_key.to_vec());
+    Ok(())
 }
 
 /// [`abort`] for an upload that has been idle since `before_ms`.
 pub(super) fn expire(txn: &mut Txn<'_>, env: &Env, body: &ExpireUpload) -> Applied {
-    let row = upload_row(txn, env, body.bucket, &body.key, body.upload)?;
+    let (_, row) = upload_row(txn, env, body.bucket, &body.key, body.upload)?;
     let mut last_ms = row.created_ms;
     for (_, value) in txn.scan_prefix(&keys::parts(env.partition, body.upload), usize::MAX)? {
         last_ms = last_ms.max(PartRow::from_bytes(&value)?.modified_ms);

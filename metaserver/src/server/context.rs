@@ -11,12 +11,13 @@ use platform::clock::Instant;
 use proto::keys;
 use proto::meta::{Body, Command, Outcome};
 use proto::plans::{MetaState, MetaStateRequest};
-use proto::rows::{ChunkRow, ClusterRow, DiskRow, TrashRow};
+use proto::rows::{ChunkRow, ClockRow, ClusterRow, DiskRow, TrashRow};
 use proto::service::{Answer, Request, class, code};
 use proto::trash::TrashedVolumeRow;
 use rpc::peers::Peers;
 use types::ids::{ChunkId, Partition, StoreId};
 
+use super::cluster_clock::ClusterClock;
 use super::error::MetaServerError;
 use super::placement::disk_table::DiskTable;
 use super::placement::liveness::Liveness;
@@ -42,6 +43,7 @@ pub(crate) struct Context {
     pub liveness: RefCell<Liveness>,
     /// The decoded disk rows, and the value of `Replica::disk_changes` when they were read.
     disk_table: RefCell<Option<(u64, DiskTable)>>,
+    cluster_clock: RefCell<Option<ClusterClock>>,
 }
 
 impl Context {
@@ -54,14 +56,54 @@ impl Context {
         name: String,
     ) -> Context {
         let (liveness, disk_table) = (RefCell::default(), RefCell::default());
-        Context { platform, peers, replica, times, known_level, name, liveness, disk_table }
+        Context {
+            platform,
+            peers,
+            replica,
+            times,
+            known_level,
+            name,
+            liveness,
+            disk_table,
+            cluster_clock: RefCell::default(),
+        }
     }
 
     /// Stamps a command with the time, replicates it and returns its outcome.
     pub(crate) async fn propose(&self, command: impl Into<Box<Command>>) -> Result<Box<Outcome>, MetaServerError> {
         let mut command = command.into();
+        // Nothing is awaited between stamp and proposal, so the command enters the log in the term of its stamp.
+        command.clock_ms = self.cluster_clock_ms().await?;
         command.now_ms = self.platform.clock().unix_ms();
         Ok(self.replica.propose(&command).await?)
+    }
+
+    /// The leader's reading of the cluster clock; 0 while the feature level has none.
+    pub(crate) async fn cluster_clock_ms(&self) -> Result<u64, MetaServerError> {
+        if !self.replica.has_read() {
+            self.replica.read_barrier().await?;
+        }
+        if !self.replica.has_read() {
+            return Err(ReplicaError::NotLeader(self.replica.leader()).into());
+        }
+        let (term, now) = (self.replica.term(), self.platform.clock().now());
+        let mut clock = self.cluster_clock.borrow_mut();
+        if clock.is_none_or(|clock| clock.term != term) && self.level() >= proto::level::S3_SETTINGS {
+            let stored_ms = self.stored_clock_ms()?.unwrap_or_else(|| self.platform.clock().unix_ms());
+            *clock = Some(ClusterClock::start(term, stored_ms, now));
+        }
+        Ok(clock.as_mut().map_or(0, |clock| clock.read_ms(now)))
+    }
+
+    /// The value at which the next leader would start the cluster clock.
+    pub(crate) fn stored_clock_ms(&self) -> Result<Option<u64>, StoreFault> {
+        Ok(Txn::new(self.replica.store()).get::<ClockRow>(&keys::clock())?.map(|row| row.clock_ms))
+    }
+
+    /// Proposes a command of the leader itself in the partition of a bucket.
+    pub(crate) async fn propose_in(&self, bucket: u64, body: Body) -> Result<Box<Outcome>, MetaServerError> {
+        self.propose(Command { partition: keys::partition_of(bucket).0.into(), body: Some(body), ..Command::default() })
+            .await
     }
 
     /// Proposes a command of the leader itself, without a session.

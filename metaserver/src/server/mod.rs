@@ -12,6 +12,7 @@
 //! Heartbeats and queues are soft state that a new leader rebuilds; decisions are in Raft.
 
 mod allocator;
+mod cluster_clock;
 mod context;
 mod error;
 mod inventory;
@@ -24,6 +25,7 @@ pub mod scale;
 mod scheduler;
 pub mod seal;
 pub mod times;
+mod transition_queue;
 
 use std::collections::BTreeMap;
 use std::rc::Rc;

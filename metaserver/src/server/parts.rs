@@ -9,6 +9,7 @@ use super::inventory::InventoryChecker;
 use super::scheduler::Scheduler;
 use super::scheduler::repairs::Repairs;
 use super::seal::Sealer;
+use super::transition_queue::TransitionQueue;
 
 /// Handles to the shared parts. Each part keeps its own fields private.
 pub(crate) struct Parts {
@@ -18,6 +19,7 @@ pub(crate) struct Parts {
     pub scheduler: Rc<Scheduler>,
     pub sealer: Rc<Sealer>,
     pub inventory: Rc<InventoryChecker>,
+    pub transitions: Rc<TransitionQueue>,
     /// The metadata disk is nearly full, so commands that grow the state are refused. Set by `maintenance::reserve`.
     pub is_full: Rc<Cell<bool>>,
 }
@@ -30,6 +32,15 @@ impl Parts {
         let scheduler = Rc::new(Scheduler::new(&context, &allocator, &repairs));
         let sealer = Rc::new(Sealer::new(&context, &repairs));
         let inventory = Rc::new(InventoryChecker::new(&context));
-        Parts { context, allocator, repairs, scheduler, sealer, inventory, is_full: Rc::default() }
+        Parts {
+            context,
+            allocator,
+            repairs,
+            scheduler,
+            sealer,
+            inventory,
+            transitions: Rc::default(),
+            is_full: Rc::default(),
+        }
     }
 }

@@ -76,6 +76,7 @@ fn two_copies() -> ClusterRow {
         chunk_capacity: 1 << 20,
         cell_size: 4096,
         raised_ms: 0,
+        ..ClusterRow::default()
     }
 }
 
@@ -158,11 +159,18 @@ impl World {
         }
         let session = RegisterSession { name: "t".into(), nonce: 5 };
         self.server.context().propose_own(Body::RegisterSession(session)).await.expect("session");
-        let bucket = CreateBucket { name: "bucket".into(), owner: "u".into(), kind: 0 };
+        let bucket = CreateBucket { name: "bucket".into(), owner: "u".into(), kind: 0, ..CreateBucket::default() };
         let bucket = self.command(1, Body::CreateBucket(bucket)).await.number;
         let chunks = vec![PlannedChunk { disks: vec![1, 2] }];
-        let grant =
-            GrantChunks { session: 1, redundancy, cell_size: 4096, capacity: 1 << 20, chunks, target_redundancy: None };
+        let grant = GrantChunks {
+            session: 1,
+            redundancy,
+            cell_size: 4096,
+            capacity: 1 << 20,
+            chunks,
+            target_redundancy: None,
+            ..GrantChunks::default()
+        };
         self.chunk = self.command(2, Body::GrantChunks(grant)).await.chunks[0].chunk;
         for shard in self.row().shards {
             self.hold(shard.disk, shard.placement, self.chunk, 100);

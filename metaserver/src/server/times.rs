@@ -19,6 +19,8 @@ pub struct ServerTimes {
     pub quarantine: Duration,
     /// An upload is removed this long after its last part came.
     pub upload_life: Duration,
+    /// The length of a day in lifecycle rules.
+    pub lifecycle_day: Duration,
 }
 
 impl Default for ServerTimes {
@@ -31,6 +33,7 @@ impl Default for ServerTimes {
             job_lease: Duration::from_secs(120),
             quarantine: Duration::from_secs(600),
             upload_life: Duration::from_secs(7 * 24 * 3600),
+            lifecycle_day: Duration::from_secs(24 * 3600),
         }
     }
 }

@@ -38,6 +38,10 @@ pub(super) fn is_hot(key: &[u8]) -> bool {
                 | table::CHUNK
                 | table::BUCKET
                 | table::BUCKET_NUMBER
+                | table::CLOCK
+                | table::SETTING
+                | table::USAGE
+                | table::ACCOUNT_USAGE
                 | table::ACCESS_KEY
                 | table::VOLUME
                 | table::VOLUME_NUMBER

@@ -16,12 +16,12 @@ use platform::clock::Clock;
 use super::reply::{Reply, ReplyBody};
 use crate::xml::write::DECLARATION;
 
-/// How long the work may take before the response begins, and between two blanks.
+/// The time between two blanks.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// Runs `work`. Returns its reply if it finishes in time, else a delayed one.
-pub async fn reply(clock: &Clock, mut work: LocalBoxFuture<'static, Reply>) -> Reply {
-    if let Ok(reply) = clock.timeout(PAUSE, &mut work).await {
+/// Runs `work`. Returns its reply if it finishes within `patience`, else a delayed one.
+pub async fn reply(clock: &Clock, patience: Duration, mut work: LocalBoxFuture<'static, Reply>) -> Reply {
+    if let Ok(reply) = clock.timeout(patience, &mut work).await {
         return reply;
     }
     let clock = clock.clone();
@@ -75,7 +75,7 @@ mod tests {
                 document.etag("ETag", "e");
                 Reply { status: http::StatusCode::ACCEPTED, ..Reply::xml(document.finish("CopyObjectResult")) }
             });
-            let mut reply = reply(&clock, work).await;
+            let mut reply = reply(&clock, super::PAUSE, work).await;
             let text = match std::mem::replace(&mut reply.body, ReplyBody::Empty) {
                 ReplyBody::Delayed(pieces) => pieces.collect::<Vec<_>>().await.concat(),
                 ReplyBody::Whole(text) => text.to_vec(),

@@ -2,13 +2,14 @@
 
 use http::StatusCode;
 
+use super::versioning;
 use crate::dates;
 use crate::errors::{Code, S3Error, S3Result, invalid_argument};
 use crate::gateway::Call;
 use crate::headers;
 use crate::http::reply::Reply;
 use crate::operations::copy::checksums;
-use crate::operations::get::{check_version, part_checksum};
+use crate::operations::get::part_checksum;
 use crate::xml::write::Writer;
 
 const KNOWN: [&str; 5] = ["ETag", "Checksum", "ObjectParts", "StorageClass", "ObjectSize"];
@@ -17,8 +18,8 @@ const KNOWN: [&str; 5] = ["ETag", "Checksum", "ObjectParts", "StorageClass", "Ob
 pub async fn get(call: &Call) -> S3Result<Reply> {
     let wanted = wanted(call)?;
     let bucket = call.bucket().await?;
-    check_version(&call.target.query)?;
-    let info = call.gateway.objects.head(&bucket, &call.key()?).await?;
+
+    let info = versioning::target(call, &bucket).await?;
     let has = |name: &str| wanted.iter().any(|known| known == name);
     let mut document = Writer::with_root("GetObjectAttributesResponse", 512);
     if has("ETag") {
@@ -58,7 +59,7 @@ pub async fn get(call: &Call) -> S3Result<Reply> {
     let mut reply = Reply::xml(document.finish("GetObjectAttributesResponse"));
     reply.status = StatusCode::OK;
     headers::set(&mut reply.headers, "last-modified", &dates::http_date(info.modified_ms));
-    Ok(reply)
+    Ok(versioning::with_id(reply, &bucket, &info))
 }
 
 fn wanted(call: &Call) -> S3Result<Vec<String>> {

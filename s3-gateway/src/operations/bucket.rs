@@ -2,18 +2,23 @@
 
 use client::object::api::{BucketInfo, ObjectError};
 use http::StatusCode;
+use proto::bucket::SettingEntry;
+use proto::lock::DefaultRetention;
+use proto::rows::BucketKind;
 use types::names::BucketName;
 
+use super::{object_lock, tagging};
 use crate::body::receive;
 use crate::errors::{Code, S3Error, S3Result, invalid_argument};
 use crate::gateway::Call;
+use crate::headers;
 use crate::http::reply::Reply;
 use crate::operations::list::number_parameter;
 use crate::xml::read::{self, Limits};
 use crate::xml::write::Writer;
 
 /// Bounds of a CreateBucketConfiguration.
-const CONFIGURATION: Limits = Limits { bytes: 64 << 10, elements: 32 };
+const CONFIGURATION: Limits = Limits { bytes: 64 << 10, elements: 512 };
 /// Buckets a page may hold.
 const PAGE_MAX: usize = 10_000;
 
@@ -59,17 +64,29 @@ pub async fn create(call: &mut Call) -> S3Result<Reply> {
     let name = BucketName::new(call.target.bucket.as_deref().unwrap_or(""))?;
     let payload = call.payload_or_empty()?;
     let document = receive::document(payload, &call.parts.headers, CONFIGURATION.bytes, false).await?;
-    check_configuration(&document, &call.gateway.config.region)?;
-    match call.gateway.objects.create_bucket(&name, &call.caller.identity.user).await {
-        Ok(_) | Err(ObjectError::BucketAlreadyOwnedByYou) => Ok(Reply::ok().with("location", &format!("/{name}"))),
+    let mut settings = read_configuration(&document, &call.gateway.config.region)?;
+    let wants_lock = headers::flag(&call.parts.headers, "x-amz-bucket-object-lock-enabled")?;
+    settings.extend(wants_lock.then(|| object_lock::setting(&DefaultRetention::default())));
+    // An existing bucket does not get the settings, so claiming success would mislead.
+    let may_exist = settings.is_empty();
+    let created = Reply::ok().with("location", &format!("/{name}"));
+    match call
+        .gateway
+        .objects
+        .create_configured_bucket(&name, &call.caller.identity.user, BucketKind::Flat, settings)
+        .await
+    {
+        Ok(_) => Ok(created),
+        Err(ObjectError::BucketAlreadyOwnedByYou) if may_exist => Ok(created),
         Err(error) => Err(error.into()),
     }
 }
 
-/// Accepts only this gateway's region as the location constraint.
-fn check_configuration(document: &[u8], region: &str) -> S3Result<()> {
+/// The settings in a CreateBucketConfiguration. Only this gateway's region is accepted as the location.
+fn read_configuration(document: &[u8], region: &str) -> S3Result<Vec<SettingEntry>> {
+    let mut settings = Vec::new();
     if document.iter().all(u8::is_ascii_whitespace) {
-        return Ok(());
+        return Ok(settings);
     }
     let root = read::parse(document, &CONFIGURATION).map_err(|_| S3Error::from(Code::MalformedXML))?;
     if root.name != "CreateBucketConfiguration" {
@@ -84,13 +101,14 @@ fn check_configuration(document: &[u8], region: &str) -> S3Result<()> {
                 }
             }
             "Tags" if element.children.is_empty() => {}
+            "Tags" => settings.push(tagging::bucket_setting(element)?),
             other => {
                 let text = format!("{other} of a CreateBucketConfiguration is not implemented");
                 return Err(S3Error::new(Code::NotImplemented, text));
             }
         }
     }
-    Ok(())
+    Ok(settings)
 }
 
 /// `HEAD /BUCKET`.

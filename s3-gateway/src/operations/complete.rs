@@ -10,6 +10,7 @@ use client::object::api::{BucketInfo, CompletePart, ObjectError, ObjectInfo, Par
 use crypto::hash::{base64_decode, base64_encode, hex_decode, hex_encode};
 use types::names::ObjectKey;
 
+use super::write;
 use crate::body::checksum::{self, COMPOSITE, ChecksumKind, FULL_OBJECT, KINDS};
 use crate::body::hashing::Hashes;
 use crate::body::receive;
@@ -76,7 +77,7 @@ fn answer(call: &Call, bucket: &BucketInfo, made: &ObjectInfo) -> Reply {
     if !made.meta.checksums.is_empty() {
         document.text("ChecksumType", &made.meta.checksum_type);
     }
-    Reply::xml(document.finish("CompleteMultipartUploadResult"))
+    write::created(Reply::xml(document.finish("CompleteMultipartUploadResult")), bucket, made)
 }
 
 fn without_checksums(headers: &http::HeaderMap) -> http::HeaderMap {

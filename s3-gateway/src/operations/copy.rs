@@ -1,15 +1,19 @@
-//! CopyObject and UploadPartCopy: the bytes stream from a reader into a writer.
+//! CopyObject and UploadPartCopy. A copy shares the stored bytes of its source where it can; otherwise they stream from
+//! a reader into a writer.
 //!
 //! Access is decided on both ends: the caller must be allowed to touch source and destination.
 
 use std::ops::Range;
+use std::time::Duration;
 
 use bytes::Bytes;
-use client::object::api::{ObjectInfo, ObjectMeta};
+use client::object::api::{BucketInfo, ObjectError, ObjectInfo, ObjectMeta};
 use client::object::writer::ObjectWriter;
 use crypto::hash::{base64_encode, hex_encode};
+use proto::rows::Versioning;
 use types::names::{BucketName, ObjectKey};
 
+use super::{versioning, write};
 use crate::body::checksum::{self, ChecksumKind};
 use crate::body::hashing::{HashPipeline, Hashes};
 use crate::body::payload::BODY_MAX;
@@ -19,7 +23,7 @@ use crate::errors::{Code, S3Error, S3Result, invalid_argument};
 use crate::gateway::Call;
 use crate::headers;
 use crate::http::reply::Reply;
-use crate::operations::get::{no_version, part_number};
+use crate::operations::get::part_number;
 use crate::operations::put::refusal;
 use crate::range;
 use crate::uri;
@@ -30,54 +34,100 @@ pub async fn object(call: &mut Call) -> S3Result<Reply> {
     let conditions = headers::write_conditions(&call.parts.headers)?;
     let key = call.key()?;
     let bucket = call.bucket().await?;
-    let (source_name, source_key, info) = source(call).await?;
-    let replace = replaces_metadata(call)?;
-    let same = source_name.as_str() == bucket.name && source_key == key;
+    let objects = &call.gateway.objects;
     let wanted_kind = call.header("x-amz-checksum-algorithm")?.map(checksum::named).transpose()?;
-    let names_class = call.parts.headers.contains_key("x-amz-storage-class");
-    if same && !replace && wanted_kind.is_none() && !names_class {
+    // If the source is replaced before it is shared, the second round streams, which needs no luck.
+    for may_share in [true, false] {
+        let source = source(call).await?;
+        check_source(call, &bucket, &source)?;
+        let (info, mut meta) = (&source.object, copied_meta(call, &bucket, &source.object).await?);
+        let stored_kind = info.meta.checksums.keys().find_map(|kind| ChecksumKind::by_name(kind));
+        // The ETag and checksum of a copy cover it whole, unlike those of an object in parts.
+        let keeps_digests = info.parts.is_empty() && wanted_kind.or(stored_kind) == stored_kind;
+        let made = if may_share && keeps_digests && objects.can_share(info, &bucket, &meta.storage_class).await? {
+            set_digests(&mut meta, Received { etag: info.meta.etag.clone(), checksums: info.meta.checksums.clone() });
+            objects.put_shared(&bucket, &key, info, meta, &conditions).await
+        } else {
+            let mut writer = objects.class_writer(&bucket, &meta.storage_class).await?;
+            set_digests(&mut meta, stream(call, info, 0..info.size, &mut writer, wanted_kind.or(stored_kind)).await?);
+            objects.put(&bucket, &key, writer, meta, &conditions).await
+        };
+        match made {
+            Ok(made) => return Ok(source.named_in(write::created(result(&made), &bucket, &made))),
+            Err(ObjectError::Replaced) => {}
+            Err(error) => return Err(refusal(call, error, &bucket, &key, &conditions).await),
+        }
+    }
+    Err(Code::OperationAborted.into())
+}
+
+/// How long a copy may run before its response begins. One that begins early cannot name the new version in a header,
+/// so a bucket with versions waits for half of the time after which clients give up.
+pub async fn patience(call: &Call) -> Duration {
+    let has_versions = call.bucket().await.is_ok_and(|bucket| bucket.versioning == Versioning::Enabled);
+    Duration::from_secs(if has_versions { 30 } else { 1 })
+}
+
+/// What a copy reads.
+struct CopySource {
+    bucket: BucketInfo,
+    object: ObjectInfo,
+    /// The request names its version.
+    is_version: bool,
+}
+
+impl CopySource {
+    fn named_in(&self, mut reply: Reply) -> Reply {
+        versioning::id_header(&mut reply.headers, "x-amz-copy-source-version-id", &self.bucket, &self.object);
+        reply
+    }
+}
+
+/// Refuses a source that is too large, and a copy onto itself that changes nothing.
+fn check_source(call: &Call, bucket: &BucketInfo, source: &CopySource) -> S3Result<()> {
+    let is_same =
+        source.bucket.id == bucket.id && call.target.key.as_ref() == Some(&source.object.key) && !source.is_version;
+    let names_change =
+        ["x-amz-checksum-algorithm", "x-amz-storage-class"].iter().any(|name| call.parts.headers.contains_key(*name));
+    if is_same && !names_change && !replaces_metadata(call)? && !replaces_tags(call)? {
         return Err(S3Error::new(
             Code::InvalidRequest,
             "This copy request is illegal because it is trying to copy an object to itself without changing the \
              object's metadata, storage class, website redirect location or encryption attributes.",
         ));
     }
-    if info.size > BODY_MAX {
-        return Err(S3Error::new(
-            Code::InvalidRequest,
-            format!(
-                "The specified copy source is larger than the maximum allowable size for a copy source: {BODY_MAX}"
-            ),
-        ));
+    if source.object.size > BODY_MAX {
+        let why = "The specified copy source is larger than the maximum allowable size for a copy source";
+        return Err(S3Error::new(Code::InvalidRequest, format!("{why}: {BODY_MAX}")));
     }
-    let mut meta = if replace {
-        headers::object_meta(&call.parts.headers, &bucket.owner)?
-    } else {
-        ObjectMeta {
-            content: info.meta.content.clone(),
-            user: info.meta.user.clone(),
-            owner: bucket.owner.clone(),
-            storage_class: headers::storage_class(&call.parts.headers)?,
-            ..ObjectMeta::default()
-        }
-    };
-    let stored_kind = info.meta.checksums.keys().find_map(|kind| ChecksumKind::by_name(kind));
-    let mut writer = call.gateway.objects.writer(&bucket, Some(info.size));
-    let copied = stream(call, &info, 0..info.size, &mut writer, wanted_kind.or(stored_kind)).await?;
-    meta.etag = copied.etag;
-    meta.checksums = copied.checksums;
+    Ok(())
+}
+
+/// Metadata and tags come from the source unless a directive says otherwise; all else comes from the request.
+async fn copied_meta(call: &Call, bucket: &BucketInfo, source: &ObjectInfo) -> S3Result<ObjectMeta> {
+    let mut meta = write::requested_meta(call, bucket).await?;
+    if !replaces_metadata(call)? {
+        (meta.content, meta.user) = (source.meta.content.clone(), source.meta.user.clone());
+    }
+    if !replaces_tags(call)? {
+        meta.tags = source.meta.tags.clone();
+    }
+    Ok(meta)
+}
+
+fn set_digests(meta: &mut ObjectMeta, digests: Received) {
+    (meta.etag, meta.checksums) = (digests.etag, digests.checksums);
     if !meta.checksums.is_empty() {
         meta.checksum_type = checksum::FULL_OBJECT.to_owned();
     }
-    let made = match call.gateway.objects.put(&bucket, &key, writer, meta, &conditions).await {
-        Ok(made) => made,
-        Err(error) => return Err(refusal(call, error, &bucket, &key, &conditions).await),
-    };
+}
+
+fn result(made: &ObjectInfo) -> Reply {
     let mut document = Writer::with_root("CopyObjectResult", 256);
     document.etag("ETag", &made.meta.etag).time("LastModified", made.modified_ms);
     checksums(&mut document, &made.meta.checksums);
     document.optional("ChecksumType", Some(made.meta.checksum_type.as_str()).filter(|text| !text.is_empty()));
-    Ok(Reply::xml(document.finish("CopyObjectResult")))
+    Reply::xml(document.finish("CopyObjectResult"))
 }
 
 /// `PUT /BUCKET/KEY?partNumber&uploadId` with `x-amz-copy-source`.
@@ -87,7 +137,8 @@ pub async fn part(call: &mut Call) -> S3Result<Reply> {
     let upload_id = call.target.query.get("uploadId").unwrap_or("").to_owned();
     let bucket = call.bucket().await?;
     let upload = call.gateway.objects.upload(&bucket, &key, &upload_id).await?;
-    let (_, _, info) = source(call).await?;
+    let source = source(call).await?;
+    let info = &source.object;
     let range = match call.header("x-amz-copy-source-range")? {
         None => 0..info.size,
         Some(text) => source_range(text, info.size)?,
@@ -96,14 +147,14 @@ pub async fn part(call: &mut Call) -> S3Result<Reply> {
         return Err(Code::EntityTooLarge.into());
     }
     let kind = ChecksumKind::by_name(&upload.checksum_kind);
-    let mut writer = call.gateway.objects.writer(&bucket, Some(range.end - range.start));
-    let copied = stream(call, &info, range, &mut writer, kind).await?;
+    let mut writer = call.gateway.objects.class_writer(&bucket, &upload.meta.storage_class).await?;
+    let copied = stream(call, info, range, &mut writer, kind).await?;
     let objects = &call.gateway.objects;
     let made = objects.put_part(&bucket, &key, &upload_id, number, writer, copied.etag, copied.checksums).await?;
     let mut document = Writer::with_root("CopyPartResult", 256);
     document.etag("ETag", &made.etag).time("LastModified", made.modified_ms);
     checksums(&mut document, &made.checksums);
-    Ok(Reply::xml(document.finish("CopyPartResult")))
+    Ok(source.named_in(Reply::xml(document.finish("CopyPartResult"))))
 }
 
 /// Writes checksums as elements.
@@ -116,25 +167,32 @@ pub fn checksums(document: &mut Writer, checksums: &std::collections::BTreeMap<S
 }
 
 /// Finds the source, checks access to it and the conditions on it.
-async fn source(call: &Call) -> S3Result<(BucketName, ObjectKey, ObjectInfo)> {
+async fn source(call: &Call) -> S3Result<CopySource> {
     let header = call.parts.headers.get("x-amz-copy-source").map(http::HeaderValue::as_bytes).unwrap_or(b"");
     let text = std::str::from_utf8(header).unwrap_or("");
-    let (bucket, key) = read_source(text)?;
+    let (name, key, id) = read_source(text)?;
     let expected_owner = call.header("x-amz-source-expected-bucket-owner")?;
-    let info = call.open_bucket(&bucket, expected_owner).await?;
-    let info = call.gateway.objects.head(&info, &key).await.map_err(|error| {
-        let error = S3Error::from(error);
-        if error.code == Code::NoSuchKey { error.field("Key", key.as_str()) } else { error }
+    let bucket = call.open_bucket(&name, expected_owner).await?;
+    let found = call.gateway.objects.head_version(&bucket, &key, versioning::version(&bucket, id)?).await;
+    let info = found.map_err(|error| match error {
+        ObjectError::DeleteMarker { is_named: true, .. } => {
+            S3Error::new(Code::InvalidRequest, "The source of a copy request may not be a delete marker.")
+        }
+        ObjectError::DeleteMarker { .. } | ObjectError::NoSuchKey => {
+            S3Error::from(Code::NoSuchKey).field("Key", key.as_str())
+        }
+        ObjectError::NoSuchVersion => S3Error::from(error).field("Key", key.as_str()),
+        other => other.into(),
     })?;
     let conditions = headers::source_conditions(&call.parts.headers)?;
     match conditions.check(&info.meta.etag, info.modified_ms) {
-        Verdict::Go => Ok((bucket, key, info)),
+        Verdict::Go => Ok(CopySource { bucket, object: info, is_version: id.is_some() }),
         Verdict::Failed | Verdict::NotModified => Err(Code::PreconditionFailed.into()),
     }
 }
 
-/// Reads `[/]BUCKET/KEY[?versionId=null]`, percent-encoded.
-fn read_source(text: &str) -> S3Result<(BucketName, ObjectKey)> {
+/// Reads `[/]BUCKET/KEY[?versionId=ID]`, percent-encoded.
+fn read_source(text: &str) -> S3Result<(BucketName, ObjectKey, Option<&str>)> {
     let bad = |why: &'static str| invalid_argument("x-amz-copy-source", text, why);
     let (path, version) = match text.split_once("?versionId=") {
         Some((path, version)) => (path, Some(version)),
@@ -146,11 +204,9 @@ fn read_source(text: &str) -> S3Result<(BucketName, ObjectKey)> {
     let Some((bucket, key)) = path.split_once('/').filter(|(_, key)| !key.is_empty()) else {
         return Err(bad("Invalid copy source object key"));
     };
-    if let Some(version) = version.filter(|version| *version != "null") {
-        return Err(no_version(version));
-    }
+
     let bucket = BucketName::new(bucket).map_err(|_| S3Error::from(Code::NoSuchBucket).field("BucketName", bucket))?;
-    Ok((bucket, ObjectKey::new(key)?))
+    Ok((bucket, ObjectKey::new(key)?, version))
 }
 
 fn replaces_metadata(call: &Call) -> S3Result<bool> {
@@ -159,6 +215,10 @@ fn replaces_metadata(call: &Call) -> S3Result<bool> {
         Some("REPLACE") => Ok(true),
         Some(other) => Err(invalid_argument("x-amz-metadata-directive", other, "Unknown metadata directive.")),
     }
+}
+
+fn replaces_tags(call: &Call) -> S3Result<bool> {
+    Ok(call.header("x-amz-tagging-directive")? == Some("REPLACE"))
 }
 
 fn source_range(text: &str, size: u64) -> S3Result<Range<u64>> {
@@ -212,7 +272,7 @@ mod tests {
             ("bucket/k?versionId=null", "k"),
             ("bucket//k", "/k"),
         ] {
-            assert!(read_source(text).is_ok_and(|(b, k)| b.as_str() == "bucket" && k.as_str() == key), "{text}");
+            assert!(read_source(text).is_ok_and(|(b, k, _)| b.as_str() == "bucket" && k.as_str() == key), "{text}");
         }
         for (text, code) in [
             ("", Code::InvalidArgument),
@@ -220,7 +280,6 @@ mod tests {
             ("bucket/", Code::InvalidArgument),
             ("bucket/%ff", Code::InvalidArgument),
             ("BAD_/k", Code::NoSuchBucket),
-            ("bucket/k?versionId=7", Code::InvalidArgument),
         ] {
             assert_eq!(read_source(text).err().map(|error| error.code), Some(code), "{text}");
         }

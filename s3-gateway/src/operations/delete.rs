@@ -1,18 +1,20 @@
 //! DeleteObject and DeleteObjects.
 
-use client::object::api::{BucketInfo, WriteConditions};
+use client::object::api::{BucketInfo, ObjectError, WriteConditions};
+use client::object::versions::Deletion;
 use futures_util::StreamExt;
 use http::StatusCode;
 use types::names::ObjectKey;
 
+use super::{object_lock, versioning};
 use crate::body::receive;
 use crate::conditions::bare_tag;
+use crate::dates;
 use crate::errors::{Code, S3Error, S3Result};
 use crate::gateway::Call;
 use crate::headers;
 use crate::http::reply::Reply;
-use crate::operations::get::{check_version, no_version};
-use crate::operations::put::refusal;
+
 use crate::xml::read::{self, Element, Limits};
 use crate::xml::write::Writer;
 
@@ -26,13 +28,15 @@ const AT_ONCE: usize = 32;
 /// `DELETE /BUCKET/KEY`: 204 whether it was there or not.
 pub async fn one(call: &Call) -> S3Result<Reply> {
     let conditions = headers::write_conditions(&call.parts.headers)?;
-    let key = call.key()?;
+    let key = call.key()?.as_str().to_owned();
     let bucket = call.bucket().await?;
-    check_version(&call.target.query)?;
-    match call.gateway.objects.delete(&bucket, &key, &conditions).await {
-        Ok(_) => Ok(Reply::empty(StatusCode::NO_CONTENT)),
-        Err(error) => Err(refusal(call, error, &bucket, &key, &conditions).await),
-    }
+    let wanted = Wanted { key, version: call.target.query.get("versionId").map(str::to_owned), conditions };
+    let reply = Reply::empty(StatusCode::NO_CONTENT);
+    Ok(match (delete(call, &bucket, &wanted).await?, wanted.version) {
+        (Some(marker), _) => reply.with("x-amz-delete-marker", "true").with("x-amz-version-id", &marker),
+        (None, Some(version)) => reply.with("x-amz-version-id", &version),
+        (None, None) => reply,
+    })
 }
 
 /// One key of a DeleteObjects.
@@ -40,7 +44,6 @@ struct Wanted {
     key: String,
     version: Option<String>,
     conditions: WriteConditions,
-    unbuilt: bool,
 }
 
 /// `POST /BUCKET?delete`.
@@ -51,7 +54,7 @@ pub async fn many(call: &mut Call) -> S3Result<Reply> {
     let (quiet, wanted) = read_document(&document)?;
     let call = &*call;
     let bucket = &bucket;
-    let results: Vec<(Wanted, S3Result<()>)> = futures_util::stream::iter(wanted)
+    let results: Vec<(Wanted, S3Result<Option<String>>)> = futures_util::stream::iter(wanted)
         .map(|wanted| async move {
             let result = delete(call, bucket, &wanted).await;
             (wanted, result)
@@ -62,9 +65,12 @@ pub async fn many(call: &mut Call) -> S3Result<Reply> {
     let mut answer = Writer::with_root("DeleteResult", results.len() * 128);
     for (wanted, result) in &results {
         match result {
-            Ok(()) if quiet => {}
-            Ok(()) => {
+            Ok(_) if quiet => {}
+            Ok(marker) => {
                 answer.open("Deleted").text("Key", &wanted.key);
+                if let Some(marker) = marker {
+                    answer.boolean("DeleteMarker", true).text("DeleteMarkerVersionId", marker);
+                }
                 answer.optional("VersionId", wanted.version.as_deref()).close("Deleted");
             }
             Err(error) => {
@@ -76,18 +82,19 @@ pub async fn many(call: &mut Call) -> S3Result<Reply> {
     Ok(Reply::xml(answer.finish("DeleteResult")))
 }
 
-async fn delete(call: &Call, bucket: &BucketInfo, wanted: &Wanted) -> S3Result<()> {
-    if wanted.unbuilt {
-        let text = "Conditions on LastModifiedTime and Size are not implemented";
-        return Err(S3Error::new(Code::NotImplemented, text));
-    }
-    if let Some(version) = wanted.version.as_deref().filter(|version| *version != "null") {
-        return Err(no_version(version));
-    }
-    let key = ObjectKey::new(&wanted.key)?;
-    match call.gateway.objects.delete(bucket, &key, &wanted.conditions).await {
-        Ok(_) => Ok(()),
-        Err(error) => Err(refusal(call, error, bucket, &key, &wanted.conditions).await),
+/// Returns the id of the delete marker that was added or removed.
+async fn delete(call: &Call, bucket: &BucketInfo, wanted: &Wanted) -> S3Result<Option<String>> {
+    let deletion = Deletion {
+        version: versioning::version(bucket, wanted.version.as_deref())?,
+        conditions: wanted.conditions.clone(),
+        bypass_governance: object_lock::asks_to_bypass(call)?,
+    };
+    match call.gateway.objects.delete(bucket, &ObjectKey::new(&wanted.key)?, &deletion).await {
+        Ok(deleted) => Ok(deleted.marker),
+        Err(ObjectError::PreconditionFailed) => {
+            Err(S3Error::from(Code::PreconditionFailed).field("Condition", "If-Match"))
+        }
+        Err(error) => Err(error.into()),
     }
 }
 
@@ -114,12 +121,17 @@ fn read_document(document: &[u8]) -> S3Result<(bool, Vec<Wanted>)> {
 fn read_object(element: &Element) -> Option<Wanted> {
     let text = |name| element.child_text(name).map(str::to_owned);
     let etag = element.child_text("ETag").map(|tag| bare_tag(tag).to_owned());
+    let time = |text: &str| dates::parse_http_date(text).or_else(|| dates::parse_rfc3339(text));
+    let (size, modified_ms) = (element.value("Size").ok()?, element.read("LastModifiedTime", time).ok()?);
     Some(Wanted {
         key: text("Key").filter(|key| !key.is_empty())?,
         version: text("VersionId").filter(|version| !version.is_empty()),
-        conditions: WriteConditions { etag, ..WriteConditions::default() },
-        // Conditions that the state machine cannot decide are refused; checking them here would be a race.
-        unbuilt: element.child("LastModifiedTime").is_some() || element.child("Size").is_some(),
+        conditions: WriteConditions {
+            etag,
+            size,
+            modified_s: modified_ms.map(|ms| ms / 1000),
+            ..WriteConditions::default()
+        },
     })
 }
 

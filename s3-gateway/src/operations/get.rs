@@ -7,6 +7,7 @@ use http::{HeaderMap, HeaderValue, Method, StatusCode};
 
 use bytes::Bytes;
 
+use super::{lifecycle, object_lock, versioning};
 use crate::conditions::{self, Verdict};
 use crate::dates;
 use crate::errors::{Code, S3Error, S3Result, invalid_argument};
@@ -29,7 +30,7 @@ const OVERRIDES: [(&str, &str); 6] = [
 /// `GET` or `HEAD /BUCKET/KEY`.
 pub async fn object(call: &Call) -> S3Result<Reply> {
     let bucket = call.bucket().await?;
-    check_version(&call.target.query)?;
+
     let wants_checksum = match call.header("x-amz-checksum-mode")? {
         None => false,
         Some(mode) if mode.eq_ignore_ascii_case("enabled") => true,
@@ -37,7 +38,7 @@ pub async fn object(call: &Call) -> S3Result<Reply> {
             return Err(S3Error::new(Code::InvalidRequest, "Value for x-amz-checksum-mode header is invalid."));
         }
     };
-    let info = call.gateway.objects.head(&bucket, &call.key()?).await?;
+    let info = versioning::target(call, &bucket).await?;
     let conditions = headers::read_conditions(&call.parts.headers)?;
     match conditions.check(&info.meta.etag, info.modified_ms) {
         Verdict::Go => {}
@@ -55,6 +56,10 @@ pub async fn object(call: &Call) -> S3Result<Reply> {
     let piece = piece(call, &info)?;
     let mut reply = Reply::empty(piece.status);
     headers::object_headers(&mut reply.headers, &info);
+    lifecycle::expiration_header(&mut reply.headers, &bucket, &info);
+    if let Some(lock) = &info.meta.lock {
+        object_lock::response_headers(&mut reply.headers, call, lock);
+    }
     reply.headers.insert("content-length", HeaderValue::from(piece.range.end - piece.range.start));
     if let Some(content_range) = &piece.content_range {
         headers::set(&mut reply.headers, "content-range", content_range);
@@ -69,26 +74,7 @@ pub async fn object(call: &Call) -> S3Result<Reply> {
     if call.parts.method == Method::GET {
         reply.body = body(call, &info, piece.range).await?;
     }
-    Ok(reply)
-}
-
-/// Without versioning the only version is `null`.
-pub fn check_version(query: &Query) -> S3Result<()> {
-    match query.get("versionId") {
-        None | Some("null") => Ok(()),
-        Some("") => Err(invalid_argument("versionId", "", "Version id cannot be the empty string")),
-        Some(version) => Err(no_version(version)),
-    }
-}
-
-/// The error for a version id: not found if it is well-formed, otherwise invalid.
-pub fn no_version(version: &str) -> S3Error {
-    let is_id =
-        version.len() == 32 && version.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte));
-    if is_id {
-        return S3Error::from(Code::NoSuchVersion).field("VersionId", version);
-    }
-    invalid_argument("versionId", version, "Invalid version id specified")
+    Ok(versioning::with_id(reply, &bucket, &info))
 }
 
 /// The bytes to serve, and how the response describes them.

@@ -3,7 +3,7 @@
 //! Keys come in byte order. A continuation token is the last name of the page before, in base64;
 //! it is checked, not trusted: any name is a fine place to go on from.
 
-use client::object::api::{BucketInfo, ListPage, ListQuery, ObjectSummary};
+use client::object::api::{BucketInfo, ListPage, ListQuery, ObjectError, ObjectSummary};
 use crypto::hash::{base64_decode, base64_encode};
 
 use crate::errors::{Code, S3Error, S3Result, invalid_argument};
@@ -97,17 +97,19 @@ impl Listing {
         if self.max_keys == 0 {
             return Ok(ListPage::default());
         }
-        let query = ListQuery {
+        Ok(call.gateway.objects.list(&self.bucket, &self.query(after)).await?)
+    }
+
+    fn query(&self, after: &str) -> ListQuery {
+        ListQuery {
             prefix: self.prefix.clone(),
             delimiter: self.delimiter.clone(),
             after: after.to_owned(),
             max_keys: self.max_keys,
-        };
-        Ok(call.gateway.objects.list(&self.bucket, &query).await?)
+        }
     }
 
-    fn start(&self, root: &str, page: &ListPage, prefix: Encoding) -> Writer {
-        let rows = page.objects.len() + page.common_prefixes.len();
+    fn start(&self, root: &str, rows: usize, prefix: Encoding) -> Writer {
         let mut document = Writer::with_root(root, 512 + rows * ROW_GUESS);
         document.text("Name", &self.bucket.name);
         prefix.name(&mut document, "Prefix", &self.prefix);
@@ -131,8 +133,8 @@ impl Listing {
         }
     }
 
-    fn prefixes(&self, document: &mut Writer, page: &ListPage) {
-        for prefix in &page.common_prefixes {
+    fn prefixes(&self, document: &mut Writer, prefixes: &[String]) {
+        for prefix in prefixes {
             document.open("CommonPrefixes");
             self.encoding.name(document, "Prefix", prefix);
             document.close("CommonPrefixes");
@@ -159,7 +161,7 @@ pub async fn v1(call: &Call) -> S3Result<Reply> {
     let marker = call.target.query.get("marker").unwrap_or("");
     let page = listing.page(call, marker).await?;
     // The first version's clients do not decode the prefix, so it is never encoded for them.
-    let mut document = listing.start("ListBucketResult", &page, Encoding::Plain);
+    let mut document = listing.start("ListBucketResult", page.objects.len(), Encoding::Plain);
     listing.encoding.name(&mut document, "Marker", marker);
     document.boolean("IsTruncated", page.truncated);
     // Without a delimiter the last key is the next marker and S3 does not repeat it.
@@ -167,7 +169,7 @@ pub async fn v1(call: &Call) -> S3Result<Reply> {
         listing.encoding.name(&mut document, "NextMarker", &page.next_after);
     }
     listing.contents(&mut document, &page, true);
-    listing.prefixes(&mut document, &page);
+    listing.prefixes(&mut document, &page.common_prefixes);
     Ok(Reply::xml(document.finish("ListBucketResult")))
 }
 
@@ -184,7 +186,7 @@ pub async fn v2(call: &Call) -> S3Result<Reply> {
         })?,
     };
     let page = listing.page(call, &after).await?;
-    let mut document = listing.start("ListBucketResult", &page, listing.encoding);
+    let mut document = listing.start("ListBucketResult", page.objects.len(), listing.encoding);
     document.number("KeyCount", (page.objects.len() + page.common_prefixes.len()) as u64);
     document.boolean("IsTruncated", page.truncated);
     document.optional("ContinuationToken", token);
@@ -195,12 +197,14 @@ pub async fn v2(call: &Call) -> S3Result<Reply> {
         listing.encoding.name(&mut document, "StartAfter", start_after);
     }
     listing.contents(&mut document, &page, query.get("fetch-owner") == Some("true"));
-    listing.prefixes(&mut document, &page);
+    listing.prefixes(&mut document, &page.common_prefixes);
     Ok(Reply::xml(document.finish("ListBucketResult")))
 }
 
-/// `GET /BUCKET?versions`: without versioning every object is its own, latest version `null`.
+/// `GET /BUCKET?versions`.
 pub async fn versions(call: &Call) -> S3Result<Reply> {
+    // With stale settings a bucket would seem to have no versions.
+    call.fresh_bucket().await?;
     let listing = Listing::read(call).await?;
     let query = &call.target.query;
     let key_marker = query.get("key-marker").unwrap_or("");
@@ -212,22 +216,32 @@ pub async fn versions(call: &Call) -> S3Result<Reply> {
             "A version-id marker cannot be specified without a key marker.",
         ));
     }
-    let page = listing.page(call, key_marker).await?;
-    let mut document = listing.start("ListVersionsResult", &page, listing.encoding);
+    let page = match call.gateway.objects.list_versions(&listing.bucket, &listing.query(key_marker), id_marker).await {
+        Err(ObjectError::NoSuchVersion) => {
+            return Err(invalid_argument("version-id-marker", id_marker.unwrap_or(""), "Invalid version id specified"));
+        }
+        page => page?,
+    };
+    let next = page.next.filter(|_| listing.max_keys > 0);
+    let mut document = listing.start("ListVersionsResult", page.versions.len(), listing.encoding);
     listing.encoding.name(&mut document, "KeyMarker", key_marker);
     document.text("VersionIdMarker", id_marker.unwrap_or(""));
-    document.boolean("IsTruncated", page.truncated);
-    if page.truncated {
-        listing.encoding.name(&mut document, "NextKeyMarker", &page.next_after);
-        document.text("NextVersionIdMarker", "null");
+    document.boolean("IsTruncated", next.is_some());
+    if let Some((key, version)) = &next {
+        listing.encoding.name(&mut document, "NextKeyMarker", key);
+        document.text("NextVersionIdMarker", version);
     }
-    for object in &page.objects {
-        document.open("Version");
-        listing.encoding.name(&mut document, "Key", &object.key);
-        document.text("VersionId", "null").boolean("IsLatest", true);
-        describe(&mut document, object);
-        document.owner("Owner", &object.owner).close("Version");
+    for row in &page.versions {
+        let element = if row.delete_marker { "DeleteMarker" } else { "Version" };
+        listing.encoding.name(document.open(element), "Key", &row.object.key);
+        document.text("VersionId", &row.version).boolean("IsLatest", row.is_latest);
+        if row.delete_marker {
+            document.time("LastModified", row.object.modified_ms);
+        } else {
+            describe(&mut document, &row.object);
+        }
+        document.owner("Owner", &row.object.owner).close(element);
     }
-    listing.prefixes(&mut document, &page);
+    listing.prefixes(&mut document, &page.common_prefixes);
     Ok(Reply::xml(document.finish("ListVersionsResult")))
 }

@@ -9,12 +9,20 @@ pub mod bucket;
 pub mod list;
 pub mod settings;
 
+pub mod cors;
+pub mod lifecycle;
+pub mod lifecycle_rules;
+pub mod object_lock;
+pub mod tagging;
+pub mod versioning;
+
 pub mod attributes;
 pub mod copy;
 pub mod delete;
 pub mod get;
 pub mod post;
 pub mod put;
+pub mod write;
 
 pub mod complete;
 pub mod multipart;
@@ -55,6 +63,7 @@ struct Progress {
     resource: String,
     access_key: Option<String>,
     incoming: Option<Incoming>,
+    cors: Option<http::HeaderMap>,
 }
 
 /// Handles any request.
@@ -68,10 +77,11 @@ pub async fn handle(gateway: &Rc<Gateway>, request: Request<Incoming>, request_i
         resource: parts.uri.path().to_owned(),
         access_key: None,
         incoming: Some(incoming),
+        cors: None,
     };
     let result = try_handle(gateway, parts, &mut progress, request_id).await;
-    let Progress { operation, resource, access_key, incoming } = progress;
-    let reply = match result {
+    let Progress { operation, resource, access_key, incoming, cors } = progress;
+    let mut reply = match result {
         Ok(reply) => reply,
         Err(error) => {
             tracing::debug!(request = %request_id, operation, code = error.code.name(), "refused");
@@ -84,6 +94,9 @@ pub async fn handle(gateway: &Rc<Gateway>, request: Request<Incoming>, request_i
             }
         }
     };
+    if let Some(headers) = cors {
+        reply.headers.extend(headers);
+    }
     let is_unasked = !sends_anyway && incoming.is_some();
     let unread = incoming.filter(|body| sends_anyway && !hyper::body::Body::is_end_stream(body));
     Outcome { reply, operation, access_key, unread, is_unasked }
@@ -121,9 +134,11 @@ async fn try_handle(
     }
     let target = RequestTarget::read(&parts, &gateway.config.domains)?;
     if parts.method == Method::OPTIONS {
-        // A CORS preflight, which is invalid without an `Origin`.
-        let no_origin = || S3Error::new(Code::BadRequest, "Insufficient information. Origin request header needed.");
-        return Err(if parts.headers.contains_key("origin") { Code::AccessForbidden.into() } else { no_origin() });
+        progress.operation = "Preflight";
+        return Box::pin(cors::preflight(gateway, &parts, &target)).await;
+    }
+    if parts.headers.contains_key(http::header::ORIGIN) {
+        progress.cors = Box::pin(cors::response_headers(gateway, &parts, &target)).await;
     }
     let now_ms = gateway.platform.clock().unix_ms();
     if let Some(boundary) = post::boundary(&parts, &target) {
@@ -143,7 +158,10 @@ async fn try_handle(
     headers::refuse_unimplemented(&parts.headers).inspect_err(|_| progress.resource = target.resource())?;
     if matches!(operation, Operation::CopyObject | Operation::UploadPartCopy) {
         let call = Call { gateway: gateway.clone(), parts, target, caller, incoming: None, reservation: None };
-        return Ok(delayed::reply(gateway.platform.clock(), Box::pin(copy(operation, call, request_id))).await);
+        let patience = copy::patience(&call).await;
+        return Ok(
+            delayed::reply(gateway.platform.clock(), patience, Box::pin(copy(operation, call, request_id))).await
+        );
     }
     let mut call =
         Call { gateway: gateway.clone(), parts, target, caller, incoming: progress.incoming.take(), reservation: None };
@@ -170,7 +188,7 @@ async fn copy(operation: Operation, mut call: Call, request_id: RequestId) -> Re
 /// Adds what AWS names in the errors about absent things.
 fn with_names(mut error: S3Error, target: &RequestTarget) -> S3Error {
     let (field, value) = match error.code {
-        Code::NoSuchKey => ("Key", target.key.clone()),
+        Code::NoSuchKey | Code::NoSuchVersion => ("Key", target.key.clone()),
         Code::NoSuchUpload | Code::InvalidPart => ("UploadId", target.query.get("uploadId").map(str::to_owned)),
         Code::NoSuchBucket
         | Code::BucketNotEmpty
@@ -205,9 +223,15 @@ fn run(operation: Operation, call: &mut Call) -> LocalBoxFuture<'_, S3Result<Rep
         Operation::DeleteBucket => Box::pin(bucket::delete(call)),
         Operation::GetBucketLocation => Box::pin(bucket::location(call)),
         Operation::ReadSetting(setting) => Box::pin(settings::read(call, setting)),
-        Operation::RemoveSetting => Box::pin(settings::remove(call)),
-        Operation::PutObjectLock => Box::pin(settings::put_object_lock(call)),
-        Operation::PutOwnership => Box::pin(settings::put_ownership(call)),
+        Operation::PutSetting(setting) => Box::pin(settings::put(call, setting)),
+        Operation::RemoveSetting(setting) => Box::pin(settings::remove(call, setting)),
+        Operation::GetObjectTagging => Box::pin(tagging::get_object(call)),
+        Operation::PutObjectTagging => Box::pin(tagging::put_object(call)),
+        Operation::DeleteObjectTagging => Box::pin(tagging::delete_object(call)),
+        Operation::GetObjectRetention => Box::pin(object_lock::get_retention(call)),
+        Operation::PutObjectRetention => Box::pin(object_lock::put_retention(call)),
+        Operation::GetObjectLegalHold => Box::pin(object_lock::get_legal_hold(call)),
+        Operation::PutObjectLegalHold => Box::pin(object_lock::put_legal_hold(call)),
         Operation::GetAcl => Box::pin(settings::acl(call)),
         Operation::PutAcl => Box::pin(settings::put_acl(call)),
         Operation::ListObjects => Box::pin(list::v1(call)),

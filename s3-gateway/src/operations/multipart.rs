@@ -2,6 +2,7 @@
 
 use http::StatusCode;
 
+use super::{lifecycle, write};
 use crate::body::checksum::{self, COMPOSITE, ChecksumKind, FULL_OBJECT};
 use crate::errors::{Code, S3Error, S3Result, invalid_argument};
 use crate::gateway::Call;
@@ -14,7 +15,7 @@ use crate::xml::write::Writer;
 pub async fn create(call: &Call) -> S3Result<Reply> {
     let key = call.key()?;
     let bucket = call.bucket().await?;
-    let mut meta = headers::object_meta(&call.parts.headers, &bucket.owner)?;
+    let mut meta = write::requested_meta(call, &bucket).await?;
     let asked = call.header("x-amz-checksum-type")?.map(type_named).transpose()?;
     let kind = call.header("x-amz-checksum-algorithm")?.map(checksum::named).transpose()?;
     meta.checksum_type = checksum_type(kind, asked)?.to_owned();
@@ -28,7 +29,7 @@ pub async fn create(call: &Call) -> S3Result<Reply> {
         headers::set(&mut reply.headers, "x-amz-checksum-algorithm", kind_name);
         headers::set(&mut reply.headers, "x-amz-checksum-type", &checksum_type);
     }
-    Ok(reply)
+    Ok(lifecycle::with_abort_date(reply, &bucket, &upload))
 }
 
 /// What the whole object's checksum will be made of.

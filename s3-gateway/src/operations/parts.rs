@@ -1,5 +1,6 @@
 //! Parts of an upload: put and list.
 
+use super::lifecycle;
 use crate::body::checksum::ChecksumKind;
 use crate::body::receive;
 use crate::errors::{Code, S3Error, S3Result};
@@ -34,7 +35,7 @@ pub async fn upload(call: &mut Call) -> S3Result<Reply> {
     }
     let mut payload = call.payload()?;
     let gateway = call.gateway.clone();
-    let mut writer = call.gateway.objects.writer(&bucket, Some(payload.whole_len()));
+    let mut writer = call.gateway.objects.class_writer(&bucket, &upload.meta.storage_class).await?;
     let received = receive::into_writer(&gateway, &mut payload, &mut writer, &expected, upload_kind).await?;
     let objects = &call.gateway.objects;
     let part = objects.put_part(&bucket, &key, &upload_id, number, writer, received.etag, received.checksums).await?;
@@ -76,5 +77,5 @@ pub async fn list(call: &Call) -> S3Result<Reply> {
         checksums(&mut document, &part.checksums);
         document.close("Part");
     }
-    Ok(Reply::xml(document.finish("ListPartsResult")))
+    Ok(lifecycle::with_abort_date(Reply::xml(document.finish("ListPartsResult")), &bucket, &upload))
 }

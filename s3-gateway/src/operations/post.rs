@@ -6,10 +6,11 @@
 
 use std::rc::Rc;
 
+use client::object::api::{BucketInfo, ObjectInfo};
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
 
-use super::{Progress, put};
+use super::{Progress, put, tagging, write};
 use crate::auth::policy_document::PolicyDocument;
 use crate::body::form::{self, Fields, FormReader};
 use crate::body::payload::{BODY_MAX, Payload, decoded_len};
@@ -100,8 +101,9 @@ pub(super) async fn object(
     let mut call =
         Call { gateway: gateway.clone(), parts, target, caller, incoming: None, reservation: Some(reservation) };
     let upload = Upload { payload, reader, first };
-    let etag = store(&mut call, upload, &policy).await.map_err(|error| super::with_names(error, &call.target))?;
-    Ok(answer(&call, &fields, &host, &etag))
+    let (bucket, made) =
+        store(&mut call, upload, &policy).await.map_err(|error| super::with_names(error, &call.target))?;
+    Ok(write::created(answer(&call, &fields, &host, &made.meta.etag), &bucket, &made))
 }
 
 /// The file on its way.
@@ -112,12 +114,12 @@ struct Upload {
     first: bytes::Bytes,
 }
 
-async fn store(call: &mut Call, mut upload: Upload, policy: &PolicyDocument) -> S3Result<String> {
+async fn store(call: &mut Call, mut upload: Upload, policy: &PolicyDocument) -> S3Result<(BucketInfo, ObjectInfo)> {
     let conditions = headers::write_conditions(&call.parts.headers)?;
     let expected = receive::expected(&call.parts.headers)?;
     let key = call.key()?;
     let bucket = call.bucket().await?;
-    let mut meta = headers::object_meta(&call.parts.headers, &bucket.owner)?;
+    let mut meta = write::requested_meta(call, &bucket).await?;
     let (least, most) = policy.length_range();
     let most = most.min(BODY_MAX);
     let too_large = |len: u64| {
@@ -125,7 +127,7 @@ async fn store(call: &mut Call, mut upload: Upload, policy: &PolicyDocument) -> 
             .field("ProposedSize", len.to_string())
             .field("MaxSizeAllowed", most.to_string())
     };
-    let mut writer = call.gateway.objects.writer(&bucket, None);
+    let mut writer = call.gateway.objects.class_writer(&bucket, &meta.storage_class).await?;
     let mut receiver = receive::Receiver::new(&call.gateway, expected);
     let mut piece = std::mem::take(&mut upload.first);
     loop {
@@ -153,7 +155,7 @@ async fn store(call: &mut Call, mut upload: Upload, policy: &PolicyDocument) -> 
         meta.checksum_type = checksum::FULL_OBJECT.to_owned();
     }
     match call.gateway.objects.put(&bucket, &key, writer, meta, &conditions).await {
-        Ok(info) => Ok(info.meta.etag),
+        Ok(info) => Ok((bucket, info)),
         Err(error) => Err(put::refusal(call, error, &bucket, &key, &conditions).await),
     }
 }
@@ -164,7 +166,10 @@ fn as_headers(fields: &Fields) -> S3Result<HeaderMap> {
     for (name, value) in fields.iter() {
         let header = match name {
             "acl" => "x-amz-acl",
-            "tagging" => "x-amz-tagging",
+            "tagging" => {
+                headers::set(&mut headers, "x-amz-tagging", &tagging::header_of_form(value)?);
+                continue;
+            }
             name if CONTENT.contains(&name) => name,
             name if name.starts_with("x-amz-") && !SIGNATURE.contains(&name) => name,
             _ => continue,

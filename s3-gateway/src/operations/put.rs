@@ -3,6 +3,7 @@
 use client::object::api::{BucketInfo, ObjectError, WriteConditions};
 use types::names::ObjectKey;
 
+use super::write;
 use crate::body::{checksum, receive};
 use crate::errors::{Code, S3Error, S3Result};
 use crate::gateway::Call;
@@ -15,10 +16,10 @@ pub async fn object(call: &mut Call) -> S3Result<Reply> {
     let expected = receive::expected(&call.parts.headers)?;
     let key = call.key()?;
     let bucket = call.bucket().await?;
-    let mut meta = headers::object_meta(&call.parts.headers, &bucket.owner)?;
+    let mut meta = write::requested_meta(call, &bucket).await?;
     let mut payload = call.payload()?;
     let gateway = call.gateway.clone();
-    let mut writer = call.gateway.objects.writer(&bucket, Some(payload.whole_len()));
+    let mut writer = call.gateway.objects.class_writer(&bucket, &meta.storage_class).await?;
     let received = receive::into_writer(&gateway, &mut payload, &mut writer, &expected, None).await?;
     meta.etag = received.etag;
     meta.checksums = received.checksums;
@@ -32,7 +33,7 @@ pub async fn object(call: &mut Call) -> S3Result<Reply> {
     };
     let mut reply = Reply::ok().with("etag", &format!("\"{}\"", info.meta.etag));
     headers::checksum_headers(&mut reply.headers, &info.meta.checksums, &info.meta.checksum_type);
-    Ok(reply)
+    Ok(write::created(reply, &bucket, &info))
 }
 
 /// A failed condition says which: `If-Match` on an absent key is NoSuchKey, as AWS has it.

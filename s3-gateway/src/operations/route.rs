@@ -19,9 +19,15 @@ pub enum Operation {
     DeleteBucket,
     GetBucketLocation,
     ReadSetting(Setting),
-    RemoveSetting,
-    PutObjectLock,
-    PutOwnership,
+    PutSetting(Setting),
+    RemoveSetting(Setting),
+    GetObjectTagging,
+    PutObjectTagging,
+    DeleteObjectTagging,
+    GetObjectRetention,
+    PutObjectRetention,
+    GetObjectLegalHold,
+    PutObjectLegalHold,
     GetAcl,
     PutAcl,
     ListObjects,
@@ -52,10 +58,17 @@ impl Operation {
             Operation::HeadBucket => "HeadBucket",
             Operation::DeleteBucket => "DeleteBucket",
             Operation::GetBucketLocation => "GetBucketLocation",
-            Operation::ReadSetting(_) => "ReadSetting",
-            Operation::RemoveSetting => "RemoveSetting",
-            Operation::PutObjectLock => "PutObjectLock",
-            Operation::PutOwnership => "PutBucketOwnershipControls",
+            Operation::ReadSetting(_)
+            | Operation::GetObjectTagging
+            | Operation::GetObjectRetention
+            | Operation::GetObjectLegalHold => "ReadSetting",
+            Operation::RemoveSetting(_) | Operation::DeleteObjectTagging => "RemoveSetting",
+            Operation::PutSetting(Setting::ObjectLock) => "PutObjectLock",
+            Operation::PutSetting(Setting::OwnershipControls) => "PutBucketOwnershipControls",
+            Operation::PutSetting(_) => "PutSetting",
+            Operation::PutObjectTagging => "PutObjectTagging",
+            Operation::PutObjectRetention => "PutObjectRetention",
+            Operation::PutObjectLegalHold => "PutObjectLegalHold",
             Operation::GetAcl => "GetAcl",
             Operation::PutAcl => "PutAcl",
             Operation::ListObjects => "ListObjects",
@@ -126,10 +139,9 @@ fn bucket(method: &Method, target: &RequestTarget) -> S3Result<Operation> {
         return match (method, setting) {
             (&Method::GET, Setting::Acl) => Ok(Operation::GetAcl),
             (&Method::PUT, Setting::Acl) => Ok(Operation::PutAcl),
-            (&Method::PUT, Setting::ObjectLock) => Ok(Operation::PutObjectLock),
-            (&Method::PUT, Setting::OwnershipControls) => Ok(Operation::PutOwnership),
+            (&Method::PUT, setting) => Ok(Operation::PutSetting(setting)),
             (&Method::GET, setting) => Ok(Operation::ReadSetting(setting)),
-            (&Method::DELETE, setting) if setting.is_removable() => Ok(Operation::RemoveSetting),
+            (&Method::DELETE, setting) if setting.is_removable() => Ok(Operation::RemoveSetting(setting)),
             _ => Err(not_implemented(setting.name())),
         };
     }
@@ -160,12 +172,13 @@ fn object(method: &Method, target: &RequestTarget, headers: &HeaderMap) -> S3Res
         Method::GET if query.has("attributes") => return Ok(Operation::GetObjectAttributes),
         Method::GET if query.has("acl") => return Ok(Operation::GetAcl),
         Method::PUT if query.has("acl") => return Ok(Operation::PutAcl),
-        Method::GET if query.has("tagging") => return Ok(Operation::ReadSetting(Setting::ObjectTagging)),
-        Method::DELETE if query.has("tagging") => return Ok(Operation::RemoveSetting),
-        // No bucket has object lock, and S3 answers both ways alike then.
-        Method::GET | Method::PUT if query.has("retention") || query.has("legal-hold") => {
-            return Ok(Operation::ReadSetting(Setting::ObjectRetention));
-        }
+        Method::GET if query.has("tagging") => return Ok(Operation::GetObjectTagging),
+        Method::PUT if query.has("tagging") => return Ok(Operation::PutObjectTagging),
+        Method::DELETE if query.has("tagging") => return Ok(Operation::DeleteObjectTagging),
+        Method::GET if query.has("retention") => return Ok(Operation::GetObjectRetention),
+        Method::PUT if query.has("retention") => return Ok(Operation::PutObjectRetention),
+        Method::GET if query.has("legal-hold") => return Ok(Operation::GetObjectLegalHold),
+        Method::PUT if query.has("legal-hold") => return Ok(Operation::PutObjectLegalHold),
         _ => {}
     }
     for name in ["acl", "tagging", "versions", "policy"] {
@@ -241,10 +254,10 @@ mod tests {
             ("GET", "/b?list-type=2&prefix=x", Operation::ListObjectsV2),
             ("GET", "/b?marker=x", Operation::ListObjects),
             ("POST", "/b?delete", Operation::DeleteObjects),
-            ("PUT", "/b?object-lock", Operation::PutObjectLock),
-            ("PUT", "/b?ownershipControls", Operation::PutOwnership),
-            ("PUT", "/b/k?retention", Operation::ReadSetting(Setting::ObjectRetention)),
-            ("PUT", "/b/k?legal-hold", Operation::ReadSetting(Setting::ObjectRetention)),
+            ("PUT", "/b?object-lock", Operation::PutSetting(Setting::ObjectLock)),
+            ("PUT", "/b?ownershipControls", Operation::PutSetting(Setting::OwnershipControls)),
+            ("PUT", "/b/k?retention", Operation::PutObjectRetention),
+            ("PUT", "/b/k?legal-hold", Operation::PutObjectLegalHold),
             ("PUT", "/b/k?x-id=PutObject", Operation::PutObject),
             ("PUT", "/b/k?partNumber=1&uploadId=u", Operation::UploadPart),
             ("POST", "/b/k?uploads", Operation::CreateMultipartUpload),
@@ -257,9 +270,9 @@ mod tests {
     #[test]
     fn unbuilt_subresources_never_become_plain_operations() {
         for (method, uri) in [
-            ("PUT", "/b?versioning"),
-            ("PUT", "/b?policy"),
-            ("PUT", "/b/k?tagging"),
+            ("DELETE", "/b?versioning"),
+            ("DELETE", "/b/k?retention"),
+            ("POST", "/b/k?tagging"),
             ("POST", "/b/k?restore"),
             ("GET", "/b?inventory"),
             ("GET", "/b/k?torrent"),

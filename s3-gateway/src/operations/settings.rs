@@ -1,9 +1,11 @@
-//! Settings of buckets and objects that cannot be changed yet: reading them says truthfully that there are none,
-//! removing what is not there succeeds, setting them is refused (`route.rs`).
+//! Which module reads, stores and removes each setting of a bucket. Of those that are not implemented, reading says
+//! truthfully that there is none, and storing is refused unless it asks for what applies anyway.
 
 use client::object::api::BucketInfo;
 use http::StatusCode;
+use proto::bucket::{SettingEntry, SettingKind};
 
+use super::{cors, lifecycle, object_lock, tagging, versioning};
 use crate::body::receive;
 use crate::errors::{Code, S3Error, S3Result};
 use crate::gateway::Call;
@@ -36,8 +38,6 @@ pub enum Setting {
     Tagging,
     Versioning,
     Website,
-    ObjectTagging,
-    ObjectRetention,
 }
 
 const BUCKET_SETTINGS: [Setting; 17] = [
@@ -83,11 +83,28 @@ impl Setting {
             Setting::PublicAccessBlock => "publicAccessBlock",
             Setting::Replication => "replication",
             Setting::RequestPayment => "requestPayment",
-            Setting::Tagging | Setting::ObjectTagging => "tagging",
+            Setting::Tagging => "tagging",
             Setting::Versioning => "versioning",
             Setting::Website => "website",
-            Setting::ObjectRetention => "retention",
         }
+    }
+
+    /// Where it is stored, if it is.
+    fn kind(self) -> Option<SettingKind> {
+        Some(match self {
+            Setting::Acl => SettingKind::Acl,
+            Setting::Cors => SettingKind::Cors,
+            Setting::Encryption => SettingKind::Encryption,
+            Setting::Lifecycle => SettingKind::Lifecycle,
+            Setting::Logging => SettingKind::Logging,
+            Setting::Notification => SettingKind::Notification,
+            Setting::ObjectLock => SettingKind::ObjectLock,
+            Setting::OwnershipControls => SettingKind::Ownership,
+            Setting::Policy => SettingKind::Policy,
+            Setting::PublicAccessBlock => SettingKind::PublicAccessBlock,
+            Setting::Tagging => SettingKind::Tagging,
+            _ => return None,
+        })
     }
 
     /// Whether S3 has a DELETE for it.
@@ -107,25 +124,30 @@ impl Setting {
     }
 }
 
-/// Reads a setting: an empty document, or S3's error for its absence.
+/// `GET /BUCKET?SETTING`.
 pub async fn read(call: &Call, setting: Setting) -> S3Result<Reply> {
-    let bucket = call.bucket().await?;
+    let bucket = call.fresh_bucket().await?;
+    // For settings that are stored as their document.
+    let stored = |absent: Code| {
+        let document = setting.kind().and_then(|kind| bucket.settings.get(kind)).ok_or(absent)?;
+        Ok(Reply::xml(String::from_utf8_lossy(document).into_owned()))
+    };
     let empty = |root: &str| Ok(Reply::xml(Writer::with_root(root, 0).finish(root)));
     let none = |code: Code| Err(S3Error::from(code));
     match setting {
         Setting::Accelerate => empty("AccelerateConfiguration"),
         Setting::Logging => empty("BucketLoggingStatus"),
         Setting::Notification => empty("NotificationConfiguration"),
-        Setting::Versioning => empty("VersioningConfiguration"),
+        Setting::Versioning => Ok(versioning::get(&bucket)),
         Setting::RequestPayment => {
             let mut document = Writer::with_root("RequestPaymentConfiguration", 0);
             document.text("Payer", "BucketOwner");
             Ok(Reply::xml(document.finish("RequestPaymentConfiguration")))
         }
-        Setting::Cors => none(Code::NoSuchCORSConfiguration),
+        Setting::Cors => stored(Code::NoSuchCORSConfiguration),
         Setting::Encryption => none(Code::ServerSideEncryptionConfigurationNotFoundError),
-        Setting::Lifecycle => none(Code::NoSuchLifecycleConfiguration),
-        Setting::ObjectLock => none(Code::ObjectLockConfigurationNotFoundError),
+        Setting::Lifecycle => lifecycle::get(&bucket),
+        Setting::ObjectLock => object_lock::get_configuration(&bucket),
         // The only kind of ownership there is, and AWS's default: access lists play no part.
         Setting::OwnershipControls => {
             let mut document = Writer::with_root("OwnershipControls", 0);
@@ -135,34 +157,43 @@ pub async fn read(call: &Call, setting: Setting) -> S3Result<Reply> {
         Setting::Policy | Setting::PolicyStatus => none(Code::NoSuchBucketPolicy),
         Setting::PublicAccessBlock => none(Code::NoSuchPublicAccessBlockConfiguration),
         Setting::Replication => none(Code::ReplicationConfigurationNotFoundError),
-        Setting::Tagging => none(Code::NoSuchTagSet),
+        Setting::Tagging => stored(Code::NoSuchTagSet),
         Setting::Website => none(Code::NoSuchWebsiteConfiguration),
         Setting::Acl => acl(call).await,
-        Setting::ObjectTagging => {
-            existing(call, &bucket).await?;
-            let mut document = Writer::with_root("Tagging", 0);
-            document.open("TagSet").close("TagSet");
-            Ok(Reply::xml(document.finish("Tagging")))
-        }
-        Setting::ObjectRetention => {
-            existing(call, &bucket).await?;
-            Err(S3Error::new(Code::InvalidRequest, "Bucket is missing Object Lock Configuration"))
-        }
     }
 }
 
-/// Removes a setting that cannot be there.
-pub async fn remove(call: &Call) -> S3Result<Reply> {
+/// `PUT /BUCKET?SETTING`.
+pub async fn put(call: &mut Call, setting: Setting) -> S3Result<Reply> {
     let bucket = call.bucket().await?;
-    existing(call, &bucket).await?;
+    match setting {
+        Setting::Accelerate => accept_only(call, "AccelerateConfiguration", "Status", "Suspended").await,
+        Setting::Cors => cors::put(call, &bucket).await,
+        Setting::Lifecycle => lifecycle::put(call, &bucket).await,
+        Setting::ObjectLock => object_lock::put_configuration(call, &bucket).await,
+        Setting::OwnershipControls => put_ownership(call).await,
+        Setting::RequestPayment => accept_only(call, "RequestPaymentConfiguration", "Payer", "BucketOwner").await,
+        Setting::Tagging => tagging::put_bucket(call, &bucket).await,
+        Setting::Versioning => versioning::put(call, &bucket).await,
+        _ => Err(S3Error::new(Code::NotImplemented, format!("{:?} is not implemented", setting.name()))),
+    }
+}
+
+/// `DELETE /BUCKET?SETTING`: 204 whether it was there or not.
+pub async fn remove(call: &Call, setting: Setting) -> S3Result<Reply> {
+    let bucket = call.fresh_bucket().await?;
+    if let Some(kind) = setting.kind().filter(|kind| bucket.settings.get(*kind).is_some()) {
+        call.gateway.objects.configure(&bucket, vec![SettingEntry::removed(kind)]).await?;
+    }
     Ok(Reply::empty(StatusCode::NO_CONTENT))
 }
 
-/// Object lock needs versions, which no bucket has: S3 says the same of a bucket without.
-pub async fn put_object_lock(call: &Call) -> S3Result<Reply> {
-    call.bucket().await?;
-    let why = "Versioning must be 'Enabled' on the bucket to apply a Object Lock configuration";
-    Err(S3Error::new(Code::InvalidBucketState, why))
+/// Accepts the one value of a setting that applies to every bucket.
+async fn accept_only(call: &mut Call, root: &str, name: &str, value: &str) -> S3Result<Reply> {
+    if call.document(root, &Limits { bytes: 4096, elements: 8 }).await?.required(name)?.text.trim() != value {
+        return Err(S3Error::new(Code::NotImplemented, format!("Only {name} {value} is implemented")));
+    }
+    Ok(Reply::ok())
 }
 
 /// Accepts the one supported ownership; the others are not implemented.
@@ -234,7 +265,7 @@ fn gives_all_to(document: &[u8], owner: &str) -> S3Result<bool> {
 /// If the request names an object, it must exist.
 async fn existing(call: &Call, bucket: &BucketInfo) -> S3Result<()> {
     if call.target.key.is_some() {
-        call.gateway.objects.head(bucket, &call.key()?).await?;
+        versioning::target(call, bucket).await?;
     }
     Ok(())
 }

@@ -169,8 +169,14 @@ mod tests {
     use super::{id, select};
 
     fn trashed(number: u64, name: &str, is_purging: bool) -> TrashedBucket {
-        let bucket =
-            BucketInfo { kind: Default::default(), name: name.into(), id: number, owner: "u".into(), created_ms: 1 };
+        let bucket = BucketInfo {
+            kind: Default::default(),
+            name: name.into(),
+            id: number,
+            owner: "u".into(),
+            created_ms: 1,
+            ..BucketInfo::default()
+        };
         TrashedBucket { bucket, trashed_ms: 2, keep_until_ms: 3, is_purging, objects: 0, bytes: 0, has_more: false }
     }
 

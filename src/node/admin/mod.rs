@@ -59,6 +59,7 @@ impl AdminParts {
     pub fn spawn(self, listener: Listener, connections_max: usize) {
         let (platform, objects) = (self.gateway.platform.clone(), self.gateway.objects.clone());
         objects.follow_policy();
+        objects.run_transitions();
         let parts = Rc::new(self);
         let dispatch: Dispatch = Box::new(move |route, parameters, body, caller| {
             let call = AdminCall { parts: Rc::clone(&parts), caller };

@@ -100,6 +100,7 @@ fn drained_disk_takes_no_shards_until_it_is_taken_back() {
         capacity: 1 << 20,
         chunks: vec![PlannedChunk { disks: vec![1, 3] }],
         target_redundancy: None,
+        ..GrantChunks::default()
     };
     let granted = world.command(1, Body::GrantChunks(grant));
     assert_eq!(granted.refusal, refusal::DISK, "the leader had chosen it before");
@@ -148,7 +149,7 @@ fn chunk_that_is_deleted_leaves_its_drained_disk_free() {
     // The first of partition 1.
     let bucket = 1 << 48 | 1;
     world.drain(&[2], true);
-    let delete = DeleteObject { bucket, key: "k".into(), conditions: Conditions::default() };
+    let delete = DeleteObject { bucket, key: "k".into(), conditions: Conditions::default(), ..DeleteObject::default() };
     assert_eq!(world.command(1, Body::DeleteObject(delete)).refusal, refusal::NONE);
     assert!(world.row(chunk).is_none());
     assert_eq!(world.remove(2, false), refusal::NONE);

@@ -15,6 +15,7 @@ impl World {
             capacity: 1 << 20,
             chunks: vec![PlannedChunk { disks: vec![1, 2] }],
             target_redundancy: Some(RedundancyRow::from(STRIPES)),
+            ..GrantChunks::default()
         };
         let chunk = self.command(1, Body::GrantChunks(grant)).chunks[0].chunk;
         let object = Body::PutObject(put(bucket, "key", extents(chunk, 5000, 5000)));
@@ -57,7 +58,8 @@ fn transcode_exchanges_layout_and_shards_at_once_and_extents_stay() {
     assert_eq!((after.live_bytes, world.deletes()), (5000, 2), "both copies are deleted");
     assert!(!world.is_listed_as_missing(chunk));
     // The object's extent is given back from the stripes as from the copies.
-    let delete = DeleteObject { bucket, key: "key".into(), conditions: Conditions::default() };
+    let delete =
+        DeleteObject { bucket, key: "key".into(), conditions: Conditions::default(), ..DeleteObject::default() };
     world.command(1, Body::DeleteObject(delete));
     assert_eq!((world.row(chunk), world.deletes()), (None, 5));
 }

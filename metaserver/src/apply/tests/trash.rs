@@ -81,11 +81,13 @@ fn bucket_goes_to_the_trash_whole_and_nobody_reaches_it_there() {
             created_ms: 9,
             kind: 0,
             versioning: 0,
+            ..BucketRow::default()
         },
         trashed_ms: 9,
         keep_until_ms: 9 + KEEP_MS,
         purging: false,
         purged_upto: Bytes::new(),
+        ..TrashRow::default()
     };
     assert_eq!((trashed.refusal, trashed.number, trashed.trashed), (refusal::NONE, bucket, Some(row)));
     assert_eq!(rows(&world), before);
@@ -93,7 +95,12 @@ fn bucket_goes_to_the_trash_whole_and_nobody_reaches_it_there() {
     for body in [
         Body::PutObject(put(bucket, "k", extents(chunk, 200, 10))),
         Body::PutObject(put(bucket, "new", tiny())),
-        Body::DeleteObject(DeleteObject { bucket, key: "k".into(), conditions: Conditions::default() }),
+        Body::DeleteObject(DeleteObject {
+            bucket,
+            key: "k".into(),
+            conditions: Conditions::default(),
+            ..DeleteObject::default()
+        }),
         Body::CreateUpload(CreateUpload { bucket, key: "k".into(), ..CreateUpload::default() }),
         part(bucket, upload, 2, extents(chunk, 300, 10)),
         complete(bucket, upload),
@@ -126,7 +133,15 @@ fn restored_bucket_is_as_it_was_under_its_own_or_another_name() {
     assert_eq!(world.restore(bucket, "No Name").refusal, refusal::MALFORMED);
     assert_eq!(world.restore(anew, "other").refusal, refusal::NO_BUCKET, "it is not in the trash");
     let restored = world.restore(bucket, "other");
-    let row = BucketRow { id: bucket, name: "other".into(), owner: "u".into(), created_ms: 9, kind: 0, versioning: 0 };
+    let row = BucketRow {
+        id: bucket,
+        name: "other".into(),
+        owner: "u".into(),
+        created_ms: 9,
+        kind: 0,
+        versioning: 0,
+        ..BucketRow::default()
+    };
     assert_eq!((restored.refusal, restored.bucket), (refusal::NONE, Some(row)));
     assert_eq!(world.restore(bucket, "more").refusal, refusal::NO_BUCKET, "it is out already");
     assert_eq!(world.count(keys::table::TRASH), 0);
@@ -137,7 +152,7 @@ fn restored_bucket_is_as_it_was_under_its_own_or_another_name() {
     // There and back again.
     assert_eq!(world.trash("other").refusal, refusal::NONE);
     assert_eq!(world.restore(bucket, "bucket").refusal, refusal::NONE);
-    let delete = DeleteObject { bucket, key: "k".into(), conditions: Conditions::default() };
+    let delete = DeleteObject { bucket, key: "k".into(), conditions: Conditions::default(), ..DeleteObject::default() };
     assert!(world.command(1, Body::DeleteObject(delete)).existed);
 }
 

@@ -46,7 +46,7 @@ fn unfinished_uploads_go_with_their_bucket_and_what_they_hold_comes_back() {
     let (bucket, _) = world.bucket_with_upload(extents(chunk, 0, 50));
     world.command(1, Body::PutObject(put(bucket, "k", NewBody::default())));
     assert_eq!(world.delete_bucket(), refusal::BUCKET_NOT_EMPTY, "it holds an object");
-    let delete = DeleteObject { bucket, key: "k".into(), conditions: Conditions::default() };
+    let delete = DeleteObject { bucket, key: "k".into(), conditions: Conditions::default(), ..DeleteObject::default() };
     world.command(1, Body::DeleteObject(delete));
     assert_eq!(world.delete_bucket(), refusal::NONE);
     assert_eq!(world.delete_bucket(), refusal::NO_BUCKET);

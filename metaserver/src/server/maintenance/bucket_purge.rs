@@ -3,20 +3,13 @@
 //! It proposes one page after another and pauses between them, leaving most of the leader's time to clients. Progress
 //! is in the state, so the next leader continues from there. `apply` decides whether a page may be removed.
 
-use std::time::Duration;
-
-use proto::keys::partition_of;
-use proto::meta::{Body, Command, refusal};
+use proto::meta::{Body, refusal};
 use proto::rows::TrashRow;
 use proto::trash::PurgePage;
 
-use super::periodic::{Periodic, RunsOn};
+use super::periodic::{Periodic, RunsOn, yield_to_clients};
 use crate::server::context::Context;
 use crate::server::error::MetaServerError;
-
-/// The pause after a page is this multiple of the time the page took, and at least `PAUSE_MIN`.
-const PAUSE_FACTOR: u32 = 2;
-const PAUSE_MIN: Duration = Duration::from_millis(5);
 
 #[derive(Default)]
 pub(super) struct BucketPurge {
@@ -33,15 +26,10 @@ impl Periodic for BucketPurge {
 
     async fn round(&mut self, context: &Context) -> Result<(), MetaServerError> {
         let clock = context.platform.clock();
-        while let Some(row) = first_due(context)? {
+        while let Some(row) = first_due(context).await? {
             let began = clock.now();
             let bucket = row.bucket.id;
-            let command = Command {
-                partition: partition_of(bucket).0.into(),
-                body: Some(Body::PurgePage(PurgePage { bucket })),
-                ..Command::default()
-            };
-            let outcome = context.propose(command).await?;
+            let outcome = context.propose_in(bucket, Body::PurgePage(PurgePage { bucket })).await?;
             if outcome.refusal != refusal::NONE {
                 // This replica's state was stale; the next round sees the current one.
                 tracing::debug!(bucket, text = %outcome.text, "a page was not purged");
@@ -52,16 +40,16 @@ impl Periodic for BucketPurge {
                 context.platform.cover("bucket is purged");
                 tracing::info!(bucket, name = %row.bucket.name, "a bucket in the trash is purged");
             }
-            let took = clock.now().saturating_since(began);
-            clock.sleep((took * PAUSE_FACTOR).max(PAUSE_MIN)).await;
+            yield_to_clients(context, began).await;
         }
         Ok(())
     }
 }
 
 /// The first bucket that is marked for purging or whose retention has ended.
-fn first_due(context: &Context) -> Result<Option<TrashRow>, MetaServerError> {
+async fn first_due(context: &Context) -> Result<Option<TrashRow>, MetaServerError> {
+    let clock_ms = context.cluster_clock_ms().await?;
     let now_ms = context.platform.clock().unix_ms();
     let rows = context.trashed_buckets()?;
-    Ok(rows.into_iter().find(|row| row.purging || now_ms >= row.keep_until_ms))
+    Ok(rows.into_iter().find(|row| row.is_due(now_ms, clock_ms)))
 }

@@ -4,8 +4,10 @@
 //! a new leader continues where the old one stopped. Steps that must follow each other are in one worker.
 
 mod bucket_purge;
+mod clock_store;
 mod disk_failure;
 mod inventory_check;
+mod lifecycle_scan;
 mod move_expiry;
 mod orphaned_chunks;
 mod periodic;
@@ -15,13 +17,16 @@ mod shard_deletion;
 mod state_hash_check;
 mod tree_maintenance;
 pub(super) mod upload_expiry;
+mod usage_count;
 mod volume_purge;
 
 use platform::disk::Disk;
 
 use self::bucket_purge::BucketPurge;
+use self::clock_store::ClockStore;
 use self::disk_failure::DiskFailure;
 use self::inventory_check::InventoryCheck;
+use self::lifecycle_scan::LifecycleScan;
 use self::move_expiry::MoveExpiry;
 use self::orphaned_chunks::OrphanedChunks;
 use self::reserve::Reserve;
@@ -30,12 +35,13 @@ use self::shard_deletion::ShardDeletion;
 use self::state_hash_check::StateHashCheck;
 use self::tree_maintenance::TreeMaintenance;
 use self::upload_expiry::UploadExpiry;
+use self::usage_count::UsageCount;
 use self::volume_purge::VolumePurge;
 use super::parts::Parts;
 
 /// Starts the workers of a replica whose log and state are on `disk`. They end when the replica stops.
 pub(super) fn start(parts: &Parts, disk: Disk) {
-    let Parts { context, allocator, repairs, scheduler, sealer, inventory, is_full } = parts;
+    let Parts { context, allocator, repairs, scheduler, sealer, inventory, transitions, is_full } = parts;
     periodic::spawn(context, Reserve::new(disk, is_full));
     periodic::spawn(context, SessionExpiry::default());
     periodic::spawn(context, DiskFailure::new(repairs));
@@ -47,5 +53,8 @@ pub(super) fn start(parts: &Parts, disk: Disk) {
     periodic::spawn(context, VolumePurge::default());
     periodic::spawn(context, TreeMaintenance::default());
     periodic::spawn(context, UploadExpiry::default());
+    periodic::spawn(context, ClockStore::default());
+    periodic::spawn(context, UsageCount::default());
+    periodic::spawn(context, LifecycleScan::new(transitions));
     periodic::spawn(context, StateHashCheck::default());
 }

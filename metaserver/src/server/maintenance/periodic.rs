@@ -46,6 +46,12 @@ pub(super) fn spawn(context: &Rc<Context>, work: impl Periodic) {
     context.platform.spawn_worker(Runner { context: Rc::clone(context), work, started: None });
 }
 
+/// Pauses after a page of work for twice the time it took, which leaves most of the leader's time to clients.
+pub(super) async fn yield_to_clients(context: &Context, began: Instant) {
+    let clock = context.platform.clock();
+    clock.sleep((clock.now().saturating_since(began) * 2).max(Duration::from_millis(5))).await;
+}
+
 struct Runner<P> {
     context: Rc<Context>,
     work: P,

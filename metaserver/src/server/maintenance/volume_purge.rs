@@ -39,8 +39,9 @@ impl Periodic for VolumePurge {
 
 /// Deletes the volumes whose time in the trash has ended.
 async fn expire_trashed(context: &Context) -> Result<(), MetaServerError> {
+    let clock_ms = context.cluster_clock_ms().await?;
     let now_ms = context.platform.clock().unix_ms();
-    for row in context.trashed_volumes()?.into_iter().filter(|row| now_ms >= row.keep_until_ms) {
+    for row in context.trashed_volumes()?.into_iter().filter(|row| row.is_due(now_ms, clock_ms)) {
         let (volume, name) = (row.volume.id, row.volume.name);
         let body = Body::GiveUpVolume(GiveUpVolume { volume, only_if_due: true });
         let command = Command { partition: (volume >> 48) as u32, body: Some(body), ..Command::default() };

@@ -188,7 +188,7 @@ impl Pool {
         let is_full = logical >= row.capacity / TRANSCODE_FILL;
         let bytes =
             |policy: Redundancy| policy.shard_len(logical, row.cell_size).saturating_mul(policy.shards() as u64);
-        let wanted = self.policy.filter(|wanted| !row.of_volume && wanted.parity() != now.parity());
+        let wanted = self.policy.filter(|wanted| !row.of_volume && row.class == 0 && wanted.parity() != now.parity());
         let then = match (wanted, row.target_redundancy.and_then(|target| target.policy())) {
             (Some(wanted), _) if is_full => wanted,
             (Some(wanted), _) => wanted.small().policy,

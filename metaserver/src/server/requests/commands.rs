@@ -5,8 +5,10 @@
 use std::rc::Rc;
 
 use platform::injected::InjectedBug;
+use proto::class::SetClass;
 use proto::level;
-use proto::meta::{Body, Command, CompleteUpload, DeleteObject, Outcome, PutObject, refusal};
+use proto::members::SetRedundancy;
+use proto::meta::{Body, Command, Outcome, refusal};
 use proto::service::{class, code};
 
 use super::membership::Membership;
@@ -111,11 +113,9 @@ impl Commands {
             Some(Body::RemoveDisk(body)) => can_remove(context, body).await?,
             Some(Body::SetRedundancy(body)) => can_set_redundancy(context, allocator, body)?,
             Some(Body::RaiseLevel(body)) => can_raise_level(context, body.level).await?,
-            Some(
-                Body::PutObject(PutObject { conditions, .. })
-                | Body::CompleteUpload(CompleteUpload { conditions, .. })
-                | Body::DeleteObject(DeleteObject { conditions, .. }),
-            ) if !conditions.not_etag.is_empty() => context.needs_level(level::OTHER_ETAG).await?,
+            Some(Body::SetClass(SetClass { redundancy: Some(redundancy), .. })) => {
+                can_set_redundancy(context, allocator, &SetRedundancy { redundancy: *redundancy })?;
+            }
             Some(Body::CreateVolume(body)) => self.volume_keys.generate_key(body).await?,
             Some(Body::AttachVolume(body)) => {
                 if context.level() < level::SAME_VOLUME {

@@ -30,6 +30,7 @@ pub(super) async fn grant(
         redundancy: ask.redundancy,
         cell_size: cluster.cell_size,
         capacity: cluster.chunk_capacity,
+        class: ask.class,
         chunks: allocator.place_chunks(&wanted, count)?,
         target_redundancy: ask.target_redundancy.filter(|_| cluster.feature_level >= level::TRANSCODE),
     };
@@ -38,8 +39,8 @@ pub(super) async fn grant(
         sequence: ask.sequence,
         floor: ask.floor,
         partition: ask.partition,
-        now_ms: 0,
         body: Some(Body::GrantChunks(body)),
+        ..Command::default()
     };
     let outcome = context.propose(command).await?;
     if outcome.refusal == refusal::OTHER_BODY {

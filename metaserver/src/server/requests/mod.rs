@@ -14,6 +14,8 @@ mod trash;
 mod tree_checks;
 mod trees;
 pub(super) mod uploads;
+mod usage;
+mod versions;
 mod volume_keys;
 mod volumes;
 

@@ -7,7 +7,7 @@ use platform::injected::InjectedBug;
 use proto::keys;
 use proto::meta::ChunkEntry;
 use proto::query::{Ask, ListedAccessKey, ListedPart, Query, View};
-use proto::rows::{AccessKeyRow, BlobRef, BlobRow, BodyRow, BucketRow, ObjectRow, PartRow, UploadRow};
+use proto::rows::{AccessKeyRow, BlobRef, BlobRow, BodyRow, BucketRow, PartRow, UploadRow};
 use proto::service::{class, code};
 use proto::tree::query::Question;
 use proto::volume::VolumeRow;
@@ -19,11 +19,11 @@ use super::trash::list_trash;
 use super::tree_checks::TreeChecks;
 use super::uploads::unfinished_uploads;
 use super::volumes::VolumeWatch;
-use super::{listing, trees};
+use super::{listing, trees, usage, versions};
 use crate::apply::trees::exists as is_tree;
 use crate::apply::txn::Txn;
 use crate::apply::txn::prost_free::Row;
-use crate::apply::{snapshots, volumes};
+use crate::apply::{settings, snapshots, volumes};
 use crate::server::context::bucket_exists;
 use crate::server::error::MetaServerError;
 use crate::server::parts::Parts;
@@ -65,7 +65,14 @@ impl Queries {
                     "query is unknown to this version",
                 ));
             }
-            Some(Ask::Bucket(ask)) => view.bucket = txn.get(&keys::bucket(&ask.name))?,
+            Some(Ask::Bucket(ask)) => {
+                view.bucket = txn.get(&keys::bucket(&ask.name))?;
+                view.settings =
+                    view.bucket.as_ref().map(|row| settings::all(&txn, row)).transpose()?.unwrap_or_default();
+            }
+            Some(Ask::Versions(ask)) => view = versions::list(&txn, &ask)?,
+            Some(Ask::Usage(_)) => view = usage::all(context)?,
+            Some(Ask::Transitions(_)) => view.transitions = self.parts.transitions.take(),
             Some(Ask::Volume(ask)) => {
                 let row = txn.get(&keys::volume(&ask.name))?;
                 view.volumes = row.map(|row| volumes::told(&txn, row)).transpose()?.into_iter().collect();
@@ -91,7 +98,7 @@ impl Queries {
             Some(Ask::Objects(ask)) if is_tree(&txn, ask.bucket)? => view = trees::objects(context, &ask)?,
             Some(Ask::Object(ask)) => {
                 let partition = Partition((ask.bucket >> 48) as u16);
-                let row: Option<ObjectRow> = txn.get(&keys::object(partition, ask.bucket, &ask.key))?;
+                let row = versions::lookup(&txn, &ask)?;
                 if let Some(row) = &row {
                     add_body(&txn, partition, &row.body, &mut view)?;
                 }
@@ -168,6 +175,7 @@ fn bucket_of(ask: &Ask) -> Option<u64> {
     match ask {
         Ask::Object(ask) => Some(ask.bucket),
         Ask::Objects(ask) => Some(ask.bucket),
+        Ask::Versions(ask) => Some(ask.objects.bucket),
         Ask::Uploads(ask) => Some(ask.bucket),
         Ask::Parts(ask) => Some(ask.bucket),
         Ask::Tree(ask) => Some(ask.bucket),

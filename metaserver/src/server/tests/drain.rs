@@ -151,6 +151,7 @@ fn executor_is_given_what_is_built_beside_it() {
                 capacity: 1 << 20,
                 chunks,
                 target_redundancy: None,
+                ..GrantChunks::default()
             };
             let chunk = world.command(sequence, Body::GrantChunks(grant)).await.chunks[0].clone();
             for shard in &chunk.row.shards {
@@ -217,8 +218,15 @@ fn status_of_a_drained_disk_is_not_stale() {
         assert_eq!(shards_on(3), 0);
         let redundancy = world.row().redundancy;
         let chunks = vec![PlannedChunk { disks: vec![1, 3] }];
-        let grant =
-            GrantChunks { session: 1, redundancy, cell_size: 4096, capacity: 1 << 20, chunks, target_redundancy: None };
+        let grant = GrantChunks {
+            session: 1,
+            redundancy,
+            cell_size: 4096,
+            capacity: 1 << 20,
+            chunks,
+            target_redundancy: None,
+            ..GrantChunks::default()
+        };
         assert_eq!(world.asked(4, Body::GrantChunks(grant)).await, Ok(refusal::NONE));
         let drain = Body::DrainDisks(DrainDisks { disks: vec![3], draining: true });
         assert_eq!(world.asked(5, drain).await, Ok(refusal::NONE));
@@ -240,6 +248,7 @@ fn seal_that_leaves_nothing_to_spare_waits_for_the_other_shards_a_while() {
                 capacity: 1 << 20,
                 chunks,
                 target_redundancy: None,
+                ..GrantChunks::default()
             };
             open.push(world.command(sequence, Body::GrantChunks(grant)).await.chunks[0].chunk);
         }

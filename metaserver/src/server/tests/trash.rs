@@ -23,7 +23,7 @@ impl World {
 fn bucket_is_kept_until_its_time_is_over_and_then_purged_with_its_chunk() {
     story(|world| async move {
         let bucket = world.ask(Ask::Bucket(AskBucket { name: "bucket".into() })).await.bucket.expect("bucket").id;
-        let object = || Ask::Object(AskObject { bucket, key: "k".into() });
+        let object = || Ask::Object(AskObject { bucket, key: "k".into(), ..AskObject::default() });
         assert!(world.ask(object()).await.object.is_some());
         world.command(4, Body::TrashBucket(TrashBucket { name: "bucket".into(), keep_ms: 60_000 })).await;
         let view = world.ask(object()).await;

@@ -46,7 +46,7 @@ impl World {
 #[test]
 fn an_upload_goes_when_its_last_part_is_old_and_not_soon_after_an_upgrade() {
     story(async |world: World| {
-        let bucket = CreateBucket { name: "other".into(), owner: "u".into(), kind: 0 };
+        let bucket = CreateBucket { name: "other".into(), owner: "u".into(), kind: 0, ..CreateBucket::default() };
         let bucket = world.command(10, Body::CreateBucket(bucket)).await.number;
         let create = CreateUpload { bucket, key: "up".into(), ..CreateUpload::default() };
         let upload = world.command(11, Body::CreateUpload(create)).await.number;
@@ -73,7 +73,7 @@ fn many_uploads_are_counted_up_to_a_bound_and_all_of_them_go() {
     story(async |world: World| {
         let mut buckets = Vec::new();
         for (sequence, name) in [(10, "many"), (11, "few")] {
-            let create = CreateBucket { name: name.into(), owner: "u".into(), kind: 0 };
+            let create = CreateBucket { name: name.into(), owner: "u".into(), kind: 0, ..CreateBucket::default() };
             buckets.push(world.command(sequence, Body::CreateBucket(create)).await.number);
         }
         world.put_uploads(buckets[0], 1_000..7_000);

@@ -51,6 +51,7 @@ impl Replica {
             chunk_capacity: CHUNK_CAPACITY,
             cell_size: 4096,
             raised_ms: 0,
+            ..ClusterRow::default()
         }));
         replica.bare(Body::RegisterDisk(DiskRow {
             store: 1,
@@ -59,7 +60,12 @@ impl Replica {
             ..DiskRow::default()
         }));
         replica.writer = replica.register();
-        let create = CreateBucket { name: "tree".into(), owner: "owner".into(), kind: BucketKind::Tree as i32 };
+        let create = CreateBucket {
+            name: "tree".into(),
+            owner: "owner".into(),
+            kind: BucketKind::Tree as i32,
+            ..CreateBucket::default()
+        };
         replica.bucket = replica.command(replica.writer, Body::CreateBucket(create)).expect("a bucket").number;
         let grant = GrantChunks {
             session: replica.writer,
@@ -68,6 +74,7 @@ impl Replica {
             capacity: CHUNK_CAPACITY,
             chunks: vec![PlannedChunk { disks: vec![1] }; 3],
             target_redundancy: None,
+            ..GrantChunks::default()
         };
         let granted = replica.command(replica.writer, Body::GrantChunks(grant)).expect("chunks");
         replica.chunks = granted.chunks.iter().map(|entry| entry.chunk).collect();
@@ -157,6 +164,7 @@ impl Replica {
             partition: PARTITION,
             now_ms: NOW_MS,
             body: Some(body),
+            ..Command::default()
         })
     }
 

@@ -1,0 +1,144 @@
+//! Storage classes: writing in a class's redundancy, and the worker that copies bytes for lifecycle transitions.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use async_recursion::async_recursion as boxed;
+use platform::worker::{Next, Worker};
+use proto::class;
+use proto::lifecycle::Transition;
+use proto::meta::{Body as CommandBody, NewBody};
+use proto::query::{Ask, AskAll, AskObject};
+use proto::rows::{BlobRow, ClusterRow};
+use types::ids::Partition;
+use types::redundancy::ChunkPolicy;
+
+use super::api::{BucketInfo, ObjectError};
+use super::body::Body;
+use super::reader::ObjectReader;
+use super::writer::ObjectWriter;
+use super::{Objects, partition_of};
+use crate::chunk::writer::Pin;
+
+/// How often an idle worker asks the leader for transitions.
+const POLL: Duration = Duration::from_secs(3);
+
+impl Objects {
+    /// Starts a PUT in a storage class; the empty name is `STANDARD`.
+    ///
+    /// # Errors
+    /// `Unavailable`.
+    #[boxed(?Send)]
+    pub async fn class_writer(&self, bucket: &BucketInfo, class: &str) -> Result<ObjectWriter, ObjectError> {
+        if class.is_empty() {
+            return Ok(self.writer(bucket, None));
+        }
+        Ok(self.writer_in(partition_of(bucket.id), &self.cluster().await?, class))
+    }
+
+    /// Starts the worker that carries out lifecycle transitions.
+    pub fn run_transitions(&self) {
+        self.0.meta.platform().spawn_worker(TransitionWorker { objects: self.clone(), moved: 0 }).detach();
+    }
+
+    fn writer_in(&self, partition: Partition, cluster: &ClusterRow, name: &str) -> ObjectWriter {
+        let mut writer = ObjectWriter::new(Rc::clone(&self.0), partition);
+        if let Some((class, redundancy)) = class::redundancy(cluster, name) {
+            // Inline bytes are only as safe as the cluster's own redundancy.
+            if redundancy.parity() > self.policy().parity() {
+                writer.inline_max = 0;
+            }
+            writer.policy = ChunkPolicy { class, ..redundancy.into() };
+        }
+        writer
+    }
+}
+
+struct TransitionWorker {
+    objects: Objects,
+    moved: u64,
+}
+
+impl Worker for TransitionWorker {
+    fn name(&self) -> String {
+        "lifecycle-transitions".into()
+    }
+
+    fn state(&self) -> String {
+        format!("{} versions moved", self.moved)
+    }
+
+    async fn step(&mut self) -> Next {
+        let clock = self.objects.0.meta.platform().clock().clone();
+        let began = clock.now();
+        match self.batch().await {
+            // Half of the time is left to clients.
+            Ok(1..) => Next::After(clock.now().saturating_since(began)),
+            _ => Next::After(POLL),
+        }
+    }
+}
+
+impl TransitionWorker {
+    /// Returns how many transitions the leader handed out.
+    async fn batch(&mut self) -> Result<usize, ObjectError> {
+        let cluster = self.objects.cluster().await?;
+        if cluster.classes.is_empty() {
+            return Ok(0);
+        }
+        let due = self.objects.0.meta.query(Ask::Transitions(AskAll {})).await?.transitions;
+        for transition in &due {
+            match self.carry_out(&cluster, transition.clone()).await {
+                Ok(()) => self.moved += 1,
+                Err(ObjectError::Replaced | ObjectError::NoSuchKey | ObjectError::NoSuchBucket) => {}
+                Err(error) => {
+                    tracing::warn!(%error, key = transition.target.key, "a transition waits for the next scan")
+                }
+            }
+        }
+        Ok(due.len())
+    }
+
+    async fn carry_out(&self, cluster: &ClusterRow, mut transition: Transition) -> Result<(), ObjectError> {
+        let (context, target) = (&self.objects.0, &transition.target);
+        let class = *class::NAMES.get(transition.class as usize).ok_or(ObjectError::Replaced)?;
+        let ask = AskObject { bucket: target.bucket, key: target.key.clone(), version: Some(target.version) };
+        let view = context.meta.query(Ask::Object(ask)).await?;
+        let row = view
+            .object
+            .filter(|row| target.matches(row) && row.meta.storage_class != class)
+            .ok_or(ObjectError::Replaced)?;
+        context.reader.learn(view.chunks);
+        // The new chunks must not be released before the command is applied.
+        let (partition, mut pins) = (partition_of(target.bucket), Vec::new());
+        for (part, blob) in row.body.blobs.iter().zip(&view.blobs) {
+            let (copy, held) =
+                self.copy_blob(part.blob, blob, self.objects.writer_in(partition, cluster, class)).await?;
+            transition.bodies.push(copy);
+            pins.extend(held);
+        }
+        context.meta.command(partition, CommandBody::Transition(transition)).await?;
+        Ok(())
+    }
+
+    /// Copies the extents of a blob as they are stored, so encrypted objects need no key.
+    async fn copy_blob(
+        &self,
+        number: u64,
+        blob: &BlobRow,
+        mut writer: ObjectWriter,
+    ) -> Result<(NewBody, Vec<Pin>), ObjectError> {
+        let context = &self.objects.0;
+        let mut reader = ObjectReader::new(
+            context.meta.clone(),
+            context.reader.clone(),
+            &Body::of_extents(number, blob),
+            0..u64::MAX,
+        );
+        writer.inline_max = 0;
+        while let Some(bytes) = reader.next().await? {
+            writer.write(bytes).await?;
+        }
+        writer.finish().await
+    }
+}

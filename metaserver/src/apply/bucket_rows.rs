@@ -1,0 +1,156 @@
+//! The only way to add or remove the object rows and parts of a bucket.
+//!
+//! Invariants: [`BucketRows::destroy`] alone gives up a version's bytes, and it asks the lock. Usage changes in the same
+//! batch as the rows, and quotas are judged on the net change of a command.
+
+use proto::bucket::{Usage, UsageRow};
+use proto::meta::refusal;
+use proto::rows::{BucketKind, BucketRow, ObjectRow, PartRow};
+use proto::{keys, level};
+
+use super::context::{Env, Stop, refuse};
+use super::references;
+use super::txn::Txn;
+
+/// A version and the key of its row.
+pub(crate) struct StoredVersion {
+    pub place: Vec<u8>,
+    pub row: ObjectRow,
+}
+
+impl StoredVersion {
+    /// Whether it is in the table that GET and ListObjects read.
+    pub fn is_current(&self) -> bool {
+        self.place.first() == Some(&keys::table::OBJECT)
+    }
+
+    pub fn usage(&self) -> Usage {
+        let mut usage = Usage { bytes: self.row.size, ..Usage::default() };
+        match (self.row.delete_marker, self.is_current()) {
+            (true, _) => usage.delete_markers = 1,
+            (false, true) => usage.objects = 1,
+            (false, false) => usage.old_versions = 1,
+        }
+        usage
+    }
+}
+
+/// A bucket while one command changes it.
+pub(super) struct BucketRows<'a, 'store> {
+    pub txn: &'a mut Txn<'store>,
+    pub env: &'a Env,
+    pub bucket: &'a BucketRow,
+    totals: UsageRow,
+}
+
+impl BucketRows<'_, '_> {
+    /// Runs `step`, then checks the quotas and stores the usage. Trees count their own usage.
+    pub fn change<T>(
+        txn: &mut Txn<'_>,
+        env: &Env,
+        bucket: &BucketRow,
+        step: impl FnOnce(&mut BucketRows<'_, '_>) -> Result<T, Stop>,
+    ) -> Result<T, Stop> {
+        let has_usage = env.level >= level::S3_SETTINGS && bucket.kind() == BucketKind::Flat;
+        let before: UsageRow = if has_usage { txn.get(&keys::usage(bucket.id))? } else { None }.unwrap_or_default();
+        let mut rows = BucketRows { txn, env, bucket, totals: before.clone() };
+        let result = step(&mut rows)?;
+        if has_usage && rows.totals != before {
+            rows.settle(&before)?;
+        }
+        Ok(result)
+    }
+
+    /// Adds a row at a free place.
+    pub fn insert(&mut self, version: &StoredVersion) {
+        if self.is_counted(&version.place) {
+            self.totals.usage = self.totals.usage.plus(version.usage());
+        }
+        if let Some(lock) = &version.row.meta.lock {
+            self.totals.holds += u64::from(lock.is_held());
+            self.totals.locked_until_clock_ms = self.totals.locked_until_clock_ms.max(lock.retention.until_clock_ms);
+        }
+        self.txn.put(version.place.clone(), &version.row);
+    }
+
+    /// Changes a version's row or its place. It keeps its blobs.
+    pub fn rewrite(&mut self, mut version: StoredVersion, change: impl FnOnce(&mut StoredVersion)) {
+        self.take_out(&version);
+        change(&mut version);
+        self.insert(&version);
+    }
+
+    /// Removes a version for good, unless it is locked. Returns how many extents were released.
+    pub fn destroy(&mut self, version: &StoredVersion, bypass_governance: bool) -> Result<usize, Stop> {
+        if version.row.meta.lock.is_some_and(|lock| lock.protects(self.env.clock_ms, bypass_governance)) {
+            return refuse(refusal::LOCKED, "the version is locked");
+        }
+        self.take_out(version);
+        references::release(self.txn, self.env, &version.row.body)
+    }
+
+    /// Adds a part at a free place; `upload` is the key of its upload's row.
+    pub fn insert_part(&mut self, upload: &[u8], place: Vec<u8>, part: &PartRow) {
+        if self.is_counted(upload) {
+            self.totals.usage.bytes += part.size;
+        }
+        self.txn.put(place, part);
+    }
+
+    /// Removes a part's row. Its blobs pass to the caller.
+    pub fn take_part(&mut self, upload: &[u8], place: Vec<u8>, part: &PartRow) {
+        if self.is_counted(upload) {
+            self.totals.usage.bytes = self.totals.usage.bytes.saturating_sub(part.size);
+        }
+        self.txn.delete(place);
+    }
+
+    /// Removes a part with its bytes. Returns how many extents were released.
+    pub fn destroy_part(&mut self, upload: &[u8], place: Vec<u8>, part: &PartRow) -> Result<usize, Stop> {
+        self.take_part(upload, place, part);
+        references::release(self.txn, self.env, &part.body)
+    }
+
+    /// Where the first count goes on; `None` once it is complete.
+    pub fn uncounted_from(&self) -> Option<Vec<u8>> {
+        (!self.totals.is_counted).then(|| self.totals.counted_upto.to_vec())
+    }
+
+    /// Adds what the first count has found before `next`, or up to the end.
+    pub fn note_counted(&mut self, found: Usage, next: Option<Vec<u8>>) {
+        self.totals.usage = self.totals.usage.plus(found);
+        self.totals.is_counted = next.is_none();
+        self.totals.counted_upto = next.unwrap_or_default().into();
+    }
+
+    fn is_counted(&self, place: &[u8]) -> bool {
+        self.totals.is_counted || place < &self.totals.counted_upto[..]
+    }
+
+    fn take_out(&mut self, version: &StoredVersion) {
+        if self.is_counted(&version.place) {
+            self.totals.usage = self.totals.usage.minus(version.usage());
+        }
+        self.totals.holds -= u64::from(version.row.meta.lock.is_some_and(|lock| lock.is_held()));
+        self.txn.delete(version.place.clone());
+    }
+
+    fn settle(mut self, before: &UsageRow) -> Result<(), Stop> {
+        if before.is_counted && !before.quota.allows(before.usage, self.totals.usage) {
+            return refuse(refusal::QUOTA, "the bucket");
+        }
+        let account_key = keys::account_usage(&self.bucket.owner);
+        if let Some(account) = self.txn.get::<UsageRow>(&account_key)? {
+            let usage = account.usage.plus(self.totals.usage).minus(before.usage);
+            if before.is_counted && !account.quota.allows(account.usage, usage) {
+                return refuse(refusal::QUOTA, "the account that owns the bucket");
+            }
+            self.txn.put(account_key, &UsageRow { usage, ..account });
+        }
+        if self.totals.is_counted && self.totals.usage.versions() == 0 {
+            self.totals.locked_until_clock_ms = 0;
+        }
+        self.txn.put(keys::usage(self.bucket.id), &self.totals);
+        Ok(())
+    }
+}

@@ -1,0 +1,116 @@
+//! Carries out lifecycle rules. The leader only names rows: what is due is decided again here, on the rows and rules as
+//! they are now, so a command that comes late or twice does no harm.
+
+use proto::bucket::SettingKind;
+use proto::class;
+use proto::keys::{self, table};
+use proto::lifecycle::{Due, KEPT_VERSIONS_MAX, Lifecycle, LifecycleScanRow, LifecycleTime, RunLifecycle, Transition};
+use proto::meta::{Outcome, refusal};
+use proto::rows::{ClusterRow, ObjectRow};
+
+use super::bucket_rows::BucketRows;
+use super::buckets::bucket_row;
+use super::context::{Applied, Env, Stop, refuse};
+use super::txn::Txn;
+use super::{objects, references, uploads, versions};
+use crate::store::StoreFault;
+
+/// A bucket's rules at one moment.
+pub(crate) struct ActiveRules {
+    pub lifecycle: Lifecycle,
+    pub time: LifecycleTime,
+    bucket: u64,
+    cluster: ClusterRow,
+}
+
+impl ActiveRules {
+    pub fn load(txn: &Txn<'_>, bucket: u64, time: LifecycleTime) -> Result<ActiveRules, StoreFault> {
+        let lifecycle = txn.get(&keys::setting(bucket, SettingKind::Lifecycle as u8))?.unwrap_or_default();
+        Ok(ActiveRules { lifecycle, time, bucket, cluster: txn.get(&keys::cluster())?.unwrap_or_default() })
+    }
+
+    /// What is due for a version. Its neighbours are read only if the answer depends on them.
+    pub fn due(&self, txn: &Txn<'_>, key: &str, row: &ObjectRow) -> Result<Option<Due>, StoreFault> {
+        let with_newer = |newer| self.lifecycle.due(key, row, newer, &self.time);
+        let Some(at_most) = with_newer(KEPT_VERSIONS_MAX) else { return Ok(None) };
+        if row.delete_marker && row.replaced_clock_ms == 0 {
+            return Ok(versions::older(txn, self.bucket, key, row.version, 1)?.is_empty().then_some(at_most));
+        }
+        if with_newer(0) == Some(at_most) {
+            return Ok(Some(at_most));
+        }
+        let newest = versions::older(txn, self.bucket, key, u64::MAX, self.lifecycle.kept_versions() as usize + 1)?;
+        let newer = newest.iter().filter(|other| other.row.version > row.version && other.row.replaced_clock_ms > 0);
+        Ok(with_newer(newer.count() as u32))
+    }
+
+    /// Whether a transition rewrites the bytes. Between classes without a redundancy of their own only the name changes.
+    pub fn moves_bytes(&self, row: &ObjectRow, to: u32) -> bool {
+        let has_own = |name| class::redundancy(&self.cluster, name).is_some();
+        row.size > 0 && (has_own(&row.meta.storage_class) || has_own(class::NAMES[to as usize]))
+    }
+}
+
+/// Returns in `number` for how many rows something was done.
+pub(super) fn run(txn: &mut Txn<'_>, env: &Env, body: &RunLifecycle) -> Applied {
+    let bucket = bucket_row(txn, env, body.bucket)?;
+    if bucket.generation != body.generation {
+        return refuse(refusal::REPLACED, "the settings have changed");
+    }
+    txn.put(keys::lifecycle_scan(bucket.id), &body.scan);
+    let rules = rules_now(txn, env, bucket.id, body.day_ms)?;
+    BucketRows::change(txn, env, &bucket, |rows| {
+        let number = body.rows.iter().map(|place| act(rows, &rules, place).map(u64::from)).sum::<Result<_, _>>()?;
+        Ok(Outcome { number, ..Outcome::default() })
+    })
+}
+
+pub(super) fn transition(txn: &mut Txn<'_>, env: &Env, body: &Transition) -> Applied {
+    let bucket = bucket_row(txn, env, body.target.bucket)?;
+    let version = objects::unchanged(txn, &body.target)?;
+    let due = rules_now(txn, env, bucket.id, body.day_ms)?.due(txn, &body.target.key, &version.row)?;
+    if due != Some(Due::Transition(body.class)) || body.bodies.len() != version.row.body.blobs.len() {
+        return refuse(refusal::REPLACED, "the transition is no longer due");
+    }
+    let mut moved = version.row.body.clone();
+    for (part, copy) in moved.blobs.iter_mut().zip(&body.bodies).filter(|(_, copy)| copy.size > 0) {
+        part.blob = references::relocate(txn, env, part, copy)?.0;
+    }
+    BucketRows::change(txn, env, &bucket, |rows| {
+        rows.rewrite(version, |version| {
+            version.row.body = moved;
+            version.row.meta.storage_class = class::NAMES[body.class as usize].into();
+        });
+        Ok(Outcome::default())
+    })
+}
+
+fn rules_now(txn: &Txn<'_>, env: &Env, bucket: u64, day_ms: u64) -> Result<ActiveRules, StoreFault> {
+    let scan: LifecycleScanRow = txn.get(&keys::lifecycle_scan(bucket))?.unwrap_or_default();
+    ActiveRules::load(txn, bucket, LifecycleTime { clock_ms: env.clock_ms, passed_ms: scan.passed_ms, day_ms })
+}
+
+/// Does what is due for one row; returns whether anything was.
+fn act(rows: &mut BucketRows<'_, '_>, rules: &ActiveRules, place: &[u8]) -> Result<bool, Stop> {
+    let is_own = keys::CONTENT_TABLES.iter().any(|table| place.starts_with(&keys::content(*table, rules.bucket, "")));
+    let Some(key) = keys::object_key_of(place).filter(|_| is_own) else {
+        return refuse(refusal::MALFORMED, "not a row of this bucket");
+    };
+    if place[0] == table::UPLOAD {
+        let is_due = rows.txn.get(place)?.is_some_and(|upload| rules.lifecycle.aborts(&upload, &rules.time));
+        if is_due {
+            uploads::destroy(rows, place)?;
+        }
+        return Ok(is_due);
+    }
+    let Some(version) = versions::at(rows.txn, place.to_vec())? else { return Ok(false) };
+    match rules.due(rows.txn, &key, &version.row)? {
+        Some(Due::Expiry) if version.is_current() => drop(versions::hide(rows, &key, Some(version))?),
+        Some(Due::Expiry) => versions::remove(rows, &key, &version, false)?,
+        Some(Due::Transition(to)) if !rules.moves_bytes(&version.row, to) => {
+            rows.rewrite(version, |version| version.row.meta.storage_class = class::NAMES[to as usize].into());
+        }
+        _ => return Ok(false),
+    }
+    Ok(true)
+}

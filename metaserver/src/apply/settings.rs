@@ -1,0 +1,88 @@
+//! The settings of a bucket. They stay under its number while it is in the trash.
+
+use proto::bucket::{SettingEntry, SettingKind};
+use proto::keys;
+use proto::lifecycle::{Lifecycle, LifecycleScanRow};
+use proto::lock::DefaultRetention;
+use proto::meta::refusal;
+use proto::rows::{BucketKind, BucketRow, Versioning};
+
+use super::context::{Stop, refuse};
+use super::txn::Txn;
+use crate::store::StoreFault;
+
+/// Bytes of one setting.
+const VALUE_MAX: usize = 3 << 20;
+
+pub(crate) fn all(txn: &Txn<'_>, bucket: &BucketRow) -> Result<Vec<SettingEntry>, StoreFault> {
+    if bucket.generation == 0 {
+        return Ok(Vec::new());
+    }
+    let rows = txn.scan_prefix(&keys::settings(bucket.id), usize::MAX)?.into_iter();
+    Ok(rows.map(|(key, value)| SettingEntry { kind: key[key.len() - 1].into(), value: Some(value.into()) }).collect())
+}
+
+/// Stores settings and raises the generation. The caller stores the bucket's row.
+pub(super) fn change(
+    txn: &mut Txn<'_>,
+    bucket: &mut BucketRow,
+    versioning: Versioning,
+    entries: &[SettingEntry],
+) -> Result<(), Stop> {
+    bucket.generation += 1;
+    if versioning != Versioning::Unversioned {
+        if bucket.kind() == BucketKind::Tree {
+            return refuse(refusal::BUCKET_STATE, "A tree bucket has snapshots in place of versions.");
+        }
+        bucket.set_versioning(versioning);
+    }
+    entries.iter().try_for_each(|entry| store(txn, bucket, entry))?;
+    if bucket.has_lock && bucket.versioning() != Versioning::Enabled {
+        return refuse(
+            refusal::BUCKET_STATE,
+            "Versioning must be 'Enabled' on a bucket with an Object Lock configuration.",
+        );
+    }
+    Ok(())
+}
+
+/// Deletes the settings and the usage of a bucket that has no content any more.
+pub(super) fn erase(txn: &mut Txn<'_>, bucket: u64) -> Result<(), StoreFault> {
+    for (key, _) in txn.scan_prefix(&keys::settings(bucket), usize::MAX)? {
+        txn.delete(key);
+    }
+    txn.delete(keys::lifecycle_scan(bucket));
+    txn.delete(keys::usage(bucket));
+    Ok(())
+}
+
+/// Values that apply reads are decoded here: one that failed to decode later would stop every replica.
+fn store(txn: &mut Txn<'_>, bucket: &mut BucketRow, entry: &SettingEntry) -> Result<(), Stop> {
+    let malformed = || refuse(refusal::MALFORMED, "unknown, malformed or oversized setting");
+    let Ok(kind) = SettingKind::try_from(entry.kind) else { return malformed() };
+    match (kind, &entry.value) {
+        (_, Some(value)) if value.len() > VALUE_MAX => return malformed(),
+        (SettingKind::ObjectLock, Some(value)) if proto::decode::<DefaultRetention>(value).is_ok() => {
+            bucket.has_lock = true
+        }
+        (SettingKind::ObjectLock, _) => return malformed(),
+        (SettingKind::Lifecycle, Some(value)) => {
+            let Ok(Lifecycle { rules, .. }) = proto::decode(value) else { return malformed() };
+            if bucket.kind() == BucketKind::Tree && rules.iter().any(|rule| !rule.current.is_empty()) {
+                return refuse(refusal::BUCKET_STATE, "Lifecycle rules of a tree bucket can only abort uploads.");
+            }
+            // Tools that store the same rules every hour must not restart the day that rules with a date wait for.
+            if txn.get_bytes(&keys::setting(bucket.id, kind as u8))?.is_none_or(|old| old != *value) {
+                txn.put(keys::lifecycle_scan(bucket.id), &LifecycleScanRow::default());
+            }
+        }
+        (SettingKind::Lifecycle, None) => txn.delete(keys::lifecycle_scan(bucket.id)),
+        _ => {}
+    }
+    let key = keys::setting(bucket.id, kind as u8);
+    match &entry.value {
+        Some(value) => txn.put_bytes(key, value.to_vec()),
+        None => txn.delete(key),
+    }
+    Ok(())
+}

@@ -1,0 +1,83 @@
+//! Quotas, and the first count of buckets that are older than the usage table.
+
+use proto::bucket::{BucketUsage, CountUsage, Quota, SetQuota, Usage, UsageRow};
+use proto::keys::{self, table};
+use proto::meta::{Outcome, refusal};
+use proto::rows::{BucketKind, BucketRow, ObjectRow, PartRow, TrashRow};
+
+use super::bucket_rows::{BucketRows, StoredVersion};
+use super::buckets::bucket_row;
+use super::context::{Applied, Env, refuse};
+use super::txn::Txn;
+use super::txn::prost_free::Row;
+use crate::store::StoreFault;
+
+/// Rows that one command counts. The parts of an upload are counted together.
+const PAGE_ROWS: usize = 1000;
+
+/// Every bucket with its usage row. Buckets in the trash count until they are purged.
+pub(crate) fn of_buckets(txn: &Txn<'_>) -> Result<Vec<BucketUsage>, StoreFault> {
+    let mut all = Vec::new();
+    for (table, is_trashed) in [(table::BUCKET, false), (table::TRASH, true)] {
+        for (_, value) in txn.scan_prefix(&[table], usize::MAX)? {
+            let bucket = if is_trashed { TrashRow::from_bytes(&value)?.bucket } else { BucketRow::from_bytes(&value)? };
+            all.push(BucketUsage { row: txn.get(&keys::usage(bucket.id))?.unwrap_or_default(), bucket, is_trashed });
+        }
+    }
+    Ok(all)
+}
+
+pub(super) fn set_quota(txn: &mut Txn<'_>, env: &Env, body: &SetQuota) -> Applied {
+    if body.bucket != 0 {
+        if bucket_row(txn, env, body.bucket)?.kind() == BucketKind::Tree {
+            return refuse(refusal::BUCKET_STATE, "a tree bucket has quotas on its directories: bixi fs quota");
+        }
+        let row = txn.get(&keys::usage(body.bucket))?.unwrap_or_default();
+        txn.put(keys::usage(body.bucket), &UsageRow { quota: body.quota, ..row });
+    } else if body.quota == Quota::default() {
+        // Only an account with a quota has a row, so that the others' writes change one row less.
+        txn.delete(keys::account_usage(&body.account));
+    } else {
+        let owned = of_buckets(txn)?.into_iter().filter(|entry| entry.bucket.owner == body.account);
+        let usage = owned.map(|entry| entry.row.usage).fold(Usage::default(), Usage::plus);
+        txn.put(keys::account_usage(&body.account), &UsageRow { usage, quota: body.quota, ..UsageRow::default() });
+    }
+    Ok(Outcome::default())
+}
+
+pub(super) fn count(txn: &mut Txn<'_>, env: &Env, body: &CountUsage) -> Applied {
+    let bucket = match txn.get::<TrashRow>(&keys::trash(env.partition, body.bucket))? {
+        Some(trashed) => trashed.bucket,
+        None => bucket_row(txn, env, body.bucket)?,
+    };
+    BucketRows::change(txn, env, &bucket, |rows| {
+        if let Some(from) = rows.uncounted_from() {
+            let (found, next) = count_page(rows.txn, body.bucket, &from)?;
+            rows.note_counted(found, next);
+        }
+        Ok(Outcome { existed: rows.uncounted_from().is_some(), ..Outcome::default() })
+    })
+}
+
+/// The usage of a page of rows, and the key at which the next page begins.
+fn count_page(txn: &Txn<'_>, bucket: u64, from: &[u8]) -> Result<(Usage, Option<Vec<u8>>), StoreFault> {
+    let (mut found, mut read) = (Usage::default(), 0);
+    for table in keys::CONTENT_TABLES {
+        for (place, value) in txn.scan_prefix_from(&keys::content(table, bucket, ""), from, PAGE_ROWS + 1)? {
+            if read >= PAGE_ROWS {
+                return Ok((found, Some(place)));
+            }
+            read += 1;
+            if table != table::UPLOAD {
+                found = found.plus(StoredVersion { place, row: ObjectRow::from_bytes(&value)? }.usage());
+                continue;
+            }
+            let parts = keys::parts(keys::partition_of(bucket), keys::upload_of(&place).unwrap_or(0));
+            for (_, value) in txn.scan_prefix(&parts, usize::MAX)? {
+                found.bytes += PartRow::from_bytes(&value)?.size;
+                read += 1;
+            }
+        }
+    }
+    Ok((found, None))
+}

@@ -1,0 +1,156 @@
+//! Scans each bucket with lifecycle rules once a lifecycle day, under the prefixes that its rules name.
+//!
+//! A scan needs no index, which would cost every PUT a row. Its position is in the state, so a new leader goes on from
+//! there. Buckets take turns by pages, so a large one does not delay the others.
+
+use std::collections::BTreeSet;
+use std::rc::Rc;
+
+use bytes::Bytes;
+use proto::keys::{self, table};
+use proto::lifecycle::{Due, LifecycleScanRow, LifecycleTime, RunLifecycle, Transition};
+use proto::meta::Body;
+use proto::rows::{ObjectRow, UploadRow};
+use proto::version::VersionRef;
+
+use super::periodic::{Periodic, RunsOn, yield_to_clients};
+use crate::apply::buckets;
+use crate::apply::lifecycle::ActiveRules;
+use crate::apply::txn::Txn;
+use crate::apply::txn::prost_free::Row;
+use crate::server::context::Context;
+use crate::server::error::MetaServerError;
+use crate::server::transition_queue::TransitionQueue;
+use crate::store::StoreFault;
+
+/// The work of one page, in rows read.
+const PAGE_WORK: usize = 1024;
+/// What a due version counts for each of its blobs, and what a due upload counts.
+const BLOB_WORK: usize = 4;
+const UPLOAD_WORK: usize = 64;
+
+pub(super) struct LifecycleScan {
+    transitions: Rc<TransitionQueue>,
+    actions: u64,
+}
+
+impl Periodic for LifecycleScan {
+    const NAME: &str = "lifecycle";
+    const RUNS_ON: RunsOn = RunsOn::Leader;
+
+    fn state(&self) -> String {
+        format!("{} actions carried out", self.actions)
+    }
+
+    async fn round(&mut self, context: &Context) -> Result<(), MetaServerError> {
+        let mut is_busy = true;
+        while std::mem::take(&mut is_busy) {
+            for (key, value) in Txn::new(context.replica.store()).scan_prefix(&[table::LIFECYCLE_SCAN], usize::MAX)? {
+                let (scan, clock_ms) = (LifecycleScanRow::from_bytes(&value)?, context.cluster_clock_ms().await?);
+                if !scan.position.is_empty() || clock_ms >= scan.began_clock_ms + day_ms(context) {
+                    is_busy |= self.page(context, keys::last_u64(&key).unwrap_or(0), clock_ms).await?;
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+impl LifecycleScan {
+    pub(super) fn new(transitions: &Rc<TransitionQueue>) -> LifecycleScan {
+        LifecycleScan { transitions: Rc::clone(transitions), actions: 0 }
+    }
+
+    /// Scans the next page of a bucket; returns whether another one can follow at once.
+    async fn page(&mut self, context: &Context, bucket: u64, clock_ms: u64) -> Result<bool, MetaServerError> {
+        let (txn, began, day_ms) = (Txn::new(context.replica.store()), context.platform.clock().now(), day_ms(context));
+        let scan = txn.get::<LifecycleScanRow>(&keys::lifecycle_scan(bucket))?;
+        let Some((mut scan, row)) = scan.zip(buckets::by_number(&txn, bucket)?) else { return Ok(false) };
+        if scan.position.is_empty() {
+            let began_ms = context.platform.clock().unix_ms();
+            scan =
+                LifecycleScanRow { passed_ms: scan.began_ms.min(began_ms), began_ms, began_clock_ms: clock_ms, ..scan };
+        }
+        let rules = ActiveRules::load(&txn, bucket, LifecycleTime { clock_ms, passed_ms: scan.passed_ms, day_ms })?;
+        let mut page = DuePage { bucket, ..DuePage::default() };
+        scan.position = page.fill(&txn, &rules, &scan.position)?;
+        if !page.transitions.is_empty() && self.transitions.is_full() {
+            return Ok(false);
+        }
+        let has_more = !scan.position.is_empty();
+        let command = RunLifecycle { bucket, generation: row.generation, day_ms, rows: page.rows, scan };
+        self.actions += context.propose_in(bucket, Body::RunLifecycle(command)).await?.number;
+        self.transitions.extend(page.transitions);
+        yield_to_clients(context, began).await;
+        Ok(has_more)
+    }
+}
+
+fn day_ms(context: &Context) -> u64 {
+    context.times.lifecycle_day.as_millis() as u64
+}
+
+/// What is due among the rows of one page.
+#[derive(Default)]
+struct DuePage {
+    bucket: u64,
+    rows: Vec<Bytes>,
+    transitions: Vec<Transition>,
+    work: usize,
+}
+
+impl DuePage {
+    /// Returns where the next page begins; empty at the end.
+    fn fill(&mut self, txn: &Txn<'_>, rules: &ActiveRules, from: &[u8]) -> Result<Bytes, StoreFault> {
+        let mut from = from.to_vec();
+        for prefix in self.prefixes(rules) {
+            for (place, value) in txn.scan_prefix_from(&prefix, &from, PAGE_WORK + 1)? {
+                if self.work >= PAGE_WORK {
+                    return Ok(place.into());
+                }
+                from = keys::after(&place);
+                self.consider(txn, rules, place, &value)?;
+            }
+        }
+        Ok(Bytes::new())
+    }
+
+    /// The row prefixes under which a rule can act.
+    fn prefixes(&self, rules: &ActiveRules) -> BTreeSet<Vec<u8>> {
+        let of_rules = rules.lifecycle.rules.iter().flat_map(|rule| {
+            let on_current = !rule.current.is_empty();
+            let acts = [
+                on_current,
+                on_current || rule.removes_markers || !rule.noncurrent.is_empty(),
+                rule.abort_days.is_some(),
+            ];
+            let tables = keys::CONTENT_TABLES.into_iter().zip(acts).filter(|(_, acts)| *acts);
+            tables.map(|(table, _)| keys::content(table, self.bucket, &rule.prefix))
+        });
+        of_rules.collect()
+    }
+
+    fn consider(&mut self, txn: &Txn<'_>, rules: &ActiveRules, place: Vec<u8>, value: &[u8]) -> Result<(), StoreFault> {
+        self.work += 1;
+        if place[0] == table::UPLOAD {
+            if rules.lifecycle.aborts(&UploadRow::from_bytes(value)?, &rules.time) {
+                self.work += UPLOAD_WORK;
+                self.rows.push(place.into());
+            }
+            return Ok(());
+        }
+        let (key, row) = (keys::object_key_of(&place).unwrap_or_default(), ObjectRow::from_bytes(value)?);
+        match rules.due(txn, &key, &row)? {
+            None => {}
+            Some(Due::Transition(class)) if rules.moves_bytes(&row, class) => {
+                let target = VersionRef::of(self.bucket, &key, &row);
+                self.transitions.push(Transition { target, class, day_ms: rules.time.day_ms, bodies: Vec::new() });
+            }
+            Some(_) => {
+                self.work += BLOB_WORK * row.body.blobs.len().max(1);
+                self.rows.push(place.into());
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,175 @@
+//! Settings, usage and quotas of buckets: rows, commands and answers.
+
+use prost::bytes::Bytes;
+use prost::{Enumeration, Message};
+
+use crate::rows::{BucketRow, Versioning};
+
+/// A setting of a bucket. The metaserver reads the first two; the format of the others is the gateway's.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Enumeration)]
+pub enum SettingKind {
+    /// A [`crate::lifecycle::Lifecycle`].
+    Lifecycle = 0,
+    /// A [`crate::lock::DefaultRetention`]. Storing one enables object lock for good.
+    ObjectLock = 1,
+    Policy = 2,
+    Acl = 3,
+    Ownership = 4,
+    PublicAccessBlock = 5,
+    Tagging = 6,
+    Cors = 7,
+    Encryption = 8,
+    Logging = 9,
+    Notification = 10,
+}
+
+/// A setting and its value.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct SettingEntry {
+    #[prost(enumeration = "SettingKind", tag = "1")]
+    pub kind: i32,
+    /// None removes it.
+    #[prost(bytes = "bytes", optional, tag = "2")]
+    pub value: Option<Bytes>,
+}
+
+impl SettingEntry {
+    pub fn new(kind: SettingKind, value: impl Into<Bytes>) -> SettingEntry {
+        SettingEntry { kind: kind.into(), value: Some(value.into()) }
+    }
+
+    pub fn removed(kind: SettingKind) -> SettingEntry {
+        SettingEntry { kind: kind.into(), value: None }
+    }
+}
+
+/// Changes settings of a bucket, all or none, and raises its generation.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct ConfigureBucket {
+    #[prost(uint64, tag = "1")]
+    pub bucket: u64,
+    #[prost(message, repeated, tag = "2")]
+    pub settings: Vec<SettingEntry>,
+    /// 0 = unchanged.
+    #[prost(enumeration = "Versioning", tag = "3")]
+    pub versioning: i32,
+}
+
+/// What a bucket or an account holds. Copies count in full.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct Usage {
+    /// Of all versions and of the parts of unfinished uploads.
+    #[prost(uint64, tag = "1")]
+    pub bytes: u64,
+    /// Current versions.
+    #[prost(uint64, tag = "2")]
+    pub objects: u64,
+    #[prost(uint64, tag = "3")]
+    pub old_versions: u64,
+    #[prost(uint64, tag = "4")]
+    pub delete_markers: u64,
+}
+
+/// Limits of a bucket or an account; 0 = none.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct Quota {
+    #[prost(uint64, tag = "1")]
+    pub bytes: u64,
+    /// Current and old versions together.
+    #[prost(uint64, tag = "2")]
+    pub objects: u64,
+}
+
+/// The usage of a flat bucket, or of an account that has a quota.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct UsageRow {
+    #[prost(message, required, tag = "1")]
+    pub usage: Usage,
+    #[prost(message, required, tag = "2")]
+    pub quota: Quota,
+    /// All rows are counted. Otherwise the bucket is older than this table, and its quota does not bind yet.
+    #[prost(bool, tag = "3")]
+    pub is_counted: bool,
+    /// Until then, rows with smaller keys are counted. A part goes by the key of its upload.
+    #[prost(bytes = "bytes", tag = "4")]
+    pub counted_upto: Bytes,
+    /// No retention in the bucket ends later.
+    #[prost(uint64, tag = "5")]
+    pub locked_until_clock_ms: u64,
+    /// Versions with a legal hold or an event hold.
+    #[prost(uint64, tag = "6")]
+    pub holds: u64,
+}
+
+/// Counts the next page of a bucket's rows. The outcome's `existed` says whether more are left.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct CountUsage {
+    #[prost(uint64, tag = "1")]
+    pub bucket: u64,
+}
+
+/// Sets the quota of a bucket or of an account.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct SetQuota {
+    /// 0 for an account.
+    #[prost(uint64, tag = "1")]
+    pub bucket: u64,
+    #[prost(string, tag = "2")]
+    pub account: String,
+    #[prost(message, required, tag = "3")]
+    pub quota: Quota,
+}
+
+/// A bucket and what it holds.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct BucketUsage {
+    #[prost(message, required, tag = "1")]
+    pub bucket: BucketRow,
+    #[prost(message, required, tag = "2")]
+    pub row: UsageRow,
+    #[prost(bool, tag = "3")]
+    pub is_trashed: bool,
+}
+
+/// An account that has a quota.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct AccountQuota {
+    #[prost(string, tag = "1")]
+    pub account: String,
+    #[prost(message, required, tag = "2")]
+    pub quota: Quota,
+}
+
+impl Usage {
+    /// Current and old versions, without delete markers.
+    pub fn versions(self) -> u64 {
+        self.objects + self.old_versions
+    }
+
+    #[must_use]
+    pub fn plus(self, other: Usage) -> Usage {
+        self.combine(other, u64::saturating_add)
+    }
+
+    #[must_use]
+    pub fn minus(self, other: Usage) -> Usage {
+        self.combine(other, u64::saturating_sub)
+    }
+
+    fn combine(self, other: Usage, by: fn(u64, u64) -> u64) -> Usage {
+        Usage {
+            bytes: by(self.bytes, other.bytes),
+            objects: by(self.objects, other.objects),
+            old_versions: by(self.old_versions, other.old_versions),
+            delete_markers: by(self.delete_markers, other.delete_markers),
+        }
+    }
+}
+
+impl Quota {
+    /// Whether usage may change like this. What does not grow is allowed even above the limit.
+    pub fn allows(self, before: Usage, after: Usage) -> bool {
+        let fits = |limit: u64, before: u64, after: u64| limit == 0 || after <= limit.max(before);
+        fits(self.bytes, before.bytes, after.bytes) && fits(self.objects, before.versions(), after.versions())
+    }
+}

@@ -1,0 +1,162 @@
+//! Versions of objects: commands and queries that name one.
+//!
+//! A `version` field is absent for the latest version, [`NULL`] for the null version, and otherwise a version's number.
+
+use prost::Message;
+use prost::bytes::Bytes;
+
+use crate::level;
+use crate::lock::Retention;
+use crate::meta::Conditions;
+use crate::query::{AskObjects, ListedObject};
+use crate::rows::{BodyRow, MetaRow, ObjectRow, Pair};
+
+/// Names the null version, whatever its number is.
+pub const NULL: u64 = 0;
+/// The most blobs of an object that is copied by reference.
+pub const SHARED_BLOBS_MAX: usize = 1024;
+
+/// A version as its reader saw it. A command is refused if other bytes lie there by now.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct VersionRef {
+    #[prost(uint64, tag = "1")]
+    pub bucket: u64,
+    #[prost(string, tag = "2")]
+    pub key: String,
+    #[prost(uint64, tag = "3")]
+    pub version: u64,
+    /// 0 for an empty object.
+    #[prost(uint64, tag = "4")]
+    pub first_blob: u64,
+    #[prost(uint64, tag = "5")]
+    pub modified_ms: u64,
+}
+
+/// Makes an object that shares the blobs of another one in the same partition.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct CopyObject {
+    #[prost(uint64, tag = "1")]
+    pub bucket: u64,
+    #[prost(string, tag = "2")]
+    pub key: String,
+    #[prost(message, required, tag = "3")]
+    pub meta: MetaRow,
+    #[prost(message, required, tag = "4")]
+    pub source: VersionRef,
+    #[prost(message, required, tag = "5")]
+    pub conditions: Conditions,
+}
+
+/// Tags, by name.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct TagSet {
+    #[prost(message, repeated, tag = "1")]
+    pub tags: Vec<Pair>,
+}
+
+/// What can change in a version; absent fields stay.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct ObjectUpdate {
+    #[prost(message, optional, tag = "1")]
+    pub tags: Option<TagSet>,
+    #[prost(bytes = "bytes", optional, tag = "2")]
+    pub acl: Option<Bytes>,
+    #[prost(bytes = "bytes", optional, tag = "3")]
+    pub encryption: Option<Bytes>,
+    #[prost(message, optional, tag = "4")]
+    pub retention: Option<Retention>,
+    #[prost(bool, optional, tag = "5")]
+    pub legal_hold: Option<bool>,
+    /// The gateway has checked the right to.
+    #[prost(bool, tag = "6")]
+    pub bypass_governance: bool,
+}
+
+/// Changes a version without making a new one.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct UpdateObject {
+    #[prost(message, required, tag = "1")]
+    pub target: VersionRef,
+    #[prost(message, required, tag = "2")]
+    pub update: ObjectUpdate,
+}
+
+/// A page of versions, by key and newest first.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct AskVersions {
+    #[prost(message, required, tag = "1")]
+    pub objects: AskObjects,
+    /// Begins with the versions of the key `after` whose numbers are lower than this.
+    #[prost(uint64, optional, tag = "2")]
+    pub below: Option<u64>,
+    /// Begins after the null version of that key, or with its latest version if it has none any more.
+    #[prost(bool, tag = "3")]
+    pub after_null: bool,
+}
+
+/// A row of a listing of versions.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct ListedVersion {
+    #[prost(message, required, tag = "1")]
+    pub object: ListedObject,
+    #[prost(uint64, tag = "2")]
+    pub number: u64,
+    #[prost(bool, tag = "3")]
+    pub is_null: bool,
+    #[prost(bool, tag = "4")]
+    pub is_latest: bool,
+    #[prost(bool, tag = "5")]
+    pub delete_marker: bool,
+}
+
+impl ObjectRow {
+    /// What names this version in commands and queries.
+    pub fn id(&self) -> u64 {
+        if self.is_suspended { NULL } else { self.version }
+    }
+}
+
+impl BodyRow {
+    /// Identifies the bytes, since blob numbers are never reused; 0 if there are none.
+    pub fn first_blob(&self) -> u64 {
+        self.blobs.first().map_or(0, |part| part.blob)
+    }
+}
+
+impl VersionRef {
+    pub fn of(bucket: u64, key: &str, row: &ObjectRow) -> VersionRef {
+        VersionRef {
+            bucket,
+            key: key.to_owned(),
+            version: row.id(),
+            first_blob: row.body.first_blob(),
+            modified_ms: row.modified_ms,
+        }
+    }
+
+    /// Whether this is the row that was seen.
+    pub fn matches(&self, row: &ObjectRow) -> bool {
+        !row.delete_marker && row.body.first_blob() == self.first_blob && row.modified_ms == self.modified_ms
+    }
+}
+
+impl MetaRow {
+    /// The feature level that knows all of its fields that are set.
+    pub fn level(&self) -> u64 {
+        let is_plain = self.tags.is_empty() && self.acl.is_empty() && self.encryption.is_empty() && self.lock.is_none();
+        if is_plain { level::FIRST } else { level::S3_SETTINGS }
+    }
+}
+
+impl Conditions {
+    /// See [`MetaRow::level`].
+    pub fn level(&self) -> u64 {
+        if self.size.is_some() || self.modified_s.is_some() {
+            level::S3_SETTINGS
+        } else if self.not_etag.is_empty() {
+            level::FIRST
+        } else {
+            level::OTHER_ETAG
+        }
+    }
+}

@@ -1,0 +1,95 @@
+//! A bucket's versioning, and the version that a request names.
+
+use client::object::api::{BucketInfo, ObjectError, ObjectInfo};
+use client::object::version_id::{self, NULL_ID};
+use http::HeaderMap;
+use proto::rows::Versioning;
+use proto::version::ObjectUpdate;
+
+use crate::errors::{Code, S3Error, S3Result, invalid_argument};
+use crate::gateway::Call;
+use crate::headers;
+use crate::http::reply::Reply;
+use crate::xml::read::Limits;
+use crate::xml::write::Writer;
+
+/// How often a request reads an object again that keeps being replaced under it.
+pub const ATTEMPTS_MAX: usize = 8;
+const ROOT: &str = "VersioningConfiguration";
+const DOCUMENT: Limits = Limits { bytes: 16 << 10, elements: 16 };
+const STATES: [(&str, Versioning); 2] = [("Enabled", Versioning::Enabled), ("Suspended", Versioning::Suspended)];
+
+/// `GET /BUCKET?versioning`.
+pub fn get(bucket: &BucketInfo) -> Reply {
+    let mut document = Writer::with_root(ROOT, 64);
+    document.optional("Status", STATES.iter().find(|(_, state)| *state == bucket.versioning).map(|(name, _)| *name));
+    Reply::xml(document.finish(ROOT))
+}
+
+/// `PUT /BUCKET?versioning`.
+pub async fn put(call: &mut Call, bucket: &BucketInfo) -> S3Result<Reply> {
+    let root = call.document(ROOT, &DOCUMENT).await?;
+    root.allow(&["Status", "MfaDelete", "MFADelete"], &[])?;
+    for mfa in root.children.iter().filter(|child| child.name != "Status") {
+        match mfa.text.trim() {
+            "Disabled" | "" => {}
+            "Enabled" => {
+                return Err(S3Error::new(Code::NotImplemented, "MFA delete is not implemented; use object lock."));
+            }
+            _ => return Err(Code::MalformedXML.into()),
+        }
+    }
+    let state = root.read("Status", |text| STATES.into_iter().find(|(name, _)| *name == text))?;
+    let (_, versioning) = state.ok_or(Code::IllegalVersioningConfigurationException)?;
+    call.gateway.objects.set_versioning(bucket, versioning).await?;
+    Ok(Reply::ok())
+}
+
+/// The version that an id names. An id that the bucket never gave out is not found if it is well-formed, else invalid.
+pub fn version(bucket: &BucketInfo, id: Option<&str>) -> S3Result<Option<u64>> {
+    let Some(id) = id else { return Ok(None) };
+    let is_well_formed =
+        id.len() == 32 && id.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte));
+    match version_id::parse(bucket, id) {
+        Some(version) => Ok(Some(version)),
+        None if is_well_formed => Err(S3Error::from(Code::NoSuchVersion).field("VersionId", id)),
+        None if id.is_empty() => Err(invalid_argument("versionId", id, "Version id cannot be the empty string")),
+        None => Err(invalid_argument("versionId", id, "Invalid version id specified")),
+    }
+}
+
+/// The object or version that the request points at.
+pub async fn target(call: &Call, bucket: &BucketInfo) -> S3Result<ObjectInfo> {
+    let id = call.target.query.get("versionId");
+    let found = call.gateway.objects.head_version(bucket, &call.key()?, version(bucket, id)?).await;
+    found.map_err(|error| match S3Error::from(error) {
+        error if error.code == Code::NoSuchVersion => error.field("VersionId", id.unwrap_or("")),
+        error if error.code == Code::MethodNotAllowed => error.field("Method", call.parts.method.as_str()),
+        error => error,
+    })
+}
+
+/// Changes the object or version that the request points at.
+pub async fn update(call: &Call, bucket: &BucketInfo, update: ObjectUpdate) -> S3Result<Reply> {
+    for _ in 0..ATTEMPTS_MAX {
+        let object = target(call, bucket).await?;
+        match call.gateway.objects.update(bucket, &object, update.clone()).await {
+            Err(ObjectError::Replaced) => {}
+            result => return Ok(result.map(|()| with_id(Reply::ok(), bucket, &object))?),
+        }
+    }
+    Err(Code::OperationAborted.into())
+}
+
+/// Names the version that was read.
+pub fn with_id(mut reply: Reply, bucket: &BucketInfo, object: &ObjectInfo) -> Reply {
+    id_header(&mut reply.headers, "x-amz-version-id", bucket, object);
+    reply
+}
+
+/// Buckets that never had versions show no ids.
+pub fn id_header(out: &mut HeaderMap, name: &str, bucket: &BucketInfo, object: &ObjectInfo) {
+    if bucket.versioning != Versioning::Unversioned || object.version != NULL_ID {
+        headers::set(out, name, &object.version);
+    }
+}

@@ -1,0 +1,60 @@
+//! Reads configuration documents strictly: an element that is unknown, repeated or of the wrong type is `MalformedXML`.
+//! Ignoring one could turn a narrow rule into one for the whole bucket.
+
+use std::str::FromStr;
+
+use super::read::Element;
+use super::write::Writer;
+use crate::errors::{Code, S3Result};
+
+/// `MalformedXML` unless the condition holds.
+pub fn require(condition: bool) -> S3Result<()> {
+    if condition { Ok(()) } else { Err(Code::MalformedXML.into()) }
+}
+
+impl Element {
+    /// Checks that it has only these children, and those in `once` at most once.
+    pub fn allow(&self, once: &[&str], repeated: &[&str]) -> S3Result<&Element> {
+        require(self.children.iter().all(|child| once.iter().chain(repeated).any(|name| *name == child.name)))?;
+        require(self.text.trim().is_empty() && once.iter().all(|name| self.all(name).nth(1).is_none()))?;
+        Ok(self)
+    }
+
+    /// The children of this name.
+    pub fn all<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a Element> {
+        self.children.iter().filter(move |child| child.name == name)
+    }
+
+    /// A child that must be there.
+    pub fn required(&self, name: &str) -> S3Result<&Element> {
+        self.child(name).ok_or_else(|| Code::MalformedXML.into())
+    }
+
+    /// The trimmed text of a child, as `read` understands it.
+    pub fn read<T>(&self, name: &str, read: impl FnOnce(&str) -> Option<T>) -> S3Result<Option<T>> {
+        self.child_text(name).map(|text| read(text.trim()).ok_or_else(|| Code::MalformedXML.into())).transpose()
+    }
+
+    /// A child that is a number or a boolean.
+    pub fn value<T: FromStr>(&self, name: &str) -> S3Result<Option<T>> {
+        self.read(name, |text| text.to_ascii_lowercase().parse().ok())
+    }
+
+    /// Writes it as a document again, without the white space between elements.
+    pub fn to_document(&self) -> String {
+        let mut document = Writer::with_root(&self.name, 256).exact();
+        self.children.iter().for_each(|child| child.write(&mut document));
+        document.finish(&self.name)
+    }
+
+    /// The reader has bounded the depth.
+    fn write(&self, document: &mut Writer) {
+        if self.children.is_empty() {
+            document.text(&self.name, &self.text);
+            return;
+        }
+        document.open(&self.name);
+        self.children.iter().for_each(|child| child.write(document));
+        document.close(&self.name);
+    }
+}
