@@ -16,7 +16,7 @@ def bucket_names(server: Server, name: str, secret: str) -> list:
 
 def failed_start(server: Server, **variables) -> subprocess.CompletedProcess:
     environment = {**server.environment, **variables}
-    return subprocess.run(server.argv(), env=environment, capture_output=True, text=True, timeout=120)
+    return subprocess.run(server.argv(), env=environment, capture_output=True, text=True, timeout=120, check=False)
 
 
 def test_given_key_and_buckets_are_there_when_the_server_is_ready(tmp_path):
