@@ -2,10 +2,11 @@
 
 use admin_api::trees::TreeTotals;
 
-/// The leader does nothing else while it builds a snapshot, and must be done before its followers call an election.
-const SNAPSHOT_BYTES_MAX: u64 = 100_000_000;
+/// The leader does nothing else while it builds a snapshot, and must be done before its followers call an election. It
+/// copies this much in 400 ms.
+const SNAPSHOT_BYTES_MAX: u64 = 35_000_000;
 /// What a file with one piece in a chunk adds to a snapshot.
-const INODE_BYTES: u64 = 400;
+const INODE_BYTES: u64 = 350;
 const WARN_ABOVE_PERCENT: u64 = 80;
 
 /// Goes by the number of inodes, which is known without a scan.
@@ -34,8 +35,8 @@ mod tests {
     #[test]
     fn trees_are_warned_of_before_they_reach_the_limit_together() {
         let tree = |inodes| TreeTotals { inodes, ..TreeTotals::default() };
-        assert!(inode_warning(&[tree(200_000)]).is_none());
-        assert!(inode_warning(&[tree(200_000), tree(1)]).is_some_and(|text| text.contains("250000 are safe")));
-        assert!(size_warning(80_000_000).is_none() && size_warning(80_000_001).is_some());
+        assert!(inode_warning(&[tree(80_000)]).is_none());
+        assert!(inode_warning(&[tree(80_000), tree(1)]).is_some_and(|text| text.contains("100000 are safe")));
+        assert!(size_warning(28_000_000).is_none() && size_warning(28_000_001).is_some());
     }
 }

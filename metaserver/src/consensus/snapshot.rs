@@ -35,6 +35,7 @@ impl Replica {
 
     /// Copies the state into pages that followers fetch.
     pub(super) fn make_snapshot(&self, core: &mut Core) {
+        let began = self.0.platform.clock().now();
         let mut pages = Vec::new();
         let mut page = Vec::new();
         let forgets = self.0.platform.injected(InjectedBug::SnapshotWithoutSessions);
@@ -53,6 +54,9 @@ impl Replica {
             return;
         }
         pages.push(Bytes::from(page));
+        let bytes: usize = pages.iter().map(Bytes::len).sum();
+        let took_ms = self.0.platform.clock().now().saturating_since(began).as_millis();
+        tracing::info!(index = core.applied, bytes, took_ms, "snapshot made");
         let mut snapshot = Snapshot::default();
         let metadata = snapshot.mut_metadata();
         metadata.index = core.applied;
