@@ -6,6 +6,7 @@ mod bench;
 mod bucket;
 mod cluster;
 mod file;
+mod usage;
 mod volume;
 
 use std::path::PathBuf;
@@ -16,6 +17,7 @@ pub use self::bench::*;
 pub use self::bucket::*;
 pub use self::cluster::*;
 pub use self::file::*;
+pub use self::usage::*;
 pub use self::volume::*;
 
 /// A distributed storage engine: one pool of disks, S3 in front.
@@ -48,6 +50,14 @@ pub enum Command {
     /// Copy, list, show and remove objects (remote names are s3://BUCKET/KEY)
     #[command(subcommand)]
     Object(ObjectCommand),
+    /// Show what buckets and accounts store, and their quotas
+    Usage(ReadArgs),
+    /// Limit what a bucket or an account may store
+    #[command(subcommand)]
+    Quota(QuotaCommand),
+    /// List and set the redundancy of storage classes
+    #[command(subcommand)]
+    Class(ClassCommand),
     /// Mount a tree bucket as a file system
     Mount(MountArgs),
     /// Manage a tree bucket: usage, quotas, snapshots, restoring and removing
@@ -147,6 +157,8 @@ pub struct ServerArgs {
     /// says otherwise
     #[arg(long, value_name = "DAYS", env = "BIXI_TRASH_DAYS", default_value_t = crate::node::gateways::TRASH_DAYS)]
     pub trash_days: f64,
+    #[command(flatten)]
+    pub lifecycle: LifecycleArgs,
     /// Create this bucket for the root user unless it exists; may be repeated, or list names with commas
     #[arg(long, value_name = "NAME", env = "BIXI_BUCKETS", value_delimiter = ',')]
     pub bucket: Vec<String>,

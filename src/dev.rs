@@ -13,7 +13,9 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use chunkserver::service::ChunkService;
+use clap::Parser;
 use client::meta::MetaClient;
+use metaserver::server::times::ServerTimes;
 use platform::Platform;
 use platform::disk::Disk;
 use platform::stop::Stop;
@@ -26,6 +28,7 @@ use types::ids::ClusterId;
 use types::redundancy::Redundancy;
 
 use crate::args::DevArgs;
+use crate::args::LifecycleArgs;
 use crate::cli::failure::Failure;
 use crate::cli::output;
 use crate::node::admin::AdminParts;
@@ -350,8 +353,23 @@ async fn process(platform: Platform, spec: &Path) -> Result<(), NodeError> {
             let keyring = root_key::load(&platform, std::slice::from_ref(&data_dir), None, false).await?;
             let (name, address) = (config.name.clone(), config.listen.clone());
             let (inner, own) = (platform.clone(), data_dir.clone());
-            let start =
-                ReplicaSpec { platform: inner, peers: peers.clone(), data_dir: own, name, address, group, keyring };
+            // The processes of `bixi dev` inherit this setting through the environment.
+            let lifecycle =
+                LifecycleArgs::try_parse_from(["bixi"]).map_err(|error| NodeError::new(error.to_string()))?;
+            let times = ServerTimes {
+                lifecycle_day: Duration::from_secs(lifecycle.lifecycle_day_seconds),
+                ..ServerTimes::default()
+            };
+            let start = ReplicaSpec {
+                platform: inner,
+                peers: peers.clone(),
+                data_dir: own,
+                name,
+                address,
+                group,
+                keyring,
+                times,
+            };
             let replica = SupervisedReplica::start(start).await?;
             let handler = replica.handler();
             peers.register_local(&config.listen, Rc::clone(&handler));

@@ -9,12 +9,14 @@
 pub mod routes;
 
 pub mod buckets;
+pub mod classes;
 pub mod cluster;
 pub mod disks;
 pub mod keys;
 pub mod process;
 pub mod status;
 pub mod trees;
+pub mod usage;
 pub mod volume_data;
 pub mod volume_trash;
 pub mod volumes;

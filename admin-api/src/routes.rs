@@ -7,6 +7,7 @@ use crate::body::{Binary, Content, Encoded, NoContent, RequestBody, ResponseBody
 use crate::error::ApiResult;
 use crate::outcome::{Outcome, RestorePreview};
 use crate::{buckets, cluster, disks, keys, process, status, trees, volume_data, volume_trash, volumes};
+use crate::{classes, usage};
 
 /// The region that admin requests are signed for, whatever S3's region is.
 pub const REGION: &str = "us-east-1";
@@ -122,6 +123,15 @@ routes! {
     Root GET "/v1/tasks" process::ListTasks => 200 process::TaskList;
     /// Show the state of the cluster.
     AnyKey GET "/v1/status" status::GetStatus => 200 status::Status;
+
+    /// Show the usage and quotas of buckets and accounts.
+    AnyKey GET "/v1/usage" usage::GetUsage => 200 usage::UsageReport;
+    /// Set the quota of a bucket or an account.
+    Root POST "/v1/quota" usage::SetQuota => 200 usage::Totals;
+    /// List storage classes.
+    AnyKey GET "/v1/classes" classes::ListClasses => 200 classes::ClassList;
+    /// Set the redundancy of a storage class.
+    Root POST "/v1/classes" classes::SetClass => 200 classes::Class;
 
     /// List access keys.
     Root GET "/v1/keys" keys::ListKeys => 200 keys::KeyList;

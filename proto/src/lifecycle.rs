@@ -5,9 +5,7 @@ use prost::bytes::Bytes;
 
 use crate::class;
 use crate::lock::DAY_MS;
-use crate::meta::NewBody;
 use crate::rows::{ObjectRow, Pair, UploadRow};
-use crate::version::VersionRef;
 
 /// The most noncurrent versions that a rule can keep.
 pub const KEPT_VERSIONS_MAX: u32 = 100;
@@ -103,20 +101,6 @@ pub struct RunLifecycle {
     pub rows: Vec<Bytes>,
     #[prost(message, required, tag = "5")]
     pub scan: LifecycleScanRow,
-}
-
-/// Moves a version to another class, if that is still due.
-#[derive(Clone, PartialEq, Eq, Message)]
-pub struct Transition {
-    #[prost(message, required, tag = "1")]
-    pub target: VersionRef,
-    #[prost(uint32, tag = "2")]
-    pub class: u32,
-    #[prost(uint64, tag = "3")]
-    pub day_ms: u64,
-    /// A copy of each of its blobs; an empty one for a blob that is inline.
-    #[prost(message, repeated, tag = "4")]
-    pub bodies: Vec<NewBody>,
 }
 
 /// Does nothing but carry a reading of the cluster clock, while no other command does.

@@ -176,7 +176,7 @@ pub enum Body {
     #[prost(message, tag = "95")]
     RunLifecycle(lifecycle::RunLifecycle),
     #[prost(message, tag = "96")]
-    Transition(lifecycle::Transition),
+    Transition(version::Transition),
     #[prost(message, tag = "97")]
     SetClass(class::SetClass),
     #[prost(message, tag = "98")]

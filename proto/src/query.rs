@@ -7,7 +7,7 @@ use crate::members;
 use crate::meta::ChunkEntry;
 use crate::rows::{AccessKeyRow, BlobRow, BucketRow, ClusterRow, DiskRow, ObjectRow, PartRow, UploadRow};
 use crate::tree::query::{AskTree, TreeView};
-use crate::{bucket, lifecycle, trash, version, volume};
+use crate::{bucket, trash, version, volume};
 
 /// A linearizable read.
 #[derive(Clone, PartialEq, Message)]
@@ -68,7 +68,7 @@ pub enum Ask {
     #[prost(message, tag = "40")]
     Tree(Box<AskTree>),
     #[prost(message, tag = "50")]
-    Versions(version::AskVersions),
+    Versions(AskVersions),
     #[prost(message, tag = "51")]
     Usage(AskAll),
     #[prost(message, tag = "52")]
@@ -223,14 +223,14 @@ pub struct View {
     #[prost(message, repeated, tag = "50")]
     pub settings: Vec<bucket::SettingEntry>,
     #[prost(message, repeated, tag = "51")]
-    pub versions: Vec<version::ListedVersion>,
+    pub versions: Vec<ListedVersion>,
     #[prost(message, repeated, tag = "52")]
     pub usage: Vec<bucket::BucketUsage>,
     #[prost(message, repeated, tag = "53")]
     pub account_quotas: Vec<bucket::AccountQuota>,
     /// Due transitions, without bodies, for the asker to carry out.
     #[prost(message, repeated, tag = "54")]
-    pub transitions: Vec<lifecycle::Transition>,
+    pub transitions: Vec<version::Transition>,
 }
 
 /// The space used by the unfinished uploads of a bucket.
@@ -246,6 +246,34 @@ pub struct UnfinishedUploads {
     /// Not all were counted.
     #[prost(bool, tag = "4")]
     pub has_more: bool,
+}
+
+/// A page of versions, by key and newest first.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct AskVersions {
+    #[prost(message, required, tag = "1")]
+    pub objects: AskObjects,
+    /// Begins with the versions of the key `after` whose numbers are lower than this.
+    #[prost(uint64, optional, tag = "2")]
+    pub below: Option<u64>,
+    /// Begins after the null version of that key, or with its latest version if it has none any more.
+    #[prost(bool, tag = "3")]
+    pub after_null: bool,
+}
+
+/// A row of a listing of versions.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct ListedVersion {
+    #[prost(message, required, tag = "1")]
+    pub object: ListedObject,
+    #[prost(uint64, tag = "2")]
+    pub number: u64,
+    #[prost(bool, tag = "3")]
+    pub is_null: bool,
+    #[prost(bool, tag = "4")]
+    pub is_latest: bool,
+    #[prost(bool, tag = "5")]
+    pub delete_marker: bool,
 }
 
 /// A row of a listing (no body).

@@ -1,4 +1,4 @@
-//! Versions of objects: commands and queries that name one.
+//! Versions of objects: commands that name one.
 //!
 //! A `version` field is absent for the latest version, [`NULL`] for the null version, and otherwise a version's number.
 
@@ -7,8 +7,7 @@ use prost::bytes::Bytes;
 
 use crate::level;
 use crate::lock::Retention;
-use crate::meta::Conditions;
-use crate::query::{AskObjects, ListedObject};
+use crate::meta::{Conditions, NewBody};
 use crate::rows::{BodyRow, MetaRow, ObjectRow, Pair};
 
 /// Names the null version, whatever its number is.
@@ -81,32 +80,18 @@ pub struct UpdateObject {
     pub update: ObjectUpdate,
 }
 
-/// A page of versions, by key and newest first.
+/// Moves a version to another class, if that is still due.
 #[derive(Clone, PartialEq, Eq, Message)]
-pub struct AskVersions {
+pub struct Transition {
     #[prost(message, required, tag = "1")]
-    pub objects: AskObjects,
-    /// Begins with the versions of the key `after` whose numbers are lower than this.
-    #[prost(uint64, optional, tag = "2")]
-    pub below: Option<u64>,
-    /// Begins after the null version of that key, or with its latest version if it has none any more.
-    #[prost(bool, tag = "3")]
-    pub after_null: bool,
-}
-
-/// A row of a listing of versions.
-#[derive(Clone, PartialEq, Eq, Message)]
-pub struct ListedVersion {
-    #[prost(message, required, tag = "1")]
-    pub object: ListedObject,
-    #[prost(uint64, tag = "2")]
-    pub number: u64,
-    #[prost(bool, tag = "3")]
-    pub is_null: bool,
-    #[prost(bool, tag = "4")]
-    pub is_latest: bool,
-    #[prost(bool, tag = "5")]
-    pub delete_marker: bool,
+    pub target: VersionRef,
+    #[prost(uint32, tag = "2")]
+    pub class: u32,
+    #[prost(uint64, tag = "3")]
+    pub day_ms: u64,
+    /// A copy of each of its blobs; an empty one for a blob that is inline.
+    #[prost(message, repeated, tag = "4")]
+    pub bodies: Vec<NewBody>,
 }
 
 impl ObjectRow {

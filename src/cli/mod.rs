@@ -19,6 +19,7 @@ mod timeout;
 mod tree;
 
 pub mod bucket;
+mod class;
 pub mod cluster;
 pub mod disk;
 pub mod durability;
@@ -34,6 +35,7 @@ pub mod status;
 mod task;
 pub mod trash;
 mod tree_limit;
+mod usage;
 pub mod volume;
 mod volume_attach;
 mod volume_image;
@@ -113,6 +115,9 @@ fn run(command: Command) -> Result<(), Failure> {
         Command::Fsck(args) => with_platform(|platform| fsck::run(platform, args)),
         Command::Bucket(command) => with_platform(|platform| bucket::run(platform, command)),
         Command::Object(command) => with_platform(|platform| object::run(platform, command)),
+        Command::Usage(args) => with_platform(|platform| usage::show(platform, args)),
+        Command::Quota(command) => with_platform(|platform| usage::quota(platform, command)),
+        Command::Class(command) => with_platform(|platform| class::run(platform, command)),
         Command::Mount(args) => mount::run(&args),
         Command::Fs(command) => with_platform(|platform| fs::run(platform, command)),
         Command::Key(command) => with_platform(|platform| key::run(platform, command)),

@@ -7,7 +7,7 @@ use serde::Serialize;
 use serde_json::json;
 
 use super::failure::Failure;
-use crate::args::Output;
+use crate::args::{ChangeArgs, Output};
 
 /// Writes to standard output; one that was closed early ends the command quietly.
 pub fn print_bytes(bytes: &[u8]) -> Result<(), Failure> {
@@ -35,6 +35,15 @@ pub fn print_would(output: Output, text: &str) -> Result<(), Failure> {
         Output::Json => print_json(&json!({ "dry_run": true, "would_change": text })),
         Output::Table => print_line(text),
     }
+}
+
+/// Prints the result of a change, or ends a dry run with it.
+pub fn print_change(change: &ChangeArgs, text: &str, value: &impl Serialize) -> Result<(), Failure> {
+    if change.dry_run {
+        print_would(change.output, &format!("would be set: {text}"))?;
+        return Err(Failure::would_change());
+    }
+    if change.output == Output::Json { print_json(value) } else { print_line(text) }
 }
 
 /// Lines up rows under a heading. Cells are made safe for terminals.

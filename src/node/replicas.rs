@@ -14,6 +14,7 @@ use std::time::Duration;
 use client::meta::{MetaClient, MetaError};
 use metaserver::server::MetaServer;
 use metaserver::server::keyring::Keyring;
+use metaserver::server::times::ServerTimes;
 use platform::Platform;
 use proto::query::{Ask, AskAll};
 use proto::rows::DiskState;
@@ -55,6 +56,7 @@ struct SharedReplicas {
     /// The target number of replicas, given enough directories; 0 on a cluster node, where `membership` decides.
     wanted: usize,
     keyring: Keyring,
+    times: ServerTimes,
     running: RefCell<Vec<SupervisedReplica>>,
 }
 
@@ -71,6 +73,7 @@ impl Replicas {
         naming: &Naming,
         running: Vec<SupervisedReplica>,
         keyring: Keyring,
+        times: ServerTimes,
     ) -> Replicas {
         Replicas(Rc::new(SharedReplicas {
             platform: meta.platform().clone(),
@@ -80,6 +83,7 @@ impl Replicas {
             naming: naming.clone(),
             wanted: if naming.is_cluster_node() { 0 } else { REPLICAS },
             keyring,
+            times,
             running: RefCell::new(running),
         }))
     }
@@ -354,7 +358,16 @@ impl Replicas {
         let name = self.0.naming.replica_name(&format!("meta-{raft_id:x}"));
         let (peers, keyring) = (self.0.peers.clone(), self.0.keyring.clone());
         let (platform, at) = (platform.clone(), address.clone());
-        let start = ReplicaSpec { platform, peers, data_dir: data_dir.clone(), name, address: at, group, keyring };
+        let start = ReplicaSpec {
+            platform,
+            peers,
+            data_dir: data_dir.clone(),
+            name,
+            address: at,
+            group,
+            keyring,
+            times: self.0.times,
+        };
         let replica = SupervisedReplica::start(start).await?;
         self.0.peers.register_local(&address, replica.handler());
         self.0.meta.add_address(&address);

@@ -63,6 +63,8 @@ pub struct ReplicaSpec {
     pub group: Group,
     /// The root key, which unwraps the keys of volumes.
     pub keyring: Keyring,
+    /// Its timeouts and periods.
+    pub times: ServerTimes,
 }
 
 struct SharedReplica {
@@ -178,7 +180,7 @@ impl Worker for ReplicaSupervisor {
 }
 
 async fn start_once(start: &ReplicaSpec) -> Result<MetaServer, NodeError> {
-    let ReplicaSpec { platform, peers, data_dir, name, address, group, keyring } = start;
+    let ReplicaSpec { platform, peers, data_dir, name, address, group, keyring, times } = start;
     let Some(identity) = &data_dir.identity else { return Err(NodeError::new("directory without identity")) };
     let path = data_dir.disk.path().to_owned();
     let failed = |error: &dyn std::fmt::Display| NodeError::new(format!("metaserver in {}: {error}", path.display()));
@@ -213,7 +215,7 @@ async fn start_once(start: &ReplicaSpec) -> Result<MetaServer, NodeError> {
         hash_every: Duration::from_secs(3600),
     };
     let state = StateStore::Disk(Rc::new(opened));
-    let (disk, times) = (data_dir.disk.clone(), ServerTimes::default());
+    let (disk, times) = (data_dir.disk.clone(), *times);
     let server =
         MetaServer::start(platform.clone(), disk, state, peers.clone(), name.clone(), config, times, keyring.clone())
             .await
@@ -291,6 +293,7 @@ mod tests {
                 address: "m".into(),
                 group,
                 keyring: Default::default(),
+                times: Default::default(),
             };
             let kept = SupervisedReplica::start(start).await.expect("start");
             let clock = platform.clock();

@@ -1,8 +1,10 @@
 //! The second stage of startup: locks the directories and learns from them which cluster and node this process is.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use metaserver::server::keyring::Keyring;
+use metaserver::server::times::ServerTimes;
 use platform::Platform;
 use platform::net::Listener;
 use platform::tls::MutualTls;
@@ -40,6 +42,8 @@ pub struct LocalNode {
     pub cluster: (ClusterId, [u8; 32]),
     /// The root key.
     pub keyring: Keyring,
+    /// Timeouts and periods of its metadata replicas.
+    pub times: ServerTimes,
     /// RPC to local and remote parts.
     pub peers: Peers,
 }
@@ -103,7 +107,14 @@ impl LocalNode {
         let naming = Naming::new(file.clone(), STANDALONE);
         let founders = founders.into_keys().map(|raft_id| (raft_id, naming.replica(raft_id))).collect();
         let cluster = (id, secret);
-        Ok((LocalNode { data_dirs, given_count, names, added, founders, file, naming, cluster, keyring, peers }, port))
+        let times = ServerTimes {
+            lifecycle_day: Duration::from_secs(args.lifecycle.lifecycle_day_seconds),
+            ..ServerTimes::default()
+        };
+        Ok((
+            LocalNode { data_dirs, given_count, names, added, founders, file, naming, cluster, keyring, times, peers },
+            port,
+        ))
     }
 }
 

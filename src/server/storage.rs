@@ -85,7 +85,8 @@ impl Storage {
         addresses.extend(contacts.values().filter(|address| !addresses.contains(address)).cloned().collect::<Vec<_>>());
         addresses.extend(args.contact.iter().cloned());
         let meta = MetaClient::new(peers.clone(), &naming.node, addresses);
-        let replicas = Replicas::new(peers, &meta, &registered_disks, naming, servers, node.keyring.clone());
+        let replicas =
+            Replicas::new(peers, &meta, &registered_disks, naming, servers, node.keyring.clone(), node.times);
         let discovery =
             platform.spawn_worker(GroupDiscovery { meta: meta.clone(), replicas: replicas.clone(), machines });
         let parts = DirectoryContext {
@@ -274,7 +275,17 @@ async fn start_replicas(
             let (name, address) = (naming.replica_name(&format!("meta-{name}")), naming.replica(raft_id));
             let (platform, peers, data_dir, keyring) =
                 (platform.clone(), peers.clone(), data_dir.clone(), keyring.clone());
-            SupervisedReplica::start(ReplicaSpec { platform, peers, data_dir, name, address, group, keyring }).await
+            SupervisedReplica::start(ReplicaSpec {
+                platform,
+                peers,
+                data_dir,
+                name,
+                address,
+                group,
+                keyring,
+                times: node.times,
+            })
+            .await
         })
     });
     let starting: Vec<_> = starting.collect();

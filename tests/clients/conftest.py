@@ -91,9 +91,10 @@ def make_file(tmp_path):
 
 
 def empty(s3, bucket: str) -> None:
-    """Removes all objects; unfinished uploads go with the bucket."""
-    for page in s3.get_paginator("list_objects_v2").paginate(Bucket=bucket):
-        keys = [{"Key": entry["Key"]} for entry in page.get("Contents", [])]
+    """Removes all versions; unfinished uploads go with the bucket."""
+    for page in s3.get_paginator("list_object_versions").paginate(Bucket=bucket):
+        found = page.get("Versions", []) + page.get("DeleteMarkers", [])
+        keys = [{"Key": entry["Key"], "VersionId": entry["VersionId"]} for entry in found]
         if keys:
             answer = s3.delete_objects(Bucket=bucket, Delete={"Objects": keys, "Quiet": True})
             assert "Errors" not in answer, answer

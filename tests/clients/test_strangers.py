@@ -138,7 +138,7 @@ def test_what_is_signed_into_a_link_counts(server):
     assert raw.exchange("PUT", target, {"host": server.s3}, b"body").status == 200
     assert s3.head_object(Bucket="links", Key="k")["Metadata"] == {"colour": "blue"}
     target = raw.presigned("PUT", "/links/locked", query=[("x-amz-object-lock-mode", "COMPLIANCE")])
-    assert raw.exchange("PUT", target, {"host": server.s3}, b"body").code == "NotImplemented"
+    assert raw.exchange("PUT", target, {"host": server.s3}, b"body").code == "InvalidArgument"
 
 
 def test_a_region_of_its_own(tmp_path):

@@ -6,10 +6,10 @@ use std::time::Duration;
 use async_recursion::async_recursion as boxed;
 use platform::worker::{Next, Worker};
 use proto::class;
-use proto::lifecycle::Transition;
 use proto::meta::{Body as CommandBody, NewBody};
 use proto::query::{Ask, AskAll, AskObject};
 use proto::rows::{BlobRow, ClusterRow};
+use proto::version::Transition;
 use types::ids::Partition;
 use types::redundancy::ChunkPolicy;
 

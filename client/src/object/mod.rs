@@ -438,8 +438,11 @@ impl Objects {
         Ok(self.0.level.get() >= level)
     }
 
-    /// An older leader would accept fields that it does not know, so the level is checked here too.
-    async fn needs_level(&self, level: u64, what: &str) -> Result<(), ObjectError> {
+    /// Fails unless the cluster has a feature level. An older leader would accept fields that it does not know.
+    ///
+    /// # Errors
+    /// `Trash`, naming `what` and the remedy.
+    pub async fn needs_level(&self, level: u64, what: &str) -> Result<(), ObjectError> {
         if self.has_level(level).await? {
             return Ok(());
         }

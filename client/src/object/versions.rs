@@ -3,9 +3,9 @@
 use async_recursion::async_recursion as boxed;
 use proto::level;
 use proto::meta::{Body as CommandBody, DeleteObject};
-use proto::query::Ask;
+use proto::query::{Ask, AskVersions};
 use proto::rows::{BucketKind, Versioning};
-use proto::version::{AskVersions, CopyObject, NULL, ObjectUpdate, SHARED_BLOBS_MAX, UpdateObject};
+use proto::version::{CopyObject, NULL, ObjectUpdate, SHARED_BLOBS_MAX, UpdateObject};
 use types::names::ObjectKey;
 
 use super::api::{BucketInfo, ListQuery, ObjectError, ObjectInfo, ObjectMeta, ObjectSummary, WriteConditions};

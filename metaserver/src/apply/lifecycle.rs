@@ -4,9 +4,10 @@
 use proto::bucket::SettingKind;
 use proto::class;
 use proto::keys::{self, table};
-use proto::lifecycle::{Due, KEPT_VERSIONS_MAX, Lifecycle, LifecycleScanRow, LifecycleTime, RunLifecycle, Transition};
+use proto::lifecycle::{Due, KEPT_VERSIONS_MAX, Lifecycle, LifecycleScanRow, LifecycleTime, RunLifecycle};
 use proto::meta::{Outcome, refusal};
 use proto::rows::{ClusterRow, ObjectRow};
+use proto::version::Transition;
 
 use super::bucket_rows::BucketRows;
 use super::buckets::bucket_row;

@@ -4,7 +4,7 @@
 use std::cell::RefCell;
 use std::collections::VecDeque;
 
-use proto::lifecycle::Transition;
+use proto::version::Transition;
 
 /// Scans that find transitions pause while this many wait.
 const WAITING_MAX: usize = 1000;

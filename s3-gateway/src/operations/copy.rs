@@ -62,10 +62,11 @@ pub async fn object(call: &mut Call) -> S3Result<Reply> {
 }
 
 /// How long a copy may run before its response begins. One that begins early cannot name the new version in a header,
-/// so a bucket with versions waits for half of the time after which clients give up.
+/// so a bucket with versions waits for half of the time after which clients give up. AWS's SDK for C++ does after 3 s.
 pub async fn patience(call: &Call) -> Duration {
     let has_versions = call.bucket().await.is_ok_and(|bucket| bucket.versioning == Versioning::Enabled);
-    Duration::from_secs(if has_versions { 30 } else { 1 })
+    let is_impatient = call.header("user-agent").ok().flatten().is_some_and(|agent| agent.contains("aws-sdk-cpp"));
+    Duration::from_secs(if has_versions && !is_impatient { 30 } else { 1 })
 }
 
 /// What a copy reads.

@@ -64,7 +64,9 @@ pub async fn get_retention(call: &Call) -> S3Result<Reply> {
         .filter(Retention::is_set)
         .ok_or(Code::NoSuchObjectLockConfiguration)?;
     let mut document = Writer::with_root("Retention", 256);
-    document.text("Mode", mode_name(retention.mode())).time("RetainUntilDate", retention.earliest_end_ms(now_ms(call)));
+    document
+        .text("Mode", mode_name(retention.mode()))
+        .text("RetainUntilDate", &dates::iso8601(retention.earliest_end_ms(now_ms(call))));
     document.optional("EventHold", retention.event_hold.map(switch_name));
     if let Some(period) = retention.event_period.filter(|_| retention.event_hold()) {
         write_period(document.open("EventHoldDuration"), period).close("EventHoldDuration");

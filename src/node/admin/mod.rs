@@ -3,12 +3,14 @@
 //! Each file serves the module of `admin_api` with the same name. The listener has already checked the caller's access.
 
 mod buckets;
+mod classes;
 mod cluster;
 mod disks;
 mod keys;
 mod process;
 mod status;
 mod trees;
+mod usage;
 mod volume_data;
 mod volume_trash;
 mod volumes;

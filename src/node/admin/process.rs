@@ -41,7 +41,7 @@ impl Handle<ListTasks> for AdminCall {
 impl Handle<GetMetrics> for AdminCall {
     async fn handle(&self, _: GetMetrics) -> ApiResult<Text> {
         let storage = metrics(self.objects(), &self.parts.stores.stores(), &self.registry().counts());
-        Ok(Text(self.parts.gateway.metrics.render() + &storage))
+        Ok(Text(self.parts.gateway.metrics.render() + &storage + &self.usage_metrics().await))
     }
 }
 

@@ -8,10 +8,10 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use proto::keys::{self, table};
-use proto::lifecycle::{Due, LifecycleScanRow, LifecycleTime, RunLifecycle, Transition};
+use proto::lifecycle::{Due, LifecycleScanRow, LifecycleTime, RunLifecycle};
 use proto::meta::Body;
 use proto::rows::{ObjectRow, UploadRow};
-use proto::version::VersionRef;
+use proto::version::{Transition, VersionRef};
 
 use super::periodic::{Periodic, RunsOn, yield_to_clients};
 use crate::apply::buckets;

@@ -1,9 +1,9 @@
 //! Queries for versions: one by its id, and listings, which merge the tables of current and of old versions.
 
 use proto::keys::{self, table};
-use proto::query::{AskObject, AskObjects, ListedObject, View};
+use proto::query::{AskObject, AskObjects, AskVersions, ListedObject, ListedVersion, View};
 use proto::rows::{ObjectRow, Versioning};
-use proto::version::{AskVersions, ListedVersion, NULL};
+use proto::version::NULL;
 
 use crate::apply::txn::Txn;
 use crate::apply::{buckets, versions};

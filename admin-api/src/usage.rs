@@ -1,0 +1,85 @@
+//! Usage and quotas of buckets and accounts.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::body::request_without_body;
+
+request_without_body! {
+    /// Requests the usage of all that the caller owns; of everything for the root user.
+    GetUsage
+}
+
+/// Usage by bucket and by account.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct UsageReport {
+    /// The version of this document's layout.
+    pub schema: u32,
+    /// By name; those in the trash come last.
+    pub buckets: Vec<BucketUsage>,
+    /// By name. Their totals are those of their flat buckets, the trash included.
+    pub accounts: Vec<AccountUsage>,
+}
+
+/// What is stored, and its limits.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct Totals {
+    /// Of all versions and of unfinished uploads, before redundancy.
+    pub bytes: u64,
+    /// Current versions; files in a tree bucket.
+    pub objects: u64,
+    /// Noncurrent versions.
+    pub old_versions: u64,
+    /// Delete markers.
+    pub delete_markers: u64,
+    /// The limit of `bytes`; 0 = none.
+    pub quota_bytes: u64,
+    /// The limit of current and noncurrent versions together; 0 = none.
+    pub quota_objects: u64,
+}
+
+/// The usage of a bucket.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct BucketUsage {
+    /// Its name.
+    pub bucket: String,
+    /// Its owner.
+    pub account: String,
+    /// It is in the trash.
+    pub in_trash: bool,
+    /// False while the first count after an upgrade is running.
+    pub is_counted: bool,
+    /// What it holds.
+    #[serde(flatten)]
+    pub totals: Totals,
+}
+
+/// The usage of an account.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct AccountUsage {
+    /// Its name.
+    pub account: String,
+    /// What it holds.
+    #[serde(flatten)]
+    pub totals: Totals,
+}
+
+/// Sets the limits of one bucket or one account. A limit that is not given stays; 0 removes it.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct SetQuota {
+    /// The bucket.
+    pub bucket: Option<String>,
+    /// The account.
+    pub account: Option<String>,
+    /// The most bytes.
+    pub bytes: Option<u64>,
+    /// The most versions.
+    pub objects: Option<u64>,
+    /// Change nothing.
+    pub dry_run: bool,
+}
