@@ -1,0 +1,82 @@
+//! Condition keys, and the request context that gives them values.
+
+use std::borrow::Cow;
+
+/// A key's values in one request; none if the key is absent.
+pub type Values<'a> = Vec<Cow<'a, str>>;
+
+/// The facts of a request. They are asked for one by one, so a request pays only for what its policies name.
+pub trait Context {
+    /// The values of `key`.
+    fn values(&self, key: &ConditionKey) -> Values<'_>;
+}
+
+/// A context given as pairs. A key with several values is repeated.
+impl Context for Vec<(ConditionKey, String)> {
+    fn values(&self, key: &ConditionKey) -> Values<'_> {
+        let is_wanted = |own: &ConditionKey| own.name == key.name && own.tag.eq_ignore_ascii_case(&key.tag);
+        self.iter().filter(|(own, _)| is_wanted(own)).map(|(_, value)| value.into()).collect()
+    }
+}
+
+/// `aws:SourceIp`, or `s3:ExistingObjectTag/colour`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ConditionKey {
+    /// In lower case, up to and including the first slash.
+    pub name: String,
+    /// What follows the slash.
+    pub tag: String,
+}
+
+/// Keys about services that Bixi lacks (VPCs, organizations, access points) are valid and always absent.
+const GLOBAL_KEYS: &str = "assumedroot calledvia calledviafirst calledvialast currenttime ec2instancesourceprivateipv4 \
+    ec2instancesourcevpc epochtime federatedprovider multifactorauthage multifactorauthpresent principalaccount \
+    principalarn principalisawsservice principalorgid principalorgpaths principalservicename principalservicenameslist \
+    principaltag/ principaltype referer requestedregion requesttag/ resourceaccount resourceorgid resourceorgpaths \
+    resourcetag/ securetransport sourceaccount sourcearn sourceidentity sourceip sourceorgid sourceorgpaths \
+    sourceowner sourcevpc sourcevpcarn sourcevpce tagkeys tokenissuetime useragent userid username viaawsservice \
+    vpceaccount vpceorgid vpceorgpaths vpcsourceip";
+
+const S3_KEYS: &str = "accessgrantsinstancearn accesspointnetworkorigin authtype dataaccesspointaccount \
+    dataaccesspointarn delimiter existingobjecttag/ if-match if-none-match locationconstraint max-keys \
+    object-lock-legal-hold object-lock-mode object-lock-remaining-retention-days object-lock-retain-until-date \
+    objectcreationoperation prefix requestobjecttag/ requestobjecttagkeys resourceaccount signatureage \
+    signatureversion tlsversion versionid x-amz-acl x-amz-content-sha256 x-amz-copy-source x-amz-grant-full-control \
+    x-amz-grant-read x-amz-grant-read-acp x-amz-grant-write x-amz-grant-write-acp x-amz-metadata-directive \
+    x-amz-object-ownership x-amz-server-side-encryption x-amz-server-side-encryption-aws-kms-key-id \
+    x-amz-server-side-encryption-customer-algorithm x-amz-storage-class x-amz-website-redirect-location";
+
+/// Keys that, compared with a fixed value, keep a statement for everybody from being public.
+const CONFINING_KEYS: &str = "aws:principalaccount aws:principalarn aws:principalorgid aws:principalorgpaths \
+    aws:sourceaccount aws:sourcearn aws:sourceip aws:sourceorgid aws:sourceowner aws:sourcevpc aws:sourcevpce \
+    aws:userid s3:dataaccesspointaccount s3:dataaccesspointarn";
+
+impl ConditionKey {
+    /// The key as a policy spells it.
+    pub fn new(text: &str) -> ConditionKey {
+        let (name, tag) = text.split_at(text.find('/').map_or(text.len(), |slash| slash + 1));
+        ConditionKey { name: name.to_ascii_lowercase(), tag: tag.to_owned() }
+    }
+
+    /// Whether it is one of the global keys or of S3's.
+    pub(crate) fn is_known(&self) -> bool {
+        match self.name.split_once(':') {
+            Some(("aws", name)) => is_listed(GLOBAL_KEYS, name),
+            Some(("s3", name)) => is_listed(S3_KEYS, name),
+            _ => false,
+        }
+    }
+
+    /// Whether it belongs to another service or to an identity provider.
+    pub(crate) fn is_foreign(&self) -> bool {
+        self.name.split_once(':').map_or(self.tag.contains(':'), |(service, _)| !matches!(service, "aws" | "s3"))
+    }
+
+    pub(crate) fn confines(&self) -> bool {
+        is_listed(CONFINING_KEYS, &self.name)
+    }
+}
+
+fn is_listed(list: &str, name: &str) -> bool {
+    list.split(' ').any(|listed| listed == name)
+}

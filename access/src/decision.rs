@@ -1,0 +1,117 @@
+//! The order in which policies and ACLs decide a request.
+
+use std::rc::Rc;
+
+use serde::{Deserialize, Serialize};
+
+use crate::acl::{Acl, Permission};
+use crate::policy::{Policy, Request, Verdict};
+use crate::principal::{AccountId, Caller, Naming};
+
+/// The policies that come with a caller.
+#[derive(Clone, Debug, Default)]
+pub struct CallerPolicies {
+    /// Those of the user and its groups, or of the role.
+    pub identity: Vec<Rc<Policy>>,
+    /// The permissions boundary, which limits and never grants.
+    pub boundary: Option<Rc<Policy>>,
+    /// The session's policies, which limit likewise. Without any, the session is not limited.
+    pub session: Vec<Rc<Policy>>,
+}
+
+/// What is attached to the resource.
+#[derive(Clone, Copy, Default)]
+pub struct ResourcePolicies<'a> {
+    /// The bucket policy and the bucket's owner. It can deny, but not allow, access to another account's object.
+    pub policy: Option<(&'a Policy, AccountId)>,
+    /// The ACL and the permission that would do, unless ACLs are disabled.
+    pub acl: Option<(&'a Acl, Permission)>,
+    /// The bucket's public access block.
+    pub public_block: PublicAccessBlock,
+}
+
+/// A bucket's guards against public access. Stored as its JSON.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PublicAccessBlock {
+    /// New public ACLs are refused.
+    pub block_public_acls: bool,
+    /// Public grants have no effect.
+    pub ignore_public_acls: bool,
+    /// A new public policy is refused.
+    pub block_public_policy: bool,
+    /// While the policy is public, only the bucket's own account has access.
+    pub restrict_public_buckets: bool,
+}
+
+/// The answer to a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Decision {
+    /// It may be done.
+    Allowed,
+    /// A statement denies it.
+    ExplicitDeny,
+    /// Nothing allows it.
+    ImplicitDeny,
+}
+
+/// The owner's root can always do these, so that no policy locks it out for good.
+const POLICY_REPAIR: [&str; 3] = ["s3:GetBucketPolicy", "s3:PutBucketPolicy", "s3:DeleteBucketPolicy"];
+
+/// Decides a request.
+pub fn decide(request: &Request<'_>, caller: &CallerPolicies, resource: &ResourcePolicies<'_>) -> Decision {
+    let account = request.caller.account();
+    let (is_root, is_own) = (matches!(request.caller, Caller::Root(_)), account == Some(request.owner));
+    if is_root && is_own && caller.session.is_empty() && POLICY_REPAIR.contains(&request.action) {
+        return Decision::Allowed;
+    }
+    let verdict = |policies: &[Rc<Policy>]| policies.iter().map(|policy| policy.evaluate(request)).max();
+    let identity = verdict(&caller.identity).unwrap_or_default();
+    let limits = [verdict(caller.boundary.as_slice()), verdict(&caller.session)];
+    let attached = resource.verdict(request);
+    if identity.max(attached) == Verdict::Deny || limits.contains(&Some(Verdict::Deny)) {
+        return Decision::ExplicitDeny;
+    }
+    let within_limits = !limits.contains(&Some(Verdict::Silent));
+    let account_allows = (is_root || identity != Verdict::Silent) && within_limits;
+    let is_allowed = match attached {
+        _ if resource.shuts_out(request.caller) => false,
+        // A session that a user has narrowed still bears the user's ARN, and must stay narrow.
+        Verdict::Allow(Naming::Direct) if is_own => {
+            matches!(request.caller, Caller::Session { .. }) || limits[1] != Some(Verdict::Silent)
+        }
+        Verdict::Allow(Naming::Group) if is_own => within_limits,
+        // The ACL does not count within the account, because the default one names the whole account.
+        _ if is_own => account_allows,
+        _ => (account_allows || account.is_none()) && (attached != Verdict::Silent || resource.acl_grants(request.caller)),
+    };
+    if is_allowed { Decision::Allowed } else { Decision::ImplicitDeny }
+}
+
+/// Decides a request for a role, whose trust policy must allow it even within the role's own account.
+pub fn decide_trust(request: &Request<'_>, caller: &CallerPolicies, trust: &Policy) -> Decision {
+    if trust.evaluate(request) == Verdict::Silent {
+        return Decision::ImplicitDeny;
+    }
+    decide(request, caller, &ResourcePolicies { policy: Some((trust, request.owner)), ..ResourcePolicies::default() })
+}
+
+impl ResourcePolicies<'_> {
+    fn verdict(&self, request: &Request<'_>) -> Verdict {
+        let Some((policy, author)) = self.policy else { return Verdict::Silent };
+        match policy.evaluate(request) {
+            Verdict::Allow(_) if author != request.owner => Verdict::Silent,
+            verdict => verdict,
+        }
+    }
+
+    fn shuts_out(&self, caller: &Caller) -> bool {
+        self.public_block.restrict_public_buckets
+            && !matches!(caller, Caller::Service(_))
+            && self.policy.is_some_and(|(policy, author)| caller.account() != Some(author) && policy.is_public())
+    }
+
+    fn acl_grants(&self, caller: &Caller) -> bool {
+        let Some((acl, permission)) = self.acl else { return false };
+        acl.granting(caller, permission).any(|grantee| !(grantee.is_public() && self.public_block.ignore_public_acls))
+    }
+}

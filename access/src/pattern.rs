@@ -1,0 +1,127 @@
+//! Text with the wildcards `*` and `?` and with policy variables such as `${aws:username}`.
+//!
+//! Invariants: what a variable holds is never a wildcard; matching does not recurse, and takes at most the pattern's
+//! length times the text's.
+
+use crate::context::{ConditionKey, Context};
+
+/// A parsed pattern.
+#[derive(Clone, Debug)]
+pub struct Pattern(Vec<Token>);
+
+/// Which characters are special.
+#[derive(Clone, Copy)]
+pub(crate) struct Syntax {
+    pub wildcards: bool,
+    /// Policies of version 2008-10-17 have none.
+    pub variables: bool,
+}
+
+#[derive(Clone, Debug)]
+enum Token {
+    Literal(String),
+    AnyText,
+    AnyCharacter,
+    Variable { key: ConditionKey, default: Option<String> },
+}
+
+impl Pattern {
+    /// A pattern without variables.
+    pub fn wildcards(text: &str) -> Pattern {
+        Pattern::parse(text, Syntax { wildcards: true, variables: false })
+    }
+
+    pub(crate) fn parse(mut text: &str, syntax: Syntax) -> Pattern {
+        let mut tokens = Vec::new();
+        while let Some(character) = text.chars().next() {
+            let opened = text.strip_prefix("${").filter(|_| syntax.variables);
+            if let Some((name, rest)) = opened.and_then(|rest| rest.split_once('}')) {
+                tokens.push(variable(name));
+                text = rest;
+                continue;
+            }
+            match (character, tokens.last_mut()) {
+                ('*', _) if syntax.wildcards => tokens.push(Token::AnyText),
+                ('?', _) if syntax.wildcards => tokens.push(Token::AnyCharacter),
+                (_, Some(Token::Literal(literal))) => literal.push(character),
+                _ => tokens.push(Token::Literal(character.into())),
+            }
+            text = &text[character.len_utf8()..];
+        }
+        Pattern(tokens)
+    }
+
+    /// A pattern with a variable that has no single value matches nothing.
+    pub(crate) fn matches(&self, text: &str, context: &dyn Context) -> bool {
+        self.matches_by(text, context, |left, right| left == right)
+    }
+
+    pub(crate) fn matches_ignoring_case(&self, text: &str, context: &dyn Context) -> bool {
+        self.matches_by(text, context, |left, right| left.to_lowercase() == right.to_lowercase())
+    }
+
+    /// For names of actions and buckets, which are ASCII and have no variables. Case is ignored.
+    pub fn matches_name(&self, name: &str) -> bool {
+        glob(&self.0, name, str::eq_ignore_ascii_case)
+    }
+
+    /// Whether it has neither wildcards nor variables.
+    pub(crate) fn is_fixed(&self) -> bool {
+        self.0.iter().all(|token| matches!(token, Token::Literal(_)))
+    }
+
+    fn matches_by(&self, text: &str, context: &dyn Context, equal: impl Fn(&str, &str) -> bool) -> bool {
+        if !self.0.iter().any(|token| matches!(token, Token::Variable { .. })) {
+            return glob(&self.0, text, equal);
+        }
+        let resolve = |token: &Token| match token {
+            Token::Variable { key, default } => match context.values(key).as_slice() {
+                [value] => Some(Token::Literal(value.to_string())),
+                _ => default.clone().map(Token::Literal),
+            },
+            other => Some(other.clone()),
+        };
+        self.0.iter().map(resolve).collect::<Option<Vec<_>>>().is_some_and(|tokens| glob(&tokens, text, equal))
+    }
+}
+
+/// Parses what is between `${` and `}`: an escaped character, a key, or `key, 'default'`.
+fn variable(text: &str) -> Token {
+    if matches!(text, "*" | "?" | "$") {
+        return Token::Literal(text.to_owned());
+    }
+    let (key, default) = text.split_once(',').map_or((text, None), |(key, default)| (key, Some(default)));
+    let default = default.map(|default| default.trim().trim_matches('\'').to_owned());
+    Token::Variable { key: ConditionKey::new(key.trim()), default }
+}
+
+/// After a mismatch, only the latest `*` needs to take one more character.
+fn glob(mut tokens: &[Token], mut text: &str, equal: impl Fn(&str, &str) -> bool) -> bool {
+    let mut latest_star = None;
+    loop {
+        let rest = match tokens {
+            [] if text.is_empty() => return true,
+            [Token::AnyText] => return true,
+            [Token::AnyText, following @ ..] => {
+                latest_star = Some((following, text));
+                Some(text)
+            }
+            [Token::AnyCharacter, ..] => skip_character(text),
+            [Token::Literal(literal), ..] => {
+                text.split_at_checked(literal.len()).filter(|(head, _)| equal(head, literal)).map(|(_, rest)| rest)
+            }
+            [] | [Token::Variable { .. }, ..] => None,
+        };
+        if let Some(rest) = rest {
+            (tokens, text) = (&tokens[1..], rest);
+            continue;
+        }
+        latest_star = latest_star.and_then(|(following, text)| Some((following, skip_character(text)?)));
+        let Some(retry) = latest_star else { return false };
+        (tokens, text) = retry;
+    }
+}
+
+fn skip_character(text: &str) -> Option<&str> {
+    text.chars().next().map(|character| &text[character.len_utf8()..])
+}

@@ -1,0 +1,246 @@
+//! One policy document: its grammar, and what it says about a request. `decision` combines several.
+
+use std::collections::BTreeSet;
+
+use serde_json::{Map, Value};
+
+use crate::actions;
+use crate::condition::Condition;
+use crate::context::Context;
+use crate::json::{self, Malformed, malformed};
+use crate::pattern::{Pattern, Syntax};
+use crate::principal::{AccountId, Caller, Naming, Principal};
+
+/// The longest document of any kind, white space included.
+pub const TEXT_LEN_MAX: usize = 128 << 10;
+
+/// What a caller wants to do.
+#[derive(Clone, Copy)]
+pub struct Request<'a> {
+    /// The sender.
+    pub caller: &'a Caller,
+    /// `s3:GetObject`.
+    pub action: &'a str,
+    /// `arn:aws:s3:::bucket/key`.
+    pub resource: &'a str,
+    /// The account that owns the resource.
+    pub owner: AccountId,
+    /// The values of condition keys.
+    pub context: &'a dyn Context,
+}
+
+/// What a policy is attached to, which decides the elements that it must have.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PolicyKind {
+    /// A user, group, role or session: resources, but no principals.
+    Identity,
+    /// A bucket: both.
+    Bucket,
+    /// Says who may assume a role: principals, but no resources.
+    Trust,
+}
+
+/// What a policy says about a request. Of several verdicts the greatest counts.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Verdict {
+    /// No statement applies.
+    #[default]
+    Silent,
+    /// A statement allows it.
+    Allow(Naming),
+    /// A statement denies it.
+    Deny,
+}
+
+/// A parsed document.
+#[derive(Clone, Debug)]
+pub struct Policy {
+    statements: Vec<Statement>,
+}
+
+#[derive(Clone, Debug)]
+struct Statement {
+    allows: bool,
+    principals: Selector<Principal>,
+    actions: Selector<Pattern>,
+    resources: Selector<Pattern>,
+    conditions: Vec<Condition>,
+}
+
+/// An element such as `Action`, or its negation `NotAction`.
+#[derive(Clone, Debug)]
+struct Selector<T> {
+    members: Vec<T>,
+    is_negated: bool,
+}
+
+/// The rules by which one document is read.
+struct Grammar<'a> {
+    kind: PolicyKind,
+    syntax: Syntax,
+    /// The bucket that every resource must be able to match.
+    bucket: Option<&'a str>,
+}
+
+impl Policy {
+    /// Parses and validates a document.
+    pub fn parse(text: &str, kind: PolicyKind) -> Result<Policy, Malformed> {
+        Policy::read(text, kind, None)
+    }
+
+    /// Parses a new policy for `bucket`, which must name only S3's actions and that bucket's resources.
+    pub fn parse_for_bucket(text: &str, bucket: &str) -> Result<Policy, Malformed> {
+        let policy = Policy::read(text, PolicyKind::Bucket, Some(bucket))?;
+        let known = actions::all();
+        let mut named = policy.statements.iter().flat_map(|statement| &statement.actions.members);
+        if !named.all(|pattern| known.iter().any(|action| pattern.matches_name(action))) {
+            return malformed("Policy has invalid action");
+        }
+        Ok(policy)
+    }
+
+    /// Stands in for a stored policy that cannot be read.
+    pub fn deny_all() -> Policy {
+        let (principals, actions, resources) = (Selector::all(), Selector::all(), Selector::all());
+        Policy { statements: vec![Statement { allows: false, principals, actions, resources, conditions: Vec::new() }] }
+    }
+
+    /// What it says about the request.
+    pub fn evaluate(&self, request: &Request<'_>) -> Verdict {
+        self.statements.iter().filter_map(|statement| statement.evaluate(request)).max().unwrap_or_default()
+    }
+
+    /// Whether it allows something to everybody without confining that to fixed callers or networks.
+    pub fn is_public(&self) -> bool {
+        self.statements.iter().any(|statement| {
+            let is_for_everybody = statement.principals.members.contains(&Principal::Everybody);
+            statement.allows && is_for_everybody && !statement.conditions.iter().any(Condition::confines)
+        })
+    }
+
+    /// The ARNs of the users, roles and sessions that it names.
+    pub fn identities(&self) -> impl Iterator<Item = &str> {
+        let principals = self.statements.iter().flat_map(|statement| &statement.principals.members);
+        principals.filter_map(|principal| match principal {
+            Principal::Identity(arn) => Some(arn.as_str()),
+            _ => None,
+        })
+    }
+
+    fn read(text: &str, kind: PolicyKind, bucket: Option<&str>) -> Result<Policy, Malformed> {
+        if text.len() > TEXT_LEN_MAX {
+            return malformed("The policy is too long");
+        }
+        let document = json::object(text)?;
+        check_fields(&document, &["Version", "Id", "Statement"])?;
+        let variables = match document.get("Version").map(Value::as_str) {
+            Some(Some("2012-10-17")) => true,
+            None | Some(Some("2008-10-17")) => false,
+            Some(_) => return malformed("The policy must contain a valid version string"),
+        };
+        let elements = match document.get("Statement").map(json::members) {
+            None => return malformed("Missing required field Statement"),
+            Some([]) => return malformed("Could not parse the policy: Statement is empty!"),
+            Some(elements) => elements,
+        };
+        let mut seen = BTreeSet::new();
+        let mut ids = elements.iter().filter_map(|element| element["Sid"].as_str()).filter(|id| !id.is_empty());
+        if kind != PolicyKind::Bucket && !ids.all(|id| seen.insert(id)) {
+            return malformed("Statement IDs (SID) in a single policy must be unique");
+        }
+        let grammar = Grammar { kind, syntax: Syntax { wildcards: true, variables }, bucket };
+        Ok(Policy { statements: elements.iter().map(|element| grammar.statement(element)).collect::<Result<_, _>>()? })
+    }
+}
+
+impl Statement {
+    fn evaluate(&self, request: &Request<'_>) -> Option<Verdict> {
+        let named = self.principals.members.iter().filter_map(|principal| principal.names(request.caller)).max();
+        let naming = match (self.principals.is_negated, named) {
+            (false, named) => named?,
+            (true, None) => Naming::Group,
+            // An account in `NotPrincipal` exempts its root alone.
+            (true, Some(Naming::Account)) if !matches!(request.caller, Caller::Root(_)) => Naming::Group,
+            (true, Some(_)) => return None,
+        };
+        let applies = self.actions.selects(|action| action.matches_name(request.action))
+            && self.resources.selects(|resource| resource.matches(request.resource, request.context))
+            && self.conditions.iter().all(|condition| condition.holds(request.context));
+        applies.then_some(if self.allows { Verdict::Allow(naming) } else { Verdict::Deny })
+    }
+}
+
+impl<T> Selector<T> {
+    fn all() -> Selector<T> {
+        Selector { members: Vec::new(), is_negated: true }
+    }
+
+    fn selects(&self, matches: impl Fn(&T) -> bool) -> bool {
+        self.members.iter().any(matches) != self.is_negated
+    }
+}
+
+impl Grammar<'_> {
+    fn statement(&self, element: &Value) -> Result<Statement, Malformed> {
+        let Some(fields) = element.as_object() else { return malformed("A statement must be an object") };
+        let known = ["Sid", "Effect", "Principal", "NotPrincipal", "Action", "NotAction", "Resource", "NotResource", "Condition"];
+        check_fields(fields, &known)?;
+        let allows = match fields.get("Effect").and_then(Value::as_str) {
+            Some("Allow") => true,
+            Some("Deny") => false,
+            Some(other) => return malformed(format!("Invalid effect: {other}")),
+            None => return malformed("Missing required field Effect"),
+        };
+        if allows && fields.contains_key("NotPrincipal") {
+            return malformed("NotPrincipal can only be used with the effect Deny");
+        }
+        let actions = |value: &Value| json::strings(value, actions::parse);
+        let resources = |value: &Value| json::strings(value, |text| self.resource(text));
+        Ok(Statement {
+            allows,
+            principals: self.selector(fields, "Principal", "Invalid principal in policy", Principal::parse_all)?,
+            actions: self.selector(fields, "Action", "Policy has invalid action", actions)?,
+            resources: self.selector(fields, "Resource", "Policy has invalid resource", resources)?,
+            conditions: fields.get("Condition").map_or(Ok(Vec::new()), |element| self.conditions(element))?,
+        })
+    }
+
+    fn selector<T>(
+        &self,
+        fields: &Map<String, Value>,
+        name: &str,
+        if_invalid: &str,
+        parse: impl Fn(&Value) -> Option<Vec<T>>,
+    ) -> Result<Selector<T>, Malformed> {
+        let is_prohibited = matches!((self.kind, name), (PolicyKind::Identity, "Principal") | (PolicyKind::Trust, "Resource"));
+        let (value, is_negated) = match (fields.get(name), fields.get(&format!("Not{name}"))) {
+            (None, None) if is_prohibited => return Ok(Selector::all()),
+            _ if is_prohibited => return malformed(format!("Has prohibited field {name}")),
+            (None, None) => return malformed(format!("Missing required field {name}")),
+            (Some(_), Some(_)) => return malformed(format!("A statement has either {name} or Not{name}")),
+            (Some(value), None) => (value, false),
+            (None, Some(value)) => (value, true),
+        };
+        parse(value).map_or_else(|| malformed(if_invalid), |members| Ok(Selector { members, is_negated }))
+    }
+
+    fn resource(&self, text: &str) -> Option<Pattern> {
+        let is_valid = match self.bucket {
+            _ if text == "*" => true,
+            Some(bucket) => Pattern::wildcards(text.strip_prefix("arn:aws:s3:::")?.split('/').next()?).matches_name(bucket),
+            None => text.starts_with("arn:") && (text.split(':').count() >= 6 || text.ends_with('*')),
+        };
+        is_valid.then(|| Pattern::parse(text, self.syntax))
+    }
+
+    fn conditions(&self, element: &Value) -> Result<Vec<Condition>, Malformed> {
+        let conditions = Condition::parse_all(element, self.syntax)?;
+        let is_valid = |Condition { key, .. }: &Condition| key.is_known() || self.kind != PolicyKind::Bucket && key.is_foreign();
+        if conditions.iter().all(is_valid) { Ok(conditions) } else { malformed("Policy has an invalid condition key") }
+    }
+}
+
+fn check_fields(object: &Map<String, Value>, known: &[&str]) -> Result<(), Malformed> {
+    let unknown = object.keys().find(|name| !known.contains(&name.as_str()));
+    unknown.map_or(Ok(()), |name| malformed(format!("Unknown field {name}")))
+}
