@@ -6,6 +6,7 @@ mod bench;
 mod bucket;
 mod cluster;
 mod file;
+mod iam;
 mod usage;
 mod volume;
 
@@ -17,6 +18,7 @@ pub use self::bench::*;
 pub use self::bucket::*;
 pub use self::cluster::*;
 pub use self::file::*;
+pub use self::iam::*;
 pub use self::usage::*;
 pub use self::volume::*;
 
@@ -66,6 +68,10 @@ pub enum Command {
     /// Make, list and delete access keys
     #[command(subcommand)]
     Key(KeyCommand),
+    /// Make, list and delete the IAM users of an account
+    User(InAccount<UserCommand>),
+    /// Manage policies and give them to users
+    Policy(InAccount<PolicyCommand>),
     /// List, add, drain, replace and remove disks
     #[command(subcommand)]
     Disk(DiskCommand),

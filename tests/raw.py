@@ -27,7 +27,8 @@ class Answer:
     def code(self) -> str:
         """AWS's error code in the document, or an empty string."""
         try:
-            return xml.etree.ElementTree.fromstring(self.body).findtext("Code") or ""
+            root = xml.etree.ElementTree.fromstring(self.body)
+            return root.findtext("{*}Error/{*}Code" if root.tag.endswith("ErrorResponse") else "Code") or ""
         except xml.etree.ElementTree.ParseError:
             return ""
 

@@ -7,6 +7,35 @@ use crate::principal::{AccountId, Caller};
 /// The most grants in one list.
 pub const GRANTS_MAX: usize = 100;
 
+/// Who owns a bucket's objects, and whether ACLs count.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+pub enum ObjectOwnership {
+    /// The bucket's owner owns them all, and ACLs are disabled.
+    #[default]
+    BucketOwnerEnforced,
+    /// The bucket's owner owns those written with the ACL `bucket-owner-full-control`.
+    BucketOwnerPreferred,
+    /// The account that writes an object owns it.
+    ObjectWriter,
+}
+
+impl ObjectOwnership {
+    /// Its name in S3.
+    pub fn name(self) -> &'static str {
+        match self {
+            ObjectOwnership::BucketOwnerEnforced => "BucketOwnerEnforced",
+            ObjectOwnership::BucketOwnerPreferred => "BucketOwnerPreferred",
+            ObjectOwnership::ObjectWriter => "ObjectWriter",
+        }
+    }
+
+    /// The one with this name.
+    pub fn parse(name: &[u8]) -> Option<ObjectOwnership> {
+        let all = [Self::BucketOwnerEnforced, Self::BucketOwnerPreferred, Self::ObjectWriter];
+        all.into_iter().find(|ownership| ownership.name().as_bytes() == name)
+    }
+}
+
 /// What a grant permits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Permission {
@@ -49,7 +78,9 @@ impl Acl {
     pub fn canned(name: &str, owner: &str, bucket_owner: &str) -> Option<Acl> {
         let (grantee, permissions): (_, &[Permission]) = match name {
             "private" | "aws-exec-read" => return Some(Acl::private(owner)),
-            "bucket-owner-read" | "bucket-owner-full-control" if owner == bucket_owner => return Some(Acl::private(owner)),
+            "bucket-owner-read" | "bucket-owner-full-control" if owner == bucket_owner => {
+                return Some(Acl::private(owner));
+            }
             "bucket-owner-read" => (Grantee::Account(bucket_owner.to_owned()), &[Permission::Read]),
             "bucket-owner-full-control" => (Grantee::Account(bucket_owner.to_owned()), &[Permission::FullControl]),
             "public-read" => (Grantee::AllUsers, &[Permission::Read]),
@@ -70,7 +101,11 @@ impl Acl {
 
     /// The bytes to store.
     pub fn encode(&self, owner: &str) -> Vec<u8> {
-        if *self == Acl::private(owner) { Vec::new() } else { serde_json::to_vec(self).expect("lists of text are JSON") }
+        if *self == Acl::private(owner) {
+            Vec::new()
+        } else {
+            serde_json::to_vec(self).expect("lists of text are JSON")
+        }
     }
 
     /// Whether it grants something to everybody or to every account.

@@ -6,10 +6,10 @@ use std::cmp::Ordering;
 
 use serde_json::Value;
 
-use crate::context::{ConditionKey, Context};
+use crate::context::ConditionKey;
 use crate::json::{self, Malformed, malformed};
 use crate::network::Network;
-use crate::pattern::{Pattern, Syntax};
+use crate::pattern::{Evaluation, Pattern, Syntax};
 use crate::timestamp;
 
 /// One operator applied to one key.
@@ -73,14 +73,14 @@ impl Condition {
         Ok(conditions)
     }
 
-    pub fn holds(&self, context: &dyn Context) -> bool {
+    pub fn holds(&self, evaluation: &Evaluation<'_>) -> bool {
         let Operator { is_negated, needs_all, if_exists, .. } = self.operator;
-        let values = context.values(&self.key);
+        let values = evaluation.context.values(&self.key);
         if values.is_empty() {
             let wants_absence = self.operands.iter().any(|operand| matches!(operand, Operand::IsAbsent(true)));
             return needs_all || if_exists || wants_absence;
         }
-        let passes = |value: &str| self.operands.iter().any(|operand| operand.matches(value, context)) != is_negated;
+        let passes = |value: &str| self.operands.iter().any(|operand| operand.matches(value, evaluation)) != is_negated;
         let mut values = values.iter().map(AsRef::as_ref);
         if needs_all { values.all(passes) } else { values.any(passes) }
     }
@@ -112,7 +112,9 @@ impl Operator {
         let comparison = match name {
             "StringEquals" | "StringNotEquals" | "BinaryEquals" => Comparison::Equals,
             "StringEqualsIgnoreCase" | "StringNotEqualsIgnoreCase" => Comparison::EqualsIgnoreCase,
-            "StringLike" | "StringNotLike" | "ArnEquals" | "ArnNotEquals" | "ArnLike" | "ArnNotLike" => Comparison::Like,
+            "StringLike" | "StringNotLike" | "ArnEquals" | "ArnNotEquals" | "ArnLike" | "ArnNotLike" => {
+                Comparison::Like
+            }
             "Bool" => Comparison::Bool,
             "IpAddress" | "NotIpAddress" => Comparison::IpAddress,
             "Null" if !if_exists => Comparison::Null,
@@ -160,11 +162,13 @@ impl Comparison {
 }
 
 impl Operand {
-    fn matches(&self, value: &str, context: &dyn Context) -> bool {
+    fn matches(&self, value: &str, evaluation: &Evaluation<'_>) -> bool {
         match self {
-            Operand::Text(pattern) => pattern.matches(value, context),
-            Operand::TextOfAnyCase(pattern) => pattern.matches_ignoring_case(value, context),
-            Operand::Number(own, relation) => number(value).and_then(|value| value.partial_cmp(own)).is_some_and(relation),
+            Operand::Text(pattern) => pattern.matches(value, evaluation),
+            Operand::TextOfAnyCase(pattern) => pattern.matches_ignoring_case(value, evaluation),
+            Operand::Number(own, relation) => {
+                number(value).and_then(|value| value.partial_cmp(own)).is_some_and(relation)
+            }
             Operand::Date(own, relation) => {
                 timestamp::parse(value).and_then(|value| value.partial_cmp(own)).is_some_and(relation)
             }

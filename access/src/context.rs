@@ -9,6 +9,12 @@ pub type Values<'a> = Vec<Cow<'a, str>>;
 pub trait Context {
     /// The values of `key`.
     fn values(&self, key: &ConditionKey) -> Values<'_>;
+
+    /// Whether conditions on `key` were met by an earlier request that this one continues. They then neither keep a
+    /// statement from allowing nor make one deny.
+    fn is_settled(&self, _key: &ConditionKey) -> bool {
+        false
+    }
 }
 
 /// A context given as pairs. A key with several values is repeated.

@@ -82,7 +82,10 @@ pub fn decide(request: &Request<'_>, caller: &CallerPolicies, resource: &Resourc
         Verdict::Allow(Naming::Group) if is_own => within_limits,
         // The ACL does not count within the account, because the default one names the whole account.
         _ if is_own => account_allows,
-        _ => (account_allows || account.is_none()) && (attached != Verdict::Silent || resource.acl_grants(request.caller)),
+        _ => {
+            (account_allows || account.is_none())
+                && (attached != Verdict::Silent || resource.acl_grants(request.caller))
+        }
     };
     if is_allowed { Decision::Allowed } else { Decision::ImplicitDeny }
 }

@@ -1,9 +1,35 @@
 //! Text with the wildcards `*` and `?` and with policy variables such as `${aws:username}`.
 //!
-//! Invariants: what a variable holds is never a wildcard; matching does not recurse, and takes at most the pattern's
-//! length times the text's.
+//! Invariants: what a variable holds is never a wildcard; matching does not recurse, and its work is bounded.
+
+use std::cell::Cell;
 
 use crate::context::{ConditionKey, Context};
+
+/// Steps of matching that one policy may take for one request: a few milliseconds.
+const STEPS_MAX: usize = 500_000;
+
+/// One evaluation of one policy. Patterns and texts both come from clients, and the work is their product.
+pub(crate) struct Evaluation<'a> {
+    pub context: &'a dyn Context,
+    steps_left: Cell<usize>,
+}
+
+impl Evaluation<'_> {
+    pub fn new(context: &dyn Context) -> Evaluation<'_> {
+        Evaluation { context, steps_left: Cell::new(STEPS_MAX) }
+    }
+
+    /// If so, matches have failed for lack of steps and the result means nothing.
+    pub fn is_exhausted(&self) -> bool {
+        self.steps_left.get() == 0
+    }
+
+    fn spend(&self, steps: usize) -> bool {
+        self.steps_left.update(|left| left.saturating_sub(steps));
+        !self.is_exhausted()
+    }
+}
 
 /// A parsed pattern.
 #[derive(Clone, Debug)]
@@ -52,17 +78,17 @@ impl Pattern {
     }
 
     /// A pattern with a variable that has no single value matches nothing.
-    pub(crate) fn matches(&self, text: &str, context: &dyn Context) -> bool {
-        self.matches_by(text, context, |left, right| left == right)
+    pub(crate) fn matches(&self, text: &str, evaluation: &Evaluation<'_>) -> bool {
+        self.matches_by(text, evaluation, |left, right| left == right)
     }
 
-    pub(crate) fn matches_ignoring_case(&self, text: &str, context: &dyn Context) -> bool {
-        self.matches_by(text, context, |left, right| left.to_lowercase() == right.to_lowercase())
+    pub(crate) fn matches_ignoring_case(&self, text: &str, evaluation: &Evaluation<'_>) -> bool {
+        self.matches_by(text, evaluation, |left, right| left == right || left.to_lowercase() == right.to_lowercase())
     }
 
     /// For names of actions and buckets, which are ASCII and have no variables. Case is ignored.
     pub fn matches_name(&self, name: &str) -> bool {
-        glob(&self.0, name, str::eq_ignore_ascii_case)
+        glob(&self.0, name, str::eq_ignore_ascii_case, || true)
     }
 
     /// Whether it has neither wildcards nor variables.
@@ -70,18 +96,22 @@ impl Pattern {
         self.0.iter().all(|token| matches!(token, Token::Literal(_)))
     }
 
-    fn matches_by(&self, text: &str, context: &dyn Context, equal: impl Fn(&str, &str) -> bool) -> bool {
+    fn matches_by(&self, text: &str, evaluation: &Evaluation<'_>, equal: impl Fn(&str, &str) -> bool) -> bool {
         if !self.0.iter().any(|token| matches!(token, Token::Variable { .. })) {
-            return glob(&self.0, text, equal);
+            return glob(&self.0, text, equal, || evaluation.spend(1));
         }
         let resolve = |token: &Token| match token {
-            Token::Variable { key, default } => match context.values(key).as_slice() {
-                [value] => Some(Token::Literal(value.to_string())),
+            Token::Variable { key, default } => match evaluation.context.values(key).as_slice() {
+                [value] => evaluation.spend(value.len()).then(|| Token::Literal(value.to_string())),
                 _ => default.clone().map(Token::Literal),
             },
             other => Some(other.clone()),
         };
-        self.0.iter().map(resolve).collect::<Option<Vec<_>>>().is_some_and(|tokens| glob(&tokens, text, equal))
+        self.0
+            .iter()
+            .map(resolve)
+            .collect::<Option<Vec<_>>>()
+            .is_some_and(|tokens| glob(&tokens, text, equal, || evaluation.spend(1)))
     }
 }
 
@@ -96,9 +126,9 @@ fn variable(text: &str) -> Token {
 }
 
 /// After a mismatch, only the latest `*` needs to take one more character.
-fn glob(mut tokens: &[Token], mut text: &str, equal: impl Fn(&str, &str) -> bool) -> bool {
+fn glob(mut tokens: &[Token], mut text: &str, equal: impl Fn(&str, &str) -> bool, may_step: impl Fn() -> bool) -> bool {
     let mut latest_star = None;
-    loop {
+    while may_step() {
         let rest = match tokens {
             [] if text.is_empty() => return true,
             [Token::AnyText] => return true,
@@ -120,6 +150,7 @@ fn glob(mut tokens: &[Token], mut text: &str, equal: impl Fn(&str, &str) -> bool
         let Some(retry) = latest_star else { return false };
         (tokens, text) = retry;
     }
+    false
 }
 
 fn skip_character(text: &str) -> Option<&str> {

@@ -8,7 +8,7 @@ use crate::actions;
 use crate::condition::Condition;
 use crate::context::Context;
 use crate::json::{self, Malformed, malformed};
-use crate::pattern::{Pattern, Syntax};
+use crate::pattern::{Evaluation, Pattern, Syntax};
 use crate::principal::{AccountId, Caller, Naming, Principal};
 
 /// The longest document of any kind, white space included.
@@ -105,9 +105,11 @@ impl Policy {
         Policy { statements: vec![Statement { allows: false, principals, actions, resources, conditions: Vec::new() }] }
     }
 
-    /// What it says about the request.
+    /// What it says about the request. A policy that takes too long to evaluate denies.
     pub fn evaluate(&self, request: &Request<'_>) -> Verdict {
-        self.statements.iter().filter_map(|statement| statement.evaluate(request)).max().unwrap_or_default()
+        let evaluation = Evaluation::new(request.context);
+        let verdict = self.statements.iter().filter_map(|statement| statement.evaluate(request, &evaluation)).max();
+        if evaluation.is_exhausted() { Verdict::Deny } else { verdict.unwrap_or_default() }
     }
 
     /// Whether it allows something to everybody without confining that to fixed callers or networks.
@@ -154,7 +156,7 @@ impl Policy {
 }
 
 impl Statement {
-    fn evaluate(&self, request: &Request<'_>) -> Option<Verdict> {
+    fn evaluate(&self, request: &Request<'_>, evaluation: &Evaluation<'_>) -> Option<Verdict> {
         let named = self.principals.members.iter().filter_map(|principal| principal.names(request.caller)).max();
         let naming = match (self.principals.is_negated, named) {
             (false, named) => named?,
@@ -164,8 +166,10 @@ impl Statement {
             (true, Some(_)) => return None,
         };
         let applies = self.actions.selects(|action| action.matches_name(request.action))
-            && self.resources.selects(|resource| resource.matches(request.resource, request.context))
-            && self.conditions.iter().all(|condition| condition.holds(request.context));
+            && self.resources.selects(|resource| resource.matches(request.resource, evaluation))
+            && self.conditions.iter().all(|condition| {
+                if request.context.is_settled(&condition.key) { self.allows } else { condition.holds(evaluation) }
+            });
         applies.then_some(if self.allows { Verdict::Allow(naming) } else { Verdict::Deny })
     }
 }
@@ -183,7 +187,17 @@ impl<T> Selector<T> {
 impl Grammar<'_> {
     fn statement(&self, element: &Value) -> Result<Statement, Malformed> {
         let Some(fields) = element.as_object() else { return malformed("A statement must be an object") };
-        let known = ["Sid", "Effect", "Principal", "NotPrincipal", "Action", "NotAction", "Resource", "NotResource", "Condition"];
+        let known = [
+            "Sid",
+            "Effect",
+            "Principal",
+            "NotPrincipal",
+            "Action",
+            "NotAction",
+            "Resource",
+            "NotResource",
+            "Condition",
+        ];
         check_fields(fields, &known)?;
         let allows = match fields.get("Effect").and_then(Value::as_str) {
             Some("Allow") => true,
@@ -212,7 +226,8 @@ impl Grammar<'_> {
         if_invalid: &str,
         parse: impl Fn(&Value) -> Option<Vec<T>>,
     ) -> Result<Selector<T>, Malformed> {
-        let is_prohibited = matches!((self.kind, name), (PolicyKind::Identity, "Principal") | (PolicyKind::Trust, "Resource"));
+        let is_prohibited =
+            matches!((self.kind, name), (PolicyKind::Identity, "Principal") | (PolicyKind::Trust, "Resource"));
         let (value, is_negated) = match (fields.get(name), fields.get(&format!("Not{name}"))) {
             (None, None) if is_prohibited => return Ok(Selector::all()),
             _ if is_prohibited => return malformed(format!("Has prohibited field {name}")),
@@ -227,7 +242,9 @@ impl Grammar<'_> {
     fn resource(&self, text: &str) -> Option<Pattern> {
         let is_valid = match self.bucket {
             _ if text == "*" => true,
-            Some(bucket) => Pattern::wildcards(text.strip_prefix("arn:aws:s3:::")?.split('/').next()?).matches_name(bucket),
+            Some(bucket) => {
+                Pattern::wildcards(text.strip_prefix("arn:aws:s3:::")?.split('/').next()?).matches_name(bucket)
+            }
             None => text.starts_with("arn:") && (text.split(':').count() >= 6 || text.ends_with('*')),
         };
         is_valid.then(|| Pattern::parse(text, self.syntax))
@@ -235,7 +252,8 @@ impl Grammar<'_> {
 
     fn conditions(&self, element: &Value) -> Result<Vec<Condition>, Malformed> {
         let conditions = Condition::parse_all(element, self.syntax)?;
-        let is_valid = |Condition { key, .. }: &Condition| key.is_known() || self.kind != PolicyKind::Bucket && key.is_foreign();
+        let is_valid =
+            |Condition { key, .. }: &Condition| key.is_known() || self.kind != PolicyKind::Bucket && key.is_foreign();
         if conditions.iter().all(is_valid) { Ok(conditions) } else { malformed("Policy has an invalid condition key") }
     }
 }

@@ -67,7 +67,9 @@ impl Caller {
         match self {
             Caller::Anonymous => "anonymous".to_owned(),
             Caller::Root(account) => format!("arn:aws:iam::{account}:root"),
-            Caller::User { arn, .. } | Caller::Session { arn, .. } | Caller::Federated(arn) | Caller::Service(arn) => arn.clone(),
+            Caller::User { arn, .. } | Caller::Session { arn, .. } | Caller::Federated(arn) | Caller::Service(arn) => {
+                arn.clone()
+            }
         }
     }
 }

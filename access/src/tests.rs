@@ -1,3 +1,5 @@
+//! The policy language by example, and the order of decisions for every combination of policies.
+
 use std::rc::Rc;
 
 use serde_json::{Value, json};
@@ -14,7 +16,8 @@ const SESSION: &str = "arn:aws:sts::111111111111:assumed-role/job/one";
 
 /// A bucket policy that lets everybody read, with `changes` to its statement; null removes an element.
 fn document(changes: Value) -> String {
-    let mut statement = json!({"Effect": "Allow", "Principal": "*", "Action": "s3:Get*", "Resource": "arn:aws:s3:::b/*"});
+    let mut statement =
+        json!({"Effect": "Allow", "Principal": "*", "Action": "s3:Get*", "Resource": "arn:aws:s3:::b/*"});
     let fields = statement.as_object_mut().unwrap();
     fields.extend(changes.as_object().unwrap().clone());
     fields.retain(|_, value| !value.is_null());
@@ -70,6 +73,20 @@ fn variables_are_never_wildcards() {
     assert!(!applies(resource("${aws:username}/*"), "/x", &[]));
     assert!(applies(resource("${aws:username, 'guest'}/${*}"), "guest/*", &[]));
     assert!(!applies(resource(&"*a".repeat(200)), &format!("{}b", "a".repeat(1_000)), &[]));
+}
+
+#[test]
+fn a_policy_that_takes_too_long_denies() {
+    let text = document(json!({"Condition": {"StringNotLike": {"aws:Referer": format!("*{}b", "?".repeat(5_000))}}}));
+    let context = &vec![(ConditionKey::new("aws:Referer"), "a".repeat(10_000))];
+    let request = Request {
+        caller: &Caller::Anonymous,
+        action: "s3:GetObject",
+        resource: "arn:aws:s3:::b/k",
+        owner: ACCOUNT,
+        context,
+    };
+    assert_eq!(Policy::parse_for_bucket(&text, "b").unwrap().evaluate(&request), Verdict::Deny);
 }
 
 #[test]
@@ -152,11 +169,24 @@ impl Case {
             let [own, repairs, acl, public, restrict] = [10, 11, 12, 13, 14].map(|at| bits >> at & 1 == 1);
             let caller = ["anonymous", "root", "user", "session"][bits & 3];
             let bucket = ["silent", "Allow", "direct", "Deny"][bits >> 2 & 3];
-            Case { caller, bucket, identity: says(4), boundary: says(6), session: says(8), own, repairs, acl, public, restrict }
+            Case {
+                caller,
+                bucket,
+                identity: says(4),
+                boundary: says(6),
+                session: says(8),
+                own,
+                repairs,
+                acl,
+                public,
+                restrict,
+            }
         });
         cases.filter(|case| match case.caller {
             "anonymous" if case.own => false,
-            "anonymous" | "root" => [case.identity, case.boundary, case.session] == ["absent"; 3] && case.bucket != "direct",
+            "anonymous" | "root" => {
+                [case.identity, case.boundary, case.session] == ["absent"; 3] && case.bucket != "direct"
+            }
             "user" => case.session == "absent",
             _ => true,
         })
@@ -187,10 +217,16 @@ impl Case {
         let context = &vec![(ConditionKey::new("aws:SourceIp"), "10.0.0.1".to_owned())];
         let [identity, session] = [self.identity, self.session].map(|says| Vec::from_iter(policy(says)));
         let (bucket, acl) = (self.bucket_policy(), Acl::canned("public-read", "o", "o").unwrap());
-        let public_block = PublicAccessBlock { restrict_public_buckets: self.restrict, ignore_public_acls: !self.acl, ..Default::default() };
-        let resource = ResourcePolicies { policy: Some((&bucket, owner)), acl: Some((&acl, Permission::Read)), public_block };
+        let public_block = PublicAccessBlock {
+            restrict_public_buckets: self.restrict,
+            ignore_public_acls: !self.acl,
+            ..Default::default()
+        };
+        let resource =
+            ResourcePolicies { policy: Some((&bucket, owner)), acl: Some((&acl, Permission::Read)), public_block };
         let request = Request { caller, action, resource: "arn:aws:s3:::b", owner, context };
-        decide(&request, &CallerPolicies { identity, boundary: policy(self.boundary), session }, &resource) == Decision::Allowed
+        decide(&request, &CallerPolicies { identity, boundary: policy(self.boundary), session }, &resource)
+            == Decision::Allowed
     }
 
     /// The rules, one to a line, in the order in which they decide.

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use crypto::secret::Secret;
 use platform::Platform;
 use platform::clock::Instant;
+use proto::account::Generations;
 use proto::meta::{Body, ChunkEntry, Command, FinishMove, Outcome, RegisterSession, refusal};
 use proto::plans::{
     CheckDisk, DiskChecked, DiskReport, GrantRequest, Heartbeat, HeartbeatAck, Job, LeaseJobRequest, SealRequest,
@@ -288,8 +289,18 @@ impl MetaClient {
     /// `Refused` when apply decided so; `Unavailable` when the outcome is unknown.
     #[boxed(?Send)]
     pub async fn command(&self, partition: Partition, body: Body) -> Result<Box<Outcome>, MetaError> {
+        self.command_at(partition, body, None).await
+    }
+
+    /// [`MetaClient::command`], refused unless `generations` are current.
+    pub(crate) async fn command_at(
+        &self,
+        partition: Partition,
+        body: Body,
+        generations: Option<Generations>,
+    ) -> Result<Box<Outcome>, MetaError> {
         let ticket = self.ticket().await?;
-        let reply = self.ask(self.0.peers.new_request(), &self.proposal(&ticket, partition, body)).await?;
+        let reply = self.ask(self.0.peers.new_request(), &self.proposal(&ticket, partition, body, generations)).await?;
         self.checked_outcome(&ticket, reply)
     }
 
@@ -307,7 +318,7 @@ impl MetaClient {
     ) -> Result<Box<Outcome>, MetaError> {
         let ticket =
             self.ticket().await.ok().filter(|ticket| ticket.session == session).ok_or(MetaError::SessionEnded)?;
-        let proposal = self.proposal(&ticket, partition, body);
+        let proposal = self.proposal(&ticket, partition, body, None);
         let (reply, failed_attempts) = self.ask_counting(self.0.peers.new_request(), &proposal, patience).await?;
         match self.checked_outcome(&ticket, reply) {
             Err(MetaError::SessionEnded) if failed_attempts > 0 => {
@@ -317,13 +328,14 @@ impl MetaClient {
         }
     }
 
-    fn proposal(&self, ticket: &Ticket, partition: Partition, body: Body) -> Request {
+    fn proposal(&self, ticket: &Ticket, partition: Partition, body: Body, generations: Option<Generations>) -> Request {
         Request::Propose(Box::new(Command {
             session: ticket.session,
             sequence: ticket.sequence,
             floor: self.floor().min(ticket.sequence - 1),
             partition: u32::from(partition.0),
             now_ms: 0,
+            generations,
             body: Some(body),
             ..Command::default()
         }))
@@ -353,11 +365,16 @@ impl MetaClient {
 
     /// [`MetaClient::query`] for as long as the caller wants to wait.
     pub(crate) async fn query_within(&self, ask: Ask, patience: Duration) -> Result<Box<View>, MetaError> {
-        match self
-            .ask_for(self.0.peers.new_request(), &Request::Query(Query { ask: Some(ask) }), patience)
-            .await?
-            .answer
-        {
+        self.send_query(Query { ask: Some(ask), generations: None }, patience).await
+    }
+
+    /// [`MetaClient::query`], answered only if `generations` are current.
+    pub(crate) async fn query_at(&self, ask: Ask, generations: Generations) -> Result<Box<View>, MetaError> {
+        self.send_query(Query { ask: Some(ask), generations: Some(generations) }, PATIENCE).await
+    }
+
+    async fn send_query(&self, query: Query, patience: Duration) -> Result<Box<View>, MetaError> {
+        match self.ask_for(self.0.peers.new_request(), &Request::Query(query), patience).await?.answer {
             Answer::View(view) => Ok(view),
             _ => Err(unexpected_answer()),
         }

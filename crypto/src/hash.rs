@@ -42,6 +42,11 @@ pub fn hmac_sha256(key: &[u8], parts: &[&[u8]]) -> [u8; 32] {
     exact(context.sign().as_ref())
 }
 
+/// HMAC-SHA1, which S3's Signature Version 2 uses.
+pub fn hmac_sha1(key: &[u8], message: &[u8]) -> [u8; 20] {
+    exact(hmac::sign(&hmac::Key::new(hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY, key), message).as_ref())
+}
+
 /// SHA-256 of a message that comes in pieces.
 #[derive(Clone)]
 pub struct Sha256(digest::Context);

@@ -15,6 +15,8 @@ pub mod hash;
 
 pub mod keys;
 
+pub mod jws;
+
 pub mod seal;
 
 pub mod mac;

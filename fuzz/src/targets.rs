@@ -10,6 +10,8 @@ pub mod nbd;
 
 pub mod nfs;
 
+mod policies;
+
 pub mod records;
 
 pub mod s3_bodies;
@@ -45,6 +47,7 @@ pub fn all() -> Vec<FuzzTarget> {
         target("range", "Range headers and ranges of copies", s3_requests::range),
         target("uri", "percent coding, query strings, dates", s3_requests::uri),
         target("sigv4", "signed, changed and mangled requests", s3_requests::sigv4),
+        target("policy", "access policies, ACLs and wildcards", policies::policies),
         target("post-form", "forms of browsers and their policies, in any pieces", s3_forms::forms),
         target("aws-chunked", "signed and unsigned chunked bodies in any pieces", s3_bodies::chunked),
         target("nbd", "sessions of clients, well meant and damaged", nbd::session),

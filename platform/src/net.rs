@@ -119,6 +119,14 @@ impl Net {
         Net { kind: Kind::Simulated(process) }
     }
 
+    /// The IP addresses of "host:port". A simulated machine has none.
+    pub async fn resolve(&self, addr: &str) -> io::Result<Vec<SocketAddr>> {
+        match &self.kind {
+            Kind::Real => addresses_of(addr).await,
+            Kind::Simulated(_) => Err(io::ErrorKind::Unsupported.into()),
+        }
+    }
+
     /// Listens on `addr` ("host:port"; port 0 lets the system choose, see [`Listener::local_addr`]; or
     /// "unix:PATH", a socket file for programs of this machine).
     pub async fn listen(&self, addr: &str) -> Result<Listener, NetError> {

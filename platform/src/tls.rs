@@ -168,6 +168,12 @@ impl Stream {
         }
     }
 
+    /// `1.2` or `1.3`; none for a stream without TLS.
+    pub fn tls_version(&self) -> Option<&'static str> {
+        let StreamKind::Tls(stream) = &self.kind else { return None };
+        Some(if stream.get_ref().1.protocol_version()? == rustls::ProtocolVersion::TLSv1_3 { "1.3" } else { "1.2" })
+    }
+
     /// Shakes hands as a client of `server_name` (a host name or an IP address) and gives the stream inside TLS.
     pub async fn connect_tls(self, tls: &ClientTls, server_name: &str) -> Result<Stream, TlsError> {
         let name =

@@ -27,6 +27,9 @@
 //! | blob | `30` partition u16, blob u64 | BlobRow |
 //! | reference | `31` chunk u64, offset u64, blob u64 | empty |
 //! | access key | `40` access key bytes | AccessKeyRow |
+//! | account | `41` account u64 | AccountRow |
+//! | IAM entity | `42` account u64, name | JSON |
+//! | IAM access key | `43` access key bytes | IamKeyRow |
 //! | volume | `50` name | VolumeRow |
 //! | volume of a number | `51` partition u16, volume u64 | name |
 //! | chunk of a volume | `52` volume u64, chunk u64 | VolumeChunkRow |
@@ -70,6 +73,9 @@ pub mod table {
     pub const BLOB: u8 = 0x30;
     pub const REFERENCE: u8 = 0x31;
     pub const ACCESS_KEY: u8 = 0x40;
+    pub const ACCOUNT: u8 = 0x41;
+    pub const ENTITY: u8 = 0x42;
+    pub const IAM_KEY: u8 = 0x43;
     pub const VOLUME: u8 = 0x50;
     pub const VOLUME_NUMBER: u8 = 0x51;
     pub const VOLUME_CHUNK: u8 = 0x52;
@@ -373,6 +379,18 @@ pub fn partition_of(bucket: u64) -> Partition {
 
 pub fn access_key(access_key: &str) -> Vec<u8> {
     Key::table(table::ACCESS_KEY).bytes(access_key.as_bytes()).0
+}
+
+pub fn account(account: u64) -> Vec<u8> {
+    Key::table(table::ACCOUNT).u64(account).0
+}
+
+pub fn entity(account: u64, name: &str) -> Vec<u8> {
+    Key::table(table::ENTITY).u64(account).bytes(name.as_bytes()).0
+}
+
+pub fn iam_key(access_key: &str) -> Vec<u8> {
+    Key::table(table::IAM_KEY).bytes(access_key.as_bytes()).0
 }
 
 /// The last 8 bytes of a key as a number: chunk of `disk_chunk`, `open_chunk`, `missing`; placement of `delete`; disk of `disk`; bucket of `trash`.

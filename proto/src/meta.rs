@@ -3,6 +3,7 @@
 use prost::bytes::Bytes;
 use prost::{Message, Oneof};
 
+use crate::account;
 use crate::chunk::ShardName;
 use crate::members;
 use crate::rows::{
@@ -34,10 +35,13 @@ pub struct Command {
     /// The leader's reading of the cluster clock, by which periods begin and end; 0 below feature level 11.
     #[prost(uint64, tag = "9")]
     pub clock_ms: u64,
+    /// What the gateway has authorized it by.
+    #[prost(message, optional, tag = "6")]
+    pub generations: Option<account::Generations>,
     /// What to do.
     #[prost(
         oneof = "Body",
-        tags = "10,11,12,13,14,15,16,17,18,19,20,21,22,23,24,25,26,27,28,30,31,32,33,34,35,36,37,38,39,40,41,50,51,52,53,54,55,56,60,61,62,63,64,65,66,67,68,69,70,71,72,73,74,75,76,77,80,81,82,90,91,92,93,94,95,96,97,98"
+        tags = "10,11,12,13,14,15,16,17,18,19,20,21,22,23,24,25,26,27,28,30,31,32,33,34,35,36,37,38,39,40,41,50,51,52,53,54,55,56,60,61,62,63,64,65,66,67,68,69,70,71,72,73,74,75,76,77,80,81,82,90,91,92,93,94,95,96,97,98,100,101"
     )]
     pub body: Option<Body>,
 }
@@ -107,6 +111,10 @@ pub enum Body {
     PutAccessKey(PutAccessKey),
     #[prost(message, tag = "41")]
     DeleteAccessKey(DeleteAccessKey),
+    #[prost(message, tag = "100")]
+    ChangeAccount(account::ChangeAccount),
+    #[prost(message, tag = "101")]
+    NoteKeyUse(account::NoteKeyUse),
     #[prost(message, tag = "50")]
     TrashBucket(trash::TrashBucket),
     #[prost(message, tag = "51")]
@@ -554,6 +562,8 @@ pub mod refusal {
     pub const CHUNK: u32 = 12;
     pub const EPOCH: u32 = 13;
     pub const NO_ACCESS_KEY: u32 = 14;
+    /// The account or the bucket settings that the sender went by have changed.
+    pub const OLD_GENERATION: u32 = 60;
     pub const BELOW_FLOOR: u32 = 15;
     pub const OTHER_BODY: u32 = 16;
     pub const TOO_MANY_OUTSTANDING: u32 = 17;

@@ -90,6 +90,8 @@ rules! { Body:
     AbortUpload     => FIRST, MEMBERS, ALWAYS;
     ExpireUpload    => level::UPLOADS_EXPIRE, LEADER, ALWAYS;
     PutAccessKey    => FIRST, GATEWAY, GROWS;
+    ChangeAccount   => level::S3_SETTINGS, GATEWAY, ALWAYS;
+    NoteKeyUse      => level::S3_SETTINGS, GATEWAY, ALWAYS;
     DeleteAccessKey => FIRST, GATEWAY, ALWAYS;
     // Settings, versions and lifecycle. Lifecycle rules and released locks free space, so a full disk takes them.
     ConfigureBucket => level::S3_SETTINGS, GATEWAY, ALWAYS;
@@ -148,6 +150,8 @@ rules! { Ask:
     Transitions       => level::S3_SETTINGS, GATEWAY, ALWAYS;
     // The answers hold sealed secrets.
     AccessKey         => FIRST, GATEWAY, ALWAYS;
+    Account           => level::S3_SETTINGS, GATEWAY, ALWAYS;
+    IamKey            => level::S3_SETTINGS, GATEWAY, ALWAYS;
     AccessKeys        => FIRST, GATEWAY, ALWAYS;
     Chunks            => FIRST, CLIENTS, ALWAYS;
     Disks             => FIRST, CLIENTS, ALWAYS;

@@ -2,6 +2,7 @@
 
 use prost::{Message, Oneof};
 
+use crate::account;
 use crate::chunk::ScrubState;
 use crate::members;
 use crate::meta::ChunkEntry;
@@ -12,8 +13,11 @@ use crate::{bucket, trash, version, volume};
 /// A linearizable read.
 #[derive(Clone, PartialEq, Message)]
 pub struct Query {
-    #[prost(oneof = "Ask", tags = "1,2,3,4,5,6,7,8,9,10,11,12,13,14,15,20,21,22,30,31,32,33,34,40,50,51,52")]
+    #[prost(oneof = "Ask", tags = "1,2,3,4,5,6,7,8,9,10,11,12,13,14,15,20,21,22,30,31,32,33,34,40,50,51,52,55,56")]
     pub ask: Option<Ask>,
+    /// What the gateway has authorized it by.
+    #[prost(message, optional, tag = "59")]
+    pub generations: Option<account::Generations>,
 }
 
 /// What is asked of the state.
@@ -35,6 +39,10 @@ pub enum Ask {
     AccessKey(AskAccessKey),
     #[prost(message, tag = "8")]
     AccessKeys(AskAll),
+    #[prost(message, tag = "55")]
+    Account(account::AskAccount),
+    #[prost(message, tag = "56")]
+    IamKey(AskAccessKey),
     #[prost(message, tag = "9")]
     Chunks(AskChunks),
     #[prost(message, tag = "10")]
@@ -189,6 +197,10 @@ pub struct View {
     pub parts: Vec<ListedPart>,
     #[prost(message, repeated, tag = "12")]
     pub access_keys: Vec<ListedAccessKey>,
+    #[prost(message, optional, tag = "60")]
+    pub account: Option<account::AccountPage>,
+    #[prost(message, optional, tag = "61")]
+    pub iam_key: Option<account::IamKeyRow>,
     #[prost(message, repeated, tag = "13")]
     pub disks: Vec<DiskEntry>,
     #[prost(message, optional, tag = "14")]
@@ -205,6 +217,9 @@ pub struct View {
     /// There is no bucket of the number that was asked for.
     #[prost(bool, tag = "21")]
     pub no_bucket: bool,
+    /// The query named an old generation, and was not answered.
+    #[prost(bool, tag = "62")]
+    pub old_generation: bool,
     /// Volumes in the trash.
     #[prost(message, repeated, tag = "22")]
     pub trashed_volumes: Vec<trash::TrashedVolumeRow>,

@@ -17,6 +17,7 @@ const SECTIONS: &[(&str, &str)] = &[
     ("## Disks and nodes that come and go", include_str!("../src/members.rs")),
     ("## Buckets and volumes in the trash", include_str!("../src/trash.rs")),
     ("## Settings and usage of buckets", include_str!("../src/bucket.rs")),
+    ("## Accounts", include_str!("../src/account.rs")),
     ("## Versions", include_str!("../src/version.rs")),
     ("## Object lock", include_str!("../src/lock.rs")),
     ("## Lifecycle", include_str!("../src/lifecycle.rs")),

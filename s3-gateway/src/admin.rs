@@ -26,8 +26,9 @@ use platform::Platform;
 use platform::connection_limiter::{ConnectionLimiter, Permit};
 use platform::net::{Listener, NetError, Stream};
 
-use crate::auth::{Identity, Payload, Verifier};
+use crate::auth::{Payload, Verifier};
 use crate::errors::{Code, S3Error};
+use crate::identity::sender::Identity;
 
 /// Connections held at once, where there are descriptors for them.
 pub const CONNECTIONS_MAX: usize = 256;

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use platform::tls::ServerTls;
+use access::acl::ObjectOwnership;
+use platform::tls::{ClientTls, ServerTls};
 use serde::Deserialize;
 
 /// Settings of the S3 gateway.
@@ -14,6 +15,18 @@ pub struct Config {
     /// Domains under which `BUCKET.DOMAIN` is a bucket (without port). Default: `localhost`, and
     /// path style always works.
     pub domains: Vec<String>,
+    /// Whether presigned links and POST forms may use Signature Version 2. Default true.
+    pub signature_v2: bool,
+    /// Seconds that temporary credentials last at most, whatever was asked for. Default 604800, a week.
+    pub session_max_s: u64,
+    /// The object ownership of a new bucket whose creator names none. Default `BucketOwnerEnforced`: no ACLs.
+    pub object_ownership: ObjectOwnership,
+    /// Host names, addresses and CIDR ranges that outbound requests may reach although they are private or speak plain
+    /// HTTP. Default: none.
+    pub outbound_allow: Vec<String>,
+    /// The certificate authorities that outbound requests trust.
+    #[serde(skip)]
+    pub outbound_tls: Option<ClientTls>,
     /// Connections held at once; beyond it the one idle longest is closed. Default 4096.
     pub connections_max: usize,
     /// Seconds a client may take for a request's head. Default 20.
@@ -38,6 +51,11 @@ impl Default for Config {
         Config {
             region: "us-east-1".to_owned(),
             domains: vec!["localhost".to_owned()],
+            signature_v2: true,
+            session_max_s: 604_800,
+            object_ownership: ObjectOwnership::default(),
+            outbound_allow: Vec::new(),
+            outbound_tls: None,
             connections_max: 4096,
             header_timeout_s: 20,
             idle_timeout_s: 120,

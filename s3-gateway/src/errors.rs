@@ -46,12 +46,15 @@ codes! {
     BucketNotEmpty 409 "The bucket you tried to delete is not empty";
     EntityTooLarge 400 "Your proposed upload exceeds the maximum allowed size";
     EntityTooSmall 400 "Your proposed upload is smaller than the minimum allowed size";
+    ExpiredToken 400 "The provided token has expired.";
     IllegalLocationConstraintException 400 "The specified location constraint is not valid here.";
     IllegalVersioningConfigurationException 400 "The Versioning element must be specified";
     IncompleteBody 400 "You did not provide the number of bytes specified by the Content-Length HTTP header";
     InternalError 500 "We encountered an internal error. Please try again.";
     InvalidAccessKeyId 403 "The AWS Access Key Id you provided does not exist in our records.";
     InvalidArgument 400 "Invalid Argument";
+    InvalidBucketAclWithObjectOwnership 400 "Bucket cannot have ACLs set with ObjectOwnership's BucketOwnerEnforced \
+        setting";
     InvalidBucketName 400 "The specified bucket is not valid.";
     KeyConflict 409 "The key cannot be a path in this tree bucket.";
     QuotaExceeded 403 "A quota is used up.";
@@ -74,6 +77,7 @@ codes! {
     KeyTooLongError 400 "Your key is too long";
     MalformedACLError 400 "The XML you provided was not well-formed or did not validate against our published schema";
     MalformedPOSTRequest 400 "The body of your POST request is not well-formed multipart/form-data.";
+    MalformedPolicy 400 "Policies must be valid JSON and the first byte must be '{'";
     MalformedTrailerError 400 "The request contained trailing data that was not well-formed or did not conform to our \
         published schema.";
     MalformedXML 400 "The XML you provided was not well-formed or did not validate against our published schema";
@@ -111,8 +115,25 @@ codes! {
     SignatureDoesNotMatch 403 "The request signature we calculated does not match the signature you provided. Check \
         your key and signing method.";
     SlowDown 503 "Please reduce your request rate.";
+    UnresolvableGrantByEmailAddress 400 "The e-mail address you provided does not match any account on record.";
     UserKeyMustBeSpecified 400 "The key of the object must be specified.";
     XAmzContentSHA256Mismatch 400 "The provided 'x-amz-content-sha256' header does not match what was computed.";
+    // Of IAM and STS.
+    ConcurrentModification 409 "The account is being changed by other requests. Please try again.";
+    DeleteConflict 409 "The entity is still in use.";
+    EntityAlreadyExists 409 "The entity already exists.";
+    ExpiredTokenException 400 "The web identity token has expired.";
+    IDPCommunicationError 400 "The identity provider could not be reached.";
+    InvalidAction 400 "The action is not known.";
+    InvalidIdentityToken 400 "The web identity token is not valid.";
+    InvalidInput 400 "A parameter has an invalid value.";
+    LimitExceeded 409 "The request exceeds a quota of the account.";
+    MalformedPolicyDocument 400 "Syntax errors in policy.";
+    MalformedQueryString 400 "The parameters cannot be decoded, or there are too many.";
+    MissingAuthenticationToken 403 "Request is missing Authentication Token";
+    NoSuchEntity 404 "The entity cannot be found.";
+    PackedPolicyTooLarge 400 "The session's policies and tags do not fit into a token.";
+    ValidationError 400 "The request is too long.";
 }
 
 /// An error response.
@@ -189,6 +210,7 @@ impl From<ObjectError> for S3Error {
                 .field("MinSizeAllowed", (5u64 << 20).to_string())
                 .field("PartNumber", number.to_string()),
             ObjectError::PreconditionFailed => simple(Code::PreconditionFailed),
+            ObjectError::Denied => simple(Code::AccessDenied),
             ObjectError::NoSuchAccessKey => simple(Code::InvalidAccessKeyId),
             ObjectError::SlowDown(why) => {
                 tracing::debug!(why, "responded with SlowDown");

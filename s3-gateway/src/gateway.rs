@@ -5,6 +5,7 @@
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
+use access::principal::AccountId;
 use client::object::Objects;
 use client::object::api::BucketInfo;
 use http::HeaderValue;
@@ -22,7 +23,12 @@ use crate::body::payload::{self, Payload};
 use crate::config::Config;
 use crate::dates;
 use crate::errors::{Code, S3Error, S3Result};
+use crate::http::egress::Egress;
+use crate::identity::directory::Directory;
+use crate::identity::issuers::Issuers;
 use crate::metrics::Metrics;
+use crate::rights::grant;
+use crate::rights::right::Need;
 use crate::target::RequestTarget;
 use crate::xml::read::{self, Element, Limits};
 
@@ -44,6 +50,12 @@ pub struct Gateway {
     pub config: Config,
     /// Checks signatures.
     pub verifier: Verifier,
+    /// Accounts, keys and sessions.
+    pub directory: Directory,
+    /// The keys of identity providers.
+    pub issuers: Issuers,
+    /// Held while an account is changed, so that this gateway's requests do not make each other retry.
+    pub iam_changes: tokio::sync::Mutex<()>,
     /// Batches MD5 across the bodies in flight.
     pub md5_queue: Md5Queue,
     /// Its metrics.
@@ -69,8 +81,11 @@ impl Gateway {
         platform.random().fill(&mut random);
         Gateway {
             platform: platform.clone(),
+            directory: Directory::new(&objects, platform.clock()),
+            issuers: Issuers::new(Egress::new(platform, &config), platform.clock()),
+            iam_changes: tokio::sync::Mutex::new(()),
             objects,
-            verifier: Verifier::new(&config.region),
+            verifier: Verifier::of_gateway(&config),
             limiter: ConnectionLimiter::new(config.connections_max),
             stop,
             is_ready: Rc::new(Cell::new(true)),
@@ -145,11 +160,13 @@ pub struct Call {
     /// The gateway it came to.
     pub gateway: Rc<Gateway>,
     /// Head of the request.
-    pub parts: Parts,
+    pub parts: Rc<Parts>,
     /// What it points at.
     pub target: RequestTarget,
     /// The sender.
     pub caller: Authenticated,
+    /// The rights that it needs on its target.
+    pub need: Rc<Need>,
     /// Its body until a handler takes it.
     pub incoming: Option<Incoming>,
     /// Memory set aside for the body.
@@ -157,6 +174,17 @@ pub struct Call {
 }
 
 impl Call {
+    /// A request whose body is not attached yet.
+    pub fn new(gateway: &Rc<Gateway>, parts: Parts, target: RequestTarget, caller: Authenticated, need: Need) -> Call {
+        let (gateway, parts, need) = (gateway.clone(), Rc::new(parts), Rc::new(need));
+        Call { gateway, parts, target, caller, need, incoming: None, reservation: None }
+    }
+
+    /// What it needs, for a handler that finds condition keys in the body before it opens the bucket.
+    pub fn need_mut(&mut self) -> &mut Need {
+        Rc::make_mut(&mut self.need)
+    }
+
     /// A header as text; one that is not text counts as bad.
     pub fn header(&self, name: &'static str) -> S3Result<Option<&str>> {
         crate::headers::text(&self.parts.headers, name)
@@ -173,27 +201,42 @@ impl Call {
         Ok(ObjectKey::new(self.target.key.as_deref().unwrap_or(""))?)
     }
 
-    /// The bucket, if the caller may touch it and the expected owner is right.
+    /// The bucket, if the caller has the rights that the operation needs and the expected owner is right.
     pub async fn bucket(&self) -> S3Result<BucketInfo> {
-        let expected = self.header("x-amz-expected-bucket-owner")?;
-        self.open_bucket(&self.bucket_name()?, expected).await
+        grant::open(self, self.own_bucket().await?, self.need.clone()).await
+    }
+
+    /// The same with its settings and the caller's rights as they are now, for answers that need no other query.
+    pub async fn fresh_bucket(&self) -> S3Result<BucketInfo> {
+        match grant::open_current(self, self.own_bucket().await?, self.need.clone()).await {
+            // The cached bucket is gone, and another may have its name.
+            Err(error) if error.code == Code::NoSuchBucket => {
+                grant::open_current(self, self.own_bucket().await?, self.need.clone()).await
+            }
+            bucket => bucket,
+        }
     }
 
     /// Any bucket (of a copy's source, say), under the same rules.
-    pub async fn open_bucket(&self, name: &BucketName, expected_owner: Option<&str>) -> S3Result<BucketInfo> {
-        let bucket = self.gateway.objects.bucket(name).await?;
-        let identity = &self.caller.identity;
-        let may = identity.is_root || bucket.owner == identity.user;
-        if !may || expected_owner.is_some_and(|owner| owner != bucket.owner) {
-            return Err(Code::AccessDenied.into());
-        }
-        Ok(bucket)
+    pub async fn open_bucket(
+        &self,
+        name: &BucketName,
+        expected_owner: Option<&str>,
+        need: Need,
+    ) -> S3Result<BucketInfo> {
+        grant::open(self, self.find_bucket(name, expected_owner).await?, Rc::new(need)).await
     }
 
-    /// The bucket with its settings as they are now, for answers that consist of them.
-    pub async fn fresh_bucket(&self) -> S3Result<BucketInfo> {
-        self.gateway.objects.forget_bucket(self.bucket_name()?.as_str());
-        self.bucket().await
+    async fn own_bucket(&self) -> S3Result<BucketInfo> {
+        self.find_bucket(&self.bucket_name()?, self.header("x-amz-expected-bucket-owner")?).await
+    }
+
+    /// The owner may be expected by its account's name or id.
+    async fn find_bucket(&self, name: &BucketName, expected_owner: Option<&str>) -> S3Result<BucketInfo> {
+        let bucket = self.gateway.objects.bucket(name).await?;
+        let is_owner =
+            |owner: &str| owner == bucket.owner || AccountId::parse(owner) == Some(AccountId::of(&bucket.owner));
+        if expected_owner.is_none_or(is_owner) { Ok(bucket) } else { Err(Code::AccessDenied.into()) }
     }
 
     /// Takes the body as a document with this root element.

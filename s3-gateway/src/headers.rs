@@ -29,7 +29,6 @@ const STORED: [&str; 6] =
 /// Prefixes of headers that request unimplemented features.
 const UNIMPLEMENTED: &[&str] = &[
     "x-amz-copy-source-server-side-encryption",
-    "x-amz-grant-",
     "x-amz-website-redirect-location",
     "x-amz-write-offset-bytes",
     "x-amz-rename-source",
@@ -39,17 +38,6 @@ const UNIMPLEMENTED: &[&str] = &[
     "x-amz-fwd-",
     "x-amz-restore",
     "x-amz-snowball",
-];
-
-const CANNED_ACLS: [&str; 8] = [
-    "private",
-    "public-read",
-    "public-read-write",
-    "authenticated-read",
-    "aws-exec-read",
-    "bucket-owner-read",
-    "bucket-owner-full-control",
-    "log-delivery-write",
 ];
 
 /// The delimiters of an RFC 2047 encoded word with UTF-8 in base64.
@@ -74,11 +62,9 @@ pub fn refuse_unimplemented(headers: &HeaderMap) -> S3Result<()> {
         }
         let Some(value) = headers.get(name).and_then(|value| value.to_str().ok()) else { continue };
         match name {
-            "x-amz-acl" => match value {
-                "" | "private" | "bucket-owner-full-control" => {}
-                known if CANNED_ACLS.contains(&known) => return Err(Code::AccessControlListNotSupported.into()),
-                _ => return Err(invalid_argument(name, value, "The canned ACL you provided is not valid")),
-            },
+            "x-amz-acl" if !value.is_empty() && access::acl::Acl::canned(value, "", "").is_none() => {
+                return Err(invalid_argument(name, value, "The canned ACL you provided is not valid"));
+            }
             "x-amz-storage-class" => match value {
                 known if proto::class::NAMES.contains(&known) => {}
                 _ => return Err(S3Error::from(Code::InvalidStorageClass).field("StorageClassRequested", value)),
@@ -88,8 +74,6 @@ pub fn refuse_unimplemented(headers: &HeaderMap) -> S3Result<()> {
                 "COPY" | "REPLACE" => {}
                 _ => return Err(invalid_argument(name, value, "Unknown tagging directive.")),
             },
-
-            "x-amz-object-ownership" if value != "BucketOwnerEnforced" => return Err(header_not_implemented(name)),
             _ => {}
         }
     }
@@ -140,7 +124,7 @@ const OF_SIGNATURE: [&str; 8] =
 /// # Errors
 /// A parameter is not a valid header.
 pub fn take_from_query(headers: &mut HeaderMap, query: &Query) -> S3Result<()> {
-    if !query.has("X-Amz-Signature") {
+    if !query.has("X-Amz-Signature") && !query.has("Signature") {
         return Ok(());
     }
     for (name, value) in query.pairs() {
@@ -334,7 +318,6 @@ mod tests {
             ("x-amz-object-lock-mode", "COMPLIANCE"),
             ("x-amz-tagging", "a=b"),
             ("x-amz-website-redirect-location", "/x"),
-            ("x-amz-grant-read", "id=1"),
             ("x-amz-bucket-object-lock-enabled", "true"),
         ] {
             let refused = refuse_unimplemented(&headers(&[(name, value)])).map_err(|error| error.code);
@@ -342,7 +325,6 @@ mod tests {
         }
         // With error codes that clients do not retry.
         for (name, value, code) in [
-            ("x-amz-acl", "public-read", Code::AccessControlListNotSupported),
             ("x-amz-acl", "mine", Code::InvalidArgument),
             ("x-amz-storage-class", "GLACIER", Code::InvalidStorageClass),
         ] {

@@ -17,7 +17,10 @@ pub mod gateway;
 
 pub mod auth;
 pub mod body;
+pub mod iam;
+pub mod identity;
 pub mod operations;
+pub mod rights;
 
 pub mod conditions;
 pub mod encryption;

@@ -48,6 +48,11 @@ impl RequestTarget {
         if self.is_in_host { format!("{scheme}://{host}/{key}") } else { format!("{scheme}://{host}/{bucket}/{key}") }
     }
 
+    /// The bucket, if the host names it.
+    pub fn bucket_in_host(&self) -> Option<&str> {
+        self.bucket.as_deref().filter(|_| self.is_in_host)
+    }
+
     /// `/bucket/key`, for error documents.
     pub fn resource(&self) -> String {
         match (&self.bucket, &self.key) {

@@ -31,6 +31,10 @@ const SECTIONS: [(&str, &[&str]); 2] = [
         &[
             "region",
             "domains",
+            "signature_v2",
+            "session_max_s",
+            "object_ownership",
+            "outbound_allow",
             "connections_max",
             "header_timeout_s",
             "idle_timeout_s",

@@ -26,16 +26,19 @@ pub mod durability;
 mod fs;
 pub mod fsck;
 mod fsck_trees;
+pub mod iam;
 pub mod key;
 mod mount;
 pub mod node;
 pub mod plan;
+pub mod policy;
 pub mod safety;
 pub mod status;
 mod task;
 pub mod trash;
 mod tree_limit;
 mod usage;
+pub mod user;
 pub mod volume;
 mod volume_attach;
 mod volume_image;
@@ -120,6 +123,8 @@ fn run(command: Command) -> Result<(), Failure> {
         Command::Class(command) => with_platform(|platform| class::run(platform, command)),
         Command::Mount(args) => mount::run(&args),
         Command::Fs(command) => with_platform(|platform| fs::run(platform, command)),
+        Command::User(command) => with_platform(|platform| user::run(platform, command)),
+        Command::Policy(command) => with_platform(|platform| policy::run(platform, command)),
         Command::Key(command) => with_platform(|platform| key::run(platform, command)),
         Command::Cluster(command) => with_platform(|platform| cluster::run(platform, command)),
         Command::Config(ConfigCommand::Check { file, output }) => config::check(file, output),

@@ -10,14 +10,7 @@ use s3_gateway::http::client::Connection;
 
 use super::failure::Failure;
 use crate::args::Access;
-
-/// Where Linux distributions keep the authorities that a machine trusts.
-const SYSTEM_ROOTS: [&str; 4] = [
-    "/etc/ssl/certs/ca-certificates.crt",
-    "/etc/pki/tls/certs/ca-bundle.crt",
-    "/etc/ssl/ca-bundle.pem",
-    "/etc/ssl/cert.pem",
-];
+use crate::node::system_roots::system_roots;
 
 /// An endpoint.
 pub struct S3Endpoint {
@@ -109,11 +102,8 @@ fn is_loopback(host: &str) -> bool {
 /// The certificates of `--ca-file`, or else those that this machine trusts and the one `shown` by the server.
 fn trust(access: &Access, shown: Option<&str>) -> Result<ClientTls, Failure> {
     let Some(path) = &access.ca_file else {
-        let system = std::env::var_os("SSL_CERT_FILE").map(std::path::PathBuf::from);
-        let mut files = system.into_iter().chain(SYSTEM_ROOTS.iter().map(std::path::PathBuf::from));
-        let roots = files.find_map(|file| std::fs::read(file).ok()).unwrap_or_default();
         let shown = shown.and_then(|hex| crypto::hash::hex_decode(hex)?.try_into().ok());
-        return ClientTls::with_system_roots(&roots, shown)
+        return ClientTls::with_system_roots(&system_roots(), shown)
             .map_err(|error| Failure::caused("cannot speak TLS", &error));
     };
     let pem =

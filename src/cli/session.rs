@@ -117,7 +117,7 @@ impl S3 {
     /// Sends a request and waits for the response head. The returned connection is busy until the body is read.
     pub async fn send(&self, call: &Call<'_>, body: RequestBody) -> Result<(ClientResponse, Connection), Failure> {
         let payload_hash = match &body {
-            RequestBody::Whole(bytes) if bytes.len() <= 64 << 10 => hex_encode(&sha256(bytes)),
+            RequestBody::Whole(bytes) if bytes.len() <= 64 << 10 || call.path.is_empty() => hex_encode(&sha256(bytes)),
             RequestBody::Whole(_) | RequestBody::Channel { .. } => UNSIGNED_PAYLOAD.to_owned(),
         };
         let path = format!("/{}", uri::encode_path(call.path));
@@ -192,6 +192,10 @@ impl S3 {
             whole.extend_from_slice(&piece);
         }
         let document = read::parse(&whole, &DOCUMENT).unwrap_or_default();
+        if let Some(error) = document.child("Error") {
+            let [code, message] = ["Code", "Message"].map(|name| error.child_text(name).unwrap_or(""));
+            return Failure::refused("IAM", status, code, message);
+        }
         let text = |name: &str| document.child_text(name).unwrap_or("").to_owned();
         // A HEAD is answered without a document.
         let (code, message) = match (text("Code"), status) {

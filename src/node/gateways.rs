@@ -148,6 +148,7 @@ pub fn spawn_s3(
     stop: &Stop,
 ) -> Rc<Gateway> {
     config.memory_budget_bytes = config.memory_budget_bytes.or(Some(memory::shares().bodies));
+    config.outbound_tls = platform::tls::ClientTls::with_system_roots(&super::system_roots::system_roots(), None).ok();
     let gateway = Rc::new(Gateway::new(platform, objects.clone(), config, stop.clone()));
     let served = gateway.clone();
     platform.tasks().spawn(async move {

@@ -33,6 +33,7 @@ pub mod admin;
 pub mod gateways;
 pub mod hosts;
 pub mod survival;
+pub mod system_roots;
 
 // Resource limits.
 pub mod descriptors;

@@ -40,8 +40,9 @@ def test_requested_ownership_is_reported(s3):
     rules = s3.get_bucket_ownership_controls(Bucket="enforced")["OwnershipControls"]["Rules"]
     assert rules == [{"ObjectOwnership": "BucketOwnerEnforced"}]
     s3.put_bucket_ownership_controls(Bucket="enforced", OwnershipControls={"Rules": rules})
-    with pytest.raises(s3.exceptions.ClientError, match="ObjectWriter is not implemented"):
-        s3.put_bucket_ownership_controls(Bucket="enforced", OwnershipControls={"Rules": [{"ObjectOwnership": "ObjectWriter"}]})
+    changed = {"Rules": [{"ObjectOwnership": "ObjectWriter"}]}
+    s3.put_bucket_ownership_controls(Bucket="enforced", OwnershipControls=changed)
+    assert s3.get_bucket_ownership_controls(Bucket="enforced")["OwnershipControls"] == changed
     s3.delete_bucket(Bucket="enforced")
 
 

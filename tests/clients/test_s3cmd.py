@@ -67,11 +67,10 @@ def test_buckets(s3cmd, bucket):
     assert name not in s3cmd("ls").decode()
 
 
-def test_its_presigned_urls_are_of_signature_2_and_refused(s3cmd, bucket, make_file):
-    # `s3cmd signurl` knows only SigV2, which rests on SHA-1 and is refused by design.
+def test_its_presigned_urls_of_signature_2_work(s3cmd, bucket, make_file):
     path = make_file("p", 5000)
     s3cmd("put", path, f"s3://{bucket}/p")
     url = s3cmd("signurl", f"s3://{bucket}/p", "+60").decode().strip()
     answer = requests.get(url, proxies={"http": None})
-    assert answer.status_code in (400, 403)
-    assert path.read_bytes() not in answer.content
+    assert answer.status_code == 200
+    assert path.read_bytes() == answer.content

@@ -25,13 +25,9 @@ fn sealing_key(objects: &Objects) -> [u8; 32] {
 
 fn unseal(objects: &Objects, access_key: &str, row: &AccessKeyRow) -> Result<AccessKey, ObjectError> {
     let damaged = || ObjectError::Damaged(format!("secret of {access_key} cannot be opened"));
-    let (nonce, sealed) = row.sealed_secret.split_first_chunk::<12>().ok_or_else(damaged)?;
-    let opened =
-        crypto::seal::open(&sealing_key(objects), *nonce, access_key.as_bytes(), sealed).map_err(|_| damaged())?;
-    let secret = String::from_utf8(opened.expose().clone()).map_err(|_| damaged())?;
     Ok(AccessKey {
         access_key: access_key.to_owned(),
-        secret_key: Secret::new(secret),
+        secret_key: objects.open_secret(access_key, &row.sealed_secret).ok_or_else(damaged)?,
         user: row.user.clone(),
         is_root: row.is_root,
         created_ms: row.created_ms,
@@ -39,6 +35,20 @@ fn unseal(objects: &Objects, access_key: &str, row: &AccessKeyRow) -> Result<Acc
 }
 
 impl Objects {
+    /// Encrypts a secret so that every gateway of the cluster can open it, given the same `context`.
+    pub fn seal_secret(&self, context: &str, secret: &[u8]) -> Vec<u8> {
+        let mut nonce = [0; 12];
+        self.0.meta.platform().random().fill(&mut nonce);
+        [&nonce[..], &crypto::seal::seal(&sealing_key(self), nonce, context.as_bytes(), secret)].concat()
+    }
+
+    /// Opens what [`Objects::seal_secret`] made of a text.
+    pub fn open_secret(&self, context: &str, sealed: &[u8]) -> Option<Secret<String>> {
+        let (nonce, sealed) = sealed.split_first_chunk::<12>()?;
+        let opened = crypto::seal::open(&sealing_key(self), *nonce, context.as_bytes(), sealed).ok()?;
+        String::from_utf8(opened.expose().clone()).ok().map(Secret::new)
+    }
+
     /// Looks an access key up (cached for a few seconds); `None` if there is none.
     ///
     /// # Errors
@@ -108,21 +118,14 @@ impl Objects {
 
     async fn make_key(&self, user: &str, is_root: bool, given: Option<(&str, &str)>) -> Result<AccessKey, ObjectError> {
         let random = self.0.meta.platform().random();
-        let (mut id, mut secret, mut nonce) = ([0; 15], [0; 30], [0; 12]);
+        let (mut id, mut secret) = ([0; 15], [0; 30]);
         random.fill(&mut id);
         random.fill(&mut secret);
-        random.fill(&mut nonce);
         let (access_key, secret_key) = match given {
             Some((access_key, secret_key)) => (access_key.to_owned(), secret_key.to_owned()),
             None => (make_access_key(&id), make_secret_key(&secret)),
         };
-        let mut sealed_secret = nonce.to_vec();
-        sealed_secret.extend(crypto::seal::seal(
-            &sealing_key(self),
-            nonce,
-            access_key.as_bytes(),
-            secret_key.as_bytes(),
-        ));
+        let sealed_secret = self.seal_secret(&access_key, secret_key.as_bytes());
         let row =
             AccessKeyRow { user: user.to_owned(), sealed_secret: Bytes::from(sealed_secret), is_root, created_ms: 0 };
         let body =

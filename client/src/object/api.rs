@@ -8,6 +8,7 @@ use proto::rows::Versioning;
 use proto::version::VersionRef;
 use thiserror::Error;
 
+use super::authorizer::Authorization;
 use super::settings::BucketSettings;
 
 /// What a caller can do about a failed object operation. Gateways map it in one table.
@@ -57,6 +58,9 @@ pub enum ObjectError {
     /// No such access key or user.
     #[error("no such key or user")]
     NoSuchAccessKey,
+    /// The request is not allowed, or no longer.
+    #[error("access denied")]
+    Denied,
     /// Overload or a memory budget: retry later.
     #[error("overloaded, retry later: {0}")]
     SlowDown(String),
@@ -123,6 +127,8 @@ pub struct BucketInfo {
     pub has_lock: bool,
     /// Its settings. Only a lookup by name fills them.
     pub settings: BucketSettings,
+    /// The rights of the request that has looked it up.
+    pub authorization: Authorization,
 }
 
 /// Space used by the unfinished uploads of a bucket.

@@ -4,10 +4,13 @@
 //! writer leaves bytes that are reclaimed later. Conditions are decided where the command is applied.
 
 mod access;
+pub mod accounts;
 pub mod api;
+pub mod authorizer;
 pub mod body;
 mod classes;
 mod convert;
+mod generations;
 mod multipart;
 pub mod reader;
 pub mod settings;
@@ -285,7 +288,7 @@ impl Objects {
     /// A command about a bucket. Evicts the bucket from the cache if it no longer exists.
     async fn command_in(&self, bucket: &BucketInfo, body: CommandBody) -> Result<Box<Outcome>, ObjectError> {
         self.needs_level(body.rule().level, "such request").await?;
-        let outcome = self.0.meta.command(partition_of(bucket.id), body).await.map_err(ObjectError::from);
+        let outcome = self.authorized_command(bucket, body).await;
         if matches!(outcome, Err(ObjectError::NoSuchBucket)) {
             self.forget_bucket(&bucket.name);
         }
@@ -294,7 +297,7 @@ impl Objects {
 
     /// A query about a bucket. Evicts the bucket from the cache if it no longer exists.
     async fn query_in(&self, bucket: &BucketInfo, ask: Ask) -> Result<Box<View>, ObjectError> {
-        let view = self.0.meta.query(ask).await?;
+        let view = self.authorized_query(bucket, ask).await?;
         if view.no_bucket {
             self.forget_bucket(&bucket.name);
             return Err(ObjectError::NoSuchBucket);
@@ -353,6 +356,9 @@ impl Objects {
     ) -> Result<ObjectInfo, ObjectError> {
         let ask = Ask::Object(AskObject { bucket: bucket.id, key: key.as_str().to_owned(), version });
         let view = self.query_in(bucket, ask).await?;
+        if view.object.as_ref().is_none_or(|row| row.delete_marker) {
+            bucket.authorization.admit(None)?;
+        }
         let is_named = version.is_some() && bucket.versioning != Versioning::Unversioned;
         let row = view.object.ok_or(if is_named { ObjectError::NoSuchVersion } else { ObjectError::NoSuchKey })?;
         if row.delete_marker {
@@ -366,7 +372,9 @@ impl Objects {
         };
         let body =
             body.ok_or_else(|| ObjectError::Damaged(format!("extents of {key} do not add up to {} bytes", row.size)))?;
-        Ok(info_of(bucket, key.as_str(), row, body))
+        let object = info_of(bucket, key.as_str(), row, body);
+        bucket.authorization.admit(Some(&object.meta))?;
+        Ok(object)
     }
 
     /// Starts reading `range` (bytes, end exclusive, inside the object) of an object.
@@ -431,7 +439,7 @@ impl Objects {
         Ok(self.0.meta.query(Ask::Cluster(AskAll {})).await?.cluster.unwrap_or_default())
     }
 
-    async fn has_level(&self, level: u64) -> Result<bool, ObjectError> {
+    pub async fn has_level(&self, level: u64) -> Result<bool, ObjectError> {
         if self.0.level.get() < level {
             self.0.level.set(self.cluster().await?.feature_level);
         }

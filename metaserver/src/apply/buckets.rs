@@ -140,7 +140,7 @@ pub(super) fn put_access_key(txn: &mut Txn<'_>, env: &Env, body: &PutAccessKey) 
             }
         }
     }
-    if txn.get::<AccessKeyRow>(&key)?.is_some() {
+    if super::accounts::is_key_taken(txn, &body.access_key)? {
         return refuse(refusal::EXISTS, "access key exists");
     }
     txn.put(key, &AccessKeyRow { created_ms: env.now_ms, ..body.row.clone() });

@@ -5,6 +5,7 @@
 //! recognised by the hash of its body. A retry returns the first outcome; a command below the floor, or of an unknown
 //! or ended session, is refused.
 
+pub(crate) mod accounts;
 mod bucket_rows;
 pub(crate) mod buckets;
 pub(crate) mod chunks;
@@ -119,7 +120,8 @@ fn once(txn: &mut Txn<'_>, env: &Env, command: &Command) -> Applied {
 /// The hash of what a command does: its body and partition, not its time. Nor a volume's key: each leader that is
 /// asked draws another one, and a command that is sent again is still the same.
 fn body_hash(command: &Command) -> u64 {
-    let mut bare = Command { session: 0, sequence: 0, floor: 0, now_ms: 0, clock_ms: 0, ..command.clone() };
+    let mut bare =
+        Command { session: 0, sequence: 0, floor: 0, now_ms: 0, clock_ms: 0, generations: None, ..command.clone() };
     if let Some(Body::CreateVolume(CreateVolume { encryption: Some(encryption), .. })) = &mut bare.body {
         *encryption = Encryption { suite: encryption.suite, ..Encryption::default() };
     }
@@ -138,6 +140,10 @@ fn run(txn: &mut Txn<'_>, env: &Env, command: &Command) -> Applied {
         return refuse(refusal::MALFORMED, "no such partition");
     }
     let env = &Env { level: cluster.feature_level, ..*env };
+    // Older replicas do not know the field.
+    if env.level >= proto::level::S3_SETTINGS && !accounts::are_current(txn, command.generations.as_ref())? {
+        return refuse(refusal::OLD_GENERATION, "the bucket's settings or the account have changed");
+    }
     match body {
         Body::InitCluster(_) => refuse(refusal::MALFORMED, "unreachable"),
         Body::RegisterSession(body) => disks::register_session(txn, body),
@@ -169,6 +175,8 @@ fn run(txn: &mut Txn<'_>, env: &Env, command: &Command) -> Applied {
         Body::ExpireUpload(body) => uploads::expire(txn, env, body),
         Body::MoveExtents(body) => references::move_extents(txn, env, body),
         Body::PutAccessKey(body) => buckets::put_access_key(txn, env, body),
+        Body::ChangeAccount(body) => accounts::change(txn, body),
+        Body::NoteKeyUse(body) => accounts::note_key_use(txn, env, body),
         Body::DeleteAccessKey(body) => buckets::delete_access_key(txn, body),
         Body::ConfigureBucket(body) => buckets::configure(txn, env, body),
         Body::CopyObject(body) => objects::copy(txn, env, body),

@@ -34,6 +34,8 @@ pub mod prost_free {
     }
 
     rows!(
+        proto::account::AccountRow,
+        proto::account::IamKeyRow,
         proto::bucket::UsageRow,
         proto::lifecycle::Lifecycle,
         proto::lifecycle::LifecycleScanRow,

@@ -34,6 +34,7 @@ pub(super) fn is_hot(key: &[u8]) -> bool {
             &(table::CLUSTER
                 | table::COUNTER
                 | table::SESSION
+                | table::ACCOUNT
                 | table::DISK
                 | table::CHUNK
                 | table::BUCKET

@@ -54,33 +54,51 @@ pub struct Authorization {
     pub payload_hash: String,
     /// An unsigned `x-amz-content-sha256` header on a presigned request. The body must match it too.
     pub added_hash: Option<String>,
+    /// The session token of a temporary key.
+    pub token: Option<String>,
+}
+
+/// What a request must be signed for.
+#[derive(Clone, Copy)]
+pub enum Endpoint<'a> {
+    /// S3 in this region.
+    S3 { region: &'a str },
+    /// IAM or STS, which are global. The signature covers the body, whose SHA-256 is given in hex.
+    Query { body_hash: &'a str },
 }
 
 /// The only header that a presigned request may add unsigned, because it only adds a check.
 const PAYLOAD_HASH: &str = "x-amz-content-sha256";
 
 /// Reads the authorization of a request.
-pub fn read(parts: &Parts, region: &str) -> S3Result<Authorization> {
+pub fn read(parts: &Parts, endpoint: Endpoint<'_>) -> S3Result<Authorization> {
     let query = Query::parse(parts.uri.query().unwrap_or("")).ok_or(Code::InvalidURI)?;
     for name in ["host", "authorization", "x-amz-date", "x-amz-content-sha256"] {
         if parts.headers.get_all(name).iter().nth(1).is_some() {
             return Err(invalid_argument(name, "", "This header must not be repeated"));
         }
     }
-    refuse_session_tokens(parts, &query)?;
     let authorization = text_header(&parts.headers, "authorization")?.filter(|value| !value.trim().is_empty());
-    let in_query = QUERY_NAMES[..3].iter().any(|name| query.has(name)) || query.has("Signature");
-    match (authorization, in_query) {
+    match (authorization, is_presigned(&query)) {
         (Some(_), true) => Err(invalid_argument(
             "Authorization",
             "",
             "Only one auth mechanism allowed; only the X-Amz-Algorithm query parameter, Signature query string \
              parameter or the Authorization header should be specified",
         )),
-        (Some(value), false) => from_header(&value, &parts.headers, region),
-        (None, true) => from_query(&query, &parts.headers, region),
+        (Some(value), false) => from_header(&value, &parts.headers, endpoint),
+        (None, true) => from_query(&query, &parts.headers, endpoint),
         (None, false) => Err(Code::AccessDenied.into()),
     }
+}
+
+/// Whether a request carries no credentials at all.
+pub(super) fn is_anonymous(parts: &Parts, query: &Query) -> bool {
+    !parts.headers.contains_key(http::header::AUTHORIZATION) && !is_presigned(query) && !query.has("AWSAccessKeyId")
+}
+
+fn is_presigned(query: &Query) -> bool {
+    QUERY_NAMES[..3].iter().any(|name| query.has(name)) || query.has("Signature")
 }
 
 impl Authorization {
@@ -153,7 +171,7 @@ impl Authorization {
     }
 }
 
-fn from_header(value: &str, headers: &HeaderMap, region: &str) -> S3Result<Authorization> {
+fn from_header(value: &str, headers: &HeaderMap, endpoint: Endpoint<'_>) -> S3Result<Authorization> {
     let malformed = |why: &str| {
         S3Error::new(Code::AuthorizationHeaderMalformed, format!("The authorization header is malformed; {why}"))
     };
@@ -179,11 +197,14 @@ fn from_header(value: &str, headers: &HeaderMap, region: &str) -> S3Result<Autho
     let signed = signed.ok_or_else(|| malformed("missing SignedHeaders."))?;
     let signature = signature.ok_or_else(|| malformed("missing Signature."))?;
     let (amz_date, signed_ms) = header_date(headers)?;
-    let payload_hash = text_header(headers, "x-amz-content-sha256")?.ok_or_else(|| {
-        S3Error::new(Code::InvalidRequest, "Missing required header for this request: x-amz-content-sha256")
-    })?;
+    let payload_hash = match endpoint {
+        Endpoint::Query { body_hash } => body_hash.to_owned(),
+        Endpoint::S3 { .. } => text_header(headers, "x-amz-content-sha256")?.ok_or_else(|| {
+            S3Error::new(Code::InvalidRequest, "Missing required header for this request: x-amz-content-sha256")
+        })?,
+    };
     let wrong = |why: String| malformed(&why);
-    let scope = Scope::read(&credential, region, &wrong)?;
+    let scope = Scope::read(&credential, endpoint, &wrong)?;
     let signed_headers = header_names(&signed).ok_or_else(|| malformed("SignedHeaders is not valid."))?;
     Ok(Authorization {
         carrier: SignatureLocation::Header,
@@ -198,13 +219,14 @@ fn from_header(value: &str, headers: &HeaderMap, region: &str) -> S3Result<Autho
         expires_s: None,
         payload_hash: payload_hash.trim().to_owned(),
         added_hash: None,
+        token: text_header(headers, "x-amz-security-token")?,
     })
 }
 
-fn from_query(query: &Query, headers: &HeaderMap, region: &str) -> S3Result<Authorization> {
+fn from_query(query: &Query, headers: &HeaderMap, endpoint: Endpoint<'_>) -> S3Result<Authorization> {
     let malformed = |why: &str| S3Error::new(Code::AuthorizationQueryParametersError, why.to_owned());
     if query.has("Signature") && !query.has("X-Amz-Signature") {
-        return Err(other_mechanism("AWS query:signature"));
+        return Err(version_2_refused());
     }
     let value = |name: &str| match query.count(name) {
         1 => Ok(query.get(name).unwrap_or("").to_owned()),
@@ -236,7 +258,7 @@ fn from_query(query: &Query, headers: &HeaderMap, region: &str) -> S3Result<Auth
         _ => {}
     }
     let wrong = |why: String| malformed(&format!("Error parsing the X-Amz-Credential parameter; {why}"));
-    let scope = Scope::read(&value("X-Amz-Credential")?, region, &wrong)?;
+    let scope = Scope::read(&value("X-Amz-Credential")?, endpoint, &wrong)?;
     let signed = value("X-Amz-SignedHeaders")?;
     let signed_headers = header_names(&signed).ok_or_else(|| malformed("X-Amz-SignedHeaders is not valid."))?;
     let in_header = text_header(headers, PAYLOAD_HASH)?;
@@ -245,7 +267,10 @@ fn from_query(query: &Query, headers: &HeaderMap, region: &str) -> S3Result<Auth
         false => (None, in_header),
     };
     let in_query = || query.get("X-Amz-Content-Sha256").unwrap_or(UNSIGNED_PAYLOAD).to_owned();
-    let payload_hash = in_header.unwrap_or_else(in_query);
+    let payload_hash = match endpoint {
+        Endpoint::Query { body_hash } => body_hash.to_owned(),
+        Endpoint::S3 { .. } => in_header.unwrap_or_else(in_query),
+    };
     Ok(Authorization {
         carrier: SignatureLocation::Query,
         access_key: scope.access_key,
@@ -259,6 +284,7 @@ fn from_query(query: &Query, headers: &HeaderMap, region: &str) -> S3Result<Auth
         expires_s: u64::try_from(expires).ok(),
         payload_hash,
         added_hash,
+        token: query.get("X-Amz-Security-Token").map(str::to_owned).or(text_header(headers, "x-amz-security-token")?),
     })
 }
 
@@ -270,7 +296,7 @@ pub(super) struct Scope {
 }
 
 impl Scope {
-    pub fn read(credential: &str, region: &str, wrong: &dyn Fn(String) -> S3Error) -> S3Result<Scope> {
+    pub fn read(credential: &str, endpoint: Endpoint<'_>, wrong: &dyn Fn(String) -> S3Error) -> S3Result<Scope> {
         // The key itself may contain slashes, so the scope is taken from the end.
         let mut pieces = credential.rsplitn(5, '/');
         let (Some(end), Some(service), Some(scope_region), Some(date), Some(access_key)) =
@@ -284,10 +310,12 @@ impl Scope {
         if end != "aws4_request" {
             return Err(wrong(format!("incorrect terminal \"{end}\". This endpoint uses \"aws4_request\".")));
         }
-        if service != "s3" {
+        if !matches!((service, endpoint), ("s3", _) | ("iam" | "sts", Endpoint::Query { .. })) {
             return Err(wrong(format!("incorrect service \"{service}\". This endpoint belongs to \"s3\".")));
         }
-        if scope_region != region {
+        if let Endpoint::S3 { region } = endpoint
+            && scope_region != region
+        {
             let why = format!("the region '{scope_region}' is wrong; expecting '{region}'");
             // Clients that are discovering a bucket's region retry with the one in this header.
             return Err(wrong(why).field("Region", region).header("x-amz-bucket-region", region));
@@ -325,20 +353,18 @@ fn header_date(headers: &HeaderMap) -> S3Result<(String, u64)> {
     Ok((dates::amz_date(ms), ms))
 }
 
-fn other_mechanism(value: &str) -> S3Error {
-    if value.starts_with("AWS ") && value.contains(':') || value.starts_with("AWS query") {
-        return S3Error::new(
-            Code::InvalidRequest,
-            "The authorization mechanism you have provided is not supported. Please use AWS4-HMAC-SHA256.",
-        );
-    }
-    invalid_argument("Authorization", "", "Unsupported Authorization Type")
+pub(super) fn version_2_refused() -> S3Error {
+    S3Error::new(
+        Code::InvalidRequest,
+        "The authorization mechanism you have provided is not supported. Please use AWS4-HMAC-SHA256.",
+    )
 }
 
-/// Temporary credentials are not given out here, so a token is always a mistake.
-fn refuse_session_tokens(parts: &Parts, query: &Query) -> S3Result<()> {
-    let header = parts.headers.contains_key("x-amz-security-token");
-    if header || query.has("X-Amz-Security-Token") { Err(Code::InvalidToken.into()) } else { Ok(()) }
+fn other_mechanism(value: &str) -> S3Error {
+    if value.starts_with("AWS ") && value.contains(':') {
+        return version_2_refused();
+    }
+    invalid_argument("Authorization", "", "Unsupported Authorization Type")
 }
 
 fn text_header(headers: &HeaderMap, name: &'static str) -> S3Result<Option<String>> {

@@ -6,52 +6,56 @@
 use std::cell::RefCell;
 use std::num::NonZeroUsize;
 
-use client::object::api::AccessKey;
 use crypto::hash::{constant_time_eq, hmac_sha256};
 use crypto::secret::Secret;
 use lru::LruCache;
 
+use crate::identity::sender::Credential;
+
 const ENTRIES_MAX: NonZeroUsize = NonZeroUsize::new(4_096).unwrap();
 
 struct Entry {
-    date: String,
+    scope: String,
     secret: Secret<String>,
     key: Secret<[u8; 32]>,
 }
 
-/// The cache, for one region.
+/// The cache.
 pub struct SigningKeys {
-    region: String,
     entries: RefCell<LruCache<String, Entry>>,
 }
 
-impl SigningKeys {
-    /// Empty.
-    pub fn new(region: &str) -> SigningKeys {
-        SigningKeys { region: region.to_owned(), entries: RefCell::new(LruCache::new(ENTRIES_MAX)) }
+impl Default for SigningKeys {
+    fn default() -> SigningKeys {
+        SigningKeys { entries: RefCell::new(LruCache::new(ENTRIES_MAX)) }
     }
+}
 
-    /// The signing key of `key` on `date` (`20260131`).
-    pub fn derive(&self, key: &AccessKey, date: &str) -> Secret<[u8; 32]> {
+impl SigningKeys {
+    /// The signing key for `scope` (`20260131/us-east-1/s3/aws4_request`).
+    pub fn derive(&self, Credential { identity, secret }: &Credential, scope: &str) -> Secret<[u8; 32]> {
         let mut entries = self.entries.borrow_mut();
-        if let Some(entry) = entries.get(&key.access_key) {
-            let same = constant_time_eq(entry.secret.expose().as_bytes(), key.secret_key.expose().as_bytes());
-            if same && entry.date == date {
+        if let Some(entry) = entries.get(&identity.access_key) {
+            let same = constant_time_eq(entry.secret.expose().as_bytes(), secret.expose().as_bytes());
+            if same && entry.scope == scope {
                 return entry.key.clone();
             }
         }
-        let derived = Secret::new(signing_key(key.secret_key.expose(), date, &self.region));
-        let entry = Entry { date: date.to_owned(), secret: key.secret_key.clone(), key: derived.clone() };
-        entries.put(key.access_key.clone(), entry);
+        let derived = Secret::new(key_chain(secret.expose(), scope));
+        let entry = Entry { scope: scope.to_owned(), secret: secret.clone(), key: derived.clone() };
+        entries.put(identity.access_key.clone(), entry);
         derived
     }
 }
 
-/// The key chain of Signature Version 4 for the service `s3`.
+/// The signing key for the service `s3`.
 pub fn signing_key(secret_key: &str, date: &str, region: &str) -> [u8; 32] {
-    let start = Secret::new(format!("AWS4{secret_key}"));
-    let date_key = hmac_sha256(start.expose().as_bytes(), &[date.as_bytes()]);
-    let region_key = hmac_sha256(&date_key, &[region.as_bytes()]);
-    let service_key = hmac_sha256(&region_key, &[b"s3"]);
-    hmac_sha256(&service_key, &[b"aws4_request"])
+    key_chain(secret_key, &format!("{date}/{region}/s3/aws4_request"))
+}
+
+/// One HMAC for each part of the scope.
+fn key_chain(secret_key: &str, scope: &str) -> [u8; 32] {
+    let (start, mut parts) = (Secret::new(format!("AWS4{secret_key}")), scope.split('/').map(str::as_bytes));
+    let date_key = hmac_sha256(start.expose().as_bytes(), &[parts.next().unwrap_or_default()]);
+    parts.fold(date_key, |key, part| hmac_sha256(&key, &[part]))
 }

@@ -4,7 +4,7 @@
 //! request --parse--> Authorization --lookup--> secret --canonical + keys--> signature equal? --> Authenticated
 //! ```
 //!
-//! Leaves to others: what the identity may access (`gateway.rs`), and the bytes of the body, which are checked as they
+//! Leaves to others: what the identity may access (`rights/`), and the bytes of the body, which are checked as they
 //! stream (`body/`), before anything is committed.
 //!
 //! Invariants: identity and signature come from the same place (header or query, never both); an `x-amz-*` header that
@@ -17,6 +17,7 @@ mod form;
 pub mod keys;
 pub mod policy_document;
 pub mod signer;
+mod version2;
 
 use std::fmt::Write as _;
 
@@ -25,22 +26,32 @@ use crypto::hash::{constant_time_eq, hex_decode, hex_encode, hmac_sha256, sha256
 use crypto::secret::Secret;
 use http::request::Parts;
 
-use self::authorization::{Authorization, SignatureLocation};
+use self::authorization::{ALGORITHM, Authorization, Endpoint, SignatureLocation};
 use self::canonical::Spelling;
 use self::chunk_signature::{ChunkSigning, SignedHead};
 use self::keys::SigningKeys;
 use self::signer::UNSIGNED_PAYLOAD;
+use crate::config::Config;
 use crate::errors::{Code, S3Error, S3Result, invalid_argument};
+use crate::identity::directory::{Directory, unknown_key};
+use crate::identity::sender::{Credential, Identity};
+use crate::target::RequestTarget;
 
-/// The sender of a request.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Identity {
-    /// The user the key belongs to.
-    pub user: String,
-    /// The key that signed.
-    pub access_key: String,
-    /// The root user may do everything.
-    pub is_root: bool,
+/// How a request was signed, in the words of S3's condition keys.
+#[derive(Clone, Copy, Debug)]
+pub struct Mechanism {
+    /// `AWS4-HMAC-SHA256`, or `AWS` for Version 2.
+    pub version: &'static str,
+    /// `REST-HEADER`, `REST-QUERY-STRING` or `POST`.
+    pub location: &'static str,
+    /// When, in milliseconds since 1970. Version 2 does not say.
+    pub signed_ms: Option<u64>,
+}
+
+impl Mechanism {
+    fn version_2(location: &'static str) -> Mechanism {
+        Mechanism { version: "AWS", location, signed_ms: None }
+    }
 }
 
 /// How the signature covers the body.
@@ -59,7 +70,7 @@ pub enum Payload {
     },
 }
 
-/// A request whose signature was verified. Only this module makes one.
+/// A request whose signature was verified, or that has none and is anonymous. Only this module makes one.
 pub struct Authenticated {
     /// The sender.
     pub identity: Identity,
@@ -67,6 +78,8 @@ pub struct Authenticated {
     pub scope: String,
     /// What the signature says about the body.
     pub payload: Payload,
+    /// None if the request is anonymous.
+    pub mechanism: Option<Mechanism>,
     /// Private, so that other modules cannot construct this type.
     #[allow(dead_code)]
     proof: Proof,
@@ -75,42 +88,127 @@ pub struct Authenticated {
 /// A witness that [`verify`] has succeeded.
 struct Proof;
 
+impl Authenticated {
+    fn anonymous() -> Authenticated {
+        let (identity, scope) = Default::default();
+        Authenticated { identity, scope, payload: Payload::Unsigned, mechanism: None, proof: Proof }
+    }
+
+    fn signed(credential: Credential, mechanism: Mechanism) -> Authenticated {
+        Authenticated { identity: credential.identity, mechanism: Some(mechanism), ..Authenticated::anonymous() }
+    }
+}
+
 /// Checks signatures for one region.
 pub struct Verifier {
     region: String,
     keys: SigningKeys,
+    takes_version_2: bool,
 }
 
 impl Verifier {
-    /// For the region clients must sign for.
+    /// For the region clients must sign for, and Signature Version 4 alone.
     pub fn new(region: &str) -> Verifier {
-        Verifier { region: region.to_owned(), keys: SigningKeys::new(region) }
+        Verifier { region: region.to_owned(), keys: SigningKeys::default(), takes_version_2: false }
     }
 
-    /// Turns a raw request into `Authenticated`; `lookup` finds the secret of an access key.
+    /// As a gateway's settings ask.
+    pub fn of_gateway(config: &Config) -> Verifier {
+        Verifier { takes_version_2: config.signature_v2, ..Verifier::new(&config.region) }
+    }
+
+    /// Authenticates a request that only an account's own key may sign; `lookup` finds such a key.
     pub async fn authenticate(
         &self,
         parts: &Parts,
         now_ms: u64,
         lookup: impl AsyncFnOnce(&str) -> Result<Option<AccessKey>, ObjectError>,
     ) -> S3Result<Authenticated> {
-        let region = asked_by(parts).unwrap_or(&self.region);
-        let authorization = authorization::read(parts, region)?;
-        authorization.check_time(now_ms)?;
-        authorization.check_signed_headers(&parts.headers)?;
-        let key = lookup(&authorization.access_key).await?.ok_or_else(|| {
-            S3Error::from(Code::InvalidAccessKeyId).field("AWSAccessKeyId", authorization.access_key.clone())
-        })?;
-        authorization.check_scope_date()?;
-        let signing_key = if region == self.region {
-            self.keys.derive(&key, &authorization.date)
+        let authorization = read_checked(parts, self.s3_endpoint(parts), now_ms)?;
+        if authorization.token.is_some() {
+            return Err(Code::InvalidToken.into());
+        }
+        let key = lookup(&authorization.access_key).await?.ok_or_else(|| unknown_key(&authorization.access_key))?;
+        self.check(parts, authorization, key.into())
+    }
+
+    /// Authenticates an S3 request from anybody.
+    pub async fn authenticate_s3(
+        &self,
+        parts: &Parts,
+        target: &RequestTarget,
+        now_ms: u64,
+        directory: &Directory,
+    ) -> S3Result<Authenticated> {
+        let caller = if authorization::is_anonymous(parts, &target.query) {
+            Authenticated { payload: unsigned_payload(parts)?, ..Authenticated::anonymous() }
+        } else if self.takes_version_2 && version2::is_link(parts, &target.query) {
+            let link = version2::Link::read(&target.query, now_ms)?;
+            let credential = directory.credential(link.access_key, link.token).await?;
+            link.verify(parts, target, &credential)?;
+            let signed = Authenticated::signed(credential, Mechanism::version_2("REST-QUERY-STRING"));
+            Authenticated { payload: unsigned_payload(parts)?, ..signed }
         } else {
-            Secret::new(keys::signing_key(key.secret_key.expose(), &authorization.date, region))
+            let authorization = read_checked(parts, self.s3_endpoint(parts), now_ms)?;
+            let credential = directory.credential(&authorization.access_key, authorization.token.as_deref()).await?;
+            self.check(parts, authorization, credential)?
         };
+        directory.note_use(&caller.identity, "s3");
+        Ok(caller)
+    }
+
+    /// Authenticates a request to IAM or STS, whose body has been read and has this SHA-256.
+    pub async fn authenticate_query(
+        &self,
+        parts: &Parts,
+        body_hash: &str,
+        now_ms: u64,
+        directory: &Directory,
+    ) -> S3Result<Authenticated> {
+        let query = crate::uri::Query::parse(parts.uri.query().unwrap_or("")).unwrap_or_default();
+        if authorization::is_anonymous(parts, &query) {
+            return Err(Code::MissingAuthenticationToken.into());
+        }
+        let authorization = read_checked(parts, Endpoint::Query { body_hash }, now_ms)?;
+        let credential = directory.credential(&authorization.access_key, authorization.token.as_deref()).await?;
+        self.check(parts, authorization, credential)
+    }
+
+    fn s3_endpoint<'a>(&'a self, parts: &'a Parts) -> Endpoint<'a> {
+        Endpoint::S3 { region: asked_by(parts).unwrap_or(&self.region) }
+    }
+
+    fn check(&self, parts: &Parts, authorization: Authorization, credential: Credential) -> S3Result<Authenticated> {
+        authorization.check_scope_date()?;
+        let signing_key = self.keys.derive(&credential, &authorization.scope);
         let head = verify(parts, &authorization, signing_key.expose())?;
         let payload = payload(&authorization, signing_key, head)?;
-        let identity = Identity { user: key.user, access_key: key.access_key, is_root: key.is_root };
-        Ok(Authenticated { identity, scope: authorization.scope, payload, proof: Proof })
+        let location = match authorization.carrier {
+            SignatureLocation::Header => "REST-HEADER",
+            SignatureLocation::Query => "REST-QUERY-STRING",
+        };
+        let mechanism = Mechanism { version: ALGORITHM, location, signed_ms: Some(authorization.signed_ms) };
+        Ok(Authenticated { scope: authorization.scope, payload, ..Authenticated::signed(credential, mechanism) })
+    }
+}
+
+/// Reads an authorization and makes the checks that need no key.
+fn read_checked(parts: &Parts, endpoint: Endpoint<'_>, now_ms: u64) -> S3Result<Authorization> {
+    let authorization = authorization::read(parts, endpoint)?;
+    authorization.check_time(now_ms)?;
+    authorization.check_signed_headers(&parts.headers)?;
+    Ok(authorization)
+}
+
+/// What the headers say about a body that no signature covers.
+fn unsigned_payload(parts: &Parts) -> S3Result<Payload> {
+    let chunked = Payload::Chunked { signing: None, trailer: true };
+    match parts.headers.get("x-amz-content-sha256").map(|value| value.to_str().unwrap_or("")) {
+        Some("STREAMING-UNSIGNED-PAYLOAD-TRAILER") => Ok(chunked),
+        None if parts.headers.contains_key("x-amz-trailer") => Ok(chunked),
+        None | Some(UNSIGNED_PAYLOAD) => Ok(Payload::Unsigned),
+        Some(hash) if is_sha256(hash) => Ok(Payload::Exact(hash.to_owned())),
+        Some(_) => Err(Code::AccessDenied.into()),
     }
 }
 

@@ -13,7 +13,7 @@ use crate::errors::{Code, S3Error, S3Result};
 /// Bytes of a policy, encoded.
 const LEN_MAX: usize = 20 << 10;
 /// Fields that need no condition.
-const FREE: [&str; 3] = ["policy", "x-amz-signature", "file"];
+const FREE: [&str; 5] = ["policy", "awsaccesskeyid", "signature", "x-amz-signature", "file"];
 
 #[derive(Debug)]
 enum Condition {

@@ -104,6 +104,16 @@ impl Connection {
     /// Connects to `addr` ("host:port") within ten seconds.
     #[boxed(?Send)]
     pub async fn open(platform: &Platform, addr: &str, tls: Option<&ClientTls>) -> Result<Connection, ClientError> {
+        Connection::open_as(platform, addr, addr.rsplit_once(':').map_or(addr, |(host, _)| host), tls).await
+    }
+
+    /// Connects to `addr`, whose certificate must be for `host`.
+    pub(super) async fn open_as(
+        platform: &Platform,
+        addr: &str,
+        host: &str,
+        tls: Option<&ClientTls>,
+    ) -> Result<Connection, ClientError> {
         let failed = |why: String| ClientError::Connect { addr: addr.to_owned(), why };
         let connect = platform.net().connect(addr);
         let stream = match platform.clock().timeout(Duration::from_secs(10), connect).await {
@@ -114,7 +124,7 @@ impl Connection {
             }
             Err(elapsed) => return Err(failed(elapsed.to_string())),
         };
-        let host = addr.rsplit_once(':').map_or(addr, |(host, _)| host).trim_matches(['[', ']']);
+        let host = host.trim_matches(['[', ']']);
         let stream = match tls {
             None => stream,
             Some(tls) => stream.connect_tls(tls, host).await.map_err(|error| failed(error.to_string()))?,

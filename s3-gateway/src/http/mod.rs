@@ -2,6 +2,7 @@
 
 pub mod client;
 pub mod delayed;
+pub mod egress;
 pub mod reply;
 pub mod server;
 pub mod watch;

@@ -29,6 +29,7 @@ use types::ids::RequestId;
 use super::reply::{OutgoingBody, Reply, ReplyBody};
 use super::watch::{Tracked, Watch, WatchedStream};
 use crate::gateway::Gateway;
+use crate::identity::context::Peer;
 use crate::operations;
 
 /// The longest head, and the largest single read of a body, in bytes.
@@ -91,9 +92,12 @@ async fn serve_connection(gateway: &Rc<Gateway>, stream: Stream, watch: Rc<Watch
             }
         }
     };
+    let address = stream.peer_addr().parse().ok().map(|peer: std::net::SocketAddr| peer.ip().to_canonical());
+    let peer = Peer { address, tls_version: stream.tls_version() };
     let io = TokioIo::new(WatchedStream::new(stream, watch.clone(), gateway.clone()));
     let (service_gateway, service_watch) = (gateway.clone(), watch.clone());
-    let service = service_fn(move |request| {
+    let service = service_fn(move |mut request: Request<Incoming>| {
+        request.extensions_mut().insert(peer);
         let (gateway, watch) = (service_gateway.clone(), service_watch.clone());
         async move { Ok::<_, Infallible>(answer(gateway, watch, request).await) }
     });

@@ -7,13 +7,15 @@ use proto::lock::DefaultRetention;
 use proto::rows::BucketKind;
 use types::names::BucketName;
 
-use super::{object_lock, tagging};
+use super::{object_lock, ownership, tagging};
 use crate::body::receive;
 use crate::errors::{Code, S3Error, S3Result, invalid_argument};
 use crate::gateway::Call;
 use crate::headers;
 use crate::http::reply::Reply;
 use crate::operations::list::number_parameter;
+use crate::rights::grant;
+use crate::rights::right::{Need, Right};
 use crate::xml::read::{self, Limits};
 use crate::xml::write::Writer;
 
@@ -24,6 +26,7 @@ const PAGE_MAX: usize = 10_000;
 
 /// `GET /`: the caller's buckets; all of them for the root user.
 pub async fn list(call: &Call) -> S3Result<Reply> {
+    grant::check_in_account(call, "*").await?;
     let query = &call.target.query;
     let identity = &call.caller.identity;
     let owner = (!identity.is_root).then_some(identity.user.as_str());
@@ -64,11 +67,15 @@ pub async fn create(call: &mut Call) -> S3Result<Reply> {
     let name = BucketName::new(call.target.bucket.as_deref().unwrap_or(""))?;
     let payload = call.payload_or_empty()?;
     let document = receive::document(payload, &call.parts.headers, CONFIGURATION.bytes, false).await?;
-    let mut settings = read_configuration(&document, &call.gateway.config.region)?;
+    let gateway = call.gateway.clone();
+    let configured = read_configuration(&document, &gateway.config.region, call.need_mut());
+    grant::check_in_account(call, name.as_str()).await?;
+    let mut settings = [configured?, ownership::requested(call).await?].concat();
     let wants_lock = headers::flag(&call.parts.headers, "x-amz-bucket-object-lock-enabled")?;
     settings.extend(wants_lock.then(|| object_lock::setting(&DefaultRetention::default())));
     // An existing bucket does not get the settings, so claiming success would mislead.
     let may_exist = settings.is_empty();
+    settings.extend(ownership::by_default(call));
     let created = Reply::ok().with("location", &format!("/{name}"));
     match call
         .gateway
@@ -83,7 +90,7 @@ pub async fn create(call: &mut Call) -> S3Result<Reply> {
 }
 
 /// The settings in a CreateBucketConfiguration. Only this gateway's region is accepted as the location.
-fn read_configuration(document: &[u8], region: &str) -> S3Result<Vec<SettingEntry>> {
+fn read_configuration(document: &[u8], region: &str, need: &mut Need) -> S3Result<Vec<SettingEntry>> {
     let mut settings = Vec::new();
     if document.iter().all(u8::is_ascii_whitespace) {
         return Ok(settings);
@@ -96,12 +103,16 @@ fn read_configuration(document: &[u8], region: &str) -> S3Result<Vec<SettingEntr
         match element.name.as_str() {
             "LocationConstraint" => {
                 let location = element.text.trim();
+                need.state("s3:LocationConstraint", location);
                 if !location.is_empty() && location != region {
                     return Err(S3Error::from(Code::InvalidLocationConstraint).field("LocationConstraint", location));
                 }
             }
             "Tags" if element.children.is_empty() => {}
-            "Tags" => settings.push(tagging::bucket_setting(element)?),
+            "Tags" => {
+                need.rights.push(Right::new("s3:TagResource"));
+                settings.push(tagging::bucket_setting(element)?);
+            }
             other => {
                 let text = format!("{other} of a CreateBucketConfiguration is not implemented");
                 return Err(S3Error::new(Code::NotImplemented, text));
@@ -113,20 +124,20 @@ fn read_configuration(document: &[u8], region: &str) -> S3Result<Vec<SettingEntr
 
 /// `HEAD /BUCKET`.
 pub async fn head(call: &Call) -> S3Result<Reply> {
-    call.bucket().await?;
+    call.fresh_bucket().await?;
     Ok(Reply::ok().with("x-amz-bucket-region", &call.gateway.config.region).with("x-amz-access-point-alias", "false"))
 }
 
 /// `DELETE /BUCKET`.
 pub async fn delete(call: &Call) -> S3Result<Reply> {
-    let _: BucketInfo = call.bucket().await?;
+    let _: BucketInfo = call.fresh_bucket().await?;
     call.gateway.objects.delete_bucket(&call.bucket_name()?).await?;
     Ok(Reply::empty(StatusCode::NO_CONTENT))
 }
 
 /// `GET /BUCKET?location`: empty means us-east-1.
 pub async fn location(call: &Call) -> S3Result<Reply> {
-    call.bucket().await?;
+    call.fresh_bucket().await?;
     let region = call.gateway.config.region.as_str();
     let mut document = Writer::new(256);
     document.open(&format!("LocationConstraint xmlns=\"{}\"", crate::xml::write::NAMESPACE));

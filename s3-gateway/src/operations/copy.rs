@@ -13,7 +13,8 @@ use crypto::hash::{base64_encode, hex_encode};
 use proto::rows::Versioning;
 use types::names::{BucketName, ObjectKey};
 
-use super::{versioning, write};
+use super::route::Operation;
+use super::{permissions, versioning, write};
 use crate::body::checksum::{self, ChecksumKind};
 use crate::body::hashing::{HashPipeline, Hashes};
 use crate::body::payload::BODY_MAX;
@@ -26,6 +27,8 @@ use crate::http::reply::Reply;
 use crate::operations::get::part_number;
 use crate::operations::put::refusal;
 use crate::range;
+use crate::rights::grant;
+use crate::rights::right::Need;
 use crate::uri;
 use crate::xml::write::Writer;
 
@@ -40,6 +43,7 @@ pub async fn object(call: &mut Call) -> S3Result<Reply> {
     for may_share in [true, false] {
         let source = source(call).await?;
         check_source(call, &bucket, &source)?;
+        check_copied_tags(call, &bucket, &source).await?;
         let (info, mut meta) = (&source.object, copied_meta(call, &bucket, &source.object).await?);
         let stored_kind = info.meta.checksums.keys().find_map(|kind| ChecksumKind::by_name(kind));
         // The ETag and checksum of a copy cover it whole, unlike those of an object in parts.
@@ -102,6 +106,21 @@ fn check_source(call: &Call, bucket: &BucketInfo, source: &CopySource) -> S3Resu
         return Err(S3Error::new(Code::InvalidRequest, format!("{why}: {BODY_MAX}")));
     }
     Ok(())
+}
+
+/// Tags that go along are read at the source and written at the destination, and both need their right.
+async fn check_copied_tags(call: &Call, bucket: &BucketInfo, source: &CopySource) -> S3Result<()> {
+    let ObjectInfo { key, version, meta, .. } = &source.object;
+    if meta.tags.is_empty() || replaces_tags(call)? {
+        return Ok(());
+    }
+    let version = source.is_version.then_some(version.as_str());
+    let reading = permissions::on_key(Operation::GetObjectTagging, Some(key), version, &call.parts.headers);
+    grant::open_current(call, source.bucket.clone(), reading.into()).await?;
+    let mut writing = Need::clone(&call.need);
+    writing.rights.push(permissions::TAG_NEW);
+    writing.state_tags(&meta.tags);
+    grant::open_current(call, bucket.clone(), writing.into()).await.map(drop)
 }
 
 /// Metadata and tags come from the source unless a directive says otherwise; all else comes from the request.
@@ -173,7 +192,8 @@ async fn source(call: &Call) -> S3Result<CopySource> {
     let text = std::str::from_utf8(header).unwrap_or("");
     let (name, key, id) = read_source(text)?;
     let expected_owner = call.header("x-amz-source-expected-bucket-owner")?;
-    let bucket = call.open_bucket(&name, expected_owner).await?;
+    let need = permissions::on_key(Operation::GetObject, Some(key.as_str()), id, &call.parts.headers);
+    let bucket = call.open_bucket(&name, expected_owner, need).await?;
     let found = call.gateway.objects.head_version(&bucket, &key, versioning::version(&bucket, id)?).await;
     let info = found.map_err(|error| match error {
         ObjectError::DeleteMarker { is_named: true, .. } => {

@@ -6,7 +6,8 @@ use futures_util::StreamExt;
 use http::StatusCode;
 use types::names::ObjectKey;
 
-use super::{object_lock, versioning};
+use super::route::Operation;
+use super::{object_lock, permissions, versioning};
 use crate::body::receive;
 use crate::conditions::bare_tag;
 use crate::dates;
@@ -14,6 +15,7 @@ use crate::errors::{Code, S3Error, S3Result};
 use crate::gateway::Call;
 use crate::headers;
 use crate::http::reply::Reply;
+use crate::rights::grant;
 
 use crate::xml::read::{self, Element, Limits};
 use crate::xml::write::Writer;
@@ -48,7 +50,7 @@ struct Wanted {
 
 /// `POST /BUCKET?delete`.
 pub async fn many(call: &mut Call) -> S3Result<Reply> {
-    let bucket = call.bucket().await?;
+    let bucket = call.fresh_bucket().await?;
     let payload = call.payload()?;
     let document = receive::document(payload, &call.parts.headers, DOCUMENT.bytes, true).await?;
     let (quiet, wanted) = read_document(&document)?;
@@ -56,7 +58,7 @@ pub async fn many(call: &mut Call) -> S3Result<Reply> {
     let bucket = &bucket;
     let results: Vec<(Wanted, S3Result<Option<String>>)> = futures_util::stream::iter(wanted)
         .map(|wanted| async move {
-            let result = delete(call, bucket, &wanted).await;
+            let result = delete_if_allowed(call, bucket, &wanted).await;
             (wanted, result)
         })
         .buffered(AT_ONCE)
@@ -80,6 +82,18 @@ pub async fn many(call: &mut Call) -> S3Result<Reply> {
         }
     }
     Ok(Reply::xml(answer.finish("DeleteResult")))
+}
+
+/// Each key of a DeleteObjects is authorized by itself.
+async fn delete_if_allowed(call: &Call, bucket: &BucketInfo, wanted: &Wanted) -> S3Result<Option<String>> {
+    let key = ObjectKey::new(&wanted.key)?;
+    let need = permissions::on_key(
+        Operation::DeleteObject,
+        Some(key.as_str()),
+        wanted.version.as_deref(),
+        &call.parts.headers,
+    );
+    delete(call, &grant::open(call, bucket.clone(), need.into()).await?, wanted).await
 }
 
 /// Returns the id of the delete marker that was added or removed.

@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use client::object::api::ObjectInfo;
+use client::object::api::{BucketInfo, ObjectInfo};
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
 
 use bytes::Bytes;
 
-use super::{lifecycle, object_lock, versioning};
+use super::route::Operation;
+use super::{lifecycle, object_lock, permissions, versioning};
 use crate::conditions::{self, Verdict};
 use crate::dates;
 use crate::errors::{Code, S3Error, S3Result, invalid_argument};
@@ -15,6 +16,7 @@ use crate::gateway::Call;
 use crate::headers;
 use crate::http::reply::{ObjectStream, Reply, ReplyBody, WHOLE_MAX};
 use crate::range::{self, Wanted};
+use crate::rights::grant;
 use crate::uri::Query;
 
 /// Query parameters that replace a header of the response.
@@ -38,7 +40,11 @@ pub async fn object(call: &Call) -> S3Result<Reply> {
             return Err(S3Error::new(Code::InvalidRequest, "Value for x-amz-checksum-mode header is invalid."));
         }
     };
-    let info = versioning::target(call, &bucket).await?;
+    let mut info = versioning::target(call, &bucket).await?;
+    if call.caller.mechanism.is_none() && OVERRIDES.iter().any(|(name, _)| call.target.query.has(name)) {
+        let why = "Request specific response headers cannot be used for anonymous GET requests.";
+        return Err(S3Error::new(Code::InvalidRequest, why));
+    }
     let conditions = headers::read_conditions(&call.parts.headers)?;
     match conditions.check(&info.meta.etag, info.modified_ms) {
         Verdict::Go => {}
@@ -55,8 +61,9 @@ pub async fn object(call: &Call) -> S3Result<Reply> {
     }
     let piece = piece(call, &info)?;
     let mut reply = Reply::empty(piece.status);
-    headers::object_headers(&mut reply.headers, &info);
     lifecycle::expiration_header(&mut reply.headers, &bucket, &info);
+    hide_unreadable(call, &bucket, &mut info);
+    headers::object_headers(&mut reply.headers, &info);
     if let Some(lock) = &info.meta.lock {
         object_lock::response_headers(&mut reply.headers, call, lock);
     }
@@ -75,6 +82,23 @@ pub async fn object(call: &Call) -> S3Result<Reply> {
         reply.body = body(call, &info, piece.range).await?;
     }
     Ok(versioning::with_id(reply, &bucket, &info))
+}
+
+/// The tag count, the retention and the legal hold are shown only to callers that could ask for them.
+fn hide_unreadable(call: &Call, bucket: &BucketInfo, info: &mut ObjectInfo) {
+    if info.meta.tags.is_empty() && info.meta.lock.is_none() {
+        return;
+    }
+    let operations = [Operation::GetObjectTagging, Operation::GetObjectRetention, Operation::GetObjectLegalHold];
+    let [tags, retention, legal_hold] = operations.map(|operation| {
+        let need = permissions::on_key(operation, Some(&info.key), call.need.version.as_deref(), &call.parts.headers);
+        grant::also_allows(call, bucket, &need, &info.meta)
+    });
+    info.meta.tags.retain(|_, _| tags);
+    if let Some(lock) = &mut info.meta.lock {
+        lock.legal_hold = lock.legal_hold.filter(|_| legal_hold);
+        lock.retention = if retention { lock.retention } else { Default::default() };
+    }
 }
 
 /// The bytes to serve, and how the response describes them.

@@ -10,6 +10,7 @@ use crate::errors::{Code, S3Error, S3Result, invalid_argument};
 use crate::gateway::Call;
 use crate::headers;
 use crate::http::reply::Reply;
+use crate::rights::controls::object_owner;
 use crate::uri::{self, Query};
 use crate::xml::write::Writer;
 
@@ -127,7 +128,7 @@ impl Listing {
             self.encoding.name(document, "Key", &object.key);
             describe(document, object);
             if with_owner {
-                document.owner("Owner", &object.owner);
+                document.owner("Owner", object_owner(&self.bucket, &object.owner));
             }
             document.close("Contents");
         }
@@ -240,7 +241,7 @@ pub async fn versions(call: &Call) -> S3Result<Reply> {
         } else {
             describe(&mut document, &row.object);
         }
-        document.owner("Owner", &row.object.owner).close(element);
+        document.owner("Owner", object_owner(&listing.bucket, &row.object.owner)).close(element);
     }
     listing.prefixes(&mut document, &page.common_prefixes);
     Ok(Reply::xml(document.finish("ListVersionsResult")))

@@ -3,7 +3,13 @@
 //! Invariant: [`handle`] is the only way in; it authenticates before it looks for an operation, and whatever happens
 //! the client gets S3's kind of response.
 
+pub mod permissions;
 pub mod route;
+
+pub mod acl;
+pub mod acl_request;
+pub mod ownership;
+pub mod policy;
 
 pub mod bucket;
 pub mod list;
@@ -41,6 +47,7 @@ use crate::gateway::{Call, Gateway};
 use crate::headers;
 use crate::http::delayed;
 use crate::http::reply::Reply;
+use crate::iam;
 use crate::target::RequestTarget;
 
 /// What became of a request.
@@ -147,24 +154,32 @@ async fn try_handle(
         // A form carries its credentials in the body, so it authenticates itself.
         return Box::pin(post::object(gateway, parts, target, progress, &boundary)).await;
     }
-    let objects = gateway.objects.clone();
-    let caller = gateway.verifier.authenticate(&parts, now_ms, async |key| objects.access_key(key).await).await;
+    if iam::is_request(&parts, &target) {
+        let body = progress.incoming.take().ok_or(Code::InternalError)?;
+        let (reply, access_key) = Box::pin(iam::handle(gateway, &parts, body, request_id)).await;
+        (progress.operation, progress.access_key) = ("IamOrSts", access_key);
+        return Ok(reply);
+    }
+    let caller = gateway.verifier.authenticate_s3(&parts, &target, now_ms, &gateway.directory).await;
     let caller = caller.inspect_err(|_| progress.resource = target.resource())?;
-    progress.access_key = Some(caller.identity.access_key.clone());
+    progress.access_key = caller.mechanism.map(|_| caller.identity.access_key.clone());
     let taken = headers::take_from_query(&mut parts.headers, &target.query);
     let operation = taken.and_then(|()| route::route(&parts.method, &target, &parts.headers));
+    // What is no operation cannot have been granted to the public.
+    let operation =
+        operation.map_err(|error| if caller.mechanism.is_some() { error } else { Code::AccessDenied.into() });
     let operation = operation.inspect_err(|_| progress.resource = target.resource())?;
     progress.operation = operation.name();
     headers::refuse_unimplemented(&parts.headers).inspect_err(|_| progress.resource = target.resource())?;
+    let need = permissions::of_request(operation, &target, &parts.headers, now_ms);
+    let mut call = Call::new(gateway, parts, target, caller, need);
     if matches!(operation, Operation::CopyObject | Operation::UploadPartCopy) {
-        let call = Call { gateway: gateway.clone(), parts, target, caller, incoming: None, reservation: None };
         let patience = copy::patience(&call).await;
         return Ok(
             delayed::reply(gateway.platform.clock(), patience, Box::pin(copy(operation, call, request_id))).await
         );
     }
-    let mut call =
-        Call { gateway: gateway.clone(), parts, target, caller, incoming: progress.incoming.take(), reservation: None };
+    call.incoming = progress.incoming.take();
     let result = run(operation, &mut call).await;
     progress.incoming = call.incoming.take();
     result.map_err(|error| {
@@ -232,8 +247,8 @@ fn run(operation: Operation, call: &mut Call) -> LocalBoxFuture<'_, S3Result<Rep
         Operation::PutObjectRetention => Box::pin(object_lock::put_retention(call)),
         Operation::GetObjectLegalHold => Box::pin(object_lock::get_legal_hold(call)),
         Operation::PutObjectLegalHold => Box::pin(object_lock::put_legal_hold(call)),
-        Operation::GetAcl => Box::pin(settings::acl(call)),
-        Operation::PutAcl => Box::pin(settings::put_acl(call)),
+        Operation::GetAcl => Box::pin(acl::get(call)),
+        Operation::PutAcl => Box::pin(acl::put(call)),
         Operation::ListObjects => Box::pin(list::v1(call)),
         Operation::ListObjectsV2 => Box::pin(list::v2(call)),
         Operation::ListObjectVersions => Box::pin(list::versions(call)),

@@ -76,8 +76,7 @@ pub async fn get_retention(call: &Call) -> S3Result<Reply> {
 
 /// `PUT /BUCKET/KEY?retention`. An empty document removes the retention.
 pub async fn put_retention(call: &mut Call) -> S3Result<Reply> {
-    let bucket = lockable_bucket(call).await?;
-    let root = call.document("Retention", &DOCUMENT).await?;
+    let (bucket, root) = open_with_document(call, "Retention").await?;
     root.allow(&["Mode", "RetainUntilDate", "EventHold", "EventHoldDuration"], &[])?;
     let wanted = Retention {
         mode: root.read("Mode", read_mode)?.unwrap_or_default().into(),
@@ -102,8 +101,8 @@ pub async fn get_legal_hold(call: &Call) -> S3Result<Reply> {
 
 /// `PUT /BUCKET/KEY?legal-hold`.
 pub async fn put_legal_hold(call: &mut Call) -> S3Result<Reply> {
-    let bucket = lockable_bucket(call).await?;
-    let legal_hold = call.document("LegalHold", &DOCUMENT).await?.read("Status", read_switch)?;
+    let (bucket, root) = open_with_document(call, "LegalHold").await?;
+    let legal_hold = root.allow(&["Status"], &[])?.read("Status", read_switch)?;
     require(legal_hold.is_some())?;
     versioning::update(call, &bucket, ObjectUpdate { legal_hold, ..ObjectUpdate::default() }).await
 }
@@ -170,6 +169,21 @@ fn check_event_hold(wanted: &Retention) -> S3Result<()> {
         return Ok(());
     }
     Err(S3Error::new(Code::InvalidRequest, "An event hold has a duration if, and only if, it is ON."))
+}
+
+/// Reads the document first, because policies can have conditions on what it asks for.
+async fn open_with_document(call: &mut Call, root: &str) -> S3Result<(BucketInfo, Element)> {
+    let (document, now_ms) = (call.document(root, &DOCUMENT).await, now_ms(call));
+    for field in document.iter().flat_map(|root| &root.children) {
+        let (need, text) = (call.need_mut(), field.text.trim());
+        match (field.name.as_str(), dates::parse_rfc3339(text)) {
+            ("Mode", _) => need.state("s3:object-lock-mode", text),
+            ("Status", _) => need.state("s3:object-lock-legal-hold", text),
+            ("RetainUntilDate", Some(until_ms)) => need.state_retention(until_ms, now_ms),
+            _ => {}
+        }
+    }
+    Ok((lockable_bucket(call).await?, document?))
 }
 
 async fn lockable_bucket(call: &Call) -> S3Result<BucketInfo> {

@@ -10,7 +10,8 @@ use client::object::api::{BucketInfo, ObjectInfo};
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
 
-use super::{Progress, put, tagging, write};
+use super::route::Operation;
+use super::{Progress, permissions, put, tagging, write};
 use crate::auth::policy_document::PolicyDocument;
 use crate::body::form::{self, Fields, FormReader};
 use crate::body::payload::{BODY_MAX, Payload, decoded_len};
@@ -86,23 +87,25 @@ pub(super) async fn object(
     let key = key.replace("${filename}", &fields.filename);
     fields.set("key", &key);
     let bucket = target.bucket.clone().unwrap_or_default();
-    let objects = gateway.objects.clone();
     let now_ms = gateway.platform.clock().unix_ms();
-    let lookup = async |key: &str| objects.access_key(key).await;
-    let (caller, policy) = gateway.verifier.authenticate_form(&fields, &bucket, now_ms, lookup).await?;
-    progress.access_key = Some(caller.identity.access_key.clone());
+    let (caller, policy) = gateway.verifier.authenticate_form(&fields, &bucket, now_ms, &gateway.directory).await?;
+    progress.access_key = caller.mechanism.map(|_| caller.identity.access_key.clone());
     drop(held_for_fields);
     let reservation = gateway.reserve_incoming(len)?;
     let host = parts.headers.get(http::header::HOST).and_then(|host| host.to_str().ok()).unwrap_or_default().to_owned();
     // From here on the form stands for the headers of a PUT.
-    parts.headers = as_headers(&fields)?;
+    let sent = std::mem::replace(&mut parts.headers, as_headers(&fields)?);
+    // Conditions of policies look at these.
+    for name in [http::header::REFERER, http::header::USER_AGENT] {
+        parts.headers.extend(sent.get(&name).map(|value| (name, value.clone())));
+    }
     headers::refuse_unimplemented(&parts.headers)?;
     target.key = Some(key);
-    let mut call =
-        Call { gateway: gateway.clone(), parts, target, caller, incoming: None, reservation: Some(reservation) };
+    let need = permissions::of_request(Operation::PutObject, &target, &parts.headers, now_ms);
+    let mut call = Call { reservation: Some(reservation), ..Call::new(gateway, parts, target, caller, need) };
     let upload = Upload { payload, reader, first };
     let (bucket, made) =
-        store(&mut call, upload, &policy).await.map_err(|error| super::with_names(error, &call.target))?;
+        store(&mut call, upload, policy.as_ref()).await.map_err(|error| super::with_names(error, &call.target))?;
     Ok(write::created(answer(&call, &fields, &host, &made.meta.etag), &bucket, &made))
 }
 
@@ -114,13 +117,17 @@ struct Upload {
     first: bytes::Bytes,
 }
 
-async fn store(call: &mut Call, mut upload: Upload, policy: &PolicyDocument) -> S3Result<(BucketInfo, ObjectInfo)> {
+async fn store(
+    call: &mut Call,
+    mut upload: Upload,
+    policy: Option<&PolicyDocument>,
+) -> S3Result<(BucketInfo, ObjectInfo)> {
     let conditions = headers::write_conditions(&call.parts.headers)?;
     let expected = receive::expected(&call.parts.headers)?;
     let key = call.key()?;
     let bucket = call.bucket().await?;
     let mut meta = write::requested_meta(call, &bucket).await?;
-    let (least, most) = policy.length_range();
+    let (least, most) = policy.map_or((0, BODY_MAX), PolicyDocument::length_range);
     let most = most.min(BODY_MAX);
     let too_large = |len: u64| {
         S3Error::from(Code::EntityTooLarge)

@@ -36,9 +36,12 @@ pub async fn get_object(call: &Call) -> S3Result<Reply> {
 
 /// `PUT /BUCKET/KEY?tagging`.
 pub async fn put_object(call: &mut Call) -> S3Result<Reply> {
-    let bucket = call.bucket().await?;
-    let tags = of_set(call.document("Tagging", &DOCUMENT).await?.required("TagSet")?, OBJECT_TAGS_MAX)?;
-    replace(call, &bucket, tags).await
+    let tags =
+        call.document("Tagging", &DOCUMENT).await.and_then(|root| of_set(root.required("TagSet")?, OBJECT_TAGS_MAX));
+    if let Ok(tags) = &tags {
+        call.need_mut().state_tags(tags);
+    }
+    replace(call, &call.bucket().await?, tags?).await
 }
 
 /// `DELETE /BUCKET/KEY?tagging`.

@@ -5,7 +5,7 @@ use client::object::api::{BucketInfo, ObjectInfo, ObjectMeta};
 use client::object::version_id::NULL_ID;
 use proto::class;
 
-use super::{lifecycle, object_lock, tagging};
+use super::{acl, lifecycle, object_lock, tagging};
 use crate::errors::{Code, S3Error, S3Result};
 use crate::gateway::Call;
 use crate::headers;
@@ -14,6 +14,7 @@ use crate::http::reply::Reply;
 /// Everything that a write stores besides its bytes and their checksums.
 pub async fn requested_meta(call: &Call, bucket: &BucketInfo) -> S3Result<ObjectMeta> {
     let mut meta = headers::object_meta(&call.parts.headers, &bucket.owner)?;
+    acl::for_new_object(call, bucket, &mut meta).await?;
     meta.tags = tagging::requested(&call.parts.headers)?;
     meta.lock = object_lock::requested(call).await?;
     // An archive class exists only where an operator has made one.

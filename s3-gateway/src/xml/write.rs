@@ -36,6 +36,17 @@ impl Writer {
         writer
     }
 
+    /// Elements that will be appended to another document.
+    pub fn fragment() -> Writer {
+        Writer { out: String::new(), is_exact: false }
+    }
+
+    /// Appends a [`Writer::fragment`].
+    pub fn append(&mut self, fragment: &Writer) -> &mut Writer {
+        self.out.push_str(&fragment.out);
+        self
+    }
+
     /// Keeps every character, also where only [`crate::xml::read`] can read it.
     pub fn exact(mut self) -> Writer {
         self.is_exact = true;

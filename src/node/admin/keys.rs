@@ -1,5 +1,6 @@
 //! Handlers for access keys.
 
+use access::principal::AccountId;
 use admin_api::body::NoContent;
 use admin_api::error::{ApiError, ApiResult};
 use admin_api::keys::{CreateKey, CreatedKey, DeleteKey, Key, KeyList, ListKeys};
@@ -30,6 +31,15 @@ impl Handle<CreateKey> for AdminCall {
         if user.is_empty() || user.len() > USER_LEN_MAX || !user.bytes().all(is_allowed) {
             let why = "a user's name has 1 to 64 of a-z, A-Z, 0-9, '.', '_', '@' and '-'";
             return Err(ApiError::new(400, "InvalidUser", why));
+        }
+        let keys = self.objects().list_access_keys().await.map_err(object_error)?;
+        if let Some(twin) = keys.iter().find(|key| key.user != user && AccountId::of(&key.user) == AccountId::of(&user))
+        {
+            return Err(ApiError::new(
+                400,
+                "InvalidUser",
+                format!("this name has the account id of {}; take another", twin.user),
+            ));
         }
         let key = self.objects().create_access_key(&user).await.map_err(object_error)?;
         Ok(CreatedKey { user: key.user, access_key: key.access_key, secret_key: key.secret_key.expose().clone() })

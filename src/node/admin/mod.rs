@@ -28,8 +28,8 @@ use client::meta::MetaClient;
 use client::object::Objects;
 use platform::net::Listener;
 use s3_gateway::admin::Dispatch;
-use s3_gateway::auth::Identity;
 use s3_gateway::gateway::Gateway;
+use s3_gateway::identity::sender::Identity;
 
 use super::cluster::NodeService;
 use super::hosts::MountIssuer;

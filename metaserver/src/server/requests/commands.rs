@@ -108,6 +108,9 @@ impl Commands {
     /// Checks and completes a command with what only the leader knows: liveness and the root key.
     async fn prepare(&self, command: &mut Command) -> Result<(), MetaServerError> {
         let Parts { context, allocator, .. } = &*self.parts;
+        if context.level() < level::S3_SETTINGS {
+            command.generations = None;
+        }
         match &mut command.body {
             Some(Body::DrainDisks(body)) => can_drain(context, allocator, body)?,
             Some(Body::RemoveDisk(body)) => can_remove(context, body).await?,

@@ -23,7 +23,7 @@ use super::{listing, trees, usage, versions};
 use crate::apply::trees::exists as is_tree;
 use crate::apply::txn::Txn;
 use crate::apply::txn::prost_free::Row;
-use crate::apply::{settings, snapshots, volumes};
+use crate::apply::{accounts, settings, snapshots, volumes};
 use crate::server::context::bucket_exists;
 use crate::server::error::MetaServerError;
 use crate::server::parts::Parts;
@@ -51,6 +51,10 @@ impl Queries {
         let store = context.replica.store();
         let txn = Txn::new(store);
         let mut view = View::default();
+        if !accounts::are_current(&txn, query.generations.as_ref())? {
+            view.old_generation = true;
+            return Ok(view);
+        }
         if let Some(bucket) = query.ask.as_ref().and_then(bucket_of)
             && !bucket_exists(&txn, bucket)?
         {
@@ -136,6 +140,8 @@ impl Queries {
                     view.access_keys.push(ListedAccessKey { access_key: ask.access_key, row });
                 }
             }
+            Some(Ask::Account(ask)) => view.account = Some(accounts::page(&txn, &ask)?),
+            Some(Ask::IamKey(ask)) => view.iam_key = txn.get(&keys::iam_key(&ask.access_key))?,
             Some(Ask::AccessKeys(_)) => {
                 for (key, value) in txn.scan_prefix(&[keys::table::ACCESS_KEY], usize::MAX)? {
                     let access_key = String::from_utf8_lossy(&key[1..]).into_owned();

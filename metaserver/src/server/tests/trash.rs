@@ -11,7 +11,7 @@ const DAY_MS: u64 = 86_400_000;
 
 impl World {
     async fn ask(&self, ask: Ask) -> View {
-        self.server.requests.queries.query(Query { ask: Some(ask) }).await.expect("query")
+        self.server.requests.queries.query(Query { ask: Some(ask), generations: None }).await.expect("query")
     }
 
     fn rows(&self, table: u8) -> usize {

@@ -1,0 +1,98 @@
+//! Reads and changes the rows of accounts. What their entities mean is the gateway's business.
+
+use async_recursion::async_recursion as boxed;
+use proto::account::{AccountPage, AskAccount, ChangeAccount, IamKeyRow, NoteKeyUse};
+use proto::level;
+use proto::meta::{Body, refusal};
+use proto::query::{Ask, AskAccessKey, View};
+use types::ids::Partition;
+
+use super::Objects;
+use super::api::ObjectError;
+use crate::meta::MetaError;
+
+/// What became of a change of an account.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AccountChange {
+    /// It is stored.
+    Done,
+    /// Another change came first: read the account again.
+    Stale,
+    /// One of the added access keys exists.
+    KeyTaken,
+}
+
+impl Objects {
+    /// An account with all its entities as of one generation; without them if that is `known_generation`.
+    ///
+    /// # Errors
+    /// `Unavailable`.
+    #[boxed(?Send)]
+    pub async fn account(&self, account: u64, known_generation: u64) -> Result<AccountPage, ObjectError> {
+        let mut whole = AccountPage::default();
+        loop {
+            let after = whole.entities.last().map(|entity| entity.name.clone()).unwrap_or_default();
+            let view = self.query_accounts(Ask::Account(AskAccount { account, known_generation, after })).await?;
+            let page = view.account.unwrap_or_default();
+            if !whole.entities.is_empty() && page.row != whole.row {
+                whole.entities.clear();
+                continue;
+            }
+            whole.row = page.row;
+            whole.entities.extend(page.entities);
+            if !page.truncated {
+                return Ok(whole);
+            }
+        }
+    }
+
+    /// Finds the account of an IAM access key.
+    ///
+    /// # Errors
+    /// `Unavailable`.
+    #[boxed(?Send)]
+    pub async fn iam_key(&self, access_key: &str) -> Result<Option<IamKeyRow>, ObjectError> {
+        Ok(self.query_accounts(Ask::IamKey(AskAccessKey { access_key: access_key.to_owned() })).await?.iam_key)
+    }
+
+    /// Stores a change of an account.
+    ///
+    /// # Errors
+    /// `Unavailable`, or a feature level that is too low.
+    #[boxed(?Send)]
+    pub async fn change_account(&self, change: ChangeAccount) -> Result<AccountChange, ObjectError> {
+        self.needs_accounts().await?;
+        match self.0.meta.command(Partition(0), Body::ChangeAccount(change)).await {
+            Ok(_) => Ok(AccountChange::Done),
+            Err(MetaError::Refused { code: refusal::OLD_GENERATION, .. }) => Ok(AccountChange::Stale),
+            Err(MetaError::Refused { code: refusal::EXISTS, .. }) => Ok(AccountChange::KeyTaken),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// Checks that every gateway of the cluster knows accounts and session tokens.
+    ///
+    /// # Errors
+    /// The feature level is too low.
+    #[boxed(?Send)]
+    pub async fn needs_accounts(&self) -> Result<(), ObjectError> {
+        self.needs_level(level::S3_SETTINGS, "IAM").await
+    }
+
+    /// Records in the background that an IAM access key was used.
+    pub fn note_key_use(&self, access_key: &str, service: &str) {
+        let body = Body::NoteKeyUse(NoteKeyUse { access_key: access_key.to_owned(), service: service.to_owned() });
+        let meta = self.0.meta.clone();
+        let noting = async move {
+            if let Err(error) = meta.command(Partition(0), body).await {
+                tracing::debug!(%error, "the use of a key was not recorded");
+            }
+        };
+        self.0.meta.platform().tasks().spawn(noting).detach();
+    }
+
+    /// Below the feature level there are no such rows, and the leader may not know the query.
+    async fn query_accounts(&self, ask: Ask) -> Result<Box<View>, ObjectError> {
+        Ok(if self.has_level(level::S3_SETTINGS).await? { self.0.meta.query(ask).await? } else { Box::default() })
+    }
+}

@@ -1,0 +1,48 @@
+//! What the object layer asks of a request's authorization.
+
+use std::fmt;
+use std::rc::Rc;
+
+use futures_util::future::LocalBoxFuture;
+use proto::account::Generations;
+
+use super::api::{ObjectError, ObjectMeta};
+
+/// Judges one request.
+pub trait Authorizer {
+    /// What the last judgement went by.
+    fn generations(&self) -> Generations;
+    /// Judges by the current settings and account; `Denied` if the request is no longer allowed.
+    fn judge_again(&self) -> LocalBoxFuture<'_, Result<(), ObjectError>>;
+    /// Whether the request may have the object that was found, or learn that there is none.
+    fn admits(&self, object: Option<&ObjectMeta>) -> bool;
+}
+
+/// The authorizer that goes with a `BucketInfo`. The store's own work has none.
+#[derive(Clone, Default)]
+pub struct Authorization(pub Option<Rc<dyn Authorizer>>);
+
+impl Authorization {
+    pub(super) fn admit(&self, object: Option<&ObjectMeta>) -> Result<(), ObjectError> {
+        if self.0.as_ref().is_none_or(|authorizer| authorizer.admits(object)) {
+            Ok(())
+        } else {
+            Err(ObjectError::Denied)
+        }
+    }
+}
+
+impl fmt::Debug for Authorization {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.as_ref().map(|authorizer| authorizer.generations()).fmt(out)
+    }
+}
+
+/// A bucket is the same bucket whoever looks at it.
+impl PartialEq for Authorization {
+    fn eq(&self, _: &Authorization) -> bool {
+        true
+    }
+}
+
+impl Eq for Authorization {}

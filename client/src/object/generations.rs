@@ -1,0 +1,58 @@
+//! Ties what a request does in a bucket to the rights by which it was allowed.
+//!
+//! Every query and command names the generations of the bucket's settings and of the caller's account. If one is old,
+//! the metaserver tells and does nothing; the request is judged again, and goes on only if it is still allowed.
+
+use async_recursion::async_recursion as boxed;
+use proto::meta::{Body, Outcome, refusal};
+use proto::query::{Ask, AskAll, View};
+
+use super::api::{BucketInfo, ObjectError};
+use super::{Objects, partition_of};
+use crate::meta::MetaError;
+
+/// How often one query or command is judged again before its client is asked to retry.
+const ATTEMPTS_MAX: usize = 32;
+
+impl Objects {
+    /// Brings a request's judgement up to date, for a request that has nothing else to ask.
+    ///
+    /// # Errors
+    /// `Denied`, `NoSuchBucket`.
+    #[boxed(?Send)]
+    pub async fn confirm(&self, bucket: &BucketInfo) -> Result<(), ObjectError> {
+        self.authorized_query(bucket, Ask::Cluster(AskAll {})).await.map(drop)
+    }
+
+    pub(super) async fn authorized_query(&self, bucket: &BucketInfo, ask: Ask) -> Result<Box<View>, ObjectError> {
+        let Some(authorizer) = &bucket.authorization.0 else { return Ok(self.0.meta.query(ask).await?) };
+        for _ in 0..ATTEMPTS_MAX {
+            let view = self.0.meta.query_at(ask.clone(), authorizer.generations()).await?;
+            if !view.old_generation {
+                return Ok(view);
+            }
+            authorizer.judge_again().await?;
+        }
+        Err(keeps_changing())
+    }
+
+    pub(super) async fn authorized_command(
+        &self,
+        bucket: &BucketInfo,
+        body: Body,
+    ) -> Result<Box<Outcome>, ObjectError> {
+        let (meta, partition) = (&self.0.meta, partition_of(bucket.id));
+        let Some(authorizer) = &bucket.authorization.0 else { return Ok(meta.command(partition, body).await?) };
+        for _ in 0..ATTEMPTS_MAX {
+            match meta.command_at(partition, body.clone(), Some(authorizer.generations())).await {
+                Err(MetaError::Refused { code: refusal::OLD_GENERATION, .. }) => authorizer.judge_again().await?,
+                outcome => return Ok(outcome?),
+            }
+        }
+        Err(keeps_changing())
+    }
+}
+
+fn keeps_changing() -> ObjectError {
+    ObjectError::SlowDown("the bucket's settings or the account keep changing".into())
+}

@@ -1,0 +1,136 @@
+//! Signature Version 2, for presigned links and POST forms only: boto3 and version 1 of the AWS CLI make those with it.
+//!
+//! It covers the method, two content headers, `x-amz-*` headers, the path and a fixed list of subresources. Invariant:
+//! a parameter outside that list must not turn a link into another operation, so only harmless ones are accepted.
+
+use std::collections::BTreeMap;
+
+use crypto::hash::{base64_decode, constant_time_eq, hmac_sha1};
+use http::request::Parts;
+
+use crate::dates;
+use crate::errors::{Code, S3Error, S3Result};
+use crate::identity::sender::Credential;
+use crate::target::RequestTarget;
+use crate::uri::Query;
+
+/// The parameters that are signed as part of the resource, besides `response-*`.
+const SUBRESOURCES: &str = "accelerate acl analytics cors delete inventory lifecycle location logging metrics \
+    notification object-lock partNumber policy replication requestPayment restore select select-type tagging torrent \
+    uploadId uploads versionId versioning versions website";
+
+/// The parameters that may come without being part of the signed resource, besides `x-amz-*`.
+const HARMLESS: &str = "AWSAccessKeyId Expires Signature content-md5 content-type cache-control content-disposition \
+    content-encoding content-language continuation-token delimiter encoding-type fetch-owner key-marker list-type \
+    marker max-keys max-parts max-uploads part-number-marker prefix start-after upload-id-marker version-id-marker x-id";
+
+/// The unverified parameters of a link.
+pub(super) struct Link<'a> {
+    pub access_key: &'a str,
+    pub token: Option<&'a str>,
+    expires: &'a str,
+    signature: &'a str,
+}
+
+/// Whether the request is signed in this way and no other.
+pub(super) fn is_link(parts: &Parts, query: &Query) -> bool {
+    query.has("Signature") && !query.has("X-Amz-Signature") && !parts.headers.contains_key("authorization")
+}
+
+impl Link<'_> {
+    /// Reads a link that has not expired.
+    pub fn read(query: &Query, now_ms: u64) -> S3Result<Link<'_>> {
+        let denied = |why: String| S3Error::new(Code::AccessDenied, why);
+        let once = |name| query.get(name).filter(|_| query.count(name) == 1);
+        let [Some(access_key), Some(expires), Some(signature)] = ["AWSAccessKeyId", "Expires", "Signature"].map(once)
+        else {
+            return Err(denied(
+                "Query-string authentication requires the Signature, Expires and AWSAccessKeyId parameters".into(),
+            ));
+        };
+        let end_s: u64 =
+            expires.parse().map_err(|_| denied(format!("Invalid date (should be seconds since epoch): {expires}")))?;
+        if now_ms / 1_000 > end_s {
+            let expired = denied("Request has expired".into()).field("Expires", dates::iso8601(end_s * 1_000));
+            return Err(expired.field("ServerTime", dates::iso8601(now_ms)));
+        }
+        let is_safe = |(name, value): &(String, String)| {
+            // A line feed would let one value pass for several signed headers, and so drop all but the first.
+            is_amz(name) && !value.contains('\n') && !name.contains([':', '\n'])
+                || is_subresource(name)
+                || HARMLESS.split(' ').any(|known| known.eq_ignore_ascii_case(name))
+        };
+        if let Some((name, _)) = query.pairs().iter().find(|pair| !is_safe(pair)) {
+            return Err(denied(format!(
+                "Signature Version 2 does not cover the parameter {name}; use AWS4-HMAC-SHA256"
+            )));
+        }
+        Ok(Link { access_key, token: query.get("x-amz-security-token"), expires, signature })
+    }
+
+    pub fn verify(&self, parts: &Parts, target: &RequestTarget, credential: &Credential) -> S3Result<()> {
+        let header = |name| parts.headers.get(name).map(|value| String::from_utf8_lossy(value.as_bytes()));
+        let [md5, content_type] = ["content-md5", "content-type"].map(|name| header(name).unwrap_or_default());
+        let head =
+            format!("{}\n{md5}\n{content_type}\n{}\n{}", parts.method, self.expires, amz_headers(parts, &target.query));
+        let path = match target.bucket_in_host() {
+            Some(bucket) => format!("/{bucket}{}", parts.uri.path()),
+            None => parts.uri.path().to_owned(),
+        };
+        let subresources = subresources(&target.query)?;
+        let checked = check(credential, &format!("{head}{path}{subresources}"), self.signature);
+        if target.key.is_some() || path.ends_with('/') {
+            return checked;
+        }
+        // botocore signs a bucket's path with a slash that it does not send.
+        checked
+            .or_else(|error| check(credential, &format!("{head}{path}/{subresources}"), self.signature).or(Err(error)))
+    }
+}
+
+/// Compares a signature with the one that `to_sign` should have.
+pub(super) fn check(credential: &Credential, to_sign: &str, signature: &str) -> S3Result<()> {
+    let expected = hmac_sha1(credential.secret.expose().as_bytes(), to_sign.as_bytes());
+    if base64_decode(signature).is_some_and(|given| constant_time_eq(&given, &expected)) {
+        return Ok(());
+    }
+    Err(S3Error::from(Code::SignatureDoesNotMatch)
+        .field("AWSAccessKeyId", credential.identity.access_key.clone())
+        .field("StringToSign", to_sign)
+        .field("SignatureProvided", signature))
+}
+
+/// Parameters stand for the headers that were not sent; the first of a name counts, as it does for the handlers.
+fn amz_headers(parts: &Parts, query: &Query) -> String {
+    let mut sorted = BTreeMap::new();
+    for name in parts.headers.keys().filter(|name| is_amz(name.as_str())) {
+        let values = parts.headers.get_all(name).iter().map(|value| String::from_utf8_lossy(value.as_bytes()));
+        sorted.insert(name.to_string(), values.collect::<Vec<_>>().join(","));
+    }
+    for (name, value) in query.pairs().iter().filter(|(name, _)| is_amz(name)) {
+        sorted.entry(name.to_ascii_lowercase()).or_insert_with(|| value.clone());
+    }
+    sorted.iter().map(|(name, value)| format!("{name}:{value}\n")).collect()
+}
+
+fn subresources(query: &Query) -> S3Result<String> {
+    let mut signed: Vec<_> = query.pairs().iter().filter(|(name, _)| is_subresource(name)).collect();
+    signed.sort_by_key(|(name, _)| name);
+    // Values are signed decoded, so one could swallow the subresource that follows it, a version id say.
+    let swallows = |value: &str| value.split('&').skip(1).filter_map(|rest| rest.split('=').next()).any(is_subresource);
+    if signed.iter().any(|(_, value)| swallows(value)) {
+        return Err(Code::SignatureDoesNotMatch.into());
+    }
+    let spell =
+        |(name, value): &(String, String)| if value.is_empty() { name.clone() } else { format!("{name}={value}") };
+    let joined = signed.into_iter().map(spell).collect::<Vec<_>>().join("&");
+    Ok(if joined.is_empty() { joined } else { format!("?{joined}") })
+}
+
+fn is_subresource(name: &str) -> bool {
+    name.starts_with("response-") || SUBRESOURCES.split(' ').any(|known| known == name)
+}
+
+fn is_amz(name: &str) -> bool {
+    name.get(..6).is_some_and(|prefix| prefix.eq_ignore_ascii_case("x-amz-"))
+}

@@ -1,0 +1,173 @@
+//! Requests that the gateway sends to URLs which its users chose.
+//!
+//! Invariants: only public addresses and those that the operator allows are reached; a name is resolved once, and the
+//! address that was checked is the one connected to; redirects are not followed; time and size are bounded.
+
+use std::net::IpAddr;
+use std::time::Duration;
+
+use access::network::Network;
+use bytes::Bytes;
+use http::{StatusCode, Uri};
+use platform::Platform;
+use platform::tls::ClientTls;
+
+use super::client::{ClientError, Connection, RequestBody};
+use crate::config::Config;
+
+const TIMEOUT: Duration = Duration::from_secs(10);
+const RESPONSE_LEN_MAX: usize = 1 << 20;
+
+/// All of IPv4, and IPv6's global unicast range.
+const UNICAST: &str = "0.0.0.0/0 2000::/3";
+/// The special-purpose ranges within those, among them IPv6 tunnels that embed an IPv4 address.
+const SPECIAL: &str = "0.0.0.0/8 10.0.0.0/8 100.64.0.0/10 127.0.0.0/8 168.63.129.16 169.254.0.0/16 172.16.0.0/12 \
+    192.0.0.0/24 192.0.2.0/24 192.88.99.0/24 192.168.0.0/16 198.18.0.0/15 198.51.100.0/24 203.0.113.0/24 224.0.0.0/3 \
+    2001::/23 2001:db8::/32 2002::/16 3fff::/20";
+
+/// Why a request got no response.
+#[derive(Debug, thiserror::Error)]
+pub enum EgressError {
+    /// Retrying cannot help.
+    #[error("not an http or https URL with a host and without a user name")]
+    InvalidUrl,
+    /// The operator must allow it first.
+    #[error("{0} is not a public https address; the operator can list it in the setting s3.outbound_allow")]
+    Forbidden(String),
+    /// A later attempt may succeed.
+    #[error("{0}")]
+    Failed(String),
+}
+
+/// A parsed URL.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Url {
+    is_https: bool,
+    /// An IPv6 address keeps its brackets.
+    host: String,
+    port: u16,
+    authority: String,
+    path_and_query: String,
+}
+
+impl Url {
+    /// Parses an absolute http or https URL.
+    pub fn parse(text: &str) -> Result<Url, EgressError> {
+        let uri: Uri = text.parse().map_err(|_| EgressError::InvalidUrl)?;
+        let authority = uri.authority().filter(|found| !found.host().is_empty() && !found.as_str().contains('@'));
+        let (Some(scheme @ ("http" | "https")), Some(authority)) = (uri.scheme_str(), authority) else {
+            return Err(EgressError::InvalidUrl);
+        };
+        let is_https = scheme == "https";
+        let default_port = (authority.as_str() == authority.host()).then_some(if is_https { 443 } else { 80 });
+        Ok(Url {
+            is_https,
+            host: authority.host().to_owned(),
+            port: authority.port_u16().or(default_port).ok_or(EgressError::InvalidUrl)?,
+            authority: authority.to_string(),
+            path_and_query: uri.query().map_or(uri.path().to_owned(), |query| format!("{}?{query}", uri.path())),
+        })
+    }
+
+    /// Whether it may be fetched from `address`, to which its host resolves. `allowed` has host names, addresses and
+    /// ranges; all others must be public and speak TLS.
+    pub fn is_permitted(&self, address: IpAddr, allowed: &[String]) -> bool {
+        let contains = |range: &str| Network::parse(range).is_some_and(|range| range.contains(address));
+        let is_public = UNICAST.split(' ').any(contains) && !SPECIAL.split(' ').any(contains);
+        is_public && self.is_https
+            || allowed.iter().any(|entry| contains(entry) || entry.eq_ignore_ascii_case(&self.host))
+    }
+}
+
+/// Sends outbound requests, each on a connection of its own.
+#[derive(Clone)]
+pub struct Egress {
+    platform: Platform,
+    allowed: Vec<String>,
+    tls: Option<ClientTls>,
+}
+
+impl Egress {
+    /// With the gateway's allow-list and certificate authorities.
+    pub fn new(platform: &Platform, config: &Config) -> Egress {
+        Egress { platform: platform.clone(), allowed: config.outbound_allow.clone(), tls: config.outbound_tls.clone() }
+    }
+
+    /// Sends a request and reads the whole response.
+    pub async fn fetch(
+        &self,
+        method: &str,
+        url: &Url,
+        headers: &[(String, String)],
+        body: Bytes,
+    ) -> Result<(StatusCode, Vec<u8>), EgressError> {
+        let exchange = async {
+            let headers = [&[("host".to_owned(), url.authority.clone())], headers].concat();
+            let mut connection = self.connect(url).await?;
+            let mut response = connection.send(method, &url.path_and_query, &headers, RequestBody::Whole(body)).await?;
+            let mut whole = Vec::new();
+            while let Some(piece) = response.next().await? {
+                if whole.len() + piece.len() > RESPONSE_LEN_MAX {
+                    return Err(EgressError::Failed("the response is too long".to_owned()));
+                }
+                whole.extend_from_slice(&piece);
+            }
+            Ok((response.status, whole))
+        };
+        self.platform.clock().timeout(TIMEOUT, exchange).await.map_err(|_| ClientError::TimedOut)?
+    }
+
+    async fn connect(&self, url: &Url) -> Result<Connection, EgressError> {
+        let no_authorities = || EgressError::Failed("this machine has no certificate authorities".to_owned());
+        let tls = url.is_https.then(|| self.tls.as_ref().ok_or_else(no_authorities)).transpose()?;
+        let addresses = self.platform.net().resolve(&format!("{}:{}", url.host, url.port)).await;
+        let addresses =
+            addresses.map_err(|error| EgressError::Failed(format!("cannot resolve {}: {error}", url.host)))?;
+        let mut failure = EgressError::Forbidden(url.authority.clone());
+        for address in addresses.iter().filter(|address| url.is_permitted(address.ip(), &self.allowed)) {
+            match Connection::open_as(&self.platform, &address.to_string(), &url.host, tls).await {
+                Ok(connection) => return Ok(connection),
+                Err(error) => failure = error.into(),
+            }
+        }
+        Err(failure)
+    }
+}
+
+impl From<ClientError> for EgressError {
+    fn from(error: ClientError) -> EgressError {
+        EgressError::Failed(error.to_string())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Url;
+
+    fn is_permitted(url: &str, address: &str, allowed: &str) -> bool {
+        Url::parse(url).unwrap().is_permitted(address.parse().unwrap(), &[allowed.to_owned()])
+    }
+
+    #[test]
+    fn only_public_addresses_are_permitted_by_default() {
+        let internal = "127.0.0.1 0.0.0.0 169.254.169.254 10.1.1.1 172.31.0.1 192.168.0.1 100.100.1.1 255.255.255.255 \
+            :: ::1 ::ffff:127.0.0.1 fe80::1 fd00::1 64:ff9b::7f00:1 2002:7f00:1::";
+        assert!(internal.split(' ').all(|address| !is_permitted("https://a.example", address, "")));
+        assert!(["172.32.0.1", "2600::1"].iter().all(|address| is_permitted("https://a.example", address, "")));
+        assert!(!is_permitted("http://a.example", "172.32.0.1", ""));
+    }
+
+    #[test]
+    fn the_operator_allows_ranges_and_names() {
+        assert!(is_permitted("http://a.example:81/x", "10.0.0.1", "10.0.0.0/24"));
+        assert!(is_permitted("http://A.example", "10.0.1.1", "a.example"));
+        assert!(!is_permitted("http://a.example", "10.0.1.1", "10.0.0.0/24"));
+    }
+
+    #[test]
+    fn odd_urls_are_refused() {
+        for url in ["ftp://a.example", "/x", "http://u@a.example", "http://a.example:99999", "http://:80"] {
+            assert!(Url::parse(url).is_err(), "{url}");
+        }
+    }
+}

@@ -1,0 +1,184 @@
+//! STS: temporary credentials for a role, or for the sender itself.
+//!
+//! Invariant: a session has no right that its role or its key lacks, and cannot prolong or widen itself.
+
+use std::rc::Rc;
+
+use access::decision::decide_trust;
+use access::policy::{PolicyKind, Request};
+use access::principal::{AccountId, Caller};
+
+use super::oidc::WebIdentity;
+use super::parameters::invalid;
+use super::request::{QueryContext, QueryRequest, denied, enforce};
+use crate::errors::{Code, S3Error, S3Result};
+use crate::identity::account::Account;
+use crate::identity::entity::{Entity, Kind};
+use crate::identity::token::{Subject, Token};
+use crate::xml::write::Writer;
+
+pub const NAMESPACE: &str = "https://sts.amazonaws.com/doc/2011-06-15/";
+/// Its token is its proof.
+pub const UNSIGNED_ACTION: &str = "AssumeRoleWithWebIdentity";
+pub const ACTIONS: [&str; 4] = ["GetCallerIdentity", "GetSessionToken", "AssumeRole", UNSIGNED_ACTION];
+
+const HOUR_S: u64 = 3_600;
+const DURATION_MIN_S: u64 = 900;
+const POLICY_LEN_MAX: usize = 2_048;
+const POLICY_ARNS_MAX: usize = 10;
+/// A token travels in a header of every request.
+const TOKEN_LEN_MAX: usize = 6_000;
+
+pub async fn run(request: &QueryRequest<'_>) -> S3Result<Writer> {
+    let (parameters, identity, mut out) = (&request.parameters, &request.identity, Writer::fragment());
+    if parameters.action() == "GetCallerIdentity" {
+        out.text("Arn", &identity.caller.arn()).text("UserId", &identity.unique_id());
+        out.text("Account", &AccountId::of(&identity.user).to_string());
+        return Ok(out);
+    }
+    parameters.refuse(&[
+        "SerialNumber",
+        "TokenCode",
+        "TransitiveTagKeys",
+        "SourceIdentity",
+        "ProvidedContexts",
+        "ProviderId",
+    ])?;
+    request.gateway.objects.needs_accounts().await?;
+    // MinIO's clients send no role, or a placeholder outside AWS's partitions because their SDK demands one.
+    let is_placeholder = |arn: &str| arn.is_empty() || arn.starts_with("arn:") && !arn.starts_with("arn:aws");
+    match parameters.action() {
+        UNSIGNED_ACTION => assume_with_web_identity(request, &mut out).await?,
+        "GetSessionToken" => own_session(request, duration_s(request, 12 * HOUR_S, 36 * HOUR_S)?, &mut out).await?,
+        _ if parameters.get("RoleArn").is_none_or(is_placeholder) => {
+            own_session(request, duration_s(request, HOUR_S, 7 * 24 * HOUR_S)?, &mut out).await?;
+        }
+        _ => assume_role(request, &mut out).await?,
+    }
+    Ok(out)
+}
+
+async fn own_session(request: &QueryRequest<'_>, duration_s: u64, out: &mut Writer) -> S3Result<()> {
+    let identity = &request.identity;
+    if identity.token.is_some() || identity.is_derived() {
+        return Err(S3Error::new(
+            Code::AccessDenied,
+            "A temporary or restricted key cannot start a session of its own",
+        ));
+    }
+    request.parameters.refuse(&["Tags"])?;
+    let account = request.gateway.directory.current_account(AccountId::of(&identity.user)).await?;
+    let subject = Subject::Key { access_key: identity.access_key.clone(), holder_id: identity.unique_id() };
+    issue(request, &new_token(request, &account, subject, duration_s)?, out)
+}
+
+async fn assume_role(request: &QueryRequest<'_>, out: &mut Writer) -> S3Result<()> {
+    let (wanted, tags) = (RoleRequest::read(request).await?, request.parameters.tags()?);
+    let authorize = |action| {
+        let mut context = request.context();
+        context.add("sts:ExternalId", request.parameters.text("ExternalId", 1_224)?);
+        context.add_request_tags(&tags);
+        wanted.authorize(&request.identity.caller, action, context)
+    };
+    let role = authorize("sts:AssumeRole")?;
+    if !tags.is_empty() {
+        authorize("sts:TagSession")?;
+    }
+    wanted.grant(
+        role,
+        tags.iter().map(|(key, value)| (format!("aws:PrincipalTag/{key}"), (*value).to_owned())).collect(),
+        out,
+    )
+}
+
+async fn assume_with_web_identity(request: &QueryRequest<'_>, out: &mut Writer) -> S3Result<()> {
+    let wanted = RoleRequest::read(request).await?;
+    let holder = WebIdentity::verify(request, &wanted.account).await?;
+    let mut context = request.context();
+    for (key, value) in holder.trust_keys() {
+        context.add(&key, [value.as_str()]);
+    }
+    let role =
+        wanted.authorize(&Caller::Federated(holder.provider.arn.clone()), "sts:AssumeRoleWithWebIdentity", context)?;
+    out.text("SubjectFromWebIdentityToken", &holder.subject).text("Audience", &holder.audience);
+    wanted.grant(role, holder.session_keys(), out.text("Provider", &holder.provider.arn))
+}
+
+/// A request for a role, which may not exist.
+struct RoleRequest<'a> {
+    request: &'a QueryRequest<'a>,
+    account: Rc<Account>,
+    arn: &'a str,
+    session_name: &'a str,
+}
+
+impl<'a> RoleRequest<'a> {
+    async fn read(request: &'a QueryRequest<'a>) -> S3Result<RoleRequest<'a>> {
+        let (arn, session_name) =
+            (request.parameters.required("RoleArn")?, request.parameters.name("RoleSessionName", 2..=64)?);
+        let (account, _) = AccountId::split_arn(arn).ok_or_else(|| invalid("RoleArn", "be the ARN of a role"))?;
+        Ok(RoleRequest {
+            request,
+            account: request.gateway.directory.current_account(account).await?,
+            arn,
+            session_name,
+        })
+    }
+
+    fn authorize(&self, caller: &Caller, action: &str, mut context: QueryContext<'_>) -> S3Result<&Rc<Entity>> {
+        let role =
+            self.account.with_arn(Kind::Role, self.arn).ok_or_else(|| denied(&caller.arn(), action, self.arn))?;
+        context.add("sts:RoleSessionName", [self.session_name]);
+        context.add_resource_tags(role);
+        let asked = Request { caller, action, resource: self.arn, owner: self.account.id, context: &context };
+        enforce(decide_trust(&asked, &self.request.identity.policies, &role.trust.policy(PolicyKind::Trust)), &asked)?;
+        Ok(role)
+    }
+
+    fn grant(&self, role: &Rc<Entity>, context: Vec<(String, String)>, out: &mut Writer) -> S3Result<()> {
+        let is_chained = matches!(self.request.identity.caller, Caller::Session { .. });
+        let duration_s = duration_s(self.request, HOUR_S, if is_chained { HOUR_S } else { role.session_max_s })?;
+        let session = self.account.session_of(role, self.session_name);
+        out.open("AssumedRoleUser").text("Arn", &session.caller.arn());
+        out.text("AssumedRoleId", &session.unique_id()).close("AssumedRoleUser");
+        let subject = Subject::Role { id: role.id.clone(), session_name: self.session_name.to_owned() };
+        issue(self.request, &Token { context, ..new_token(self.request, &self.account, subject, duration_s)? }, out)
+    }
+}
+
+/// The duration that was asked for, cut to the operator's limit.
+fn duration_s(request: &QueryRequest<'_>, default_s: u64, max_s: u64) -> S3Result<u64> {
+    let wanted_s = request.parameters.number("DurationSeconds", DURATION_MIN_S..=max_s)?.unwrap_or(default_s);
+    Ok(wanted_s.min(request.gateway.config.session_max_s))
+}
+
+fn new_token(request: &QueryRequest<'_>, account: &Account, subject: Subject, duration_s: u64) -> S3Result<Token> {
+    let arns = request.parameters.fields("PolicyArns", "arn");
+    if arns.len() > POLICY_ARNS_MAX || arns.iter().any(|arn| account.with_arn(Kind::Policy, arn).is_none()) {
+        return Err(S3Error::new(
+            Code::MalformedPolicyDocument,
+            "PolicyArns must name at most 10 policies of the account",
+        ));
+    }
+    Ok(Token {
+        secret: request.new_secret(),
+        account: account.id.0,
+        subject,
+        policy: request.parameters.session_policy(POLICY_LEN_MAX)?,
+        policy_arns: arns.into_iter().map(str::to_owned).collect(),
+        context: Vec::new(),
+        issued_ms: request.now_ms,
+        expires_ms: request.now_ms + duration_s * 1_000,
+    })
+}
+
+fn issue(request: &QueryRequest<'_>, token: &Token, out: &mut Writer) -> S3Result<()> {
+    let access_key = request.new_id("BT");
+    let sealed = token.seal(&request.gateway.objects, &access_key);
+    if sealed.len() > TOKEN_LEN_MAX {
+        return Err(Code::PackedPolicyTooLarge.into());
+    }
+    out.open("Credentials").text("AccessKeyId", &access_key).text("SecretAccessKey", &token.secret);
+    out.text("SessionToken", &sealed).time("Expiration", token.expires_ms).close("Credentials");
+    Ok(())
+}

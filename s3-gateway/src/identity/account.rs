@@ -1,0 +1,151 @@
+//! One account's entities as of one generation. A change edits a copy, and stores the difference. Pure.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use access::decision::CallerPolicies;
+use access::policy::{Policy, PolicyKind};
+use access::principal::{AccountId, Caller};
+use bytes::Bytes;
+use proto::account::{AccountPage, AccountRow, ChangeAccount, EntityEntry};
+
+use super::entity::{Entity, Kind};
+use super::sender::Identity;
+
+/// An account.
+#[derive(Clone)]
+pub struct Account {
+    /// Its number.
+    pub id: AccountId,
+    /// Its name and generation. The name is empty until the first entity is stored.
+    pub row: AccountRow,
+    by_name: BTreeMap<String, Rc<Entity>>,
+    by_id: BTreeMap<String, Rc<Entity>>,
+    by_access_key: BTreeMap<String, Rc<Entity>>,
+    builtin: Rc<[Rc<Entity>]>,
+}
+
+impl Account {
+    /// Reads stored rows. One that is damaged fails the whole account, because it may have held a Deny.
+    pub fn load(id: AccountId, page: AccountPage, builtin: Rc<[Rc<Entity>]>) -> Result<Account, serde_json::Error> {
+        let (by_name, by_id, by_access_key) = Default::default();
+        let mut account = Account { id, row: page.row, by_name, by_id, by_access_key, builtin };
+        for entry in page.entities {
+            account.put(serde_json::from_slice(&entry.document)?);
+        }
+        Ok(account)
+    }
+
+    /// The ARN that such an entity has here.
+    pub fn arn(&self, kind: Kind, path: &str, name: &str) -> String {
+        format!("arn:aws:iam::{}:{}{path}{name}", self.id, kind.word())
+    }
+
+    /// An entity by its name.
+    pub fn named(&self, kind: Kind, name: &str) -> Option<&Rc<Entity>> {
+        self.by_name.get(&kind.row_name(name))
+    }
+
+    /// An entity by its unique id.
+    pub fn with_id(&self, id: &str) -> Option<&Rc<Entity>> {
+        self.by_id.get(id)
+    }
+
+    /// An entity, or a built-in policy, by its exact ARN.
+    pub fn with_arn(&self, kind: Kind, arn: &str) -> Option<&Rc<Entity>> {
+        let (_, name) = if kind == Kind::Provider { arn.split_once('/') } else { arn.rsplit_once('/') }?;
+        self.named(kind, name).into_iter().chain(self.builtin()).find(|entity| entity.kind == kind && entity.arn == arn)
+    }
+
+    /// The entity that has an access key.
+    pub fn holder(&self, access_key: &str) -> Option<&Rc<Entity>> {
+        self.by_access_key.get(access_key)
+    }
+
+    /// Its entities of one kind, by name.
+    pub fn all(&self, kind: Kind) -> impl Iterator<Item = &Rc<Entity>> {
+        self.by_name.range(kind.row_name("")..).map(|(_, entity)| entity).take_while(move |entity| entity.kind == kind)
+    }
+
+    /// Its users, groups and roles.
+    pub fn identities(&self) -> impl Iterator<Item = &Rc<Entity>> {
+        [Kind::User, Kind::Group, Kind::Role].into_iter().flat_map(|kind| self.all(kind))
+    }
+
+    /// The built-in policies.
+    pub fn builtin(&self) -> &[Rc<Entity>] {
+        &self.builtin
+    }
+
+    /// Adds an entity, or replaces the one with its id.
+    pub fn put(&mut self, entity: Entity) {
+        self.remove(&entity.id);
+        let entity = Rc::new(entity);
+        self.by_access_key.extend(entity.keys.keys().map(|access_key| (access_key.clone(), entity.clone())));
+        self.by_name.insert(entity.row_name(), entity.clone());
+        self.by_id.insert(entity.id.clone(), entity);
+    }
+
+    /// Removes the entity with this id.
+    pub fn remove(&mut self, id: &str) {
+        let Some(entity) = self.by_id.remove(id) else { return };
+        self.by_name.remove(&entity.row_name());
+        for access_key in entity.keys.keys() {
+            self.by_access_key.remove(access_key);
+        }
+    }
+
+    /// The command that turns `old` into this.
+    pub fn change_from(&self, old: &Account) -> ChangeAccount {
+        let only_in = |these: &BTreeMap<String, Rc<Entity>>, those: &BTreeMap<String, Rc<Entity>>| -> Vec<String> {
+            these.keys().filter(|key| !those.contains_key(*key)).cloned().collect()
+        };
+        let written =
+            self.by_name.iter().filter(|(name, new)| !old.by_name.get(*name).is_some_and(|old| Rc::ptr_eq(old, new)));
+        let written = written.map(|(name, entity)| EntityEntry {
+            name: name.clone(),
+            document: serde_json::to_vec(&**entity).expect("an entity is JSON").into(),
+        });
+        let deleted = only_in(&old.by_name, &self.by_name).into_iter();
+        ChangeAccount {
+            account: self.id.0,
+            expected: self.row.clone(),
+            entities: written.chain(deleted.map(|name| EntityEntry { name, document: Bytes::new() })).collect(),
+            added_keys: only_in(&self.by_access_key, &old.by_access_key),
+            removed_keys: only_in(&old.by_access_key, &self.by_access_key),
+        }
+    }
+
+    /// The version in force of a managed policy. One that is missing denies everything.
+    pub fn managed_policy(&self, arn: &str) -> Rc<Policy> {
+        let version = self.with_arn(Kind::Policy, arn).and_then(|policy| policy.versions.get(&policy.default_version));
+        version.map_or_else(|| Rc::new(Policy::deny_all()), |version| version.document.policy(PolicyKind::Identity))
+    }
+
+    /// The identity of an entity, with its own policies and those of its groups.
+    pub fn identity_of(&self, entity: &Rc<Entity>) -> Identity {
+        let mut policies = CallerPolicies {
+            boundary: entity.boundary.as_ref().map(|arn| self.managed_policy(arn)),
+            ..Default::default()
+        };
+        for source in entity.groups.iter().filter_map(|id| self.with_id(id)).chain([entity]) {
+            policies.identity.extend(source.inline.values().map(|document| document.policy(PolicyKind::Identity)));
+            policies.identity.extend(source.attached.iter().map(|arn| self.managed_policy(arn)));
+        }
+        let caller = match entity.kind {
+            Kind::Root => Caller::Root(self.id),
+            _ => Caller::User { account: self.id, arn: entity.arn.clone() },
+        };
+        let (user, generation) = (self.row.name.clone(), Some(self.row.generation));
+        Identity { user, caller, policies, entity: Some(entity.clone()), generation, ..Identity::default() }
+    }
+
+    /// The identity of a session of a role.
+    pub fn session_of(&self, role: &Rc<Entity>, session_name: &str) -> Identity {
+        let arn = format!("arn:aws:sts::{}:assumed-role/{}/{session_name}", self.id, role.name);
+        Identity {
+            caller: Caller::Session { account: self.id, arn, role_arn: role.arn.clone() },
+            ..self.identity_of(role)
+        }
+    }
+}

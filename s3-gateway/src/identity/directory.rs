@@ -1,0 +1,205 @@
+//! Finds the identity behind a key or token, and caches accounts.
+//!
+//! Invariant: a cached account only saves work. A key that it lacks is looked up again, and an identity says which
+//! generation it was read from, so that the metaserver can refuse what was allowed by an old one.
+
+use std::cell::RefCell;
+use std::num::NonZeroUsize;
+use std::rc::Rc;
+use std::time::Duration;
+
+use access::policy::PolicyKind;
+use access::principal::AccountId;
+use client::object::Objects;
+use client::object::accounts::AccountChange;
+use client::object::api::ObjectError;
+use crypto::hash::base64_decode;
+use crypto::secret::Secret;
+use lru::LruCache;
+use platform::clock::{Clock, Instant};
+
+use super::account::Account;
+use super::builtin;
+use super::entity::Entity;
+use super::sender::{Credential, Identity};
+use super::token::{Subject, Token};
+use crate::errors::{Code, S3Error, S3Result};
+
+const CACHED: Duration = Duration::from_secs(2);
+/// How often one gateway records the use of a key.
+const USE_INTERVAL: Duration = Duration::from_secs(15 * 60);
+const ENTRIES_MAX: NonZeroUsize = NonZeroUsize::new(4_096).unwrap();
+
+type Lookup<T> = Result<T, ObjectError>;
+
+/// One gateway's view of accounts and keys.
+pub struct Directory {
+    objects: Objects,
+    clock: Clock,
+    builtin: Rc<[Rc<Entity>]>,
+    accounts: RefCell<LruCache<AccountId, (Instant, Rc<Account>)>>,
+    /// The account of an IAM key, and when its use was last recorded.
+    iam_keys: RefCell<LruCache<String, (AccountId, Option<Instant>)>>,
+    /// Opened tokens by their text, each with its access key id.
+    tokens: RefCell<LruCache<String, (String, Rc<Token>)>>,
+}
+
+impl Directory {
+    /// With empty caches.
+    pub fn new(objects: &Objects, clock: &Clock) -> Directory {
+        Directory {
+            objects: objects.clone(),
+            clock: clock.clone(),
+            builtin: builtin::policies(),
+            accounts: RefCell::new(LruCache::new(ENTRIES_MAX)),
+            iam_keys: RefCell::new(LruCache::new(ENTRIES_MAX)),
+            tokens: RefCell::new(LruCache::new(ENTRIES_MAX)),
+        }
+    }
+
+    /// The credential that a request claims to be signed with.
+    pub async fn credential(&self, access_key: &str, token: Option<&str>) -> S3Result<Credential> {
+        let Some(text) = token else { return self.of_key(access_key).await?.ok_or_else(|| unknown_key(access_key)) };
+        let token = self.open_token(access_key, text).ok_or(Code::InvalidToken)?;
+        if self.clock.unix_ms() >= token.expires_ms {
+            return Err(Code::ExpiredToken.into());
+        }
+        let identity = Box::pin(self.of_token(access_key, &token)).await?.ok_or_else(|| unknown_key(access_key))?;
+        Ok(Credential { identity, secret: Secret::new(token.secret.clone()) })
+    }
+
+    /// The identity with the rights that it has now; `None` if it has been revoked.
+    pub async fn refresh(&self, old: &Identity) -> Lookup<Option<Identity>> {
+        let (Some(account), Some(_)) = (old.caller.account(), old.generation) else { return Ok(Some(old.clone())) };
+        self.current_account(account).await?;
+        let new = match &old.token {
+            Some(token) => self.of_token(&old.access_key, token).await?,
+            None => self.of_key(&old.access_key).await?.map(|credential| credential.identity),
+        };
+        Ok(new.filter(|new| new.unique_id() == old.unique_id()))
+    }
+
+    /// Records, now and then, that an IAM key has signed a request.
+    pub fn note_use(&self, identity: &Identity, service: &str) {
+        if identity.entity.is_some()
+            && let Some((_, noted)) = self.iam_keys.borrow_mut().get_mut(&identity.access_key)
+            && noted.is_none_or(|at| self.clock.now().saturating_since(at) > USE_INTERVAL)
+        {
+            *noted = Some(self.clock.now());
+            self.objects.note_key_use(&identity.access_key, service);
+        }
+    }
+
+    /// Whether an account of this name has a key, or has had IAM entities.
+    pub async fn has_account(&self, name: &str) -> Lookup<bool> {
+        Ok(self.objects.list_access_keys().await?.iter().any(|key| key.user == name)
+            || !name.is_empty() && self.current_account(AccountId::of(name)).await?.row.name == name)
+    }
+
+    /// An account with every change that has been acknowledged.
+    pub async fn current_account(&self, id: AccountId) -> Lookup<Rc<Account>> {
+        let cached = self.accounts.borrow_mut().get(&id).map(|(_, account)| account.clone());
+        let page = self.objects.account(id.0, cached.as_ref().map_or(0, |account| account.row.generation)).await?;
+        let damaged = |error| ObjectError::Damaged(format!("an IAM entity of account {id} cannot be read: {error}"));
+        let account = match cached.filter(|account| account.row == page.row) {
+            Some(account) => account,
+            None => Rc::new(Account::load(id, page, self.builtin.clone()).map_err(damaged)?),
+        };
+        self.remember(account.clone());
+        Ok(account)
+    }
+
+    /// Stores an edited copy of `old`.
+    pub async fn store(&self, old: &Account, mut new: Account) -> Lookup<AccountChange> {
+        let outcome = self.objects.change_account(new.change_from(old)).await?;
+        if outcome == AccountChange::Done {
+            new.row.generation += 1;
+            self.remember(Rc::new(new));
+        }
+        Ok(outcome)
+    }
+
+    fn remember(&self, account: Rc<Account>) {
+        let mut accounts = self.accounts.borrow_mut();
+        if accounts.peek(&account.id).is_none_or(|(_, known)| known.row.generation <= account.row.generation) {
+            accounts.put(account.id, (self.clock.now(), account));
+        }
+    }
+
+    /// Looks in the cached account, and in the current one if that finds nothing.
+    async fn find<T>(&self, id: AccountId, look: impl Fn(&Account) -> Option<T>) -> Lookup<Option<T>> {
+        let cached = self.accounts.borrow_mut().get(&id).cloned();
+        let recent = cached.filter(|(at, _)| self.clock.now().saturating_since(*at) < CACHED);
+        match recent.and_then(|(_, account)| look(&account)) {
+            Some(found) => Ok(Some(found)),
+            None => Ok(look(&*self.current_account(id).await?)),
+        }
+    }
+
+    async fn of_key(&self, access_key: &str) -> Lookup<Option<Credential>> {
+        let look = |account: &Account| self.of_iam_key(account, access_key);
+        let known = self.iam_keys.borrow_mut().get(access_key).copied();
+        if let Some((account, _)) = known {
+            if let Some(credential) = self.find(account, look).await? {
+                return Ok(Some(credential));
+            }
+            self.iam_keys.borrow_mut().pop(access_key);
+        }
+        if let Some(key) = self.objects.access_key(access_key).await? {
+            return Ok(Some(key.into()));
+        }
+        let Some(row) = self.objects.iam_key(access_key).await? else { return Ok(None) };
+        self.iam_keys.borrow_mut().put(access_key.to_owned(), (AccountId(row.account), None));
+        self.find(AccountId(row.account), look).await
+    }
+
+    fn of_iam_key(&self, account: &Account, access_key: &str) -> Option<Credential> {
+        let holder = account.holder(access_key)?;
+        let key = holder.keys.get(access_key).filter(|key| key.is_active)?;
+        let secret = self.objects.open_secret(access_key, &base64_decode(&key.sealed_secret)?)?;
+        let mut identity = Identity { access_key: access_key.to_owned(), ..account.identity_of(holder) };
+        identity.policies.session.extend(key.policy.iter().map(|document| document.policy(PolicyKind::Identity)));
+        Some(Credential { identity, secret })
+    }
+
+    async fn of_token(&self, access_key: &str, token: &Rc<Token>) -> Lookup<Option<Identity>> {
+        let account = AccountId(token.account);
+        let source = match &token.subject {
+            Subject::Role { id, session_name } => {
+                self.find(account, |account| Some(account.session_of(account.with_id(id)?, session_name))).await?
+            }
+            Subject::Key { access_key, holder_id } => {
+                let holder = self.of_key(access_key).await?.map(|credential| credential.identity);
+                holder.filter(|holder| holder.unique_id() == *holder_id)
+            }
+        };
+        let narrow = |account: &Account| {
+            let mut identity = Identity {
+                access_key: access_key.to_owned(),
+                is_root: false,
+                token: Some(token.clone()),
+                ..source.clone()?
+            };
+            identity.generation.get_or_insert(account.row.generation);
+            identity.policies.session.extend(token.policy.iter().map(|document| document.policy(PolicyKind::Identity)));
+            identity.policies.session.extend(token.policy_arns.iter().map(|arn| account.managed_policy(arn)));
+            Some(identity)
+        };
+        self.find(account, narrow).await
+    }
+
+    fn open_token(&self, access_key: &str, text: &str) -> Option<Rc<Token>> {
+        let mut tokens = self.tokens.borrow_mut();
+        if let Some((own_key, token)) = tokens.get(text) {
+            return (own_key == access_key).then(|| token.clone());
+        }
+        let token = Rc::new(Token::open(&self.objects, access_key, text)?);
+        tokens.put(text.to_owned(), (access_key.to_owned(), token.clone()));
+        Some(token)
+    }
+}
+
+/// The error for a key that does not exist or is inactive.
+pub fn unknown_key(access_key: &str) -> S3Error {
+    S3Error::from(Code::InvalidAccessKeyId).field("AWSAccessKeyId", access_key)
+}

@@ -1,0 +1,186 @@
+//! IAM's entities. Each is stored as the JSON of [`Entity`], so fields keep their names and new ones have defaults.
+
+use std::cell::OnceCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+
+use access::policy::{Policy, PolicyKind};
+use serde::{Deserialize, Serialize};
+
+/// The kinds of entities. Names are unique within a kind, whatever their case.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Kind {
+    /// A person or program with access keys.
+    #[default]
+    User,
+    /// Policies that users share.
+    Group,
+    /// Policies that are assumed for a while.
+    Role,
+    /// A managed policy.
+    Policy,
+    /// An OpenID Connect provider, named by its URL without the scheme.
+    Provider,
+    /// Holds the keys that the account's root made for itself through IAM.
+    Root,
+}
+
+impl Kind {
+    /// Its word in ARNs and in the keys of rows.
+    pub fn word(self) -> &'static str {
+        match self {
+            Kind::User => "user",
+            Kind::Group => "group",
+            Kind::Role => "role",
+            Kind::Policy => "policy",
+            Kind::Provider => "oidc-provider",
+            Kind::Root => "root",
+        }
+    }
+
+    /// The key of an entity's row within its account.
+    pub fn row_name(self, name: &str) -> String {
+        format!("{}/{}", self.word(), name.to_ascii_lowercase())
+    }
+}
+
+/// An entity. IAM's operations are largely the same for all kinds, so they share a type; unused fields stay empty.
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Entity {
+    /// What it is.
+    pub kind: Kind,
+    /// As its creator spelt it.
+    pub name: String,
+    /// Begins and ends with a slash.
+    pub path: String,
+    /// Follows from account, kind, path and name.
+    pub arn: String,
+    /// Never reused, and kept through renames.
+    pub id: String,
+    /// Milliseconds since 1970.
+    pub created_ms: u64,
+    /// Of a role or policy.
+    pub description: Option<String>,
+    /// Keys to values.
+    pub tags: BTreeMap<String, String>,
+    /// Inline policies by name.
+    pub inline: BTreeMap<String, Document>,
+    /// ARNs of attached managed policies.
+    pub attached: BTreeSet<String>,
+    /// The ARN of the permissions boundary.
+    pub boundary: Option<String>,
+    /// Ids of a user's groups.
+    pub groups: BTreeSet<String>,
+    /// Access keys by id.
+    pub keys: BTreeMap<String, Key>,
+    /// Who may assume a role.
+    pub trust: Document,
+    /// A role's longest session.
+    pub session_max_s: u64,
+    /// A policy's versions by number.
+    pub versions: BTreeMap<u32, Version>,
+    /// The version in force.
+    pub default_version: u32,
+    /// The highest number that a version has had.
+    pub last_version: u32,
+    /// A provider's URL.
+    pub issuer: String,
+    /// The audiences that a provider's tokens may have.
+    pub client_ids: Vec<String>,
+    /// Kept for clients that read them back. Providers are trusted through certificate authorities.
+    pub thumbprints: Vec<String>,
+}
+
+/// An access key.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Key {
+    /// Sealed under the cluster secret, in base64.
+    pub sealed_secret: String,
+    /// An inactive key signs nothing.
+    pub is_active: bool,
+    /// Milliseconds since 1970.
+    pub created_ms: u64,
+    /// Limits an imported key as a session policy would.
+    pub policy: Option<Document>,
+}
+
+/// A version of a managed policy.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Version {
+    /// Its text.
+    pub document: Document,
+    /// Milliseconds since 1970.
+    pub created_ms: u64,
+}
+
+/// A policy's text as it was given, parsed on first use.
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct Document {
+    text: String,
+    #[serde(skip)]
+    parsed: OnceCell<Rc<Policy>>,
+}
+
+impl Document {
+    /// Of text that has been validated.
+    pub fn new(text: &str) -> Document {
+        Document { text: text.to_owned(), parsed: OnceCell::new() }
+    }
+
+    /// The text.
+    pub fn text(&self) -> &str {
+        &self.text
+    }
+
+    /// Its size for IAM's quotas, which ignore white space.
+    pub fn size(&self) -> usize {
+        self.text.chars().filter(|character| !character.is_whitespace()).count()
+    }
+
+    /// The policy; one that denies everything if the text cannot be read.
+    pub fn policy(&self, kind: PolicyKind) -> Rc<Policy> {
+        self.parsed
+            .get_or_init(|| Rc::new(Policy::parse(&self.text, kind).unwrap_or_else(|_| Policy::deny_all())))
+            .clone()
+    }
+}
+
+impl Entity {
+    /// The key of its row.
+    pub fn row_name(&self) -> String {
+        self.kind.row_name(&self.name)
+    }
+
+    /// Adds a version to a policy and returns its number. The first becomes the default.
+    pub fn add_version(&mut self, document: Document, created_ms: u64) -> u32 {
+        self.last_version += 1;
+        self.default_version = self.default_version.max(1);
+        self.versions.insert(self.last_version, Version { document, created_ms });
+        self.last_version
+    }
+
+    /// The value of a tag, whatever the case of its key.
+    pub fn tag(&self, key: &str) -> Option<&str> {
+        self.tags.iter().find(|(own, _)| own.eq_ignore_ascii_case(key)).map(|(_, value)| value.as_str())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Entity;
+
+    #[test]
+    fn the_stored_form_is_pinned() {
+        let stored = serde_json::json!({
+            "kind": "Role", "name": "n", "path": "/", "arn": "a", "id": "i", "created_ms": 1, "description": "d",
+            "tags": {"k": "v"}, "inline": {"p": "{}"}, "attached": ["a"], "boundary": "b", "groups": ["g"],
+            "keys": {"K": {"sealed_secret": "s", "is_active": true, "created_ms": 2, "policy": "{}"}},
+            "trust": "{}", "session_max_s": 3, "versions": {"4": {"document": "{}", "created_ms": 5}},
+            "default_version": 4, "last_version": 6, "issuer": "u", "client_ids": ["c"], "thumbprints": ["t"],
+        });
+        let entity: Entity = serde_json::from_str(&stored.to_string()).unwrap();
+        assert_eq!(serde_json::to_value(entity).unwrap(), stored);
+    }
+}

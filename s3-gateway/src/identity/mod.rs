@@ -1,0 +1,15 @@
+//! Who a key or a session token belongs to, and which policies come with it.
+//!
+//! A key from `bixi key create` is the root of its account. Everything else lives in the account's entities, where the
+//! admin API never looks, so that no IAM user or session has rights there.
+
+pub mod directory;
+pub mod sender;
+
+pub mod account;
+pub mod builtin;
+pub mod entity;
+pub mod issuers;
+pub mod token;
+
+pub mod context;

@@ -1,0 +1,70 @@
+//! The sender of a request, once its key has been looked up.
+
+use std::rc::Rc;
+
+use access::decision::CallerPolicies;
+use access::principal::{AccountId, Caller};
+use client::object::api::AccessKey;
+use crypto::secret::Secret;
+
+use super::entity::Entity;
+use super::token::Token;
+
+/// The sender of a request. The default is anonymous.
+#[derive(Clone, Default)]
+pub struct Identity {
+    /// The name of its account, which is the account's canonical ID.
+    pub user: String,
+    /// The key that signed.
+    pub access_key: String,
+    /// It is the cluster's root, which operates all accounts.
+    pub is_root: bool,
+    /// How policies name it.
+    pub caller: Caller,
+    /// What it may do.
+    pub policies: CallerPolicies,
+    /// Its user or role.
+    pub entity: Option<Rc<Entity>>,
+    /// Its session, if the key is temporary.
+    pub token: Option<Rc<Token>>,
+    /// The generation of the account that this was read from; none if it does not depend on the account's entities.
+    pub generation: Option<u64>,
+}
+
+/// An identity and the secret that proves it.
+pub struct Credential {
+    /// Whom a right signature proves.
+    pub identity: Identity,
+    /// The secret access key.
+    pub secret: Secret<String>,
+}
+
+impl Identity {
+    /// The value of `aws:userid`.
+    pub fn unique_id(&self) -> String {
+        match (&self.caller, &self.entity) {
+            (Caller::Root(account), _) => account.to_string(),
+            (Caller::Session { arn, .. }, Some(role)) => {
+                format!("{}:{}", role.id, arn.rsplit('/').next().unwrap_or(""))
+            }
+            (_, Some(user)) => user.id.clone(),
+            (_, None) => "anonymous".to_owned(),
+        }
+    }
+
+    /// Whether it is a temporary or restricted form of a user or root. It must not obtain other credentials in that
+    /// name, which would outlive or exceed its own.
+    pub fn is_derived(&self) -> bool {
+        !matches!(self.caller, Caller::Session { .. }) && (self.token.is_some() || !self.policies.session.is_empty())
+    }
+}
+
+impl From<AccessKey> for Credential {
+    fn from(AccessKey { access_key, secret_key, user, is_root, .. }: AccessKey) -> Credential {
+        let caller = Caller::Root(AccountId::of(&user));
+        Credential {
+            identity: Identity { user, access_key, is_root, caller, ..Identity::default() },
+            secret: secret_key,
+        }
+    }
+}

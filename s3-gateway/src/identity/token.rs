@@ -1,0 +1,55 @@
+//! Session tokens. A token is the JSON of [`Token`], sealed under the cluster secret and bound to its access key id, so
+//! every gateway can open it and nothing is stored. It names a role or a key, and ends when that is gone.
+
+use client::object::Objects;
+use crypto::hash::{base64_decode, base64_encode};
+use serde::{Deserialize, Serialize};
+
+use super::entity::Document;
+
+/// What a session is.
+#[derive(Serialize, Deserialize)]
+pub struct Token {
+    /// The secret access key.
+    pub secret: String,
+    /// The id of the account that it acts for.
+    pub account: u64,
+    /// Whose rights it has at most.
+    pub subject: Subject,
+    /// The inline session policy.
+    pub policy: Option<Document>,
+    /// ARNs of managed session policies.
+    pub policy_arns: Vec<String>,
+    /// Condition keys with their values: session tags, and what an identity provider has stated.
+    pub context: Vec<(String, String)>,
+    /// Milliseconds since 1970.
+    pub issued_ms: u64,
+    /// Milliseconds since 1970.
+    pub expires_ms: u64,
+}
+
+/// The source of a session's rights.
+#[derive(Serialize, Deserialize)]
+pub enum Subject {
+    /// A role, by its unique id.
+    Role { id: String, session_name: String },
+    /// The holder of an access key. Key ids can be imported again, so the holder's unique id is checked too.
+    Key { access_key: String, holder_id: String },
+}
+
+impl Token {
+    /// The text that the client gets.
+    pub fn seal(&self, objects: &Objects, access_key: &str) -> String {
+        base64_encode(&objects.seal_secret(&binding(access_key), &serde_json::to_vec(self).expect("a token is JSON")))
+    }
+
+    /// `None` unless this cluster issued the text together with this access key.
+    pub fn open(objects: &Objects, access_key: &str, text: &str) -> Option<Token> {
+        serde_json::from_str(objects.open_secret(&binding(access_key), &base64_decode(text)?)?.expose()).ok()
+    }
+}
+
+/// No access key id has a line feed, so a token and a stored secret cannot be taken for each other.
+fn binding(access_key: &str) -> String {
+    format!("session\n{access_key}")
+}

@@ -1,0 +1,157 @@
+//! The table of the rights that each operation needs. An operation or a setting without a row does not compile.
+
+use access::acl::Permission::{Read, ReadAcp, Write, WriteAcp};
+use http::HeaderMap;
+
+use super::route::Operation;
+use super::settings::Setting;
+use super::{acl_request, tagging};
+use crate::rights::right::{LIST, Need, Right};
+use crate::target::RequestTarget;
+use crate::{dates, headers};
+
+const PUT: Right = Right::new("s3:PutObject").or_acl(Write);
+/// Storing tags with a new object.
+pub const TAG_NEW: Right = Right::new("s3:PutObjectTagging").or_acl(Write);
+
+/// What a request needs on the bucket or key in its path.
+pub fn of_request(operation: Operation, target: &RequestTarget, headers: &HeaderMap, now_ms: u64) -> Need {
+    let mut need = on_key(operation, target.key.as_deref(), target.query.get("versionId"), headers);
+    match operation {
+        Operation::CreateBucket => add_for_new_bucket(&mut need, headers),
+        Operation::PutObject | Operation::CopyObject | Operation::CreateMultipartUpload => {
+            add_for_new_object(&mut need, operation, headers, now_ms);
+            need.creates_object = Some(operation != Operation::CreateMultipartUpload);
+        }
+        Operation::UploadPart | Operation::UploadPartCopy | Operation::CompleteMultipartUpload => {
+            need.continues_upload = true;
+            need.creates_object = Some(operation == Operation::CompleteMultipartUpload);
+        }
+        Operation::ListObjects
+        | Operation::ListObjectsV2
+        | Operation::ListObjectVersions
+        | Operation::ListMultipartUploads => {
+            for key in ["s3:prefix", "s3:delimiter", "s3:max-keys"] {
+                if let Some(value) = target.query.get(&key[3..]) {
+                    need.state(key, value);
+                }
+            }
+        }
+        _ => {}
+    }
+    need
+}
+
+/// What an operation needs on any key: the source of a copy, or one key of a DeleteObjects.
+pub fn on_key(operation: Operation, key: Option<&str>, version: Option<&str>, headers: &HeaderMap) -> Need {
+    let mut rights = Vec::from_iter(right(operation, key, version));
+    let can_bypass =
+        operation == Operation::PutObjectRetention || operation == Operation::DeleteObject && version.is_some();
+    if can_bypass && headers::flag(headers, "x-amz-bypass-governance-retention").unwrap_or(true) {
+        rights.push(Right::new("s3:BypassGovernanceRetention"));
+    }
+    Need { rights, key: key.map(str::to_owned), version: version.map(str::to_owned), ..Need::default() }
+}
+
+fn right(operation: Operation, key: Option<&str>, version: Option<&str>) -> Option<Right> {
+    let stored = |current, named| Right::stored(if version.is_some() { named } else { current });
+    Some(match operation {
+        Operation::ListBuckets => Right::new("s3:ListAllMyBuckets"),
+        Operation::CreateBucket => Right::new("s3:CreateBucket"),
+        Operation::DeleteBucket => Right::new("s3:DeleteBucket"),
+        Operation::GetBucketLocation => Right::new("s3:GetBucketLocation"),
+        Operation::HeadBucket | Operation::ListObjects | Operation::ListObjectsV2 => LIST,
+        Operation::ListObjectVersions => Right::new("s3:ListBucketVersions").or_acl(Read),
+        Operation::ListMultipartUploads => Right::new("s3:ListBucketMultipartUploads").or_acl(Read),
+        Operation::ReadSetting(setting) => Right::new(setting_actions(setting).0),
+        Operation::RemoveSetting(Setting::Policy) => Right::new("s3:DeleteBucketPolicy"),
+        Operation::RemoveSetting(Setting::Website) => Right::new("s3:DeleteBucketWebsite"),
+        Operation::PutSetting(setting) | Operation::RemoveSetting(setting) => Right::new(setting_actions(setting).1),
+        Operation::GetAcl if key.is_none() => Right::new("s3:GetBucketAcl").or_acl(ReadAcp),
+        Operation::PutAcl if key.is_none() => Right::new("s3:PutBucketAcl").or_acl(WriteAcp),
+        Operation::GetAcl => stored("s3:GetObjectAcl", "s3:GetObjectVersionAcl").or_acl(ReadAcp),
+        Operation::PutAcl => stored("s3:PutObjectAcl", "s3:PutObjectVersionAcl").or_acl(WriteAcp),
+        Operation::GetObject | Operation::HeadObject | Operation::GetObjectAttributes => {
+            stored("s3:GetObject", "s3:GetObjectVersion").or_acl(Read)
+        }
+        Operation::GetObjectTagging => stored("s3:GetObjectTagging", "s3:GetObjectVersionTagging"),
+        Operation::PutObjectTagging => stored("s3:PutObjectTagging", "s3:PutObjectVersionTagging"),
+        Operation::DeleteObjectTagging => stored("s3:DeleteObjectTagging", "s3:DeleteObjectVersionTagging"),
+        Operation::GetObjectRetention => Right::stored("s3:GetObjectRetention"),
+        Operation::PutObjectRetention => Right::stored("s3:PutObjectRetention"),
+        Operation::GetObjectLegalHold => Right::stored("s3:GetObjectLegalHold"),
+        Operation::PutObjectLegalHold => Right::stored("s3:PutObjectLegalHold"),
+        Operation::PutObject
+        | Operation::CopyObject
+        | Operation::CreateMultipartUpload
+        | Operation::UploadPart
+        | Operation::UploadPartCopy
+        | Operation::CompleteMultipartUpload => PUT,
+        Operation::ListParts => Right::new("s3:ListMultipartUploadParts").or_acl(Write),
+        Operation::AbortMultipartUpload => Right::new("s3:AbortMultipartUpload").or_acl(Write),
+        Operation::DeleteObject if version.is_some() => Right::new("s3:DeleteObjectVersion"),
+        Operation::DeleteObject => Right::new("s3:DeleteObject").or_acl(Write),
+        // Each key is judged as a DeleteObject.
+        Operation::DeleteObjects => return None,
+    })
+}
+
+/// The actions that read and change a setting.
+fn setting_actions(setting: Setting) -> (&'static str, &'static str) {
+    match setting {
+        Setting::Accelerate => ("s3:GetAccelerateConfiguration", "s3:PutAccelerateConfiguration"),
+        Setting::Acl => ("s3:GetBucketAcl", "s3:PutBucketAcl"),
+        Setting::Cors => ("s3:GetBucketCORS", "s3:PutBucketCORS"),
+        Setting::Encryption => ("s3:GetEncryptionConfiguration", "s3:PutEncryptionConfiguration"),
+        Setting::Lifecycle => ("s3:GetLifecycleConfiguration", "s3:PutLifecycleConfiguration"),
+        Setting::Logging => ("s3:GetBucketLogging", "s3:PutBucketLogging"),
+        Setting::Notification => ("s3:GetBucketNotification", "s3:PutBucketNotification"),
+        Setting::ObjectLock => ("s3:GetBucketObjectLockConfiguration", "s3:PutBucketObjectLockConfiguration"),
+        Setting::OwnershipControls => ("s3:GetBucketOwnershipControls", "s3:PutBucketOwnershipControls"),
+        Setting::Policy => ("s3:GetBucketPolicy", "s3:PutBucketPolicy"),
+        Setting::PolicyStatus => ("s3:GetBucketPolicyStatus", "s3:PutBucketPolicy"),
+        Setting::PublicAccessBlock => ("s3:GetBucketPublicAccessBlock", "s3:PutBucketPublicAccessBlock"),
+        Setting::Replication => ("s3:GetReplicationConfiguration", "s3:PutReplicationConfiguration"),
+        Setting::RequestPayment => ("s3:GetBucketRequestPayment", "s3:PutBucketRequestPayment"),
+        Setting::Tagging => ("s3:GetBucketTagging", "s3:PutBucketTagging"),
+        Setting::Versioning => ("s3:GetBucketVersioning", "s3:PutBucketVersioning"),
+        Setting::Website => ("s3:GetBucketWebsite", "s3:PutBucketWebsite"),
+    }
+}
+
+fn add_for_new_bucket(need: &mut Need, headers: &HeaderMap) {
+    let locks = headers::flag(headers, "x-amz-bucket-object-lock-enabled").unwrap_or(true);
+    let asked = [
+        (acl_request::grants_to_others(headers), Setting::Acl),
+        (headers.contains_key("x-amz-object-ownership"), Setting::OwnershipControls),
+        (locks, Setting::ObjectLock),
+        (locks, Setting::Versioning),
+    ];
+    need.rights.extend(
+        asked.iter().filter(|(is_asked, _)| *is_asked).map(|(_, setting)| Right::new(setting_actions(*setting).1)),
+    );
+}
+
+/// Headers that are malformed state nothing here; the handler refuses them.
+fn add_for_new_object(need: &mut Need, operation: Operation, headers: &HeaderMap, now_ms: u64) {
+    let text = |name| headers::text(headers, name).ok().flatten();
+    if acl_request::grants_to_others(headers) {
+        need.rights.push(Right::new("s3:PutObjectAcl").or_acl(Write));
+    }
+    let tags = tagging::requested(headers).unwrap_or_default();
+    if !tags.is_empty() && (operation != Operation::CopyObject || text("x-amz-tagging-directive") == Some("REPLACE")) {
+        need.rights.push(TAG_NEW);
+        need.state_tags(&tags);
+    }
+    if let Some(mode) = text("x-amz-object-lock-mode") {
+        need.rights.push(Right::new("s3:PutObjectRetention"));
+        need.state("s3:object-lock-mode", mode.trim());
+    }
+    if let Some(until_ms) = text("x-amz-object-lock-retain-until-date").map(str::trim).and_then(dates::parse_rfc3339) {
+        need.state_retention(until_ms, now_ms);
+    }
+    if let Some(status) = text("x-amz-object-lock-legal-hold") {
+        need.rights.push(Right::new("s3:PutObjectLegalHold"));
+        need.state("s3:object-lock-legal-hold", status.trim());
+    }
+}

@@ -1,0 +1,111 @@
+//! One request to one resource, as the evaluator sees it: the policies that apply, and S3's condition keys. Pure.
+
+use std::borrow::Cow;
+
+use access::acl::Acl;
+use access::context::{ConditionKey, Context, Values};
+use access::decision::{Decision, ResourcePolicies, decide};
+use access::policy::Request;
+use access::principal::{AccountId, Caller};
+use client::object::api::{BucketInfo, ObjectMeta};
+
+use super::controls;
+use super::right::{Need, Right};
+use crate::auth::Mechanism;
+use crate::identity::context::GlobalContext;
+
+/// The beginnings of the condition keys that only the request which creates an upload can have.
+const OF_CREATION: [&str; 7] = [
+    "s3:object-lock-",
+    "s3:requestobjecttag",
+    "s3:x-amz-acl",
+    "s3:x-amz-grant-",
+    "s3:x-amz-server-side-encryption",
+    "s3:x-amz-storage-class",
+    "s3:x-amz-website-",
+];
+
+/// Everything that a decision depends on.
+#[derive(Clone, Copy)]
+pub struct Facts<'a> {
+    /// The sender and its connection.
+    pub global: GlobalContext<'a>,
+    /// How it signed.
+    pub mechanism: Option<Mechanism>,
+    /// The bucket with its settings.
+    pub bucket: &'a BucketInfo,
+    /// What the request needs.
+    pub need: &'a Need,
+    /// The stored object, once it has been read.
+    pub object: Option<&'a ObjectMeta>,
+}
+
+impl Facts<'_> {
+    /// Whether the sender has all the rights that are needed.
+    pub fn allow(&self) -> bool {
+        let (identity, bucket_owner) = (self.global.identity, AccountId::of(&self.bucket.owner));
+        // Nothing opens such a bucket to another account, and nothing restricts its own account's root.
+        if controls::policy(self.bucket).is_none() && !controls::has_acls(self.bucket) {
+            if identity.user != self.bucket.owner && !identity.is_root {
+                return false;
+            } else if matches!(identity.caller, Caller::Root(_)) && identity.policies.session.is_empty() {
+                return true;
+            }
+        }
+        let resource = match &self.need.key {
+            Some(key) => format!("arn:aws:s3:::{}/{key}", self.bucket.name),
+            None => format!("arn:aws:s3:::{}", self.bucket.name),
+        };
+        self.need.rights.iter().all(|right| self.decide(right, &resource, bucket_owner) == Decision::Allowed)
+    }
+
+    fn decide(&self, right: &Right, resource: &str, bucket_owner: AccountId) -> Decision {
+        let identity = self.global.identity;
+        let permission = right.permission.filter(|_| controls::has_acls(self.bucket) && !identity.is_root);
+        let (owner, acl) = match (permission, right.on_stored_object, self.object) {
+            (None, ..) | (_, true, None) => (bucket_owner, None),
+            (_, false, _) => (bucket_owner, controls::acl(self.bucket).map(Cow::Borrowed)),
+            (_, true, Some(object)) => {
+                let owner = controls::object_owner(self.bucket, &object.owner);
+                (AccountId::of(owner), Some(Cow::Owned(Acl::decode(&object.acl, owner))))
+            }
+        };
+        let attached = ResourcePolicies {
+            policy: controls::policy(self.bucket).map(|policy| (policy, bucket_owner)),
+            acl: acl.as_deref().zip(permission),
+            public_block: controls::public_block(self.bucket).unwrap_or_default(),
+        };
+        let request = Request { caller: &identity.caller, action: right.action, resource, owner, context: self };
+        decide(&request, &identity.policies, &attached)
+    }
+
+    fn value(&self, key: &ConditionKey) -> Option<Cow<'_, str>> {
+        Some(match key.name.as_str() {
+            "aws:resourceaccount" | "s3:resourceaccount" => AccountId::of(&self.bucket.owner).to_string().into(),
+            "s3:authtype" => self.mechanism?.location.into(),
+            "s3:existingobjecttag/" => self.object?.tags.get(&key.tag)?.into(),
+            "s3:objectcreationoperation" => self.need.creates_object?.to_string().into(),
+            "s3:signatureage" => self.global.now_ms.saturating_sub(self.mechanism?.signed_ms?).to_string().into(),
+            "s3:signatureversion" => self.mechanism?.version.into(),
+            "s3:tlsversion" => self.global.peer.tls_version?.into(),
+            "s3:versionid" => self.need.version.as_deref()?.into(),
+            "s3:x-amz-content-sha256" => {
+                self.global.header("x-amz-content-sha256").unwrap_or("UNSIGNED-PAYLOAD".into())
+            }
+            name if name.starts_with("s3:x-amz-") || name.starts_with("s3:if-") => self.global.header(&name[3..])?,
+            _ => return None,
+        })
+    }
+}
+
+impl Context for Facts<'_> {
+    fn values(&self, key: &ConditionKey) -> Values<'_> {
+        let stated = self.need.stated.iter().filter(|(own, _)| own == key).map(|(_, value)| value.into());
+        let values: Values<'_> = stated.chain(self.value(key)).collect();
+        if values.is_empty() { self.global.values(key) } else { values }
+    }
+
+    fn is_settled(&self, key: &ConditionKey) -> bool {
+        self.need.continues_upload && OF_CREATION.iter().any(|beginning| key.name.starts_with(beginning))
+    }
+}

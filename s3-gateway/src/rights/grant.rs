@@ -1,0 +1,176 @@
+//! A request's access to one bucket, from its first judgement to its commit.
+//!
+//! Caches may allow, because the metaserver refuses what names an old generation. They never deny: a denial is first
+//! confirmed. A right to a stored object is decided on the very row that the handler gets.
+
+use std::cell::RefCell;
+use std::rc::Rc;
+
+use access::principal::{AccountId, Caller};
+use client::object::api::{BucketInfo, ObjectError, ObjectMeta};
+use client::object::authorizer::{Authorization, Authorizer};
+use client::object::version_id;
+use futures_util::future::LocalBoxFuture;
+use http::request::Parts;
+use proto::account::Generations;
+use types::names::{BucketName, ObjectKey};
+
+use super::facts::Facts;
+use super::right::{LIST, Need};
+use crate::auth::Mechanism;
+use crate::errors::{Code, S3Result};
+use crate::gateway::{Call, Gateway};
+use crate::identity::context::GlobalContext;
+use crate::identity::sender::Identity;
+
+struct Grant {
+    gateway: Rc<Gateway>,
+    parts: Rc<Parts>,
+    mechanism: Option<Mechanism>,
+    need: Rc<Need>,
+    /// When the request was first judged. A long upload is not failed by the time that it took.
+    now_ms: u64,
+    identity: RefCell<Identity>,
+    bucket: RefCell<BucketInfo>,
+    /// The object that the request has read and is about to change.
+    admitted: RefCell<Option<ObjectMeta>>,
+}
+
+/// The bucket, if the sender has the rights that it needs there.
+pub async fn open(call: &Call, bucket: BucketInfo, need: Rc<Need>) -> S3Result<BucketInfo> {
+    let grant = Rc::new(Grant::new(call, bucket, need));
+    if !grant.allows(&grant.need, None) {
+        Box::pin(grant.reconsider()).await?;
+    }
+    Ok(grant.bucket())
+}
+
+/// As [`open`], with the bucket's settings and the sender's rights as they are now.
+pub async fn open_current(call: &Call, bucket: BucketInfo, need: Rc<Need>) -> S3Result<BucketInfo> {
+    let grant = Rc::new(Grant::new(call, bucket, need));
+    grant.reconsider().await?;
+    Ok(grant.bucket())
+}
+
+/// Checks a request that is about no existing bucket: it lists buckets, or creates the one with this name.
+pub async fn check_in_account(call: &Call, name: &str) -> S3Result<()> {
+    let identity = call.gateway.directory.refresh(&call.caller.identity).await?.ok_or(Code::InvalidAccessKeyId)?;
+    let bucket = BucketInfo { name: name.to_owned(), owner: identity.user.clone(), ..BucketInfo::default() };
+    let grant = Grant { identity: RefCell::new(identity), ..Grant::new(call, bucket, call.need.clone()) };
+    if grant.allows(&call.need, None) { Ok(()) } else { Err(Code::AccessDenied.into()) }
+}
+
+/// Whether a request that has read an object has a further right to it.
+pub fn also_allows(call: &Call, bucket: &BucketInfo, need: &Need, object: &ObjectMeta) -> bool {
+    Grant::new(call, bucket.clone(), call.need.clone()).allows(need, Some(object))
+}
+
+impl Grant {
+    fn new(call: &Call, bucket: BucketInfo, need: Rc<Need>) -> Grant {
+        let mut identity = call.caller.identity.clone();
+        if identity.is_root {
+            // The cluster's root acts as the root of whichever account it operates.
+            identity.caller = Caller::Root(AccountId::of(&bucket.owner));
+        }
+        Grant {
+            gateway: call.gateway.clone(),
+            parts: call.parts.clone(),
+            mechanism: call.caller.mechanism,
+            need,
+            now_ms: call.gateway.platform.clock().unix_ms(),
+            identity: RefCell::new(identity),
+            bucket: RefCell::new(bucket),
+            admitted: RefCell::new(None),
+        }
+    }
+
+    fn bucket(self: &Rc<Grant>) -> BucketInfo {
+        BucketInfo { authorization: Authorization(Some(self.clone())), ..self.bucket.borrow().clone() }
+    }
+
+    fn allows(&self, need: &Need, object: Option<&ObjectMeta>) -> bool {
+        let (identity, bucket) = (&*self.identity.borrow(), &*self.bucket.borrow());
+        let global = GlobalContext::new(identity, &self.parts, &self.gateway.config.region, self.now_ms);
+        Facts { global, mechanism: self.mechanism, bucket, need, object }.allow()
+    }
+
+    fn is_for_stored_object(&self) -> bool {
+        self.need.rights.iter().any(|right| right.on_stored_object)
+    }
+
+    /// Judges by what is stored now.
+    async fn reconsider(self: &Rc<Grant>) -> Result<(), ObjectError> {
+        let (objects, bucket) = (&self.gateway.objects, self.bucket());
+        let Some((key, version)) = self.stored_object(&bucket) else {
+            objects.confirm(&bucket).await?;
+            return if self.allows(&self.need, None) { Ok(()) } else { Err(ObjectError::Denied) };
+        };
+        // The lookup calls `admits`. A missing object is the handler's to report.
+        match objects.head_version(&bucket, &key, version).await {
+            Ok(_) | Err(ObjectError::NoSuchKey | ObjectError::NoSuchVersion | ObjectError::DeleteMarker { .. }) => {
+                Ok(())
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// The key and version on which the decision depends, if they are well-formed.
+    fn stored_object(&self, bucket: &BucketInfo) -> Option<(ObjectKey, Option<u64>)> {
+        let key = ObjectKey::new(self.need.key.as_deref().filter(|_| self.is_for_stored_object())?).ok()?;
+        match &self.need.version {
+            Some(id) => Some((key, Some(version_id::parse(bucket, id)?))),
+            None => Some((key, None)),
+        }
+    }
+
+    async fn reload(&self) -> Result<(), ObjectError> {
+        let (identity, old) = (self.identity.borrow().clone(), self.bucket.borrow().clone());
+        let identity = self.gateway.directory.refresh(&identity).await?.ok_or(ObjectError::NoSuchAccessKey)?;
+        self.gateway.objects.forget_bucket(&old.name);
+        let name = BucketName::new(&old.name).map_err(|_| ObjectError::NoSuchBucket)?;
+        let bucket = self.gateway.objects.bucket(&name).await?;
+        if bucket.id != old.id {
+            return Err(ObjectError::NoSuchBucket);
+        }
+        self.identity.replace(identity);
+        self.bucket.replace(bucket);
+        Ok(())
+    }
+}
+
+impl Authorizer for Grant {
+    fn generations(&self) -> Generations {
+        let (identity, bucket) = (self.identity.borrow(), self.bucket.borrow());
+        Generations {
+            bucket_name: bucket.name.clone(),
+            bucket: bucket.id,
+            of_bucket: bucket.generation,
+            account: identity.generation.and(identity.caller.account()).map_or(0, |account| account.0),
+            of_account: identity.generation.unwrap_or(0),
+        }
+    }
+
+    fn judge_again(&self) -> LocalBoxFuture<'_, Result<(), ObjectError>> {
+        Box::pin(async {
+            self.reload().await?;
+            let object = self.admitted.borrow();
+            let awaits_object = self.is_for_stored_object() && object.is_none();
+            if awaits_object || self.allows(&self.need, object.as_ref()) { Ok(()) } else { Err(ObjectError::Denied) }
+        })
+    }
+
+    fn admits(&self, object: Option<&ObjectMeta>) -> bool {
+        if !self.is_for_stored_object() {
+            return true;
+        }
+        if object.is_none() {
+            let mut listing = Need { rights: vec![LIST], ..Need::default() };
+            listing.state("s3:prefix", self.need.key.clone().unwrap_or_default());
+            return self.allows(&listing, None);
+        }
+        if !self.parts.method.is_safe() {
+            self.admitted.replace(object.cloned());
+        }
+        self.allows(&self.need, object)
+    }
+}

@@ -1,0 +1,11 @@
+//! Authorization of S3 requests: gathers what `access::decision::decide` needs, and keeps its answer current.
+//!
+//! Leaves to others: which rights an operation needs (`operations/permissions.rs`).
+//!
+//! Invariant: a handler reaches a bucket only through [`grant::open`], and the `BucketInfo` that it gets carries the
+//! judgement into every query and command.
+
+pub mod controls;
+pub mod facts;
+pub mod grant;
+pub mod right;

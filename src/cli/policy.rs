@@ -1,0 +1,73 @@
+//! `bixi policy create|list|show|delete|attach|detach`: managed policies, through IAM.
+
+use std::path::Path;
+
+use access::policy::{Policy, PolicyKind};
+use platform::Platform;
+use serde_json::json;
+
+use super::failure::Failure;
+use super::iam::{Iam, field, print_done, unless_dry_run};
+use super::output::{print_bytes, print_json, print_line, table};
+use crate::args::{AttachmentArgs, ChangeArgs, InAccount, Output, PolicyCommand};
+
+/// Runs the command.
+pub async fn run(platform: Platform, InAccount { account, command }: InAccount<PolicyCommand>) -> Result<(), Failure> {
+    let find = |access| Iam::find(&platform, access, account);
+    match &command {
+        PolicyCommand::Create { name, file, change } => create(&find(&change.access).await?, name, file, change).await,
+        PolicyCommand::List(read) => list(&find(&read.access).await?, read.output).await,
+        PolicyCommand::Show { name, read } => show(&find(&read.access).await?, name).await,
+        PolicyCommand::Delete { name, change } => delete(&find(&change.access).await?, name, change).await,
+        PolicyCommand::Attach(args) => {
+            link(&find(&args.change.access).await?, args, "AttachUserPolicy", "attached").await
+        }
+        PolicyCommand::Detach(args) => {
+            link(&find(&args.change.access).await?, args, "DetachUserPolicy", "detached").await
+        }
+    }
+}
+
+async fn create(iam: &Iam, name: &str, file: &Path, change: &ChangeArgs) -> Result<(), Failure> {
+    let unusable = |why: String| Failure::usage(format!("cannot use {}: {why}", file.display()));
+    let text = std::fs::read_to_string(file).map_err(|error| unusable(error.to_string()))?;
+    Policy::parse(&text, PolicyKind::Identity).map_err(|why| unusable(why.0))?;
+    unless_dry_run(change, "policy", name, "created")?;
+    iam.call("CreatePolicy", &[("PolicyName", name), ("PolicyDocument", &text)]).await?;
+    print_done(change, "policy", name, "created")
+}
+
+async fn list(iam: &Iam, output: Output) -> Result<(), Failure> {
+    let (mut policies, mut rows) = (Vec::new(), Vec::new());
+    for policy in iam.list("ListPolicies", &[]).await? {
+        let [name, attached, arn] =
+            ["PolicyName", "AttachmentCount", "Arn"].map(|name| field(&policy, name).to_owned());
+        policies.push(json!({"policy": name, "arn": arn, "attachments": attached.parse::<u64>().ok()}));
+        rows.push(vec![name, attached, arn]);
+    }
+    match output {
+        Output::Json => print_json(&json!({"schema": 1, "policies": policies})),
+        Output::Table => print_bytes(table(&["POLICY", "ATTACHMENTS", "ARN"], &rows).as_bytes()),
+    }
+}
+
+async fn show(iam: &Iam, name: &str) -> Result<(), Failure> {
+    let policy = iam.policy(name).await?;
+    let wanted = [("PolicyArn", field(&policy, "Arn")), ("VersionId", field(&policy, "DefaultVersionId"))];
+    let version = iam.call("GetPolicyVersion", &wanted).await?.children.pop().unwrap_or_default();
+    print_line(s3_gateway::uri::decode_text_path(field(&version, "Document")).unwrap_or_default().trim_end())
+}
+
+async fn delete(iam: &Iam, name: &str, change: &ChangeArgs) -> Result<(), Failure> {
+    let policy = iam.policy(name).await?;
+    unless_dry_run(change, "policy", name, "deleted")?;
+    iam.call("DeletePolicy", &[("PolicyArn", field(&policy, "Arn"))]).await?;
+    print_done(change, "policy", name, "deleted")
+}
+
+async fn link(iam: &Iam, args: &AttachmentArgs, action: &str, state: &str) -> Result<(), Failure> {
+    let policy = iam.policy(&args.name).await?;
+    unless_dry_run(&args.change, "policy", &args.name, state)?;
+    iam.call(action, &[("UserName", &args.user), ("PolicyArn", field(&policy, "Arn"))]).await?;
+    print_done(&args.change, "policy", &args.name, state)
+}

@@ -1,0 +1,19 @@
+//! The certificate authorities that this machine trusts.
+
+use std::path::PathBuf;
+
+/// Where Linux distributions keep the authorities that a machine trusts.
+const SYSTEM_ROOTS: [&str; 4] = [
+    "/etc/ssl/certs/ca-certificates.crt",
+    "/etc/pki/tls/certs/ca-bundle.crt",
+    "/etc/ssl/ca-bundle.pem",
+    "/etc/ssl/cert.pem",
+];
+
+/// Their certificates in PEM; empty if there are none.
+#[allow(clippy::disallowed_methods, reason = "a file of the machine, read once at the start")]
+pub fn system_roots() -> Vec<u8> {
+    let chosen = std::env::var_os("SSL_CERT_FILE").map(PathBuf::from);
+    let mut files = chosen.into_iter().chain(SYSTEM_ROOTS.iter().map(PathBuf::from));
+    files.find_map(|file| std::fs::read(file).ok()).unwrap_or_default()
+}
