@@ -95,8 +95,8 @@ def test_a_load_balancer_is_answered_on_the_port_of_s3(tmp_path):
     try:
         for path in ("/health/live", "/health/ready", "/minio/health/live", "/minio/health/ready", "/minio/health/cluster"):
             assert status_of(server.s3, path) == status_of(server.s3, path, "HEAD") == 200, path
-        assert status_of(server.s3, "/health") == status_of(server.s3, "/health/live?x=1") == 403
-        assert status_of(server.s3, "/health/live", "PUT") == 403
+        assert status_of(server.s3, "/health") == status_of(server.s3, "/health/live?x=1") == 404
+        assert status_of(server.s3, "/health/live", "PUT") == 404
         client = server.client()
         client.create_bucket(Bucket="health")
         client.put_object(Bucket="health", Key="live", Body=b"a bucket may have that name")
