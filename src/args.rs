@@ -7,6 +7,7 @@ mod bucket;
 mod cluster;
 mod file;
 mod iam;
+mod kms;
 mod usage;
 mod volume;
 
@@ -19,6 +20,7 @@ pub use self::bucket::*;
 pub use self::cluster::*;
 pub use self::file::*;
 pub use self::iam::*;
+pub use self::kms::*;
 pub use self::usage::*;
 pub use self::volume::*;
 
@@ -39,7 +41,7 @@ pub enum Command {
         after_help = "BIXI_ROOT_ACCESS_KEY and BIXI_ROOT_SECRET_KEY set the root user's key at the first start; \
         with _FILE appended they name files that hold it. Without them a random key is made and printed."
     )]
-    Server(ServerArgs),
+    Server(Box<ServerArgs>),
     /// Run a whole cluster of processes on this machine's loopback
     Dev(DevArgs),
     /// Show whether the cluster is safe, fast and how full
@@ -72,6 +74,9 @@ pub enum Command {
     User(InAccount<UserCommand>),
     /// Manage policies and give them to users
     Policy(InAccount<PolicyCommand>),
+    /// Manage the named keys that encrypt objects (SSE-KMS)
+    #[command(subcommand)]
+    Kms(KmsCommand),
     /// List, add, drain, replace and remove disks
     #[command(subcommand)]
     Disk(DiskCommand),
@@ -152,8 +157,8 @@ pub struct ServerArgs {
     pub nbd_client_ca: Option<PathBuf>,
     #[command(flatten)]
     pub nfs: crate::server::nfs::NfsArgs,
-    /// File with the root key that wraps the keys of volumes (one line of 64 hex digits; created if this start creates
-    /// the cluster). By default the key is stored in the data directories
+    /// File with the root key that wraps the keys of volumes and objects (one line of 64 hex digits; created if this
+    /// start creates the cluster). By default the key is stored in the data directories
     #[arg(long, value_name = "FILE", env = "BIXI_ROOT_KEY")]
     pub root_key: Option<PathBuf>,
     /// Days in which the scrub reads all stored data once to find corruption (0: no scrub)

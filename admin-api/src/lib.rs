@@ -13,6 +13,7 @@ pub mod classes;
 pub mod cluster;
 pub mod disks;
 pub mod keys;
+pub mod kms;
 pub mod process;
 pub mod status;
 pub mod trees;

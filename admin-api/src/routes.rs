@@ -6,7 +6,7 @@ use schemars::SchemaGenerator;
 use crate::body::{Binary, Content, Encoded, NoContent, RequestBody, ResponseBody, Text};
 use crate::error::ApiResult;
 use crate::outcome::{Outcome, RestorePreview};
-use crate::{buckets, cluster, disks, keys, process, status, trees, volume_data, volume_trash, volumes};
+use crate::{buckets, cluster, disks, keys, kms, process, status, trees, volume_data, volume_trash, volumes};
 use crate::{classes, usage};
 
 /// The region that admin requests are signed for, whatever S3's region is.
@@ -139,6 +139,11 @@ routes! {
     Root POST "/v1/keys" keys::CreateKey => 201 keys::CreatedKey;
     /// Delete an access key, unless it is the last root key.
     Root DELETE "/v1/keys/{access_key}" keys::DeleteKey => 204 NoContent;
+
+    /// List KMS keys.
+    Root GET "/v1/kms/keys" kms::ListKmsKeys => 200 kms::KmsKeyList;
+    /// Create, disable, enable, rotate or delete a KMS key.
+    Root POST "/v1/kms/keys" kms::ChangeKmsKey => 204 NoContent;
 
     /// Add a directory to the pool.
     Root POST "/v1/disks" disks::AddDisk => 200 disks::AddedDisk;

@@ -11,6 +11,7 @@ pub mod background;
 pub mod chunk;
 pub mod disks;
 pub mod file;
+pub mod kms;
 pub mod meta;
 pub mod object;
 mod redundancy;

@@ -7,6 +7,7 @@
 //! Invariants: the root key is never stored by a metaserver and is sent only to a joining node; a wrapped key opens
 //! only with the suite and the key's own number that it was wrapped for.
 
+use crate::data_key::WrappingKey;
 use crate::hash::{hex_encode, hmac_sha256};
 use crate::seal::{NONCE_LEN, OpenError};
 use crate::secret::Secret;
@@ -70,6 +71,11 @@ impl RootKey {
         let mut name = [0; NAME_LEN];
         name.copy_from_slice(&hmac_sha256(self.0.expose(), &[b"bixi root key name v1"])[..NAME_LEN]);
         name
+    }
+
+    /// The version of a KMS key that has this seed. Without the seed it cannot be derived again.
+    pub fn kms_key(&self, seed: &[u8]) -> WrappingKey {
+        Secret::new(hmac_sha256(self.0.expose(), &[b"bixi kms key v1", seed]))
     }
 
     fn wrapping(&self, suite: Suite) -> Secret<[u8; 32]> {

@@ -26,3 +26,5 @@ pub mod md5_lanes;
 pub mod suite;
 
 pub mod envelope;
+
+pub mod data_key;

@@ -48,7 +48,7 @@ pub fn open(
     Ok(Secret::new(bytes))
 }
 
-fn sealing_key(key: &[u8; KEY_LEN]) -> LessSafeKey {
+pub(crate) fn sealing_key(key: &[u8; KEY_LEN]) -> LessSafeKey {
     LessSafeKey::new(UnboundKey::new(&AES_256_GCM, key).expect("a key of this length is always taken"))
 }
 

@@ -34,6 +34,7 @@ use thiserror::Error;
 use crate::seal::{NONCE_LEN, OpenError, TAG_LEN};
 use crate::secret::Secret;
 
+pub mod gcm;
 mod xts;
 
 use xts::{Ieee, National, Xts};

@@ -30,6 +30,8 @@
 //! | account | `41` account u64 | AccountRow |
 //! | IAM entity | `42` account u64, name | JSON |
 //! | IAM access key | `43` access key bytes | IamKeyRow |
+//! | KMS key | `44` `00`, name | KmsKeyRow |
+//! | use of a KMS key | `44` `01`, name escaped, bucket u64 | empty |
 //! | volume | `50` name | VolumeRow |
 //! | volume of a number | `51` partition u16, volume u64 | name |
 //! | chunk of a volume | `52` volume u64, chunk u64 | VolumeChunkRow |
@@ -76,6 +78,7 @@ pub mod table {
     pub const ACCOUNT: u8 = 0x41;
     pub const ENTITY: u8 = 0x42;
     pub const IAM_KEY: u8 = 0x43;
+    pub const KMS: u8 = 0x44;
     pub const VOLUME: u8 = 0x50;
     pub const VOLUME_NUMBER: u8 = 0x51;
     pub const VOLUME_CHUNK: u8 = 0x52;
@@ -184,6 +187,19 @@ pub fn open_chunk(session: SessionId, chunk: ChunkId) -> Vec<u8> {
 /// All open chunks of a session.
 pub fn open_chunks(session: SessionId) -> Vec<u8> {
     Key::table(table::OPEN_CHUNK).u64(session.0).0
+}
+
+pub fn kms_key(name: &str) -> Vec<u8> {
+    Key::table(table::KMS).bytes(&[0]).bytes(name.as_bytes()).0
+}
+
+pub fn kms_use(name: &str, bucket: u64) -> Vec<u8> {
+    Key(kms_uses(name)).u64(bucket).0
+}
+
+/// All uses of a KMS key.
+pub fn kms_uses(name: &str) -> Vec<u8> {
+    Key::table(table::KMS).bytes(&[1]).escaped(name.as_bytes()).0
 }
 
 pub fn missing(chunk: ChunkId) -> Vec<u8> {

@@ -8,6 +8,7 @@ pub mod bucket;
 pub mod checkpoint;
 pub mod chunk;
 pub mod class;
+pub mod encryption;
 pub mod error;
 pub mod frame;
 pub mod identity;

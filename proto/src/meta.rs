@@ -5,6 +5,7 @@ use prost::{Message, Oneof};
 
 use crate::account;
 use crate::chunk::ShardName;
+use crate::encryption::{BlobEncryption, ChangeKmsKey};
 use crate::members;
 use crate::rows::{
     AccessKeyRow, BucketRow, ChunkRow, ClusterRow, DiskRow, ExtentRow, MetaRow, ObjectRow, PartRow, RedundancyRow,
@@ -41,7 +42,7 @@ pub struct Command {
     /// What to do.
     #[prost(
         oneof = "Body",
-        tags = "10,11,12,13,14,15,16,17,18,19,20,21,22,23,24,25,26,27,28,30,31,32,33,34,35,36,37,38,39,40,41,50,51,52,53,54,55,56,60,61,62,63,64,65,66,67,68,69,70,71,72,73,74,75,76,77,80,81,82,90,91,92,93,94,95,96,97,98,100,101"
+        tags = "10,11,12,13,14,15,16,17,18,19,20,21,22,23,24,25,26,27,28,30,31,32,33,34,35,36,37,38,39,40,41,50,51,52,53,54,55,56,60,61,62,63,64,65,66,67,68,69,70,71,72,73,74,75,76,77,80,81,82,90,91,92,93,94,95,96,97,98,100,101,110"
     )]
     pub body: Option<Body>,
 }
@@ -189,6 +190,8 @@ pub enum Body {
     SetClass(class::SetClass),
     #[prost(message, tag = "98")]
     StoreClock(lifecycle::StoreClock),
+    #[prost(message, tag = "110")]
+    ChangeKmsKey(ChangeKmsKey),
 }
 
 /// Opens a session. `nonce` makes a retry find the session it made.
@@ -383,6 +386,16 @@ pub struct NewBody {
     /// Bytes in all.
     #[prost(uint64, tag = "3")]
     pub size: u64,
+    /// Set if the bytes are encrypted; `size` then includes their tags.
+    #[prost(message, optional, tag = "20")]
+    pub encryption: Option<BlobEncryption>,
+}
+
+impl NewBody {
+    /// Bytes as the client sent them.
+    pub fn plain_len(&self) -> u64 {
+        self.encryption.map_or(self.size, |encryption| encryption.plain_len)
+    }
 }
 
 /// Makes an object visible.
@@ -586,6 +599,9 @@ pub mod refusal {
     pub const BUCKET_STATE: u32 = 52;
     /// The version was replaced or deleted since the sender read it.
     pub const REPLACED: u32 = 53;
+    pub const NO_KMS_KEY: u32 = 70;
+    /// The KMS key may not be changed in this way.
+    pub const KMS_KEY_STATE: u32 = 71;
     /// An operation on a tree failed: this plus its errno.
     pub const ERRNO: u32 = 1000;
 }

@@ -111,6 +111,8 @@ rules! { Body:
     TrashVolume     => level::VOLUME_TRASH, MEMBERS, ALWAYS;
     RestoreVolume   => level::VOLUME_TRASH, MEMBERS, ALWAYS;
     GiveUpVolume    => level::VOLUME_TRASH, MEMBERS, ALWAYS;
+    // Keys of encrypted objects.
+    ChangeKmsKey    => level::S3_SETTINGS, GATEWAY, ALWAYS;
     // Volumes.
     CreateVolume    => level::VOLUMES, MEMBERS, ALWAYS;
     DeleteVolume    => FIRST, MEMBERS, ALWAYS;
@@ -161,6 +163,9 @@ rules! { Ask:
     Plan              => FIRST, MEMBERS, ALWAYS;
     Trash             => FIRST, MEMBERS, ALWAYS;
     TrashedVolumes    => FIRST, MEMBERS, ALWAYS;
+    KmsKeys           => level::S3_SETTINGS, GATEWAY, ALWAYS;
+    WrapKey           => level::S3_SETTINGS, GATEWAY, ALWAYS;
+    UnwrapKey         => level::S3_SETTINGS, GATEWAY, ALWAYS;
     Volumes           => FIRST, AND_HOSTS, ALWAYS;
     Volume            => FIRST, AND_HOSTS, ALWAYS;
     VolumeChunks      => FIRST, AND_HOSTS, ALWAYS;

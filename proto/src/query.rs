@@ -4,6 +4,7 @@ use prost::{Message, Oneof};
 
 use crate::account;
 use crate::chunk::ScrubState;
+use crate::encryption::{AskDataKey, DataKeyView, KmsKeyRow};
 use crate::members;
 use crate::meta::ChunkEntry;
 use crate::rows::{AccessKeyRow, BlobRow, BucketRow, ClusterRow, DiskRow, ObjectRow, PartRow, UploadRow};
@@ -13,7 +14,10 @@ use crate::{bucket, trash, version, volume};
 /// A linearizable read.
 #[derive(Clone, PartialEq, Message)]
 pub struct Query {
-    #[prost(oneof = "Ask", tags = "1,2,3,4,5,6,7,8,9,10,11,12,13,14,15,20,21,22,30,31,32,33,34,40,50,51,52,55,56")]
+    #[prost(
+        oneof = "Ask",
+        tags = "1,2,3,4,5,6,7,8,9,10,11,12,13,14,15,20,21,22,30,31,32,33,34,40,50,51,52,55,56,60,61,62"
+    )]
     pub ask: Option<Ask>,
     /// What the gateway has authorized it by.
     #[prost(message, optional, tag = "59")]
@@ -81,6 +85,12 @@ pub enum Ask {
     Usage(AskAll),
     #[prost(message, tag = "52")]
     Transitions(AskAll),
+    #[prost(message, tag = "60")]
+    KmsKeys(AskAll),
+    #[prost(message, tag = "61")]
+    WrapKey(Box<AskDataKey>),
+    #[prost(message, tag = "62")]
+    UnwrapKey(Box<AskDataKey>),
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
@@ -246,6 +256,10 @@ pub struct View {
     /// Due transitions, without bodies, for the asker to carry out.
     #[prost(message, repeated, tag = "54")]
     pub transitions: Vec<version::Transition>,
+    #[prost(message, repeated, tag = "70")]
+    pub kms_keys: Vec<KmsKeyRow>,
+    #[prost(message, optional, boxed, tag = "71")]
+    pub data_key: Option<Box<DataKeyView>>,
 }
 
 /// The space used by the unfinished uploads of a bucket.

@@ -4,6 +4,8 @@
 use prost::bytes::Bytes;
 use prost::{Enumeration, Message};
 
+use crate::encryption::BlobEncryption;
+
 use crate::lock::LockRow;
 
 /// Redundancy as stored: parity 0 and `copies` > 0, or data and parity.
@@ -304,7 +306,7 @@ pub struct MetaRow {
     /// User.
     #[prost(string, tag = "7")]
     pub owner: String,
-    /// Reserved: encryption suite and wrapped key.
+    /// An encoded ObjectEncryption; empty if the bytes are not encrypted.
     #[prost(bytes = "bytes", tag = "8")]
     pub encryption: Bytes,
     /// Reserved: compression kind.
@@ -338,6 +340,9 @@ pub struct BlobRef {
     /// Bytes.
     #[prost(uint64, tag = "2")]
     pub len: u64,
+    /// Set if the bytes are encrypted; `len` then includes their tags.
+    #[prost(message, optional, tag = "3")]
+    pub encryption: Option<BlobEncryption>,
 }
 
 /// A blob: immutable list of extents, or tiny bytes.

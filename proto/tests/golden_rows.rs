@@ -33,7 +33,7 @@ fn pair(name: &str, value: &str) -> Pair {
 }
 
 fn body() -> BodyRow {
-    BodyRow { blobs: vec![BlobRef { blob: 5, len: 5000 }] }
+    BodyRow { blobs: vec![BlobRef { blob: 5, len: 5000, encryption: None }] }
 }
 
 fn meta() -> MetaRow {
@@ -205,7 +205,7 @@ fn golden_bytes_of_a_command() {
         bucket: 4,
         key: "k".into(),
         meta: MetaRow { etag: "e1".into(), ..MetaRow::default() },
-        body: NewBody { inline: b"abc".to_vec().into(), extents: vec![EXTENT], size: 3 },
+        body: NewBody { inline: b"abc".to_vec().into(), extents: vec![EXTENT], size: 3, encryption: None },
         conditions: Conditions { absent: true, etag: "*".into(), not_etag: "e".into(), ..Conditions::default() },
     };
     let command = Command {

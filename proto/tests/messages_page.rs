@@ -22,6 +22,7 @@ const SECTIONS: &[(&str, &str)] = &[
     ("## Object lock", include_str!("../src/lock.rs")),
     ("## Lifecycle", include_str!("../src/lifecycle.rs")),
     ("## Storage classes", include_str!("../src/class.rs")),
+    ("## Encrypted objects and KMS keys", include_str!("../src/encryption.rs")),
     ("## Volumes", include_str!("../src/volume.rs")),
     ("## Rows of a tree", include_str!("../src/tree/rows.rs")),
     ("## Commands of a tree", include_str!("../src/tree/change.rs")),

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use access::acl::ObjectOwnership;
+use crypto::suite::gcm::GcmSuite;
 use platform::tls::{ClientTls, ServerTls};
 use serde::Deserialize;
 
@@ -27,6 +28,12 @@ pub struct Config {
     /// The certificate authorities that outbound requests trust.
     #[serde(skip)]
     pub outbound_tls: Option<ClientTls>,
+    /// The cipher of newly encrypted objects. Default `aes-256-gcm`.
+    pub cipher: Cipher,
+    /// Refuse SSE-C unless this gateway serves TLS itself. Default false, since TLS often ends at a proxy.
+    pub sse_c_needs_tls: bool,
+    /// Create a KMS key when a write names one that does not exist. Default false: the write is refused.
+    pub create_kms_keys: bool,
     /// Connections held at once; beyond it the one idle longest is closed. Default 4096.
     pub connections_max: usize,
     /// Seconds a client may take for a request's head. Default 20.
@@ -46,6 +53,26 @@ pub struct Config {
     pub tls: Option<ServerTls>,
 }
 
+/// The ciphers of objects, by their names in the configuration.
+#[derive(Clone, Copy, Deserialize)]
+pub enum Cipher {
+    /// AES-256-GCM.
+    #[serde(rename = "aes-256-gcm")]
+    Aes256Gcm,
+    /// SM4-GCM.
+    #[serde(rename = "sm4-gcm")]
+    Sm4Gcm,
+}
+
+impl From<Cipher> for GcmSuite {
+    fn from(cipher: Cipher) -> GcmSuite {
+        match cipher {
+            Cipher::Aes256Gcm => GcmSuite::Aes256,
+            Cipher::Sm4Gcm => GcmSuite::Sm4,
+        }
+    }
+}
+
 impl Default for Config {
     fn default() -> Config {
         Config {
@@ -56,6 +83,9 @@ impl Default for Config {
             object_ownership: ObjectOwnership::default(),
             outbound_allow: Vec::new(),
             outbound_tls: None,
+            cipher: Cipher::Aes256Gcm,
+            sse_c_needs_tls: false,
+            create_kms_keys: false,
             connections_max: 4096,
             header_timeout_s: 20,
             idle_timeout_s: 120,

@@ -9,7 +9,7 @@ use client::object::api::ObjectError;
 use types::names::NameError;
 
 macro_rules! codes {
-    ($($name:ident $status:literal $message:literal;)*) => {
+    ($($name:ident $(as $text:literal)? $status:literal $message:literal;)*) => {
         /// S3's error codes, as far as the gateway uses them.
         #[derive(Clone, Copy, PartialEq, Eq, Debug)]
         #[allow(missing_docs)]
@@ -18,7 +18,7 @@ macro_rules! codes {
         impl Code {
             /// The code's text.
             pub fn name(self) -> &'static str {
-                match self { $(Code::$name => stringify!($name),)* }
+                match self { $(Code::$name => [$($text,)? stringify!($name)][0],)* }
             }
             /// The HTTP status it travels with.
             pub fn status(self) -> u16 {
@@ -61,6 +61,7 @@ codes! {
     InvalidBucketState 409 "The request is not valid with the current state of the bucket.";
     InvalidChunkSizeError 400 "Only the last chunk is allowed to have a size less than 8192 bytes";
     InvalidDigest 400 "The Content-MD5 you specified was invalid.";
+    InvalidEncryptionAlgorithmError 400 "The encryption algorithm is not valid. The valid value is AES256.";
     InvalidLocationConstraint 400 "The specified location-constraint is not valid";
     InvalidPart 400 "One or more of the specified parts could not be found.  The part may not have been uploaded, or \
         the specified entity tag may not match the part's entity tag.";
@@ -75,6 +76,8 @@ codes! {
     InvalidToken 400 "The provided token is malformed or otherwise invalid.";
     InvalidURI 400 "Couldn't parse the specified URI.";
     KeyTooLongError 400 "Your key is too long";
+    KmsDisabled as "KMS.DisabledException" 400 "The KMS key is disabled.";
+    KmsNotFound as "KMS.NotFoundException" 400 "The KMS key does not exist.";
     MalformedACLError 400 "The XML you provided was not well-formed or did not validate against our published schema";
     MalformedPOSTRequest 400 "The body of your POST request is not well-formed multipart/form-data.";
     MalformedPolicy 400 "Policies must be valid JSON and the first byte must be '{'";

@@ -6,6 +6,7 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
 use access::principal::AccountId;
+use client::kms::KeyService;
 use client::object::Objects;
 use client::object::api::BucketInfo;
 use http::HeaderValue;
@@ -46,6 +47,8 @@ pub struct Gateway {
     pub platform: Platform,
     /// The object layer.
     pub objects: Objects,
+    /// Wraps the data keys of SSE-S3 and SSE-KMS objects.
+    pub key_service: Box<dyn KeyService>,
     /// Its settings.
     pub config: Config,
     /// Checks signatures.
@@ -84,6 +87,7 @@ impl Gateway {
             directory: Directory::new(&objects, platform.clock()),
             issuers: Issuers::new(Egress::new(platform, &config), platform.clock()),
             iam_changes: tokio::sync::Mutex::new(()),
+            key_service: Box::new(objects.kms()),
             objects,
             verifier: Verifier::of_gateway(&config),
             limiter: ConnectionLimiter::new(config.connections_max),

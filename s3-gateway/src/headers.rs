@@ -13,7 +13,6 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 use crate::body::checksum::ChecksumKind;
 use crate::conditions::{ReadConditions, bare_tag};
 use crate::dates;
-use crate::encryption;
 use crate::errors::{Code, S3Error, S3Result, header_not_implemented, invalid_argument};
 use crate::uri::Query;
 
@@ -28,7 +27,6 @@ const STORED: [&str; 6] =
 
 /// Prefixes of headers that request unimplemented features.
 const UNIMPLEMENTED: &[&str] = &[
-    "x-amz-copy-source-server-side-encryption",
     "x-amz-website-redirect-location",
     "x-amz-write-offset-bytes",
     "x-amz-rename-source",
@@ -55,7 +53,6 @@ pub fn text<'a>(headers: &'a HeaderMap, name: &'static str) -> S3Result<Option<&
 
 /// Refuses what would otherwise be silently ignored. Runs before every operation.
 pub fn refuse_unimplemented(headers: &HeaderMap) -> S3Result<()> {
-    encryption::refuse(headers)?;
     for name in headers.keys().map(HeaderName::as_str).filter(|name| name.starts_with("x-amz-")) {
         if UNIMPLEMENTED.iter().any(|beginning| name.starts_with(beginning)) {
             return Err(header_not_implemented(name));
@@ -314,7 +311,6 @@ mod tests {
     #[test]
     fn unimplemented_guarantees_are_refused() {
         for (name, value) in [
-            ("x-amz-server-side-encryption", "AES256"),
             ("x-amz-object-lock-mode", "COMPLIANCE"),
             ("x-amz-tagging", "a=b"),
             ("x-amz-website-redirect-location", "/x"),

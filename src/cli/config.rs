@@ -30,6 +30,9 @@ const SECTIONS: [(&str, &[&str]); 2] = [
         "s3",
         &[
             "region",
+            "cipher",
+            "sse_c_needs_tls",
+            "create_kms_keys",
             "domains",
             "signature_v2",
             "session_max_s",

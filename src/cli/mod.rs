@@ -28,6 +28,7 @@ pub mod fsck;
 mod fsck_trees;
 pub mod iam;
 pub mod key;
+pub mod kms;
 mod mount;
 pub mod node;
 pub mod plan;
@@ -101,7 +102,7 @@ pub fn main() -> i32 {
 
 fn run(command: Command) -> Result<(), Failure> {
     match command {
-        Command::Server(args) => server::run(args),
+        Command::Server(args) => server::run(*args),
         Command::Dev(args) => dev::run(args),
         Command::Node(NodeArgs { spec: Some(spec), .. }) => dev::run_node(&spec),
         Command::Node(NodeArgs { command: Some(command), .. }) => {
@@ -125,6 +126,7 @@ fn run(command: Command) -> Result<(), Failure> {
         Command::Fs(command) => with_platform(|platform| fs::run(platform, command)),
         Command::User(command) => with_platform(|platform| user::run(platform, command)),
         Command::Policy(command) => with_platform(|platform| policy::run(platform, command)),
+        Command::Kms(command) => with_platform(|platform| kms::run(platform, command)),
         Command::Key(command) => with_platform(|platform| key::run(platform, command)),
         Command::Cluster(command) => with_platform(|platform| cluster::run(platform, command)),
         Command::Config(ConfigCommand::Check { file, output }) => config::check(file, output),

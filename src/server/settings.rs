@@ -132,7 +132,7 @@ mod tests {
         let path = file.display().to_string();
         let cli = Cli::parse_from(["bixi", "server", "x", "--config", &path, "--s3-addr", "127.0.0.1:9000"]);
         let Command::Server(args) = cli.command else { panic!("a server was asked for") };
-        let merged = merged(args).map(|(args, _)| (args.s3_addr, args.admin_addr));
+        let merged = merged(*args).map(|(args, _)| (args.s3_addr, args.admin_addr));
         std::fs::remove_file(&file).expect("cleared");
         assert_eq!(merged.expect("a good file"), (Some("127.0.0.1:9000".into()), Some("0.0.0.0:9001".into())));
     }

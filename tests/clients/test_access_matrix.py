@@ -75,6 +75,7 @@ ROWS = [
     ("PUT key?retention x-amz-bypass-governance-retention:true", "PutObjectRetention BypassGovernanceRetention", ""),
     ("GET key?legal-hold", "GetObjectLegalHold", ""),
     ("PUT key?legal-hold", "PutObjectLegalHold", ""),
+    ("PUT key?encryption", "UpdateObjectEncryption", ""),
     ("PUT new?", "PutObject", "bucket write"),
     ("PUT new? x-amz-acl:public-read", "PutObject PutObjectAcl", "bucket write"),
     ("PUT new? x-amz-tagging:a=b", "PutObject PutObjectTagging", "bucket write"),

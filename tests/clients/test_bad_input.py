@@ -519,7 +519,7 @@ def test_unknown_operations_answer_not_implemented(raw, bucket, query):
     [
         ("x-amz-object-lock-mode", "COMPLIANCE"),
         ("x-amz-server-side-encryption-customer-algorithm", "AES256"),
-        ("x-amz-server-side-encryption", "aws:kms"),
+        ("x-amz-server-side-encryption", "aws:kms:dsse"),
     ],
 )
 def test_guarantees_that_are_not_given_are_refused(raw, bucket, absent, name, value):

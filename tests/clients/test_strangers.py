@@ -117,7 +117,7 @@ def test_unknown_parameters_change_no_object(server):
     s3, raw = server.client(), Raw(server.access)
     s3.create_bucket(Bucket="subresources")
     s3.put_object(Bucket="subresources", Key="k", Body=b"mine")
-    for method, name in [("PUT", "annotation"), ("DELETE", "annotation"), ("PUT", "encryption"), ("DELETE", "next")]:
+    for method, name in [("PUT", "annotation"), ("DELETE", "annotation"), ("DELETE", "encryption"), ("DELETE", "next")]:
         answer = raw.send(method, "/subresources/k", query=[(name, "")], body=b"other" if method == "PUT" else b"")
         assert (answer.status, answer.code) == (501, "NotImplemented"), (method, name, answer)
     assert s3.get_object(Bucket="subresources", Key="k")["Body"].read() == b"mine"

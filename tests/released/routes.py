@@ -50,6 +50,8 @@ def keys_and_buckets(call: Recorder, s3):
     key = call("POST /v1/keys", {"user": "user"})
     call("POST /v1/keys", {"usr": "user"}, "error of a misspelt key")
     call("GET /v1/keys")
+    call("POST /v1/kms/keys", {"name": "key", "action": "create"})
+    call("GET /v1/kms/keys")
     call("DELETE /v1/keys/{access_key}", access_key=key["access_key"])
     call("DELETE /v1/keys/{access_key}", case="error of an unknown key", access_key=key["access_key"])
     s3.create_bucket(Bucket="bucket")

@@ -93,12 +93,37 @@ pub fn combine(kind: CrcKind, first: &[u8], second: &[u8], second_len: u64) -> O
     if kind == CrcKind::Crc64Nvme {
         let first = u64::from_be_bytes(first.try_into().ok()?);
         let second = u64::from_be_bytes(second.try_into().ok()?);
-        return Some(crc_fast::checksum_combine(algorithm, first, second, second_len).to_be_bytes().to_vec());
+        return Some(crc64_combine(first, second, second_len).to_be_bytes().to_vec());
     }
     let first = u32::from_be_bytes(first.try_into().ok()?);
     let second = u32::from_be_bytes(second.try_into().ok()?);
     let value = crc_fast::checksum_combine(algorithm, u64::from(first), u64::from(second), second_len);
     Some((value as u32).to_be_bytes().to_vec())
+}
+
+/// The CRC-64 of two joined texts is `first * x^(8 * second_len) + second`, modulo the polynomial. The library squares
+/// matrices for this, which is 64 times the work, and completing an upload does it for up to 10,000 parts.
+fn crc64_combine(mut first: u64, second: u64, mut second_len: u64) -> u64 {
+    // x^8: bits are reflected, so the top one is x^0.
+    let mut power = 1 << (63 - 8);
+    while second_len > 0 {
+        if second_len & 1 == 1 {
+            first = crc64_multiply(first, power);
+        }
+        power = crc64_multiply(power, power);
+        second_len >>= 1;
+    }
+    first ^ second
+}
+
+fn crc64_multiply(left: u64, mut right: u64) -> u64 {
+    const POLYNOMIAL: u64 = 0x9a6c_9329_ac4b_c9b5;
+    let mut product = 0;
+    for bit in (0..64).rev() {
+        product ^= right * (left >> bit & 1);
+        right = (right >> 1) ^ (POLYNOMIAL * (right & 1));
+    }
+    product
 }
 
 #[cfg(test)]

@@ -213,6 +213,8 @@ pub struct ObjectInfo {
     pub parts: Vec<ObjectPart>,
     /// Where the bytes are.
     pub(super) body: super::body::Body,
+    /// The unwrapped key of an encrypted object, which the caller sets before it reads the bytes.
+    pub data_key: Option<crypto::data_key::DataKey>,
 }
 
 /// A part of an object.

@@ -3,6 +3,8 @@
 use std::ops::Range;
 
 use bytes::Bytes;
+use crypto::data_key::stored_len;
+use proto::encryption::BlobEncryption;
 use proto::rows::{BlobRow, ObjectRow};
 use proto::tree::query::{Span, TreeView};
 use types::extent::Extent;
@@ -47,6 +49,8 @@ impl BodySegment {
 #[derive(Clone, Debug, Default)]
 pub struct Body {
     pub(super) segments: Vec<BodySegment>,
+    /// One for each blob of an encrypted object, whose `segments` count stored bytes.
+    pub(super) encrypted: Vec<BlobEncryption>,
 }
 
 impl Body {
@@ -70,7 +74,7 @@ impl Body {
             range: map.end..file.attributes.size,
         });
         segments.retain(|segment| segment.range().0 < segment.range().1);
-        Some(Body { segments })
+        Some(Body { segments, encrypted: Vec::new() })
     }
 
     /// The extents of one blob.
@@ -81,7 +85,10 @@ impl Body {
             offset: row.offset,
             len: row.len,
         });
-        Body { segments: extents.map(|extent| BodySegment::Extent { extent, blob, base: 0 }).collect() }
+        Body {
+            segments: extents.map(|extent| BodySegment::Extent { extent, blob, base: 0 }).collect(),
+            encrypted: Vec::new(),
+        }
     }
 
     /// Joins an object's blobs. `None` if row and blobs do not fit together.
@@ -111,6 +118,17 @@ impl Body {
                 return None;
             }
         }
-        (at == row.size).then_some(Body { segments })
+        if row.meta.encryption.is_empty() {
+            return (at == row.size).then_some(Body { segments, encrypted: Vec::new() });
+        }
+        Some(Body { segments, encrypted: encrypted_blobs(row)? })
     }
+}
+
+/// `None` unless all blobs are encrypted, in the order of their part numbers, and add up to the object.
+fn encrypted_blobs(row: &ObjectRow) -> Option<Vec<BlobEncryption>> {
+    let blobs = row.body.blobs.iter().map(|blob| blob.encryption.filter(|it| stored_len(it.plain_len) == blob.len));
+    let blobs: Vec<BlobEncryption> = blobs.collect::<Option<_>>()?;
+    let is_ordered = blobs.is_sorted_by(|one, next| one.part < next.part);
+    (is_ordered && blobs.iter().map(|blob| blob.plain_len).sum::<u64>() == row.size).then_some(blobs)
 }

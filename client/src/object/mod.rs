@@ -8,6 +8,7 @@ pub mod accounts;
 pub mod api;
 pub mod authorizer;
 pub mod body;
+mod cipher;
 mod classes;
 mod convert;
 mod generations;
@@ -48,6 +49,7 @@ use self::writer::ObjectWriter;
 use crate::chunk::packer::Packer;
 use crate::chunk::reader::ChunkReader;
 use crate::chunk::writer::ChunkWriter;
+use crate::kms::ClusterKms;
 use crate::meta::MetaClient;
 use crate::redundancy;
 
@@ -118,6 +120,7 @@ fn info_of(bucket: &BucketInfo, key: &str, row: ObjectRow, body: Body) -> Object
         meta: convert::object_meta(row.meta),
         parts: row.parts.into_iter().map(convert::object_part).collect(),
         body,
+        data_key: None,
     }
 }
 
@@ -157,6 +160,11 @@ impl Objects {
             this.0.policy.set(policy);
             this.0.writer.keep_only(policy);
         });
+    }
+
+    /// The cluster's own key service.
+    pub fn kms(&self) -> ClusterKms {
+        ClusterKms(self.0.meta.clone())
     }
 
     /// The chunk reader beneath, for counters.
@@ -379,7 +387,7 @@ impl Objects {
 
     /// Starts reading `range` (bytes, end exclusive, inside the object) of an object.
     pub fn open(&self, object: &ObjectInfo, range: Range<u64>) -> ObjectReader {
-        ObjectReader::new(self.0.meta.clone(), self.0.reader.clone(), &object.body, range)
+        ObjectReader::of_object(self.0.meta.clone(), self.0.reader.clone(), object, range)
     }
 
     /// Stores bytes that will be at `offset` of a file. Only the beginning of a file may travel inside its command.

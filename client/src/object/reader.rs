@@ -12,8 +12,9 @@ use rpc::request::carried;
 use types::extent::Extent;
 use types::ids::ChunkId;
 
-use super::api::ObjectError;
+use super::api::{ObjectError, ObjectInfo};
 use super::body::{Body, BodySegment};
+use super::cipher::Decryptor;
 use crate::chunk::reader::{ChunkReader, READ_MAX, ReadError};
 use crate::file::remote::TreeClient;
 use crate::meta::MetaClient;
@@ -38,9 +39,27 @@ pub struct ObjectReader {
     /// What is still to be asked for, in order.
     wanted: VecDeque<BodySegment>,
     prefetched: VecDeque<Prefetch>,
+    decryptor: Option<Box<Decryptor>>,
 }
 
 impl ObjectReader {
+    /// Reads a range of an object's plaintext.
+    pub(super) fn of_object(
+        meta: MetaClient,
+        reader: ChunkReader,
+        object: &ObjectInfo,
+        range: Range<u64>,
+    ) -> ObjectReader {
+        if object.body.encrypted.is_empty() {
+            return ObjectReader::new(meta, reader, &object.body, range);
+        }
+        let (decryptor, stored) = Decryptor::new(object.data_key.clone(), &object.body.encrypted, range);
+        let mut reader = ObjectReader::new(meta, reader, &object.body, stored);
+        reader.decryptor = Some(Box::new(decryptor));
+        reader
+    }
+
+    /// Reads a range of the bytes as they are stored.
     pub(super) fn new(meta: MetaClient, reader: ChunkReader, body: &Body, range: Range<u64>) -> ObjectReader {
         let mut wanted = VecDeque::new();
         for piece in &body.segments {
@@ -71,7 +90,7 @@ impl ObjectReader {
                 }
             }
         }
-        ObjectReader { meta, reader, wanted, prefetched: VecDeque::new() }
+        ObjectReader { meta, reader, wanted, prefetched: VecDeque::new(), decryptor: None }
     }
 
     /// The next segment. Holes and unmapped ranges can be of any length, so they are cut only here.
@@ -120,6 +139,18 @@ impl ObjectReader {
     /// The object was deleted meanwhile, or too few shards answer.
     #[boxed(?Send)]
     pub async fn next(&mut self) -> Result<Option<Bytes>, ObjectError> {
+        while let Some(stored) = self.next_stored().await? {
+            let Some(decryptor) = &mut self.decryptor else { return Ok(Some(stored)) };
+            let damaged = |_| ObjectError::Damaged("an encrypted segment fails authentication".into());
+            let plain = decryptor.push(&stored).map_err(damaged)?;
+            if !plain.is_empty() {
+                return Ok(Some(plain));
+            }
+        }
+        Ok(None)
+    }
+
+    async fn next_stored(&mut self) -> Result<Option<Bytes>, ObjectError> {
         self.fill();
         match self.prefetched.pop_front() {
             None => Ok(None),

@@ -8,6 +8,7 @@ use std::rc::Rc;
 
 use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
+use crypto::data_key::{DataKey, SALT_LEN};
 use platform::buffer::Buffer;
 use platform::tasks::TaskHandle;
 use proto::meta::NewBody;
@@ -19,6 +20,7 @@ use types::redundancy::{ChunkPolicy, Redundancy};
 
 use super::ObjectContext;
 use super::api::ObjectError;
+use super::cipher::Encryptor;
 use crate::chunk::writer::{APPEND_MAX, Pin, WriteError};
 
 /// Appends of one body in flight at once.
@@ -44,6 +46,7 @@ pub struct ObjectWriter {
     running: VecDeque<(u64, TaskHandle<Stored>)>,
     extents: BTreeMap<u64, Extent>,
     pins: Vec<Pin>,
+    encryptor: Option<Box<Encryptor>>,
 }
 
 impl ObjectWriter {
@@ -61,7 +64,16 @@ impl ObjectWriter {
             running: VecDeque::new(),
             extents: BTreeMap::new(),
             pins: Vec::new(),
+            encryptor: None,
         }
+    }
+
+    /// Encrypts the body as part number `part`, or 0 for a whole object. Call it before the first `write`.
+    pub fn encrypt(&mut self, key: &DataKey, part: u32) {
+        assert_eq!(self.written, 0, "a body is encrypted from its first byte");
+        let mut salt = [0; SALT_LEN];
+        self.objects.meta.platform().random().fill(&mut salt);
+        self.encryptor = Some(Box::new(Encryptor::new(key, salt, part)));
     }
 
     /// Takes the next bytes; waits while too much is in flight (bounded memory).
@@ -70,6 +82,10 @@ impl ObjectWriter {
     /// An earlier append failed for good.
     #[boxed(?Send)]
     pub async fn write(&mut self, data: Bytes) -> Result<(), ObjectError> {
+        let data = match &mut self.encryptor {
+            Some(encryptor) => encryptor.push(&data),
+            None => data,
+        };
         if data.is_empty() {
             return Ok(());
         }
@@ -151,11 +167,15 @@ impl ObjectWriter {
     /// Everything is stored when this returns: a body for the command, and the pins that must
     /// live until it is applied.
     pub(super) async fn finish(mut self) -> Result<(NewBody, Vec<Pin>), ObjectError> {
+        let (last_segment, encryption) = self.encryptor.take().and_then(|encryptor| encryptor.finish()).unzip();
+        if let Some(segment) = last_segment {
+            self.write(segment).await?;
+        }
         let nothing_out = self.running.is_empty() && self.extents.is_empty();
         if nothing_out && self.pending_len <= self.inline_max {
             let len = self.pending_len;
             let inline = self.take(len);
-            return Ok((NewBody { inline, extents: Vec::new(), size: self.written }, Vec::new()));
+            return Ok((NewBody { inline, extents: Vec::new(), size: self.written, encryption }, Vec::new()));
         }
         let policy = self.policy;
         if let Redundancy::Erasure { .. } = policy.policy {
@@ -196,7 +216,7 @@ impl ObjectWriter {
                 len: extent.len,
             })
             .collect();
-        Ok((NewBody { inline: Bytes::new(), extents, size: self.written }, self.pins))
+        Ok((NewBody { inline: Bytes::new(), extents, size: self.written, encryption }, self.pins))
     }
 }
 

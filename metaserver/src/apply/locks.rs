@@ -39,6 +39,9 @@ pub(super) fn updated(
     old: Option<LockRow>,
     update: &ObjectUpdate,
 ) -> Result<Option<LockRow>, Stop> {
+    if update.encryption.is_some() && old.is_some_and(|lock| lock.protects(env.clock_ms, false)) {
+        return refuse(refusal::LOCKED, "the key of a locked version cannot be changed");
+    }
     if update.retention.is_none() && update.legal_hold.is_none() {
         return Ok(old);
     }

@@ -11,6 +11,7 @@ pub(crate) mod buckets;
 pub(crate) mod chunks;
 pub(crate) mod context;
 pub(crate) mod disks;
+mod kms;
 pub(crate) mod lifecycle;
 mod locks;
 mod objects;
@@ -194,6 +195,7 @@ fn run(txn: &mut Txn<'_>, env: &Env, command: &Command) -> Applied {
         Body::TrashVolume(body) => trashed_volumes::put_in(txn, env, body),
         Body::RestoreVolume(body) => trashed_volumes::restore(txn, env, body),
         Body::GiveUpVolume(body) => trashed_volumes::give_up(txn, env, body),
+        Body::ChangeKmsKey(body) => kms::change(txn, env, body),
         Body::CreateVolume(body) => volumes::create(txn, env, body),
         Body::DeleteVolume(body) => volumes::delete(txn, env, body),
         Body::PurgeVolume(body) => volumes::purge(txn, env, body),

@@ -84,7 +84,7 @@ pub(super) fn brief_outcome(mut row: ObjectRow) -> Outcome {
 pub(super) fn put(txn: &mut Txn<'_>, env: &Env, body: &PutObject) -> Applied {
     let (bucket, old) = destination(txn, env, body.bucket, &body.key, &body.conditions)?;
     let row = ObjectRow {
-        size: body.body.size,
+        size: body.body.plain_len(),
         meta: locks::started(env, &bucket, &body.meta)?,
         body: references::take(txn, env, &body.body)?,
         ..ObjectRow::default()

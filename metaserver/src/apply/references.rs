@@ -27,9 +27,11 @@ pub(super) fn take(txn: &mut Txn<'_>, env: &Env, new: &NewBody) -> Result<BodyRo
         }
         let blob = BlobId(txn.next(env.partition, Counter::Blob)?);
         txn.put(keys::blob(env.partition, blob), &BlobRow { inline: new.inline.clone(), ..BlobRow::default() });
-        return Ok(BodyRow { blobs: vec![BlobRef { blob: blob.0, len: new.size }] });
+        return Ok(BodyRow { blobs: vec![BlobRef { blob: blob.0, len: new.size, encryption: new.encryption }] });
     }
-    Ok(BodyRow { blobs: vec![BlobRef { blob: create_blob(txn, env, new)?.0, len: new.size }] })
+    Ok(BodyRow {
+        blobs: vec![BlobRef { blob: create_blob(txn, env, new)?.0, len: new.size, encryption: new.encryption }],
+    })
 }
 
 /// Makes a blob of extents that the command's session has stored.

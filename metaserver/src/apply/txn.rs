@@ -40,6 +40,7 @@ pub mod prost_free {
         proto::lifecycle::Lifecycle,
         proto::lifecycle::LifecycleScanRow,
         proto::lock::DefaultRetention,
+        proto::encryption::KmsKeyRow,
         proto::rows::AccessKeyRow,
         proto::rows::BlobRow,
         proto::rows::BucketRow,

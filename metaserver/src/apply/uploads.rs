@@ -57,7 +57,7 @@ pub(super) fn put_part(txn: &mut Txn<'_>, env: &Env, body: &PutPart) -> Applied 
     let key = keys::part(env.partition, body.upload, body.number);
     let upload_key = keys::upload(env.partition, body.bucket, &body.key, body.upload);
     let row = PartRow {
-        size: body.body.size,
+        size: body.body.plain_len(),
         etag: body.etag.clone(),
         modified_ms: env.now_ms,
         checksums: body.checksums.clone(),

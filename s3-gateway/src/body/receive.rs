@@ -11,6 +11,7 @@ use crypto::hash::{base64_decode, base64_encode, hex_encode};
 use http::HeaderMap;
 
 use super::checksum::{self, ChecksumKind, DeclaredChecksum};
+use super::default_checksum::DefaultChecksum;
 use super::hashing::{Digests, HashPipeline, Hashes};
 use super::payload::Payload;
 use crate::errors::{Code, S3Error, S3Result};
@@ -53,29 +54,32 @@ pub async fn into_writer(
     writer: &mut ObjectWriter,
     expected: &Expected,
     store: Option<ChecksumKind>,
+    mut default: DefaultChecksum,
 ) -> S3Result<Received> {
     let kind = expected.announced.kind.or(store);
     let hashes = Hashes::new(true, payload.signed_sha256().is_some(), kind);
     let mut pipeline = HashPipeline::new(&gateway.platform, &gateway.md5_queue, hashes, kind);
     while let Some(piece) = payload.next().await? {
+        default.update(&piece);
         pipeline.update(&piece).await?;
         writer.write(piece).await?;
     }
     let digests = pipeline.finish().await?;
     check(payload, expected, &digests, hex_encode)?;
-    received(digests)
+    received(digests, default)
 }
 
 /// What was received, once everything announced about it was verified.
-fn received(digests: Digests) -> S3Result<Received> {
+pub fn received(digests: Digests, default: DefaultChecksum) -> S3Result<Received> {
     let md5 = digests.md5.ok_or(Code::InternalError)?;
     let checksums = digests.checksum.map(|(kind, raw)| (kind.name().to_owned(), base64_encode(&raw)));
-    Ok(Received { etag: hex_encode(&md5), checksums: checksums.into_iter().collect() })
+    Ok(Received { etag: hex_encode(&md5), checksums: checksums.into_iter().chain(default.finish()).collect() })
 }
 
 /// As [`into_writer`] for bytes that come piece by piece out of something else, a form say.
 pub struct Receiver {
     pipeline: HashPipeline,
+    default: DefaultChecksum,
     expected: Expected,
     len: u64,
 }
@@ -85,7 +89,7 @@ impl Receiver {
     pub fn new(gateway: &Gateway, expected: Expected) -> Receiver {
         let kind = expected.announced.kind;
         let pipeline = HashPipeline::new(&gateway.platform, &gateway.md5_queue, Hashes::new(true, false, kind), kind);
-        Receiver { pipeline, expected, len: 0 }
+        Receiver { pipeline, default: DefaultChecksum::of_object(kind), expected, len: 0 }
     }
 
     /// Bytes so far.
@@ -96,6 +100,7 @@ impl Receiver {
     /// Takes a piece.
     pub async fn push(&mut self, piece: Bytes, writer: &mut ObjectWriter) -> S3Result<()> {
         self.len += piece.len() as u64;
+        self.default.update(&piece);
         self.pipeline.update(&piece).await?;
         writer.write(piece).await?;
         Ok(())
@@ -105,7 +110,7 @@ impl Receiver {
     pub async fn finish(self) -> S3Result<Received> {
         let digests = self.pipeline.finish().await?;
         check_digests(None, None, &self.expected, &digests, hex_encode)?;
-        received(digests)
+        received(digests, self.default)
     }
 }
 

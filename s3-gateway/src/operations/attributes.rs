@@ -4,6 +4,7 @@ use http::StatusCode;
 
 use super::versioning;
 use crate::dates;
+use crate::encryption;
 use crate::errors::{Code, S3Error, S3Result, invalid_argument};
 use crate::gateway::Call;
 use crate::headers;
@@ -20,6 +21,7 @@ pub async fn get(call: &Call) -> S3Result<Reply> {
     let bucket = call.bucket().await?;
 
     let info = versioning::target(call, &bucket).await?;
+    encryption::check_head(call, &bucket, &info).await?;
     let has = |name: &str| wanted.iter().any(|known| known == name);
     let mut document = Writer::with_root("GetObjectAttributesResponse", 512);
     if has("ETag") {

@@ -13,8 +13,9 @@ use types::names::ObjectKey;
 use super::write;
 use crate::body::checksum::{self, COMPOSITE, ChecksumKind, FULL_OBJECT, KINDS};
 use crate::body::hashing::Hashes;
-use crate::body::receive;
+use crate::body::{default_checksum, receive};
 use crate::conditions::bare_tag;
+use crate::encryption;
 use crate::errors::{Code, S3Error, S3Result};
 use crate::gateway::Call;
 use crate::headers;
@@ -51,6 +52,7 @@ pub async fn complete(call: &mut Call) -> S3Result<Reply> {
         }
         Err(error) => return Err(error),
     };
+    encryption::check_upload(call, &bucket, &upload).await?;
     let chosen = choose(&named, &known)?;
     check_size(call, &chosen)?;
     let mut meta = upload.meta.clone();
@@ -60,6 +62,9 @@ pub async fn complete(call: &mut Call) -> S3Result<Reply> {
         meta.checksum_type = String::new();
     }
     check_announced(call, &meta.checksums, &meta.checksum_type)?;
+    if let Some(checksums) = default_checksum::combined(&chosen) {
+        (meta.checksums, meta.checksum_type) = (checksums, FULL_OBJECT.to_owned());
+    }
     match objects.complete_upload(&bucket, &key, &upload_id, &named, meta, &conditions).await {
         Ok(made) => Ok(answer(call, &bucket, &made)),
         Err(error) => Err(refusal(call, error, &bucket, &key, &conditions).await),
@@ -77,7 +82,7 @@ fn answer(call: &Call, bucket: &BucketInfo, made: &ObjectInfo) -> Reply {
     if !made.meta.checksums.is_empty() {
         document.text("ChecksumType", &made.meta.checksum_type);
     }
-    write::created(Reply::xml(document.finish("CompleteMultipartUploadResult")), bucket, made)
+    write::created(Reply::xml(document.finish("CompleteMultipartUploadResult")), call, bucket, made)
 }
 
 fn without_checksums(headers: &http::HeaderMap) -> http::HeaderMap {

@@ -9,17 +9,18 @@ use std::time::Duration;
 use bytes::Bytes;
 use client::object::api::{BucketInfo, ObjectError, ObjectInfo, ObjectMeta};
 use client::object::writer::ObjectWriter;
-use crypto::hash::{base64_encode, hex_encode};
 use proto::rows::Versioning;
 use types::names::{BucketName, ObjectKey};
 
 use super::route::Operation;
 use super::{permissions, versioning, write};
 use crate::body::checksum::{self, ChecksumKind};
+use crate::body::default_checksum::DefaultChecksum;
 use crate::body::hashing::{HashPipeline, Hashes};
 use crate::body::payload::BODY_MAX;
-use crate::body::receive::Received;
+use crate::body::receive::{self, Received};
 use crate::conditions::Verdict;
+use crate::encryption;
 use crate::errors::{Code, S3Error, S3Result, invalid_argument};
 use crate::gateway::Call;
 use crate::headers;
@@ -48,16 +49,22 @@ pub async fn object(call: &mut Call) -> S3Result<Reply> {
         let stored_kind = info.meta.checksums.keys().find_map(|kind| ChecksumKind::by_name(kind));
         // The ETag and checksum of a copy cover it whole, unlike those of an object in parts.
         let keeps_digests = info.parts.is_empty() && wanted_kind.or(stored_kind) == stored_kind;
-        let made = if may_share && keeps_digests && objects.can_share(info, &bucket, &meta.storage_class).await? {
+        let can_share = may_share && keeps_digests && objects.can_share(info, &bucket, &meta.storage_class).await?;
+        let made = if can_share && encryption::share_key(call, &bucket, info, &mut meta).await? {
             set_digests(&mut meta, Received { etag: info.meta.etag.clone(), checksums: info.meta.checksums.clone() });
             objects.put_shared(&bucket, &key, info, meta, &conditions).await
         } else {
             let mut writer = objects.class_writer(&bucket, &meta.storage_class).await?;
-            set_digests(&mut meta, stream(call, info, 0..info.size, &mut writer, wanted_kind.or(stored_kind)).await?);
+            encryption::begin_object(call, &bucket, &mut meta, &mut writer).await?;
+            let kind = wanted_kind.or(stored_kind);
+            set_digests(
+                &mut meta,
+                stream(call, info, 0..info.size, &mut writer, kind, DefaultChecksum::of_object(kind)).await?,
+            );
             objects.put(&bucket, &key, writer, meta, &conditions).await
         };
         match made {
-            Ok(made) => return Ok(source.named_in(write::created(result(&made), &bucket, &made))),
+            Ok(made) => return Ok(source.named_in(write::created(result(&made), call, &bucket, &made))),
             Err(ObjectError::Replaced) => {}
             Err(error) => return Err(refusal(call, error, &bucket, &key, &conditions).await),
         }
@@ -94,7 +101,8 @@ fn check_source(call: &Call, bucket: &BucketInfo, source: &CopySource) -> S3Resu
         source.bucket.id == bucket.id && call.target.key.as_ref() == Some(&source.object.key) && !source.is_version;
     let names_change =
         ["x-amz-checksum-algorithm", "x-amz-storage-class"].iter().any(|name| call.parts.headers.contains_key(*name));
-    if is_same && !names_change && !replaces_metadata(call)? && !replaces_tags(call)? {
+    let changes_key = encryption::method(call, bucket)?.is_some();
+    if is_same && !names_change && !changes_key && !replaces_metadata(call)? && !replaces_tags(call)? {
         return Err(S3Error::new(
             Code::InvalidRequest,
             "This copy request is illegal because it is trying to copy an object to itself without changing the \
@@ -168,13 +176,16 @@ pub async fn part(call: &mut Call) -> S3Result<Reply> {
     }
     let kind = ChecksumKind::by_name(&upload.checksum_kind);
     let mut writer = call.gateway.objects.class_writer(&bucket, &upload.meta.storage_class).await?;
-    let copied = stream(call, info, range, &mut writer, kind).await?;
+    encryption::begin_part(call, &bucket, &upload, number, &mut writer).await?;
+    let copied = stream(call, info, range, &mut writer, kind, DefaultChecksum::of_part(kind)).await?;
     let objects = &call.gateway.objects;
     let made = objects.put_part(&bucket, &key, &upload_id, number, writer, copied.etag, copied.checksums).await?;
     let mut document = Writer::with_root("CopyPartResult", 256);
     document.etag("ETag", &made.etag).time("LastModified", made.modified_ms);
     checksums(&mut document, &made.checksums);
-    Ok(source.named_in(Reply::xml(document.finish("CopyPartResult"))))
+    let mut reply = Reply::xml(document.finish("CopyPartResult"));
+    encryption::describe(&mut reply.headers, call, &upload.meta);
+    Ok(source.named_in(reply))
 }
 
 /// Writes checksums as elements.
@@ -195,7 +206,7 @@ async fn source(call: &Call) -> S3Result<CopySource> {
     let need = permissions::on_key(Operation::GetObject, Some(key.as_str()), id, &call.parts.headers);
     let bucket = call.open_bucket(&name, expected_owner, need).await?;
     let found = call.gateway.objects.head_version(&bucket, &key, versioning::version(&bucket, id)?).await;
-    let info = found.map_err(|error| match error {
+    let mut info = found.map_err(|error| match error {
         ObjectError::DeleteMarker { is_named: true, .. } => {
             S3Error::new(Code::InvalidRequest, "The source of a copy request may not be a delete marker.")
         }
@@ -205,6 +216,7 @@ async fn source(call: &Call) -> S3Result<CopySource> {
         ObjectError::NoSuchVersion => S3Error::from(error).field("Key", key.as_str()),
         other => other.into(),
     })?;
+    encryption::unlock(call, &bucket, &mut info, &encryption::request::COPY_SOURCE).await?;
     let conditions = headers::source_conditions(&call.parts.headers)?;
     match conditions.check(&info.meta.etag, info.modified_ms) {
         Verdict::Go => Ok(CopySource { bucket, object: info, is_version: id.is_some() }),
@@ -261,6 +273,7 @@ async fn stream(
     range: Range<u64>,
     writer: &mut ObjectWriter,
     kind: Option<ChecksumKind>,
+    mut default: DefaultChecksum,
 ) -> S3Result<Received> {
     let mut left = range.end - range.start;
     let mut reader = call.gateway.objects.open(info, range);
@@ -270,13 +283,11 @@ async fn stream(
         let short = || S3Error::new(Code::InternalError, "The source is shorter than its size");
         let piece: Bytes = reader.next().await?.ok_or_else(short)?;
         left = left.checked_sub(piece.len() as u64).ok_or_else(short)?;
+        default.update(&piece);
         pipeline.update(&piece).await?;
         writer.write(piece).await?;
     }
-    let digests = pipeline.finish().await?;
-    let md5 = digests.md5.ok_or(Code::InternalError)?;
-    let checksums = digests.checksum.map(|(kind, raw)| (kind.name().to_owned(), base64_encode(&raw)));
-    Ok(Received { etag: hex_encode(&md5), checksums: checksums.into_iter().collect() })
+    receive::received(pipeline.finish().await?, default)
 }
 
 #[cfg(test)]

@@ -11,6 +11,7 @@ use super::route::Operation;
 use super::{lifecycle, object_lock, permissions, versioning};
 use crate::conditions::{self, Verdict};
 use crate::dates;
+use crate::encryption;
 use crate::errors::{Code, S3Error, S3Result, invalid_argument};
 use crate::gateway::Call;
 use crate::headers;
@@ -40,10 +41,15 @@ pub async fn object(call: &Call) -> S3Result<Reply> {
             return Err(S3Error::new(Code::InvalidRequest, "Value for x-amz-checksum-mode header is invalid."));
         }
     };
+    encryption::request::check_read(&call.parts.headers)?;
     let mut info = versioning::target(call, &bucket).await?;
     if call.caller.mechanism.is_none() && OVERRIDES.iter().any(|(name, _)| call.target.query.has(name)) {
         let why = "Request specific response headers cannot be used for anonymous GET requests.";
         return Err(S3Error::new(Code::InvalidRequest, why));
+    }
+    match call.parts.method {
+        Method::GET => encryption::unlock(call, &bucket, &mut info, &encryption::request::OWN).await?,
+        _ => encryption::check_head(call, &bucket, &info).await?,
     }
     let conditions = headers::read_conditions(&call.parts.headers)?;
     match conditions.check(&info.meta.etag, info.modified_ms) {
@@ -61,6 +67,7 @@ pub async fn object(call: &Call) -> S3Result<Reply> {
     }
     let piece = piece(call, &info)?;
     let mut reply = Reply::empty(piece.status);
+    encryption::describe(&mut reply.headers, call, &info.meta);
     lifecycle::expiration_header(&mut reply.headers, &bucket, &info);
     hide_unreadable(call, &bucket, &mut info);
     headers::object_headers(&mut reply.headers, &info);

@@ -16,6 +16,7 @@ pub mod list;
 pub mod settings;
 
 pub mod cors;
+pub mod encryption;
 pub mod lifecycle;
 pub mod lifecycle_rules;
 pub mod object_lock;
@@ -247,6 +248,7 @@ fn run(operation: Operation, call: &mut Call) -> LocalBoxFuture<'_, S3Result<Rep
         Operation::PutObjectRetention => Box::pin(object_lock::put_retention(call)),
         Operation::GetObjectLegalHold => Box::pin(object_lock::get_legal_hold(call)),
         Operation::PutObjectLegalHold => Box::pin(object_lock::put_legal_hold(call)),
+        Operation::UpdateObjectEncryption => Box::pin(encryption::update_object(call)),
         Operation::GetAcl => Box::pin(acl::get(call)),
         Operation::PutAcl => Box::pin(acl::put(call)),
         Operation::ListObjects => Box::pin(list::v1(call)),

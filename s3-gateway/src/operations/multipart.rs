@@ -4,6 +4,7 @@ use http::StatusCode;
 
 use super::{lifecycle, write};
 use crate::body::checksum::{self, COMPOSITE, ChecksumKind, FULL_OBJECT};
+use crate::encryption;
 use crate::errors::{Code, S3Error, S3Result, invalid_argument};
 use crate::gateway::Call;
 use crate::headers;
@@ -21,10 +22,12 @@ pub async fn create(call: &Call) -> S3Result<Reply> {
     meta.checksum_type = checksum_type(kind, asked)?.to_owned();
     let kind_name = kind.map_or("", ChecksumKind::name);
     let checksum_type = meta.checksum_type.clone();
+    encryption::new_key(call, &bucket, &mut meta).await?;
     let upload = call.gateway.objects.create_upload(&bucket, &key, meta, kind_name).await?;
     let mut document = Writer::with_root("InitiateMultipartUploadResult", 256);
     document.text("Bucket", &bucket.name).text("Key", key.as_str()).text("UploadId", &upload.upload_id);
     let mut reply = Reply::xml(document.finish("InitiateMultipartUploadResult"));
+    encryption::describe(&mut reply.headers, call, &upload.meta);
     if !kind_name.is_empty() {
         headers::set(&mut reply.headers, "x-amz-checksum-algorithm", kind_name);
         headers::set(&mut reply.headers, "x-amz-checksum-type", &checksum_type);

@@ -2,7 +2,9 @@
 
 use super::lifecycle;
 use crate::body::checksum::ChecksumKind;
+use crate::body::default_checksum::DefaultChecksum;
 use crate::body::receive;
+use crate::encryption;
 use crate::errors::{Code, S3Error, S3Result};
 use crate::gateway::Call;
 use crate::headers;
@@ -33,13 +35,16 @@ pub async fn upload(call: &mut Call) -> S3Result<Reply> {
             ),
         ));
     }
-    let mut payload = call.payload()?;
     let gateway = call.gateway.clone();
     let mut writer = call.gateway.objects.class_writer(&bucket, &upload.meta.storage_class).await?;
-    let received = receive::into_writer(&gateway, &mut payload, &mut writer, &expected, upload_kind).await?;
+    encryption::begin_part(call, &bucket, &upload, number, &mut writer).await?;
+    let mut payload = call.payload()?;
+    let default = DefaultChecksum::of_part(upload_kind);
+    let received = receive::into_writer(&gateway, &mut payload, &mut writer, &expected, upload_kind, default).await?;
     let objects = &call.gateway.objects;
     let part = objects.put_part(&bucket, &key, &upload_id, number, writer, received.etag, received.checksums).await?;
     let mut reply = Reply::ok().with("etag", &format!("\"{}\"", part.etag));
+    encryption::describe(&mut reply.headers, call, &upload.meta);
     headers::checksum_headers(&mut reply.headers, &part.checksums, "");
     Ok(reply)
 }
@@ -56,6 +61,7 @@ pub async fn list(call: &Call) -> S3Result<Reply> {
     let after = u32::try_from(after).unwrap_or(u32::MAX);
     let page = call.gateway.objects.list_parts(&bucket, &key, upload_id, after, max).await?;
     let upload = page.upload.ok_or(Code::NoSuchUpload)?;
+    encryption::check_upload(call, &bucket, &upload).await?;
     let mut document = Writer::with_root("ListPartsResult", 512 + page.parts.len() * 200);
     document.text("Bucket", &bucket.name);
     encoding.name(&mut document, "Key", key.as_str());

@@ -81,6 +81,7 @@ fn right(operation: Operation, key: Option<&str>, version: Option<&str>) -> Opti
         Operation::PutObjectRetention => Right::stored("s3:PutObjectRetention"),
         Operation::GetObjectLegalHold => Right::stored("s3:GetObjectLegalHold"),
         Operation::PutObjectLegalHold => Right::stored("s3:PutObjectLegalHold"),
+        Operation::UpdateObjectEncryption => Right::stored("s3:UpdateObjectEncryption"),
         Operation::PutObject
         | Operation::CopyObject
         | Operation::CreateMultipartUpload

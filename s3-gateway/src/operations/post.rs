@@ -16,6 +16,7 @@ use crate::auth::policy_document::PolicyDocument;
 use crate::body::form::{self, Fields, FormReader};
 use crate::body::payload::{BODY_MAX, Payload, decoded_len};
 use crate::body::{checksum, receive};
+use crate::encryption;
 use crate::errors::{Code, S3Error, S3Result, invalid_argument};
 use crate::gateway::{Call, Gateway};
 use crate::headers;
@@ -106,7 +107,7 @@ pub(super) async fn object(
     let upload = Upload { payload, reader, first };
     let (bucket, made) =
         store(&mut call, upload, policy.as_ref()).await.map_err(|error| super::with_names(error, &call.target))?;
-    Ok(write::created(answer(&call, &fields, &host, &made.meta.etag), &bucket, &made))
+    Ok(write::created(answer(&call, &fields, &host, &made.meta.etag), &call, &bucket, &made))
 }
 
 /// The file on its way.
@@ -135,6 +136,7 @@ async fn store(
             .field("MaxSizeAllowed", most.to_string())
     };
     let mut writer = call.gateway.objects.class_writer(&bucket, &meta.storage_class).await?;
+    encryption::begin_object(call, &bucket, &mut meta, &mut writer).await?;
     let mut receiver = receive::Receiver::new(&call.gateway, expected);
     let mut piece = std::mem::take(&mut upload.first);
     loop {

@@ -4,7 +4,9 @@ use client::object::api::{BucketInfo, ObjectError, WriteConditions};
 use types::names::ObjectKey;
 
 use super::write;
+use crate::body::default_checksum::DefaultChecksum;
 use crate::body::{checksum, receive};
+use crate::encryption;
 use crate::errors::{Code, S3Error, S3Result};
 use crate::gateway::Call;
 use crate::headers;
@@ -17,10 +19,12 @@ pub async fn object(call: &mut Call) -> S3Result<Reply> {
     let key = call.key()?;
     let bucket = call.bucket().await?;
     let mut meta = write::requested_meta(call, &bucket).await?;
-    let mut payload = call.payload()?;
     let gateway = call.gateway.clone();
     let mut writer = call.gateway.objects.class_writer(&bucket, &meta.storage_class).await?;
-    let received = receive::into_writer(&gateway, &mut payload, &mut writer, &expected, None).await?;
+    encryption::begin_object(call, &bucket, &mut meta, &mut writer).await?;
+    let mut payload = call.payload()?;
+    let default = DefaultChecksum::of_object(expected.announced.kind);
+    let received = receive::into_writer(&gateway, &mut payload, &mut writer, &expected, None, default).await?;
     meta.etag = received.etag;
     meta.checksums = received.checksums;
     if !meta.checksums.is_empty() {
@@ -33,7 +37,7 @@ pub async fn object(call: &mut Call) -> S3Result<Reply> {
     };
     let mut reply = Reply::ok().with("etag", &format!("\"{}\"", info.meta.etag));
     headers::checksum_headers(&mut reply.headers, &info.meta.checksums, &info.meta.checksum_type);
-    Ok(write::created(reply, &bucket, &info))
+    Ok(write::created(reply, call, &bucket, &info))
 }
 
 /// A failed condition says which: `If-Match` on an absent key is NoSuchKey, as AWS has it.

@@ -28,6 +28,7 @@ pub enum Operation {
     PutObjectRetention,
     GetObjectLegalHold,
     PutObjectLegalHold,
+    UpdateObjectEncryption,
     GetAcl,
     PutAcl,
     ListObjects,
@@ -69,6 +70,7 @@ impl Operation {
             Operation::PutObjectTagging => "PutObjectTagging",
             Operation::PutObjectRetention => "PutObjectRetention",
             Operation::PutObjectLegalHold => "PutObjectLegalHold",
+            Operation::UpdateObjectEncryption => "UpdateObjectEncryption",
             Operation::GetAcl => "GetAcl",
             Operation::PutAcl => "PutAcl",
             Operation::ListObjects => "ListObjects",
@@ -179,6 +181,7 @@ fn object(method: &Method, target: &RequestTarget, headers: &HeaderMap) -> S3Res
         Method::PUT if query.has("retention") => return Ok(Operation::PutObjectRetention),
         Method::GET if query.has("legal-hold") => return Ok(Operation::GetObjectLegalHold),
         Method::PUT if query.has("legal-hold") => return Ok(Operation::PutObjectLegalHold),
+        Method::PUT if query.has("encryption") => return Ok(Operation::UpdateObjectEncryption),
         _ => {}
     }
     for name in ["acl", "tagging", "versions", "policy"] {
@@ -279,7 +282,7 @@ mod tests {
             ("PUT", "/b/k?renameObject"),
             ("DELETE", "/b?accelerate"),
             ("PUT", "/b/k?annotation"),
-            ("PUT", "/b/k?encryption"),
+            ("DELETE", "/b/k?encryption"),
             ("PUT", "/b?metadataJournalTable"),
             ("DELETE", "/b/k?of-next-year"),
             ("PUT", "/b/k?of-next-year="),

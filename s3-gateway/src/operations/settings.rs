@@ -4,7 +4,7 @@
 use http::StatusCode;
 use proto::bucket::{SettingEntry, SettingKind};
 
-use super::{acl, cors, lifecycle, object_lock, ownership, policy, tagging, versioning};
+use super::{acl, cors, encryption, lifecycle, object_lock, ownership, policy, tagging, versioning};
 use crate::errors::{Code, S3Error, S3Result};
 use crate::gateway::Call;
 use crate::http::reply::Reply;
@@ -140,7 +140,7 @@ pub async fn read(call: &Call, setting: Setting) -> S3Result<Reply> {
             Ok(Reply::xml(document.finish("RequestPaymentConfiguration")))
         }
         Setting::Cors => stored(Code::NoSuchCORSConfiguration),
-        Setting::Encryption => none(Code::ServerSideEncryptionConfigurationNotFoundError),
+        Setting::Encryption => encryption::get(&bucket),
         Setting::Lifecycle => lifecycle::get(&bucket),
         Setting::ObjectLock => object_lock::get_configuration(&bucket),
         Setting::OwnershipControls => ownership::get(&bucket),
@@ -160,6 +160,7 @@ pub async fn put(call: &mut Call, setting: Setting) -> S3Result<Reply> {
     match setting {
         Setting::Accelerate => accept_only(call, "AccelerateConfiguration", "Status", "Suspended").await,
         Setting::Cors => cors::put(call, &bucket).await,
+        Setting::Encryption => encryption::put(call, &bucket).await,
         Setting::Lifecycle => lifecycle::put(call, &bucket).await,
         Setting::ObjectLock => object_lock::put_configuration(call, &bucket).await,
         Setting::OwnershipControls => ownership::put(call).await,

@@ -71,9 +71,18 @@ pub async fn target(call: &Call, bucket: &BucketInfo) -> S3Result<ObjectInfo> {
 
 /// Changes the object or version that the request points at.
 pub async fn update(call: &Call, bucket: &BucketInfo, update: ObjectUpdate) -> S3Result<Reply> {
+    update_with(call, bucket, async |_| Ok(update.clone())).await
+}
+
+/// As [`update`], for an update that depends on the version as it is.
+pub async fn update_with(
+    call: &Call,
+    bucket: &BucketInfo,
+    update: impl AsyncFn(&ObjectInfo) -> S3Result<ObjectUpdate>,
+) -> S3Result<Reply> {
     for _ in 0..ATTEMPTS_MAX {
         let object = target(call, bucket).await?;
-        match call.gateway.objects.update(bucket, &object, update.clone()).await {
+        match call.gateway.objects.update(bucket, &object, update(&object).await?).await {
             Err(ObjectError::Replaced) => {}
             result => return Ok(result.map(|()| with_id(Reply::ok(), bucket, &object))?),
         }

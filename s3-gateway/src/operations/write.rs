@@ -6,6 +6,7 @@ use client::object::version_id::NULL_ID;
 use proto::class;
 
 use super::{acl, lifecycle, object_lock, tagging};
+use crate::encryption;
 use crate::errors::{Code, S3Error, S3Result};
 use crate::gateway::Call;
 use crate::headers;
@@ -26,10 +27,11 @@ pub async fn requested_meta(call: &Call, bucket: &BucketInfo) -> S3Result<Object
 }
 
 /// Adds the headers of a new object.
-pub fn created(mut reply: Reply, bucket: &BucketInfo, object: &ObjectInfo) -> Reply {
+pub fn created(mut reply: Reply, call: &Call, bucket: &BucketInfo, object: &ObjectInfo) -> Reply {
     if object.version != NULL_ID {
         headers::set(&mut reply.headers, "x-amz-version-id", &object.version);
     }
+    encryption::describe(&mut reply.headers, call, &object.meta);
     lifecycle::expiration_header(&mut reply.headers, bucket, object);
     reply
 }

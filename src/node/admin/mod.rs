@@ -7,6 +7,7 @@ mod classes;
 mod cluster;
 mod disks;
 mod keys;
+mod kms;
 mod process;
 mod status;
 mod trees;

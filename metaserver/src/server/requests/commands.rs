@@ -11,6 +11,7 @@ use proto::members::SetRedundancy;
 use proto::meta::{Body, Command, Outcome, refusal};
 use proto::service::{class, code};
 
+use super::kms::Kms;
 use super::membership::Membership;
 use super::preconditions::{can_drain, can_raise_level, can_set_redundancy};
 use super::removal::can_remove;
@@ -25,6 +26,7 @@ pub(crate) struct Commands {
     membership: Rc<Membership>,
     volume_keys: Rc<VolumeKeys>,
     volume_watch: Rc<VolumeWatch>,
+    kms: Rc<Kms>,
 }
 
 impl Commands {
@@ -33,12 +35,14 @@ impl Commands {
         membership: &Rc<Membership>,
         volume_keys: &Rc<VolumeKeys>,
         volume_watch: &Rc<VolumeWatch>,
+        kms: &Rc<Kms>,
     ) -> Commands {
         Commands {
             parts: Rc::clone(parts),
             membership: Rc::clone(membership),
             volume_keys: Rc::clone(volume_keys),
             volume_watch: Rc::clone(volume_watch),
+            kms: Rc::clone(kms),
         }
     }
 
@@ -120,6 +124,7 @@ impl Commands {
                 can_set_redundancy(context, allocator, &SetRedundancy { redundancy: *redundancy })?;
             }
             Some(Body::CreateVolume(body)) => self.volume_keys.generate_key(body).await?,
+            Some(Body::ChangeKmsKey(body)) => self.kms.prepare(body)?,
             Some(Body::AttachVolume(body)) => {
                 if context.level() < level::SAME_VOLUME {
                     // Older replicas do not know this field and would store a different hash of the command.

@@ -3,6 +3,7 @@
 mod commands;
 mod grants;
 pub(super) mod heartbeat;
+mod kms;
 mod listing;
 mod membership;
 pub(super) mod preconditions;
@@ -26,6 +27,7 @@ use proto::service::{Answer, Done, Request, class, code};
 use rpc::call::{Call, Reply};
 
 use self::commands::Commands;
+use self::kms::Kms;
 use self::membership::Membership;
 use self::queries::Queries;
 use self::volume_keys::VolumeKeys;
@@ -48,12 +50,13 @@ pub(super) struct Requests {
 impl Requests {
     pub(super) fn new(parts: &Rc<Parts>, keyring: Keyring) -> Requests {
         let membership = Rc::new(Membership::new(&parts.context));
+        let kms = Rc::new(Kms::new(&parts.context, keyring.clone()));
         let volume_keys = Rc::new(VolumeKeys::new(&parts.context, keyring));
         let volume_watch = Rc::new(VolumeWatch::default());
         Requests {
             parts: Rc::clone(parts),
-            commands: Commands::new(parts, &membership, &volume_keys, &volume_watch),
-            queries: Queries::new(parts, &volume_watch),
+            commands: Commands::new(parts, &membership, &volume_keys, &volume_watch, &kms),
+            queries: Queries::new(parts, &volume_watch, &kms),
             membership,
             volume_keys,
         }

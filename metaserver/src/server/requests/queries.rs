@@ -13,6 +13,7 @@ use proto::tree::query::Question;
 use proto::volume::VolumeRow;
 use types::ids::{BlobId, ChunkId, Partition};
 
+use super::kms::Kms;
 use super::removal::safety;
 use super::status::{StatusCache, disk_entries};
 use super::trash::list_trash;
@@ -31,15 +32,17 @@ use crate::server::parts::Parts;
 pub(crate) struct Queries {
     parts: Rc<Parts>,
     volume_watch: Rc<VolumeWatch>,
+    kms: Rc<Kms>,
     tree_checks: TreeChecks,
     pub status: StatusCache,
 }
 
 impl Queries {
-    pub(super) fn new(parts: &Rc<Parts>, volume_watch: &Rc<VolumeWatch>) -> Queries {
+    pub(super) fn new(parts: &Rc<Parts>, volume_watch: &Rc<VolumeWatch>, kms: &Rc<Kms>) -> Queries {
         Queries {
             parts: Rc::clone(parts),
             volume_watch: Rc::clone(volume_watch),
+            kms: Rc::clone(kms),
             tree_checks: TreeChecks::default(),
             status: StatusCache::default(),
         }
@@ -157,11 +160,14 @@ impl Queries {
             }
             Some(Ask::Blob(ask)) => {
                 let partition = Partition(ask.partition as u16);
-                let body = BodyRow { blobs: vec![BlobRef { blob: ask.blob, len: 0 }] };
+                let body = BodyRow { blobs: vec![BlobRef { blob: ask.blob, ..BlobRef::default() }] };
                 if txn.get_bytes(&keys::blob(partition, BlobId(ask.blob)))?.is_some() {
                     add_body(&txn, partition, &body, &mut view)?;
                 }
             }
+            Some(Ask::KmsKeys(_)) => view.kms_keys = self.kms.list(usize::MAX)?,
+            Some(Ask::WrapKey(ask)) => view.data_key = Some(Box::new(Box::pin(self.kms.wrap(&ask)).await?)),
+            Some(Ask::UnwrapKey(ask)) => view.data_key = Some(Box::new(self.kms.unwrap(&ask)?)),
             Some(Ask::Disks(_)) => view.disks = disk_entries(context, inventory)?,
             Some(Ask::Status(_)) => view.status = Some(self.status.get(&self.parts)?),
             Some(Ask::Safety(ask)) => view.safety = Some(safety(context, inventory, ask).await?),

@@ -1,0 +1,61 @@
+//! KMS keys: the named keys of SSE-KMS. No route returns key material.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::body::request_without_body;
+
+request_without_body! {
+    /// Requests all KMS keys.
+    ListKmsKeys
+}
+
+/// All KMS keys.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct KmsKeyList {
+    /// The keys, by name.
+    pub keys: Vec<KmsKey>,
+}
+
+/// A KMS key.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct KmsKey {
+    /// Its name.
+    pub name: String,
+    /// Its ARN, for clients that accept no other key id.
+    pub arn: String,
+    /// Objects can be written and read with it.
+    pub is_enabled: bool,
+    /// One, and one more for each rotation.
+    pub versions: u64,
+    /// Creation time, Unix milliseconds.
+    pub created_ms: u64,
+}
+
+/// Creates, changes or deletes a KMS key.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ChangeKmsKey {
+    /// Its name: 1 to 128 letters, digits, `.`, `_` and `-`.
+    pub name: String,
+    /// What to do.
+    pub action: KmsKeyAction,
+}
+
+/// What can be done to a KMS key.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum KmsKeyAction {
+    /// Create it.
+    Create,
+    /// Refuse reads and writes of its objects.
+    Disable,
+    /// Allow them again.
+    Enable,
+    /// Add a version for new objects.
+    Rotate,
+    /// Delete it, which makes its objects unreadable for good.
+    Delete,
+}

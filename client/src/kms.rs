@@ -1,0 +1,122 @@
+//! Key services, which wrap the data keys of objects: the trait, and the cluster's own service.
+//!
+//! Nothing is cached here, so a key that is disabled stops working at once.
+
+use async_recursion::async_recursion as boxed;
+use crypto::data_key::{DataKey, KEY_LEN};
+use crypto::secret::Secret;
+use crypto::suite::gcm::GcmSuite;
+use futures_util::future::LocalBoxFuture;
+use proto::encryption::{AskDataKey, ChangeKmsKey, KmsAction, KmsKeyRow, KmsStatus};
+use proto::meta::{Body, refusal};
+use proto::query::{Ask, AskAll};
+use thiserror::Error;
+use types::ids::Partition;
+
+use crate::meta::{MetaClient, MetaError};
+
+/// Why a key service did not do what was asked.
+#[derive(Debug, Error)]
+pub enum KmsError {
+    /// The key never existed or was deleted.
+    #[error("the key does not exist")]
+    NotFound,
+    /// An operator can enable it again.
+    #[error("the key is disabled")]
+    Disabled,
+    /// The wrapped key was changed, or belongs to another object.
+    #[error("the wrapped data key fails authentication")]
+    Damaged,
+    /// The service cannot be reached or lacks its root key: retry later.
+    #[error("{0}")]
+    Unavailable(String),
+}
+
+/// Which key wraps a data key, and for what.
+pub struct KeyUse<'a> {
+    /// The key's name in the service.
+    pub name: &'a str,
+    /// The id of the object's bucket.
+    pub bucket: u64,
+    /// A wrapped key must open only with the same bytes.
+    pub context: &'a [u8],
+}
+
+/// The pending answer of a key service.
+pub type KmsFuture<'a, T> = LocalBoxFuture<'a, Result<T, KmsError>>;
+
+/// What a gateway needs of a key management service. These are the CreateKey, Encrypt and Decrypt calls of an outside
+/// one; wrapped keys are opaque to the caller.
+pub trait KeyService {
+    /// Creates a key unless it exists.
+    fn create<'a>(&'a self, name: &'a str) -> KmsFuture<'a, ()>;
+    /// Wraps a data key.
+    fn wrap<'a>(&'a self, by: &'a KeyUse<'a>, key: &'a DataKey) -> KmsFuture<'a, Vec<u8>>;
+    /// Unwraps a data key of `suite`, also if the wrapping key has been rotated since.
+    fn unwrap<'a>(&'a self, by: &'a KeyUse<'a>, suite: GcmSuite, wrapped: &'a [u8]) -> KmsFuture<'a, DataKey>;
+}
+
+/// The keys that the cluster's metaservers keep.
+pub struct ClusterKms(pub(crate) MetaClient);
+
+impl ClusterKms {
+    /// All keys, by name.
+    ///
+    /// # Errors
+    /// No leader in time.
+    #[boxed(?Send)]
+    pub async fn list(&self) -> Result<Vec<KmsKeyRow>, MetaError> {
+        Ok(self.0.query(Ask::KmsKeys(AskAll {})).await?.kms_keys)
+    }
+
+    /// Creates, changes or deletes a key.
+    ///
+    /// # Errors
+    /// The refusals `MALFORMED` (the name), `EXISTS`, `NO_KMS_KEY` and `KMS_KEY_STATE`.
+    #[boxed(?Send)]
+    pub async fn change(&self, name: &str, action: KmsAction) -> Result<(), MetaError> {
+        let mut change = ChangeKmsKey { name: name.to_owned(), action: action.into(), ..ChangeKmsKey::default() };
+        if matches!(action, KmsAction::Create | KmsAction::Rotate) {
+            change.seed = vec![0; KEY_LEN];
+            self.0.platform().random().fill(&mut change.seed);
+        }
+        self.0.command(Partition(0), Body::ChangeKmsKey(change)).await.map(drop)
+    }
+
+    async fn ask(&self, ask: Ask) -> Result<Vec<u8>, KmsError> {
+        let view = self.0.query(ask).await.map_err(|error| KmsError::Unavailable(error.to_string()))?;
+        let answer = view.data_key.unwrap_or_default();
+        match answer.status() {
+            KmsStatus::Done => Ok(answer.key),
+            KmsStatus::NotFound => Err(KmsError::NotFound),
+            KmsStatus::Disabled => Err(KmsError::Disabled),
+            KmsStatus::Damaged => Err(KmsError::Damaged),
+        }
+    }
+}
+
+impl KeyService for ClusterKms {
+    fn create<'a>(&'a self, name: &'a str) -> KmsFuture<'a, ()> {
+        Box::pin(async move {
+            match self.change(name, KmsAction::Create).await {
+                Ok(()) | Err(MetaError::Refused { code: refusal::EXISTS, .. }) => Ok(()),
+                Err(MetaError::Refused { code: refusal::MALFORMED, .. }) => Err(KmsError::NotFound),
+                Err(error) => Err(KmsError::Unavailable(error.to_string())),
+            }
+        })
+    }
+
+    fn wrap<'a>(&'a self, by: &'a KeyUse<'a>, key: &'a DataKey) -> KmsFuture<'a, Vec<u8>> {
+        Box::pin(self.ask(Ask::WrapKey(request(by, key.suite, key.secret.expose()))))
+    }
+
+    fn unwrap<'a>(&'a self, by: &'a KeyUse<'a>, suite: GcmSuite, wrapped: &'a [u8]) -> KmsFuture<'a, DataKey> {
+        let answer = self.ask(Ask::UnwrapKey(request(by, suite, wrapped)));
+        Box::pin(async move { Ok(DataKey { suite, secret: Secret::new(answer.await?) }) })
+    }
+}
+
+fn request(by: &KeyUse<'_>, suite: GcmSuite, key: &[u8]) -> Box<AskDataKey> {
+    let (name, context) = (by.name.to_owned(), by.context.to_vec());
+    Box::new(AskDataKey { name, bucket: by.bucket, context, suite: suite as u32, key: key.to_vec() })
+}

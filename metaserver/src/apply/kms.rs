@@ -1,0 +1,76 @@
+//! KMS keys: creating, disabling, rotating and deleting them.
+//!
+//! Invariant: a key that has encrypted an object of a bucket with object lock is not deleted while that bucket exists.
+//! Uses are noted for all buckets, because object lock can be turned on later.
+
+use crypto::data_key::KEY_LEN;
+use proto::encryption::{ChangeKmsKey, DEFAULT_KEY, KmsAction, KmsKeyRow, is_key_name};
+use proto::keys;
+use proto::meta::{Outcome, refusal};
+use proto::rows::BucketRow;
+use types::ids::Partition;
+
+use super::context::{Applied, Env, Stop, refuse};
+use super::txn::Txn;
+
+/// The most versions of one key; its row is read for every request that uses it.
+const VERSIONS_MAX: usize = 1000;
+
+pub(super) fn change(txn: &mut Txn<'_>, env: &Env, body: &ChangeKmsKey) -> Applied {
+    let (name, action) = (body.name.as_str(), body.action());
+    if !is_key_name(name) {
+        return refuse(refusal::MALFORMED, "a key's name has 1 to 128 letters, digits or -_.");
+    }
+    let mut row = match (txn.get(&keys::kms_key(name))?, action) {
+        (_, KmsAction::Disable | KmsAction::Delete) if name == DEFAULT_KEY => {
+            return refuse(refusal::KMS_KEY_STATE, "the default key can be neither disabled nor deleted");
+        }
+        (Some(_), KmsAction::Create) => return refuse(refusal::EXISTS, format!("key {name} exists already")),
+        (Some(row), _) => row,
+        (None, KmsAction::Create) => {
+            KmsKeyRow { name: name.to_owned(), created_ms: env.now_ms, root: body.root.clone(), ..KmsKeyRow::default() }
+        }
+        (None, _) => return refuse(refusal::NO_KMS_KEY, format!("there is no key {name}")),
+    };
+    match action {
+        KmsAction::Create | KmsAction::Rotate => add_version(&mut row, &body.seed)?,
+        KmsAction::Disable => row.is_disabled = true,
+        KmsAction::Enable => row.is_disabled = false,
+        KmsAction::Use => txn.put_bytes(keys::kms_use(name, body.bucket), Vec::new()),
+        KmsAction::Delete => return delete(txn, name),
+    }
+    txn.put(keys::kms_key(name), &row);
+    Ok(Outcome::default())
+}
+
+fn add_version(row: &mut KmsKeyRow, seed: &[u8]) -> Result<(), Stop> {
+    if seed.len() != KEY_LEN {
+        return refuse(refusal::MALFORMED, "seed length");
+    }
+    if row.seeds.len() >= VERSIONS_MAX {
+        return refuse(refusal::KMS_KEY_STATE, format!("a key has at most {VERSIONS_MAX} versions"));
+    }
+    row.seeds.push(seed.to_vec());
+    Ok(())
+}
+
+fn delete(txn: &mut Txn<'_>, name: &str) -> Applied {
+    for (key, _) in txn.scan_prefix(&keys::kms_uses(name), usize::MAX)? {
+        let bucket = key.last_chunk().copied().map_or(0, u64::from_be_bytes);
+        if let Some(bucket) = locked_bucket(txn, bucket)? {
+            let why = format!("key {name} encrypts bucket {bucket}, which has object lock; it can only be disabled");
+            return refuse(refusal::KMS_KEY_STATE, why);
+        }
+        txn.delete(key);
+    }
+    txn.delete(keys::kms_key(name));
+    Ok(Outcome::default())
+}
+
+/// The bucket's name, if it exists and has object lock. A bucket in the trash holds no locked version.
+fn locked_bucket(txn: &Txn<'_>, bucket: u64) -> Result<Option<String>, Stop> {
+    let partition = Partition((bucket >> 48) as u16);
+    let Some(name) = txn.get_bytes(&keys::bucket_number(partition, bucket))? else { return Ok(None) };
+    let row: Option<BucketRow> = txn.get(&keys::bucket(&String::from_utf8_lossy(&name)))?;
+    Ok(row.filter(|row| row.id == bucket && row.has_lock).map(|row| row.name))
+}
