@@ -2,9 +2,8 @@
 
 use admin_api::trees::TreeTotals;
 
-/// The leader does nothing else while it builds a snapshot, and must be done before its followers call an election. It
-/// copies this much in 400 ms.
-const SNAPSHOT_BYTES_MAX: u64 = 35_000_000;
+/// A replica needs up to 4 GiB of memory to receive a snapshot of this size.
+const SNAPSHOT_BYTES_MAX: u64 = 875_000_000;
 /// What a file with one piece in a chunk adds to a snapshot.
 const INODE_BYTES: u64 = 350;
 const WARN_ABOVE_PERCENT: u64 = 80;
@@ -23,7 +22,7 @@ fn warning(count: u64, limit: u64, unit: &str) -> Option<String> {
     (count > limit * WARN_ABOVE_PERCENT / 100).then(|| {
         format!(
             "trees hold {count} {unit}, and {limit} are safe. Beyond that, filling a metadata replica that is new or far \
-             behind may stall the leader until it is voted out"
+             behind may take more than 4 GiB of its memory"
         )
     })
 }
@@ -35,8 +34,8 @@ mod tests {
     #[test]
     fn trees_are_warned_of_before_they_reach_the_limit_together() {
         let tree = |inodes| TreeTotals { inodes, ..TreeTotals::default() };
-        assert!(inode_warning(&[tree(80_000)]).is_none());
-        assert!(inode_warning(&[tree(80_000), tree(1)]).is_some_and(|text| text.contains("100000 are safe")));
-        assert!(size_warning(28_000_000).is_none() && size_warning(28_000_001).is_some());
+        assert!(inode_warning(&[tree(2_000_000)]).is_none());
+        assert!(inode_warning(&[tree(2_000_000), tree(1)]).is_some_and(|text| text.contains("2500000 are safe")));
+        assert!(size_warning(700_000_000).is_none() && size_warning(700_000_001).is_some());
     }
 }

@@ -58,7 +58,7 @@ def measure(cluster) -> int:
     cluster.restart(behind)
     pattern = r"snapshot made.*bytes\D+(\d+).*took_ms\D+(\d+)"
     leader, *_ = wait_for("it is built", lambda: [name for name in others if logged(cluster, name, pattern)], pause=0.005)
-    print(f"the leader's thread has worked for {processor_ms(cluster, leader) - spent_ms[leader]:.0f} ms")
+    print(f"meanwhile the leader's main thread has worked for {processor_ms(cluster, leader) - spent_ms[leader]:.0f} ms")
     wait_for("the replica is filled", lambda: logged(cluster, behind, "snapshot installed"))
     size, took_ms = map(int, logged(cluster, leader, pattern).groups())
     print(f"snapshot: {size // INODES} bytes an inode, built in {took_ms} ms")

@@ -328,9 +328,7 @@ impl Replica {
                 let _ = waiter.send(Err(ReplicaError::NotLeader(leader)));
             }
         }
-        if std::mem::take(&mut core.mem.0.borrow_mut().snapshot_wanted) {
-            self.make_snapshot(core);
-        }
+        self.maintain_snapshot(core);
     }
 }
 

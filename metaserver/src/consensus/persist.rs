@@ -235,6 +235,7 @@ impl Replica {
             let mut mem = core.mem.0.borrow_mut();
             let keep = self.0.config.keep_entries.max(1);
             let keep_from = applied.saturating_sub(if mem.bytes > KEEP_BYTES { keep.min(100) } else { keep });
+            let keep_from = keep_from.min(core.pinned_index(mem.bytes.saturating_sub(KEEP_BYTES)).unwrap_or(u64::MAX));
             mem.trim(keep_from);
             keep_from
         };

@@ -142,9 +142,19 @@ pub(super) struct ToPersist {
     pub(super) returns: Vec<PendingReply>,
 }
 
+/// The pages of a snapshot that followers fetch.
 pub(super) struct Image {
     pub(super) index: u64,
     pub(super) pages: Vec<Bytes>,
+    /// When it was built, or a page was last requested.
+    pub(super) used_at: Instant,
+}
+
+/// A snapshot whose pages another thread is filling.
+pub(super) struct PendingImage {
+    pub(super) snapshot: raft::prelude::Snapshot,
+    pub(super) began: Instant,
+    pub(super) pages: oneshot::Receiver<Result<Vec<Bytes>, crate::store::StoreFault>>,
 }
 
 pub(super) struct Core {
@@ -164,6 +174,7 @@ pub(super) struct Core {
     /// Index of the last installed snapshot, 0 = none.
     pub(super) snapshot: u64,
     pub(super) image: Option<Image>,
+    pub(super) pending_image: Option<PendingImage>,
     pub(super) members: BTreeMap<u64, String>,
     /// New addresses of members, found by probing and not yet committed.
     pub(super) found: BTreeMap<u64, String>,
@@ -281,6 +292,7 @@ impl Replica {
     pub async fn read_barrier(&self) -> Result<(), ReplicaError> {
         self.check()?;
         if self.0.platform.injected(InjectedBug::StaleRead) && self.is_leader() {
+            self.0.read_term.set(self.0.term.get());
             return Ok(());
         }
         let (sender, receiver) = oneshot::channel();

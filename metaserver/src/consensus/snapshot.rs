@@ -8,11 +8,12 @@ use platform::injected::InjectedBug;
 use proto::keys;
 use proto::service::{Answer, Request};
 use raft::prelude::{Message, Snapshot};
+use tokio::sync::oneshot::{self, error::TryRecvError};
 use types::ids::StoreId;
 
 use super::local_rows::{applied_key, encode_applied, encode_incarnation, incarnation_key};
-use super::replica::{Core, Image, Input, Replica};
-use crate::store::StoreFault;
+use super::replica::{Core, Image, Input, PendingImage, Replica};
+use crate::store::{FrozenState, StoreFault};
 
 /// Bytes of a page of a snapshot.
 const PAGE_BYTES: usize = 512 << 10;
@@ -22,49 +23,87 @@ const PAGE_WAIT: Duration = Duration::from_secs(5);
 const PAGE_ASKS_MAX: usize = 3;
 /// A snapshot offer is repeated if no page is requested for this long: the offer or its reply was lost.
 const OFFER_QUIET: Duration = Duration::from_secs(8);
-/// The longest that the pages of one snapshot may take.
-pub(super) const OFFER_MAX: Duration = Duration::from_secs(1800);
+/// Only a backstop: a transfer that makes no progress ends after `OFFER_QUIET`.
+pub(super) const OFFER_MAX: Duration = Duration::from_secs(24 * 3600);
+/// The time that a follower gets for each page to install a snapshot and catch up. It is silent while it installs.
+const INSTALL_PER_PAGE: Duration = Duration::from_secs(1);
+
+impl Core {
+    /// The index after which the log must be kept, or a follower would need the next snapshot as soon as it has installed
+    /// this one. `excess_bytes` is what the log holds beyond its usual limit; at twice the snapshot, a new one is cheaper.
+    pub(super) fn pinned_index(&self, excess_bytes: usize) -> Option<u64> {
+        let built = self.image.as_ref().filter(|image| excess_bytes <= 2 * image.pages.len() * PAGE_BYTES);
+        let pending = self.pending_image.as_ref().map(|pending| pending.snapshot.get_metadata().index);
+        built.map(|image| image.index).or(pending)
+    }
+}
 
 impl Replica {
     /// A page of the snapshot at `index` that this replica has offered.
     pub fn snapshot_page(&self, index: u64, page: usize) -> Option<Bytes> {
         self.0.pages_asked.set(self.0.pages_asked.get() + 1);
-        let core = self.0.core.borrow();
-        core.image.as_ref().filter(|image| image.index == index)?.pages.get(page).cloned()
+        let mut core = self.0.core.borrow_mut();
+        let image = core.image.as_mut().filter(|image| image.index == index)?;
+        image.used_at = self.0.platform.clock().now();
+        image.pages.get(page).cloned()
     }
 
-    /// Copies the state into pages that followers fetch.
-    pub(super) fn make_snapshot(&self, core: &mut Core) {
-        let began = self.0.platform.clock().now();
-        let mut pages = Vec::new();
-        let mut page = Vec::new();
-        let forgets = self.0.platform.injected(InjectedBug::SnapshotWithoutSessions);
-        let scanned = self.0.store.scan(&[], None, &mut |key, value| {
-            if forgets && matches!(key.first(), Some(&keys::table::SESSION | &keys::table::OUTCOME)) {
-                return true;
-            }
-            push_row(&mut page, key, value);
-            if page.len() >= PAGE_BYTES {
-                pages.push(Bytes::from(std::mem::take(&mut page)));
-            }
-            true
-        });
-        if let Err(error) = scanned {
-            tracing::error!(%error, "snapshot could not be made");
-            return;
+    /// Starts the snapshot that Raft wants, publishes one that is built, or frees one that is no longer used.
+    pub(super) fn maintain_snapshot(&self, core: &mut Core) {
+        let is_wanted = std::mem::take(&mut core.mem.0.borrow_mut().snapshot_wanted);
+        let is_unused = |image: &mut Image| {
+            let idle = self.0.platform.clock().now().saturating_since(image.used_at);
+            idle > 2 * OFFER_QUIET + INSTALL_PER_PAGE * image.pages.len() as u32
+        };
+        if core.image.take_if(is_unused).is_some() {
+            core.mem.0.borrow_mut().snapshot = None;
         }
-        pages.push(Bytes::from(page));
-        let bytes: usize = pages.iter().map(Bytes::len).sum();
-        let took_ms = self.0.platform.clock().now().saturating_since(began).as_millis();
-        tracing::info!(index = core.applied, bytes, took_ms, "snapshot made");
+        let progress = match core.pending_image.take() {
+            Some(pending) => self.publish_snapshot(core, pending),
+            None if is_wanted => self.start_snapshot(core),
+            None => Ok(()),
+        };
+        if let Err(error) = progress {
+            tracing::error!(%error, "snapshot could not be made");
+        }
+    }
+
+    /// Has another thread copy the state as it is now, so that this one goes on sending heartbeats.
+    fn start_snapshot(&self, core: &mut Core) -> Result<(), StoreFault> {
         let mut snapshot = Snapshot::default();
         let metadata = snapshot.mut_metadata();
         metadata.index = core.applied;
         metadata.term = core.applied_term;
         *metadata.mut_conf_state() = core.mem.0.borrow().conf_state.clone();
+        let forgets = self.0.platform.injected(InjectedBug::SnapshotWithoutSessions);
+        let (done, pages) = oneshot::channel();
+        // Sending fails only if the replica has stopped.
+        let job = move |state: &dyn FrozenState| _ = done.send(pages_of(state, forgets));
+        self.0.store.read_frozen(&self.0.platform, Box::new(job))?;
+        core.pending_image = Some(PendingImage { snapshot, began: self.0.platform.clock().now(), pages });
+        Ok(())
+    }
+
+    fn publish_snapshot(&self, core: &mut Core, mut pending: PendingImage) -> Result<(), StoreFault> {
+        let pages = match pending.pages.try_recv() {
+            Err(TryRecvError::Empty) => {
+                core.pending_image = Some(pending);
+                return Ok(());
+            }
+            ended => ended.map_err(|error| StoreFault(error.to_string()))??,
+        };
+        let (mut snapshot, mut mem) = (pending.snapshot, core.mem.0.borrow_mut());
+        // A replica that has joined meanwhile would reject it. Raft asks for another one.
+        if *snapshot.get_metadata().get_conf_state() != mem.conf_state {
+            return Ok(());
+        }
+        let (index, now) = (snapshot.get_metadata().index, self.0.platform.clock().now());
+        let bytes: usize = pages.iter().map(Bytes::len).sum();
+        tracing::info!(index, bytes, took_ms = now.saturating_since(pending.began).as_millis(), "snapshot made");
         snapshot.data = (pages.len() as u64).to_be_bytes().to_vec();
-        core.image = Some(Image { index: core.applied, pages });
-        core.mem.0.borrow_mut().snapshot = Some(snapshot);
+        mem.snapshot = Some(snapshot);
+        core.image = Some(Image { index, pages, used_at: now });
+        Ok(())
     }
 
     /// Waits for the reply to a snapshot offer, which comes once the follower has all pages. Gives up when pages are no
@@ -173,6 +212,22 @@ impl Drop for Fetching<'_> {
     fn drop(&mut self) {
         self.0.0.fetching.set(false);
     }
+}
+
+fn pages_of(state: &dyn FrozenState, forgets_sessions: bool) -> Result<Vec<Bytes>, StoreFault> {
+    let (mut pages, mut page) = (Vec::new(), Vec::new());
+    state.scan(&[], None, &mut |key, value| {
+        if forgets_sessions && matches!(key.first(), Some(&keys::table::SESSION | &keys::table::OUTCOME)) {
+            return true;
+        }
+        push_row(&mut page, key, value);
+        if page.len() >= PAGE_BYTES {
+            pages.push(Bytes::from(std::mem::take(&mut page)));
+        }
+        true
+    })?;
+    pages.push(Bytes::from(page));
+    Ok(pages)
 }
 
 /// A row of a page: length of the key (u32), key, length of the value (u32), value.

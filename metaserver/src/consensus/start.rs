@@ -142,6 +142,7 @@ impl Replica {
             flushed: applied.0,
             snapshot,
             image: None,
+            pending_image: None,
             members,
             found: BTreeMap::new(),
             // Record the snapshot in an old log at once; otherwise a lost state could not be detected.
