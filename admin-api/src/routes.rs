@@ -126,6 +126,8 @@ routes! {
 
     /// Show the usage and quotas of buckets and accounts.
     AnyKey GET "/v1/usage" usage::GetUsage => 200 usage::UsageReport;
+    /// Check the reference counts of blobs and the usage of flat buckets.
+    Root POST "/v1/usage/check" usage::CheckObjects => 200 usage::ObjectCheck;
     /// Set the quota of a bucket or an account.
     Root POST "/v1/quota" usage::SetQuota => 200 usage::Totals;
     /// List storage classes.

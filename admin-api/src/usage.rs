@@ -83,3 +83,23 @@ pub struct SetQuota {
     /// Change nothing.
     pub dry_run: bool,
 }
+
+/// Starts the check of reference counts and usage, or asks for its result.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct CheckObjects {
+    /// A random number that names this check. Repeat the request with it until `done` is true.
+    pub id: u64,
+}
+
+/// The result of the check of reference counts and usage.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct ObjectCheck {
+    /// The check has ended. Until then the other fields are empty.
+    pub done: bool,
+    /// Inconsistencies found.
+    pub problem_count: u64,
+    /// The first 100 of them.
+    pub problems: Vec<String>,
+}

@@ -150,6 +150,7 @@ rules! { Ask:
     Versions          => level::S3_SETTINGS, MEMBERS, ALWAYS;
     Usage             => level::S3_SETTINGS, MEMBERS, ALWAYS;
     Transitions       => level::S3_SETTINGS, GATEWAY, ALWAYS;
+    CheckObjects      => level::S3_SETTINGS, MEMBERS, ALWAYS;
     // The answers hold sealed secrets.
     AccessKey         => FIRST, GATEWAY, ALWAYS;
     Account           => level::S3_SETTINGS, GATEWAY, ALWAYS;

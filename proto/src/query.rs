@@ -8,7 +8,7 @@ use crate::encryption::{AskDataKey, DataKeyView, KmsKeyRow};
 use crate::members;
 use crate::meta::ChunkEntry;
 use crate::rows::{AccessKeyRow, BlobRow, BucketRow, ClusterRow, DiskRow, ObjectRow, PartRow, UploadRow};
-use crate::tree::query::{AskTree, TreeView};
+use crate::tree::query::{AskCheck, AskTree, CheckReport, TreeView};
 use crate::{bucket, trash, version, volume};
 
 /// A linearizable read.
@@ -16,7 +16,7 @@ use crate::{bucket, trash, version, volume};
 pub struct Query {
     #[prost(
         oneof = "Ask",
-        tags = "1,2,3,4,5,6,7,8,9,10,11,12,13,14,15,20,21,22,30,31,32,33,34,40,50,51,52,55,56,60,61,62"
+        tags = "1,2,3,4,5,6,7,8,9,10,11,12,13,14,15,20,21,22,30,31,32,33,34,40,50,51,52,53,55,56,60,61,62"
     )]
     pub ask: Option<Ask>,
     /// What the gateway has authorized it by.
@@ -91,6 +91,8 @@ pub enum Ask {
     WrapKey(Box<AskDataKey>),
     #[prost(message, tag = "62")]
     UnwrapKey(Box<AskDataKey>),
+    #[prost(message, tag = "53")]
+    CheckObjects(AskCheck),
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
@@ -260,6 +262,9 @@ pub struct View {
     pub kms_keys: Vec<KmsKeyRow>,
     #[prost(message, optional, boxed, tag = "71")]
     pub data_key: Option<Box<DataKeyView>>,
+    /// Of reference counts and usage; absent until the check has ended.
+    #[prost(message, optional, tag = "55")]
+    pub check: Option<CheckReport>,
 }
 
 /// The space used by the unfinished uploads of a bucket.

@@ -1,21 +1,22 @@
 //! `bixi fsck`: compares every disk with the metadata, page by page, and prints the shards whose presence or length
 //! differs. It changes nothing; the leader runs the same check continuously and repairs what it finds. Shard contents
-//! are verified by the scrub. Trees are checked too, and not repaired.
+//! are verified by the scrub. Trees, reference counts and usage are checked too, and not repaired.
 
 use admin_api::disks::{CheckDisk, Disk, DiskCondition, ShardDifference};
 use admin_api::status::{ChunkCounts, GetStatus};
+use admin_api::usage::{CheckObjects, ObjectCheck};
 use platform::Platform;
 use serde::Serialize;
 
 use super::admin::Admin;
 use super::failure::Failure;
 use super::fsck_trees::{self, TreeReport};
-use super::output::{print_bytes, print_json, table};
+use super::output::{print_bytes, print_json, printable, table};
 use crate::args::{Output, ReadArgs};
 
 #[derive(Serialize)]
 struct Report {
-    /// Every disk that is not lost was compared, nothing differs, no chunk lacks a shard, and all trees are consistent.
+    /// Every disk that is not lost was compared, nothing differs, no chunk lacks a shard, and the metadata is consistent.
     sound: bool,
     differences: usize,
     disks_unchecked: usize,
@@ -23,6 +24,8 @@ struct Report {
     disks: Vec<DiskReport>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     trees: Vec<TreeReport>,
+    /// Not done in a cluster that is older than reference counts.
+    objects: ObjectCheck,
 }
 
 #[derive(Serialize)]
@@ -42,7 +45,10 @@ pub async fn run(platform: Platform, args: ReadArgs) -> Result<(), Failure> {
     for disk in &status.disks {
         disks.push(check_disk(&admin, disk).await?);
     }
-    let report = report(status.body.chunks, disks, fsck_trees::check_all(&platform, &admin).await?);
+    let request = CheckObjects { id: platform.random().next_u64() };
+    let ask = async || Ok(admin.call(&request).await?.body);
+    let objects = fsck_trees::poll(&platform, ask, |check: &ObjectCheck| check.done).await?;
+    let report = report(status.body.chunks, disks, fsck_trees::check_all(&platform, &admin).await?, objects);
     match args.output {
         Output::Json => print_json(&report)?,
         Output::Table => print_bytes(as_text(&report).as_bytes())?,
@@ -50,6 +56,7 @@ pub async fn run(platform: Platform, args: ReadArgs) -> Result<(), Failure> {
     match (report.sound, report.differences) {
         (true, _) => Ok(()),
         (_, 0) if fsck_trees::problem_count(&report.trees) > 0 => Err(Failure::failed("a tree is inconsistent")),
+        (_, 0) if report.objects.problem_count > 0 => Err(Failure::failed("reference counts or usage are wrong")),
         (_, 0) => Err(Failure::failed("not everything is there, or could be compared")),
         _ => Err(Failure::failed("disks and metadata differ")),
     }
@@ -69,18 +76,23 @@ async fn check_disk(admin: &Admin, disk: &Disk) -> Result<DiskReport, Failure> {
     Ok(DiskReport { disk: disk.disk, path: disk.path.clone(), state: disk.state, shards, differences })
 }
 
-fn report(chunks: Option<ChunkCounts>, disks: Vec<DiskReport>, trees: Vec<TreeReport>) -> Report {
+fn report(chunks: Option<ChunkCounts>, disks: Vec<DiskReport>, trees: Vec<TreeReport>, objects: ObjectCheck) -> Report {
     let differences = disks.iter().map(|disk| disk.differences.len()).sum();
     let disks_unchecked =
         disks.iter().filter(|disk| !disk.state.is_served() && disk.state != DiskCondition::Lost).count();
     let is_complete = chunks.as_ref().is_some_and(|chunks| chunks.degraded == 0 && chunks.lost == 0);
     Report {
-        sound: differences == 0 && disks_unchecked == 0 && is_complete && trees.iter().all(TreeReport::is_sound),
+        sound: differences == 0
+            && disks_unchecked == 0
+            && is_complete
+            && objects.problem_count == 0
+            && trees.iter().all(TreeReport::is_sound),
         differences,
         disks_unchecked,
         chunks,
         disks,
         trees,
+        objects,
     }
 }
 
@@ -113,6 +125,7 @@ fn as_text(report: &Report) -> String {
         out.push('\n');
         out.push_str(&table(&["disk", "kind", "chunk", "placement", "have", "want"], &rows));
     }
+    out.extend(report.objects.problems.iter().map(|what| format!("objects: {}\n", printable(what))));
     out + &fsck_trees::as_text(&report.trees)
 }
 
@@ -122,13 +135,25 @@ mod tests {
     use admin_api::disks::DiskCondition::{In, Lost, Silent};
     use admin_api::trees::TreeCheck;
 
-    use super::{ChunkCounts, DiskReport, ShardDifference, TreeReport, as_text, report};
+    use super::{ChunkCounts, DiskReport, ObjectCheck, ShardDifference, TreeReport, as_text, report};
+
+    #[test]
+    fn wrong_reference_count_is_not_sound() {
+        let objects = ObjectCheck { done: true, problem_count: 1, problems: vec!["blob 7".into()] };
+        let text = as_text(&report(Some(ChunkCounts::default()), Vec::new(), Vec::new(), objects));
+        assert!(text.starts_with("NOT SOUND") && text.contains("blob 7"), "{text}");
+    }
 
     #[test]
     fn tree_with_a_problem_or_without_a_check_is_not_sound() {
         let of = |done, problems: Vec<String>| {
             let check = TreeCheck { done, problem_count: problems.len() as u64, problems, ..TreeCheck::default() };
-            report(Some(ChunkCounts::default()), Vec::new(), vec![TreeReport { totals: Default::default(), check }])
+            report(
+                Some(ChunkCounts::default()),
+                Vec::new(),
+                vec![TreeReport { totals: Default::default(), check }],
+                ObjectCheck::default(),
+            )
         };
         assert!(of(true, vec![]).sound && !of(false, vec![]).sound);
         let text = as_text(&of(true, vec!["inode 7 has no entry".into()]));
@@ -139,7 +164,12 @@ mod tests {
     fn only_a_whole_and_fully_compared_cluster_is_sound() {
         let of = |degraded, state, differences| {
             let disk = DiskReport { disk: 1, path: "/d".into(), state, shards: 3, differences };
-            report(Some(ChunkCounts { degraded, ..ChunkCounts::default() }), vec![disk], Vec::new())
+            report(
+                Some(ChunkCounts { degraded, ..ChunkCounts::default() }),
+                vec![disk],
+                Vec::new(),
+                ObjectCheck::default(),
+            )
         };
         assert!(of(0, In, vec![]).sound);
         assert!(of(0, Lost, vec![]).sound, "its chunks count as degraded until they are repaired");

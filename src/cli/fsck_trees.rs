@@ -71,14 +71,23 @@ pub(super) fn as_text(trees: &[TreeReport]) -> String {
 
 async fn check(platform: &Platform, admin: &Admin, bucket: &str) -> Result<TreeCheck, Failure> {
     let request = CheckTree { bucket: bucket.to_owned(), id: platform.random().next_u64() };
+    poll(platform, async || Ok(admin.call(&request).await?.body), |check: &TreeCheck| check.done).await
+}
+
+/// Repeats the request for a check until it is done.
+pub(super) async fn poll<T: Default>(
+    platform: &Platform,
+    ask: impl AsyncFn() -> Result<T, Failure>,
+    is_done: fn(&T) -> bool,
+) -> Result<T, Failure> {
     let mut pause = PAUSE_MIN;
     loop {
-        let check = match admin.call(&request).await {
-            // The bucket was deleted meanwhile, or the server cannot check trees.
-            Err(failure) if failure.is_not_found() => return Ok(TreeCheck::default()),
-            answer => answer?.body,
+        let check = match ask().await {
+            // The bucket was deleted meanwhile, or the server does not have this check.
+            Err(failure) if failure.is_not_found() => return Ok(T::default()),
+            answer => answer?,
         };
-        if check.done {
+        if is_done(&check) {
             return Ok(check);
         }
         platform.clock().sleep(pause).await;

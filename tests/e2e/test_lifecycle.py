@@ -157,6 +157,7 @@ def test_usage_counts_versions_copies_and_parts(server, bucket):
     for size in (50, 7):
         bucket.upload_part(**upload, PartNumber=1, Body=b"x" * size)
     assert usage(server, bucket) == (207, 1, 1, 1)
+    assert run(server, "fsck")["objects"] == {"done": True, "problem_count": 0, "problems": []}
     bucket.abort_multipart_upload(**upload)
     line = f'bixi_bucket_used_bytes{{bucket="{bucket.name}",account="root"}} 200\n'.encode()
     wait_for("the metric", lambda: line in Raw(Access(server.admin, "", "")).send("GET", "/metrics", sign=False).body)

@@ -70,6 +70,7 @@ def keys_and_buckets(call: Recorder, s3):
     call("POST /v1/trees/lookup", {"bucket": "tree"})
     call("POST /v1/trees/credentials", {"host": "host"})
     call("POST /v1/trees/check", {"bucket": "tree", "id": 1})
+    call("POST /v1/usage/check", {"id": 1})
     call("GET /v1/trees")
 
 

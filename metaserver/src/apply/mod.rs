@@ -8,6 +8,7 @@
 pub(crate) mod accounts;
 mod bucket_rows;
 pub(crate) mod buckets;
+pub mod check;
 pub(crate) mod chunks;
 pub(crate) mod context;
 pub(crate) mod disks;

@@ -235,7 +235,7 @@ pub struct TreeStatus {
     pub is_freeing: bool,
 }
 
-/// What the consistency check of a tree has found.
+/// What a consistency check has found.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct CheckReport {
     #[prost(uint64, tag = "1")]

@@ -6,12 +6,13 @@ use std::time::Duration;
 
 use admin_api::error::{ApiError, ApiResult};
 use admin_api::routes::Handle;
-use admin_api::usage::{AccountUsage, BucketUsage, GetUsage, SetQuota, Totals, UsageReport};
+use admin_api::usage::{AccountUsage, BucketUsage, CheckObjects, GetUsage, ObjectCheck, SetQuota, Totals, UsageReport};
 use client::object::api::ObjectError;
 use proto::bucket::{self, Quota, Usage};
 use proto::meta::Body;
 use proto::query::{Ask, AskAll, View};
 use proto::rows::BucketKind;
+use proto::tree::query::{AskCheck, CheckReport};
 use proto::{keys, level};
 
 use super::AdminCall;
@@ -26,6 +27,18 @@ impl Handle<GetUsage> for AdminCall {
         report.buckets.retain(|entry| self.caller.is_root || entry.account == self.caller.user);
         report.accounts.retain(|entry| self.caller.is_root || entry.account == self.caller.user);
         Ok(report)
+    }
+}
+
+impl Handle<CheckObjects> for AdminCall {
+    async fn handle(&self, CheckObjects { id }: CheckObjects) -> ApiResult<ObjectCheck> {
+        if self.objects().cluster().await.map_err(object_error)?.feature_level < level::S3_SETTINGS {
+            return Err(ApiError::not_found("the cluster's feature level counts neither references nor usage"));
+        }
+        let report = self.meta().query(Ask::CheckObjects(AskCheck { id })).await.map_err(meta_error)?.check;
+        let done = report.is_some();
+        let CheckReport { problem_count, problems, .. } = report.unwrap_or_default();
+        Ok(ObjectCheck { done, problem_count, problems })
     }
 }
 

@@ -1,5 +1,6 @@
 //! Requests to a metaserver: this file dispatches them, and each kind has a file of its own.
 
+mod checks;
 mod commands;
 mod grants;
 pub(super) mod heartbeat;
@@ -12,7 +13,6 @@ pub(super) mod removal;
 mod removal_impact;
 mod status;
 mod trash;
-mod tree_checks;
 mod trees;
 pub(super) mod uploads;
 mod usage;

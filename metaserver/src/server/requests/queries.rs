@@ -9,15 +9,15 @@ use proto::meta::ChunkEntry;
 use proto::query::{Ask, ListedAccessKey, ListedPart, Query, View};
 use proto::rows::{AccessKeyRow, BlobRef, BlobRow, BodyRow, BucketRow, PartRow, UploadRow};
 use proto::service::{class, code};
-use proto::tree::query::Question;
+use proto::tree::query::{Question, TreeView};
 use proto::volume::VolumeRow;
 use types::ids::{BlobId, ChunkId, Partition};
 
+use super::checks::Checks;
 use super::kms::Kms;
 use super::removal::safety;
 use super::status::{StatusCache, disk_entries};
 use super::trash::list_trash;
-use super::tree_checks::TreeChecks;
 use super::uploads::unfinished_uploads;
 use super::volumes::VolumeWatch;
 use super::{listing, trees, usage, versions};
@@ -33,7 +33,7 @@ pub(crate) struct Queries {
     parts: Rc<Parts>,
     volume_watch: Rc<VolumeWatch>,
     kms: Rc<Kms>,
-    tree_checks: TreeChecks,
+    checks: Checks,
     pub status: StatusCache,
 }
 
@@ -43,7 +43,7 @@ impl Queries {
             parts: Rc::clone(parts),
             volume_watch: Rc::clone(volume_watch),
             kms: Rc::clone(kms),
-            tree_checks: TreeChecks::default(),
+            checks: Checks::default(),
             status: StatusCache::default(),
         }
     }
@@ -78,6 +78,7 @@ impl Queries {
                     view.bucket.as_ref().map(|row| settings::all(&txn, row)).transpose()?.unwrap_or_default();
             }
             Some(Ask::Versions(ask)) => view = versions::list(&txn, &ask)?,
+            Some(Ask::CheckObjects(ask)) => view.check = self.checks.poll(context, (None, ask.id))?,
             Some(Ask::Usage(_)) => view = usage::all(context)?,
             Some(Ask::Transitions(_)) => view.transitions = self.parts.transitions.take(),
             Some(Ask::Volume(ask)) => {
@@ -98,7 +99,8 @@ impl Queries {
                 }
             }
             Some(Ask::Tree(ask)) if let Some(Question::Check(check)) = ask.question => {
-                view = self.tree_checks.poll(context, (ask.bucket, check.id))?;
+                let check = self.checks.poll(context, (Some(ask.bucket), check.id))?;
+                view.tree = Some(Box::new(TreeView { check, ..TreeView::default() }));
             }
             Some(Ask::Tree(ask)) => view = trees::answer(context, &ask)?,
             Some(Ask::Object(ask)) if is_tree(&txn, ask.bucket)? => view = trees::object(context, &ask)?,

@@ -1,5 +1,5 @@
-//! Consistency checks of trees. One runs at a time, on a thread of its own and on a frozen view of the state, so the leader
-//! goes on serving and the tree may change meanwhile.
+//! Consistency checks of trees and of objects. One runs at a time, on a thread of its own and on a frozen view of the state,
+//! so the leader goes on serving and the state may change meanwhile.
 //!
 //! A caller repeats its question until the report is there. A leader that does not know the check starts it.
 
@@ -7,9 +7,8 @@ use std::cell::RefCell;
 use std::collections::VecDeque;
 
 use proto::keys;
-use proto::query::View;
 use proto::rows::{BlobRow, ExtentRow, SessionRow};
-use proto::tree::query::{CheckReport, TreeView};
+use proto::tree::query::CheckReport;
 use tokio::sync::oneshot::{self, error::TryRecvError};
 use tree::check::{FrozenRows, VisitRow};
 use tree::rows::Result;
@@ -22,28 +21,33 @@ use crate::store::{FrozenState, StoreFault};
 /// Reports that are kept for their callers to fetch.
 const REPORTS_MAX: usize = 16;
 
-/// The bucket, and the number that the caller has given its check.
-type CheckId = (u64, u64);
+/// The tree bucket (none for the check of objects), and the number that the caller has given its check.
+type CheckId = (Option<u64>, u64);
 
 #[derive(Default)]
-pub(super) struct TreeChecks {
+pub(super) struct Checks {
     running: RefCell<Option<(CheckId, oneshot::Receiver<CheckReport>)>>,
     reports: RefCell<VecDeque<(CheckId, CheckReport)>>,
 }
 
-impl TreeChecks {
+impl Checks {
     /// Answers at once, with the report if the check has ended.
-    pub(super) fn poll(&self, context: &Context, id: CheckId) -> std::result::Result<View, StoreFault> {
+    pub(super) fn poll(&self, context: &Context, id: CheckId) -> std::result::Result<Option<CheckReport>, StoreFault> {
         self.collect();
         let check = self.reports.borrow().iter().find(|(known, _)| *known == id).map(|(_, report)| report.clone());
         if check.is_none() && self.running.borrow().is_none() {
             let (done, report) = oneshot::channel();
             // Sending fails only if the replica has stopped.
-            let job = move |state: &dyn FrozenState| _ = done.send(FrozenTree { state, bucket: id.0 }.check());
+            let job = move |state: &dyn FrozenState| {
+                _ = done.send(match id.0 {
+                    Some(bucket) => FrozenTree { state, bucket }.check(),
+                    None => crate::apply::check::run(state),
+                });
+            };
             context.replica.store().read_frozen(&context.platform, Box::new(job))?;
             self.running.replace(Some((id, report)));
         }
-        Ok(View { tree: Some(Box::new(TreeView { check, ..TreeView::default() })), ..View::default() })
+        Ok(check)
     }
 
     fn collect(&self) {

@@ -1,0 +1,164 @@
+//! Recounts what apply keeps up to date: the reference counts of blobs, and the usage of flat buckets and accounts.
+//!
+//! Each row adds a hash of every blob that it names, and each blob subtracts its hash once per reference. So the check
+//! needs memory for each bucket, but not for each blob.
+
+use std::collections::BTreeMap;
+use std::hash::{DefaultHasher, Hasher};
+
+use proto::bucket::{Usage, UsageRow};
+use proto::keys::{self, table};
+use proto::rows::{BlobRow, BodyRow, BucketKind, BucketRow, ObjectRow, PartRow, TrashRow};
+use proto::tree::query::CheckReport;
+use types::ids::BlobId;
+
+use super::bucket_rows::StoredVersion;
+use super::txn::prost_free::Row;
+use crate::store::{FrozenState, StoreFault};
+
+const PROBLEMS_MAX: usize = 100;
+
+type Checked = Result<(), StoreFault>;
+
+/// Checks all buckets, those in the trash too.
+pub fn run(state: &dyn FrozenState) -> CheckReport {
+    let mut recount = Recount { state, balance: 0, accounts: BTreeMap::new(), report: CheckReport::default() };
+    if let Err(error) = recount.all() {
+        recount.problem(format!("the metadata cannot be read: {error}"));
+    }
+    recount.report
+}
+
+struct Recount<'a> {
+    state: &'a dyn FrozenState,
+    /// The sum of hashes; 0 in the end.
+    balance: u64,
+    accounts: BTreeMap<String, Usage>,
+    report: CheckReport,
+}
+
+impl Recount<'_> {
+    fn all(&mut self) -> Checked {
+        self.scan(&[table::BUCKET], |this, _, value| this.bucket(&BucketRow::from_bytes(value)?))?;
+        self.scan(&[table::TRASH], |this, _, value| this.bucket(&TrashRow::from_bytes(value)?.bucket))?;
+        self.scan(&[table::BLOB], |this, key, value| {
+            let references = BlobRow::from_bytes(value)?.shares.wrapping_add(1);
+            this.balance = this.balance.wrapping_sub(hash(key).wrapping_mul(references));
+            Ok(())
+        })?;
+        if self.balance != 0 {
+            self.problem("the reference counts of blobs differ from the rows that name them".into());
+        }
+        self.scan(&[table::ACCOUNT_USAGE], |this, key, value| {
+            let (name, stored) = (String::from_utf8_lossy(&key[1..]), UsageRow::from_bytes(value)?.usage);
+            let found = this.accounts.remove(&*name).unwrap_or_default();
+            if found != stored {
+                this.problem(format!("account {name} counts {stored:?}, but holds {found:?}"));
+            }
+            Ok(())
+        })
+    }
+
+    fn bucket(&mut self, bucket: &BucketRow) -> Checked {
+        let stored = UsageRow::from_bytes(&self.state.get(&keys::usage(bucket.id))?.unwrap_or_default())?;
+        let mut found = UsageRow { usage: Usage::default(), holds: 0, ..stored.clone() };
+        for table in keys::CONTENT_TABLES {
+            self.scan(&keys::content(table, bucket.id, ""), |this, place, value| {
+                let usage = match table {
+                    table::UPLOAD => this.upload(bucket, place)?,
+                    _ => this.version(bucket, place, ObjectRow::from_bytes(value)?, &mut found)?,
+                };
+                if stored.is_counted || place < &stored.counted_upto[..] {
+                    found.usage = found.usage.plus(usage);
+                }
+                Ok(())
+            })?;
+        }
+        if bucket.kind() == BucketKind::Tree {
+            return self.tree(bucket);
+        }
+        if found != stored {
+            self.problem(format!("bucket {} counts {stored:?}, but holds {found:?}", bucket.name));
+        }
+        let account = self.accounts.entry(bucket.owner.clone()).or_default();
+        *account = account.plus(found.usage);
+        Ok(())
+    }
+
+    fn version(
+        &mut self,
+        bucket: &BucketRow,
+        place: &[u8],
+        row: ObjectRow,
+        found: &mut UsageRow,
+    ) -> Result<Usage, StoreFault> {
+        self.body(bucket, place, &row.body)?;
+        if let Some(lock) = &row.meta.lock {
+            found.holds += u64::from(lock.is_held());
+            found.locked_until_clock_ms = found.locked_until_clock_ms.max(lock.retention.until_clock_ms);
+        }
+        Ok(StoredVersion { place: place.to_vec(), row }.usage())
+    }
+
+    fn upload(&mut self, bucket: &BucketRow, place: &[u8]) -> Result<Usage, StoreFault> {
+        let mut usage = Usage::default();
+        self.scan(
+            &keys::parts(keys::partition_of(bucket.id), keys::upload_of(place).unwrap_or(0)),
+            |this, _, value| {
+                let part = PartRow::from_bytes(value)?;
+                usage.bytes += part.size;
+                this.body(bucket, place, &part.body)
+            },
+        )?;
+        Ok(usage)
+    }
+
+    fn tree(&mut self, bucket: &BucketRow) -> Checked {
+        self.scan(&keys::tree_row(bucket.id, &[]), |this, key, value| {
+            let holder = tree::content::blob_holder(&key[keys::TREE_PREFIX_LEN..], value);
+            if let Some(piece) = holder.map_err(|error| StoreFault(error.to_string()))? {
+                this.add_reference(bucket, piece.blob);
+            }
+            Ok(())
+        })
+    }
+
+    fn body(&mut self, bucket: &BucketRow, place: &[u8], body: &BodyRow) -> Checked {
+        for part in &body.blobs {
+            if self.state.get(&self.add_reference(bucket, part.blob))?.is_none() {
+                let key = keys::object_key_of(place).unwrap_or_default();
+                self.problem(format!("{}/{key} names blob {}, which does not exist", bucket.name, part.blob));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the key of the blob's row.
+    fn add_reference(&mut self, bucket: &BucketRow, blob: u64) -> Vec<u8> {
+        let key = keys::blob(keys::partition_of(bucket.id), BlobId(blob));
+        self.balance = self.balance.wrapping_add(hash(&key));
+        key
+    }
+
+    fn scan(&mut self, prefix: &[u8], mut visit: impl FnMut(&mut Self, &[u8], &[u8]) -> Checked) -> Checked {
+        let (state, mut visited) = (self.state, Ok(()));
+        state.scan(prefix, keys::after_prefix(prefix).as_deref(), &mut |key, value| {
+            visited = visit(self, key, value);
+            visited.is_ok()
+        })?;
+        visited
+    }
+
+    fn problem(&mut self, what: String) {
+        self.report.problem_count += 1;
+        if self.report.problems.len() < PROBLEMS_MAX {
+            self.report.problems.push(what);
+        }
+    }
+}
+
+fn hash(key: &[u8]) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    hasher.write(key);
+    hasher.finish()
+}
