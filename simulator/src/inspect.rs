@@ -301,14 +301,14 @@ pub fn strays(cluster: &Cluster, meta: &MetaServer) -> Vec<String> {
     out
 }
 
-/// Finds objects and uploads without a bucket (even in the trash), and parts without an upload.
+/// Finds versions and uploads without a bucket (even in the trash), and parts without an upload.
 fn without_parent(meta: &impl Metadata) -> Vec<String> {
     // Partition and number follow the table byte.
     let owner_of = |key: &[u8]| key[1..11].to_vec();
     let numbers = |table: u8| rows(meta, table).into_iter().map(|(key, _)| owner_of(&key));
     let buckets: BTreeSet<Vec<u8>> = numbers(table::BUCKET_NUMBER).chain(numbers(table::TRASH)).collect();
     let mut out = Vec::new();
-    for key in numbers(table::OBJECT).chain(numbers(table::UPLOAD)).filter(|key| !buckets.contains(key)) {
+    for key in keys::CONTENT_TABLES.into_iter().flat_map(numbers).filter(|key| !buckets.contains(key)) {
         out.push(format!("bucket {key:02x?} does not exist and holds something"));
     }
     let of_upload = |key: &[u8]| [&key[1..3], &key[key.len() - 8..]].concat();
@@ -319,8 +319,8 @@ fn without_parent(meta: &impl Metadata) -> Vec<String> {
     out
 }
 
-/// Every extent of every object, part and file is counted exactly once in its chunk; no blob is left over, and nothing
-/// is outside a bucket.
+/// Every blob counts exactly the versions, parts and files that name it, each of its extents is counted once in its
+/// chunk, and nothing is outside a bucket.
 pub fn references(meta: &impl Metadata) -> Vec<String> {
     let mut out = without_parent(meta);
     // A blob's number is unique in its partition: the key after the table byte.
@@ -328,14 +328,14 @@ pub fn references(meta: &impl Metadata) -> Vec<String> {
         .into_iter()
         .map(|(key, value)| (key[1..].to_vec(), prost_row::Row::read(&value)))
         .collect();
-    let mut used: BTreeMap<Vec<u8>, usize> = BTreeMap::new();
+    let mut used: BTreeMap<Vec<u8>, u64> = BTreeMap::new();
     let mut note = |key: &[u8], body: BodyRow| {
         for part in body.blobs {
             let id = [&key[1..3], &part.blob.to_be_bytes()].concat();
             *used.entry(id).or_default() += 1;
         }
     };
-    for (key, value) in rows(meta, table::OBJECT) {
+    for (key, value) in [table::OBJECT, table::OLD_VERSION].into_iter().flat_map(|table| rows(meta, table)) {
         note(&key, <ObjectRow as prost_row::Row>::read(&value).body);
     }
     for (key, value) in rows(meta, table::PART) {
@@ -357,9 +357,9 @@ pub fn references(meta: &impl Metadata) -> Vec<String> {
     let mut live: BTreeMap<u64, u64> = BTreeMap::new();
     let mut extents = 0;
     for (id, blob) in &blobs {
-        match used.remove(id) {
-            Some(1) => {}
-            count => out.push(format!("blob {id:02x?} is used {} times", count.unwrap_or(0))),
+        let count = used.remove(id).unwrap_or(0);
+        if count != blob.shares + 1 {
+            out.push(format!("blob {id:02x?} is used {count} times and counts {}", blob.shares + 1));
         }
         for extent in &blob.extents {
             *live.entry(extent.chunk).or_default() += extent.len;

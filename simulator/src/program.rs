@@ -53,8 +53,8 @@ struct Args {
     #[arg(long)]
     files: bool,
     /// Run seeds of a model instead: `index`, a volume's index against a map; `tree`, a tree bucket against a
-    /// plain tree.
-    #[arg(long, value_parser = ["index", "tree"])]
+    /// plain tree; `versions`, flat buckets against plain lists of versions.
+    #[arg(long, value_parser = ["index", "tree", "versions"])]
     model: Option<String>,
     /// Search for every injectable bug (or those of --injected) in at most this many seeds each.
     #[arg(long)]
@@ -169,10 +169,11 @@ fn model(name: &str, args: &Args) -> i32 {
                     }
                     let seed = first + number;
                     let run = std::panic::catch_unwind(|| {
-                        if name == "index" {
-                            return crate::models::index::run(seed);
+                        match name {
+                            "index" => return crate::models::index::run(seed),
+                            "tree" => crate::models::tree::run(seed),
+                            _ => _ = crate::models::versions::run(seed),
                         }
-                        crate::models::tree::run(seed);
                         Ok(())
                     });
                     let why = match run {

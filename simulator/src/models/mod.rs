@@ -3,7 +3,7 @@
 //! that lose data, so that the search is seen to find what it looks for.
 //!
 //! Where the code has the decision as a plain function (`seal::decide`, `Redundancy::seal_is_safe`) the
-//! model calls that one. Too large to be searched are [`index`] and [`tree`], which are run from seeds.
+//! model calls that one. Too large to be searched are [`index`], [`tree`] and [`versions`], which are run from seeds.
 
 #[cfg(test)]
 mod exactly_once;
@@ -16,11 +16,13 @@ mod reclaim;
 mod seal;
 #[cfg(test)]
 mod seal_law;
+mod state_machine;
 #[cfg(test)]
 mod take_over;
 #[cfg(test)]
 mod torn_or_rot;
 pub mod tree;
+pub mod versions;
 
 #[cfg(test)]
 use std::collections::{BTreeMap, VecDeque};

@@ -95,11 +95,11 @@ impl Model {
     fn operate(&mut self, operation: Operation) {
         let replica = &mut self.replica;
         let result = match ready(replica.request(ROOT, &operation)) {
-            Request::Change(caller, change) => replica.change(replica.writer, caller, *change),
+            Request::Change(caller, change) => replica.change(replica.machine.writer, caller, *change),
             Request::RemoveAll(at) => replica.manage(Action::RemoveAll(at)),
             Request::Write { inode, offset, bytes } => {
                 let runs = vec![Run { offset, body: replica.store_bytes(&self.draw, bytes) }];
-                replica.change(replica.writer, Caller::default(), Change::Write(Write { inode, runs }))
+                replica.change(replica.machine.writer, Caller::default(), Change::Write(Write { inode, runs }))
             }
         };
         assert_eq!(result, self.plain.apply(&operation), "{operation:?}");
@@ -121,12 +121,12 @@ impl Model {
             self.operate(Operation::draw_write(&self.draw, path, SCALE));
         }
         let rewrite = Change::Rewrite(Rewrite { inode, offset, body, fingerprint: map.fingerprint });
-        let result = self.replica.change(self.replica.writer, Caller::default(), rewrite);
+        let result = self.replica.change(self.replica.machine.writer, Caller::default(), rewrite);
         assert!(matches!(result, Ok(()) | Err(Errno::WouldBlock | Errno::Invalid)), "a rewrite gave {result:?}");
     }
 
     fn mount(&mut self) {
-        self.mounts.push(ModelMount { session: self.replica.register(), ..ModelMount::default() });
+        self.mounts.push(ModelMount { session: self.replica.machine.register(), ..ModelMount::default() });
         self.deliver_report(self.mounts.len() - 1);
     }
 
@@ -134,7 +134,7 @@ impl Model {
         let mount = &mut self.mounts[index];
         match (self.draw.below(20), self.plain.draw_file(&self.draw)) {
             (0, _) => {
-                self.replica.bare(Body::EndSession(EndSession { session: self.mounts.remove(index).session }));
+                self.replica.machine.bare(Body::EndSession(EndSession { session: self.mounts.remove(index).session }));
                 self.mount();
             }
             (1..6, Some(path)) => {
@@ -197,7 +197,7 @@ impl Model {
             let file = replica.answer(Question::Stat(AskInode { inode: *inode })).expect("an open file stays");
             assert_eq!(ready(replica.read(&file.attributes)), self.plain.files[label], "open file {inode}");
         }
-        assert_eq!(inspect::references(&replica.store).first(), None);
+        assert_eq!(inspect::references(&replica.machine.store).first(), None);
     }
 
     /// Finishes background work, then checks usage, and that the live bytes are those that some inode can read.
@@ -210,14 +210,14 @@ impl Model {
         let extents =
             inodes.flat_map(|inode| self.replica.spans(inode).unwrap_or_default()).flat_map(|span| span.extents);
         let readable: BTreeSet<u64> = extents.flat_map(|extent| extent.offset..extent.offset + extent.len).collect();
-        let live: u64 = inspect::chunks(&self.replica.store).values().map(|chunk| chunk.live_bytes).sum();
+        let live: u64 = inspect::chunks(&self.replica.machine.store).values().map(|chunk| chunk.live_bytes).sum();
         assert_eq!(live, readable.len() as u64, "live bytes against readable bytes");
     }
 
     fn finish(mut self) {
         self.check_content();
         for mount in self.mounts.drain(..) {
-            self.replica.bare(Body::EndSession(EndSession { session: mount.session }));
+            self.replica.machine.bare(Body::EndSession(EndSession { session: mount.session }));
         }
         while let Some(path) = self.plain.names.keys().next().cloned() {
             self.operate(Operation::RemoveAll { path });
@@ -229,7 +229,7 @@ impl Model {
         }
         self.check_counts();
         self.check_content();
-        assert_eq!(inspect::tree_leftovers(&self.replica.store).first(), None);
+        assert_eq!(inspect::tree_leftovers(&self.replica.machine.store).first(), None);
     }
 }
 

@@ -1,97 +1,31 @@
 //! The real apply on a map, with one tree bucket. A vector stands in for the chunkservers.
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
-use metaserver::apply::txn::Txn;
-use metaserver::apply::{apply, trees};
-use metaserver::store::StateStore;
-use metaserver::store::memory::MemoryStore;
-use proto::meta::{Body, Command, CreateBucket, GrantChunks, NewBody, Outcome, PlannedChunk, RegisterSession, refusal};
-use proto::rows::{BucketKind, ClusterRow, DiskRow, ExtentRow, RedundancyRow};
+use metaserver::apply::trees;
+use proto::meta::{Body, NewBody, Outcome, refusal};
+use proto::rows::{BucketKind, ExtentRow};
 use proto::tree::change::{Action, Caller, Change, ChangeTree, MaintainTree, ManageTree};
 use proto::tree::errno::Errno;
 use proto::tree::query::{AskMap, Question, Span, TreeView};
 use proto::tree::rows::Attributes;
 use tree::rows::TreeError;
 use tree::store::Tree;
-use types::redundancy::Redundancy;
 
 use crate::draw::Draw;
+use crate::models::state_machine::StateMachine;
 use crate::real_tree::RealTree;
 
-const NOW_MS: u64 = 1000;
-const CHUNK_CAPACITY: u64 = 1 << 26;
-/// Not 0, so that a key made with the default partition is noticed.
-const PARTITION: u32 = 1;
-
 pub(super) struct Replica {
-    pub store: StateStore,
-    /// The session that owns the chunks.
-    pub writer: u64,
+    pub machine: StateMachine,
     bucket: u64,
-    chunks: Vec<u64>,
     /// The bytes of all chunks: no two use the same offset.
     stored: Vec<u8>,
-    /// The last sequence number of each session.
-    sequences: BTreeMap<u64, u64>,
 }
 
 impl Replica {
     pub fn new() -> Replica {
-        let store = StateStore::Memory(MemoryStore::default());
-        let mut replica =
-            Replica { store, writer: 0, bucket: 0, chunks: Vec::new(), stored: Vec::new(), sequences: BTreeMap::new() };
-        let redundancy = RedundancyRow::from(Redundancy::Copies(1));
-        replica.bare(Body::InitCluster(ClusterRow {
-            cluster: 1,
-            feature_level: proto::level::CURRENT,
-            partitions: 4,
-            redundancy,
-            chunk_capacity: CHUNK_CAPACITY,
-            cell_size: 4096,
-            raised_ms: 0,
-            ..ClusterRow::default()
-        }));
-        replica.bare(Body::RegisterDisk(DiskRow {
-            store: 1,
-            node: "n".into(),
-            path: "/d".into(),
-            ..DiskRow::default()
-        }));
-        replica.writer = replica.register();
-        let create = CreateBucket {
-            name: "tree".into(),
-            owner: "owner".into(),
-            kind: BucketKind::Tree as i32,
-            ..CreateBucket::default()
-        };
-        replica.bucket = replica.command(replica.writer, Body::CreateBucket(create)).expect("a bucket").number;
-        let grant = GrantChunks {
-            session: replica.writer,
-            redundancy,
-            cell_size: 4096,
-            capacity: CHUNK_CAPACITY,
-            chunks: vec![PlannedChunk { disks: vec![1] }; 3],
-            target_redundancy: None,
-            ..GrantChunks::default()
-        };
-        let granted = replica.command(replica.writer, Body::GrantChunks(grant)).expect("chunks");
-        replica.chunks = granted.chunks.iter().map(|entry| entry.chunk).collect();
-        replica
-    }
-
-    /// Begins a session.
-    pub fn register(&mut self) -> u64 {
-        let nonce = self.sequences.len() as u64 + 1;
-        let session = self.bare(Body::RegisterSession(RegisterSession { name: format!("m{nonce}"), nonce })).number;
-        self.sequences.insert(session, 0);
-        session
-    }
-
-    /// Applies a command without a session.
-    pub fn bare(&self, body: Body) -> Outcome {
-        self.run(&Command { now_ms: NOW_MS, body: Some(body), ..Command::default() }).expect("it has no errno")
+        let mut machine = StateMachine::new(proto::level::CURRENT);
+        Replica { bucket: machine.create_bucket("tree", BucketKind::Tree), machine, stored: Vec::new() }
     }
 
     /// Applies a change, repeatedly if it takes several commands.
@@ -102,12 +36,13 @@ impl Replica {
     }
 
     pub fn manage(&mut self, action: Action) -> Result<(), Errno> {
-        self.command(self.writer, Body::ManageTree(ManageTree { bucket: self.bucket, action: Some(action) })).map(drop)
+        self.command(self.machine.writer, Body::ManageTree(ManageTree { bucket: self.bucket, action: Some(action) }))
+            .map(drop)
     }
 
     /// Does a page of background work. Returns whether there was any.
     pub fn maintain(&mut self) -> bool {
-        self.command(self.writer, Body::MaintainTree(MaintainTree { bucket: self.bucket }))
+        self.command(self.machine.writer, Body::MaintainTree(MaintainTree { bucket: self.bucket }))
             .expect("maintenance")
             .existed
     }
@@ -122,7 +57,7 @@ impl Replica {
         while logical < body.size {
             let (offset, len) =
                 (self.stored.len() as u64 + logical, draw.between(1, body.size).min(body.size - logical));
-            body.extents.push(ExtentRow { logical, chunk: *draw.pick(&self.chunks), offset, len });
+            body.extents.push(ExtentRow { logical, chunk: *draw.pick(&self.machine.chunks), offset, len });
             logical += len;
         }
         self.stored.extend_from_slice(&bytes);
@@ -130,7 +65,7 @@ impl Replica {
     }
 
     pub fn inspect<T>(&self, read: impl FnOnce(&mut Tree<'_>) -> tree::rows::Result<T>) -> Result<T, Errno> {
-        trees::inspect(&self.store, self.bucket, NOW_MS, read).map_err(|error| match error {
+        trees::inspect(&self.machine.store, self.bucket, self.machine.now_ms, read).map_err(|error| match error {
             TreeError::Errno(errno) => errno,
             error => panic!("a query failed: {error}"),
         })
@@ -155,23 +90,7 @@ impl Replica {
     }
 
     fn command(&mut self, session: u64, body: Body) -> Result<Outcome, Errno> {
-        let floor = self.sequences[&session];
-        self.sequences.insert(session, floor + 1);
-        self.run(&Command {
-            session,
-            sequence: floor + 1,
-            floor,
-            partition: PARTITION,
-            now_ms: NOW_MS,
-            body: Some(body),
-            ..Command::default()
-        })
-    }
-
-    fn run(&self, command: &Command) -> Result<Outcome, Errno> {
-        let mut txn = Txn::new(&self.store);
-        let outcome = apply(&mut txn, command).expect("rows can be read");
-        self.store.write(&txn.into_batch()).expect("a map takes everything");
+        let outcome = self.machine.command(session, body);
         match outcome.refusal {
             refusal::NONE => Ok(outcome),
             code => Err(Errno::of_refusal(code).unwrap_or_else(|| panic!("refused: {}", outcome.text))),
