@@ -168,6 +168,12 @@ pub struct ServerArgs {
     /// says otherwise
     #[arg(long, value_name = "DAYS", env = "BIXI_TRASH_DAYS", default_value_t = crate::node::gateways::TRASH_DAYS)]
     pub trash_days: f64,
+    /// A webhook or a file to which buckets may send events, as arn:aws:sqs:::NAME. May be repeated
+    #[arg(long, value_name = "NAME=URL|FILE", env = "BIXI_NOTIFY", value_delimiter = ',', hide_env_values = true)]
+    pub notify: Vec<String>,
+    /// A host or range that webhooks and identity providers may have although it is private or without TLS
+    #[arg(long, value_name = "HOST|CIDR", env = "BIXI_OUTBOUND_ALLOW", value_delimiter = ',')]
+    pub outbound_allow: Vec<String>,
     #[command(flatten)]
     pub lifecycle: LifecycleArgs,
     /// Create this bucket for the root user unless it exists; may be repeated, or list names with commas

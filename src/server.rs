@@ -8,6 +8,7 @@ mod banner;
 mod certificate;
 mod local_node;
 pub mod nfs;
+mod notify;
 mod provision;
 mod settings;
 mod storage;
@@ -72,12 +73,13 @@ async fn start_gateways(
     settings.provision.create_buckets(&objects, &root).await?;
     layer.spawn_executor(meta);
 
-    let Settings { s3: mut config, trash_keep, args, provision, .. } = settings;
+    let Settings { s3: mut config, trash_keep, args, provision, notify, .. } = settings;
     let (s3, admin, certificate) = (listeners.s3.local_addr(), listeners.admin.local_addr(), listeners.certificate);
     config.tls = certificate.s3.clone();
     let url = format!("{}://{s3}", if config.tls.is_some() { "https" } else { "http" });
     let (region, limits, stop) = (config.region.clone(), gateways::connections(&mut config), Stop::default());
     let gateway = gateways::spawn_s3(platform, listeners.s3, &objects, config, &stop);
+    notify.spawn(meta, &gateway.config);
     let registry = gateways::volumes(meta, &layer, &node.naming.node);
     gateways::spawn_volume_maintenance(meta, &layer, &node.naming.node);
     let nbd = listeners

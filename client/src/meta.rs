@@ -11,6 +11,7 @@ use crypto::secret::Secret;
 use platform::Platform;
 use platform::clock::Instant;
 use proto::account::Generations;
+use proto::event::EventOrigin;
 use proto::meta::{Body, ChunkEntry, Command, FinishMove, Outcome, RegisterSession, refusal};
 use proto::plans::{
     CheckDisk, DiskChecked, DiskReport, GrantRequest, Heartbeat, HeartbeatAck, Job, LeaseJobRequest, SealRequest,
@@ -289,7 +290,7 @@ impl MetaClient {
     /// `Refused` when apply decided so; `Unavailable` when the outcome is unknown.
     #[boxed(?Send)]
     pub async fn command(&self, partition: Partition, body: Body) -> Result<Box<Outcome>, MetaError> {
-        self.command_at(partition, body, None).await
+        self.command_at(partition, body, None, None).await
     }
 
     /// [`MetaClient::command`], refused unless `generations` are current.
@@ -298,9 +299,11 @@ impl MetaClient {
         partition: Partition,
         body: Body,
         generations: Option<Generations>,
+        origin: Option<Box<EventOrigin>>,
     ) -> Result<Box<Outcome>, MetaError> {
         let ticket = self.ticket().await?;
-        let reply = self.ask(self.0.peers.new_request(), &self.proposal(&ticket, partition, body, generations)).await?;
+        let reply =
+            self.ask(self.0.peers.new_request(), &self.proposal(&ticket, partition, body, generations, origin)).await?;
         self.checked_outcome(&ticket, reply)
     }
 
@@ -318,7 +321,7 @@ impl MetaClient {
     ) -> Result<Box<Outcome>, MetaError> {
         let ticket =
             self.ticket().await.ok().filter(|ticket| ticket.session == session).ok_or(MetaError::SessionEnded)?;
-        let proposal = self.proposal(&ticket, partition, body, None);
+        let proposal = self.proposal(&ticket, partition, body, None, None);
         let (reply, failed_attempts) = self.ask_counting(self.0.peers.new_request(), &proposal, patience).await?;
         match self.checked_outcome(&ticket, reply) {
             Err(MetaError::SessionEnded) if failed_attempts > 0 => {
@@ -328,14 +331,21 @@ impl MetaClient {
         }
     }
 
-    fn proposal(&self, ticket: &Ticket, partition: Partition, body: Body, generations: Option<Generations>) -> Request {
+    fn proposal(
+        &self,
+        ticket: &Ticket,
+        partition: Partition,
+        body: Body,
+        generations: Option<Generations>,
+        origin: Option<Box<EventOrigin>>,
+    ) -> Request {
         Request::Propose(Box::new(Command {
             session: ticket.session,
             sequence: ticket.sequence,
             floor: self.floor().min(ticket.sequence - 1),
             partition: u32::from(partition.0),
-            now_ms: 0,
             generations,
+            origin,
             body: Some(body),
             ..Command::default()
         }))

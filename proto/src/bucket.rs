@@ -5,7 +5,7 @@ use prost::{Enumeration, Message};
 
 use crate::rows::{BucketRow, Versioning};
 
-/// A setting of a bucket. The metaserver reads the first two; the format of the others is the gateway's.
+/// A setting of a bucket. The format of those without a comment is the gateway's.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Enumeration)]
 pub enum SettingKind {
     /// A [`crate::lifecycle::Lifecycle`].
@@ -20,6 +20,7 @@ pub enum SettingKind {
     Cors = 7,
     Encryption = 8,
     Logging = 9,
+    /// A [`crate::event::Notifications`].
     Notification = 10,
 }
 

@@ -20,6 +20,8 @@
 //! | usage | `14` partition u16, bucket u64 | UsageRow |
 //! | lifecycle scan | `15` partition u16, bucket u64 | LifecycleScanRow |
 //! | account with a quota | `16` name | UsageRow |
+//! | event queue | `17` target | EventQueueRow |
+//! | event | `18` target escaped, sequence u64 | EventRow |
 //! | object | `20` partition u16, bucket u64, key bytes | ObjectRow |
 //! | old version | `21` partition u16, bucket u64, key bytes escaped, !version u64 (null: 0) | ObjectRow |
 //! | upload | `22` partition u16, bucket u64, key escaped, upload u64 | UploadRow |
@@ -68,6 +70,8 @@ pub mod table {
     pub const USAGE: u8 = 0x14;
     pub const LIFECYCLE_SCAN: u8 = 0x15;
     pub const ACCOUNT_USAGE: u8 = 0x16;
+    pub const EVENT_QUEUE: u8 = 0x17;
+    pub const EVENT: u8 = 0x18;
     pub const OBJECT: u8 = 0x20;
     pub const OLD_VERSION: u8 = 0x21;
     pub const UPLOAD: u8 = 0x22;
@@ -327,6 +331,14 @@ pub fn lifecycle_scan(bucket: u64) -> Vec<u8> {
 
 pub fn account_usage(account: &str) -> Vec<u8> {
     Key::table(table::ACCOUNT_USAGE).bytes(account.as_bytes()).0
+}
+
+pub fn event_queue(target: &str) -> Vec<u8> {
+    Key::table(table::EVENT_QUEUE).bytes(target.as_bytes()).0
+}
+
+pub fn event(target: &str, sequence: u64) -> Vec<u8> {
+    Key::table(table::EVENT).escaped(target.as_bytes()).u64(sequence).0
 }
 
 /// The smallest key behind this one.

@@ -10,6 +10,7 @@ pub mod chunk;
 pub mod class;
 pub mod encryption;
 pub mod error;
+pub mod event;
 pub mod frame;
 pub mod identity;
 pub mod journal;

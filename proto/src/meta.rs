@@ -12,7 +12,7 @@ use crate::rows::{
     ShardRow, TrashRow, UploadRow,
 };
 use crate::tree::change;
-use crate::{bucket, class, lifecycle, trash, version, volume};
+use crate::{bucket, class, event, lifecycle, trash, version, volume};
 
 /// A command for the log. (session, sequence) make it exactly-once; session 0 is the leader
 /// itself, whose commands are idempotent by their conditions.
@@ -33,6 +33,9 @@ pub struct Command {
     /// Wall clock of the proposer, milliseconds since 1970: the source of all timestamps.
     #[prost(uint64, tag = "5")]
     pub now_ms: u64,
+    /// For the events that it causes; only if the bucket has notifications.
+    #[prost(message, optional, boxed, tag = "8")]
+    pub origin: Option<Box<event::EventOrigin>>,
     /// The leader's reading of the cluster clock, by which periods begin and end; 0 below feature level 11.
     #[prost(uint64, tag = "9")]
     pub clock_ms: u64,
@@ -42,7 +45,7 @@ pub struct Command {
     /// What to do.
     #[prost(
         oneof = "Body",
-        tags = "10,11,12,13,14,15,16,17,18,19,20,21,22,23,24,25,26,27,28,30,31,32,33,34,35,36,37,38,39,40,41,50,51,52,53,54,55,56,60,61,62,63,64,65,66,67,68,69,70,71,72,73,74,75,76,77,80,81,82,90,91,92,93,94,95,96,97,98,100,101,110"
+        tags = "10,11,12,13,14,15,16,17,18,19,20,21,22,23,24,25,26,27,28,30,31,32,33,34,35,36,37,38,39,40,41,50,51,52,53,54,55,56,60,61,62,63,64,65,66,67,68,69,70,71,72,73,74,75,76,77,80,81,82,90,91,92,93,94,95,96,97,98,99,100,101,110"
     )]
     pub body: Option<Body>,
 }
@@ -192,6 +195,8 @@ pub enum Body {
     StoreClock(lifecycle::StoreClock),
     #[prost(message, tag = "110")]
     ChangeKmsKey(ChangeKmsKey),
+    #[prost(message, tag = "99")]
+    AcknowledgeEvents(event::AcknowledgeEvents),
 }
 
 /// Opens a session. `nonce` makes a retry find the session it made.

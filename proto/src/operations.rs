@@ -100,6 +100,7 @@ rules! { Body:
     Transition      => level::S3_SETTINGS, GATEWAY, GROWS;
     SetQuota        => level::S3_SETTINGS, GATEWAY, ALWAYS;
     SetClass        => level::S3_SETTINGS, GATEWAY, ALWAYS;
+    AcknowledgeEvents => level::S3_SETTINGS, GATEWAY, ALWAYS;
     CountUsage      => level::S3_SETTINGS, LEADER, ALWAYS;
     RunLifecycle    => level::S3_SETTINGS, LEADER, ALWAYS;
     StoreClock      => level::S3_SETTINGS, LEADER, ALWAYS;
@@ -149,6 +150,7 @@ rules! { Ask:
     Blob              => FIRST, MEMBERS, ALWAYS;
     Versions          => level::S3_SETTINGS, MEMBERS, ALWAYS;
     Usage             => level::S3_SETTINGS, MEMBERS, ALWAYS;
+    Events            => level::S3_SETTINGS, GATEWAY, ALWAYS;
     Transitions       => level::S3_SETTINGS, GATEWAY, ALWAYS;
     CheckObjects      => level::S3_SETTINGS, MEMBERS, ALWAYS;
     // The answers hold sealed secrets.

@@ -9,14 +9,14 @@ use crate::members;
 use crate::meta::ChunkEntry;
 use crate::rows::{AccessKeyRow, BlobRow, BucketRow, ClusterRow, DiskRow, ObjectRow, PartRow, UploadRow};
 use crate::tree::query::{AskCheck, AskTree, CheckReport, TreeView};
-use crate::{bucket, trash, version, volume};
+use crate::{bucket, event, trash, version, volume};
 
 /// A linearizable read.
 #[derive(Clone, PartialEq, Message)]
 pub struct Query {
     #[prost(
         oneof = "Ask",
-        tags = "1,2,3,4,5,6,7,8,9,10,11,12,13,14,15,20,21,22,30,31,32,33,34,40,50,51,52,53,55,56,60,61,62"
+        tags = "1,2,3,4,5,6,7,8,9,10,11,12,13,14,15,20,21,22,30,31,32,33,34,40,49,50,51,52,53,55,56,60,61,62"
     )]
     pub ask: Option<Ask>,
     /// What the gateway has authorized it by.
@@ -79,6 +79,8 @@ pub enum Ask {
     WatchVolume(volume::AskWatch),
     #[prost(message, tag = "40")]
     Tree(Box<AskTree>),
+    #[prost(message, tag = "49")]
+    Events(event::AskEvents),
     #[prost(message, tag = "50")]
     Versions(AskVersions),
     #[prost(message, tag = "51")]
@@ -265,6 +267,10 @@ pub struct View {
     /// Of reference counts and usage; absent until the check has ended.
     #[prost(message, optional, tag = "55")]
     pub check: Option<CheckReport>,
+    #[prost(message, repeated, tag = "58")]
+    pub events: Vec<event::EventRow>,
+    #[prost(message, optional, tag = "59")]
+    pub event_queue: Option<event::EventQueueRow>,
 }
 
 /// The space used by the unfinished uploads of a bucket.

@@ -1,5 +1,7 @@
 //! What can be set about the gateway. Plain data; only `src/` reads files, flags and environment.
 
+use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use access::acl::ObjectOwnership;
@@ -48,6 +50,10 @@ pub struct Config {
     pub memory_budget_bytes: Option<u64>,
     /// Requests that took longer than this many milliseconds are logged. Default 1000.
     pub slow_request_ms: u64,
+    /// Where event notifications can go, by name. Default: nowhere.
+    pub notify: BTreeMap<String, NotifyTarget>,
+    /// Seconds for which lines of access logs are gathered into one object. Default 10.
+    pub access_log_period_s: u64,
     /// Certificate and key; plain HTTP without.
     #[serde(skip)]
     pub tls: Option<ServerTls>,
@@ -73,6 +79,18 @@ impl From<Cipher> for GcmSuite {
     }
 }
 
+/// A webhook or a file that receives events.
+#[derive(Clone, Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct NotifyTarget {
+    /// The URL to which each event is posted.
+    pub webhook: Option<String>,
+    /// The bearer token that the webhook expects.
+    pub token: Option<String>,
+    /// The file to which each event is appended as a line.
+    pub file: Option<PathBuf>,
+}
+
 impl Default for Config {
     fn default() -> Config {
         Config {
@@ -92,6 +110,8 @@ impl Default for Config {
             body_timeout_s: 30,
             memory_budget_bytes: None,
             slow_request_ms: 1_000,
+            notify: BTreeMap::new(),
+            access_log_period_s: 10,
             tls: None,
         }
     }

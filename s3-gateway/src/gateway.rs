@@ -18,6 +18,7 @@ use platform::stop::Stop;
 use types::ids::RequestId;
 use types::names::{BucketName, ObjectKey};
 
+use crate::access_log::buffer::LogBuffer;
 use crate::auth::{Authenticated, Payload as SignedPayload, Verifier};
 use crate::body::hashing::Md5Queue;
 use crate::body::payload::{self, Payload};
@@ -63,6 +64,8 @@ pub struct Gateway {
     pub md5_queue: Md5Queue,
     /// Its metrics.
     pub metrics: Metrics,
+    /// Lines of access logs that are not written yet.
+    pub access_log: RefCell<LogBuffer>,
     /// Its connections.
     pub limiter: ConnectionLimiter,
     /// The shutdown signal.
@@ -96,6 +99,7 @@ impl Gateway {
             config,
             md5_queue: Md5Queue::default(),
             metrics: Metrics::default(),
+            access_log: RefCell::default(),
             host_id: crypto::hash::base64_encode(&random[8..]),
             request_prefix: platform.random().next_u64(),
             request_count: Cell::new(0),
@@ -187,6 +191,14 @@ impl Call {
     /// What it needs, for a handler that finds condition keys in the body before it opens the bucket.
     pub fn need_mut(&mut self) -> &mut Need {
         Rc::make_mut(&mut self.need)
+    }
+
+    /// A write that the store makes for a bucket's owner. It needs no rights, and follows the bucket's defaults.
+    pub(crate) fn internal(gateway: &Rc<Gateway>, bucket: &BucketInfo, key: &str, headers: http::HeaderMap) -> Call {
+        let (mut parts, mut target) = (http::Request::new(()).into_parts().0, RequestTarget::default());
+        (parts.method, parts.headers) = (http::Method::PUT, headers);
+        (target.bucket, target.key) = (Some(bucket.name.clone()), Some(key.to_owned()));
+        Call::new(gateway, parts, target, Authenticated::internal(&bucket.owner), Need::default())
     }
 
     /// A header as text; one that is not text counts as bad.

@@ -310,20 +310,14 @@ mod tests {
 
     #[test]
     fn unimplemented_guarantees_are_refused() {
-        for (name, value) in [
-            ("x-amz-object-lock-mode", "COMPLIANCE"),
-            ("x-amz-tagging", "a=b"),
-            ("x-amz-website-redirect-location", "/x"),
-            ("x-amz-bucket-object-lock-enabled", "true"),
-        ] {
+        for (name, value) in [("x-amz-write-offset-bytes", "1"), ("x-amz-website-redirect-location", "/x")] {
             let refused = refuse_unimplemented(&headers(&[(name, value)])).map_err(|error| error.code);
             assert_eq!(refused, Err(Code::NotImplemented), "{name}");
         }
         // With error codes that clients do not retry.
-        for (name, value, code) in [
-            ("x-amz-acl", "mine", Code::InvalidArgument),
-            ("x-amz-storage-class", "GLACIER", Code::InvalidStorageClass),
-        ] {
+        for (name, value, code) in
+            [("x-amz-acl", "mine", Code::InvalidArgument), ("x-amz-storage-class", "TAPE", Code::InvalidStorageClass)]
+        {
             assert_eq!(
                 refuse_unimplemented(&headers(&[(name, value)])).map_err(|error| error.code),
                 Err(code),

@@ -34,6 +34,8 @@ pub mod xml;
 pub mod admin;
 pub mod http;
 
+pub mod access_log;
 pub mod dates;
+pub mod event_message;
 pub mod metrics;
 pub mod uri;

@@ -44,6 +44,8 @@ const SECTIONS: [(&str, &[&str]); 2] = [
             "body_timeout_s",
             "memory_budget_bytes",
             "slow_request_ms",
+            "notify",
+            "access_log_period_s",
         ],
     ),
 ];

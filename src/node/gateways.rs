@@ -150,6 +150,7 @@ pub fn spawn_s3(
     config.memory_budget_bytes = config.memory_budget_bytes.or(Some(memory::shares().bodies));
     config.outbound_tls = platform::tls::ClientTls::with_system_roots(&super::system_roots::system_roots(), None).ok();
     let gateway = Rc::new(Gateway::new(platform, objects.clone(), config, stop.clone()));
+    s3_gateway::access_log::writer::spawn(&gateway);
     let served = gateway.clone();
     platform.tasks().spawn(async move {
         // Only a bug breaks a listener. Without it the process would look healthy and serve nothing.

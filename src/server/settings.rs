@@ -8,6 +8,7 @@ use platform::net::Listener;
 use types::redundancy::Redundancy;
 
 use super::certificate::Certificate;
+use super::notify::NotifyTargets;
 use super::provision::Provision;
 use crate::args::ServerArgs;
 use crate::cli::failure::Failure;
@@ -29,6 +30,8 @@ pub struct Settings {
     pub trash_keep: Duration,
     /// The root user's key and `--bucket`.
     pub provision: Provision,
+    /// Where events go.
+    pub notify: NotifyTargets,
 }
 
 impl Settings {
@@ -46,7 +49,9 @@ impl Settings {
         let trash_keep = gateways::trash_keep(args.trash_days)?;
         args.contact.iter().try_for_each(|address| check_address("--contact", address))?;
         let provision = Provision::load(&args.bucket)?;
-        Ok(Settings { args, s3, redundancy, trash_keep, provision })
+        s3.outbound_allow.extend(args.outbound_allow.iter().cloned());
+        let notify = NotifyTargets::load(&args.notify, &mut s3)?;
+        Ok(Settings { args, notify, s3, redundancy, trash_keep, provision })
     }
 }
 

@@ -29,7 +29,7 @@ def test_only_health_and_metrics_are_public_and_only_status_and_uploads_take_any
 
     public = {"/health/live", "/health/ready", "/metrics"}
     assert admitted(sign=False) == public
-    assert admitted(sign=True) == public | {"/v1/status", "/v1/uploads"}
+    assert admitted(sign=True) == public | {"/v1/status", "/v1/uploads", "/v1/usage", "/v1/classes"}
 
 
 def test_task_list_shows_the_workers_and_their_progress(server):

@@ -127,6 +127,7 @@ def disks_holding(server, body: bytes) -> int:
 
 
 def test_a_class_has_its_redundancy_by_put_and_by_transition(server, bucket):
+    refused("InvalidStorageClass", bucket.put, "k", StorageClass="GLACIER")
     assert server.command("class", "set", "TAPE", "--redundancy", "copies:2").returncode != 0
     assert server.command("class", "set", "STANDARD_IA", "--redundancy", "copies:9").returncode == 4
     run(server, "class", "set", "STANDARD_IA", "--redundancy", "copies:3")
@@ -135,7 +136,7 @@ def test_a_class_has_its_redundancy_by_put_and_by_transition(server, bucket):
     bucket.put("put", put, StorageClass="STANDARD_IA")
     bucket.put("move/shared", moved)
     bucket.copy_object(Key="copy", CopySource=f"{bucket.name}/move/shared")
-    bucket.upload("move/parts", first, b"tail")
+    bucket.upload("move/parts", first, b"tail", ServerSideEncryption="AES256")
     bucket.put("move/small")
     assert (disks_holding(server, put), disks_holding(server, moved)) == (3, 1)
     bucket.set_rules({"Prefix": "move/", "Transitions": [move(0, "STANDARD_IA")]})

@@ -5,6 +5,7 @@ use std::rc::Rc;
 
 use futures_util::future::LocalBoxFuture;
 use proto::account::Generations;
+use proto::event::EventOrigin;
 
 use super::api::{ObjectError, ObjectMeta};
 
@@ -12,6 +13,8 @@ use super::api::{ObjectError, ObjectMeta};
 pub trait Authorizer {
     /// What the last judgement went by.
     fn generations(&self) -> Generations;
+    /// The request, for the events that it causes; none if the bucket has no notifications.
+    fn origin(&self) -> Option<Box<EventOrigin>>;
     /// Judges by the current settings and account; `Denied` if the request is no longer allowed.
     fn judge_again(&self) -> LocalBoxFuture<'_, Result<(), ObjectError>>;
     /// Whether the request may have the object that was found, or learn that there is none.

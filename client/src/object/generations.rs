@@ -44,7 +44,7 @@ impl Objects {
         let (meta, partition) = (&self.0.meta, partition_of(bucket.id));
         let Some(authorizer) = &bucket.authorization.0 else { return Ok(meta.command(partition, body).await?) };
         for _ in 0..ATTEMPTS_MAX {
-            match meta.command_at(partition, body.clone(), Some(authorizer.generations())).await {
+            match meta.command_at(partition, body.clone(), Some(authorizer.generations()), authorizer.origin()).await {
                 Err(MetaError::Refused { code: refusal::OLD_GENERATION, .. }) => authorizer.judge_again().await?,
                 outcome => return Ok(outcome?),
             }

@@ -248,6 +248,10 @@ impl Objects {
     async fn change_bucket(&self, bucket: &BucketInfo, change: ConfigureBucket) -> Result<(), ObjectError> {
         let outcome = self.command_in(bucket, CommandBody::ConfigureBucket(change)).await;
         self.forget_bucket(&bucket.name);
+        // Refills the cache for `peek_bucket`. The change is made even if this fails.
+        if let (Ok(_), Ok(name)) = (&outcome, BucketName::new(&bucket.name)) {
+            let _ = self.bucket(&name).await;
+        }
         outcome.map(drop)
     }
 
@@ -286,6 +290,11 @@ impl Objects {
         let bucket = BucketInfo { settings: BucketSettings::new(view.settings), ..convert::bucket(row) };
         self.0.buckets.borrow_mut().put(bucket.name.clone(), (now, bucket.clone()));
         Ok(bucket)
+    }
+
+    /// Looks at a bucket as it was last seen, without asking the leader.
+    pub fn peek_bucket<T>(&self, name: &str, look: impl FnOnce(&BucketInfo) -> T) -> Option<T> {
+        self.0.buckets.borrow().peek(name).map(|(_, bucket)| look(bucket))
     }
 
     /// Makes the next lookup of a bucket ask the leader.

@@ -3,6 +3,7 @@
 
 use proto::bucket::SettingKind;
 use proto::class;
+use proto::event::EventKind;
 use proto::keys::{self, table};
 use proto::lifecycle::{Due, KEPT_VERSIONS_MAX, Lifecycle, LifecycleScanRow, LifecycleTime, RunLifecycle};
 use proto::meta::{Outcome, refusal};
@@ -12,6 +13,7 @@ use proto::version::Transition;
 use super::bucket_rows::BucketRows;
 use super::buckets::bucket_row;
 use super::context::{Applied, Env, Stop, refuse};
+use super::events::ObjectEvent;
 use super::txn::Txn;
 use super::{objects, references, uploads, versions};
 use crate::store::StoreFault;
@@ -105,13 +107,20 @@ fn act(rows: &mut BucketRows<'_, '_>, rules: &ActiveRules, place: &[u8]) -> Resu
         return Ok(is_due);
     }
     let Some(version) = versions::at(rows.txn, place.to_vec())? else { return Ok(false) };
+    let mut event = ObjectEvent { kind: EventKind::Expiry, bucket: rules.bucket, key: &key, version: version.row.id() };
     match rules.due(rows.txn, &key, &version.row)? {
-        Some(Due::Expiry) if version.is_current() => drop(versions::hide(rows, &key, Some(version))?),
+        Some(Due::Expiry) if version.is_current() => {
+            if let Some(marker) = versions::hide(rows, &key, Some(version))? {
+                (event.kind, event.version) = (EventKind::ExpiryMarker, marker.id());
+            }
+        }
         Some(Due::Expiry) => versions::remove(rows, &key, &version, false)?,
         Some(Due::Transition(to)) if !rules.moves_bytes(&version.row, to) => {
+            event.kind = EventKind::Transition;
             rows.rewrite(version, |version| version.row.meta.storage_class = class::NAMES[to as usize].into());
         }
         _ => return Ok(false),
     }
+    event.enqueue(rows.txn, rows.env, None, None)?;
     Ok(true)
 }

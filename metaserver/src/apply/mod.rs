@@ -12,6 +12,7 @@ pub mod check;
 pub(crate) mod chunks;
 pub(crate) mod context;
 pub(crate) mod disks;
+mod events;
 mod kms;
 pub(crate) mod lifecycle;
 mod locks;
@@ -122,8 +123,16 @@ fn once(txn: &mut Txn<'_>, env: &Env, command: &Command) -> Applied {
 /// The hash of what a command does: its body and partition, not its time. Nor a volume's key: each leader that is
 /// asked draws another one, and a command that is sent again is still the same.
 fn body_hash(command: &Command) -> u64 {
-    let mut bare =
-        Command { session: 0, sequence: 0, floor: 0, now_ms: 0, clock_ms: 0, generations: None, ..command.clone() };
+    let mut bare = Command {
+        session: 0,
+        sequence: 0,
+        floor: 0,
+        now_ms: 0,
+        clock_ms: 0,
+        origin: None,
+        generations: None,
+        ..command.clone()
+    };
     if let Some(Body::CreateVolume(CreateVolume { encryption: Some(encryption), .. })) = &mut bare.body {
         *encryption = Encryption { suite: encryption.suite, ..Encryption::default() };
     }
@@ -146,6 +155,12 @@ fn run(txn: &mut Txn<'_>, env: &Env, command: &Command) -> Applied {
     if env.level >= proto::level::S3_SETTINGS && !accounts::are_current(txn, command.generations.as_ref())? {
         return refuse(refusal::OLD_GENERATION, "the bucket's settings or the account have changed");
     }
+    let outcome = dispatch(txn, env, cluster, body)?;
+    events::record(txn, env, command, &outcome)?;
+    Ok(outcome)
+}
+
+fn dispatch(txn: &mut Txn<'_>, env: &Env, cluster: ClusterRow, body: &Body) -> Applied {
     match body {
         Body::InitCluster(_) => refuse(refusal::MALFORMED, "unreachable"),
         Body::RegisterSession(body) => disks::register_session(txn, body),
@@ -188,6 +203,7 @@ fn run(txn: &mut Txn<'_>, env: &Env, command: &Command) -> Applied {
         Body::SetClass(body) => disks::set_class(txn, cluster, body),
         Body::RunLifecycle(body) => lifecycle::run(txn, env, body),
         Body::Transition(body) => lifecycle::transition(txn, env, body),
+        Body::AcknowledgeEvents(body) => events::acknowledge(txn, body),
         Body::StoreClock(_) => Ok(Outcome::default()),
         Body::TrashBucket(body) => trash::put_in(txn, env, body),
         Body::RestoreBucket(body) => trash::restore(txn, env, body),

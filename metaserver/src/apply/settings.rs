@@ -1,6 +1,7 @@
 //! The settings of a bucket. They stay under its number while it is in the trash.
 
 use proto::bucket::{SettingEntry, SettingKind};
+use proto::event::Notifications;
 use proto::keys;
 use proto::lifecycle::{Lifecycle, LifecycleScanRow};
 use proto::lock::DefaultRetention;
@@ -66,6 +67,9 @@ fn store(txn: &mut Txn<'_>, bucket: &mut BucketRow, entry: &SettingEntry) -> Res
             bucket.has_lock = true
         }
         (SettingKind::ObjectLock, _) => return malformed(),
+        (SettingKind::Notification, Some(value)) if proto::decode::<Notifications>(value).is_err() => {
+            return malformed();
+        }
         (SettingKind::Lifecycle, Some(value)) => {
             let Ok(Lifecycle { rules, .. }) = proto::decode(value) else { return malformed() };
             if bucket.kind() == BucketKind::Tree && rules.iter().any(|rule| !rule.current.is_empty()) {

@@ -42,6 +42,7 @@ pub(super) fn is_hot(key: &[u8]) -> bool {
                 | table::CLOCK
                 | table::SETTING
                 | table::USAGE
+                | table::EVENT_QUEUE
                 | table::ACCOUNT_USAGE
                 | table::ACCESS_KEY
                 | table::VOLUME

@@ -21,6 +21,7 @@ mod version2;
 
 use std::fmt::Write as _;
 
+use access::principal::{AccountId, Caller};
 use client::object::api::{AccessKey, ObjectError};
 use crypto::hash::{constant_time_eq, hex_decode, hex_encode, hmac_sha256, sha256};
 use crypto::secret::Secret;
@@ -89,6 +90,15 @@ pub struct Authenticated {
 struct Proof;
 
 impl Authenticated {
+    /// The store itself, working for an account.
+    pub(crate) fn internal(account: &str) -> Authenticated {
+        let caller = Caller::Root(AccountId::of(account));
+        Authenticated {
+            identity: Identity { user: account.to_owned(), caller, ..Identity::default() },
+            ..Authenticated::anonymous()
+        }
+    }
+
     fn anonymous() -> Authenticated {
         let (identity, scope) = Default::default();
         Authenticated { identity, scope, payload: Payload::Unsigned, mechanism: None, proof: Proof }

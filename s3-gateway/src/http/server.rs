@@ -164,7 +164,7 @@ async fn linger(gateway: &Gateway, mut stream: WatchedStream) {
 /// One request in, one response out.
 async fn answer(gateway: Rc<Gateway>, watch: Rc<Watch>, request: Request<Incoming>) -> Response<OutgoingBody> {
     let request_id = gateway.next_request_id();
-    let tracked = Tracked::start(&gateway, &watch, request_id, &request);
+    let mut tracked = Tracked::start(&gateway, &watch, request_id, &request);
     let is_head = request.method() == Method::HEAD;
     // A client that waits for `100 Continue` before an empty body never gets one: its body is never read. Some
     // (botocore) then misread the next response on the same connection.
@@ -176,6 +176,7 @@ async fn answer(gateway: Rc<Gateway>, watch: Rc<Watch>, request: Request<Incomin
         drain(&gateway, unread);
     }
     let mut reply = outcome.reply;
+    tracked.record = outcome.record;
     tracked.outcome(outcome.operation, reply.status.as_u16(), outcome.access_key);
     if is_head {
         reply.body = ReplyBody::Empty;

@@ -23,6 +23,7 @@ use platform::net::Stream;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use types::ids::RequestId;
 
+use crate::access_log::record::AccessRecord;
 use crate::config::Config;
 use crate::gateway::Gateway;
 
@@ -173,6 +174,8 @@ pub struct Tracked {
     line: Option<String>,
     outcome: RefCell<Outcome>,
     sent_bytes: Cell<u64>,
+    /// For the bucket's access log.
+    pub record: Option<Box<AccessRecord>>,
 }
 
 /// The result of a request, for metrics and logs.
@@ -198,6 +201,7 @@ impl Tracked {
                 .then(|| format!("{} {}", request.method(), request.uri())),
             outcome: RefCell::new(Outcome { operation: "Unknown", status: 0, access_key: None }),
             sent_bytes: Cell::new(0),
+            record: None,
         }
     }
 
@@ -233,6 +237,9 @@ impl Drop for Tracked {
         if took > Duration::from_millis(self.gateway.config.slow_request_ms) {
             let took_ms = u64::try_from(took.as_millis()).unwrap_or(u64::MAX);
             tracing::warn!(%request, operation, status, took_ms, "slow request");
+        }
+        if let Some(record) = &self.record {
+            record.finish(&self.gateway, request, status, self.sent_bytes.get(), took);
         }
         if let Some(line) = &self.line {
             let (access_key, sent_bytes) = (outcome.access_key.as_deref().unwrap_or("-"), self.sent_bytes.get());

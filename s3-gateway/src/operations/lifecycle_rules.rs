@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use crypto::hash::{hex_encode, md5};
 use proto::class;
 use proto::lifecycle::{KEPT_VERSIONS_MAX, Lifecycle, LifecycleAction, LifecycleRule};
 use proto::lock::DAY_MS;
@@ -24,12 +23,8 @@ const KEPT: &str = "NewerNoncurrentVersions";
 pub fn read(mut root: Element) -> S3Result<Lifecycle> {
     require((1..=RULES_MAX).contains(&root.allow(&[], &["Rule"])?.children.len()))?;
     let (mut rules, mut ids) = (Vec::new(), BTreeSet::new());
-    for (index, element) in root.children.iter_mut().enumerate() {
-        element.children.retain(|child| child.name != "ID" || !child.text.is_empty());
-        if element.child("ID").is_none() {
-            let text = hex_encode(&md5(format!("{index}{}", element.to_document()).as_bytes()));
-            element.children.insert(0, Element { name: "ID".into(), text, children: Vec::new() });
-        }
+    root.name_children("ID");
+    for element in &root.children {
         let rule = read_rule(element)?;
         if rule.id.chars().count() > ID_LEN_MAX {
             return Err(invalid_argument("ID", &rule.id, "ID length should not exceed allowed limit of 255"));

@@ -19,6 +19,8 @@ pub mod cors;
 pub mod encryption;
 pub mod lifecycle;
 pub mod lifecycle_rules;
+pub mod logging;
+pub mod notification;
 pub mod object_lock;
 pub mod tagging;
 pub mod versioning;
@@ -43,6 +45,8 @@ use hyper::body::Incoming;
 use types::ids::RequestId;
 
 use self::route::Operation;
+use crate::access_log::record::AccessRecord;
+use crate::auth::Authenticated;
 use crate::errors::{Code, S3Error, S3Result};
 use crate::gateway::{Call, Gateway};
 use crate::headers;
@@ -63,6 +67,8 @@ pub struct Outcome {
     pub unread: Option<Incoming>,
     /// The client expects `100 Continue` and got none. Its body may still arrive, so the connection cannot be reused.
     pub is_unasked: bool,
+    /// For the bucket's access log.
+    pub record: Option<Box<AccessRecord>>,
 }
 
 /// What is known of a request as it goes on, also when it is refused in the middle.
@@ -72,6 +78,17 @@ struct Progress {
     access_key: Option<String>,
     incoming: Option<Incoming>,
     cors: Option<http::HeaderMap>,
+    record: Option<Box<AccessRecord>>,
+}
+
+impl Progress {
+    /// Notes the sender, unless it is anonymous.
+    fn identify(&mut self, caller: &Authenticated) {
+        self.access_key = caller.mechanism.map(|_| caller.identity.access_key.clone());
+        if let Some(record) = &mut self.record {
+            record.requester = caller.mechanism.map(|_| caller.identity.caller.arn());
+        }
+    }
 }
 
 /// Handles any request.
@@ -86,9 +103,16 @@ pub async fn handle(gateway: &Rc<Gateway>, request: Request<Incoming>, request_i
         access_key: None,
         incoming: Some(incoming),
         cors: None,
+        record: None,
     };
     let result = try_handle(gateway, parts, &mut progress, request_id).await;
-    let Progress { operation, resource, access_key, incoming, cors } = progress;
+    let Progress { operation, resource, access_key, incoming, cors, mut record } = progress;
+    if let Some(record) = &mut record {
+        match &result {
+            Ok(reply) => record.response = reply.headers.clone(),
+            Err(error) => record.error = Some(error.code.name()),
+        }
+    }
     let mut reply = match result {
         Ok(reply) => reply,
         Err(error) => {
@@ -107,7 +131,7 @@ pub async fn handle(gateway: &Rc<Gateway>, request: Request<Incoming>, request_i
     }
     let is_unasked = !sends_anyway && incoming.is_some();
     let unread = incoming.filter(|body| sends_anyway && !hyper::body::Body::is_end_stream(body));
-    Outcome { reply, operation, access_key, unread, is_unasked }
+    Outcome { reply, operation, access_key, unread, is_unasked, record }
 }
 
 /// Unsigned health checks for load balancers and container engines. MinIO's paths are included because many
@@ -141,6 +165,7 @@ async fn try_handle(
         return Ok(reply);
     }
     let target = RequestTarget::read(&parts, &gateway.config.domains)?;
+    progress.record = AccessRecord::begin(gateway, &parts, &target);
     if parts.method == Method::OPTIONS {
         progress.operation = "Preflight";
         return Box::pin(cors::preflight(gateway, &parts, &target)).await;
@@ -163,7 +188,7 @@ async fn try_handle(
     }
     let caller = gateway.verifier.authenticate_s3(&parts, &target, now_ms, &gateway.directory).await;
     let caller = caller.inspect_err(|_| progress.resource = target.resource())?;
-    progress.access_key = caller.mechanism.map(|_| caller.identity.access_key.clone());
+    progress.identify(&caller);
     let taken = headers::take_from_query(&mut parts.headers, &target.query);
     let operation = taken.and_then(|()| route::route(&parts.method, &target, &parts.headers));
     // What is no operation cannot have been granted to the public.

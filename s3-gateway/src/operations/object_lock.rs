@@ -4,6 +4,7 @@ use client::object::api::BucketInfo;
 use http::HeaderMap;
 use proto::bucket::{SettingEntry, SettingKind};
 use proto::lock::{DefaultRetention, LockMode, LockRow, Period, Retention};
+use proto::rows::Versioning;
 use proto::version::ObjectUpdate;
 
 use super::versioning;
@@ -46,6 +47,10 @@ pub fn get_configuration(bucket: &BucketInfo) -> S3Result<Reply> {
 
 /// `PUT /BUCKET?object-lock`.
 pub async fn put_configuration(call: &mut Call, bucket: &BucketInfo) -> S3Result<Reply> {
+    if call.fresh_bucket().await?.versioning != Versioning::Enabled {
+        let why = "Versioning must be 'Enabled' on the bucket to apply a Object Lock configuration";
+        return Err(S3Error::new(Code::InvalidBucketState, why));
+    }
     let root = call.document(CONFIGURATION, &DOCUMENT).await?;
     require(root.allow(&["ObjectLockEnabled", "Rule"], &[])?.required("ObjectLockEnabled")?.text.trim() == "Enabled")?;
     let default = root.child("Rule").map(read_default).transpose()?.unwrap_or_default();
@@ -183,6 +188,7 @@ async fn open_with_document(call: &mut Call, root: &str) -> S3Result<(BucketInfo
             _ => {}
         }
     }
+    versioning::target(call, &call.bucket().await?).await?;
     Ok((lockable_bucket(call).await?, document?))
 }
 

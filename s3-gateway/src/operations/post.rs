@@ -90,7 +90,7 @@ pub(super) async fn object(
     let bucket = target.bucket.clone().unwrap_or_default();
     let now_ms = gateway.platform.clock().unix_ms();
     let (caller, policy) = gateway.verifier.authenticate_form(&fields, &bucket, now_ms, &gateway.directory).await?;
-    progress.access_key = caller.mechanism.map(|_| caller.identity.access_key.clone());
+    progress.identify(&caller);
     drop(held_for_fields);
     let reservation = gateway.reserve_incoming(len)?;
     let host = parts.headers.get(http::header::HOST).and_then(|host| host.to_str().ok()).unwrap_or_default().to_owned();

@@ -4,7 +4,9 @@
 use http::StatusCode;
 use proto::bucket::{SettingEntry, SettingKind};
 
-use super::{acl, cors, encryption, lifecycle, object_lock, ownership, policy, tagging, versioning};
+use super::{
+    acl, cors, encryption, lifecycle, logging, notification, object_lock, ownership, policy, tagging, versioning,
+};
 use crate::errors::{Code, S3Error, S3Result};
 use crate::gateway::Call;
 use crate::http::reply::Reply;
@@ -131,8 +133,8 @@ pub async fn read(call: &Call, setting: Setting) -> S3Result<Reply> {
     let none = |code: Code| Err(S3Error::from(code));
     match setting {
         Setting::Accelerate => empty("AccelerateConfiguration"),
-        Setting::Logging => empty("BucketLoggingStatus"),
-        Setting::Notification => empty("NotificationConfiguration"),
+        Setting::Logging => Ok(logging::get(&bucket)),
+        Setting::Notification => Ok(notification::get(&bucket)),
         Setting::Versioning => Ok(versioning::get(&bucket)),
         Setting::RequestPayment => {
             let mut document = Writer::with_root("RequestPaymentConfiguration", 0);
@@ -162,6 +164,8 @@ pub async fn put(call: &mut Call, setting: Setting) -> S3Result<Reply> {
         Setting::Cors => cors::put(call, &bucket).await,
         Setting::Encryption => encryption::put(call, &bucket).await,
         Setting::Lifecycle => lifecycle::put(call, &bucket).await,
+        Setting::Logging => logging::put(call, &bucket).await,
+        Setting::Notification => notification::put(call, &bucket).await,
         Setting::ObjectLock => object_lock::put_configuration(call, &bucket).await,
         Setting::OwnershipControls => ownership::put(call).await,
         Setting::Policy => policy::put(call).await,

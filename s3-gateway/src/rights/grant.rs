@@ -13,6 +13,8 @@ use client::object::version_id;
 use futures_util::future::LocalBoxFuture;
 use http::request::Parts;
 use proto::account::Generations;
+use proto::bucket::SettingKind;
+use proto::event::{EventKind, EventOrigin};
 use types::names::{BucketName, ObjectKey};
 
 use super::facts::Facts;
@@ -20,7 +22,7 @@ use super::right::{LIST, Need};
 use crate::auth::Mechanism;
 use crate::errors::{Code, S3Result};
 use crate::gateway::{Call, Gateway};
-use crate::identity::context::GlobalContext;
+use crate::identity::context::{GlobalContext, Peer};
 use crate::identity::sender::Identity;
 
 struct Grant {
@@ -148,6 +150,22 @@ impl Authorizer for Grant {
             account: identity.generation.and(identity.caller.account()).map_or(0, |account| account.0),
             of_account: identity.generation.unwrap_or(0),
         }
+    }
+
+    fn origin(&self) -> Option<Box<EventOrigin>> {
+        self.bucket.borrow().settings.get(SettingKind::Notification)?;
+        let created_by = match self.parts.method {
+            http::Method::POST => EventKind::Post,
+            _ if self.parts.headers.contains_key("x-amz-copy-source") => EventKind::Copy,
+            _ => EventKind::Put,
+        };
+        let address = self.parts.extensions.get::<Peer>().and_then(|peer| peer.address);
+        Some(Box::new(EventOrigin {
+            principal: self.identity.borrow().unique_id(),
+            address: address.map(|address| address.to_string()).unwrap_or_default(),
+            request: rpc::request::current().map_or(0, |request| request.0),
+            created_by: created_by.into(),
+        }))
     }
 
     fn judge_again(&self) -> LocalBoxFuture<'_, Result<(), ObjectError>> {

@@ -3,6 +3,8 @@
 
 use std::str::FromStr;
 
+use crypto::hash::{hex_encode, md5};
+
 use super::read::Element;
 use super::write::Writer;
 use crate::errors::{Code, S3Result};
@@ -38,6 +40,17 @@ impl Element {
     /// A child that is a number or a boolean.
     pub fn value<T: FromStr>(&self, name: &str) -> S3Result<Option<T>> {
         self.read(name, |text| text.to_ascii_lowercase().parse().ok())
+    }
+
+    /// Gives each child that lacks one an id in an element of this name. The same document gets the same ids.
+    pub fn name_children(&mut self, id: &str) {
+        for (index, rule) in self.children.iter_mut().enumerate() {
+            rule.children.retain(|child| child.name != id || !child.text.is_empty());
+            if rule.child(id).is_none() {
+                let text = hex_encode(&md5(format!("{index}{}", rule.to_document()).as_bytes()));
+                rule.children.insert(0, Element { name: id.into(), text, ..Element::default() });
+            }
+        }
     }
 
     /// Writes it as a document again, without the white space between elements.

@@ -2,6 +2,7 @@
 
 mod checks;
 mod commands;
+mod events;
 mod grants;
 pub(super) mod heartbeat;
 mod kms;

@@ -14,6 +14,7 @@ use proto::volume::VolumeRow;
 use types::ids::{BlobId, ChunkId, Partition};
 
 use super::checks::Checks;
+use super::events::EventLeases;
 use super::kms::Kms;
 use super::removal::safety;
 use super::status::{StatusCache, disk_entries};
@@ -35,6 +36,7 @@ pub(crate) struct Queries {
     kms: Rc<Kms>,
     checks: Checks,
     pub status: StatusCache,
+    event_leases: EventLeases,
 }
 
 impl Queries {
@@ -45,6 +47,7 @@ impl Queries {
             kms: Rc::clone(kms),
             checks: Checks::default(),
             status: StatusCache::default(),
+            event_leases: EventLeases::default(),
         }
     }
 
@@ -79,6 +82,7 @@ impl Queries {
             }
             Some(Ask::Versions(ask)) => view = versions::list(&txn, &ask)?,
             Some(Ask::CheckObjects(ask)) => view.check = self.checks.poll(context, (None, ask.id))?,
+            Some(Ask::Events(ask)) => view = self.event_leases.answer(&txn, &ask, context.platform.clock().now())?,
             Some(Ask::Usage(_)) => view = usage::all(context)?,
             Some(Ask::Transitions(_)) => view.transitions = self.parts.transitions.take(),
             Some(Ask::Volume(ask)) => {

@@ -1,0 +1,122 @@
+//! Queues events in the batch of the change that causes them, so that a crash loses none and invents none.
+
+use proto::bucket::SettingKind;
+use proto::event::{AcknowledgeEvents, EventKind, EventOrigin, EventQueueRow, EventRow, Notifications};
+use proto::keys;
+use proto::meta::{Body, Command, Outcome};
+use proto::rows::ObjectRow;
+use proto::version::{UpdateObject, VersionRef};
+
+use super::context::{Applied, Env};
+use super::txn::Txn;
+use super::{buckets, versions};
+use crate::store::StoreFault;
+
+/// Events that may wait for one target. Further ones are dropped: a receiver that is down must not stop writes.
+const QUEUE_MAX: u64 = 100_000;
+
+/// Something that happened to a version.
+pub(super) struct ObjectEvent<'a> {
+    pub kind: EventKind,
+    pub bucket: u64,
+    pub key: &'a str,
+    pub version: u64,
+}
+
+impl ObjectEvent<'_> {
+    /// Adds it to the queue of every rule that wants it. `written` is the version's row, if the caller has it.
+    pub fn enqueue(
+        &self,
+        txn: &mut Txn<'_>,
+        env: &Env,
+        written: Option<&ObjectRow>,
+        origin: Option<&EventOrigin>,
+    ) -> Result<(), StoreFault> {
+        let Some(Notifications { rules, .. }) =
+            txn.get(&keys::setting(self.bucket, SettingKind::Notification as u8))?
+        else {
+            return Ok(());
+        };
+        let of_kind = rules.into_iter().filter(|rule| rule.kinds & (1 << self.kind as u32) != 0);
+        for rule in of_kind.filter(|rule| self.key.starts_with(&rule.prefix) && self.key.ends_with(&rule.suffix)) {
+            let mut queue: EventQueueRow = txn.get(&keys::event_queue(&rule.target))?.unwrap_or_default();
+            if queue.next - queue.first < QUEUE_MAX {
+                let row = EventRow {
+                    sequence: queue.next,
+                    time_ms: env.now_ms,
+                    rule: rule.id,
+                    origin: origin.cloned(),
+                    ..self.row(txn, written)?
+                };
+                txn.put(keys::event(&rule.target, queue.next), &row);
+                queue.next += 1;
+            } else {
+                queue.dropped += 1;
+            }
+            txn.put(keys::event_queue(&rule.target), &queue);
+        }
+        Ok(())
+    }
+
+    fn row(&self, txn: &Txn<'_>, written: Option<&ObjectRow>) -> Result<EventRow, StoreFault> {
+        let object = match written {
+            Some(row) => row.clone(),
+            None => {
+                versions::find(txn, self.bucket, self.key, self.version)?.map(|found| found.row).unwrap_or_default()
+            }
+        };
+        Ok(EventRow {
+            kind: self.kind.into(),
+            bucket: buckets::by_number(txn, self.bucket)?.unwrap_or_default(),
+            key: self.key.to_owned(),
+            version: self.version,
+            size: object.size,
+            etag: object.meta.etag,
+            ..EventRow::default()
+        })
+    }
+}
+
+/// Queues the event of a command that has succeeded.
+pub(super) fn record(txn: &mut Txn<'_>, env: &Env, command: &Command, outcome: &Outcome) -> Result<(), StoreFault> {
+    let origin = command.origin.as_deref();
+    event_of(command, outcome).map_or(Ok(()), |event| event.enqueue(txn, env, outcome.object.as_ref(), origin))
+}
+
+pub(super) fn acknowledge(txn: &mut Txn<'_>, body: &AcknowledgeEvents) -> Applied {
+    if let Some(mut queue) = txn.get::<EventQueueRow>(&keys::event_queue(&body.target))? {
+        while queue.first < body.before.min(queue.next) {
+            txn.delete(keys::event(&body.target, queue.first));
+            queue.first += 1;
+        }
+        txn.put(keys::event_queue(&body.target), &queue);
+    }
+    Ok(Outcome::default())
+}
+
+fn event_of<'a>(command: &'a Command, outcome: &Outcome) -> Option<ObjectEvent<'a>> {
+    let written = |kind, bucket, key| Some(ObjectEvent { kind, bucket, key, version: outcome.object.as_ref()?.id() });
+    let changed = |kind, VersionRef { bucket, key, version, .. }: &'a VersionRef| {
+        Some(ObjectEvent { kind, bucket: *bucket, key, version: *version })
+    };
+    match command.body.as_ref()? {
+        Body::PutObject(body) => {
+            written(command.origin.as_deref().map_or(EventKind::Put, EventOrigin::created_by), body.bucket, &body.key)
+        }
+        Body::CopyObject(body) => written(EventKind::Copy, body.bucket, &body.key),
+        Body::CompleteUpload(body) => written(EventKind::Complete, body.bucket, &body.key),
+        Body::DeleteObject(body) if body.version.is_none() && outcome.object.is_some() => {
+            written(EventKind::DeleteMarker, body.bucket, &body.key)
+        }
+        Body::DeleteObject(body) if outcome.existed => {
+            Some(ObjectEvent { kind: EventKind::Delete, bucket: body.bucket, key: &body.key, version: body.version() })
+        }
+        Body::UpdateObject(UpdateObject { target, update }) => match &update.tags {
+            Some(set) => changed(if set.tags.is_empty() { EventKind::DeleteTags } else { EventKind::PutTags }, target),
+            None if update.acl.is_some() => changed(EventKind::PutAcl, target),
+            None => update.retention.and_then(|_| changed(EventKind::PutRetention, target)),
+        },
+        Body::Transition(body) => changed(EventKind::Transition, &body.target),
+        _ => None,
+    }
+}

@@ -1,0 +1,143 @@
+//! Event notifications: a bucket's rules, and the queue of each target.
+
+use prost::{Enumeration, Message};
+
+use crate::rows::BucketRow;
+
+/// What happened to an object.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Enumeration)]
+pub enum EventKind {
+    Put = 0,
+    Post = 1,
+    Copy = 2,
+    Complete = 3,
+    Delete = 4,
+    DeleteMarker = 5,
+    Expiry = 6,
+    ExpiryMarker = 7,
+    Transition = 8,
+    PutTags = 9,
+    DeleteTags = 10,
+    PutAcl = 11,
+    PutRetention = 12,
+}
+
+/// S3's name of each [`EventKind`], by its number.
+pub const EVENT_NAMES: [&str; 13] = [
+    "ObjectCreated:Put",
+    "ObjectCreated:Post",
+    "ObjectCreated:Copy",
+    "ObjectCreated:CompleteMultipartUpload",
+    "ObjectRemoved:Delete",
+    "ObjectRemoved:DeleteMarkerCreated",
+    "LifecycleExpiration:Delete",
+    "LifecycleExpiration:DeleteMarkerCreated",
+    "LifecycleTransition",
+    "ObjectTagging:Put",
+    "ObjectTagging:Delete",
+    "ObjectAcl:Put",
+    "ObjectRetention:Put",
+];
+
+/// The notification configuration of a bucket.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Notifications {
+    #[prost(message, repeated, tag = "1")]
+    pub rules: Vec<NotificationRule>,
+    /// As clients read it back.
+    #[prost(string, tag = "2")]
+    pub document: String,
+}
+
+/// Which events go to a target.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct NotificationRule {
+    #[prost(string, tag = "1")]
+    pub id: String,
+    /// The name that the operator gave it.
+    #[prost(string, tag = "2")]
+    pub target: String,
+    /// One bit for each kind of event.
+    #[prost(uint64, tag = "3")]
+    pub kinds: u64,
+    #[prost(string, tag = "4")]
+    pub prefix: String,
+    #[prost(string, tag = "5")]
+    pub suffix: String,
+}
+
+/// The request behind a command.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct EventOrigin {
+    #[prost(string, tag = "1")]
+    pub principal: String,
+    #[prost(string, tag = "2")]
+    pub address: String,
+    #[prost(uint64, tag = "3")]
+    pub request: u64,
+    /// Tells a PUT from a form and from a copy, which all send `PutObject`.
+    #[prost(enumeration = "EventKind", tag = "4")]
+    pub created_by: i32,
+}
+
+/// An event that waits for its delivery.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct EventRow {
+    /// Rises by one in the queue of its target.
+    #[prost(uint64, tag = "1")]
+    pub sequence: u64,
+    #[prost(enumeration = "EventKind", tag = "2")]
+    pub kind: i32,
+    #[prost(uint64, tag = "3")]
+    pub time_ms: u64,
+    #[prost(string, tag = "4")]
+    pub rule: String,
+    #[prost(message, required, tag = "5")]
+    pub bucket: BucketRow,
+    #[prost(string, tag = "6")]
+    pub key: String,
+    /// 0 for the null version.
+    #[prost(uint64, tag = "7")]
+    pub version: u64,
+    #[prost(uint64, tag = "8")]
+    pub size: u64,
+    #[prost(string, tag = "9")]
+    pub etag: String,
+    /// None for lifecycle rules and access logs.
+    #[prost(message, optional, tag = "10")]
+    pub origin: Option<EventOrigin>,
+}
+
+/// The queue of a target.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct EventQueueRow {
+    /// The sequence number of the oldest event.
+    #[prost(uint64, tag = "1")]
+    pub first: u64,
+    /// That of the next one to come.
+    #[prost(uint64, tag = "2")]
+    pub next: u64,
+    /// Events that found the queue full.
+    #[prost(uint64, tag = "3")]
+    pub dropped: u64,
+}
+
+/// The oldest events of a target. One gateway at a time gets them.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct AskEvents {
+    #[prost(string, tag = "1")]
+    pub target: String,
+    /// A random number of the asking process.
+    #[prost(uint64, tag = "2")]
+    pub consumer: u64,
+}
+
+/// Removes delivered events.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct AcknowledgeEvents {
+    #[prost(string, tag = "1")]
+    pub target: String,
+    /// Those with lower sequence numbers.
+    #[prost(uint64, tag = "2")]
+    pub before: u64,
+}

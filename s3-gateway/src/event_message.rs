@@ -1,0 +1,47 @@
+//! An event as the JSON message that S3 sends. Pure.
+
+use client::object::api::BucketInfo;
+use client::object::version_id;
+use proto::event::{EVENT_NAMES, EventRow};
+use proto::rows::Versioning;
+use serde_json::json;
+use types::ids::RequestId;
+
+use crate::{dates, uri};
+
+/// One line. Besides S3's `Records` it has `EventName` and `Key`, which receivers written for MinIO read.
+pub fn render(event: &EventRow, region: &str) -> String {
+    let (bucket, name) = (&event.bucket, EVENT_NAMES[event.kind() as usize]);
+    let key = uri::encode_path(&event.key).replace("%20", "+");
+    let mut object = json!({"key": key, "sequencer": format!("{:016X}", event.sequence)});
+    if !event.etag.is_empty() {
+        (object["size"], object["eTag"]) = (json!(event.size), json!(event.etag));
+    }
+    if bucket.versioning() != Versioning::Unversioned {
+        let bucket = BucketInfo { id: bucket.id, created_ms: bucket.created_ms, ..BucketInfo::default() };
+        object["versionId"] = json!(version_id::format(&bucket, event.version));
+    }
+    let origin = event.origin.as_ref();
+    let record = json!({
+        "eventVersion": "2.1",
+        "eventSource": "aws:s3",
+        "awsRegion": region,
+        "eventTime": dates::iso8601(event.time_ms),
+        "eventName": name,
+        "userIdentity": {"principalId": origin.map_or("bixi", |origin| &origin.principal)},
+        "requestParameters": {"sourceIPAddress": origin.map_or("", |origin| &origin.address)},
+        "responseElements": {"x-amz-request-id": RequestId(origin.map_or(0, |origin| origin.request)).to_string()},
+        "s3": {
+            "s3SchemaVersion": "1.0",
+            "configurationId": event.rule,
+            "bucket": {
+                "name": bucket.name,
+                "ownerIdentity": {"principalId": bucket.owner},
+                "arn": format!("arn:aws:s3:::{}", bucket.name),
+            },
+            "object": object,
+        },
+    });
+    json!({"EventName": format!("s3:{name}"), "Key": format!("{}/{}", bucket.name, event.key), "Records": [record]})
+        .to_string()
+}
