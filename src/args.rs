@@ -8,6 +8,7 @@ mod cluster;
 mod file;
 mod iam;
 mod kms;
+mod migrate;
 mod usage;
 mod volume;
 
@@ -21,6 +22,7 @@ pub use self::cluster::*;
 pub use self::file::*;
 pub use self::iam::*;
 pub use self::kms::*;
+pub use self::migrate::*;
 pub use self::usage::*;
 pub use self::volume::*;
 
@@ -62,6 +64,8 @@ pub enum Command {
     /// List and set the redundancy of storage classes
     #[command(subcommand)]
     Class(ClassCommand),
+    /// Copy buckets, versions, settings and users from MinIO or another S3 store; run it again to resume
+    Migrate(Box<MigrateArgs>),
     /// Mount a tree bucket as a file system
     Mount(MountArgs),
     /// Manage a tree bucket: usage, quotas, snapshots, restoring and removing

@@ -14,6 +14,7 @@ pub mod cluster;
 pub mod disks;
 pub mod keys;
 pub mod kms;
+pub mod migration;
 pub mod process;
 pub mod status;
 pub mod trees;

@@ -7,7 +7,7 @@ use crate::body::{Binary, Content, Encoded, NoContent, RequestBody, ResponseBody
 use crate::error::ApiResult;
 use crate::outcome::{Outcome, RestorePreview};
 use crate::{buckets, cluster, disks, keys, kms, process, status, trees, volume_data, volume_trash, volumes};
-use crate::{classes, usage};
+use crate::{classes, migration, usage};
 
 /// The region that admin requests are signed for, whatever S3's region is.
 pub const REGION: &str = "us-east-1";
@@ -130,6 +130,8 @@ routes! {
     Root POST "/v1/usage/check" usage::CheckObjects => 200 usage::ObjectCheck;
     /// Set the quota of a bucket or an account.
     Root POST "/v1/quota" usage::SetQuota => 200 usage::Totals;
+    /// Copy a bucket from another S3 store, or ask how far that is.
+    Root POST "/v1/migrate" migration::MigrateBucket => 200 migration::MigrationProgress;
     /// List storage classes.
     AnyKey GET "/v1/classes" classes::ListClasses => 200 classes::ClassList;
     /// Set the redundancy of a storage class.

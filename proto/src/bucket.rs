@@ -22,6 +22,8 @@ pub enum SettingKind {
     Logging = 9,
     /// A [`crate::event::Notifications`].
     Notification = 10,
+    /// A [`crate::migration::SourceRow`], while missing keys are read from there.
+    Source = 11,
 }
 
 /// A setting and its value.

@@ -26,6 +26,7 @@
 //! | old version | `21` partition u16, bucket u64, key bytes escaped, !version u64 (null: 0) | ObjectRow |
 //! | upload | `22` partition u16, bucket u64, key escaped, upload u64 | UploadRow |
 //! | part | `23` partition u16, upload u64, number u32 | PartRow |
+//! | tombstone | `24` partition u16, bucket u64, key escaped, version u64 | empty |
 //! | blob | `30` partition u16, blob u64 | BlobRow |
 //! | reference | `31` chunk u64, offset u64, blob u64 | empty |
 //! | access key | `40` access key bytes | AccessKeyRow |
@@ -76,6 +77,7 @@ pub mod table {
     pub const OLD_VERSION: u8 = 0x21;
     pub const UPLOAD: u8 = 0x22;
     pub const PART: u8 = 0x23;
+    pub const TOMBSTONE: u8 = 0x24;
     pub const BLOB: u8 = 0x30;
     pub const REFERENCE: u8 = 0x31;
     pub const ACCESS_KEY: u8 = 0x40;
@@ -331,6 +333,16 @@ pub fn lifecycle_scan(bucket: u64) -> Vec<u8> {
 
 pub fn account_usage(account: &str) -> Vec<u8> {
     Key::table(table::ACCOUNT_USAGE).bytes(account.as_bytes()).0
+}
+
+/// A version that was deleted while its bucket was being migrated.
+pub fn tombstone(bucket: u64, key: &str, version: u64) -> Vec<u8> {
+    Key(tombstones(bucket, key)).u64(version).0
+}
+
+/// All tombstones of a key.
+pub fn tombstones(bucket: u64, key: &str) -> Vec<u8> {
+    Key::of_bucket(table::TOMBSTONE, bucket).escaped(key.as_bytes()).0
 }
 
 pub fn event_queue(target: &str) -> Vec<u8> {

@@ -21,6 +21,7 @@ pub mod lock;
 pub mod log_record;
 pub mod members;
 pub mod meta;
+pub mod migration;
 pub mod operations;
 pub mod plans;
 pub mod query;

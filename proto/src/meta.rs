@@ -379,6 +379,9 @@ pub struct Conditions {
     /// Only if it was written in this second since 1970, or does not exist.
     #[prost(uint64, optional, tag = "5")]
     pub modified_s: Option<u64>,
+    /// Only if no client has replaced or deleted that version here.
+    #[prost(message, optional, tag = "6")]
+    pub imported: Option<crate::migration::Imported>,
 }
 
 /// Bytes of an object or part: inline, or extents that become a blob.

@@ -136,7 +136,7 @@ impl MetaRow {
 impl Conditions {
     /// See [`MetaRow::level`].
     pub fn level(&self) -> u64 {
-        if self.size.is_some() || self.modified_s.is_some() {
+        if self.size.is_some() || self.modified_s.is_some() || self.imported.is_some() {
             level::S3_SETTINGS
         } else if self.not_etag.is_empty() {
             level::FIRST

@@ -24,6 +24,7 @@ const SECTIONS: &[(&str, &str)] = &[
     ("## Storage classes", include_str!("../src/class.rs")),
     ("## Encrypted objects and KMS keys", include_str!("../src/encryption.rs")),
     ("## Events", include_str!("../src/event.rs")),
+    ("## Migration", include_str!("../src/migration.rs")),
     ("## Volumes", include_str!("../src/volume.rs")),
     ("## Rows of a tree", include_str!("../src/tree/rows.rs")),
     ("## Commands of a tree", include_str!("../src/tree/change.rs")),

@@ -8,7 +8,7 @@ use std::rc::Rc;
 use access::principal::AccountId;
 use client::kms::KeyService;
 use client::object::Objects;
-use client::object::api::BucketInfo;
+use client::object::api::{BucketInfo, WriteConditions};
 use http::HeaderValue;
 use http::request::Parts;
 use hyper::body::Incoming;
@@ -199,6 +199,14 @@ impl Call {
         (parts.method, parts.headers) = (http::Method::PUT, headers);
         (target.bucket, target.key) = (Some(bucket.name.clone()), Some(key.to_owned()));
         Call::new(gateway, parts, target, Authenticated::internal(&bucket.owner), Need::default())
+    }
+
+    /// The conditions of a write. Only the migration's own calls can make it an import.
+    pub fn write_conditions(&self) -> S3Result<WriteConditions> {
+        Ok(WriteConditions {
+            imported: self.parts.extensions.get().copied(),
+            ..crate::headers::write_conditions(&self.parts.headers)?
+        })
     }
 
     /// A header as text; one that is not text counts as bad.

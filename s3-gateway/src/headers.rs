@@ -277,7 +277,7 @@ pub fn write_conditions(headers: &HeaderMap) -> S3Result<WriteConditions> {
     };
     let size = parsed(headers, "x-amz-if-match-size", |text| text.parse().ok())?;
     let modified_ms = parsed(headers, "x-amz-if-match-last-modified-time", dates::parse_http_date)?;
-    Ok(WriteConditions { absent, etag, other_etag, size, modified_s: modified_ms.map(|ms| ms / 1000) })
+    Ok(WriteConditions { absent, etag, other_etag, size, modified_s: modified_ms.map(|ms| ms / 1000), imported: None })
 }
 
 /// A header as `read` understands it.

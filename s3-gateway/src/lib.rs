@@ -38,4 +38,5 @@ pub mod access_log;
 pub mod dates;
 pub mod event_message;
 pub mod metrics;
+pub mod migration;
 pub mod uri;

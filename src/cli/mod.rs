@@ -29,6 +29,7 @@ mod fsck_trees;
 pub mod iam;
 pub mod key;
 pub mod kms;
+mod migrate;
 mod mount;
 pub mod node;
 pub mod plan;
@@ -122,6 +123,7 @@ fn run(command: Command) -> Result<(), Failure> {
         Command::Usage(args) => with_platform(|platform| usage::show(platform, args)),
         Command::Quota(command) => with_platform(|platform| usage::quota(platform, command)),
         Command::Class(command) => with_platform(|platform| class::run(platform, command)),
+        Command::Migrate(args) => with_platform(|platform| migrate::run(platform, *args)),
         Command::Mount(args) => mount::run(&args),
         Command::Fs(command) => with_platform(|platform| fs::run(platform, command)),
         Command::User(command) => with_platform(|platform| user::run(platform, command)),

@@ -21,6 +21,7 @@ pub struct Progress {
     bytes_in_all: Cell<u64>,
     files: Cell<u64>,
     last_line: Cell<Instant>,
+    began: Instant,
 }
 
 impl Progress {
@@ -37,6 +38,7 @@ impl Progress {
             bytes: Cell::new(0),
             bytes_in_all: Cell::new(0),
             files: Cell::new(0),
+            began: platform.clock().now(),
             last_line: Cell::new(platform.clock().now()),
         }
     }
@@ -69,7 +71,14 @@ impl Progress {
         if all < done {
             return format!("{} done", format_size(done));
         }
-        format!("{} of {}, {} files done", format_size(done), format_size(all), self.files.get())
+        let rate = (done / self.platform.clock().now().saturating_since(self.began).as_secs().max(1)).max(1);
+        let (files, left_s) = (self.files.get(), (all - done) / rate);
+        format!(
+            "{} of {}, {files} files done, {}/s, {left_s} s left",
+            format_size(done),
+            format_size(all),
+            format_size(rate)
+        )
     }
 
     /// A file is complete.

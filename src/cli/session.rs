@@ -92,7 +92,18 @@ impl S3 {
             }
         };
         let region = region.unwrap_or_else(|| REGION.to_owned());
-        Ok(S3 {
+        Ok(S3::at(platform, place, credentials, region, access))
+    }
+
+    /// A client of any S3 store.
+    pub(super) fn at(
+        platform: &Platform,
+        place: S3Endpoint,
+        credentials: Credentials,
+        region: String,
+        access: &Access,
+    ) -> S3 {
+        S3 {
             platform: platform.clone(),
             signer: Signer::new(credentials.clone(), &region, &place.addr),
             addr: place.addr,
@@ -101,7 +112,7 @@ impl S3 {
             credentials,
             timeout: Duration::from_secs(access.timeout),
             spare: RefCell::new(Vec::new()),
-        })
+        }
     }
 
     /// A signer of its own, for a bench worker.

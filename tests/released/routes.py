@@ -59,6 +59,7 @@ def keys_and_buckets(call: Recorder, s3):
     call("GET /v1/uploads")
     call("POST /v1/quota", {"bucket": "bucket", "bytes": MIB})
     call("GET /v1/usage")
+    call("POST /v1/migrate", {"bucket": "bucket", "url": "tape"}, "error of a bad source")
     call("POST /v1/classes", {"name": "ONEZONE_IA", "redundancy": "copies:1"})
     call("GET /v1/classes")
     call.with_dry_run("POST /v1/trash", {"bucket": "bucket", "keep_days": 1})

@@ -288,6 +288,8 @@ pub struct WriteConditions {
     pub size: Option<u64>,
     /// Only if it was written in this second since 1970, or does not exist.
     pub modified_s: Option<u64>,
+    /// The version comes from another store; only if no client has replaced or deleted it here.
+    pub imported: Option<proto::migration::Imported>,
 }
 
 /// An unfinished multipart upload.

@@ -99,6 +99,7 @@ pub(super) fn summary(row: ListedObject) -> ObjectSummary {
 pub(super) fn conditions(conditions: &WriteConditions) -> Conditions {
     Conditions {
         absent: conditions.absent,
+        imported: conditions.imported,
         size: conditions.size,
         modified_s: conditions.modified_s,
         etag: conditions.etag.clone().unwrap_or_default(),

@@ -297,6 +297,14 @@ impl Objects {
         self.0.buckets.borrow().peek(name).map(|(_, bucket)| look(bucket))
     }
 
+    /// Whether a lookup would find, without asking the leader, that the bucket lacks a setting.
+    pub fn is_cached_without(&self, name: &str, kind: proto::bucket::SettingKind) -> bool {
+        let now = self.0.meta.platform().clock().now();
+        self.0.buckets.borrow().peek(name).is_some_and(|(at, bucket)| {
+            now.saturating_since(*at) < BUCKET_CACHED && bucket.settings.get(kind).is_none()
+        })
+    }
+
     /// Makes the next lookup of a bucket ask the leader.
     pub fn forget_bucket(&self, name: &str) {
         self.0.buckets.borrow_mut().pop(name);

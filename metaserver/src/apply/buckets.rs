@@ -114,7 +114,8 @@ pub(super) fn delete(txn: &mut Txn<'_>, env: &Env, body: &DeleteBucket) -> Appli
         return refuse(refusal::BUCKET_NOT_EMPTY, "bucket holds versions or delete markers");
     }
     let uploads = keys::uploads(env.partition, row.id);
-    if !txn.scan_prefix(&uploads, 1)?.is_empty() {
+    let tombstones = keys::content(keys::table::TOMBSTONE, row.id, "");
+    if !txn.scan_prefix(&uploads, 1)?.is_empty() || !txn.scan_prefix(&tombstones, 1)?.is_empty() {
         if env.level < level::UPLOADS_GO_ALONG {
             return refuse(refusal::BUCKET_NOT_EMPTY, "bucket holds objects or unfinished uploads");
         }

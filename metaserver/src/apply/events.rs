@@ -3,7 +3,7 @@
 use proto::bucket::SettingKind;
 use proto::event::{AcknowledgeEvents, EventKind, EventOrigin, EventQueueRow, EventRow, Notifications};
 use proto::keys;
-use proto::meta::{Body, Command, Outcome};
+use proto::meta::{Body, Command, CompleteUpload, DeleteObject, Outcome, PutObject};
 use proto::rows::ObjectRow;
 use proto::version::{UpdateObject, VersionRef};
 
@@ -100,6 +100,14 @@ fn event_of<'a>(command: &'a Command, outcome: &Outcome) -> Option<ObjectEvent<'
         Some(ObjectEvent { kind, bucket: *bucket, key, version: *version })
     };
     match command.body.as_ref()? {
+        // An imported version is no news.
+        Body::PutObject(PutObject { conditions, .. })
+        | Body::CompleteUpload(CompleteUpload { conditions, .. })
+        | Body::DeleteObject(DeleteObject { conditions, .. })
+            if conditions.imported.is_some() =>
+        {
+            None
+        }
         Body::PutObject(body) => {
             written(command.origin.as_deref().map_or(EventKind::Put, EventOrigin::created_by), body.bucket, &body.key)
         }

@@ -13,6 +13,7 @@ pub(crate) mod chunks;
 pub(crate) mod context;
 pub(crate) mod disks;
 mod events;
+pub(crate) mod imports;
 mod kms;
 pub(crate) mod lifecycle;
 mod locks;

@@ -11,7 +11,7 @@ use super::bucket_rows::{BucketRows, StoredVersion};
 use super::buckets::bucket_row;
 use super::context::{Applied, Env, Stop, refuse};
 use super::txn::Txn;
-use super::{locks, references, trees, versions};
+use super::{imports, locks, references, trees, versions};
 
 /// Decides `If-None-Match` and `If-Match` against what is there.
 pub(super) fn check(txn: &Txn<'_>, conditions: &Conditions, old: Option<&ObjectRow>) -> Result<(), Stop> {
@@ -62,7 +62,11 @@ pub(super) fn replace(
     key: &str,
     mut row: ObjectRow,
     old: Option<ObjectRow>,
+    conditions: &Conditions,
 ) -> Result<ObjectRow, Stop> {
+    if let Some(imported) = conditions.imported {
+        return imports::insert(rows, key, row, imported);
+    }
     let (env, bucket) = (rows.env, rows.bucket);
     (row.modified_ms, row.clock_ms) = (env.now_ms, env.clock_ms);
     if bucket.kind() == BucketKind::Tree {
@@ -89,7 +93,7 @@ pub(super) fn put(txn: &mut Txn<'_>, env: &Env, body: &PutObject) -> Applied {
         body: references::take(txn, env, &body.body)?,
         ..ObjectRow::default()
     };
-    let row = BucketRows::change(txn, env, &bucket, |rows| replace(rows, &body.key, row, old))?;
+    let row = BucketRows::change(txn, env, &bucket, |rows| replace(rows, &body.key, row, old, &body.conditions))?;
     Ok(Outcome { object: Some(row), ..Outcome::default() })
 }
 
@@ -107,7 +111,8 @@ pub(super) fn copy(txn: &mut Txn<'_>, env: &Env, body: &CopyObject) -> Applied {
     references::share(txn, env, &source.body)?;
     let meta = locks::started(env, &bucket, &body.meta)?;
     let row = ObjectRow { size: source.size, meta, body: source.body, parts: source.parts, ..ObjectRow::default() };
-    BucketRows::change(txn, env, &bucket, |rows| replace(rows, &body.key, row, old)).map(brief_outcome)
+    BucketRows::change(txn, env, &bucket, |rows| replace(rows, &body.key, row, old, &body.conditions))
+        .map(brief_outcome)
 }
 
 pub(super) fn update(txn: &mut Txn<'_>, env: &Env, body: &UpdateObject) -> Applied {
@@ -132,6 +137,13 @@ pub(super) fn update(txn: &mut Txn<'_>, env: &Env, body: &UpdateObject) -> Appli
 /// The outcome's object is the delete marker that was added or removed.
 pub(super) fn delete(txn: &mut Txn<'_>, env: &Env, body: &DeleteObject) -> Applied {
     let bucket = bucket_row(txn, env, body.bucket)?;
+    if let Some(imported) = body.conditions.imported {
+        let meta = MetaRow { owner: bucket.owner.clone(), ..MetaRow::default() };
+        let marker = ObjectRow { delete_marker: true, meta, ..ObjectRow::default() };
+        return BucketRows::change(txn, env, &bucket, |rows| imports::insert(rows, &body.key, marker, imported))
+            .map(brief_outcome);
+    }
+    imports::note_delete(txn, &bucket, &body.key, body.version)?;
     if bucket.kind() == BucketKind::Tree && body.version() == NULL {
         let old = current(txn, env, bucket.id, &body.key)?;
         check(txn, &body.conditions, old.as_ref())?;

@@ -96,6 +96,7 @@ pub(super) fn purge_page(txn: &mut Txn<'_>, env: &Env, body: &PurgePage) -> Appl
         Ok(page.versions(rows, keys::table::OBJECT)?
             && page.versions(rows, keys::table::OLD_VERSION)?
             && page.uploads(rows)?
+            && page.tombstones(rows.txn, body.bucket)?
             && page.tree(rows.txn, env, body.bucket)?)
     })?;
     let key = keys::trash(env.partition, body.bucket);
@@ -150,6 +151,14 @@ impl Page {
             self.work += 1;
             self.remove(rows.txn, key);
         }
+        Ok(is_last)
+    }
+
+    /// Removes the tombstones of a migration; returns whether none is left.
+    fn tombstones(&mut self, txn: &mut Txn<'_>, bucket: u64) -> Result<bool, Stop> {
+        let found = txn.scan_prefix_from(&keys::content(keys::table::TOMBSTONE, bucket, ""), &self.upto, PAGE_WORK)?;
+        let is_last = found.len() < PAGE_WORK;
+        found.into_iter().for_each(|(key, _)| self.remove(txn, key));
         Ok(is_last)
     }
 

@@ -5,6 +5,7 @@
 //! version, and no operation reads more than three old rows, however many the key has.
 
 use proto::keys::{self, Counter};
+use proto::migration::IMPORTED_BELOW;
 use proto::rows::{ObjectRow, Versioning};
 use proto::version::NULL;
 
@@ -67,11 +68,11 @@ pub(super) fn push(
     mut row: ObjectRow,
     current: Option<ObjectRow>,
 ) -> Result<ObjectRow, Stop> {
-    let (bucket, versioning, clock_ms) = (rows.bucket.id, rows.bucket.versioning(), rows.env.clock_ms);
+    let (bucket, versioning) = (rows.bucket.id, rows.bucket.versioning());
     let current_place = keys::object(rows.env.partition, bucket, key);
-    let mut latest = current.map(|row| StoredVersion { place: current_place.clone(), row });
+    let mut latest = current.map(|row| StoredVersion { place: current_place, row });
     if versioning != Versioning::Unversioned {
-        row.version = rows.txn.next(rows.env.partition, Counter::Version)?;
+        row.version = IMPORTED_BELOW + rows.txn.next(rows.env.partition, Counter::Version)?;
         row.is_suspended = versioning == Versioning::Suspended;
         if latest.is_none() {
             latest = marker(rows.txn, bucket, key)?;
@@ -84,16 +85,31 @@ pub(super) fn push(
     {
         rows.destroy(&null, false)?;
     }
+    Ok(supersede(rows, key, row, latest))
+}
+
+/// Puts a numbered row above the `latest` version, which becomes noncurrent.
+pub(super) fn supersede(
+    rows: &mut BucketRows<'_, '_>,
+    key: &str,
+    row: ObjectRow,
+    latest: Option<StoredVersion>,
+) -> ObjectRow {
+    let (bucket, clock_ms) = (rows.bucket.id, rows.env.clock_ms);
     if let Some(latest) = latest {
         rows.rewrite(latest, |old| {
             old.place = keys::old_version(bucket, key, old.row.id());
             old.row.replaced_clock_ms = clock_ms.max(1);
         });
     }
-    let place = if row.delete_marker { keys::old_version(bucket, key, row.id()) } else { current_place };
+    let place = if row.delete_marker {
+        keys::old_version(bucket, key, row.id())
+    } else {
+        keys::object(rows.env.partition, bucket, key)
+    };
     let new = StoredVersion { place, row };
     rows.insert(&new);
-    Ok(new.row)
+    new.row
 }
 
 /// Deletes a key as a DELETE without a version does. Returns the delete marker, if the bucket has versions.

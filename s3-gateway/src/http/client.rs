@@ -97,7 +97,7 @@ pub struct ClientResponse {
     pub status: StatusCode,
     /// Its headers.
     pub headers: HeaderMap,
-    body: Incoming,
+    pub(crate) body: Incoming,
 }
 
 impl Connection {
@@ -108,7 +108,7 @@ impl Connection {
     }
 
     /// Connects to `addr`, whose certificate must be for `host`.
-    pub(super) async fn open_as(
+    pub(crate) async fn open_as(
         platform: &Platform,
         addr: &str,
         host: &str,

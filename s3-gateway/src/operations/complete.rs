@@ -18,7 +18,6 @@ use crate::conditions::bare_tag;
 use crate::encryption;
 use crate::errors::{Code, S3Error, S3Result};
 use crate::gateway::Call;
-use crate::headers;
 use crate::http::reply::Reply;
 use crate::operations::copy::checksums;
 use crate::operations::list::PAGE_MAX;
@@ -35,14 +34,17 @@ const DOCUMENT: Limits = Limits { bytes: 8 << 20, elements: PARTS_MAX * 8 + 8 };
 
 /// `POST /BUCKET/KEY?uploadId`.
 pub async fn complete(call: &mut Call) -> S3Result<Reply> {
-    let conditions = headers::write_conditions(&call.parts.headers)?;
-    let key = call.key()?;
-    let upload_id = call.target.query.get("uploadId").unwrap_or("").to_owned();
     let bucket = call.bucket().await?;
     let payload = call.payload()?;
     // Checksum headers of this request speak of the object, not of the document.
     let document = receive::document(payload, &without_checksums(&call.parts.headers), DOCUMENT.bytes, false).await?;
-    let named = read_document(&document)?;
+    finish(call, bucket, read_document(&document)?).await
+}
+
+/// Completes the request's upload from these parts.
+pub(crate) async fn finish(call: &Call, bucket: BucketInfo, named: Vec<CompletePart>) -> S3Result<Reply> {
+    let (conditions, key) = (call.write_conditions()?, call.key()?);
+    let upload_id = call.target.query.get("uploadId").unwrap_or("").to_owned();
     let objects = call.gateway.objects.clone();
     let (upload, known) = match all_parts(call, &bucket, &key, &upload_id).await {
         Ok(found) => found,
@@ -208,7 +210,7 @@ fn check_size(call: &Call, chosen: &[&PartInfo]) -> S3Result<()> {
 }
 
 /// MD5 of the parts' MD5s, and how many there were.
-fn whole_etag<'a>(etags: impl ExactSizeIterator<Item = &'a str>) -> Option<String> {
+pub(crate) fn whole_etag<'a>(etags: impl ExactSizeIterator<Item = &'a str>) -> Option<String> {
     let count = etags.len();
     let mut joined = Vec::with_capacity(count * 16);
     for etag in etags {

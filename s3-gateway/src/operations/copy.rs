@@ -225,7 +225,7 @@ async fn source(call: &Call) -> S3Result<CopySource> {
 }
 
 /// Reads `[/]BUCKET/KEY[?versionId=ID]`, percent-encoded.
-fn read_source(text: &str) -> S3Result<(BucketName, ObjectKey, Option<&str>)> {
+pub(crate) fn read_source(text: &str) -> S3Result<(BucketName, ObjectKey, Option<&str>)> {
     let bad = |why: &'static str| invalid_argument("x-amz-copy-source", text, why);
     let (path, version) = match text.split_once("?versionId=") {
         Some((path, version)) => (path, Some(version)),

@@ -10,6 +10,7 @@ use crate::errors::{Code, S3Error, S3Result, invalid_argument};
 use crate::gateway::Call;
 use crate::headers;
 use crate::http::reply::Reply;
+use crate::migration::listing;
 use crate::rights::controls::object_owner;
 use crate::uri::{self, Query};
 use crate::xml::write::Writer;
@@ -98,7 +99,20 @@ impl Listing {
         if self.max_keys == 0 {
             return Ok(ListPage::default());
         }
-        Ok(call.gateway.objects.list(&self.bucket, &self.query(after)).await?)
+        let mut query = self.query(after);
+        loop {
+            let local = call.gateway.objects.list(&self.bucket, &query).await?;
+            let page = listing::merged(&call.gateway, &self.bucket, &query, local).await?;
+            // During a migration all keys of a page may be deleted ones. Clients go on from the last row, so they need one.
+            if !page.truncated
+                || !page.objects.is_empty()
+                || !page.common_prefixes.is_empty()
+                || page.next_after <= query.after
+            {
+                return Ok(page);
+            }
+            query.after = page.next_after;
+        }
     }
 
     fn query(&self, after: &str) -> ListQuery {

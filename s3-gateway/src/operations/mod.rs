@@ -53,6 +53,7 @@ use crate::headers;
 use crate::http::delayed;
 use crate::http::reply::Reply;
 use crate::iam;
+use crate::migration::follow;
 use crate::target::RequestTarget;
 
 /// What became of a request.
@@ -199,6 +200,9 @@ async fn try_handle(
     headers::refuse_unimplemented(&parts.headers).inspect_err(|_| progress.resource = target.resource())?;
     let need = permissions::of_request(operation, &target, &parts.headers, now_ms);
     let mut call = Call::new(gateway, parts, target, caller, need);
+    if let Some(reply) = follow::prepare(operation, &call).await? {
+        return Ok(reply);
+    }
     if matches!(operation, Operation::CopyObject | Operation::UploadPartCopy) {
         let patience = copy::patience(&call).await;
         return Ok(

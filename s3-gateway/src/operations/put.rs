@@ -14,7 +14,7 @@ use crate::http::reply::Reply;
 
 /// `PUT /BUCKET/KEY`.
 pub async fn object(call: &mut Call) -> S3Result<Reply> {
-    let conditions = headers::write_conditions(&call.parts.headers)?;
+    let conditions = call.write_conditions()?;
     let expected = receive::expected(&call.parts.headers)?;
     let key = call.key()?;
     let bucket = call.bucket().await?;

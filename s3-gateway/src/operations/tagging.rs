@@ -92,11 +92,12 @@ pub fn header_of_form(field: &str) -> S3Result<String> {
     }
     let root = read::parse(field.as_bytes(), &DOCUMENT).map_err(|_| Code::MalformedXML)?;
     let tags = of_set(root.required("TagSet")?, OBJECT_TAGS_MAX)?;
-    Ok(tags
-        .iter()
-        .map(|(key, value)| format!("{}={}", uri::encode(key), uri::encode(value)))
-        .collect::<Vec<_>>()
-        .join("&"))
+    Ok(header(&tags))
+}
+
+/// Tags as the value of `x-amz-tagging`.
+pub fn header(tags: &Tags) -> String {
+    tags.iter().map(|(key, value)| format!("{}={}", uri::encode(key), uri::encode(value))).collect::<Vec<_>>().join("&")
 }
 
 /// The key and value of a `Tag` element.

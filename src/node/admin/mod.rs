@@ -8,6 +8,7 @@ mod cluster;
 mod disks;
 mod keys;
 mod kms;
+mod migration;
 mod process;
 mod status;
 mod trees;
@@ -31,6 +32,7 @@ use platform::net::Listener;
 use s3_gateway::admin::Dispatch;
 use s3_gateway::gateway::Gateway;
 use s3_gateway::identity::sender::Identity;
+use s3_gateway::migration::job::MigrationJobs;
 
 use super::cluster::NodeService;
 use super::hosts::MountIssuer;
@@ -63,9 +65,9 @@ impl AdminParts {
         let (platform, objects) = (self.gateway.platform.clone(), self.gateway.objects.clone());
         objects.follow_policy();
         objects.run_transitions();
-        let parts = Rc::new(self);
+        let (parts, migrations) = (Rc::new(self), Rc::default());
         let dispatch: Dispatch = Box::new(move |route, parameters, body, caller| {
-            let call = AdminCall { parts: Rc::clone(&parts), caller };
+            let call = AdminCall { parts: Rc::clone(&parts), migrations: Rc::clone(&migrations), caller };
             Box::pin(async move { admin_api::routes::dispatch(&call, route, &parameters, body).await })
         });
         let serving = s3_gateway::admin::serve(platform.clone(), listener, objects, connections_max, dispatch);
@@ -79,6 +81,7 @@ impl AdminParts {
 /// The context of one request.
 struct AdminCall {
     parts: Rc<AdminParts>,
+    migrations: Rc<MigrationJobs>,
     caller: Identity,
 }
 

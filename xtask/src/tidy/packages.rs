@@ -48,7 +48,7 @@ const PACKAGES: [Rule; 26] = [
     rule("fuser", &["fuser"], &["file-gateway/src/fuse/", "tests/faultdev/"]),
     rule("nfs3_types", &["nfs3_types"], &["file-gateway/src/nfs/"]),
     rule("tikv-jemallocator", &["tikv_jemallocator"], &["platform/src/allocator"]),
-    rule("miniz_oxide", &["miniz_oxide"], &["block-gateway/src/image/"]),
+    rule("miniz_oxide", &["miniz_oxide"], &["block-gateway/src/image/", "src/cli/migrate/archive.rs"]),
     rule("aws-lc-rs", &["aws_lc_rs"], &["crypto/"]),
     rule("vhost", &["vhost"], VHOST),
     rule("vm-memory", &["vm_memory"], VHOST),

@@ -6,7 +6,7 @@ use proto::rows::{ObjectRow, Versioning};
 use proto::version::NULL;
 
 use crate::apply::txn::Txn;
-use crate::apply::{buckets, versions};
+use crate::apply::{buckets, imports, versions};
 use crate::store::StoreFault;
 
 /// The most rows of one page.
@@ -23,6 +23,10 @@ pub(super) fn lookup(txn: &Txn<'_>, ask: &AskObject) -> Result<Option<ObjectRow>
         && buckets::by_number(txn, ask.bucket)?.is_some_and(|row| row.versioning() != Versioning::Unversioned)
     {
         found = versions::marker(txn, ask.bucket, &ask.key)?;
+    }
+    // To a gateway a tombstone looks like a delete marker, so it does not ask the source.
+    if found.is_none() && ask.version.is_none() && imports::is_deleted(txn, ask.bucket, &ask.key)? {
+        return Ok(Some(ObjectRow { delete_marker: true, ..ObjectRow::default() }));
     }
     Ok(found.map(|found| found.row))
 }

@@ -1,0 +1,36 @@
+//! Moving in from another S3 store.
+
+use prost::Message;
+use prost::bytes::Bytes;
+
+/// Versions written here are numbered above this, imported ones below. So an import never hides a client's write.
+pub const IMPORTED_BELOW: u64 = 1 << 55;
+
+/// Makes a write or a delete the import of a version or a delete marker.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct Imported {
+    /// Its place among the versions of its key.
+    #[prost(uint64, tag = "1")]
+    pub number: u64,
+    /// When the other store wrote it.
+    #[prost(uint64, tag = "2")]
+    pub modified_ms: u64,
+    #[prost(bool, tag = "3")]
+    pub is_null: bool,
+}
+
+/// The store from which a bucket is being copied.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct SourceRow {
+    #[prost(string, tag = "1")]
+    pub url: String,
+    #[prost(string, tag = "2")]
+    pub region: String,
+    #[prost(string, tag = "3")]
+    pub access_key: String,
+    #[prost(bytes = "bytes", tag = "4")]
+    pub sealed_secret: Bytes,
+    /// Empty = the authorities that the machine trusts.
+    #[prost(string, tag = "5")]
+    pub ca_pem: String,
+}

@@ -1,0 +1,160 @@
+"""`bixi migrate` from another Bixi, and from MinIO where `minio` and `mc` are on the path (conda-forge has both)."""
+
+import datetime
+import json
+import os
+import shutil
+import subprocess
+
+import pytest
+
+from buckets import Bucket, refused
+from harness import Access, Server, boto3_client, free_port, noise, wait_for
+from raw import Raw
+
+ODD = "a b+c/猫%2F"
+BIG = noise("big", 5 << 20)
+
+
+def bixi(folder):
+    running = Server(folder, 1)
+    running.start()
+    yield running
+    running.stop()
+
+
+@pytest.fixture(scope="module")
+def new(tmp_path_factory):
+    yield from bixi(tmp_path_factory.mktemp("new"))
+
+
+@pytest.fixture(scope="module")
+def other_bixi(tmp_path_factory):
+    yield from (server.access for server in bixi(tmp_path_factory.mktemp("old")))
+
+
+@pytest.fixture(scope="module")
+def minio(tmp_path_factory):
+    if not (shutil.which("minio") and shutil.which("mc")):
+        pytest.skip("needs minio and mc")
+    folder, access = tmp_path_factory.mktemp("minio"), Access(f"127.0.0.1:{free_port()}", "admin", "old-secret")
+    settings = {"ROOT_USER": access.access_key, "ROOT_PASSWORD": access.secret_key, "UPDATE": "off", "BROWSER": "off"}
+    environment = os.environ | {"HOME": str(folder)} | {f"MINIO_{name}": value for name, value in settings.items()}
+    with subprocess.Popen(["minio", "server", folder / "data", "--quiet", "--address", access.host], env=environment) as process:
+        try:
+            wait_for("MinIO", lambda: mc(access, folder, "admin user list old", check=False) == 0, pause=0.3)
+            yield access
+        finally:
+            process.kill()
+
+
+@pytest.fixture(params=["other_bixi", "minio"])
+def old(request):
+    return request.getfixturevalue(request.param)
+
+
+def mc(old, folder, line: str, check=True) -> int:
+    environment = os.environ | {"HOME": str(folder), "MC_HOST_old": f"http://{old.access_key}:{old.secret_key}@{old.host}"}
+    return subprocess.run(["mc", *line.split()], cwd=folder, env=environment, check=check, capture_output=True).returncode
+
+
+def migrate(new, old, bucket, *more, code=0) -> dict:
+    keys = ("--access-key", old.access_key, "--secret-key", old.secret_key)
+    done = new.command("migrate", old.endpoint, *keys, "--bucket", bucket.name, "--output", "json", *map(str, more))
+    assert done.returncode == code, done.stderr
+    return json.loads(done.stdout)["buckets"][bucket.name] if done.stdout else {}
+
+
+def history(bucket) -> list:
+    """All that must survive of each version, in order."""
+    page, names = bucket.list_object_versions(), ("ETag", "LastModified", "ContentType", "Metadata", "ObjectLockRetainUntilDate")
+    found = [(marker["Key"], marker["IsLatest"]) for marker in page.get("DeleteMarkers", [])]
+    for version in page["Versions"]:
+        named = {"Key": version["Key"], "VersionId": version["VersionId"]}
+        answer, tags = bucket.get_object(**named), bucket.get_object_tagging(**named)["TagSet"]
+        found.append((version["Key"], version["IsLatest"], hash(answer["Body"].read()), tags, *map(answer.get, names)))
+    return found
+
+
+def test_versions_and_settings_arrive_and_a_second_run_copies_only_what_is_new(new, old):
+    bucket = Bucket(boto3_client(old), ObjectLockEnabledForBucket=True)
+    for number in range(3):
+        bucket.put(ODD, b"x" * number, ContentType="text/x", Metadata={"n": str(number)}, Tagging=f"n={number}")
+    bucket.delete_object(Key=ODD)
+    bucket.upload("parts", BIG, b"tail")
+    bucket.put("locked", ObjectLockMode="COMPLIANCE", ObjectLockRetainUntilDate=datetime.datetime(2090, 1, 1, tzinfo=datetime.UTC))
+    bucket.set_rules({"ID": "logs", "Filter": {"Prefix": "logs/"}, "Expiration": {"Days": 9}})
+    assert migrate(new, old, bucket)["copied"] == 6
+    bucket.put(ODD, b"back")
+    assert {"copied": 1, "present": 6}.items() <= migrate(new, old, bucket).items()
+    before, bucket.s3 = history(bucket), new.client()
+    assert history(bucket) == before
+    assert bucket.get_bucket_lifecycle_configuration()["Rules"][0]["ID"] == "logs"
+    refused("AccessDenied", bucket.delete_object, Key="locked", VersionId=bucket.head_object(Key="locked")["VersionId"])
+
+
+@pytest.mark.parametrize("versioning", ["", "Enabled"])
+def test_a_following_bucket_serves_the_source_and_keeps_what_clients_change(new, old, versioning):
+    bucket, keys = Bucket(boto3_client(old), versioning), [ODD, "copied", "deleted", "guarded", "replaced"]
+    for key in keys:
+        bucket.put(key, b"old bytes")
+    bucket.s3 = new.client()
+    bucket.create_bucket()
+    if versioning:
+        bucket.set_versioning(versioning)
+    # What --follow sends before it copies.
+    source = {"url": old.endpoint, "region": "us-east-1", "access_key": old.access_key, "secret_key": old.secret_key}
+    request = json.dumps(source | {"bucket": bucket.name, "follow": True}).encode()
+    assert Raw(Access(new.admin, new.access.access_key, new.access.secret_key)).send("POST", "/v1/migrate", body=request).status == 200
+    bucket.put("replaced", b"new")
+    bucket.delete_object(Key="deleted")
+    bucket.copy_object(Key="copy", CopySource=f"{bucket.name}/copied")
+    refused("PreconditionFailed", bucket.put, "guarded", IfNoneMatch="*")
+    for _ in ("before the copy", "after it"):
+        pages = bucket.s3.get_paginator("list_objects").paginate(Bucket=bucket.name, MaxKeys=1)
+        assert [one["Key"] for page in pages for one in page["Contents"]] == [ODD, "copied", "copy", "guarded", "replaced"]
+        assert [bucket.read(ODD, Range="bytes=4-"), bucket.read("replaced"), bucket.read("copy")] == [b"bytes", b"new", b"old bytes"]
+        assert bucket.head_object(Key=ODD)["ContentLength"] == 9
+        assert Raw(new.access).send("GET", f"/{bucket.name}/{ODD}", sign=False).status == 403
+        refused("NoSuchKey", bucket.read, "deleted")
+        migrate(new, old, bucket, "--follow")
+    boto3_client(old).put_object(Bucket=bucket.name, Key="late")
+    refused("NoSuchKey", bucket.read, "late")
+
+
+def test_encrypted_objects_stay_encrypted_and_unreadable_ones_are_named(new, other_bixi):
+    bucket = Bucket(boto3_client(other_bixi))
+    bucket.upload("managed", b"secret", ServerSideEncryption="AES256")
+    bucket.put("customer", SSECustomerAlgorithm="AES256", SSECustomerKey="k" * 32)
+    (error,) = migrate(new, other_bixi, bucket, code=7)["errors"]
+    bucket.s3 = new.client()
+    assert "/customer" in error and bucket.names() == ["managed"]
+    assert (bucket.read("managed"), bucket.head_object(Key="managed")["ServerSideEncryption"]) == (b"secret", "AES256")
+    migrate(new, new.access, bucket, "--follow", code=1)
+    migrate(new, other_bixi, bucket, "--iam-export", __file__, code=2)
+
+
+def test_users_of_minio_keep_their_keys_and_rights(new, minio, tmp_path):
+    bucket = Bucket(boto3_client(minio))
+    bucket.put("k")
+    reads = {"Effect": "Allow", "Action": ["s3:GetObject"], "Resource": [f"arn:aws:s3:::{bucket.name}/*"]}
+    statements = [reads, {"Effect": "Allow", "Action": ["admin:ServerInfo"]}]
+    (tmp_path / "reads").write_text(json.dumps({"Version": "2012-10-17", "Statement": statements}))
+    for line in f"""quota set old/{bucket.name} --size 1KiB
+        admin user add old app app-secret
+        admin policy create old reads reads
+        admin policy attach old reads --user app
+        admin group add old writers app
+        admin policy attach old writeonly --group writers
+        admin user svcacct add old app --access-key reader --secret-key reader-secret --policy reads
+        admin cluster iam export old
+        admin cluster bucket export old""".splitlines():
+        mc(minio, tmp_path, line)
+    for _ in range(2):
+        migrate(new, minio, bucket, "--iam-export", tmp_path / "old-iam-info.zip", "--bucket-export", tmp_path / "old-bucket-metadata.zip")
+    bucket.s3 = boto3_client(Access(new.s3, "app", "app-secret"))
+    bucket.put("more", bucket.read("k"))
+    refused("AccessDenied", bucket.delete_object, Key="k")
+    refused("QuotaExceeded", bucket.put, "large", bytes(2000))
+    bucket.s3 = boto3_client(Access(new.s3, "reader", "reader-secret"))
+    refused("AccessDenied", bucket.put, "k", bucket.read("more"))
