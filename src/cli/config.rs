@@ -152,6 +152,10 @@ fn parse(text: &str) -> (Option<FileConfig>, Vec<Fault>) {
                 faults.push(Fault { line, text: unknown("key", key.get_ref(), keys) });
                 continue;
             }
+            // A table may be spread over the file, so it is checked with the whole below.
+            if matches!(value.get_ref(), DeValue::Table(_)) {
+                continue;
+            }
             // Each value is tried alone, so that one wrong value does not hide the next.
             let source = text.get(value.span()).unwrap_or("");
             if let Err(error) = toml::from_str::<FileConfig>(&format!("[{section}]\n{} = {source}\n", key.get_ref())) {
@@ -159,11 +163,18 @@ fn parse(text: &str) -> (Option<FileConfig>, Vec<Fault>) {
             }
         }
     }
-    let config: Option<FileConfig> = if faults.is_empty() { toml::from_str(text).ok() } else { None };
-    if let Some(config) = &config {
-        meaning(config, &mut faults);
+    if !faults.is_empty() {
+        return (None, faults);
     }
-    (config, faults)
+    let config = toml::from_str::<FileConfig>(text);
+    match &config {
+        Ok(config) => meaning(config, &mut faults),
+        Err(error) => {
+            let line = line_of(error.span().map_or(0, |span| span.start));
+            faults.push(Fault { line, text: error.message().to_owned() });
+        }
+    }
+    (config.ok(), faults)
 }
 
 /// Checks the values beyond their types.
