@@ -1,6 +1,7 @@
 """Lifecycle rules with days of one second, storage classes, usage and quotas."""
 
 import concurrent.futures
+import contextlib
 import datetime
 import json
 
@@ -119,11 +120,12 @@ def test_contradictory_rules_are_refused(server, bucket):
 
 
 def disks_holding(server, body: bytes) -> int:
-    def holds(directory):
-        files = [path for path in directory.rglob("*") if "meta" not in path.parts[len(directory.parts) :] and path.is_file()]
-        return any(body[:64] in path.open("rb").read(64 * MIB) for path in files)
+    def holds(path):
+        # Checkpoints come and go under temporary names.
+        with contextlib.suppress(FileNotFoundError, IsADirectoryError), path.open("rb") as file:
+            return body[:64] in file.read(256 * MIB)
 
-    return sum(map(holds, server.dirs))
+    return sum(any(map(holds, directory.rglob("*"))) for directory in server.dirs)
 
 
 def test_a_class_has_its_redundancy_by_put_and_by_transition(server, bucket):
