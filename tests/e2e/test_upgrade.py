@@ -56,6 +56,30 @@ def test_a_store_of_the_first_level_stays_so_until_it_is_finalized(tmp_path):
         server.kill()
 
 
+def test_a_released_store_gets_usage_and_versions_when_it_is_finalized(tmp_path):
+    subprocess.run(["tar", "-C", tmp_path, "-xzf", CORPUS / "v8.tar.gz"], check=True)
+    server = make_store.server(tmp_path)
+    server.start()
+    try:
+        s3, enable = server.client(), {"Bucket": "corpus", "VersioningConfiguration": {"Status": "Enabled"}}
+        with pytest.raises(s3.exceptions.ClientError, match="NotImplemented.*bixi cluster finalize"):
+            s3.put_bucket_versioning(**enable)
+        sizes = [entry["Size"] for entry in s3.list_objects_v2(Bucket="corpus")["Contents"]]
+        assert server.command("cluster", "finalize").returncode == 0
+        s3.put_bucket_versioning(**enable)
+        s3.put_object(Bucket="corpus", Key="object/7", Body=b"new")
+
+        def usage() -> dict:
+            buckets = json.loads(server.command("usage", "--output", "json").stdout)["buckets"]
+            return next(entry for entry in buckets if entry["bucket"] == "corpus")
+
+        wait_for("the first count", lambda: usage()["is_counted"])
+        assert {"bytes": sum(sizes) + 3, "objects": len(sizes), "old_versions": 1}.items() <= usage().items()
+        assert s3.get_object(Bucket="corpus", Key="object/7", VersionId="null")["Body"].read() == make_store.body(7)
+    finally:
+        server.kill()
+
+
 def identity(directory) -> bytes:
     return (directory / "identity").read_bytes()
 
