@@ -113,7 +113,7 @@ impl Acl {
         self.0.iter().any(|(grantee, _)| grantee.is_public())
     }
 
-    /// Whether it names nobody but this account.
+    /// Whether it names only this account.
     pub fn names_only(&self, account: &str) -> bool {
         self.0.iter().all(|(grantee, _)| matches!(grantee, Grantee::Account(name) if name == account))
     }

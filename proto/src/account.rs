@@ -37,7 +37,7 @@ pub struct EntityEntry {
     pub document: Bytes,
 }
 
-/// Changes an account, if nobody else has since it was read.
+/// Changes an account, unless another command has changed it since it was read.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct ChangeAccount {
     #[prost(uint64, tag = "1")]

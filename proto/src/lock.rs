@@ -14,7 +14,7 @@ pub enum LockMode {
     Unset = 0,
     /// Callers with the right to bypass it.
     Governance = 1,
-    /// Nobody.
+    /// No caller, not even the root user.
     Compliance = 2,
 }
 

@@ -41,7 +41,7 @@ impl fmt::Debug for Authorization {
     }
 }
 
-/// A bucket is the same bucket whoever looks at it.
+/// Always equal, so that comparing two buckets ignores the requests that looked them up.
 impl PartialEq for Authorization {
     fn eq(&self, _: &Authorization) -> bool {
         true

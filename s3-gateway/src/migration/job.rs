@@ -22,7 +22,7 @@ use crate::gateway::Gateway;
 const KEYS_AT_ONCE: usize = 12;
 /// The pauses before a version is tried again.
 const RETRIES: [Duration; 2] = [Duration::from_millis(200), Duration::from_secs(2)];
-/// A job that nobody has asked about for this long begins no further version.
+/// A job that `bixi migrate` has not polled for this long begins no further version.
 const UNWATCHED_MAX: Duration = Duration::from_secs(30);
 const ERRORS_MAX: usize = 100;
 
