@@ -8,7 +8,7 @@ use super::workspace::Workspace;
 
 /// The layers, lowest first. A new crate is entered here, in the same change as it is made.
 const LAYERS: [&[&str]; 8] = [
-    &["types"],
+    &["types", "sentences"],
     &["proto", "erasure", "crypto", "admin-api", "access"],
     &["platform", "tree"],
     &["rpc"],

@@ -1,0 +1,1 @@
+//! The built files of the web console, embedded in the program.
