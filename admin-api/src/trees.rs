@@ -82,6 +82,16 @@ pub struct TreeTotals {
     pub open_orphans: u64,
     /// The space of removed directories or deleted snapshots is still being freed.
     pub freeing: bool,
+    /// The sum of its files' sizes.
+    pub bytes: u64,
+    /// Its files.
+    pub files: u64,
+    /// The limit of `bytes`; 0 = none.
+    pub quota_bytes: u64,
+    /// Its snapshots, oldest first.
+    pub snapshots: Vec<TreeSnapshot>,
+    /// The period of automatic snapshots; 0 = none.
+    pub snapshot_every_ms: u64,
 }
 
 /// Starts the consistency check of a tree bucket, or asks for its result.
@@ -110,4 +120,48 @@ pub struct TreeCheck {
     pub over_quota: u64,
     /// What the tree's rows take in a Raft snapshot, with inline content and old versions.
     pub metadata_bytes: u64,
+}
+
+/// A snapshot of a tree bucket.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct TreeSnapshot {
+    /// Its name.
+    pub name: String,
+    /// Creation time, Unix milliseconds.
+    pub created_ms: u64,
+    /// The schedule took it.
+    pub automatic: bool,
+}
+
+/// Limits the size of a whole tree bucket.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct SetTreeQuota {
+    /// The bucket.
+    pub bucket: String,
+    /// The most bytes; 0 removes the limit.
+    pub bytes: u64,
+}
+
+/// Takes a snapshot of a tree bucket.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct TakeTreeSnapshot {
+    /// The bucket.
+    pub bucket: String,
+    /// The snapshot's name.
+    pub name: String,
+}
+
+/// Replaces a file or directory by its version in a snapshot.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct RestoreTreePath {
+    /// The bucket.
+    pub bucket: String,
+    /// The snapshot's name.
+    pub snapshot: String,
+    /// A path inside the bucket, without `.`, `..` or `.snap`.
+    pub path: String,
 }

@@ -61,6 +61,7 @@ impl Handle<ListTrees> for AdminCall {
                     orphans: status.orphans,
                     open_orphans: status.open_orphans,
                     freeing: status.is_freeing,
+                    ..TreeTotals::default()
                 }),
                 // Deleted since the listing.
                 Err(Errno::Stale) => {}
