@@ -37,7 +37,7 @@ pub const NODE_DAYS: u64 = 365;
 /// Certificates are backdated by this much, to allow for clock skew.
 const EARLIER_DAYS: u64 = 2;
 /// 2026-01-01. A clock before this date has been reset and must not trigger a renewal.
-const FIRST_CLOCK: u64 = 1_767_225_600;
+pub const FIRST_CLOCK: u64 = 1_767_225_600;
 
 /// The file `tls.json`: PEM texts. No `Debug`: it holds a private key.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -20,7 +20,7 @@ pub struct DirectoryList {
     /// Rises with every change.
     pub(super) generation: u64,
     /// Absolute paths.
-    pub(super) added: Vec<PathBuf>,
+    pub added: Vec<PathBuf>,
 }
 
 impl DirectoryList {

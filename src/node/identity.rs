@@ -19,8 +19,10 @@ use super::{NodeError, document};
 /// Bytes of a slot of a store's data file.
 pub const SLOT: u64 = 4 << 20;
 
-const IDENTITY: &str = "identity";
-const MEMBERS: &str = "members";
+/// The file that names a directory's cluster and store.
+pub const IDENTITY: &str = "identity";
+/// The file with the [`Members`].
+pub const MEMBERS: &str = "members";
 /// How often a locked directory is tried again, and the pause between.
 const LOCK_TRIES: u32 = 20;
 const LOCK_PAUSE: Duration = Duration::from_millis(50);
@@ -96,14 +98,14 @@ impl DataDir {
 }
 
 /// Files of a directory that was served. Until then it has only [`IDENTITY_FILES`].
-fn is_of_a_store(name: &str) -> bool {
+pub fn is_of_a_store(name: &str) -> bool {
     matches!(name, "data" | "checkpoint" | "reserve" | "ballot")
         || name.starts_with("log-")
         || name.starts_with("state-")
 }
 
 /// The entries allowed in a directory that has no store yet: identity files, and what file systems create.
-const IDENTITY_FILES: [&str; 12] = [
+pub const IDENTITY_FILES: [&str; 12] = [
     IDENTITY,
     MEMBERS,
     FOUNDING,

@@ -40,7 +40,7 @@ fn read(path: &str) -> String {
 }
 
 /// The least of the machine's memory and the limits of all control groups around the process.
-fn limit(meminfo: &str, groups: &str, file: &dyn Fn(&str) -> String) -> u64 {
+pub fn limit(meminfo: &str, groups: &str, file: &dyn Fn(&str) -> String) -> u64 {
     let total =
         meminfo.lines().find_map(|line| line.strip_prefix("MemTotal:")?.trim().strip_suffix(" kB")?.parse().ok());
     let mut limit = total.map_or(u64::MAX, |kib: u64| kib * 1024);
