@@ -1,0 +1,88 @@
+// Every request goes through here, so that a silent server and an ended session are noticed in one place.
+
+import { sessionEnd, silentSince } from "../state/connection";
+
+/** Where the session's token is kept. All tabs of this origin share it, as they share the cookie. */
+export const TOKEN = "token";
+export const NO_ANSWER = "NoAnswer";
+const READ_TIMEOUT_MS = 20_000;
+
+export class ApiError extends Error {
+  constructor(
+    readonly code: string,
+    message = "",
+    readonly status = 0,
+    readonly requestId = "",
+  ) {
+    super(message);
+  }
+
+  static of(cause: unknown): ApiError {
+    return cause instanceof ApiError ? cause : new ApiError("Browser", String(cause));
+  }
+
+  /** The same request may succeed later, or after signing in again. */
+  get isTransient(): boolean {
+    return this.code === NO_ANSWER || this.status === 401 || this.status >= 500;
+  }
+}
+
+export interface RequestOptions {
+  body?: BodyInit;
+  headers?: Record<string, string>;
+  signal?: AbortSignal;
+}
+
+export interface Reply {
+  status: number;
+  headers: Headers;
+  text: string;
+}
+
+/** Sends a request with the session's token, and throws an `ApiError` unless it succeeds. */
+export async function request(method: string, path: string, options: RequestOptions = {}): Promise<Reply> {
+  const token = localStorage.getItem(TOKEN);
+  const reply = await exchange(method, path, {
+    ...options,
+    headers: { ...options.headers, "x-bixi-token": token ?? "" },
+  });
+  if (reply.status < 300) return reply;
+  const error = errorOf(reply);
+  if (reply.status === 401 && token === localStorage.getItem(TOKEN)) sessionEnd.value ??= error.code;
+  throw error;
+}
+
+export function parseXml(text: string): Document {
+  return new DOMParser().parseFromString(text, "application/xml");
+}
+
+export function field(parent: ParentNode, name: string): string {
+  return parent.querySelector(name)?.textContent ?? "";
+}
+
+async function exchange(method: string, path: string, options: RequestOptions): Promise<Reply> {
+  const sentAt = Date.now();
+  try {
+    const signal = options.signal ?? (method === "GET" ? AbortSignal.timeout(READ_TIMEOUT_MS) : undefined);
+    const response = await fetch(path, { ...options, method, signal });
+    if ([502, 504].includes(response.status)) throw new Error("a proxy cannot reach the server");
+    const text = await response.text();
+    silentSince.value = undefined;
+    return { status: response.status, headers: response.headers, text };
+  } catch {
+    options.signal?.throwIfAborted();
+    silentSince.value ??= sentAt;
+    throw new ApiError(NO_ANSWER);
+  }
+}
+
+/** The admin API reports errors in JSON; S3 and IAM in XML. */
+function errorOf({ status, headers, text }: Reply): ApiError {
+  const requestId = headers.get("x-amz-request-id") ?? "";
+  if (text.startsWith("{")) {
+    const { error } = JSON.parse(text) as { error: { code: string; message: string } };
+    return new ApiError(error.code, error.message, status, requestId);
+  }
+  const xml = parseXml(text.startsWith("<?xml") ? text : "<Error/>");
+  return new ApiError(field(xml, "Code") || `HTTP ${status}`, field(xml, "Message"), status, requestId);
+}

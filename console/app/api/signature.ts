@@ -1,0 +1,28 @@
+// Signature Version 4 for the one request that the console signs. Browsers offer `crypto.subtle` only on HTTPS and
+// localhost, so the hash comes with the page.
+
+import { hmac } from "@noble/hashes/hmac";
+import { sha256 } from "@noble/hashes/sha2";
+import { bytesToHex, utf8ToBytes } from "@noble/hashes/utils";
+
+const ALGORITHM = "AWS4-HMAC-SHA256";
+
+/** The headers that sign a POST without a body. */
+export function signPost(path: string, accessKey: string, secretKey: string, now: Date): Record<string, string> {
+  const time = now.toISOString().replace(/[-:]|\.\d+/g, "");
+  const bodyHash = bytesToHex(sha256(""));
+  const headers = { "x-amz-content-sha256": bodyHash, "x-amz-date": time };
+  const signed = Object.entries({ host: location.host, ...headers });
+  const names = signed.map(([name]) => name).join(";");
+  const canonical = ["POST", path, "", ...signed.map((pair) => pair.join(":")), "", names, bodyHash].join("\n");
+
+  const scope = [time.slice(0, 8), "us-east-1", "s3", "aws4_request"];
+  const key = scope.reduce((derived, part) => hmac(sha256, derived, part), utf8ToBytes(`AWS4${secretKey}`));
+  const toSign = [ALGORITHM, time, scope.join("/"), bytesToHex(sha256(canonical))].join("\n");
+  const signature = bytesToHex(hmac(sha256, key, toSign));
+  const credential = [accessKey, ...scope].join("/");
+  return {
+    ...headers,
+    authorization: `${ALGORITHM} Credential=${credential}, SignedHeaders=${names}, Signature=${signature}`,
+  };
+}

@@ -1,0 +1,180 @@
+// The fields of the admin API's documents that the console uses. docs/openapi.json describes them.
+
+export type Level = "trouble" | "care" | "whole" | "unknown";
+export type Service = "s3" | "volumes" | "files";
+
+export interface Sentence {
+  code: string;
+  values?: Record<string, unknown>;
+  text: string;
+}
+
+export interface Session {
+  user: string;
+  account: string;
+  access_key: string;
+  routes: string[];
+  s3_url: string;
+  s3_region: string;
+}
+
+export interface Answer {
+  level: Level;
+  sentence: Sentence;
+  details: Sentence[];
+}
+
+export interface Finding {
+  code: string;
+  level: Level;
+  machine: string | null;
+  disk: number | null;
+  title: Sentence;
+  cause: Sentence;
+  remedy: Sentence;
+}
+
+export interface Rate {
+  requests: number;
+  per_second: number;
+  p50_us: number | null;
+  p99_us: number | null;
+}
+
+export interface Overview {
+  version: string;
+  now_ms: number;
+  stale_since_ms: number | null;
+  used: boolean;
+  read_only: Sentence | null;
+  safe: Answer;
+  fast: Answer;
+  full: Answer;
+  findings: Finding[];
+  work: { sentence: Sentence; bytes_left: number; share_done: number; until_ms: number | null }[];
+  safety: { disks: number; machines: number };
+  rates: Record<Service, Rate>;
+  room: {
+    stored_bytes: number;
+    free_bytes: number;
+    total_bytes: number;
+    share_used: number;
+    full_at_ms: number | null;
+  };
+  addresses: { nbd: { address: string; tls: boolean } | null; nfs: string | null };
+}
+
+export interface History {
+  step_ms: number;
+  steps: ({ at_ms: number } & Record<Service, Rate>)[];
+  usual: Record<Service, number | null>;
+  days: { at_ms: number; free_bytes: number; total_bytes: number }[];
+}
+
+export interface ClusterEvent {
+  id: number;
+  at_ms: number;
+  level: Level;
+  sentence: Sentence;
+  cause: Sentence | null;
+  user: string | null;
+}
+
+export interface AuditRecord {
+  sequence: number;
+  time: string;
+  account: string;
+  principal: string;
+  source: string;
+  action: string;
+  resource: string;
+  error: string;
+}
+
+export interface Disk {
+  disk: number;
+  node: string;
+  path: string;
+  name: Sentence;
+  level: Level;
+  state: "in" | "draining" | "drained" | "silent" | "failed" | "lost" | "other";
+  total_bytes: number;
+  available_bytes: number;
+  bay: string | null;
+  serial: string | null;
+  model: string | null;
+  shares_filesystem_with: number[];
+  read_p99_us: number | null;
+  died_ms: number | null;
+  died_of: Sentence | null;
+  share_rebuilt: number | null;
+}
+
+export interface Machine {
+  name: string;
+  host: string | null;
+  address: string;
+  answering: boolean;
+  level: Level;
+  if_it_fails: Answer;
+  disks: Disk[];
+}
+
+export interface RemovalImpact {
+  safe: boolean;
+  chunks_lost: number;
+  bytes_lost: number;
+  bytes_to_repair: number;
+  meta: { replicas: number; left: number; majority: number };
+}
+
+export interface Bucket {
+  bucket: string;
+  owner: string;
+  is_tree: boolean;
+  bytes: number;
+  objects: number;
+  public: boolean;
+  readers: string[];
+  writers: string[];
+}
+
+export interface Trashed {
+  id: string;
+  name: string;
+  kept_until_ms: number;
+}
+
+export interface Volume {
+  name: string;
+  size: number;
+  used: number;
+  attached_by: string | null;
+  snapshot_count?: number;
+  last_snapshot_ms?: number | null;
+}
+
+export interface VolumeStatus extends Volume {
+  snapshots: { name: string; created_ms: number; unique: number | null }[];
+}
+
+export interface Tree {
+  bucket: string;
+  bytes: number;
+  files: number;
+  quota_bytes: number;
+  mounts: number;
+  snapshots: { name: string; created_ms: number }[];
+}
+
+export interface KeyAccess {
+  user: string;
+  iam_user: string | null;
+  access_key: string;
+  is_root: boolean;
+  active: boolean;
+  last_used_ms: number | null;
+  policies: string[];
+  reads: string[];
+  writes: string[];
+}

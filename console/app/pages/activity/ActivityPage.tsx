@@ -1,0 +1,64 @@
+import { useSignal } from "@preact/signals";
+import { Loaded } from "../../components/Failure";
+import { Heading, Section } from "../../components/Heading";
+import { Pager } from "../../components/Pager";
+import { Mark } from "../../components/Text";
+import { may, overview } from "../../state/connection";
+import { useAdmin } from "../../state/query";
+import { say, t } from "../../text/sentences";
+import { AuditLog } from "./AuditLog";
+import { EventList } from "./EventList";
+
+export function ActivityPage() {
+  return (
+    <>
+      <Heading title={t("page.activity")} />
+      {may("POST /v1/events") && (
+        <>
+          <WorkUnderWay />
+          <Events />
+        </>
+      )}
+      {may("POST /v1/audit") && <AuditLog />}
+    </>
+  );
+}
+
+function WorkUnderWay() {
+  const work = overview.value?.work;
+  if (work?.length === 0) return <p class="soft">{t("activity.idle")}</p>;
+  return (
+    <>
+      {work?.map((task) => (
+        <section class="panel words">
+          <h2 class="question">
+            <Mark level="care" />
+            {t("activity.under_way")}
+          </h2>
+          <p class="verdict">{say(task.sentence)}</p>
+          <progress value={task.share_done} aria-label={t("activity.under_way")} />
+          <p>
+            {t("activity.progress", task)} {task.until_ms && t("activity.until", task)}
+          </p>
+        </section>
+      ))}
+    </>
+  );
+}
+
+function Events() {
+  const trail = useSignal<number[]>([]);
+  const query = useAdmin("POST /v1/events", { cursor: trail.value.at(-1), limit: 10 });
+  return (
+    <Section title={t("activity.events")}>
+      <Loaded query={query}>
+        {({ events, next_cursor }) => (
+          <>
+            <EventList events={events} />
+            <Pager trail={trail} next={next_cursor} />
+          </>
+        )}
+      </Loaded>
+    </Section>
+  );
+}

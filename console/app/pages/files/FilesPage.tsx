@@ -1,0 +1,102 @@
+import { useSignal } from "@preact/signals";
+import { admin } from "../../api/admin";
+import type { Tree } from "../../api/types";
+import { ActionButton } from "../../components/Action";
+import { Command } from "../../components/Command";
+import { DialogButton } from "../../components/Dialog";
+import { Loaded } from "../../components/Failure";
+import { Filter, matches } from "../../components/Fields";
+import { Heading, Section } from "../../components/Heading";
+import { Name, Prose } from "../../components/Text";
+import { announce } from "../../components/Toast";
+import { overview, reachable } from "../../state/connection";
+import { useAdmin } from "../../state/query";
+import { href } from "../../state/route";
+import { nextSnapshotName } from "../../text/names";
+import { t } from "../../text/sentences";
+import { sh } from "../../text/shell";
+import { NewTree, RestoreFiles, SetLimit } from "./dialogs";
+
+export function FilesPage() {
+  const filter = useSignal("");
+  const query = useAdmin("GET /v1/trees");
+  return (
+    <>
+      <Heading title={t("page.files")}>
+        <Filter model={filter} />
+        <DialogButton writes look="primary" label={t("files.new")}>
+          <NewTree />
+        </DialogButton>
+      </Heading>
+      <Loaded query={query}>
+        {({ trees }) => {
+          const shown = trees.filter((tree) => matches(tree.bucket, filter));
+          if (!shown.length) return <p class="empty">{trees.length ? t("no_match") : t("files.none")}</p>;
+          return (
+            <>
+              {shown.map((tree) => (
+                <SharedFolder key={tree.bucket} tree={tree} />
+              ))}
+              <small>
+                <Prose of={t("help.commands")} />
+              </small>
+            </>
+          );
+        }}
+      </Loaded>
+    </>
+  );
+}
+
+function SharedFolder({ tree }: { tree: Tree }) {
+  const { bucket, snapshots } = tree;
+  const figures = { ...tree, snapshots: snapshots.length };
+  async function takeSnapshot() {
+    const name = nextSnapshotName(snapshots);
+    await admin("POST /v1/trees/snapshot", { bucket, name });
+    announce(t("snapshot.taken", { name }));
+  }
+  const tools = (
+    <>
+      <ActionButton writes label={t("snapshot.take")} run={takeSnapshot} />
+      <DialogButton writes label={t("files.restore")}>
+        <RestoreFiles {...tree} />
+      </DialogButton>
+      <DialogButton label={t("files.limit")}>
+        <SetLimit {...tree} />
+      </DialogButton>
+    </>
+  );
+  return (
+    <Section
+      title={
+        <a href={href("objects", bucket)}>
+          <Name of={bucket} />
+        </a>
+      }
+      tools={tools}
+    >
+      <p>
+        {tree.quota_bytes ? t("files.usage_limited", figures) : t("files.usage", figures)} {t("files.counts", figures)}
+      </p>
+      <MountLines bucket={bucket} />
+    </Section>
+  );
+}
+
+function MountLines({ bucket }: { bucket: string }) {
+  const place = `mnt/${bucket}`;
+  const address = overview.value?.addresses.nfs;
+  const nfs = address && reachable(address);
+  return (
+    <>
+      <Command label={t("files.mount")} line={sh`mkdir -p ${place} && bixi mount ${bucket} ${place} --daemon`} />
+      {nfs && (
+        <Command
+          label={t("files.mount_nfs")}
+          line={sh`mkdir -p ${place} && sudo mount -t nfs -o vers=3,tcp,port=${nfs.port},mountport=${nfs.port},nolock,noacl ${nfs.host}:/${bucket} ${place}`}
+        />
+      )}
+    </>
+  );
+}

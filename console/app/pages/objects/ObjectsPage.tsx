@@ -1,0 +1,115 @@
+import { useSignal, type Signal } from "@preact/signals";
+import { listBucketNames } from "../../api/s3";
+import type { Bucket } from "../../api/types";
+import { Command } from "../../components/Command";
+import { DialogButton } from "../../components/Dialog";
+import { Loaded } from "../../components/Failure";
+import { Field, Filter, matches } from "../../components/Fields";
+import { Heading, Section } from "../../components/Heading";
+import { Table, type Column } from "../../components/Table";
+import { Name, Prose } from "../../components/Text";
+import { Trash } from "../../components/Trash";
+import { may, s3Url, session } from "../../state/connection";
+import { useAdmin, useQuery } from "../../state/query";
+import { href, navigate } from "../../state/route";
+import { bytes, count } from "../../text/format";
+import { t } from "../../text/sentences";
+import { BucketBrowser } from "./BucketBrowser";
+import { DeleteBucket, NewBucket } from "./bucketDialogs";
+
+export function ObjectsPage({ path: [bucket, prefix = ""] }: { path: string[] }) {
+  const filter = useSignal("");
+  if (bucket) return <BucketBrowser bucket={bucket} prefix={prefix} />;
+  return (
+    <>
+      <Heading title={t("page.objects")}>
+        <Filter model={filter} />
+        <DialogButton writes look="primary" label={t("objects.new")}>
+          <NewBucket />
+        </DialogButton>
+      </Heading>
+      {may("GET /v1/buckets") ? <BucketTable filter={filter} /> : <BucketNames filter={filter} />}
+      <Section title={t("objects.connect")}>
+        <p class="soft">
+          <Prose of={t("objects.connect.about", { region: session.value?.s3_region })} />
+        </p>
+        <Command line={s3Url()} />
+      </Section>
+    </>
+  );
+}
+
+function BucketTable({ filter }: { filter: Signal<string> }) {
+  const query = useAdmin("GET /v1/buckets");
+  const trash = useAdmin("GET /v1/trash");
+  const columns: Column<Bucket>[] = [
+    { title: t("bucket"), cell: ({ bucket }) => bucketLink(bucket) },
+    { title: t("objects.count"), kind: "number optional", cell: (row) => count(row.objects) },
+    { title: t("size"), kind: "number", cell: (row) => bytes(row.bytes) },
+    { title: t("objects.users"), cell: users },
+    {
+      cell: (row) => (
+        <DialogButton look="quiet" label={t("delete")}>
+          <DeleteBucket {...row} />
+        </DialogButton>
+      ),
+    },
+  ];
+  return (
+    <>
+      <Loaded query={query}>
+        {({ buckets }) => (
+          <Table
+            rows={buckets.filter((row) => matches(row.bucket, filter))}
+            rowKey={(row) => row.bucket}
+            columns={columns}
+            empty={buckets.length ? undefined : t("objects.none")}
+          />
+        )}
+      </Loaded>
+      <Trash kind="bucket" items={trash.data?.buckets} />
+    </>
+  );
+}
+
+/** An IAM user has only S3, and may lack the right to list buckets. */
+function BucketNames({ filter }: { filter: Signal<string> }) {
+  const query = useQuery("buckets", listBucketNames);
+  const typed = useSignal("");
+  function open(event: Event) {
+    event.preventDefault();
+    navigate("objects", typed.value.trim());
+  }
+  if (query.error?.status === 403) {
+    return (
+      <form class="words" onSubmit={open}>
+        <Field label={t("bucket")} hint={t("objects.unlisted")} model={typed} />
+        <button>{t("objects.open")}</button>
+      </form>
+    );
+  }
+  return (
+    <Loaded query={query}>
+      {(names) => (
+        <Table
+          rows={names.filter((name) => matches(name, filter))}
+          rowKey={String}
+          columns={[{ title: t("bucket"), cell: bucketLink }]}
+        />
+      )}
+    </Loaded>
+  );
+}
+
+function bucketLink(bucket: string) {
+  return (
+    <a href={href("objects", bucket)}>
+      <Name of={bucket} />
+    </a>
+  );
+}
+
+function users(bucket: Bucket) {
+  if (bucket.public) return <span class="care">{t("objects.public")}</span>;
+  return <Name of={[...new Set([bucket.owner, ...bucket.writers, ...bucket.readers])].join(", ")} />;
+}

@@ -1,0 +1,105 @@
+import type { ComponentChildren } from "preact";
+import type { Answer, Overview, Service } from "../../api/types";
+import { Placeholder } from "../../components/Failure";
+import { Heading, Section } from "../../components/Heading";
+import { Table } from "../../components/Table";
+import { Mark, Prose, Verdict } from "../../components/Text";
+import { overview } from "../../state/connection";
+import { useAdmin } from "../../state/query";
+import { href } from "../../state/route";
+import { count, latency } from "../../text/format";
+import { say, t } from "../../text/sentences";
+import { EventList } from "../activity/EventList";
+import { AddDisksButton } from "../machines/AddHardware";
+import { Rack } from "../machines/Rack";
+import { Findings } from "./Findings";
+import { FirstSteps } from "./FirstSteps";
+import { LatencyChart } from "./LatencyChart";
+import { RoomChart } from "./RoomChart";
+
+export function OverviewPage() {
+  const now = overview.value;
+  const machines = useAdmin("GET /v1/machines", undefined, 2000).data?.machines;
+  const history = useAdmin("GET /v1/history", undefined, 30_000).data;
+  const events = useAdmin("POST /v1/events", { limit: 4 }).data?.events ?? [];
+  const isEmpty = now && !now.used && !now.stale_since_ms;
+  return (
+    <>
+      <Heading title={isEmpty ? t("first.title") : t("page.overview")}>
+        {now && <small>{t("overview.as_of", { ...now.safety, at: now.stale_since_ms ?? now.now_ms })}</small>}
+      </Heading>
+      {isEmpty && <FirstSteps />}
+      <Question text={t("overview.safe")} answer={now?.safe} figure={machines && <Rack machines={machines} />}>
+        {machines?.flatMap((machine) => machine.disks).length === 1 && <AddDisksButton />}
+      </Question>
+      <Question
+        text={t("overview.fast")}
+        answer={now?.fast}
+        figure={now && history && <LatencyChart history={history} nowMs={now.now_ms} />}
+      >
+        {now && <RateTable rates={now.rates} />}
+      </Question>
+      <Question
+        text={t("overview.full")}
+        answer={now?.full}
+        figure={now && history && <RoomChart history={history} now={now} />}
+      />
+      {now && <Findings findings={now.findings} machines={machines ?? []} />}
+      {events.length > 0 && (
+        <Section title={t("overview.recent")} tools={<a href={href("activity")}>{t("overview.all_activity")}</a>}>
+          <EventList events={events} />
+        </Section>
+      )}
+    </>
+  );
+}
+
+interface QuestionProps {
+  text: string;
+  answer?: Answer;
+  figure?: ComponentChildren;
+  children?: ComponentChildren;
+}
+
+function Question({ text, answer, figure, children }: QuestionProps) {
+  return (
+    <section class="answer" aria-label={text}>
+      <div class="words">
+        <h2 class="question">
+          <Mark level={answer?.level ?? "unknown"} />
+          {text}
+        </h2>
+        {answer ? <Verdict level={answer.level} text={say(answer.sentence)} /> : <Placeholder />}
+        {answer?.details.map((detail) => (
+          <p>
+            <Prose of={detail} />
+          </p>
+        ))}
+        {children}
+      </div>
+      {figure}
+    </section>
+  );
+}
+
+/** The services that had requests in the last minute. */
+function RateTable({ rates }: Pick<Overview, "rates">) {
+  const busy = (["s3", "volumes", "files"] as Service[]).filter((service) => rates[service].requests > 0);
+  if (!busy.length) return null;
+  return (
+    <Table
+      rows={busy}
+      rowKey={String}
+      columns={[
+        { title: t("rate.minute"), cell: (service) => t(`service.${service}`) },
+        {
+          title: t("rate.per_second"),
+          kind: "number",
+          cell: (service) => (rates[service].per_second < 0.1 ? "< 0.1" : count(rates[service].per_second)),
+        },
+        { title: t("rate.p50"), kind: "number", cell: (service) => latency(rates[service].p50_us) },
+        { title: t("rate.p99"), kind: "number", cell: (service) => latency(rates[service].p99_us) },
+      ]}
+    />
+  );
+}
