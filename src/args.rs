@@ -2,6 +2,7 @@
 //!
 //! Sizes take k, M, G as binary units. Flags win over the environment, the environment over files.
 
+mod audit;
 mod bench;
 mod bucket;
 mod cluster;
@@ -16,6 +17,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
 
+pub use self::audit::AuditCommand;
 pub use self::bench::*;
 pub use self::bucket::*;
 pub use self::cluster::*;
@@ -89,6 +91,9 @@ pub enum Command {
     /// Make, list, resize and delete volumes: block devices for machines
     #[command(subcommand)]
     Volume(VolumeCommand),
+    /// List and verify the audit log
+    #[command(subcommand)]
+    Audit(AuditCommand),
     /// List the background workers of a server process
     #[command(subcommand)]
     Task(TaskCommand),
@@ -178,6 +183,9 @@ pub struct ServerArgs {
     /// A host or range that webhooks and identity providers may have although it is private or without TLS
     #[arg(long, value_name = "HOST|CIDR", env = "BIXI_OUTBOUND_ALLOW", value_delimiter = ',')]
     pub outbound_allow: Vec<String>,
+    /// Record every S3, IAM and admin request in a hash-chained log in this directory
+    #[arg(long, value_name = "DIR", env = "BIXI_AUDIT_DIR")]
+    pub audit_dir: Option<PathBuf>,
     #[command(flatten)]
     pub lifecycle: LifecycleArgs,
     /// Create this bucket for the root user unless it exists; may be repeated, or list names with commas

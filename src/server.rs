@@ -29,7 +29,7 @@ use crate::args::ServerArgs;
 use crate::cli::failure::Failure;
 use crate::node::admin::AdminParts;
 use crate::node::gateways::{self, ChunkLayer};
-use crate::node::{NodeError, identity_files, memory};
+use crate::node::{NodeError, audit, identity_files, memory};
 
 /// Runs until SIGINT or SIGTERM.
 pub fn run(args: ServerArgs) -> Result<(), Failure> {
@@ -43,9 +43,11 @@ async fn serve(platform: Platform, settings: Settings) -> Result<(), NodeError> 
     let (node, internal_port) = LocalNode::open(&platform, &settings).await?;
     let storage = Storage::start(&platform, &settings.args, &node, internal_port).await?;
     let registration = storage.register(&settings, &node).await?;
+    let trail = settings.s3.audit.trail.clone();
     let running = start_gateways(settings, listeners, &node, &storage, registration).await?;
     platform::signal::wait_for_stop().await;
     shut_down(&platform, &running, &storage).await;
+    audit::finish(&platform, &trail).await;
     Ok(())
 }
 
@@ -78,6 +80,7 @@ async fn start_gateways(
     config.tls = certificate.s3.clone();
     let url = format!("{}://{s3}", if config.tls.is_some() { "https" } else { "http" });
     let (region, limits, stop) = (config.region.clone(), gateways::connections(&mut config), Stop::default());
+    audit::start(platform, &config.audit)?;
     let gateway = gateways::spawn_s3(platform, listeners.s3, &objects, config, &stop);
     notify.spawn(meta, &gateway.config);
     let registry = gateways::volumes(meta, &layer, &node.naming.node);

@@ -8,6 +8,7 @@
 
 pub mod routes;
 
+pub mod audit;
 pub mod buckets;
 pub mod classes;
 pub mod cluster;

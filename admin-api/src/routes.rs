@@ -6,8 +6,8 @@ use schemars::SchemaGenerator;
 use crate::body::{Binary, Content, Encoded, NoContent, RequestBody, ResponseBody, Text};
 use crate::error::ApiResult;
 use crate::outcome::{Outcome, RestorePreview};
+use crate::{audit, classes, migration, usage};
 use crate::{buckets, cluster, disks, keys, kms, process, status, trees, volume_data, volume_trash, volumes};
-use crate::{classes, migration, usage};
 
 /// The region that admin requests are signed for, whatever S3's region is.
 pub const REGION: &str = "us-east-1";
@@ -33,7 +33,8 @@ pub struct Route {
     pub access: Access,
     /// The longest request body, in bytes.
     pub body_max: usize,
-    pub(crate) name: &'static str,
+    /// The name of its request type.
+    pub name: &'static str,
     pub(crate) summary: &'static str,
     pub(crate) status: u16,
     pub(crate) request: fn(&mut SchemaGenerator) -> Content,
@@ -143,6 +144,11 @@ routes! {
     Root POST "/v1/keys" keys::CreateKey => 201 keys::CreatedKey;
     /// Delete an access key, unless it is the last root key.
     Root DELETE "/v1/keys/{access_key}" keys::DeleteKey => 204 NoContent;
+
+    /// List this server's audit records.
+    Root POST "/v1/audit" audit::ListAudit => 200 audit::AuditPage;
+    /// Check the hash chain of this server's audit log.
+    Root POST "/v1/audit/verify" audit::VerifyAudit => 200 audit::AuditCheck;
 
     /// List KMS keys.
     Root GET "/v1/kms/keys" kms::ListKmsKeys => 200 kms::KmsKeyList;

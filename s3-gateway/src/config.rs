@@ -9,6 +9,8 @@ use crypto::suite::gcm::GcmSuite;
 use platform::tls::{ClientTls, ServerTls};
 use serde::Deserialize;
 
+use crate::audit::config::AuditConfig;
+
 /// Settings of the S3 gateway.
 #[derive(Clone, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -54,6 +56,9 @@ pub struct Config {
     pub notify: BTreeMap<String, NotifyTarget>,
     /// Seconds for which lines of access logs are gathered into one object. Default 10.
     pub access_log_period_s: u64,
+    /// The audit log and the administrator roles, from the section `[audit]`.
+    #[serde(skip)]
+    pub audit: AuditConfig,
     /// Certificate and key; plain HTTP without.
     #[serde(skip)]
     pub tls: Option<ServerTls>,
@@ -112,6 +117,7 @@ impl Default for Config {
             slow_request_ms: 1_000,
             notify: BTreeMap::new(),
             access_log_period_s: 10,
+            audit: AuditConfig::default(),
             tls: None,
         }
     }

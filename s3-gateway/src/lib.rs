@@ -35,6 +35,7 @@ pub mod admin;
 pub mod http;
 
 pub mod access_log;
+pub mod audit;
 pub mod dates;
 pub mod event_message;
 pub mod metrics;

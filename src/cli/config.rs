@@ -24,7 +24,7 @@ use super::output::{print_json, print_line};
 use crate::args::Output;
 
 /// The known sections and keys; the structs below parse them.
-const SECTIONS: [(&str, &[&str]); 2] = [
+const SECTIONS: [(&str, &[&str]); 3] = [
     ("server", &["dirs", "s3_addr", "admin_addr", "redundancy", "tls_cert", "tls_key", "log_format", "buckets"]),
     (
         "s3",
@@ -48,6 +48,7 @@ const SECTIONS: [(&str, &[&str]); 2] = [
             "access_log_period_s",
         ],
     ),
+    ("audit", &["dir", "file_bytes", "files_max", "roles"]),
 ];
 
 /// A configuration file.
@@ -58,6 +59,8 @@ pub struct FileConfig {
     pub server: ServerSection,
     /// The S3 gateway.
     pub s3: s3_gateway::config::Config,
+    /// The audit log and the administrator roles.
+    pub audit: s3_gateway::audit::config::AuditConfig,
 }
 
 /// `[server]`: flags and environment win over it.
@@ -190,6 +193,9 @@ fn meaning(config: &FileConfig, faults: &mut Vec<Fault>) {
         && let Err(error) = redundancy.parse::<types::redundancy::Redundancy>()
     {
         fault(format!("redundancy: {error}"));
+    }
+    if let Err(why) = config.audit.check() {
+        fault(why);
     }
     if config.server.tls_cert.is_some() != config.server.tls_key.is_some() {
         fault("tls_cert and tls_key belong together".to_owned());

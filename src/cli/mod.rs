@@ -18,6 +18,7 @@ pub mod session;
 mod timeout;
 mod tree;
 
+mod audit;
 pub mod bucket;
 mod class;
 pub mod cluster;
@@ -112,6 +113,7 @@ fn run(command: Command) -> Result<(), Failure> {
         Command::Node(_) => Err(Failure::usage("say what to do: bixi node list|drain|undrain")),
         Command::Disk(command) => with_platform(|platform| disk::run(platform, command)),
         Command::Volume(command) => with_platform(|platform| volume::run(platform, command)),
+        Command::Audit(command) => with_platform(|platform| audit::run(platform, command)),
         Command::Task(command) => with_platform(|platform| task::run(platform, command)),
         Command::Plan(args) => with_platform(|platform| plan::run(platform, args)),
         Command::Durability(args) => with_platform(|platform| durability::run(platform, args)),

@@ -50,6 +50,10 @@ impl Settings {
         args.contact.iter().try_for_each(|address| check_address("--contact", address))?;
         let provision = Provision::load(&args.bucket)?;
         s3.outbound_allow.extend(args.outbound_allow.iter().cloned());
+        s3.audit.dir = args.audit_dir.clone().or(s3.audit.dir);
+        if s3.audit.roles.is_some() && s3.audit.dir.is_none() {
+            return Err(Failure::usage("[audit.roles] needs an audit log; set dir in [audit], or --audit-dir"));
+        }
         let notify = NotifyTargets::load(&args.notify, &mut s3)?;
         Ok(Settings { args, notify, s3, redundancy, trash_keep, provision })
     }
@@ -119,7 +123,7 @@ fn merged(mut args: ServerArgs) -> Result<(ServerArgs, s3_gateway::config::Confi
     args.redundancy = args.redundancy.or(section.redundancy);
     args.tls_cert = args.tls_cert.or(section.tls_cert);
     args.tls_key = args.tls_key.or(section.tls_key);
-    Ok((args, file.s3))
+    Ok((args, s3_gateway::config::Config { audit: file.audit, ..file.s3 }))
 }
 
 #[cfg(test)]

@@ -108,6 +108,8 @@ def cluster(call: Recorder, folder: pathlib.Path):
     call("POST /v1/cluster/redundancy", {"policy": "copies:3"})
     call("POST /v1/cluster/authority", {"dry_run": True})
     call("POST /v1/cluster/finalize")
+    call("POST /v1/audit", {})
+    call("POST /v1/audit/verify", {}, "error without a log")
     added = call("POST /v1/disks", {"path": str(folder / "added"), "node": ""})
     call("POST /v1/disks/drain", {"draining": True}, "error without disks")
     call("POST /v1/disks/drain", {"disks": [1], "node": "", "draining": True})

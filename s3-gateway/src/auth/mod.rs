@@ -32,6 +32,7 @@ use self::canonical::Spelling;
 use self::chunk_signature::{ChunkSigning, SignedHead};
 use self::keys::SigningKeys;
 use self::signer::UNSIGNED_PAYLOAD;
+use crate::audit::note::AuditNote;
 use crate::config::Config;
 use crate::errors::{Code, S3Error, S3Result, invalid_argument};
 use crate::identity::directory::{Directory, unknown_key};
@@ -85,6 +86,11 @@ pub struct Authenticated {
     #[allow(dead_code)]
     proof: Proof,
 }
+
+/// The access key of a console session that the admin listener has checked. It is a request extension, which no
+/// client can set.
+#[derive(Clone)]
+pub(crate) struct SessionKey(pub String);
 
 /// A witness that [`verify`] has succeeded.
 struct Proof;
@@ -142,6 +148,22 @@ impl Verifier {
         self.check(parts, authorization, key.into())
     }
 
+    /// Authenticates a sign-in to the console. A temporary key is refused, because the session could outlive it.
+    pub(crate) async fn authenticate_sign_in(
+        &self,
+        parts: &Parts,
+        now_ms: u64,
+        lookup: impl AsyncFnOnce(&str) -> S3Result<Credential>,
+    ) -> S3Result<Credential> {
+        let authorization = read_checked(parts, self.s3_endpoint(parts), now_ms)?;
+        if authorization.token.is_some() {
+            return Err(Code::InvalidToken.into());
+        }
+        let credential = lookup(&authorization.access_key).await?;
+        let secret = credential.secret.clone();
+        Ok(Credential { identity: self.check(parts, authorization, credential)?.identity, secret })
+    }
+
     /// Authenticates an S3 request from anybody.
     pub async fn authenticate_s3(
         &self,
@@ -151,7 +173,11 @@ impl Verifier {
         directory: &Directory,
     ) -> S3Result<Authenticated> {
         let caller = if authorization::is_anonymous(parts, &target.query) {
-            Authenticated { payload: unsigned_payload(parts)?, ..Authenticated::anonymous() }
+            let caller = match parts.extensions.get() {
+                Some(key) => Box::pin(of_session(key, now_ms, directory)).await?,
+                None => Authenticated::anonymous(),
+            };
+            Authenticated { payload: unsigned_payload(parts)?, ..caller }
         } else if self.takes_version_2 && version2::is_link(parts, &target.query) {
             let link = version2::Link::read(&target.query, now_ms)?;
             let credential = directory.credential(link.access_key, link.token).await?;
@@ -177,7 +203,8 @@ impl Verifier {
     ) -> S3Result<Authenticated> {
         let query = crate::uri::Query::parse(parts.uri.query().unwrap_or("")).unwrap_or_default();
         if authorization::is_anonymous(parts, &query) {
-            return Err(Code::MissingAuthenticationToken.into());
+            let key = parts.extensions.get().ok_or(Code::MissingAuthenticationToken)?;
+            return of_session(key, now_ms, directory).await;
         }
         let authorization = read_checked(parts, Endpoint::Query { body_hash }, now_ms)?;
         let credential = directory.credential(&authorization.access_key, authorization.token.as_deref()).await?;
@@ -189,9 +216,12 @@ impl Verifier {
     }
 
     fn check(&self, parts: &Parts, authorization: Authorization, credential: Credential) -> S3Result<Authenticated> {
+        let note = AuditNote::of(parts);
+        note.edit(|record| record.access_key.clone_from(&credential.identity.access_key));
         authorization.check_scope_date()?;
         let signing_key = self.keys.derive(&credential, &authorization.scope);
         let head = verify(parts, &authorization, signing_key.expose())?;
+        note.sender(&credential.identity);
         let payload = payload(&authorization, signing_key, head)?;
         let location = match authorization.carrier {
             SignatureLocation::Header => "REST-HEADER",
@@ -200,6 +230,12 @@ impl Verifier {
         let mechanism = Mechanism { version: ALGORITHM, location, signed_ms: Some(authorization.signed_ms) };
         Ok(Authenticated { scope: authorization.scope, payload, ..Authenticated::signed(credential, mechanism) })
     }
+}
+
+/// Policies see a console's request as signed in a header, as its sign-in was.
+async fn of_session(SessionKey(key): &SessionKey, now_ms: u64, directory: &Directory) -> S3Result<Authenticated> {
+    let mechanism = Mechanism { version: ALGORITHM, location: "REST-HEADER", signed_ms: Some(now_ms) };
+    Ok(Authenticated::signed(directory.credential(key, None).await?, mechanism))
 }
 
 /// Reads an authorization and makes the checks that need no key.

@@ -162,7 +162,11 @@ async fn linger(gateway: &Gateway, mut stream: WatchedStream) {
 }
 
 /// One request in, one response out.
-async fn answer(gateway: Rc<Gateway>, watch: Rc<Watch>, request: Request<Incoming>) -> Response<OutgoingBody> {
+pub(crate) async fn answer(
+    gateway: Rc<Gateway>,
+    watch: Rc<Watch>,
+    request: Request<Incoming>,
+) -> Response<OutgoingBody> {
     let request_id = gateway.next_request_id();
     let mut tracked = Tracked::start(&gateway, &watch, request_id, &request);
     let is_head = request.method() == Method::HEAD;

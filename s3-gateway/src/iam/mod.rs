@@ -36,6 +36,7 @@ use types::ids::RequestId;
 use self::call::IamCall;
 use self::parameters::Parameters;
 use self::request::QueryRequest;
+use crate::audit::note::AuditNote;
 use crate::auth;
 use crate::body::payload::{Payload, decoded_len};
 use crate::errors::{Code, S3Error, S3Result};
@@ -60,7 +61,8 @@ pub fn is_request(parts: &Parts, target: &RequestTarget) -> bool {
 
 /// Answers such a request. Also returns the key that signed it.
 pub async fn handle(gateway: &Rc<Gateway>, parts: &Parts, body: Incoming, id: RequestId) -> (Reply, Option<String>) {
-    let mut request = match read(gateway, parts, body).await {
+    let audit = AuditNote::of(parts);
+    let mut request = match read(gateway, parts, body).await.inspect_err(|error| audit.error(error.code.name())) {
         Ok(request) => request,
         Err(error) => return (error_reply(&error, sts::NAMESPACE, id), None),
     };
@@ -71,7 +73,8 @@ pub async fn handle(gateway: &Rc<Gateway>, parts: &Parts, body: Incoming, id: Re
         false => ("https://iam.amazonaws.com/doc/2010-05-08/", run(&mut request).await),
     };
     gateway.directory.note_use(&request.identity, if is_sts { "sts" } else { "iam" });
-    let reply = match result {
+    audit.sender(&request.identity);
+    let reply = match result.inspect_err(|error| audit.error(error.code.name())) {
         Ok(result) => {
             let mut out = Writer::new(1_024);
             out.open(&format!("{action}Response xmlns=\"{namespace}\""));
@@ -92,6 +95,8 @@ async fn read<'a>(gateway: &'a Rc<Gateway>, parts: &'a Parts, body: Incoming) ->
     let reading = Payload::form(&gateway.platform, body, len, patience).collect(BODY_LEN_MAX, Code::ValidationError);
     let (body, _) = clock.timeout(patience, reading).await.map_err(|_| Code::RequestTimeout)??;
     let parameters = Parameters::parse(parts.uri.query().unwrap_or(""), &body)?;
+    let service = if sts::ACTIONS.contains(&parameters.action()) { "sts" } else { "iam" };
+    AuditNote::of(parts).iam_call(service, parameters.action(), |name| parameters.get(name));
     let mut request =
         QueryRequest { gateway, parts, parameters, identity: Identity::default(), now_ms: clock.unix_ms() };
     if request.parameters.action() != sts::UNSIGNED_ACTION {

@@ -8,6 +8,7 @@ use types::names::ObjectKey;
 
 use super::route::Operation;
 use super::{object_lock, permissions, versioning};
+use crate::audit::note::AuditNote;
 use crate::body::receive;
 use crate::conditions::bare_tag;
 use crate::dates;
@@ -65,7 +66,9 @@ pub async fn many(call: &mut Call) -> S3Result<Reply> {
         .collect()
         .await;
     let mut answer = Writer::with_root("DeleteResult", results.len() * 128);
+    let audit = AuditNote::of(&call.parts);
     for (wanted, result) in &results {
+        audit.detail(if result.is_ok() { "deleted" } else { "refused" }, &wanted.key);
         match result {
             Ok(_) if quiet => {}
             Ok(marker) => {

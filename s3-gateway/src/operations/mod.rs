@@ -46,6 +46,8 @@ use types::ids::RequestId;
 
 use self::route::Operation;
 use crate::access_log::record::AccessRecord;
+use crate::audit::note::AuditNote;
+use crate::audit::trail::PendingRecord;
 use crate::auth::Authenticated;
 use crate::errors::{Code, S3Error, S3Result};
 use crate::gateway::{Call, Gateway};
@@ -79,21 +81,37 @@ struct Progress {
     access_key: Option<String>,
     incoming: Option<Incoming>,
     cors: Option<http::HeaderMap>,
+    audit: AuditNote,
     record: Option<Box<AccessRecord>>,
 }
 
 impl Progress {
     /// Notes the sender, unless it is anonymous.
     fn identify(&mut self, caller: &Authenticated) {
+        self.audit.sender(&caller.identity);
         self.access_key = caller.mechanism.map(|_| caller.identity.access_key.clone());
         if let Some(record) = &mut self.record {
             record.requester = caller.mechanism.map(|_| caller.identity.caller.arn());
         }
     }
+
+    async fn finish_audit(&self, pending: PendingRecord<'_>, result: &S3Result<Reply>) {
+        match self.operation {
+            "Health" => return pending.discard(),
+            // The record has the HTTP method or the IAM action.
+            "Unknown" | "IamOrSts" => {}
+            operation => self.audit.action("s3", operation),
+        }
+        if let Err(error) = result {
+            self.audit.error(error.code.name());
+        }
+        pending.finish(result.as_ref().map_or_else(|error| error.code.status(), |reply| reply.status.as_u16())).await;
+    }
 }
 
 /// Handles any request.
-pub async fn handle(gateway: &Rc<Gateway>, request: Request<Incoming>, request_id: RequestId) -> Outcome {
+pub async fn handle(gateway: &Rc<Gateway>, mut request: Request<Incoming>, request_id: RequestId) -> Outcome {
+    let pending = gateway.config.audit.trail.begin(&mut request, request_id, gateway.platform.clock());
     let (parts, incoming) = request.into_parts();
     // A client that waits for 100 Continue sends nothing once it has its response.
     let sends_anyway = !parts.headers.contains_key(http::header::EXPECT);
@@ -104,10 +122,17 @@ pub async fn handle(gateway: &Rc<Gateway>, request: Request<Incoming>, request_i
         access_key: None,
         incoming: Some(incoming),
         cors: None,
+        audit: AuditNote::of(&parts),
         record: None,
     };
-    let result = try_handle(gateway, parts, &mut progress, request_id).await;
-    let Progress { operation, resource, access_key, incoming, cors, mut record } = progress;
+    let (pending, result) = match pending {
+        Ok(pending) => (pending, try_handle(gateway, parts, &mut progress, request_id).await),
+        Err(error) => (None, Err(error)),
+    };
+    if let Some(pending) = pending {
+        Box::pin(progress.finish_audit(pending, &result)).await;
+    }
+    let Progress { operation, resource, access_key, incoming, cors, mut record, .. } = progress;
     if let Some(record) = &mut record {
         match &result {
             Ok(reply) => record.response = reply.headers.clone(),
@@ -166,6 +191,7 @@ async fn try_handle(
         return Ok(reply);
     }
     let target = RequestTarget::read(&parts, &gateway.config.domains)?;
+    progress.audit.s3_target(&parts, &target);
     progress.record = AccessRecord::begin(gateway, &parts, &target);
     if parts.method == Method::OPTIONS {
         progress.operation = "Preflight";
@@ -224,6 +250,7 @@ async fn copy(operation: Operation, mut call: Call, request_id: RequestId) -> Re
         Ok(reply) => reply,
         Err(error) => {
             tracing::debug!(request = %request_id, operation = operation.name(), code = error.code.name(), "refused");
+            AuditNote::of(&call.parts).error(error.code.name());
             let error = with_names(error, &call.target);
             Reply::error(&error, &call.target.resource(), request_id, &call.gateway.host_id)
         }

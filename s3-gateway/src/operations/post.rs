@@ -88,6 +88,7 @@ pub(super) async fn object(
     let key = key.replace("${filename}", &fields.filename);
     fields.set("key", &key);
     let bucket = target.bucket.clone().unwrap_or_default();
+    progress.audit.resource(&format!("{bucket}/{key}"));
     let now_ms = gateway.platform.clock().unix_ms();
     let (caller, policy) = gateway.verifier.authenticate_form(&fields, &bucket, now_ms, &gateway.directory).await?;
     progress.identify(&caller);

@@ -2,6 +2,7 @@
 //!
 //! Each file serves the module of `admin_api` with the same name. The listener has already checked the caller's access.
 
+mod audit;
 mod buckets;
 mod classes;
 mod cluster;
@@ -29,7 +30,8 @@ use chunkserver::service::ChunkService;
 use client::meta::MetaClient;
 use client::object::Objects;
 use platform::net::Listener;
-use s3_gateway::admin::Dispatch;
+use s3_gateway::admin::api::{AdminApi, Dispatch};
+use s3_gateway::admin::console::Console;
 use s3_gateway::gateway::Gateway;
 use s3_gateway::identity::sender::Identity;
 use s3_gateway::migration::job::MigrationJobs;
@@ -65,12 +67,15 @@ impl AdminParts {
         let (platform, objects) = (self.gateway.platform.clone(), self.gateway.objects.clone());
         objects.follow_policy();
         objects.run_transitions();
+        let gateway = self.gateway.clone();
+        let scheme = if gateway.config.tls.is_some() { "https" } else { "http" };
+        let console = Console::new(&gateway, console::FILES, format!("{scheme}://{}", self.s3));
         let (parts, migrations) = (Rc::new(self), Rc::default());
         let dispatch: Dispatch = Box::new(move |route, parameters, body, caller| {
             let call = AdminCall { parts: Rc::clone(&parts), migrations: Rc::clone(&migrations), caller };
             Box::pin(async move { admin_api::routes::dispatch(&call, route, &parameters, body).await })
         });
-        let serving = s3_gateway::admin::serve(platform.clone(), listener, objects, connections_max, dispatch);
+        let serving = s3_gateway::admin::serve(AdminApi::new(gateway, console, dispatch), listener, connections_max);
         platform.tasks().spawn(async move {
             let Err(error) = serving.await;
             panic!("the admin API is not served any more: {error}: {:?}", std::error::Error::source(&error));

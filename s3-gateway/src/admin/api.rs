@@ -1,0 +1,164 @@
+//! One request to the admin listener: routing, authentication, the access check and the audit record.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use admin_api::body::{BODY_MAX, Encoded};
+use admin_api::error::{ApiError, ApiResult};
+use admin_api::routes::{Access, REGION, Route};
+use bytes::Bytes;
+use crypto::hash::{hex_encode, sha256};
+use futures_util::future::LocalBoxFuture;
+use http::Request;
+use http::request::Parts;
+use http_body_util::{BodyExt, Limited};
+use hyper::body::Incoming;
+use types::ids::RequestId;
+
+use super::console::Console;
+use super::recording::{self, RecentPolls};
+use super::response::{self, AdminResponse};
+use super::{files, forward, permissions, session};
+use crate::audit::note::AuditNote;
+use crate::auth::{Payload, Verifier};
+use crate::errors::{Code, S3Error};
+use crate::gateway::Gateway;
+use crate::http::watch::Watch;
+use crate::identity::sender::Identity;
+
+const BODY_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Executes an authorized request: its route, path parameters, body and sender (the default for a public route).
+pub type Dispatch = Box<dyn Fn(&'static Route, String, Bytes, Identity) -> LocalBoxFuture<'static, ApiResult<Encoded>>>;
+
+/// What the connections of the admin listener share.
+pub struct AdminApi {
+    pub(super) gateway: Rc<Gateway>,
+    console: Console,
+    dispatch: Dispatch,
+    verifier: Verifier,
+    polls: RecentPolls,
+}
+
+impl AdminApi {
+    /// The admin API beside an S3 gateway.
+    pub fn new(gateway: Rc<Gateway>, console: Console, dispatch: Dispatch) -> AdminApi {
+        AdminApi { gateway, console, dispatch, verifier: Verifier::new(REGION), polls: RecentPolls::default() }
+    }
+
+    pub(super) async fn respond(&self, request: Request<Incoming>, watch: &Rc<Watch>) -> AdminResponse {
+        watch.permit.works();
+        let (parts, incoming) = request.into_parts();
+        let id = self.gateway.next_request_id();
+        let result = if forward::is_request(&parts) {
+            match forward::admit(&self.console.sessions, &parts).await {
+                Ok(inner) => return forward::send(&self.gateway, watch, Request::from_parts(inner, incoming)).await,
+                Err(error) => self.audited(parts, id, async |_| Err(error)).await,
+            }
+        } else if let Some(result) = self.public(&parts).await {
+            result
+        } else {
+            self.audited(parts, id, async |parts| self.protected(parts, incoming).await).await
+        };
+        let mut response = result.unwrap_or_else(|error| response::error(error, id));
+        crate::headers::set(response.headers_mut(), "x-amz-request-id", &id.to_string());
+        response.headers_mut().insert("date", self.gateway.date_header());
+        watch.permit.waits(self.gateway.platform.clock().now());
+        response
+    }
+
+    /// Answers a request that needs no credentials.
+    async fn public(&self, parts: &Parts) -> Option<ApiResult<AdminResponse>> {
+        match Route::find(parts.method.as_str(), parts.uri.path()) {
+            Some((route, parameters)) if route.access == Access::Public => {
+                let result = (self.dispatch)(route, parameters.to_owned(), Bytes::new(), Identity::default()).await;
+                Some(result.map(response::encoded))
+            }
+            _ => files::respond(self.console.files, parts).map(Ok),
+        }
+    }
+
+    /// Runs a handler and records its result in the audit log.
+    async fn audited(
+        &self,
+        parts: Parts,
+        id: RequestId,
+        handler: impl AsyncFnOnce(&Parts) -> ApiResult<AdminResponse>,
+    ) -> ApiResult<AdminResponse> {
+        let (mut head, clock) = (Request::from_parts(parts, ()), self.gateway.platform.clock());
+        let pending = self.gateway.config.audit.trail.begin(&mut head, id, clock)?;
+        let (parts, ()) = head.into_parts();
+        let note = AuditNote::of(&parts);
+        recording::describe_head(&note, &parts);
+        let result = handler(&parts).await;
+        let Some(pending) = pending else { return result };
+        match &result {
+            Ok(_) if session::has_token(&parts) && self.polls.is_repeat(&note, clock.now()) => pending.discard(),
+            Ok(response) => pending.finish(response.status().as_u16()).await,
+            Err(error) => {
+                note.error(error.code);
+                pending.finish(error.status).await;
+            }
+        }
+        result
+    }
+
+    async fn protected(&self, parts: &Parts, incoming: Incoming) -> ApiResult<AdminResponse> {
+        // The holder of a presigned S3 URL could send it to this port, so signatures in the query are refused.
+        if parts.uri.query().is_some() {
+            return Err(ApiError::invalid("the admin API takes no query; sign in the Authorization header"));
+        }
+        match (parts.method.as_str(), parts.uri.path()) {
+            ("POST", "/console/session") => self.console.sign_in(&self.verifier, parts).await,
+            ("GET", "/console/session") => self.console.show_session(parts).await,
+            ("DELETE", "/console/session") => self.console.sign_out(parts).await,
+            ("POST", "/console/link") => self.console.share(parts, self.read_body(incoming, BODY_MAX)).await,
+            _ => self.call_route(parts, incoming).await.map(response::encoded),
+        }
+    }
+
+    async fn call_route(&self, parts: &Parts, incoming: Incoming) -> ApiResult<Encoded> {
+        let (identity, signed) = self.authenticate(parts).await?;
+        let found = Route::find(parts.method.as_str(), parts.uri.path());
+        let roles = self.gateway.config.audit.roles.as_ref();
+        let permitted =
+            found.ok_or_else(|| ApiError::not_found("no such admin resource")).and_then(|(route, parameters)| {
+                Ok((route, parameters, permissions::authorize(roles, &identity, route, parameters)?))
+            });
+        let body = self.read_body(incoming, permitted.as_ref().map_or(BODY_MAX, |(route, ..)| route.body_max)).await?;
+        signed.map_or(Ok(()), |signed| check_body(&body, &signed))?;
+        // A route with parameters in its path has no JSON body; a volume's data must not be recorded.
+        if self.gateway.config.audit.dir.is_some() && found.is_some_and(|(route, _)| route.prefix() == route.path) {
+            recording::describe_body(&AuditNote::of(parts), &body);
+        }
+        let (route, parameters, caller) = permitted?;
+        (self.dispatch)(route, parameters.to_owned(), body, caller).await
+    }
+
+    /// The sender and, unless it has a session, what its signature says about the body.
+    async fn authenticate(&self, parts: &Parts) -> ApiResult<(Identity, Option<Payload>)> {
+        if session::has_token(parts) {
+            return Ok((self.console.sessions.check(parts).await?.credential.identity, None));
+        }
+        let (keys, now_ms) = (&self.console.keys, self.gateway.platform.clock().unix_ms());
+        let signed = self.verifier.authenticate(parts, now_ms, async |id| keys.account_key(parts, id).await).await?;
+        Ok((signed.identity, Some(signed.payload)))
+    }
+
+    async fn read_body(&self, incoming: Incoming, len_max: usize) -> ApiResult<Bytes> {
+        match self.gateway.platform.clock().timeout(BODY_TIMEOUT, Limited::new(incoming, len_max).collect()).await {
+            Ok(Ok(body)) => Ok(body.to_bytes()),
+            _ => Err(ApiError::new(400, "IncompleteBody", "the body cannot be read")),
+        }
+    }
+}
+
+fn check_body(body: &[u8], signed: &Payload) -> ApiResult<()> {
+    match signed {
+        Payload::Exact(hash) if hash.eq_ignore_ascii_case(&hex_encode(&sha256(body))) => Ok(()),
+        Payload::Exact(_) => Err(S3Error::from(Code::XAmzContentSHA256Mismatch).into()),
+        Payload::Unsigned | Payload::Chunked { .. } => {
+            Err(ApiError::invalid("the admin API wants x-amz-content-sha256 to be the SHA-256 of the body"))
+        }
+    }
+}

@@ -1,0 +1,59 @@
+//! Hands the console's S3 and IAM requests to the gateway of this process, in the name of the session's key.
+//!
+//! The gateway authorizes, streams, counts and audits them like any other request.
+//!
+//! Invariant: every response is an attachment of an inert type, so a stored page never runs on the console's origin.
+
+use std::rc::Rc;
+
+use admin_api::error::{ApiError, ApiResult};
+use http::request::Parts;
+use http::{HeaderValue, Method, Request};
+use http_body_util::Either;
+use hyper::body::Incoming;
+
+use super::response::{self, AdminResponse};
+use super::session::Sessions;
+use crate::auth::SessionKey;
+use crate::gateway::Gateway;
+use crate::http::watch::Watch;
+use crate::uri;
+
+const PREFIX: &str = "/console/s3";
+
+/// Whether a request is for the gateway.
+pub fn is_request(parts: &Parts) -> bool {
+    parts.uri.path().strip_prefix(PREFIX).is_some_and(|rest| rest.starts_with('/'))
+}
+
+/// Checks the session, and returns the head that the gateway is to see.
+pub async fn admit(sessions: &Sessions, parts: &Parts) -> ApiResult<Parts> {
+    let is_download = parts.method == Method::GET && parts.uri.query().is_none();
+    let session = if is_download { sessions.check_cookie(parts).await? } else { sessions.check(parts).await? };
+    let target = parts.uri.path_and_query().and_then(|target| target.as_str().strip_prefix(PREFIX)?.parse().ok());
+    let mut inner = parts.clone();
+    inner.uri = target.ok_or_else(|| ApiError::invalid("the path is not that of an S3 request"))?;
+    // With `Origin`, a bucket's CORS rules could open the response to another site.
+    for name in ["origin", "cookie", "authorization"] {
+        inner.headers.remove(name);
+    }
+    // The console's own host name must not be taken for a bucket.
+    inner.headers.insert("host", HeaderValue::from_static("console"));
+    inner.extensions.insert(SessionKey(session.credential.identity.access_key));
+    Ok(inner)
+}
+
+/// Runs an admitted request.
+pub async fn send(gateway: &Rc<Gateway>, watch: &Rc<Watch>, request: Request<Incoming>) -> AdminResponse {
+    let path = uri::decode_text_path(request.uri().path()).unwrap_or_default();
+    let disposition = format!("attachment; filename*=UTF-8''{}", uri::encode(path.rsplit('/').next().unwrap_or("")));
+    let mut response = crate::http::server::answer(gateway.clone(), watch.clone(), request).await;
+    let headers = response.headers_mut();
+    response::protect(headers);
+    // The saved file has the stored bytes, not what the browser would decompress.
+    headers.remove("content-encoding");
+    headers.remove("content-disposition");
+    headers.insert("content-type", HeaderValue::from_static("application/octet-stream"));
+    crate::headers::set(headers, "content-disposition", &disposition);
+    response.map(Either::Right)
+}

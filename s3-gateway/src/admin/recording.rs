@@ -1,0 +1,83 @@
+//! What the audit log says about a request to the admin listener.
+
+use std::cell::RefCell;
+use std::num::NonZeroUsize;
+use std::time::Duration;
+
+use admin_api::routes::Route;
+use http::request::Parts;
+use lru::LruCache;
+use platform::clock::Instant;
+use serde_json::Value;
+
+use crate::audit::note::AuditNote;
+
+/// The fields of request bodies that are recorded. The first that is present names the resource.
+const FIELDS: [&str; 22] = [
+    "bucket", "name", "volume", "user", "account", "disk", "disks", "node", "host", "path", "snapshot", "from", "to",
+    "as", "policy", "action", "size", "bytes", "objects", "draining", "lost", "dry_run",
+];
+/// The names of requests that change nothing begin with one of these.
+const READING_VERBS: [&str; 6] = ["Get", "List", "Check", "Verify", "Map", "Read"];
+/// An open console repeats its reads every second. Each is recorded once in this period.
+const POLL_PERIOD: Duration = Duration::from_secs(300);
+const POLLS_MAX: NonZeroUsize = NonZeroUsize::new(1_024).unwrap();
+
+/// Notes the action, and the resource if the path names it.
+pub fn describe_head(note: &AuditNote, parts: &Parts) {
+    let (method, path) = (parts.method.as_str(), parts.uri.path());
+    if let Some((route, parameters)) = Route::find(method, path) {
+        note.action("admin", route.name);
+        note.resource(parameters);
+        note.edit(|record| record.read_only = READING_VERBS.iter().any(|verb| route.name.starts_with(verb)));
+        return;
+    }
+    match (method, path) {
+        ("POST", "/console/session") => note.action("console", "SignIn"),
+        ("GET", "/console/session") => note.action("console", "GetSession"),
+        ("DELETE", "/console/session") => note.action("console", "SignOut"),
+        ("POST", "/console/link") => note.action("console", "ShareLink"),
+        _ => note.resource(path),
+    }
+}
+
+/// Notes the fields of a JSON body.
+pub fn describe_body(note: &AuditNote, body: &[u8]) {
+    let body: Value = serde_json::from_slice(body).unwrap_or_default();
+    for name in FIELDS {
+        for value in body[name].as_array().map_or(std::slice::from_ref(&body[name]), Vec::as_slice) {
+            match value {
+                Value::String(text) if !text.is_empty() => note.detail(name, text),
+                Value::Number(_) | Value::Bool(_) => note.detail(name, &value.to_string()),
+                _ => {}
+            }
+        }
+    }
+}
+
+/// When each read of a console was last recorded, by key, source, action and resource.
+pub struct RecentPolls(RefCell<LruCache<[String; 4], Instant>>);
+
+impl Default for RecentPolls {
+    fn default() -> RecentPolls {
+        RecentPolls(RefCell::new(LruCache::new(POLLS_MAX)))
+    }
+}
+
+impl RecentPolls {
+    /// Whether the same read was recorded recently. If not, it counts as recorded now.
+    pub fn is_repeat(&self, note: &AuditNote, now: Instant) -> bool {
+        let mut poll = None;
+        note.edit(|record| {
+            let fields = [&record.access_key, &record.source, &record.action, &record.resource];
+            poll = record.read_only.then(|| fields.map(String::clone));
+        });
+        let Some(poll) = poll else { return false };
+        let mut recent = self.0.borrow_mut();
+        let is_repeat = recent.get(&poll).is_some_and(|at| now.saturating_since(*at) < POLL_PERIOD);
+        if !is_repeat {
+            recent.put(poll, now);
+        }
+        is_repeat
+    }
+}

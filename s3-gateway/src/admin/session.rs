@@ -1,0 +1,142 @@
+//! Console sessions: a cookie that scripts cannot read, and a token that only the console's origin knows.
+//!
+//! The cookie is sealed with the cluster's key, so a session survives a restart and is valid on every node. Browsers
+//! send cookies to all ports of a host, so the cookie alone permits only downloads, which cannot carry a header.
+//!
+//! Invariant: a session holds no rights. Its access key is looked up for each request.
+
+use std::cell::RefCell;
+use std::num::NonZeroUsize;
+use std::rc::Rc;
+
+use admin_api::error::{ApiError, ApiResult};
+use crypto::hash::{base64_decode, base64_encode, constant_time_eq, hex_encode, hmac_sha256};
+use http::request::Parts;
+use lru::LruCache;
+use serde::{Deserialize, Serialize};
+
+use super::known_keys::KnownKeys;
+use crate::audit::note::AuditNote;
+use crate::errors::Code;
+use crate::gateway::Gateway;
+use crate::identity::sender::Credential;
+
+const TOKEN_HEADER: &str = "x-bixi-token";
+/// Separates cookies from other sealed secrets, whose context is an access key id.
+const SEAL_CONTEXT: &str = "console session";
+const LIFETIME_S: u64 = 12 * 3_600;
+const SIGNED_OUT_MAX: NonZeroUsize = NonZeroUsize::new(16_384).unwrap();
+
+/// Issues and checks sessions.
+pub struct Sessions {
+    gateway: Rc<Gateway>,
+    keys: Rc<KnownKeys>,
+    /// The tokens of sessions that signed out at this process.
+    signed_out: RefCell<LruCache<String, ()>>,
+}
+
+/// A valid session.
+pub struct Session {
+    /// Its key, with the rights that it has now.
+    pub credential: Credential,
+    /// What the page sends in a header.
+    pub token: String,
+}
+
+/// The sealed content of the cookie.
+#[derive(Serialize, Deserialize)]
+struct Ticket {
+    access_key: String,
+    expires_ms: u64,
+    nonce: u64,
+    token: String,
+}
+
+impl Sessions {
+    pub fn new(gateway: Rc<Gateway>, keys: Rc<KnownKeys>) -> Sessions {
+        Sessions { gateway, keys, signed_out: RefCell::new(LruCache::new(SIGNED_OUT_MAX)) }
+    }
+
+    /// Begins a session for an authenticated key. Also returns the `Set-Cookie` header.
+    pub fn begin(&self, parts: &Parts, credential: Credential) -> (Session, String) {
+        let Gateway { platform, config, objects, .. } = &*self.gateway;
+        let (nonce, lifetime_s) = (platform.random().next_u64(), LIFETIME_S.min(config.session_max_s));
+        let ticket = Ticket {
+            access_key: credential.identity.access_key.clone(),
+            expires_ms: platform.clock().unix_ms() + lifetime_s * 1_000,
+            nonce,
+            token: token(&credential, nonce),
+        };
+        let sealed = objects.seal_secret(SEAL_CONTEXT, admin_api::body::to_json(&ticket).as_bytes());
+        (Session { credential, token: ticket.token }, set_cookie(parts, &base64_encode(&sealed), lifetime_s))
+    }
+
+    /// Ends a session. Returns the `Set-Cookie` header that deletes its cookie.
+    pub fn end(&self, parts: &Parts, session: Session) -> String {
+        self.signed_out.borrow_mut().put(session.token, ());
+        set_cookie(parts, "", 0)
+    }
+
+    /// The session of a request that has both the cookie and the token.
+    pub async fn check(&self, parts: &Parts) -> ApiResult<Session> {
+        let session = self.check_cookie(parts).await?;
+        match parts.headers.get(TOKEN_HEADER) {
+            Some(given) if constant_time_eq(given.as_bytes(), session.token.as_bytes()) => Ok(session),
+            _ => Err(ended()),
+        }
+    }
+
+    /// The session of a download.
+    pub async fn check_cookie(&self, parts: &Parts) -> ApiResult<Session> {
+        let ticket = self.valid_ticket(parts).ok_or_else(ended)?;
+        let revoked = || ApiError::new(401, "KeyRevoked", "the session's access key was deleted or disabled");
+        let credential = match self.keys.credential(parts, &ticket.access_key).await {
+            Err(error) if error.code == Code::InvalidAccessKeyId => return Err(revoked()),
+            found => found?,
+        };
+        // A key with the same id and another secret is another key.
+        if token(&credential, ticket.nonce) != ticket.token {
+            return Err(revoked());
+        }
+        AuditNote::of(parts).sender(&credential.identity);
+        Ok(Session { credential, token: ticket.token })
+    }
+
+    fn valid_ticket(&self, parts: &Parts) -> Option<Ticket> {
+        let prefix = format!("{}=", cookie_name(parts));
+        let sealed = header(parts, "cookie").split(';').find_map(|cookie| cookie.trim().strip_prefix(&prefix))?;
+        let text = self.gateway.objects.open_secret(SEAL_CONTEXT, &base64_decode(sealed)?)?;
+        let ticket: Ticket = serde_json::from_str(text.expose()).ok()?;
+        let is_current = self.gateway.platform.clock().unix_ms() < ticket.expires_ms;
+        (is_current && !self.signed_out.borrow().contains(&ticket.token)).then_some(ticket)
+    }
+}
+
+/// Whether a request claims to belong to a session.
+pub fn has_token(parts: &Parts) -> bool {
+    parts.headers.contains_key(TOKEN_HEADER)
+}
+
+fn token(credential: &Credential, nonce: u64) -> String {
+    hex_encode(&hmac_sha256(credential.secret.expose().as_bytes(), &[SEAL_CONTEXT.as_bytes(), &nonce.to_le_bytes()]))
+}
+
+fn set_cookie(parts: &Parts, value: &str, lifetime_s: u64) -> String {
+    // TLS ends at a proxy, so only the browser knows the scheme.
+    let secure = if header(parts, "origin").starts_with("https:") { "; Secure" } else { "" };
+    format!("{}={value}; Path=/; Max-Age={lifetime_s}; HttpOnly; SameSite=Strict{secure}", cookie_name(parts))
+}
+
+/// Includes the port, so that two clusters on one host do not replace each other's cookie.
+fn cookie_name(parts: &Parts) -> String {
+    let port = header(parts, "host").rsplit_once(':').and_then(|(_, port)| port.parse::<u16>().ok());
+    format!("bixi-session-{}", port.unwrap_or(0))
+}
+
+fn header<'a>(parts: &'a Parts, name: &str) -> &'a str {
+    parts.headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or("")
+}
+
+fn ended() -> ApiError {
+    ApiError::new(401, "SessionEnded", "the session has ended; sign in again")
+}

@@ -1,0 +1,15 @@
+//! Collects an audit record for each S3, IAM and admin request.
+//!
+//! ```text
+//! request -> trail::PendingRecord -> handlers fill in note::AuditNote -> trail::Trail -> the process's writer
+//! ```
+//!
+//! Leaves to others: the files and their hash chain (`src/node/audit`).
+//!
+//! Invariants: every admitted request leaves a record, also if it is cancelled; a change is answered only when its
+//! record is durable; no request is admitted while records cannot be written; parameters are copied only from lists
+//! of names that hold no secrets.
+
+pub mod config;
+pub mod note;
+pub mod trail;

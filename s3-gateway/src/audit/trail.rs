@@ -1,0 +1,166 @@
+//! The queue of audit records between requests and the writer of the log.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use admin_api::audit::AuditRecord;
+use http::Request;
+use platform::clock::Clock;
+use tokio::sync::watch::Sender;
+use types::ids::RequestId;
+
+use super::note::AuditNote;
+use crate::dates;
+use crate::errors::{Code, S3Error, S3Result};
+use crate::identity::context::Peer;
+
+/// With this many records queued, reads wait for the writer too.
+const BACKLOG_MAX: usize = 4_096;
+
+/// The records of one process that are not durable yet. All threads may share it.
+#[derive(Default)]
+pub struct Trail {
+    is_enabled: AtomicBool,
+    is_failing: AtomicBool,
+    queue: Mutex<Vec<AuditRecord>>,
+    /// Records queued since the process started.
+    queued: Sender<u64>,
+    /// How many of them are durable.
+    durable: Sender<u64>,
+}
+
+/// The record of a request in flight. It is queued when it is dropped.
+pub struct PendingRecord<'a> {
+    trail: &'a Trail,
+    note: AuditNote,
+}
+
+impl Trail {
+    /// Starts collecting. The caller must take the records with [`Trail::next_batch`].
+    pub fn enable(&self) {
+        self.is_enabled.store(true, Ordering::Relaxed);
+    }
+
+    /// Starts the record of a request and attaches its note; `None` if no log is kept.
+    ///
+    /// # Errors
+    /// The log cannot be written, so the request must not run.
+    pub fn begin<B>(
+        &self,
+        request: &mut Request<B>,
+        id: RequestId,
+        clock: &Clock,
+    ) -> S3Result<Option<PendingRecord<'_>>> {
+        if !self.is_enabled.load(Ordering::Relaxed) {
+            return Ok(None);
+        }
+        if self.is_failing.load(Ordering::Relaxed) {
+            let why = "The audit log cannot be written, so requests are refused. The server's log says why.";
+            return Err(S3Error::new(Code::ServiceUnavailable, why));
+        }
+        let address = request.extensions().get::<Peer>().and_then(|peer| peer.address);
+        let note = AuditNote::new(AuditRecord {
+            time: dates::iso8601(clock.unix_ms()),
+            source: address.map(|address| address.to_string()).unwrap_or_default(),
+            action: format!("http:{:.16}", request.method().as_str()),
+            read_only: request.method().is_safe(),
+            request_id: id.to_string(),
+            ..AuditRecord::default()
+        });
+        request.extensions_mut().insert(note.clone());
+        Ok(Some(PendingRecord { trail: self, note }))
+    }
+
+    /// Queues a record.
+    pub fn push(&self, record: AuditRecord) {
+        if self.is_enabled.load(Ordering::Relaxed) {
+            self.queued.send_modify(|count| {
+                self.queue().push(record);
+                *count += 1;
+            });
+        }
+    }
+
+    /// Waits until the records queued so far are durable.
+    pub async fn flushed(&self) {
+        let queued = *self.queued.borrow();
+        let _ = self.durable.subscribe().wait_for(|durable| *durable >= queued).await;
+    }
+
+    /// Waits for records and takes them all.
+    pub async fn next_batch(&self) -> Vec<AuditRecord> {
+        let _ = self.queued.subscribe().wait_for(|_| !self.queue().is_empty()).await;
+        std::mem::take(&mut self.queue())
+    }
+
+    /// The writer has made a batch of `count` records durable.
+    pub fn written(&self, count: usize) {
+        self.is_failing.store(false, Ordering::Relaxed);
+        self.durable.send_modify(|durable| *durable += count as u64);
+    }
+
+    /// The writer has failed and will try the same batch again.
+    pub fn failed(&self) {
+        self.is_failing.store(true, Ordering::Relaxed);
+    }
+
+    fn queue(&self) -> MutexGuard<'_, Vec<AuditRecord>> {
+        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl PendingRecord<'_> {
+    /// Queues the record with the response's status. For a change, waits until it is durable.
+    pub async fn finish(self, status: u16) {
+        let (trail, mut is_change) = (self.trail, false);
+        self.note.edit(|record| (record.status, is_change) = (status, !record.read_only));
+        drop(self);
+        let is_behind = trail.queue().len() > BACKLOG_MAX;
+        if is_change || is_behind {
+            trail.flushed().await;
+        }
+    }
+
+    /// Leaves no record.
+    pub fn discard(mut self) {
+        self.note = AuditNote::default();
+    }
+}
+
+impl Drop for PendingRecord<'_> {
+    fn drop(&mut self) {
+        self.note.edit(|record| {
+            if record.status == 0 {
+                record.error = "Interrupted".to_owned();
+            }
+            self.trail.push(std::mem::take(record));
+        });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+
+    use futures_util::FutureExt;
+    use platform::sim::{SimOptions, Simulation};
+
+    use super::{Request, RequestId, Trail};
+
+    #[test]
+    fn a_change_waits_for_its_record_and_a_failing_log_admits_nothing() {
+        let simulation = Simulation::new(1, SimOptions::default());
+        let (platform, trail) = (simulation.platform(), Trail::default());
+        trail.enable();
+        let begin = || trail.begin(&mut Request::put("/").body(()).unwrap(), RequestId(1), platform.clock());
+        drop(begin());
+        let mut answered = pin!(begin().unwrap().unwrap().finish(200));
+        assert!(answered.as_mut().now_or_never().is_none());
+        let batch = trail.next_batch().now_or_never().unwrap();
+        assert_eq!((batch[0].error.as_str(), batch[1].status), ("Interrupted", 200));
+        trail.failed();
+        assert!(begin().is_err() && answered.as_mut().now_or_never().is_none());
+        trail.written(batch.len());
+        assert!(answered.now_or_never().is_some() && begin().is_ok());
+    }
+}
