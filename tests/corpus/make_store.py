@@ -14,6 +14,7 @@ import tempfile
 sys.path.insert(0, str(pathlib.Path(__file__).parent.parent))
 
 import harness  # noqa: E402
+import identities  # noqa: E402
 import nfs  # noqa: E402
 from nbd import Nbd  # noqa: E402
 
@@ -205,6 +206,40 @@ def check_tree(running):
     assert check["done"] and check["problems"] == []
 
 
+# Since this level buckets have settings and versions, and there are IAM users.
+SETTINGS = 11
+RULE = {"ID": "logs", "Status": "Enabled", "Filter": {"Prefix": "logs/"}, "Expiration": {"Days": 30}}
+READ = identities.statement("s3:GetObject", "arn:aws:s3:::vault/*")
+
+
+def fill_settings(running):
+    root = identities.Principal(running.access)
+    s3, at = root.s3, {"Bucket": "vault", "Key": "report"}
+    s3.create_bucket(Bucket="vault", ObjectLockEnabledForBucket=True)
+    s3.put_bucket_lifecycle_configuration(Bucket="vault", LifecycleConfiguration={"Rules": [RULE]})
+    s3.put_object(**at, Body=pattern("first", 70_000), ObjectLockLegalHoldStatus="ON", Tagging="year=2026")
+    s3.put_object(**at, Body=pattern("second", 70_000), ServerSideEncryption="AES256")
+    s3.copy_object(Bucket="vault", Key="copy", CopySource=at, ServerSideEncryption="aws:kms")
+    s3.delete_object(**at)
+    reader = root.new_user(READ).access
+    s3.put_object(Bucket="vault", Key="reader", Body=f"{reader.access_key} {reader.secret_key}")
+
+
+def check_settings(running):
+    s3, at = running.client(), {"Bucket": "vault", "Key": "report"}
+    listed = s3.list_object_versions(Bucket="vault", Prefix="report")
+    second, first = (row["VersionId"] for row in listed["Versions"])
+    assert [marker["IsLatest"] for marker in listed["DeleteMarkers"]] == [True]
+    for seed, version in (("first", first), ("second", second)):
+        assert s3.get_object(**at, VersionId=version)["Body"].read() == pattern(seed, 70_000)
+    assert s3.get_object_tagging(**at, VersionId=first)["TagSet"] == [{"Key": "year", "Value": "2026"}]
+    assert s3.get_object_legal_hold(**at, VersionId=first)["LegalHold"] == {"Status": "ON"}
+    assert s3.get_bucket_lifecycle_configuration(Bucket="vault")["Rules"] == [RULE]
+    key = s3.get_object(Bucket="vault", Key="reader")["Body"].read().decode().split()
+    reader = harness.boto3_client(harness.Access(running.endpoint, *key))
+    assert reader.get_object(Bucket="vault", Key="copy")["Body"].read() == pattern("second", 70_000)
+
+
 if __name__ == "__main__":
     with tempfile.TemporaryDirectory() as name:
         root = pathlib.Path(name)
@@ -215,6 +250,7 @@ if __name__ == "__main__":
         fill_later(running)
         fill_trashed(running)
         fill_tree(running)
+        fill_settings(running)
         # Killed, not stopped: the store must be opened by recovery.
         running.kill()
         subprocess.run(["tar", "-C", root, "-czSf", pathlib.Path(sys.argv[1]).absolute(), "d1", "d2", "d3"], check=True)
