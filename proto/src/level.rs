@@ -21,7 +21,7 @@
 /// The first level there was.
 pub const FIRST: u64 = 1;
 /// The level of this version.
-pub const CURRENT: u64 = 11;
+pub const CURRENT: u64 = 12;
 /// From this level on chunks are transcoded, redundancy can be changed and buckets go to the trash.
 pub const TRANSCODE: u64 = 2;
 /// From this level on there are volumes.
@@ -56,3 +56,5 @@ pub const PAGES: u64 = 9;
 pub const TREES: u64 = 10;
 /// From this level on buckets have settings, versions and usage, objects have tags, locks and keys, and there are accounts.
 pub const S3_SETTINGS: u64 = 11;
+/// From this level on an open chunk that has lost too many shards is sealed empty if nothing refers to it.
+pub const EMPTY_SEALS: u64 = 12;

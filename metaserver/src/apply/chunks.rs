@@ -148,7 +148,7 @@ pub(super) fn raise_epoch(txn: &mut Txn<'_>, body: &RaiseEpoch) -> Applied {
     Ok(Outcome { number: row.epoch, chunks: vec![ChunkEntry { chunk: body.chunk, row }], ..Outcome::default() })
 }
 
-pub(super) fn seal(txn: &mut Txn<'_>, body: &SealChunk) -> Applied {
+pub(super) fn seal(txn: &mut Txn<'_>, env: &Env, body: &SealChunk) -> Applied {
     let chunk = ChunkId(body.chunk);
     let mut row = chunk_row(txn, body.chunk)?;
     if row.state() != ChunkState::Open {
@@ -167,7 +167,11 @@ pub(super) fn seal(txn: &mut Txn<'_>, body: &SealChunk) -> Applied {
         if good { kept.push(shard) } else { dropped.push(shard) }
     }
     if kept.len() < policy.needed() {
-        return refuse(refusal::CHUNK, "fewer shards than a read needs");
+        // Nothing can be read from it. That is harmless only if nothing refers to it; later commits are beyond its end.
+        if env.level < level::EMPTY_SEALS || body.len > 0 || row.live_bytes > 0 {
+            return refuse(refusal::CHUNK, "fewer shards than a read needs");
+        }
+        row.committed_len = 0;
     }
     let logical = body.len.saturating_mul(policy.needed() as u64);
     if logical < row.committed_len {

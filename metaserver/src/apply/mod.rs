@@ -170,7 +170,7 @@ fn dispatch(txn: &mut Txn<'_>, env: &Env, cluster: ClusterRow, body: &Body) -> A
         Body::LoseDisk(body) => disks::lose_disk(txn, env, body.disk),
         Body::GrantChunks(body) => chunks::grant(txn, env, body),
         Body::RaiseEpoch(body) => chunks::raise_epoch(txn, body),
-        Body::SealChunk(body) => chunks::seal(txn, body),
+        Body::SealChunk(body) => chunks::seal(txn, env, body),
         Body::StartMove(body) => chunks::start_move(txn, body),
         Body::FinishMove(body) => chunks::finish_move(txn, body),
         Body::Deleted(body) => chunks::deleted(txn, body),

@@ -12,6 +12,7 @@ use bytes::Bytes;
 use platform::clock::Instant;
 use platform::injected::InjectedBug;
 use proto::chunk::{Fence, Seal, ShardName, ShardState};
+use proto::level;
 use proto::meta::{Body, ChunkEntry, Outcome, RaiseEpoch, SealChunk, refusal};
 use proto::rows::{ChunkRow, ChunkState, DiskRow, DiskState, ShardRow};
 use proto::service::{Answer, Request, class, code};
@@ -147,7 +148,12 @@ impl Sealer {
             let Some(policy) = row.redundancy.policy() else {
                 return Err(MetaServerError::new(class::GIVE_UP, code::OTHER, "chunk without a policy"));
             };
-            let decided = decide(policy, &answers, unanswered);
+            // Such a chunk may have been granted on a zone that was already down. Waiting would not bring it back.
+            let is_lost_and_unused = answers.len() + unanswered < policy.needed()
+                && row.live_bytes == 0
+                && self.context.level() >= level::EMPTY_SEALS;
+            let decided = decide(policy, &answers, unanswered)
+                .or_else(|| is_lost_and_unused.then(|| Decision { len: 0, keep: Vec::new() }));
             let kept = decided.as_ref().map_or(0, |decision| decision.keep.len());
             tracing::debug!(chunk = %ChunkId(chunk), ?row.shards, ?answers, unanswered, ?decided, "asked to seal");
             if unanswered > 0 && kept <= policy.needed() && self.is_too_soon(chunk) {

@@ -1,8 +1,8 @@
 //! Disks that fall silent: which of them are declared lost.
 
 use proto::members::RemoveDisk;
-use proto::meta::{Body, GrantChunks, PlannedChunk};
-use proto::rows::{DiskState, RedundancyRow};
+use proto::meta::{Body, CreateBucket, GrantChunks, LoseDisk, NewBody, PlannedChunk, PutObject};
+use proto::rows::{DiskState, ExtentRow, RedundancyRow};
 use proto::service::code;
 use types::redundancy::Redundancy;
 
@@ -115,5 +115,36 @@ fn disk_that_answers_is_kept_while_a_commit_may_name_what_only_it_has() {
         world.server.parts.sealer.seal_chunk(open.chunk, true).await.expect("release");
         assert_eq!(world.asked(8, remove()).await, Ok(0));
         assert!(!world.is_in(3));
+    });
+}
+
+#[test]
+fn open_chunk_on_lost_disks_is_sealed_empty_unless_an_object_names_it() {
+    story(|world| async move {
+        world.silent_disk(3).await;
+        let grant = GrantChunks {
+            session: 1,
+            redundancy: Redundancy::Copies(1).into(),
+            cell_size: 4096,
+            capacity: 1 << 20,
+            chunks: vec![PlannedChunk { disks: vec![3] }; 2],
+            ..GrantChunks::default()
+        };
+        let granted = world.command(4, Body::GrantChunks(grant)).await.chunks;
+        let (unused, named) = (granted[0].chunk, granted[1].chunk);
+        let create = CreateBucket { name: "other".into(), owner: "u".into(), ..CreateBucket::default() };
+        let bucket = world.command(5, Body::CreateBucket(create)).await.number;
+        let body = NewBody {
+            size: 9,
+            extents: vec![ExtentRow { logical: 0, chunk: named, offset: 0, len: 9 }],
+            ..NewBody::default()
+        };
+        world.command(6, Body::PutObject(PutObject { bucket, key: "k".into(), body, ..PutObject::default() })).await;
+        let sealer = &world.server.parts.sealer;
+        assert!(sealer.seal_chunk(unused, true).await.is_err(), "the disk may come back");
+        world.command(7, Body::LoseDisk(LoseDisk { disk: 3 })).await;
+        sealer.seal_chunk(unused, true).await.expect("seal");
+        assert_eq!(world.server.context().chunk(unused).expect("state"), None);
+        assert!(sealer.seal_chunk(named, true).await.is_err(), "lost data must not look empty");
     });
 }
