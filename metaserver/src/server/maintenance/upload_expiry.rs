@@ -52,10 +52,12 @@ impl Periodic for UploadExpiry {
         if cluster.feature_level < level::UPLOADS_EXPIRE || cluster.raised_ms > before_ms {
             return Ok(());
         }
+        // The cluster clock must agree, or a wall clock that jumps would remove uploads that have just begun.
+        let before_clock_ms = context.cluster_clock_ms().await?.saturating_sub(life_ms);
         let mut from = Some(vec![keys::table::UPLOAD]);
         while let Some(start) = from {
             let old;
-            (old, from) = old_uploads(context, &start, before_ms)?;
+            (old, from) = old_uploads(context, &start, before_ms, before_clock_ms)?;
             for (partition, body) in old {
                 let (bucket, key) = (body.bucket, body.key.clone());
                 let body = Some(Body::ExpireUpload(body));
@@ -77,6 +79,7 @@ pub(crate) fn old_uploads(
     context: &Context,
     from: &[u8],
     before_ms: u64,
+    before_clock_ms: u64,
 ) -> Result<(Vec<OldUpload>, Option<Vec<u8>>), StoreFault> {
     let (txn, mut old, mut rows) = (Txn::new(context.replica.store()), Vec::new(), 0);
     for (key, value) in txn.scan_prefix_from(&[keys::table::UPLOAD], from, ROWS_MAX + 1)? {
@@ -88,7 +91,7 @@ pub(crate) fn old_uploads(
             continue;
         };
         let row = UploadRow::from_bytes(&value)?;
-        if row.created_ms >= before_ms || !bucket_exists(&txn, bucket)? {
+        if row.created_ms >= before_ms || row.clock_ms > before_clock_ms || !bucket_exists(&txn, bucket)? {
             continue;
         }
         let parts = txn.scan_prefix(&keys::parts(partition, upload), usize::MAX)?;

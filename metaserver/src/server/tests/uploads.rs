@@ -84,7 +84,7 @@ fn many_uploads_are_counted_up_to_a_bound_and_all_of_them_go() {
         let (mut from, mut old) = (Some(Vec::new()), Vec::new());
         while let Some(start) = from {
             let page;
-            (page, from) = old_uploads(world.server.context(), &start, 2).expect("store is sound");
+            (page, from) = old_uploads(world.server.context(), &start, 2, 2).expect("store is sound");
             assert!(page.len() <= 5_000, "{}", page.len());
             old.extend(page.into_iter().map(|(_, expire)| expire.upload));
         }
