@@ -106,6 +106,10 @@ mistakes! {
     VolumeReadUnconfirmed = "volume-read-unconfirmed",
     /// A checkpoint of a volume takes every record up to now for one that is in its index.
     VolumeTrimmedEarly = "volume-trimmed-early",
+    /// Locks and lifecycle rules end by the leader's wall clock.
+    PeriodsByWallClock = "periods-by-wall-clock",
+    /// A version is removed without a look at its lock.
+    LockNotChecked = "lock-not-checked",
 }
 
 /// The mistakes that are switched on.

@@ -18,6 +18,8 @@ pub enum Checker {
     Volumes,
     /// Mounts and snapshots of a tree show what a plain tree does (`files`).
     Files,
+    /// A version stays until a delete or a lifecycle rule may remove it, and while it is locked (`versions`).
+    Versions,
     /// Every error is one that an injected fault can explain.
     Answers,
     /// No term has two leaders.
@@ -50,12 +52,13 @@ pub enum Checker {
 
 impl Checker {
     /// All of them.
-    pub const ALL: [Checker; 19] = [
+    pub const ALL: [Checker; 20] = [
         Checker::Histories,
         Checker::Bytes,
         Checker::Appends,
         Checker::Volumes,
         Checker::Files,
+        Checker::Versions,
         Checker::Answers,
         Checker::Leaders,
         Checker::Replicas,

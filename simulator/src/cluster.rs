@@ -26,6 +26,7 @@ use crate::files::history::Files;
 use crate::history::History;
 use crate::previous::{Previous, REVISION};
 use crate::shape::{CHUNKS, METAS, Node, Shape};
+use crate::versions::history::VersionHistory;
 use crate::volumes::history::Volumes;
 
 /// The cluster's id.
@@ -120,6 +121,8 @@ pub struct Cluster {
     pub volumes: Volumes,
     /// The expected state of the tree bucket.
     pub files: Files,
+    /// The acknowledged versions of the locked bucket.
+    pub versions: RefCell<VersionHistory>,
     /// Nodes that run the previous version.
     older: RefCell<BTreeSet<Node>>,
     /// The previous version's real code, if it is linked in.
@@ -160,6 +163,7 @@ impl Cluster {
             moves: SeenPlacements::default(),
             volumes: Volumes::default(),
             files: Files::default(),
+            versions: RefCell::default(),
             states: (0..METAS).map(|_| MemoryStore::default()).collect(),
             started: RefCell::default(),
             excused: RefCell::default(),

@@ -397,7 +397,8 @@ impl Faults {
     fn clock_jump(self: &Rc<Faults>) {
         let nodes = self.cluster.nodes();
         let name = self.cluster.draw.pick(&nodes).name();
-        let offset_ms = self.cluster.draw.between(0, 7_200_000) as i64 - 3_600_000;
+        let max_ms = self.cluster.shape.clock_jump_max.as_millis() as u64;
+        let offset_ms = self.cluster.draw.between(0, 2 * max_ms) as i64 - max_ms as i64;
         self.cluster.fault("clock jumps", &format!("wall clock of {name} off by {offset_ms}ms"));
         self.simulation().set_wall_clock_offset_ms(&name, offset_ms);
     }

@@ -38,5 +38,6 @@ pub mod shape;
 pub mod situations;
 pub mod trash;
 pub mod uncover;
+pub mod versions;
 pub mod volumes;
 pub mod workload;

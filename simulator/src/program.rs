@@ -52,6 +52,9 @@ struct Args {
     /// Let every client mount a tree bucket, and run less of the other workloads.
     #[arg(long)]
     files: bool,
+    /// Let every client write, lock and delete versions under lifecycle rules while wall clocks jump.
+    #[arg(long)]
+    versions: bool,
     /// Run seeds of a model instead: `index`, a volume's index against a map; `tree`, a tree bucket against a
     /// plain tree; `versions`, flat buckets against plain lists of versions.
     #[arg(long, value_parser = ["index", "tree", "versions"])]
@@ -87,7 +90,14 @@ fn injected(text: &str) -> Result<InjectedBug, String> {
 impl Args {
     fn options(&self, trace_events: usize) -> Options {
         let profile = self.profile.or(self.injected.first().copied());
-        Options { injected: self.injected.clone(), profile, trace_events, volumes: self.volumes, files: self.files }
+        Options {
+            injected: self.injected.clone(),
+            profile,
+            trace_events,
+            volumes: self.volumes,
+            files: self.files,
+            versions: self.versions,
+        }
     }
 }
 
@@ -268,7 +278,8 @@ fn many(args: &Args) -> i32 {
 }
 
 fn print_failure(report: &Report, args: &Args) {
-    let more = [if args.volumes { " VOLUMES=1" } else { "" }, if args.files { " FILES=1" } else { "" }].concat();
+    let workloads = [(args.volumes, " VOLUMES=1"), (args.files, " FILES=1"), (args.versions, " VERSIONS=1")];
+    let more: String = workloads.into_iter().filter_map(|(is_on, variable)| is_on.then_some(variable)).collect();
     let target = if REVISION.get().is_some() { "sim-mixed" } else { "sim" };
     println!("seed {} failed; replay it with: make {target} SEEDS=1 SEED={}{more}", report.seed, report.seed);
     if !args.injected.is_empty() {
@@ -326,6 +337,7 @@ fn finish(sum: &Sum, took: Duration, args: &Args) -> i32 {
         || !args.injected.is_empty()
         || args.volumes
         || args.files
+        || args.versions
         || REVISION.get().is_some();
     i32::from(!sum.failed.is_empty() || !enough)
 }

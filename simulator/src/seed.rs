@@ -18,7 +18,7 @@ use crate::moves;
 use crate::nodes::client::{heartbeat, layers};
 use crate::shape::{CHUNKS, METAS, Node, Shape};
 use crate::workload::bucket_name;
-use crate::{files, settle, situations, volumes};
+use crate::{files, settle, situations, versions, volumes};
 
 /// Virtual time after which a seed is given up.
 const LIMIT: Duration = Duration::from_secs(900);
@@ -72,6 +72,8 @@ pub struct Options {
     pub volumes: bool,
     /// Run the file workload, and less of the others.
     pub files: bool,
+    /// Run the workload of versions, locks and lifecycle rules, and less of the others.
+    pub versions: bool,
 }
 
 impl Options {
@@ -86,9 +88,12 @@ pub fn run(seed: u64, options: &Options) -> Report {
     let mut shape = Shape::draw_with(seed, &options.injected, options.profile, options.trace_events, options.volumes);
     if options.files {
         shape.have_files();
-        if !options.volumes {
-            (shape.work.volumes, shape.rates.owner) = (None, None);
-        }
+    }
+    if options.versions {
+        shape.have_versions();
+    }
+    if (options.files || options.versions) && !options.volumes {
+        (shape.work.volumes, shape.rates.owner) = (None, None);
     }
     tracing::info!("{shape:#?}");
     // This is the owning handle: dropping it ends everything in the simulation.
@@ -136,7 +141,10 @@ fn reached(cluster: &Cluster) -> BTreeMap<&'static str, u64> {
     for (name, count) in found {
         match counts.get_mut(name) {
             Some(known) => *known += count,
-            None if situations::RARE.contains(&name) || situations::FILES.contains(&name) => {
+            None if [situations::RARE, situations::FILES, situations::VERSIONS]
+                .iter()
+                .any(|list| list.contains(&name)) =>
+            {
                 _ = counts.insert(name, count)
             }
             None => cluster.violated(Checker::Situations, format!("{name:?} is not in the list of situations")),
@@ -160,6 +168,11 @@ async fn story(cluster: Rc<Cluster>) {
     {
         return cluster.violated(Checker::Service, format!("the tree cannot be made: {error}"));
     }
+    if cluster.shape.work.versions
+        && let Err(error) = versions::driver::create(&layers).await
+    {
+        return cluster.violated(Checker::Service, format!("the locked bucket cannot be made: {error}"));
+    }
     for client in 0..cluster.shape.work.clients {
         cluster.boot(Node::Client(client));
     }
@@ -177,8 +190,8 @@ async fn story(cluster: Rc<Cluster>) {
     tracing::info!("LIVENESS: the faults stop");
     cluster.log_event("the faults stop");
     clock.sleep(CALM).await;
-    // Mounts would only work on without faults while the scrub is waited for.
-    cluster.stopping.set(cluster.shape.work.files);
+    // These workloads would only go on without faults while the scrub is waited for.
+    cluster.stopping.set(cluster.shape.work.files || cluster.shape.work.versions);
     if faults.rot().await {
         // Two scrub cycles, because data may have rotted just after it was scrubbed.
         clock.sleep(cluster.shape.scrub * 2 + CALM).await;

@@ -24,6 +24,7 @@ use crate::history::Ask;
 use crate::inspect;
 use crate::layers::Layers;
 use crate::shape::METAS;
+use crate::versions;
 use crate::volumes;
 use crate::workload::{Actor, bucket_name};
 
@@ -74,6 +75,11 @@ pub async fn run(cluster: Rc<Cluster>, layers: &Layers) {
         && let Err(errno) = files::driver::finish(&cluster, layers).await
     {
         cluster.violated(Checker::Files, format!("the tree fails without faults: {errno}"));
+    }
+    if cluster.shape.work.versions
+        && let Err(error) = versions::driver::finish(&cluster, layers).await
+    {
+        cluster.violated(Checker::Versions, format!("the locked bucket fails without faults: {error}"));
     }
     all_vote(&cluster, &clock).await;
     agree(&cluster, &clock).await;

@@ -133,6 +133,8 @@ pub struct Work {
     pub volumes: Option<VolumeWork>,
     /// Whether every client mounts a tree bucket.
     pub files: bool,
+    /// Every client works in a bucket with versions, locks and lifecycle rules.
+    pub versions: bool,
     /// Mean pause between two operations of a worker.
     pub think: Duration,
     /// Keys that are written again and again.
@@ -192,6 +194,8 @@ pub struct Shape {
     pub damages: Vec<Damage>,
     /// Time in which a chunkserver reads everything that it holds.
     pub scrub: Duration,
+    /// How far a wall clock jumps, at most.
+    pub clock_jump_max: Duration,
     /// The machine: latencies and random faults of network and disks.
     pub machine: SimOptions,
 }
@@ -239,6 +243,7 @@ fn work(draw: &Draw) -> Work {
         trash: None,
         volumes: None,
         files: false,
+        versions: false,
         think,
         registers: draw.between(1, 6) as u32,
         mix: [tilt(3.0), tilt(2.0), tilt(4.0) + 0.1, tilt(1.0), tilt(0.6), tilt(2.0) + 0.3, tilt(2.0), tilt(0.5)],
@@ -341,6 +346,7 @@ impl Shape {
             older: Vec::new(),
             damages: DAMAGES.to_vec(),
             scrub: Duration::from_secs(meta.between(8, 30)),
+            clock_jump_max: Duration::from_secs(3600),
             machine: machine(&draw, injected, trace_events),
         };
         // Most seeds move an eighth of the bytes, in as many operations and chunks.
@@ -441,6 +447,15 @@ impl Shape {
         self.times.session_silent = draw.millis(4000, 8000);
         self.rates.crash_client = rate(&draw, 0.7, 4, 15);
         self.rates.split_owner = rate(&draw, 0.7, 6, 20);
+        self.reduce_other_work();
+    }
+
+    /// Adds the locked bucket, with short lifecycle days and wall clocks that jump by up to a year.
+    pub fn have_versions(&mut self) {
+        self.work.versions = true;
+        self.times.lifecycle_day = crate::versions::history::DAY;
+        self.rates.clock_jump = rate(&Draw::new(self.seed ^ 0x7665_7273), 0.8, 1, 4);
+        self.clock_jump_max = Duration::from_secs(365 * 86_400);
         self.reduce_other_work();
     }
 

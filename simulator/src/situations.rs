@@ -123,3 +123,13 @@ pub const FILES: &[&str] = &[
     "lock is refused",
     "lock ends with its session",
 ];
+
+/// Reached only by seeds with versions.
+pub const VERSIONS: &[&str] = &[
+    "lock refuses a delete",
+    "version is deleted",
+    "version has expired",
+    "version has changed its class",
+    "version is copied by reference",
+    "retention is extended",
+];

@@ -190,6 +190,11 @@ pub fn uncover(shape: &mut Shape, bug: InjectedBug) {
                 (work.hold, work.think) = (Duration::from_secs(12), Duration::from_millis(30));
             });
         }
+        InjectedBug::PeriodsByWallClock | InjectedBug::LockNotChecked => {
+            shape.have_versions();
+            shape.work.volumes = None;
+            shape.rates = Rates { clock_jump: often(1), ..Rates::default() };
+        }
         _ => {}
     }
 }

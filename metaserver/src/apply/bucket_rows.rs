@@ -3,6 +3,7 @@
 //! Invariants: [`BucketRows::destroy`] alone gives up a version's bytes, and it asks the lock. Usage changes in the same
 //! batch as the rows, and quotas are judged on the net change of a command.
 
+use platform::injected::InjectedBug;
 use proto::bucket::{Usage, UsageRow};
 use proto::meta::refusal;
 use proto::rows::{BucketKind, BucketRow, ObjectRow, PartRow};
@@ -82,7 +83,8 @@ impl BucketRows<'_, '_> {
 
     /// Removes a version for good, unless it is locked. Returns how many extents were released.
     pub fn destroy(&mut self, version: &StoredVersion, bypass_governance: bool) -> Result<usize, Stop> {
-        if version.row.meta.lock.is_some_and(|lock| lock.protects(self.env.clock_ms, bypass_governance)) {
+        let lock = version.row.meta.lock.filter(|_| !self.txn.injected(InjectedBug::LockNotChecked));
+        if lock.is_some_and(|lock| lock.protects(self.env.clock_ms, bypass_governance)) {
             return refuse(refusal::LOCKED, "the version is locked");
         }
         self.take_out(version);

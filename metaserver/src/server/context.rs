@@ -8,6 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use platform::Platform;
 use platform::clock::Instant;
+use platform::injected::InjectedBug;
 use proto::keys;
 use proto::meta::{Body, Command, Outcome};
 use proto::plans::{MetaState, MetaStateRequest};
@@ -85,6 +86,9 @@ impl Context {
         }
         if !self.replica.has_read() {
             return Err(ReplicaError::NotLeader(self.replica.leader()).into());
+        }
+        if self.platform.injected(InjectedBug::PeriodsByWallClock) {
+            return Ok(self.platform.clock().unix_ms());
         }
         let (term, now) = (self.replica.term(), self.platform.clock().now());
         let mut clock = self.cluster_clock.borrow_mut();

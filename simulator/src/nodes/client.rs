@@ -20,7 +20,7 @@ use crate::layers::Layers;
 use crate::shape::Node;
 use crate::trash::Trasher;
 use crate::volumes::VolumeActor;
-use crate::{files, workload};
+use crate::{files, versions, workload};
 
 /// Builds the layers on `platform`.
 pub fn layers(cluster: &Cluster, platform: &Platform, name: &str, row: &ClusterRow, cache_bytes: usize) -> Layers {
@@ -88,6 +88,10 @@ pub async fn run(cluster: Rc<Cluster>, platform: Platform, index: usize) {
     }
     if cluster.shape.work.files {
         platform.tasks().spawn(files::actor::run(cluster.clone(), layers.clone())).detach();
+    }
+    if cluster.shape.work.versions {
+        layers.objects.run_transitions();
+        platform.tasks().spawn(versions::actor::run(cluster.clone(), layers.clone())).detach();
     }
     cluster.serves_objects(index, layers.objects.clone());
     for worker in 0..cluster.shape.work.workers {

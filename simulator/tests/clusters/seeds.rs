@@ -56,10 +56,15 @@ fn seeds_that_found_bugs_pass() {
     for line in OLD_SEEDS.lines() {
         let mut words = line.split_whitespace();
         let Some(seed) = words.next().and_then(|word| word.parse().ok()) else { continue };
-        let flag = words.next();
+        let has = |flag| words.clone().any(|word| word == flag);
         passes(
             seed,
-            &Options { volumes: flag == Some("--volumes"), files: flag == Some("--files"), ..Options::default() },
+            &Options {
+                volumes: has("--volumes"),
+                files: has("--files"),
+                versions: has("--versions"),
+                ..Options::default()
+            },
         );
     }
 }
@@ -80,4 +85,21 @@ fn injected_bug_is_found_ack_before_flush() {
 #[test]
 fn injected_bug_is_found_seal_without_fence() {
     is_found(InjectedBug::SealWithoutFence, 20);
+}
+
+#[test]
+fn injected_bug_is_found_periods_by_wall_clock() {
+    is_found(InjectedBug::PeriodsByWallClock, 10);
+}
+
+#[test]
+fn injected_bug_is_found_lock_not_checked() {
+    is_found(InjectedBug::LockNotChecked, 5);
+}
+
+#[test]
+fn locked_versions_stay_in_three_seeds() {
+    for seed in 0..3 {
+        assert!(passes(seed, &Options { versions: true, ..Options::default() }).reached["lock refuses a delete"] > 0);
+    }
 }
