@@ -12,6 +12,7 @@ pub mod encryption;
 pub mod error;
 pub mod event;
 pub mod frame;
+pub mod glance;
 pub mod identity;
 pub mod journal;
 pub mod keys;

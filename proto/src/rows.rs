@@ -408,40 +408,6 @@ pub struct ObjectRow {
     pub replaced_clock_ms: u64,
 }
 
-/// The part of an [`ObjectRow`] that a listing returns; the rest is skipped, not decoded.
-#[derive(Clone, PartialEq, Eq, Message)]
-pub struct ObjectGlance {
-    /// Bytes.
-    #[prost(uint64, tag = "1")]
-    pub size: u64,
-    /// Milliseconds since 1970.
-    #[prost(uint64, tag = "2")]
-    pub modified_ms: u64,
-    /// Headers and checksums.
-    #[prost(message, required, tag = "4")]
-    pub meta: MetaGlance,
-}
-
-/// The part of a [`MetaRow`] that a listing returns.
-#[derive(Clone, PartialEq, Eq, Message)]
-pub struct MetaGlance {
-    /// Without quotes.
-    #[prost(string, tag = "1")]
-    pub etag: String,
-    /// Checksum kind and base64 value.
-    #[prost(message, repeated, tag = "4")]
-    pub checksums: Vec<Pair>,
-    /// FULL_OBJECT or COMPOSITE.
-    #[prost(string, tag = "5")]
-    pub checksum_type: String,
-    /// Empty = STANDARD.
-    #[prost(string, tag = "6")]
-    pub storage_class: String,
-    /// User.
-    #[prost(string, tag = "7")]
-    pub owner: String,
-}
-
 /// An unfinished multipart upload.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct UploadRow {

@@ -53,7 +53,6 @@ pub mod prost_free {
         proto::rows::CounterRow,
         proto::rows::DeleteRow,
         proto::rows::DiskRow,
-        proto::rows::ObjectGlance,
         proto::rows::ObjectRow,
         proto::rows::OutcomeRow,
         proto::rows::PartRow,

@@ -6,6 +6,7 @@
 //! server of ours.
 
 use std::fmt::Write;
+use std::ops::Range;
 
 use crate::dates;
 
@@ -15,10 +16,13 @@ pub const DECLARATION: &str = "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n";
 /// The namespace of S3's documents.
 pub const NAMESPACE: &str = "http://s3.amazonaws.com/doc/2006-03-01/";
 
-/// A document under construction.
+/// A document under construction. The methods that listings call for each key are inlined, so that element names are
+/// copied as constants.
 pub struct Writer {
     out: String,
     is_exact: bool,
+    /// The second that was written last, and its text. Neighbours in a listing often share it.
+    last_time: Option<(u64, Range<usize>)>,
 }
 
 impl Writer {
@@ -26,7 +30,7 @@ impl Writer {
     pub fn new(capacity: usize) -> Writer {
         let mut out = String::with_capacity(capacity + 128);
         out.push_str(DECLARATION);
-        Writer { out, is_exact: false }
+        Writer { out, is_exact: false, last_time: None }
     }
 
     /// A document with a root in S3's namespace.
@@ -38,7 +42,7 @@ impl Writer {
 
     /// Elements that will be appended to another document.
     pub fn fragment() -> Writer {
-        Writer { out: String::new(), is_exact: false }
+        Writer { out: String::new(), is_exact: false, last_time: None }
     }
 
     /// Appends a [`Writer::fragment`].
@@ -54,6 +58,7 @@ impl Writer {
     }
 
     /// Opens an element; `name` may carry attributes of the gateway's own making.
+    #[inline(always)]
     pub fn open(&mut self, name: &str) -> &mut Writer {
         self.out.push('<');
         self.out.push_str(name);
@@ -62,6 +67,7 @@ impl Writer {
     }
 
     /// Closes an element.
+    #[inline(always)]
     pub fn close(&mut self, name: &str) -> &mut Writer {
         self.out.push_str("</");
         self.out.push_str(name);
@@ -70,6 +76,7 @@ impl Writer {
     }
 
     /// `<name>text</name>`, escaped.
+    #[inline(always)]
     pub fn text(&mut self, name: &str, text: &str) -> &mut Writer {
         self.open(name);
         push_escaped(&mut self.out, text, self.is_exact);
@@ -91,9 +98,10 @@ impl Writer {
     }
 
     /// `<name>number</name>`.
+    #[inline(always)]
     pub fn number(&mut self, name: &str, number: u64) -> &mut Writer {
-        let _ = write!(self.out, "<{name}>{number}</{name}>");
-        self
+        let _ = write!(self.open(name).out, "{number}");
+        self.close(name)
     }
 
     /// `<name>true</name>`.
@@ -102,13 +110,22 @@ impl Writer {
     }
 
     /// `<name>2026-01-31T12:00:00.000Z</name>`. Whole seconds, as in headers: clients compare the two.
+    #[inline(always)]
     pub fn time(&mut self, name: &str, unix_ms: u64) -> &mut Writer {
         self.open(name);
-        dates::push_iso8601(&mut self.out, unix_ms / 1000 * 1000);
+        match &self.last_time {
+            Some((second, text)) if *second == unix_ms / 1000 => self.out.extend_from_within(text.clone()),
+            _ => {
+                let start = self.out.len();
+                dates::push_iso8601(&mut self.out, unix_ms / 1000 * 1000);
+                self.last_time = Some((unix_ms / 1000, start..self.out.len()));
+            }
+        }
         self.close(name)
     }
 
     /// `<name>"etag"</name>`, the quotes as entities like AWS.
+    #[inline(always)]
     pub fn etag(&mut self, name: &str, etag: &str) -> &mut Writer {
         self.open(name);
         self.out.push_str("&quot;");
@@ -129,10 +146,19 @@ impl Writer {
     }
 }
 
+/// The bytes that never need an escape. 0xef begins U+FFFE and U+FFFF.
+const IS_PLAIN: [bool; 256] = {
+    let (mut table, mut byte) = ([false; 256], 0x20);
+    while byte < 256 {
+        table[byte] = !matches!(byte as u8, b'&' | b'<' | b'>' | b'"' | 0x7f | 0xef);
+        byte += 1;
+    }
+    table
+};
+
 /// Appends text with everything escaped that would not survive a parser.
 fn push_escaped(out: &mut String, text: &str, is_exact: bool) {
-    let plain = |byte: u8| !matches!(byte, b'&' | b'<' | b'>' | b'"' | 0..=0x1f | 0x7f) && byte != 0xef;
-    if text.bytes().all(plain) {
+    if text.bytes().fold(true, |all, byte| all & IS_PLAIN[usize::from(byte)]) {
         out.push_str(text);
         return;
     }

@@ -2,7 +2,7 @@
 
 use proto::keys;
 use proto::query::{AskObjects, AskUploads, ListedObject, ListedUpload, View, common_prefix};
-use proto::rows::{ObjectGlance, UploadRow};
+use proto::rows::UploadRow;
 use types::ids::Partition;
 
 use crate::apply::txn::prost_free::Row;
@@ -58,8 +58,8 @@ pub(super) fn objects(store: &StateStore, ask: &AskObjects) -> Result<View, Stor
                 jump = keys::after_prefix(&keys::object(partition, ask.bucket, prefix));
                 return false;
             }
-            match ObjectGlance::from_bytes(value) {
-                Ok(row) => view.listed.push(listed(name, row)),
+            match listed(name, value) {
+                Ok(row) => view.listed.push(row),
                 Err(error) => {
                     fault = Some(error);
                     return false;
@@ -86,17 +86,8 @@ pub(super) fn objects(store: &StateStore, ask: &AskObjects) -> Result<View, Stor
     Ok(view)
 }
 
-fn listed(key: &str, row: ObjectGlance) -> ListedObject {
-    ListedObject {
-        key: key.to_owned(),
-        size: row.size,
-        modified_ms: row.modified_ms,
-        etag: row.meta.etag,
-        owner: row.meta.owner,
-        storage_class: row.meta.storage_class,
-        checksum_kinds: row.meta.checksums.into_iter().map(|pair| pair.name).collect(),
-        checksum_type: row.meta.checksum_type,
-    }
+pub(super) fn listed(key: &str, row: &[u8]) -> Result<ListedObject, StoreFault> {
+    proto::glance::listed_object(key, row).ok_or_else(|| StoreFault("an object's row cannot be read".into()))
 }
 
 /// A page of unfinished uploads, by key, then upload.

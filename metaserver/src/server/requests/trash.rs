@@ -2,10 +2,9 @@
 
 use proto::keys;
 use proto::keys::partition_of;
-use proto::rows::{ObjectGlance, TrashRow};
+use proto::rows::TrashRow;
 use proto::trash::TrashEntry;
 
-use crate::apply::txn::prost_free::Row;
 use crate::server::context::Context;
 use crate::store::StoreFault;
 
@@ -35,7 +34,7 @@ fn counted(context: &Context, row: TrashRow) -> Result<TrashEntry, StoreFault> {
             more = true;
             return false;
         }
-        match ObjectGlance::from_bytes(value) {
+        match super::listing::listed("", value) {
             Ok(glance) => {
                 objects += 1;
                 bytes += glance.size;
