@@ -39,6 +39,8 @@ use crate::node::gateways::{self, ChunkLayer};
 use crate::node::heartbeat::Heartbeat;
 use crate::node::hosts::MountIssuer;
 use crate::node::identity::{self, Members};
+use crate::node::monitor::Monitor;
+use crate::node::monitor::reporter::{Reporter, ServerParts};
 use crate::node::naming::Naming;
 use crate::node::supervisor::{FeatureLevelSync, Group, ReplicaSpec, SupervisedReplica};
 use crate::node::{NodeError, bootstrap, certificates as tls, chunks, memory, root_key};
@@ -303,9 +305,11 @@ fn describe(data: &Path, config: &DevConfig, children: &Children) -> Result<Stri
 fn print_banner(data: &Path, gateway: &ProcessConfig) {
     let text = format!(
         "\nThe cluster is ready.\n\n  S3 endpoint   http://{}\n  admin         http://{}\
+         \n  console       http://{}/\
          \n  volumes       nbd://{}/NAME\n  processes     {}\n\n  export BIXI_ADMIN_ADDR={} BIXI_CREDENTIALS={}\
          \n  bixi status\n\nStop with Ctrl-C; `bixi dev --data {}` brings it back.\n",
         gateway.listen,
+        gateway.admin,
         gateway.admin,
         gateway.nbd,
         data.join("cluster.json").display(),
@@ -374,6 +378,8 @@ async fn process(platform: Platform, spec: &Path) -> Result<(), NodeError> {
             let handler = replica.handler();
             peers.register_local(&config.listen, Rc::clone(&handler));
             platform.tasks().spawn(serve(platform.clone(), listener, internal, handler));
+            let parts = ServerParts { address: config.listen.clone(), ..ServerParts::default() };
+            platform.spawn_worker(Reporter::of_server(&meta, parts));
             platform.spawn_worker(FeatureLevelSync { data_dir: data_dir.clone(), replica: replica.clone() });
             platform::signal::wait_for_stop().await;
             replica.server().replica().settle().await;
@@ -410,6 +416,8 @@ async fn process(platform: Platform, spec: &Path) -> Result<(), NodeError> {
             directories.serve_all(&known).await;
             platform.tasks().spawn(serve(platform.clone(), listener, internal, handler));
             platform.spawn_worker(Heartbeat::with_disks(meta.clone(), registered_disks.clone(), directories));
+            platform
+                .spawn_worker(Reporter::of_server(&meta, ServerParts { stores: service, ..ServerParts::default() }));
             let layer = ChunkLayer::new(&meta, 0);
             layer.spawn_executor(&meta);
             platform::signal::wait_for_stop().await;
@@ -461,6 +469,8 @@ async fn serve_gateways(
     let gateway = gateways::spawn_s3(platform, s3_listener, &objects, gateway, &stop);
     let ready = Rc::clone(&gateway.is_ready);
     ready.set(false);
+    let directory = data_dir.disk.clone();
+    let monitor = Monitor::start(meta, move || vec![directory.clone()]);
     let parts = AdminParts {
         s3: config.listen.clone(),
         gateway,
@@ -474,6 +484,8 @@ async fn serve_gateways(
         trash_keep: gateways::trash_keep(gateways::TRASH_DAYS)?,
         registry: registry.clone(),
         nbd,
+        nfs: None,
+        monitor: Rc::clone(&monitor),
     };
     parts.spawn(admin_listener, held.admin);
     // Ready once enough disks for new chunks are alive.
@@ -491,6 +503,7 @@ async fn serve_gateways(
     });
     platform::signal::wait_for_stop().await;
     gateways::finish(platform, &stop).await;
+    monitor.save().await;
     if platform.clock().timeout(Duration::from_secs(10), registry.close()).await.is_err() {
         tracing::warn!("volumes were not detached in time; the next owner takes them over");
     }

@@ -10,7 +10,7 @@ mod local_node;
 pub mod nfs;
 mod notify;
 mod provision;
-mod settings;
+pub mod settings;
 mod storage;
 
 use std::cell::Cell;
@@ -29,6 +29,7 @@ use crate::args::ServerArgs;
 use crate::cli::failure::Failure;
 use crate::node::admin::AdminParts;
 use crate::node::gateways::{self, ChunkLayer};
+use crate::node::monitor::Monitor;
 use crate::node::{NodeError, audit, identity_files, memory};
 
 /// Runs until SIGINT or SIGTERM.
@@ -56,6 +57,7 @@ struct RunningGateways {
     is_ready: Rc<Cell<bool>>,
     stop: Stop,
     registry: Registry,
+    monitor: Rc<Monitor>,
 }
 
 /// The last stage of startup: serves S3, NBD, NFS and the admin API, and prints the banner.
@@ -89,15 +91,34 @@ async fn start_gateways(
         .nbd
         .map(|listener| gateways::spawn_nbd(platform, listener, &registry, certificate.nbd.clone(), limits.nbd, &stop));
     let nfs_commands = listeners.nfs.as_ref().map(nfs::mount_commands).unwrap_or_default();
+    let nfs = listeners.nfs.as_ref().map(|listener| listener.local_addr());
     if let Some(listener) = listeners.nfs {
         nfs::spawn(listener, meta, &objects, &node.cluster.1, args.nfs.config(limits.nfs), &stop);
     }
     certificate.spawn_reload(platform);
-    let running = RunningGateways { is_ready: Rc::clone(&gateway.is_ready), stop, registry: registry.clone() };
+    let monitor = storage.start_monitor();
+    let running = RunningGateways {
+        is_ready: Rc::clone(&gateway.is_ready),
+        stop,
+        registry: registry.clone(),
+        monitor: monitor.clone(),
+    };
     let (stores, node_service) = (storage.service.clone(), storage.node_service.clone());
     let mounts = storage.mount_issuer();
-    AdminParts { s3, gateway, stores, node_service, mounts, metadata_copies: voters, trash_keep, registry, nbd }
-        .spawn(listeners.admin, limits.admin);
+    AdminParts {
+        s3,
+        gateway,
+        stores,
+        node_service,
+        mounts,
+        metadata_copies: voters,
+        trash_keep,
+        registry,
+        nbd,
+        nfs,
+        monitor,
+    }
+    .spawn(listeners.admin, limits.admin);
 
     let credentials = node.data_dirs[0].disk.path().join(identity_files::CREDENTIALS);
     let key = RootCredentials { root: &root, is_new, may_show: provision.may_show(&root), file: &credentials };
@@ -114,6 +135,7 @@ async fn shut_down(platform: &Platform, running: &RunningGateways, storage: &Sto
     let settle = async {
         running.registry.close().await;
         storage.settle().await;
+        running.monitor.save().await;
     };
     if platform.clock().timeout(Duration::from_secs(10), settle).await.is_err() {
         tracing::warn!("orderly stop took too long; the next start replays the log");

@@ -82,6 +82,19 @@ pub struct Answer {
     pub details: Vec<Sentence>,
 }
 
+impl Answer {
+    /// Without details.
+    pub fn new(level: Level, sentence: Sentence) -> Answer {
+        Answer { level, sentence, details: Vec::new() }
+    }
+
+    /// Appends details.
+    pub fn with(mut self, details: impl IntoIterator<Item = Sentence>) -> Answer {
+        self.details.extend(details);
+        self
+    }
+}
+
 /// Something that needs attention. `/metrics` has it as `bixi_finding`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
@@ -140,9 +153,9 @@ pub struct Safety {
 pub struct Rates {
     /// S3.
     pub s3: Rate,
-    /// Reads and writes of volumes that servers export.
+    /// Reads and writes of volumes.
     pub volumes: Rate,
-    /// Operations on trees.
+    /// FUSE and NFS requests.
     pub files: Rate,
 }
 
@@ -176,7 +189,7 @@ pub struct SlowestDisk {
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Room {
-    /// Users' data.
+    /// Users' data, without the tiny objects and files that the metadata holds.
     pub stored_bytes: u64,
     /// What still fits.
     pub free_bytes: u64,

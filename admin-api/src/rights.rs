@@ -40,7 +40,7 @@ pub struct BucketSummary {
     pub may_write: bool,
     /// Objects can be read without a key.
     pub public: bool,
-    /// Users with a key who may read it, except root. Only its owner and root are told.
+    /// Users with a key who may read it, except root; empty if it is public. Only its owner and root are told.
     pub readers: Vec<String>,
     /// The same for writing.
     pub writers: Vec<String>,

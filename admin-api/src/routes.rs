@@ -6,7 +6,7 @@ use schemars::SchemaGenerator;
 use crate::body::{Binary, Content, Encoded, NoContent, RequestBody, ResponseBody, Text};
 use crate::error::ApiResult;
 use crate::outcome::{Outcome, RestorePreview};
-use crate::{audit, classes, migration, usage};
+use crate::{audit, classes, history, machines, migration, overview, rights, usage};
 use crate::{buckets, cluster, disks, keys, kms, process, status, trees, volume_data, volume_trash, volumes};
 
 /// The region that admin requests are signed for, whatever S3's region is.
@@ -124,6 +124,21 @@ routes! {
     Root GET "/v1/tasks" process::ListTasks => 200 process::TaskList;
     /// Show the state of the cluster.
     AnyKey GET "/v1/status" status::GetStatus => 200 status::Status;
+    /// Answer whether the cluster is safe, fast and full, and list what needs attention.
+    AnyKey GET "/v1/overview" overview::GetOverview => 200 overview::Overview;
+    /// List machines and disks, and what happens if each machine fails.
+    Root GET "/v1/machines" machines::ListMachines => 200 machines::MachineList;
+    /// Show requests and use of room over time.
+    AnyKey GET "/v1/history" history::GetHistory => 200 history::History;
+    /// List what happened to the cluster.
+    Root POST "/v1/events" history::ListEvents => 200 history::EventPage;
+
+    /// List the buckets that the caller may use, with their size and users.
+    AnyKey GET "/v1/buckets" rights::ListBuckets => 200 rights::BucketList;
+    /// List keys with their last use and what they may use.
+    AnyKey GET "/v1/access" rights::ListAccess => 200 rights::AccessList;
+    /// Check whether a key may do something, and why.
+    AnyKey POST "/v1/access/check" rights::CheckAccess => 200 rights::AccessDecision;
 
     /// Show the usage and quotas of buckets and accounts.
     AnyKey GET "/v1/usage" usage::GetUsage => 200 usage::UsageReport;
@@ -199,6 +214,12 @@ routes! {
     Root POST "/v1/trees/lookup" trees::GetTree => 200 trees::Tree;
     /// Check a tree bucket for consistency.
     Root POST "/v1/trees/check" trees::CheckTree => 200 trees::TreeCheck;
+    /// Limit the size of a tree bucket.
+    Root POST "/v1/trees/quota" trees::SetTreeQuota => 200 trees::TreeTotals;
+    /// Take a snapshot of a tree bucket.
+    Root POST "/v1/trees/snapshot" trees::TakeTreeSnapshot => 200 trees::TreeTotals;
+    /// Restore a file or directory from a snapshot.
+    Root POST "/v1/trees/restore" trees::RestoreTreePath => 200 trees::TreeTotals;
     /// Issue credentials with which a host mounts trees.
     Root POST "/v1/trees/credentials" trees::IssueMountCredentials => 200 trees::MountCredentials;
 

@@ -48,6 +48,12 @@ pub struct Volume {
     /// Where this process exports it. Only in the responses to create, clone and status.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub nbd: Option<NbdEndpoint>,
+    /// The number of its snapshots. Only in the list.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub snapshot_count: Option<usize>,
+    /// When the newest was taken, Unix milliseconds. Only in the list.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_snapshot_ms: Option<u64>,
 }
 
 /// The rate limits of a volume.

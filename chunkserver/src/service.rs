@@ -82,6 +82,7 @@ async fn carry_out(store: &Store, call: Call) -> Result<Reply, StoreError> {
             if !append.background {
                 store.note_foreground_request();
             }
+            let _timer = store.appends().start(store.clock());
             let appended = if append.reserve {
                 Box::pin(store.append_from_reserve(target, epoch, offset, payload, request, deadline)).await
             } else {
@@ -101,6 +102,7 @@ async fn carry_out(store: &Store, call: Call) -> Result<Reply, StoreError> {
             if !read.background {
                 store.note_foreground_request();
             }
+            let _timer = store.reads().start(store.clock());
             let payload = store.read(target(read.shard)?, read.offset, read.len as usize).await?;
             Reply { answer: Answer::Data(Done { busy: read.background && store.has_foreground_load() }), payload }
         }

@@ -176,6 +176,16 @@ impl MetaClient {
         &self.0.peers
     }
 
+    /// The name of the process.
+    pub fn name(&self) -> &str {
+        &self.0.name
+    }
+
+    /// Commands that wait for their outcome.
+    pub fn commands_in_flight(&self) -> usize {
+        self.0.outstanding.borrow().len()
+    }
+
     /// The present session, 0 = none yet.
     pub fn session(&self) -> u64 {
         self.0.session.get()

@@ -20,12 +20,15 @@ pub mod clock;
 pub mod connection_limiter;
 pub mod disk;
 pub mod fault;
+pub mod hardware;
 pub mod injected;
 pub mod local_socket;
+pub mod meter;
 pub mod net;
 pub mod random;
 pub mod signal;
 pub mod sim;
+pub mod spans;
 pub mod stop;
 pub mod tasks;
 pub mod tls;
@@ -43,9 +46,11 @@ use disk::real::Engine;
 use disk::uring::Ring;
 use disk::{Disk, DiskError};
 use injected::{InjectedBug, InjectedBugs};
+use meter::Meters;
 use net::Net;
 use random::Random;
 use sim::world::Process;
+use spans::CallSpans;
 use tasks::{TaskHandle, Tasks};
 use worker::{Worker, WorkerStatus, Workers};
 
@@ -60,6 +65,8 @@ struct PlatformParts {
     random: Random,
     tasks: Tasks,
     workers: Workers,
+    meters: Meters,
+    call_spans: CallSpans,
     net: Net,
     blocking_pool: BlockingPool,
     machine: Machine,
@@ -105,6 +112,16 @@ impl Platform {
     /// The workers of this process, in the order in which they were started.
     pub fn workers(&self) -> Vec<WorkerStatus> {
         self.inner.workers.list()
+    }
+
+    /// The latencies of this process.
+    pub fn meters(&self) -> &Meters {
+        &self.inner.meters
+    }
+
+    /// The internal calls of traced requests.
+    pub fn call_spans(&self) -> &CallSpans {
+        &self.inner.call_spans
     }
 
     /// Byte streams between processes.
@@ -173,6 +190,8 @@ impl Platform {
             random: Random::simulated(process.random.clone()),
             tasks: Tasks::simulated(process.clone()),
             workers: Workers::default(),
+            meters: Meters::default(),
+            call_spans: CallSpans::default(),
             net: Net::simulated(process.clone()),
             blocking_pool: BlockingPool::simulated(process.clone()),
             machine: Machine::Simulated(process),
@@ -201,6 +220,8 @@ pub fn run_with<F: Future>(options: RunOptions, make: impl FnOnce(Platform) -> F
         random: Random::real(),
         tasks: Tasks::real(),
         workers: Workers::default(),
+        meters: Meters::default(),
+        call_spans: CallSpans::default(),
         net: Net::real(),
         blocking_pool: BlockingPool::real(blocking_pool::THREADS),
         machine: Machine::Real { engine: options.engine, ring: OnceCell::new() },

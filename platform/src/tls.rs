@@ -20,6 +20,7 @@ use crate::net::{Stream, StreamKind};
 mod mutual;
 mod shown;
 mod trust;
+pub mod validity;
 
 pub use mutual::{MutualTls, Shown};
 use shown::{Exchangeable, certified_key};
@@ -104,6 +105,11 @@ impl ServerTls {
     pub fn renew(&self, cert_pem: &[u8], key_pem: &[u8]) -> Result<(), TlsError> {
         self.shown.exchange(certified_key(cert_pem, key_pem)?);
         Ok(())
+    }
+
+    /// When the certificate that is shown expires, in Unix seconds.
+    pub fn expiry_s(&self) -> Option<u64> {
+        Some(validity::of_der(self.shown.now().cert.first()?)?.not_after_s)
     }
 
     /// SHA-256 of the certificate that is shown, by which a client of the same machine can know it.

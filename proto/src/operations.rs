@@ -162,6 +162,8 @@ rules! { Ask:
     Disks             => FIRST, CLIENTS, ALWAYS;
     Cluster           => FIRST, CLIENTS, ALWAYS;
     Status            => FIRST, MEMBERS, ALWAYS;
+    Health            => FIRST, GATEWAY, ALWAYS;
+    Report(body)      => FIRST, if body.server.is_some() { Roles::ALL } else { CLIENTS }, ALWAYS;
     Safety            => FIRST, MEMBERS, ALWAYS;
     Plan              => FIRST, MEMBERS, ALWAYS;
     Trash             => FIRST, MEMBERS, ALWAYS;

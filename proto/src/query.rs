@@ -1,5 +1,7 @@
 //! Queries of the metaserver and their answers.
 
+pub mod health;
+
 use prost::{Message, Oneof};
 
 use crate::account;
@@ -7,7 +9,7 @@ use crate::chunk::ScrubState;
 use crate::encryption::{AskDataKey, DataKeyView, KmsKeyRow};
 use crate::members;
 use crate::meta::ChunkEntry;
-use crate::rows::{AccessKeyRow, BlobRow, BucketRow, ClusterRow, DiskRow, ObjectRow, PartRow, UploadRow};
+use crate::rows::{AccessKeyRow, BlobRow, BucketRow, ClusterRow, DiskRow, DiskState, ObjectRow, PartRow, UploadRow};
 use crate::tree::query::{AskCheck, AskTree, CheckReport, TreeView};
 use crate::{bucket, event, trash, version, volume};
 
@@ -16,7 +18,7 @@ use crate::{bucket, event, trash, version, volume};
 pub struct Query {
     #[prost(
         oneof = "Ask",
-        tags = "1,2,3,4,5,6,7,8,9,10,11,12,13,14,15,20,21,22,30,31,32,33,34,40,49,50,51,52,53,55,56,60,61,62"
+        tags = "1,2,3,4,5,6,7,8,9,10,11,12,13,14,15,20,21,22,30,31,32,33,34,40,49,50,51,52,53,55,56,60,61,62,70,71"
     )]
     pub ask: Option<Ask>,
     /// What the gateway has authorized it by.
@@ -95,6 +97,10 @@ pub enum Ask {
     UnwrapKey(Box<AskDataKey>),
     #[prost(message, tag = "53")]
     CheckObjects(AskCheck),
+    #[prost(message, tag = "70")]
+    Health(health::AskHealth),
+    #[prost(message, tag = "71")]
+    Report(Box<health::ProcessReport>),
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
@@ -271,6 +277,8 @@ pub struct View {
     pub events: Vec<event::EventRow>,
     #[prost(message, optional, tag = "59")]
     pub event_queue: Option<event::EventQueueRow>,
+    #[prost(message, optional, boxed, tag = "80")]
+    pub health: Option<Box<health::HealthView>>,
 }
 
 /// The space used by the unfinished uploads of a bucket.
@@ -388,6 +396,18 @@ pub struct DiskEntry {
     pub filesystem: u64,
 }
 
+impl DiskEntry {
+    /// Whether it is in use, sends heartbeats and has not failed.
+    pub fn is_working(&self) -> bool {
+        self.alive && !self.failed && self.row.state() == DiskState::In
+    }
+
+    /// Identifies its file system. A disk that reports none counts as a separate one.
+    pub fn place(&self) -> (u64, u64) {
+        if self.filesystem == 0 { (0, self.disk) } else { (self.filesystem, 0) }
+    }
+}
+
 /// Counts for `bixi status`.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct StatusView {
@@ -447,6 +467,9 @@ pub struct StatusView {
     /// The leader's disk is nearly full: only commands that free space are accepted.
     #[prost(bool, tag = "23")]
     pub is_full: bool,
+    /// Absent without readable chunks, and from older leaders.
+    #[prost(message, optional, boxed, tag = "24")]
+    pub exposure: Option<Box<health::Exposure>>,
 }
 
 impl AskObjects {

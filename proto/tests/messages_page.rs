@@ -26,6 +26,7 @@ const SECTIONS: &[(&str, &str)] = &[
     ("## Events", include_str!("../src/event.rs")),
     ("## Migration", include_str!("../src/migration.rs")),
     ("## Volumes", include_str!("../src/volume.rs")),
+    ("## Health reports", include_str!("../src/query/health.rs")),
     ("## Rows of a tree", include_str!("../src/tree/rows.rs")),
     ("## Commands of a tree", include_str!("../src/tree/change.rs")),
     ("## Queries of a tree", include_str!("../src/tree/query.rs")),

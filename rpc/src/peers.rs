@@ -9,6 +9,7 @@ use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
 use platform::Platform;
 use platform::clock::Instant;
+use platform::spans::CallSpan;
 use platform::tls::MutualTls;
 use proto::service::{Answer, Request, RequestMessage};
 use types::ids::{ClusterId, RequestId, StoreId};
@@ -102,6 +103,11 @@ impl Peers {
         self.0.tls.as_ref().map_or(0, MutualTls::trust)
     }
 
+    /// The certificates of this process; a standalone server has none.
+    pub fn tls(&self) -> Option<&MutualTls> {
+        self.0.tls.as_ref()
+    }
+
     /// Calls to `address` become function calls to `handler`, as the whole of it says.
     pub fn register_local(&self, address: &str, handler: Handler) {
         self.0.local.borrow_mut().insert(address.to_owned(), handler);
@@ -145,8 +151,16 @@ impl Peers {
         let started = clock.now();
         let redirect = self.0.redirect.borrow().clone();
         let address = redirect.as_deref().unwrap_or(address);
+        let name = body.name();
         let work = self.dispatch(address, store, request, body, payload, timeout);
-        let reply = match clock.timeout(timeout, work).await {
+        let outcome = clock.timeout(timeout, work).await;
+        self.0.platform.call_spans().record(request, || CallSpan {
+            name,
+            address: address.to_owned(),
+            during: started..clock.now(),
+            failed: !matches!(&outcome, Ok(Ok(reply)) if !matches!(reply.answer, Answer::Failed(_))),
+        });
+        let reply = match outcome {
             Ok(reply) => reply?,
             Err(_) => {
                 self.close_if_silent(address, started);

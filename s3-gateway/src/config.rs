@@ -1,6 +1,7 @@
 //! What can be set about the gateway. Plain data; only `src/` reads files, flags and environment.
 
 use std::collections::BTreeMap;
+use std::num::NonZeroU64;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -10,6 +11,7 @@ use platform::tls::{ClientTls, ServerTls};
 use serde::Deserialize;
 
 use crate::audit::config::AuditConfig;
+use crate::trace::span::TraceSink;
 
 /// Settings of the S3 gateway.
 #[derive(Clone, Deserialize)]
@@ -29,6 +31,15 @@ pub struct Config {
     /// Host names, addresses and CIDR ranges that outbound requests may reach although they are private or speak plain
     /// HTTP. Default: none.
     pub outbound_allow: Vec<String>,
+    /// The URL at which clients reach S3, for shared links and lines to paste. Default: the listener's.
+    pub public_url: Option<String>,
+    /// The OTLP/HTTP endpoint of a collector for traces. Default: none, nothing is traced.
+    pub otlp_endpoint: Option<String>,
+    /// Of the requests without `traceparent`, one in this many is traced. Default 1.
+    pub trace_one_in: NonZeroU64,
+    /// Takes the spans of traced requests.
+    #[serde(skip)]
+    pub traces: Option<TraceSink>,
     /// The certificate authorities that outbound requests trust.
     #[serde(skip)]
     pub outbound_tls: Option<ClientTls>,
@@ -105,6 +116,10 @@ impl Default for Config {
             session_max_s: 604_800,
             object_ownership: ObjectOwnership::default(),
             outbound_allow: Vec::new(),
+            public_url: None,
+            otlp_endpoint: None,
+            trace_one_in: NonZeroU64::MIN,
+            traces: None,
             outbound_tls: None,
             cipher: Cipher::Aes256Gcm,
             sse_c_needs_tls: false,

@@ -40,4 +40,5 @@ pub mod dates;
 pub mod event_message;
 pub mod metrics;
 pub mod migration;
+pub mod trace;
 pub mod uri;

@@ -36,10 +36,12 @@ impl Metrics {
     /// Everything in Prometheus' text format.
     pub fn render(&self) -> String {
         let mut out = String::new();
+        out.push_str("# HELP bixi_s3_requests_total S3 requests by operation and HTTP status.\n");
         out.push_str("# TYPE bixi_s3_requests_total counter\n");
         for ((operation, status), count) in self.requests.borrow().iter() {
             let _ = writeln!(out, "bixi_s3_requests_total{{operation=\"{operation}\",status=\"{status}\"}} {count}");
         }
+        out.push_str("# HELP bixi_s3_request_duration_seconds Latency of S3 requests, until their last byte.\n");
         out.push_str("# TYPE bixi_s3_request_duration_seconds histogram\n");
         let mut sum = 0;
         for (index, count) in self.latency.borrow().iter().enumerate() {
@@ -50,13 +52,13 @@ impl Metrics {
         let seconds = self.latency_sum_us.get() as f64 / 1e6;
         let _ = writeln!(out, "bixi_s3_request_duration_seconds_sum {seconds}");
         let _ = writeln!(out, "bixi_s3_request_duration_seconds_count {sum}");
-        for (name, kind, value) in [
-            ("bixi_s3_connections", "gauge", &self.connections),
-            ("bixi_s3_requests_in_flight", "gauge", &self.in_flight),
-            ("bixi_s3_received_bytes_total", "counter", &self.received_bytes),
-            ("bixi_s3_sent_bytes_total", "counter", &self.sent_bytes),
+        for (name, kind, help, value) in [
+            ("bixi_s3_connections", "gauge", "Open connections.", &self.connections),
+            ("bixi_s3_requests_in_flight", "gauge", "Requests being served.", &self.in_flight),
+            ("bixi_s3_received_bytes_total", "counter", "Body bytes received.", &self.received_bytes),
+            ("bixi_s3_sent_bytes_total", "counter", "Body bytes sent.", &self.sent_bytes),
         ] {
-            let _ = writeln!(out, "# TYPE {name} {kind}\n{name} {}", value.get());
+            let _ = writeln!(out, "# HELP {name} {help}\n# TYPE {name} {kind}\n{name} {}", value.get());
         }
         out
     }

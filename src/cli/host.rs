@@ -16,6 +16,7 @@ use super::admin::Admin;
 use super::failure::Failure;
 use crate::node::cluster::cluster_of;
 use crate::node::heartbeat::Heartbeat;
+use crate::node::monitor::reporter::Reporter;
 
 /// The interval for fetching a new certificate and the metaservers' addresses.
 const RENEW_PERIOD: Duration = Duration::from_secs(24 * 3600);
@@ -57,6 +58,7 @@ pub async fn connect(platform: &Platform, admin: Admin, purpose: Purpose, owner:
     };
     meta.register().await.map_err(|error| Failure::caused(unreached, &error))?;
     platform.spawn_worker(Heartbeat::without_disks(meta.clone()));
+    platform.spawn_worker(Reporter::of_host(&meta));
     let (due, pause) = (platform.clock().now() + RENEW_PERIOD, TRUST_PERIOD);
     platform.spawn_worker(CredentialRenewal {
         admin,

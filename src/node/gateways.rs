@@ -149,6 +149,7 @@ pub fn spawn_s3(
 ) -> Rc<Gateway> {
     config.memory_budget_bytes = config.memory_budget_bytes.or(Some(memory::shares().bodies));
     config.outbound_tls = platform::tls::ClientTls::with_system_roots(&super::system_roots::system_roots(), None).ok();
+    config.traces = s3_gateway::trace::export::start(platform, &config);
     let gateway = Rc::new(Gateway::new(platform, objects.clone(), config, stop.clone()));
     s3_gateway::access_log::writer::spawn(&gateway);
     let served = gateway.clone();

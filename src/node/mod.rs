@@ -33,8 +33,11 @@ pub mod admin;
 pub mod audit;
 pub mod gateways;
 pub mod hosts;
+pub mod metrics;
+pub mod monitor;
 pub mod survival;
 pub mod system_roots;
+pub mod tree_restore;
 
 // Resource limits.
 pub mod descriptors;

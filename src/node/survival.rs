@@ -31,7 +31,7 @@ pub fn spreads(disks: &[DiskEntry], voters: u64) -> (Spread, Spread) {
     let spread = |entries: Vec<&DiskEntry>| {
         let nodes: BTreeSet<&str> = entries.iter().map(|entry| entry.row.node.as_str()).collect();
         Spread {
-            disks: entries.iter().map(|entry| place(entry)).collect::<BTreeSet<_>>().len() as u64,
+            disks: entries.iter().map(|entry| entry.place()).collect::<BTreeSet<_>>().len() as u64,
             nodes: nodes.len() as u64,
         }
     };
@@ -40,11 +40,6 @@ pub fn spreads(disks: &[DiskEntry], voters: u64) -> (Spread, Spread) {
     let apart = voters.saturating_sub(beside.len() as u64);
     let metadata = spread(beside);
     (spread(in_use().collect()), Spread { disks: metadata.disks + apart, nodes: metadata.nodes + apart })
-}
-
-/// Identifies a disk's file system. A disk that reports none counts as a separate one.
-fn place(entry: &DiskEntry) -> (u64, u64) {
-    if entry.filesystem == 0 { (0, entry.disk) } else { (entry.filesystem, 0) }
 }
 
 /// How many arbitrary disks, and machines, can fail now.
@@ -66,7 +61,7 @@ pub fn survives(policy: Redundancy, status: &StatusView, (chunks, metadata): (Sp
 pub fn space(disks: &[DiskEntry]) -> (u64, u64) {
     let mut seen = std::collections::BTreeMap::<(u64, u64), (u64, u64)>::new();
     for entry in disks {
-        let known = seen.entry(place(entry)).or_default();
+        let known = seen.entry(entry.place()).or_default();
         *known = (known.0.max(entry.total_bytes), known.1.max(entry.available_bytes));
     }
     seen.values().fold((0, 0), |sum, one| (sum.0 + one.0, sum.1 + one.1))

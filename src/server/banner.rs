@@ -98,8 +98,8 @@ pub fn print_banner(
     };
     let text = format!(
         "\nBixi is ready.\n{founded}\
-         \n  S3 endpoint   {endpoint}\n  admin         http://{admin}\n  access key    {key}\
-         \n  secret key    {secret}\n  kept in       {file}\n  redundancy    {safety}\n\
+         \n  S3 endpoint   {endpoint}\n  admin         http://{admin}\n  console       http://{admin}/\
+         \n  access key    {key}\n  secret key    {secret}\n  kept in       {file}\n  redundancy    {safety}\n\
          \nPaste this to try it:\n\
          \n  {exports} AWS_DEFAULT_REGION={region}\
          \n  aws --endpoint-url {endpoint} s3 mb s3://first\

@@ -1,6 +1,7 @@
 //! The third and fourth stage of startup: starts the stores and metadata replicas, then registers with the leader.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
 use std::time::Duration;
 
 use chunkserver::service::ChunkService;
@@ -26,6 +27,7 @@ use crate::node::discovery::{GroupDiscovery, ask_group};
 use crate::node::heartbeat::Heartbeat;
 use crate::node::hosts::MountIssuer;
 use crate::node::membership::ReplicaMembership;
+use crate::node::monitor::Monitor;
 use crate::node::naming::{NodeFile, local};
 use crate::node::replicas::Replicas;
 use crate::node::supervisor::{Group, ReplicaSpec, SupervisedReplica};
@@ -198,6 +200,14 @@ impl Storage {
         let membership = ReplicaMembership::new(meta, replicas, directories, file.clone(), contacts.to_vec());
         self.meta.platform().spawn_worker(membership);
         Ok(group.voters.len())
+    }
+
+    /// Starts the monitor, which keeps its history beside the stores that work.
+    pub fn start_monitor(&self) -> Rc<Monitor> {
+        let service = self.service.clone();
+        Monitor::start(&self.meta, move || {
+            service.stores().iter().filter(|store| !store.is_failed()).map(|store| store.disk().clone()).collect()
+        })
     }
 
     /// The issuer of credentials for mounts.

@@ -10,7 +10,7 @@ from raw import Raw
 MIB = 1 << 20
 TYPES = {dict: "object", list: "array", str: "string", bool: "boolean", int: "integer", float: "number", type(None): "null"}
 # Null until something was measured, which depends on timing.
-MEASURED_LATER = ("eta_seconds", "unique", "next_step_in_ms")
+MEASURED_LATER = ("eta_seconds", "unique", "next_step_in_ms", "last_used_ms")
 
 
 def shape(value, path: str = "") -> set:
@@ -40,6 +40,11 @@ class Recorder:
         lines = sorted(shape(value)) if value else []
         self.shapes[f"{route}, {case}" if case else route] = [f"{answer.status} {media_type}", *lines]
         return value
+
+    def outline(self, route: str, body=b""):
+        """Records only the outer keys, for a response whose content depends on the machine and the moment."""
+        if value := self(route, body):
+            self.shapes[route][1:] = [f".{key}" for key in sorted(value)]
 
     def with_dry_run(self, route: str, body: dict, case: str = ""):
         self(route, {**body, "dry_run": True}, f"{case} dry run".strip())
@@ -72,7 +77,20 @@ def keys_and_buckets(call: Recorder, s3):
     call("POST /v1/trees/credentials", {"host": "host"})
     call("POST /v1/trees/check", {"bucket": "tree", "id": 1})
     call("POST /v1/usage/check", {"id": 1})
+    if call("POST /v1/trees/quota", {"bucket": "tree", "bytes": MIB}):
+        s3.put_object(Bucket="tree", Key="file", Body=b"content")
+    call("POST /v1/trees/snapshot", {"bucket": "tree", "name": "one"})
+    call("POST /v1/trees/restore", {"bucket": "tree", "snapshot": "one", "path": "file"})
     call("GET /v1/trees")
+
+
+def first_screen(call: Recorder):
+    for path in ("overview", "machines", "history"):
+        call.outline(f"GET /v1/{path}")
+    call.outline("POST /v1/events", {})
+    call("GET /v1/buckets")
+    call("GET /v1/access")
+    call("POST /v1/access/check", {"action": "s3:GetObject", "bucket": "tree"})
 
 
 def volumes(call: Recorder):
@@ -141,6 +159,7 @@ def shapes(folder: pathlib.Path) -> dict:
             call(f"GET {path}")
         keys_and_buckets(call, server.client())
         volumes(call)
+        first_screen(call)
         cluster(call, folder)
     finally:
         server.kill()

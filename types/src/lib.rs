@@ -5,6 +5,7 @@
 pub mod checksum;
 pub mod extent;
 pub mod ids;
+pub mod latency;
 pub mod names;
 pub mod redundancy;
 pub mod size;

@@ -132,6 +132,20 @@ impl FromStr for Redundancy {
     }
 }
 
+/// How many failure domains can fail, the fullest first, before fewer than `needed` pieces are left. `domains` has
+/// the domain of each piece.
+pub fn losses_survived<T: Ord>(mut domains: Vec<T>, needed: usize) -> u64 {
+    domains.sort_unstable();
+    let mut sizes: Vec<usize> = domains.chunk_by(T::eq).map(<[T]>::len).collect();
+    sizes.sort_unstable();
+    let mut left = domains.len();
+    let survived = sizes.iter().rev().take_while(|size| {
+        left -= **size;
+        left >= needed
+    });
+    survived.count() as u64
+}
+
 #[cfg(test)]
 mod tests {
     use super::{ChunkPolicy, Redundancy};

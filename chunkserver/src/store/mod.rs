@@ -28,6 +28,7 @@ use std::time::Duration;
 use platform::Platform;
 use platform::clock::Instant;
 use platform::disk::{Disk, DiskError, File, Space};
+use platform::meter::Meter;
 use proto::chunk::ScrubState;
 use proto::record::BLOCK;
 use thiserror::Error;
@@ -158,6 +159,8 @@ pub(crate) struct OpenStore {
     writing: Cell<usize>,
     failed: Cell<bool>,
     rot_found: Cell<u64>,
+    reads: Meter,
+    appends: Meter,
     /// When the last client request arrived, as opposed to one of background work.
     last_foreground_request: Cell<Option<Instant>>,
     tables: TableCache,
@@ -206,6 +209,20 @@ impl Store {
     /// Damaged reads found since the start.
     pub fn rot_found(&self) -> u64 {
         self.0.rot_found.get()
+    }
+
+    /// The latency of the reads that it was asked for.
+    pub fn reads(&self) -> &Meter {
+        &self.0.reads
+    }
+
+    /// The latency of appends, with their flush.
+    pub fn appends(&self) -> &Meter {
+        &self.0.appends
+    }
+
+    pub(crate) fn clock(&self) -> &platform::clock::Clock {
+        self.0.platform.clock()
     }
 
     /// Number of shards held.

@@ -143,6 +143,8 @@ impl Store {
             flusher: Flusher::default(),
             writing: Cell::new(0),
             failed: Cell::new(false),
+            reads: Default::default(),
+            appends: Default::default(),
             rot_found: Cell::new(0),
             last_foreground_request: Cell::new(None),
             tables: TableCache::default(),

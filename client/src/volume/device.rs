@@ -274,6 +274,7 @@ impl Volume {
     /// # Errors See [`VolumeError`]. Each block may or may not have been written.
     #[boxed(?Send)]
     pub async fn write(&self, start: u64, data: Bytes) -> Result<(), VolumeError> {
+        let _timer = self.0.platform.meters().volume_writes.start(self.0.platform.clock());
         let _admitted = self.admit(start, data.len() as u64)?;
         self.throttle(data.len() as u64).await;
         self.let_compaction_follow(data.len() as u64).await;
@@ -365,6 +366,7 @@ impl Volume {
     /// See [`VolumeError`].
     #[boxed(?Send)]
     pub async fn read(&self, start: u64, len: u64) -> Result<Bytes, VolumeError> {
+        let _timer = self.0.platform.meters().volume_reads.start(self.0.platform.clock());
         self.check(start, len)?;
         self.confirm().await?;
         if len == 0 {

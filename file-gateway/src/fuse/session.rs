@@ -53,10 +53,14 @@ impl Session {
         let mut session = platform.blocking_pool().run(mounting).await?;
         let unmounter = session.unmount_callable();
         let (service, ended) = (Rc::new(Service::new(mount)), Stop::default());
-        let (tasks, serving, ending) = (platform.tasks().clone(), Rc::clone(&service), ended.clone());
+        let (reactor, serving, ending) = (platform.clone(), Rc::clone(&service), ended.clone());
         platform.tasks().spawn(async move {
             while let Some(job) = queue.recv().await {
-                tasks.spawn(job(Rc::clone(&serving)));
+                let (platform, request) = (reactor.clone(), job(Rc::clone(&serving)));
+                reactor.tasks().spawn(async move {
+                    let _timer = platform.meters().files.start(platform.clock());
+                    request.await;
+                });
             }
             ending.begin();
         });

@@ -62,8 +62,9 @@ impl Connection {
             let (xid, call) = call::decode(record).ok_or_else(|| io::Error::other("a record is not an RPC call"))?;
             self.permit.waits(self.platform.clock().now());
             let Ok(admission) = Arc::clone(&self.all_calls).acquire_owned().await else { break };
-            let (service, client) = (Rc::clone(&self.service), self.client);
+            let (service, client, platform) = (Rc::clone(&self.service), self.client, self.platform.clone());
             self.platform.tasks().spawn(async move {
+                let _timer = platform.meters().files.start(platform.clock());
                 let (rejection, results) = match call {
                     Ok(call) => (None, service.serve(client, xid, call).await),
                     Err(rejection) => (Some(rejection), Bytes::new()),

@@ -277,6 +277,7 @@ impl Replica {
     #[boxed(?Send)]
     pub async fn propose(&self, command: &Command) -> Result<Box<Outcome>, ReplicaError> {
         self.check()?;
+        let _timer = self.0.platform.meters().proposals.start(self.0.platform.clock());
         let (sender, receiver) = oneshot::channel();
         self.0.core.borrow_mut().inbox.push_back(Input::Propose(proto::encode(command), sender));
         self.0.work.notify_one();
@@ -400,6 +401,11 @@ impl Replica {
         voters.retain(is_near);
         voters.sort_unstable();
         voters
+    }
+
+    /// The last entry that the leader knows a member to have.
+    pub fn matched(&self, raft_id: u64) -> u64 {
+        self.0.core.borrow().raw.raft.prs().get(raft_id).map_or(0, |progress| progress.matched)
     }
 
     /// Addresses of all members by Raft id.

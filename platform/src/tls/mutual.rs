@@ -19,7 +19,7 @@ use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 use types::checksum::crc64;
 
-use super::{TlsError, certificates, provider};
+use super::{TlsError, certificates, provider, validity};
 use crate::net::{Stream, StreamKind};
 
 /// A process's certificate and trusted authorities. Cheap to clone; clones change together.
@@ -33,6 +33,7 @@ struct TlsState {
     generation: Cell<u64>,
     /// A checksum of the trusted authorities.
     trust: Cell<u64>,
+    expiry_s: Cell<[u64; 2]>,
 }
 
 /// The certificate that the other end of a connection showed.
@@ -69,6 +70,7 @@ impl MutualTls {
             configs,
             generation: Cell::new(0),
             trust: Cell::new(crc64(ca_pem)),
+            expiry_s: Cell::new([cert_pem, ca_pem].map(latest_expiry_s)),
         })))
     }
 
@@ -81,12 +83,18 @@ impl MutualTls {
         self.0.configs.replace(configs);
         self.0.generation.set(self.0.generation.get() + 1);
         self.0.trust.set(crc64(ca_pem));
+        self.0.expiry_s.set([cert_pem, ca_pem].map(latest_expiry_s));
         Ok(())
     }
 
     /// The same number wherever the same authorities are trusted, in the same order.
     pub fn trust(&self) -> u64 {
         self.0.trust.get()
+    }
+
+    /// When the own certificate and the newest authority expire, in Unix seconds.
+    pub fn expiry_s(&self) -> [u64; 2] {
+        self.0.expiry_s.get()
     }
 
     /// Rises with each [`MutualTls::replace`].
@@ -152,6 +160,11 @@ impl MutualTls {
             .map_err(|_| refused("its certificate is not of this cluster"))?;
         Ok(parsed.valid_uri_names().map(str::to_owned).collect())
     }
+}
+
+fn latest_expiry_s(pem: &[u8]) -> u64 {
+    let all = certificates(pem).unwrap_or_default();
+    all.iter().filter_map(|one| validity::of_der(one)).map(|validity| validity.not_after_s).max().unwrap_or(0)
 }
 
 impl Configs {

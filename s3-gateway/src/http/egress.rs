@@ -69,6 +69,11 @@ impl Url {
         })
     }
 
+    /// Its host name or address.
+    pub fn host(&self) -> &str {
+        &self.host
+    }
+
     /// Whether it may be fetched from `address`, to which its host resolves. `allowed` has host names, addresses and
     /// ranges; all others must be public and speak TLS.
     pub fn is_permitted(&self, address: IpAddr, allowed: &[String]) -> bool {

@@ -26,6 +26,7 @@ use types::ids::RequestId;
 use crate::access_log::record::AccessRecord;
 use crate::config::Config;
 use crate::gateway::Gateway;
+use crate::trace::span::RequestSpan;
 
 /// Where a connection stands.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -174,6 +175,7 @@ pub struct Tracked {
     line: Option<String>,
     outcome: RefCell<Outcome>,
     sent_bytes: Cell<u64>,
+    span: Option<Box<RequestSpan>>,
     /// For the bucket's access log.
     pub record: Option<Box<AccessRecord>>,
 }
@@ -201,6 +203,7 @@ impl Tracked {
                 .then(|| format!("{} {}", request.method(), request.uri())),
             outcome: RefCell::new(Outcome { operation: "Unknown", status: 0, access_key: None }),
             sent_bytes: Cell::new(0),
+            span: gateway.config.traces.as_ref().and_then(|sink| sink.begin(&gateway.platform, id, request)),
             record: None,
         }
     }
@@ -231,12 +234,18 @@ impl Drop for Tracked {
         let (request, operation, status) = (self.request, outcome.operation, outcome.status);
         let took_us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
         self.gateway.metrics.count(operation, status, took_us);
+        if operation != "Health" {
+            self.gateway.platform.meters().s3.record(took);
+        }
         let in_flight = &self.gateway.metrics.in_flight;
         in_flight.set(in_flight.get().saturating_sub(1));
         self.watch.enter(Phase::Idle, now);
         if took > Duration::from_millis(self.gateway.config.slow_request_ms) {
             let took_ms = u64::try_from(took.as_millis()).unwrap_or(u64::MAX);
             tracing::warn!(%request, operation, status, took_ms, "slow request");
+        }
+        if let Some((sink, span)) = self.gateway.config.traces.as_ref().zip(self.span.take()) {
+            sink.end(&self.gateway.platform, span, operation, status);
         }
         if let Some(record) = &self.record {
             record.finish(&self.gateway, request, status, self.sent_bytes.get(), took);

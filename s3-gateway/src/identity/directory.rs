@@ -4,6 +4,7 @@
 //! generation it was read from, so that the metaserver can refuse what was allowed by an old one.
 
 use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::num::NonZeroUsize;
 use std::rc::Rc;
 use std::time::Duration;
@@ -42,6 +43,8 @@ pub struct Directory {
     iam_keys: RefCell<LruCache<String, (AccountId, Option<Instant>)>>,
     /// Opened tokens by their text, each with its access key id.
     tokens: RefCell<LruCache<String, (String, Rc<Token>)>>,
+    /// Keys of accounts have no row for their last use; it travels in health reports.
+    used_account_keys: RefCell<BTreeSet<String>>,
 }
 
 impl Directory {
@@ -54,6 +57,7 @@ impl Directory {
             accounts: RefCell::new(LruCache::new(ENTRIES_MAX)),
             iam_keys: RefCell::new(LruCache::new(ENTRIES_MAX)),
             tokens: RefCell::new(LruCache::new(ENTRIES_MAX)),
+            used_account_keys: RefCell::default(),
         }
     }
 
@@ -79,8 +83,17 @@ impl Directory {
         Ok(new.filter(|new| new.unique_id() == old.unique_id()))
     }
 
-    /// Records, now and then, that an IAM key has signed a request.
+    /// The keys of accounts that have signed a request since the last call.
+    pub fn take_used_account_keys(&self) -> BTreeSet<String> {
+        self.used_account_keys.take()
+    }
+
+    /// Records that a key has signed a request; for an IAM key only now and then.
     pub fn note_use(&self, identity: &Identity, service: &str) {
+        let is_account_key = identity.entity.is_none() && identity.token.is_none() && !identity.access_key.is_empty();
+        if is_account_key && !self.used_account_keys.borrow().contains(&identity.access_key) {
+            self.used_account_keys.borrow_mut().insert(identity.access_key.clone());
+        }
         if identity.entity.is_some()
             && let Some((_, noted)) = self.iam_keys.borrow_mut().get_mut(&identity.access_key)
             && noted.is_none_or(|at| self.clock.now().saturating_since(at) > USE_INTERVAL)
@@ -136,7 +149,8 @@ impl Directory {
         }
     }
 
-    async fn of_key(&self, access_key: &str) -> Lookup<Option<Credential>> {
+    /// The credential of a permanent key, unless it is unknown or inactive.
+    pub async fn of_key(&self, access_key: &str) -> Lookup<Option<Credential>> {
         let look = |account: &Account| self.of_iam_key(account, access_key);
         let known = self.iam_keys.borrow_mut().get(access_key).copied();
         if let Some((account, _)) = known {

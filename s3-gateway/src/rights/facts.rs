@@ -59,7 +59,7 @@ impl Facts<'_> {
         self.need.rights.iter().all(|right| self.decide(right, &resource, bucket_owner) == Decision::Allowed)
     }
 
-    fn decide(&self, right: &Right, resource: &str, bucket_owner: AccountId) -> Decision {
+    pub(super) fn decide(&self, right: &Right, resource: &str, bucket_owner: AccountId) -> Decision {
         let identity = self.global.identity;
         let permission = right.permission.filter(|_| controls::has_acls(self.bucket) && !identity.is_root);
         let (owner, acl) = match (permission, right.on_stored_object, self.object) {

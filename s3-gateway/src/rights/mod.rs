@@ -6,6 +6,7 @@
 //! judgement into every query and command.
 
 pub mod controls;
+pub mod explain;
 pub mod facts;
 pub mod grant;
 pub mod right;

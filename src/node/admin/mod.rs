@@ -10,7 +10,9 @@ mod disks;
 mod keys;
 mod kms;
 mod migration;
+mod overview;
 mod process;
+mod rights;
 mod status;
 mod trees;
 mod usage;
@@ -38,6 +40,9 @@ use s3_gateway::migration::job::MigrationJobs;
 
 use super::cluster::NodeService;
 use super::hosts::MountIssuer;
+use super::monitor::Monitor;
+use super::monitor::reporter::{Reporter, ServerParts};
+use super::tree_restore::TreeRestorer;
 
 /// The parts of a process that the handlers work with.
 pub struct AdminParts {
@@ -59,6 +64,10 @@ pub struct AdminParts {
     pub registry: Registry,
     /// The NBD listener, if there is one.
     pub nbd: Option<NbdEndpoint>,
+    /// The address of the NFS listener, if there is one.
+    pub nfs: Option<String>,
+    /// The cluster's health and history.
+    pub monitor: Rc<Monitor>,
 }
 
 impl AdminParts {
@@ -68,12 +77,18 @@ impl AdminParts {
         objects.follow_policy();
         objects.run_transitions();
         let gateway = self.gateway.clone();
-        let scheme = if gateway.config.tls.is_some() { "https" } else { "http" };
-        let console = Console::new(&gateway, console::FILES, format!("{scheme}://{}", self.s3));
-        let (parts, migrations) = (Rc::new(self), Rc::default());
+        self.spawn_reporter(listener.local_addr());
+        let console = Console::new(&gateway, console::FILES, self.s3_url());
+        let (parts, migrations, restorer) = (Rc::new(self), Rc::default(), Rc::default());
         let dispatch: Dispatch = Box::new(move |route, parameters, body, caller| {
-            let call = AdminCall { parts: Rc::clone(&parts), migrations: Rc::clone(&migrations), caller };
-            Box::pin(async move { admin_api::routes::dispatch(&call, route, &parameters, body).await })
+            let (migrations, restorer) = (Rc::clone(&migrations), Rc::clone(&restorer));
+            let call = AdminCall { parts: Rc::clone(&parts), migrations, restorer, caller };
+            Box::pin(async move {
+                call.parts.gateway.directory.note_use(&call.caller, "admin");
+                let response = admin_api::routes::dispatch(&call, route, &parameters, body.clone()).await?;
+                call.note_change(route, &body).await;
+                Ok(response)
+            })
         });
         let serving = s3_gateway::admin::serve(AdminApi::new(gateway, console, dispatch), listener, connections_max);
         platform.tasks().spawn(async move {
@@ -81,12 +96,26 @@ impl AdminParts {
             panic!("the admin API is not served any more: {error}: {:?}", std::error::Error::source(&error));
         });
     }
+
+    fn spawn_reporter(&self, admin: String) {
+        let (stores, gateway) = (self.stores.clone(), Some(self.gateway.clone()));
+        let parts = ServerParts { admin, stores, gateway, ..ServerParts::default() };
+        self.gateway.platform.spawn_worker(Reporter::of_server(self.registry.meta(), parts));
+    }
+
+    /// The URL at which clients reach S3.
+    fn s3_url(&self) -> String {
+        let config = &self.gateway.config;
+        let scheme = if config.tls.is_some() { "https" } else { "http" };
+        config.public_url.clone().unwrap_or_else(|| format!("{scheme}://{}", self.s3))
+    }
 }
 
 /// The context of one request.
 struct AdminCall {
     parts: Rc<AdminParts>,
     migrations: Rc<MigrationJobs>,
+    restorer: Rc<TreeRestorer>,
     caller: Identity,
 }
 

@@ -1,6 +1,6 @@
 //! The handler for the state of the cluster.
 
-use admin_api::disks::{Disk, DiskCondition, ScrubProgress};
+use admin_api::disks::{Disk, DiskCondition};
 use admin_api::error::ApiResult;
 use admin_api::routes::Handle;
 use admin_api::status::{
@@ -9,11 +9,11 @@ use admin_api::status::{
 };
 use crypto::hash::hex_encode;
 use platform::tls::ServerTls;
-use proto::query::{Ask, AskAll, DiskEntry, StatusView};
-use proto::rows::DiskState;
+use proto::query::{Ask, AskAll, StatusView};
 
 use super::AdminCall;
 use super::errors::unavailable;
+use crate::node::monitor::machines::describe_disk;
 use crate::node::survival;
 
 impl Handle<GetStatus> for AdminCall {
@@ -27,7 +27,7 @@ impl Handle<GetStatus> for AdminCall {
         let policy = cluster.redundancy.policy();
         let survives = policy.map(|policy| survival::survives(policy, &view, (data, metadata)));
         let disks: Vec<Disk> =
-            entries.iter().filter(|entry| !entry.row.removed).map(|entry| disk(entry, &view)).collect();
+            entries.iter().filter(|entry| !entry.row.removed).map(|entry| describe_disk(entry, &view)).collect();
         let has_chunks = view.healthy + view.crowded + view.degraded + view.lost > 0;
         Ok(Status {
             schema: 1,
@@ -99,41 +99,5 @@ fn drain_progress(disks: &[Disk], view: &StatusView) -> DrainProgress {
         bytes_left: draining().map(|disk| disk.shard_bytes).sum(),
         bytes_per_second: view.drain_bytes_per_s,
         eta_seconds: (view.drain_eta_s > 0).then_some(view.drain_eta_s),
-    }
-}
-
-fn disk(entry: &DiskEntry, view: &StatusView) -> Disk {
-    let load = view.loads.iter().find(|load| load.disk == entry.disk);
-    let (shards, shard_bytes) = load.map_or((0, 0), |load| (load.shards, load.bytes));
-    Disk {
-        disk: entry.disk,
-        node: entry.row.node.clone(),
-        path: entry.row.path.clone(),
-        domain: entry.row.domain.clone(),
-        state: state_of(entry, shards),
-        draining: entry.row.draining,
-        shards,
-        shard_bytes,
-        total_bytes: entry.total_bytes,
-        available_bytes: entry.available_bytes,
-        unknown_shards: entry.unknown_shards,
-        scrub: ScrubProgress {
-            cycle_seconds: entry.scrub.cycle_s,
-            rounds: entry.scrub.rounds,
-            done_bytes: entry.scrub.done_bytes,
-            total_bytes: entry.scrub.total_bytes,
-            bytes_per_second: entry.scrub.rate_bytes,
-        },
-    }
-}
-
-fn state_of(entry: &DiskEntry, shards: u64) -> DiskCondition {
-    match (entry.row.state(), entry.row.draining) {
-        (DiskState::Lost, _) => DiskCondition::Lost,
-        _ if entry.failed => DiskCondition::Failed,
-        _ if !entry.alive => DiskCondition::Silent,
-        (_, true) if shards == 0 => DiskCondition::Drained,
-        (_, true) => DiskCondition::Draining,
-        _ => DiskCondition::In,
     }
 }

@@ -1,18 +1,22 @@
 //! Handlers for tree buckets.
 
+use std::rc::Rc;
 use std::time::Duration;
 
 use admin_api::error::{ApiError, ApiResult};
 use admin_api::routes::Handle;
 use admin_api::trees::{
-    CheckTree, CreateTree, GetTree, IssueMountCredentials, ListTrees, MountCredentials, Tree, TreeCheck, TreeList,
-    TreeTotals,
+    CheckTree, CreateTree, GetTree, IssueMountCredentials, ListTrees, MountCredentials, RestoreTreePath, SetTreeQuota,
+    TakeTreeSnapshot, Tree, TreeCheck, TreeList, TreeSnapshot, TreeTotals,
 };
 use client::file::remote::TreeClient;
 use client::object::api::ObjectError;
 use proto::rows::BucketKind;
+use proto::tree::change::{Action, Dentry, SetQuota};
 use proto::tree::errno::Errno;
 use proto::tree::query::CheckReport;
+use proto::tree::rows::Quota;
+use tree::inode::ROOT;
 
 use super::AdminCall;
 use super::buckets::{bucket_name, refused};
@@ -53,16 +57,8 @@ impl Handle<ListTrees> for AdminCall {
         let mut trees = Vec::new();
         let buckets = self.objects().list_buckets(None).await.map_err(object_error)?;
         for bucket in buckets.into_iter().filter(|bucket| bucket.kind == BucketKind::Tree) {
-            match TreeClient::new(self.meta().clone(), bucket.id, STATUS_TIMEOUT).status().await {
-                Ok(status) => trees.push(TreeTotals {
-                    bucket: bucket.name,
-                    inodes: (status.usage.files + status.usage.directories).try_into().unwrap_or(0),
-                    mounts: status.mounts.len(),
-                    orphans: status.orphans,
-                    open_orphans: status.open_orphans,
-                    freeing: status.is_freeing,
-                    ..TreeTotals::default()
-                }),
+            match totals(&TreeClient::new(self.meta().clone(), bucket.id, STATUS_TIMEOUT), &bucket.name).await {
+                Ok(totals) => trees.push(totals),
                 // Deleted since the listing.
                 Err(Errno::Stale) => {}
                 Err(errno) => return Err(ApiError::unavailable(format!("bucket {}: {errno}", bucket.name))),
@@ -82,6 +78,89 @@ impl Handle<CheckTree> for AdminCall {
             Ok(None) => Ok(TreeCheck::default()),
             Err(Errno::Stale) => Err(ApiError::not_found(format!("no bucket {bucket}"))),
             Err(errno) => Err(ApiError::unavailable(format!("bucket {bucket}: {errno}"))),
+        }
+    }
+}
+
+impl Handle<SetTreeQuota> for AdminCall {
+    async fn handle(&self, SetTreeQuota { bucket, bytes }: SetTreeQuota) -> ApiResult<TreeTotals> {
+        let tree = self.tree(&bucket).await?;
+        let quota = Quota { bytes, ..root_quota(&tree).await.map_err(tree_error(&bucket))? };
+        tree.manage(Action::SetQuota(SetQuota { inode: ROOT, quota })).await.map_err(tree_error(&bucket))?;
+        totals(&tree, &bucket).await.map_err(tree_error(&bucket))
+    }
+}
+
+impl Handle<TakeTreeSnapshot> for AdminCall {
+    async fn handle(&self, TakeTreeSnapshot { bucket, name }: TakeTreeSnapshot) -> ApiResult<TreeTotals> {
+        let tree = self.tree(&bucket).await?;
+        tree.take_snapshot(&name).await.map_err(tree_error(&format!("snapshot {name:?}")))?;
+        totals(&tree, &bucket).await.map_err(tree_error(&bucket))
+    }
+}
+
+impl Handle<RestoreTreePath> for AdminCall {
+    async fn handle(&self, RestoreTreePath { bucket, snapshot, path }: RestoreTreePath) -> ApiResult<TreeTotals> {
+        let (tree, path) = (self.tree(&bucket).await?, path.trim_matches('/'));
+        if path.split('/').any(|name| matches!(name, "" | "." | ".." | ".snap")) {
+            return Err(ApiError::invalid("give a path inside the bucket, without `.`, `..` or `.snap`"));
+        }
+        if !tree.status().await.map_err(tree_error(&bucket))?.snapshots.iter().any(|known| known.name == snapshot) {
+            return Err(ApiError::not_found(format!("{bucket} has no snapshot {snapshot:?}")));
+        }
+        let source = tree.resolve(format!(".snap/{snapshot}/{path}").as_bytes()).await;
+        let source = source.map_err(tree_error(&format!("{path} in snapshot {snapshot}")))?.attributes;
+        let (parent, name) = path.rsplit_once('/').unwrap_or(("", path));
+        let to = Dentry::new(tree.resolve(parent.as_bytes()).await.map_err(tree_error(parent))?.attributes.inode, name);
+        let (restorer, replicas, target) = (Rc::clone(&self.restorer), self.parts.metadata_copies, tree.clone());
+        // As a task it finishes even if the client disconnects.
+        let task =
+            self.meta().platform().tasks().spawn(async move { restorer.restore(&target, replicas, source, to).await });
+        task.await.unwrap_or(Err(Errno::Io)).map_err(tree_error(&format!("cannot restore {path}")))?;
+        totals(&tree, &bucket).await.map_err(tree_error(&bucket))
+    }
+}
+
+impl AdminCall {
+    async fn tree(&self, bucket: &str) -> ApiResult<TreeClient> {
+        let found = self.handle(GetTree { bucket: bucket.to_owned() }).await?;
+        Ok(TreeClient::new(self.meta().clone(), found.number, STATUS_TIMEOUT))
+    }
+}
+
+async fn root_quota(tree: &TreeClient) -> Result<Quota, Errno> {
+    Ok(tree.resolve(b"").await?.directory.ok_or(Errno::NotDirectory)?.quota)
+}
+
+async fn totals(tree: &TreeClient, bucket: &str) -> Result<TreeTotals, Errno> {
+    let status = tree.status().await?;
+    let snapshots = status.snapshots.into_iter();
+    let snapshots =
+        snapshots.map(|row| TreeSnapshot { name: row.name, created_ms: row.created_ms, automatic: row.is_automatic });
+    Ok(TreeTotals {
+        bucket: bucket.to_owned(),
+        inodes: (status.usage.files + status.usage.directories).try_into().unwrap_or(0),
+        mounts: status.mounts.len(),
+        orphans: status.orphans,
+        open_orphans: status.open_orphans,
+        freeing: status.is_freeing,
+        bytes: status.usage.bytes.try_into().unwrap_or(0),
+        files: status.usage.files.try_into().unwrap_or(0),
+        quota_bytes: root_quota(tree).await?.bytes,
+        snapshots: snapshots.collect(),
+        snapshot_every_ms: status.schedule.every_ms,
+    })
+}
+
+/// Maps an errno to an error whose message begins with `subject`.
+fn tree_error(subject: &str) -> impl Fn(Errno) -> ApiError {
+    move |errno| {
+        let message = format!("{subject}: {errno}");
+        match errno {
+            Errno::NotFound | Errno::Stale => ApiError::not_found(message),
+            Errno::Invalid | Errno::NameTooLong => ApiError::invalid(message),
+            Errno::Io => ApiError::unavailable(message),
+            _ => ApiError::conflict(message),
         }
     }
 }

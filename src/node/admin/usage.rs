@@ -1,8 +1,6 @@
-//! Handlers for usage and quotas, and usage as metrics.
+//! Handlers for usage and quotas.
 
 use std::collections::BTreeMap;
-use std::fmt::Write as _;
-use std::time::Duration;
 
 use admin_api::error::{ApiError, ApiResult};
 use admin_api::routes::Handle;
@@ -18,12 +16,9 @@ use proto::{keys, level};
 use super::AdminCall;
 use super::errors::{meta_error, object_error};
 
-/// A scrape does without usage rather than wait for a leader: its other metrics matter most during an outage.
-const SCRAPE_TIMEOUT: Duration = Duration::from_secs(1);
-
 impl Handle<GetUsage> for AdminCall {
     async fn handle(&self, _: GetUsage) -> ApiResult<UsageReport> {
-        let mut report = report(&*self.usage().await?);
+        let mut report = self.usage_report().await?;
         report.buckets.retain(|entry| self.caller.is_root || entry.account == self.caller.user);
         report.accounts.retain(|entry| self.caller.is_root || entry.account == self.caller.user);
         Ok(report)
@@ -66,17 +61,9 @@ impl Handle<SetQuota> for AdminCall {
 }
 
 impl AdminCall {
-    /// Prometheus text. The figures are the whole cluster's, so every node reports the same.
-    pub(super) async fn usage_metrics(&self) -> String {
-        let Ok(Ok(view)) = self.meta().platform().clock().timeout(SCRAPE_TIMEOUT, self.usage()).await else {
-            return String::new();
-        };
-        let UsageReport { buckets, accounts, .. } = report(&view);
-        let live = buckets.into_iter().filter(|entry| !entry.in_trash);
-        let buckets =
-            live.map(|entry| (format!("bucket={:?},account={:?}", entry.bucket, entry.account), entry.totals));
-        let accounts = accounts.into_iter().map(|entry| (format!("account={:?}", entry.account), entry.totals));
-        gauges("bucket", &Vec::from_iter(buckets)) + &gauges("account", &Vec::from_iter(accounts))
+    /// Of all accounts.
+    pub(super) async fn usage_report(&self) -> ApiResult<UsageReport> {
+        Ok(report(&*self.usage().await?))
     }
 
     async fn usage(&self) -> ApiResult<Box<View>> {
@@ -118,25 +105,4 @@ fn report(view: &View) -> UsageReport {
 
 fn totals(Usage { bytes, objects, old_versions, delete_markers }: Usage, quota: Quota) -> Totals {
     Totals { bytes, objects, old_versions, delete_markers, quota_bytes: quota.bytes, quota_objects: quota.objects }
-}
-
-/// `series` holds labels and values.
-fn gauges(scope: &str, series: &[(String, Totals)]) -> String {
-    type Of = fn(&Totals) -> u64;
-    let rows: [(&str, &str, Of); 5] = [
-        ("used_bytes", "Bytes of all versions and unfinished uploads.", |totals| totals.bytes),
-        ("objects", "Current versions.", |totals| totals.objects),
-        ("old_versions", "Noncurrent versions.", |totals| totals.old_versions),
-        ("quota_bytes", "The limit of bytes; 0 means none.", |totals| totals.quota_bytes),
-        ("quota_objects", "The limit of versions; 0 means none.", |totals| totals.quota_objects),
-    ];
-    let mut out = String::new();
-    for (name, help, of) in rows {
-        // Writing to a string cannot fail.
-        let _ = writeln!(out, "# HELP bixi_{scope}_{name} {help}\n# TYPE bixi_{scope}_{name} gauge");
-        for (labels, totals) in series {
-            let _ = writeln!(out, "bixi_{scope}_{name}{{{labels}}} {}", of(totals));
-        }
-    }
-    out
 }

@@ -37,7 +37,10 @@ impl Handle<ListVolumes> for AdminCall {
     async fn handle(&self, _: ListVolumes) -> ApiResult<VolumeList> {
         let mut volumes = Vec::new();
         for row in volume::list(self.meta()).await.map_err(volume_error)? {
-            volumes.push(describe(&with_base(self.meta(), row).await?));
+            let snapshots = volume::snapshots(self.meta(), row.id).await.map_err(volume_error)?;
+            let taken_ms = snapshots.iter().filter(|snapshot| !snapshot.hidden).map(|snapshot| snapshot.created_ms);
+            let (snapshot_count, last_snapshot_ms) = (Some(taken_ms.clone().count()), taken_ms.max());
+            volumes.push(Volume { snapshot_count, last_snapshot_ms, ..describe(&with_base(self.meta(), row).await?) });
         }
         volumes.sort_by(|one, other| one.name.cmp(&other.name));
         Ok(VolumeList { volumes })
@@ -269,7 +272,7 @@ pub(super) fn describe(row: &VolumeRow) -> Volume {
         flattening: row.is_flattening,
         encryption: cipher.map(str::to_owned),
         qos: RateLimits { iops, bytes, burst_s },
-        nbd: None,
+        ..Volume::default()
     }
 }
 

@@ -3,7 +3,9 @@
 mod checks;
 mod commands;
 mod events;
+mod exposure;
 mod grants;
+mod health;
 pub(super) mod heartbeat;
 mod kms;
 mod listing;

@@ -1,5 +1,6 @@
 //! Linearizable queries: a read barrier, then a read of the state.
 
+use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
@@ -15,6 +16,7 @@ use types::ids::{BlobId, ChunkId, Partition};
 
 use super::checks::Checks;
 use super::events::EventLeases;
+use super::health::HealthBoard;
 use super::kms::Kms;
 use super::removal::safety;
 use super::status::{StatusCache, disk_entries};
@@ -37,6 +39,7 @@ pub(crate) struct Queries {
     checks: Checks,
     pub status: StatusCache,
     event_leases: EventLeases,
+    health: RefCell<HealthBoard>,
 }
 
 impl Queries {
@@ -48,12 +51,16 @@ impl Queries {
             checks: Checks::default(),
             status: StatusCache::default(),
             event_leases: EventLeases::default(),
+            health: RefCell::default(),
         }
     }
 
     pub(crate) async fn query(&self, query: Query) -> Result<View, MetaServerError> {
         let Parts { context, scheduler, inventory, .. } = &*self.parts;
-        context.replica.read_barrier().await?;
+        // A report reads no state, so it spares an established leader the round trip.
+        if !(matches!(query.ask, Some(Ask::Report(_))) && context.replica.has_read()) {
+            context.replica.read_barrier().await?;
+        }
         let store = context.replica.store();
         let txn = Txn::new(store);
         let mut view = View::default();
@@ -176,6 +183,8 @@ impl Queries {
             Some(Ask::UnwrapKey(ask)) => view.data_key = Some(Box::new(self.kms.unwrap(&ask)?)),
             Some(Ask::Disks(_)) => view.disks = disk_entries(context, inventory)?,
             Some(Ask::Status(_)) => view.status = Some(self.status.get(&self.parts)?),
+            Some(Ask::Report(report)) => view.health = Some(self.health.borrow_mut().receive(context, *report)),
+            Some(Ask::Health(ask)) => view = self.health.borrow_mut().answer(&self.parts, &ask)?,
             Some(Ask::Safety(ask)) => view.safety = Some(safety(context, inventory, ask).await?),
             Some(Ask::Plan(_)) => view.plan = Some(scheduler.plan()?),
             Some(Ask::Trash(_)) => view.trash = list_trash(context)?,

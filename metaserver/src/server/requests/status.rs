@@ -8,9 +8,10 @@ use platform::clock::Instant;
 use proto::keys;
 use proto::members::DiskLoad;
 use proto::query::{DiskEntry, StatusView};
-use proto::rows::{ChunkRow, ChunkState, DiskState};
+use proto::rows::{ChunkRow, ChunkState};
 use types::redundancy::Redundancy;
 
+use super::exposure::ExposureCount;
 use crate::apply::disks::is_needed;
 use crate::apply::txn::Txn;
 use crate::server::context::Context;
@@ -69,15 +70,13 @@ pub(super) fn disk_entries(context: &Context, inventory: &InventoryChecker) -> R
         .collect())
 }
 
-fn compute(parts: &Parts, now: Instant) -> Result<StatusView, MetaServerError> {
+/// Scans all chunks.
+pub(super) fn compute(parts: &Parts, now: Instant) -> Result<StatusView, MetaServerError> {
     let Parts { context, scheduler, inventory, is_full, .. } = parts;
-    let domains: BTreeMap<u64, (String, bool)> = disk_entries(context, inventory)?
-        .into_iter()
-        .map(|entry| {
-            let is_healthy = entry.alive && !entry.failed && entry.row.state() == DiskState::In;
-            (entry.disk, (entry.row.domain, is_healthy))
-        })
-        .collect();
+    let disks = disk_entries(context, inventory)?;
+    let domains: BTreeMap<u64, (String, bool)> =
+        disks.iter().map(|entry| (entry.disk, (entry.row.domain.clone(), entry.is_working()))).collect();
+    let mut exposure = ExposureCount::new(&disks);
     let levels = DomainLevels::of(domains.values().filter(|(_, alive)| *alive).map(|(domain, _)| domain.as_str()));
     let replica = &context.replica;
     let repairs = scheduler.repair_progress()?;
@@ -101,7 +100,9 @@ fn compute(parts: &Parts, now: Instant) -> Result<StatusView, MetaServerError> {
     context.for_each_chunk(|_, row| {
         count(&mut status, &row, &domains, &levels);
         add_load(&mut loads, &row);
+        exposure.add(&row);
     })?;
+    status.exposure = exposure.finish().map(Box::new);
     let draining: BTreeSet<u64> =
         context.disks()?.iter().filter(|(_, row)| row.draining).map(|(disk, _)| *disk).collect();
     let left: u64 = loads.iter().filter(|(disk, _)| draining.contains(disk)).map(|(_, load)| load.1).sum();
@@ -114,7 +115,7 @@ fn compute(parts: &Parts, now: Instant) -> Result<StatusView, MetaServerError> {
 }
 
 /// Whether the cluster holds any user data, including objects stored inline in the metadata.
-fn is_used(context: &Context) -> Result<bool, MetaServerError> {
+pub(super) fn is_used(context: &Context) -> Result<bool, MetaServerError> {
     let txn = Txn::new(context.replica.store());
     // These tables include the contents of the trash.
     let tables = [keys::table::OBJECT, keys::table::PART, keys::table::VOLUME_CHUNK, keys::table::TREE_ROW];

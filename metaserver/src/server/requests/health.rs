@@ -1,0 +1,187 @@
+//! Sums up the health reports of all processes. It is kept in memory and begins empty in each term.
+//!
+//! It judges nothing, and no decision of the leader depends on it.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::Duration;
+
+use platform::clock::Instant;
+use proto::query::health::{
+    AskHealth, HealthView, KeyUse, ProcessReport, ReplicaProgress, RequestCounts, ServerReport,
+};
+use proto::query::{DiskEntry, StatusView, View};
+use proto::rows::DiskState;
+use types::latency::{Histogram, LastMinute};
+use types::redundancy::Redundancy;
+
+use super::status;
+use crate::server::context::Context;
+use crate::server::error::MetaServerError;
+use crate::server::parts::Parts;
+use crate::server::placement::new_chunks::{DiskView, Requirements, TooFewDisks};
+use crate::server::placement::topology::SPACE_MIN;
+
+/// How long the report of a server counts.
+const REPORT_LIFE: Duration = Duration::from_secs(10);
+/// How long silent processes and uses of keys are remembered.
+const MEMORY: Duration = Duration::from_secs(120);
+/// The most processes, and the most keys.
+const ENTRIES_MAX: usize = 20_000;
+/// The most marks of the log's progress, one a second.
+const MARKS_MAX: usize = 3600;
+/// A scan of the chunks is reused for this many times its duration, which bounds its share of the leader's time.
+const SCAN_REUSE: u32 = 50;
+/// How long background monitors are given a scan that found no damage.
+const QUIET_SCAN_LIFE: Duration = Duration::from_secs(60);
+
+#[derive(Default)]
+pub(super) struct HealthBoard {
+    term: u64,
+    /// The second of the last upkeep.
+    second: u64,
+    processes: BTreeMap<u64, (Instant, RequestCounts)>,
+    servers: BTreeMap<String, (Instant, ServerReport)>,
+    key_uses: BTreeMap<String, Instant>,
+    /// For S3, volumes and files: the last minute, and the whole term.
+    requests: [(LastMinute, Histogram); 3],
+    /// When the applied index was first seen at each value.
+    marks: VecDeque<(Instant, u64)>,
+    scan: Option<ChunkScan>,
+}
+
+struct ChunkScan {
+    at: Instant,
+    took: Duration,
+    /// `Replica::disk_changes`, and which disks worked.
+    disks: (u64, Vec<bool>),
+    status: StatusView,
+}
+
+impl HealthBoard {
+    /// Records a report. The first one of a process only sets the base for its request counts.
+    pub(super) fn receive(&mut self, context: &Context, report: ProcessReport) -> Box<HealthView> {
+        let now = self.advance(context);
+        if let Some((_, earlier)) = self.processes.remove(&report.process) {
+            for ((minute, total), ended) in self.requests.iter_mut().zip(report.requests.since(&earlier)) {
+                minute.add(self.second, &ended);
+                *total = total.plus(&ended);
+            }
+        }
+        if self.processes.len() < ENTRIES_MAX {
+            self.processes.insert(report.process, (now, RequestCounts::of(report.requests.histograms())));
+        }
+        if let Some(mut server) = report.server {
+            let room = ENTRIES_MAX.saturating_sub(self.key_uses.len());
+            self.key_uses.extend(server.used_keys.drain(..).take(room).map(|key| (key, now)));
+            self.servers.insert(server.node.clone(), (now, server));
+        }
+        Box::new(HealthView { now_ms: context.platform.clock().unix_ms(), ..HealthView::default() })
+    }
+
+    pub(super) fn answer(&mut self, parts: &Parts, ask: &AskHealth) -> Result<View, MetaServerError> {
+        let context = &parts.context;
+        let (now, now_ms) = (self.advance(context), context.platform.clock().unix_ms());
+        context.liveness.borrow_mut().begin(self.term, now);
+        let (cluster, disks) = (context.cluster()?, status::disk_entries(context, &parts.inventory)?);
+        let shortage = cluster.redundancy.policy().map(|policy| shortage(context, policy, now)).transpose()?.flatten();
+        let key_use = |(key, at): (&String, &Instant)| KeyUse {
+            access_key: key.clone(),
+            used_ms: now_ms.saturating_sub(now.saturating_since(*at).as_millis() as u64),
+        };
+        let health = HealthView {
+            now_ms,
+            servers: self.servers.values().map(|(_, server)| server.clone()).collect(),
+            last_minute: RequestCounts::of(self.requests.each_ref().map(|(minute, _)| minute.sum(self.second))),
+            in_term: RequestCounts::of(self.requests.each_ref().map(|(_, total)| total.clone())),
+            replicas: self.replicas(context, now),
+            key_uses: self.key_uses.iter().map(key_use).collect(),
+            levels: levels(context, now),
+            is_settling: disks.iter().any(|entry| is_awaited(context, entry, now)),
+            lacks_space: shortage.as_ref().is_some_and(|shortage| shortage.is_full),
+            lacks_disks: shortage.is_some_and(|shortage| !shortage.is_full),
+        };
+        let status = Some(self.status(parts, &disks, ask)?);
+        Ok(View { status, disks, cluster: Some(cluster), health: Some(Box::new(health)), ..View::default() })
+    }
+
+    /// Forgets what is old and marks the log's progress. Returns the time.
+    fn advance(&mut self, context: &Context) -> Instant {
+        let (now, term, applied) = (context.platform.clock().now(), context.replica.term(), context.replica.applied());
+        if self.term != term {
+            *self = HealthBoard { term, ..HealthBoard::default() };
+        }
+        let second = now.saturating_since(Instant(0)).as_secs();
+        if std::mem::replace(&mut self.second, second) != second {
+            self.processes.retain(|_, (at, _)| now < *at + MEMORY);
+            self.key_uses.retain(|_, at| now < *at + MEMORY);
+            self.servers.retain(|_, (at, _)| now < *at + REPORT_LIFE);
+            if self.marks.back().is_none_or(|(_, index)| *index < applied) {
+                self.marks.push_back((now, applied));
+                self.marks.drain(..self.marks.len().saturating_sub(MARKS_MAX));
+            }
+        }
+        now
+    }
+
+    fn replicas(&self, context: &Context, now: Instant) -> Vec<ReplicaProgress> {
+        let replica = &context.replica;
+        let (members, answering) = (replica.members(), replica.answering());
+        let progress = |id: u64| {
+            let matched = replica.matched(id);
+            let oldest_missing = self.marks.iter().find(|(_, index)| *index > matched);
+            ReplicaProgress {
+                address: members.get(&id).cloned().unwrap_or_default(),
+                is_answering: answering.contains(&id),
+                entries_behind: replica.applied().saturating_sub(matched),
+                lag_ms: oldest_missing.map_or(0, |(at, _)| now.saturating_since(*at).as_millis() as u64),
+            }
+        };
+        replica.voters().into_iter().map(progress).collect()
+    }
+
+    /// The status, with the chunk counts of an earlier scan if no disk has changed since.
+    fn status(&mut self, parts: &Parts, disks: &[DiskEntry], ask: &AskHealth) -> Result<StatusView, MetaServerError> {
+        let (replica, clock) = (&parts.context.replica, parts.context.platform.clock());
+        let (at, disks) = (clock.now(), (replica.disk_changes(), disks.iter().map(DiskEntry::is_working).collect()));
+        let is_current = |scan: &ChunkScan| {
+            let is_quiet = ask.is_background && scan.status.degraded + scan.status.lost == 0;
+            scan.disks == disks && (at < scan.at + scan.took * SCAN_REUSE || is_quiet && at < scan.at + QUIET_SCAN_LIFE)
+        };
+        let scan = match self.scan.take().filter(is_current) {
+            Some(scan) => scan,
+            None => {
+                ChunkScan { status: status::compute(parts, at)?, took: clock.now().saturating_since(at), at, disks }
+            }
+        };
+        Ok(StatusView {
+            applied: replica.applied(),
+            voters: replica.voters(),
+            answering: replica.answering(),
+            is_used: status::is_used(&parts.context)?,
+            is_full: parts.is_full.get(),
+            ..self.scan.insert(scan).status.clone()
+        })
+    }
+}
+
+fn levels(context: &Context, now: Instant) -> Vec<u64> {
+    let liveness = context.liveness.borrow();
+    let levels = liveness.live_disks(now, context.times.disk_silent).map(|report| report.level);
+    levels.collect::<BTreeSet<_>>().into_iter().collect()
+}
+
+/// Whether a disk is silent only because it, or this leader, is new.
+fn is_awaited(context: &Context, entry: &DiskEntry, now: Instant) -> bool {
+    let mut liveness = context.liveness.borrow_mut();
+    liveness.see_disk(entry.disk, now);
+    let is_new = liveness.disk_silence(entry.disk, now).is_none_or(|silence| silence < context.times.disk_silent);
+    !entry.alive && entry.row.state() == DiskState::In && is_new
+}
+
+/// Why a grant would fail now, if it would.
+fn shortage(context: &Context, policy: Redundancy, now: Instant) -> Result<Option<TooFewDisks>, MetaServerError> {
+    let (table, liveness) = (context.disk_table()?, context.liveness.borrow());
+    let view = DiskView { table: &table, liveness: &liveness, now, silent: context.times.disk_silent };
+    let wanted = Requirements { policy, avoid: &[], slow: &[], space_min: SPACE_MIN };
+    Ok(view.place_chunks(&wanted, 1, &mut BTreeMap::new(), &mut || context.platform.random().next_u64()).err())
+}

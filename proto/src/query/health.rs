@@ -1,0 +1,190 @@
+//! Health reports, from each process to the leader, and the leader's summary of them.
+//!
+//! They are queries and nothing of them is stored, so they need no feature level. An older leader refuses them.
+
+use prost::Message;
+use types::latency::Histogram;
+
+/// What a process tells the leader every second.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct ProcessReport {
+    /// A random number of this start.
+    #[prost(uint64, tag = "1")]
+    pub process: u64,
+    /// Its clients' requests since the start.
+    #[prost(message, required, tag = "2")]
+    pub requests: RequestCounts,
+    /// Absent for a host that only mounts trees or attaches volumes.
+    #[prost(message, optional, tag = "3")]
+    pub server: Option<ServerReport>,
+}
+
+/// Counts by the buckets of `types::latency`.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct RequestCounts {
+    #[prost(uint64, repeated, tag = "1")]
+    pub s3: Vec<u64>,
+    #[prost(uint64, repeated, tag = "2")]
+    pub volumes: Vec<u64>,
+    #[prost(uint64, repeated, tag = "3")]
+    pub files: Vec<u64>,
+}
+
+/// The state of a server process.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct ServerReport {
+    #[prost(string, tag = "1")]
+    pub node: String,
+    #[prost(string, tag = "2")]
+    pub host: String,
+    /// Where other nodes reach it, if its disks do not say so.
+    #[prost(string, tag = "3")]
+    pub address: String,
+    /// Where its admin API listens.
+    #[prost(string, tag = "4")]
+    pub admin: String,
+    #[prost(string, tag = "5")]
+    pub version: String,
+    /// The highest feature level that it knows.
+    #[prost(uint64, tag = "6")]
+    pub level: u64,
+    #[prost(uint64, tag = "7")]
+    pub started_ms: u64,
+    /// How far its wall clock is ahead of the leader's, at least.
+    #[prost(sint64, tag = "8")]
+    pub clock_ahead_ms: i64,
+    /// When its certificates expire, in Unix seconds; 0 = it has none.
+    #[prost(uint64, tag = "9")]
+    pub gateway_certificate_s: u64,
+    #[prost(uint64, tag = "10")]
+    pub node_certificate_s: u64,
+    #[prost(uint64, tag = "11")]
+    pub authority_certificate_s: u64,
+    #[prost(message, repeated, tag = "12")]
+    pub stores: Vec<StoreReport>,
+    /// Keys of accounts that signed a request since the last report.
+    #[prost(string, repeated, tag = "13")]
+    pub used_keys: Vec<String>,
+}
+
+/// The drive and the latency of a store. Unknown values are empty or 0.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct StoreReport {
+    #[prost(uint64, tag = "1")]
+    pub store: u64,
+    #[prost(string, tag = "2")]
+    pub device: String,
+    #[prost(string, tag = "3")]
+    pub bay: String,
+    #[prost(string, tag = "4")]
+    pub serial: String,
+    #[prost(string, tag = "5")]
+    pub model: String,
+    /// Of the last minute.
+    #[prost(uint64, tag = "6")]
+    pub read_p99_us: u64,
+    /// The median of the last seconds in which there were reads.
+    #[prost(uint64, tag = "7")]
+    pub typical_read_us: u64,
+    #[prost(uint64, tag = "8")]
+    pub typical_write_us: u64,
+}
+
+/// Asks for status, disks, the cluster's row and [`HealthView`] in one call.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct AskHealth {
+    /// Chunk counts may be a minute old while they show no damage.
+    #[prost(bool, tag = "1")]
+    pub is_background: bool,
+}
+
+/// What only the leader knows. The answer to a report has just `now_ms`.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct HealthView {
+    /// The leader's wall clock.
+    #[prost(uint64, tag = "1")]
+    pub now_ms: u64,
+    /// Of the servers that reported within the last seconds.
+    #[prost(message, repeated, tag = "2")]
+    pub servers: Vec<ServerReport>,
+    #[prost(message, required, tag = "3")]
+    pub last_minute: RequestCounts,
+    /// All requests that were reported in this Raft term.
+    #[prost(message, required, tag = "4")]
+    pub in_term: RequestCounts,
+    /// The voters.
+    #[prost(message, repeated, tag = "5")]
+    pub replicas: Vec<ReplicaProgress>,
+    /// Of the last minutes.
+    #[prost(message, repeated, tag = "6")]
+    pub key_uses: Vec<KeyUse>,
+    /// A disk has had no time yet to send this leader a heartbeat, so it must not be judged.
+    #[prost(bool, tag = "7")]
+    pub is_settling: bool,
+    /// No new chunk can be placed, because disks are full.
+    #[prost(bool, tag = "8")]
+    pub lacks_space: bool,
+    /// No new chunk can be placed, because too few disks work.
+    #[prost(bool, tag = "9")]
+    pub lacks_disks: bool,
+    /// The different feature levels that the processes of live disks know.
+    #[prost(uint64, repeated, tag = "10")]
+    pub levels: Vec<u64>,
+}
+
+/// How closely a voter follows the leader.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct ReplicaProgress {
+    #[prost(string, tag = "1")]
+    pub address: String,
+    #[prost(bool, tag = "2")]
+    pub is_answering: bool,
+    /// Committed entries that it lacks.
+    #[prost(uint64, tag = "3")]
+    pub entries_behind: u64,
+    /// The age of the oldest of these, at least.
+    #[prost(uint64, tag = "4")]
+    pub lag_ms: u64,
+}
+
+/// The last use of an access key.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct KeyUse {
+    #[prost(string, tag = "1")]
+    pub access_key: String,
+    #[prost(uint64, tag = "2")]
+    pub used_ms: u64,
+}
+
+/// Which failures the readable chunks survive, judged by where their shards are.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Exposure {
+    /// Arbitrary file systems.
+    #[prost(uint64, tag = "1")]
+    pub filesystems: u64,
+    /// Arbitrary nodes.
+    #[prost(uint64, tag = "2")]
+    pub nodes: u64,
+    /// Nodes without which a chunk is unreadable.
+    #[prost(string, repeated, tag = "3")]
+    pub needed_nodes: Vec<String>,
+}
+
+impl RequestCounts {
+    /// From the histograms of S3, volumes and files.
+    pub fn of(histograms: [Histogram; 3]) -> RequestCounts {
+        let [s3, volumes, files] = histograms.map(|histogram| histogram.counts().to_vec());
+        RequestCounts { s3, volumes, files }
+    }
+
+    /// The histograms of S3, volumes and files.
+    pub fn histograms(&self) -> [Histogram; 3] {
+        [&self.s3, &self.volumes, &self.files].map(|counts| Histogram::of(counts))
+    }
+
+    /// What was counted after `earlier`.
+    pub fn since(&self, earlier: &RequestCounts) -> [Histogram; 3] {
+        let (now, earlier) = (self.histograms(), earlier.histograms());
+        std::array::from_fn(|service| now[service].since(&earlier[service]))
+    }
+}

@@ -1,0 +1,102 @@
+//! Answers "may this key do that, and why" without a request. Conditions see no client address and no headers.
+
+use std::sync::LazyLock;
+
+use access::acl::Permission;
+use access::decision::{CallerPolicies, Decision};
+use access::principal::{AccountId, Caller};
+use client::object::api::{BucketInfo, ObjectMeta};
+
+use super::facts::Facts;
+use super::right::{Need, Right};
+use crate::gateway::Gateway;
+use crate::identity::context::{GlobalContext, Peer};
+use crate::identity::sender::Identity;
+
+/// A request that is only imagined.
+#[derive(Clone, Copy)]
+pub struct Question<'a> {
+    /// Its sender.
+    pub identity: &'a Identity,
+    /// The bucket with its settings.
+    pub bucket: &'a BucketInfo,
+    /// From [`action_named`].
+    pub action: &'static str,
+    /// The object's key. Without one, an action on objects is asked for the whole bucket.
+    pub key: Option<&'a str>,
+    /// The object that is stored under the key.
+    pub object: Option<&'a ObjectMeta>,
+}
+
+/// The S3 action of this name, in any case, with or without `s3:`.
+pub fn action_named(name: &str) -> Option<&'static str> {
+    static ALL: LazyLock<Vec<String>> = LazyLock::new(access::actions::all);
+    let is_named =
+        |action: &&str| [action, action.trim_start_matches("s3:")].iter().any(|one| one.eq_ignore_ascii_case(name));
+    ALL.iter().map(String::as_str).find(is_named)
+}
+
+impl Question<'_> {
+    /// Whether the gateway would allow it.
+    pub fn is_allowed(&self, gateway: &Gateway) -> bool {
+        self.decide(gateway) == Decision::Allowed
+    }
+
+    /// The decision and the code of the sentence that explains it. The deciding policy is found by leaving others out.
+    pub fn explain(&self, gateway: &Gateway) -> (bool, &'static str) {
+        let bucket = &BucketInfo { settings: Default::default(), ..self.bucket.clone() };
+        let policies =
+            CallerPolicies { identity: self.identity.policies.identity.clone(), ..CallerPolicies::default() };
+        let unlimited = Question { identity: &Identity { policies, ..self.identity.clone() }, ..*self };
+        let (decision, without_bucket) = (self.decide(gateway), Question { bucket, ..*self }.decide(gateway));
+        let why = match (decision, decision == without_bucket) {
+            (Decision::Allowed, _) if self.identity.is_root => "why.root",
+            (Decision::Allowed, true) if matches!(self.identity.caller, Caller::Root(_)) => "why.owner",
+            (Decision::Allowed, true) => "why.user_policy",
+            (Decision::Allowed, false) => "why.bucket_allows",
+            (Decision::ExplicitDeny, true) => "why.user_denies",
+            (Decision::ExplicitDeny, false) => "why.bucket_denies",
+            (Decision::ImplicitDeny, _) if unlimited.is_allowed(gateway) => "why.limited",
+            (Decision::ImplicitDeny, _) => "why.nothing_allows",
+        };
+        (decision == Decision::Allowed, why)
+    }
+
+    fn decide(&self, gateway: &Gateway) -> Decision {
+        let Question { identity, bucket, action, key, object } = *self;
+        let owner = AccountId::of(&bucket.owner);
+        let as_owner = identity.is_root.then(|| Identity { caller: Caller::Root(owner), ..identity.clone() });
+        let global = GlobalContext {
+            identity: as_owner.as_ref().unwrap_or(identity),
+            peer: Peer { address: None, tls_version: gateway.config.tls.as_ref().map(|_| "1.3") },
+            headers: &http::HeaderMap::new(),
+            region: &gateway.config.region,
+            now_ms: gateway.platform.clock().unix_ms(),
+        };
+        let mut need = Need::default();
+        let resource = if action.contains("Bucket") || action.ends_with("Configuration") {
+            key.inspect(|prefix| need.state("s3:prefix", *prefix));
+            format!("arn:aws:s3:::{}", bucket.name)
+        } else {
+            format!("arn:aws:s3:::{}/{}", bucket.name, key.unwrap_or("*"))
+        };
+        Facts { global, mechanism: None, bucket, need: &need, object }.decide(&right(action), &resource, owner)
+    }
+}
+
+/// The ACL permissions are those of `operations/permissions.rs`.
+fn right(action: &'static str) -> Right {
+    let (of_bucket, of_object) = (Right::new(action), Right::stored(action));
+    match action.trim_start_matches("s3:") {
+        "ListBucket" | "ListBucketVersions" | "ListBucketMultipartUploads" => of_bucket.or_acl(Permission::Read),
+        "PutObject" | "DeleteObject" | "AbortMultipartUpload" | "ListMultipartUploadParts" => {
+            of_bucket.or_acl(Permission::Write)
+        }
+        "GetBucketAcl" => of_bucket.or_acl(Permission::ReadAcp),
+        "PutBucketAcl" => of_bucket.or_acl(Permission::WriteAcp),
+        "GetObject" | "GetObjectVersion" => of_object.or_acl(Permission::Read),
+        "GetObjectAcl" | "GetObjectVersionAcl" => of_object.or_acl(Permission::ReadAcp),
+        "PutObjectAcl" | "PutObjectVersionAcl" => of_object.or_acl(Permission::WriteAcp),
+        _ => of_bucket,
+    }
+}

@@ -1,0 +1,93 @@
+//! Handlers for what the monitor knows: the overview, machines, history and events. None needs a quorum.
+
+use admin_api::error::{ApiError, ApiResult};
+use admin_api::history::{EventPage, GetHistory, History, ListEvents};
+use admin_api::machines::{ListMachines, MachineList};
+use admin_api::overview::{Addresses, GetOverview, Overview};
+use admin_api::routes::{Handle, Route};
+use sentences::{Sentence, sentence};
+
+use super::AdminCall;
+
+const EVENTS_DEFAULT: usize = 50;
+const EVENTS_MAX: usize = 1000;
+
+/// The changes that make an event: the path of the POST, the field that names its subject, and the sentence.
+const CHANGES: [(&str, &str, &str); 15] = [
+    ("/v1/keys", "user", "event.key_created"),
+    ("/v1/cluster/redundancy", "policy", "event.redundancy_set"),
+    ("/v1/trash", "bucket", "event.bucket_trashed"),
+    ("/v1/trash/restore", "bucket", "event.bucket_restored"),
+    ("/v1/trash/purge", "bucket", "event.bucket_purged"),
+    ("/v1/trees", "bucket", "event.tree_created"),
+    ("/v1/trees/quota", "bucket", "event.tree_limited"),
+    ("/v1/trees/snapshot", "bucket", "event.snapshot_taken"),
+    ("/v1/trees/restore", "bucket", "event.tree_restored"),
+    ("/v1/volumes", "name", "event.volume_created"),
+    ("/v1/volumes/clone", "name", "event.volume_created"),
+    ("/v1/volumes/resize", "name", "event.volume_resized"),
+    ("/v1/volumes/snapshot", "name", "event.snapshot_taken"),
+    ("/v1/volumes/rollback", "name", "event.volume_rolled_back"),
+    ("/v1/volumes/delete", "name", "event.volume_deleted"),
+];
+
+impl Handle<GetOverview> for AdminCall {
+    async fn handle(&self, _: GetOverview) -> ApiResult<Overview> {
+        let mut overview = self.parts.monitor.current().await.borrow().overview(self.now_ms());
+        if !self.caller.is_root {
+            (overview.findings, overview.work, overview.slowest_disk, overview.fast.details) = Default::default();
+        }
+        Ok(Overview {
+            schema: 1,
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            cluster_id: format!("{:016x}", self.meta().peers().cluster().0),
+            addresses: Addresses {
+                s3: self.parts.s3_url(),
+                s3_region: self.parts.gateway.config.region.clone(),
+                nbd: self.parts.nbd.clone(),
+                nfs: self.parts.nfs.clone(),
+            },
+            ..overview
+        })
+    }
+}
+
+impl Handle<ListMachines> for AdminCall {
+    async fn handle(&self, _: ListMachines) -> ApiResult<MachineList> {
+        Ok(MachineList { machines: self.parts.monitor.current().await.borrow().machines(self.now_ms()) })
+    }
+}
+
+impl Handle<GetHistory> for AdminCall {
+    async fn handle(&self, _: GetHistory) -> ApiResult<History> {
+        Ok(self.parts.monitor.current().await.borrow().history(self.now_ms()))
+    }
+}
+
+impl Handle<ListEvents> for AdminCall {
+    async fn handle(&self, ListEvents { cursor, limit }: ListEvents) -> ApiResult<EventPage> {
+        match limit.unwrap_or(EVENTS_DEFAULT) {
+            limit @ 1..=EVENTS_MAX => Ok(self.parts.monitor.current().await.borrow().events(cursor, limit)),
+            _ => Err(ApiError::invalid(format!("limit must be between 1 and {EVENTS_MAX}"))),
+        }
+    }
+}
+
+impl AdminCall {
+    /// Records the event of a request that has succeeded, if it has one.
+    pub(super) async fn note_change(&self, route: &Route, body: &[u8]) {
+        if let Some(change) = describe_change(route, body) {
+            self.parts.monitor.last().await.borrow_mut().note_change(self.now_ms(), change, &self.caller.user);
+        }
+    }
+
+    pub(super) fn now_ms(&self) -> u64 {
+        self.meta().platform().clock().unix_ms()
+    }
+}
+
+fn describe_change(route: &Route, body: &[u8]) -> Option<Sentence> {
+    let (_, subject, code) = CHANGES.iter().find(|(path, ..)| *path == route.path && route.method == "POST")?;
+    let request: serde_json::Value = serde_json::from_slice(body).ok()?;
+    (request["dry_run"] != true).then(|| sentence!(code, name = request[subject]))
+}

@@ -1,0 +1,90 @@
+//! Metrics of this process.
+
+use std::collections::BTreeMap;
+
+use chunkserver::store::Store;
+use client::chunk::reader::ChunkReader;
+use client::meta::MetaClient;
+use client::volume::Counts;
+use s3_gateway::trace::span::TraceSink;
+
+use super::text::{Labels, Page};
+
+/// A metric's name and help, and how its value is read from a `T`.
+type Row<T> = (&'static str, &'static str, fn(&T) -> u64);
+
+/// Its version, requests and background workers.
+pub fn write_work(page: &mut Page, meta: &MetaClient) {
+    let (meters, none) = (meta.platform().meters(), Labels::default);
+    let build = Labels::of("version", env!("CARGO_PKG_VERSION")).and("machine", meta.name());
+    page.family("bixi_build_info", "The program's version.", [(build, 1)]);
+    let volumes = [("read", &meters.volume_reads), ("write", &meters.volume_writes)];
+    let volumes = volumes.map(|(operation, meter)| (Labels::of("operation", operation), meter));
+    page.meters("bixi_volume_request", "requests to volumes", &volumes);
+    page.meters("bixi_file_request", "NFS requests", &[(none(), &meters.files)]);
+    page.meters("bixi_raft_proposal", "proposals to this process's replicas", &[(none(), &meters.proposals)]);
+    page.one("bixi_metadata_commands_in_flight", "Commands that wait for the leader.", meta.commands_in_flight());
+    let mut steps = BTreeMap::<String, u64>::new();
+    meta.platform().workers().into_iter().for_each(|worker| *steps.entry(worker.name).or_default() += worker.steps);
+    let steps = steps.into_iter().map(|(name, steps)| (Labels::of("task", name), steps));
+    page.family("bixi_task_steps_total", "Steps of background workers.", steps);
+}
+
+/// Its reads of chunks.
+pub fn write_reader(page: &mut Page, reader: &ChunkReader) {
+    let ((reconstructed, hedged), (hits, misses)) = (reader.counts(), reader.cache_counts());
+    let (demoted, parity_wrong) = (reader.disks().demoted(), reader.parity_wrong());
+    page.one("bixi_reads_reconstructed_total", "Reads that needed reconstruction.", reconstructed);
+    page.one("bixi_disks_found_slow_total", "Times a disk was found to be much slower than others.", demoted);
+    page.one("bixi_parity_wrong_total", "Appends whose parity came out wrong and was recomputed.", parity_wrong);
+    page.one("bixi_reads_hedged_total", "Reads sent to a second shard.", hedged);
+    page.one("bixi_cache_hits_total", "Pieces served from memory.", hits);
+    page.one("bixi_cache_misses_total", "Pieces read from disks.", misses);
+}
+
+/// Its stores.
+pub fn write_stores(page: &mut Page, stores: &[Store]) {
+    let sums: [Row<Store>; 7] = [
+        ("bixi_rot_found_total", "Reads of damaged bytes.", Store::rot_found),
+        ("bixi_shards_damaged", "Shards with damage that wait for their repair.", |store| store.damaged_count() as u64),
+        ("bixi_slots_free_bytes", "Free slots of the data files.", Store::free_bytes),
+        ("bixi_scrub_rounds_total", "Rounds over all data at rest.", |store| store.scrub_state().rounds),
+        ("bixi_scrub_done_bytes", "Bytes of this round read so far.", |store| store.scrub_state().done_bytes),
+        ("bixi_scrub_total_bytes", "Bytes of this round.", |store| store.scrub_state().total_bytes),
+        ("bixi_scrub_bytes_per_second", "Speed aimed at.", |store| store.scrub_state().rate_bytes),
+    ];
+    for (name, help, value) in sums {
+        page.one(name, help, stores.iter().map(value).sum::<u64>());
+    }
+    let meters = stores.iter().flat_map(|store| {
+        let labels = Labels::of("path", store.disk().path().display());
+        [(labels.and("operation", "read"), store.reads()), (labels.and("operation", "write"), store.appends())]
+    });
+    page.meters("bixi_disk_request", "reads and flushed writes of a disk", &Vec::from_iter(meters));
+}
+
+/// The volumes attached here. Their counters restart at each attach.
+pub fn write_volumes(page: &mut Page, volumes: &[(String, Counts)]) {
+    let rows: [Row<Counts>; 7] = [
+        ("bixi_volume_reads_total", "Reads that clients asked for.", |counts| counts.reads),
+        ("bixi_volume_read_bytes_total", "Bytes that clients read.", |counts| counts.read_bytes),
+        ("bixi_volume_writes_total", "Writes that clients asked for.", |counts| counts.writes),
+        ("bixi_volume_written_bytes_total", "Bytes that clients wrote.", |counts| counts.written_bytes),
+        ("bixi_volume_change_bytes_total", "Journal bytes of clients' changes, once.", |counts| counts.change_bytes),
+        ("bixi_volume_moved_bytes_total", "Journal bytes that compaction moved, once.", |counts| counts.moved_bytes),
+        ("bixi_volume_index_bytes_total", "Journal bytes of the index, once.", |counts| counts.index_bytes),
+    ];
+    for (name, help, value) in rows {
+        page.family(name, help, volumes.iter().map(|(volume, counts)| (Labels::of("volume", volume), value(counts))));
+    }
+}
+
+/// Its queue of traces.
+pub fn write_traces(page: &mut Page, sink: Option<&TraceSink>) {
+    page.one("bixi_traces_queued", "Traced requests that wait for their export.", sink.map_or(0, TraceSink::queued));
+    page.one(
+        "bixi_traces_dropped_total",
+        "Traced requests that were not exported.",
+        sink.map_or(0, TraceSink::dropped),
+    );
+}

@@ -1,0 +1,189 @@
+//! Turns the leader's answers into the overview, the list of machines, history and events. Pure: time comes in as
+//! `now_ms`, which is the wall clock, because the history outlives the process.
+
+use std::collections::BTreeMap;
+
+use admin_api::history::{Event, EventPage, History, UsualLatency};
+use admin_api::machines::Machine;
+use admin_api::overview::{Answer, Finding, Level, Overview, SlowestDisk};
+use proto::query::View;
+use sentences::{Sentence, sentence};
+use serde::{Deserialize, Serialize};
+
+use super::events::EventLog;
+use super::findings::{self, Evidence};
+use super::inventory::Inventory;
+use super::machines::MachineFacts;
+use super::progress::Progress;
+use super::room::{self, RoomHistory};
+use super::safety;
+use super::speed::{self, RequestHistory};
+use super::survey::Survey;
+use super::units::MINUTE_MS;
+
+/// The most keys whose last use is remembered.
+const KEYS_MAX: usize = 10_000;
+
+/// What is known about the cluster.
+#[derive(Default)]
+pub struct Assessor {
+    memory: Memory,
+    survey: Survey,
+    findings: Vec<Finding>,
+    stale_since_ms: Option<u64>,
+}
+
+/// The part that survives a restart, as JSON. Fields keep their names, and new ones have defaults.
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Memory {
+    generation: u64,
+    inventory: Inventory,
+    progress: Progress,
+    requests: RequestHistory,
+    room: RoomHistory,
+    log: EventLog,
+    keys_used_ms: BTreeMap<String, u64>,
+}
+
+impl Memory {
+    /// Rises with every observation.
+    pub fn generation(&self) -> u64 {
+        self.generation
+    }
+
+    fn observe(&mut self, now_ms: u64, survey: &Survey) -> Vec<Finding> {
+        self.generation += 1;
+        self.requests.observe(now_ms, survey);
+        self.room.observe(now_ms, survey);
+        self.keys_used_ms.extend(survey.health.key_uses.iter().map(|key| (key.access_key.clone(), key.used_ms)));
+        if self.keys_used_ms.len() > KEYS_MAX {
+            let median_ms = speed::median(self.keys_used_ms.values().copied().collect());
+            self.keys_used_ms.retain(|_, used_ms| Some(*used_ms) > median_ms);
+        }
+        for sentence in [self.inventory.observe(now_ms, survey), self.progress.observe(survey)].concat() {
+            self.log.push(Event { at_ms: now_ms, level: Level::Whole, sentence, ..Event::default() });
+        }
+        let findings = Evidence { now_ms, survey, inventory: &self.inventory, room: &self.room }.findings();
+        self.log.observe(now_ms, &findings);
+        findings
+    }
+}
+
+impl Assessor {
+    /// Continues from an earlier process.
+    pub fn new(memory: Memory) -> Assessor {
+        Assessor { memory, ..Assessor::default() }
+    }
+
+    /// Takes the leader's answer, unless that leader has not heard from all disks yet.
+    pub fn observe(&mut self, now_ms: u64, view: View) {
+        let survey = Survey::new(view, |address| self.memory.inventory.machine_at(address));
+        if !survey.health.is_settling {
+            self.findings = self.memory.observe(now_ms, &survey);
+            (self.survey, self.stale_since_ms) = (survey, None);
+        }
+    }
+
+    /// No leader has answered the query that was sent at `asked_ms`.
+    pub fn observe_silence(&mut self, asked_ms: u64) {
+        if !self.is_stale() {
+            self.stale_since_ms = Some(asked_ms);
+            self.findings.insert(0, findings::no_quorum(asked_ms, &self.survey));
+            self.memory.log.open(asked_ms, &self.findings[0]);
+        }
+    }
+
+    /// Records a change that a user asked for.
+    pub fn note_change(&mut self, at_ms: u64, sentence: Sentence, user: &str) {
+        let user = Some(user.to_owned());
+        self.memory.log.push(Event { at_ms, level: Level::Whole, sentence, user, ..Event::default() });
+    }
+
+    /// Whether the last query went unanswered.
+    pub fn is_stale(&self) -> bool {
+        self.stale_since_ms.is_some()
+    }
+
+    /// What to save.
+    pub fn memory(&self) -> &Memory {
+        &self.memory
+    }
+
+    /// The last answer of a leader.
+    pub fn survey(&self) -> &Survey {
+        &self.survey
+    }
+
+    /// The overview, without the fields that describe this process.
+    pub fn overview(&self, now_ms: u64) -> Overview {
+        let judged = self.judge(now_ms);
+        let unknown = Answer::new(Level::Unknown, sentence!("answer.unknown"));
+        let (safe, read_only) = match self.findings.first().filter(|_| self.is_stale()) {
+            Some(outage) => {
+                let safe = Answer::new(Level::Trouble, sentence!("safe.no_quorum", since = self.stale_since_ms));
+                (safe.with([outage.remedy.clone()]), Some(outage.cause.clone()))
+            }
+            None if self.survey.is_known() => return judged,
+            None => (unknown.clone(), None),
+        };
+        Overview { safe, read_only, fast: unknown.clone(), full: unknown, ..judged }
+    }
+
+    /// The machines, by name.
+    pub fn machines(&self, now_ms: u64) -> Vec<Machine> {
+        let (survey, inventory, overview) = (&self.survey, &self.memory.inventory, &self.overview(now_ms));
+        let facts = MachineFacts { survey, inventory, overview, share_rebuilt: self.memory.progress.share_rebuilt() };
+        survey.machines.keys().map(|name| facts.machine(name)).collect()
+    }
+
+    /// Requests and room over time.
+    pub fn history(&self, now_ms: u64) -> History {
+        let Memory { requests, room, .. } = &self.memory;
+        let [s3, volumes, files] = requests.usual_us(now_ms);
+        let usual = UsualLatency { s3, volumes, files };
+        History { step_ms: speed::STEP_MS, steps: requests.steps().to_vec(), usual, days: room.days().to_vec() }
+    }
+
+    /// Events older than `cursor`, newest first.
+    pub fn events(&self, cursor: Option<u64>, limit: usize) -> EventPage {
+        self.memory.log.page(cursor, limit)
+    }
+
+    /// The last known use of an account's key.
+    pub fn key_used_ms(&self, access_key: &str) -> Option<u64> {
+        self.memory.keys_used_ms.get(access_key).copied()
+    }
+
+    /// The overview if the last survey is current.
+    fn judge(&self, now_ms: u64) -> Overview {
+        let (survey, Memory { progress, requests, room, .. }) = (&self.survey, &self.memory);
+        let rebuild = progress.rebuild(now_ms, survey);
+        let safety = safety::figures(survey, rebuild.as_ref());
+        let (full, room) = room.answer(now_ms, survey);
+        let (slowest_disk, slowest) = self.slowest_disk().unzip();
+        Overview {
+            now_ms,
+            stale_since_ms: self.stale_since_ms,
+            used: survey.is_used(),
+            read_only: room::read_only(survey),
+            safe: safety::answer(survey, &safety, rebuild.as_ref()),
+            fast: requests.answer(now_ms, survey).with(slowest),
+            full,
+            findings: self.findings.clone(),
+            work: rebuild.into_iter().chain(progress.drain(now_ms, survey)).collect(),
+            safety,
+            rates: speed::rates(survey.health.last_minute.histograms(), MINUTE_MS),
+            slowest_disk,
+            room,
+            ..Overview::default()
+        }
+    }
+
+    fn slowest_disk(&self) -> Option<(SlowestDisk, Sentence)> {
+        let measured = self.survey.working().filter_map(|entry| Some((entry, self.survey.store(entry)?.read_p99_us)));
+        let (entry, read_p99_us) = measured.filter(|(_, us)| *us > 0).max_by_key(|(_, us)| *us)?;
+        let sentence = sentence!("fast.slowest_disk", disk = self.memory.inventory.name(entry), p99 = read_p99_us);
+        Some((SlowestDisk { disk: entry.disk, machine: entry.row.node.clone(), read_p99_us }, sentence))
+    }
+}

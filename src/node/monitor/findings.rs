@@ -1,0 +1,210 @@
+//! What needs attention. Each code has three sentences, `finding.CODE.{title,cause,remedy}`, an alert rule in
+//! deploy/monitoring and a page in docs/runbooks.
+
+use std::collections::BTreeSet;
+
+use admin_api::overview::{Finding, Level};
+use proto::query::DiskEntry;
+use proto::query::health::{ServerReport, StoreReport};
+use sentences::{Sentence, sentence};
+
+use super::inventory::Inventory;
+use super::room::{self, RoomHistory};
+use super::safety;
+use super::speed::median;
+use super::survey::Survey;
+use super::units::DAY_MS;
+
+/// All kinds of findings.
+pub const CODES: [&str; 12] = [
+    "no_quorum",
+    "data_unreadable",
+    "read_only",
+    "no_room_to_rebuild",
+    "machine_down",
+    "disk_dead",
+    "disk_filling",
+    "disk_slow",
+    "replica_lagging",
+    "clock_drift",
+    "certificate_expiring",
+    "mixed_versions",
+];
+
+/// A disk is slow if it takes this long, and this many times as long as the median disk.
+const SLOW_US: u64 = 50_000;
+const SLOW_FACTOR: u64 = 5;
+/// A disk that takes this long is slow without comparison.
+const VERY_SLOW_US: u64 = 1_000_000;
+const LAG_MAX_MS: u64 = 5000;
+const DRIFT_MAX_MS: u64 = 2000;
+const CERTIFICATE_WARN_MS: u64 = 14 * DAY_MS;
+
+/// What findings are drawn from.
+pub(super) struct Evidence<'a> {
+    pub now_ms: u64,
+    pub survey: &'a Survey,
+    pub inventory: &'a Inventory,
+    pub room: &'a RoomHistory,
+}
+
+/// The finding while no leader answers. `survey` is the last one before.
+pub(super) fn no_quorum(since_ms: u64, survey: &Survey) -> Finding {
+    let machines: BTreeSet<&String> = survey.voters.iter().map(|voter| &voter.machine).collect();
+    finding("no_quorum", Level::Trouble, sentence!("finding.no_quorum.cause", since = since_ms, machines = machines))
+}
+
+impl Evidence<'_> {
+    /// The worst first.
+    pub(super) fn findings(&self) -> Vec<Finding> {
+        let mut all = self.of_data();
+        all.extend(self.machines_down());
+        all.extend(self.survey.disks.iter().filter_map(|entry| self.dead_disk(entry)));
+        all.extend(self.survey.filesystems().values().filter_map(|disks| self.filling_disk(disks[0])));
+        all.extend(self.slow_disks());
+        all.extend(self.lagging_replicas());
+        all.extend(self.drifting_clocks());
+        all.extend(self.survey.health.servers.iter().filter_map(|server| self.expiring_certificate(server)));
+        all.extend(self.mixed_versions());
+        // Each is one series in `/metrics`, which must not repeat.
+        let mut seen = BTreeSet::new();
+        all.retain(|found| seen.insert((found.code.clone(), found.machine.clone(), found.disk)));
+        all.sort_by_key(|found| found.level);
+        all
+    }
+
+    fn of_data(&self) -> Vec<Finding> {
+        let (survey, status) = (self.survey, &self.survey.status);
+        let unreadable = || sentence!("finding.data_unreadable.cause", share = safety::share_unreadable(survey));
+        let blocked = || sentence!("finding.no_room_to_rebuild.cause", left = status.repair_bytes);
+        let causes = [
+            ("data_unreadable", (status.lost > 0).then(unreadable)),
+            ("read_only", room::read_only(survey)),
+            ("no_room_to_rebuild", room::blocks_rebuild(survey).then(blocked)),
+        ];
+        causes.into_iter().filter_map(|(code, cause)| Some(finding(code, Level::Trouble, cause?))).collect()
+    }
+
+    fn machines_down(&self) -> impl Iterator<Item = Finding> {
+        self.survey.machines.iter().filter(|(_, answers)| !**answers).map(|(machine, _)| {
+            of_machine("machine_down", machine, sentence!("finding.machine_down.cause", machine = machine))
+        })
+    }
+
+    fn dead_disk(&self, entry: &DiskEntry) -> Option<Finding> {
+        let (since, why) = self.inventory.disk(entry.disk).death.filter(|_| self.survey.machines[&entry.row.node])?;
+        let disk = self.inventory.name(entry);
+        let cause = sentence!("finding.disk_dead.cause", disk = disk, number = entry.disk, since = since, why = why);
+        Some(of_disk("disk_dead", entry, cause))
+    }
+
+    fn filling_disk(&self, entry: &DiskEntry) -> Option<Finding> {
+        let (at, disk) = (self.room.disk_full_at_ms(self.now_ms, entry)?, self.inventory.name(entry));
+        let cause = sentence!("finding.disk_filling.cause", disk = disk, free = entry.available_bytes, at = at);
+        Some(of_disk("disk_filling", entry, cause))
+    }
+
+    fn slow_disks(&self) -> Vec<Finding> {
+        let (filesystems, mut found) = (self.survey.filesystems(), Vec::new());
+        let latencies: [fn(&StoreReport) -> u64; 2] = [|store| store.typical_write_us, |store| store.typical_read_us];
+        for latency in latencies {
+            let measured = filesystems.values().filter_map(|disks| {
+                let took_us = disks.iter().filter_map(|entry| self.survey.store(entry)).map(latency).max()?;
+                (took_us > 0).then_some((disks[0], took_us))
+            });
+            let usual_us = median(measured.clone().map(|(_, took_us)| took_us).collect()).unwrap_or(0);
+            found.extend(measured.filter_map(|(entry, took_us)| self.slow_disk(entry, took_us, usual_us)));
+        }
+        found
+    }
+
+    fn slow_disk(&self, entry: &DiskEntry, took_us: u64, usual_us: u64) -> Option<Finding> {
+        let code = match took_us {
+            SLOW_US.. if took_us / SLOW_FACTOR >= usual_us => "finding.disk_slow.cause",
+            VERY_SLOW_US.. => "finding.disk_slow.cause_alone",
+            _ => return None,
+        };
+        let disk = self.inventory.name(entry);
+        Some(of_disk(
+            "disk_slow",
+            entry,
+            sentence!(code, disk = disk, number = entry.disk, took = took_us, others = usual_us),
+        ))
+    }
+
+    fn lagging_replicas(&self) -> impl Iterator<Item = Finding> {
+        self.survey.voters.iter().filter(|voter| voter.progress.lag_ms >= LAG_MAX_MS).map(|voter| {
+            let (machine, changes) = (&voter.machine, voter.progress.entries_behind);
+            let cause = sentence!("finding.replica_lagging.cause", machine = machine, changes = changes);
+            Finding { disk: voter.disk, ..of_machine("replica_lagging", machine, cause) }
+        })
+    }
+
+    /// The median clock counts as right, because the leader's may be the wrong one. Of two, the leader's does.
+    fn drifting_clocks(&self) -> impl Iterator<Item = Finding> {
+        let servers = &self.survey.health.servers;
+        let mut offsets: Vec<i64> = servers.iter().map(|server| server.clock_ahead_ms).collect();
+        offsets.sort_unstable();
+        let middle = offsets.get(offsets.len().saturating_sub(1) / 2..=offsets.len() / 2).unwrap_or_default();
+        let right_ms = middle.iter().copied().min_by_key(|offset| offset.unsigned_abs()).unwrap_or(0);
+        servers.iter().filter(move |server| server.clock_ahead_ms.abs_diff(right_ms) >= DRIFT_MAX_MS).map(
+            move |server| {
+                let is_ahead = server.clock_ahead_ms > right_ms;
+                let code = if is_ahead { "finding.clock_drift.cause" } else { "finding.clock_drift.cause_behind" };
+                let seconds = (server.clock_ahead_ms.abs_diff(right_ms) as f64 / 1000.0).round();
+                of_machine("clock_drift", &server.node, sentence!(code, machine = server.node, by = seconds))
+            },
+        )
+    }
+
+    fn expiring_certificate(&self, server: &ServerReport) -> Option<Finding> {
+        let (kind, expiry_s) = certificates(server).min_by_key(|(_, expiry_s)| *expiry_s)?;
+        let at = expiry_s.saturating_mul(1000);
+        let (level, code) = match at.saturating_sub(self.now_ms) {
+            0 => (Level::Trouble, "finding.certificate_expiring.cause_past"),
+            1..DAY_MS => (Level::Trouble, "finding.certificate_expiring.cause"),
+            DAY_MS..CERTIFICATE_WARN_MS => (Level::Care, "finding.certificate_expiring.cause"),
+            _ => return None,
+        };
+        let cause =
+            sentence!(code, certificate = sentence!(&format!("certificate.{kind}")), machine = server.node, at = at);
+        let found = Finding { level, ..of_machine("certificate_expiring", &server.node, cause) };
+        Some(match kind {
+            "gateway" => found,
+            _ => Finding { remedy: sentence!("finding.certificate_expiring.remedy_internal"), ..found },
+        })
+    }
+
+    fn mixed_versions(&self) -> Option<Finding> {
+        let health = &self.survey.health;
+        let versions: BTreeSet<&String> = health.servers.iter().map(|server| &server.version).collect();
+        let levels: BTreeSet<&u64> = health.servers.iter().map(|server| &server.level).chain(&health.levels).collect();
+        let cause = match versions.len() {
+            2.. => sentence!("finding.mixed_versions.cause", versions = versions),
+            _ if levels.len() > 1 || self.survey.has_old_leader() => sentence!("finding.mixed_versions.cause_older"),
+            _ => return None,
+        };
+        Some(finding("mixed_versions", Level::Care, cause))
+    }
+}
+
+/// The kinds of certificates that a server has, and when they expire in Unix seconds.
+pub fn certificates(server: &ServerReport) -> impl Iterator<Item = (&'static str, u64)> {
+    let expiries = [server.gateway_certificate_s, server.node_certificate_s, server.authority_certificate_s];
+    ["gateway", "node", "authority"].into_iter().zip(expiries).filter(|(_, expiry_s)| *expiry_s > 0)
+}
+
+/// The remedy takes the values of the cause.
+fn finding(code: &str, level: Level, cause: Sentence) -> Finding {
+    let title = sentence!(&format!("finding.{code}.title"));
+    let remedy = Sentence::new(&format!("finding.{code}.remedy"), cause.values.clone());
+    Finding { code: code.to_owned(), level, machine: None, disk: None, title, cause, remedy }
+}
+
+fn of_machine(code: &str, machine: &str, cause: Sentence) -> Finding {
+    Finding { machine: Some(machine.to_owned()), ..finding(code, Level::Care, cause) }
+}
+
+fn of_disk(code: &str, entry: &DiskEntry, cause: Sentence) -> Finding {
+    Finding { disk: Some(entry.disk), ..of_machine(code, &entry.row.node, cause) }
+}

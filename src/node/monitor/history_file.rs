@@ -1,0 +1,48 @@
+//! `history.json`: what a monitor remembers across restarts. Its loss costs only the history, so errors are logged.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use platform::Platform;
+use platform::disk::Disk;
+
+use super::assessor::{Assessor, Memory};
+use crate::node::document;
+
+const FILE: &str = "history.json";
+/// Directories that get a copy, so that the history outlives the disk whose death it records.
+const COPIES: usize = 2;
+/// A hanging disk must not stop the monitor.
+const DISK_TIMEOUT: Duration = Duration::from_secs(5);
+
+pub(super) struct HistoryFile {
+    platform: Platform,
+    directories: Box<dyn Fn() -> Vec<Disk>>,
+}
+
+impl HistoryFile {
+    pub(super) fn new(platform: &Platform, directories: impl Fn() -> Vec<Disk> + 'static) -> HistoryFile {
+        HistoryFile { platform: platform.clone(), directories: Box::new(directories) }
+    }
+
+    /// Continues from the newest copy that can be read.
+    pub(super) async fn load(&self) -> Assessor {
+        let read = async |disk: Disk| {
+            let bytes = self.platform.clock().timeout(DISK_TIMEOUT, disk.read_file(FILE)).await.ok()?.ok()??;
+            let decoded = self.platform.blocking_pool().run(move || document::decode::<Memory>(&bytes)).await;
+            decoded.inspect_err(|error| tracing::warn!(dir = %disk.path().display(), %error, "{FILE} is ignored")).ok()
+        };
+        let copies = join_all((self.directories)().into_iter().map(|disk| read(disk))).await;
+        Assessor::new(copies.into_iter().flatten().max_by_key(Memory::generation).unwrap_or_default())
+    }
+
+    pub(super) async fn save(&self, memory: Memory) {
+        let encoded = self.platform.blocking_pool().run(move || document::encode(&memory)).await;
+        let (bytes, directories) = (encoded.expect("the history is JSON"), (self.directories)());
+        let writes = join_all(directories.iter().take(COPIES).map(|disk| disk.write_file(FILE, &bytes)));
+        let outcomes = self.platform.clock().timeout(DISK_TIMEOUT, writes).await.unwrap_or_default();
+        for error in outcomes.into_iter().filter_map(Result::err) {
+            tracing::warn!(%error, "the history was not saved");
+        }
+    }
+}

@@ -1,0 +1,79 @@
+//! How far rebuilds and drains are. The leader tells what is left; the share done follows from the peak of that.
+
+use admin_api::overview::Work;
+use sentences::{Sentence, sentence};
+use serde::{Deserialize, Serialize};
+
+use super::survey::Survey;
+use super::units::MINUTE_MS;
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Progress {
+    /// Chunks that lack a shard.
+    rebuild: Backlog,
+    /// Bytes on draining disks.
+    drain: Backlog,
+}
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+struct Backlog {
+    left: u64,
+    peak: u64,
+}
+
+impl Progress {
+    /// Returns what has ended, as sentences for events.
+    pub(super) fn observe(&mut self, survey: &Survey) -> Vec<Sentence> {
+        let draining = draining(survey);
+        let loads = survey.status.loads.iter().filter(|load| draining.contains(&load.disk));
+        let is_drained = self.drain.update(loads.map(|load| load.bytes).sum()) && !draining.is_empty();
+        let is_rebuilt = self.rebuild.update(survey.status.degraded + survey.status.lost);
+        let drained = is_drained.then(|| sentence!("event.drained", disks = draining));
+        is_rebuilt.then(|| sentence!("event.rebuilt")).into_iter().chain(drained).collect()
+    }
+
+    pub(super) fn share_rebuilt(&self) -> f64 {
+        self.rebuild.share_done()
+    }
+
+    pub(super) fn rebuild(&self, now_ms: u64, survey: &Survey) -> Option<Work> {
+        let (status, share_done) = (&survey.status, self.share_rebuilt());
+        (status.repair_chunks > 0 && status.degraded > 0).then(|| Work {
+            sentence: sentence!("work.rebuild", share = share_done, left = status.repair_bytes),
+            bytes_left: status.repair_bytes,
+            share_done,
+            until_ms: (status.repair_bytes_per_s > 0).then(|| end_ms(now_ms, status.repair_eta_s)),
+        })
+    }
+
+    pub(super) fn drain(&self, now_ms: u64, survey: &Survey) -> Option<Work> {
+        let (status, share_done, bytes_left) = (&survey.status, self.drain.share_done(), self.drain.left);
+        (bytes_left > 0).then(|| Work {
+            sentence: sentence!("work.drain", disks = draining(survey), share = share_done, left = bytes_left),
+            bytes_left,
+            share_done,
+            until_ms: (status.drain_bytes_per_s > 0).then(|| end_ms(now_ms, status.drain_eta_s)),
+        })
+    }
+}
+
+impl Backlog {
+    /// Returns whether the work has just ended.
+    fn update(&mut self, left: u64) -> bool {
+        self.peak = if left == 0 { 0 } else { self.peak.max(left) };
+        std::mem::replace(&mut self.left, left) > 0 && left == 0
+    }
+
+    fn share_done(&self) -> f64 {
+        1.0 - self.left as f64 / self.peak.max(1) as f64
+    }
+}
+
+fn draining(survey: &Survey) -> Vec<u64> {
+    survey.working().filter(|entry| entry.row.draining).map(|entry| entry.disk).collect()
+}
+
+fn end_ms(now_ms: u64, eta_s: u64) -> u64 {
+    (now_ms + eta_s.min(u32::MAX.into()) * 1000).next_multiple_of(5 * MINUTE_MS)
+}

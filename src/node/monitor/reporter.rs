@@ -1,0 +1,203 @@
+//! Sends the leader this process's request counts and, from a server, its version, clock, certificates and drives.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::rc::Rc;
+use std::time::Duration;
+
+use chunkserver::service::ChunkService;
+use chunkserver::store::Store;
+use client::meta::MetaClient;
+use platform::clock::Instant;
+use platform::hardware::{self, Drive};
+use platform::tls::MutualTls;
+use platform::worker::{Next, Worker};
+use proto::query::Ask;
+use proto::query::health::{ProcessReport, RequestCounts, ServerReport, StoreReport};
+use s3_gateway::gateway::Gateway;
+use types::ids::StoreId;
+use types::latency::{Histogram, LastMinute};
+
+const PERIOD: Duration = Duration::from_secs(1);
+/// A disk's typical latency is the median over this many seconds with traffic, so that one stall does not count.
+const SAMPLES: usize = 7;
+/// Clients avoid a slow disk, so its samples must last.
+const SAMPLE_LIFE_S: u64 = 600;
+
+/// What a server process consists of.
+#[derive(Default)]
+pub struct ServerParts {
+    /// Where other nodes reach it, if it has no stores.
+    pub address: String,
+    /// Where its admin API listens.
+    pub admin: String,
+    /// Its stores.
+    pub stores: ChunkService,
+    /// Its S3 gateway.
+    pub gateway: Option<Rc<Gateway>>,
+}
+
+/// The worker that sends health reports.
+pub struct Reporter {
+    meta: MetaClient,
+    process: u64,
+    started_ms: u64,
+    host: String,
+    server: Option<ServerParts>,
+    stores: BTreeMap<StoreId, StoreWatch>,
+    /// `None` unless the last report was answered.
+    clock_ahead_ms: Option<i64>,
+}
+
+impl Reporter {
+    /// For a process that mounts a tree or attaches a volume.
+    pub fn of_host(meta: &MetaClient) -> Reporter {
+        Reporter {
+            meta: meta.clone(),
+            process: meta.platform().random().next_u64(),
+            started_ms: meta.platform().clock().unix_ms(),
+            host: hardware::host_name(),
+            server: None,
+            stores: BTreeMap::new(),
+            clock_ahead_ms: None,
+        }
+    }
+
+    /// For a server.
+    pub fn of_server(meta: &MetaClient, parts: ServerParts) -> Reporter {
+        Reporter { server: Some(parts), ..Reporter::of_host(meta) }
+    }
+
+    async fn server_report(&mut self) -> Option<ServerReport> {
+        let stores = self.store_reports(self.server.as_ref()?.stores.stores()).await;
+        let ServerParts { address, admin, gateway, .. } = self.server.as_ref()?;
+        let [node_certificate_s, authority_certificate_s] = self.meta.peers().tls().map_or([0; 2], MutualTls::expiry_s);
+        Some(ServerReport {
+            node: self.meta.name().to_owned(),
+            host: self.host.clone(),
+            address: address.clone(),
+            admin: admin.clone(),
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            level: proto::level::CURRENT,
+            started_ms: self.started_ms,
+            clock_ahead_ms: self.clock_ahead_ms.unwrap_or(0),
+            gateway_certificate_s: gateway.as_ref().and_then(|s3| s3.config.tls.as_ref()?.expiry_s()).unwrap_or(0),
+            node_certificate_s,
+            authority_certificate_s,
+            stores,
+            used_keys: gateway.iter().flat_map(|s3| s3.directory.take_used_account_keys()).collect(),
+        })
+    }
+
+    async fn store_reports(&mut self, stores: Vec<Store>) -> Vec<StoreReport> {
+        let platform = self.meta.platform();
+        let now_s = platform.clock().now().saturating_since(Instant(0)).as_secs();
+        let (mut known, mut reports) = (std::mem::take(&mut self.stores), Vec::new());
+        for store in stores {
+            let mut watch = known.remove(&store.id()).unwrap_or_default();
+            if watch.drive.is_none() {
+                let path = store.disk().path().to_owned();
+                watch.drive = Some(platform.blocking_pool().run(move || hardware::drive_of(&path)).await);
+            }
+            reports.push(watch.report(&store, now_s));
+            self.stores.insert(store.id(), watch);
+        }
+        reports
+    }
+}
+
+impl Worker for Reporter {
+    fn name(&self) -> String {
+        "health-report".to_owned()
+    }
+
+    fn state(&self) -> String {
+        if self.clock_ahead_ms.is_some() { "acknowledged" } else { "not acknowledged" }.to_owned()
+    }
+
+    async fn step(&mut self) -> Next {
+        let platform = self.meta.platform().clone();
+        let (meters, clock) = (platform.meters(), platform.clock());
+        let volumes = meters.volume_reads.histogram().plus(&meters.volume_writes.histogram());
+        let requests = RequestCounts::of([meters.s3.histogram(), volumes, meters.files.histogram()]);
+        let report = ProcessReport { process: self.process, requests, server: self.server_report().await };
+        let sent_ms = clock.unix_ms();
+        let answer = self.meta.query(Ask::Report(Box::new(report))).await.ok().and_then(|view| view.health);
+        self.clock_ahead_ms = answer.map(|leader| clock_ahead_ms(sent_ms, leader.now_ms, clock.unix_ms()));
+        Next::After(PERIOD)
+    }
+}
+
+/// The leader read its clock between sending and receiving. Only what lies outside that interval is an offset, so a
+/// slow answer never looks like a wrong clock.
+fn clock_ahead_ms(sent_ms: u64, leader_ms: u64, received_ms: u64) -> i64 {
+    leader_ms.max(sent_ms).min(received_ms).wrapping_sub(leader_ms).cast_signed()
+}
+
+#[derive(Default)]
+struct StoreWatch {
+    drive: Option<Drive>,
+    recent_reads: LastMinute,
+    reads: TypicalLatency,
+    writes: TypicalLatency,
+}
+
+impl StoreWatch {
+    fn report(&mut self, store: &Store, now_s: u64) -> StoreReport {
+        let (Drive { device, bay, serial, model }, reads) =
+            (self.drive.clone().unwrap_or_default(), store.reads().histogram());
+        self.recent_reads.add(now_s, &reads.since(&self.reads.total));
+        StoreReport {
+            store: store.id().0,
+            device,
+            bay,
+            serial,
+            model,
+            read_p99_us: self.recent_reads.sum(now_s).percentile_us(99).unwrap_or(0),
+            typical_read_us: self.reads.sample(now_s, reads),
+            typical_write_us: self.writes.sample(now_s, store.appends().histogram()),
+        }
+    }
+}
+
+#[derive(Default)]
+struct TypicalLatency {
+    total: Histogram,
+    /// The time and the median of each second with traffic, newest first.
+    samples: VecDeque<(u64, u64)>,
+}
+
+impl TypicalLatency {
+    /// Takes the meter's histogram. Returns the latency that most of [`SAMPLES`] reach, or 0 with too few.
+    fn sample(&mut self, now_s: u64, total: Histogram) -> u64 {
+        if let Some(median_us) = total.since(&self.total).percentile_us(50) {
+            self.samples.push_front((now_s, median_us));
+        }
+        self.total = total;
+        self.samples.truncate(SAMPLES);
+        self.samples.retain(|(at_s, _)| at_s + SAMPLE_LIFE_S > now_s);
+        let mut medians: Vec<u64> = self.samples.iter().map(|(_, median_us)| *median_us).collect();
+        medians.sort_unstable();
+        medians.into_iter().rev().nth(SAMPLES / 2).unwrap_or(0)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_slow_answer_is_no_clock_offset() {
+        assert_eq!([9_000, 15_000, 23_000].map(|leader| clock_ahead_ms(10_000, leader, 20_000)), [1000, 0, -3000]);
+    }
+
+    #[test]
+    fn one_stall_is_not_typical_but_four_slow_seconds_are() {
+        let (mut typical, mut total) = (TypicalLatency::default(), Histogram::default());
+        let seen = [1, 1, 1, 200, 1, 200, 200, 200].map(|ms| {
+            total.record(Duration::from_millis(ms));
+            typical.sample(0, total.clone()) / 1000
+        });
+        assert_eq!(seen, [0, 0, 0, 1, 1, 1, 1, 200]);
+        assert_eq!(typical.sample(SAMPLE_LIFE_S, total), 0);
+    }
+}

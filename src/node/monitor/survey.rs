@@ -1,0 +1,140 @@
+//! One answer of the leader, arranged by machine.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use proto::query::health::{HealthView, ReplicaProgress, ServerReport, StoreReport};
+use proto::query::{DiskEntry, StatusView, View};
+use rpc::peers::split_address;
+use types::redundancy::Redundancy;
+
+/// The cluster at one moment.
+#[derive(Default)]
+pub struct Survey {
+    /// Chunk counts and Raft's state.
+    pub status: StatusView,
+    /// The summary of the reports; empty if the leader runs an older program.
+    pub health: HealthView,
+    /// All disks except removed ones.
+    pub disks: Vec<DiskEntry>,
+    /// The voting replicas of the metadata.
+    pub voters: Vec<Voter>,
+    /// The machines that have a disk or a voter, and whether each answers.
+    pub machines: BTreeMap<String, bool>,
+    policy: Option<Redundancy>,
+    stores: BTreeMap<u64, StoreReport>,
+}
+
+/// A voting replica.
+pub struct Voter {
+    /// Its machine, or its address if that is unknown.
+    pub machine: String,
+    /// The disk whose directory it shares.
+    pub disk: Option<u64>,
+    /// Its file system, as [`DiskEntry::place`].
+    pub place: (u64, u64),
+    /// How it follows the leader.
+    pub progress: ReplicaProgress,
+}
+
+impl Survey {
+    /// `known_at` names the machine that was last seen at an address.
+    pub fn new(view: View, known_at: impl Fn(&str) -> Option<String>) -> Survey {
+        let health = *view.health.unwrap_or_default();
+        let stores = health.servers.iter().flat_map(|server| &server.stores);
+        let mut survey = Survey {
+            status: view.status.unwrap_or_default(),
+            disks: view.disks.into_iter().filter(|entry| !entry.row.removed).collect(),
+            policy: view.cluster.and_then(|cluster| cluster.redundancy.policy()),
+            stores: stores.map(|store| (store.store, store.clone())).collect(),
+            health,
+            ..Survey::default()
+        };
+        survey.voters = (0..).zip(survey.replicas()).map(|(index, one)| survey.voter(index, one, &known_at)).collect();
+        let of_disks = survey.disks.iter().map(|entry| (&entry.row.node, entry.alive));
+        let of_voters = survey.voters.iter().map(|voter| (&voter.machine, voter.progress.is_answering));
+        for (machine, answers) in of_disks.chain(of_voters) {
+            *survey.machines.entry(machine.clone()).or_default() |= answers;
+        }
+        survey
+    }
+
+    /// Whether a leader has answered since this process started.
+    pub fn is_known(&self) -> bool {
+        !self.voters.is_empty()
+    }
+
+    /// Whether the leader's program is too old to take reports.
+    pub fn has_old_leader(&self) -> bool {
+        self.is_known() && self.health.replicas.is_empty()
+    }
+
+    /// Whether anything is stored.
+    pub fn is_used(&self) -> bool {
+        self.status.is_used || self.status.live_bytes > 0
+    }
+
+    /// The redundancy of new data.
+    pub fn policy(&self) -> Redundancy {
+        self.policy.unwrap_or(Redundancy::Copies(1))
+    }
+
+    /// The disks that work.
+    pub fn working(&self) -> impl Iterator<Item = &DiskEntry> {
+        self.disks.iter().filter(|entry| entry.is_working())
+    }
+
+    /// The disks that work, by file system.
+    pub fn filesystems(&self) -> BTreeMap<(u64, u64), Vec<&DiskEntry>> {
+        let mut filesystems = BTreeMap::<_, Vec<_>>::new();
+        self.working().for_each(|entry| filesystems.entry(entry.place()).or_default().push(entry));
+        filesystems
+    }
+
+    /// The machines with a disk that works.
+    pub fn storing_machines(&self) -> BTreeSet<&str> {
+        self.working().map(|entry| entry.row.node.as_str()).collect()
+    }
+
+    /// The voters that answer.
+    pub fn answering_voters(&self) -> impl Iterator<Item = &Voter> {
+        self.voters.iter().filter(|voter| voter.progress.is_answering)
+    }
+
+    /// The recent report of a machine.
+    pub fn server(&self, machine: &str) -> Option<&ServerReport> {
+        self.health.servers.iter().find(|server| server.node == machine)
+    }
+
+    /// The recent report of a disk.
+    pub fn store(&self, entry: &DiskEntry) -> Option<&StoreReport> {
+        self.stores.get(&entry.row.store)
+    }
+
+    /// An older leader lists only Raft ids, which end the replicas' addresses in the disks' rows.
+    fn replicas(&self) -> Vec<ReplicaProgress> {
+        let StatusView { voters, answering, .. } = &self.status;
+        let of_id = |id: &u64| {
+            let hex = format!("{id:016x}");
+            let address = self.disks.iter().map(|entry| &entry.row.replica).find(|address| address.ends_with(&hex));
+            let is_answering = answering.is_empty() || answering.contains(id);
+            ReplicaProgress { address: address.cloned().unwrap_or(hex), is_answering, ..ReplicaProgress::default() }
+        };
+        if self.health.replicas.is_empty() { voters.iter().map(of_id).collect() } else { self.health.replicas.clone() }
+    }
+
+    fn voter(&self, index: u64, progress: ReplicaProgress, known_at: impl Fn(&str) -> Option<String>) -> Voter {
+        let process = split_address(&progress.address).0;
+        let beside = self.disks.iter().find(|entry| entry.row.replica == progress.address);
+        // An address without a port is inside a standalone server.
+        let in_process = || self.disks.iter().find(|entry| entry.row.address == process || !process.contains(':'));
+        let reported =
+            || self.health.servers.iter().find(|server| server.address == process).map(|server| &server.node);
+        let machine = beside.or_else(in_process).map(|entry| &entry.row.node).or_else(reported);
+        Voter {
+            machine: machine.cloned().or_else(|| known_at(process)).unwrap_or_else(|| process.to_owned()),
+            disk: beside.map(|entry| entry.disk),
+            place: beside.map_or((u64::MAX, index), DiskEntry::place),
+            progress,
+        }
+    }
+}
