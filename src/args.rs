@@ -10,6 +10,7 @@ mod file;
 mod iam;
 mod kms;
 mod migrate;
+mod operate;
 mod usage;
 mod volume;
 
@@ -25,8 +26,12 @@ pub use self::file::*;
 pub use self::iam::*;
 pub use self::kms::*;
 pub use self::migrate::*;
+pub use self::operate::*;
 pub use self::usage::*;
 pub use self::volume::*;
+
+/// The default of `--credentials`: where `make run` keeps them.
+pub const CREDENTIALS_FILE: &str = "./data/credentials";
 
 /// A distributed storage engine: one pool of disks, S3 in front.
 #[derive(Parser)]
@@ -49,7 +54,11 @@ pub enum Command {
     /// Run a whole cluster of processes on this machine's loopback
     Dev(DevArgs),
     /// Show whether the cluster is safe, fast and how full
-    Status(ReadArgs),
+    Status(StatusArgs),
+    /// Show the status and the disks, and keep them up to date
+    Top(TopArgs),
+    /// Examine this machine and its server, running or not, and name causes and remedies; exits with 1 if it finds any
+    Doctor(Box<DoctorArgs>),
     /// Compare what disks hold with what the metadata says; exits with 1 if they differ
     Fsck(ReadArgs),
     /// Make, list and delete buckets
@@ -116,6 +125,11 @@ pub enum Command {
     /// Look at stored bytes; the server need not run
     #[command(subcommand)]
     Debug(DebugCommand),
+    /// Write a man page for each command
+    Manual {
+        /// Where to, created if missing
+        dir: PathBuf,
+    },
     /// Print completions for a shell
     Completions {
         /// bash, zsh, fish, elvish or powershell
@@ -397,8 +411,8 @@ pub struct Access {
     /// Where the server's admin API is
     #[arg(long, value_name = "HOST:PORT", env = "BIXI_ADMIN_ADDR", default_value = "127.0.0.1:9001")]
     pub admin_addr: String,
-    /// File with access_key= and secret_key= lines
-    #[arg(long, value_name = "FILE", env = "BIXI_CREDENTIALS", default_value = "./data/credentials")]
+    /// File with access_key= and secret_key= lines; if the default is missing, that of the installed service
+    #[arg(long, value_name = "FILE", env = "BIXI_CREDENTIALS", default_value = CREDENTIALS_FILE)]
     pub credentials: PathBuf,
     /// Where S3 is, for commands that speak it, if not at the admin API's host: behind a proxy, or a container's port
     #[arg(long, value_name = "URL", env = "BIXI_S3_URL")]

@@ -50,6 +50,8 @@ pub enum ClusterCommand {
         #[command(flatten)]
         change: ChangeArgs,
     },
+    /// Replace the program node by node, waiting for health in between; goes back if a node fails
+    Upgrade(UpgradeArgs),
     /// End an upgrade: raise the feature level to what this version knows; older versions are shut out from
     /// then on
     Finalize {
@@ -98,6 +100,31 @@ pub struct RotateArgs {
     /// for `bixi dev`. Certificates of the old authority become invalid
     #[arg(long)]
     pub authority: bool,
+    #[command(flatten)]
+    pub change: ChangeArgs,
+}
+
+/// `bixi cluster upgrade`.
+#[derive(Args, Clone, Debug)]
+pub struct UpgradeArgs {
+    /// The program that the nodes are to run; by default this one
+    #[arg(long, value_name = "FILE")]
+    pub program: Option<PathBuf>,
+    /// Runs a command as root on another node, like 'ssh root@{node}'. Without it only this machine is changed
+    #[arg(long, value_name = "COMMAND")]
+    pub ssh: Option<String>,
+    /// The systemd unit of a node; may contain {node}
+    #[arg(long, value_name = "UNIT", default_value = "bixi.service")]
+    pub unit: String,
+    /// Seconds for which the cluster must stay healthy after each restart
+    #[arg(long, value_name = "SECONDS", default_value_t = 10, value_parser = clap::value_parser!(u64).range(4..=3600))]
+    pub settle: u64,
+    /// Seconds to wait for health after a restart, before going back
+    #[arg(long, value_name = "SECONDS", default_value_t = 600, value_parser = clap::value_parser!(u64).range(1..=86_400))]
+    pub health_timeout: u64,
+    /// Also restart a node that the others cannot serve without
+    #[arg(long)]
+    pub yes: bool,
     #[command(flatten)]
     pub change: ChangeArgs,
 }

@@ -40,6 +40,7 @@ pub async fn run(platform: Platform, command: ClusterCommand) -> Result<(), Fail
         }
         ClusterCommand::Remove { name, lost, yes: _, change } => remove(&platform, &name, lost, &change).await,
         ClusterCommand::SetRedundancy { policy, yes, change } => set_redundancy(&platform, &policy, yes, &change).await,
+        ClusterCommand::Upgrade(args) => super::upgrade::run(&platform, &args).await,
         ClusterCommand::Finalize { change } => finalize(&platform, &change).await,
         ClusterCommand::RotateCertificates(args) => match &args.data {
             Some(data) => crate::dev::certificates::rotate(&platform, data, &args).await,

@@ -1,22 +1,33 @@
 //! Reads the file with `access_key=` and `secret_key=` lines that a server keeps in its first
 //! directory. The secret is never printed.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use crypto::secret::Secret;
 use s3_gateway::auth::signer::Credentials;
 
 use super::failure::Failure;
+use super::package::PackageSettings;
+use crate::args::CREDENTIALS_FILE;
 
 /// A single quote inside a shell's single quotes.
 const QUOTE: &str = r"'\''";
 
+/// The file to read for `--credentials`: the packaged service's stands in for a default that does not exist.
+pub fn locate(path: &Path) -> PathBuf {
+    let is_missing_default = path == Path::new(CREDENTIALS_FILE) && !path.exists();
+    let packaged = || Some(PackageSettings::read()?.dirs().first()?.join("credentials"));
+    is_missing_default.then(packaged).flatten().unwrap_or_else(|| path.to_owned())
+}
+
 /// Reads a credentials file.
 pub fn read(path: &Path) -> Result<Credentials, Failure> {
+    let path = &locate(path);
     let shown = path.display();
     let text = std::fs::read_to_string(path).map_err(|error| {
+        let sudo = if error.kind() == std::io::ErrorKind::PermissionDenied { "use sudo, or " } else { "" };
         Failure::usage(format!(
-            "cannot read credentials {shown}: {error}; name the file with --credentials or BIXI_CREDENTIALS \
+            "cannot read credentials {shown}: {error}; {sudo}name the file with --credentials or BIXI_CREDENTIALS \
              (a server keeps it in its first directory)"
         ))
     })?;

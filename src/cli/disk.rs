@@ -5,14 +5,16 @@ use std::time::Duration;
 
 use admin_api::cluster::CheckRemoval;
 use admin_api::disks::{AddDisk, Disk, DiskCondition, DrainDisks, DrainedDisks, RemoveDisk};
-use admin_api::status::GetStatus;
+use admin_api::status::{GetStatus, Status};
 use platform::Platform;
+use sentences::{Sentence, sentence};
 use serde_json::json;
 use types::size::format_size;
 
 use super::admin::{Admin, Reply};
 use super::failure::Failure;
 use super::output::{print_bytes, print_json, print_line, print_would, table};
+use super::screen::Screen;
 use crate::args::{ChangeArgs, DiskCommand, Output, ReadArgs};
 
 /// The intervals between polls of a drain, and between progress lines.
@@ -46,14 +48,35 @@ async fn one(admin: &Admin, disk: u64) -> Result<Disk, Failure> {
 }
 
 async fn list(platform: &Platform, args: ReadArgs) -> Result<(), Failure> {
-    let disks = all(&Admin::new(platform, &args.access)?).await?;
-    match args.output {
-        Output::Json => print_json(&json!({"schema": 1, "disks": disks})),
-        Output::Table => print_bytes(as_table(&disks).as_bytes()),
+    let status = Admin::new(platform, &args.access)?.call(&GetStatus).await?;
+    if args.output == Output::Json {
+        return print_json(&json!({"schema": 1, "disks": status.disks}));
     }
+    print_bytes(as_table(&status.disks).as_bytes())?;
+    Screen::of_user(platform).print_summary(&summary(&status))
 }
 
-fn as_table(disks: &[Disk]) -> String {
+/// The totals, and the next step for disks that are not in use.
+pub fn summary(status: &Status) -> Vec<Sentence> {
+    let with = |state| status.disks.iter().filter(move |disk| disk.state == state).map(|disk| disk.disk);
+    let (used, count) = (with(DiskCondition::In).count(), status.disks.len());
+    let (free, total) = (status.available_bytes, status.total_bytes);
+    let mut sentences = vec![sentence!("cli.disks", used = used, count = count, free = free, total = total)];
+    for (state, code) in [
+        (DiskCondition::Silent, "cli.disks_silent"),
+        (DiskCondition::Failed, "cli.disks_failed"),
+        (DiskCondition::Lost, "cli.disks_failed"),
+        (DiskCondition::Draining, "cli.disks_draining"),
+        (DiskCondition::Drained, "cli.disks_drained"),
+    ] {
+        let disks: Vec<u64> = with(state).collect();
+        sentences.extend(disks.first().map(|first| sentence!(code, disks = disks, first = first)));
+    }
+    sentences
+}
+
+/// One row for each disk.
+pub fn as_table(disks: &[Disk]) -> String {
     let row = |row: &Disk| {
         vec![
             row.disk.to_string(),

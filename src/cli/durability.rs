@@ -11,12 +11,14 @@ use std::collections::BTreeSet;
 use admin_api::disks::{Disk, DiskCondition};
 use admin_api::status::{FailureDomains, GetStatus, Status};
 use platform::Platform;
+use sentences::{Sentence, sentence};
 use serde::Serialize;
 use types::redundancy::Redundancy;
 
 use super::admin::Admin;
 use super::failure::Failure;
 use super::output::{print_json, print_line};
+use super::screen::Screen;
 use crate::args::{DurabilityArgs, Output};
 use crate::node::survival::folded;
 
@@ -30,7 +32,10 @@ pub async fn run(platform: Platform, args: DurabilityArgs) -> Result<(), Failure
     let answer = of_cluster(&status, &args)?;
     match args.output {
         Output::Json => print_json(&answer),
-        Output::Table => lines(&answer).iter().try_for_each(|line| print_line(line)),
+        Output::Table => {
+            let screen = Screen::of_user(&platform);
+            lines(&answer).iter().try_for_each(|line| print_line(&screen.say(line)))
+        }
     }
 }
 
@@ -163,43 +168,49 @@ fn of_cluster(status: &Status, args: &DurabilityArgs) -> Result<Estimate, Failur
     })
 }
 
-fn lines(answer: &Estimate) -> Vec<String> {
-    let mut out = Vec::new();
-    for (what, name, parts) in [("disks", "disk", &answer.disks), ("nodes", "node", &answer.nodes)] {
-        out.push(format!(
-            "{} {what}, {}% of which fail for good in a year; data survives the loss of {}; a {name} is rebuilt in {}; \
-             one more hits a chunk with a chance of {:.3}: {:.2e} losses a year",
-            parts.count,
-            parts.failures_percent_per_year,
-            parts.survives,
-            span(parts.rebuild_seconds),
-            parts.chance_that_the_next_hits_a_chunk,
-            parts.losses_per_year,
-        ));
+fn lines(answer: &Estimate) -> Vec<Sentence> {
+    if !answer.used {
+        return vec![sentence!("cli.durability_empty")];
     }
-    let metadata = &answer.metadata;
-    out.push(format!(
-        "metadata on {} disks, {:.1}% of which fail for good in a year; it survives the loss of {}: {:.2e} losses a \
-         year",
-        metadata.count, metadata.failures_percent_per_year, metadata.survives, metadata.losses_per_year,
-    ));
-    out.push(match answer.nines {
-        None if !answer.used => "nothing that could be lost is stored yet".to_owned(),
-        None => format!("{}: nothing is lost if nothing fails", answer.redundancy),
-        Some(nines) => format!(
-            "{}: a year without loss has {nines:.1} nines (chance of a loss {:.2e})",
-            answer.redundancy, answer.chance_of_loss_per_year
-        ),
-    });
-    out
+    let total = answer.nines.map_or_else(
+        || sentence!("cli.durability_certain"),
+        |nines| {
+            let (odds, nines) = (odds(answer.chance_of_loss_per_year), format!("{nines:.1}"));
+            sentence!("cli.durability", odds = odds, nines = nines, redundancy = answer.redundancy)
+        },
+    );
+    let part = |name, risk: &Risk| {
+        sentence!(
+            "cli.risk",
+            part = sentence!(name),
+            count = risk.count,
+            survives = risk.survives,
+            percent = risk.failures_percent_per_year,
+            rebuild = risk.rebuild_seconds,
+            odds = odds(-f64::exp_m1(-risk.losses_per_year)),
+        )
+    };
+    let advice = match (answer.disks.survives.min(answer.metadata.survives), answer.nodes.survives) {
+        (0, _) => "cli.durability_add_disks",
+        (_, 0) => "cli.durability_add_machines",
+        _ => "cli.durability_back_up",
+    };
+    vec![
+        total,
+        part("cli.risk_disks", &answer.disks),
+        part("cli.risk_machines", &answer.nodes),
+        part("cli.risk_metadata", &answer.metadata),
+        sentence!(advice),
+    ]
 }
 
-fn span(seconds: f64) -> String {
-    match seconds {
-        s if s < 120.0 => format!("{s:.0} s"),
-        s if s < 7200.0 => format!("{:.0} min", s / 60.0),
-        s => format!("{:.1} h", s / 3600.0),
+/// A probability as "1 in N", with two significant digits.
+fn odds(chance: f64) -> Sentence {
+    if chance < 1e-12 {
+        return sentence!("cli.odds_tiny");
     }
+    let step = 10f64.powf(chance.recip().log10().floor() - 1.0);
+    sentence!("cli.odds", n = (chance.recip() / step).round() * step)
 }
 
 #[cfg(test)]
@@ -274,7 +285,7 @@ mod tests {
         assert!(three.chance_of_loss_per_year < 1e-5, "{three:?}");
         assert!(one.nines > Some(0.0) && three.nines > one.nines);
         let empty = of(&status(1, false));
-        assert!(empty.nines.is_none() && lines(&empty).last().is_some_and(|line| line.starts_with("nothing")));
+        assert!(empty.nines.is_none() && lines(&empty).last().is_some_and(|line| line.code == "cli.durability_empty"));
     }
 
     #[test]

@@ -9,7 +9,8 @@ pub const USAGE: i32 = 2;
 const FAILED: i32 = 1;
 const NOT_FOUND: i32 = 3;
 const CONFLICT: i32 = 4;
-const NOT_PERMITTED: i32 = 5;
+/// The server refuses the key or the request.
+pub const NOT_PERMITTED: i32 = 5;
 const UNREACHABLE: i32 = 6;
 const PARTIAL: i32 = 7;
 const WOULD_CHANGE: i32 = 8;
@@ -58,6 +59,11 @@ impl Failure {
     /// What was named is not there.
     pub fn not_found(message: impl Into<String>) -> Failure {
         Failure::new(NOT_FOUND, message)
+    }
+
+    /// The cluster does not serve.
+    pub fn unavailable(message: impl Into<String>) -> Failure {
+        Failure::new(UNREACHABLE, message)
     }
 
     /// Some was done and some was not.
@@ -126,7 +132,8 @@ fn exit_code_of(status: u16) -> i32 {
     }
 }
 
-fn advice_for(code: &str) -> &'static str {
+/// What is appended to the message of an error code.
+pub fn advice_for(code: &str) -> &'static str {
     match code {
         "InvalidAccessKeyId" | "SignatureDoesNotMatch" => {
             "; are these the credentials of this server? See --credentials"

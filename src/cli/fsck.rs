@@ -6,12 +6,14 @@ use admin_api::disks::{CheckDisk, Disk, DiskCondition, ShardDifference};
 use admin_api::status::{ChunkCounts, GetStatus};
 use admin_api::usage::{CheckObjects, ObjectCheck};
 use platform::Platform;
+use sentences::{Sentence, sentence};
 use serde::Serialize;
 
 use super::admin::Admin;
 use super::failure::Failure;
 use super::fsck_trees::{self, TreeReport};
 use super::output::{print_bytes, print_json, printable, table};
+use super::screen::Screen;
 use crate::args::{Output, ReadArgs};
 
 #[derive(Serialize)]
@@ -51,7 +53,10 @@ pub async fn run(platform: Platform, args: ReadArgs) -> Result<(), Failure> {
     let report = report(status.body.chunks, disks, fsck_trees::check_all(&platform, &admin).await?, objects);
     match args.output {
         Output::Json => print_json(&report)?,
-        Output::Table => print_bytes(as_text(&report).as_bytes())?,
+        Output::Table => {
+            print_bytes(as_text(&report).as_bytes())?;
+            Screen::of_user(&platform).print_summary(&next_steps(&report))?;
+        }
     }
     match (report.sound, report.differences) {
         (true, _) => Ok(()),
@@ -96,12 +101,21 @@ fn report(chunks: Option<ChunkCounts>, disks: Vec<DiskReport>, trees: Vec<TreeRe
     }
 }
 
+fn next_steps(report: &Report) -> Vec<Sentence> {
+    let ChunkCounts { degraded, lost, .. } = report.chunks.clone().unwrap_or_default();
+    let steps = [
+        (report.sound, "cli.fsck_sound"),
+        (report.disks_unchecked > 0 || lost > 0, "cli.fsck_unreached"),
+        (report.differences > 0 || degraded > 0, "cli.fsck_repairs"),
+        (report.objects.problem_count > 0 || fsck_trees::problem_count(&report.trees) > 0, "cli.fsck_metadata"),
+    ];
+    steps.into_iter().filter(|(applies, _)| *applies).map(|(_, code)| sentence!(code)).collect()
+}
+
 fn as_text(report: &Report) -> String {
     let ChunkCounts { degraded, lost, .. } = report.chunks.clone().unwrap_or_default();
     let mut out = if report.sound {
-        "sound: every disk holds the shards that the metadata names, as long as it says; their bytes are read by \
-         the scrub (`bixi status`)\n\n"
-            .to_owned()
+        "sound: every disk holds what the metadata says\n\n".to_owned()
     } else {
         let trees = match report.trees.iter().filter(|tree| !tree.is_sound()).count() {
             0 => String::new(),

@@ -9,10 +9,12 @@
 
 pub mod failure;
 pub mod output;
+mod screen;
 
 mod admin;
 pub mod credentials;
 mod host;
+mod package;
 mod s3_endpoint;
 pub mod session;
 mod timeout;
@@ -23,6 +25,7 @@ pub mod bucket;
 mod class;
 pub mod cluster;
 pub mod disk;
+mod doctor;
 pub mod durability;
 mod fs;
 pub mod fsck;
@@ -33,13 +36,16 @@ pub mod kms;
 mod migrate;
 mod mount;
 pub mod node;
+mod overview;
 pub mod plan;
 pub mod policy;
 pub mod safety;
 pub mod status;
 mod task;
+mod top;
 pub mod trash;
 mod tree_limit;
+mod upgrade;
 mod usage;
 pub mod user;
 pub mod volume;
@@ -119,6 +125,8 @@ fn run(command: Command) -> Result<(), Failure> {
         Command::Durability(args) => with_platform(|platform| durability::run(platform, args)),
         Command::SafeToRemove(args) => with_platform(|platform| safety::run(platform, args)),
         Command::Status(args) => with_platform(|platform| status::run(platform, args)),
+        Command::Top(args) => with_platform(|platform| top::run(platform, args)),
+        Command::Doctor(args) => with_platform(|platform| doctor::run(platform, *args)),
         Command::Fsck(args) => with_platform(|platform| fsck::run(platform, args)),
         Command::Bucket(command) => with_platform(|platform| bucket::run(platform, command)),
         Command::Object(command) => with_platform(|platform| object::run(platform, command)),
@@ -143,6 +151,9 @@ fn run(command: Command) -> Result<(), Failure> {
             done.map_err(|error| Failure::caused("cannot measure the disk", &error))
         }),
         Command::Debug(DebugCommand::Records { dir, request, output }) => debug::records(&dir, request, output),
+        Command::Manual { dir } => std::fs::create_dir_all(&dir)
+            .and_then(|()| clap_mangen::generate_to(Cli::command(), &dir))
+            .map_err(|error| Failure::caused(&format!("cannot write to {}", dir.display()), &error)),
         Command::Completions { shell } => {
             let mut script = Vec::new();
             clap_complete::generate(shell, &mut Cli::command(), "bixi", &mut script);

@@ -5,33 +5,43 @@ use std::collections::BTreeMap;
 use admin_api::body::to_json;
 use admin_api::disks::DiskCondition::{Drained, Draining, In, Silent};
 use admin_api::disks::{Disk, DiskCondition, DrainDisks};
+use admin_api::machines::{ListMachines, Machine};
+use admin_api::status::GetStatus;
 use platform::Platform;
 use serde::Serialize;
 use serde_json::json;
 use types::size::format_size;
 
 use super::admin::Admin;
-use super::disk::{all, print_draining, wait_drained};
+use super::disk::{all, print_draining, summary, wait_drained};
 use super::failure::Failure;
 use super::output::{print_bytes, print_json, print_would, table};
-use crate::args::{ChangeArgs, NodeCommand, Output};
+use super::screen::Screen;
+use crate::args::{ChangeArgs, NodeCommand, Output, ReadArgs};
 
 /// Runs the command.
 pub async fn run(platform: Platform, command: NodeCommand) -> Result<(), Failure> {
     match command {
-        NodeCommand::List(args) => {
-            let nodes = nodes(&all(&Admin::new(&platform, &args.access)?).await?);
-            match args.output {
-                Output::Json => print_json(&json!({"schema": 1, "nodes": nodes})),
-                Output::Table => print_bytes(as_table(&nodes).as_bytes()),
-            }
-        }
+        NodeCommand::List(args) => list(&platform, &args).await,
         NodeCommand::Drain { name, wait, change } => {
             let disks = set_draining(&platform, &name, true, &change).await?;
             if wait.wait { wait_drained(&platform, &disks, &change).await } else { Ok(()) }
         }
         NodeCommand::Undrain { name, change } => set_draining(&platform, &name, false, &change).await.map(|_| ()),
     }
+}
+
+async fn list(platform: &Platform, args: &ReadArgs) -> Result<(), Failure> {
+    let admin = Admin::new(platform, &args.access)?;
+    let status = admin.call(&GetStatus).await?;
+    let nodes = nodes(&status.disks);
+    if args.output == Output::Json {
+        return print_json(&json!({"schema": 1, "nodes": nodes}));
+    }
+    // Older servers lack the route, and only the root user may call it.
+    let machines = admin.call(&ListMachines).await.map(|list| list.body.machines).unwrap_or_default();
+    print_bytes(as_table(&nodes, &machines).as_bytes())?;
+    Screen::of_user(platform).print_summary(&summary(&status))
 }
 
 /// The sums over the disks of one node.
@@ -68,8 +78,9 @@ fn nodes(disks: &[Disk]) -> Vec<NodeSummary> {
     by_node.into_iter().map(summary).collect()
 }
 
-fn as_table(nodes: &[NodeSummary]) -> String {
+fn as_table(nodes: &[NodeSummary], machines: &[Machine]) -> String {
     let row = |row: &NodeSummary| {
+        let machine = machines.iter().find(|machine| machine.name == row.node);
         let disks = row.disks.len().to_string();
         vec![
             row.node.clone(),
@@ -78,10 +89,12 @@ fn as_table(nodes: &[NodeSummary]) -> String {
             row.shards.to_string(),
             format_size(row.shard_bytes),
             format_size(row.available_bytes),
+            machine.and_then(|machine| machine.version.as_deref()).unwrap_or("-").to_owned(),
+            machine.map_or("-", |machine| if machine.may_stop { "yes" } else { "no" }).to_owned(),
         ]
     };
     let rows: Vec<Vec<String>> = nodes.iter().map(row).collect();
-    table(&["NODE", "STATE", "DISKS", "SHARDS", "HELD", "AVAILABLE"], &rows)
+    table(&["NODE", "STATE", "DISKS", "SHARDS", "HELD", "AVAILABLE", "VERSION", "MAY STOP"], &rows)
 }
 
 async fn set_draining(

@@ -5,6 +5,7 @@ use std::io::{ErrorKind, Write};
 use admin_api::body::to_json;
 use serde::Serialize;
 use serde_json::json;
+use terminal::measure_text_width;
 
 use super::failure::Failure;
 use crate::args::{ChangeArgs, Output};
@@ -52,7 +53,7 @@ pub fn table(heading: &[&str], rows: &[Vec<String>]) -> String {
     let rows: Vec<Vec<String>> = rows.iter().map(|row| row.iter().map(|cell| printable(cell)).collect()).collect();
     for row in &rows {
         for (width, cell) in widths.iter_mut().zip(row) {
-            *width = (*width).max(cell.chars().count());
+            *width = (*width).max(measure_text_width(cell));
         }
     }
     let mut out = String::new();
@@ -61,7 +62,7 @@ pub fn table(heading: &[&str], rows: &[Vec<String>]) -> String {
         for (index, cell) in cells.iter().enumerate() {
             out.push_str(cell);
             if index < last {
-                let gap = widths[index].saturating_sub(cell.chars().count()) + 2;
+                let gap = widths[index].saturating_sub(measure_text_width(cell)) + 2;
                 out.extend(std::iter::repeat_n(' ', gap));
             }
         }
@@ -77,6 +78,11 @@ pub fn table(heading: &[&str], rows: &[Vec<String>]) -> String {
 /// A name as a terminal may show it: control characters are escaped.
 pub fn printable(text: &str) -> String {
     if text.chars().any(char::is_control) { text.escape_debug().to_string() } else { text.to_owned() }
+}
+
+/// Text as one word of a shell line.
+pub fn shell_word(text: &str) -> String {
+    shlex::try_quote(&text.replace('\0', "")).unwrap_or_default().into_owned()
 }
 
 #[cfg(test)]

@@ -2,11 +2,13 @@
 
 use admin_api::cluster::{GetPlan, Plan, PlanTotal, PlannedMove};
 use platform::Platform;
+use sentences::sentence;
 use types::size::format_size;
 
 use super::admin::Admin;
 use super::failure::Failure;
 use super::output::{print_bytes, print_json, table};
+use super::screen::Screen;
 use crate::args::{Output, ReadArgs};
 
 /// The most moves that the table lists.
@@ -17,21 +19,20 @@ pub async fn run(platform: Platform, args: ReadArgs) -> Result<(), Failure> {
     let plan = Admin::new(&platform, &args.access)?.call(&GetPlan).await?;
     match args.output {
         Output::Json => print_json(&plan.json),
-        Output::Table => print_bytes(as_text(&plan).as_bytes()),
+        Output::Table => print_bytes(as_text(&Screen::of_user(&platform), &plan).as_bytes()),
     }
 }
 
-fn as_text(plan: &Plan) -> String {
+fn as_text(screen: &Screen, plan: &Plan) -> String {
     let count = plan.moves_total;
     if count == 0 {
-        return "nothing is to be moved\n".to_owned();
+        return screen.say(&sentence!("cli.plan_empty")) + "\n";
     }
-    let mut out = format!(
-        "{count} moves, {} of new shards, about {} s at {} a second\n\n",
-        format_size(plan.bytes_total),
-        plan.eta_seconds,
-        format_size(plan.bytes_per_second),
-    );
+    let (bytes, eta, speed) = (plan.bytes_total, plan.eta_seconds, plan.bytes_per_second);
+    let mut summary = vec![sentence!("cli.plan", count = count, bytes = bytes, eta = eta, speed = speed)];
+    let blocked: u64 = plan.totals.iter().map(|total| total.blocked).sum();
+    summary.extend((blocked > 0).then(|| sentence!("cli.plan_blocked", count = blocked)));
+    let mut out = screen.say_all(&summary) + "\n\n";
     let total = |row: &PlanTotal| {
         let blocked = row.blocked.to_string();
         vec![row.why.to_string(), row.moves.to_string(), format_size(row.bytes), blocked]
@@ -62,7 +63,7 @@ mod tests {
     use serde_json::{Value, json};
 
     fn as_text(json: &Value) -> String {
-        super::as_text(&serde_json::from_value(json.clone()).expect("a plan"))
+        super::as_text(&super::Screen::default(), &serde_json::from_value(json.clone()).expect("a plan"))
     }
 
     #[test]

@@ -1,6 +1,9 @@
-//! `bixi status`: a one-line verdict, then every value of the server's response. `--output json` prints the response
-//! unchanged. Warnings go to standard error.
+//! `bixi status`: is it safe, is it fast, is it full, in ten lines. `--output json` prints the server's status
+//! unchanged; `--all`, and a server without an overview, list its values. Warnings go to standard error.
 
+use std::io::IsTerminal;
+
+use admin_api::overview::Overview;
 use admin_api::status::{ChunkCounts, GetStatus, MetadataStatus, Status};
 use admin_api::trees::ListTrees;
 use platform::Platform;
@@ -9,22 +12,43 @@ use serde_json::Value;
 use super::admin::Admin;
 use super::failure::Failure;
 use super::output::{print_bytes, print_json, printable};
+use super::overview;
+use super::screen::Screen;
 use super::tree_limit::inode_warning;
-use crate::args::{Output, ReadArgs};
+use crate::args::{Output, StatusArgs};
+
+const LINES_MAX: usize = 10;
 
 /// Runs the command.
-pub async fn run(platform: Platform, args: ReadArgs) -> Result<(), Failure> {
-    let admin = Admin::new(&platform, &args.access)?;
-    let status = admin.call(&GetStatus).await?;
-    match args.output {
-        Output::Json => print_json(&status.json),
-        Output::Table => print_bytes(as_text(&status, &status.json).as_bytes()),
-    }?;
+pub async fn run(platform: Platform, StatusArgs { all, read }: StatusArgs) -> Result<(), Failure> {
+    let admin = Admin::new(&platform, &read.access)?;
+    let overview = if all || read.output == Output::Json { None } else { overview::fetch(&admin).await? };
+    if let Some(overview) = overview {
+        print_answers(&admin, &Screen::of_user(&platform), &overview).await?;
+    } else {
+        let status = admin.call(&GetStatus).await?;
+        match read.output {
+            Output::Json => print_json(&status.json),
+            Output::Table => print_bytes(as_text(&status, &status.json).as_bytes()),
+        }?;
+    }
     // Older servers lack the route, and only the root user may call it.
     if let Some(warning) = admin.call(&ListTrees).await.ok().and_then(|list| inode_warning(&list.trees)) {
         eprintln!("bixi: warning: {warning}");
     }
     Ok(())
+}
+
+async fn print_answers(admin: &Admin, screen: &Screen, overview: &Overview) -> Result<(), Failure> {
+    let is_stale = overview.stale_since_ms.is_some();
+    let mut text = String::new();
+    // Scripts match the beginning of the verdict, so it stays the first line, in English.
+    if !is_stale && !std::io::stdout().is_terminal() {
+        text = verdict(&admin.call(&GetStatus).await?.body) + "\n";
+    }
+    text += &overview::as_text(screen, overview, LINES_MAX - text.lines().count());
+    print_bytes(text.as_bytes())?;
+    if is_stale { Err(Failure::unavailable("the metadata does not answer")) } else { Ok(()) }
 }
 
 /// The lines of the table: the verdict, then every value of the tree.
@@ -40,7 +64,7 @@ fn as_text(status: &Status, json: &Value) -> String {
 }
 
 /// Never reports an empty or unchecked cluster as safe.
-fn verdict(status: &Status) -> String {
+pub fn verdict(status: &Status) -> String {
     let Some(ChunkCounts { healthy, co_located, degraded, lost, survives_losses }) = status.chunks else {
         return "not checked: the server gives no count of chunks".to_owned();
     };

@@ -15,8 +15,10 @@ use crate::cli::failure::Failure;
 use crate::node::naming::check_address;
 use crate::node::{NodeError, gateways};
 
-const S3_ADDR: &str = "127.0.0.1:9000";
-const ADMIN_ADDR: &str = "127.0.0.1:9001";
+/// The default of `--s3-addr`.
+pub const S3_ADDR: &str = "127.0.0.1:9000";
+/// The default of `--admin-addr`.
+pub const ADMIN_ADDR: &str = "127.0.0.1:9001";
 
 /// Flags, environment and configuration file, merged and checked.
 pub struct Settings {
@@ -108,7 +110,7 @@ fn is_region(text: &str) -> bool {
 }
 
 /// Flags and environment win over the file.
-fn merged(mut args: ServerArgs) -> Result<(ServerArgs, s3_gateway::config::Config), Failure> {
+pub fn merged(mut args: ServerArgs) -> Result<(ServerArgs, s3_gateway::config::Config), Failure> {
     let Some(path) = &args.config else { return Ok((args, s3_gateway::config::Config::default())) };
     let file = crate::cli::config::load(path)?;
     let section = file.server;

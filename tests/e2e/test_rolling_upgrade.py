@@ -1,0 +1,186 @@
+"""`bixi cluster upgrade` on real nodes, with a script in systemctl's place; tests/packages has the real systemd.
+
+The old program is the new one with a byte appended, or the one that BIXI_PREVIOUS_PROGRAM names.
+"""
+
+import concurrent.futures
+import contextlib
+import filecmp
+import itertools
+import json
+import os
+import pathlib
+import pty
+import shlex
+import shutil
+import subprocess
+import threading
+
+import botocore.exceptions
+import pytest
+
+from harness import Server, free_port, is_ready, noise, program, wait_for
+
+UPGRADE = ("cluster", "upgrade", "--unit", "{node}", "--settle", "4")
+EVERYWHERE = ("--ssh", "env NODE={node} sh -c")
+
+
+class Unit(Server):
+    """A node with a program of its own."""
+
+    def __init__(self, folder: pathlib.Path, first: "Unit | None"):
+        super().__init__(folder, 1)
+        self.name, self.program = folder.name, folder / "bixi"
+        shutil.copy(os.environ.get("BIXI_PREVIOUS_PROGRAM", program()), self.program)
+        with self.program.open("ab") as file:
+            file.write(b"\0")
+        how = ["join", first.command("cluster", "token").stdout.strip()] if first else ["init"]
+        where = ["--name", self.name, "--internal-addr", f"127.0.0.1:{free_port()}"]
+        subprocess.run([self.program, "cluster", *how, *self.dirs, *where], check=True)
+        self.start_after("")
+
+    def start_after(self, line: str):
+        (self.folder / "start").write_text(f"{line}\nexec ./bixi {shlex.join(self.argv()[1:])}\n")
+
+    def break_new_program(self):
+        self.start_after(f"cmp -s bixi {shlex.quote(program())} && export BIXI_REDUNDANCY=unknown")
+
+    def systemctl(self, verb: str) -> str:
+        return subprocess.check_output([self.folder.parent / "systemctl", verb, self.name], text=True).strip()
+
+    def is_upgraded(self) -> bool:
+        return filecmp.cmp(f"/proc/{self.systemctl('show')}/exe", program(), shallow=False)
+
+    def upgrade(self, *flags) -> subprocess.CompletedProcess:
+        return self.command(*UPGRADE, *flags, text=True)
+
+
+@pytest.fixture
+def cluster(tmp_path, monkeypatch):
+    shutil.copy(pathlib.Path(__file__).with_name("systemctl.sh"), tmp_path / "systemctl")
+    monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
+    monkeypatch.setenv("UNITS", str(tmp_path))
+    units = []
+
+    def start(names: str) -> list:
+        for name in names:
+            units.append(Unit(tmp_path / name, units[0] if units else None))
+            units[-1].systemctl("restart")
+            wait_for("the node is ready", lambda: is_ready(units[-1].admin))
+        units[0].client().create_bucket(Bucket="bucket")
+        wait_for("all disks are in use", lambda: {disk["state"] for disk in units[0].status()["disks"]} == {"in"})
+        if len(units) >= 3:
+            assert units[0].command("cluster", "set-redundancy", "copies:3").returncode == 0
+            wait_for("three replicas answer", lambda: units[0].status()["meta"]["answering"] == 3, pause=0.5)
+        (tmp_path / "restarts").write_text("")
+        return units
+
+    yield start
+    for unit in units:
+        unit.systemctl("stop")
+
+
+def restarts(folder: pathlib.Path) -> list:
+    return (folder / "restarts").read_text().split()
+
+
+@contextlib.contextmanager
+def load(units: list):
+    """Writes and reads through all nodes. Like a load balancer it takes the next node if a connection is refused or
+    closed unanswered. No error response is retried."""
+    clients, is_over = itertools.cycle([unit.client() for unit in units]), threading.Event()
+
+    def call(operation: str, **arguments):
+        try:
+            return getattr(next(clients), operation)(Bucket="bucket", **arguments)
+        except (botocore.exceptions.EndpointConnectionError, botocore.exceptions.ConnectionClosedError):
+            return getattr(next(clients), operation)(Bucket="bucket", **arguments)
+
+    def body(number: int) -> bytes:
+        return noise(str(number), (100, 20_000, 300_000)[number % 3])
+
+    def check(number: int):
+        assert call("get_object", Key=str(number))["Body"].read() == body(number)
+
+    def work() -> int:
+        count = 0
+        while not is_over.wait(0.02):
+            call("put_object", Key=str(count), Body=body(count))
+            check(count // 2)
+            count += 1
+        return count
+
+    with concurrent.futures.ThreadPoolExecutor() as pool:
+        working = pool.submit(work)
+        try:
+            yield
+        finally:
+            is_over.set()
+    assert working.result() > 20
+    for number in range(working.result()):
+        check(number)
+
+
+def test_one_node_is_changed_only_by_a_program_that_works(cluster, tmp_path):
+    (unit,) = cluster("a")
+    planned = unit.upgrade("--dry-run", "--output", "json")
+    assert (planned.returncode, json.loads(planned.stdout)["upgraded"]) == (8, ["a"])
+    assert "does not run here" in unit.upgrade("--program", "/bin/true").stderr
+    assert "nothing was changed" in unit.upgrade("--ssh", "false {node}").stderr
+    assert [unit.upgrade(*flags).returncode for flags in (("--program", "/dev/zero"), ("--ssh", "false"))] == [2, 2]
+    assert "On a: " in unit.command("cluster", "upgrade", "--unit", "absent", text=True).stdout
+    assert restarts(tmp_path) == []
+
+    done = unit.upgrade()
+    assert done.returncode == 0 and unit.is_upgraded(), done
+    assert unit.upgrade().returncode == 0 and restarts(tmp_path) == ["a"]
+
+
+@pytest.mark.long
+def test_a_node_that_does_not_start_gets_its_old_program_back(cluster):
+    (unit,) = cluster("a")
+    unit.break_new_program()
+    failed = unit.upgrade()
+    assert failed.returncode == 1 and "taken back" in failed.stderr and not unit.is_upgraded(), failed
+
+
+@pytest.mark.long
+def test_no_request_fails_while_three_nodes_are_upgraded_and_taken_back(cluster, tmp_path):
+    units = cluster("abc")
+    first = units[0]
+    with load(units):
+        wait_for("any node may stop", lambda: first.upgrade("--dry-run").returncode == 8, pause=1)
+        order = json.loads(first.upgrade("--dry-run", "--output", "json").stdout)["upgraded"]
+        second = next(unit for unit in units if unit.name == order[1])
+        second.break_new_program()
+        failed = first.upgrade(*EVERYWHERE)
+        assert failed.returncode == 1 and restarts(tmp_path) == [order[0], order[1], order[1], order[0]], failed
+        assert not any(unit.is_upgraded() for unit in units)
+        second.start_after("")
+        done = first.upgrade(*EVERYWHERE)
+        assert done.returncode == 0 and all(unit.is_upgraded() for unit in units), done
+        back = first.upgrade(*EVERYWHERE, "--program", f"{first.program}.previous")
+        assert back.returncode == 0 and not any(unit.is_upgraded() for unit in units), back
+
+
+@pytest.mark.long
+def test_nothing_restarts_while_a_node_is_needed_or_another_is_down(cluster, tmp_path):
+    first, second = cluster("ab")
+    refused = first.upgrade()
+    assert refused.returncode == 4 and "--yes" in refused.stderr, refused
+    second.systemctl("stop")
+    wait_for("it is missed", lambda: "silent" in [disk["state"] for disk in first.status()["disks"]])
+    assert "of b is silent" in first.upgrade("--yes").stderr and restarts(tmp_path) == []
+
+
+@pytest.mark.long
+def test_an_operator_without_systemd_is_led_through_the_nodes(cluster):
+    (unit,) = cluster("a")
+    keyboard, terminal = pty.openpty()
+    flags = ["--unit", "absent", "--settle", "4", "--admin-addr", unit.admin, "--credentials", unit.credentials_path]
+    with subprocess.Popen([program(), "cluster", "upgrade", *flags], stdin=terminal, stdout=subprocess.PIPE, text=True) as guide:
+        asked = guide.stdout.readline()
+        unit.systemctl("restart")
+        os.write(keyboard, b"\n")
+        assert asked.startswith("On a: ") and "finalize" in guide.stdout.read()
+    assert guide.returncode == 0 and is_ready(unit.admin)
