@@ -5,7 +5,9 @@
 #   make test-long  every test there is, in an hour and a half at most
 #   make build    the program, at $(CARGO_TARGET_DIR)/release/bixi
 #   make quick    the same while you change it: compiles only what a change touches, serves a sixth slower
-#   make sim      SEEDS=n seeds of the simulator; SEED=s replays one; VOLUMES=1 works on volumes, FILES=1 on files
+#   make deb      a Debian package, in ./packages; PROFILE=dist compiles everything anew and optimises it as a whole
+#   make tarball  the same for any Linux with glibc 2.31 or later: a static program with units and manual
+#   make sim      SEEDS=n seeds of the simulator; SEED=s replays one; VOLUMES=1 works on volumes, FILES=1 on files, VERSIONS=1 on versions and locks
 #   make sim-mixed  SEEDS=n seeds in which nodes run the program of tests/previous-revision, are upgraded and go back
 #   make soak     HOURS=n of faults on real processes, disks and networks, with a report
 #   make sim-mutants  hunts every injected bug, MUTANT_SEEDS seeds each, and writes docs/injected-bugs.md
@@ -13,6 +15,7 @@
 #   make scale    the leader's planning over 10,000 disks and the loss of a rack; writes docs/scale.md
 #   make guest    the Linux guest that `make test` boots: QEMU, a kernel and tools from Debian, not installed
 #   make bench    what this machine reaches
+#   make compare  speed beside the peers on PATH, in turns
 #   make fuzz     feed damaged bytes to every decoder, for FUZZ_SECONDS
 
 SHELL := /bin/bash
@@ -39,6 +42,9 @@ VENV ?= $(HOME)/.cache/bixi-venv
 # Debian's own Python, because python3-venv belongs to it.
 PYTHON ?= $(firstword $(wildcard /usr/bin/python3) python3)
 
+CLIENTS ?= $(HOME)/.cache/bixi-clients
+
+PROFILE ?= release
 DATA ?= ./data
 ARGS ?=
 SEEDS ?= 100
@@ -56,8 +62,14 @@ TEST_SECONDS ?= 900
 
 PACKAGES := clang libclang-dev cmake make pkg-config protobuf-compiler fuse3 python3-venv curl ca-certificates gcc g++ \
             e2fsprogs xfsprogs iproute2 nftables faketime libnbd-bin qemu-utils fio libacl1-dev rsync git
+# What only some targets need.
+TEST_PACKAGES := dpkg-dev openssl chromium $(if $(shell command -v npm),,nodejs npm)
+LONG_TEST_PACKAGES := debootstrap systemd-container restic
+deb: PACKAGES += dpkg-dev
+test: PACKAGES += $(TEST_PACKAGES)
+test-long clients: PACKAGES += $(TEST_PACKAGES) $(LONG_TEST_PACKAGES)
 
-.PHONY: help setup rocksdb build quick faultdev posix-suites run test test-long check ruff collect programs unit fuzz-smoke sim-smoke e2e e2e-long sim sim-mixed sim-mutants previous soak figures scale bench fuzz venv guest clean-data
+.PHONY: help setup rocksdb build quick faultdev posix-suites run test test-long check ruff console collect programs unit fuzz-smoke sim-smoke e2e e2e-long sim sim-mixed sim-mutants previous soak figures scale bench fuzz venv guest clean-data deb tarball static clients compare
 
 help:
 	@sed -n 's/^#   //p' Makefile
@@ -118,11 +130,28 @@ quick: rocksdb
 run: setup build
 	@exec "$(BIN)" server "$(DATA)" $(ARGS)
 
+deb: setup rocksdb
+	@$(RESTORE)
+	cargo build --profile $(PROFILE) --package bixi
+	$(RECORD)
+	deploy/package.sh deb "$(CARGO_TARGET_DIR)/$(PROFILE)/bixi" packages
+
+tarball: setup static
+	@deploy/package.sh tarball "$(CARGO_TARGET_DIR)/$(PROFILE)/bixi-static" packages
+
+# Only the program's own crate is compiled again. The second build puts the usual program back in its place.
+static: rocksdb
+	@$(RESTORE)
+	cargo rustc --profile $(PROFILE) --package bixi --bin bixi -- -C target-feature=+crt-static -C linker=deploy/link-static.sh
+	cp --remove-destination "$(CARGO_TARGET_DIR)/$(PROFILE)"/{bixi,bixi-static}
+	cargo build --profile $(PROFILE) --package bixi
+	$(RECORD)
+
 # What is quick comes first. Each step is timed, and the tests print their 20 slowest.
 test: setup
 	@report=()
 	step() { local since=$$SECONDS; $(MAKE) --no-print-directory "$$1"; report+=("$$(printf '%5d s  %s' $$((SECONDS - since)) "$$1")"); }
-	for one in rocksdb guest check ruff collect unit fuzz-smoke sim-smoke e2e; do step "$$one"; done
+	for one in rocksdb guest check ruff console collect unit fuzz-smoke sim-smoke e2e; do step "$$one"; done
 	printf '%s\n' "$${report[@]}"
 	if [ "$$SECONDS" -gt "$(TEST_SECONDS)" ]; then
 	  echo "make test: WARNING: took $$SECONDS s, $(TEST_SECONDS) s are allowed: mark the slowest tests \`long\`, or make them quicker"
@@ -130,7 +159,7 @@ test: setup
 	echo "make test: all good"
 
 test-long: setup
-	@for one in rocksdb guest check ruff collect unit fuzz-smoke; do $(MAKE) --no-print-directory "$$one"; done
+	@for one in rocksdb guest check ruff console collect unit fuzz-smoke; do $(MAKE) --no-print-directory "$$one"; done
 	$(MAKE) --no-print-directory sim-smoke SIM_SECONDS=300
 	$(MAKE) --no-print-directory e2e-long
 	echo "make test-long: all good"
@@ -174,6 +203,12 @@ posix-suites:
 ruff: venv
 	@"$(VENV)/bin/ruff" check --no-cache --quiet .
 
+# Installs the console's tools when their pins change, and checks its sources.
+console:
+	@cd console
+	cmp -s package-lock.json node_modules/.installed || { npm ci --loglevel=error && cp package-lock.json node_modules/.installed; }
+	npm run --silent check
+
 # A test file that cannot even be loaded is reported before anything is built.
 collect: venv
 	@"$(VENV)/bin/pytest" -c tests/pytest.ini --collect-only --quiet tests >"$(VENV)/collected" || { cat "$(VENV)/collected"; exit 1; }
@@ -181,13 +216,14 @@ collect: venv
 # Real clients against the real program, and real faults below it. Most tests wait more than they
 # work: their files are shared by two processes. Those that bound a time, or load the machine, come after
 # them, one by one.
-e2e: programs faultdev venv guest
+e2e: programs faultdev console venv guest
 	@"$(VENV)/bin/pytest" -c tests/pytest.ini -n $(TEST_WORKERS) --dist loadfile --no-loadscope-reorder -m "not alone and not long" tests
 	"$(VENV)/bin/pytest" -c tests/pytest.ini -m "alone and not long" tests
 
 # Those marked `long` too. The released program is built for them, to be upgraded and to go back to.
-e2e-long: programs faultdev posix-suites venv guest previous
-	@"$(VENV)/bin/pytest" -c tests/pytest.ini -n $(TEST_WORKERS) --dist loadfile --no-loadscope-reorder -m "not alone" tests
+e2e-long: programs faultdev posix-suites console venv guest previous clients static
+	@export PATH="$(CLIENTS)/conda/bin:$$PATH" NODE_PATH="$(CLIENTS)/node_modules"
+	"$(VENV)/bin/pytest" -c tests/pytest.ini -n $(TEST_WORKERS) --dist loadfile --no-loadscope-reorder -m "not alone" tests
 	"$(VENV)/bin/pytest" -c tests/pytest.ini -m alone tests
 
 # The released program, for tests/e2e/test_upgrade.py: some minutes, once.
@@ -218,6 +254,17 @@ venv:
 	  cp tests/requirements.txt "$(VENV)/requirements.installed"
 	fi
 
+# Clients and checkers that only long tests use; those tests skip without them. MinIO and Compose come from conda-forge.
+clients: setup venv
+	@"$(VENV)/bin/pip" install --quiet --disable-pip-version-check -c tests/requirements.txt -r tests/requirements-long.txt
+	[ -d "$(CLIENTS)/node_modules/@aws-sdk/s3-request-presigner" ] ||
+	  npm install --loglevel=error --prefix "$(CLIENTS)" @aws-sdk/{client-s3,s3-request-presigner}@3.1184.0
+	if ! command -v micromamba >/dev/null; then
+	  echo "clients: without micromamba, put minio, mc and docker-compose on the path yourself"
+	elif [ ! -x "$(CLIENTS)/conda/bin/minio" ]; then
+	  micromamba create --quiet --yes --prefix "$(CLIENTS)/conda" --channel conda-forge minio-server minio-client docker-compose
+	fi
+
 # 64 MB from Debian's mirror the first time, below ~/.cache/bixi-guest (or $BIXI_GUEST).
 guest:
 	@"$(PYTHON)" tests/guest/prepare.py
@@ -225,7 +272,7 @@ guest:
 # Ends with the line `n seeds, f failed, r seeds/min`; fails if f > 0.
 sim: setup rocksdb
 	@cargo build --profile sim --quiet --package bixi-simulator --bin bixi-sim
-	"$(CARGO_TARGET_DIR)/sim/bixi-sim" --seeds $(SEEDS) $(if $(SEED),--seed $(SEED)) $(if $(VOLUMES),--volumes) $(if $(FILES),--files)
+	"$(CARGO_TARGET_DIR)/sim/bixi-sim" --seeds $(SEEDS) $(if $(SEED),--seed $(SEED)) $(if $(VOLUMES),--volumes) $(if $(FILES),--files) $(if $(VERSIONS),--versions)
 
 # Compiles the engines of two revisions: some minutes, once for each.
 sim-mixed: setup rocksdb
@@ -242,6 +289,9 @@ scale: setup programs
 bench: setup programs
 	@"$(CARGO_TARGET_DIR)/release/erasure"
 	BIXI="$(BIN)" benches/server.sh
+
+compare: setup build venv
+	@"$(VENV)/bin/python" benches/compare.py --program "$(BIN)" $(ARGS)
 
 fuzz: setup programs
 	@"$(BIN_FUZZ)" --seconds $(FUZZ_SECONDS)

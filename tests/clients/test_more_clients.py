@@ -1,8 +1,4 @@
-"""Clients that `make test` does not install. Each test skips without its client:
-
-    pip install minio pyarrow deltalake; apt-get install restic
-    npm install @aws-sdk/client-s3 @aws-sdk/s3-request-presigner    # and name its node_modules in NODE_PATH
-"""
+"""Clients that `make clients` installs for `make test-long`. Each test skips without its client."""
 
 import datetime
 import io

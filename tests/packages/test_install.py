@@ -1,0 +1,110 @@
+"""The Debian package, the tarball and `cargo install`, on systems that have no checkout."""
+
+import gzip
+import os
+import pathlib
+import re
+import shutil
+import subprocess
+
+import pytest
+
+from fresh_root import CHECKOUT, ENVIRONMENT, booted, fresh_root, package, shell
+from harness import program
+
+WAIT = "timeout 120 sh -c 'until bixi status; do sleep 0.2; done'"
+MAIN_JOB = f"""
+cd /root
+echo '127.0.0.1 storage' >>/etc/hosts
+export BIXI_ADMIN_ADDR=storage:9001
+bixi server data b c --bucket first >log 2>&1 &
+{WAIT}
+head -c 20M /dev/urandom >file
+bixi object cp file s3://first/
+bixi volume create vm1 --size 1G
+kill -9 $!
+bixi server data b c >log 2>&1 &
+{WAIT}
+bixi object cat s3://first/file | cmp - file
+bixi status --admin-addr absent.invalid:9001 2>&1 | grep 'failed to lookup'
+"""
+
+
+def isolated(root: pathlib.Path) -> list:
+    """Enters a root without a network; its processes end with the script."""
+    inside = 'ip link set lo up && mount -t proc proc "$0/proc" && exec chroot "$0" "$@"'
+    return ["unshare", "--mount", "--net", "--pid", "--kill-child", "sh", "-c", inside, root]
+
+
+@pytest.fixture(scope="module")
+def deb(tmp_path_factory):
+    return package("deb", tmp_path_factory.mktemp("deb"))
+
+
+def test_the_package_holds_program_units_manual_and_completions(deb, tmp_path):
+    subprocess.run(["dpkg-deb", "--raw-extract", deb, tmp_path], check=True)
+    usr, control = tmp_path / "usr", (tmp_path / "DEBIAN/control").read_text()
+    version = subprocess.check_output([usr / "bin/bixi", "--version"], text=True).split()[1]
+    assert f"Version: {version}\n" in control and "libc6 (>=" in control
+    assert sorted(os.listdir(usr / "lib/systemd/system")) == ["bixi-volume@.service", "bixi.service"]
+    assert os.access(usr / "sbin/mount.bixi", os.X_OK)
+    assert rb"\-\-settle" in gzip.decompress((usr / "share/man/man1/bixi-cluster-upgrade.1.gz").read_bytes())
+    complete = 'COMP_WORDS=(bixi doc) COMP_CWORD=1; _bixi bixi doc bixi; echo "$COMPREPLY"'
+    assert shell([], f". {usr}/share/bash-completion/completions/bixi; {complete}") == "doctor\n"
+
+
+@pytest.mark.long
+@pytest.mark.timeout(1200)
+def test_a_newcomer_installs_uses_upgrades_and_purges_the_package(deb, tmp_path):
+    release = shell([], ". /etc/os-release; echo $VERSION_CODENAME").strip()
+    root = fresh_root(tmp_path, release, "systemd-sysv,dbus,fuse3,sudo,curl")
+    shutil.copy(deb, root / "bixi.deb")
+    with booted(root) as run:
+        screen = run("apt-get install -y --no-install-recommends /bixi.deb")
+        assert "Bixi is running." in screen
+        assert "secret_key=" in run(re.search(r"Sign in +(.*)", screen)[1].strip())
+        assert "<html" in run("curl -fsSL --compressed " + re.search(r"Console +(\S+)", screen)[1])
+        for line in re.findall(r"^  (sudo .*\S)", screen, re.MULTILINE):
+            run(line)
+        run("echo kept >/mnt/files/note; systemctl enable --now bixi-volume@vm1; systemctl reload bixi; bixi doctor")
+        assert "use sudo" in run("runuser -u nobody bixi status 2>&1 || true")
+        run("for d in /srv/b /srv/c; do install -d -o bixi -m 700 $d; bixi disk add $d; done")
+        run("bixi cluster set-redundancy copies:3")
+        run("timeout 120 sh -c 'until bixi status --all | grep \"meta.voters *3\"; do sleep 1; done'")
+        run("echo 'files /mnt/files bixi _netdev,x-systemd.requires=bixi.service' >>/etc/fstab; umount /mnt/files")
+    with booted(root) as run:
+        assert run("cat /mnt/files/note") == "kept\n"
+        assert "/run/bixi-volume/vm1/socket" in run("test -S /run/bixi-volume/vm1/socket; bixi volume status vm1")
+        run("umount /mnt/files; cp /usr/bin/bixi /other; echo >>/other; bixi cluster upgrade --settle 4 --program /other")
+        assert "sudo bixi cluster upgrade" in run("dpkg -i /bixi.deb")
+        assert "was restarted" in run("sudo bixi cluster upgrade; cmp /other /usr/bin/bixi.previous")
+        assert "data is kept" in run("apt-get purge -y bixi")
+        assert run("systemctl is-active bixi bixi-volume@vm1 || true").split() == ["inactive"] * 2
+        run("dpkg -i /bixi.deb; bixi object cat s3://first/os-release | cmp - /etc/os-release")
+
+
+@pytest.mark.long
+@pytest.mark.timeout(1200)
+@pytest.mark.skipif(not os.path.exists(program("bixi-static")), reason="needs `make static`")
+def test_the_tarball_runs_on_glibc_2_31(tmp_path):
+    root = fresh_root(tmp_path, "bullseye", "tar")
+    shutil.copy(package("tarball", tmp_path, "bixi-static"), root / "bixi.tar.gz")
+    assert shell(isolated(root), "getconf GNU_LIBC_VERSION") == "glibc 2.31\n"
+    shell(isolated(root), "tar -C /usr/local --strip-components=1 -xf /bixi.tar.gz" + MAIN_JOB)
+
+
+@pytest.mark.long
+@pytest.mark.alone
+@pytest.mark.timeout(3600)
+def test_cargo_installs_from_a_clone(tmp_path):
+    """The root gets the packages that docs/install.md names, and this machine's Rust and downloaded crates."""
+    needed = re.search(r"apt install (.*libclang-dev.*)", (CHECKOUT / "docs/install.md").read_text())[1]
+    root = fresh_root(tmp_path, "bookworm", needed.replace(" ", ","))
+    subprocess.run(["git", "clone", "--quiet", CHECKOUT, root / "clone"], check=True)
+    sources = subprocess.check_output(["cargo", "vendor", "--locked", "--respect-source-config", root / "vendor"], cwd=CHECKOUT)
+    (root / "cargo").mkdir()
+    (root / "cargo/config.toml").write_bytes(sources.replace(bytes(root), b""))
+    toolchain = subprocess.check_output(["rustc", "--print", "sysroot"], text=True).strip()
+    subprocess.run(["cp", "-a", f"{toolchain}/bin", f"{toolchain}/lib", root / "usr/local"], check=True)
+    install = "cargo install --locked --git file:///clone --root /usr/local bixi; rm -r /clone /cargo /vendor"
+    shell(isolated(root), install + MAIN_JOB, ENVIRONMENT | {"CARGO_HOME": "/cargo"})
