@@ -58,7 +58,9 @@ impl Inventory {
         let (KnownDisk { bay, serial, .. }, disk, machine) = (self.disk(entry.disk), entry.disk, &entry.row.node);
         match (bay.is_empty(), serial.is_empty()) {
             (_, true) => sentence!("disk.at_path", disk = disk, machine = machine, path = entry.row.path),
-            (true, _) => sentence!("disk.with_serial", disk = disk, machine = machine, serial = serial),
+            (true, _) => {
+                sentence!("disk.with_serial", disk = disk, machine = machine, path = entry.row.path, serial = serial)
+            }
             _ => sentence!("disk.in_bay", disk = disk, machine = machine, bay = bay, serial = serial),
         }
     }

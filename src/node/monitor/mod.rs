@@ -40,6 +40,8 @@ use self::history_file::HistoryFile;
 
 /// Between two observations in the background.
 const PERIOD: Duration = Duration::from_secs(5);
+/// Entries of disks that all monitors together aim to ask of the leader.
+const ENTRIES_PER_SECOND: u64 = 1000;
 /// Without an answer for this long, the metadata counts as unavailable. A change of leader takes less.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
 /// Between two saves of the history.
@@ -151,7 +153,16 @@ impl Worker for Watch {
             self.saved = now;
             self.monitor.save().await;
         }
-        Next::After(if self.is_stale() { PERIOD / 10 } else { PERIOD })
+        Next::After(pause(&self.monitor.last().await.borrow()))
+    }
+}
+
+/// Every machine asks for every disk, so large clusters ask less often.
+fn pause(assessor: &Assessor) -> Duration {
+    let entries = (assessor.survey().machines.len() * assessor.survey().disks.len()) as u64;
+    match assessor.is_stale() {
+        true => PERIOD / 10,
+        false => Duration::from_secs(entries / ENTRIES_PER_SECOND).clamp(PERIOD, SAVE_PERIOD),
     }
 }
 

@@ -22,6 +22,8 @@ const SAMPLE_MS: u64 = 15 * MINUTE_MS;
 /// More than a day, so that the warning comes at least a day ahead.
 const WARN_AHEAD_MS: u64 = 36 * HOUR_MS;
 const NEARLY_FULL: f64 = 0.9;
+/// If more of the room than this is used by something other than users' data, the answer says so.
+const OTHER_FILES_MIN: f64 = 0.1;
 
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -77,7 +79,9 @@ impl RoomHistory {
             None if growth.is_some() => (Level::Whole, sentence!("full.steady", share = share)),
             None => (Level::Whole, sentence!("full.too_early", share = share)),
         };
-        let figures = sentence!("full.room", stored = room.stored_bytes, free = room.free_bytes);
+        let unexplained = share - room.stored_bytes as f64 / room.total_bytes as f64;
+        let code = if unexplained > OTHER_FILES_MIN { "full.room_shared" } else { "full.room" };
+        let figures = sentence!(code, stored = room.stored_bytes, free = room.free_bytes);
         let step = (level <= Level::Care).then(|| sentence!("finding.disk_filling.remedy"));
         (Answer::new(level, sentence).with([figures]).with(step), Room { full_at_ms, ..room })
     }

@@ -2,6 +2,7 @@
 
 use admin_api::overview::{Answer, Level, Safety, Work};
 use proto::query::health::Exposure;
+use proto::rows::DiskState;
 use sentences::{Sentence, sentence};
 use types::redundancy::losses_survived;
 
@@ -37,7 +38,8 @@ pub(super) fn answer(survey: &Survey, safety: &Safety, rebuild: Option<&Work>) -
     if survey.status.degraded == 0 && survey.answering_voters().count() == survey.voters.len() {
         return at_rest(survey, safety);
     }
-    let waiting = (survey.status.degraded > 0).then(|| sentence!("safe.waiting"));
+    let has_silent_disk = survey.disks.iter().any(|entry| !entry.alive && entry.row.state() == DiskState::In);
+    let waiting = (survey.status.degraded > 0 && has_silent_disk).then(|| sentence!("safe.waiting"));
     let progress = rebuild.map(|work| work.sentence.clone()).or(waiting);
     let shared = (safety.disks == 1 && survey.working().count() > 1).then(|| shared_filesystem(survey));
     Answer::new(Level::Care, after_a_failure(survey, safety)).with(progress).with(shared)

@@ -1,0 +1,159 @@
+# Alert rules for Prometheus. Most follow a finding of the server and have its title as their summary.
+# `runbook` is a page of Bixi's documentation.
+groups:
+  - name: bixi
+    rules:
+      - alert: BixiNoQuorum
+        expr: bixi_finding{code="no_quorum"} > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: The metadata does not answer.
+          runbook: docs/runbooks/no-quorum.md
+
+      - alert: BixiDataUnreadable
+        expr: max without (instance, level) (bixi_finding{code="data_unreadable"}) > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: Some data cannot be read.
+          runbook: docs/runbooks/data-unreadable.md
+
+      - alert: BixiReadOnly
+        expr: max without (instance, level) (bixi_finding{code="read_only"}) > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: New data cannot be written.
+          runbook: docs/runbooks/read-only.md
+
+      - alert: BixiNoRoomToRebuild
+        expr: max without (instance, level) (bixi_finding{code="no_room_to_rebuild"}) > 0
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: There is no room to rebuild.
+          runbook: docs/runbooks/no-room-to-rebuild.md
+
+      - alert: BixiMachineDown
+        expr: max without (instance, level) (bixi_finding{code="machine_down"}) > 0
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: A machine does not answer.
+          runbook: docs/runbooks/machine-down.md
+
+      - alert: BixiDiskDead
+        expr: max without (instance, level) (bixi_finding{code="disk_dead"}) > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: A disk is out of service.
+          runbook: docs/runbooks/disk-dead.md
+
+      - alert: BixiDiskFilling
+        expr: max without (instance, level) (bixi_finding{code="disk_filling"}) > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: A disk will soon be full.
+          runbook: docs/runbooks/disk-filling.md
+
+      - alert: BixiDiskSlow
+        expr: max without (instance, level) (bixi_finding{code="disk_slow"}) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: A disk is slow.
+          runbook: docs/runbooks/disk-slow.md
+
+      - alert: BixiReplicaLagging
+        expr: max without (instance, level) (bixi_finding{code="replica_lagging"}) > 0
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: A copy of the metadata lags behind.
+          runbook: docs/runbooks/replica-lagging.md
+
+      - alert: BixiClockDrift
+        expr: max without (instance, level) (bixi_finding{code="clock_drift"}) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: A clock drifts.
+          runbook: docs/runbooks/clock-drift.md
+
+      - alert: BixiCertificateExpiring
+        expr: max without (instance, level) (bixi_finding{code="certificate_expiring"}) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: A certificate is expiring.
+          runbook: docs/runbooks/certificate-expiring.md
+
+      - alert: BixiMixedVersions
+        expr: max without (instance, level) (bixi_finding{code="mixed_versions"}) > 0
+        for: 6h
+        labels:
+          severity: warning
+        annotations:
+          summary: The machines run different versions.
+          runbook: docs/runbooks/mixed-versions.md
+
+      - alert: BixiScrapeFailing
+        expr: up{job="bixi"} == 0
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: A server does not answer Prometheus.
+          runbook: docs/runbooks/scrape-failing.md
+
+      - alert: BixiNearlyFull
+        expr: min without (instance) (bixi_cluster_free_bytes / bixi_cluster_capacity_bytes) < 0.1
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: Less than a tenth of the room is left.
+          runbook: docs/runbooks/nearly-full.md
+
+      - alert: BixiS3Errors
+        expr: >-
+          sum without (operation, status) (rate(bixi_s3_requests_total{status=~"500|503"}[5m]))
+          / sum without (operation, status) (rate(bixi_s3_requests_total[5m])) > 0.05
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: More than 5% of S3 requests fail.
+          runbook: docs/runbooks/s3-errors.md
+
+      - alert: BixiFrequentElections
+        expr: max without (instance) (changes(bixi_raft_term[15m])) > 5
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: The metadata keeps changing its leader.
+          runbook: docs/runbooks/frequent-elections.md
+
+      - alert: BixiDamageFound
+        expr: increase(bixi_rot_found_total[1h]) > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: A disk returned damaged bytes.
+          runbook: docs/runbooks/damage-found.md
