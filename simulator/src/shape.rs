@@ -456,7 +456,9 @@ impl Shape {
         self.times.lifecycle_day = crate::versions::history::DAY;
         self.rates.clock_jump = rate(&Draw::new(self.seed ^ 0x7665_7273), 0.8, 1, 4);
         self.clock_jump_max = Duration::from_secs(365 * 86_400);
-        self.reduce_other_work();
+        if !self.work.files {
+            self.reduce_other_work();
+        }
     }
 
     /// No upgrade, journals or trash, and few operations on objects.
