@@ -16,6 +16,8 @@ pub struct Shares {
     pub calls: u64,
     /// Bytes of checksum tables that each store keeps.
     pub tables: u64,
+    /// Bytes of a memtable of each metadata replica.
+    pub memtable: u64,
 }
 
 const MIB: u64 = 1 << 20;
@@ -31,6 +33,7 @@ pub fn shares() -> Shares {
         connections: usize::try_from((limit / 8 / CONNECTION).max(64)).unwrap_or(usize::MAX),
         calls: (limit / 8).clamp(16 * MIB, 256 * MIB),
         tables: (limit / 128).clamp(MIB, 16 * MIB),
+        memtable: (limit / 128).min(48 * MIB),
     }
 }
 

@@ -13,8 +13,8 @@ use metaserver::consensus::replica::ReplicaConfig;
 use metaserver::server::MetaServer;
 use metaserver::server::keyring::Keyring;
 use metaserver::server::times::ServerTimes;
-use metaserver::store::StateStore;
 use metaserver::store::rocks::RocksStore;
+use metaserver::store::{MEMTABLE_BYTES_MIN, StateStore};
 use platform::Platform;
 use platform::clock::Instant;
 use platform::injected::InjectedBugs;
@@ -190,11 +190,15 @@ async fn start_once(start: &ReplicaSpec) -> Result<MetaServer, NodeError> {
     }
     // Opening blocks, and other replicas and stores are starting concurrently.
     let state_dir = path.clone();
-    let (opened, state_damaged) = match platform.blocking_pool().run(move || RocksStore::open(&state_dir)).await {
-        Ok(opened) => (opened, None),
-        // Start with an empty state, which peers can fill. Without peers the start fails with this fault.
-        Err(fault) => (RocksStore::open_beside(&path).map_err(|error| failed(&error))?, Some(fault.to_string())),
-    };
+    // On a small file system a flush must fit into the directory's reserve.
+    let disk_share = data_dir.disk.space().map_or(0, |space| space.total / 128);
+    let memtable_bytes = MEMTABLE_BYTES_MIN.max(super::memory::shares().memtable.min(disk_share) as usize);
+    let (opened, state_damaged) =
+        match platform.blocking_pool().run(move || RocksStore::open_sized(&state_dir, memtable_bytes)).await {
+            Ok(opened) => (opened, None),
+            // Start with an empty state, which peers can fill. Without peers the start fails with this fault.
+            Err(fault) => (RocksStore::open_beside(&path).map_err(|error| failed(&error))?, Some(fault.to_string())),
+        };
     let config = ReplicaConfig {
         raft_id: identity.raft_id,
         address: address.clone(),

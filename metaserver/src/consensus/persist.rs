@@ -22,9 +22,13 @@ use super::transport;
 
 /// The name of the vote state file (`proto::vote_state`).
 pub(super) const VOTE_STATE: &str = "ballot";
-/// Bytes of entries kept at most before the state is flushed.
+/// Bytes of entries that are kept for slow followers after a flush.
 const KEEP_BYTES: usize = 8 << 20;
-/// Bytes that a flush of the state may take on the disk.
+/// After this many rounds with fewer new entries than that, the state is flushed if it would free [`IDLE_BYTES`].
+const IDLE_ROUNDS: u32 = 15;
+const IDLE_ENTRIES: u64 = 10;
+const IDLE_BYTES: usize = 2 << 20;
+/// Bytes that are made available on the disk for a flush of the state, at least.
 const FLUSH_BYTES: u64 = 16 << 20;
 /// Payload by which a caller signals that it accepts Raft's responses in the reply. Earlier releases neither send nor
 /// honour it; with them, responses travel as separate calls.
@@ -220,7 +224,8 @@ impl Replica {
     }
 
     async fn flush(&self, applied: u64) -> Result<(), LogError> {
-        if let Err(error) = self.0.disk.make_room(FLUSH_BYTES).await {
+        let log_bytes = self.0.core.borrow().mem.0.borrow().bytes.min(self.0.store.memtable_bytes()) as u64;
+        if let Err(error) = self.0.disk.make_room(FLUSH_BYTES.max(log_bytes)).await {
             tracing::debug!(%error, "no room is made for the state");
         }
         if !self.0.platform.injected(InjectedBug::TrimBeforeFlush)
@@ -266,11 +271,14 @@ impl Replica {
 pub(super) struct StateFlush {
     replica: Replica,
     rounds: u32,
+    /// The applied index of the round before, and for how many rounds it has hardly risen.
+    applied: u64,
+    idle_rounds: u32,
 }
 
 impl StateFlush {
     pub(super) fn new(replica: Replica) -> StateFlush {
-        StateFlush { replica, rounds: 0 }
+        StateFlush { replica, rounds: 0, applied: 0, idle_rounds: 0 }
     }
 }
 
@@ -311,7 +319,13 @@ impl Worker for StateFlush {
             let core = replica.0.core.borrow();
             let soon = replica.0.flush_soon.replace(false) && core.applied > core.flushed;
             let many = soon || core.applied >= core.flushed + replica.0.config.flush_entries;
-            (core.applied, many || core.mem.0.borrow().bytes > KEEP_BYTES && core.applied > core.flushed)
+            self.idle_rounds =
+                if core.applied < self.applied + IDLE_ENTRIES { self.idle_rounds.saturating_add(1) } else { 0 };
+            self.applied = core.applied;
+            // Half a memtable, so that the store does not flush by itself just before, which would leave a tiny file.
+            let bytes_max =
+                if self.idle_rounds == IDLE_ROUNDS { IDLE_BYTES } else { replica.0.store.memtable_bytes() / 2 };
+            (core.applied, many || core.mem.0.borrow().bytes > bytes_max && core.applied > core.flushed)
         };
         if due && let Err(error) = replica.flush(applied).await {
             replica.stop(error.to_string());

@@ -1,9 +1,9 @@
 //! A cache of the rows that nearly every command reads: session, bucket, cluster, counters. A command needs half a
 //! dozen of them, and each lookup in RocksDB costs microseconds.
 //!
-//! The cache is write-through: it holds nothing that the database does not.
+//! Rows of objects that were read are kept apart, so that they cannot displace those.
 //!
-//! It holds at most [`ROWS_MAX`] rows of at most [`VALUE_MAX`] bytes.
+//! The cache is write-through: it holds nothing that the database does not.
 
 use std::num::NonZeroUsize;
 
@@ -13,17 +13,31 @@ use proto::keys::table;
 const ROWS_MAX: NonZeroUsize = NonZeroUsize::new(8192).unwrap();
 /// A longer value is not kept.
 const VALUE_MAX: usize = 1024;
+/// Bytes of the cached rows of objects.
+const OBJECT_BYTES_MAX: usize = 8 << 20;
+/// Large enough for a row with an inline body.
+const OBJECT_ROW_MAX: usize = 12 << 10;
+/// Bytes that an entry takes beside its key and value, roughly.
+const ENTRY_BYTES: usize = 100;
 
 /// A row's value; `None` if the row does not exist.
 type Value = Option<Vec<u8>>;
 
 /// The most recently read rows.
-pub(super) struct HotRows(LruCache<Vec<u8>, Value>);
+pub(super) struct HotRows {
+    rows: LruCache<Vec<u8>, Value>,
+    objects: LruCache<Vec<u8>, Vec<u8>>,
+    object_bytes: usize,
+}
 
 impl Default for HotRows {
     fn default() -> HotRows {
-        HotRows(LruCache::new(ROWS_MAX))
+        HotRows { rows: LruCache::new(ROWS_MAX), objects: LruCache::unbounded(), object_bytes: 0 }
     }
+}
+
+fn is_of_object(key: &[u8]) -> bool {
+    matches!(key.first(), Some(&(table::OBJECT | table::BLOB)))
 }
 
 /// Whether rows like this one are read again and again.
@@ -50,38 +64,70 @@ pub(super) fn is_hot(key: &[u8]) -> bool {
                 | table::TREE_BUCKET
                 | table::TREE_ROW)
         )
-    )
+    ) || is_of_object(key)
 }
 
 impl HotRows {
     /// The cached value; `None` on a cache miss.
     pub(super) fn get(&mut self, key: &[u8]) -> Option<Value> {
-        self.0.get(key).cloned()
+        if is_of_object(key) { self.objects.get(key).cloned().map(Some) } else { self.rows.get(key).cloned() }
     }
 
     /// Caches the result of a database read.
     pub(super) fn learn(&mut self, key: &[u8], value: &Value) {
-        if value.as_ref().is_none_or(|value| value.len() <= VALUE_MAX) {
-            self.0.put(key.to_vec(), value.clone());
+        if is_of_object(key) {
+            if let Some(value) = value.as_ref().filter(|value| value.len() <= OBJECT_ROW_MAX) {
+                self.learn_object(key, value);
+            }
+        } else if value.as_ref().is_none_or(|value| value.len() <= VALUE_MAX) {
+            self.rows.put(key.to_vec(), value.clone());
         }
     }
 
     /// Updates a cached row after a database write.
     pub(super) fn change(&mut self, key: &[u8], value: Option<&[u8]>) {
         match value {
-            Some(value) if value.len() > VALUE_MAX => drop(self.0.pop(key)),
+            _ if is_of_object(key) => self.forget_object(key),
+            Some(value) if value.len() > VALUE_MAX => drop(self.rows.pop(key)),
             value => {
-                if let Some(known) = self.0.peek_mut(key) {
+                if let Some(known) = self.rows.peek_mut(key) {
                     *known = value.map(<[u8]>::to_vec);
                 }
             }
         }
     }
+
+    fn learn_object(&mut self, key: &[u8], value: &[u8]) {
+        self.forget_object(key);
+        self.objects.put(key.to_vec(), value.to_vec());
+        self.object_bytes += ENTRY_BYTES + key.len() + value.len();
+        while self.object_bytes > OBJECT_BYTES_MAX
+            && let Some((key, value)) = self.objects.pop_lru()
+        {
+            self.object_bytes -= ENTRY_BYTES + key.len() + value.len();
+        }
+    }
+
+    fn forget_object(&mut self, key: &[u8]) {
+        self.object_bytes -= self.objects.pop(key).map_or(0, |value| ENTRY_BYTES + key.len() + value.len());
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{HotRows, ROWS_MAX, VALUE_MAX};
+    use super::{HotRows, OBJECT_BYTES_MAX, ROWS_MAX, VALUE_MAX, table};
+
+    #[test]
+    fn objects_are_bounded_displace_no_other_row_and_go_when_they_change() {
+        let (mut rows, value) = (HotRows::default(), Some(vec![1; 4096]));
+        let key = |number: u32| [&[table::OBJECT][..], &number.to_be_bytes()].concat();
+        rows.learn(b"session", &None);
+        (0..10_000).for_each(|number| rows.learn(&key(number), &value));
+        assert!(rows.objects.len() <= OBJECT_BYTES_MAX / 4096 && rows.get(b"session").is_some());
+        assert_eq!(rows.get(&key(9_999)), Some(value));
+        rows.change(&key(9_999), Some(b"new"));
+        assert_eq!(rows.get(&key(9_999)), None);
+    }
 
     #[test]
     fn what_changes_is_followed_and_what_is_too_long_is_not_kept() {
@@ -110,6 +156,6 @@ mod tests {
             assert!(rows.get(b"used").is_some(), "{number}");
         }
         assert_eq!(rows.get(b"unused"), None);
-        assert_eq!(rows.0.len(), ROWS_MAX.get());
+        assert_eq!(rows.rows.len(), ROWS_MAX.get());
     }
 }

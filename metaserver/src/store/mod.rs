@@ -24,6 +24,9 @@ use tokio::sync::oneshot;
 use self::memory::MemoryStore;
 use self::row_hash::{OWN_ROWS, RowHash};
 
+/// The smallest memtable.
+pub const MEMTABLE_BYTES_MIN: usize = 16 << 20;
+
 /// The state can no longer be read or written: the replica stops rather than guess.
 #[derive(Debug, Error, Clone)]
 #[error("state store: {0}")]
@@ -69,6 +72,9 @@ pub trait DiskStore {
     /// # Errors
     /// Damage, or no room.
     fn write(&self, batch: &Batch) -> Result<(), StoreFault>;
+
+    /// See [`StateStore::memtable_bytes`].
+    fn memtable_bytes(&self) -> usize;
 
     /// Returns a job for the blocking pool that makes everything written before this call durable.
     fn flusher(&self) -> Box<dyn FnOnce() -> Result<(), StoreFault> + Send>;
@@ -161,6 +167,14 @@ impl StateStore {
                 store.flush();
                 Ok(())
             }
+        }
+    }
+
+    /// Bytes of changes at which the store flushes by itself.
+    pub fn memtable_bytes(&self) -> usize {
+        match self {
+            StateStore::Disk(store) => store.memtable_bytes(),
+            StateStore::Memory(_) => MEMTABLE_BYTES_MIN,
         }
     }
 

@@ -25,14 +25,14 @@ use rocksdb::{
 
 use super::hot::{self, HotRows};
 use super::manifest;
-use super::{Batch, DiskStore, FrozenJob, FrozenState, StoreFault, Visit};
+use super::{Batch, DiskStore, FrozenJob, FrozenState, MEMTABLE_BYTES_MIN, StoreFault, Visit};
 
 /// Bytes of block cache.
 const CACHE_BYTES: usize = 16 << 20;
 /// Size at which RocksDB rotates its info log, in bytes.
 const LOG_BYTES: usize = 8 << 20;
-/// Bytes of a memtable.
-const MEMTABLE_BYTES: usize = 16 << 20;
+/// The share of a memtable for its Bloom filter. A new key is looked up twice before it is written, as object and outcome.
+const MEMTABLE_FILTER_SHARE: f64 = 0.005;
 
 /// Bytes between incremental syncs of a table file. One sync at its end would stall Raft log flushes on the same
 /// device.
@@ -54,6 +54,7 @@ type KeyRange = (Vec<u8>, Vec<u8>);
 /// A RocksDB in a directory.
 pub struct RocksStore {
     dir: PathBuf,
+    memtable_bytes: usize,
     /// The range in which a scan last skipped too many tombstones, per table (the first key byte).
     deleted: RefCell<BTreeMap<u8, KeyRange>>,
     is_compacting: Arc<AtomicBool>,
@@ -68,14 +69,16 @@ fn fault(what: &str, error: impl std::fmt::Display) -> StoreFault {
     StoreFault(format!("{what}: {error}"))
 }
 
-fn options() -> Options {
+fn options(memtable_bytes: usize) -> Options {
     let mut table = BlockBasedOptions::default();
     table.set_block_cache(&Cache::new_lru_cache(CACHE_BYTES));
     table.set_bloom_filter(10.0, false);
     let mut options = Options::default();
     options.create_if_missing(true);
     options.set_block_based_table_factory(&table);
-    options.set_write_buffer_size(MEMTABLE_BYTES);
+    options.set_write_buffer_size(memtable_bytes);
+    options.set_memtable_prefix_bloom_ratio(MEMTABLE_FILTER_SHARE);
+    options.set_memtable_whole_key_filtering(true);
     options.set_max_write_buffer_number(3);
     options.set_compression_type(DBCompressionType::Lz4);
     options.set_max_background_jobs(2);
@@ -85,19 +88,19 @@ fn options() -> Options {
     options.set_paranoid_checks(true);
     options.set_bytes_per_sync(SYNC_BYTES);
     options.set_level_zero_file_num_compaction_trigger(MERGED_FILES);
-    options.set_max_bytes_for_level_base(MEMTABLE_BYTES as u64 * MERGED_FILES as u64);
+    options.set_max_bytes_for_level_base(memtable_bytes as u64 * MERGED_FILES as u64);
     options.set_max_open_files(512);
     options
 }
 
-fn open_db(path: &Path) -> Result<Arc<DB>, StoreFault> {
+fn open_db(path: &Path, memtable_bytes: usize) -> Result<Arc<DB>, StoreFault> {
     // RocksDB's files are world-readable, the parent directory may be too, and rows hold small objects.
     fs::DirBuilder::new().recursive(true).mode(0o700).create(path).map_err(|error| fault("create directory", error))?;
     if let Err(error) = fs::set_permissions(path, fs::Permissions::from_mode(0o700)) {
         tracing::warn!(%error, dir = %path.display(), "other users of this machine may read the metadata here");
     }
     manifest::check(path)?;
-    DB::open(&options(), path).map(Arc::new).map_err(|error| fault("open", error))
+    DB::open(&options(memtable_bytes), path).map(Arc::new).map_err(|error| fault("open", error))
 }
 
 impl RocksStore {
@@ -106,6 +109,14 @@ impl RocksStore {
     /// # Errors
     /// RocksDB finds damage: the replica must be rebuilt from its peers.
     pub fn open(dir: &Path) -> Result<RocksStore, StoreFault> {
+        RocksStore::open_sized(dir, MEMTABLE_BYTES_MIN)
+    }
+
+    /// [`RocksStore::open`] with larger memtables, which are flushed less often.
+    ///
+    /// # Errors
+    /// As there.
+    pub fn open_sized(dir: &Path, memtable_bytes: usize) -> Result<RocksStore, StoreFault> {
         fs::create_dir_all(dir).map_err(|error| fault("create directory", error))?;
         let current = match fs::read_to_string(dir.join("state-current")) {
             Ok(name) if name.starts_with("state-") && !name.contains('/') => name,
@@ -116,13 +127,14 @@ impl RocksStore {
             }
             Err(error) => return Err(fault("read state-current", error)),
         };
-        let db = open_db(&dir.join(current))?;
-        Ok(RocksStore::of(dir, db))
+        let db = open_db(&dir.join(current), memtable_bytes)?;
+        Ok(RocksStore::of(dir, db, memtable_bytes))
     }
 
-    fn of(dir: &Path, db: Arc<DB>) -> RocksStore {
+    fn of(dir: &Path, db: Arc<DB>, memtable_bytes: usize) -> RocksStore {
         RocksStore {
             dir: dir.to_owned(),
+            memtable_bytes,
             deleted: RefCell::default(),
             is_compacting: Arc::default(),
             compacted: Cell::default(),
@@ -141,8 +153,8 @@ impl RocksStore {
         if path.exists() {
             fs::remove_dir_all(&path).map_err(|error| fault("remove what was left over", error))?;
         }
-        let db = open_db(&path)?;
-        Ok(RocksStore::of(dir, db))
+        let db = open_db(&path, MEMTABLE_BYTES_MIN)?;
+        Ok(RocksStore::of(dir, db, MEMTABLE_BYTES_MIN))
     }
 
     fn db(&self) -> Result<Arc<DB>, StoreFault> {
@@ -227,6 +239,10 @@ impl DiskStore for RocksStore {
         Ok(())
     }
 
+    fn memtable_bytes(&self) -> usize {
+        self.memtable_bytes
+    }
+
     fn flusher(&self) -> Box<dyn FnOnce() -> Result<(), StoreFault> + Send> {
         let db = self.db();
         Box::new(move || db?.flush().map_err(|error| fault("flush", error)))
@@ -262,7 +278,7 @@ impl DiskStore for RocksStore {
         if path.exists() {
             fs::remove_dir_all(&path).map_err(|error| fault("remove what was left over", error))?;
         }
-        let db = open_db(&path)?;
+        let db = open_db(&path, self.memtable_bytes)?;
         for page in pages {
             write(&db, page.iter().map(|(key, value)| (key.as_slice(), Some(value.as_slice()))))?;
         }
