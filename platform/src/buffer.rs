@@ -1,16 +1,19 @@
 //! Memory aligned to 4096 bytes, as direct IO wants it, recycled by size.
 //!
 //! Large reads would otherwise map and unmap memory each time, which costs more than the read. Freed memory
-//! goes to a pool of the thread that frees it. Invariants: every byte of a buffer's memory has been
+//! goes back to the pool of the thread that took it, or a thread that fills buffers for others would always need fresh
+//! pages. Invariants: every byte of a buffer's memory has been
 //! initialised once (fresh memory is zeroed), so stale bytes are at worst old data and never undefined; only
 //! `len` bytes are visible.
 
 use std::alloc::{Layout, alloc_zeroed, dealloc, handle_alloc_error};
-use std::cell::RefCell;
+
 use std::ops::{Deref, DerefMut};
 use std::ptr::NonNull;
 
 use bytes::Bytes;
+
+use crate::shared::Shared;
 
 /// Alignment of memory, offsets and lengths of direct IO, in bytes.
 pub const BLOCK: usize = 4096;
@@ -25,15 +28,19 @@ const ZEROS_BYTES: usize = 1 << 20;
 const CLASSES: usize = 4 * 10;
 
 thread_local! {
-    static POOL: RefCell<Pool> = const { RefCell::new(Pool { classes: Vec::new(), bytes: 0 }) };
+    static POOL: Shared<Pool> = Shared::default();
 }
 
-/// A thread's free memory by class; given back to the system when the thread ends.
+/// A thread's free memory by class; given back to the system when the thread has ended and its last buffer is dropped.
+#[derive(Default)]
 struct Pool {
     classes: Vec<Vec<(NonNull<u8>, usize)>>,
     /// In all of them.
     bytes: usize,
 }
+
+// SAFETY: a pool is the only owner of the memory that it lists.
+unsafe impl Send for Pool {}
 
 impl Pool {
     fn take(&mut self, class: usize) -> Option<NonNull<u8>> {
@@ -75,9 +82,11 @@ pub struct Buffer {
     start: NonNull<u8>,
     capacity: usize,
     len: usize,
+    /// Where its memory returns to; `None` if it is not recycled.
+    home: Option<Shared<Pool>>,
 }
 
-// SAFETY: a Buffer owns its memory alone; the pool it returns to belongs to whichever thread drops it.
+// SAFETY: a Buffer owns its memory alone.
 unsafe impl Send for Buffer {}
 // SAFETY: shared access only reads.
 unsafe impl Sync for Buffer {}
@@ -109,10 +118,13 @@ impl Buffer {
     /// An empty buffer with room for at least `capacity` bytes.
     pub fn with_capacity(capacity: usize) -> Buffer {
         if capacity == 0 {
-            return Buffer { start: NonNull::dangling(), capacity: 0, len: 0 };
+            return Buffer { start: NonNull::dangling(), capacity: 0, len: 0, home: None };
         }
         let capacity = round_up(capacity);
-        Buffer { start: take(capacity), capacity, len: 0 }
+        let class = class_of(capacity);
+        let home = class.and_then(|_| POOL.try_with(Shared::clone).ok());
+        let recycled = home.as_ref().zip(class).and_then(|(pool, class)| pool.lock().take(class));
+        Buffer { start: recycled.unwrap_or_else(|| fresh(capacity)), capacity, len: 0, home }
     }
 
     /// A buffer that holds a copy of `bytes`.
@@ -185,8 +197,13 @@ impl Buffer {
 
 impl Drop for Buffer {
     fn drop(&mut self) {
-        if self.capacity > 0 {
-            give_back(self.start, self.capacity);
+        if self.capacity == 0 {
+            return;
+        }
+        match self.home.as_ref().zip(class_of(self.capacity)) {
+            Some((pool, class)) => pool.lock().keep(class, self.start, self.capacity),
+            // SAFETY: it has no other owner.
+            None => unsafe { release(self.start, self.capacity) },
         }
     }
 }
@@ -216,6 +233,11 @@ impl std::fmt::Debug for Buffer {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "Buffer({} of {} bytes)", self.len, self.capacity)
     }
+}
+
+/// Frees the memory that this thread keeps for reuse.
+pub fn release_pooled() {
+    POOL.with(|pool| pool.set(Pool::default()));
 }
 
 /// Whether direct IO takes these bytes without a copy: start and length are multiples of [`BLOCK`].
@@ -255,15 +277,6 @@ fn layout(capacity: usize) -> Layout {
     Layout::from_size_align(capacity, BLOCK).expect("a buffer capacity fits a layout")
 }
 
-fn take(capacity: usize) -> NonNull<u8> {
-    let recycled =
-        class_of(capacity).and_then(|class| POOL.try_with(|pool| pool.borrow_mut().take(class)).ok().flatten());
-    if let Some(start) = recycled {
-        return start;
-    }
-    fresh(capacity)
-}
-
 /// Zeroed memory. What is not recycled comes as pages of the system, which take no room before they are
 /// written: the allocator would write zeroes to all of them.
 fn fresh(capacity: usize) -> NonNull<u8> {
@@ -293,18 +306,16 @@ unsafe fn release(start: NonNull<u8>, capacity: usize) {
     }
 }
 
-fn give_back(start: NonNull<u8>, capacity: usize) {
-    let kept = class_of(capacity)
-        .is_some_and(|class| POOL.try_with(|pool| pool.borrow_mut().keep(class, start, capacity)).is_ok());
-    if !kept {
-        // SAFETY: it has no other owner.
-        unsafe { release(start, capacity) };
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn memory_returns_to_the_thread_that_took_it() {
+        let buffer = Buffer::copy_of(&[7; 1 << 20]);
+        std::thread::spawn(move || drop(buffer)).join().unwrap();
+        assert_eq!(Buffer::stale(1 << 20)[9], 7, "fresh memory would be zero");
+    }
 
     #[test]
     fn every_capacity_has_its_own_class() {
@@ -342,7 +353,10 @@ mod tests {
     fn what_was_much_in_use_once_makes_room_for_what_is_now() {
         let kept = |len: usize| {
             let class = class_of(round_up(len)).unwrap();
-            POOL.with_borrow(|pool| (pool.classes[class].len(), pool.bytes))
+            POOL.with(|pool| {
+                let pool = pool.lock();
+                (pool.classes[class].len(), pool.bytes)
+            })
         };
         let use_at_once = |len: usize, count: usize| drop((0..count).map(|_| Buffer::zeroed(len)).collect::<Vec<_>>());
         // Every thread has a pool of its own.

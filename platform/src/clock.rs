@@ -7,6 +7,7 @@ use std::future::Future;
 use std::ops::{Add, Sub};
 use std::pin::pin;
 use std::rc::Rc;
+use std::sync::OnceLock;
 use std::task::Poll;
 use std::time::Duration;
 
@@ -65,7 +66,9 @@ enum Kind {
 
 impl Clock {
     pub(crate) fn real() -> Clock {
-        Clock { kind: Kind::Real { start: std::time::Instant::now() } }
+        // One origin for all reactors, so that a deadline can travel in a message.
+        static ORIGIN: OnceLock<std::time::Instant> = OnceLock::new();
+        Clock { kind: Kind::Real { start: *ORIGIN.get_or_init(std::time::Instant::now) } }
     }
 
     pub(crate) fn simulated(process: Rc<Process>) -> Clock {

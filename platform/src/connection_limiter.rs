@@ -3,107 +3,108 @@
 //! Idle connections cost a client nothing, so they must not lock others out. A connection that is being served, or is
 //! authenticated, keeps its permit.
 
-use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::pin::pin;
-use std::rc::Rc;
+use std::sync::Arc;
 
 use futures_util::future::{Either, select};
 use tokio::sync::Notify;
 
 use crate::clock::Instant;
+use crate::shared::Shared;
 
-/// The permits of a listener. Cheap to clone.
+/// The permits of a listener, shared by the reactors that serve it. Cheap to clone.
 #[derive(Clone)]
-pub struct ConnectionLimiter(Rc<LimiterState>);
+pub struct ConnectionLimiter(Shared<LimiterState>);
 
 struct LimiterState {
     most: usize,
-    entered: Cell<u64>,
-    permits: RefCell<BTreeMap<u64, Rc<Taken>>>,
+    entered: u64,
+    permits: BTreeMap<u64, Arc<Taken>>,
 }
 
-#[derive(Default)]
 struct Taken {
-    waiting: Cell<Option<Instant>>,
-    /// Its client has stopped reading in the middle of a response, which holds memory.
-    is_paused: Cell<bool>,
+    /// `None` while the client is being served.
+    waiting: Shared<Option<Waiting>>,
     evicted: Notify,
+}
+
+#[derive(Clone, Copy)]
+struct Waiting {
+    since: Instant,
+    /// The client has stopped reading in the middle of a response, which holds memory.
+    is_paused: bool,
 }
 
 /// Admits one connection until it is dropped.
 pub struct Permit {
     limiter: ConnectionLimiter,
     number: u64,
-    taken: Rc<Taken>,
+    taken: Arc<Taken>,
 }
 
 impl ConnectionLimiter {
     /// With this many permits.
     pub fn new(most: usize) -> ConnectionLimiter {
-        ConnectionLimiter(Rc::new(LimiterState { most, entered: Cell::new(0), permits: RefCell::default() }))
+        ConnectionLimiter(Shared::new(LimiterState { most, entered: 0, permits: BTreeMap::new() }))
     }
 
     /// Permits in use.
     pub fn taken(&self) -> usize {
-        self.0.permits.borrow().len()
+        self.0.lock().permits.len()
     }
 
     /// A permit for a connection that waits for its client from `now` on; `None` if all others are busy.
     pub fn enter(&self, now: Instant) -> Option<Permit> {
-        let mut permits = self.0.permits.borrow_mut();
-        if permits.len() >= self.0.most && !evict_oldest(&mut permits, |_| true) {
+        let state = &mut *self.0.lock();
+        if state.permits.len() >= state.most && !state.evict_oldest(|_| true) {
             return None;
         }
-        let number = self.0.entered.get();
-        self.0.entered.set(number + 1);
-        let taken = Rc::new(Taken { waiting: Cell::new(Some(now)), ..Taken::default() });
-        permits.insert(number, Rc::clone(&taken));
-        Some(Permit { limiter: self.clone(), number, taken })
+        state.entered += 1;
+        let waiting = Shared::new(Some(Waiting { since: now, is_paused: false }));
+        let taken = Arc::new(Taken { waiting, evicted: Notify::new() });
+        state.permits.insert(state.entered, Arc::clone(&taken));
+        Some(Permit { limiter: self.clone(), number: state.entered, taken })
     }
 
     /// Ends the connection that has paused longest in the middle of an answer, because its memory is needed.
     pub fn end_a_pause(&self) {
-        evict_oldest(&mut self.0.permits.borrow_mut(), |taken| taken.is_paused.get());
+        self.0.lock().evict_oldest(|waiting| waiting.is_paused);
     }
 }
 
-/// Evicts the connection that has waited longest among those that `may_go`; false if none does.
-fn evict_oldest(permits: &mut BTreeMap<u64, Rc<Taken>>, may_go: impl Fn(&Taken) -> bool) -> bool {
-    let waiting = permits.iter().filter(|(_, taken)| may_go(taken));
-    let oldest = waiting.filter_map(|(number, taken)| Some((taken.waiting.get()?, *number))).min();
-    // It counts as gone at once: many may be accepted before its task runs again.
-    match oldest.and_then(|(_, number)| permits.remove(&number)) {
-        Some(taken) => {
-            taken.evicted.notify_one();
-            true
-        }
-        None => false,
+impl LimiterState {
+    /// Evicts the connection that has waited longest among those that `may_go`; false if none does.
+    fn evict_oldest(&mut self, may_go: impl Fn(&Waiting) -> bool) -> bool {
+        let waiting = self
+            .permits
+            .iter()
+            .filter_map(|(number, taken)| Some((taken.waiting.lock().filter(&may_go)?.since, *number)));
+        // It counts as gone at once: many may be accepted before its task runs again.
+        let evicted = waiting.min().and_then(|(_, number)| self.permits.remove(&number));
+        evicted.inspect(|taken| taken.evicted.notify_one()).is_some()
     }
 }
 
 impl Permit {
     /// The connection waits for its client from `now` on.
     pub fn waits(&self, now: Instant) {
-        self.taken.waiting.set(Some(now));
-        self.taken.is_paused.set(false);
+        *self.taken.waiting.lock() = Some(Waiting { since: now, is_paused: false });
     }
 
     /// The client has stopped reading its response at `now`.
     pub fn pauses(&self, now: Instant) {
-        self.waits(now);
-        self.taken.is_paused.set(true);
+        *self.taken.waiting.lock() = Some(Waiting { since: now, is_paused: true });
     }
 
     /// The client is being served.
     pub fn works(&self) {
-        self.taken.waiting.set(None);
-        self.taken.is_paused.set(false);
+        *self.taken.waiting.lock() = None;
     }
 
     /// Since when it waits for its client, if it does.
     pub fn waiting_since(&self) -> Option<Instant> {
-        self.taken.waiting.get()
+        self.taken.waiting.lock().map(|waiting| waiting.since)
     }
 
     /// Waits until this connection is evicted.
@@ -122,7 +123,7 @@ impl Permit {
 
 impl Drop for Permit {
     fn drop(&mut self) {
-        self.limiter.0.permits.borrow_mut().remove(&self.number);
+        self.limiter.0.lock().permits.remove(&self.number);
     }
 }
 

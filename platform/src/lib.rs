@@ -13,7 +13,7 @@
 // The lint directs all other crates to this one.
 #![allow(clippy::disallowed_methods)]
 
-mod allocator;
+pub mod allocator;
 pub mod blocking_pool;
 pub mod buffer;
 pub mod clock;
@@ -26,6 +26,8 @@ pub mod local_socket;
 pub mod meter;
 pub mod net;
 pub mod random;
+pub mod reactor;
+pub mod shared;
 pub mod signal;
 pub mod sim;
 pub mod spans;
@@ -65,10 +67,13 @@ struct PlatformParts {
     random: Random,
     tasks: Tasks,
     workers: Workers,
-    meters: Meters,
+    /// A started reactor gets those of the one that started it.
+    meters: OnceCell<Meters>,
     call_spans: CallSpans,
     net: Net,
     blocking_pool: BlockingPool,
+    hashing_pool: BlockingPool,
+    reactor: OnceCell<reactor::OwnReactor>,
     machine: Machine,
 }
 
@@ -116,7 +121,7 @@ impl Platform {
 
     /// The latencies of this process.
     pub fn meters(&self) -> &Meters {
-        &self.inner.meters
+        self.inner.meters.get_or_init(Meters::default)
     }
 
     /// The internal calls of traced requests.
@@ -132,6 +137,11 @@ impl Platform {
     /// Threads for calls that block.
     pub fn blocking_pool(&self) -> &BlockingPool {
         &self.inner.blocking_pool
+    }
+
+    /// Threads for hashing, which must not wait behind calls that block.
+    pub fn hashing_pool(&self) -> &BlockingPool {
+        &self.inner.hashing_pool
     }
 
     /// Opens the directory `path` as a disk and makes it (mode 0700) if absent. Takes no lock: see [`Disk::try_lock`].
@@ -184,16 +194,18 @@ impl Platform {
         }
     }
 
-    pub(crate) fn simulated(process: Rc<Process>) -> Platform {
+    pub(crate) fn simulated(process: Rc<Process>, stall: Option<reactor::simulated::StalledUntil>) -> Platform {
         let inner = PlatformParts {
             clock: Clock::simulated(process.clone()),
             random: Random::simulated(process.random.clone()),
-            tasks: Tasks::simulated(process.clone()),
+            tasks: Tasks::simulated(process.clone(), stall),
             workers: Workers::default(),
-            meters: Meters::default(),
+            meters: OnceCell::new(),
             call_spans: CallSpans::default(),
             net: Net::simulated(process.clone()),
             blocking_pool: BlockingPool::simulated(process.clone()),
+            hashing_pool: BlockingPool::simulated(process.clone()),
+            reactor: OnceCell::new(),
             machine: Machine::Simulated(process),
         };
         Platform { inner: Rc::new(inner) }
@@ -213,6 +225,8 @@ pub fn run<F: Future>(make: impl FnOnce(Platform) -> F) -> F::Output {
 pub fn run_with<F: Future>(options: RunOptions, make: impl FnOnce(Platform) -> F) -> F::Output {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
+        .on_thread_park(reactor::mailbox::before_park)
+        .on_thread_unpark(reactor::mailbox::after_unpark)
         .build_local(tokio::runtime::LocalOptions::default())
         .expect("the operating system refuses a runtime");
     let clock = Clock::real();
@@ -220,10 +234,12 @@ pub fn run_with<F: Future>(options: RunOptions, make: impl FnOnce(Platform) -> F
         random: Random::real(),
         tasks: Tasks::real(),
         workers: Workers::default(),
-        meters: Meters::default(),
+        meters: OnceCell::new(),
         call_spans: CallSpans::default(),
         net: Net::real(),
         blocking_pool: BlockingPool::real(blocking_pool::THREADS),
+        hashing_pool: BlockingPool::real(blocking_pool::THREADS),
+        reactor: OnceCell::new(),
         machine: Machine::Real { engine: options.engine, ring: OnceCell::new() },
         clock,
     };

@@ -1,14 +1,14 @@
 //! Meters time operations and count those in flight. Nothing on a request path reads them.
 
-use std::cell::{Cell, RefCell};
 use std::time::Duration;
 
 use types::latency::Histogram;
 
 use crate::clock::{Clock, Instant};
+use crate::shared::Shared;
 
-/// The meters that a process has once.
-#[derive(Default)]
+/// The meters that a process has once, for all its reactors.
+#[derive(Clone, Default)]
 pub struct Meters {
     /// S3 requests, without health checks.
     pub s3: Meter,
@@ -23,39 +23,43 @@ pub struct Meters {
 }
 
 /// One kind of operation since the process started.
+#[derive(Clone, Default)]
+pub struct Meter(Shared<Readings>);
+
 #[derive(Default)]
-pub struct Meter {
-    ended: RefCell<Histogram>,
-    sum: Cell<Duration>,
-    in_flight: Cell<u64>,
+struct Readings {
+    ended: Histogram,
+    sum: Duration,
+    in_flight: u64,
 }
 
 impl Meter {
     /// Times an operation until the result is dropped.
     pub fn start<'a>(&'a self, clock: &'a Clock) -> Timer<'a> {
-        self.in_flight.set(self.in_flight.get() + 1);
+        self.0.lock().in_flight += 1;
         Timer { meter: self, clock, started: clock.now() }
     }
 
     /// Counts an operation that the caller has timed.
     pub fn record(&self, took: Duration) {
-        self.ended.borrow_mut().record(took);
-        self.sum.set(self.sum.get().saturating_add(took));
+        let mut readings = self.0.lock();
+        readings.ended.record(took);
+        readings.sum = readings.sum.saturating_add(took);
     }
 
     /// The operations that have ended.
     pub fn histogram(&self) -> Histogram {
-        self.ended.borrow().clone()
+        self.0.lock().ended.clone()
     }
 
     /// The sum of their durations.
     pub fn sum(&self) -> Duration {
-        self.sum.get()
+        self.0.lock().sum
     }
 
     /// Operations that have started and not ended.
     pub fn in_flight(&self) -> u64 {
-        self.in_flight.get()
+        self.0.lock().in_flight
     }
 }
 
@@ -69,7 +73,7 @@ pub struct Timer<'a> {
 
 impl Drop for Timer<'_> {
     fn drop(&mut self) {
-        self.meter.in_flight.set(self.meter.in_flight.get() - 1);
+        self.meter.0.lock().in_flight -= 1;
         self.meter.record(self.clock.now().saturating_since(self.started));
     }
 }

@@ -122,7 +122,7 @@ impl Simulation {
             self.crash(name);
         }
         self.event("boots", host, 0);
-        Platform::simulated(self.world.boot(host))
+        Platform::simulated(self.world.boot(host), None)
     }
 
     /// Cuts the power of `name`: its tasks are dropped without any IO, its connections are reset, and of its
@@ -222,7 +222,7 @@ impl Simulation {
 
     /// The driver's own platform: a process called "driver" that never crashes and sees no faults.
     pub fn platform(&self) -> Platform {
-        Platform::simulated(self.driver.clone())
+        Platform::simulated(self.driver.clone(), None)
     }
 
     /// Drops what `a` sends to `b`, and with `both_ways` also what `b` sends to `a`, until [`Simulation::heal_all`].

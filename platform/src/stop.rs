@@ -1,12 +1,12 @@
 //! Graceful shutdown: servers are notified, and the process waits for their remaining work.
 
-use std::rc::Rc;
+use std::sync::Arc;
 
 use tokio::sync::watch::Sender;
 
-/// One stop of one process. Cheap to clone.
+/// The stop of one process, shared by its reactors. Cheap to clone.
 #[derive(Clone, Default)]
-pub struct Stop(Rc<StopState>);
+pub struct Stop(Arc<StopState>);
 
 #[derive(Default)]
 struct StopState {

@@ -12,6 +12,8 @@ use std::task::{Context, Poll};
 
 pub(crate) use join::{Join, joined};
 
+use crate::reactor::mailbox;
+use crate::reactor::simulated::{StalledUntil, stallable};
 use crate::sim::executor::TaskKey;
 use crate::sim::world::Process;
 use join::BoxedTask;
@@ -26,7 +28,7 @@ pub struct Tasks {
 #[derive(Clone)]
 enum Kind {
     Real,
-    Simulated(Rc<Process>),
+    Simulated(Rc<Process>, Option<StalledUntil>),
 }
 
 /// A running task; as a future, its result.
@@ -49,8 +51,15 @@ impl Tasks {
         Tasks { kind: Kind::Real }
     }
 
-    pub(crate) fn simulated(process: Rc<Process>) -> Tasks {
-        Tasks { kind: Kind::Simulated(process) }
+    pub(crate) fn simulated(process: Rc<Process>, stall: Option<StalledUntil>) -> Tasks {
+        Tasks { kind: Kind::Simulated(process, stall) }
+    }
+
+    pub(crate) fn stalled_until(&self) -> Option<&StalledUntil> {
+        match &self.kind {
+            Kind::Real => None,
+            Kind::Simulated(_, stall) => stall.as_ref(),
+        }
     }
 
     /// Starts `future`; it first runs when the caller next waits.
@@ -66,7 +75,11 @@ impl Tasks {
     fn start(&self, task: BoxedTask) -> Started {
         match &self.kind {
             Kind::Real => Started::Real(tokio::task::spawn_local(AbortOnPanic { future: task }).abort_handle()),
-            Kind::Simulated(process) => {
+            Kind::Simulated(process, stall) => {
+                let task = match stall {
+                    Some(until) => stallable(task, process.clone(), until.clone()),
+                    None => task,
+                };
                 let key = process.is_alive().then(|| process.world.executor.spawn(process.clone(), task));
                 Started::Simulated { process: process.clone(), key }
             }
@@ -127,6 +140,7 @@ impl Future for AbortOnPanic {
         let bomb = AbortWhenDropped;
         let result = self.future.as_mut().poll(cx);
         std::mem::forget(bomb);
+        mailbox::after_poll();
         result
     }
 }

@@ -91,6 +91,11 @@ fn tasks_keep_the_contract() {
     platform::run(contract::tasks::holds);
 }
 
+#[test]
+fn reactors_keep_the_contract() {
+    platform::run(contract::reactors::holds);
+}
+
 /// Set in the child process whose exit a test observes.
 const CHILD: &str = "BIXI_PLATFORM_TEST_CHILD";
 

@@ -449,3 +449,11 @@ fn nothing_of_a_simulation_outlives_it() {
     }
     assert_eq!(Rc::strong_count(&held), 1);
 }
+
+#[test]
+fn simulated_reactors_keep_the_contract() {
+    for seed in 0..5 {
+        let simulation = calm(seed);
+        simulation.run(contract::reactors::holds(simulation.node("m1")), MINUTE).unwrap();
+    }
+}

@@ -6,8 +6,6 @@
 //! business of the layer above. Certificates are exchanged without a restart: connections that
 //! are open go on, new ones use the new certificate.
 
-use std::cell::{Cell, RefCell};
-use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,19 +19,20 @@ use types::checksum::crc64;
 
 use super::{TlsError, certificates, provider, validity};
 use crate::net::{Stream, StreamKind};
+use crate::shared::Shared;
 
-/// A process's certificate and trusted authorities. Cheap to clone; clones change together.
+/// A process's certificate and trusted authorities. Cheap to clone; clones change together, on all reactors.
 #[derive(Clone)]
-pub struct MutualTls(Rc<TlsState>);
+pub struct MutualTls(Arc<TlsState>);
 
 struct TlsState {
     /// The DNS name every member's certificate carries.
     name: String,
-    configs: RefCell<Configs>,
-    generation: Cell<u64>,
+    configs: Shared<Configs>,
+    generation: Shared<u64>,
     /// A checksum of the trusted authorities.
-    trust: Cell<u64>,
-    expiry_s: Cell<[u64; 2]>,
+    trust: Shared<u64>,
+    expiry_s: Shared<[u64; 2]>,
 }
 
 /// The certificate that the other end of a connection showed.
@@ -64,13 +63,13 @@ impl MutualTls {
         if ServerName::try_from(name.to_owned()).is_err() {
             return Err(TlsError::ServerName(name.to_owned()));
         }
-        let configs = RefCell::new(Configs::new(name, ca_pem, cert_pem, key_pem)?);
-        Ok(MutualTls(Rc::new(TlsState {
+        let configs = Shared::new(Configs::new(name, ca_pem, cert_pem, key_pem)?);
+        Ok(MutualTls(Arc::new(TlsState {
             name: name.to_owned(),
             configs,
-            generation: Cell::new(0),
-            trust: Cell::new(crc64(ca_pem)),
-            expiry_s: Cell::new([cert_pem, ca_pem].map(latest_expiry_s)),
+            generation: Shared::new(0),
+            trust: Shared::new(crc64(ca_pem)),
+            expiry_s: Shared::new([cert_pem, ca_pem].map(latest_expiry_s)),
         })))
     }
 
@@ -80,8 +79,8 @@ impl MutualTls {
     /// As of [`MutualTls::new`].
     pub fn replace(&self, ca_pem: &[u8], cert_pem: &[u8], key_pem: &[u8]) -> Result<(), TlsError> {
         let configs = Configs::new(&self.0.name, ca_pem, cert_pem, key_pem)?;
-        self.0.configs.replace(configs);
-        self.0.generation.set(self.0.generation.get() + 1);
+        self.0.configs.set(configs);
+        *self.0.generation.lock() += 1;
         self.0.trust.set(crc64(ca_pem));
         self.0.expiry_s.set([cert_pem, ca_pem].map(latest_expiry_s));
         Ok(())
@@ -105,7 +104,7 @@ impl MutualTls {
     /// Whether a caller's certificate is good at `unix_ms`, by the authorities trusted now.
     pub fn trusts(&self, shown: &Shown, unix_ms: u64) -> bool {
         let now = UnixTime::since_unix_epoch(Duration::from_millis(unix_ms));
-        let verifier = self.0.configs.borrow().verifier.clone();
+        let verifier = self.0.configs.lock().verifier.clone();
         verifier.verify_client_cert(&shown.0, &[], now).is_ok()
     }
 
@@ -115,7 +114,7 @@ impl MutualTls {
     /// # Errors
     /// The other end has no certificate of the cluster, or went away.
     pub async fn accept(&self, stream: Stream) -> Result<(Stream, Vec<String>), TlsError> {
-        let server = self.0.configs.borrow().server.clone();
+        let server = self.0.configs.lock().server.clone();
         let (peer, local) = (stream.peer.clone(), stream.local.clone());
         let inside = TlsAcceptor::from(server)
             .accept(stream)
@@ -133,7 +132,7 @@ impl MutualTls {
     /// The other end has no certificate of the cluster, refuses ours, or went away. With TLS 1.3
     /// a refusal of ours may show only at the first read.
     pub async fn connect(&self, stream: Stream) -> Result<(Stream, Vec<String>), TlsError> {
-        let client = self.0.configs.borrow().client.clone();
+        let client = self.0.configs.lock().client.clone();
         let (peer, local) = (stream.peer.clone(), stream.local.clone());
         let name = ServerName::try_from(self.0.name.clone()).map_err(|_| TlsError::ServerName(self.0.name.clone()))?;
         let inside = TlsConnector::from(client)

@@ -2,4 +2,5 @@
 
 pub mod disk;
 pub mod net;
+pub mod reactors;
 pub mod tasks;

@@ -1,0 +1,147 @@
+//! Reactors: the threads of a process that run tasks. Each has its own [`Platform`], runtime and io_uring.
+//!
+//! State belongs to one reactor. Another reactor reaches it by a message, which is a closure: the closure is `Send` and
+//! the future that it makes is not, so the compiler refuses state that would leak. [`remote::Remote`] names a value on
+//! its reactor.
+//!
+//! Invariants:
+//! - messages of one sender begin in their order, and what has begun runs to its end even if the caller stops waiting;
+//! - the queue has no limit, so callers bound what they have in flight;
+//! - a process that starts no second reactor runs none of this code.
+
+pub(crate) mod mailbox;
+pub mod remote;
+pub(crate) mod simulated;
+
+use std::rc::{Rc, Weak};
+use std::sync::Arc;
+
+use tokio::sync::oneshot;
+
+use self::mailbox::{Mailbox, Receiver};
+use self::remote::SharedValues;
+use crate::{Machine, Platform, RunOptions};
+
+/// The address of a reactor. Cheap to clone, and `Send`.
+#[derive(Clone)]
+pub struct Reactor(Arc<Mailbox>);
+
+/// The reactor has ended. The message may or may not have been carried out.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+#[error("the process is stopping")]
+pub struct ReactorEnded;
+
+/// A platform's view of its own reactor.
+pub(crate) struct OwnReactor {
+    address: Reactor,
+    /// Owned by the task that receives messages, because the values refer to the platform.
+    values: Weak<SharedValues>,
+}
+
+impl Reactor {
+    /// Runs `message` on this reactor, without waiting. It is dropped if the reactor has ended.
+    pub fn send(&self, message: impl FnOnce(&Platform) + Send + 'static) {
+        self.0.push(Box::new(message));
+    }
+
+    /// Messages that have not begun.
+    pub fn queue_len(&self) -> usize {
+        self.0.len()
+    }
+
+    /// Takes no more messages. The thread of a started reactor then drops its tasks and ends.
+    pub fn end(&self) {
+        self.0.close();
+    }
+}
+
+impl PartialEq for Reactor {
+    fn eq(&self, other: &Reactor) -> bool {
+        Arc::ptr_eq(&self.0, &other.0)
+    }
+}
+
+impl Platform {
+    /// The reactor that this platform belongs to.
+    pub fn reactor(&self) -> &Reactor {
+        &self.own_reactor().address
+    }
+
+    /// Starts another reactor of this process. It shares the clock's origin and the meters.
+    ///
+    /// # Errors
+    /// The system refuses a thread.
+    pub fn start_reactor(&self, name: &str) -> std::io::Result<Reactor> {
+        let address = Reactor(Arc::default());
+        let (own, meters) = (address.clone(), self.meters().clone());
+        let serve = move |platform: Platform| {
+            platform.inner.meters.get_or_init(|| meters);
+            let values = Rc::default();
+            platform.inner.reactor.get_or_init(|| OwnReactor { address: own.clone(), values: Rc::downgrade(&values) });
+            receive(platform, Receiver::new(own.0), values)
+        };
+        match &self.inner.machine {
+            Machine::Real { engine, .. } => {
+                let options = RunOptions { engine: *engine };
+                // The receiver must be a task: only a woken task keeps the runtime from parking.
+                let main = move |platform: Platform| platform.tasks().spawn(serve(platform.clone()));
+                self.blocking_pool().start_thread(name, move || _ = crate::run_with(options, main))?;
+            }
+            Machine::Simulated(process) => {
+                let platform = Platform::simulated(process.clone(), Some(Rc::default()));
+                platform.tasks().spawn(serve(platform.clone()));
+            }
+        }
+        Ok(address)
+    }
+
+    /// Runs the future that `make` returns as a task of `reactor`. The message is sent at once.
+    pub fn run_on<F, M>(
+        &self,
+        reactor: &Reactor,
+        make: M,
+    ) -> impl Future<Output = Result<F::Output, ReactorEnded>> + use<F, M>
+    where
+        M: FnOnce(&Platform) -> F + Send + 'static,
+        F: Future<Output: Send> + 'static,
+    {
+        let (caller, (answer, answered)) = (self.reactor().clone(), oneshot::channel());
+        reactor.send(move |platform| {
+            let work = make(platform);
+            platform.tasks().spawn(async move {
+                let output = work.await;
+                // The answer is a message too: waking the caller's task from here would cost a system call each time.
+                caller.send(move |_| drop(answer.send(output)));
+            });
+        });
+        async { answered.await.map_err(|_| ReactorEnded) }
+    }
+
+    /// The first reactor begins to receive when its address is first asked for.
+    fn own_reactor(&self) -> &OwnReactor {
+        self.inner.reactor.get_or_init(|| {
+            let (address, values) = (Reactor(Arc::default()), Rc::default());
+            let own = OwnReactor { address: address.clone(), values: Rc::downgrade(&values) };
+            self.tasks().spawn(receive(self.clone(), Receiver::new(address.0), values));
+            own
+        })
+    }
+}
+
+/// Carries out messages until the mailbox is closed.
+async fn receive(platform: Platform, receiver: Receiver, _values: Rc<SharedValues>) {
+    if matches!(platform.inner.machine, Machine::Real { .. }) {
+        receiver.attach_to_thread();
+    }
+    let mut batch = Vec::new();
+    while receiver.take(&mut batch).await {
+        if let Machine::Simulated(process) = &platform.inner.machine {
+            simulated::delay(&platform, process).await;
+        }
+        for message in batch.drain(..) {
+            message(&platform);
+        }
+        // Otherwise a steady stream of messages would starve the tasks that they start.
+        crate::tasks::yield_now().await;
+    }
+}

@@ -1,0 +1,133 @@
+//! The queue of a reactor's messages.
+//!
+//! Waking a task on another thread costs a system call, so a sender wakes the receiver only if its thread is parked. A
+//! running thread looks for messages after each poll of a task, and once more before it parks.
+
+use std::cell::RefCell;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Poll, Waker};
+
+use crate::Platform;
+
+type Message = Box<dyn FnOnce(&Platform) + Send>;
+
+thread_local! {
+    /// The mailbox of the real reactor on this thread.
+    static OF_THREAD: RefCell<Option<Arc<Mailbox>>> = const { RefCell::new(None) };
+}
+
+#[derive(Default)]
+pub(super) struct Mailbox {
+    queue: Mutex<MessageQueue>,
+    /// A sender has left the waking to the running thread. Only a hint: parking decides under the lock.
+    is_wake_due: AtomicBool,
+}
+
+#[derive(Default)]
+struct MessageQueue {
+    messages: Vec<Message>,
+    receiver: Option<Waker>,
+    is_thread_running: bool,
+    is_closed: bool,
+}
+
+/// The receiving end; closes the mailbox when it is dropped.
+pub(super) struct Receiver(Arc<Mailbox>);
+
+impl Mailbox {
+    pub(super) fn push(&self, message: Message) {
+        let mut queue = self.lock();
+        if queue.is_closed {
+            return;
+        }
+        queue.messages.push(message);
+        if queue.is_thread_running { self.is_wake_due.store(true, Ordering::Relaxed) } else { wake(queue) }
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.lock().messages.len()
+    }
+
+    pub(super) fn close(&self) {
+        let mut queue = self.lock();
+        queue.is_closed = true;
+        // Dropped after the lock is released, because dropping a message may send another.
+        let _undelivered = std::mem::take(&mut queue.messages);
+        wake(queue);
+    }
+
+    fn lock(&self) -> MutexGuard<'_, MessageQueue> {
+        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Receiver {
+    pub(super) fn new(mailbox: Arc<Mailbox>) -> Receiver {
+        Receiver(mailbox)
+    }
+
+    /// Lets this thread's runtime look for messages.
+    pub(super) fn attach_to_thread(&self) {
+        OF_THREAD.set(Some(self.0.clone()));
+    }
+
+    /// Waits for messages and moves all of them into the empty `batch`; false once the mailbox is closed.
+    pub(super) async fn take(&self, batch: &mut Vec<Message>) -> bool {
+        std::future::poll_fn(|context| {
+            let mut queue = self.0.lock();
+            if queue.messages.is_empty() && !queue.is_closed {
+                queue.receiver = Some(context.waker().clone());
+                return Poll::Pending;
+            }
+            self.0.is_wake_due.store(false, Ordering::Relaxed);
+            std::mem::swap(batch, &mut queue.messages);
+            Poll::Ready(!queue.is_closed)
+        })
+        .await
+    }
+}
+
+impl Drop for Receiver {
+    fn drop(&mut self) {
+        self.0.close();
+    }
+}
+
+/// Called after each poll of a real task.
+pub(crate) fn after_poll() {
+    with_own(|mailbox| {
+        if mailbox.is_wake_due.load(Ordering::Relaxed) {
+            mailbox.is_wake_due.store(false, Ordering::Relaxed);
+            wake(mailbox.lock());
+        }
+    });
+}
+
+/// Called by the runtime, which does not park if this wakes a task.
+pub(crate) fn before_park() {
+    with_own(|mailbox| {
+        let mut queue = mailbox.lock();
+        queue.is_thread_running = false;
+        if !queue.messages.is_empty() {
+            wake(queue);
+        }
+    });
+}
+
+/// Called by the runtime.
+pub(crate) fn after_unpark() {
+    with_own(|mailbox| mailbox.lock().is_thread_running = true);
+}
+
+fn with_own(look: impl FnOnce(&Mailbox)) {
+    OF_THREAD.with_borrow(|own| own.as_deref().map(look));
+}
+
+fn wake(mut queue: MutexGuard<'_, MessageQueue>) {
+    let receiver = queue.receiver.take();
+    drop(queue);
+    if let Some(receiver) = receiver {
+        receiver.wake();
+    }
+}

@@ -1,0 +1,43 @@
+//! What the seed does to simulated reactors: messages take time, and a reactor stands still while the others go on.
+
+use std::cell::Cell;
+use std::rc::Rc;
+use std::task::Poll;
+
+use crate::Platform;
+use crate::sim::world::Process;
+use crate::tasks::join::BoxedTask;
+
+/// While faults are on, one of this many batches of messages stalls its reactor.
+const STALL_ONE_IN: u64 = 1_000;
+const STALL_MAX_NS: u64 = 6_000_000_000;
+
+/// The virtual time, in nanoseconds, before which no task of a reactor runs.
+pub(crate) type StalledUntil = Rc<Cell<u64>>;
+
+/// Delays a batch of messages by 1 µs to 1 ms.
+pub(super) async fn delay(platform: &Platform, process: &Rc<Process>) {
+    let world = &process.world;
+    if let Some(until) = platform.tasks().stalled_until()
+        && world.faulty(process.host)
+        && world.schedule.below(STALL_ONE_IN) == 0
+    {
+        until.set(world.now() + world.schedule.below(STALL_MAX_NS));
+        platform.cover("reactor stands still");
+    }
+    process.sleep_ns(1_000 << world.schedule.below(11)).await;
+}
+
+/// Wraps a task so that it is not polled during a stall.
+pub(crate) fn stallable(mut task: BoxedTask, process: Rc<Process>, until: StalledUntil) -> BoxedTask {
+    Box::pin(async move {
+        loop {
+            let stall = std::future::poll_fn(|context| match until.get().saturating_sub(process.world.now()) {
+                0 => task.as_mut().poll(context).map(|()| None),
+                left_ns => Poll::Ready(Some(left_ns)),
+            });
+            let Some(left_ns) = stall.await else { return };
+            process.sleep_ns(left_ns).await;
+        }
+    })
+}
