@@ -1,11 +1,11 @@
 //! Computes all hashes a body needs in one pass.
 //!
-//! Small bodies are hashed inline. Of large ones a job of at least [`JOB_LEN`] bytes is kept in flight on the blocking
-//! pool while the bytes themselves go on to the disks, so that MD5 does not stand in the path of the data. MD5 of all
+//! Small bodies are hashed inline. Large ones are hashed on the hashing pool while their bytes go on to the disks, and
+//! may lag behind them, so that neither waits for the other. MD5 of all
 //! bodies that are there at the same time runs in parallel SIMD lanes ([`Md5Queue`]): one alone makes about 500 MiB/s,
 //! eight together 2,800.
 //!
-//! Invariant: of a body at most one job is in flight and less than two jobs' bytes are held.
+//! Invariant: of a body at most one job is in flight and at most [`LAG_BATCHES`] batches wait behind it.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -15,13 +15,17 @@ use crypto::hash::{Sha1, Sha256};
 use crypto::md5_lanes::{self, LANES};
 use platform::Platform;
 use platform::tasks::TaskHandle;
-use tokio::sync::oneshot;
+use tokio::sync::{mpsc, oneshot};
 use types::checksum::Crc;
 
 use super::checksum::ChecksumKind;
 use crate::errors::{Code, S3Result};
 
-/// Bytes hashed by one job on the blocking pool.
+/// Batches of one body that may wait for their hashes.
+const LAG_BATCHES: usize = 8;
+/// Batches that one job takes if they are waiting.
+const JOB_BATCHES: usize = 4;
+/// Bytes of a batch.
 pub const JOB_LEN: usize = 256 << 10;
 /// Bodies up to this many bytes are hashed in place.
 const IN_PLACE_MAX: usize = 128 << 10;
@@ -136,8 +140,8 @@ impl Md5Queue {
         let (done, answer) = oneshot::channel();
         if self.push(Md5Work { stream, pieces, done }) {
             // A separate task, because it also runs the jobs of other bodies, even if this future is dropped.
-            let (queue, blocking_pool) = (self.clone(), platform.blocking_pool().clone());
-            platform.tasks().spawn(async move { blocking_pool.run(move || queue.work()).await });
+            let (queue, pool) = (self.clone(), platform.hashing_pool().clone());
+            platform.tasks().spawn(async move { pool.run(move || queue.work()).await });
         }
         answer.await.ok()
     }
@@ -176,102 +180,98 @@ impl Md5Queue {
     }
 }
 
-/// Hashes a stream: inline while it is small, then on the blocking pool.
+/// Hashes a stream: inline if it is small, else on the hashing pool.
 pub struct HashPipeline {
     platform: Platform,
     queue: Md5Queue,
     kind: Option<ChecksumKind>,
-    /// `None` while a job has them.
+    /// `None` once the task has them.
     hashes: Option<Hashes>,
-    job: Option<TaskHandle<Option<Hashes>>>,
-    waiting: Vec<Bytes>,
-    waiting_len: usize,
-    seen: usize,
+    task: Option<HashingTask>,
+    batch: Vec<Bytes>,
+    batch_len: usize,
+}
+
+/// Runs the jobs of one stream in order, and returns the hashes when `batches` is dropped.
+struct HashingTask {
+    batches: mpsc::Sender<Vec<Bytes>>,
+    hashes: TaskHandle<Option<Hashes>>,
 }
 
 impl HashPipeline {
     /// For a stream that needs `hashes`.
     pub fn new(platform: &Platform, queue: &Md5Queue, hashes: Hashes, kind: Option<ChecksumKind>) -> HashPipeline {
-        HashPipeline {
-            platform: platform.clone(),
-            queue: queue.clone(),
-            kind,
-            hashes: Some(hashes),
-            job: None,
-            waiting: Vec::new(),
-            waiting_len: 0,
-            seen: 0,
-        }
+        let (platform, queue) = (platform.clone(), queue.clone());
+        HashPipeline { platform, queue, kind, hashes: Some(hashes), task: None, batch: Vec::new(), batch_len: 0 }
     }
 
-    /// Adds bytes; waits only if a whole job's bytes are waiting and the one before still runs.
+    /// Adds bytes; waits only if hashing lags too far behind.
     pub async fn update(&mut self, bytes: &Bytes) -> S3Result<()> {
-        self.seen = self.seen.saturating_add(bytes.len());
-        if self.seen <= IN_PLACE_MAX
-            && let Some(hashes) = &mut self.hashes
-        {
-            hashes.update(bytes);
-            return Ok(());
-        }
-        self.waiting_len += bytes.len();
-        self.waiting.push(bytes.clone());
-        if self.waiting_len >= JOB_LEN {
-            self.start_job().await?;
-        }
-        Ok(())
+        self.batch_len += bytes.len();
+        self.batch.push(bytes.clone());
+        if self.batch_len >= JOB_LEN { self.send_batch().await } else { Ok(()) }
     }
 
     /// Ends the stream.
     pub async fn finish(mut self) -> S3Result<Digests> {
-        if self.waiting_len >= IN_PLACE_MAX {
-            self.start_job().await?;
+        if self.batch_len > IN_PLACE_MAX {
+            self.send_batch().await?;
         }
-        let mut hashes = self.take_hashes().await?;
-        for bytes in self.waiting.drain(..) {
-            hashes.update(&bytes);
+        if let Some(HashingTask { batches, hashes }) = self.task {
+            drop(batches);
+            self.hashes = hashes.await.ok().flatten();
+        }
+        let mut hashes = self.hashes.ok_or(Code::ServiceUnavailable)?;
+        for bytes in &self.batch {
+            hashes.update(bytes);
         }
         Ok(hashes.finish(self.kind))
     }
 
-    async fn start_job(&mut self) -> S3Result<()> {
-        let Hashes { md5, mut others } = self.take_hashes().await?;
-        let pieces = std::mem::take(&mut self.waiting);
-        self.waiting_len = 0;
-        let (platform, queue) = (self.platform.clone(), self.queue.clone());
-        let job = async move {
-            let side_by_side = async {
-                match md5 {
-                    Some(stream) => queue.update(&platform, stream, pieces.clone()).await.map(Some),
-                    None => Some(None),
-                }
-            };
-            let alone = async {
-                if !others.any() {
-                    return others;
-                }
-                let pieces = pieces.clone();
-                let hash = move || {
-                    pieces.iter().for_each(|piece| others.update(piece));
-                    others
-                };
-                platform.blocking_pool().run(hash).await
-            };
-            let (md5, others) = tokio::join!(side_by_side, alone);
-            md5.map(|md5| Hashes { md5, others })
-        };
-        self.job = Some(self.platform.tasks().spawn(job));
-        Ok(())
-    }
-
-    async fn take_hashes(&mut self) -> S3Result<Hashes> {
+    async fn send_batch(&mut self) -> S3Result<()> {
         if let Some(hashes) = self.hashes.take() {
-            return Ok(hashes);
+            let (batches, received) = mpsc::channel(LAG_BATCHES);
+            let work = hash_batches(self.platform.clone(), self.queue.clone(), hashes, received);
+            self.task = Some(HashingTask { batches, hashes: self.platform.tasks().spawn(work) });
         }
-        match self.job.take() {
-            Some(job) => job.await.ok().flatten().ok_or_else(|| Code::ServiceUnavailable.into()),
-            None => Err(Code::InternalError.into()),
-        }
+        self.batch_len = 0;
+        let task = self.task.as_ref().ok_or(Code::InternalError)?;
+        task.batches.send(std::mem::take(&mut self.batch)).await.map_err(|_| Code::ServiceUnavailable.into())
     }
+}
+
+/// Returns `None` if the process is shutting down.
+async fn hash_batches(
+    platform: Platform,
+    queue: Md5Queue,
+    mut hashes: Hashes,
+    mut batches: mpsc::Receiver<Vec<Bytes>>,
+) -> Option<Hashes> {
+    let mut job = Vec::new();
+    while batches.recv_many(&mut job, JOB_BATCHES).await > 0 {
+        let pieces: Vec<Bytes> = job.drain(..).flatten().collect();
+        let Hashes { md5, mut others } = hashes;
+        let side_by_side = async {
+            match md5 {
+                Some(stream) => queue.update(&platform, stream, pieces.clone()).await.map(Some),
+                None => Some(None),
+            }
+        };
+        let alone = async {
+            if !others.any() {
+                return others;
+            }
+            let pieces = pieces.clone();
+            let hash = move || {
+                pieces.iter().for_each(|piece| others.update(piece));
+                others
+            };
+            platform.hashing_pool().run(hash).await
+        };
+        let (md5, others) = tokio::join!(side_by_side, alone);
+        hashes = Hashes { md5: md5?, others };
+    }
+    Some(hashes)
 }
 
 #[cfg(test)]
