@@ -1,45 +1,43 @@
 //! A memory budget: payload bytes that a process holds for requests in flight.
 
-use std::cell::Cell;
-use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// Counts bytes; cheap to clone.
+/// Counts the bytes of all reactors; cheap to clone.
 #[derive(Clone)]
 pub struct Budget {
-    used: Rc<Cell<usize>>,
+    used: Arc<AtomicUsize>,
     max: usize,
 }
 
 /// Bytes taken from a budget; given back on drop.
 pub struct Share {
-    used: Rc<Cell<usize>>,
+    used: Arc<AtomicUsize>,
     bytes: usize,
 }
 
 impl Budget {
     /// A budget of `max` bytes.
     pub fn new(max: usize) -> Budget {
-        Budget { used: Rc::new(Cell::new(0)), max }
+        Budget { used: Arc::default(), max }
     }
 
     /// Takes `bytes` if they fit.
     pub fn take(&self, bytes: usize) -> Option<Share> {
-        let used = self.used.get().checked_add(bytes)?;
-        (used <= self.max).then(|| {
-            self.used.set(used);
-            Share { used: Rc::clone(&self.used), bytes }
-        })
+        let fitting = |used: usize| used.checked_add(bytes).filter(|sum| *sum <= self.max);
+        self.used.fetch_update(Ordering::Relaxed, Ordering::Relaxed, fitting).ok()?;
+        Some(Share { used: Arc::clone(&self.used), bytes })
     }
 
     /// Bytes in use.
     pub fn used(&self) -> usize {
-        self.used.get()
+        self.used.load(Ordering::Relaxed)
     }
 }
 
 impl Drop for Share {
     fn drop(&mut self) {
-        self.used.set(self.used.get() - self.bytes);
+        self.used.fetch_sub(self.bytes, Ordering::Relaxed);
     }
 }
 

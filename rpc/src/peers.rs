@@ -1,6 +1,6 @@
-//! The RPC client: calls its own process by function call, others over connections.
+//! The RPC client: calls its own reactor by function call, other reactors by message, other processes over connections.
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
@@ -9,6 +9,8 @@ use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
 use platform::Platform;
 use platform::clock::Instant;
+use platform::reactor::remote::Remote;
+use platform::shared::Shared;
 use platform::spans::CallSpan;
 use platform::tls::MutualTls;
 use proto::service::{Answer, Request, RequestMessage};
@@ -38,6 +40,9 @@ pub fn split_address(address: &str) -> (&str, u64) {
 /// Calls inside the process that take longer than this are logged.
 const SLOW: Duration = Duration::from_secs(1);
 
+/// Which reactor of this process serves which address.
+type Routes = Shared<BTreeMap<String, Remote<Handler>>>;
+
 enum Link {
     /// With the generation of certificates it was opened under.
     Open(Rc<Connection>, u64),
@@ -51,15 +56,35 @@ struct PeersState {
     secret: RefCell<Vec<u8>>,
     tls: Option<MutualTls>,
     local: RefCell<BTreeMap<String, Handler>>,
+    /// Present once the process has several reactors.
+    routes: OnceCell<Routes>,
     redirect: RefCell<Option<Rc<str>>>,
     links: RefCell<BTreeMap<String, Link>>,
     next_request: Cell<u64>,
     slow: Cell<Duration>,
 }
 
-/// The calling side of a process. Cheap to clone.
+/// The calling side of a reactor. Cheap to clone.
 #[derive(Clone)]
 pub struct Peers(Rc<PeersState>);
+
+/// What another reactor of the process needs to make its own [`Peers`].
+#[derive(Clone)]
+pub struct SharedPeers {
+    cluster: ClusterId,
+    secret: Vec<u8>,
+    tls: Option<MutualTls>,
+    routes: Routes,
+}
+
+impl SharedPeers {
+    /// The calling side of the reactor of `platform`. It has its own connections to other processes.
+    pub fn on(self, platform: &Platform) -> Peers {
+        let peers = Peers::secured(platform.clone(), self.cluster, self.secret, self.tls);
+        peers.0.routes.get_or_init(|| self.routes);
+        peers
+    }
+}
 
 impl Peers {
     /// Calls made by this process are of `cluster` and prove `secret`.
@@ -76,6 +101,7 @@ impl Peers {
             secret: RefCell::new(secret),
             tls,
             local: RefCell::new(BTreeMap::new()),
+            routes: OnceCell::new(),
             redirect: RefCell::new(None),
             links: RefCell::new(BTreeMap::new()),
             next_request: Cell::new(first),
@@ -110,7 +136,31 @@ impl Peers {
 
     /// Calls to `address` become function calls to `handler`, as the whole of it says.
     pub fn register_local(&self, address: &str, handler: Handler) {
+        if let Some(routes) = self.0.routes.get() {
+            routes.lock().insert(address.to_owned(), self.for_other_reactors(&handler));
+        }
         self.0.local.borrow_mut().insert(address.to_owned(), handler);
+    }
+
+    /// Makes the addresses that are served here, now or later, reachable from other reactors.
+    pub fn share(&self) -> SharedPeers {
+        let routes = self.0.routes.get_or_init(|| {
+            let routes = Routes::default();
+            for (address, handler) in self.0.local.borrow().iter() {
+                routes.lock().insert(address.to_owned(), self.for_other_reactors(handler));
+            }
+            routes
+        });
+        SharedPeers { cluster: self.cluster(), secret: self.secret(), tls: self.0.tls.clone(), routes: routes.clone() }
+    }
+
+    fn for_other_reactors(&self, handler: &Handler) -> Remote<Handler> {
+        let (clock, slow, handler) = (self.0.platform.clock().clone(), self.0.slow.get(), Rc::clone(handler));
+        let logged: Handler = Rc::new(move |call| {
+            let (clock, handler) = (clock.clone(), Rc::clone(&handler));
+            Box::pin(async move { run(clock, slow, &handler, call).await })
+        });
+        Remote::new(&self.0.platform, logged)
     }
 
     /// Sends every call to `address`, if one is given. The parts of a standalone server have no addresses of their own.
@@ -204,6 +254,12 @@ impl Peers {
                 why: "the process is stopping".to_owned(),
             });
         }
+        if let Some(handler) = self.0.routes.get().and_then(|routes| routes.lock().get(address).cloned()) {
+            let call = Call { store, request, deadline: self.0.platform.clock().now() + timeout, body, payload };
+            let reply = Box::pin(handler.call(&self.0.platform, |handler| handler(call))).await;
+            return reply
+                .map_err(|ended| CallError::Unreachable { address: address.to_owned(), why: ended.to_string() });
+        }
         Box::pin(self.send_away(address, store, request, body, payload, timeout)).await
     }
 
@@ -285,3 +341,6 @@ impl Peers {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;
