@@ -3,6 +3,7 @@
 //! - `layers`: a crate depends only on crates of strictly lower layers;
 //! - `packages`: each foreign package is used in one place;
 //! - `cycles`: no import cycle runs through more than two modules;
+//! - `sharing`: threads share state only through the types that are made for it;
 //! - `words`: files and types carry standard terms;
 //! - `references`: comments point to no project page outside the repository;
 //! - `sources`: every file opens with a module header, holds no unfinished code, is not too long;
@@ -19,6 +20,8 @@ mod layers;
 mod packages;
 
 mod cycles;
+
+mod sharing;
 
 mod words;
 
@@ -86,6 +89,7 @@ pub fn run(root: &Path) -> Result<Report, workspace::LoadError> {
     layers::check(&workspace, &mut findings);
     packages::check(&workspace, &mut findings);
     cycles::check(&workspace, &mut findings);
+    sharing::check(&workspace, &mut findings);
     words::check(&workspace, &mut findings);
     references::check(&workspace, &mut findings);
     sources::check(&workspace, &mut findings);

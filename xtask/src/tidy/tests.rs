@@ -263,3 +263,19 @@ fn a_comment_may_not_point_outside_the_repository() {
     tree.write("types/src/lib.rs", allowed);
     assert_eq!(tree.findings(), Vec::<String>::new());
 }
+
+#[test]
+fn locks_and_atomics_outside_the_shared_types_are_refused() {
+    let tree = Tree::new("sharing");
+    tree.write("platform/src/lib.rs", "//! P.\nuse std::sync::Mutex;\n");
+    for shared in [
+        "use std::sync::{Arc, RwLock};",
+        "struct Hits(std::sync::atomic::AtomicU64);",
+        "use platform::shared::Shared;",
+        "static mut HITS: u64 = 0;",
+        "struct Rows(Arc<tokio::sync::Mutex<u8>>);",
+    ] {
+        tree.write("client/src/lib.rs", &format!("//! C.\nuse tokio::sync::Mutex;\n{shared}\n"));
+        tree.assert_one(&["client/src/lib.rs:3", "shared between threads"]);
+    }
+}

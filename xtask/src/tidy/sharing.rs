@@ -1,0 +1,66 @@
+//! State belongs to one reactor. Locks and atomics appear only in the types that are made to be shared.
+//!
+//! The simulator runs all reactors on one thread, so no seed finds a race on shared memory.
+
+use super::Finding;
+use super::syntax::{matches, paths};
+use super::workspace::{Source, Workspace};
+
+/// Where threads share state, as beginnings of paths.
+const PLACES: &[&str] = &[
+    // Between reactors: mailboxes, buffers, certificates, permits and meters.
+    "platform/",
+    "rpc/src/budget.rs",
+    "rpc/src/peers.rs",
+    "client/src/chunk/cache.rs",
+    "client/src/object/lookups.rs",
+    "s3-gateway/src/audit/",
+    "s3-gateway/src/body/hashing.rs",
+    "s3-gateway/src/gateway.rs",
+    "s3-gateway/src/identity/directory.rs",
+    "s3-gateway/src/trace/",
+    // With threads that are no reactors.
+    "block-gateway/src/vhost/",
+    "erasure/src/decode_cache.rs",
+    "file-gateway/src/fuse/in_memory.rs",
+    "metaserver/src/store/rocks.rs",
+    // Not part of a server.
+    "simulator/",
+];
+
+/// Reports the first use of shared state in each file outside [`PLACES`] and tests.
+pub fn check(workspace: &Workspace, findings: &mut Vec<Finding>) {
+    for source in workspace.members.iter().flat_map(|member| &member.sources) {
+        let is_test = source.path.split('/').any(|part| part == "tests" || part == "tests.rs");
+        if !is_test
+            && !PLACES.iter().any(|place| source.path.starts_with(place))
+            && let Some(line) = first_use(source)
+        {
+            let text = "state is shared between threads: keep it on one reactor, and reach it by a `Remote`";
+            findings.push(Finding::error(format!("{}:{line}", source.path), text));
+        }
+    }
+}
+
+fn first_use(source: &Source) -> Option<usize> {
+    let named = paths(&source.tokens).into_iter().filter(|path| {
+        match Vec::from_iter(path.segments.iter().map(String::as_str))[..] {
+            ["std", "sync", "Mutex" | "RwLock" | "Condvar", ..] | ["platform", "shared", ..] => true,
+            ["std" | "core", "sync", "atomic", name, ..] => name.starts_with("Atomic"),
+            // A module that is imported whole would hide the paths above.
+            ["std", "sync"] | ["std", "sync", "atomic"] => true,
+            _ => false,
+        }
+    });
+    // Tokio's locks order the tasks of one reactor, unless they are in an `Arc`.
+    let spellings: [&[&str]; 4] = [
+        &["static", "mut"],
+        &["Arc", "<", "Mutex"],
+        &["Arc", "<", "RwLock"],
+        &["Arc", "<", "tokio", "::", "sync", "::", "Mutex"],
+    ];
+    let spelled = source.tokens.iter().enumerate().filter(|(at, _)| {
+        spellings.iter().any(|words| words.iter().zip(*at..).all(|(word, at)| matches(&source.tokens, at, word)))
+    });
+    named.map(|path| path.line).chain(spelled.map(|(_, token)| token.line)).min()
+}
