@@ -187,6 +187,9 @@ pub struct ServerArgs {
     /// Days in which the scrub reads all stored data once to find corruption (0: no scrub)
     #[arg(long, value_name = "DAYS", env = "BIXI_SCRUB_DAYS", default_value_t = crate::node::chunks::SCRUB_DAYS)]
     pub scrub_days: f64,
+    /// Threads that serve requests, 1 to 32 [default: 1]
+    #[arg(long, value_name = "COUNT", env = "BIXI_THREADS")]
+    pub threads: Option<crate::node::reactors::ReactorCount>,
     /// For how many days a volume, or a bucket that was deleted with its objects, can be restored, unless its deletion
     /// says otherwise
     #[arg(long, value_name = "DAYS", env = "BIXI_TRASH_DAYS", default_value_t = crate::node::gateways::TRASH_DAYS)]

@@ -466,8 +466,8 @@ async fn serve_gateways(
     let held = gateways::connections(&mut gateway);
     let stop = Stop::default();
     let nbd = nbd_listener.map(|listener| gateways::spawn_nbd(platform, listener, &registry, None, held.nbd, &stop));
-    let gateway = gateways::spawn_s3(platform, s3_listener, &objects, gateway, &stop);
-    let ready = Rc::clone(&gateway.is_ready);
+    let gateway = gateways::spawn_s3(platform, s3_listener, &objects, &[], gateway, &stop).await?;
+    let ready = gateway.is_ready.clone();
     ready.set(false);
     let directory = data_dir.disk.clone();
     let monitor = Monitor::start(meta, move || vec![directory.clone()]);
@@ -485,6 +485,7 @@ async fn serve_gateways(
         registry: registry.clone(),
         nbd,
         nfs: None,
+        others: Vec::new(),
         monitor: Rc::clone(&monitor),
     };
     parts.spawn(admin_listener, held.admin);

@@ -13,13 +13,14 @@ mod provision;
 pub mod settings;
 mod storage;
 
-use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
 use block_gateway::registry::Registry;
 use platform::Platform;
+use platform::reactor::Reactor;
 use platform::stop::Stop;
+use s3_gateway::gateway::Gateway;
 
 use self::banner::{RootCredentials, print_banner, write_credentials};
 use self::local_node::LocalNode;
@@ -29,7 +30,9 @@ use crate::args::ServerArgs;
 use crate::cli::failure::Failure;
 use crate::node::admin::AdminParts;
 use crate::node::gateways::{self, ChunkLayer};
+use crate::node::memory_release::MemoryRelease;
 use crate::node::monitor::Monitor;
+use crate::node::reactors::{self, ClientStack};
 use crate::node::{NodeError, audit, identity_files, memory};
 
 /// Runs until SIGINT or SIGTERM.
@@ -42,20 +45,21 @@ async fn serve(platform: Platform, settings: Settings) -> Result<(), NodeError> 
     // Ports first: a port in use is the most common mistake and must leave the directories untouched.
     let listeners = Listeners::bind(&platform, &settings.args).await?;
     let (node, internal_port) = LocalNode::open(&platform, &settings).await?;
+    let reactors = reactors::start_others(&platform, settings.args.threads.unwrap_or_default())?;
     let storage = Storage::start(&platform, &settings.args, &node, internal_port).await?;
     let registration = storage.register(&settings, &node).await?;
     let trail = settings.s3.audit.trail.clone();
-    let running = start_gateways(settings, listeners, &node, &storage, registration).await?;
+    let running = start_gateways(settings, listeners, &node, &storage, registration, &reactors).await?;
     platform::signal::wait_for_stop().await;
     shut_down(&platform, &running, &storage).await;
     audit::finish(&platform, &trail).await;
+    reactors.iter().for_each(Reactor::end);
     Ok(())
 }
 
 /// The handles with which the gateways are stopped.
 struct RunningGateways {
-    is_ready: Rc<Cell<bool>>,
-    stop: Stop,
+    gateway: Rc<Gateway>,
     registry: Registry,
     monitor: Rc<Monitor>,
 }
@@ -67,6 +71,7 @@ async fn start_gateways(
     node: &LocalNode,
     storage: &Storage,
     registration: Registration,
+    reactors: &[Reactor],
 ) -> Result<RunningGateways, NodeError> {
     let (meta, platform) = (&storage.meta, storage.meta.platform());
     let Registration { cluster, policy, voters, is_refused } = registration;
@@ -75,7 +80,13 @@ async fn start_gateways(
     let root = settings.provision.root_key(&objects).await?;
     let is_new = write_credentials(&node.data_dirs, &root).await?;
     settings.provision.create_buckets(&objects, &root).await?;
-    layer.spawn_executor(meta);
+    platform.spawn_worker(MemoryRelease::new(&layer.reader));
+    let others =
+        ClientStack { meta: meta.clone(), chunks: layer.clone(), objects: objects.clone() }.spread(reactors).await?;
+    match others.last() {
+        Some(last) => last.send(|stack| stack.chunks.spawn_executor(&stack.meta)),
+        None => layer.spawn_executor(meta),
+    }
 
     let Settings { s3: mut config, trash_keep, args, provision, notify, .. } = settings;
     let (s3, admin, certificate) = (listeners.s3.local_addr(), listeners.admin.local_addr(), listeners.certificate);
@@ -83,7 +94,7 @@ async fn start_gateways(
     let url = format!("{}://{s3}", if config.tls.is_some() { "https" } else { "http" });
     let (region, limits, stop) = (config.region.clone(), gateways::connections(&mut config), Stop::default());
     audit::start(platform, &config.audit)?;
-    let gateway = gateways::spawn_s3(platform, listeners.s3, &objects, config, &stop);
+    let gateway = gateways::spawn_s3(platform, listeners.s3, &objects, &others, config, &stop).await?;
     notify.spawn(meta, &gateway.config);
     let registry = gateways::volumes(meta, &layer, &node.naming.node);
     gateways::spawn_volume_maintenance(meta, &layer, &node.naming.node);
@@ -97,12 +108,7 @@ async fn start_gateways(
     }
     certificate.spawn_reload(platform);
     let monitor = storage.start_monitor();
-    let running = RunningGateways {
-        is_ready: Rc::clone(&gateway.is_ready),
-        stop,
-        registry: registry.clone(),
-        monitor: monitor.clone(),
-    };
+    let running = RunningGateways { gateway: gateway.clone(), registry: registry.clone(), monitor: monitor.clone() };
     let (stores, node_service) = (storage.service.clone(), storage.node_service.clone());
     let mounts = storage.mount_issuer();
     AdminParts {
@@ -117,6 +123,7 @@ async fn start_gateways(
         nbd,
         nfs,
         monitor,
+        others,
     }
     .spawn(listeners.admin, limits.admin);
 
@@ -130,8 +137,8 @@ async fn start_gateways(
 /// Finishes the requests in flight, detaches the volumes and writes checkpoints.
 async fn shut_down(platform: &Platform, running: &RunningGateways, storage: &Storage) {
     tracing::info!("stopping");
-    running.is_ready.set(false);
-    gateways::finish(platform, &running.stop).await;
+    running.gateway.is_ready.set(false);
+    gateways::finish(platform, &running.gateway.stop).await;
     let settle = async {
         running.registry.close().await;
         storage.settle().await;

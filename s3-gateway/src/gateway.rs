@@ -4,6 +4,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
+use std::sync::Arc;
 
 use access::principal::AccountId;
 use client::kms::KeyService;
@@ -14,7 +15,9 @@ use http::request::Parts;
 use hyper::body::Incoming;
 use platform::Platform;
 use platform::connection_limiter::ConnectionLimiter;
+use platform::shared::Shared;
 use platform::stop::Stop;
+use rpc::budget::{Budget, Share};
 use types::ids::RequestId;
 use types::names::{BucketName, ObjectKey};
 
@@ -42,7 +45,7 @@ const BODY_OUT_MAX: u64 = 6 << 20;
 /// The memory budget for all bodies, unless one is configured.
 const BUDGET_DEFAULT: u64 = 256 << 20;
 
-/// One gateway.
+/// The gateway of one reactor. [`Gateway::for_other_reactor`] names what the gateways of a process share.
 pub struct Gateway {
     /// Clock, tasks, network and disks.
     pub platform: Platform,
@@ -59,11 +62,11 @@ pub struct Gateway {
     /// The keys of identity providers.
     pub issuers: Issuers,
     /// Held while an account is changed, so that this gateway's requests do not make each other retry.
-    pub iam_changes: tokio::sync::Mutex<()>,
+    pub iam_changes: Arc<tokio::sync::Mutex<()>>,
     /// Batches MD5 across the bodies in flight.
     pub md5_queue: Md5Queue,
     /// Its metrics.
-    pub metrics: Metrics,
+    pub metrics: Shared<Metrics>,
     /// Lines of access logs that are not written yet.
     pub access_log: RefCell<LogBuffer>,
     /// Its connections.
@@ -71,12 +74,12 @@ pub struct Gateway {
     /// The shutdown signal.
     pub stop: Stop,
     /// The readiness that health checks report.
-    pub is_ready: Rc<Cell<bool>>,
+    pub is_ready: Shared<bool>,
     /// The text of `x-amz-id-2`.
     pub host_id: String,
     request_prefix: u64,
     request_count: Cell<u64>,
-    reserved_bytes: Cell<u64>,
+    body_memory: Budget,
     date: RefCell<(u64, HeaderValue)>,
 }
 
@@ -89,22 +92,38 @@ impl Gateway {
             platform: platform.clone(),
             directory: Directory::new(&objects, platform.clock()),
             issuers: Issuers::new(Egress::new(platform, &config), platform.clock()),
-            iam_changes: tokio::sync::Mutex::new(()),
+            iam_changes: Arc::default(),
             key_service: Box::new(objects.kms()),
             objects,
             verifier: Verifier::of_gateway(&config),
             limiter: ConnectionLimiter::new(config.connections_max),
             stop,
-            is_ready: Rc::new(Cell::new(true)),
+            is_ready: Shared::new(true),
+            body_memory: Budget::new(config.memory_budget_bytes.unwrap_or(BUDGET_DEFAULT) as usize),
             config,
             md5_queue: Md5Queue::default(),
-            metrics: Metrics::default(),
+            metrics: Shared::default(),
             access_log: RefCell::default(),
             host_id: crypto::hash::base64_encode(&random[8..]),
             request_prefix: platform.random().next_u64(),
             request_count: Cell::new(0),
-            reserved_bytes: Cell::new(0),
+
             date: RefCell::new((u64::MAX, HeaderValue::from_static(""))),
+        }
+    }
+
+    /// Makes the gateway of another reactor of this process, from that reactor's object layer.
+    pub fn for_other_reactor(&self) -> impl FnOnce(&Platform, Objects) -> Gateway + Send + use<> {
+        let (config, stop, is_ready, host_id) =
+            (self.config.clone(), self.stop.clone(), self.is_ready.clone(), self.host_id.clone());
+        let (limiter, body_memory, md5_queue) =
+            (self.limiter.clone(), self.body_memory.clone(), self.md5_queue.clone());
+        let (metrics, iam_changes, used_keys) =
+            (self.metrics.clone(), self.iam_changes.clone(), self.directory.used_account_keys.clone());
+        move |platform, objects| {
+            let mut own = Gateway::new(platform, objects, config, stop);
+            own.directory.used_account_keys = used_keys;
+            Gateway { iam_changes, md5_queue, metrics, limiter, is_ready, host_id, body_memory, ..own }
         }
     }
 
@@ -129,39 +148,28 @@ impl Gateway {
     }
 
     /// Sets memory aside for a body of `len` bytes on its way in, until the guard is dropped.
-    pub fn reserve_incoming(self: &Rc<Gateway>, len: u64) -> S3Result<MemoryReservation> {
+    pub fn reserve_incoming(&self, len: u64) -> S3Result<MemoryReservation> {
         // A small body is in memory at most twice: as received, and packed with others.
         self.reserve(len.saturating_mul(2).min(BODY_IN_MAX))
     }
 
     /// Sets memory aside for a body of `len` bytes on its way out, until the guard is dropped.
-    pub fn reserve_outgoing(self: &Rc<Gateway>, len: u64) -> S3Result<MemoryReservation> {
+    pub fn reserve_outgoing(&self, len: u64) -> S3Result<MemoryReservation> {
         self.reserve(len.min(BODY_OUT_MAX))
     }
 
-    fn reserve(self: &Rc<Gateway>, bytes: u64) -> S3Result<MemoryReservation> {
-        let sum = self.reserved_bytes.get() + bytes;
-        if sum > self.config.memory_budget_bytes.unwrap_or(BUDGET_DEFAULT) {
+    fn reserve(&self, bytes: u64) -> S3Result<MemoryReservation> {
+        let Some(share) = self.body_memory.take(bytes as usize) else {
             // Evict a paused download, so that its memory is free when the client retries.
             self.limiter.end_a_pause();
             return Err(Code::SlowDown.into());
-        }
-        self.reserved_bytes.set(sum);
-        Ok(MemoryReservation { gateway: self.clone(), bytes })
+        };
+        Ok(share)
     }
 }
 
 /// Memory set aside for a body.
-pub struct MemoryReservation {
-    gateway: Rc<Gateway>,
-    bytes: u64,
-}
-
-impl Drop for MemoryReservation {
-    fn drop(&mut self) {
-        self.gateway.reserved_bytes.set(self.gateway.reserved_bytes.get().saturating_sub(self.bytes));
-    }
-}
+pub type MemoryReservation = Share;
 
 /// An authenticated request on its way through.
 pub struct Call {
@@ -289,8 +297,8 @@ impl Call {
         let idle = self.gateway.config.body_timeout();
         let payload = Payload::new(&self.gateway.platform, incoming, &self.parts.headers, signed, len, idle)?;
         self.reservation = Some(self.gateway.reserve_incoming(len)?);
-        let received = &self.gateway.metrics.received_bytes;
-        received.set(received.get().saturating_add(len));
+        let received = &mut self.gateway.metrics.lock().received_bytes;
+        *received = received.saturating_add(len);
         Ok(payload)
     }
 }

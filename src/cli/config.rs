@@ -25,7 +25,10 @@ use crate::args::Output;
 
 /// The known sections and keys; the structs below parse them.
 const SECTIONS: [(&str, &[&str]); 3] = [
-    ("server", &["dirs", "s3_addr", "admin_addr", "redundancy", "tls_cert", "tls_key", "log_format", "buckets"]),
+    (
+        "server",
+        &["dirs", "s3_addr", "admin_addr", "redundancy", "tls_cert", "tls_key", "log_format", "buckets", "threads"],
+    ),
     (
         "s3",
         &[
@@ -83,6 +86,8 @@ pub struct ServerSection {
     pub log_format: Option<String>,
     /// Buckets to create at the start. Default: none.
     pub buckets: Vec<String>,
+    /// Threads that serve requests. Default: that of `--threads`.
+    pub threads: Option<crate::node::reactors::ReactorCount>,
 }
 
 /// Something wrong in a file.

@@ -7,6 +7,7 @@ use admin_api::volumes::NbdEndpoint;
 use block_gateway::nbd;
 use block_gateway::registry::Registry;
 use client::background;
+use client::chunk::cache::Cache;
 use client::chunk::reader::ChunkReader;
 use client::chunk::shards::Shards;
 use client::chunk::writer::ChunkWriter;
@@ -16,6 +17,7 @@ use client::object::{ObjectConfig, Objects};
 use client::volume::{MaintenanceConfig, VolumeContext, start_idle_maintenance};
 use platform::Platform;
 use platform::net::Listener;
+use platform::reactor::remote::Remote;
 use platform::stop::Stop;
 use platform::tls::ServerTls;
 use proto::level;
@@ -25,6 +27,7 @@ use s3_gateway::gateway::Gateway;
 use types::redundancy::Redundancy;
 
 use super::descriptors::{self, Connections};
+use super::reactors::ClientStack;
 use super::{NodeError, memory};
 
 /// The chunk layer of a process.
@@ -41,9 +44,14 @@ pub struct ChunkLayer {
 impl ChunkLayer {
     /// Builds the layer with a read cache of `cache_bytes`.
     pub fn new(meta: &MetaClient, cache_bytes: usize) -> ChunkLayer {
+        ChunkLayer::with_cache(meta, Cache::new(cache_bytes))
+    }
+
+    /// Builds the layer with the read cache of another reactor.
+    pub fn with_cache(meta: &MetaClient, cache: Cache) -> ChunkLayer {
         let shards = Shards::new(meta.peers().clone(), DiskMap::new(meta.clone()));
         let writer = ChunkWriter::new(meta.clone(), shards.clone());
-        let reader = ChunkReader::new(meta.clone(), shards.clone(), writer.clone(), cache_bytes);
+        let reader = ChunkReader::with_cache(meta.clone(), shards.clone(), writer.clone(), cache);
         ChunkLayer { shards, writer, reader }
     }
 
@@ -139,27 +147,41 @@ pub fn spawn_nbd(
     endpoint
 }
 
-/// Serves S3 in a task. The returned gateway holds the metrics.
-pub fn spawn_s3(
+/// Serves S3 here and on the `others`. The returned gateway holds the metrics of all.
+///
+/// # Errors
+/// The process is stopping.
+pub async fn spawn_s3(
     platform: &Platform,
     listener: Listener,
     objects: &Objects,
+    others: &[Remote<ClientStack>],
     mut config: s3_gateway::config::Config,
     stop: &Stop,
-) -> Rc<Gateway> {
+) -> Result<Rc<Gateway>, NodeError> {
     config.memory_budget_bytes = config.memory_budget_bytes.or(Some(memory::shares().bodies));
     config.outbound_tls = platform::tls::ClientTls::with_system_roots(&super::system_roots::system_roots(), None).ok();
     config.traces = s3_gateway::trace::export::start(platform, &config);
     let gateway = Rc::new(Gateway::new(platform, objects.clone(), config, stop.clone()));
     s3_gateway::access_log::writer::spawn(&gateway);
+    let mut other_gateways = Vec::new();
+    for stack in others {
+        let make = gateway.for_other_reactor();
+        let start = async |stack: ClientStack| {
+            let gateway = Rc::new(make(stack.meta.platform(), stack.objects));
+            s3_gateway::access_log::writer::spawn(&gateway);
+            Remote::new(stack.meta.platform(), gateway)
+        };
+        other_gateways.push(stack.call(platform, start).await?);
+    }
     let served = gateway.clone();
     platform.tasks().spawn(async move {
         // Only a bug breaks a listener. Without it the process would look healthy and serve nothing.
-        if let Err(error) = s3_gateway::http::server::serve_s3(served, listener).await {
+        if let Err(error) = s3_gateway::http::accept::serve_s3(served, other_gateways, listener).await {
             panic!("S3 is not served any more: {error}: {:?}", std::error::Error::source(&error));
         }
     });
-    gateway
+    Ok(gateway)
 }
 
 /// The grace period for requests in flight at shutdown.

@@ -42,6 +42,8 @@ pub mod tree_restore;
 // Resource limits.
 pub mod descriptors;
 pub mod memory;
+pub mod memory_release;
+pub mod reactors;
 
 use std::fmt;
 

@@ -124,6 +124,7 @@ pub fn merged(mut args: ServerArgs) -> Result<(ServerArgs, s3_gateway::config::C
     args.admin_addr = args.admin_addr.or(section.admin_addr);
     args.redundancy = args.redundancy.or(section.redundancy);
     args.tls_cert = args.tls_cert.or(section.tls_cert);
+    args.threads = args.threads.or(section.threads);
     args.tls_key = args.tls_key.or(section.tls_key);
     Ok((args, s3_gateway::config::Config { audit: file.audit, ..file.s3 }))
 }

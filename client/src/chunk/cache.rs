@@ -1,10 +1,8 @@
 //! A bounded cache of pieces of chunks. Chunk bytes never change, so nothing is ever invalidated.
 
-use std::cell::RefCell;
-use std::rc::Rc;
-
 use bytes::Bytes;
 use lru::LruCache;
+use platform::shared::Shared;
 
 type Key = (u64, u64, u64);
 
@@ -17,25 +15,19 @@ struct CacheState {
     misses: u64,
 }
 
-/// Least recently used pieces go first. Cheap to clone.
+/// Least recently used pieces go first. All reactors of a process share one. Cheap to clone.
 #[derive(Clone)]
-pub struct Cache(Rc<RefCell<CacheState>>);
+pub struct Cache(Shared<CacheState>);
 
 impl Cache {
     /// Holds at most `bytes_max` bytes.
     pub fn new(bytes_max: usize) -> Cache {
-        Cache(Rc::new(RefCell::new(CacheState {
-            pieces: LruCache::unbounded(),
-            bytes: 0,
-            bytes_max,
-            hits: 0,
-            misses: 0,
-        })))
+        Cache(Shared::new(CacheState { pieces: LruCache::unbounded(), bytes: 0, bytes_max, hits: 0, misses: 0 }))
     }
 
     /// The piece (chunk, offset, len).
     pub fn get(&self, chunk: u64, offset: u64, len: u64) -> Option<Bytes> {
-        let state = &mut *self.0.borrow_mut();
+        let state = &mut *self.0.lock();
         let key = (chunk, offset, len);
         let Some(bytes) = state.pieces.get(&key) else {
             state.misses += 1;
@@ -47,23 +39,35 @@ impl Cache {
 
     /// Keeps a piece.
     pub fn put(&self, chunk: u64, offset: u64, bytes: Bytes) {
-        let state = &mut *self.0.borrow_mut();
+        let state = &mut *self.0.lock();
         let key = (chunk, offset, bytes.len() as u64);
         if bytes.len() * 4 > state.bytes_max || state.pieces.contains(&key) {
             return;
         }
         state.bytes += bytes.len();
         state.pieces.put(key, bytes);
-        while state.bytes > state.bytes_max {
-            let Some((_, oldest)) = state.pieces.pop_lru() else { break };
-            state.bytes -= oldest.len();
-        }
+        state.shrink_to(state.bytes_max);
+    }
+
+    /// Drops pieces until at most `bytes` are held. The cache grows again with use.
+    pub fn shrink_to(&self, bytes: usize) {
+        self.0.lock().shrink_to(bytes);
     }
 
     /// Hits and misses so far.
     pub fn counts(&self) -> (u64, u64) {
-        let state = self.0.borrow();
+        let state = self.0.lock();
         (state.hits, state.misses)
+    }
+}
+
+impl CacheState {
+    fn shrink_to(&mut self, bytes: usize) {
+        while self.bytes > bytes
+            && let Some((_, oldest)) = self.pieces.pop_lru()
+        {
+            self.bytes -= oldest.len();
+        }
     }
 }
 

@@ -87,18 +87,23 @@ struct ReaderState {
     hedged: Cell<u64>,
 }
 
-/// The reader of a process. Cheap to clone.
+/// The reader of a reactor. Cheap to clone.
 #[derive(Clone)]
 pub struct ChunkReader(Rc<ReaderState>);
 
 impl ChunkReader {
     /// A reader with a cache of `cache_bytes`.
     pub fn new(meta: MetaClient, shards: Shards, writer: ChunkWriter, cache_bytes: usize) -> ChunkReader {
+        ChunkReader::with_cache(meta, shards, writer, Cache::new(cache_bytes))
+    }
+
+    /// A reader that shares its cache with those of other reactors.
+    pub fn with_cache(meta: MetaClient, shards: Shards, writer: ChunkWriter, cache: Cache) -> ChunkReader {
         ChunkReader(Rc::new(ReaderState {
             meta,
             shards,
             writer,
-            cache: Cache::new(cache_bytes),
+            cache,
             layouts: RefCell::new(Layouts::new(LAYOUTS_MAX)),
             usual_us: Cell::new(1000),
             reconstructed: Cell::new(0),
@@ -154,9 +159,9 @@ impl ChunkReader {
         (self.0.reconstructed.get(), self.0.hedged.get())
     }
 
-    /// Hits and misses of the cache.
-    pub fn cache_counts(&self) -> (u64, u64) {
-        self.0.cache.counts()
+    /// Its cache.
+    pub fn cache(&self) -> &Cache {
+        &self.0.cache
     }
 
     /// Reads `len` (at most [`READ_MAX`]) logical bytes at `offset` of a chunk, verified.

@@ -17,7 +17,7 @@ use super::api::{AccessKey, ObjectError};
 use crate::meta::MetaError;
 
 /// How long a key that was looked up is cached.
-const CACHED: Duration = Duration::from_secs(5);
+pub(super) const CACHED: Duration = Duration::from_secs(5);
 
 fn sealing_key(objects: &Objects) -> [u8; 32] {
     hmac_sha256(&objects.0.meta.peers().secret(), &[b"bixi access keys v1"])
@@ -55,20 +55,18 @@ impl Objects {
     /// `Unavailable`, `Damaged`.
     #[boxed(?Send)]
     pub async fn access_key(&self, access_key: &str) -> Result<Option<AccessKey>, ObjectError> {
-        let now = self.0.meta.platform().clock().now();
-        if let Some((at, key)) = self.0.keys.borrow_mut().get(access_key)
-            && now.saturating_since(*at) < CACHED
-        {
-            return Ok(Some(key.clone()));
+        if let Some(key) = self.0.keys.fresh(access_key, AccessKey::clone) {
+            return Ok(Some(key));
         }
+        let stamp = self.0.keys.stamp();
         let ask = Ask::AccessKey(AskAccessKey { access_key: access_key.to_owned() });
         let view = self.0.meta.query(ask).await?;
         let Some(found) = view.access_keys.into_iter().next() else {
-            self.0.keys.borrow_mut().pop(access_key);
+            self.0.keys.forget(access_key);
             return Ok(None);
         };
         let key = unseal(self, access_key, &found.row)?;
-        self.0.keys.borrow_mut().put(access_key.to_owned(), (now, key.clone()));
+        self.0.keys.put(access_key, stamp, &key);
         Ok(Some(key))
     }
 
@@ -164,7 +162,7 @@ impl Objects {
     pub async fn delete_access_key(&self, access_key: &str) -> Result<(), ObjectError> {
         let body = CommandBody::DeleteAccessKey(DeleteAccessKey { access_key: access_key.to_owned() });
         self.0.meta.command(Partition(0), body).await?;
-        self.0.keys.borrow_mut().pop(access_key);
+        self.0.changes.raise();
         Ok(())
     }
 }

@@ -12,6 +12,7 @@ mod cipher;
 mod classes;
 mod convert;
 mod generations;
+mod lookups;
 mod multipart;
 pub mod reader;
 pub mod settings;
@@ -20,14 +21,12 @@ pub mod version_id;
 pub mod versions;
 pub mod writer;
 
-use std::cell::{Cell, RefCell};
+use std::cell::Cell;
 use std::num::NonZeroUsize;
 use std::ops::Range;
 use std::rc::Rc;
 
 use async_recursion::async_recursion as boxed;
-use lru::LruCache;
-use platform::clock::Instant;
 use proto::bucket::{ConfigureBucket, SettingEntry};
 use proto::level;
 use proto::meta::{Body as CommandBody, CreateBucket, DeleteBucket, Outcome, PutObject};
@@ -43,6 +42,7 @@ use self::api::{
     AccessKey, BucketInfo, ListPage, ListQuery, ObjectError, ObjectInfo, ObjectMeta, Unfinished, WriteConditions,
 };
 use self::body::Body;
+use self::lookups::{ChangeCount, LookupCache};
 use self::reader::ObjectReader;
 use self::settings::BucketSettings;
 use self::writer::ObjectWriter;
@@ -90,11 +90,12 @@ struct ObjectContext {
     partitions: u32,
     /// The highest feature level that the cluster was seen at.
     level: Cell<u64>,
-    keys: RefCell<LruCache<String, (Instant, AccessKey)>>,
-    buckets: RefCell<LruCache<String, (Instant, BucketInfo)>>,
+    keys: LookupCache<AccessKey>,
+    buckets: LookupCache<BucketInfo>,
+    changes: ChangeCount,
 }
 
-/// The object layer of one process. Cheap to clone, not `Send`.
+/// The object layer of one reactor. Cheap to clone, not `Send`.
 #[derive(Clone)]
 pub struct Objects(Rc<ObjectContext>);
 
@@ -133,6 +134,27 @@ impl Objects {
         cluster: &ClusterRow,
         config: ObjectConfig,
     ) -> Objects {
+        Objects::build(meta, writer, reader, cluster, config, ChangeCount::default())
+    }
+
+    /// Makes the object layer of another reactor of this process, from that reactor's chunk layer.
+    pub fn for_other_reactor(&self) -> impl FnOnce(MetaClient, ChunkWriter, ChunkReader) -> Objects + Send + use<> {
+        let ObjectContext { inline_max, append_unit, partitions, .. } = *self.0;
+        let cluster = ClusterRow { partitions, feature_level: self.0.level.get(), ..ClusterRow::default() };
+        let (config, changes) =
+            (ObjectConfig { policy: self.policy(), inline_max, append_unit }, self.0.changes.clone());
+        move |meta, writer, reader| Objects::build(meta, writer, reader, &cluster, config, changes)
+    }
+
+    fn build(
+        meta: MetaClient,
+        writer: ChunkWriter,
+        reader: ChunkReader,
+        cluster: &ClusterRow,
+        config: ObjectConfig,
+        changes: ChangeCount,
+    ) -> Objects {
+        let clock = meta.platform().clock().clone();
         Objects(Rc::new(ObjectContext {
             meta,
             packer: Packer::new(writer.clone()),
@@ -143,8 +165,9 @@ impl Objects {
             append_unit: config.append_unit,
             partitions: cluster.partitions.max(1),
             level: Cell::new(cluster.feature_level),
-            keys: RefCell::new(LruCache::new(KEYS_MAX)),
-            buckets: RefCell::new(LruCache::new(BUCKETS_MAX)),
+            keys: LookupCache::new(KEYS_MAX, access::CACHED, &clock, &changes),
+            buckets: LookupCache::new(BUCKETS_MAX, BUCKET_CACHED, &clock, &changes),
+            changes,
         }))
     }
 
@@ -218,9 +241,9 @@ impl Objects {
             settings,
         });
         self.needs_level(body.rule().level, "bucket settings").await?;
-        self.forget_bucket(name.as_str());
-        let outcome = self.0.meta.command(partition, body).await?;
-        outcome.bucket.map(convert::bucket).ok_or_else(|| ObjectError::Unavailable("outcome without a bucket".into()))
+        let outcome = self.0.meta.command(partition, body).await;
+        self.bucket_changed(name.as_str());
+        outcome?.bucket.map(convert::bucket).ok_or_else(|| ObjectError::Unavailable("outcome without a bucket".into()))
     }
 
     /// Stores or removes settings of a bucket, all or none.
@@ -247,7 +270,7 @@ impl Objects {
 
     async fn change_bucket(&self, bucket: &BucketInfo, change: ConfigureBucket) -> Result<(), ObjectError> {
         let outcome = self.command_in(bucket, CommandBody::ConfigureBucket(change)).await;
-        self.forget_bucket(&bucket.name);
+        self.bucket_changed(&bucket.name);
         // Refills the cache for `peek_bucket`. The change is made even if this fails.
         if let (Ok(_), Ok(name)) = (&outcome, BucketName::new(&bucket.name)) {
             let _ = self.bucket(&name).await;
@@ -265,7 +288,7 @@ impl Objects {
         let bucket = self.bucket(name).await?;
         let body = CommandBody::DeleteBucket(DeleteBucket { name: name.as_str().to_owned() });
         let outcome = self.0.meta.command(partition_of(bucket.id), body).await;
-        self.forget_bucket(name.as_str());
+        self.bucket_changed(name.as_str());
         outcome?;
         Ok(())
     }
@@ -276,38 +299,39 @@ impl Objects {
     /// `NoSuchBucket`.
     #[boxed(?Send)]
     pub async fn bucket(&self, name: &BucketName) -> Result<BucketInfo, ObjectError> {
-        let now = self.0.meta.platform().clock().now();
-        if let Some((at, bucket)) = self.0.buckets.borrow_mut().get(name.as_str())
-            && now.saturating_since(*at) < BUCKET_CACHED
-        {
-            return Ok(bucket.clone());
+        if let Some(bucket) = self.0.buckets.fresh(name.as_str(), BucketInfo::clone) {
+            return Ok(bucket);
         }
+        let stamp = self.0.buckets.stamp();
         let view = self.0.meta.query(Ask::Bucket(AskBucket { name: name.as_str().to_owned() })).await?;
         let Some(row) = view.bucket else {
             self.forget_bucket(name.as_str());
             return Err(ObjectError::NoSuchBucket);
         };
         let bucket = BucketInfo { settings: BucketSettings::new(view.settings), ..convert::bucket(row) };
-        self.0.buckets.borrow_mut().put(bucket.name.clone(), (now, bucket.clone()));
+        self.0.buckets.put(&bucket.name, stamp, &bucket);
         Ok(bucket)
     }
 
     /// Looks at a bucket as it was last seen, without asking the leader.
     pub fn peek_bucket<T>(&self, name: &str, look: impl FnOnce(&BucketInfo) -> T) -> Option<T> {
-        self.0.buckets.borrow().peek(name).map(|(_, bucket)| look(bucket))
+        self.0.buckets.last_seen(name, look)
     }
 
     /// Whether a lookup would find, without asking the leader, that the bucket lacks a setting.
     pub fn is_cached_without(&self, name: &str, kind: proto::bucket::SettingKind) -> bool {
-        let now = self.0.meta.platform().clock().now();
-        self.0.buckets.borrow().peek(name).is_some_and(|(at, bucket)| {
-            now.saturating_since(*at) < BUCKET_CACHED && bucket.settings.get(kind).is_none()
-        })
+        self.0.buckets.fresh(name, |bucket| bucket.settings.get(kind).is_none()) == Some(true)
     }
 
     /// Makes the next lookup of a bucket ask the leader.
     pub fn forget_bucket(&self, name: &str) {
-        self.0.buckets.borrow_mut().pop(name);
+        self.0.buckets.forget(name);
+    }
+
+    /// Makes the next lookup on every reactor ask the leader.
+    fn bucket_changed(&self, name: &str) {
+        self.forget_bucket(name);
+        self.0.changes.raise();
     }
 
     /// A command about a bucket. Evicts the bucket from the cache if it no longer exists.

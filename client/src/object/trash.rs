@@ -42,7 +42,7 @@ impl Objects {
         let keep_ms = u64::try_from(keep.as_millis()).unwrap_or(u64::MAX);
         let body = CommandBody::TrashBucket(TrashBucket { name: name.as_str().to_owned(), keep_ms });
         let outcome = self.0.meta.command(partition_of(bucket.id), body).await;
-        self.forget_bucket(name.as_str());
+        self.bucket_changed(name.as_str());
         trashed_now(outcome?)
     }
 
@@ -67,7 +67,7 @@ impl Objects {
         let body = CommandBody::RestoreBucket(RestoreBucket { bucket: id, name });
         let outcome = self.0.meta.command(partition_of(id), body).await?;
         let row = outcome.bucket.ok_or_else(|| ObjectError::Unavailable("outcome without a bucket".into()))?;
-        self.forget_bucket(&row.name);
+        self.bucket_changed(&row.name);
         Ok(convert::bucket(row))
     }
 

@@ -36,10 +36,8 @@ pub struct AccessRecord {
 impl AccessRecord {
     /// `None` if the bucket is known to have no logging, so that such requests copy nothing.
     pub fn begin(gateway: &Gateway, parts: &Parts, target: &RequestTarget) -> Option<Box<AccessRecord>> {
-        let has_logging = gateway
-            .objects
-            .peek_bucket(target.bucket.as_deref()?, |bucket| bucket.settings.get(SettingKind::Logging).is_some());
-        (has_logging != Some(false)).then(|| {
+        let has_no_logging = gateway.objects.is_cached_without(target.bucket.as_deref()?, SettingKind::Logging);
+        (!has_no_logging).then(|| {
             let (parts, target, received_ms) = (parts.clone(), target.clone(), gateway.platform.clock().unix_ms());
             Box::new(AccessRecord {
                 parts,

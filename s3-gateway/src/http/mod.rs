@@ -1,5 +1,6 @@
 //! HTTP with hyper: connections, replies, and a small client.
 
+pub mod accept;
 pub mod client;
 pub mod delayed;
 pub mod egress;

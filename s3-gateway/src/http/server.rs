@@ -1,4 +1,4 @@
-//! Accepts connections and turns requests into responses.
+//! Turns the requests of a connection into responses.
 //!
 //! One task a connection, HTTP/1.1 with keep-alive and pipelining; bodies are read only when a handler asks, so
 //! `Expect: 100-continue` is answered after authentication.
@@ -12,7 +12,6 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
-use async_recursion::async_recursion as boxed;
 use futures_util::FutureExt;
 use http::{HeaderValue, Method, Request, Response};
 use http_body_util::BodyExt;
@@ -21,7 +20,7 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use platform::clock::Instant;
-use platform::net::{Listener, NetError, Stream};
+use platform::net::Stream;
 use rpc::request::within;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use types::ids::RequestId;
@@ -48,39 +47,7 @@ const LINGER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Closing between requests could cut off one in transit.
 const LAST_REQUEST: Duration = Duration::from_millis(300);
 
-/// Serves S3 until shutdown. Clients that are connected by then get one more request.
-///
-/// # Errors
-/// The listener is broken.
-#[boxed(?Send)]
-pub async fn serve_s3(gateway: Rc<Gateway>, listener: Listener) -> Result<(), NetError> {
-    let limiter = gateway.limiter.clone();
-    loop {
-        let stream = tokio::select! {
-            biased;
-            stream = listener.accept() => stream?,
-            () = gateway.stop.begun() => return Ok(()),
-        };
-        stream.allow_pauses();
-        let now = gateway.platform.clock().now();
-        let Some(permit) = limiter.enter(now) else {
-            tracing::debug!(peer = stream.peer_addr(), "a client was turned away: all connections are busy");
-            continue;
-        };
-        let watch = Rc::new(Watch::new(now, permit));
-        gateway.metrics.connections.set(limiter.taken() as u64);
-        let (task_gateway, task_limiter) = (gateway.clone(), limiter.clone());
-        let working = gateway.stop.work();
-        let task = async move {
-            serve_connection(&task_gateway, stream, watch).await;
-            drop(working);
-            task_gateway.metrics.connections.set(task_limiter.taken() as u64);
-        };
-        gateway.platform.tasks().spawn(task).detach();
-    }
-}
-
-async fn serve_connection(gateway: &Rc<Gateway>, stream: Stream, watch: Rc<Watch>) {
+pub(super) async fn serve_connection(gateway: &Rc<Gateway>, stream: Stream, watch: Rc<Watch>) {
     let stream = match &gateway.config.tls {
         None => stream,
         Some(tls) => {

@@ -192,8 +192,7 @@ impl Tracked {
     pub fn start(gateway: &Rc<Gateway>, watch: &Rc<Watch>, id: RequestId, request: &Request<Incoming>) -> Tracked {
         let start = gateway.platform.clock().now();
         watch.enter(Phase::InFlight, start);
-        let in_flight = &gateway.metrics.in_flight;
-        in_flight.set(in_flight.get() + 1);
+        gateway.metrics.lock().in_flight += 1;
         Tracked {
             gateway: gateway.clone(),
             watch: watch.clone(),
@@ -220,9 +219,8 @@ impl Tracked {
 
     /// Body bytes were handed to the connection.
     pub fn sent(&self, len: u64) {
-        for sent in [&self.gateway.metrics.sent_bytes, &self.sent_bytes] {
-            sent.set(sent.get().saturating_add(len));
-        }
+        self.gateway.metrics.lock().sent_bytes += len;
+        self.sent_bytes.update(|sent| sent.saturating_add(len));
     }
 }
 
@@ -233,12 +231,11 @@ impl Drop for Tracked {
         let outcome = self.outcome.borrow();
         let (request, operation, status) = (self.request, outcome.operation, outcome.status);
         let took_us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
-        self.gateway.metrics.count(operation, status, took_us);
+        self.gateway.metrics.lock().count(operation, status, took_us);
         if operation != "Health" {
             self.gateway.platform.meters().s3.record(took);
         }
-        let in_flight = &self.gateway.metrics.in_flight;
-        in_flight.set(in_flight.get().saturating_sub(1));
+        self.gateway.metrics.lock().in_flight -= 1;
         self.watch.enter(Phase::Idle, now);
         if took > Duration::from_millis(self.gateway.config.slow_request_ms) {
             let took_ms = u64::try_from(took.as_millis()).unwrap_or(u64::MAX);

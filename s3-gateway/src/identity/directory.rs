@@ -18,6 +18,7 @@ use crypto::hash::base64_decode;
 use crypto::secret::Secret;
 use lru::LruCache;
 use platform::clock::{Clock, Instant};
+use platform::shared::Shared;
 
 use super::account::Account;
 use super::builtin;
@@ -44,7 +45,7 @@ pub struct Directory {
     /// Opened tokens by their text, each with its access key id.
     tokens: RefCell<LruCache<String, (String, Rc<Token>)>>,
     /// Keys of accounts have no row for their last use; it travels in health reports.
-    used_account_keys: RefCell<BTreeSet<String>>,
+    pub(crate) used_account_keys: Shared<BTreeSet<String>>,
 }
 
 impl Directory {
@@ -57,7 +58,7 @@ impl Directory {
             accounts: RefCell::new(LruCache::new(ENTRIES_MAX)),
             iam_keys: RefCell::new(LruCache::new(ENTRIES_MAX)),
             tokens: RefCell::new(LruCache::new(ENTRIES_MAX)),
-            used_account_keys: RefCell::default(),
+            used_account_keys: Shared::default(),
         }
     }
 
@@ -85,14 +86,14 @@ impl Directory {
 
     /// The keys of accounts that have signed a request since the last call.
     pub fn take_used_account_keys(&self) -> BTreeSet<String> {
-        self.used_account_keys.take()
+        std::mem::take(&mut self.used_account_keys.lock())
     }
 
     /// Records that a key has signed a request; for an IAM key only now and then.
     pub fn note_use(&self, identity: &Identity, service: &str) {
         let is_account_key = identity.entity.is_none() && identity.token.is_none() && !identity.access_key.is_empty();
-        if is_account_key && !self.used_account_keys.borrow().contains(&identity.access_key) {
-            self.used_account_keys.borrow_mut().insert(identity.access_key.clone());
+        if is_account_key && !self.used_account_keys.lock().contains(&identity.access_key) {
+            self.used_account_keys.lock().insert(identity.access_key.clone());
         }
         if identity.entity.is_some()
             && let Some((_, noted)) = self.iam_keys.borrow_mut().get_mut(&identity.access_key)

@@ -32,6 +32,7 @@ use chunkserver::service::ChunkService;
 use client::meta::MetaClient;
 use client::object::Objects;
 use platform::net::Listener;
+use platform::reactor::remote::Remote;
 use s3_gateway::admin::api::{AdminApi, Dispatch};
 use s3_gateway::admin::console::Console;
 use s3_gateway::gateway::Gateway;
@@ -42,6 +43,7 @@ use super::cluster::NodeService;
 use super::hosts::MountIssuer;
 use super::monitor::Monitor;
 use super::monitor::reporter::{Reporter, ServerParts};
+use super::reactors::ClientStack;
 use super::tree_restore::TreeRestorer;
 
 /// The parts of a process that the handlers work with.
@@ -68,6 +70,8 @@ pub struct AdminParts {
     pub nfs: Option<String>,
     /// The cluster's health and history.
     pub monitor: Rc<Monitor>,
+    /// The client stacks of reactors 1 and up.
+    pub others: Vec<Remote<ClientStack>>,
 }
 
 impl AdminParts {

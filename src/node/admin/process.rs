@@ -9,8 +9,10 @@ use admin_api::routes::Handle;
 use futures_util::future::join;
 
 use super::AdminCall;
+use crate::node::metrics::process::ReactorReport;
 use crate::node::metrics::text::Page;
 use crate::node::metrics::{cluster, process};
+use crate::node::reactors::ClientStack;
 
 /// A scrape waits no longer for a leader: its other metrics matter most during an outage.
 const SCRAPE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -29,9 +31,9 @@ impl Handle<GetReadiness> for AdminCall {
 
 impl Handle<ListTasks> for AdminCall {
     async fn handle(&self, _: ListTasks) -> ApiResult<TaskList> {
-        let platform = self.meta().platform();
-        let now = platform.clock().now();
-        let tasks = platform.workers().into_iter().map(|worker| Task {
+        let reactors = self.reactor_reports().await;
+        let now = self.meta().platform().clock().now();
+        let tasks = reactors.into_iter().flat_map(|reactor| reactor.workers).map(|worker| Task {
             name: worker.name,
             state: worker.state,
             steps: worker.steps,
@@ -46,9 +48,10 @@ impl Handle<GetMetrics> for AdminCall {
         let (clock, monitor) = (self.meta().platform().clock(), &self.parts.monitor);
         let observed = clock.timeout(SCRAPE_TIMEOUT, monitor.current());
         let (_, usage) = join(observed, clock.timeout(SCRAPE_TIMEOUT, self.usage_report())).await;
-        let mut page = Page(self.parts.gateway.metrics.render());
-        process::write_work(&mut page, self.meta());
-        process::write_reader(&mut page, self.objects().reader());
+        let reactors = self.reactor_reports().await;
+        let mut page = Page(self.parts.gateway.metrics.get().render());
+        process::write_work(&mut page, self.meta(), &reactors);
+        process::write_reader(&mut page, self.objects().reader(), &reactors);
         process::write_stores(&mut page, &self.parts.stores.stores());
         process::write_volumes(&mut page, &self.registry().counts());
         process::write_traces(&mut page, self.parts.gateway.config.traces.as_ref());
@@ -58,5 +61,19 @@ impl Handle<GetMetrics> for AdminCall {
         let assessor = monitor.last().await.borrow();
         cluster::write(&mut page, &assessor.overview(self.now_ms()), assessor.survey());
         Ok(Text(page.0))
+    }
+}
+
+impl AdminCall {
+    async fn reactor_reports(&self) -> Vec<ReactorReport> {
+        let (platform, mut reports) =
+            (self.meta().platform(), vec![ReactorReport::of(self.meta(), self.objects().reader())]);
+        let report = async |stack: ClientStack| ReactorReport::of(&stack.meta, &stack.chunks.reader);
+        for other in &self.parts.others {
+            let queued = other.reactor().queue_len() as u64;
+            reports.extend(other.call(platform, report).await.map(|report| ReactorReport { queued, ..report }));
+            reports[0].queued = platform.reactor().queue_len() as u64;
+        }
+        reports
     }
 }

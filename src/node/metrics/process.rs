@@ -6,6 +6,7 @@ use chunkserver::store::Store;
 use client::chunk::reader::ChunkReader;
 use client::meta::MetaClient;
 use client::volume::Counts;
+use platform::worker::WorkerStatus;
 use s3_gateway::trace::span::TraceSink;
 
 use super::text::{Labels, Page};
@@ -13,8 +14,38 @@ use super::text::{Labels, Page};
 /// A metric's name and help, and how its value is read from a `T`.
 type Row<T> = (&'static str, &'static str, fn(&T) -> u64);
 
+/// What each reactor counts for itself.
+pub struct ReactorReport {
+    /// Its background workers.
+    pub workers: Vec<WorkerStatus>,
+    /// Messages that wait for it.
+    pub queued: u64,
+    /// Commands that wait for the leader.
+    pub commands: u64,
+    /// Reads that were reconstructed, and hedged.
+    pub reads: (u64, u64),
+    /// Times a disk was found slow.
+    pub demoted: u64,
+    /// Appends whose parity was recomputed.
+    pub parity_wrong: u64,
+}
+
+impl ReactorReport {
+    /// Of the reactor that runs this.
+    pub fn of(meta: &MetaClient, reader: &ChunkReader) -> ReactorReport {
+        ReactorReport {
+            workers: meta.platform().workers(),
+            queued: 0,
+            commands: meta.commands_in_flight() as u64,
+            reads: reader.counts(),
+            demoted: reader.disks().demoted(),
+            parity_wrong: reader.parity_wrong(),
+        }
+    }
+}
+
 /// Its version, requests and background workers.
-pub fn write_work(page: &mut Page, meta: &MetaClient) {
+pub fn write_work(page: &mut Page, meta: &MetaClient, reactors: &[ReactorReport]) {
     let (meters, none) = (meta.platform().meters(), Labels::default);
     let build = Labels::of("version", env!("CARGO_PKG_VERSION")).and("machine", meta.name());
     page.family("bixi_build_info", "The program's version.", [(build, 1)]);
@@ -23,17 +54,27 @@ pub fn write_work(page: &mut Page, meta: &MetaClient) {
     page.meters("bixi_volume_request", "requests to volumes", &volumes);
     page.meters("bixi_file_request", "NFS requests", &[(none(), &meters.files)]);
     page.meters("bixi_raft_proposal", "proposals to this process's replicas", &[(none(), &meters.proposals)]);
-    page.one("bixi_metadata_commands_in_flight", "Commands that wait for the leader.", meta.commands_in_flight());
+    page.one(
+        "bixi_metadata_commands_in_flight",
+        "Commands that wait for the leader.",
+        reactors.iter().map(|reactor| reactor.commands).sum::<u64>(),
+    );
+    let queues = reactors.iter().enumerate().map(|(index, reactor)| (Labels::of("reactor", index), reactor.queued));
+    page.family("bixi_reactor_queued_messages", "Messages from other threads that wait for a reactor.", queues);
     let mut steps = BTreeMap::<String, u64>::new();
-    meta.platform().workers().into_iter().for_each(|worker| *steps.entry(worker.name).or_default() += worker.steps);
+    for worker in reactors.iter().flat_map(|reactor| &reactor.workers) {
+        *steps.entry(worker.name.clone()).or_default() += worker.steps;
+    }
     let steps = steps.into_iter().map(|(name, steps)| (Labels::of("task", name), steps));
     page.family("bixi_task_steps_total", "Steps of background workers.", steps);
 }
 
 /// Its reads of chunks.
-pub fn write_reader(page: &mut Page, reader: &ChunkReader) {
-    let ((reconstructed, hedged), (hits, misses)) = (reader.counts(), reader.cache_counts());
-    let (demoted, parity_wrong) = (reader.disks().demoted(), reader.parity_wrong());
+pub fn write_reader(page: &mut Page, reader: &ChunkReader, reactors: &[ReactorReport]) {
+    let sum = |count: fn(&ReactorReport) -> u64| reactors.iter().map(count).sum::<u64>();
+    let (reconstructed, hedged) = (sum(|reactor| reactor.reads.0), sum(|reactor| reactor.reads.1));
+    let (demoted, parity_wrong) = (sum(|reactor| reactor.demoted), sum(|reactor| reactor.parity_wrong));
+    let (hits, misses) = reader.cache().counts();
     page.one("bixi_reads_reconstructed_total", "Reads that needed reconstruction.", reconstructed);
     page.one("bixi_disks_found_slow_total", "Times a disk was found to be much slower than others.", demoted);
     page.one("bixi_parity_wrong_total", "Appends whose parity came out wrong and was recomputed.", parity_wrong);

@@ -1,0 +1,56 @@
+//! Gives memory back to the system while the process serves next to nothing.
+
+use std::time::Duration;
+
+use client::chunk::reader::ChunkReader;
+use platform::worker::{Next, Worker};
+
+const PERIOD: Duration = Duration::from_secs(10);
+/// A period with fewer requests and cache lookups than this is idle.
+const IDLE_REQUESTS: u64 = 20;
+/// Idle periods before memory is released. A short pause between two jobs keeps the cache warm.
+const IDLE_PERIODS: u32 = 4;
+/// What the read cache keeps meanwhile.
+const IDLE_CACHE_BYTES: usize = 16 << 20;
+
+/// Each reactor has one, because each has its own pool of buffers.
+pub struct MemoryRelease {
+    reader: ChunkReader,
+    requests: u64,
+    idle_periods: u32,
+}
+
+impl MemoryRelease {
+    /// For the reactor of `reader`.
+    pub fn new(reader: &ChunkReader) -> MemoryRelease {
+        MemoryRelease { reader: reader.clone(), requests: 0, idle_periods: 0 }
+    }
+
+    fn requests_so_far(&self) -> u64 {
+        let (meters, (hits, misses)) = (self.reader.platform().meters(), self.reader.cache().counts());
+        let services = [&meters.s3, &meters.volume_reads, &meters.volume_writes, &meters.files];
+        hits + misses + services.iter().map(|meter| meter.histogram().count()).sum::<u64>()
+    }
+}
+
+impl Worker for MemoryRelease {
+    fn name(&self) -> String {
+        "memory-release".to_owned()
+    }
+
+    fn state(&self) -> String {
+        format!("idle for {} s", (PERIOD * self.idle_periods).as_secs())
+    }
+
+    async fn step(&mut self) -> Next {
+        let requests = self.requests_so_far();
+        self.idle_periods = if requests < self.requests + IDLE_REQUESTS { self.idle_periods + 1 } else { 0 };
+        self.requests = requests;
+        if self.idle_periods > 0 && self.idle_periods.is_multiple_of(IDLE_PERIODS) {
+            self.reader.cache().shrink_to(IDLE_CACHE_BYTES);
+            platform::buffer::release_pooled();
+            self.reader.platform().blocking_pool().run(platform::allocator::release_freed).await;
+        }
+        Next::After(PERIOD)
+    }
+}

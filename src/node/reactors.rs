@@ -1,0 +1,135 @@
+//! The reactors of a server, and the client stack that each of them has.
+//!
+//! Reactor 0 is the thread that started the process. It accepts connections, serves the admin API and sends the disks'
+//! heartbeats.
+
+use std::time::Duration;
+
+use client::meta::MetaClient;
+use client::object::Objects;
+use platform::Platform;
+use platform::reactor::remote::Remote;
+use platform::reactor::{Reactor, ReactorEnded};
+use platform::worker::{Next, Worker};
+
+use super::NodeError;
+use super::gateways::ChunkLayer;
+use super::memory_release::MemoryRelease;
+
+/// Beyond this, a process for each NUMA node serves better.
+const REACTORS_MAX: usize = 32;
+
+const SESSION_PERIOD: Duration = Duration::from_secs(1);
+
+/// The value of `--threads`.
+#[derive(Clone, Copy, Debug, serde::Deserialize)]
+#[serde(try_from = "usize")]
+pub struct ReactorCount(usize);
+
+impl Default for ReactorCount {
+    fn default() -> ReactorCount {
+        ReactorCount(1)
+    }
+}
+
+impl TryFrom<usize> for ReactorCount {
+    type Error = String;
+
+    fn try_from(count: usize) -> Result<ReactorCount, String> {
+        (1..=REACTORS_MAX)
+            .contains(&count)
+            .then_some(ReactorCount(count))
+            .ok_or_else(|| format!("a server has 1 to {REACTORS_MAX} threads"))
+    }
+}
+
+impl std::str::FromStr for ReactorCount {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<ReactorCount, String> {
+        text.trim().parse().unwrap_or(0).try_into()
+    }
+}
+
+/// What one reactor needs to read and write: its own session, open chunks and connections.
+#[derive(Clone)]
+pub struct ClientStack {
+    /// The metadata client.
+    pub meta: MetaClient,
+    /// The chunk layer.
+    pub chunks: ChunkLayer,
+    /// The object layer.
+    pub objects: Objects,
+}
+
+/// Starts reactors 1 to `count - 1`.
+///
+/// # Errors
+/// The system refuses a thread.
+pub fn start_others(platform: &Platform, ReactorCount(count): ReactorCount) -> Result<Vec<Reactor>, NodeError> {
+    let started: Result<_, _> = (1..count).map(|index| platform.start_reactor(&format!("reactor-{index}"))).collect();
+    started.map_err(|error| NodeError::new(format!("cannot start {count} threads: {error}; lower --threads")))
+}
+
+impl ClientStack {
+    /// Builds a stack like this one on each of the `others`. They share its read cache.
+    ///
+    /// # Errors
+    /// The process is stopping.
+    pub async fn spread(&self, others: &[Reactor]) -> Result<Vec<Remote<ClientStack>>, NodeError> {
+        Ok(futures_util::future::try_join_all(others.iter().map(|reactor| self.build_on(reactor))).await?)
+    }
+
+    async fn build_on(&self, reactor: &Reactor) -> Result<Remote<ClientStack>, ReactorEnded> {
+        let (peers, name, addresses) = (self.meta.peers().share(), self.meta.name().to_owned(), self.meta.addresses());
+        let (cache, make_objects) = (self.chunks.reader.cache().clone(), self.objects.for_other_reactor());
+        let first = Remote::new(self.meta.platform(), self.meta.clone());
+        let build = move |platform: &Platform| {
+            let meta = MetaClient::new(peers.on(platform), &name, addresses);
+            let chunks = ChunkLayer::with_cache(&meta, cache);
+            let objects = make_objects(meta.clone(), chunks.writer.clone(), chunks.reader.clone());
+            objects.follow_policy();
+            platform.spawn_worker(SessionKeeper { meta: meta.clone(), first });
+            platform.spawn_worker(MemoryRelease::new(&chunks.reader));
+            std::future::ready(Remote::new(platform, ClientStack { meta, chunks, objects }))
+        };
+        self.meta.platform().run_on(reactor, build).await
+    }
+}
+
+impl From<ReactorEnded> for NodeError {
+    fn from(ended: ReactorEnded) -> NodeError {
+        NodeError::new(ended.to_string())
+    }
+}
+
+/// Keeps a reactor's session alive, and its list of replicas like that of reactor 0.
+struct SessionKeeper {
+    meta: MetaClient,
+    first: Remote<MetaClient>,
+}
+
+impl Worker for SessionKeeper {
+    fn name(&self) -> String {
+        "session".to_owned()
+    }
+
+    fn state(&self) -> String {
+        format!("session {}", self.meta.session())
+    }
+
+    async fn step(&mut self) -> Next {
+        let Ok(addresses) = self.first.call(self.meta.platform(), async |first| first.addresses()).await else {
+            return Next::Done;
+        };
+        self.meta.set_addresses(addresses);
+        // A reactor has no session before its first command. The timeout lets the next step bring new addresses.
+        if self.meta.session() != 0 {
+            let beat = self.meta.platform().clock().timeout(SESSION_PERIOD * 4, self.meta.heartbeat(Vec::new())).await;
+            if !matches!(beat, Ok(Ok(_))) {
+                tracing::debug!("a reactor's heartbeat was not acknowledged");
+            }
+        }
+        Next::After(SESSION_PERIOD)
+    }
+}

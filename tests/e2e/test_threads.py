@@ -1,0 +1,103 @@
+"""A server with several reactors behaves like one with a single reactor, on whichever of them a connection lands."""
+
+import concurrent.futures
+import json
+import pathlib
+import subprocess
+
+import botocore.exceptions
+import pytest
+
+from harness import Server, boto3_client, noise, program, wait_for
+from identities import new_account
+
+THREADS = 3
+SIZES = [0, 3000, 70_000, (3 << 20) + 5]
+
+
+@pytest.fixture(scope="module")
+def server(tmp_path_factory):
+    running = Server(tmp_path_factory.mktemp("threads"), dirs=6, extra=("--threads", str(THREADS)))
+    running.start()
+    yield running
+    assert running.stop() == 0, running.log_tail()
+
+
+def connect(access) -> list:
+    """Clients with one open connection each; enough of them to be on every reactor."""
+    clients = [boto3_client(access) for _ in range(2 * THREADS)]
+    for client in clients:
+        client.list_buckets()
+    return clients
+
+
+def code_of(request, **parameters) -> str:
+    with pytest.raises(botocore.exceptions.ClientError) as refused:
+        request(**parameters)
+    return refused.value.response["Error"]["Code"]
+
+
+def test_what_any_reactor_wrote_is_read_by_all_and_survives_a_kill(server):
+    clients = connect(server.access)
+    clients[0].create_bucket(Bucket="spread")
+
+    def write(number: int) -> None:
+        for size in SIZES:
+            clients[number].put_object(Bucket="spread", Key=f"{number}/{size}", Body=noise(str(number), size))
+
+    def read(number: int) -> None:
+        for size in SIZES:
+            body = clients[number - 1].get_object(Bucket="spread", Key=f"{number}/{size}")["Body"]
+            assert body.read() == noise(str(number), size)
+
+    with concurrent.futures.ThreadPoolExecutor(len(clients)) as pool:
+        list(pool.map(write, range(len(clients))))
+        assert server.metrics()["bixi_s3_received_bytes_total"] == len(clients) * sum(SIZES)
+
+        def sessions() -> set:
+            tasks = json.loads(server.command("task", "list", "-o", "json").stdout)["tasks"]
+            return {task["state"] for task in tasks if task["name"] == "session"} - {"session 0"}
+
+        wait_for("each further reactor has written in a session of its own", lambda: len(sessions()) == THREADS - 1)
+        server.kill()
+        server.start()
+        clients = connect(server.access)
+        list(pool.map(read, range(len(clients))))
+
+
+def test_a_bucket_that_is_made_anew_and_a_deleted_key_show_on_every_connection_at_once(server):
+    account = new_account(server)
+    clients = connect(account.access)
+    for maker in clients:
+        maker.create_bucket(Bucket="anew")
+        for client in clients:
+            client.put_object(Bucket="anew", Key="key", Body=b"x")
+        maker.delete_object(Bucket="anew", Key="key")
+        maker.delete_bucket(Bucket="anew")
+    assert server.command("key", "delete", account.access.access_key).returncode == 0
+    assert {code_of(client.list_buckets) for client in clients} == {"InvalidAccessKeyId"}
+
+
+@pytest.mark.parametrize("count", ["0", "33", "many"])
+def test_an_impossible_number_of_threads_is_refused(count, tmp_path):
+    done = subprocess.run([program(), "server", tmp_path / "data", "--threads", count], capture_output=True, text=True)
+    assert done.returncode == 2 and "1 to 32 threads" in done.stderr and not (tmp_path / "data").exists()
+
+
+@pytest.mark.long
+def test_memory_is_given_back_after_a_load_of_small_objects(tmp_path):
+    loaded = Server(tmp_path)
+    loaded.start()
+
+    def resident_mib() -> int:
+        return int(pathlib.Path(f"/proc/{loaded.process.pid}/statm").read_text().split()[1]) // 256
+
+    try:
+        for size, count in (("4k", "100000"), ("64k", "5000")):
+            assert loaded.command("bench", "s3", "--op", "get", "--size", size, "--objects", count, "--keep").returncode == 0
+        under_load = resident_mib()
+        wait_for("memory is given back", lambda: resident_mib() <= 150, patience=60, pause=1)
+        print(f"{under_load} MiB under load, {resident_mib()} MiB when idle")
+        assert under_load > 150
+    finally:
+        assert loaded.stop() == 0
