@@ -64,7 +64,12 @@ fn print_records(records: &[AuditRecord], output: Output) -> Result<(), Failure>
 fn row(record: &AuditRecord) -> Vec<String> {
     let AuditRecord { sequence, time, account, principal, source, action, error, resource, .. } = record;
     let user = principal.split_once('/').map_or_else(|| account.clone(), |(_, name)| format!("{account}/{name}"));
-    let result = if error.is_empty() { "ok" } else { error };
+    let is_dry_run = record.details.get("dry_run").is_some_and(|values| values == &["true"]);
+    let result = match error.as_str() {
+        "" if is_dry_run => "dry run",
+        "" => "ok",
+        error => error,
+    };
     let cells: [&str; 7] = [&sequence.to_string(), time, &user, source, action, result, resource];
     cells.map(|cell| sentences::format::printable(if cell.is_empty() { "-" } else { cell })).to_vec()
 }

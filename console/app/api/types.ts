@@ -88,6 +88,7 @@ export interface AuditRecord {
   source: string;
   action: string;
   resource: string;
+  details: Partial<Record<string, string[]>>;
   error: string;
 }
 

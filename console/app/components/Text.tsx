@@ -2,6 +2,9 @@ import type { Level, Sentence } from "../api/types";
 import { printable } from "../text/format";
 import { say, t } from "../text/sentences";
 
+/** A short first clause, such as "Yes," or "A little slower:". */
+const OPENING = /^(.{2,3}[,，](?!\d)|[\w ]{2,24}[.:](?= )|.{2,8}?[。：])/;
+
 /** A name that a user chose. It cannot change the direction of the text around it. */
 export function Name({ of }: { of: string }) {
   return (
@@ -17,9 +20,9 @@ export function Prose({ of }: { of: Sentence | string }) {
   return <>{pieces.map((piece, index) => (index % 2 ? <code>{piece}</code> : piece))}</>;
 }
 
-/** An answer in large type. Its first clause has the colour of its level. */
+/** An answer in large type. Its opening has the colour of its level. */
 export function Verdict({ level, text }: { level: Level; text: string }) {
-  const opening = /^.*?([.:,](?= |$)|[。：，])/.exec(text)?.[0] ?? "";
+  const opening = OPENING.exec(text)?.[0] ?? "";
   return (
     <p class="verdict">
       <span class={level}>{opening}</span>

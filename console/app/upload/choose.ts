@@ -1,6 +1,6 @@
 // Files from the system's dialog, and files and folders that are dropped on the page.
 
-import { useEffect } from "preact/hooks";
+import { useLayoutEffect } from "preact/hooks";
 
 export interface ChosenFile {
   file: File;
@@ -18,7 +18,7 @@ export function chooseFiles(): Promise<ChosenFile[]> {
 
 /** Makes the whole page a target for dropping, as long as the calling component is shown. */
 export function useDrop(receive: (files: Promise<ChosenFile[]>) => void) {
-  useEffect(() => {
+  useLayoutEffect(() => {
     const listener = (event: DragEvent) => {
       if (!event.dataTransfer?.types.includes("Files")) return;
       event.preventDefault();

@@ -23,9 +23,7 @@ export function AccessCheck({ keys, buckets }: { keys: [id: string, label: strin
     bucket: bucket.value,
     key: isOnBucket ? null : object.value,
   };
-  const decision = useQuery(question, () =>
-    admin<{ allowed: boolean; why: Sentence }>("POST /v1/access/check", question),
-  );
+  const decision = useQuery(question, () => admin<{ why: Sentence }>("POST /v1/access/check", question));
   return (
     <Section title={t("check.title")}>
       <div class="columns">
@@ -36,9 +34,9 @@ export function AccessCheck({ keys, buckets }: { keys: [id: string, label: strin
       </div>
       <div class="panel" aria-live="polite">
         <Loaded query={decision}>
-          {({ allowed, why }) => (
+          {({ why }) => (
             <p>
-              <strong>{allowed ? t("check.allowed") : t("check.denied")}</strong> <Prose of={why} />
+              <Prose of={why} />
             </p>
           )}
         </Loaded>

@@ -37,9 +37,7 @@ function WorkUnderWay() {
           </h2>
           <p class="verdict">{say(task.sentence)}</p>
           <progress value={task.share_done} aria-label={t("activity.under_way")} />
-          <p>
-            {t("activity.progress", task)} {task.until_ms && t("activity.until", task)}
-          </p>
+          {task.until_ms && <p>{t("activity.until", task)}</p>}
         </section>
       ))}
     </>

@@ -33,7 +33,7 @@ export function AuditLog() {
       title: t("audit.what"),
       cell: (row) => (
         <>
-          <Name of={row.action} />
+          <Name of={row.action} /> {row.details.dry_run?.includes("true") && t("audit.dry_run")}
           <small>
             <Name of={row.resource} />
           </small>

@@ -10,7 +10,7 @@ export function EventList({ events }: { events: ClusterEvent[] }) {
       {events.map(({ id, at_ms, level, sentence, cause, user }) => (
         <li key={id}>
           <span class="soft">{past(at_ms)}</span>
-          <span>{level !== "unknown" && <Mark level={level} />}</span>
+          <span>{(level === "care" || level === "trouble") && <Mark level={level} />}</span>
           <div>
             <Prose of={sentence} />
             <small>

@@ -4,6 +4,7 @@ import type { Machine } from "../../api/types";
 import { Command } from "../../components/Command";
 import { ChangeDialog, DialogButton, InfoDialog } from "../../components/Dialog";
 import { Choice, Field } from "../../components/Fields";
+import { NAME_PATTERN } from "../../text/names";
 import { t } from "../../text/sentences";
 import { chain, sh } from "../../text/shell";
 
@@ -25,12 +26,13 @@ export function AddDisk({ machines }: { machines: Machine[] }) {
 }
 
 export function AddMachine() {
+  const name = useSignal("");
   const address = useSignal("");
   const path = useSignal("");
   async function invite() {
     const { token } = await admin<{ token: string }>("POST /v1/cluster/token", { days: 1 });
     const line = chain(
-      sh`bixi cluster join ${token} ${path.value} --internal-addr ${address.value}`,
+      sh`bixi cluster join ${token} ${path.value} --name ${name.value} --internal-addr ${address.value}`,
       sh`bixi server ${path.value}`,
     );
     return (
@@ -47,6 +49,7 @@ export function AddMachine() {
       confirm={t("continue")}
       run={invite}
     >
+      <Field label={t("name")} model={name} pattern={NAME_PATTERN} />
       <Field label={t("machines.address")} hint={t("machines.address.hint")} model={address} pattern=".+:[0-9]+" />
       <Field label={t("disk.directory")} hint={t("disk.directory.hint")} model={path} pattern="/.+" />
     </ChangeDialog>

@@ -42,7 +42,7 @@ function Prediction({ machines, disks }: { machines: Machine[]; disks: Disk[] })
   if (names.length === 1 && machines[0]) {
     const { level, sentence, details } = machines[0].if_it_fails;
     return (
-      <Outcome question={question} level={level} verdict={say(sentence)}>
+      <Outcome question={t("what_if.may_stop", { names })} level={level} verdict={say(sentence)}>
         {details.map((detail) => (
           <p>
             <Prose of={detail} />

@@ -13,7 +13,7 @@ export function Findings({ findings, machines }: { findings: Finding[]; machines
       {findings.map(({ code, level, disk, title, cause, remedy }) => {
         const dead = code === "disk_dead" && disks.find((one) => one.disk === disk);
         return (
-          <div class="panel words">
+          <div class="panel words finding">
             <h3>
               <Mark level={level} />
               {say(title)}
@@ -29,5 +29,22 @@ export function Findings({ findings, machines }: { findings: Finding[]; machines
         );
       })}
     </Section>
+  );
+}
+
+/** One line above the answers, because the findings themselves may be out of view. */
+export function FindingsSummary({ findings }: { findings: Finding[] }) {
+  const [worst] = findings;
+  if (!worst) return null;
+  return (
+    <p class="banner row spread">
+      <span>
+        <Mark level={worst.level} />
+        {[...new Set(findings.map(({ title }) => say(title)))].join(" ")}
+      </span>
+      <button class="quiet" onClick={() => document.querySelector(".finding")?.scrollIntoView({ block: "center" })}>
+        {t("overview.what_to_do")}
+      </button>
+    </p>
   );
 }

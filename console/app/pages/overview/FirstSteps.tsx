@@ -24,10 +24,7 @@ export function FirstSteps() {
   return (
     <>
       <div class="steps">
-        <Step
-          name="file"
-          command={chain(`bixi bucket create ${BUCKET}`, `bixi object cp /etc/os-release s3://${BUCKET}/`)}
-        >
+        <Step name="file" command={chain(`bixi bucket create ${BUCKET}`, `bixi object cp /etc/hosts s3://${BUCKET}/`)}>
           <ChangeButton writes look="primary" label={t("first.choose")} onClick={() => store(chooseFiles())} />
           <Failure action={t("upload")} error={error} />
         </Step>

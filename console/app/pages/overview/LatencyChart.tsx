@@ -5,7 +5,7 @@ import { t } from "../../text/sentences";
 const HOUR_MS = 3_600_000;
 /** With fewer requests in the last hour, percentiles say little. */
 const REQUESTS_MIN = 100;
-const PLOT = { width: 300, top: 28, bottom: 130 };
+const PLOT = { width: 290, top: 28, bottom: 130 };
 const LABEL_HEIGHT = 32;
 
 /** The latency of the busiest service in the last hours, over a band that shows what is usual. */

@@ -12,7 +12,7 @@ import { say, t } from "../../text/sentences";
 import { EventList } from "../activity/EventList";
 import { AddDisksButton } from "../machines/AddHardware";
 import { Rack } from "../machines/Rack";
-import { Findings } from "./Findings";
+import { Findings, FindingsSummary } from "./Findings";
 import { FirstSteps } from "./FirstSteps";
 import { LatencyChart } from "./LatencyChart";
 import { RoomChart } from "./RoomChart";
@@ -28,6 +28,7 @@ export function OverviewPage() {
       <Heading title={isEmpty ? t("first.title") : t("page.overview")}>
         {now && <small>{t("overview.as_of", { ...now.safety, at: now.stale_since_ms ?? now.now_ms })}</small>}
       </Heading>
+      {now && <FindingsSummary findings={now.findings} />}
       {isEmpty && <FirstSteps />}
       <Question text={t("overview.safe")} answer={now?.safe} figure={machines && <Rack machines={machines} />}>
         {machines?.flatMap((machine) => machine.disks).length === 1 && <AddDisksButton />}
@@ -42,7 +43,7 @@ export function OverviewPage() {
       <Question
         text={t("overview.full")}
         answer={now?.full}
-        figure={now && history && <RoomChart history={history} now={now} />}
+        figure={now?.used && history && <RoomChart history={history} now={now} />}
       />
       {now && <Findings findings={now.findings} machines={machines ?? []} />}
       {events.length > 0 && (
