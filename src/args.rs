@@ -200,6 +200,12 @@ pub struct ServerArgs {
     /// A host or range that webhooks and identity providers may have although it is private or without TLS
     #[arg(long, value_name = "HOST|CIDR", env = "BIXI_OUTBOUND_ALLOW", value_delimiter = ',')]
     pub outbound_allow: Vec<String>,
+    /// The URL at which clients reach S3, if a proxy or a DNS name stands before it; shared links use it
+    #[arg(long, value_name = "URL", env = "BIXI_PUBLIC_URL")]
+    pub public_url: Option<String>,
+    /// Send OpenTelemetry traces of S3 requests to this OTLP/HTTP collector; off by default
+    #[arg(long, value_name = "URL", env = "BIXI_OTLP_ENDPOINT")]
+    pub otlp_endpoint: Option<String>,
     /// Record every S3, IAM and admin request in a hash-chained log in this directory
     #[arg(long, value_name = "DIR", env = "BIXI_AUDIT_DIR")]
     pub audit_dir: Option<PathBuf>,

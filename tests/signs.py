@@ -56,14 +56,21 @@ class Admin:
 def words(sentence: dict) -> re.Pattern:
     """Matches its text, whatever figures and times it has by now, and however it is wrapped."""
     parts = re.split(r"\d+ [A-Z]\w+ (?:\d\d:\d\d UTC|\d{4})|\d[\d.,]*(?: (?:m?s|changes?|\wiB)\b)?", sentence["text"])
-    return re.compile(".{1,30}?".join(r"\s+".join(map(re.escape, part.split(" "))) for part in parts), re.DOTALL)
+    return re.compile(r"[\s\S]{1,30}?".join(r"\s+".join(map(re.escape, part.split(" "))) for part in parts))
 
 
 def assert_same_words(server, finding: dict) -> None:
-    """A finding of the overview is also in /metrics."""
+    """A finding of the overview is also in /metrics, `bixi status` and `bixi doctor`."""
     labels = {**finding, "title": finding["title"]["text"]}
     series = ",".join(f'{name}="{labels[name] or ""}"' for name in ("code", "level", "title", "machine", "disk"))
     wait_for(f"/metrics has {series}", lambda: f"bixi_finding{{{series}}} 1" in Admin(server).metrics(), pause=0.2)
+
+    def is_printed(verb: str) -> bool:
+        text = server.command(verb).stdout.decode()
+        print(text)
+        return all(words(finding[part]).search(text) for part in ("title", "cause", "remedy"))
+
+    wait_for(f"status and doctor show {finding['code']}", lambda: is_printed("status") and is_printed("doctor"), pause=1)
 
 
 class FakeClock:

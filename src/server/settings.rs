@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use platform::Platform;
 use platform::net::Listener;
+use s3_gateway::http::egress::Url;
+use s3_gateway::trace::export::traces_url;
 use types::redundancy::Redundancy;
 
 use super::certificate::Certificate;
@@ -56,6 +58,7 @@ impl Settings {
         if s3.audit.roles.is_some() && s3.audit.dir.is_none() {
             return Err(Failure::usage("[audit.roles] needs an audit log; set dir in [audit], or --audit-dir"));
         }
+        merge_urls(&args, &mut s3)?;
         let notify = NotifyTargets::load(&args.notify, &mut s3)?;
         Ok(Settings { args, notify, s3, redundancy, trash_keep, provision })
     }
@@ -101,6 +104,22 @@ pub async fn listen(platform: &Platform, address: &str, flag: &str) -> Result<Li
             Err(_) => NodeError { text: format!("{error}{cause}; {flag} takes IP:PORT"), exit: 2 },
         }
     })
+}
+
+/// Checks `--public-url` and `--otlp-endpoint`. An empty value turns the setting off.
+fn merge_urls(args: &ServerArgs, s3: &mut s3_gateway::config::Config) -> Result<(), Failure> {
+    for (flag, setting) in [(&args.public_url, &mut s3.public_url), (&args.otlp_endpoint, &mut s3.otlp_endpoint)] {
+        let url = flag.as_ref().or(setting.as_ref()).filter(|url| !url.is_empty());
+        *setting = url.map(|url| url.trim_end_matches('/').to_owned());
+    }
+    // Signatures cover the path, so a proxy cannot serve S3 below a prefix.
+    let is_host = |rest: &str| rest.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.:[]".contains(&byte));
+    let is_origin = |url: &str| Url::parse(url).is_ok() && url.split_once("://").is_some_and(|(_, rest)| is_host(rest));
+    if !s3.public_url.as_deref().is_none_or(is_origin) {
+        return Err(Failure::usage("--public-url takes http://HOST[:PORT] or https://HOST[:PORT], without a path"));
+    }
+    let endpoint = s3.otlp_endpoint.as_deref().map(traces_url).transpose();
+    endpoint.map(drop).map_err(|error| Failure::usage(format!("--otlp-endpoint: {error}")))
 }
 
 /// Clients write it into host names and signatures.

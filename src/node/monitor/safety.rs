@@ -35,12 +35,14 @@ pub(super) fn answer(survey: &Survey, safety: &Safety, rebuild: Option<&Work>) -
         return Answer::new(Level::Trouble, sentence!("safe.unreadable", share = share_unreadable(survey)))
             .with([sentence!("finding.data_unreadable.remedy")]);
     }
-    if survey.status.degraded == 0 && survey.answering_voters().count() == survey.voters.len() {
+    let (answering, voters) = (survey.answering_voters().count(), survey.voters.len());
+    if survey.status.degraded == 0 && answering == voters {
         return at_rest(survey, safety);
     }
     let has_silent_disk = survey.disks.iter().any(|entry| !entry.alive && entry.row.state() == DiskState::In);
     let waiting = (survey.status.degraded > 0 && has_silent_disk).then(|| sentence!("safe.waiting"));
-    let progress = rebuild.map(|work| work.sentence.clone()).or(waiting);
+    let metadata = (answering < voters).then(|| sentence!("safe.metadata", answering = answering, of = voters));
+    let progress = rebuild.map(|work| work.sentence.clone()).or(waiting).or(metadata);
     let shared = (safety.disks == 1 && survey.working().count() > 1).then(|| shared_filesystem(survey));
     Answer::new(Level::Care, after_a_failure(survey, safety)).with(progress).with(shared)
 }
