@@ -11,5 +11,4 @@ pub static FILES: &[(&str, &str, &[u8])] = &[
     ("/console/icon.svg", "image/svg+xml", include_bytes!("../dist/icon.svg")),
     ("/console/licenses.txt", "text/plain; charset=utf-8", include_bytes!("../dist/licenses.txt")),
     ("/console/sentences.json", "application/json", include_bytes!("../../sentences/sentences.json")),
-    ("/console/ui.json", "application/json", include_bytes!("../sentences.json")),
 ];

@@ -34,7 +34,7 @@ def test_all_files_are_served_under_the_policy_and_compress_to_80_kb(server):
 
 
 def test_every_sentence_that_the_page_names_exists_in_both_languages():
-    catalog = {code: texts for path in ROOT.glob("*/sentences.json") for code, texts in json.loads(path.read_text()).items()}
+    catalog = json.loads((ROOT / "sentences/sentences.json").read_text())
     used = {key for path in (ROOT / "console/app").rglob("*.ts*") for key in re.findall(r'\bt\("([^"]+)"', path.read_text())}
     assert used
     for key in used:

@@ -7,8 +7,7 @@ import { format } from "./format";
 const catalog: Record<string, { en: string; zh: string }> = {};
 
 export async function loadSentences() {
-  const load = async (path: string) => Object.assign(catalog, await (await fetch(path)).json());
-  await Promise.all(["/console/sentences.json", "/console/ui.json"].map(load));
+  Object.assign(catalog, await (await fetch("/console/sentences.json")).json());
 }
 
 /** A sentence of the server in the reader's language. One that the catalog lacks stays English. */
