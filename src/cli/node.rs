@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use admin_api::body::to_json;
 use admin_api::disks::DiskCondition::{Drained, Draining, In, Silent};
 use admin_api::disks::{Disk, DiskCondition, DrainDisks};
-use admin_api::machines::{ListMachines, Machine};
+use admin_api::machines::{ListMachines, Machine, MachineDisk};
 use admin_api::status::GetStatus;
 use platform::Platform;
 use serde::Serialize;
@@ -88,13 +88,21 @@ fn as_table(nodes: &[NodeSummary], machines: &[Machine]) -> String {
             disks,
             row.shards.to_string(),
             format_size(row.shard_bytes),
-            format_size(row.available_bytes),
+            format_size(machine.map_or(row.available_bytes, available_bytes)),
             machine.and_then(|machine| machine.version.as_deref()).unwrap_or("-").to_owned(),
             machine.map_or("-", |machine| if machine.may_stop { "yes" } else { "no" }).to_owned(),
         ]
     };
     let rows: Vec<Vec<String>> = nodes.iter().map(row).collect();
     table(&["NODE", "STATE", "DISKS", "SHARDS", "HELD", "AVAILABLE", "VERSION", "MAY STOP"], &rows)
+}
+
+/// Counts a file system once, however many directories are on it.
+fn available_bytes(machine: &Machine) -> u64 {
+    let is_first = |(index, one): &(usize, &MachineDisk)| {
+        !machine.disks[..*index].iter().any(|other| one.shares_filesystem_with.contains(&other.disk.disk))
+    };
+    machine.disks.iter().enumerate().filter(is_first).map(|(_, one)| one.disk.available_bytes).sum()
 }
 
 async fn set_draining(
@@ -124,7 +132,17 @@ async fn set_draining(
 
 #[cfg(test)]
 mod tests {
-    use super::{Disk, Drained, Draining, In, nodes};
+    use super::{Disk, Drained, Draining, In, Machine, MachineDisk, available_bytes, nodes};
+
+    #[test]
+    fn a_shared_file_system_counts_once() {
+        let disks = [(1, vec![2]), (2, vec![1]), (3, vec![])].map(|(disk, shares_filesystem_with)| MachineDisk {
+            disk: Disk { disk, available_bytes: 10, ..Disk::default() },
+            shares_filesystem_with,
+            ..MachineDisk::default()
+        });
+        assert_eq!(available_bytes(&Machine { disks: disks.into(), ..Machine::default() }), 20);
+    }
 
     #[test]
     fn node_is_drained_when_all_its_disks_are() {

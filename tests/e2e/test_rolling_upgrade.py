@@ -145,6 +145,7 @@ def test_a_node_that_does_not_start_gets_its_old_program_back(cluster):
 
 
 @pytest.mark.long
+@pytest.mark.timeout(900)
 def test_no_request_fails_while_three_nodes_are_upgraded_and_taken_back(cluster, tmp_path):
     units = cluster("abc")
     first = units[0]

@@ -26,6 +26,7 @@ const BUNDLE_VERSION: u32 = 1;
 pub struct Facts {
     bixi_bundle: u32,
     now_ms: u64,
+    is_packaged: bool,
     settings_errors: Vec<String>,
     machine: Machine,
     directories: Directories,
@@ -44,6 +45,7 @@ impl Facts {
         Ok(Facts {
             bixi_bundle: BUNDLE_VERSION,
             now_ms,
+            is_packaged: setup.is_packaged,
             settings_errors: setup.errors.iter().map(|error| redactor.redact(error)).collect(),
             machine: Machine::gather(setup),
             certificates: Certificates::gather(setup),
@@ -62,8 +64,12 @@ impl Facts {
         }
         self.machine.check(self.now_ms, &mut found);
         self.directories.check(self.now_ms, &mut found);
-        self.network.check(self.server.is_running(), &mut found);
-        self.server.check(self.directories.hold_a_store(), &mut found);
+        // A user who cannot read the directories sees neither the server's process nor its key.
+        let is_hidden = found.has("dir_unreadable") && !self.server.is_running();
+        if !is_hidden {
+            self.network.check(self.server.is_running(), &mut found);
+            self.server.check(self.is_packaged || self.directories.hold_a_store(), &mut found);
+        }
         self.certificates.check(&self.machine.host, self.now_ms, &mut found);
         self.log.check(&mut found);
         found.sorted()

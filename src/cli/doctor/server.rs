@@ -61,8 +61,8 @@ impl Server {
         self.has_process || self.failure.is_none()
     }
 
-    pub fn check(&self, has_store: bool, found: &mut Findings) {
-        self.check_answer(has_store, found);
+    pub fn check(&self, should_run: bool, found: &mut Findings) {
+        self.check_answer(should_run, found);
         if self.is_program_replaced {
             found.warning(sentence!("program_replaced"));
         }
@@ -83,11 +83,11 @@ impl Server {
         }
     }
 
-    fn check_answer(&self, has_store: bool, found: &mut Findings) {
+    fn check_answer(&self, should_run: bool, found: &mut Findings) {
         let Some((exit_code, why)) = &self.failure else { return };
         let code = match *exit_code {
             failure::USAGE if self.has_process => "credentials_unreadable",
-            failure::USAGE if !has_store => return found.note(sentence!("no_server")),
+            failure::USAGE if !should_run => return found.note(sentence!("no_server")),
             failure::NOT_PERMITTED if why.ends_with(failure::advice_for("RequestTimeTooSkewed")) => "clock_differs",
             failure::NOT_PERMITTED => "credentials_refused",
             _ if self.has_process => "server_silent",
