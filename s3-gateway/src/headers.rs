@@ -67,6 +67,13 @@ pub fn refuse_unimplemented(headers: &HeaderMap) -> S3Result<()> {
                 _ => return Err(S3Error::from(Code::InvalidStorageClass).field("StorageClassRequested", value)),
             },
 
+            "x-amz-bucket-namespace" if value != "global" => return Err(header_not_implemented(name)),
+            "x-amz-object-annotation-directive" if !matches!(value, "COPY" | "EXCLUDE") => {
+                return Err(invalid_argument(name, value, "Unknown annotation directive."));
+            }
+            "x-amz-optional-object-attributes" if !matches!(value, "" | "RestoreStatus") => {
+                return Err(invalid_argument(name, value, "Invalid attribute name specified."));
+            }
             "x-amz-tagging-directive" => match value {
                 "COPY" | "REPLACE" => {}
                 _ => return Err(invalid_argument(name, value, "Unknown tagging directive.")),

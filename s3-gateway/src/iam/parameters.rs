@@ -14,6 +14,16 @@ pub const TAGS_MAX: usize = 50;
 /// The longest policy, white space included.
 const DOCUMENT_LEN_MAX: usize = 64 << 10;
 
+/// The longest values of parameters that many actions take.
+const LENGTHS_MAX: [(&str, usize); 6] = [
+    ("ClientID", 255),
+    ("Marker", 320),
+    ("OpenIDConnectProviderArn", 2_048),
+    ("PathPrefix", 512),
+    ("PermissionsBoundary", 2_048),
+    ("PolicyArn", 2_048),
+];
+
 pub struct Parameters(BTreeMap<String, String>);
 
 /// The error for a parameter that breaks a rule.
@@ -32,7 +42,25 @@ impl Parameters {
                 }
             }
         }
-        Ok(Parameters(all))
+        let parameters = Parameters(all);
+        parameters.check_common()?;
+        Ok(parameters)
+    }
+
+    fn check_common(&self) -> S3Result<()> {
+        for (name, len_max) in LENGTHS_MAX {
+            self.text(name, len_max)?;
+        }
+        if self.list("TagKeys").len() > TAGS_MAX {
+            return Err(invalid("TagKeys", "have at most 50 members"));
+        }
+        if self
+            .get("VersionId")
+            .is_some_and(|id| id.strip_prefix('v').and_then(|number| number.parse::<u64>().ok()).is_none())
+        {
+            return Err(invalid("VersionId", "be v and a number"));
+        }
+        Ok(())
     }
 
     pub fn action(&self) -> &str {

@@ -174,7 +174,8 @@ fn new_token(request: &QueryRequest<'_>, account: &Account, subject: Subject, du
 
 fn issue(request: &QueryRequest<'_>, token: &Token, out: &mut Writer) -> S3Result<()> {
     let access_key = request.new_id("BT");
-    let sealed = token.seal(&request.gateway.objects, &access_key);
+    let len_min = request.parameters.number("MinimumSessionTokenSize", 0..=4_096)?.unwrap_or(0) as usize;
+    let sealed = token.seal(&request.gateway.objects, &access_key, len_min);
     if sealed.len() > TOKEN_LEN_MAX {
         return Err(Code::PackedPolicyTooLarge.into());
     }

@@ -39,8 +39,10 @@ pub enum Subject {
 
 impl Token {
     /// The text that the client gets.
-    pub fn seal(&self, objects: &Objects, access_key: &str) -> String {
-        base64_encode(&objects.seal_secret(&binding(access_key), &serde_json::to_vec(self).expect("a token is JSON")))
+    pub fn seal(&self, objects: &Objects, access_key: &str, len_min: usize) -> String {
+        let mut json = serde_json::to_vec(self).expect("a token is JSON");
+        json.resize(json.len().max(len_min * 3 / 4), b' ');
+        base64_encode(&objects.seal_secret(&binding(access_key), &json))
     }
 
     /// `None` unless this cluster issued the text together with this access key.

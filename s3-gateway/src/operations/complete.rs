@@ -66,6 +66,10 @@ pub(crate) async fn finish(call: &Call, bucket: BucketInfo, named: Vec<CompleteP
     check_announced(call, &meta.checksums, &meta.checksum_type)?;
     if let Some(checksums) = default_checksum::combined(&chosen) {
         (meta.checksums, meta.checksum_type) = (checksums, FULL_OBJECT.to_owned());
+        // Like S3, this is the only kind that is checked although the upload did not name it.
+        if call.parts.headers.contains_key(ChecksumKind::Crc64Nvme.header()) {
+            check_announced(call, &meta.checksums, &meta.checksum_type)?;
+        }
     }
     match objects.complete_upload(&bucket, &key, &upload_id, &named, meta, &conditions).await {
         Ok(made) => Ok(answer(call, &bucket, &made)),
