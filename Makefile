@@ -260,9 +260,11 @@ clients: setup venv
 	[ -d "$(CLIENTS)/node_modules/@aws-sdk/s3-request-presigner" ] ||
 	  npm install --loglevel=error --prefix "$(CLIENTS)" @aws-sdk/{client-s3,s3-request-presigner}@3.1184.0
 	if ! command -v micromamba >/dev/null; then
-	  echo "clients: without micromamba, put minio, mc and docker-compose on the path yourself"
-	elif [ ! -x "$(CLIENTS)/conda/bin/minio" ]; then
+	  echo "clients: without micromamba, put minio, mc, aws2 and docker-compose on the path yourself"
+	elif [ ! -x "$(CLIENTS)/conda/bin/aws2" ]; then
 	  micromamba create --quiet --yes --prefix "$(CLIENTS)/conda" --channel conda-forge minio-server minio-client docker-compose
+	  micromamba create --quiet --yes --prefix "$(CLIENTS)/aws2" --channel conda-forge 'awscli>=2'
+	  ln -sf "$(CLIENTS)/aws2/bin/aws" "$(CLIENTS)/conda/bin/aws2"
 	fi
 
 # 64 MB from Debian's mirror the first time, below ~/.cache/bixi-guest (or $BIXI_GUEST).

@@ -2,14 +2,20 @@
 
 import filecmp
 import json
+import shutil
 
 import pytest
 import requests
 
+from buckets import Bucket
+from identities import policy, statement
 
-@pytest.fixture
-def aws(run, access):
-    return lambda *argv, **more: run("aws", "--endpoint-url", access.endpoint, *argv, **more)
+
+@pytest.fixture(params=["aws", pytest.param("aws2", marks=pytest.mark.long)])
+def aws(run, access, request):
+    if request.param == "aws2" and not shutil.which("aws2"):
+        pytest.skip("`make clients` installs version 2 as aws2")
+    return lambda *argv, **more: run(request.param, "--endpoint-url", access.endpoint, *argv, **more)
 
 
 def test_put_get_list_copy_and_delete(aws, bucket, make_file, tmp_path):
@@ -73,3 +79,23 @@ def test_buckets(aws, bucket):
     assert name in aws("s3", "ls").decode()
     aws("s3", "rb", f"s3://{name}")
     assert name not in aws("s3", "ls").decode()
+
+
+@pytest.mark.long
+def test_versions_tags_locks_policies_and_encryption(aws, s3, make_file):
+    bucket, path = Bucket(s3, ObjectLockEnabledForBucket=True), make_file("report", 9 << 20)
+    at = ("--bucket", bucket.name, "--key", "report")
+    aws("s3", "cp", path, f"s3://{bucket.name}/", "--sse", "AES256")
+    aws("s3api", "put-object-tagging", *at, "--tagging", "TagSet=[{Key=year,Value=2026}]")
+    aws("s3api", "put-object-legal-hold", *at, "--legal-hold", "Status=ON")
+    aws("s3", "cp", f"s3://{bucket.name}/report", f"s3://{bucket.name}/copy", "--sse", "aws:kms")
+    aws("s3", "rm", f"s3://{bucket.name}/report")
+    listed = json.loads(aws("s3api", "list-object-versions", *at[:2], "--prefix", "report", "--output", "json"))
+    version = listed["Versions"][0]["VersionId"]
+    aws("s3api", "delete-object", *at, "--version-id", version, good=False)
+    old = bucket.get_object(Key="report", VersionId=version)
+    assert (old["TagCount"], old["ServerSideEncryption"], old["Body"].read()) == (1, "AES256", bucket.read("copy"))
+    aws("s3", "ls", bucket.name, "--no-sign-request", good=False)
+    aws("s3api", "put-bucket-policy", *at[:2], "--policy", policy(statement("s3:ListBucket", f"arn:aws:s3:::{bucket.name}", Principal="*")))
+    assert b"copy" in aws("s3", "ls", bucket.name, "--no-sign-request")
+    assert bucket.name.encode() in aws("iam", "create-user", "--user-name", bucket.name)

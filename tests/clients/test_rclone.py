@@ -6,6 +6,8 @@ import json
 import pytest
 import requests
 
+from buckets import Bucket
+
 
 @pytest.fixture
 def rclone(run, access, tmp_path):
@@ -89,3 +91,19 @@ def test_buckets(rclone, bucket):
     assert f"{name}/" in rclone("lsf", "bixi:").decode().splitlines()
     rclone("rmdir", f"bixi:{name}")
     assert f"{name}/" not in rclone("lsf", "bixi:").decode().splitlines()
+
+
+@pytest.mark.long
+def test_versions_tags_and_encryption(rclone, s3):
+    bucket = Bucket(s3)
+    remote, customer = f"bixi:{bucket.name}", ("--s3-sse-customer-algorithm", "AES256", "--s3-sse-customer-key", "k" * 32)
+    rclone("backend", "versioning", remote, "Enabled")
+    rclone("rcat", f"{remote}/report", "--s3-server-side-encryption", "AES256", "--header-upload", "X-Amz-Tagging: a=b", stdin=b"old")
+    assert bucket.head_object(Key="report")["ServerSideEncryption"] == "AES256" and bucket.get_object(Key="report")["TagCount"] == 1
+    rclone("rcat", f"{remote}/report", stdin=b"newer")
+    rclone("rcat", f"{remote}/secret", *customer, stdin=b"hidden")
+    assert rclone("cat", f"{remote}/secret", *customer) == b"hidden"
+    _, old, _ = rclone("lsf", remote, "--s3-versions").decode().split()
+    assert rclone("cat", f"{remote}/{old}", "--s3-versions") == b"old"
+    rclone("backend", "cleanup-hidden", remote)
+    assert [key for key, _ in bucket.versions()] == ["report", "secret"]

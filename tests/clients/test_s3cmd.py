@@ -1,9 +1,13 @@
 """s3cmd does what its users do all day."""
 
 import filecmp
+import urllib.request
 
 import pytest
 import requests
+
+from buckets import Bucket
+from identities import policy, statement
 
 
 @pytest.fixture
@@ -74,3 +78,26 @@ def test_its_presigned_urls_of_signature_2_work(s3cmd, bucket, make_file):
     answer = requests.get(url, proxies={"http": None})
     assert answer.status_code == 200
     assert path.read_bytes() == answer.content
+
+
+@pytest.mark.long
+def test_versions_tags_locks_policies_and_encryption(s3cmd, s3, make_file, tmp_path):
+    bucket, path = Bucket(s3), make_file("report", 20_000)
+    url = f"s3://{bucket.name}"
+    s3cmd("setversioning", url, "enable")
+    bucket.put_object_lock_configuration(ObjectLockConfiguration={"ObjectLockEnabled": "Enabled"})
+    s3cmd("put", path, url)
+    s3cmd("put", path, url, "--server-side-encryption")
+    s3cmd("settagging", f"{url}/report", "year=2026")
+    s3cmd("setobjectlegalhold", "ON", f"{url}/report")
+    # This command of s3cmd 2.4 exits with 1 even when it has worked.
+    s3cmd("setobjectretention", "GOVERNANCE", "2090-01-01T00:00:00Z", f"{url}/report", good=False)
+    s3cmd("expire", url, "--expiry-days", "30")
+    head = bucket.head_object(Key="report")
+    assert [head[name] for name in ("ServerSideEncryption", "ObjectLockLegalHoldStatus", "ObjectLockMode")] == ["AES256", "ON", "GOVERNANCE"]
+    assert len(bucket.versions()) == 2 and "Expiration" in head and b"2026" in s3cmd("gettagging", f"{url}/report")
+    with urllib.request.urlopen(s3cmd("signurl", f"{url}/report", "+600").decode().strip()) as link:
+        assert link.read() == path.read_bytes()
+    (tmp_path / "policy").write_text(policy(statement("s3:GetObject", f"arn:aws:s3:::{bucket.name}/*", Principal="*")))
+    s3cmd("setpolicy", tmp_path / "policy", url)
+    assert b"s3:GetObject" in s3cmd("info", url)

@@ -5,6 +5,8 @@ import filecmp
 import pytest
 import requests
 
+from buckets import Bucket
+
 
 @pytest.fixture
 def s5cmd(run, access):
@@ -65,3 +67,16 @@ def test_buckets(s5cmd, bucket):
     assert name in s5cmd("ls").decode()
     s5cmd("rb", f"s3://{name}")
     assert name not in s5cmd("ls").decode()
+
+
+def test_versions_and_encryption(s5cmd, s3, make_file):
+    bucket, path = Bucket(s3), make_file("report", 20_000)
+    url = f"s3://{bucket.name}"
+    s5cmd("bucket-version", "--set", "Enabled", url)
+    s5cmd("cp", "--sse", "aws:kms", path, f"{url}/report")
+    head = bucket.head_object(Key="report")
+    s5cmd("rm", f"{url}/report")
+    assert head["ServerSideEncryption"] == "aws:kms" and head["VersionId"] in s5cmd("ls", "--all-versions", f"{url}/*").decode()
+    assert s5cmd("cat", "--version-id", head["VersionId"], f"{url}/report") == path.read_bytes()
+    s5cmd("rm", "--all-versions", f"{url}/*")
+    assert bucket.versions() == []

@@ -80,7 +80,7 @@ def test_a_bucket_that_is_made_anew_and_a_deleted_key_show_on_every_connection_a
 
 @pytest.mark.parametrize("count", ["0", "33", "many"])
 def test_an_impossible_number_of_threads_is_refused(count, tmp_path):
-    done = subprocess.run([program(), "server", tmp_path / "data", "--threads", count], capture_output=True, text=True)
+    done = subprocess.run([program(), "server", tmp_path / "data", "--threads", count], capture_output=True, text=True, check=False)
     assert done.returncode == 2 and "1 to 32 threads" in done.stderr and not (tmp_path / "data").exists()
 
 
