@@ -150,7 +150,8 @@ fn a_full_disk_is_foretold_a_day_ahead() {
         let findings = cluster.after(10 * MINUTE_MS).findings;
         match full_at_ms - cluster.now_ms {
             left_ms if left_ms > 2 * DAY_MS => assert!(findings.is_empty()),
-            left_ms if left_ms > DAY_MS => cluster.restart(),
+            left_ms if left_ms == DAY_MS + 10 * MINUTE_MS => cluster.restart(),
+            left_ms if left_ms > DAY_MS => {}
             _ => {
                 assert_eq!((findings[0].code.as_str(), findings[0].disk), ("disk_filling", Some(3)));
                 assert_eq!(findings[0].cause.values["at"], full_at_ms);
