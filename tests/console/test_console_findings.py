@@ -25,7 +25,8 @@ def test_signs_of_trouble_appear_and_go_without_a_reload(open_console, tmp_path)
 @pytest.mark.skipif(bool(lacking()), reason=lacking())
 def test_a_slow_disk_is_named(open_console, tmp_path):
     with Devices(tmp_path, mib=512) as devices:
-        with running(Server(tmp_path, [one / "data" for one in devices.mounts], ("--bucket", "bucket"))) as server:
+        server = Server(tmp_path, [one / "data" for one in devices.mounts], ("--bucket", "bucket"))
+        with running(server):
             page, s3 = open_console(server).page.get_by_role("main"), server.client(attempts=5)
             write = functools.partial(s3.put_object, Bucket="bucket", Key="key", Body=noise("slow", 100_000))
             write()

@@ -5,8 +5,8 @@ import os
 import shutil
 
 import pytest
-from devices import Devices, lacking
 
+from devices import Devices, lacking
 from harness import Server, noise, wait_for
 from raw import utc_now
 from signs import Admin, FakeClock, assert_same_words, running

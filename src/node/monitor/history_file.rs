@@ -32,7 +32,7 @@ impl HistoryFile {
             let decoded = self.platform.blocking_pool().run(move || document::decode::<Memory>(&bytes)).await;
             decoded.inspect_err(|error| tracing::warn!(dir = %disk.path().display(), %error, "{FILE} is ignored")).ok()
         };
-        let copies = join_all((self.directories)().into_iter().map(|disk| read(disk))).await;
+        let copies = join_all((self.directories)().into_iter().map(read)).await;
         Assessor::new(copies.into_iter().flatten().max_by_key(Memory::generation).unwrap_or_default())
     }
 
