@@ -182,6 +182,11 @@ def test_without_a_fault_a_stopped_server_is_only_stopped(store, tmp_path):
     assert warnings(found, tmp_path) == {"server_down"} and "fs_shared" in found
 
 
+@needs_namespaces
+def test_no_new_owner_is_advised_for_a_directory_that_cannot_be_examined(store, tmp_path):
+    assert warnings(examine("ln -s d d; doctor d --user nobody", store, tmp_path), tmp_path) == {"dir_unreadable"}
+
+
 def test_a_healthy_machine_gets_no_warning_and_is_not_changed(server, tmp_path):
     assert warnings(doctor(*server.dirs), server.folder) == set()
     assert warnings(findings(server.command("doctor", "-o", "json")), server.folder) == set()

@@ -74,12 +74,12 @@ impl Directories {
             let path = shell_word(&dir.path);
             dir.file_system.iter().for_each(|file_system| file_system.check(&path, found));
             match &dir.state {
-                State::Missing if self.hold_a_store() => found.error(sentence!("dir_missing", path = path)),
-                State::Missing => {}
-                State::NotADirectory => found.error(sentence!("dir_is_file", path = path)),
-                State::Unreadable(why) => found.error(sentence!("dir_unreadable", path = path, why = why)),
-                State::Listed if dir.holds_a_store() => dir.check_store(self.known_level, now_ms, found),
-                State::Listed => match &dir.foreign {
+                DirState::Missing if self.hold_a_store() => found.error(sentence!("dir_missing", path = path)),
+                DirState::Missing => {}
+                DirState::NotADirectory => found.error(sentence!("dir_is_file", path = path)),
+                DirState::Unreadable(why) => found.error(sentence!("dir_unreadable", path = path, why = why)),
+                DirState::Listed if dir.holds_a_store() => dir.check_store(self.known_level, now_ms, found),
+                DirState::Listed => match &dir.foreign {
                     Some(name) => found.error(sentence!("dir_not_empty", path = path, name = name)),
                     None if self.hold_a_store() => found.warning(sentence!("dir_empty", path = path)),
                     None => {}
@@ -111,7 +111,7 @@ impl Directories {
 struct Directory {
     /// With links resolved.
     path: String,
-    state: State,
+    state: DirState,
     /// Of the nearest directory above, if it is missing.
     permissions: Option<Permissions>,
     file_system: Option<FileSystem>,
@@ -131,7 +131,7 @@ struct Directory {
 }
 
 #[derive(PartialEq, Serialize, Deserialize)]
-enum State {
+enum DirState {
     Listed,
     Missing,
     NotADirectory,
@@ -195,13 +195,17 @@ impl Directory {
     }
 
     fn check_permissions(&self, uid: u32, found: &mut Findings) {
+        // The server's user may be unknown then, and the remedy would give its data to ours.
+        if matches!(self.state, DirState::Unreadable(_)) {
+            return;
+        }
         let (path, Some(permissions)) = (shell_word(&self.path), self.permissions) else { return };
         if permissions.denies(uid, Permissions::WRITE | Permissions::ENTER) {
             found.error(sentence!("dir_not_writable", path = path, uid = uid));
         } else if let Some(name) = &self.unwritable {
             found.error(sentence!("file_not_writable", path = path, name = name, uid = uid));
         }
-        if self.state == State::Listed && permissions.grants_all(Permissions::WRITE) {
+        if self.state == DirState::Listed && permissions.grants_all(Permissions::WRITE) {
             found.warning(sentence!("dir_open_to_all", path = path));
         }
         if let Some(name) = &self.exposed {
@@ -236,15 +240,15 @@ pub fn read_document<T: DeserializeOwned>(path: &Path) -> Option<T> {
     document::decode(&files::read(path).ok()?).ok()
 }
 
-fn list(dir: &Path) -> (State, Vec<String>) {
+fn list(dir: &Path) -> (DirState, Vec<String>) {
     match dir.read_dir() {
         Ok(entries) => {
             let names = entries.take(ENTRIES_MAX).flatten().map(|entry| entry.file_name().display().to_string());
-            (State::Listed, names.filter(|name| !name.starts_with('.') && name != "lost+found").collect())
+            (DirState::Listed, names.filter(|name| !name.starts_with('.') && name != "lost+found").collect())
         }
-        Err(error) if error.kind() == ErrorKind::NotFound => (State::Missing, Vec::new()),
-        Err(error) if error.kind() == ErrorKind::NotADirectory => (State::NotADirectory, Vec::new()),
-        Err(error) => (State::Unreadable(error.to_string()), Vec::new()),
+        Err(error) if error.kind() == ErrorKind::NotFound => (DirState::Missing, Vec::new()),
+        Err(error) if error.kind() == ErrorKind::NotADirectory => (DirState::NotADirectory, Vec::new()),
+        Err(error) => (DirState::Unreadable(error.to_string()), Vec::new()),
     }
 }
 
