@@ -3,6 +3,8 @@
 //! The gateway collects the records (`s3_gateway::audit`). The files are ordinary text files for other tools to
 //! follow, so they are written by blocking calls on the blocking pool and not through a block-aligned `Disk`.
 
+#![allow(clippy::disallowed_methods, reason = "append-only text files outside the data disks; never simulated")]
+
 pub mod chain;
 pub mod files;
 pub mod list;
