@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::body::request_without_body;
 use crate::disks::Disk;
-use crate::overview::{Answer, Level};
+use crate::overview::{Level, Verdict};
 
 request_without_body! {
     /// Requests all machines.
@@ -48,7 +48,7 @@ pub struct Machine {
     /// All data stays readable without it.
     pub may_stop: bool,
     /// What happens if it stops now.
-    pub if_it_fails: Answer,
+    pub if_it_fails: Verdict,
     /// Its disks.
     pub disks: Vec<MachineDisk>,
 }

@@ -31,11 +31,11 @@ pub struct Overview {
     /// Why nothing can be written, if so.
     pub read_only: Option<Sentence>,
     /// Is it safe?
-    pub safe: Answer,
+    pub safe: Verdict,
     /// Is it fast?
-    pub fast: Answer,
+    pub fast: Verdict,
     /// Is it full?
-    pub full: Answer,
+    pub full: Verdict,
     /// What needs attention, the worst first.
     pub findings: Vec<Finding>,
     /// Rebuilds and drains under way.
@@ -47,7 +47,7 @@ pub struct Overview {
     /// Of the disks that were read in the last minute.
     pub slowest_disk: Option<SlowestDisk>,
     /// The figures behind `full`.
-    pub room: Room,
+    pub room: Capacity,
     /// Where clients reach this server.
     pub addresses: Addresses,
 }
@@ -73,7 +73,7 @@ display_as_serialized!(Level);
 /// The answer to one question.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
-pub struct Answer {
+pub struct Verdict {
     /// Its severity.
     pub level: Level,
     /// The answer.
@@ -82,14 +82,14 @@ pub struct Answer {
     pub details: Vec<Sentence>,
 }
 
-impl Answer {
+impl Verdict {
     /// Without details.
-    pub fn new(level: Level, sentence: Sentence) -> Answer {
-        Answer { level, sentence, details: Vec::new() }
+    pub fn new(level: Level, sentence: Sentence) -> Verdict {
+        Verdict { level, sentence, details: Vec::new() }
     }
 
     /// Appends details.
-    pub fn with(mut self, details: impl IntoIterator<Item = Sentence>) -> Answer {
+    pub fn with(mut self, details: impl IntoIterator<Item = Sentence>) -> Verdict {
         self.details.extend(details);
         self
     }
@@ -188,7 +188,7 @@ pub struct SlowestDisk {
 /// Room for users' data, with redundancy taken off.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
-pub struct Room {
+pub struct Capacity {
     /// Users' data, without the tiny objects and files that the metadata holds.
     pub stored_bytes: u64,
     /// What still fits.

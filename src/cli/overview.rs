@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use admin_api::overview::{Answer, GetOverview, Overview, Rate};
+use admin_api::overview::{GetOverview, Overview, Rate, Verdict};
 use sentences::{Sentence, sentence};
 
 use super::admin::Admin;
@@ -39,7 +39,7 @@ pub fn as_text(screen: &Screen, overview: &Overview, lines_max: usize) -> String
     out
 }
 
-fn answer(screen: &Screen, question: &str, answer: &Answer, figures: &[Sentence]) -> String {
+fn answer(screen: &Screen, question: &str, answer: &Verdict, figures: &[Sentence]) -> String {
     let first = labelled(&screen.say(&sentence!(question)), &screen.paint(answer.level, &screen.say(&answer.sentence)));
     let figures = figures.iter().filter(|figure| !answer.details.contains(figure));
     match screen.say_all(answer.details.iter().chain(figures)).as_str() {

@@ -5,17 +5,17 @@ use std::collections::BTreeMap;
 
 use admin_api::history::{Event, EventPage, History, UsualLatency};
 use admin_api::machines::Machine;
-use admin_api::overview::{Answer, Finding, Level, Overview, SlowestDisk};
+use admin_api::overview::{Finding, Level, Overview, SlowestDisk, Verdict};
 use proto::query::View;
 use sentences::{Sentence, sentence};
 use serde::{Deserialize, Serialize};
 
+use super::capacity::{self, CapacityHistory};
 use super::events::EventLog;
 use super::findings::{self, Evidence};
 use super::inventory::Inventory;
 use super::machines::MachineFacts;
 use super::progress::Progress;
-use super::room::{self, RoomHistory};
 use super::safety;
 use super::speed::{self, RequestHistory};
 use super::survey::Survey;
@@ -41,7 +41,7 @@ pub struct Memory {
     inventory: Inventory,
     progress: Progress,
     requests: RequestHistory,
-    room: RoomHistory,
+    room: CapacityHistory,
     log: EventLog,
     keys_used_ms: BTreeMap<String, u64>,
 }
@@ -118,10 +118,10 @@ impl Assessor {
     /// The overview, without the fields that describe this process.
     pub fn overview(&self, now_ms: u64) -> Overview {
         let judged = self.judge(now_ms);
-        let unknown = Answer::new(Level::Unknown, sentence!("answer.unknown"));
+        let unknown = Verdict::new(Level::Unknown, sentence!("answer.unknown"));
         let (safe, read_only) = match self.findings.first().filter(|_| self.is_stale()) {
             Some(outage) => {
-                let safe = Answer::new(Level::Trouble, sentence!("safe.no_quorum", since = self.stale_since_ms));
+                let safe = Verdict::new(Level::Trouble, sentence!("safe.no_quorum", since = self.stale_since_ms));
                 (safe.with([outage.remedy.clone()]), Some(outage.cause.clone()))
             }
             None if self.survey.is_known() => return judged,
@@ -166,7 +166,7 @@ impl Assessor {
             now_ms,
             stale_since_ms: self.stale_since_ms,
             used: survey.is_used(),
-            read_only: room::read_only(survey),
+            read_only: capacity::read_only(survey),
             safe: safety::answer(survey, &safety, rebuild.as_ref()),
             fast: requests.answer(now_ms, survey).with(slowest),
             full,

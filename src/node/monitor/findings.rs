@@ -8,8 +8,8 @@ use proto::query::DiskEntry;
 use proto::query::health::{ServerReport, StoreReport};
 use sentences::{Sentence, sentence};
 
+use super::capacity::{self, CapacityHistory};
 use super::inventory::Inventory;
-use super::room::{self, RoomHistory};
 use super::safety;
 use super::speed::median;
 use super::survey::Survey;
@@ -45,7 +45,7 @@ pub(super) struct Evidence<'a> {
     pub now_ms: u64,
     pub survey: &'a Survey,
     pub inventory: &'a Inventory,
-    pub room: &'a RoomHistory,
+    pub room: &'a CapacityHistory,
 }
 
 /// The finding while no leader answers. `survey` is the last one before.
@@ -79,8 +79,8 @@ impl Evidence<'_> {
         let blocked = || sentence!("finding.no_room_to_rebuild.cause", left = status.repair_bytes);
         let causes = [
             ("data_unreadable", (status.lost > 0).then(unreadable)),
-            ("read_only", room::read_only(survey)),
-            ("no_room_to_rebuild", room::blocks_rebuild(survey).then(blocked)),
+            ("read_only", capacity::read_only(survey)),
+            ("no_room_to_rebuild", capacity::blocks_rebuild(survey).then(blocked)),
         ];
         causes.into_iter().filter_map(|(code, cause)| Some(finding(code, Level::Trouble, cause?))).collect()
     }

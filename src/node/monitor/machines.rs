@@ -2,7 +2,7 @@
 
 use admin_api::disks::{Disk, DiskCondition, ScrubProgress};
 use admin_api::machines::{Machine, MachineDisk};
-use admin_api::overview::{Answer, Finding, Level, Overview};
+use admin_api::overview::{Finding, Level, Overview, Verdict};
 use proto::query::{DiskEntry, StatusView};
 use proto::rows::DiskState;
 use sentences::sentence;
@@ -42,7 +42,7 @@ impl MachineFacts<'_> {
             may_stop: is_current && !overview.safety.must_run.contains(name),
             if_it_fails: match is_current {
                 true => safety::if_it_fails(survey, &overview.safety, name),
-                false => Answer::new(Level::Unknown, sentence!("answer.unknown")),
+                false => Verdict::new(Level::Unknown, sentence!("answer.unknown")),
             },
             disks: disks().map(|entry| self.disk(entry)).collect(),
         }

@@ -10,12 +10,12 @@ pub mod assessor;
 pub mod reporter;
 pub mod survey;
 
+mod capacity;
 mod events;
 pub mod findings;
 mod inventory;
 pub mod machines;
 mod progress;
-mod room;
 mod safety;
 mod speed;
 mod units;

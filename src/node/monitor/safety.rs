@@ -1,12 +1,12 @@
 //! Is it safe, and what if a machine fails? Both take the worse of data and metadata.
 
-use admin_api::overview::{Answer, Level, Safety, Work};
+use admin_api::overview::{Level, Safety, Verdict, Work};
 use proto::query::health::Exposure;
 use proto::rows::DiskState;
 use sentences::{Sentence, sentence};
 use types::redundancy::losses_survived;
 
-use super::room;
+use super::capacity;
 use super::survey::Survey;
 use crate::node::survival::folded;
 
@@ -30,9 +30,9 @@ pub(super) fn figures(survey: &Survey, rebuild: Option<&Work>) -> Safety {
     }
 }
 
-pub(super) fn answer(survey: &Survey, safety: &Safety, rebuild: Option<&Work>) -> Answer {
+pub(super) fn answer(survey: &Survey, safety: &Safety, rebuild: Option<&Work>) -> Verdict {
     if survey.status.lost > 0 {
-        return Answer::new(Level::Trouble, sentence!("safe.unreadable", share = share_unreadable(survey)))
+        return Verdict::new(Level::Trouble, sentence!("safe.unreadable", share = share_unreadable(survey)))
             .with([sentence!("finding.data_unreadable.remedy")]);
     }
     let (answering, voters) = (survey.answering_voters().count(), survey.voters.len());
@@ -44,11 +44,11 @@ pub(super) fn answer(survey: &Survey, safety: &Safety, rebuild: Option<&Work>) -
     let metadata = (answering < voters).then(|| sentence!("safe.metadata", answering = answering, of = voters));
     let progress = rebuild.map(|work| work.sentence.clone()).or(waiting).or(metadata);
     let shared = (safety.disks == 1 && survey.working().count() > 1).then(|| shared_filesystem(survey));
-    Answer::new(Level::Care, after_a_failure(survey, safety)).with(progress).with(shared)
+    Verdict::new(Level::Care, after_a_failure(survey, safety)).with(progress).with(shared)
 }
 
 /// What happens if a machine stops now.
-pub(super) fn if_it_fails(survey: &Survey, safety: &Safety, machine: &String) -> Answer {
+pub(super) fn if_it_fails(survey: &Survey, safety: &Safety, machine: &String) -> Verdict {
     let policy = survey.policy();
     let others = survey.working().filter(|entry| entry.row.node != *machine && !entry.row.draining).count();
     let (level, code) = match safety.must_run.contains(machine) {
@@ -60,7 +60,7 @@ pub(super) fn if_it_fails(survey: &Survey, safety: &Safety, machine: &String) ->
         false => (Level::Whole, "what_if.fine"),
     };
     let until = safety.until_ms.filter(|_| code == "what_if.data");
-    Answer::new(level, sentence!(code, machine = machine))
+    Verdict::new(level, sentence!(code, machine = machine))
         .with(until.map(|until| sentence!("what_if.wait", until = until)))
 }
 
@@ -92,21 +92,21 @@ fn after_a_failure(survey: &Survey, safety: &Safety) -> Sentence {
             sentence!("safe.keep_until", machines = machines, until = until)
         }
         (true, _) => sentence!("safe.keep", machines = machines),
-        _ if room::blocks_rebuild(survey) => sentence!("safe.no_room"),
+        _ if capacity::blocks_rebuild(survey) => sentence!("safe.no_room"),
         _ if safety.survives_disks == 0 => sentence!("safe.no_other_disk"),
         _ => sentence!("safe.reduced", disks = safety.survives_disks),
     }
 }
 
-fn at_rest(survey: &Survey, safety: &Safety) -> Answer {
+fn at_rest(survey: &Survey, safety: &Safety) -> Verdict {
     let Safety { survives_disks, survives_machines, .. } = *safety;
     if safety.disks <= 1 {
         let shared = (survey.working().count() > 1).then(|| shared_filesystem(survey));
-        return Answer::new(Level::Care, sentence!("safe.one_disk")).with(shared).with([sentence!("safe.add_disks")]);
+        return Verdict::new(Level::Care, sentence!("safe.one_disk")).with(shared).with([sentence!("safe.add_disks")]);
     }
     if survives_disks == 0 {
         let step = if survey.policy().parity() == 0 { "safe.add_copies" } else { "safe.three_disks" };
-        return Answer::new(Level::Care, sentence!("safe.no_spare")).with([sentence!(step)]);
+        return Verdict::new(Level::Care, sentence!("safe.no_spare")).with([sentence!(step)]);
     }
     let (level, sentence) = match (survey.is_used(), survives_machines) {
         (false, 0) => (Level::Unknown, sentence!("safe.empty_disk")),
@@ -118,7 +118,7 @@ fn at_rest(survey: &Survey, safety: &Safety) -> Answer {
         (true, _) => (Level::Whole, sentence!("safe.any_machines", count = survives_machines)),
     };
     let margin = sentence!("safe.margin", disks = survives_disks, of = safety.disks);
-    Answer::new(level, sentence).with([margin]).with((survives_machines == 0).then(|| sentence!("safe.add_machines")))
+    Verdict::new(level, sentence).with([margin]).with((survives_machines == 0).then(|| sentence!("safe.add_machines")))
 }
 
 fn shared_filesystem(survey: &Survey) -> Sentence {

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use admin_api::history::HistoryStep;
-use admin_api::overview::{Answer, Level, Rate, Rates};
+use admin_api::overview::{Level, Rate, Rates, Verdict};
 use proto::query::health::RequestCounts;
 use sentences::sentence;
 use serde::{Deserialize, Serialize};
@@ -73,7 +73,7 @@ impl RequestHistory {
     }
 
     /// Speaks of the service that has slowed down most, or else of the busiest.
-    pub(super) fn answer(&self, now_ms: u64, survey: &Survey) -> Answer {
+    pub(super) fn answer(&self, now_ms: u64, survey: &Survey) -> Verdict {
         let (minute, usual_us) = (survey.health.last_minute.histograms(), self.usual_us(now_ms));
         let hour = self.steps.iter().filter(|step| step.at_ms + HOUR_MS > now_ms).map(|step| &step.rates);
         let in_hour: u64 = hour.map(|rates| rates.s3.requests + rates.volumes.requests + rates.files.requests).sum();
@@ -83,10 +83,10 @@ impl RequestHistory {
             Some((answer, std::cmp::Reverse(minute[service].count())))
         });
         match judged.min_by_key(|(answer, busiest)| (answer.level, *busiest)) {
-            _ if survey.has_old_leader() => Answer::new(Level::Unknown, sentence!("fast.old_leader")),
-            _ if requests < REQUESTS_MIN => Answer::new(Level::Unknown, sentence!("fast.few", requests = requests)),
+            _ if survey.has_old_leader() => Verdict::new(Level::Unknown, sentence!("fast.old_leader")),
+            _ if requests < REQUESTS_MIN => Verdict::new(Level::Unknown, sentence!("fast.few", requests = requests)),
             Some((answer, _)) => answer,
-            None => Answer::new(Level::Unknown, sentence!("fast.idle", requests = requests)),
+            None => Verdict::new(Level::Unknown, sentence!("fast.idle", requests = requests)),
         }
     }
 }
@@ -123,7 +123,7 @@ fn reliable_p99_us(histogram: &Histogram) -> Option<u64> {
     histogram.percentile_us(99).filter(|_| histogram.count() >= REQUESTS_MIN)
 }
 
-fn judge(service: &str, minute: &Histogram, usual_us: Option<u64>) -> Option<Answer> {
+fn judge(service: &str, minute: &Histogram, usual_us: Option<u64>) -> Option<Verdict> {
     let p99_us = minute.percentile_us(99)?;
     let (level, code) = match usual_us {
         Some(usual) if p99_us <= (usual * 3 / 2).max(usual + SLOWER_MIN_US) => (Level::Whole, "fast.as_usual"),
@@ -132,5 +132,5 @@ fn judge(service: &str, minute: &Histogram, usual_us: Option<u64>) -> Option<Ans
         Some(_) => (Level::Trouble, "fast.much_slower"),
         None => (Level::Unknown, "fast.measured"),
     };
-    Some(Answer::new(level, sentence!(code, service = sentence!(service), p99 = p99_us, usual = usual_us)))
+    Some(Verdict::new(level, sentence!(code, service = sentence!(service), p99 = p99_us, usual = usual_us)))
 }

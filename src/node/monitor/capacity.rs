@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use admin_api::history::DayOfUse;
-use admin_api::overview::{Answer, Level, Room};
+use admin_api::overview::{Capacity, Level, Verdict};
 use proto::query::DiskEntry;
 use sentences::{Sentence, sentence};
 use serde::{Deserialize, Serialize};
@@ -27,7 +27,7 @@ const OTHER_FILES_MIN: f64 = 0.1;
 
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct RoomHistory {
+pub(super) struct CapacityHistory {
     days: Vec<DayOfUse>,
     cluster: Trend,
     disks: BTreeMap<u64, Trend>,
@@ -37,9 +37,9 @@ pub(super) struct RoomHistory {
 #[derive(Clone, Default, Serialize, Deserialize)]
 struct Trend(Vec<(u64, u64)>);
 
-impl RoomHistory {
+impl CapacityHistory {
     pub(super) fn observe(&mut self, now_ms: u64, survey: &Survey) {
-        let Room { stored_bytes, free_bytes, total_bytes, .. } = measure(survey);
+        let Capacity { stored_bytes, free_bytes, total_bytes, .. } = measure(survey);
         // Today's entry is replaced. Later ones stem from a clock that was ahead.
         let today = now_ms / DAY_MS;
         self.days.retain(|day| (today.saturating_sub(DAYS_KEPT - 1)..today).contains(&(day.at_ms / DAY_MS)));
@@ -63,7 +63,7 @@ impl RoomHistory {
         self.disks.get(&entry.disk)?.full_at_ms(now_ms, entry.available_bytes)
     }
 
-    pub(super) fn answer(&self, now_ms: u64, survey: &Survey) -> (Answer, Room) {
+    pub(super) fn answer(&self, now_ms: u64, survey: &Survey) -> (Verdict, Capacity) {
         let room = measure(survey);
         let (growth, share) = (self.growth(now_ms), room.share_used);
         let left_ms = growth.filter(|pace| *pace > 0.0).map(|pace| (room.free_bytes as f64 / pace) as u64);
@@ -83,7 +83,7 @@ impl RoomHistory {
         let code = if unexplained > OTHER_FILES_MIN { "full.room_shared" } else { "full.room" };
         let figures = sentence!(code, stored = room.stored_bytes, free = room.free_bytes);
         let step = (level <= Level::Care).then(|| sentence!("finding.disk_filling.remedy"));
-        (Answer::new(level, sentence).with([figures]).with(step), Room { full_at_ms, ..room })
+        (Verdict::new(level, sentence).with([figures]).with(step), Capacity { full_at_ms, ..room })
     }
 
     /// Bytes per millisecond over the last weeks. It goes by used room, which a new disk does not change.
@@ -137,11 +137,11 @@ pub(super) fn blocks_rebuild(survey: &Survey) -> bool {
     status.repair_chunks > 0 && (health.lacks_space || health.lacks_disks || status.repair_bytes > free_bytes())
 }
 
-fn measure(survey: &Survey) -> Room {
+fn measure(survey: &Survey) -> Capacity {
     let total_bytes = usable(survey, |entry| entry.total_bytes);
     let free_bytes = if survey.health.lacks_space { 0 } else { usable(survey, |entry| entry.available_bytes) };
     let share_used = total_bytes.saturating_sub(free_bytes) as f64 / total_bytes.max(1) as f64;
-    Room { stored_bytes: survey.status.live_bytes, free_bytes, total_bytes, share_used, full_at_ms: None }
+    Capacity { stored_bytes: survey.status.live_bytes, free_bytes, total_bytes, share_used, full_at_ms: None }
 }
 
 /// The users' bytes that fit into `space`. A disk takes only so many shards of a chunk, so part of a disk that is much
