@@ -27,7 +27,6 @@ use super::mapped::Mapped;
 use super::qos::Limiter;
 use super::range_locks::{RangeGuard, RangeLocks};
 use super::size_guard::SizeGuard;
-use super::unresolved::{UnresolvedWrite, forget, note};
 use crate::chunk::reader::ChunkReader;
 use crate::meta::MetaClient;
 
@@ -146,9 +145,8 @@ pub(super) struct VolumeState {
     /// Chunks known to be striped; they stay so.
     pub striped: RefCell<BTreeSet<u64>>,
     pub flattening: Flattening,
-    /// Encrypted volumes only: range locks, and failed writes whose outcome is unknown.
+    /// Used by encrypted volumes only.
     pub range_locks: Rc<RangeLocks>,
-    pub unresolved: RefCell<Vec<UnresolvedWrite>>,
 }
 
 /// Progress of flattening a clone.
@@ -230,7 +228,6 @@ impl Volume {
             striped: RefCell::default(),
             small_write: Cell::default(),
             flattening: Flattening::default(),
-            unresolved: RefCell::default(),
         }))
     }
 
@@ -551,8 +548,7 @@ impl Volume {
                     }
                     apply_record(&mut self.0.map.index.borrow_mut(), &entries, 0, chunk, offset);
                     if self.0.map.cipher.is_some() {
-                        let mut unresolved = self.0.unresolved.borrow_mut();
-                        entries.iter().for_each(|entry| forget(&mut unresolved, entry));
+                        self.0.range_locks.note_applied(&entries);
                     }
                     for change in completed.changes {
                         // The client may have stopped waiting.
@@ -562,13 +558,9 @@ impl Volume {
                 Err(error) => {
                     self.0.failed.set(next);
                     if self.0.map.cipher.is_some() {
-                        let mut unresolved = self.0.unresolved.borrow_mut();
-                        let entries = completed.changes.iter();
-                        note(
-                            &mut unresolved,
-                            next,
-                            entries.map(|change| (&change.entry, &change.data, change.with_next)),
-                        );
+                        let changes =
+                            completed.changes.iter().map(|change| (&change.entry, &change.data, change.with_next));
+                        self.0.range_locks.note_failed(next, changes);
                     }
                     for change in completed.changes {
                         let _ = change.done.send(Err(error.clone()));

@@ -30,8 +30,8 @@ use proto::journal::{Entry, EntryKind};
 use super::cipher::{Cipher, blocks};
 use super::device::{CLEAR_MAX, CLEARS_MAX, Volume, all};
 use super::error::VolumeError;
-use super::range_locks::{RangeGuard, overlap};
-use super::unresolved::{Resolution, UnresolvedWrite, run_of};
+use super::range_locks::RangeGuard;
+use super::unresolved::{Resolution, UnresolvedWrite};
 
 impl Volume {
     /// Locks a range, after resolving every failed change that touches one of `edges`.
@@ -43,22 +43,18 @@ impl Volume {
         edges: &[u64],
     ) -> Result<Rc<RangeGuard>, VolumeError> {
         loop {
-            let at_edge = |write: &&UnresolvedWrite| {
-                edges.iter().any(|edge| overlap((write.start, write.end), (*edge, *edge + BLOCK)))
-            };
-            let write = self.0.unresolved.borrow().iter().find(at_edge).cloned();
-            let Some(write) = write else {
+            let Some(write) = self.0.range_locks.unresolved_at(edges) else {
                 let lock = self.0.range_locks.lock(start, end).await;
                 // Something may have failed while this waited.
-                if !self.0.unresolved.borrow().iter().any(|write| at_edge(&write)) {
+                if self.0.range_locks.unresolved_at(edges).is_none() {
                     return Ok(lock);
                 }
                 continue;
             };
-            let run = run_of(&self.0.unresolved.borrow(), &write);
+            let run = self.0.range_locks.unresolved_run(&write);
             let (Some(first), Some(last)) = (run.first(), run.last()) else { continue };
             let lock = self.0.range_locks.lock(first.start, last.end).await;
-            let is_the_same = run_of(&self.0.unresolved.borrow(), &write) == run;
+            let is_the_same = self.0.range_locks.unresolved_run(&write) == run;
             if is_the_same {
                 self.resolve(cipher, run, &lock).await?;
             }

@@ -10,13 +10,20 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use bytes::Bytes;
+use crypto::suite::BLOCK;
+use proto::journal::Entry;
 use tokio::sync::Notify;
+
+use super::unresolved::{UnresolvedWrite, forget, note, run_of};
 
 /// The ranges of a volume that are held, or waited for, in the order in which they were asked for.
 #[derive(Default)]
 pub(super) struct RangeLocks {
     queue: RefCell<BTreeMap<u64, (u64, u64)>>,
     freed: Notify,
+    /// Ranges of failed changes. Their blocks must not be rewritten in part until they are resolved.
+    unresolved: RefCell<Vec<UnresolvedWrite>>,
 }
 
 /// An exclusive lock on a range. A change holds it until it completes, even if its client disconnects.
@@ -41,6 +48,30 @@ impl RangeLocks {
         }
         lock
     }
+
+    /// Remembers the changes of a failed record, see [`note`].
+    pub(super) fn note_failed<'a>(&self, sequence: u64, changes: impl Iterator<Item = (&'a Entry, &'a Bytes, bool)>) {
+        note(&mut self.unresolved.borrow_mut(), sequence, changes);
+    }
+
+    /// Forgets the failures that these entries supersede.
+    pub(super) fn note_applied(&self, entries: &[Entry]) {
+        let mut unresolved = self.unresolved.borrow_mut();
+        entries.iter().for_each(|entry| forget(&mut unresolved, entry));
+    }
+
+    /// A failed change that touches one of the cipher blocks that start at `edges`.
+    pub(super) fn unresolved_at(&self, edges: &[u64]) -> Option<UnresolvedWrite> {
+        let at_edge = |write: &&UnresolvedWrite| {
+            edges.iter().any(|edge| overlap((write.start, write.end), (*edge, *edge + BLOCK)))
+        };
+        self.unresolved.borrow().iter().find(at_edge).cloned()
+    }
+
+    /// The ranges that must be resolved together with `write`.
+    pub(super) fn unresolved_run(&self, write: &UnresolvedWrite) -> Vec<UnresolvedWrite> {
+        run_of(&self.unresolved.borrow(), write)
+    }
 }
 
 impl Drop for RangeGuard {
@@ -50,7 +81,7 @@ impl Drop for RangeGuard {
     }
 }
 
-pub(super) fn overlap(one: (u64, u64), other: (u64, u64)) -> bool {
+fn overlap(one: (u64, u64), other: (u64, u64)) -> bool {
     one.0 < other.1 && other.0 < one.1
 }
 
