@@ -26,15 +26,14 @@ impl Volume {
     /// Writes the index into the journal and points the row at it: each frozen version in turn, or else the current
     /// one.
     pub(super) async fn checkpoint(&self) -> Result<(), VolumeError> {
-        let _one = self.0.saving.lock().await;
+        let _one = self.0.checkpointer.lock().await;
         if self.0.map.index.borrow().first_frozen().is_none() {
             let moment = self.moment();
             self.0.map.index.borrow_mut().freeze(moment);
         }
         loop {
             let Some(moment) = self.0.map.index.borrow().first_frozen() else { return Ok(()) };
-            if self.0.taking.borrow().iter().any(|taking| *taking < moment.sequence) {
-                // A snapshot of an earlier moment is still being committed.
+            if self.0.checkpointer.awaits_snapshot(moment.sequence) {
                 return Ok(());
             }
             self.save_pages().await?;
@@ -56,16 +55,14 @@ impl Volume {
                 is_alone,
                 borrowed,
             };
-            self.0.dropping.borrow_mut().clone_from(&drop);
+            self.0.checkpointer.note_sent(&drop);
             let saved = self.0.meta.command(partition_of(self.0.id), Body::Checkpoint(body)).await;
             saved.map_err(|error| {
                 note_fenced(&self.0.stop_reason, &error);
                 meta_error(error)
             })?;
-            self.0.dropping.borrow_mut().clear();
-            self.0.drops_more.set(drop.len() == DROP_MAX);
             self.0.map.index.borrow_mut().thaw();
-            self.0.saved.set(sequence);
+            self.0.checkpointer.note_committed(sequence);
             let mut orders = self.0.orders.borrow_mut();
             for chunk in &drop {
                 orders.remove(chunk);
@@ -76,14 +73,14 @@ impl Volume {
     /// A checkpoint with an unknown outcome may have been applied. Forgets the chunks it dropped, since they cannot be
     /// dropped twice.
     async fn forget_dropped(&self) -> Result<(), VolumeError> {
-        let unsure = self.0.dropping.borrow().clone();
+        let unsure = self.0.checkpointer.unsure_drops();
         if unsure.is_empty() {
             return Ok(());
         }
         let all = chunks(&self.0.meta, self.0.id).await?;
         let is_there = |chunk: u64| all.iter().any(|one| one.chunk == chunk && one.row.dropped == 0);
         self.0.orders.borrow_mut().retain(|chunk, _| !unsure.contains(chunk) || is_there(*chunk));
-        self.0.dropping.borrow_mut().clear();
+        self.0.checkpointer.clear_unsure_drops();
         Ok(())
     }
 
@@ -191,13 +188,13 @@ impl Volume {
             self.checkpoint().await?;
         }
         for _ in 0..LAST_ROUNDS {
-            if !self.0.drops_more.get() {
+            if !self.0.checkpointer.drops_more() {
                 break;
             }
             self.checkpoint().await?;
         }
         let is_untidy = self.is_untidy().await?;
-        let _one = self.0.saving.lock().await;
+        let _one = self.0.checkpointer.lock().await;
         self.release(self.0.applied.get(), is_untidy).await
     }
 

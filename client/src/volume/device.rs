@@ -16,8 +16,9 @@ use platform::injected::InjectedBug;
 use proto::journal::{ENTRIES_MAX, Entry, EntryKind, record_kind};
 use tokio::sync::oneshot;
 
+use super::checkpointer::Checkpointer;
 use super::cipher::Cipher;
-use super::config::{DROP_MAX, MaintenanceConfig};
+use super::config::MaintenanceConfig;
 use super::counts::Counts;
 use super::error::{StopReason, VolumeError};
 use super::ids::Ownership;
@@ -123,17 +124,7 @@ pub(super) struct VolumeState {
     /// since they may have been queued while this process was paused and another took over.
     confirmed: Cell<Instant>,
     pub changed: Cell<Instant>,
-    pub saving: tokio::sync::Mutex<()>,
-    /// Serialises snapshots and resizes, so that they are committed in the order of their moments.
-    pub committing: tokio::sync::Mutex<()>,
-    /// The record up to which the row's index goes; `u64::MAX`: a clone that has none of its own.
-    pub saved: Cell<u64>,
-    /// Chunks in a checkpoint that is in flight or whose outcome is unknown.
-    pub dropping: RefCell<Vec<u64>>,
-    /// There may be more chunks to drop than the last checkpoint did.
-    pub drops_more: Cell<bool>,
-    /// Moments of snapshots whose commit is in flight.
-    pub taking: RefCell<Vec<u64>>,
+    pub checkpointer: Checkpointer,
     /// The row's revision as it was seen last.
     pub revision: Cell<u64>,
     /// (revision, order): as of that revision, snapshots may need the chunks below that order.
@@ -187,7 +178,7 @@ impl Volume {
     ) -> Volume {
         let platform = meta.platform().clone();
         let now = platform.clock().now();
-        let drops_more = Cell::new(orders.borrow().len() > DROP_MAX);
+        let checkpointer = Checkpointer::new(row, orders.borrow().len());
         Volume(Rc::new(VolumeState {
             platform,
             config,
@@ -215,12 +206,7 @@ impl Volume {
             completed: RefCell::default(),
             confirmed: Cell::new(found.since),
             changed: Cell::new(now),
-            saving: tokio::sync::Mutex::new(()),
-            committing: tokio::sync::Mutex::new(()),
-            saved: Cell::new(if row.base_to_read().is_some() { u64::MAX } else { row.sequence }),
-            dropping: RefCell::default(),
-            drops_more,
-            taking: RefCell::default(),
+            checkpointer,
             revision: Cell::new(0),
             kept: Cell::new((u64::MAX, u64::MAX)),
             debt: Cell::new((0, now)),

@@ -30,6 +30,7 @@
 
 mod admin;
 mod checkpoint;
+mod checkpointer;
 mod cipher;
 mod compaction;
 mod config;

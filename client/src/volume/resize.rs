@@ -76,7 +76,7 @@ impl Volume {
         let guard = &self.0.size_guard;
         let _one = guard.resizing.lock().await;
         // Exclude snapshots, whose size and contents must be of the same moment.
-        let _committing = self.0.committing.lock().await;
+        let _committing = self.0.checkpointer.lock_commits().await;
         let was = guard.size.get();
         guard.limit.set(size);
         let done = match self.clear_tail(size, was, discard).await {

@@ -45,18 +45,18 @@ impl Volume {
     #[boxed(?Send)]
     pub async fn take_snapshot(&self, name: &str) -> Result<SnapshotRow, VolumeError> {
         self.flush()?;
-        let _one = self.0.committing.lock().await;
+        let _one = self.0.checkpointer.lock_commits().await;
         self.checkpoint_past_failures().await?;
         let moment = self.moment();
         {
             let mut index = self.0.map.index.borrow_mut();
-            let last = index.last_frozen().map_or(self.0.saved.get(), |last| last.sequence);
-            if last != moment.sequence {
+            let last = index.last_frozen().map(|last| last.sequence).or(self.0.checkpointer.saved());
+            if last != Some(moment.sequence) {
                 index.freeze(moment);
             }
         }
         // Later moments are not stored before the metaservers know of this one.
-        self.0.taking.borrow_mut().push(moment.sequence);
+        self.0.checkpointer.begin_snapshot(moment.sequence);
         let body = TakeSnapshot {
             name: self.0.name.clone(),
             snapshot: name.to_owned(),
@@ -64,10 +64,7 @@ impl Volume {
             sequence: moment.sequence,
         };
         let taken = self.0.meta.command(partition_of(self.0.id), Body::TakeSnapshot(body)).await;
-        let mut taking = self.0.taking.borrow_mut();
-        if let Some(at) = taking.iter().position(|one| *one == moment.sequence) {
-            taking.swap_remove(at);
-        }
+        self.0.checkpointer.end_snapshot(moment.sequence);
         let outcome = taken.map_err(meta_error)?;
         self.0.platform.cover("volume snapshot is taken");
         outcome.snapshot.ok_or_else(|| VolumeError::Damaged("a snapshot was taken, but the reply has no row".into()))
@@ -78,7 +75,7 @@ impl Volume {
     async fn checkpoint_past_failures(&self) -> Result<(), VolumeError> {
         for _ in 0..STORES_MAX {
             // A clone that has no index of its own has saved nothing.
-            let saved = if self.0.saved.get() == u64::MAX { 0 } else { self.0.saved.get() };
+            let saved = self.0.checkpointer.saved().unwrap_or(0);
             if self.0.failed.get() <= saved {
                 return Ok(());
             }
@@ -112,7 +109,7 @@ impl Volume {
     /// Replaces the volume's index with a snapshot's and detaches. Later writes are lost.
     async fn become_snapshot(&self, name: &str) -> Result<(), VolumeError> {
         self.checkpoint().await?;
-        let _one = self.0.saving.lock().await;
+        let _one = self.0.checkpointer.lock().await;
         let Moment { sequence, from_order } = self.moment();
         // Replay can start after all existing chunks: they hold no later record and may all be dropped.
         let from_order = self.0.orders.borrow().values().map(|order| order + 1).fold(from_order, u64::max);
