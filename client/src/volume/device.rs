@@ -4,7 +4,7 @@
 //! all earlier changes are in the index, and the index equals a replay of the journal up to that record.
 
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::rc::{Rc, Weak};
 use std::time::Duration;
 
@@ -18,6 +18,7 @@ use tokio::sync::oneshot;
 
 use super::checkpointer::Checkpointer;
 use super::cipher::Cipher;
+use super::compaction_policy::CompactionPolicy;
 use super::config::MaintenanceConfig;
 use super::counts::Counts;
 use super::error::{StopReason, VolumeError};
@@ -127,14 +128,7 @@ pub(super) struct VolumeState {
     pub checkpointer: Checkpointer,
     /// The row's revision as it was seen last.
     pub revision: Cell<u64>,
-    /// (revision, order): as of that revision, snapshots may need the chunks below that order.
-    pub kept: Cell<(u64, u64)>,
-    /// Bytes above the space allowance when compaction last made progress, and when that was.
-    pub debt: Cell<(u64, Instant)>,
-    /// Average latency of a small write.
-    pub small_write: Cell<Duration>,
-    /// Chunks known to be striped; they stay so.
-    pub striped: RefCell<BTreeSet<u64>>,
+    pub compaction: CompactionPolicy,
     pub flattening: Flattening,
     /// Used by encrypted volumes only.
     pub range_locks: Rc<RangeLocks>,
@@ -208,11 +202,8 @@ impl Volume {
             changed: Cell::new(now),
             checkpointer,
             revision: Cell::new(0),
-            kept: Cell::new((u64::MAX, u64::MAX)),
-            debt: Cell::new((0, now)),
+            compaction: CompactionPolicy::new(config.chunk_len, now),
             range_locks: Rc::default(),
-            striped: RefCell::default(),
-            small_write: Cell::default(),
             flattening: Flattening::default(),
         }))
     }
@@ -260,17 +251,21 @@ impl Volume {
         let _timer = self.0.platform.meters().volume_writes.start(self.0.platform.clock());
         let _admitted = self.admit(start, data.len() as u64)?;
         self.throttle(data.len() as u64).await;
-        self.let_compaction_follow(data.len() as u64).await;
+        let clock = self.0.platform.clock();
+        let delay = self.0.compaction.write_delay(data.len() as u64, clock.now());
+        if !delay.is_zero() {
+            clock.sleep(delay).await;
+        }
         self.0.journal.count(|counts| {
             counts.writes += 1;
             counts.written_bytes += data.len() as u64;
         });
-        let began = self.0.platform.clock().now();
+        let began = clock.now();
         match &self.0.map.cipher {
             Some(cipher) => Box::pin(self.write_encrypted(cipher, start, &data)).await?,
             None => all(self.put(start, &data, None).await?).await?,
         }
-        self.note_write(data.len() as u64, began);
+        self.0.compaction.note_write(data.len() as u64, clock.now().saturating_since(began));
         Ok(())
     }
 

@@ -6,11 +6,11 @@
 
 use types::ids::ChunkId;
 
-use super::compaction::MovePipeline;
 use super::convert::read_error;
 use super::device::{Flattening, Volume};
 use super::error::VolumeError;
 use super::index::PAGE_SPAN;
+use super::moves::MovePipeline;
 use crate::chunk::reader::READ_MAX;
 
 /// Bytes copied per maintenance round. Each round ends with a checkpoint, which records the progress.

@@ -26,7 +26,7 @@ impl Volume {
         }
         let allowed = CHUNKS.max((self.0.map.index.borrow().used() / SHARE / self.0.config.chunk_len) as usize);
         let mut full = self.full_since(kept_below);
-        full.retain(|(_, chunk)| !self.0.striped.borrow().contains(chunk) && !self.0.journal.is_moved(*chunk));
+        full.retain(|(_, chunk)| !self.0.compaction.is_striped(*chunk) && !self.0.journal.is_moved(*chunk));
         if full.len() <= allowed {
             return Vec::new();
         }
@@ -34,7 +34,7 @@ impl Volume {
         let mut backlog = Vec::new();
         for (_, chunk) in full.into_iter().rev().take(LOOKS) {
             match self.0.map.reader.sealed(ChunkId(chunk)).await {
-                Ok(Some(sealed)) if sealed.stripe > 1 => _ = self.0.striped.borrow_mut().insert(chunk),
+                Ok(Some(sealed)) if sealed.stripe > 1 => self.0.compaction.note_striped(chunk),
                 Ok(_) => backlog.push(chunk),
                 Err(error) => {
                     tracing::debug!(volume = %self.0.name, %error, "chunk layouts could not be fetched");
