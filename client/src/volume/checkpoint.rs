@@ -195,7 +195,7 @@ impl Volume {
         }
         let is_untidy = self.is_untidy().await?;
         let _one = self.0.checkpointer.lock().await;
-        self.release(self.0.applied.get(), is_untidy).await
+        self.release(self.0.queue.applied(), is_untidy).await
     }
 
     /// Releases ownership without a checkpoint. `sequence` is the last record written.

@@ -198,7 +198,7 @@ impl Volume {
     }
 
     fn waste(&self) -> Waste {
-        let idle_for = self.0.platform.clock().now().saturating_since(self.0.changed.get());
+        let idle_for = self.0.platform.clock().now().saturating_since(self.0.queue.changed());
         match self.0.journal.is_striped() {
             true => Waste::Stripes,
             false if self.0.for_maintenance => Waste::Idle,

@@ -28,10 +28,11 @@ use platform::buffer::Buffer;
 use proto::journal::{Entry, EntryKind};
 
 use super::cipher::{Cipher, blocks};
-use super::device::{CLEAR_MAX, CLEARS_MAX, Volume, all};
+use super::device::{CLEAR_MAX, CLEARS_MAX, Volume};
 use super::error::VolumeError;
 use super::range_locks::RangeGuard;
 use super::unresolved::{Resolution, UnresolvedWrite};
+use super::write_queue::all;
 
 impl Volume {
     /// Locks a range, after resolving every failed change that touches one of `edges`.

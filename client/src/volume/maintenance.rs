@@ -26,7 +26,7 @@ impl Maintenance {
     }
 
     fn is_checkpoint_due(&self, volume: &VolumeState) -> bool {
-        let is_idle = volume.platform.clock().now().saturating_since(volume.changed.get()) >= volume.config.idle;
+        let is_idle = volume.platform.clock().now().saturating_since(volume.queue.changed()) >= volume.config.idle;
         let index = volume.map.index.borrow();
         let has_work = !index.is_stored() || volume.checkpointer.drops_more();
         self.unsaved_bytes >= volume.config.due_bytes || is_idle && has_work || index.first_frozen().is_some()

@@ -1,6 +1,8 @@
 //! Reads through an index; shared by volumes and snapshots.
 
 use std::cell::RefCell;
+use std::ops::Deref;
+use std::rc::Rc;
 
 use bytes::Bytes;
 use crypto::suite::BLOCK;
@@ -130,9 +132,15 @@ impl Mapped {
         Box::pin(self.fetch_absent(start, len)).await
     }
 
+    /// Loads the index pages of a range and keeps them in memory until the pin is dropped.
+    pub(super) async fn pin(self: &Rc<Mapped>, start: u64, len: u64) -> Result<PagePin, VolumeError> {
+        self.fetch(start, len).await?;
+        Ok(Pin::new(Rc::clone(self), start, len))
+    }
+
     async fn fetch_absent(&self, start: u64, len: u64) -> Result<(), VolumeError> {
         // Without the pin, a concurrent fetch could evict the pages just loaded.
-        let _pin = Pin::new(&self.index, start, len);
+        let _pin = Pin::new(self, start, len);
         loop {
             let absent = self.index.borrow().absent(start, len);
             if absent.is_empty() {
@@ -178,22 +186,25 @@ fn decrypt(cipher: &Cipher, start: u64, bytes: &mut [u8]) -> Result<(), ReadErro
 }
 
 /// Protects the pages of a range from eviction, including those not loaded yet.
-struct Pin<'a> {
-    index: &'a RefCell<Index>,
+pub(super) struct Pin<M: Deref<Target = Mapped>> {
+    map: M,
     start: u64,
     len: u64,
 }
 
-impl Pin<'_> {
-    fn new(index: &RefCell<Index>, start: u64, len: u64) -> Pin<'_> {
-        index.borrow_mut().pin(start, len);
-        Pin { index, start, len }
+/// A pin that can outlive the call that made it.
+pub(super) type PagePin = Pin<Rc<Mapped>>;
+
+impl<M: Deref<Target = Mapped>> Pin<M> {
+    fn new(map: M, start: u64, len: u64) -> Pin<M> {
+        map.index.borrow_mut().pin(start, len);
+        Pin { map, start, len }
     }
 }
 
-impl Drop for Pin<'_> {
+impl<M: Deref<Target = Mapped>> Drop for Pin<M> {
     fn drop(&mut self) {
-        self.index.borrow_mut().unpin(self.start, self.len);
+        self.map.index.borrow_mut().unpin(self.start, self.len);
     }
 }
 

@@ -10,8 +10,10 @@
 //! - [`index`] maps bytes to chunks, a pure core.
 //! - [`journal`] makes records and appends them; chunks are registered in the volume's row before the first byte goes
 //!   there, so the next owner finds them.
-//! - [`device`] orders client requests: acknowledgements and index follow the order of records.
-//! - [`checkpoint`] writes the index into the journal and drops dead chunks; [`compaction`] empties mostly dead ones.
+//! - [`device`] takes client requests. [`writes`] carries changes through the [`write_queue`], so that acknowledgements
+//!   and index follow the order of records.
+//! - [`checkpoint`] writes the index into the journal and drops dead chunks; its state is the [`checkpointer`].
+//! - [`compaction`] empties the mostly dead chunks that [`compaction_policy`] picks, by [`moves`].
 //! - [`restripe`] finds chunks that are overdue to become stripes.
 //! - [`flatten`] makes a clone independent of its base snapshot.
 //! - [`snapshots`] freezes the index at a moment and reads it later; [`mapped`] reads data through an index.
@@ -62,6 +64,8 @@ mod trash;
 mod unique;
 mod unresolved;
 mod watch;
+mod write_queue;
+mod writes;
 
 pub use admin::{chunks, clone, create, delete, delete_snapshot, flatten, list, named, rename, set_qos, snapshots};
 pub use config::{CHUNK_LEN, MaintenanceConfig};

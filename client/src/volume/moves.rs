@@ -6,9 +6,11 @@ use platform::injected::InjectedBug;
 use platform::tasks::TaskHandle;
 use proto::journal::{ENTRIES_MAX, ENTRY_LEN, Entry, EntryKind, HEAD_LEN, record_kind};
 
-use super::device::{Pin, Volume, apply_record};
+use super::device::Volume;
 use super::error::VolumeError;
 use super::journal::{MoveLayout, Record};
+use super::mapped::PagePin;
+use super::writes::apply_record;
 
 /// Data is split to fill an append only in multiples of this size.
 const CUT: u64 = 4 << 10;
@@ -19,7 +21,7 @@ struct Copies {
     entries: Vec<Entry>,
     data: Vec<Bytes>,
     /// Keeps the ranges' index pages in memory until the index points to the copies.
-    pins: Vec<Pin>,
+    pins: Vec<PagePin>,
 }
 
 /// Pipeline for moved data: one batch is assembled while the previous one is appended.
@@ -52,7 +54,7 @@ impl MovePipeline {
                 continue;
             }
             let entry = Entry { kind: EntryKind::Write, start, len: len as u32 };
-            let pin = self.volume.pinned(entry).await?;
+            let pin = self.volume.0.map.pin(start, len).await?;
             if is_new {
                 self.records.push(Copies { from, entries: Vec::new(), data: Vec::new(), pins: Vec::new() });
             }

@@ -24,7 +24,7 @@ use super::cipher::{Cipher, cipher_of};
 use super::config::MaintenanceConfig;
 use super::context::VolumeContext;
 use super::convert::meta_error;
-use super::device::{LEASE_OVER, RecoveredState, Volume, apply_record};
+use super::device::{LEASE_OVER, RecoveredState, Volume};
 use super::error::{StopReason, VolumeError};
 use super::ids::{Ownership, partition_of};
 use super::index::{Index, Moment};
@@ -33,6 +33,7 @@ use super::maintenance::Maintenance;
 use super::records::{Records, StoredRecord};
 use super::snapshots::{read_root, ready};
 use super::watch::RowWatcher;
+use super::writes::apply_record;
 use crate::chunk::reader::{ChunkReader, SealedChunk};
 use crate::meta::{MetaClient, MetaError};
 

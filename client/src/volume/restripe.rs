@@ -20,7 +20,7 @@ impl Volume {
     /// The chunks by which the backlog exceeds its threshold, newest last. Empty for an idle volume, where executors
     /// catch up on their own.
     pub(super) async fn restripe_backlog(&self, kept_below: u64) -> Vec<u64> {
-        let idle_for = self.0.platform.clock().now().saturating_since(self.0.changed.get());
+        let idle_for = self.0.platform.clock().now().saturating_since(self.0.queue.changed());
         if !self.0.journal.is_striped() || idle_for >= self.0.config.idle {
             return Vec::new();
         }

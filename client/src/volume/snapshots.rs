@@ -76,7 +76,7 @@ impl Volume {
         for _ in 0..STORES_MAX {
             // A clone that has no index of its own has saved nothing.
             let saved = self.0.checkpointer.saved().unwrap_or(0);
-            if self.0.failed.get() <= saved {
+            if self.0.queue.failed() <= saved {
                 return Ok(());
             }
             self.checkpoint().await?;
@@ -86,7 +86,7 @@ impl Volume {
 
     /// The moment after the last record that is in the index.
     pub(super) fn moment(&self) -> Moment {
-        Moment { sequence: self.0.applied.get(), from_order: self.replay_order() }
+        Moment { sequence: self.0.queue.applied(), from_order: self.replay_order() }
     }
 
     /// Which parts of a range may have changed since a snapshot of this volume. Like [`Volume::status`], the result may

@@ -1,0 +1,175 @@
+//! The path of a change: into the write queue, the journal and the index.
+//!
+//! A change is acknowledged when its record is durable on all shards, and in record order. So at each acknowledgement
+//! all earlier changes are in the index, and the index equals a replay of the journal up to that record.
+
+use std::rc::Rc;
+
+use bytes::Bytes;
+use platform::injected::InjectedBug;
+use proto::journal::{Entry, EntryKind, record_kind};
+
+use super::device::Volume;
+use super::error::VolumeError;
+use super::index::Index;
+use super::journal::Record;
+use super::mapped::PagePin;
+use super::range_locks::RangeGuard;
+use super::write_queue::{CompletedRecord, QueuedChange, TOGETHER_MAX, Wait};
+
+/// Smaller changes are refused in an index page that is already too fragmented.
+const TINY_WRITE: u32 = 512;
+
+impl Volume {
+    /// Queues a change. The returned receiver gets the result when its record completes.
+    pub(super) async fn enter(
+        &self,
+        entry: Entry,
+        data: Bytes,
+        lock: Option<&Rc<RangeGuard>>,
+    ) -> Result<Wait, VolumeError> {
+        let pin = self.pinned_change(entry).await?;
+        self.0.queue.wait_for_room().await;
+        let wait = self.0.queue.push(entry, data, pin, lock.cloned(), false);
+        self.pump_soon();
+        Ok(wait)
+    }
+
+    /// Queues up to [`TOGETHER_MAX`] small changes that must share one record.
+    pub(super) async fn enter_together(
+        &self,
+        changes: Vec<(Entry, Bytes)>,
+        lock: &Rc<RangeGuard>,
+    ) -> Result<Vec<Wait>, VolumeError> {
+        assert!(changes.len() <= TOGETHER_MAX, "they fit into a record beside others");
+        let mut pins = Vec::new();
+        for (entry, _) in &changes {
+            pins.push(self.pinned_change(*entry).await?);
+        }
+        self.0.queue.wait_for_room().await;
+        let (mut waits, last) = (Vec::new(), changes.len());
+        for (number, ((entry, data), pin)) in (1..).zip(changes.into_iter().zip(pins)) {
+            waits.push(self.0.queue.push(entry, data, pin, Some(Rc::clone(lock)), number < last));
+        }
+        self.pump_soon();
+        Ok(waits)
+    }
+
+    /// Starts records after the other ready tasks have run, so that requests that arrived together share one.
+    fn pump_soon(&self) {
+        if self.0.queue.has_batch() {
+            self.pump();
+        } else if self.0.queue.schedule() {
+            let this = self.clone();
+            self.0.platform.tasks().spawn(async move {
+                this.0.queue.unschedule();
+                this.pump();
+            });
+        }
+    }
+
+    /// Pins the index pages of a client's change. Tiny writes are refused where the index is too fragmented, because an
+    /// index page must fit into one record.
+    async fn pinned_change(&self, entry: Entry) -> Result<PagePin, VolumeError> {
+        let pin = self.0.map.pin(entry.start, entry.len.into()).await?;
+        if entry.len < TINY_WRITE && self.0.map.index.borrow().is_fragmented(entry.start, entry.len.into()) {
+            return Err(VolumeError::Refused(format!(
+                "what lies around byte {} is in too many small pieces; write {TINY_WRITE} bytes or more at once there",
+                entry.start
+            )));
+        }
+        Ok(pin)
+    }
+
+    /// Begins the records that are due.
+    fn pump(&self) {
+        while let Some((sequence, changes)) = self.0.queue.next_record(self.0.journal.record_max()) {
+            self.begin(sequence, changes);
+        }
+    }
+
+    /// Appends a record in a task of its own, so that it completes even if its clients disconnect.
+    fn begin(&self, sequence: u64, changes: Vec<QueuedChange>) {
+        let begun = self.0.platform.clock().now();
+        let this = self.clone();
+        self.0.platform.tasks().spawn(async move {
+            let record = Record {
+                kind: record_kind::CHANGES,
+                sequence,
+                moved_from: 0,
+                entries: changes.iter().map(|change| change.entry).collect(),
+                data: changes.iter().map(|change| change.data.clone()).collect(),
+            };
+            let result = this.0.journal.append(record).await.map_err(|error| {
+                let stop_reason = this.ended();
+                let error = stop_reason.unwrap_or_else(|| VolumeError::from(error));
+                if matches!(error, VolumeError::Fenced(_)) {
+                    this.0.stop_reason.borrow_mut().get_or_insert(error.clone());
+                }
+                error
+            });
+            this.0.queue.complete(CompletedRecord { sequence, changes, begun, result });
+            this.settle();
+            this.pump();
+        });
+    }
+
+    /// Applies completed records to the index, in order, and answers their clients.
+    fn settle(&self) {
+        while let Some(record) = self.0.queue.next_completed() {
+            match record.result {
+                Ok((chunk, offset)) => self.apply(&record, chunk, offset),
+                Err(_) if self.0.map.cipher.is_some() => {
+                    let changes = record.changes.iter().map(|change| (&change.entry, &change.data, change.with_next));
+                    self.0.range_locks.note_failed(record.sequence, changes);
+                }
+                Err(_) => {}
+            }
+            record.answer();
+        }
+    }
+
+    fn apply(&self, record: &CompletedRecord, chunk: u64, offset: u64) {
+        let order = self.0.orders.borrow().get(&chunk).copied();
+        self.0.queue.note_applied(record, order, self.0.platform.clock().now());
+        let entries: Vec<Entry> = record.changes.iter().map(|change| change.entry).collect();
+        apply_record(&mut self.0.map.index.borrow_mut(), &entries, 0, chunk, offset);
+        if self.0.map.cipher.is_some() {
+            self.0.range_locks.note_applied(&entries);
+        }
+    }
+
+    /// Chunks of a lower order hold no record that is not in the index yet.
+    pub(super) fn replay_order(&self) -> u64 {
+        if self.0.platform.injected(InjectedBug::VolumeTrimmedEarly) {
+            return self.0.orders.borrow().values().max().map_or(0, |order| order + 1);
+        }
+        // A later record can be in an earlier chunk: completed there if that chunk failed afterwards, or still in
+        // flight if one of its disks turned slow and newer appends moved on to later chunks.
+        let orders = self.0.orders.borrow();
+        let unsettled = self.0.queue.unapplied_chunks().into_iter().chain(self.0.journal.open_for_changes());
+        let unsettled = unsettled.filter_map(|chunk| orders.get(&chunk).copied());
+        unsettled.chain([self.0.queue.applied_order()]).min().unwrap_or(0)
+    }
+}
+
+/// Applies a record, whose data starts at `offset` of `chunk`, to the index. Returns the number of moved bytes that
+/// were skipped because their range has been overwritten.
+pub(super) fn apply_record(index: &mut Index, entries: &[Entry], moved_from: u64, chunk: u64, offset: u64) -> u64 {
+    let (mut at, mut skipped) = (offset, 0);
+    for entry in entries {
+        let (start, len) = (entry.start, u64::from(entry.len));
+        match entry.kind {
+            EntryKind::Clear => index.clear(start, len),
+            EntryKind::Write => {
+                if moved_from == 0 {
+                    index.set(start, len, chunk, at);
+                } else {
+                    skipped += len - index.set_moved(moved_from, start, len, chunk, at);
+                }
+                at += len;
+            }
+        }
+    }
+    skipped
+}
