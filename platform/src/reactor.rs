@@ -13,13 +13,15 @@ pub(crate) mod mailbox;
 pub mod remote;
 pub(crate) mod simulated;
 
+use std::any::Any;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
 
 use tokio::sync::oneshot;
 
 use self::mailbox::{Mailbox, Receiver};
-use self::remote::SharedValues;
 use crate::{Machine, Platform, RunOptions};
 
 /// The address of a reactor. Cheap to clone, and `Send`.
@@ -38,10 +40,17 @@ pub(crate) struct OwnReactor {
     values: Weak<SharedValues>,
 }
 
+/// The values of one reactor that have a [`remote::Remote`].
+#[derive(Default)]
+struct SharedValues {
+    by_key: RefCell<BTreeMap<u64, Box<dyn Any>>>,
+    next_key: Cell<u64>,
+}
+
 impl Reactor {
     /// Runs `message` on this reactor, without waiting. It is dropped if the reactor has ended.
     pub fn send(&self, message: impl FnOnce(&Platform) + Send + 'static) {
-        self.0.push(Box::new(message));
+        self.0.push(Box::new(|platform| message(platform.downcast_ref().expect("the receiver passes its platform"))));
     }
 
     /// Messages that have not begun.
@@ -136,7 +145,7 @@ async fn receive(platform: Platform, receiver: Receiver, _values: Rc<SharedValue
     let mut batch = Vec::new();
     while receiver.take(&mut batch).await {
         if let Machine::Simulated(process) = &platform.inner.machine {
-            simulated::delay(&platform, process).await;
+            simulated::delay(process, platform.tasks().stalled_until()).await;
         }
         for message in batch.drain(..) {
             message(&platform);

@@ -3,14 +3,14 @@
 //! Waking a task on another thread costs a system call, so a sender wakes the receiver only if its thread is parked. A
 //! running thread looks for messages after each poll of a task, and once more before it parks.
 
+use std::any::Any;
 use std::cell::RefCell;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Poll, Waker};
 
-use crate::Platform;
-
-type Message = Box<dyn FnOnce(&Platform) + Send>;
+/// It is given the receiver's platform, a type that is built on this module.
+type Message = Box<dyn FnOnce(&dyn Any) + Send>;
 
 thread_local! {
     /// The mailbox of the real reactor on this thread.

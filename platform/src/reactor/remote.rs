@@ -1,8 +1,5 @@
 //! A handle, usable from any reactor, on a value that stays on its own.
 
-use std::any::Any;
-use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
 use std::marker::PhantomData;
 use std::sync::Arc;
 
@@ -19,13 +16,6 @@ pub struct Remote<T> {
 struct Place {
     reactor: Reactor,
     key: u64,
-}
-
-/// The values of one reactor that have handles.
-#[derive(Default)]
-pub(super) struct SharedValues {
-    by_key: RefCell<BTreeMap<u64, Box<dyn Any>>>,
-    next_key: Cell<u64>,
 }
 
 impl<T: Clone + 'static> Remote<T> {

@@ -4,7 +4,6 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::task::Poll;
 
-use crate::Platform;
 use crate::sim::world::Process;
 use crate::tasks::join::BoxedTask;
 
@@ -16,14 +15,14 @@ const STALL_MAX_NS: u64 = 6_000_000_000;
 pub(crate) type StalledUntil = Rc<Cell<u64>>;
 
 /// Delays a batch of messages by 1 µs to 1 ms.
-pub(super) async fn delay(platform: &Platform, process: &Rc<Process>) {
+pub(super) async fn delay(process: &Rc<Process>, stall: Option<&StalledUntil>) {
     let world = &process.world;
-    if let Some(until) = platform.tasks().stalled_until()
+    if let Some(until) = stall
         && world.faulty(process.host)
         && world.schedule.below(STALL_ONE_IN) == 0
     {
         until.set(world.now() + world.schedule.below(STALL_MAX_NS));
-        platform.cover("reactor stands still");
+        world.note_coverage(process.host, "reactor stands still");
     }
     process.sleep_ns(1_000 << world.schedule.below(11)).await;
 }
