@@ -62,15 +62,10 @@ struct Templates {
 impl Catalog {
     /// The catalog of `sentences.json`.
     pub fn built_in() -> &'static Catalog {
-        static BUILT_IN: LazyLock<Catalog> =
-            LazyLock::new(|| Catalog::default().with(include_str!("../sentences.json")));
+        static BUILT_IN: LazyLock<Catalog> = LazyLock::new(|| {
+            Catalog(serde_json::from_str(include_str!("../sentences.json")).expect("the catalog is well-formed"))
+        });
         &BUILT_IN
-    }
-
-    /// Adds the entries of a file that is compiled in. Panics if it is malformed.
-    pub fn with(mut self, json: &str) -> Catalog {
-        self.0.append(&mut serde_json::from_str(json).expect("a file of sentences is well-formed"));
-        self
     }
 
     /// The template of a code.

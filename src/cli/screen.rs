@@ -1,7 +1,6 @@
 //! Sentences in the user's language and time zone. Colours appear on a terminal only.
 
 use std::io::IsTerminal;
-use std::sync::LazyLock;
 
 use admin_api::overview::Level;
 use platform::Platform;
@@ -11,8 +10,6 @@ use terminal::Style;
 
 use super::failure::Failure;
 use super::output::print_line;
-
-static CATALOG: LazyLock<Catalog> = LazyLock::new(|| Catalog::built_in().clone().with(include_str!("sentences.json")));
 
 /// How text is shown. The default is plain English with times in UTC.
 #[derive(Default)]
@@ -33,7 +30,7 @@ impl Screen {
 
     /// Renders a sentence.
     pub fn say(&self, sentence: &Sentence) -> String {
-        CATALOG.render(sentence, &self.reader)
+        Catalog::built_in().render(sentence, &self.reader)
     }
 
     /// Renders sentences on one line.
