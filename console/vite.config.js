@@ -1,12 +1,27 @@
+import { readFileSync } from "node:fs";
 import { defineConfig } from "vite";
+
+/** Writes licenses.txt for the packages that go into app.js. */
+const licenses = {
+  name: "licenses",
+  generateBundle() {
+    const { packages } = JSON.parse(readFileSync("package-lock.json", "utf8"));
+    const bundled = Object.entries(packages).filter(([path, { dev }]) => path && !dev);
+    const sections = bundled.map(([path, { version }]) => {
+      const text = readFileSync(`${path}/LICENSE`, "utf8").trim();
+      return `# ${path.replace("node_modules/", "")} ${version}\n\n${text}\n`;
+    });
+    this.emitFile({ type: "asset", fileName: "licenses.txt", source: sections.join("\n") });
+  },
+};
 
 // The files have fixed names, because src/lib.rs embeds them by name.
 export default defineConfig({
   base: "/console/",
+  plugins: [licenses],
   build: {
     target: "es2022",
     modulePreload: false,
-    license: { fileName: "licenses.txt" },
     rollupOptions: { output: { entryFileNames: "app.js", assetFileNames: "app[extname]" } },
   },
 });
