@@ -3,6 +3,7 @@
 import contextlib
 import hashlib
 import json
+import os
 import pathlib
 import shutil
 
@@ -183,6 +184,15 @@ def test_requests_are_refused_while_the_log_cannot_be_written(tmp_path):
         aside.rename(log)
         harness.wait_for("requests are served", lambda: Raw(server.access).send("GET", "/data/key").status == 404)
         assert bixi(server, "audit", "verify")["problems"] == []
+
+
+@pytest.mark.long
+def test_changes_are_answered_while_checks_of_the_log_take_long(tmp_path):
+    with audited(tmp_path, "") as server:
+        os.mkfifo(tmp_path / f"audit/audit-{0:020}.jsonl")  # Opening it blocks.
+        for _ in range(2):
+            assert server.command("audit", "verify", "--timeout", "1").returncode == 124
+        put(server, 1)
 
 
 def test_each_admin_route_belongs_to_exactly_one_role_and_root_to_none(tmp_path):

@@ -1,9 +1,10 @@
 //! The queue of audit records between requests and the writer of the log.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use admin_api::audit::AuditRecord;
+use futures_util::{StreamExt, stream};
 use http::Request;
 use platform::clock::Clock;
 use tokio::sync::watch::Sender;
@@ -12,6 +13,7 @@ use types::ids::RequestId;
 use super::note::AuditNote;
 use crate::dates;
 use crate::errors::{Code, S3Error, S3Result};
+use crate::http::reply::{Reply, ReplyBody};
 use crate::identity::context::Peer;
 
 /// With this many records queued, reads wait for the writer too.
@@ -30,8 +32,8 @@ pub struct Trail {
 }
 
 /// The record of a request in flight. It is queued when it is dropped.
-pub struct PendingRecord<'a> {
-    trail: &'a Trail,
+pub struct PendingRecord {
+    trail: Arc<Trail>,
     note: AuditNote,
 }
 
@@ -46,11 +48,11 @@ impl Trail {
     /// # Errors
     /// The log cannot be written, so the request must not run.
     pub fn begin<B>(
-        &self,
+        self: &Arc<Trail>,
         request: &mut Request<B>,
         id: RequestId,
         clock: &Clock,
-    ) -> S3Result<Option<PendingRecord<'_>>> {
+    ) -> S3Result<Option<PendingRecord>> {
         if !self.is_enabled.load(Ordering::Relaxed) {
             return Ok(None);
         }
@@ -68,7 +70,7 @@ impl Trail {
             ..AuditRecord::default()
         });
         request.extensions_mut().insert(note.clone());
-        Ok(Some(PendingRecord { trail: self, note }))
+        Ok(Some(PendingRecord { trail: self.clone(), note }))
     }
 
     /// Queues a record.
@@ -109,10 +111,10 @@ impl Trail {
     }
 }
 
-impl PendingRecord<'_> {
+impl PendingRecord {
     /// Queues the record with the response's status. For a change, waits until it is durable.
     pub async fn finish(self, status: u16) {
-        let (trail, mut is_change) = (self.trail, false);
+        let (trail, mut is_change) = (self.trail.clone(), false);
         self.note.edit(|record| (record.status, is_change) = (status, !record.read_only));
         drop(self);
         let is_behind = trail.queue().len() > BACKLOG_MAX;
@@ -121,13 +123,22 @@ impl PendingRecord<'_> {
         }
     }
 
+    /// Like [`PendingRecord::finish`]. The work of a delayed reply may still fail, so its record is finished just before
+    /// its body ends.
+    pub async fn finish_with(self, reply: &mut Reply) {
+        let finish = self.finish(reply.status.as_u16());
+        let ReplyBody::Delayed(pieces) = &mut reply.body else { return finish.await };
+        let document = std::mem::replace(pieces, Box::pin(stream::empty()));
+        *pieces = Box::pin(document.chain(stream::once(finish).flat_map(|()| stream::empty())));
+    }
+
     /// Leaves no record.
     pub fn discard(mut self) {
         self.note = AuditNote::default();
     }
 }
 
-impl Drop for PendingRecord<'_> {
+impl Drop for PendingRecord {
     fn drop(&mut self) {
         self.note.edit(|record| {
             if record.status == 0 {
@@ -145,12 +156,12 @@ mod tests {
     use futures_util::FutureExt;
     use platform::sim::{SimOptions, Simulation};
 
-    use super::{Request, RequestId, Trail};
+    use super::*;
 
     #[test]
     fn a_change_waits_for_its_record_and_a_failing_log_admits_nothing() {
         let simulation = Simulation::new(1, SimOptions::default());
-        let (platform, trail) = (simulation.platform(), Trail::default());
+        let (platform, trail) = (simulation.platform(), Arc::new(Trail::default()));
         trail.enable();
         let begin = || trail.begin(&mut Request::put("/").body(()).unwrap(), RequestId(1), platform.clock());
         drop(begin());
@@ -162,5 +173,23 @@ mod tests {
         assert!(begin().is_err() && answered.as_mut().now_or_never().is_none());
         trail.written(batch.len());
         assert!(answered.now_or_never().is_some() && begin().is_ok());
+    }
+
+    #[test]
+    fn a_delayed_reply_is_recorded_with_its_late_error_before_it_ends() {
+        let simulation = Simulation::new(1, SimOptions::default());
+        let (trail, mut request) = (Arc::new(Trail::default()), Request::put("/").body(()).unwrap());
+        trail.enable();
+        let pending = trail.begin(&mut request, RequestId(1), simulation.platform().clock()).unwrap().unwrap();
+        let note = pending.note.clone();
+        let work = stream::iter([bytes::Bytes::from("<Error/>")]).inspect(move |_| note.error("InternalError"));
+        let mut reply = Reply { body: ReplyBody::Delayed(Box::pin(work)), ..Reply::empty(http::StatusCode::OK) };
+        pending.finish_with(&mut reply).now_or_never().unwrap();
+        let ReplyBody::Delayed(pieces) = reply.body else { panic!("the reply stays delayed") };
+        let mut sent = pieces.count();
+        assert_eq!((&mut sent).now_or_never(), None);
+        assert_eq!(trail.next_batch().now_or_never().unwrap()[0].error, "InternalError");
+        trail.written(1);
+        assert_eq!(sent.now_or_never(), Some(1));
     }
 }

@@ -95,17 +95,20 @@ impl Progress {
         }
     }
 
-    async fn finish_audit(&self, pending: PendingRecord<'_>, result: &S3Result<Reply>) {
+    async fn finish_audit(&self, pending: PendingRecord, result: &mut S3Result<Reply>) {
         match self.operation {
             "Health" => return pending.discard(),
             // The record has the HTTP method or the IAM action.
             "Unknown" | "IamOrSts" => {}
             operation => self.audit.action("s3", operation),
         }
-        if let Err(error) = result {
-            self.audit.error(error.code.name());
+        match result {
+            Ok(reply) => pending.finish_with(reply).await,
+            Err(error) => {
+                self.audit.error(error.code.name());
+                pending.finish(error.code.status()).await;
+            }
         }
-        pending.finish(result.as_ref().map_or_else(|error| error.code.status(), |reply| reply.status.as_u16())).await;
     }
 }
 
@@ -125,12 +128,12 @@ pub async fn handle(gateway: &Rc<Gateway>, mut request: Request<Incoming>, reque
         audit: AuditNote::of(&parts),
         record: None,
     };
-    let (pending, result) = match pending {
+    let (pending, mut result) = match pending {
         Ok(pending) => (pending, try_handle(gateway, parts, &mut progress, request_id).await),
         Err(error) => (None, Err(error)),
     };
     if let Some(pending) = pending {
-        Box::pin(progress.finish_audit(pending, &result)).await;
+        Box::pin(progress.finish_audit(pending, &mut result)).await;
     }
     let Progress { operation, resource, access_key, incoming, cors, mut record, .. } = progress;
     if let Some(record) = &mut record {

@@ -6,7 +6,6 @@ use std::path::Path;
 use admin_api::audit::{AuditCheck, AuditPage, ListAudit, VerifyAudit};
 use admin_api::error::{ApiError, ApiResult};
 use admin_api::routes::Handle;
-use s3_gateway::gateway::Gateway;
 
 use super::AdminCall;
 use crate::node::audit::{list, verify};
@@ -16,25 +15,26 @@ impl Handle<ListAudit> for AdminCall {
         if request.limit.is_some_and(|limit| !(1..=list::LIMIT_MAX).contains(&limit)) {
             return Err(ApiError::invalid("the limit is from 1 to 1000"));
         }
-        Ok(read_log(&self.parts.gateway, move |dir| list::page(dir, &request)).await?.unwrap_or_default())
+        Ok(read_log(self, move |dir| list::page(dir, &request)).await?.unwrap_or_default())
     }
 }
 
 impl Handle<VerifyAudit> for AdminCall {
     async fn handle(&self, VerifyAudit { anchor }: VerifyAudit) -> ApiResult<AuditCheck> {
         let anchor = anchor.as_deref().map(str::parse).transpose().map_err(ApiError::invalid)?;
-        let check = read_log(&self.parts.gateway, move |dir| verify::verify(dir, anchor)).await?;
+        let check = read_log(self, move |dir| verify::verify(dir, anchor)).await?;
         check.ok_or_else(|| ApiError::not_found("this server keeps no audit log; start it with --audit-dir DIR"))
     }
 }
 
 /// Runs `read` once all earlier requests are in the log; `None` if no log is kept.
 async fn read_log<T: Send + 'static>(
-    gateway: &Gateway,
+    call: &AdminCall,
     read: impl FnOnce(&Path) -> io::Result<T> + Send + 'static,
 ) -> ApiResult<Option<T>> {
+    let gateway = &call.parts.gateway;
     let Some(dir) = gateway.config.audit.dir.clone() else { return Ok(None) };
     gateway.config.audit.trail.flushed().await;
-    let result = gateway.platform.blocking_pool().run(move || read(&dir)).await;
+    let result = call.log_readers.run(&gateway.platform, move || read(&dir)).await;
     result.map(Some).map_err(|error| ApiError::unavailable(format!("the audit log cannot be read: {error}")))
 }

@@ -39,6 +39,7 @@ use s3_gateway::gateway::Gateway;
 use s3_gateway::identity::sender::Identity;
 use s3_gateway::migration::job::MigrationJobs;
 
+use super::audit::readers::LogReaders;
 use super::cluster::NodeService;
 use super::hosts::MountIssuer;
 use super::monitor::Monitor;
@@ -84,9 +85,11 @@ impl AdminParts {
         self.spawn_reporter(listener.local_addr());
         let console = Console::new(&gateway, console::FILES, self.s3_url());
         let (parts, migrations, restorer) = (Rc::new(self), Rc::default(), Rc::default());
+        let log_readers = LogReaders::default();
         let dispatch: Dispatch = Box::new(move |route, parameters, body, caller| {
             let (migrations, restorer) = (Rc::clone(&migrations), Rc::clone(&restorer));
-            let call = AdminCall { parts: Rc::clone(&parts), migrations, restorer, caller };
+            let call =
+                AdminCall { parts: Rc::clone(&parts), migrations, restorer, log_readers: log_readers.clone(), caller };
             Box::pin(async move {
                 call.parts.gateway.directory.note_use(&call.caller, "admin");
                 let response = admin_api::routes::dispatch(&call, route, &parameters, body.clone()).await?;
@@ -120,6 +123,7 @@ struct AdminCall {
     parts: Rc<AdminParts>,
     migrations: Rc<MigrationJobs>,
     restorer: Rc<TreeRestorer>,
+    log_readers: LogReaders,
     caller: Identity,
 }
 

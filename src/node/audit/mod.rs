@@ -8,6 +8,7 @@
 pub mod chain;
 pub mod files;
 pub mod list;
+pub mod readers;
 pub mod verify;
 pub mod writer;
 
