@@ -30,7 +30,11 @@ impl Progress {
         let is_drained = self.drain.update(loads.map(|load| load.bytes).sum()) && !draining.is_empty();
         let is_rebuilt = self.rebuild.update(survey.status.degraded + survey.status.lost);
         let drained = is_drained.then(|| sentence!("event.drained", disks = draining));
-        is_rebuilt.then(|| sentence!("event.rebuilt")).into_iter().chain(drained).collect()
+        // While a disk is missing, rebuilt shards may share a machine and the metadata may lack a replica.
+        let is_reduced = survey.answering_voters().count() < survey.voters.len()
+            || survey.status.crowded > 0 && survey.working().count() < survey.disks.len();
+        let code = if is_reduced { "event.rebuilt_on_fewer" } else { "event.rebuilt" };
+        is_rebuilt.then(|| sentence!(code)).into_iter().chain(drained).collect()
     }
 
     pub(super) fn share_rebuilt(&self) -> f64 {

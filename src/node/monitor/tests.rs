@@ -142,6 +142,19 @@ fn a_dead_disk_keeps_its_serial_number_and_its_rebuild_has_an_end() {
 }
 
 #[test]
+fn a_rebuild_does_not_claim_full_redundancy_while_a_machine_is_down() {
+    for (is_up, code) in [(true, "event.rebuilt"), (false, "event.rebuilt_on_fewer")] {
+        let mut cluster = Cluster::of_three();
+        (cluster.disks[2].alive, cluster.health.replicas[2].is_answering) = (is_up, is_up);
+        for degraded in [8, 0] {
+            cluster.status.degraded = degraded;
+            cluster.after(MINUTE_MS);
+        }
+        assert_eq!(cluster.assessor.events(None, 1).events[0].sentence.code, code);
+    }
+}
+
+#[test]
 fn a_full_disk_is_foretold_a_day_ahead() {
     let mut cluster = Cluster::of_three();
     let full_at_ms = START_MS + 600 * 10 * MINUTE_MS;
