@@ -11,6 +11,12 @@ from browser_tab import Tab
 PATIENCE_MS = harness.PATIENCE * 1000
 
 
+def pytest_itemcollected(item):
+    """Chromium aborts its requests whenever an interface of the machine changes, and tests/faults creates some."""
+    if "browser" in item.fixturenames:
+        item.add_marker(pytest.mark.alone)
+
+
 @pytest.fixture(scope="module")
 def browser():
     path = shutil.which("chromium") or shutil.which("chromium-browser")

@@ -130,3 +130,11 @@ def test_a_phone_has_a_menu_and_keeps_the_what_if_answer_in_view(tab):
     tab.press("Menu")
     tab.follow("Machines")
     expect(tab.page.locator(".what-if")).to_be_in_viewport(ratio=0.99)
+
+
+def test_the_first_screen_of_an_empty_server(new_server, open_console):
+    server = new_server(dirs=1)
+    server.start()
+    tab = open_console(server)
+    tab.shows("Ready. Nothing is stored yet.")
+    tab.check_appearance()

@@ -19,7 +19,6 @@ def test_the_first_minutes_need_nothing_but_the_screens(new_server, open_console
     tab = open_console(server)
     tab.shows("Ready. Nothing is stored yet.")
     tab.shows("Not yet. There is only one disk: if it dies, all is lost.")
-    tab.check_appearance()
 
     (tmp_path / "hello.txt").write_text("hello")
     tab.upload(tmp_path / "hello.txt", button="Choose files")

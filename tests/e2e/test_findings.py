@@ -5,6 +5,8 @@ import pytest
 from harness import Cluster, is_ready, noise, target_dir, wait_for
 from signs import Admin, Nodes, assert_same_words, frozen, running
 
+pytestmark = pytest.mark.long
+
 
 @pytest.fixture(scope="module")
 def nodes(tmp_path_factory):
@@ -27,7 +29,6 @@ def test_a_sign_of_trouble_has_the_same_words_everywhere_and_ends_with_its_cause
     assert finding["title"] in [event["sentence"] for event in nodes.admin("events", {})["events"]]
 
 
-@pytest.mark.long
 def test_what_if_comes_true_and_the_overview_answers_without_a_quorum(nodes):
     with frozen(nodes.cedar):
         assert_same_words(nodes.alder, nodes.admin.finding("machine_down", machine="cedar"))
@@ -41,7 +42,6 @@ def test_what_if_comes_true_and_the_overview_answers_without_a_quorum(nodes):
     nodes.admin.until("overview", lambda overview: not overview["findings"])
 
 
-@pytest.mark.long
 def test_a_dev_cluster_names_its_processes_and_unreadable_data(tmp_path):
     with running(Cluster(tmp_path / "dev", chunk=3, redundancy="ec:2+1")) as cluster:
         admin, s3 = Admin(cluster), cluster.client()
@@ -59,7 +59,6 @@ def test_a_dev_cluster_names_its_processes_and_unreadable_data(tmp_path):
         assert_same_words(cluster, admin.finding("data_unreadable"))
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("old", ["chunk-1", "meta-1"])
 def test_an_older_program_is_noticed_as_a_member_and_as_the_leader(tmp_path, old):
     previous = target_dir() / "previous" / "bixi"

@@ -18,8 +18,8 @@ def server(tmp_path_factory):
 
 
 def test_directories_on_one_file_system_are_one_disk(server):
-    overview = Admin(server).until("overview", lambda overview: overview["safe"]["sentence"]["code"] == "safe.one_disk")
-    assert overview["room"]["total_bytes"] == shutil.disk_usage(server.folder).total // 3
+    expected = ("safe.one_disk", shutil.disk_usage(server.folder).total // 3)
+    overview = Admin(server).until("overview", lambda found: (found["safe"]["sentence"]["code"], found["room"]["total_bytes"]) == expected)
     assert overview["addresses"].items() >= {"s3": "https://s3.example.test", "nfs": f"127.0.0.1:{server.nfs_port}"}.items()
     [machine] = Admin(server)("machines")["machines"]
     assert (machine["may_stop"], machine["disks"][0]["shares_filesystem_with"]) == (False, [2, 3])
@@ -42,6 +42,7 @@ def test_requests_of_volumes_and_of_mounts_in_other_processes_are_counted(server
         admin.until("overview", are_counted)
 
 
+@pytest.mark.alone  # A stop that takes over ten seconds does not save the history.
 def test_history_events_and_the_use_of_keys_survive_a_restart(tmp_path):
     def requests(history) -> int:
         return sum(step["s3"]["requests"] for step in history["steps"])

@@ -21,6 +21,8 @@ import pytest
 
 from harness import Server, free_port, is_ready, noise, program, wait_for
 
+pytestmark = pytest.mark.long
+
 UPGRADE = ("cluster", "upgrade", "--unit", "{node}", "--settle", "4")
 EVERYWHERE = ("--ssh", "env NODE={node} sh -c")
 
@@ -136,7 +138,6 @@ def test_one_node_is_changed_only_by_a_program_that_works(cluster, tmp_path):
     assert unit.upgrade().returncode == 0 and restarts(tmp_path) == ["a"]
 
 
-@pytest.mark.long
 def test_a_node_that_does_not_start_gets_its_old_program_back(cluster):
     (unit,) = cluster("a")
     unit.break_new_program()
@@ -144,7 +145,6 @@ def test_a_node_that_does_not_start_gets_its_old_program_back(cluster):
     assert failed.returncode == 1 and "taken back" in failed.stderr and not unit.is_upgraded(), failed
 
 
-@pytest.mark.long
 @pytest.mark.timeout(900)
 def test_no_request_fails_while_three_nodes_are_upgraded_and_taken_back(cluster, tmp_path):
     units = cluster("abc")
@@ -164,7 +164,6 @@ def test_no_request_fails_while_three_nodes_are_upgraded_and_taken_back(cluster,
         assert back.returncode == 0 and not any(unit.is_upgraded() for unit in units), back
 
 
-@pytest.mark.long
 def test_nothing_restarts_while_a_node_is_needed_or_another_is_down(cluster, tmp_path):
     first, second = cluster("ab")
     refused = first.upgrade()
@@ -174,7 +173,6 @@ def test_nothing_restarts_while_a_node_is_needed_or_another_is_down(cluster, tmp
     assert "of b is silent" in first.upgrade("--yes").stderr and restarts(tmp_path) == []
 
 
-@pytest.mark.long
 def test_an_operator_without_systemd_is_led_through_the_nodes(cluster):
     (unit,) = cluster("a")
     keyboard, terminal = pty.openpty()

@@ -56,7 +56,7 @@ def test_a_request_joins_the_trace_of_its_client(server, collector):
     raw.send("GET", "/private/key", headers={"traceparent": "malformed"})
     [own] = wait_for("the GET is exported", lambda: collector.spans(name="S3.GetObject"))
     assert own["traceId"] != trace and own["parentSpanId"] == ""
-    [joined] = collector.spans(traceId=trace, parentSpanId=PARENT)
+    [joined] = wait_for("the PUT is exported", lambda: collector.spans(traceId=trace, parentSpanId=PARENT))
     assert joined["name"] == "S3.PutObject" and put.headers["x-amz-request-id"] in str(joined["attributes"])
     calls = collector.spans(traceId=trace, parentSpanId=joined["spanId"])
     assert {"append", "propose"} <= {call["name"] for call in calls}
