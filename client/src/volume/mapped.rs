@@ -14,6 +14,7 @@ use types::ids::ChunkId;
 use super::cipher::{Cipher, blocks};
 use super::error::VolumeError;
 use super::index::{Index, MappedRange};
+use super::read_plan::{ChunkRead, Piece, plan};
 use crate::chunk::reader::{ChunkReader, READ_MAX, ReadError};
 
 /// Pages fetched at once.
@@ -74,31 +75,33 @@ impl Mapped {
     }
 
     async fn read_pieces(&self, start: u64, len: u64, pieces: &[MappedRange]) -> Result<Bytes, ReadError> {
-        let mut reads = Vec::new();
-        for piece in pieces {
-            let Some((chunk, offset)) = piece.at else { continue };
-            let mut at = 0;
-            while at < piece.len {
-                let part = (piece.len - at).min(READ_MAX);
-                let place = (piece.start - start + at) as usize;
-                reads.push(async move {
-                    self.reader.read_once(ChunkId(chunk), offset + at, part).await.map(|bytes| (place, bytes))
-                });
-                at += part;
-            }
-        }
+        let reads = plan(pieces);
         if reads.is_empty() {
             return Ok(Buffer::zeros(len as usize));
         }
+        let found = self.read_planned(&reads).await?;
         let mut out = Buffer::zeroed(len as usize);
-        for (place, bytes) in try_join_all(reads).await? {
-            let out = &mut out[place..place + bytes.len()];
+        for (piece, bytes) in found {
+            let out = &mut out[(piece.start - start) as usize..][..bytes.len()];
             out.copy_from_slice(&bytes);
             if let Some(cipher) = &self.cipher {
-                decrypt(cipher, start + place as u64, out)?;
+                decrypt(cipher, piece.start, out)?;
             }
         }
         Ok(out.freeze())
+    }
+
+    /// Runs the reads at once. Returns each piece with its bytes as they are stored, without decrypting them.
+    pub(super) async fn read_planned(&self, reads: &[ChunkRead]) -> Result<Vec<(Piece, Bytes)>, ReadError> {
+        let running = reads.iter().map(|read| self.reader.read_once(ChunkId(read.chunk), read.offset, read.len));
+        let mut found = Vec::new();
+        for (read, bytes) in reads.iter().zip(try_join_all(running).await?) {
+            for piece in &read.pieces {
+                let at = (piece.offset - read.offset) as usize;
+                found.push((*piece, bytes.slice(at..at + piece.len as usize)));
+            }
+        }
+        Ok(found)
     }
 
     /// The locations of a range.

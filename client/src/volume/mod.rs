@@ -16,7 +16,8 @@
 //! - [`compaction`] empties the mostly dead chunks that [`compaction_policy`] picks, by [`moves`].
 //! - [`restripe`] finds chunks that are overdue to become stripes.
 //! - [`flatten`] makes a clone independent of its base snapshot.
-//! - [`snapshots`] freezes the index at a moment and reads it later; [`mapped`] reads data through an index.
+//! - [`snapshots`] freezes the index at a moment and reads it later; [`mapped`] reads data through an index,
+//!   following a [`read_plan`].
 //! - [`encrypted`] encrypts writes, with the help of [`cipher`], [`range_locks`] and [`unresolved`].
 //! - [`owned`] knows which volumes this process has attached.
 //! - [`watch`] receives requests from other processes: snapshots, resizes, limits ([`qos`]).
@@ -54,6 +55,7 @@ mod moves;
 pub(crate) mod owned;
 mod qos;
 mod range_locks;
+mod read_plan;
 mod records;
 mod recover;
 mod resize;
