@@ -52,6 +52,7 @@ pub const VOLUMES: &[&str] = &[
     "volume is taken from its maintenance owner",
     "volume is taken over with writes under way",
     "volume journal is sealed",
+    "volume range is defragmented",
     "volume replay goes on behind a snapshot",
     "volume snapshot is taken",
     "volume snapshots are compared",

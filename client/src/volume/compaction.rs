@@ -23,6 +23,7 @@ use super::device::Volume;
 use super::error::VolumeError;
 use super::index::MappedRange;
 use super::moves::MovePipeline;
+use super::read_plan::Piece;
 use super::records::Records;
 
 /// Between checkpoints, one chunk is emptied per this many bytes in use, up to `EMPTIED_MAX`. Batching spreads the cost
@@ -48,11 +49,11 @@ impl Volume {
         Ok(())
     }
 
-    /// Whether compaction would have work to do if the volume were idle.
+    /// Whether compaction or defragmentation would have work to do if the volume were idle.
     pub(super) async fn is_untidy(&self) -> Result<bool, VolumeError> {
         let kept_below = self.kept_below().await?;
         let waste = if self.0.journal.is_striped() { Waste::Stripes } else { Waste::Idle };
-        Ok(self.worth_compacting_for(waste, kept_below, &[]).is_some())
+        Ok(self.worth_compacting_for(waste, kept_below, &[]).is_some() || self.is_worth_defragmenting(kept_below))
     }
 
     /// Empties as many chunks as one checkpoint should drop, the restripe backlog first. Returns whether it emptied
@@ -129,8 +130,10 @@ impl Volume {
                 // Data is live if the index still points exactly here.
                 let is_live = |piece: &MappedRange| piece.at == Some((chunk, at + (piece.start - start)));
                 for piece in self.0.map.lookup(start, len).await?.into_iter().filter(is_live) {
-                    match records.data(at + (piece.start - start), piece.len).await {
-                        Ok(data) => moving.add(chunk, piece.start, data).await?,
+                    let source =
+                        Piece { start: piece.start, len: piece.len, chunk, offset: at + (piece.start - start) };
+                    match records.data(source.offset, source.len).await {
+                        Ok(data) => moving.add(source, data).await?,
                         Err(error) => {
                             unreadable(&error);
                             return Ok(false);
@@ -145,7 +148,7 @@ impl Volume {
     }
 
     /// Chunks of a lower order may be kept for snapshots: copying out of them frees nothing before those are deleted.
-    async fn kept_below(&self) -> Result<u64, VolumeError> {
+    pub(super) async fn kept_below(&self) -> Result<u64, VolumeError> {
         let revision = self.0.revision.get();
         if let Some(below) = self.0.compaction.kept_below(revision) {
             return Ok(below);

@@ -23,6 +23,11 @@ pub struct MaintenanceConfig {
     /// The most bytes in a journal chunk: small enough to compact, large enough to need few grants. Default:
     /// [`CHUNK_LEN`].
     pub chunk_len: u64,
+    /// Scattered data is put in order when nothing was changed for so long. Default: 10 s.
+    pub defragment_after: Duration,
+    /// A MiB of the volume counts as scattered if it takes more chunk reads than this. Default: 5; one that was written
+    /// in order takes 2.
+    pub reads_per_mib_max: usize,
 }
 
 impl Default for MaintenanceConfig {
@@ -33,6 +38,8 @@ impl Default for MaintenanceConfig {
             due_bytes: 128 << 20,
             extents_max: 4 << 20,
             chunk_len: CHUNK_LEN,
+            defragment_after: Duration::from_secs(10),
+            reads_per_mib_max: 5,
         }
     }
 }

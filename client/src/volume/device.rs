@@ -17,6 +17,7 @@ use super::cipher::Cipher;
 use super::compaction_policy::CompactionPolicy;
 use super::config::MaintenanceConfig;
 use super::counts::Counts;
+use super::defrag_queue::DefragQueue;
 use super::error::{StopReason, VolumeError};
 use super::ids::Ownership;
 use super::index::{Index, MappedRange};
@@ -61,6 +62,7 @@ pub(super) struct VolumeState {
     /// The row's revision as it was seen last.
     pub revision: Cell<u64>,
     pub compaction: CompactionPolicy,
+    pub defrag_queue: DefragQueue,
     pub flattening: Flattening,
     /// Used by encrypted volumes only.
     pub range_locks: Rc<RangeLocks>,
@@ -82,6 +84,8 @@ pub(super) struct RecoveredState {
     pub index: Index,
     pub sequence: u64,
     pub order: u64,
+    /// The previous owner did not detach.
+    pub was_interrupted: bool,
     /// `None` if the volume is not encrypted.
     pub cipher: Option<Cipher>,
 }
@@ -105,6 +109,11 @@ impl Volume {
         let platform = meta.platform().clone();
         let now = platform.clock().now();
         let checkpointer = Checkpointer::new(row, orders.borrow().len());
+        let defrag_queue = DefragQueue::default();
+        if row.is_untidy || found.was_interrupted {
+            // The previous owner's queue is not stored.
+            defrag_queue.add(found.index.page_numbers());
+        }
         Volume(Rc::new(VolumeState {
             platform,
             config,
@@ -125,6 +134,7 @@ impl Volume {
             revision: Cell::new(0),
             compaction: CompactionPolicy::new(config.chunk_len, now),
             range_locks: Rc::default(),
+            defrag_queue,
             flattening: Flattening::default(),
         }))
     }

@@ -11,7 +11,7 @@ use super::device::{Flattening, Volume};
 use super::error::VolumeError;
 use super::index::PAGE_SPAN;
 use super::moves::MovePipeline;
-use crate::chunk::reader::READ_MAX;
+use super::read_plan::pieces_of;
 
 /// Bytes copied per maintenance round. Each round ends with a checkpoint, which records the progress.
 const ROUND_BYTES: u64 = 128 << 20;
@@ -43,16 +43,12 @@ impl Volume {
     /// Copies the data that a page maps to other volumes' chunks; returns the byte count.
     async fn copy_page(&self, page: u64, moving: &mut MovePipeline) -> Result<u64, VolumeError> {
         let mut copied = 0;
-        for piece in self.0.map.lookup(page * PAGE_SPAN, PAGE_SPAN).await? {
-            let is_own = |chunk: &u64| self.0.orders.borrow().contains_key(chunk);
-            let Some((chunk, offset)) = piece.at.filter(|(chunk, _)| !is_own(chunk)) else { continue };
-            let mut at = 0;
-            while at < piece.len {
-                let len = (piece.len - at).min(READ_MAX);
-                let data = self.0.map.reader.read_once(ChunkId(chunk), offset + at, len).await.map_err(read_error)?;
-                moving.add(chunk, piece.start + at, data).await?;
-                at += len;
+        for piece in self.0.map.lookup(page * PAGE_SPAN, PAGE_SPAN).await?.iter().flat_map(pieces_of) {
+            if self.0.orders.borrow().contains_key(&piece.chunk) {
+                continue;
             }
+            let data = self.0.map.reader.read_once(ChunkId(piece.chunk), piece.offset, piece.len).await;
+            moving.add(piece, data.map_err(read_error)?).await?;
             copied += piece.len;
         }
         Ok(copied)

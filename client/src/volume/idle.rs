@@ -1,7 +1,7 @@
-//! Maintenance of detached volumes: reclaims trimmed space and flattens clones.
+//! Maintenance of detached volumes: reclaims trimmed space, defragments, and flattens clones.
 //!
 //! ```text
-//! rows that ask for it -> attached for maintenance -> compaction, flattening -> detached
+//! rows that ask for it -> attached for maintenance -> defragmentation, compaction, flattening -> detached
 //! ```
 //!
 //! A maintenance owner serves no clients. The metaservers let any client attach, delete or rename the volume at any
@@ -21,6 +21,7 @@ use proto::volume::VolumeRow;
 use super::admin::{level_of, list, named};
 use super::config::MaintenanceConfig;
 use super::context::VolumeContext;
+use super::defrag::Round;
 use super::device::Volume;
 use super::error::VolumeError;
 use super::ids::Ownership;
@@ -142,7 +143,7 @@ impl IdleMaintenance {
         }
         let options = AttachOptions { force: false, since: None, for_maintenance: true, config: self.config };
         let volume = Volume::attach_as(&self.context, &row.name, options).await?;
-        let done = volume.compact_and_flatten().await;
+        let done = volume.tidy().await;
         if volume.ended().is_some() {
             self.context.meta.platform().cover("volume is taken from its maintenance owner");
             return Ok(None);
@@ -156,7 +157,9 @@ impl IdleMaintenance {
 }
 
 impl Volume {
-    async fn compact_and_flatten(&self) -> Result<(), VolumeError> {
+    async fn tidy(&self) -> Result<(), VolumeError> {
+        // Space is reclaimed even if this fails.
+        let defragmented = self.defragment_all().await;
         self.compact().await?;
         let is_wanted = async || Ok::<bool, VolumeError>(named(&self.0.meta, &self.0.name).await?.is_flattening);
         while self.ended().is_none() && is_wanted().await? {
@@ -164,6 +167,13 @@ impl Volume {
             if !self.flatten().await? {
                 break;
             }
+        }
+        defragmented
+    }
+
+    async fn defragment_all(&self) -> Result<(), VolumeError> {
+        while self.defragment().await? == Round::More {
+            self.0.platform.clock().sleep(self.0.config.period).await;
         }
         Ok(())
     }

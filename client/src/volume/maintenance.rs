@@ -1,10 +1,14 @@
-//! Periodic maintenance of an attached volume: checkpoints, compaction and flattening.
+//! Periodic maintenance of an attached volume: checkpoints, defragmentation, compaction and flattening.
 
 use std::rc::{Rc, Weak};
 
 use platform::worker::{Next, Worker};
 
+use super::defrag::Round;
 use super::device::{Volume, VolumeState};
+
+/// Steps without defragmentation after it has failed or found no room.
+const DEFRAG_PAUSE: u32 = 30;
 
 /// Runs until this process loses the volume or drops its last handle.
 pub(super) struct Maintenance {
@@ -13,6 +17,8 @@ pub(super) struct Maintenance {
     is_started: bool,
     /// Journal bytes since this worker's last checkpoint.
     unsaved_bytes: u64,
+    /// Steps until defragmentation is tried again.
+    defrag_pause: u32,
 }
 
 impl Maintenance {
@@ -22,7 +28,24 @@ impl Maintenance {
             name: volume.0.name.clone(),
             is_started: false,
             unsaved_bytes: 0,
+            defrag_pause: 0,
         }
+    }
+
+    /// Runs a round of defragmentation if one is due. Returns whether another should follow.
+    async fn defragment(&mut self, volume: &Volume) -> bool {
+        if self.defrag_pause > 0 {
+            self.defrag_pause -= 1;
+            return false;
+        }
+        match volume.defragment().await {
+            Ok(Round::More) => return true,
+            Ok(Round::Done) => return false,
+            Ok(Round::NoRoom) => tracing::debug!(volume = %self.name, "disks are too full to defragment the volume"),
+            Err(error) => tracing::debug!(volume = %self.name, %error, "volume is not defragmented"),
+        }
+        self.defrag_pause = DEFRAG_PAUSE;
+        false
     }
 
     fn is_checkpoint_due(&self, volume: &VolumeState) -> bool {
@@ -55,7 +78,10 @@ impl Worker for Maintenance {
                 Err(error) => tracing::warn!(volume = %self.name, %error, "index is not saved yet"),
             }
         }
-        if let Err(error) = volume.compact().await
+        // Compaction waits for the end of the pass: it would copy data that is about to be moved anyway.
+        let is_defragmenting = self.defragment(&volume).await;
+        if !is_defragmenting
+            && let Err(error) = volume.compact().await
             && volume.ended().is_none()
         {
             tracing::warn!(volume = %self.name, %error, "journal is not compacted");

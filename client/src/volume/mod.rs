@@ -14,6 +14,7 @@
 //!   and index follow the order of records.
 //! - [`checkpoint`] writes the index into the journal and drops dead chunks; its state is the [`checkpointer`].
 //! - [`compaction`] empties the mostly dead chunks that [`compaction_policy`] picks, by [`moves`].
+//! - [`defrag`] puts scattered data in address order, for the pages in the [`defrag_queue`].
 //! - [`restripe`] finds chunks that are overdue to become stripes.
 //! - [`flatten`] makes a clone independent of its base snapshot.
 //! - [`snapshots`] freezes the index at a moment and reads it later; [`mapped`] reads data through an index,
@@ -41,6 +42,8 @@ mod config;
 mod context;
 mod convert;
 mod counts;
+mod defrag;
+mod defrag_queue;
 mod device;
 mod encrypted;
 mod error;

@@ -8,17 +8,19 @@ use proto::journal::{ENTRIES_MAX, ENTRY_LEN, Entry, EntryKind, HEAD_LEN, record_
 
 use super::device::Volume;
 use super::error::VolumeError;
+use super::index::Index;
 use super::journal::{MoveLayout, Record};
 use super::mapped::PagePin;
-use super::writes::apply_record;
+use super::read_plan::Piece;
 
 /// Data is split to fill an append only in multiples of this size.
 const CUT: u64 = 4 << 10;
 
 /// A record of moved data that is being assembled.
+#[derive(Default)]
 struct Copies {
-    from: u64,
-    entries: Vec<Entry>,
+    /// Where the data of each entry was read.
+    sources: Vec<Piece>,
     data: Vec<Bytes>,
     /// Keeps the ranges' index pages in memory until the index points to the copies.
     pins: Vec<PagePin>,
@@ -40,10 +42,10 @@ impl MovePipeline {
         Ok(MovePipeline { volume: volume.clone(), layout, len: 0, records: Vec::new(), running: None })
     }
 
-    /// Adds volume data that was read from chunk `from`.
-    pub(super) async fn add(&mut self, from: u64, mut start: u64, mut data: Bytes) -> Result<(), VolumeError> {
+    /// Adds volume data that was read at `source`. Consecutive calls yield contiguous data, whatever their chunks.
+    pub(super) async fn add(&mut self, mut source: Piece, mut data: Bytes) -> Result<(), VolumeError> {
         while !data.is_empty() {
-            let goes_on = |last: &Copies| last.from == from && last.entries.len() < ENTRIES_MAX;
+            let goes_on = |last: &Copies| last.sources.len() < ENTRIES_MAX;
             let is_new = !self.records.last().is_some_and(goes_on);
             let head = ENTRY_LEN as u64 + if is_new { HEAD_LEN as u64 } else { 0 };
             let room = self.layout.room.saturating_sub(self.len + head);
@@ -53,18 +55,17 @@ impl MovePipeline {
                 self.flush().await?;
                 continue;
             }
-            let entry = Entry { kind: EntryKind::Write, start, len: len as u32 };
-            let pin = self.volume.0.map.pin(start, len).await?;
+            let pin = self.volume.0.map.pin(source.start, len).await?;
             if is_new {
-                self.records.push(Copies { from, entries: Vec::new(), data: Vec::new(), pins: Vec::new() });
+                self.records.push(Copies::default());
             }
             if let Some(record) = self.records.last_mut() {
-                record.entries.push(entry);
+                record.sources.push(Piece { len, ..source });
                 record.data.push(data.split_to(len as usize));
                 record.pins.push(pin);
             }
             self.len += head + len;
-            start += len;
+            source = Piece { start: source.start + len, len: source.len - len, offset: source.offset + len, ..source };
         }
         Ok(())
     }
@@ -98,24 +99,58 @@ impl Volume {
     /// Appends moved data and points the index at it, except where the range was overwritten meanwhile.
     async fn copy_out(&self, layout: MoveLayout, records: Vec<Copies>, len: u64) -> Result<(), VolumeError> {
         let mut bytes = Buffer::with_capacity(len as usize);
-        let mut starts = Vec::with_capacity(records.len());
-        let mut pins = Vec::new();
-        let mut moved = Vec::with_capacity(records.len());
-        for Copies { from, entries, data, pins: more } in records {
-            let record = Record { kind: record_kind::MOVED, sequence: 0, moved_from: from, entries, data };
-            starts.push(self.0.journal.encode(&record, &mut bytes));
-            moved.push((from, record.entries));
+        let (mut moved, mut pins) = (Vec::new(), Vec::new());
+        for Copies { sources, data, pins: more } in records {
+            let entry = |source: &Piece| Entry { kind: EntryKind::Write, start: source.start, len: source.len as u32 };
+            let entries = sources.iter().map(entry).collect();
+            // Only a replay would use this field, so naming the first of several source chunks is enough.
+            let moved_from = sources.first().map_or(0, |source| source.chunk);
+            let record = Record { kind: record_kind::MOVED, sequence: 0, moved_from, entries, data };
+            let mut at = self.0.journal.encode(&record, &mut bytes);
+            for source in sources {
+                moved.push((source, at));
+                at += source.len;
+            }
             pins.extend(more);
         }
         let (chunk, offset, _open) = self.0.journal.append_moved(layout, bytes).await?;
         // The chunk counts as open until the index names it: otherwise a checkpoint might drop it.
         let mut index = self.0.map.index.borrow_mut();
-        for ((from, entries), start) in moved.into_iter().zip(starts) {
-            let from = if self.0.platform.injected(InjectedBug::VolumeMoveUnchecked) { 0 } else { from };
-            if apply_record(&mut index, &entries, from, chunk, offset + start) > 0 {
+        for (source, at) in moved {
+            if self.0.platform.injected(InjectedBug::VolumeMoveUnchecked) {
+                index.set(source.start, source.len, chunk, offset + at);
+            } else if remap(&mut index, source, chunk, offset + at) < source.len {
                 self.0.platform.cover("volume write wins over a move");
             }
         }
         Ok(())
+    }
+}
+
+/// Points the bytes that are still at `source` to their copy at `offset` of `chunk`; returns their number. Offsets are
+/// compared as well as chunks, because a source chunk that is still open may have taken a newer write of the range.
+fn remap(index: &mut Index, source: Piece, chunk: u64, offset: u64) -> u64 {
+    let mut moved = 0;
+    for range in index.lookup(source.start, source.len) {
+        let skip = range.start - source.start;
+        if range.at == Some((source.chunk, source.offset + skip)) {
+            moved += index.set_moved(source.chunk, range.start, range.len, chunk, offset + skip);
+        }
+    }
+    moved
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Index, Piece, remap};
+
+    #[test]
+    fn a_newer_write_in_the_source_chunk_wins_over_a_move() {
+        let mut index = Index::default();
+        index.set(0, 30, 1, 100);
+        index.set(10, 10, 1, 500);
+        assert_eq!(remap(&mut index, Piece { start: 0, len: 30, chunk: 1, offset: 100 }, 2, 0), 20);
+        let places: Vec<_> = index.lookup(0, 30).iter().filter_map(|range| range.at).collect();
+        assert_eq!(places, [(2, 0), (1, 500), (2, 20)]);
     }
 }

@@ -162,7 +162,7 @@ async fn recover(
         clock.sleep(LEASE_OVER - waited).await;
     }
     let journal = Journal::new(context, &row, Rc::clone(&orders), Rc::clone(&stop_reason), config.chunk_len);
-    let found = RecoveredState { since, index, sequence, order, cipher };
+    let found = RecoveredState { since, index, sequence, order, was_interrupted: before.session != 0, cipher };
     let volume = Volume::new(meta.clone(), reader.clone(), journal, &row, orders, stop_reason, found, config);
     tracing::info!(volume = name, epoch = row.epoch, chunks = all.len(), sequence, "volume is attached");
     if !options.for_maintenance {

@@ -134,6 +134,7 @@ impl Volume {
         self.0.queue.note_applied(record, order, self.0.platform.clock().now());
         let entries: Vec<Entry> = record.changes.iter().map(|change| change.entry).collect();
         apply_record(&mut self.0.map.index.borrow_mut(), &entries, 0, chunk, offset);
+        self.0.defrag_queue.note_applied(&entries);
         if self.0.map.cipher.is_some() {
             self.0.range_locks.note_applied(&entries);
         }
@@ -153,10 +154,9 @@ impl Volume {
     }
 }
 
-/// Applies a record, whose data starts at `offset` of `chunk`, to the index. Returns the number of moved bytes that
-/// were skipped because their range has been overwritten.
-pub(super) fn apply_record(index: &mut Index, entries: &[Entry], moved_from: u64, chunk: u64, offset: u64) -> u64 {
-    let (mut at, mut skipped) = (offset, 0);
+/// Applies a record, whose data starts at `offset` of `chunk`, to the index.
+pub(super) fn apply_record(index: &mut Index, entries: &[Entry], moved_from: u64, chunk: u64, offset: u64) {
+    let mut at = offset;
     for entry in entries {
         let (start, len) = (entry.start, u64::from(entry.len));
         match entry.kind {
@@ -165,11 +165,10 @@ pub(super) fn apply_record(index: &mut Index, entries: &[Entry], moved_from: u64
                 if moved_from == 0 {
                     index.set(start, len, chunk, at);
                 } else {
-                    skipped += len - index.set_moved(moved_from, start, len, chunk, at);
+                    index.set_moved(moved_from, start, len, chunk, at);
                 }
                 at += len;
             }
         }
     }
-    skipped
 }

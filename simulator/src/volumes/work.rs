@@ -52,6 +52,9 @@ impl VolumeWork {
                 extents_max: *draw.pick(&[0, 60, 4 << 20]),
                 // With the last one every chunk is worth copying out, again and again.
                 chunk_len: *draw.pick(&[64 << 10, 128 << 10, 256 << 10, 64 << 20]),
+                // With the short ones moves race with writes.
+                defragment_after: Duration::from_millis(*draw.pick(&[0, 50, 300, 10_000])),
+                reads_per_mib_max: draw.between(1, 5) as usize,
             },
             ciphers: [cipher(), cipher()],
         }
