@@ -23,7 +23,7 @@ use super::device::Volume;
 use super::error::VolumeError;
 use super::index::MappedRange;
 use super::moves::MovePipeline;
-use super::read_plan::Piece;
+use super::read_plan::StoredRange;
 use super::records::Records;
 
 /// Between checkpoints, one chunk is emptied per this many bytes in use, up to `EMPTIED_MAX`. Batching spreads the cost
@@ -131,7 +131,7 @@ impl Volume {
                 let is_live = |piece: &MappedRange| piece.at == Some((chunk, at + (piece.start - start)));
                 for piece in self.0.map.lookup(start, len).await?.into_iter().filter(is_live) {
                     let source =
-                        Piece { start: piece.start, len: piece.len, chunk, offset: at + (piece.start - start) };
+                        StoredRange { start: piece.start, len: piece.len, chunk, offset: at + (piece.start - start) };
                     match records.data(source.offset, source.len).await {
                         Ok(data) => moving.add(source, data).await?,
                         Err(error) => {

@@ -14,7 +14,7 @@ use types::ids::ChunkId;
 use super::cipher::{Cipher, blocks};
 use super::error::VolumeError;
 use super::index::{Index, MappedRange};
-use super::read_plan::{ChunkRead, Piece, plan};
+use super::read_plan::{ChunkRead, StoredRange, plan};
 use crate::chunk::reader::{ChunkReader, READ_MAX, ReadError};
 
 /// Pages fetched at once.
@@ -92,7 +92,7 @@ impl Mapped {
     }
 
     /// Runs the reads at once. Returns each piece with its bytes as they are stored, without decrypting them.
-    pub(super) async fn read_planned(&self, reads: &[ChunkRead]) -> Result<Vec<(Piece, Bytes)>, ReadError> {
+    pub(super) async fn read_planned(&self, reads: &[ChunkRead]) -> Result<Vec<(StoredRange, Bytes)>, ReadError> {
         let running = reads.iter().map(|read| self.reader.read_once(ChunkId(read.chunk), read.offset, read.len));
         let mut found = Vec::new();
         for (read, bytes) in reads.iter().zip(try_join_all(running).await?) {

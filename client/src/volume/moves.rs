@@ -11,7 +11,7 @@ use super::error::VolumeError;
 use super::index::Index;
 use super::journal::{MoveLayout, Record};
 use super::mapped::PagePin;
-use super::read_plan::Piece;
+use super::read_plan::StoredRange;
 
 /// Data is split to fill an append only in multiples of this size.
 const CUT: u64 = 4 << 10;
@@ -20,7 +20,7 @@ const CUT: u64 = 4 << 10;
 #[derive(Default)]
 struct Copies {
     /// Where the data of each entry was read.
-    sources: Vec<Piece>,
+    sources: Vec<StoredRange>,
     data: Vec<Bytes>,
     /// Keeps the ranges' index pages in memory until the index points to the copies.
     pins: Vec<PagePin>,
@@ -43,7 +43,7 @@ impl MovePipeline {
     }
 
     /// Adds volume data that was read at `source`. Consecutive calls yield contiguous data, whatever their chunks.
-    pub(super) async fn add(&mut self, mut source: Piece, mut data: Bytes) -> Result<(), VolumeError> {
+    pub(super) async fn add(&mut self, mut source: StoredRange, mut data: Bytes) -> Result<(), VolumeError> {
         while !data.is_empty() {
             let goes_on = |last: &Copies| last.sources.len() < ENTRIES_MAX;
             let is_new = !self.records.last().is_some_and(goes_on);
@@ -60,12 +60,13 @@ impl MovePipeline {
                 self.records.push(Copies::default());
             }
             if let Some(record) = self.records.last_mut() {
-                record.sources.push(Piece { len, ..source });
+                record.sources.push(StoredRange { len, ..source });
                 record.data.push(data.split_to(len as usize));
                 record.pins.push(pin);
             }
             self.len += head + len;
-            source = Piece { start: source.start + len, len: source.len - len, offset: source.offset + len, ..source };
+            source =
+                StoredRange { start: source.start + len, len: source.len - len, offset: source.offset + len, ..source };
         }
         Ok(())
     }
@@ -101,7 +102,8 @@ impl Volume {
         let mut bytes = Buffer::with_capacity(len as usize);
         let (mut moved, mut pins) = (Vec::new(), Vec::new());
         for Copies { sources, data, pins: more } in records {
-            let entry = |source: &Piece| Entry { kind: EntryKind::Write, start: source.start, len: source.len as u32 };
+            let entry =
+                |source: &StoredRange| Entry { kind: EntryKind::Write, start: source.start, len: source.len as u32 };
             let entries = sources.iter().map(entry).collect();
             // Only a replay would use this field, so naming the first of several source chunks is enough.
             let moved_from = sources.first().map_or(0, |source| source.chunk);
@@ -129,7 +131,7 @@ impl Volume {
 
 /// Points the bytes that are still at `source` to their copy at `offset` of `chunk`; returns their number. Offsets are
 /// compared as well as chunks, because a source chunk that is still open may have taken a newer write of the range.
-fn remap(index: &mut Index, source: Piece, chunk: u64, offset: u64) -> u64 {
+fn remap(index: &mut Index, source: StoredRange, chunk: u64, offset: u64) -> u64 {
     let mut moved = 0;
     for range in index.lookup(source.start, source.len) {
         let skip = range.start - source.start;
@@ -142,14 +144,14 @@ fn remap(index: &mut Index, source: Piece, chunk: u64, offset: u64) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use super::{Index, Piece, remap};
+    use super::{Index, StoredRange, remap};
 
     #[test]
     fn a_newer_write_in_the_source_chunk_wins_over_a_move() {
         let mut index = Index::default();
         index.set(0, 30, 1, 100);
         index.set(10, 10, 1, 500);
-        assert_eq!(remap(&mut index, Piece { start: 0, len: 30, chunk: 1, offset: 100 }, 2, 0), 20);
+        assert_eq!(remap(&mut index, StoredRange { start: 0, len: 30, chunk: 1, offset: 100 }, 2, 0), 20);
         let places: Vec<_> = index.lookup(0, 30).iter().filter_map(|range| range.at).collect();
         assert_eq!(places, [(2, 0), (1, 500), (2, 20)]);
     }

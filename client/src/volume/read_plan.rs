@@ -8,7 +8,7 @@ const GAP_MAX: u64 = 32 << 10;
 
 /// Bytes of a volume that are contiguous in a chunk.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct Piece {
+pub(super) struct StoredRange {
     /// First byte in the volume.
     pub start: u64,
     pub len: u64,
@@ -21,14 +21,14 @@ pub(super) struct ChunkRead {
     pub chunk: u64,
     pub offset: u64,
     pub len: u64,
-    pub pieces: Vec<Piece>,
+    pub pieces: Vec<StoredRange>,
 }
 
 /// The stored parts of a range, each at most [`READ_MAX`] long.
-pub(super) fn pieces_of(range: &MappedRange) -> impl Iterator<Item = Piece> + use<> {
+pub(super) fn pieces_of(range: &MappedRange) -> impl Iterator<Item = StoredRange> + use<> {
     let MappedRange { start, len, at } = *range;
     at.into_iter().flat_map(move |(chunk, offset)| {
-        let piece = move |skip: u64| Piece {
+        let piece = move |skip: u64| StoredRange {
             start: start + skip,
             len: (len - skip).min(READ_MAX),
             chunk,
@@ -40,7 +40,7 @@ pub(super) fn pieces_of(range: &MappedRange) -> impl Iterator<Item = Piece> + us
 
 /// The reads that cover the stored parts of `ranges`. They fetch at most twice the wanted bytes.
 pub(super) fn plan(ranges: &[MappedRange]) -> Vec<ChunkRead> {
-    let mut pieces: Vec<Piece> = ranges.iter().flat_map(pieces_of).collect();
+    let mut pieces: Vec<StoredRange> = ranges.iter().flat_map(pieces_of).collect();
     pieces.sort_unstable_by_key(|piece| (piece.chunk, piece.offset));
     let mut spare: u64 = pieces.iter().map(|piece| piece.len).sum();
     let mut reads: Vec<ChunkRead> = Vec::new();
