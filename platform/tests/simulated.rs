@@ -451,9 +451,12 @@ fn nothing_of_a_simulation_outlives_it() {
 }
 
 #[test]
-fn simulated_reactors_keep_the_contract() {
-    for seed in 0..5 {
+fn simulated_reactors_keep_the_contract_also_when_one_stands_still() {
+    let mut stalls = 0;
+    for seed in 0..8 {
         let simulation = calm(seed);
         simulation.run(contract::reactors::holds(simulation.node("m1")), MINUTE).unwrap();
+        stalls += simulation.coverage().into_iter().filter(|(name, _)| *name == "reactor stands still").count();
     }
+    assert!(stalls > 0);
 }
