@@ -195,13 +195,13 @@ fn lines(answer: &Estimate) -> Vec<Sentence> {
         (_, 0) => "cli.durability_add_machines",
         _ => "cli.durability_back_up",
     };
-    vec![
-        total,
-        part("cli.risk_disks", &answer.disks),
-        part("cli.risk_machines", &answer.nodes),
-        part("cli.risk_metadata", &answer.metadata),
-        sentence!(advice),
-    ]
+    let mut lines = vec![total];
+    // Without chunks, all data is in the metadata.
+    if answer.chunks > 0 {
+        lines.extend([part("cli.risk_disks", &answer.disks), part("cli.risk_machines", &answer.nodes)]);
+    }
+    lines.extend([part("cli.risk_metadata", &answer.metadata), sentence!(advice)]);
+    lines
 }
 
 /// A probability as "1 in N", with two significant digits.

@@ -107,3 +107,14 @@ def test_a_server_without_an_overview_is_shown_by_its_values(server):
         for line, shown in (("status", "meta.voters"), ("top", "DIRECTORY"), ("node list", "VERSION")):
             assert shown in piped(server, line, BIXI_ADMIN_ADDR=f"127.0.0.1:{older.server_port}")
         older.shutdown()
+
+
+def test_a_store_of_tiny_objects_is_called_neither_empty_nor_safe_from_a_dead_disk(tmp_path):
+    running = Server(tmp_path, extra=("--bucket", "bucket"))
+    running.start()
+    try:
+        running.client().put_object(Bucket="bucket", Key="key", Body=b"tiny")
+        wait_for("the object is noticed", lambda: "Very small objects" in piped(running, "status"))
+        assert "By disks" not in piped(running, "durability")
+    finally:
+        assert running.stop() == 0

@@ -80,7 +80,11 @@ impl CapacityHistory {
             None => (Level::Whole, sentence!("full.too_early", share = share)),
         };
         let unexplained = share - room.stored_bytes as f64 / room.total_bytes as f64;
-        let code = if unexplained > OTHER_FILES_MIN { "full.room_shared" } else { "full.room" };
+        let code = match room.stored_bytes {
+            0 if survey.is_used() => "full.room_small",
+            _ if unexplained > OTHER_FILES_MIN => "full.room_shared",
+            _ => "full.room",
+        };
         let figures = sentence!(code, stored = room.stored_bytes, free = room.free_bytes);
         let step = (level <= Level::Care).then(|| sentence!("finding.disk_filling.remedy"));
         (Verdict::new(level, sentence).with([figures]).with(step), Capacity { full_at_ms, ..room })
