@@ -3,7 +3,6 @@ key nothing is served, and nothing is lost."""
 
 import itertools
 import json
-import mmap
 import pathlib
 import random
 import re
@@ -29,30 +28,26 @@ def files(folder: pathlib.Path) -> list:
 
 def holders(folder: pathlib.Path, needle: bytes) -> list:
     """The files below `folder` that hold these bytes."""
-    found = []
-    for path in files(folder):
-        with open(path, "rb") as file, mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as content:
-            if content.find(needle) >= 0:
-                found.append(path.relative_to(folder))
-    return found
+    # Not by mmap: its `find` reads past the end in Debian 12's Python, which can crash the interpreter.
+    return [path.relative_to(folder) for path in files(folder) if needle in path.read_bytes()]
 
 
 def records(folder: pathlib.Path, volume_size: int) -> dict:
     """What the journals on the raw disks hold, by volume: place in the volume -> stored bytes."""
     found = {}
     for path in files(folder):
-        with open(path, "rb") as file, mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as content:
-            at = content.find(b"BXVJ")
-            while at >= 0:
-                _, kind, _, count, volume, _, _, _ = struct.unpack_from("<IBBHQQQI", content, at)
-                data = at + 56 + 16 * count
-                for number in range(count if kind == 1 else 0):
-                    word, length, _ = struct.unpack_from("<QII", content, at + 56 + 16 * number)
-                    start, is_write = word & (1 << 56) - 1, word >> 56 == 1
-                    if is_write and start < volume_size:
-                        found.setdefault(volume, {})[start] = content[data:data + length]
-                        data += length
-                at = content.find(b"BXVJ", at + 4)
+        content = path.read_bytes()
+        at = content.find(b"BXVJ")
+        while at >= 0:
+            _, kind, _, count, volume, _, _, _ = struct.unpack_from("<IBBHQQQI", content, at)
+            data = at + 56 + 16 * count
+            for number in range(count if kind == 1 else 0):
+                word, length, _ = struct.unpack_from("<QII", content, at + 56 + 16 * number)
+                start, is_write = word & (1 << 56) - 1, word >> 56 == 1
+                if is_write and start < volume_size:
+                    found.setdefault(volume, {})[start] = content[data:data + length]
+                    data += length
+            at = content.find(b"BXVJ", at + 4)
     return found
 
 
