@@ -23,10 +23,10 @@ def policy(*statements: dict) -> str:
     return json.dumps({"Version": "2012-10-17", "Statement": statements})
 
 
-def serve(folder, settings: str = ""):
+def serve(folder, settings: str = "", *flags: str):
     """The body of a fixture: a server with these lines in the [s3] section of its configuration."""
     (folder / "bixi.toml").write_text(f"[s3]\n{settings}\n")
-    server = Server(folder, dirs=1, extra=("--config", str(folder / "bixi.toml")))
+    server = Server(folder, dirs=1, extra=("--config", str(folder / "bixi.toml"), *flags))
     server.start()
     yield server
     assert server.stop() == 0, server.log_tail()

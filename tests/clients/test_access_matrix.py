@@ -99,7 +99,8 @@ ALL = {"owner", "idle", "user", "other", "guest", "anonymous"}
 
 @pytest.fixture(scope="module")
 def server(tmp_path_factory):
-    yield from serve(tmp_path_factory.mktemp("matrix"))
+    """With several reactors, because a right that one of them takes away must be gone on all."""
+    yield from serve(tmp_path_factory.mktemp("matrix"), "", "--threads", "3")
 
 
 @pytest.fixture(scope="module")

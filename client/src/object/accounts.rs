@@ -62,7 +62,9 @@ impl Objects {
     #[boxed(?Send)]
     pub async fn change_account(&self, change: ChangeAccount) -> Result<AccountChange, ObjectError> {
         self.needs_accounts().await?;
-        match self.0.meta.command(Partition(0), Body::ChangeAccount(change)).await {
+        let outcome = self.0.meta.command(Partition(0), Body::ChangeAccount(change)).await;
+        self.0.changes.raise();
+        match outcome {
             Ok(_) => Ok(AccountChange::Done),
             Err(MetaError::Refused { code: refusal::OLD_GENERATION, .. }) => Ok(AccountChange::Stale),
             Err(MetaError::Refused { code: refusal::EXISTS, .. }) => Ok(AccountChange::KeyTaken),

@@ -10,11 +10,15 @@ use lru::LruCache;
 use platform::clock::{Clock, Instant};
 use platform::shared::Shared;
 
-/// Counts the changes that the reactors of a process have made to buckets and keys.
+/// Counts the changes that the reactors of a process have made to buckets, keys and accounts.
 #[derive(Clone, Default)]
 pub struct ChangeCount(Shared<u64>);
 
 impl ChangeCount {
+    pub(super) fn get(&self) -> u64 {
+        self.0.get()
+    }
+
     /// Outdates all entries. Call it after a command, whatever its outcome, and before the client is answered.
     pub(super) fn raise(&self) {
         *self.0.lock() += 1;
@@ -47,7 +51,7 @@ impl<T: Clone> LookupCache<T> {
     }
 
     pub fn stamp(&self) -> LookupStamp {
-        LookupStamp { at: self.clock.now(), changes: self.changes.0.get() }
+        LookupStamp { at: self.clock.now(), changes: self.changes.get() }
     }
 
     /// Looks at an entry that is still good.

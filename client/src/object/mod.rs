@@ -328,6 +328,11 @@ impl Objects {
         self.0.buckets.forget(name);
     }
 
+    /// Rises whenever a reactor of this process changes a bucket, key or account.
+    pub fn change_count(&self) -> u64 {
+        self.0.changes.get()
+    }
+
     /// Makes the next lookup on every reactor ask the leader.
     fn bucket_changed(&self, name: &str) {
         self.forget_bucket(name);

@@ -34,12 +34,20 @@ const ENTRIES_MAX: NonZeroUsize = NonZeroUsize::new(4_096).unwrap();
 
 type Lookup<T> = Result<T, ObjectError>;
 
+#[derive(Clone)]
+struct CachedAccount {
+    account: Rc<Account>,
+    read_at: Instant,
+    /// [`Objects::change_count`] before it was read.
+    change_count: u64,
+}
+
 /// One gateway's view of accounts and keys.
 pub struct Directory {
     objects: Objects,
     clock: Clock,
     builtin: Rc<[Rc<Entity>]>,
-    accounts: RefCell<LruCache<AccountId, (Instant, Rc<Account>)>>,
+    accounts: RefCell<LruCache<AccountId, CachedAccount>>,
     /// The account of an IAM key, and when its use was last recorded.
     iam_keys: RefCell<LruCache<String, (AccountId, Option<Instant>)>>,
     /// Opened tokens by their text, each with its access key id.
@@ -112,14 +120,15 @@ impl Directory {
 
     /// An account with every change that has been acknowledged.
     pub async fn current_account(&self, id: AccountId) -> Lookup<Rc<Account>> {
-        let cached = self.accounts.borrow_mut().get(&id).map(|(_, account)| account.clone());
+        let cached = self.accounts.borrow_mut().get(&id).map(|cached| cached.account.clone());
+        let change_count = self.objects.change_count();
         let page = self.objects.account(id.0, cached.as_ref().map_or(0, |account| account.row.generation)).await?;
         let damaged = |error| ObjectError::Damaged(format!("an IAM entity of account {id} cannot be read: {error}"));
         let account = match cached.filter(|account| account.row == page.row) {
             Some(account) => account,
             None => Rc::new(Account::load(id, page, self.builtin.clone()).map_err(damaged)?),
         };
-        self.remember(account.clone());
+        self.remember(account.clone(), change_count);
         Ok(account)
     }
 
@@ -128,23 +137,26 @@ impl Directory {
         let outcome = self.objects.change_account(new.change_from(old)).await?;
         if outcome == AccountChange::Done {
             new.row.generation += 1;
-            self.remember(Rc::new(new));
+            self.remember(Rc::new(new), self.objects.change_count());
         }
         Ok(outcome)
     }
 
-    fn remember(&self, account: Rc<Account>) {
+    fn remember(&self, account: Rc<Account>, change_count: u64) {
         let mut accounts = self.accounts.borrow_mut();
-        if accounts.peek(&account.id).is_none_or(|(_, known)| known.row.generation <= account.row.generation) {
-            accounts.put(account.id, (self.clock.now(), account));
+        if accounts.peek(&account.id).is_none_or(|known| known.account.row.generation <= account.row.generation) {
+            accounts.put(account.id, CachedAccount { account, read_at: self.clock.now(), change_count });
         }
     }
 
     /// Looks in the cached account, and in the current one if that finds nothing.
     async fn find<T>(&self, id: AccountId, look: impl Fn(&Account) -> Option<T>) -> Lookup<Option<T>> {
         let cached = self.accounts.borrow_mut().get(&id).cloned();
-        let recent = cached.filter(|(at, _)| self.clock.now().saturating_since(*at) < CACHED);
-        match recent.and_then(|(_, account)| look(&account)) {
+        let recent = cached.filter(|cached| {
+            cached.change_count == self.objects.change_count()
+                && self.clock.now().saturating_since(cached.read_at) < CACHED
+        });
+        match recent.and_then(|cached| look(&cached.account)) {
             Some(found) => Ok(Some(found)),
             None => Ok(look(&*self.current_account(id).await?)),
         }
