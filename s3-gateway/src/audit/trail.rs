@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use admin_api::audit::AuditRecord;
-use futures_util::{StreamExt, stream};
+use futures_util::{Stream, StreamExt, stream};
 use http::Request;
 use platform::clock::Clock;
 use tokio::sync::watch::Sender;
@@ -13,7 +13,6 @@ use types::ids::RequestId;
 use super::note::AuditNote;
 use crate::dates;
 use crate::errors::{Code, S3Error, S3Result};
-use crate::http::reply::{Reply, ReplyBody};
 use crate::identity::context::Peer;
 
 /// With this many records queued, reads wait for the writer too.
@@ -123,13 +122,9 @@ impl PendingRecord {
         }
     }
 
-    /// Like [`PendingRecord::finish`]. The work of a delayed reply may still fail, so its record is finished just before
-    /// its body ends.
-    pub async fn finish_with(self, reply: &mut Reply) {
-        let finish = self.finish(reply.status.as_u16());
-        let ReplyBody::Delayed(pieces) = &mut reply.body else { return finish.await };
-        let document = std::mem::replace(pieces, Box::pin(stream::empty()));
-        *pieces = Box::pin(document.chain(stream::once(finish).flat_map(|()| stream::empty())));
+    /// Finishes the record just before `body` ends, because the work of a delayed reply may still fail.
+    pub fn finish_after<S: Stream>(self, status: u16, body: S) -> impl Stream<Item = S::Item> {
+        body.chain(stream::once(self.finish(status)).flat_map(|()| stream::empty()))
     }
 
     /// Leaves no record.
@@ -183,10 +178,7 @@ mod tests {
         let pending = trail.begin(&mut request, RequestId(1), simulation.platform().clock()).unwrap().unwrap();
         let note = pending.note.clone();
         let work = stream::iter([bytes::Bytes::from("<Error/>")]).inspect(move |_| note.error("InternalError"));
-        let mut reply = Reply { body: ReplyBody::Delayed(Box::pin(work)), ..Reply::empty(http::StatusCode::OK) };
-        pending.finish_with(&mut reply).now_or_never().unwrap();
-        let ReplyBody::Delayed(pieces) = reply.body else { panic!("the reply stays delayed") };
-        let mut sent = pieces.count();
+        let mut sent = pin!(pending.finish_after(200, work).count());
         assert_eq!((&mut sent).now_or_never(), None);
         assert_eq!(trail.next_batch().now_or_never().unwrap()[0].error, "InternalError");
         trail.written(1);

@@ -15,6 +15,7 @@ use rpc::request::during;
 use types::ids::RequestId;
 
 use super::watch::Tracked;
+use crate::audit::trail::PendingRecord;
 use crate::errors::S3Error;
 use crate::gateway::MemoryReservation;
 use crate::xml::write::Writer;
@@ -64,6 +65,14 @@ impl Reply {
     /// A status alone.
     pub fn empty(status: StatusCode) -> Reply {
         Reply { status, headers: HeaderMap::new(), body: ReplyBody::Empty }
+    }
+
+    /// Completes the audit record of the request that this answers.
+    pub async fn finish_audit(&mut self, record: PendingRecord) {
+        let status = self.status.as_u16();
+        let ReplyBody::Delayed(pieces) = &mut self.body else { return record.finish(status).await };
+        let document = std::mem::replace(pieces, Box::pin(stream::empty()));
+        *pieces = Box::pin(record.finish_after(status, document));
     }
 
     /// 200 without a body.

@@ -103,7 +103,7 @@ impl Progress {
             operation => self.audit.action("s3", operation),
         }
         match result {
-            Ok(reply) => pending.finish_with(reply).await,
+            Ok(reply) => reply.finish_audit(pending).await,
             Err(error) => {
                 self.audit.error(error.code.name());
                 pending.finish(error.code.status()).await;
