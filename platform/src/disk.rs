@@ -10,6 +10,7 @@ pub(crate) mod durability;
 pub(crate) mod handover;
 pub(crate) mod parts;
 pub(crate) mod plain;
+pub(crate) mod poison;
 pub mod real;
 pub mod reserve;
 pub(crate) mod uring;
@@ -18,12 +19,15 @@ use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
+use std::sync::Arc;
 
 use bytes::Bytes;
 
 use crate::buffer::{BLOCK, Buffer};
 use crate::sim::disk::{SimDisk, SimFile};
-use real::{RealDisk, RealFile};
+use crate::{Machine, Platform, sim};
+use poison::Poison;
+use real::{RealDisk, RealFile, SharedRealDisk};
 use reserve::Reserve;
 
 /// The file that [`Disk::try_lock`] locks; never listed.
@@ -33,7 +37,33 @@ pub(crate) const LOCK_NAME: &str = "lock";
 #[derive(Clone)]
 pub struct Disk {
     pub(crate) kind: DiskKind,
-    reserve: Rc<Reserve>,
+    reserve: Arc<Reserve>,
+}
+
+/// A disk on its way to another reactor. The handle that it becomes there shares the reserve and the mark of a failed
+/// flush with the original.
+pub struct SharedDisk {
+    kind: SharedKind,
+    reserve: Arc<Reserve>,
+}
+
+enum SharedKind {
+    Real(SharedRealDisk),
+    Simulated(PathBuf, Arc<Poison>),
+}
+
+impl SharedDisk {
+    /// A handle that uses the reactor of `platform`, which must be of the same process.
+    pub fn open(self, platform: &Platform) -> Disk {
+        let kind = match (self.kind, &platform.inner.machine) {
+            (SharedKind::Real(disk), _) => disk.open(|| platform.ring()),
+            (SharedKind::Simulated(path, poison), Machine::Simulated(process)) => {
+                sim::disk::open(process, &path, poison)
+            }
+            (SharedKind::Simulated(..), Machine::Real { .. }) => unreachable!("a simulated disk stays in its process"),
+        };
+        Disk { kind, reserve: self.reserve }
+    }
 }
 
 #[derive(Clone)]
@@ -148,7 +178,16 @@ macro_rules! inside {
 
 impl Disk {
     pub(crate) fn new(kind: DiskKind) -> Disk {
-        Disk { kind, reserve: Rc::default() }
+        Disk { kind, reserve: Arc::default() }
+    }
+
+    /// For a handle on another reactor.
+    pub fn share(&self) -> SharedDisk {
+        let kind = match &self.kind {
+            DiskKind::Real(disk) => SharedKind::Real(disk.share()),
+            DiskKind::Simulated(disk) => SharedKind::Simulated(disk.path.clone(), disk.poison.clone()),
+        };
+        SharedDisk { kind, reserve: self.reserve.clone() }
     }
 
     /// The directory.

@@ -148,7 +148,7 @@ impl Platform {
     pub fn open_disk(&self, path: &Path) -> Result<Disk, DiskError> {
         match &self.inner.machine {
             Machine::Real { engine, .. } => self.open_real_disk(path, *engine),
-            Machine::Simulated(process) => Ok(sim::disk::open(process, path)),
+            Machine::Simulated(process) => Ok(Disk::new(sim::disk::open(process, path, Default::default()))),
         }
     }
 

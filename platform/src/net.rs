@@ -6,6 +6,8 @@
 //! On a simulated machine the host part of an address is a process name ("m1:7000"); one call of write is one
 //! unit that is delivered, lost or repeated whole, so frames should be written by one (vectored) write each.
 
+pub mod detached;
+
 use std::io;
 use std::io::IoSlice;
 use std::net::SocketAddr;
@@ -108,20 +110,6 @@ pub(crate) enum StreamKind {
     Tls(Box<tokio_rustls::TlsStream<Stream>>),
     Memory(DuplexStream),
     Simulated(SimStream),
-}
-
-/// A connection on its way to another reactor.
-pub struct DetachedStream {
-    socket: std::net::TcpStream,
-    peer: String,
-    local: String,
-}
-
-impl DetachedStream {
-    /// Registers it with the reactor of this thread.
-    pub fn attach(self) -> io::Result<Stream> {
-        Ok(Stream { kind: StreamKind::Tcp(TcpStream::from_std(self.socket)?), peer: self.peer, local: self.local })
-    }
 }
 
 impl Net {
@@ -268,17 +256,6 @@ impl Stream {
         {
             tracing::debug!(%error, "a peer that takes nothing is cut off");
         }
-    }
-
-    /// Whether it can move to another reactor: only plain TCP can, so it moves before a TLS handshake.
-    pub fn can_detach(&self) -> bool {
-        matches!(self.kind, StreamKind::Tcp(_))
-    }
-
-    /// Takes it from this reactor.
-    pub fn detach(self) -> io::Result<DetachedStream> {
-        let StreamKind::Tcp(stream) = self.kind else { return Err(io::ErrorKind::Unsupported.into()) };
-        Ok(DetachedStream { socket: stream.into_std()?, peer: self.peer, local: self.local })
     }
 
     /// Address of the other end.

@@ -7,7 +7,7 @@
 //! Invariants:
 //! - messages of one sender begin in their order, and what has begun runs to its end even if the caller stops waiting;
 //! - the queue has no limit, so callers bound what they have in flight;
-//! - a process that starts no second reactor runs none of this code.
+//! - with one reactor, a call is a function call.
 
 pub(crate) mod mailbox;
 pub mod remote;
@@ -16,13 +16,23 @@ pub(crate) mod simulated;
 use std::any::Any;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
 
 use tokio::sync::oneshot;
 
 use self::mailbox::{Mailbox, Receiver};
+use crate::meter::Meters;
 use crate::{Machine, Platform, RunOptions};
+
+/// From this many reactors on, the first one is busy enough with the metadata.
+const MANY_REACTORS: usize = 4;
+
+/// The reactors, out of `count`, over which connections and volumes are spread.
+pub fn serving(count: usize) -> Range<usize> {
+    usize::from(count >= MANY_REACTORS)..count
+}
 
 /// The address of a reactor. Cheap to clone, and `Send`.
 #[derive(Clone)]
@@ -81,27 +91,34 @@ impl Platform {
     /// # Errors
     /// The system refuses a thread.
     pub fn start_reactor(&self, name: &str) -> std::io::Result<Reactor> {
+        let Machine::Real { engine, .. } = self.inner.machine else {
+            return Ok(self.start_simulated_reactor().reactor().clone());
+        };
         let address = Reactor(Arc::default());
         let (own, meters) = (address.clone(), self.meters().clone());
-        let serve = move |platform: Platform| {
-            platform.inner.meters.get_or_init(|| meters);
-            let values = Rc::default();
-            platform.inner.reactor.get_or_init(|| OwnReactor { address: own.clone(), values: Rc::downgrade(&values) });
-            receive(platform, Receiver::new(own.0), values)
-        };
-        match &self.inner.machine {
-            Machine::Real { engine, .. } => {
-                let options = RunOptions { engine: *engine };
-                // The receiver must be a task: only a woken task keeps the runtime from parking.
-                let main = move |platform: Platform| platform.tasks().spawn(serve(platform.clone()));
-                self.blocking_pool().start_thread(name, move || _ = crate::run_with(options, main))?;
-            }
-            Machine::Simulated(process) => {
-                let platform = Platform::simulated(process.clone(), Some(Rc::default()));
-                platform.tasks().spawn(serve(platform.clone()));
-            }
-        }
+        // The receiver must be a task: only a woken task keeps the runtime from parking.
+        let main = move |platform: Platform| platform.tasks().spawn(platform.become_reactor(own, meters));
+        self.blocking_pool().start_thread(name, move || _ = crate::run_with(RunOptions { engine }, main))?;
         Ok(address)
+    }
+
+    /// Starts another reactor of a simulated process. It runs on this thread, so checkers may use its platform.
+    ///
+    /// # Panics
+    /// On a real machine.
+    pub fn start_simulated_reactor(&self) -> Platform {
+        let Machine::Simulated(process) = &self.inner.machine else { panic!("the machine is real") };
+        let platform = Platform::simulated(process.clone(), Some(Rc::default()));
+        platform.tasks().spawn(platform.become_reactor(Reactor(Arc::default()), self.meters().clone()));
+        platform
+    }
+
+    /// Returns the task that receives its messages.
+    fn become_reactor(&self, address: Reactor, meters: Meters) -> impl Future<Output = ()> + use<> {
+        self.inner.meters.get_or_init(|| meters);
+        let values = Rc::default();
+        self.inner.reactor.get_or_init(|| OwnReactor { address: address.clone(), values: Rc::downgrade(&values) });
+        receive(self.clone(), Receiver::new(address.0), values)
     }
 
     /// Runs the future that `make` returns as a task of `reactor`. The message is sent at once.

@@ -4,7 +4,7 @@
 //! disk's own blocking pool in both engines. Invariant: after a failed flush nothing is written any more, since the
 //! kernel forgets which pages it failed to write and answers the next flush with success.
 
-use std::cell::{Cell, RefCell};
+use std::cell::Cell;
 use std::fs::{File as OsFile, OpenOptions};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io::{self, Write};
@@ -14,9 +14,9 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
-use tokio::sync::Notify;
 
 use crate::blocking_pool::BlockingPool;
 use crate::buffer::{BLOCK, Buffer};
@@ -25,8 +25,10 @@ use crate::disk::durability::Durability;
 use crate::disk::handover::{Outstanding, RingFile};
 use crate::disk::parts;
 use crate::disk::plain;
+use crate::disk::poison::Poison;
 use crate::disk::uring::{Memory, Ring};
 use crate::disk::{Disk, DiskError, DiskKind, File, FileKind, LOCK_NAME, Open, Space, check_name};
+use crate::shared::Shared;
 
 /// Threads of a disk without a ring: its queue depth.
 const PLAIN_THREADS: usize = 4;
@@ -59,21 +61,39 @@ pub(crate) fn open(path: &Path, engine: Engine, ring: impl FnOnce() -> Option<Rc
             Some(ring().ok_or_else(refused)?)
         }
     };
-    let threads = if ring.is_some() { RING_THREADS } else { PLAIN_THREADS };
-    let disk = RealDisk {
+    let shared = SharedRealDisk {
         path: path.to_owned(),
         directory,
-        abilities: Cell::new(Abilities::of(path)),
-        ring,
-        blocking_pool: BlockingPool::real(threads),
-        outstanding: Outstanding::none(),
-        poisoned: Cell::new(false),
-        pending_flush_results: Cell::new(0),
-        decided: Notify::new(),
-        lock: RefCell::new(None),
-        temporaries: Cell::new(0),
+        abilities: Abilities::of(path),
+        has_ring: ring.is_some(),
+        poison: Arc::default(),
+        lock: Shared::default(),
+        temporaries: Arc::default(),
     };
-    Ok(Disk::new(DiskKind::Real(Rc::new(disk))))
+    Ok(Disk::new(shared.open(|| ring)))
+}
+
+/// What a handle on another reactor is made from.
+pub(crate) struct SharedRealDisk {
+    path: PathBuf,
+    directory: Arc<OsFile>,
+    abilities: Abilities,
+    has_ring: bool,
+    poison: Arc<Poison>,
+    lock: Shared<Option<OsFile>>,
+    temporaries: Arc<AtomicU64>,
+}
+
+impl SharedRealDisk {
+    /// `ring` returns the io_uring of this thread.
+    pub(crate) fn open(self, ring: impl FnOnce() -> Option<Rc<Ring>>) -> DiskKind {
+        let SharedRealDisk { path, directory, abilities, has_ring, poison, lock, temporaries } = self;
+        let ring = has_ring.then(ring).flatten();
+        let blocking_pool = BlockingPool::real(if ring.is_some() { RING_THREADS } else { PLAIN_THREADS });
+        let (abilities, outstanding) = (Cell::new(abilities), Outstanding::none());
+        let disk = RealDisk { path, directory, abilities, ring, blocking_pool, outstanding, poison, lock, temporaries };
+        DiskKind::Real(Rc::new(disk))
+    }
 }
 
 pub(crate) struct RealDisk {
@@ -83,36 +103,16 @@ pub(crate) struct RealDisk {
     ring: Option<Rc<Ring>>,
     blocking_pool: BlockingPool,
     outstanding: Rc<Outstanding>,
-    poisoned: Cell<bool>,
-    /// Failed durable writes for which it is not known yet whether the write or its flush failed.
-    pending_flush_results: Cell<usize>,
-    decided: Notify,
-    lock: RefCell<Option<OsFile>>,
+    poison: Arc<Poison>,
+    lock: Shared<Option<OsFile>>,
     /// Numbers the temporary files, so that two writers of one name do not share one.
-    temporaries: Cell<u64>,
+    temporaries: Arc<AtomicU64>,
 }
 
 pub(crate) struct RealFile {
     disk: Rc<RealDisk>,
     path: PathBuf,
     target: Rc<RingFile>,
-}
-
-/// Held while it is being determined whether a flush has failed.
-struct PendingFlushResult<'a>(&'a RealDisk);
-
-impl PendingFlushResult<'_> {
-    fn begin(disk: &RealDisk) -> PendingFlushResult<'_> {
-        disk.pending_flush_results.set(disk.pending_flush_results.get() + 1);
-        PendingFlushResult(disk)
-    }
-}
-
-impl Drop for PendingFlushResult<'_> {
-    fn drop(&mut self) {
-        self.0.pending_flush_results.set(self.0.pending_flush_results.get() - 1);
-        self.0.decided.notify_waiters();
-    }
 }
 
 /// A blocking step failed; `unsure` if it leaves the device's contents unknown.
@@ -131,8 +131,20 @@ fn flush_step(op: &'static str) -> impl Fn(io::Error) -> Failure {
 }
 
 impl RealDisk {
+    pub(crate) fn share(&self) -> SharedRealDisk {
+        SharedRealDisk {
+            path: self.path.clone(),
+            directory: self.directory.clone(),
+            abilities: self.abilities.get(),
+            has_ring: self.ring.is_some(),
+            poison: self.poison.clone(),
+            lock: self.lock.clone(),
+            temporaries: self.temporaries.clone(),
+        }
+    }
+
     pub(crate) fn try_lock(&self) -> Result<(), DiskError> {
-        if self.lock.borrow().is_some() {
+        if self.lock.lock().is_some() {
             return Ok(());
         }
         let path = self.path.join(LOCK_NAME);
@@ -147,7 +159,7 @@ impl RealDisk {
             }
             return Err(failed(source));
         }
-        *self.lock.borrow_mut() = Some(file);
+        self.lock.set(Some(file));
         Ok(())
     }
 
@@ -216,8 +228,7 @@ impl RealDisk {
         check_name(name);
         let path = self.path.join(name);
         self.check_poison("writing", &path)?;
-        let number = self.temporaries.get();
-        self.temporaries.set(number + 1);
+        let number = self.temporaries.fetch_add(1, Ordering::Relaxed);
         let temporary = self.path.join(format!(".{name}.{number}.tmp"));
         let (target, directory, bytes) = (path.clone(), self.directory.clone(), bytes.to_vec());
         let done = self.blocking_pool.run(move || replace_file(&temporary, &target, &directory, &bytes)).await;
@@ -247,14 +258,12 @@ impl RealDisk {
     /// Called after a successful flush: the kernel reports a writeback error only once, and a concurrent flush may have
     /// received ours.
     async fn check_others(&self, op: &'static str, path: &Path) -> Result<(), DiskError> {
-        while self.pending_flush_results.get() > 0 {
-            self.decided.notified().await;
-        }
+        self.poison.decided().await;
         self.check_poison(op, path)
     }
 
     fn check_poison(&self, op: &'static str, path: &Path) -> Result<(), DiskError> {
-        if self.poisoned.get() {
+        if self.poison.is_set() {
             return Err(DiskError::Poisoned { op, path: path.to_owned() });
         }
         Ok(())
@@ -272,7 +281,7 @@ impl RealDisk {
 
     fn poison(&self, path: &Path, cause: &io::Error) {
         tracing::error!(path = %path.display(), "a flush failed, the disk takes no more writes: {cause}");
-        self.poisoned.set(true);
+        self.poison.set();
     }
 }
 
@@ -324,7 +333,7 @@ impl RealFile {
             Err(DiskError::Io { source, .. }) => {
                 // Either the write or its flush failed. If the write fails without a flush too, the device never took
                 // it; but a file system that failed a flush of its own may refuse all writes from then on.
-                let pending = PendingFlushResult::begin(&self.disk);
+                let pending = self.disk.poison.begin_deciding();
                 let refused = self.write_all_at(offset, parts, Durability::Later).await.err();
                 if let Some(error) = refused.filter(|error| !is_read_only(error))
                     && self.read_at(0, BLOCK).await.is_ok()
@@ -605,7 +614,7 @@ mod tests {
                 let file = disk.open("file", Open::CreateNew).await.unwrap();
                 file.write_at(0, vec![Buffer::zeros(BLOCK)]).await.unwrap();
                 let DiskKind::Real(inner) = &disk.kind else { panic!("a real disk") };
-                let pending = PendingFlushResult::begin(inner);
+                let pending = inner.poison.begin_deciding();
                 let (flushing, again) = (file.clone(), file.clone());
                 let flush = platform.tasks().spawn(async move { flushing.flush().await });
                 let write = async move { again.write_durable_at(0, vec![Buffer::zeros(BLOCK)]).await };
@@ -654,7 +663,14 @@ mod tests {
                 let page = Buffer::zeros(BLOCK);
                 file.write_durable_at(0, vec![page.clone()]).await.unwrap();
                 let DiskKind::Real(inner) = &disk.kind else { panic!("a real disk") };
+                let (other, shared) = (platform.start_reactor("other").unwrap(), disk.share());
                 inner.poison(&path, &io::Error::from_raw_os_error(libc::EIO));
+                let elsewhere = platform.run_on(&other, |platform| {
+                    let disk = shared.open(platform);
+                    async move { disk.write_file("small", b"x").await }
+                });
+                assert!(matches!(elsewhere.await, Ok(Err(DiskError::Poisoned { .. }))));
+                other.end();
                 assert!(matches!(file.flush().await, Err(DiskError::Poisoned { .. })));
                 assert!(matches!(file.write_at(0, vec![page.clone()]).await, Err(DiskError::Poisoned { .. })));
                 assert!(matches!(file.write_durable_at(0, vec![page]).await, Err(DiskError::Poisoned { .. })));

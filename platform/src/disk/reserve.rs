@@ -4,10 +4,9 @@
 //! the write retried, so that deleting data works on a completely full file system. The file grows again when there is
 //! space.
 
-use std::cell::Cell;
-
 use super::{Disk, DiskError, Open, Space};
 use crate::buffer::BLOCK;
+use crate::shared::Shared;
 
 /// The file.
 const NAME: &str = "reserve";
@@ -24,7 +23,7 @@ const TRIES: u32 = 8;
 #[derive(Default)]
 pub(crate) struct Reserve {
     /// Bytes; `None` until it is first read.
-    len: Cell<Option<u64>>,
+    len: Shared<Option<u64>>,
     changing: tokio::sync::Mutex<()>,
 }
 

@@ -62,7 +62,11 @@ impl<T: Clone + 'static> Remote<T> {
         caller.run_on(self.reactor(), move |platform| make(this.at_home(platform))).await
     }
 
-    fn at_home(&self, platform: &Platform) -> T {
+    /// The value, for code that runs on its reactor.
+    ///
+    /// # Panics
+    /// On another reactor.
+    pub fn at_home(&self, platform: &Platform) -> T {
         self.local(platform).expect("a value stays while it has a handle and its reactor receives")
     }
 }

@@ -8,13 +8,15 @@ use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 
 use crate::buffer::{BLOCK, Buffer};
 use crate::disk::parts;
-use crate::disk::{Disk, DiskError, DiskKind, File, FileKind, Open, Space, check_name};
+use crate::disk::poison::Poison;
+use crate::disk::{DiskError, DiskKind, File, FileKind, Open, Space, check_name};
 use crate::sim::device::{Device, FileState};
 use crate::sim::network::nanoseconds;
 use crate::sim::trace::digest;
@@ -29,7 +31,7 @@ pub(crate) struct SimDisk {
     pub(crate) path: PathBuf,
     process: Rc<Process>,
     device: Rc<Device>,
-    poisoned: Cell<bool>,
+    pub(crate) poison: Arc<Poison>,
     locked: Cell<bool>,
 }
 
@@ -48,15 +50,15 @@ enum Work {
 }
 
 /// The host's disk of that path.
-pub(crate) fn open(process: &Rc<Process>, path: &Path) -> Disk {
+pub(crate) fn open(process: &Rc<Process>, path: &Path, poison: Arc<Poison>) -> DiskKind {
     let disk = SimDisk {
         path: path.to_owned(),
         process: process.clone(),
         device: process.world.disk(process.host, path),
-        poisoned: Cell::new(false),
+        poison,
         locked: Cell::new(false),
     };
-    Disk::new(DiskKind::Simulated(Rc::new(disk)))
+    DiskKind::Simulated(Rc::new(disk))
 }
 
 impl Drop for SimDisk {
@@ -170,7 +172,7 @@ impl SimDisk {
     }
 
     fn check_poison(&self, op: &'static str, path: &Path) -> Result<(), DiskError> {
-        if self.poisoned.get() {
+        if self.poison.is_set() {
             return Err(DiskError::Poisoned { op, path: path.to_owned() });
         }
         Ok(())
@@ -198,7 +200,7 @@ impl SimDisk {
         let world = &self.process.world;
         let drawn = world.faulty(self.process.host) && world.disk_random.chance(world.options.flush_fails);
         if drawn || self.device.faults.borrow().flush_fails {
-            self.poisoned.set(true);
+            self.poison.set();
             return Err(self.input_output(op, path));
         }
         Ok(())

@@ -15,8 +15,6 @@ use crate::gateway::Gateway;
 
 /// This many connections stay on the first reactor, where a request reaches the metadata without waking a thread.
 const KEPT_CONNECTIONS: usize = 2;
-/// With this many reactors, the first one is busy enough with the metadata and takes no further connections.
-const MANY_REACTORS: usize = 4;
 
 /// What a connection holds for as long as it is open.
 struct Admission {
@@ -68,7 +66,7 @@ fn choose(counts: &[usize]) -> usize {
     if counts[0] < KEPT_CONNECTIONS {
         return 0;
     }
-    (usize::from(counts.len() >= MANY_REACTORS)..counts.len()).min_by_key(|index| counts[*index]).unwrap_or(0)
+    platform::reactor::serving(counts.len()).min_by_key(|index| counts[*index]).unwrap_or(0)
 }
 
 fn spawn(gateway: Rc<Gateway>, stream: Stream, Admission { permit, working, load }: Admission) {

@@ -1,0 +1,75 @@
+//! Moves a connection to another reactor, with its TLS session if it has one.
+
+use std::io;
+
+use tokio::net::{TcpStream, UnixStream};
+use tokio_rustls::TlsStream;
+
+use super::{Stream, StreamKind};
+
+/// A connection on its way to another reactor.
+pub struct DetachedStream {
+    socket: Socket,
+    peer: String,
+    local: String,
+}
+
+enum Socket {
+    Tcp(std::net::TcpStream),
+    Local(std::os::unix::net::UnixStream),
+    Tls(TlsSession, Box<Socket>),
+}
+
+/// A TLS stream whose socket has been replaced by a stream in memory, because it cannot be rebuilt from its parts.
+struct TlsSession(Box<TlsStream<Stream>>);
+
+// SAFETY: only a simulated stream is bound to its thread, and this holds a `StreamKind::Memory`. The rest is `Send`.
+unsafe impl Send for TlsSession {}
+
+impl Stream {
+    /// Whether it can move to another reactor. Simulated streams and those in memory cannot.
+    pub fn can_detach(&self) -> bool {
+        match &self.kind {
+            StreamKind::Tcp(_) | StreamKind::Local(_) => true,
+            StreamKind::Tls(tls) => tls.get_ref().0.can_detach(),
+            StreamKind::Memory(_) | StreamKind::Simulated(_) => false,
+        }
+    }
+
+    /// Takes it from this reactor.
+    pub fn detach(self) -> io::Result<DetachedStream> {
+        Ok(DetachedStream { socket: Socket::detach(self.kind)?, peer: self.peer, local: self.local })
+    }
+}
+
+impl DetachedStream {
+    /// Registers it with the reactor of this thread.
+    pub fn attach(self) -> io::Result<Stream> {
+        Ok(Stream { kind: self.socket.attach()?, peer: self.peer, local: self.local })
+    }
+}
+
+impl Socket {
+    fn detach(kind: StreamKind) -> io::Result<Socket> {
+        match kind {
+            StreamKind::Tcp(stream) => Ok(Socket::Tcp(stream.into_std()?)),
+            StreamKind::Local(stream) => Ok(Socket::Local(stream.into_std()?)),
+            StreamKind::Tls(mut tls) => {
+                let inner = std::mem::replace(&mut tls.get_mut().0.kind, StreamKind::Memory(tokio::io::duplex(1).0));
+                Ok(Socket::Tls(TlsSession(tls), Box::new(Socket::detach(inner)?)))
+            }
+            StreamKind::Memory(_) | StreamKind::Simulated(_) => Err(io::ErrorKind::Unsupported.into()),
+        }
+    }
+
+    fn attach(self) -> io::Result<StreamKind> {
+        match self {
+            Socket::Tcp(socket) => Ok(StreamKind::Tcp(TcpStream::from_std(socket)?)),
+            Socket::Local(socket) => Ok(StreamKind::Local(UnixStream::from_std(socket)?)),
+            Socket::Tls(TlsSession(mut tls), inner) => {
+                tls.get_mut().0.kind = inner.attach()?;
+                Ok(StreamKind::Tls(tls))
+            }
+        }
+    }
+}
