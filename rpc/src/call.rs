@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
+use platform::Platform;
 use platform::clock::{Clock, Instant};
+use platform::reactor::remote::Remote;
 use proto::service::{Answer, Failure, Request, class, code};
 use thiserror::Error;
 use types::ids::{RequestId, StoreId};
@@ -50,6 +52,18 @@ impl Reply {
 
 /// Serves calls. Shared by all connections and by callers in the same process.
 pub type Handler = Rc<dyn Fn(Call) -> LocalBoxFuture<'static, Reply>>;
+
+/// A handler on the reactor of `platform` that passes its calls to `handler`, wherever that is.
+pub fn forward(platform: &Platform, handler: Remote<Handler>) -> Handler {
+    let platform = platform.clone();
+    Rc::new(move |call| {
+        let (platform, handler) = (platform.clone(), handler.clone());
+        Box::pin(async move {
+            let reply = handler.call(&platform, |handler| within(call.request, handler(call))).await;
+            reply.unwrap_or_else(|ended| Reply::failed(class::ELSEWHERE, code::OTHER, ended.to_string()))
+        })
+    })
+}
 
 /// Has `handler` serve `call` in the name of its request, and logs it: every call at debug, one
 /// that took `slow` or longer as a warning.

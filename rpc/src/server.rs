@@ -6,7 +6,9 @@ use std::time::Duration;
 use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
 use platform::Platform;
+use platform::net::detached::DetachedStream;
 use platform::net::{Listener, Stream};
+use platform::reactor::remote::Remote;
 use platform::tls::{MutualTls, Shown};
 use proto::frame::FrameKind;
 use proto::roles::Roles;
@@ -48,26 +50,50 @@ const QUEUE_MAX: usize = 1024;
 /// Accepts for ever. Returns only when the listener is gone.
 #[boxed(?Send)]
 pub async fn serve(platform: Platform, listener: Listener, config: ServerConfig, handler: Handler) {
+    serve_spread(platform, listener, config, handler, Vec::new()).await;
+}
+
+/// As [`serve`], but connections go in turn to this reactor and to those of the `others`, with their TLS and checksums.
+#[boxed(?Send)]
+pub async fn serve_spread(
+    platform: Platform,
+    listener: Listener,
+    config: ServerConfig,
+    handler: Handler,
+    others: Vec<Remote<Handler>>,
+) {
+    let mut turns = platform::reactor::serving(1 + others.len()).cycle();
     loop {
-        match listener.accept().await {
-            Ok(stream) => {
-                let (inner, config, handler) = (platform.clone(), config.clone(), Rc::clone(&handler));
-                platform.tasks().spawn(async move {
-                    let peer = stream.peer_addr();
-                    if let Err(error) = connection(inner, stream, config, handler).await {
-                        match error {
-                            WireError::Closed | WireError::Io(_) => tracing::debug!(%peer, %error, "connection ended"),
-                            _ => tracing::warn!(%peer, %error, "connection refused"),
-                        }
-                    }
-                });
-            }
+        let stream = match listener.accept().await {
+            Ok(stream) => stream,
             Err(error) => {
                 tracing::warn!(%error, "accepting failed");
                 platform.clock().sleep(Duration::from_millis(50)).await;
+                continue;
             }
-        }
+        };
+        let Some(index) = turns.next().filter(|index| *index > 0 && stream.can_detach()) else {
+            spawn_connection(&platform, stream, config.clone(), Rc::clone(&handler));
+            continue;
+        };
+        let (other, config, detached) = (others[index - 1].clone(), config.clone(), stream.detach());
+        others[index - 1].reactor().send(move |platform| match detached.and_then(DetachedStream::attach) {
+            Ok(stream) => spawn_connection(platform, stream, config, other.at_home(platform)),
+            Err(error) => tracing::warn!(%error, "a connection could not move to its reactor"),
+        });
     }
+}
+
+fn spawn_connection(platform: &Platform, stream: Stream, config: ServerConfig, handler: Handler) {
+    let inner = platform.clone();
+    platform.tasks().spawn(async move {
+        let peer = stream.peer_addr();
+        match connection(inner, stream, config, handler).await {
+            Ok(()) => {}
+            Err(error @ (WireError::Closed | WireError::Io(_))) => tracing::debug!(%peer, %error, "connection ended"),
+            Err(error) => tracing::warn!(%peer, %error, "connection refused"),
+        }
+    });
 }
 
 async fn connection(
