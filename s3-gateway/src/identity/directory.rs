@@ -134,10 +134,12 @@ impl Directory {
 
     /// Stores an edited copy of `old`.
     pub async fn store(&self, old: &Account, mut new: Account) -> Lookup<AccountChange> {
+        // Its own change raises the count, so the next lookup also sees what other reactors have changed meanwhile.
+        let change_count = self.objects.change_count();
         let outcome = self.objects.change_account(new.change_from(old)).await?;
         if outcome == AccountChange::Done {
             new.row.generation += 1;
-            self.remember(Rc::new(new), self.objects.change_count());
+            self.remember(Rc::new(new), change_count);
         }
         Ok(outcome)
     }
