@@ -7,7 +7,7 @@
 #   make quick    the same while you change it: compiles only what a change touches, serves a sixth slower
 #   make deb      a Debian package, in ./packages; PROFILE=dist compiles everything anew and optimises it as a whole
 #   make tarball  the same for any Linux with glibc 2.31 or later: a static program with units and manual
-#   make sim      SEEDS=n seeds of the simulator; SEED=s replays one; VOLUMES=1 works on volumes, FILES=1 on files, VERSIONS=1 on versions and locks
+#   make sim      SEEDS=n seeds of the simulator; SEED=s replays one; VOLUMES=1 works on volumes, FILES=1 on files, VERSIONS=1 on versions and locks, REACTORS=1 with several reactors
 #   make sim-mixed  SEEDS=n seeds in which nodes run the program of tests/previous-revision, are upgraded and go back
 #   make soak     HOURS=n of faults on real processes, disks and networks, with a report
 #   make sim-mutants  hunts every injected bug, MUTANT_SEEDS seeds each, and writes docs/injected-bugs.md
@@ -274,7 +274,7 @@ guest:
 # Ends with the line `n seeds, f failed, r seeds/min`; fails if f > 0.
 sim: setup rocksdb
 	@cargo build --profile sim --quiet --package bixi-simulator --bin bixi-sim
-	"$(CARGO_TARGET_DIR)/sim/bixi-sim" --seeds $(SEEDS) $(if $(SEED),--seed $(SEED)) $(if $(VOLUMES),--volumes) $(if $(FILES),--files) $(if $(VERSIONS),--versions)
+	"$(CARGO_TARGET_DIR)/sim/bixi-sim" --seeds $(SEEDS) $(if $(SEED),--seed $(SEED)) $(if $(VOLUMES),--volumes) $(if $(FILES),--files) $(if $(VERSIONS),--versions) $(if $(REACTORS),--reactors)
 
 # Compiles the engines of two revisions: some minutes, once for each.
 sim-mixed: setup rocksdb
@@ -290,6 +290,7 @@ scale: setup programs
 
 bench: setup programs
 	@"$(CARGO_TARGET_DIR)/release/erasure"
+	"$(CARGO_TARGET_DIR)/release/reactors"
 	BIXI="$(BIN)" benches/server.sh
 
 compare: setup build venv

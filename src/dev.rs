@@ -42,8 +42,10 @@ use crate::node::identity::{self, Members};
 use crate::node::monitor::Monitor;
 use crate::node::monitor::reporter::{Reporter, ServerParts};
 use crate::node::naming::Naming;
+use crate::node::reactors::ClientStack;
+use crate::node::stores::{self, Stores};
 use crate::node::supervisor::{FeatureLevelSync, Group, ReplicaSpec, SupervisedReplica};
-use crate::node::{NodeError, bootstrap, certificates as tls, chunks, memory, root_key};
+use crate::node::{NodeError, bootstrap, certificates as tls, memory, root_key};
 
 pub mod certificates;
 mod founding;
@@ -386,42 +388,41 @@ async fn process(platform: Platform, spec: &Path) -> Result<(), NodeError> {
         }
         Role::Chunk => {
             let listener = listen(&platform, &config.listen).await?;
-            let service = ChunkService::default();
-            let store_config = chunks::config();
-            let scrub = chunks::scrub_cycle(chunks::SCRUB_DAYS)?;
-            let store = chunks::start(&platform, &service, &data_dir, store_config, scrub).await?;
+            let stores = Stores::new(&platform, &[], stores::scrub_cycle(stores::SCRUB_DAYS)?);
+            let (service, store) = (stores.service().clone(), stores.start(&data_dir).await?);
             let registered_disks = RegisteredDisks::default();
             let (node, address) = (config.name.as_str(), config.listen.as_str());
             let domain = match config.zone.as_str() {
                 "" => node.to_owned(),
                 zone => format!("{zone}/{node}"),
             };
-            registered_disks.add(store, &DiskLocation { node, domain: &domain, address, replica: "" });
+            registered_disks.add(store, &data_dir.disk, &DiskLocation { node, domain: &domain, address, replica: "" });
             let added = DirectoryList::read(std::slice::from_ref(&data_dir)).await?;
             let parts = DirectoryContext {
                 platform: platform.clone(),
-                service: service.clone(),
+                stores,
                 registered_disks: registered_disks.clone(),
                 meta: meta.clone(),
                 naming: Naming::new(None, (node, address)),
                 domain: Some(domain),
-                scrub,
                 replicas: None,
                 is_root_key_given: false,
             };
             let known = added.open(&platform).await;
             let directories = Directories::new(std::slice::from_ref(&data_dir), added, parts)?;
-            let handler = chunk_handler(platform.clock(), &service, &directories);
+            let handler = chunk_handler(&directories);
             peers.register_local(address, Rc::clone(&handler));
             directories.serve_all(&known).await;
             platform.tasks().spawn(serve(platform.clone(), listener, internal, handler));
             platform.spawn_worker(Heartbeat::with_disks(meta.clone(), registered_disks.clone(), directories));
-            platform
-                .spawn_worker(Reporter::of_server(&meta, ServerParts { stores: service, ..ServerParts::default() }));
+            platform.spawn_worker(Reporter::of_server(
+                &meta,
+                ServerParts { stores: service.clone(), ..ServerParts::default() },
+            ));
             let layer = ChunkLayer::new(&meta, 0);
             layer.spawn_executor(&meta);
             platform::signal::wait_for_stop().await;
-            registered_disks.settle().await;
+            service.checkpoint(&platform).await;
         }
         Role::S3 => serve_gateways(&platform, &config, &data_dir, &meta, own.cluster, founders.len()).await?,
     }
@@ -460,12 +461,12 @@ async fn serve_gateways(
         .write_file("credentials", text.as_bytes())
         .await
         .map_err(|error| NodeError::new(error.to_string()))?;
-    let registry = gateways::volumes(meta, &layer, "s3");
-    gateways::spawn_volume_maintenance(meta, &layer, "s3");
+    let stack = ClientStack { meta: meta.clone(), chunks: layer, objects: objects.clone() };
+    let registries = gateways::spawn_volumes(&stack, &[], "s3").await?;
     let mut gateway = s3_gateway::config::Config::default();
     let held = gateways::connections(&mut gateway);
     let stop = Stop::default();
-    let nbd = nbd_listener.map(|listener| gateways::spawn_nbd(platform, listener, &registry, None, held.nbd, &stop));
+    let nbd = nbd_listener.map(|listener| gateways::spawn_nbd(platform, listener, &registries, None, held.nbd, &stop));
     let gateway = gateways::spawn_s3(platform, s3_listener, &objects, &[], gateway, &stop).await?;
     let ready = gateway.is_ready.clone();
     ready.set(false);
@@ -482,7 +483,7 @@ async fn serve_gateways(
         },
         metadata_copies: replicas,
         trash_keep: gateways::trash_keep(gateways::TRASH_DAYS)?,
-        registry: registry.clone(),
+        registries: registries.clone(),
         nbd,
         nfs: None,
         others: Vec::new(),
@@ -505,7 +506,7 @@ async fn serve_gateways(
     platform::signal::wait_for_stop().await;
     gateways::finish(platform, &stop).await;
     monitor.save().await;
-    if platform.clock().timeout(Duration::from_secs(10), registry.close()).await.is_err() {
+    if platform.clock().timeout(Duration::from_secs(10), registries.close()).await.is_err() {
         tracing::warn!("volumes were not detached in time; the next owner takes them over");
     }
     Ok(())

@@ -16,7 +16,7 @@ mod storage;
 use std::rc::Rc;
 use std::time::Duration;
 
-use block_gateway::registry::Registry;
+use block_gateway::registries::Registries;
 use platform::Platform;
 use platform::reactor::Reactor;
 use platform::stop::Stop;
@@ -46,7 +46,7 @@ async fn serve(platform: Platform, settings: Settings) -> Result<(), NodeError> 
     let listeners = Listeners::bind(&platform, &settings.args).await?;
     let (node, internal_port) = LocalNode::open(&platform, &settings).await?;
     let reactors = reactors::start_others(&platform, settings.args.threads.unwrap_or_default())?;
-    let storage = Storage::start(&platform, &settings.args, &node, internal_port).await?;
+    let storage = Storage::start(&platform, &settings.args, &node, internal_port, &reactors).await?;
     let registration = storage.register(&settings, &node).await?;
     let trail = settings.s3.audit.trail.clone();
     let running = start_gateways(settings, listeners, &node, &storage, registration, &reactors).await?;
@@ -60,7 +60,7 @@ async fn serve(platform: Platform, settings: Settings) -> Result<(), NodeError> 
 /// The handles with which the gateways are stopped.
 struct RunningGateways {
     gateway: Rc<Gateway>,
-    registry: Registry,
+    registries: Registries,
     monitor: Rc<Monitor>,
 }
 
@@ -81,8 +81,9 @@ async fn start_gateways(
     let is_new = write_credentials(&node.data_dirs, &root).await?;
     settings.provision.create_buckets(&objects, &root).await?;
     platform.spawn_worker(MemoryRelease::new(&layer.reader));
-    let others =
-        ClientStack { meta: meta.clone(), chunks: layer.clone(), objects: objects.clone() }.spread(reactors).await?;
+    let first = ClientStack { meta: meta.clone(), chunks: layer.clone(), objects: objects.clone() };
+    let handlers = reactors::spread_handler(platform, reactors, &storage.service, &storage.chunk_handler()).await?;
+    let others = first.spread(&node.naming.stores, &handlers).await?;
     match others.last() {
         Some(last) => last.send(|stack| stack.chunks.spawn_executor(&stack.meta)),
         None => layer.spawn_executor(meta),
@@ -96,11 +97,10 @@ async fn start_gateways(
     audit::start(platform, &config.audit)?;
     let gateway = gateways::spawn_s3(platform, listeners.s3, &objects, &others, config, &stop).await?;
     notify.spawn(meta, &gateway.config);
-    let registry = gateways::volumes(meta, &layer, &node.naming.node);
-    gateways::spawn_volume_maintenance(meta, &layer, &node.naming.node);
-    let nbd = listeners
-        .nbd
-        .map(|listener| gateways::spawn_nbd(platform, listener, &registry, certificate.nbd.clone(), limits.nbd, &stop));
+    let registries = gateways::spawn_volumes(&first, &others, &node.naming.node).await?;
+    let nbd = listeners.nbd.map(|listener| {
+        gateways::spawn_nbd(platform, listener, &registries, certificate.nbd.clone(), limits.nbd, &stop)
+    });
     let nfs_commands = listeners.nfs.as_ref().map(nfs::mount_commands).unwrap_or_default();
     let nfs = listeners.nfs.as_ref().map(|listener| listener.local_addr());
     if let Some(listener) = listeners.nfs {
@@ -108,9 +108,10 @@ async fn start_gateways(
     }
     certificate.spawn_reload(platform);
     let monitor = storage.start_monitor();
-    let running = RunningGateways { gateway: gateway.clone(), registry: registry.clone(), monitor: monitor.clone() };
+    let running =
+        RunningGateways { gateway: gateway.clone(), registries: registries.clone(), monitor: monitor.clone() };
     let (stores, node_service) = (storage.service.clone(), storage.node_service.clone());
-    let mounts = storage.mount_issuer();
+    let mounts = storage.mount_issuer(reactors);
     AdminParts {
         s3,
         gateway,
@@ -119,7 +120,7 @@ async fn start_gateways(
         mounts,
         metadata_copies: voters,
         trash_keep,
-        registry,
+        registries,
         nbd,
         nfs,
         monitor,
@@ -140,7 +141,7 @@ async fn shut_down(platform: &Platform, running: &RunningGateways, storage: &Sto
     running.gateway.is_ready.set(false);
     gateways::finish(platform, &running.gateway.stop).await;
     let settle = async {
-        running.registry.close().await;
+        running.registries.close().await;
         storage.settle().await;
         running.monitor.save().await;
     };

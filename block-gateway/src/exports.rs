@@ -1,10 +1,14 @@
 //! What a protocol needs of the volumes of a process: names, and devices by their names.
 
 use std::any::Any;
+use std::cell::Cell;
+use std::io;
 use std::rc::Rc;
 
+use platform::Platform;
+use platform::reactor::remote::Remote;
+
 use crate::device::{Device, DeviceFuture};
-use crate::registry::Registry;
 
 /// A device that was opened.
 pub struct Export {
@@ -17,6 +21,20 @@ pub struct Export {
     pub leave: Box<dyn Fn() -> Box<dyn Any>>,
 }
 
+/// Where an export was opened. A volume stays on its reactor, so the client's connection must go there.
+pub enum Opened {
+    /// On the caller's reactor.
+    Here(Export),
+    /// On another one.
+    Elsewhere(RemoteExport),
+}
+
+/// An export that waits on its reactor for its client. Dropping this closes it.
+pub struct RemoteExport {
+    size: u64,
+    export: Remote<Rc<Cell<Option<Export>>>>,
+}
+
 /// Devices by name. Names are untrusted input; an unknown one is an error.
 pub trait Exports {
     /// The names of all volumes.
@@ -26,29 +44,37 @@ pub trait Exports {
     /// The names of a volume's snapshots, oldest first. For a snapshot: those before it.
     fn snapshots_of<'a>(&'a self, name: &'a str) -> DeviceFuture<'a, Vec<String>>;
     /// Attaches a volume, or opens a snapshot.
-    fn open<'a>(&'a self, name: &'a str) -> DeviceFuture<'a, Export>;
+    fn open<'a>(&'a self, name: &'a str) -> DeviceFuture<'a, Opened>;
 }
 
-impl Exports for Registry {
-    fn names(&self) -> DeviceFuture<'_, Vec<String>> {
-        Box::pin(Registry::names(self))
+impl Opened {
+    /// The size of the device in bytes.
+    pub fn size(&self) -> u64 {
+        match self {
+            Opened::Here(export) => export.device.size(),
+            Opened::Elsewhere(remote) => remote.size,
+        }
+    }
+}
+
+impl RemoteExport {
+    pub(crate) fn new(platform: &Platform, export: Export) -> RemoteExport {
+        RemoteExport { size: export.device.size(), export: Remote::new(platform, Rc::new(Cell::new(Some(export)))) }
     }
 
-    fn size_of<'a>(&'a self, name: &'a str) -> DeviceFuture<'a, u64> {
-        Box::pin(Registry::size_of(self, name))
-    }
-
-    fn snapshots_of<'a>(&'a self, name: &'a str) -> DeviceFuture<'a, Vec<String>> {
-        Box::pin(Registry::snapshots_of(self, name))
-    }
-
-    fn open<'a>(&'a self, name: &'a str) -> DeviceFuture<'a, Export> {
-        Box::pin(async move {
-            let lease = Registry::open(self, name).await?;
-            lease.settled().await;
-            let leaving = lease.clone();
-            let leave = Box::new(move || Box::new(leaving.leave()) as Box<dyn Any>);
-            Ok(Export { device: lease.device(), lease: Box::new(lease), leave })
-        })
+    /// Runs `serve` on the export's reactor, to its end.
+    pub(crate) async fn serve<F>(
+        self,
+        caller: &Platform,
+        serve: impl FnOnce(Platform, Export) -> F + Send + 'static,
+    ) -> io::Result<()>
+    where
+        F: Future<Output = io::Result<()>> + 'static,
+    {
+        let reactor = self.export.reactor().clone();
+        let served = caller.run_on(&reactor, move |platform| {
+            serve(platform.clone(), self.export.at_home(platform).take().expect("only its one handle takes it"))
+        });
+        served.await.map_err(io::Error::other)?
     }
 }

@@ -9,5 +9,6 @@ pub mod device;
 pub mod exports;
 pub mod image;
 pub mod nbd;
+pub mod registries;
 pub mod registry;
 pub mod vhost;

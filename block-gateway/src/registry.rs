@@ -1,4 +1,4 @@
-//! The volumes that this process has attached. A volume is attached when its first client connects and detached shortly
+//! The volumes that this reactor has attached. A volume is attached when its first client connects and detached shortly
 //! after the last one disconnects. All clients of a process share one device, so each sees the others' acknowledged
 //! writes. `VOLUME@SNAPSHOT` is a read-only device.
 
@@ -40,7 +40,7 @@ struct Slot {
     leases: RefCell<Weak<VolumeLease>>,
 }
 
-/// The volumes of a process. Cheap to clone.
+/// The volumes of a reactor. Cheap to clone.
 #[derive(Clone)]
 pub struct Registry(Rc<RegistryState>);
 

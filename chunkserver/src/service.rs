@@ -1,68 +1,141 @@
-//! Routes requests to the stores of one process and maps their errors to failures.
+//! Routes requests to the stores of one process, each on its reactor, and maps their errors to failures.
 
-use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
+use futures_util::future::join_all;
+use platform::Platform;
 use platform::disk::DiskError;
+use platform::reactor::remote::Remote;
+use platform::shared::Shared;
 use proto::chunk::{ShardList, ShardName};
 use proto::service::{Answer, Done, Failure, Request, class, code};
-use rpc::call::{Call, Reply};
+use rpc::call::{Call, Handler, Reply};
+use rpc::request::within;
 use types::ids::{ChunkId, Epoch, PlacementId, ShardIndex, StoreId};
 
 use crate::store::shard::ShardKey;
+use crate::store::status::StoreStatus;
 use crate::store::{Store, StoreError};
 
 /// Shards listed in one answer.
 const LIST_MAX: usize = 1000;
+/// A reactor that hangs delays the status of the stores on other reactors by this much.
+const STATUS_TIMEOUT: Duration = Duration::from_millis(250);
 
-/// The stores of a process; a failed one does not stop the others.
+/// The stores of a process; a failed one does not stop the others. All reactors share the table.
 #[derive(Clone, Default)]
-pub struct ChunkService(Rc<RefCell<BTreeMap<StoreId, Store>>>);
+pub struct ChunkService(Shared<BTreeMap<StoreId, ServedStore>>);
+
+struct ServedStore {
+    store: Remote<Store>,
+    status: StoreStatus,
+}
 
 impl ChunkService {
-    /// Starts serving a store.
+    /// Starts serving a store, which stays on the reactor that opened it.
     pub fn add(&self, store: Store) {
-        self.0.borrow_mut().insert(store.id(), store);
+        let served = ServedStore { status: store.status(), store: Remote::new(&store.platform().clone(), store) };
+        self.0.lock().insert(served.status.id, served);
     }
 
-    /// Stops serving a store.
-    pub fn remove(&self, store: StoreId) {
-        self.0.borrow_mut().remove(&store);
+    /// Stops serving a store, and stops its writes and workers.
+    pub fn retire(&self, id: StoreId) {
+        let served = self.0.lock().remove(&id);
+        served.inspect(|served| served.store.send(|store| store.retire()));
     }
 
-    /// The stores served.
-    pub fn stores(&self) -> Vec<Store> {
-        self.0.borrow().values().cloned().collect()
-    }
-
-    /// Carries out one request; `None` if it is not meant for a chunkserver.
+    /// Asks every store for its status. One whose reactor does not answer soon appears with its last status.
     #[boxed(?Send)]
-    pub async fn handle(&self, call: Call) -> Option<Reply> {
-        let is_ours = matches!(
-            call.body,
-            Request::Append(_)
-                | Request::Fence(_)
-                | Request::Seal(_)
-                | Request::Read(_)
-                | Request::Delete(_)
-                | Request::ListShards(_)
-                | Request::Inventory(_)
-        );
-        if !is_ours {
-            return None;
-        }
-        let store = self.0.borrow().get(&call.store).cloned();
-        let Some(store) = store else {
-            return Some(Reply::failed(class::REFETCH, code::WRONG_TARGET, format!("{} is not here", call.store)));
+    pub async fn statuses(&self, caller: &Platform) -> Vec<StoreStatus> {
+        let stores = self.stores();
+        let asks = stores.iter().map(|store| {
+            let this = self.clone();
+            store.call(caller, async move |store| this.note(store.status()))
+        });
+        _ = caller.clock().timeout(STATUS_TIMEOUT, join_all(asks)).await;
+        self.last_statuses()
+    }
+
+    /// What the stores answered last.
+    pub fn last_statuses(&self) -> Vec<StoreStatus> {
+        self.0.lock().values().map(|served| served.status.clone()).collect()
+    }
+
+    /// Writes the checkpoints of all stores, so that the next start has little to read.
+    #[boxed(?Send)]
+    pub async fn checkpoint(&self, caller: &Platform) {
+        let write = async |store: Store| {
+            if let Err(error) = store.checkpoint().await {
+                tracing::warn!(%error, "checkpoint at the stop failed; the next start reads more");
+            }
         };
-        Some(match carry_out(&store, call).await {
-            Ok(reply) => reply,
-            Err(error) => Reply::of(Answer::Failed(failure(&error))),
+        join_all(self.stores().iter().map(|store| store.call(caller, write))).await;
+    }
+
+    /// A handler on the reactor of `platform`. It passes requests that are not for a store to `other`.
+    pub fn handler(&self, platform: &Platform, other: Handler) -> Handler {
+        let (this, platform) = (self.clone(), platform.clone());
+        Rc::new(move |call| {
+            if !is_for_store(&call.body) {
+                return other(call);
+            }
+            let (platform, store) = (platform.clone(), this.0.lock().get(&call.store).map(|one| one.store.clone()));
+            Box::pin(async move {
+                let Some(store) = store else {
+                    return Reply::failed(class::REFETCH, code::WRONG_TARGET, format!("{} is not here", call.store));
+                };
+                let reply = store.call(&platform, |store| within(call.request, Box::pin(serve(store, call)))).await;
+                reply.unwrap_or_else(|ended| Reply::failed(class::ELSEWHERE, code::DISK, ended.to_string()))
+            })
         })
     }
+
+    fn stores(&self) -> Vec<Remote<Store>> {
+        self.0.lock().values().map(|served| served.store.clone()).collect()
+    }
+
+    fn note(&self, status: StoreStatus) {
+        if let Some(served) = self.0.lock().get_mut(&status.id) {
+            served.status = status;
+        }
+    }
+}
+
+/// The reply of a chunkserver to a request that it does not serve.
+pub fn not_served() -> Reply {
+    Reply::failed(class::GIVE_UP, code::BAD_REQUEST, "not a chunkserver's request")
+}
+
+fn is_for_store(request: &Request) -> bool {
+    matches!(
+        request,
+        Request::Append(_)
+            | Request::Fence(_)
+            | Request::Seal(_)
+            | Request::Read(_)
+            | Request::Delete(_)
+            | Request::ListShards(_)
+            | Request::Inventory(_)
+    )
+}
+
+async fn serve(store: Store, call: Call) -> Reply {
+    let clock = store.platform().clock();
+    // Reads are dropped at the caller's deadline, so they do not pile up on a hung disk. Writes continue.
+    let done = if matches!(call.body, Request::Read(_)) {
+        let timed_out = |_| Ok(Reply::failed(class::ELSEWHERE, code::DISK, "the disk has not answered in time"));
+        clock
+            .timeout(call.deadline.saturating_since(clock.now()), carry_out(&store, call))
+            .await
+            .unwrap_or_else(timed_out)
+    } else {
+        carry_out(&store, call).await
+    };
+    done.unwrap_or_else(|error| Reply::of(Answer::Failed(failure(&error))))
 }
 
 fn target(name: ShardName) -> Result<ShardKey, StoreError> {
@@ -82,7 +155,7 @@ async fn carry_out(store: &Store, call: Call) -> Result<Reply, StoreError> {
             if !append.background {
                 store.note_foreground_request();
             }
-            let _timer = store.appends().start(store.clock());
+            let _timer = store.appends().start(store.platform().clock());
             let appended = if append.reserve {
                 Box::pin(store.append_from_reserve(target, epoch, offset, payload, request, deadline)).await
             } else {
@@ -102,7 +175,7 @@ async fn carry_out(store: &Store, call: Call) -> Result<Reply, StoreError> {
             if !read.background {
                 store.note_foreground_request();
             }
-            let _timer = store.reads().start(store.clock());
+            let _timer = store.reads().start(store.platform().clock());
             let payload = store.read(target(read.shard)?, read.offset, read.len as usize).await?;
             Reply { answer: Answer::Data(Done { busy: read.background && store.has_foreground_load() }), payload }
         }

@@ -105,6 +105,8 @@ pub struct Cluster {
     pub counts: Counts,
     /// Until then, writers may get out-of-space errors.
     lacks_room_until: Cell<Instant>,
+    /// The buckets exist and the clients have started.
+    pub has_clients: Cell<bool>,
     /// Workers stop after their present operation.
     pub stopping: Cell<bool>,
     /// Workers that have not stopped.
@@ -155,6 +157,7 @@ impl Cluster {
             history: History::new(),
             counts: Counts::default(),
             lacks_room_until: Cell::new(Instant(0)),
+            has_clients: Cell::new(false),
             stopping: Cell::new(false),
             workers_running: Cell::new(0),
             once_keys: Cell::new(0),

@@ -55,6 +55,9 @@ struct Args {
     /// Let every client write, lock and delete versions under lifecycle rules while wall clocks jump.
     #[arg(long)]
     versions: bool,
+    /// Give each process two or three reactors in every seed, not in half of them.
+    #[arg(long)]
+    reactors: bool,
     /// Run seeds of a model instead: `index`, a volume's index against a map; `tree`, a tree bucket against a
     /// plain tree; `versions`, flat buckets against plain lists of versions.
     #[arg(long, value_parser = ["index", "tree", "versions"])]
@@ -97,6 +100,7 @@ impl Args {
             volumes: self.volumes,
             files: self.files,
             versions: self.versions,
+            reactors: self.reactors,
         }
     }
 }
@@ -278,7 +282,12 @@ fn many(args: &Args) -> i32 {
 }
 
 fn print_failure(report: &Report, args: &Args) {
-    let workloads = [(args.volumes, " VOLUMES=1"), (args.files, " FILES=1"), (args.versions, " VERSIONS=1")];
+    let workloads = [
+        (args.volumes, " VOLUMES=1"),
+        (args.files, " FILES=1"),
+        (args.versions, " VERSIONS=1"),
+        (args.reactors, " REACTORS=1"),
+    ];
     let more: String = workloads.into_iter().filter_map(|(is_on, variable)| is_on.then_some(variable)).collect();
     let target = if REVISION.get().is_some() { "sim-mixed" } else { "sim" };
     println!("seed {} failed; replay it with: make {target} SEEDS=1 SEED={}{more}", report.seed, report.seed);

@@ -74,6 +74,8 @@ pub struct Options {
     pub files: bool,
     /// Run the workload of versions, locks and lifecycle rules, and less of the others.
     pub versions: bool,
+    /// Always give each process several reactors.
+    pub reactors: bool,
 }
 
 impl Options {
@@ -88,6 +90,9 @@ pub fn run(seed: u64, options: &Options) -> Report {
     let mut shape = Shape::draw_with(seed, &options.injected, options.profile, options.trace_events, options.volumes);
     if options.files {
         shape.have_files();
+    }
+    if options.reactors {
+        shape.have_reactors();
     }
     if options.versions {
         shape.have_versions();
@@ -173,6 +178,7 @@ async fn story(cluster: Rc<Cluster>) {
     {
         return cluster.violated(Checker::Service, format!("the locked bucket cannot be made: {error}"));
     }
+    cluster.has_clients.set(true);
     for client in 0..cluster.shape.work.clients {
         cluster.boot(Node::Client(client));
     }

@@ -182,6 +182,8 @@ pub struct Shape {
     pub flush_entries: u64,
     /// Entries kept before the flushed index for slow followers.
     pub keep_entries: u64,
+    /// Reactors in each process.
+    pub reactors: usize,
     /// The leader's timeouts.
     pub times: ServerTimes,
     /// Length of the safety phase.
@@ -338,6 +340,7 @@ impl Shape {
             segment_size: *draw.pick(&[16 << 10, 64 << 10, 1 << 20]),
             flush_entries: *draw.pick(&[20, 100, 1000]),
             keep_entries: *meta.pick(&[2, 20, 1000]),
+            reactors: *Draw::new(seed ^ 0x7265_6163).pick(&[1, 1, 2, 3]),
             times: times(&draw),
             safety: draw.millis(32_000, 44_000),
             work: work(&draw),
@@ -436,6 +439,13 @@ impl Shape {
         }
     }
 
+    /// Gives each process several reactors.
+    pub fn have_reactors(&mut self) {
+        if self.reactors == 1 {
+            self.reactors = Draw::new(self.seed ^ 0x6d61_6e79).between(2, 3) as usize;
+        }
+    }
+
     /// Adds mounts, with frequent crashes and with sessions short enough for a partition to end them.
     pub fn have_files(&mut self) {
         let draw = Draw::new(self.seed ^ 0x6669_6c65);
@@ -487,6 +497,7 @@ impl Shape {
             work.journals,
             times.session_silent,
         );
+        line.push_str(&format!(", {} reactors", self.reactors));
         let network = [
             ("slow", machine.net_slow),
             ("loss", machine.loss),

@@ -99,6 +99,7 @@ pub const FAULTS: &[&str] = &[
     "power cut",
     "power cut in a delicate place",
     "power cut of everything",
+    "reactor stands still",
     "record of an open chunk rots",
     "redundancy is changed",
     "seal behind the writer's back",

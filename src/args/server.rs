@@ -54,9 +54,9 @@ pub struct ServerArgs {
     #[arg(long, value_name = "FILE", env = "BIXI_ROOT_KEY")]
     pub root_key: Option<PathBuf>,
     /// Days in which the scrub reads all stored data once to find corruption (0: no scrub)
-    #[arg(long, value_name = "DAYS", env = "BIXI_SCRUB_DAYS", default_value_t = crate::node::chunks::SCRUB_DAYS)]
+    #[arg(long, value_name = "DAYS", env = "BIXI_SCRUB_DAYS", default_value_t = crate::node::stores::SCRUB_DAYS)]
     pub scrub_days: f64,
-    /// Threads that serve requests, 1 to 32 [default: 1]
+    /// Threads that serve requests, 1 to 32 [default: one for each core]
     #[arg(long, value_name = "COUNT", env = "BIXI_THREADS")]
     pub threads: Option<crate::node::reactors::ReactorCount>,
     /// For how many days a volume, or a bucket that was deleted with its objects, can be restored, unless its deletion

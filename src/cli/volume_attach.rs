@@ -9,6 +9,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use block_gateway::nbd;
+use block_gateway::registries::Registries;
 use block_gateway::registry::{Lease, Registry};
 use block_gateway::vhost;
 use client::volume::VolumeError;
@@ -61,7 +62,8 @@ pub async fn run(platform: &Platform, args: &AttachArgs) -> Result<(), Failure> 
         Some(listener) => {
             let only = args.name.clone();
             let stop = Stop::default();
-            let serving = nbd::server::serve_one(platform.clone(), listener, registry.clone(), only, stop.clone());
+            let registries = Registries::new(registry.clone(), Vec::new());
+            let serving = nbd::server::serve_one(platform.clone(), listener, registries, only, stop.clone());
             platform.tasks().spawn(serving);
             print_banner(&args.name, &lease, &volume_lines::nbd(&args.name, &NbdAddress::Unix(&socket)))?;
             let lost = {

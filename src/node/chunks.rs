@@ -1,30 +1,24 @@
-//! Starts chunkserver stores and registers their disks with the metaserver.
+//! Registers the disks of this process's stores with the metaserver.
 
 use std::cell::RefCell;
 use std::rc::Rc;
-use std::time::Duration;
 
 use chunkserver::service::ChunkService;
-use chunkserver::store::Store;
-use chunkserver::store::config::StoreConfig;
 use client::meta::{MetaClient, MetaError};
 use platform::Platform;
+use platform::disk::Disk;
 use proto::meta::Body;
 use proto::plans::DiskReport;
 use proto::query::{Ask, AskAll};
 use proto::rows::DiskRow;
 use types::ids::StoreId;
 
-use super::identity::{DataDir, SLOT};
-use super::{NodeError, memory};
-
-/// The default of `--scrub-days`.
-pub const SCRUB_DAYS: f64 = 14.0;
-
 /// A store and the number the metaserver knows its disk by (0 = not registered yet).
 pub struct LocalDisk {
     /// The store.
-    pub store: Store,
+    pub store: StoreId,
+    /// Its directory, as reactor 0 has it.
+    pub dir: Disk,
     /// Its disk.
     pub disk: u64,
     row: DiskRow,
@@ -50,75 +44,36 @@ pub struct DiskLocation<'a> {
 #[derive(Clone, Default)]
 pub struct RegisteredDisks(Rc<RefCell<Vec<LocalDisk>>>);
 
-/// The configuration of this process's stores.
-pub fn config() -> StoreConfig {
-    let tables_bytes = usize::try_from(memory::shares().tables).unwrap_or(usize::MAX);
-    StoreConfig { slot_size: SLOT, tables_bytes, ..StoreConfig::default() }
-}
-
-/// Opens the store of a directory and serves it; everything in it is read once within `scrub`.
-///
-/// # Errors
-/// A disk error.
-pub async fn start(
-    platform: &Platform,
-    service: &ChunkService,
-    data_dir: &DataDir,
-    config: StoreConfig,
-    scrub: Option<Duration>,
-) -> Result<Store, NodeError> {
-    let Some(identity) = &data_dir.identity else { return Err(NodeError::new("directory without identity")) };
-    let store = Store::open(platform.clone(), data_dir.disk.clone(), identity.store, config)
-        .await
-        .map_err(|error| NodeError::new(format!("store in {}: {error}", data_dir.disk.path().display())))?;
-    service.add(store.clone());
-    store.start_maintenance();
-    if let Some(cycle) = scrub {
-        store.start_scrub(cycle);
-    }
-    Ok(store)
-}
-
-/// The duration of a scrub round; `None` turns the scrub off.
-///
-/// # Errors
-/// `days` is negative or not a number.
-pub fn scrub_cycle(days: f64) -> Result<Option<Duration>, NodeError> {
-    let cycle = Duration::try_from_secs_f64(days * 86_400.0)
-        .map_err(|_| NodeError { text: format!("--scrub-days {days} is no number of days"), exit: 2 })?;
-    Ok((!cycle.is_zero()).then_some(cycle))
-}
-
 impl RegisteredDisks {
     /// Adds a store.
-    pub fn add(&self, store: Store, place: &DiskLocation<'_>) {
+    pub fn add(&self, store: StoreId, dir: &Disk, place: &DiskLocation<'_>) {
         let row = DiskRow {
-            store: store.id().0,
+            store: store.0,
             node: place.node.to_owned(),
             domain: place.domain.to_owned(),
             address: place.address.to_owned(),
-            path: store.disk().path().display().to_string(),
+            path: dir.path().display().to_string(),
             replica: place.replica.to_owned(),
             ..DiskRow::default()
         };
-        self.0.borrow_mut().push(LocalDisk { store, disk: 0, row, refused: false, stale: false });
+        self.0.borrow_mut().push(LocalDisk { store, dir: dir.clone(), disk: 0, row, refused: false, stale: false });
     }
 
     /// Whether a store is among them.
     pub fn serves(&self, store: StoreId) -> bool {
-        self.0.borrow().iter().any(|member| member.store.id() == store)
+        self.0.borrow().iter().any(|member| member.store == store)
     }
 
     /// The disk of a store; `None` if the metaserver has not registered it.
     pub fn disk_of(&self, store: StoreId) -> Option<u64> {
         let members = self.0.borrow();
-        let is_it = |member: &&LocalDisk| member.store.id() == store && member.disk != 0 && !member.refused;
+        let is_it = |member: &&LocalDisk| member.store == store && member.disk != 0 && !member.refused;
         members.iter().find(is_it).map(|member| member.disk)
     }
 
     /// Records a new metadata replica in a store's directory, to be registered with the next heartbeat.
     pub fn has_replica(&self, store: StoreId, address: &str) {
-        if let Some(member) = self.0.borrow_mut().iter_mut().find(|member| member.store.id() == store) {
+        if let Some(member) = self.0.borrow_mut().iter_mut().find(|member| member.store == store) {
             address.clone_into(&mut member.row.replica);
             member.stale = true;
         }
@@ -133,10 +88,10 @@ impl RegisteredDisks {
     }
 
     /// Takes a disk's store out.
-    pub fn remove(&self, disk: u64) -> Option<Store> {
+    pub fn remove(&self, disk: u64) -> Option<LocalDisk> {
         let mut members = self.0.borrow_mut();
         let at = members.iter().position(|member| member.disk == disk)?;
-        Some(members.remove(at).store)
+        Some(members.remove(at))
     }
 
     /// Whether the cluster refused every store here: this node was removed.
@@ -190,33 +145,29 @@ impl RegisteredDisks {
         Ok(())
     }
 
-    /// What the disks report now.
-    pub fn reports(&self) -> Vec<DiskReport> {
+    /// What the disks report now. Those whose reactor hangs are left out.
+    pub async fn reports(&self, platform: &Platform, service: &ChunkService) -> Vec<DiskReport> {
+        let statuses = service.statuses(platform).await;
         let members = self.0.borrow();
-        members
-            .iter()
-            .filter(|member| member.disk != 0)
-            .map(|member| {
-                let space = member.store.space();
-                DiskReport {
-                    disk: member.disk,
-                    total_bytes: space.total,
-                    available_bytes: space.available,
-                    failed: member.store.is_failed(),
-                    level: proto::level::CURRENT,
-                    filesystem: member.store.disk().filesystem(),
-                }
+        let current = statuses.iter().filter(|status| status.is_current(platform.clock().now()));
+        let reports = current.filter_map(|status| {
+            let member = members.iter().find(|member| member.store == status.id && member.disk != 0)?;
+            Some(DiskReport {
+                disk: member.disk,
+                total_bytes: status.space.total,
+                available_bytes: status.space.available,
+                failed: status.is_failed,
+                level: proto::level::CURRENT,
+                filesystem: member.dir.filesystem(),
             })
-            .collect()
+        });
+        reports.collect()
     }
 
-    /// Writes checkpoints (orderly stop).
-    pub async fn settle(&self) {
-        let stores: Vec<Store> = self.0.borrow().iter().map(|member| member.store.clone()).collect();
-        for store in stores {
-            if let Err(error) = store.checkpoint().await {
-                tracing::warn!(%error, "checkpoint at the stop failed; the next start reads more");
-            }
-        }
+    /// The directories whose stores have not failed.
+    pub fn working(&self, service: &ChunkService) -> Vec<Disk> {
+        let statuses = service.last_statuses();
+        let works = |member: &&LocalDisk| statuses.iter().any(|status| status.id == member.store && !status.is_failed);
+        self.0.borrow().iter().filter(works).map(|member| member.dir.clone()).collect()
     }
 }

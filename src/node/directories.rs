@@ -7,33 +7,33 @@
 use std::cell::{Cell, RefCell};
 use std::path::Path;
 use std::rc::Rc;
-use std::time::Duration;
 
-use chunkserver::service::ChunkService;
+use chunkserver::service::not_served;
 use client::meta::MetaClient;
 use platform::Platform;
-use platform::clock::Clock;
 use platform::disk::Disk;
 use proto::chunk::{AddDisk, DiskAdded};
 use proto::identity::Identity;
+use proto::plans::DiskReport;
 use proto::service::{Answer, Failure, Request, class, code};
 use rpc::call::{Handler, Reply};
 use types::ids::StoreId;
 
-use super::chunks::{self, DiskLocation, RegisteredDisks};
+use super::chunks::{DiskLocation, RegisteredDisks};
 use super::directory_list::{DirectoryList, FILE};
 use super::identity::{self, DataDir, Members, OpenError};
 use super::identity_files::IdentityFiles;
 use super::naming::Naming;
 use super::replicas::{ReplicaAction, Replicas};
+use super::stores::Stores;
 use super::{NodeError, document, replica_files};
 
 /// What a process needs to open one more directory.
 pub struct DirectoryContext {
     /// Clock, tasks, network and disks.
     pub platform: Platform,
-    /// Where its stores are served.
-    pub service: ChunkService,
+    /// Its stores.
+    pub stores: Stores,
     /// The registration of its disks.
     pub registered_disks: RegisteredDisks,
     /// The metadata client.
@@ -42,8 +42,6 @@ pub struct DirectoryContext {
     pub naming: Naming,
     /// The failure domain of all disks; `None` gives each disk its own.
     pub domain: Option<String>,
-    /// Time of a scrub.
-    pub scrub: Option<Duration>,
     /// The metaserver replicas of the process, if it may hold several.
     pub replicas: Option<Replicas>,
     /// The root key comes from `--root-key` and is not stored in the directories.
@@ -99,17 +97,15 @@ impl Directories {
 
     async fn serve(&self, data_dir: &DataDir) -> Result<StoreId, NodeError> {
         let parts = &self.0.parts;
-        let config = chunks::config();
         self.is_of_cluster(data_dir)?;
-        let store = chunks::start(&parts.platform, &parts.service, data_dir, config, parts.scrub).await?;
-        let id = store.id();
+        let id = parts.stores.start(data_dir).await?;
         let domain = parts.domain.clone().unwrap_or_else(|| parts.naming.domain(&id.to_string()));
         let raft_id = data_dir.identity.as_ref().map(|own| own.raft_id).filter(|raft_id| *raft_id != 0);
         let replica = raft_id.map(|raft_id| parts.naming.replica(raft_id));
         let replica = replica.unwrap_or_default();
         let naming = &parts.naming;
         let place = DiskLocation { node: &naming.node, domain: &domain, address: &naming.stores, replica: &replica };
-        parts.registered_disks.add(store, &place);
+        parts.registered_disks.add(id, &data_dir.disk, &place);
         self.0.data_dirs.borrow_mut().push(data_dir.clone());
         Ok(id)
     }
@@ -176,7 +172,7 @@ impl Directories {
         match registered_disks.disk_of(store) {
             Some(disk) => {
                 // Report the disk now, so that a drain that follows immediately can count on it.
-                if let Err(error) = self.0.parts.meta.heartbeat(registered_disks.reports()).await {
+                if let Err(error) = self.0.parts.meta.heartbeat(self.reports().await).await {
                     tracing::debug!(%error, "the new disk is reported with the next heartbeat");
                 }
                 self.fill_replicas().await;
@@ -190,6 +186,12 @@ impl Directories {
                 Err(NodeError::conflict(text))
             }
         }
+    }
+
+    /// What the disks report to the leader now.
+    pub async fn reports(&self) -> Vec<DiskReport> {
+        let parts = &self.0.parts;
+        parts.registered_disks.reports(&parts.platform, parts.stores.service()).await
     }
 
     /// Durably records a raised feature level in every directory, so that older programs refuse it.
@@ -210,14 +212,13 @@ impl Directories {
     /// Stops serving removed disks and drops them from the list.
     pub async fn drop_removed(&self, disks: &[u64]) {
         for disk in disks {
-            let Some(store) = self.0.parts.registered_disks.remove(*disk) else { continue };
-            tracing::info!(disk, dir = %store.disk().path().display(), "this disk was removed, its directory is given \
+            let Some(gone) = self.0.parts.registered_disks.remove(*disk) else { continue };
+            tracing::info!(disk, dir = %gone.dir.path().display(), "this disk was removed, its directory is given \
                 up");
-            self.0.parts.service.remove(store.id());
-            store.retire();
+            self.0.parts.stores.service().retire(gone.store);
             let _one = self.0.changing.lock().await;
-            self.stop_serving(store.disk());
-            self.forget(store.disk().path()).await;
+            self.stop_serving(&gone.dir);
+            self.forget(gone.dir.path()).await;
             self.spawn_replica_check();
         }
     }
@@ -377,26 +378,17 @@ impl Directories {
     }
 }
 
-/// The handler of chunkserver requests.
-pub fn chunk_handler(clock: &Clock, service: &ChunkService, directories: &Directories) -> Handler {
-    let (clock, service, directories) = (clock.clone(), service.clone(), directories.clone());
-    Rc::new(move |call| {
-        let (clock, service, directories) = (clock.clone(), service.clone(), directories.clone());
+/// The handler of chunkserver requests on reactor 0.
+pub fn chunk_handler(directories: &Directories) -> Handler {
+    let this = directories.clone();
+    let add_disk: Handler = Rc::new(move |call| {
+        let this = this.clone();
         Box::pin(async move {
-            if let Request::AddDisk(ask) = &call.body {
-                return Box::pin(directories.answer(ask)).await;
+            match &call.body {
+                Request::AddDisk(ask) => this.answer(ask).await,
+                _ => not_served(),
             }
-            let reply = match &call.body {
-                // Reads are dropped at the caller's deadline, so they do not pile up on a hung disk. Writes continue.
-                Request::Read(_) => {
-                    let left = call.deadline.saturating_since(clock.now());
-                    let timed_out =
-                        |_| Some(Reply::failed(class::ELSEWHERE, code::DISK, "the disk has not answered in time"));
-                    clock.timeout(left, service.handle(call)).await.unwrap_or_else(timed_out)
-                }
-                _ => service.handle(call).await,
-            };
-            reply.unwrap_or_else(|| Reply::failed(class::GIVE_UP, code::BAD_REQUEST, "not a chunkserver's request"))
         })
-    })
+    });
+    directories.0.parts.stores.service().handler(&directories.0.parts.platform, add_disk)
 }

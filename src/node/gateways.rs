@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use admin_api::volumes::NbdEndpoint;
 use block_gateway::nbd;
+use block_gateway::registries::Registries;
 use block_gateway::registry::Registry;
 use client::background;
 use client::chunk::cache::Cache;
@@ -14,7 +15,7 @@ use client::chunk::writer::ChunkWriter;
 use client::disks::DiskMap;
 use client::meta::MetaClient;
 use client::object::{ObjectConfig, Objects};
-use client::volume::{MaintenanceConfig, VolumeContext, start_idle_maintenance};
+use client::volume::{MaintenanceConfig, VolumeContext, start_detach_retries, start_idle_maintenance};
 use platform::Platform;
 use platform::net::Listener;
 use platform::reactor::remote::Remote;
@@ -104,18 +105,36 @@ pub fn trash_keep(days: f64) -> Result<Duration, NodeError> {
     super::admin::trash::keep_time(days).ok_or(NodeError { text, exit: 2 })
 }
 
-/// The volume registry of a process; `node` is its name as an owner.
-pub fn volumes(meta: &MetaClient, chunks: &ChunkLayer, node: &str) -> Registry {
-    Registry::new(meta.clone(), chunks.shards.clone(), chunks.reader.clone(), node)
+/// The volume registry of one reactor; `owner` names this process to others.
+pub fn volumes(meta: &MetaClient, chunks: &ChunkLayer, owner: &str) -> Registry {
+    Registry::new(meta.clone(), chunks.shards.clone(), chunks.reader.clone(), owner)
 }
 
-/// Starts the maintenance of detached volumes; `node` is this process's name as an owner.
-pub fn spawn_volume_maintenance(meta: &MetaClient, chunks: &ChunkLayer, node: &str) {
-    let (shards, reader) = (chunks.shards.clone(), chunks.reader.clone());
-    start_idle_maintenance(
-        VolumeContext { meta: meta.clone(), shards, reader, owner: node.to_owned() },
-        MaintenanceConfig::default(),
-    );
+/// The volume registries of a server. Its last reactor also maintains the detached volumes.
+///
+/// # Errors
+/// The process is stopping.
+pub async fn spawn_volumes(
+    first: &ClientStack,
+    others: &[Remote<ClientStack>],
+    owner: &str,
+) -> Result<Registries, NodeError> {
+    let start = |ClientStack { meta, chunks, .. }: &ClientStack, owner: &str, is_last: bool| {
+        let (shards, reader) = (chunks.shards.clone(), chunks.reader.clone());
+        let context = VolumeContext { meta: meta.clone(), shards, reader, owner: owner.to_owned() };
+        if is_last {
+            start_idle_maintenance(context.clone(), MaintenanceConfig::default());
+        }
+        start_detach_retries(context, MaintenanceConfig::default());
+        volumes(meta, chunks, owner)
+    };
+    let mut registries = Vec::new();
+    for (index, stack) in others.iter().enumerate() {
+        let (owner, is_last) = (owner.to_owned(), index + 1 == others.len());
+        let build = async move |stack: ClientStack| Remote::new(stack.meta.platform(), start(&stack, &owner, is_last));
+        registries.push(stack.call(first.meta.platform(), build).await?);
+    }
+    Ok(Registries::new(start(first, owner, others.is_empty()), registries))
 }
 
 /// Derives the connection limits from memory and descriptors, and stores S3's in `config`.
@@ -136,13 +155,14 @@ pub fn connections(config: &mut s3_gateway::config::Config) -> Connections {
 pub fn spawn_nbd(
     platform: &Platform,
     listener: Listener,
-    registry: &Registry,
+    registries: &Registries,
     tls: Option<ServerTls>,
     connections_max: usize,
     stop: &Stop,
 ) -> NbdEndpoint {
     let endpoint = NbdEndpoint { address: listener.local_addr(), tls: tls.is_some() };
-    let serving = nbd::server::serve(platform.clone(), listener, registry.clone(), tls, connections_max, stop.clone());
+    let serving =
+        nbd::server::serve(platform.clone(), listener, registries.clone(), tls, connections_max, stop.clone());
     platform.tasks().spawn(serving);
     endpoint
 }

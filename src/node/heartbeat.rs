@@ -43,7 +43,11 @@ impl Worker for Heartbeat {
         if let Err(error) = self.disks.register(&self.meta).await {
             tracing::warn!(%error, "a disk is not registered");
         }
-        let reply = self.meta.heartbeat(self.disks.reports()).await;
+        let reports = match &self.directories {
+            Some(directories) => directories.reports().await,
+            None => Vec::new(),
+        };
+        let reply = self.meta.heartbeat(reports).await;
         self.is_acknowledged = reply.is_ok();
         match (reply, &self.directories) {
             (Ok(ack), Some(directories)) => {

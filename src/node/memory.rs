@@ -18,6 +18,8 @@ pub struct Shares {
     pub tables: u64,
     /// Bytes of a memtable of each metadata replica.
     pub memtable: u64,
+    /// Reactors by default, each of which keeps buffers for reuse.
+    pub reactors: usize,
 }
 
 const MIB: u64 = 1 << 20;
@@ -34,6 +36,7 @@ pub fn shares() -> Shares {
         calls: (limit / 8).clamp(16 * MIB, 256 * MIB),
         tables: (limit / 128).clamp(MIB, 16 * MIB),
         memtable: (limit / 128).min(48 * MIB),
+        reactors: usize::try_from((limit / (256 * MIB)).max(1)).unwrap_or(usize::MAX),
     }
 }
 

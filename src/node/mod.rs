@@ -19,6 +19,7 @@ pub mod founding;
 pub mod chunks;
 pub mod directories;
 pub mod heartbeat;
+pub mod stores;
 
 // Metadata replicas.
 pub mod discovery;

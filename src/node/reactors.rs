@@ -1,20 +1,23 @@
 //! The reactors of a server, and the client stack that each of them has.
 //!
-//! Reactor 0 is the thread that started the process. It accepts connections, serves the admin API and sends the disks'
-//! heartbeats.
+//! Reactor 0 is the thread that started the process. It runs the metadata replicas, accepts connections, serves the
+//! admin API and sends the disks' heartbeats.
 
+use std::num::NonZeroUsize;
 use std::time::Duration;
 
+use chunkserver::service::ChunkService;
 use client::meta::MetaClient;
 use client::object::Objects;
 use platform::Platform;
 use platform::reactor::remote::Remote;
 use platform::reactor::{Reactor, ReactorEnded};
 use platform::worker::{Next, Worker};
+use rpc::call::{Handler, forward};
 
-use super::NodeError;
 use super::gateways::ChunkLayer;
 use super::memory_release::MemoryRelease;
+use super::{NodeError, memory};
 
 /// Beyond this, a process for each NUMA node serves better.
 const REACTORS_MAX: usize = 32;
@@ -27,8 +30,10 @@ const SESSION_PERIOD: Duration = Duration::from_secs(1);
 pub struct ReactorCount(usize);
 
 impl Default for ReactorCount {
+    /// One for each core that the process may use, as far as its memory allows.
     fn default() -> ReactorCount {
-        ReactorCount(1)
+        let cores = std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
+        ReactorCount(cores.min(memory::shares().reactors).min(REACTORS_MAX))
     }
 }
 
@@ -71,21 +76,53 @@ pub fn start_others(platform: &Platform, ReactorCount(count): ReactorCount) -> R
     started.map_err(|error| NodeError::new(format!("cannot start {count} threads: {error}; lower --threads")))
 }
 
+/// For each of the `others`, a handler that sends requests for stores straight to them, and the rest to `first`.
+///
+/// # Errors
+/// The process is stopping.
+pub async fn spread_handler(
+    platform: &Platform,
+    others: &[Reactor],
+    stores: &ChunkService,
+    first: &Handler,
+) -> Result<Vec<Remote<Handler>>, NodeError> {
+    let first = Remote::new(platform, first.clone());
+    let build = others.iter().map(|reactor| {
+        let (stores, first) = (stores.clone(), first.clone());
+        platform.run_on(reactor, move |platform| {
+            std::future::ready(Remote::new(platform, stores.handler(platform, forward(platform, first))))
+        })
+    });
+    Ok(futures_util::future::try_join_all(build).await?)
+}
+
 impl ClientStack {
-    /// Builds a stack like this one on each of the `others`. They share its read cache.
+    /// Builds a stack like this one on the reactor of each handler, which serves `address` there. They share the read
+    /// cache.
     ///
     /// # Errors
     /// The process is stopping.
-    pub async fn spread(&self, others: &[Reactor]) -> Result<Vec<Remote<ClientStack>>, NodeError> {
-        Ok(futures_util::future::try_join_all(others.iter().map(|reactor| self.build_on(reactor))).await?)
+    pub async fn spread(
+        &self,
+        address: &str,
+        handlers: &[Remote<Handler>],
+    ) -> Result<Vec<Remote<ClientStack>>, NodeError> {
+        let stacks = handlers.iter().map(|handler| self.build_beside(address.to_owned(), handler.clone()));
+        Ok(futures_util::future::try_join_all(stacks).await?)
     }
 
-    async fn build_on(&self, reactor: &Reactor) -> Result<Remote<ClientStack>, ReactorEnded> {
+    async fn build_beside(
+        &self,
+        address: String,
+        handler: Remote<Handler>,
+    ) -> Result<Remote<ClientStack>, ReactorEnded> {
+        let reactor = handler.reactor().clone();
         let (peers, name, addresses) = (self.meta.peers().share(), self.meta.name().to_owned(), self.meta.addresses());
         let (cache, make_objects) = (self.chunks.reader.cache().clone(), self.objects.for_other_reactor());
         let first = Remote::new(self.meta.platform(), self.meta.clone());
         let build = move |platform: &Platform| {
             let meta = MetaClient::new(peers.on(platform), &name, addresses);
+            meta.peers().register_local(&address, handler.at_home(platform));
             let chunks = ChunkLayer::with_cache(&meta, cache);
             let objects = make_objects(meta.clone(), chunks.writer.clone(), chunks.reader.clone());
             objects.follow_policy();
@@ -93,7 +130,7 @@ impl ClientStack {
             platform.spawn_worker(MemoryRelease::new(&chunks.reader));
             std::future::ready(Remote::new(platform, ClientStack { meta, chunks, objects }))
         };
-        self.meta.platform().run_on(reactor, build).await
+        self.meta.platform().run_on(&reactor, build).await
     }
 }
 

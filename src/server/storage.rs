@@ -5,15 +5,17 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use chunkserver::service::ChunkService;
-use chunkserver::store::Store;
 use client::meta::MetaClient;
 use futures_util::future::{join, join_all};
 use platform::Platform;
+use platform::reactor::Reactor;
 use platform::tasks::TaskHandle;
 use proto::rows::ClusterRow;
 use rpc::budget::Budget;
+use rpc::call::Handler;
 use rpc::peers::split_address;
 use rpc::server::{LOOK_AGAIN, ServerConfig};
+use types::ids::StoreId;
 use types::redundancy::Redundancy;
 
 use super::local_node::{InternalPort, LocalNode};
@@ -25,13 +27,14 @@ use crate::node::cluster::{NodeService, RootKeySource};
 use crate::node::directories::{Directories, DirectoryContext, chunk_handler};
 use crate::node::discovery::{GroupDiscovery, ask_group};
 use crate::node::heartbeat::Heartbeat;
-use crate::node::hosts::MountIssuer;
+use crate::node::hosts::{LocalStorage, MountIssuer};
 use crate::node::membership::ReplicaMembership;
 use crate::node::monitor::Monitor;
 use crate::node::naming::{NodeFile, local};
 use crate::node::replicas::Replicas;
+use crate::node::stores::{Stores, scrub_cycle};
 use crate::node::supervisor::{Group, ReplicaSpec, SupervisedReplica};
-use crate::node::{NodeError, bootstrap, certificates, chunks, founding, gateways, memory};
+use crate::node::{NodeError, bootstrap, certificates, founding, gateways, memory, reactors};
 
 /// The running stores and metadata replicas of this process.
 pub struct Storage {
@@ -67,20 +70,20 @@ impl Storage {
         args: &ServerArgs,
         node: &LocalNode,
         port: Option<InternalPort>,
+        others: &[Reactor],
     ) -> Result<Storage, NodeError> {
         let LocalNode { data_dirs, naming, peers, .. } = node;
-        let (service, config, scrub) =
-            (ChunkService::default(), chunks::config(), chunks::scrub_cycle(args.scrub_days)?);
+        let stores = Stores::new(platform, others, scrub_cycle(args.scrub_days)?);
+        let service = stores.service().clone();
         let contacts = node.file.as_ref().map(NodeFile::contacts).unwrap_or_default();
         // `node.json` and `--contact` may have newer addresses of the other nodes than the local metadata.
         let machines = contacts.values().map(|address| split_address(address).0).filter(|at| *at != naming.stores);
         let machines: BTreeSet<String> = machines.map(str::to_owned).chain(args.contact.iter().cloned()).collect();
         // All recover concurrently, so startup takes as long as the slowest.
-        let stores =
-            join_all(data_dirs.iter().map(|data_dir| chunks::start(platform, &service, data_dir, config, scrub)));
-        let (servers, stores) = join(start_replicas(platform, node, &contacts, &machines), stores).await;
+        let opened = join_all(data_dirs.iter().map(|data_dir| stores.start(data_dir)));
+        let (servers, opened) = join(start_replicas(platform, node, &contacts, &machines), opened).await;
         let servers = servers?;
-        let registered_disks = describe_disks(node, stores)?;
+        let registered_disks = describe_disks(node, opened)?;
 
         let mut addresses: Vec<String> =
             servers.iter().map(|one| one.server().replica().address().to_owned()).collect();
@@ -93,33 +96,34 @@ impl Storage {
             platform.spawn_worker(GroupDiscovery { meta: meta.clone(), replicas: replicas.clone(), machines });
         let parts = DirectoryContext {
             platform: platform.clone(),
-            service: service.clone(),
+            stores,
             registered_disks: registered_disks.clone(),
             meta: meta.clone(),
             naming: naming.clone(),
             domain: None,
-            scrub,
             replicas: Some(replicas.clone()),
             is_root_key_given: args.root_key.is_some(),
         };
         let (given, added) = data_dirs.split_at(node.given_count);
         let directories = Directories::new(given, node.added.clone(), parts)?;
         directories.add_served(added);
-        peers.register_local(&naming.stores, chunk_handler(platform.clock(), &service, &directories));
+        peers.register_local(&naming.stores, chunk_handler(&directories));
         let mut storage =
             Storage { meta, service, node_service: None, registered_disks, replicas, directories, discovery };
-        storage.node_service =
-            node.file.clone().zip(port).map(|(file, port)| storage.serve_other_nodes(args, node, file, port));
+        if let Some((file, port)) = node.file.clone().zip(port) {
+            storage.node_service = Some(storage.serve_other_nodes(args, node, file, port, others).await?);
+        }
         Ok(storage)
     }
 
-    fn serve_other_nodes(
+    async fn serve_other_nodes(
         &self,
         args: &ServerArgs,
         node: &LocalNode,
         file: NodeFile,
         port: InternalPort,
-    ) -> NodeService {
+        others: &[Reactor],
+    ) -> Result<NodeService, NodeError> {
         let (platform, directories) = (self.meta.platform(), self.directories.clone());
         let disks = move || directories.data_dirs().into_iter().map(|data_dir| data_dir.disk).collect();
         certificates::spawn_reload(platform, disks, port.tls.clone(), port.certificates);
@@ -131,7 +135,7 @@ impl Storage {
             cluster: node.cluster,
             meta: self.meta.clone(),
             replicas: self.replicas.clone(),
-            stores: chunk_handler(platform.clock(), &self.service, &self.directories),
+            stores: self.chunk_handler(),
             root_key: RootKeySource { keyring: node.keyring.clone(), is_given: args.root_key.is_some() },
             exchange: RotationState::default(),
         };
@@ -144,14 +148,16 @@ impl Storage {
             slow: Duration::from_secs(1),
             look_again: LOOK_AGAIN,
         };
-        platform.tasks().spawn(rpc::server::serve(
-            platform.clone(),
-            port.listener,
-            config,
-            node_service.clone().handler(),
-        ));
+        let handler = node_service.clone().handler();
+        let others = reactors::spread_handler(platform, others, &self.service, &handler).await?;
+        platform.tasks().spawn(rpc::server::serve_spread(platform.clone(), port.listener, config, handler, others));
         platform.spawn_worker(node_service.clone().renewal());
-        node_service
+        Ok(node_service)
+    }
+
+    /// The handler of chunkserver requests on reactor 0.
+    pub fn chunk_handler(&self) -> Handler {
+        chunk_handler(&self.directories)
     }
 
     /// Waits for a leader, initializes a new cluster, registers the disks and starts the heartbeat.
@@ -177,7 +183,7 @@ impl Storage {
             founding::check_name_unique(meta, own).await?;
         }
         registered_disks.register(meta).await.map_err(|error| NodeError::new(error.to_string()))?;
-        meta.heartbeat(registered_disks.reports()).await.map_err(|error| NodeError::new(error.to_string()))?;
+        meta.heartbeat(directories.reports().await).await.map_err(|error| NodeError::new(error.to_string()))?;
         let is_refused = registered_disks.is_refused();
         directories.spawn_replica_check();
         meta.platform().spawn_worker(Heartbeat::with_disks(
@@ -204,19 +210,21 @@ impl Storage {
 
     /// Starts the monitor, which keeps its history beside the stores that work.
     pub fn start_monitor(&self) -> Rc<Monitor> {
-        let service = self.service.clone();
-        Monitor::start(&self.meta, move || {
-            service.stores().iter().filter(|store| !store.is_failed()).map(|store| store.disk().clone()).collect()
-        })
+        let (service, disks) = (self.service.clone(), self.registered_disks.clone());
+        Monitor::start(&self.meta, move || disks.working(&service))
     }
 
     /// The issuer of credentials for mounts.
-    pub fn mount_issuer(&self) -> MountIssuer {
+    pub fn mount_issuer(&self, others: &[Reactor]) -> MountIssuer {
         match &self.node_service {
             Some(node) => MountIssuer::Node(Box::new(node.clone())),
             None => MountIssuer::Standalone {
-                replicas: self.replicas.clone(),
-                stores: chunk_handler(self.meta.platform().clock(), &self.service, &self.directories),
+                storage: LocalStorage {
+                    replicas: self.replicas.clone(),
+                    stores: self.chunk_handler(),
+                    service: self.service.clone(),
+                    others: others.to_vec(),
+                },
                 port: Default::default(),
             },
         }
@@ -224,7 +232,7 @@ impl Storage {
 
     /// Checkpoints stores and replicas, so that the next start has little to replay.
     pub async fn settle(&self) {
-        self.registered_disks.settle().await;
+        self.service.checkpoint(self.meta.platform()).await;
         for server in self.replicas.servers() {
             server.replica().settle().await;
         }
@@ -232,7 +240,7 @@ impl Storage {
 }
 
 /// Lists the opened stores for registration. A store that failed to open is fatal only if it is the only one.
-fn describe_disks(node: &LocalNode, stores: Vec<Result<Store, NodeError>>) -> Result<RegisteredDisks, NodeError> {
+fn describe_disks(node: &LocalNode, stores: Vec<Result<StoreId, NodeError>>) -> Result<RegisteredDisks, NodeError> {
     let LocalNode { data_dirs, names, naming, .. } = node;
     let registered_disks = RegisteredDisks::default();
     for ((opened, name), data_dir) in stores.into_iter().zip(names).zip(data_dirs) {
@@ -241,7 +249,11 @@ fn describe_disks(node: &LocalNode, stores: Vec<Result<Store, NodeError>>) -> Re
         match opened {
             Ok(store) => {
                 let (domain, node, address) = (naming.domain(name), &naming.node, &naming.stores);
-                registered_disks.add(store, &DiskLocation { node, domain: &domain, address, replica: &replica });
+                registered_disks.add(
+                    store,
+                    &data_dir.disk,
+                    &DiskLocation { node, domain: &domain, address, replica: &replica },
+                );
             }
             Err(error) if data_dirs.len() > 1 => {
                 tracing::error!(%error, "this directory is not served; its chunks are read from the others");

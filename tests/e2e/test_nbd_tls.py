@@ -47,6 +47,8 @@ def serve(tmp_path, certs, *more) -> Server:
     nbd = f"127.0.0.1:{free_port()}"
     ours = certs / "ours"
     extra = ("--nbd-addr", nbd, "--tls-cert", ours / "server-cert.pem", "--tls-key", ours / "server-key.pem", "--nbd-tls", *more)
+    # With four reactors no volume is on the first, so each connection moves there with its TLS session.
+    extra += ("--threads", "4")
     server = Server(tmp_path, extra=tuple(map(str, extra)))
     server.nbd = nbd
     server.start()

@@ -2,6 +2,7 @@
 
 import concurrent.futures
 import json
+import os
 import pathlib
 import subprocess
 
@@ -10,14 +11,18 @@ import pytest
 
 from harness import Server, boto3_client, noise, program, wait_for
 from identities import new_account
+from nbd import Nbd
+from test_nbd import MIB, Nbdserver
 
-THREADS = 3
+# From four on, stores and volumes leave the first reactor.
+THREADS = 4
 SIZES = [0, 3000, 70_000, (3 << 20) + 5]
 
 
 @pytest.fixture(scope="module")
 def server(tmp_path_factory):
-    running = Server(tmp_path_factory.mktemp("threads"), dirs=6, extra=("--threads", str(THREADS)))
+    running = Nbdserver(tmp_path_factory.mktemp("threads"), dirs=6)
+    running.environment["BIXI_THREADS"] = str(THREADS)
     running.start()
     yield running
     assert running.stop() == 0, running.log_tail()
@@ -76,6 +81,50 @@ def test_a_bucket_that_is_made_anew_and_a_deleted_key_show_on_every_connection_a
         maker.delete_bucket(Bucket="anew")
     assert server.command("key", "delete", account.access.access_key).returncode == 0
     assert {code_of(client.list_buckets) for client in clients} == {"InvalidAccessKeyId"}
+
+
+def test_a_volume_has_one_owner_whichever_reactor_it_lives_on(server, tmp_path):
+    names = [f"vm{number}" for number in range(2 * THREADS)]
+    for name in names:
+        server.make(name, MIB)
+        one, other = Nbd(server.nbd).go(name), Nbd(server.nbd).go(name)
+        one.write(0, noise(name, 8192))
+        assert server.command("volume", "snapshot", f"{name}@s").returncode == 0
+        other.write(0, b"later")
+        frozen = Nbd(server.nbd).go(f"{name}@s")
+        assert one.read(0, 5) == b"later" and frozen.read(0, 8192) == noise(name, 8192)
+        assert server.command("volume", "delete", f"{name}@s", "--yes").returncode == 4, "it is being read"
+        assert server.command("volume", "export", name, str(tmp_path / name)).returncode == 0
+        assert (tmp_path / name).read_bytes()[:5] == b"later"
+        one.write(8192, b"still attached")
+    server.kill()
+    server.start()
+    for name in names:
+        assert Nbd(server.nbd).go(name).read(0, 8206) == b"later" + noise(name, 8192)[5:] + b"still attached"
+
+
+def test_stores_lie_on_other_threads_than_the_metadata(server):
+    def rings() -> int:
+        return sum("io_uring" in os.readlink(entry) for entry in descriptors.iterdir() if entry.exists())
+
+    descriptors = pathlib.Path(f"/proc/{server.process.pid}/fd")
+    if rings() == 0:
+        pytest.skip("the kernel refuses io_uring")
+    assert rings() == THREADS, "a reactor makes its ring when it opens its first disk"
+
+
+def test_by_default_there_is_a_reactor_for_each_core_that_the_process_may_use(tmp_path):
+    cores = sorted(os.sched_getaffinity(0))
+    for allowed in (cores[:1], cores[:2]):
+        running = Server(tmp_path / str(len(allowed)), dirs=1)
+        os.sched_setaffinity(0, allowed)
+        try:
+            running.start()
+        finally:
+            os.sched_setaffinity(0, cores)
+        threads = [path.read_text() for path in pathlib.Path(f"/proc/{running.process.pid}/task").glob("*/comm")]
+        assert running.stop() == 0
+        assert 1 + sum(name.startswith("reactor-") for name in threads) == len(allowed)
 
 
 @pytest.mark.parametrize("count", ["0", "33", "many"])

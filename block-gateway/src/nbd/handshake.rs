@@ -3,16 +3,13 @@
 //! Every length is validated before memory is allocated for it. An unknown option is refused without ending the
 //! session.
 
-use std::any::Any;
 use std::io;
-use std::rc::Rc;
 
 use client::volume::VolumeError;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::wire::{self, Headers, export_flag, handshake, info, option, rep};
-use crate::device::Device;
-use crate::exports::{Export, Exports};
+use crate::exports::{Exports, Opened};
 
 /// The metadata context for allocation.
 pub(super) const ALLOCATION: &str = "base:allocation";
@@ -25,14 +22,15 @@ const SKIP_MAX: u32 = 32 << 20;
 
 /// What was agreed on.
 pub(super) struct Agreed {
-    pub device: Rc<dyn Device>,
+    pub export: Opened,
+    pub terms: Terms,
+}
+
+/// How the export is spoken to.
+pub(super) struct Terms {
     pub headers: Headers,
     /// The selected contexts. A context's id is its position here, counted from 1.
     pub contexts: Vec<String>,
-    /// Keeps the volume attached.
-    pub lease: Box<dyn Any>,
-    /// See [`Export::leave`].
-    pub leave: Box<dyn Fn() -> Box<dyn Any>>,
 }
 
 struct Session<'a, S> {
@@ -322,10 +320,10 @@ where
         flags
     }
 
-    fn agreed(&mut self, name: &str, export: Export) -> Agreed {
+    fn agreed(&mut self, name: &str, export: Opened) -> Agreed {
         let is_of_it = self.contexts_of.as_deref() == Some(name);
         let contexts = if is_of_it { std::mem::take(&mut self.contexts) } else { Vec::new() };
-        Agreed { device: export.device, headers: self.headers, contexts, lease: export.lease, leave: export.leave }
+        Agreed { export, terms: Terms { headers: self.headers, contexts } }
     }
 
     /// INFO, and GO, which ends the handshake if the export can be opened.
@@ -346,7 +344,7 @@ where
             }
         };
         let had = match option {
-            option::GO => self.exports.open(&name).await.map(|export| (export.device.size(), Some(export))),
+            option::GO => self.exports.open(&name).await.map(|export| (export.size(), Some(export))),
             _ => self.exports.size_of(&name).await.map(|size| (size, None)),
         };
         let (size, export) = match had {
@@ -382,7 +380,7 @@ where
                 return Ok(None);
             }
         };
-        let mut reply = export.device.size().to_be_bytes().to_vec();
+        let mut reply = export.size().to_be_bytes().to_vec();
         reply.extend_from_slice(&self.flags(is_read_only(name), false).to_be_bytes());
         if !self.greeted.no_zeroes {
             reply.extend_from_slice(&[0; 124]);

@@ -13,8 +13,8 @@ use tokio::io::AsyncWriteExt;
 
 use super::handshake::{Agreed, Greeted};
 use super::{handshake, transmission};
-use crate::exports::Exports;
-use crate::registry::Registry;
+use crate::exports::{Exports, Opened};
+use crate::registries::Registries;
 
 /// Timeout of the handshake.
 const HANDSHAKE: Duration = Duration::from_secs(60);
@@ -28,24 +28,24 @@ pub const CONNECTIONS_MAX: usize = 512;
 pub async fn serve(
     platform: Platform,
     listener: Listener,
-    registry: Registry,
+    registries: Registries,
     tls: Option<ServerTls>,
     connections_max: usize,
     stop: Stop,
 ) {
-    accept(platform, listener, registry, None, tls, connections_max, stop).await;
+    accept(platform, listener, registries, None, tls, connections_max, stop).await;
 }
 
 /// Serves one volume and no other, also to those that do not name it.
 #[boxed(?Send)]
-pub async fn serve_one(platform: Platform, listener: Listener, registry: Registry, name: String, stop: Stop) {
-    accept(platform, listener, registry, Some(name), None, CONNECTIONS_MAX, stop).await;
+pub async fn serve_one(platform: Platform, listener: Listener, registries: Registries, name: String, stop: Stop) {
+    accept(platform, listener, registries, Some(name), None, CONNECTIONS_MAX, stop).await;
 }
 
 async fn accept(
     platform: Platform,
     listener: Listener,
-    registry: Registry,
+    registries: Registries,
     only: Option<String>,
     tls: Option<ServerTls>,
     connections_max: usize,
@@ -71,11 +71,11 @@ async fn accept(
             tracing::warn!(peer = stream.peer_addr(), "a client was turned away: {connections_max} use volumes");
             continue;
         };
-        let (inner, registry, only, tls) = (platform.clone(), registry.clone(), only.clone(), tls.clone());
+        let (inner, exports, only, tls) = (platform.clone(), registries.clone(), only.clone(), tls.clone());
         let (stop, working) = (stop.clone(), stop.work());
         platform.tasks().spawn(async move {
             let peer = stream.peer_addr();
-            let served = serve_client(&inner, stream, tls.as_ref(), &registry, only.as_deref(), (&permit, &stop)).await;
+            let served = serve_client(&inner, stream, tls.as_ref(), &exports, only.as_deref(), (&permit, &stop)).await;
             if let Err(error) = served {
                 tracing::debug!(peer, %error, "a connection ended");
             }
@@ -107,21 +107,33 @@ async fn serve_client(
     let Some(agreed) = agreed else {
         return Err(io::Error::new(io::ErrorKind::ConnectionAborted, "it made room for others"));
     };
-    let Some((stream, agreed)) = agreed? else { return Ok(()) };
+    let Some((stream, Agreed { export, terms })) = agreed? else { return Ok(()) };
     permit.works();
-    transmission::run(platform, stream, agreed, stop).await
+    match export {
+        Opened::Here(export) => transmission::run(platform, stream, export, terms, stop).await,
+        Opened::Elsewhere(export) => {
+            let (stream, stop) = (stream.detach()?, stop.clone());
+            let serve = async move |platform, export| {
+                transmission::run(&platform, stream.attach()?, export, terms, &stop).await
+            };
+            export.serve(platform, serve).await
+        }
+    }
 }
 
 /// One client's session, from its first byte to its last. With `only`, that export is the only one.
 ///
 /// # Errors
-/// The connection is broken, or the client breaks the protocol.
+/// The connection is broken, the client breaks the protocol, or the export is not on this reactor.
 pub async fn session<S>(platform: &Platform, stream: S, exports: &dyn Exports, only: Option<&str>) -> io::Result<()>
 where
     S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin + 'static,
 {
     match in_time(platform, agree(stream, exports, only)).await? {
-        Some((stream, agreed)) => transmission::run(platform, stream, agreed, &Stop::default()).await,
+        Some((stream, Agreed { export: Opened::Here(export), terms })) => {
+            transmission::run(platform, stream, export, terms, &Stop::default()).await
+        }
+        Some(_) => Err(io::Error::new(io::ErrorKind::Unsupported, "the export is on another reactor")),
         None => Ok(()),
     }
 }
@@ -185,7 +197,7 @@ mod tests {
 
     use super::session;
     use crate::device::{Device, DeviceFuture, Run};
-    use crate::exports::{Export, Exports};
+    use crate::exports::{Export, Exports, Opened};
     use crate::nbd::wire::{OPTION, PAYLOAD_MAX, cmd, option};
 
     /// Zeroes; it counts what was read of it.
@@ -236,13 +248,13 @@ mod tests {
             Box::pin(std::future::ready(Ok(Vec::new())))
         }
 
-        fn open<'a>(&'a self, _name: &'a str) -> DeviceFuture<'a, Export> {
+        fn open<'a>(&'a self, _name: &'a str) -> DeviceFuture<'a, Opened> {
             let export = Export {
                 device: Rc::clone(&self.0) as Rc<dyn Device>,
                 lease: Box::new(()),
                 leave: Box::new(|| Box::new(())),
             };
-            Box::pin(std::future::ready(Ok(export)))
+            Box::pin(std::future::ready(Ok(Opened::Here(export))))
         }
     }
 

@@ -18,9 +18,10 @@ use platform::stop::Stop;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
-use super::handshake::{Agreed, CHANGED_SINCE};
+use super::handshake::{CHANGED_SINCE, Terms};
 use super::wire::{self, Headers, Request, chunk, cmd, cmd_flag, errno};
 use crate::device::{Device, Fault, Run};
+use crate::exports::Export;
 
 /// Requests of a connection in flight at once.
 const REQUESTS_MAX: usize = 256;
@@ -105,7 +106,7 @@ struct PendingReply {
 /// Serves requests until the client ends the session or breaks the protocol, or until shutdown. At shutdown the
 /// requests already received are completed and the connection is closed. Refusing them with ESHUTDOWN would be simpler,
 /// but QEMU reports that to its guest as a disk error, whereas it reconnects after a close.
-pub(super) async fn run<S>(platform: &Platform, stream: S, agreed: Agreed, stop: &Stop) -> io::Result<()>
+pub(super) async fn run<S>(platform: &Platform, stream: S, export: Export, terms: Terms, stop: &Stop) -> io::Result<()>
 where
     S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin + 'static,
 {
@@ -114,15 +115,15 @@ where
     let mut reader = tokio::io::BufReader::with_capacity(READ_LEN, reader);
     let (send, replies) = mpsc::unbounded_channel::<PendingReply>();
     let mut writing = platform.tasks().spawn(send_replies(writer, replies));
-    let mut contexts = Vec::with_capacity(agreed.contexts.len());
-    for name in &agreed.contexts {
-        contexts.push(Context::of(&*agreed.device, name).await);
+    let mut contexts = Vec::with_capacity(terms.contexts.len());
+    for name in &terms.contexts {
+        contexts.push(Context::of(&*export.device, name).await);
     }
-    let connection = Rc::new(Connection { device: Rc::clone(&agreed.device), headers: agreed.headers, contexts });
+    let connection = Rc::new(Connection { device: Rc::clone(&export.device), headers: terms.headers, contexts });
     let budget = Arc::new(Semaphore::new(BUDGET_KIB as usize));
     let slots = Arc::new(Semaphore::new(REQUESTS_MAX));
     let changes = Rc::new(Changes::default());
-    let mut head = vec![0; agreed.headers.request_len()];
+    let mut head = vec![0; terms.headers.request_len()];
     let ended = loop {
         let read = tokio::select! {
             biased;
@@ -136,7 +137,7 @@ where
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => break Ok(()),
             Err(error) => break Err(error),
         }
-        let Some(request) = Request::parse(&head, agreed.headers) else {
+        let Some(request) = Request::parse(&head, terms.headers) else {
             break Err(io::Error::new(io::ErrorKind::InvalidData, "no request begins so"));
         };
         if request.cmd == cmd::DISC {
@@ -145,11 +146,11 @@ where
         // Never closed.
         let Ok(slot) = Arc::clone(&slots).acquire_owned().await else { break Ok(()) };
         let Ok(room) = Arc::clone(&budget).acquire_many_owned(share_kib(&request)).await else { break Ok(()) };
-        let payload = match payload(&mut reader, &request, agreed.headers).await {
+        let payload = match payload(&mut reader, &request, terms.headers).await {
             Ok(Some(payload)) => payload,
             Ok(None) => {
                 let text = "more bytes than a request has";
-                let frames = vec![Bytes::from(wire::plain_reply(agreed.headers, &request, errno::EINVAL, text))];
+                let frames = vec![Bytes::from(wire::plain_reply(terms.headers, &request, errno::EINVAL, text))];
                 let _ = send.send(PendingReply { frames, _shares: (slot, room) });
                 // The next request could be found only by reading the whole payload.
                 break Err(io::Error::new(io::ErrorKind::InvalidData, text));
@@ -167,7 +168,7 @@ where
         });
     };
     if changes.count.get() > 0 {
-        *changes.drain_guard.borrow_mut() = Some((agreed.leave)());
+        *changes.drain_guard.borrow_mut() = Some((export.leave)());
     }
     // What is in flight is carried out and answered first.
     let written = async {
@@ -182,7 +183,7 @@ where
             Err(io::Error::new(io::ErrorKind::TimedOut, "the last replies were not read in two minutes"))
         }
     };
-    drop(agreed.lease);
+    drop(export.lease);
     if stop.is_begun() {
         // A socket that is closed with unread requests in it is reset, and the last replies may be lost with it.
         let mut rest = vec![0; READ_LEN];

@@ -16,6 +16,7 @@ mod recovery;
 mod scrub;
 pub mod shard;
 mod slots;
+pub mod status;
 mod tables;
 mod tail;
 mod write;
@@ -221,8 +222,8 @@ impl Store {
         &self.0.appends
     }
 
-    pub(crate) fn clock(&self) -> &platform::clock::Clock {
-        self.0.platform.clock()
+    pub(crate) fn platform(&self) -> &Platform {
+        &self.0.platform
     }
 
     /// Number of shards held.

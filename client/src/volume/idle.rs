@@ -7,9 +7,6 @@
 //! A maintenance owner serves no clients. The metaservers let any client attach, delete or rename the volume at any
 //! time; the maintenance owner is then fenced, and its unfinished work is treated like that of a crashed owner. It
 //! never takes a volume whose owner vanished without detaching, because that owner may return.
-//!
-//! After a failed detach, the metadata still names this process as owner although it no longer uses the volume, which
-//! would block others for as long as the process lives. This worker retries such detaches.
 
 use std::collections::BTreeMap;
 
@@ -24,20 +21,15 @@ use super::context::VolumeContext;
 use super::defrag::Round;
 use super::device::Volume;
 use super::error::VolumeError;
-use super::ids::Ownership;
 use super::recover::AttachOptions;
 
 /// After failed maintenance a volume is skipped for this many times [`MaintenanceConfig::idle`].
 const POSTPONED: u32 = 200;
 
-/// A failed detach is retried after this many times [`MaintenanceConfig::idle`].
-const DETACH_RETRY: u32 = 10;
-
 /// Starts a worker that maintains detached volumes, one at a time, for as long as the process lives.
 pub fn start_idle_maintenance(context: VolumeContext, config: MaintenanceConfig) {
     let platform = context.meta.platform().clone();
-    let worker =
-        IdleMaintenance { context, config, is_started: false, postponed: BTreeMap::new(), leaked: BTreeMap::new() };
+    let worker = IdleMaintenance { context, config, is_started: false, postponed: BTreeMap::new() };
     platform.spawn_worker(worker).detach();
 }
 
@@ -47,8 +39,6 @@ struct IdleMaintenance {
     is_started: bool,
     /// Volumes whose maintenance could not finish: at which revision, and when.
     postponed: BTreeMap<u64, (u64, Instant)>,
-    /// Volumes that this process owns but has no handle to: in which epoch, and since when.
-    leaked: BTreeMap<u64, (u64, Instant)>,
 }
 
 impl Worker for IdleMaintenance {
@@ -57,7 +47,7 @@ impl Worker for IdleMaintenance {
     }
 
     fn state(&self) -> String {
-        format!("{} volumes postponed, {} to detach", self.postponed.len(), self.leaked.len())
+        format!("{} volumes postponed", self.postponed.len())
     }
 
     async fn step(&mut self) -> Next {
@@ -79,7 +69,6 @@ impl IdleMaintenance {
                 return;
             }
         };
-        self.detach_leaked(&rows).await;
         // A maintenance owner, possibly this process, may have stopped without detaching.
         let is_left = |row: &VolumeRow| row.is_abandoned || row.session == self.context.meta.session();
         let is_free = |row: &VolumeRow| row.session == 0 || row.is_maintained && is_left(row);
@@ -100,37 +89,6 @@ impl IdleMaintenance {
             Err(error) => {
                 tracing::warn!(volume = %row.name, %error, "maintenance of a detached volume failed");
                 self.postponed.insert(row.id, (row.revision, clock.now()));
-            }
-        }
-    }
-
-    /// Detaches volumes that this process still owns in the metadata but no longer uses.
-    async fn detach_leaked(&mut self, rows: &[VolumeRow]) {
-        let (now, session) = (self.context.meta.platform().clock().now(), self.context.meta.session());
-        let is_leaked = |row: &&VolumeRow| {
-            session != 0 && row.session == session && !row.is_maintained && !self.context.meta.owned().is_held(row.id)
-        };
-        let found: BTreeMap<u64, &VolumeRow> = rows.iter().filter(is_leaked).map(|row| (row.id, row)).collect();
-        self.leaked.retain(|id, (epoch, _)| found.get(id).is_some_and(|row| row.epoch == *epoch));
-        for (id, row) in found {
-            let (epoch, since) = *self.leaked.entry(id).or_insert((row.epoch, now));
-            if now.saturating_since(since) < self.config.idle * DETACH_RETRY {
-                continue;
-            }
-            let since = Some(Ownership { volume: id, epoch });
-            let context = VolumeContext { owner: row.owner.clone(), ..self.context.clone() };
-            let options = AttachOptions { force: false, since, for_maintenance: false, config: self.config };
-            let attached = Volume::attach_as(&context, &row.name, options).await;
-            let given_up = match attached {
-                Ok(volume) => volume.detach().await,
-                Err(error) => Err(error),
-            };
-            match given_up {
-                Ok(()) => self.context.meta.platform().cover("forgotten volume is given up"),
-                Err(error) => {
-                    tracing::warn!(volume = %row.name, %error, "an unused volume is not detached yet");
-                    self.leaked.insert(id, (epoch, now));
-                }
             }
         }
     }

@@ -9,7 +9,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use block_gateway::device::{Device, DeviceFuture, Run, Since};
-use block_gateway::exports::{Export, Exports};
+use block_gateway::exports::{Export, Exports, Opened};
 use block_gateway::nbd::server;
 use block_gateway::nbd::wire::{self, Headers, cmd, cmd_flag, export_flag, option, rep};
 use bytes::Bytes;
@@ -135,10 +135,10 @@ impl Exports for Memory {
         self.look(name, || vec!["s".to_owned()])
     }
 
-    fn open<'a>(&'a self, name: &'a str) -> DeviceFuture<'a, Export> {
+    fn open<'a>(&'a self, name: &'a str) -> DeviceFuture<'a, Opened> {
         let frozen = || Rc::new(Disk { bytes: self.0.bytes.clone(), is_read_only: true });
         let device = if name == "disk" { Rc::clone(&self.0) } else { frozen() };
-        self.look(name, || Export { device, lease: Box::new(()), leave: Box::new(|| Box::new(())) })
+        self.look(name, || Opened::Here(Export { device, lease: Box::new(()), leave: Box::new(|| Box::new(())) }))
     }
 }
 

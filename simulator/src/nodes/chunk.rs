@@ -8,7 +8,7 @@ use ::client::background;
 use ::client::chunk::shards::Shards;
 use ::client::disks::DiskMap;
 use ::client::meta::{MetaClient, MetaError};
-use chunkserver::service::ChunkService;
+use chunkserver::service::{ChunkService, not_served};
 use chunkserver::store::Store;
 use chunkserver::store::config::StoreConfig;
 use platform::Platform;
@@ -16,8 +16,6 @@ use platform::disk::DiskError;
 use proto::meta::{Body, refusal};
 use proto::plans::DiskReport;
 use proto::rows::DiskRow;
-use proto::service::{class, code};
-use rpc::call::{Handler, Reply};
 use types::ids::StoreId;
 
 use crate::checkers::Checker;
@@ -31,8 +29,10 @@ pub const DIR: &str = "/chunks";
 pub async fn run(cluster: Rc<Cluster>, platform: Platform, index: usize) {
     let node = Node::Chunk(index);
     let clock = platform.clock().clone();
+    let reactors = super::reactors(&cluster, &platform);
+    let (home, last) = (&reactors[(index + 1) % reactors.len()], &reactors[reactors.len() - 1]);
     let store = loop {
-        match open(&cluster, &platform).await {
+        match open(&cluster, &platform, home).await {
             Ok(store) => break store,
             Err(error) => {
                 tracing::warn!(node = node.name(), error, "store cannot be opened yet");
@@ -44,34 +44,38 @@ pub async fn run(cluster: Rc<Cluster>, platform: Platform, index: usize) {
     store.start_scrub(cluster.shape.scrub);
     let service = ChunkService::default();
     service.add(store.clone());
-    let handler: Handler = Rc::new(move |call| {
-        let service = service.clone();
-        Box::pin(async move {
-            let reply = service.handle(call).await;
-            reply.unwrap_or_else(|| Reply::failed(class::GIVE_UP, code::BAD_REQUEST, "not a chunkserver's request"))
-        })
-    });
+    let handler = service.handler(&platform, Rc::new(|_| Box::pin(std::future::ready(not_served()))));
     let peers = super::peers(&platform);
-    platform.tasks().spawn(super::listen(platform.clone(), node.address(), handler)).detach();
+    platform.tasks().spawn(super::listen(platform.clone(), node.address(), handler.clone())).detach();
     let meta = super::meta_client(&peers, &node.name());
     let Some(disk) = register(&cluster, &meta, node, store.id()).await else {
         // Declared lost: an operator replaces the disk, and the node joins again.
         return replace(&cluster, index);
     };
     cluster.serves_store(index, store.clone());
-    let shards = Shards::new(peers, DiskMap::new(meta.clone()));
-    background::start(&meta, shards);
+    if reactors.len() == 1 {
+        background::start(&meta, Shards::new(peers, DiskMap::new(meta.clone())));
+    } else {
+        peers.register_local(&node.address(), handler);
+        let peers = peers.share().on(last);
+        let meta = super::meta_client(&peers, &node.name());
+        background::start(&meta, Shards::new(peers.clone(), DiskMap::new(meta.clone())));
+        last.tasks().spawn(super::client::heartbeat(meta)).detach();
+        if index == 0 {
+            last.tasks().spawn(super::client::work_in_server(cluster.clone(), peers, node)).detach();
+        }
+    }
     loop {
-        let space = store.space();
-        let report = DiskReport {
+        let statuses = service.statuses(&platform).await;
+        let reports = statuses.iter().filter(|status| status.is_current(clock.now())).map(|status| DiskReport {
             disk,
-            total_bytes: space.total,
-            available_bytes: space.available,
-            failed: store.is_failed(),
+            total_bytes: status.space.total,
+            available_bytes: status.space.available,
+            failed: status.is_failed,
             level: cluster.level_of(node),
             filesystem: 0,
-        };
-        match meta.heartbeat(vec![report]).await {
+        });
+        match meta.heartbeat(reports.collect()).await {
             Ok(ack) if ack.level > cluster.level_of(node) => return super::exchange_program(&cluster, node),
             Ok(_) => {}
             Err(error) => tracing::debug!(node = node.name(), %error, "heartbeat failed"),
@@ -80,7 +84,8 @@ pub async fn run(cluster: Rc<Cluster>, platform: Platform, index: usize) {
     }
 }
 
-async fn open(cluster: &Cluster, platform: &Platform) -> Result<Store, String> {
+/// Opens the directory on the first reactor, and its store on `home`.
+async fn open(cluster: &Cluster, platform: &Platform, home: &Platform) -> Result<Store, String> {
     let text = |error: DiskError| error.to_string();
     let disk = platform.open_disk(Path::new(DIR)).map_err(text)?;
     let id = match disk.read_file("identity").await.map_err(text)? {
@@ -101,7 +106,7 @@ async fn open(cluster: &Cluster, platform: &Platform) -> Result<Store, String> {
         tables_bytes: 4 << 10,
         capacity_bytes: 0,
     };
-    Store::open(platform.clone(), disk, id, config).await.map_err(|error| error.to_string())
+    Store::open(home.clone(), disk.share().open(home), id, config).await.map_err(|error| error.to_string())
 }
 
 /// The number of the disk; `None` if it was declared lost.

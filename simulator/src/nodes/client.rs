@@ -1,18 +1,20 @@
-//! A client process: the object layer and some workers.
+//! A client process: the object layer on each of its reactors, and some workers.
 
 use std::rc::Rc;
 use std::time::Duration;
 
+use ::client::chunk::cache::Cache;
 use ::client::chunk::reader::ChunkReader;
 use ::client::chunk::shards::Shards;
 use ::client::chunk::writer::ChunkWriter;
 use ::client::disks::DiskMap;
 use ::client::meta::MetaClient;
 use ::client::object::{ObjectConfig, Objects};
-use ::client::volume::{VolumeContext, start_idle_maintenance};
+use ::client::volume::{VolumeContext, start_detach_retries, start_idle_maintenance};
 use platform::Platform;
 use proto::query::{Ask, AskAll};
 use proto::rows::ClusterRow;
+use rpc::peers::Peers;
 
 use crate::cluster::Cluster;
 use crate::journal::Journal;
@@ -22,17 +24,62 @@ use crate::trash::Trasher;
 use crate::volumes::VolumeActor;
 use crate::{files, versions, workload};
 
+/// The numbers of workers in server processes begin here, above those of the clients.
+const SERVER_WORKERS: u32 = 100;
+
 /// Builds the layers on `platform`.
 pub fn layers(cluster: &Cluster, platform: &Platform, name: &str, row: &ClusterRow, cache_bytes: usize) -> Layers {
-    let peers = super::peers(platform);
+    layers_over(cluster, super::peers(platform), name, row, Cache::new(cache_bytes))
+}
+
+fn layers_over(cluster: &Cluster, peers: Peers, name: &str, row: &ClusterRow, cache: Cache) -> Layers {
+    let shape = &cluster.shape;
+    let config = ObjectConfig { policy: shape.policy, inline_max: shape.inline_max, append_unit: shape.append_unit };
+    build(peers, name, cache, |meta, writer, reader| Objects::new(meta, writer, reader, row, config))
+}
+
+/// Layers on another reactor of the process of `first`, with a session of their own.
+fn beside(first: &Layers, platform: &Platform) -> Layers {
+    let (peers, cache) = (first.meta.peers().share().on(platform), first.reader.cache().clone());
+    build(peers, first.meta.name(), cache, first.objects.for_other_reactor())
+}
+
+fn build(
+    peers: Peers,
+    name: &str,
+    cache: Cache,
+    objects: impl FnOnce(MetaClient, ChunkWriter, ChunkReader) -> Objects,
+) -> Layers {
     let meta = super::meta_client(&peers, name);
     let shards = Shards::new(peers, DiskMap::new(meta.clone()));
     let writer = ChunkWriter::new(meta.clone(), shards.clone());
-    let reader = ChunkReader::new(meta.clone(), shards.clone(), writer.clone(), cache_bytes);
-    let shape = &cluster.shape;
-    let config = ObjectConfig { policy: shape.policy, inline_max: shape.inline_max, append_unit: shape.append_unit };
-    let objects = Objects::new(meta.clone(), writer.clone(), reader.clone(), row, config);
+    let reader = ChunkReader::with_cache(meta.clone(), shards.clone(), writer.clone(), cache);
+    let objects = objects(meta.clone(), writer.clone(), reader.clone());
     Layers { meta, shards, writer, reader, objects }
+}
+
+/// A worker inside a server's process, as in `bixi server`: `peers` reach its store or replica by messages.
+pub async fn work_in_server(cluster: Rc<Cluster>, peers: Peers, node: Node) {
+    let platform = peers.platform().clone();
+    let row = cluster_row(&super::meta_client(&peers, &node.name())).await;
+    let layers = layers_over(&cluster, peers, &node.name(), &row, Cache::new(cluster.shape.cache_bytes));
+    while !cluster.has_clients.get() {
+        platform.clock().sleep(Duration::from_millis(100)).await;
+    }
+    platform.tasks().spawn(heartbeat(layers.meta.clone())).detach();
+    let number = SERVER_WORKERS + u32::from(matches!(node, Node::Chunk(_)));
+    workload::run(cluster, platform, layers.objects, number).await;
+}
+
+async fn cluster_row(meta: &MetaClient) -> ClusterRow {
+    loop {
+        match meta.query(Ask::Cluster(AskAll {})).await.map(|view| view.cluster) {
+            Ok(Some(row)) => return row,
+            Ok(None) => {}
+            Err(error) => tracing::debug!(%error, "cluster is not known yet"),
+        }
+        meta.platform().clock().sleep(Duration::from_millis(100)).await;
+    }
 }
 
 /// Sends a heartbeat every second to keep the session alive.
@@ -48,21 +95,14 @@ pub async fn heartbeat(meta: MetaClient) {
 /// A client's process, until it dies.
 pub async fn run(cluster: Rc<Cluster>, platform: Platform, index: usize) {
     let node = Node::Client(index);
-    let peers = super::peers(&platform);
-    let meta = super::meta_client(&peers, &node.name());
-    let row = loop {
-        match meta.query(Ask::Cluster(AskAll {})).await {
-            Ok(view) => {
-                if let Some(row) = view.cluster {
-                    break row;
-                }
-            }
-            Err(error) => tracing::debug!(%error, "cluster is not known yet"),
-        }
-        platform.clock().sleep(Duration::from_millis(100)).await;
-    };
+    let row = cluster_row(&super::meta_client(&super::peers(&platform), &node.name())).await;
     let layers = layers(&cluster, &platform, &node.name(), &row, cluster.shape.cache_bytes);
-    platform.tasks().spawn(heartbeat(layers.meta.clone())).detach();
+    let mut stacks = vec![layers.clone()];
+    stacks.extend(super::reactors(&cluster, &platform)[1..].iter().map(|reactor| beside(&layers, reactor)));
+    for stack in &stacks {
+        stack.meta.platform().tasks().spawn(heartbeat(stack.meta.clone())).detach();
+    }
+    let on = |number: usize| (&stacks[number % stacks.len()], stacks[number % stacks.len()].meta.platform().tasks());
     if cluster.shape.work.journals > 0 {
         let journal = Journal::new(cluster.clone(), layers.clone());
         for _ in 0..cluster.shape.work.journals {
@@ -75,15 +115,21 @@ pub async fn run(cluster: Rc<Cluster>, platform: Platform, index: usize) {
         platform.tasks().spawn(trasher.run(mean)).detach();
     }
     if let Some(work) = &cluster.shape.work.volumes {
+        let ((home, tasks), (last, _)) = (on(index + 1), on(stacks.len() - 1));
         if index < work.owners {
-            platform.tasks().spawn(VolumeActor::new(cluster.clone(), &layers, node.name()).own()).detach();
+            tasks.spawn(VolumeActor::new(cluster.clone(), home, node.name()).own()).detach();
         }
-        let (shards, reader) = (layers.shards.clone(), layers.reader.clone());
-        let owner = format!("tender-{}", node.name());
-        start_idle_maintenance(VolumeContext { meta: layers.meta.clone(), shards, reader, owner }, work.pace);
+        let context = |Layers { meta, shards, reader, .. }: Layers| VolumeContext {
+            meta,
+            shards,
+            reader,
+            owner: format!("tender-{}", node.name()),
+        };
+        start_idle_maintenance(context(last.clone()), work.pace);
+        start_detach_retries(context(home.clone()), work.pace);
         if index == 0 || index + 1 == cluster.shape.work.clients {
             let name = format!("operator-{}", node.name());
-            platform.tasks().spawn(VolumeActor::new(cluster.clone(), &layers, name).administer()).detach();
+            tasks.spawn(VolumeActor::new(cluster.clone(), home, name).administer()).detach();
         }
     }
     if cluster.shape.work.files {
@@ -91,12 +137,15 @@ pub async fn run(cluster: Rc<Cluster>, platform: Platform, index: usize) {
     }
     if cluster.shape.work.versions {
         layers.objects.run_transitions();
-        platform.tasks().spawn(versions::actor::run(cluster.clone(), layers.clone())).detach();
+        let (stack, tasks) = on(index);
+        tasks.spawn(versions::actor::run(cluster.clone(), stack.clone())).detach();
     }
     cluster.serves_objects(index, layers.objects.clone());
     for worker in 0..cluster.shape.work.workers {
         let number = (index * cluster.shape.work.workers + worker) as u32;
-        let work = workload::run(cluster.clone(), platform.clone(), layers.objects.clone(), number);
-        platform.tasks().spawn(work).detach();
+        let (stack, tasks) = on(index + worker);
+        tasks
+            .spawn(workload::run(cluster.clone(), stack.meta.platform().clone(), stack.objects.clone(), number))
+            .detach();
     }
 }

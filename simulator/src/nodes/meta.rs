@@ -65,6 +65,14 @@ pub async fn run(cluster: Rc<Cluster>, platform: Platform, index: usize) {
         cluster.serves_meta(index, server.clone());
         if serving.replace(Some(server.clone())).is_none() {
             let handler = handler(&serving);
+            if index == 0 && cluster.shape.reactors > 1 {
+                peers.register_local(&node.address(), handler.clone());
+                let other = platform.start_simulated_reactor();
+                other
+                    .tasks()
+                    .spawn(super::client::work_in_server(cluster.clone(), peers.share().on(&other), node))
+                    .detach();
+            }
             platform.tasks().spawn(super::listen(platform.clone(), node.address(), handler)).detach();
         }
         let why = loop {

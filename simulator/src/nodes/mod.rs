@@ -32,6 +32,11 @@ pub fn peers(platform: &Platform) -> Peers {
     Peers::new(platform.clone(), CLUSTER, SECRET.to_vec())
 }
 
+/// The reactors of a process, beginning with that of `first`.
+fn reactors(cluster: &Cluster, first: &Platform) -> Vec<Platform> {
+    std::iter::once(first.clone()).chain((1..cluster.shape.reactors).map(|_| first.start_simulated_reactor())).collect()
+}
+
 /// A process's metadata client.
 fn meta_client(peers: &Peers, name: &str) -> MetaClient {
     MetaClient::new(peers.clone(), name, meta_addresses())

@@ -44,6 +44,13 @@ fn mounts_agree_with_a_plain_tree_in_six_seeds() {
 }
 
 #[test]
+fn processes_with_several_reactors_pass_while_reactors_stand_still() {
+    let options = Options { reactors: true, volumes: true, ..Options::default() };
+    let stalls: u64 = (300..304).map(|seed| passes(seed, &options).reached["reactor stands still"]).sum();
+    assert!(stalls > 0);
+}
+
+#[test]
 fn six_seeds_pass() {
     for seed in 100..106 {
         let report = passes(seed, &Options::default());
@@ -63,6 +70,7 @@ fn seeds_that_found_bugs_pass() {
                 volumes: has("--volumes"),
                 files: has("--files"),
                 versions: has("--versions"),
+                reactors: has("--reactors"),
                 ..Options::default()
             },
         );

@@ -27,7 +27,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use admin_api::volumes::NbdEndpoint;
-use block_gateway::registry::Registry;
+use block_gateway::registries::Registries;
 use chunkserver::service::ChunkService;
 use client::meta::MetaClient;
 use client::object::Objects;
@@ -64,7 +64,7 @@ pub struct AdminParts {
     /// The default retention of buckets and volumes in the trash.
     pub trash_keep: Duration,
     /// The volumes attached here.
-    pub registry: Registry,
+    pub registries: Registries,
     /// The NBD listener, if there is one.
     pub nbd: Option<NbdEndpoint>,
     /// The address of the NFS listener, if there is one.
@@ -107,7 +107,7 @@ impl AdminParts {
     fn spawn_reporter(&self, admin: String) {
         let (stores, gateway) = (self.stores.clone(), Some(self.gateway.clone()));
         let parts = ServerParts { admin, stores, gateway, ..ServerParts::default() };
-        self.gateway.platform.spawn_worker(Reporter::of_server(self.registry.meta(), parts));
+        self.gateway.platform.spawn_worker(Reporter::of_server(self.registries.meta(), parts));
     }
 
     /// The URL at which clients reach S3.
@@ -129,14 +129,14 @@ struct AdminCall {
 
 impl AdminCall {
     fn meta(&self) -> &MetaClient {
-        self.parts.registry.meta()
+        self.parts.registries.meta()
     }
 
     fn objects(&self) -> &Objects {
         &self.parts.gateway.objects
     }
 
-    fn registry(&self) -> &Registry {
-        &self.parts.registry
+    fn registries(&self) -> &Registries {
+        &self.parts.registries
     }
 }

@@ -6,7 +6,7 @@ use admin_api::body::Text;
 use admin_api::error::ApiResult;
 use admin_api::process::{GetLiveness, GetMetrics, GetReadiness, ListTasks, Readiness, Task, TaskList};
 use admin_api::routes::Handle;
-use futures_util::future::join;
+use futures_util::future::{join, join_all, join3};
 
 use super::AdminCall;
 use crate::node::metrics::process::ReactorReport;
@@ -48,12 +48,14 @@ impl Handle<GetMetrics> for AdminCall {
         let (clock, monitor) = (self.meta().platform().clock(), &self.parts.monitor);
         let observed = clock.timeout(SCRAPE_TIMEOUT, monitor.current());
         let (_, usage) = join(observed, clock.timeout(SCRAPE_TIMEOUT, self.usage_report())).await;
-        let reactors = self.reactor_reports().await;
+        let stores = self.parts.stores.statuses(self.meta().platform());
+        let volumes = clock.timeout(SCRAPE_TIMEOUT, self.registries().counts());
+        let (reactors, stores, volumes) = join3(self.reactor_reports(), stores, volumes).await;
         let mut page = Page(self.parts.gateway.metrics.get().render());
         process::write_work(&mut page, self.meta(), &reactors);
         process::write_reader(&mut page, self.objects().reader(), &reactors);
-        process::write_stores(&mut page, &self.parts.stores.stores());
-        process::write_volumes(&mut page, &self.registry().counts());
+        process::write_stores(&mut page, &stores);
+        process::write_volumes(&mut page, &volumes.unwrap_or_default());
         process::write_traces(&mut page, self.parts.gateway.config.traces.as_ref());
         if let Ok(Ok(usage)) = usage {
             cluster::write_usage(&mut page, usage);
@@ -65,15 +67,17 @@ impl Handle<GetMetrics> for AdminCall {
 }
 
 impl AdminCall {
+    /// Of a reactor that hangs, only the length of its queue is known.
     async fn reactor_reports(&self) -> Vec<ReactorReport> {
-        let (platform, mut reports) =
-            (self.meta().platform(), vec![ReactorReport::of(self.meta(), self.objects().reader())]);
-        let report = async |stack: ClientStack| ReactorReport::of(&stack.meta, &stack.chunks.reader);
-        for other in &self.parts.others {
+        let platform = self.meta().platform();
+        let others = self.parts.others.iter().map(async |other| {
             let queued = other.reactor().queue_len() as u64;
-            reports.extend(other.call(platform, report).await.map(|report| ReactorReport { queued, ..report }));
-            reports[0].queued = platform.reactor().queue_len() as u64;
-        }
-        reports
+            let report = async |stack: ClientStack| ReactorReport::of(&stack.meta, &stack.chunks.reader);
+            let report = platform.clock().timeout(SCRAPE_TIMEOUT, other.call(platform, report)).await;
+            ReactorReport { queued, ..report.ok().and_then(Result::ok).unwrap_or_default() }
+        });
+        let queued = platform.reactor().queue_len() as u64;
+        let own = ReactorReport { queued, ..ReactorReport::of(self.meta(), self.objects().reader()) };
+        std::iter::once(own).chain(join_all(others).await).collect()
     }
 }

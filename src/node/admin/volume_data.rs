@@ -1,10 +1,14 @@
 //! Handlers that map, read and write the contents of volumes.
 
+use std::rc::Rc;
+
 use admin_api::body::Binary;
 use admin_api::error::{ApiError, ApiResult};
 use admin_api::routes::Handle;
 use admin_api::volume_data::{DATA_MAX, MapVolume, ReadVolume, VolumeMap, WriteVolume, ZeroVolume};
 use admin_api::volumes::NamedVolume;
+use block_gateway::device::Device;
+use client::volume::VolumeError;
 
 use super::AdminCall;
 use super::errors::volume_error;
@@ -13,25 +17,8 @@ use super::errors::volume_error;
 const MAP_PIECES: usize = 4096;
 
 impl Handle<MapVolume> for AdminCall {
-    async fn handle(&self, request: MapVolume) -> ApiResult<VolumeMap> {
-        let lease = self.registry().open(&request.name).await.map_err(volume_error)?;
-        let device = lease.device();
-        let size = device.size();
-        let len = size.saturating_sub(request.start);
-        let pieces: Vec<(u64, u8)> = if len == 0 {
-            Vec::new()
-        } else if request.since.is_empty() {
-            let runs = device.status(request.start, len, MAP_PIECES).await.map_err(volume_error)?;
-            runs.iter().map(|run| (run.len, u8::from(!run.is_hole))).collect()
-        } else {
-            let number = device.snapshot_number(&request.since).await.map_err(volume_error)?;
-            let number =
-                number.ok_or_else(|| ApiError::not_found(format!("there is no snapshot {}", request.since)))?;
-            let runs = device.changed_since(number, request.start, len, MAP_PIECES).await.map_err(volume_error)?;
-            runs.iter().map(|run| (run.len, u8::from(run.is_changed))).collect()
-        };
-        let next = request.start + pieces.iter().map(|(len, _)| len).sum::<u64>();
-        Ok(VolumeMap { size, pieces, next })
+    async fn handle(&self, MapVolume { name, start, since }: MapVolume) -> ApiResult<VolumeMap> {
+        self.with_device(&name, async move |device| map(&*device, start, &since).await).await
     }
 }
 
@@ -40,23 +27,58 @@ impl Handle<ReadVolume> for AdminCall {
         if len > DATA_MAX {
             return Err(ApiError::invalid(format!("at most {DATA_MAX} bytes at once")));
         }
-        let lease = self.registry().open(&name).await.map_err(volume_error)?;
-        Ok(Binary(lease.device().read(start, len).await.map_err(volume_error)?))
+        Ok(Binary(self.with_device(&name, async move |device| device.read(start, len).await).await?))
     }
 }
 
 impl Handle<ZeroVolume> for AdminCall {
     async fn handle(&self, ZeroVolume { name, start, len }: ZeroVolume) -> ApiResult<NamedVolume> {
-        let lease = self.registry().open(&name).await.map_err(volume_error)?;
-        lease.device().clear(start, len).await.map_err(volume_error)?;
+        self.with_device(&name, async move |device| device.clear(start, len).await).await?;
         Ok(NamedVolume { name })
     }
 }
 
 impl Handle<WriteVolume> for AdminCall {
     async fn handle(&self, WriteVolume { name, start, data }: WriteVolume) -> ApiResult<NamedVolume> {
-        let lease = self.registry().open(&name).await.map_err(volume_error)?;
-        lease.device().write(start, data).await.map_err(volume_error)?;
+        self.with_device(&name, async move |device| device.write(start, data).await).await?;
         Ok(NamedVolume { name })
     }
+}
+
+impl AdminCall {
+    /// Runs `work` on the volume's reactor while the volume is attached.
+    async fn with_device<T, F>(
+        &self,
+        name: &str,
+        work: impl FnOnce(Rc<dyn Device>) -> F + Send + 'static,
+    ) -> ApiResult<T>
+    where
+        T: Send + 'static,
+        F: Future<Output = Result<T, VolumeError>> + 'static,
+    {
+        let done = self.registries().on(name, async |registry, name| {
+            let lease = registry.open(&name).await?;
+            work(lease.device()).await
+        });
+        done.await.map_err(volume_error)
+    }
+}
+
+/// One page of the allocation from `start` on, or of the changes since the snapshot `since` if it is not empty.
+async fn map(device: &dyn Device, start: u64, since: &str) -> Result<VolumeMap, VolumeError> {
+    let size = device.size();
+    let len = size.saturating_sub(start);
+    let pieces: Vec<(u64, u8)> = if len == 0 {
+        Vec::new()
+    } else if since.is_empty() {
+        let runs = device.status(start, len, MAP_PIECES).await?;
+        runs.iter().map(|run| (run.len, u8::from(!run.is_hole))).collect()
+    } else {
+        let number = device.snapshot_number(since).await?;
+        let number = number.ok_or_else(|| VolumeError::NotFound(format!("there is no snapshot {since}")))?;
+        let runs = device.changed_since(number, start, len, MAP_PIECES).await?;
+        runs.iter().map(|run| (run.len, u8::from(run.is_changed))).collect()
+    };
+    let next = start + pieces.iter().map(|(len, _)| len).sum::<u64>();
+    Ok(VolumeMap { size, pieces, next })
 }

@@ -21,14 +21,14 @@ use super::volumes::{describe, space_usage};
 
 impl Handle<DeleteVolume> for AdminCall {
     async fn handle(&self, request: DeleteVolume) -> ApiResult<Outcome<DeleteVolumePreview, DeletedVolume>> {
-        let (meta, registry) = (self.meta(), self.registry());
+        let (meta, registries) = (self.meta(), self.registries());
         if let Some((name, snapshot)) = request.name.split_once('@') {
             let of = volume::named(meta, name).await.map_err(volume_error)?.id;
             let all = volume::snapshots(meta, of).await.map_err(volume_error)?;
             let Some(row) = all.iter().find(|row| !row.hidden && row.name == snapshot) else {
                 return Err(ApiError::not_found(format!("there is no snapshot {}", request.name)));
             };
-            if registry.is_read(of, Some(row.number)) {
+            if registries.is_read(of, Some(row.number)).await {
                 return Err(ApiError::conflict(format!("{} is being read by a client of this server", request.name)));
             }
             if !request.dry_run {
@@ -43,7 +43,9 @@ impl Handle<DeleteVolume> for AdminCall {
         };
         let has_trash = volume::has_trash(meta).await.map_err(volume_error)?;
         let is_kept = has_trash && !keep.is_zero();
-        if !is_kept && registry.is_read(volume::named(meta, &request.name).await.map_err(volume_error)?.id, None) {
+        if !is_kept
+            && registries.is_read(volume::named(meta, &request.name).await.map_err(volume_error)?.id, None).await
+        {
             let text = format!("a snapshot of {} is being read by a client of this server", request.name);
             return Err(ApiError::conflict(text));
         }
@@ -57,7 +59,7 @@ impl Handle<DeleteVolume> for AdminCall {
             }));
         }
         // This process keeps a volume attached for a moment after its last client has left.
-        registry.release(&request.name).await;
+        registries.release(&request.name).await.map_err(volume_error)?;
         if is_kept {
             let row = volume::discard(meta, &request.name, keep).await.map_err(volume_error)?;
             tracing::info!(volume = %request.name, id = %id(row.volume.id), "a volume went to the trash");

@@ -49,13 +49,15 @@ impl Handle<ListVolumes> for AdminCall {
 
 impl Handle<GetVolume> for AdminCall {
     async fn handle(&self, request: GetVolume) -> ApiResult<VolumeStatus> {
-        let (meta, registry, name) = (self.meta(), self.registry(), request.name.as_str());
+        let (meta, registries, name) = (self.meta(), self.registries(), request.name.as_str());
         let row = volume::named(meta, name).await.map_err(volume_error)?;
         let chunks = volume::chunks(meta, row.id).await.map_err(volume_error)?;
         let snapshots = volume::snapshots(meta, row.id).await.map_err(volume_error)?;
-        let usage = space_usage(meta, &chunks, &registry.filled(name)).await?;
+        let filled = registries.on(name, async |registry, name| Ok(registry.filled(&name))).await;
+        let usage = space_usage(meta, &chunks, &filled.map_err(volume_error)?).await?;
         let row = with_base(meta, row).await?;
-        let unique = registry.unique(name).await.unwrap_or_else(|error| {
+        let unique = registries.on(name, async |registry, name| registry.unique(&name).await).await;
+        let unique = unique.unwrap_or_else(|error| {
             // Its chunks were reclaimed during the read, or a disk is down. The rest of the status is still useful.
             tracing::debug!(volume = name, %error, "what only snapshots have is not known");
             BTreeMap::new()
@@ -120,13 +122,16 @@ impl Handle<CloneVolume> for AdminCall {
 
 impl Handle<ResizeVolume> for AdminCall {
     async fn handle(&self, ResizeVolume { name, size, discard }: ResizeVolume) -> ApiResult<Volume> {
-        Ok(describe(&self.registry().resize(&name, in_sectors(size), discard).await.map_err(volume_error)?))
+        let size = in_sectors(size);
+        let resized =
+            self.registries().on(&name, async move |registry, name| registry.resize(&name, size, discard).await);
+        Ok(describe(&resized.await.map_err(volume_error)?))
     }
 }
 
 impl Handle<RenameVolume> for AdminCall {
     async fn handle(&self, RenameVolume { name, to }: RenameVolume) -> ApiResult<NamedVolume> {
-        self.registry().release(&name).await;
+        self.registries().release(&name).await.map_err(volume_error)?;
         volume::rename(self.meta(), &name, &to).await.map_err(volume_error)?;
         Ok(NamedVolume { name: to })
     }
@@ -135,13 +140,14 @@ impl Handle<RenameVolume> for AdminCall {
 impl Handle<DetachVolume> for AdminCall {
     async fn handle(&self, DetachVolume { name, force }: DetachVolume) -> ApiResult<DetachedVolume> {
         // This process keeps a volume attached for a moment after its last client has left.
-        self.registry().release(&name).await;
+        self.registries().release(&name).await.map_err(volume_error)?;
         let row = volume::named(self.meta(), &name).await.map_err(volume_error)?;
         if let Some(owner) = attached_by(&row) {
             if !force {
                 return Err(ApiError::conflict(format!("volume {name} is attached by {owner}, which lives: --force")));
             }
-            self.registry().take_away(&name).await.map_err(volume_error)?;
+            let taken = self.registries().on(&name, async |registry, name| registry.take_away(&name).await);
+            taken.await.map_err(volume_error)?;
         }
         Ok(DetachedVolume { name, state: Disposition::Detached })
     }
@@ -149,13 +155,17 @@ impl Handle<DetachVolume> for AdminCall {
 
 impl Handle<TakeSnapshot> for AdminCall {
     async fn handle(&self, TakeSnapshot { name, snapshot }: TakeSnapshot) -> ApiResult<Snapshot> {
-        Ok(describe_snapshot(&self.registry().take_snapshot(&name, &snapshot).await.map_err(volume_error)?))
+        let taken =
+            self.registries().on(&name, async move |registry, name| registry.take_snapshot(&name, &snapshot).await);
+        Ok(describe_snapshot(&taken.await.map_err(volume_error)?))
     }
 }
 
 impl Handle<RollBackVolume> for AdminCall {
     async fn handle(&self, RollBackVolume { name, snapshot }: RollBackVolume) -> ApiResult<RolledBackVolume> {
-        self.registry().roll_back(&name, &snapshot).await.map_err(volume_error)?;
+        let target = snapshot.clone();
+        let done = self.registries().on(&name, async move |registry, name| registry.roll_back(&name, &target).await);
+        done.await.map_err(volume_error)?;
         Ok(RolledBackVolume { name, snapshot })
     }
 }

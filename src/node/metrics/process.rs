@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use chunkserver::store::Store;
+use chunkserver::store::status::StoreStatus;
 use client::chunk::reader::ChunkReader;
 use client::meta::MetaClient;
 use client::volume::Counts;
@@ -15,6 +15,7 @@ use super::text::{Labels, Page};
 type Row<T> = (&'static str, &'static str, fn(&T) -> u64);
 
 /// What each reactor counts for itself.
+#[derive(Default)]
 pub struct ReactorReport {
     /// Its background workers.
     pub workers: Vec<WorkerStatus>,
@@ -84,22 +85,22 @@ pub fn write_reader(page: &mut Page, reader: &ChunkReader, reactors: &[ReactorRe
 }
 
 /// Its stores.
-pub fn write_stores(page: &mut Page, stores: &[Store]) {
-    let sums: [Row<Store>; 7] = [
-        ("bixi_rot_found_total", "Reads of damaged bytes.", Store::rot_found),
-        ("bixi_shards_damaged", "Shards with damage that wait for their repair.", |store| store.damaged_count() as u64),
-        ("bixi_slots_free_bytes", "Free slots of the data files.", Store::free_bytes),
-        ("bixi_scrub_rounds_total", "Rounds over all data at rest.", |store| store.scrub_state().rounds),
-        ("bixi_scrub_done_bytes", "Bytes of this round read so far.", |store| store.scrub_state().done_bytes),
-        ("bixi_scrub_total_bytes", "Bytes of this round.", |store| store.scrub_state().total_bytes),
-        ("bixi_scrub_bytes_per_second", "Speed aimed at.", |store| store.scrub_state().rate_bytes),
+pub fn write_stores(page: &mut Page, stores: &[StoreStatus]) {
+    let sums: [Row<StoreStatus>; 7] = [
+        ("bixi_rot_found_total", "Reads of damaged bytes.", |store| store.rot_found),
+        ("bixi_shards_damaged", "Shards with damage that wait for their repair.", |store| store.damaged_shards),
+        ("bixi_slots_free_bytes", "Free slots of the data files.", |store| store.free_bytes),
+        ("bixi_scrub_rounds_total", "Rounds over all data at rest.", |store| store.scrub.rounds),
+        ("bixi_scrub_done_bytes", "Bytes of this round read so far.", |store| store.scrub.done_bytes),
+        ("bixi_scrub_total_bytes", "Bytes of this round.", |store| store.scrub.total_bytes),
+        ("bixi_scrub_bytes_per_second", "Speed aimed at.", |store| store.scrub.rate_bytes),
     ];
     for (name, help, value) in sums {
         page.one(name, help, stores.iter().map(value).sum::<u64>());
     }
     let meters = stores.iter().flat_map(|store| {
-        let labels = Labels::of("path", store.disk().path().display());
-        [(labels.and("operation", "read"), store.reads()), (labels.and("operation", "write"), store.appends())]
+        let labels = Labels::of("path", store.path.display());
+        [(labels.and("operation", "read"), &store.reads), (labels.and("operation", "write"), &store.appends)]
     });
     page.meters("bixi_disk_request", "reads and flushed writes of a disk", &Vec::from_iter(meters));
 }

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use chunkserver::service::ChunkService;
-use chunkserver::store::Store;
+use chunkserver::store::status::StoreStatus;
 use client::meta::MetaClient;
 use platform::clock::Instant;
 use platform::hardware::{self, Drive};
@@ -68,7 +68,8 @@ impl Reporter {
     }
 
     async fn server_report(&mut self) -> Option<ServerReport> {
-        let stores = self.store_reports(self.server.as_ref()?.stores.stores()).await;
+        let statuses = self.server.as_ref()?.stores.statuses(self.meta.platform()).await;
+        let stores = self.store_reports(statuses).await;
         let ServerParts { address, admin, gateway, .. } = self.server.as_ref()?;
         let [node_certificate_s, authority_certificate_s] = self.meta.peers().tls().map_or([0; 2], MutualTls::expiry_s);
         Some(ServerReport {
@@ -88,18 +89,18 @@ impl Reporter {
         })
     }
 
-    async fn store_reports(&mut self, stores: Vec<Store>) -> Vec<StoreReport> {
+    async fn store_reports(&mut self, stores: Vec<StoreStatus>) -> Vec<StoreReport> {
         let platform = self.meta.platform();
         let now_s = platform.clock().now().saturating_since(Instant(0)).as_secs();
         let (mut known, mut reports) = (std::mem::take(&mut self.stores), Vec::new());
         for store in stores {
-            let mut watch = known.remove(&store.id()).unwrap_or_default();
+            let mut watch = known.remove(&store.id).unwrap_or_default();
             if watch.drive.is_none() {
-                let path = store.disk().path().to_owned();
+                let path = store.path.clone();
                 watch.drive = Some(platform.blocking_pool().run(move || hardware::drive_of(&path)).await);
             }
             reports.push(watch.report(&store, now_s));
-            self.stores.insert(store.id(), watch);
+            self.stores.insert(store.id, watch);
         }
         reports
     }
@@ -142,19 +143,19 @@ struct StoreWatch {
 }
 
 impl StoreWatch {
-    fn report(&mut self, store: &Store, now_s: u64) -> StoreReport {
+    fn report(&mut self, store: &StoreStatus, now_s: u64) -> StoreReport {
         let (Drive { device, bay, serial, model }, reads) =
-            (self.drive.clone().unwrap_or_default(), store.reads().histogram());
+            (self.drive.clone().unwrap_or_default(), store.reads.histogram());
         self.recent_reads.add(now_s, &reads.since(&self.reads.total));
         StoreReport {
-            store: store.id().0,
+            store: store.id.0,
             device,
             bay,
             serial,
             model,
             read_p99_us: self.recent_reads.sum(now_s).percentile_us(99).unwrap_or(0),
             typical_read_us: self.reads.sample(now_s, reads),
-            typical_write_us: self.writes.sample(now_s, store.appends().histogram()),
+            typical_write_us: self.writes.sample(now_s, store.appends.histogram()),
         }
     }
 }

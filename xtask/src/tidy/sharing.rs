@@ -12,6 +12,7 @@ const PLACES: &[&str] = &[
     "platform/",
     "rpc/src/budget.rs",
     "rpc/src/peers.rs",
+    "chunkserver/src/service.rs",
     "client/src/chunk/cache.rs",
     "client/src/object/lookups.rs",
     "s3-gateway/src/audit/",

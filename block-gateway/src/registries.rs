@@ -1,0 +1,152 @@
+//! The volumes of a process with several reactors. Each reactor has a [`Registry`], and a volume's name decides which.
+//!
+//! Two registries would take a volume from each other, so everything that may attach one goes through here.
+
+use std::any::Any;
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::rc::Rc;
+
+use async_recursion::async_recursion as boxed;
+use client::meta::MetaClient;
+use client::volume::{Counts, VolumeError};
+use futures_util::future::join_all;
+use platform::reactor::remote::Remote;
+
+use crate::device::DeviceFuture;
+use crate::exports::{Export, Exports, Opened, RemoteExport};
+use crate::registry::Registry;
+
+/// The registries of all reactors, as the first reactor sees them. Cheap to clone.
+#[derive(Clone)]
+pub struct Registries {
+    first: Registry,
+    all: Rc<[Remote<Registry>]>,
+}
+
+impl Registries {
+    /// `first` is of the calling reactor.
+    pub fn new(first: Registry, others: Vec<Remote<Registry>>) -> Registries {
+        let own = Remote::new(first.meta().platform(), first.clone());
+        Registries { first, all: std::iter::once(own).chain(others).collect() }
+    }
+
+    /// The metadata client of the first reactor.
+    pub fn meta(&self) -> &MetaClient {
+        self.first.meta()
+    }
+
+    /// Runs `work` on the reactor of the volume or snapshot `name`, with its registry and that name.
+    ///
+    /// # Errors
+    /// Those of `work`; the process is stopping.
+    pub async fn on<T, F>(
+        &self,
+        name: &str,
+        work: impl FnOnce(Registry, String) -> F + Send + 'static,
+    ) -> Result<T, VolumeError>
+    where
+        T: Send,
+        F: Future<Output = Result<T, VolumeError>> + 'static,
+    {
+        let (home, name) = (&self.all[home_of(name, self.all.len())], name.to_owned());
+        let done = home.call(self.meta().platform(), |registry| work(registry, name)).await;
+        done.map_err(|ended| VolumeError::Unavailable(ended.to_string()))?
+    }
+
+    /// See [`Registry::release`].
+    ///
+    /// # Errors
+    /// The process is stopping.
+    #[boxed(?Send)]
+    pub async fn release(&self, name: &str) -> Result<(), VolumeError> {
+        let release = async |registry: Registry, name: String| {
+            registry.release(&name).await;
+            Ok(())
+        };
+        self.on(name, release).await
+    }
+
+    /// See [`Registry::is_read`]. All are asked, because the volume may have been opened under an earlier name.
+    #[boxed(?Send)]
+    pub async fn is_read(&self, volume: u64, snapshot: Option<u64>) -> bool {
+        self.on_all(async move |registry| registry.is_read(volume, snapshot)).await.contains(&true)
+    }
+
+    /// IO counters of each attached volume.
+    #[boxed(?Send)]
+    pub async fn counts(&self) -> Vec<(String, Counts)> {
+        self.on_all(async |registry| registry.counts()).await.into_iter().flatten().collect()
+    }
+
+    /// Detaches all volumes at shutdown.
+    #[boxed(?Send)]
+    pub async fn close(&self) {
+        self.on_all(async |registry| registry.close().await).await;
+    }
+
+    /// Leaves out reactors that have ended.
+    async fn on_all<F>(&self, work: impl FnOnce(Registry) -> F + Copy + Send + 'static) -> Vec<F::Output>
+    where
+        F: Future<Output: Send> + 'static,
+    {
+        let calls = self.all.iter().map(|registry| registry.call(self.meta().platform(), work));
+        join_all(calls).await.into_iter().flatten().collect()
+    }
+}
+
+impl Exports for Registries {
+    fn names(&self) -> DeviceFuture<'_, Vec<String>> {
+        self.first.names()
+    }
+
+    fn size_of<'a>(&'a self, name: &'a str) -> DeviceFuture<'a, u64> {
+        self.first.size_of(name)
+    }
+
+    fn snapshots_of<'a>(&'a self, name: &'a str) -> DeviceFuture<'a, Vec<String>> {
+        self.first.snapshots_of(name)
+    }
+
+    fn open<'a>(&'a self, name: &'a str) -> DeviceFuture<'a, Opened> {
+        Box::pin(async move {
+            if home_of(name, self.all.len()) == 0 {
+                return export(&self.first, name).await.map(Opened::Here);
+            }
+            let open = async |registry: Registry, name: String| {
+                Ok(RemoteExport::new(registry.meta().platform(), export(&registry, &name).await?))
+            };
+            self.on(name, open).await.map(Opened::Elsewhere)
+        })
+    }
+}
+
+async fn export(registry: &Registry, name: &str) -> Result<Export, VolumeError> {
+    let lease = registry.open(name).await?;
+    lease.settled().await;
+    let leaving = lease.clone();
+    let leave = Box::new(move || Box::new(leaving.leave()) as Box<dyn Any>);
+    Ok(Export { device: lease.device(), lease: Box::new(lease), leave })
+}
+
+/// The reactor, out of `count`, of a volume and of its snapshots.
+fn home_of(name: &str, count: usize) -> usize {
+    let mut hasher = DefaultHasher::new();
+    name.split_once('@').map_or(name, |(volume, _)| volume).hash(&mut hasher);
+    let serving = platform::reactor::serving(count);
+    serving.start + (hasher.finish() % serving.len() as u64) as usize
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::home_of;
+
+    #[test]
+    fn volumes_use_all_serving_reactors_and_snapshots_stay_with_their_volume() {
+        let names: Vec<String> = (0..200).map(|number| format!("vm{number}")).collect();
+        let homes = |count| names.iter().map(|name| home_of(name, count)).collect::<BTreeSet<_>>();
+        assert_eq!((homes(1), homes(8)), (BTreeSet::from([0]), (1..8).collect()));
+        assert!(names.iter().all(|name| home_of(&format!("{name}@monday"), 8) == home_of(name, 8)));
+    }
+}

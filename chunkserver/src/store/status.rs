@@ -1,0 +1,66 @@
+//! What other reactors know of a store, for heartbeats and metrics.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use platform::clock::Instant;
+use platform::disk::Space;
+use platform::meter::Meter;
+use proto::chunk::ScrubState;
+use types::ids::StoreId;
+
+use super::Store;
+
+/// Statuses are asked for every second, so an older one has missed its turn.
+const CURRENT_FOR: Duration = Duration::from_secs(2);
+
+/// A store at one moment. The meters are live.
+#[derive(Clone)]
+pub struct StoreStatus {
+    /// The store's id.
+    pub id: StoreId,
+    /// Its directory.
+    pub path: PathBuf,
+    /// See [`Store::space`].
+    pub space: Space,
+    /// See [`Store::is_failed`].
+    pub is_failed: bool,
+    /// See [`Store::rot_found`].
+    pub rot_found: u64,
+    /// Shards with damage that wait for their repair.
+    pub damaged_shards: u64,
+    /// See [`Store::free_bytes`].
+    pub free_bytes: u64,
+    /// The progress of the scrub.
+    pub scrub: ScrubState,
+    /// See [`Store::reads`].
+    pub reads: Meter,
+    /// See [`Store::appends`].
+    pub appends: Meter,
+    taken: Instant,
+}
+
+impl StoreStatus {
+    /// False if the store's reactor hangs. Heartbeats then leave its disk out, so that the leader sees it as silent.
+    pub fn is_current(&self, now: Instant) -> bool {
+        now.saturating_since(self.taken) < CURRENT_FOR
+    }
+}
+
+impl Store {
+    pub(crate) fn status(&self) -> StoreStatus {
+        StoreStatus {
+            id: self.id(),
+            path: self.disk().path().to_owned(),
+            space: self.space(),
+            is_failed: self.is_failed(),
+            rot_found: self.rot_found(),
+            damaged_shards: self.damaged_count() as u64,
+            free_bytes: self.free_bytes(),
+            scrub: self.scrub_state(),
+            reads: self.reads().clone(),
+            appends: self.appends().clone(),
+            taken: self.platform().clock().now(),
+        }
+    }
+}
