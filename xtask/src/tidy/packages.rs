@@ -32,7 +32,7 @@ const PACKAGES: [Rule; 26] = [
     rule("tokio-rustls", &["tokio_rustls"], PLATFORM),
     rule("rustls-pki-types", &["rustls_pki_types"], PLATFORM),
     rule("rustls-webpki", &["webpki"], PLATFORM),
-    rule("rcgen", &["rcgen"], &["src/node/certificates", "platform/tests", "rpc/tests"]),
+    rule("rcgen", &["rcgen"], &["src/node/certificates", "platform/tests", "rpc/tests", "benches/"]),
     rule("raft", &["raft"], &["metaserver/src/consensus"]),
     rule("raft-proto", &["raft_proto"], &["metaserver/src/consensus"]),
     rule("prost-old", &["prost_old"], &["metaserver/src/consensus"]),
