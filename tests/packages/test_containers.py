@@ -1,10 +1,12 @@
 """The commands and environments of the container files, run as processes, and the files against their schemas."""
 
+import contextlib
 import json
 import os
 import pathlib
 import re
 import shutil
+import signal
 import subprocess
 
 import pytest
@@ -53,36 +55,126 @@ def test_the_compose_service_starts_with_keys_and_buckets_from_the_environment(t
     assert KEYS["BIXI_ROOT_SECRET_KEY"] not in container.log.read_text()
 
 
-@pytest.mark.long
-def test_the_pods_of_the_stateful_set_form_one_cluster_and_find_it_again(tmp_path):
-    spec = next(yaml.safe_load_all((DEPLOY / "kubernetes/statefulset.yaml").read_text()))["spec"]
-    (described,) = spec["template"]["spec"]["containers"]
-    environment = KEYS | {one["name"]: one["value"] for one in described["env"] if "value" in one}
-    names = [f"bixi-{number}" for number in range(spec["replicas"])]
-    pods = [Container(tmp_path / name, described["command"], environment | {"POD": name}) for name in names]
-    for pod in pods:
-        script = pod.command_line[-1].replace(f"$POD.{spec['serviceName']}", "localhost").replace("bixi:9001", pods[0].admin)
-        pod.command_line[-1] = script.replace(":9100", f":{free_port()}")
+class Pod(Container):
+    """A container whose processes all end with the first."""
 
-    def start_all():
+    def argv(self) -> list:
+        return ["setsid", *self.command_line]
+
+    def kill(self):
+        if self.process and self.process.returncode is None:
+            with contextlib.suppress(ProcessLookupError):
+                os.killpg(self.process.pid, signal.SIGKILL)
+        super().kill()
+
+    def assert_it_waits(self):
+        """It looks for a cluster twice more, and founds none."""
+
+        def rounds() -> int:
+            assert not (self.dirs[0] / "node.json").exists()
+            return self.log.read_text().count("Waiting for a cluster")
+
+        before = rounds()
+        wait_for("it has looked twice", lambda: rounds() >= before + 2)
+
+
+class StatefulSet:
+    """The manifest's pods and one more, each with its own loopback address. A script stands in for the DNS."""
+
+    def __init__(self, folder: pathlib.Path):
+        spec = next(yaml.safe_load_all((DEPLOY / "kubernetes/statefulset.yaml").read_text()))["spec"]
+        (described,) = spec["template"]["spec"]["containers"]
+        environment = KEYS | {one["name"]: one["value"] for one in described["env"] if "value" in one}
+        script = described["command"][-1].replace(f"$POD.{spec['serviceName']}", "$POD_IP").replace("bixi:9001", "$SERVICE")
+        for port in ("9100", "9101"):
+            script = re.sub(rf"\b{port}\b", str(free_port()), script)
+        self.records, self.pods = folder / "records", []
+        (folder / "getent").write_text(f'#!/bin/sh\n[ "$2" != {spec["serviceName"]} ] || cat {self.records}\n')
+        (folder / "getent").chmod(0o755)
+        for number in range(spec["replicas"] + 1):
+            own = {"POD": f"bixi-{number}", "POD_IP": f"127.0.0.{number + 2}"}
+            self.pods.append(Pod(folder / own["POD"], [*described["command"][:-1], script], environment | own))
+            self.pods[-1].environment["PATH"] = f"{folder}:{self.pods[-1].environment['PATH']}"
+
+    def publish(self, *pods: Pod):
+        """These pods have an address, ready or not."""
+        self.records.write_text("".join(f"{pod.environment['POD_IP']}  STREAM\n" for pod in pods))
+
+    def restart(self, *pods: Pod, service: Pod):
+        """For these pods, the Service `bixi` leads to `service`."""
         for pod in pods:
             pod.kill()
         for pod in pods:
+            pod.environment["SERVICE"] = service.admin
             pod.launch()
-        wait_for("all are ready", lambda: all(is_ready(pod.admin) for pod in pods))
-        wait_for("three replicas answer", lambda: pods[0].status()["meta"]["answering"] == 3, pause=0.5)
 
-    try:
-        start_all()
-        pods[0].client().create_bucket(Bucket="bucket")
-        pods[1].client().put_object(Bucket="bucket", Key="key", Body=noise("key", 1 << 20))
-        start_all()
-        pods[0].kill()
-        assert pods[2].client().get_object(Bucket="bucket", Key="key")["Body"].read() == noise("key", 1 << 20)
-        assert pods[2].status()["redundancy"] == "copies:3"
-    finally:
-        for pod in pods:
-            pod.kill()
+
+@pytest.fixture
+def stateful_set(tmp_path):
+    made = StatefulSet(tmp_path)
+    yield made
+    for pod in made.pods:
+        pod.kill()
+
+
+def wait_for_cluster(pods: list):
+    wait_for("all are ready", lambda: all(is_ready(pod.admin) for pod in pods))
+    wait_for("three replicas answer", lambda: pods[0].status()["meta"]["answering"] == 3, pause=0.5)
+
+
+@pytest.mark.long
+def test_the_pods_of_the_stateful_set_form_one_cluster_and_find_it_again(stateful_set):
+    pods = stateful_set.pods[:3]
+    stateful_set.publish(*pods)
+    stateful_set.restart(*pods, service=pods[0])
+    wait_for_cluster(pods)
+    pods[0].client().create_bucket(Bucket="bucket")
+    pods[1].client().put_object(Bucket="bucket", Key="key", Body=noise("key", 1 << 20))
+    stateful_set.restart(*pods, service=pods[0])
+    wait_for_cluster(pods)
+    pods[0].kill()
+    assert pods[2].client().get_object(Bucket="bucket", Key="key")["Body"].read() == noise("key", 1 << 20)
+    assert pods[2].status()["redundancy"] == "copies:3"
+
+
+@pytest.mark.long
+def test_a_cluster_is_founded_only_when_every_pod_says_that_it_is_empty(stateful_set):
+    first, second, third, silent = stateful_set.pods
+    stateful_set.publish(first, second)
+    stateful_set.restart(first, second, service=first)
+    first.assert_it_waits()
+    stateful_set.publish(first, second, third, silent)
+    stateful_set.restart(third, service=first)
+    first.assert_it_waits()
+    stateful_set.publish(first, second, third)
+    wait_for_cluster([first, second, third])
+
+
+@pytest.mark.long
+def test_a_first_pod_that_lost_its_volume_founds_no_second_cluster(stateful_set):
+    first, *others = pods = stateful_set.pods[:3]
+    stateful_set.publish(*pods)
+    stateful_set.restart(*pods, service=first)
+    wait_for_cluster(pods)
+    cluster = first.status()["cluster_id"]
+    first.kill()
+    shutil.rmtree(first.dirs[0])
+
+    # The others run, but the Service does not answer. Then they are down, and then they have no address either.
+    stateful_set.restart(first, service=first)
+    first.assert_it_waits()
+    for pod in others:
+        pod.kill()
+    first.assert_it_waits()
+    stateful_set.publish(first)
+    first.assert_it_waits()
+
+    stateful_set.publish(*pods)
+    stateful_set.restart(*pods, service=others[0])
+    remove = ("cluster", "remove", "bixi-0", "--lost", "--yes")
+    wait_for("it is removed", lambda: others[0].command(*remove).returncode == 0, pause=1)
+    wait_for_cluster(pods)
+    assert first.status()["cluster_id"] == cluster
 
 
 @pytest.mark.long
