@@ -21,6 +21,10 @@ def digest(path) -> str:
         return hashlib.file_digest(file, "sha256").hexdigest()
 
 
+def answer_head_with(tab, status: int):
+    tab.page.route("**/s3/*", lambda route: route.fulfill(status=status) if route.request.method == "HEAD" else route.continue_())
+
+
 @pytest.mark.parametrize("interruption", ["restart", "reload"])
 def test_an_upload_resumes_without_sending_its_parts_again(new_server, open_console, tmp_path, interruption):
     server, path = new_server(dirs=1, extra=("--bucket", "large")), tmp_path / "large.bin"
@@ -60,6 +64,31 @@ def test_a_dropped_file_replaces_an_object_only_when_asked_to(server, tab):
     tab.shows("An object of this name exists.")
     assert s3.get_object(**note)["Body"].read() == b"old"
     tab.press("Replace")
+    expect(tab.row("note")).to_contain_text("5 B")
+
+
+@pytest.mark.parametrize("status", [429, 503])
+def test_an_upload_that_cannot_tell_whether_its_object_exists_replaces_nothing(server, tab, tmp_path, status):
+    s3, note = server.client(), {"Bucket": f"unsure{status}", "Key": "note"}
+    s3.create_bucket(Bucket=note["Bucket"])
+    s3.put_object(**note, Body=b"old")
+    (tmp_path / "note").write_text("newer")
+    tab.go(f"objects/{note['Bucket']}")
+    answer_head_with(tab, status)
+    tab.upload(tmp_path / "note")
+    tab.shows("“Upload” failed.")
+    tab.page.unroute_all()
+    tab.press("Try again")
+    tab.shows("An object of this name exists.")
+    assert s3.get_object(**note)["Body"].read() == b"old"
+
+
+def test_an_upload_goes_on_if_the_key_may_not_ask_whether_its_object_exists(server, tab, tmp_path):
+    server.client().create_bucket(Bucket="inbox")
+    (tmp_path / "note").write_text("newer")
+    tab.go("objects/inbox")
+    answer_head_with(tab, 403)
+    tab.upload(tmp_path / "note")
     expect(tab.row("note")).to_contain_text("5 B")
 
 

@@ -38,11 +38,11 @@ export class Upload {
     this.state.value = "sending";
     this.sentBytes.value = 0;
     this.transfer = new Transfer(this.file, this.target, (bytes) => (this.sentBytes.value += bytes));
-    if (!this.mayReplace && (await this.transfer.targetExists())) {
-      this.state.value = "exists";
-      return false;
-    }
     try {
+      if (!this.mayReplace && (await this.transfer.targetExists())) {
+        this.state.value = "exists";
+        return false;
+      }
       await this.transfer.run();
       this.leaveQueue();
       return true;

@@ -34,12 +34,15 @@ export class Transfer {
     this.partBytes = Math.max(PART_BYTES_MIN, Math.ceil(file.size / PARTS_MAX));
   }
 
-  /** Whether the target is known to exist. A key that may only write cannot tell. */
-  targetExists(): Promise<boolean> {
-    return this.call("HEAD", {}).then(
-      () => true,
-      () => false,
-    );
+  /** Whether the target is known to exist. A key that may only write cannot tell; any other failure is thrown. */
+  async targetExists(): Promise<boolean> {
+    try {
+      await this.call("HEAD", {});
+      return true;
+    } catch (error) {
+      if (![403, 404].includes(ApiError.of(error).status)) throw error;
+      return false;
+    }
   }
 
   async run() {
