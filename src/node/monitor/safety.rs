@@ -112,6 +112,7 @@ fn at_rest(survey: &Survey, safety: &Safety) -> Verdict {
         (false, 0) => (Level::Unknown, sentence!("safe.empty_disk")),
         (false, _) => (Level::Unknown, sentence!("safe.empty_machine")),
         (true, 0) if safety.machines == 1 => (Level::Whole, sentence!("safe.one_machine")),
+        // Only the metadata holds anything, and it needs no one machine. The sentence is about the chunks to come.
         (true, 0) if safety.must_run.is_empty() => (Level::Care, sentence!("safe.empty_disk")),
         (true, 0) => (Level::Care, sentence!("safe.few_machines", machines = safety.must_run)),
         (true, 1) => (Level::Whole, sentence!("safe.any_machine")),
