@@ -1,14 +1,9 @@
 """Chromium and servers for the console's tests. Every test also fails on a script error or a request to another host."""
 
-import shutil
-
 import pytest
-from playwright.sync_api import expect, sync_playwright
 
 import harness
-from browser_tab import Tab
-
-PATIENCE_MS = harness.PATIENCE * 1000
+from browser_tab import Tab, chromium_path, launched, new_context
 
 
 def pytest_itemcollected(item):
@@ -19,19 +14,8 @@ def pytest_itemcollected(item):
 
 @pytest.fixture(scope="module")
 def browser():
-    path = shutil.which("chromium") or shutil.which("chromium-browser")
-    assert path, "chromium is not on PATH: `make test` installs it"
-    expect.set_options(timeout=PATIENCE_MS)
-    flags = [
-        "--disable-gpu",
-        "--disable-quic",
-        "--no-proxy-server",
-        "--host-resolver-rules=MAP console.test 127.0.0.1, MAP * ~NOTFOUND, EXCLUDE 127.0.0.1",
-    ]
-    with sync_playwright() as playwright:
-        browser = playwright.chromium.launch(executable_path=path, args=flags)
+    with launched(chromium_path()) as browser:
         yield browser
-        browser.close()
 
 
 @pytest.fixture(scope="module")
@@ -60,12 +44,11 @@ def new_server(tmp_path):
 @pytest.fixture
 def open_console(browser):
     """Opens a tab and signs in, by default as root."""
-    context = browser.new_context(locale="en-GB", timezone_id="UTC", permissions=["clipboard-read"])
-    context.set_default_timeout(PATIENCE_MS)
+    context = new_context(browser)
     faults = []
 
     def open_tab(server, key=None) -> Tab:
-        tab = Tab(context.new_page(), server)
+        tab = Tab(context.new_page(), f"http://{server.admin}")
         tab.page.on("pageerror", lambda error: faults.append(error))
         tab.page.on("request", lambda request: request.url.startswith(f"{tab.origin}/") or faults.append(request.url))
         tab.go("")

@@ -40,9 +40,25 @@ def fresh_root(folder: pathlib.Path, release: str, packages: str) -> pathlib.Pat
     return folder / "root"
 
 
+class System:
+    """A booted root. Calling it runs a script there."""
+
+    def __init__(self, init_pid: str):
+        self.init_pid = init_pid
+
+    def __call__(self, script: str) -> str:
+        return shell(["nsenter", "--all", "--target", self.init_pid], script)
+
+    def in_its_network(self, path: str, wrapper: pathlib.Path) -> pathlib.Path:
+        """Writes a wrapper that runs a program of this machine with the system's loopback."""
+        wrapper.write_text(f'#!/bin/sh\nexec nsenter --net --target {self.init_pid} {path} "$@"\n')
+        wrapper.chmod(0o755)
+        return wrapper
+
+
 @contextlib.contextmanager
 def booted(root: pathlib.Path):
-    """Boots a root, and yields a function that runs scripts in it."""
+    """Boots a root, and yields its `System`."""
     argv = ["systemd-nspawn", "--boot", "--directory", root, "--private-network", "--register=no", "--keep-unit"]
     argv += ["--link-journal=no", "--bind=/dev/fuse"]
     with open(root.parent / "boot.log", "ab") as log:
@@ -55,9 +71,9 @@ def booted(root: pathlib.Path):
         return pid if pid and os.path.exists(f"/proc/{pid}/root/run/systemd/private") else None
 
     try:
-        enter = ["nsenter", "--all", "--target", wait_for("systemd runs", init)]
-        shell(enter, "until systemctl is-active multi-user.target; do sleep 0.2; done")
-        yield lambda script: shell(enter, script)
+        system = System(wait_for("systemd runs", init))
+        system("until systemctl is-active multi-user.target; do sleep 0.2; done")
+        yield system
     finally:
         machine.terminate()
         machine.wait()

@@ -4,12 +4,15 @@ import gzip
 import os
 import pathlib
 import re
+import shlex
 import shutil
 import subprocess
 
 import pytest
+from playwright.sync_api import expect
 
-from fresh_root import CHECKOUT, ENVIRONMENT, booted, fresh_root, package, shell
+from browser_tab import Tab, chromium_path, launched, new_context
+from fresh_root import CHECKOUT, ENVIRONMENT, System, booted, fresh_root, package, shell
 from harness import program
 
 WAIT = "timeout 120 sh -c 'until bixi status; do sleep 0.2; done'"
@@ -34,6 +37,40 @@ def isolated(root: pathlib.Path) -> list:
     """Enters a root without a network; its processes end with the script."""
     inside = 'ip link set lo up && mount -t proc proc "$0/proc" && exec chroot "$0" "$@"'
     return ["unshare", "--mount", "--net", "--pid", "--kill-child", "sh", "-c", inside, root]
+
+
+def follow_the_console(run: System, screen: str, folder: pathlib.Path):
+    """A user with sudo uploads a file, makes a volume and mounts a shared folder, knowing only what the screens say."""
+    run("useradd --create-home newcomer; echo 'newcomer ALL=(ALL) NOPASSWD: ALL' >/etc/sudoers.d/newcomer")
+
+    def typed(line: str) -> str:
+        return run(f"runuser --login newcomer -c {shlex.quote(line)}")
+
+    key = dict(re.findall(r"^(\w+)=(.*)", typed(re.search(r"Sign in +(.*)", screen)[1]), re.MULTILINE))
+    with launched(run.in_its_network(chromium_path(), folder / "chromium")) as browser:
+        tab = Tab(new_context(browser).new_page(), re.search(r"Console +(\S+)", screen)[1])
+        tab.page.goto(tab.origin)
+        tab.sign_in(key)
+        (folder / "hello.txt").write_text("hello")
+        tab.upload(folder / "hello.txt", button="Choose files")
+        expect(tab.row("hello.txt")).to_contain_text("5 B")
+        assert typed("sudo bixi object cat s3://first/hello.txt") == "hello"
+
+        tab.follow("Volumes")
+        tab.press("New volume")
+        tab.fill("Name", "db1")
+        tab.confirm("Create")
+        run("test -S " + re.search(r"server\.path=([^,]+)", tab.copy("export=db1"))[1])
+
+        tab.follow("Files")
+        tab.press("New shared folder")
+        tab.fill("Name", "home")
+        tab.confirm("Create")
+        tab.shows("after sudo -s if you installed the package")
+        typed(f"echo {shlex.quote(tab.copy('bixi mount'))} | sudo -s")
+        typed("echo 'echo shared >mnt/home/note && umount mnt/home' | sudo -s")
+        tab.follow("home")
+        expect(tab.row("note")).to_contain_text("7 B")
 
 
 @pytest.fixture(scope="module")
@@ -62,8 +99,7 @@ def test_a_newcomer_installs_uses_upgrades_and_purges_the_package(deb, tmp_path)
     with booted(root) as run:
         screen = run("apt-get install -y --no-install-recommends /bixi.deb")
         assert "Bixi is running." in screen
-        assert "secret_key=" in run(re.search(r"Sign in +(.*)", screen)[1].strip())
-        assert "<html" in run("curl -fsSL --compressed " + re.search(r"Console +(\S+)", screen)[1])
+        follow_the_console(run, screen, tmp_path)
         for line in re.findall(r"^  (sudo .*\S)", screen, re.MULTILINE):
             run(line)
         run("echo kept >/mnt/files/note; systemctl enable --now bixi-volume@vm1; systemctl reload bixi; bixi doctor")

@@ -1,17 +1,48 @@
 """A browser tab on the console of a real server, and what tests do in it."""
 
+import contextlib
 import json
 import os
 import pathlib
+import shutil
 import subprocess
 
-from playwright.sync_api import Locator, Page, expect
+from playwright.sync_api import Locator, Page, expect, sync_playwright
 
 import harness
 from raw import Raw
 
-ROOT = pathlib.Path(__file__).parents[2]
+ROOT = pathlib.Path(__file__).parents[1]
 PAGES = ["overview", "objects", "volumes", "files", "machines", "access", "activity"]
+PATIENCE_MS = harness.PATIENCE * 1000
+
+
+def chromium_path() -> str:
+    path = shutil.which("chromium") or shutil.which("chromium-browser")
+    assert path, "chromium is not on PATH: `make test` installs it"
+    return path
+
+
+@contextlib.contextmanager
+def launched(path):
+    """A Chromium that reaches only the loopback."""
+    expect.set_options(timeout=PATIENCE_MS)
+    flags = [
+        "--disable-gpu",
+        "--disable-quic",
+        "--no-proxy-server",
+        "--host-resolver-rules=MAP console.test 127.0.0.1, MAP * ~NOTFOUND, EXCLUDE 127.0.0.1",
+    ]
+    with sync_playwright() as playwright:
+        browser = playwright.chromium.launch(executable_path=path, args=flags)
+        yield browser
+        browser.close()
+
+
+def new_context(browser):
+    context = browser.new_context(locale="en-GB", timezone_id="UTC", permissions=["clipboard-read"])
+    context.set_default_timeout(PATIENCE_MS)
+    return context
 
 
 def bixi(server, *argv):
@@ -44,8 +75,8 @@ def paste(server, line: str) -> str:
 class Tab:
     """Finds things by the words on the screen, and counts clicks since the last `go`."""
 
-    def __init__(self, page: Page, server):
-        self.page, self.origin, self.clicks = page, f"http://{server.admin}", 0
+    def __init__(self, page: Page, origin: str):
+        self.page, self.origin, self.clicks = page, origin, 0
         self.main, self.dialog = page.locator("main"), page.locator("dialog").last
 
     def go(self, path: str = "overview"):
