@@ -226,7 +226,7 @@ e2e-long: programs faultdev posix-suites console venv guest previous clients sta
 	"$(VENV)/bin/pytest" -c tests/pytest.ini -n $(TEST_WORKERS) --dist loadfile --no-loadscope-reorder -m "not alone" tests
 	"$(VENV)/bin/pytest" -c tests/pytest.ini -m alone tests
 
-# The released program, for tests/e2e/test_upgrade.py: some minutes, once.
+# The released program, for tests/e2e/test_upgrade.py and test_rolling_upgrade.py: some minutes, once.
 previous: rocksdb
 	@tests/previous.sh
 

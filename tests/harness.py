@@ -50,6 +50,11 @@ def program(name: str = "bixi") -> str:
     return str(target_dir() / "release" / name)
 
 
+def previous_program() -> str:
+    """Path of the released program, which `make previous` builds from tests/previous-revision."""
+    return os.environ.get("BIXI_PREVIOUS_PROGRAM", str(target_dir() / "previous" / "bixi"))
+
+
 def client_path(name: str) -> str:
     """Programs of others are installed beside the interpreter of the virtual environment."""
     beside = pathlib.Path(sys.executable).parent / name

@@ -1,6 +1,6 @@
 """`bixi cluster upgrade` on real nodes, with a script in systemctl's place; tests/packages has the real systemd.
 
-The old program is the new one with a byte appended, or the one that BIXI_PREVIOUS_PROGRAM names.
+The old program is the new one with a byte appended. The upgrade under load also starts from the released program.
 """
 
 import concurrent.futures
@@ -19,21 +19,24 @@ import threading
 import botocore.exceptions
 import pytest
 
-from harness import Server, free_port, is_ready, noise, program, wait_for
+from harness import Server, free_port, is_ready, noise, previous_program, program, wait_for
 
 pytestmark = pytest.mark.long
 
 UPGRADE = ("cluster", "upgrade", "--unit", "{node}", "--settle", "4")
 EVERYWHERE = ("--ssh", "env NODE={node} sh -c")
+UNANSWERED = (botocore.exceptions.EndpointConnectionError, botocore.exceptions.ConnectionClosedError)
+# The released program does not finish its responses when it stops.
+CUT_SHORT = (botocore.exceptions.ResponseStreamingError, botocore.exceptions.IncompleteReadError)
 
 
 class Unit(Server):
     """A node with a program of its own."""
 
-    def __init__(self, folder: pathlib.Path, first: "Unit | None"):
+    def __init__(self, folder: pathlib.Path, first: "Unit | None", old: str):
         super().__init__(folder, 1)
         self.name, self.program = folder.name, folder / "bixi"
-        shutil.copy(os.environ.get("BIXI_PREVIOUS_PROGRAM", program()), self.program)
+        shutil.copy(old, self.program)
         with self.program.open("ab") as file:
             file.write(b"\0")
         how = ["join", first.command("cluster", "token").stdout.strip()] if first else ["init"]
@@ -64,9 +67,9 @@ def cluster(tmp_path, monkeypatch):
     monkeypatch.setenv("UNITS", str(tmp_path))
     units = []
 
-    def start(names: str) -> list:
+    def start(names: str, old: str = program()) -> list:
         for name in names:
-            units.append(Unit(tmp_path / name, units[0] if units else None))
+            units.append(Unit(tmp_path / name, units[0] if units else None, old))
             units[-1].systemctl("restart")
             wait_for("the node is ready", lambda: is_ready(units[-1].admin))
         units[0].client().create_bucket(Bucket="bucket")
@@ -87,27 +90,30 @@ def restarts(folder: pathlib.Path) -> list:
 
 
 @contextlib.contextmanager
-def load(units: list):
+def load(units: list, also_retried: tuple):
     """Writes and reads through all nodes. Like a load balancer it takes the next node if a connection is refused or
     closed unanswered. No error response is retried."""
     clients, is_over = itertools.cycle([unit.client() for unit in units]), threading.Event()
 
-    def call(operation: str, **arguments):
+    def call(request):
         try:
-            return getattr(next(clients), operation)(Bucket="bucket", **arguments)
-        except (botocore.exceptions.EndpointConnectionError, botocore.exceptions.ConnectionClosedError):
-            return getattr(next(clients), operation)(Bucket="bucket", **arguments)
+            return request(next(clients))
+        except UNANSWERED + also_retried:
+            return request(next(clients))
 
     def body(number: int) -> bytes:
         return noise(str(number), (100, 20_000, 300_000)[number % 3])
 
     def check(number: int):
-        assert call("get_object", Key=str(number))["Body"].read() == body(number)
+        assert call(lambda s3: s3.get_object(Bucket="bucket", Key=str(number))["Body"].read()) == body(number)
+
+    def write(number: int):
+        call(lambda s3: s3.put_object(Bucket="bucket", Key=str(number), Body=body(number)))
 
     def work() -> int:
         count = 0
         while not is_over.wait(0.02):
-            call("put_object", Key=str(count), Body=body(count))
+            write(count)
             check(count // 2)
             count += 1
         return count
@@ -146,10 +152,13 @@ def test_a_node_that_does_not_start_gets_its_old_program_back(cluster):
 
 
 @pytest.mark.timeout(900)
-def test_no_request_fails_while_three_nodes_are_upgraded_and_taken_back(cluster, tmp_path):
-    units = cluster("abc")
+@pytest.mark.parametrize("old", [program(), previous_program()], ids=["present", "released"])
+def test_no_request_fails_while_three_nodes_are_upgraded_and_taken_back(cluster, tmp_path, old):
+    if old == previous_program() and not os.path.exists(old):
+        pytest.skip("`make previous` builds the released program")
+    units = cluster("abc", old)
     first = units[0]
-    with load(units):
+    with load(units, CUT_SHORT if old == previous_program() else ()):
         wait_for("any node may stop", lambda: first.upgrade("--dry-run").returncode == 8, pause=1)
         order = json.loads(first.upgrade("--dry-run", "--output", "json").stdout)["upgraded"]
         second = next(unit for unit in units if unit.name == order[1])

@@ -13,15 +13,14 @@ import time
 import pytest
 
 import harness
-from harness import Cluster, target_dir, wait_for
+from harness import Cluster, wait_for
 
 CORPUS = pathlib.Path(__file__).parent.parent / "corpus"
 sys.path.insert(0, str(CORPUS))
 
 import make_store  # noqa: E402
 
-# `make previous` builds it from the revision that is named there.
-PREVIOUS = pathlib.Path(os.environ.get("BIXI_PREVIOUS_PROGRAM", target_dir() / "previous" / "bixi"))
+PREVIOUS = pathlib.Path(harness.previous_program())
 ROLES = ["chunk-1", "meta-1", "meta-2", "meta-3", "chunk-2", "chunk-3", "chunk-4", "s3"]
 
 
