@@ -1,5 +1,6 @@
 """What the admin API answers for the console: the overview, history, rights and shared folders."""
 
+import re
 import shutil
 
 import pytest
@@ -40,6 +41,9 @@ def test_requests_of_volumes_and_of_mounts_in_other_processes_are_counted(server
             return overview["rates"]["volumes"]["p99_us"] and overview["rates"]["files"]["p99_us"]
 
         admin.until("overview", are_counted)
+        text = server.command("status", text=True).stdout
+        for service in ("Volumes", "Files"):
+            assert re.search(rf"{service}: [\d.,]+ requests a second, half under \d.*?, 99 of 100 under \d", text), text
 
 
 @pytest.mark.alone  # A stop that takes over ten seconds does not save the history.

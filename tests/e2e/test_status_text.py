@@ -58,6 +58,15 @@ def test_status_answers_three_questions_in_ten_lines(server):
     assert "one disk" in text and "chunks.healthy" in piped(server, "status --all")
 
 
+def test_status_names_the_slowest_disk(server):
+    def with_reads():
+        server.client().get_object(Bucket="bucket", Key="key")["Body"].read()
+        return re.search(r"(Disk .*) is the slowest: 99 of 100 reads take under \d", piped(server, "status"))
+
+    name, (disk,) = wait_for("reads are measured", with_reads, pause=0.5)[1], server.status()["disks"]
+    assert name.startswith(f"Disk {disk['disk']} in {disk['node']} (")
+
+
 def test_colours_and_language_follow_the_terminal_and_the_locale(server):
     assert "\x1b[" in on_terminal(server, "status")
     for plain in (on_terminal(server, "status", NO_COLOR="1"), on_terminal(server, "status", TERM="dumb")):
