@@ -1,19 +1,24 @@
 """`bixi migrate` from another Bixi, and from MinIO where `minio` and `mc` are on the path (conda-forge has both)."""
 
+import contextlib
 import datetime
 import json
 import os
 import shutil
+import socket
+import socketserver
 import subprocess
+import threading
 
 import pytest
 
 from buckets import Bucket, refused
-from harness import Access, Server, boto3_client, free_port, noise, wait_for
+from harness import Access, Server, boto3_client, free_port, noise, program, wait_for
 from raw import Raw
 
 ODD = "a b+c/猫%2F"
 BIG = noise("big", 5 << 20)
+STALL = b"<stall>"
 
 
 def bixi(folder):
@@ -91,6 +96,89 @@ def test_versions_and_settings_arrive_and_a_second_run_copies_only_what_is_new(n
     assert history(bucket) == before
     assert bucket.get_bucket_lifecycle_configuration()["Rules"][0]["ID"] == "logs"
     refused("AccessDenied", bucket.delete_object, Key="locked", VersionId=bucket.head_object(Key="locked")["VersionId"])
+
+
+class Relay(socketserver.ThreadingTCPServer):
+    """Stands before the old store. While it `stalls`, a response stops at STALL until `released` is set."""
+
+    daemon_threads, request_queue_size = True, 64
+
+    def __init__(self, old: Access):
+        super().__init__(("127.0.0.1", 0), None)
+        self.old, self.access = old, Access(f"127.0.0.1:{self.server_address[1]}", old.access_key, old.secret_key)
+        self.stalls, self.stalled, self.released = True, [], threading.Event()
+
+    def finish_request(self, request, _):
+        with socket.create_connection(self.old.host.split(":")) as upstream:
+            threading.Thread(target=self.carry, args=(request, upstream), daemon=True).start()
+            self.carry(upstream, request)
+
+    def carry(self, source, target):
+        with contextlib.suppress(OSError):
+            while piece := source.recv(1 << 16):
+                before, stall, after = piece.partition(STALL)
+                target.sendall(before)
+                if stall and self.stalls:
+                    self.stalled.append(target)
+                    self.released.wait()
+                target.sendall(stall + after)
+            target.shutdown(socket.SHUT_WR)
+
+
+@pytest.fixture
+def relay(old):
+    with Relay(old) as relay:
+        threading.Thread(target=relay.serve_forever, args=(0.05,), daemon=True).start()
+        yield relay
+        relay.released.set()
+        relay.shutdown()
+
+
+def ordered_history(bucket) -> tuple:
+    """`history`, and where the delete markers stand among the versions."""
+    markers = {marker["VersionId"] for marker in bucket.list_object_versions().get("DeleteMarkers", [])}
+    return history(bucket), [(key, version in markers) for key, version in bucket.versions()]
+
+
+@pytest.mark.parametrize("victim", ["command", "server"])
+def test_a_killed_migration_resumes_and_every_version_arrives_once_and_in_order(new, old, relay, victim):
+    bucket, keys = Bucket(boto3_client(old), "Enabled"), [ODD, "deleted", "parts", "plain"]
+    for key in keys:
+        bucket.put(key, b"first", Tagging="n=1")
+        bucket.delete_object(Key=key)
+        # Twice, as the relay may get one of them in two pieces.
+        interrupted = noise(key, 100_000) + STALL * 2
+        if key == "parts":
+            bucket.upload(key, BIG, interrupted)
+        else:
+            bucket.put(key, interrupted)
+        bucket.put(key, b"last", Metadata={"n": "4"})
+    bucket.delete_object(Key="deleted")
+    bucket.set_rules({"ID": "logs", "Filter": {"Prefix": "logs/"}, "Expiration": {"Days": 9}})
+    before, bucket.s3 = ordered_history(bucket), new.client()
+
+    argv = [program(), "migrate", relay.access.endpoint, "--access-key", old.access_key, "--bucket", bucket.name]
+    settings = {"ADMIN_ADDR": new.admin, "CREDENTIALS": str(new.credentials_path), "MIGRATE_SECRET_KEY": old.secret_key}
+    with subprocess.Popen(argv, env=os.environ | {f"BIXI_{name}": value for name, value in settings.items()}) as command:
+        try:
+            wait_for("each key's copy stalls", lambda: len(relay.stalled) >= len(keys) or command.poll() is not None)
+            assert command.poll() is None
+            if victim == "server":
+                new.kill()
+                assert command.wait() != 0
+        finally:
+            command.kill()
+    if victim == "server":
+        new.start()
+        bucket.s3 = new.client()
+    # The newest versions come first, and nothing shows of those that were cut off.
+    assert [key for key, _ in bucket.versions()] == sorted([*keys, "deleted"])
+    assert [bucket.read(key) for key in bucket.names()] == [b"last"] * 3
+
+    relay.stalls = False
+    assert {"copied": 12, "present": 5, "failed": 0}.items() <= migrate(new, relay.access, bucket).items()
+    assert ordered_history(bucket) == before
+    assert bucket.get_bucket_lifecycle_configuration()["Rules"][0]["ID"] == "logs"
 
 
 @pytest.mark.parametrize("versioning", ["", "Enabled"])
