@@ -3,6 +3,7 @@
 import contextlib
 import os
 import pathlib
+import re
 import stat
 import subprocess
 import zlib
@@ -58,6 +59,22 @@ def test_mistakes_are_named(server, tree):
     ]:
         done = server.command(*argv)
         assert done.returncode == code and text in done.stderr.decode(), (argv, done.stderr)
+
+
+@pytest.mark.skipif(os.geteuid() != 0 or not os.path.exists("/dev/fuse"), reason="mounting needs root and /dev/fuse")
+def test_the_mount_line_of_the_first_screen_works_as_printed(server, tmp_path):
+    screen = wait_for("the banner", lambda: re.search(r"Bixi is ready.*Stop with", server.log.read_text(), re.DOTALL))[0]
+    exports = re.findall(r"^  export BIXI_.*", screen, re.MULTILINE)
+    line = re.search(r"to mount a file system:\s+(.*)", screen)[1]
+    environment, place = {"PATH": os.environ["PATH"], "HOME": str(tmp_path)}, tmp_path / "mnt"
+    try:
+        subprocess.run(["sh", "-ec", "\n".join([*exports, line])], cwd=tmp_path, env=environment, check=True, timeout=60)
+        assert is_mounted(place)
+        (place / "file").write_bytes(b"mounted")
+    finally:
+        if is_mounted(place):
+            subprocess.run(["umount", place], check=True)
+    assert server.client().get_object(Bucket="files", Key="file")["Body"].read() == b"mounted"
 
 
 def test_fstab_helper_returns_when_it_is_mounted(server, tree):
