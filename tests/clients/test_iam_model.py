@@ -1,7 +1,8 @@
 """Every parameter of the IAM and STS operations for users, groups, roles, policies and keys, from botocore's model.
 
 Each parameter is sent with a good value, and with values that break the model's bounds. What the operations do is in
-test_iam.py and test_sts.py.
+test_iam.py and test_sts.py. The parameters of AssumeRoleWithWebIdentity are in test_sts.py, and those of the policy
+simulator in test_iam_simulator.py.
 """
 
 import re

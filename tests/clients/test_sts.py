@@ -13,6 +13,7 @@ import rsa
 from buckets import Bucket, refused
 from harness import wait_for
 from identities import Principal, new_account, policy, serve, statement, unique
+from shapes import checked
 
 FULL = "arn:aws:iam::aws:policy/AmazonS3FullAccess"
 
@@ -148,6 +149,50 @@ def test_only_a_valid_token_of_the_provider_assumes_a_role(root, issuer):
     forged = issuer.token().rsplit(".", 1)[0] + "." + issuer.token(sub="bob").rsplit(".", 1)[1]
     for token in (forged, "a.b.c", issuer.token("none"), issuer.token(aud="other"), issuer.token(iss=issuer.url + "/other")):
         refused("InvalidIdentityToken", assume, token)
+
+
+def test_each_parameter_of_a_web_identity_is_honoured_or_refused(root, issuer, subtests):
+    provider = root.iam.create_open_id_connect_provider(Url=issuer.url, ClientIDList=["app"])["OpenIDConnectProviderArn"]
+    reads = root.iam.create_policy(PolicyName="reads", PolicyDocument=policy(statement("s3:GetObject")))["Policy"]["Arn"]
+    sts, bucket = checked(root.client("sts", parameter_validation=False)), Bucket(root.s3)
+    good = new_role(root, {"Federated": provider}, "web") | {
+        "WebIdentityToken": issuer.token(),
+        "Policy": policy(statement("s3:PutObject")),
+        "PolicyArns": [{"arn": reads}],
+        "DurationSeconds": 900,
+        "MinimumSessionTokenSize": 3000,
+    }
+    wrong = [
+        ("RoleArn", "ValidationError", [None, "web"]),
+        ("RoleArn", "AccessDenied", [good["RoleArn"] + "X"]),
+        ("RoleSessionName", "ValidationError", [None, "a", "a" * 65, "not allowed"]),
+        ("WebIdentityToken", "ValidationError", [None, "a" * 20_001]),
+        ("ProviderId", "ValidationError", ["id.example"]),
+        ("Policy", "ValidationError", [good["Policy"].ljust(2049)]),
+        ("Policy", "MalformedPolicyDocument", ["{}"]),
+        ("PolicyArns", "MalformedPolicyDocument", [[{"arn": reads + "X"}], [{"arn": reads}] * 11]),
+        ("DurationSeconds", "ValidationError", [899, 3601]),
+        ("MinimumSessionTokenSize", "ValidationError", [-1, 4097]),
+        ("WebIdentityToken", "PackedPolicyTooLarge", [issuer.token(sub="a" * 7000)]),
+    ]
+    members = sts.meta.service_model.operation_model("AssumeRoleWithWebIdentity").input_shape.members
+    assert {name for name, _, _ in wrong} == members.keys()
+    for name, code, values in wrong:
+        for value in values:
+            with subtests.test(name):
+                request = {key: one for key, one in (good | {name: value}).items() if one is not None}
+                refused(code, sts.assume_role_with_web_identity, **request)
+
+    began, answer, ended = time.time(), sts.assume_role_with_web_identity(**good), time.time()
+    assert [answer[name] for name in ("SubjectFromWebIdentityToken", "Audience", "Provider")] == ["ann", "app", provider]
+    assert began - 1 <= answer["Credentials"]["Expiration"].timestamp() - 900 <= ended
+    session, user = root.holder(answer["Credentials"]), answer["AssumedRoleUser"]
+    assert len(session.token) >= 3000 and session.arn == user["Arn"] and session.arn.endswith(":assumed-role/web/one")
+    assert user["AssumedRoleId"] == root.iam.get_role(RoleName="web")["Role"]["RoleId"] + ":one"
+    bucket.s3 = session.s3
+    bucket.put("key")
+    assert bucket.read("key") == b"x"
+    refused("AccessDenied", bucket.names)
 
 
 def test_a_private_provider_needs_the_operator_and_redirects_are_not_followed(strict, root, issuer):
