@@ -223,6 +223,7 @@ e2e: programs faultdev console venv guest
 # Those marked `long` too. The released program is built for them, to be upgraded and to go back to.
 e2e-long: programs faultdev posix-suites console venv guest previous clients static
 	@export PATH="$(CLIENTS)/conda/bin:$$PATH" NODE_PATH="$(CLIENTS)/node_modules"
+	[ ! -x "$(CLIENTS)/tofu/bin/tofu" ] || export BIXI_TEST_TOFU="$${BIXI_TEST_TOFU:-$(CLIENTS)/tofu}"
 	"$(VENV)/bin/pytest" -c tests/pytest.ini -n $(TEST_WORKERS) --dist loadfile --no-loadscope-reorder -m "not alone" tests
 	"$(VENV)/bin/pytest" -c tests/pytest.ini -m alone tests
 
@@ -254,7 +255,7 @@ venv:
 	  cp tests/requirements.txt "$(VENV)/requirements.installed"
 	fi
 
-# Clients and checkers that only long tests use; those tests skip without them. MinIO and Compose come from conda-forge.
+# Clients and checkers that only long tests use; those tests skip without them. MinIO, Compose and OpenTofu come from conda-forge.
 clients: setup venv
 	@"$(VENV)/bin/pip" install --quiet --disable-pip-version-check -c tests/requirements.txt -r tests/requirements-long.txt
 	[ -d "$(CLIENTS)/node_modules/@aws-sdk/s3-request-presigner" ] ||
@@ -265,6 +266,11 @@ clients: setup venv
 	  micromamba create --quiet --yes --prefix "$(CLIENTS)/conda" --channel conda-forge minio-server minio-client docker-compose
 	  micromamba create --quiet --yes --prefix "$(CLIENTS)/aws2" --channel conda-forge 'awscli>=2'
 	  ln -sf "$(CLIENTS)/aws2/bin/aws" "$(CLIENTS)/conda/bin/aws2"
+	fi
+	if ! command -v micromamba >/dev/null; then
+	  echo "clients: without micromamba, set BIXI_TEST_TOFU to a conda environment with opentofu and terraform-provider-aws"
+	elif [ ! -x "$(CLIENTS)/tofu/bin/tofu" ]; then
+	  micromamba create --quiet --yes --prefix "$(CLIENTS)/tofu" --override-channels --channel conda-forge opentofu terraform-provider-aws
 	fi
 
 # 64 MB from Debian's mirror the first time, below ~/.cache/bixi-guest (or $BIXI_GUEST).
