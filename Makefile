@@ -64,7 +64,7 @@ PACKAGES := clang libclang-dev cmake make pkg-config protobuf-compiler fuse3 pyt
             e2fsprogs xfsprogs iproute2 nftables faketime libnbd-bin qemu-utils fio libacl1-dev rsync git
 # What only some targets need.
 TEST_PACKAGES := dpkg-dev openssl chromium $(if $(shell command -v npm),,nodejs npm)
-LONG_TEST_PACKAGES := debootstrap systemd-container restic fonts-inter fonts-wqy-microhei
+LONG_TEST_PACKAGES := debootstrap systemd-container restic postgresql fonts-inter fonts-wqy-microhei
 deb: PACKAGES += dpkg-dev
 test: PACKAGES += $(TEST_PACKAGES)
 test-long clients: PACKAGES += $(TEST_PACKAGES) $(LONG_TEST_PACKAGES)
