@@ -177,6 +177,10 @@ def test_a_killed_migration_resumes_and_every_version_arrives_once_and_in_order(
 
     relay.stalls = False
     assert {"copied": 12, "present": 5, "failed": 0}.items() <= migrate(new, relay.access, bucket).items()
+    if victim == "command":
+        # The server still has the first run's transfers. They end now, and must add nothing.
+        relay.released.set()
+        wait_for("the first run's upload ends", lambda: "Uploads" not in bucket.list_multipart_uploads())
     assert ordered_history(bucket) == before
     assert bucket.get_bucket_lifecycle_configuration()["Rules"][0]["ID"] == "logs"
 

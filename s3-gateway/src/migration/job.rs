@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use admin_api::migration::MigrationProgress;
 use client::object::api::BucketInfo;
-use futures_util::{TryStreamExt, future, stream};
+use futures_util::{StreamExt, TryStreamExt, future, stream};
 use platform::clock::Instant;
 use proto::bucket::{SettingEntry, SettingKind};
 
@@ -92,9 +92,12 @@ impl MigrationJob {
     /// The bucket stops following its source only when everything is here.
     async fn copy(&self) -> S3Result<()> {
         let keys = stream::try_unfold(VersionWalk::new(&self.source, ""), |mut walk| async move {
+            self.check_watched()?;
             walk.next_key().await.map(|versions| versions.map(|versions| (versions, walk)))
         });
-        keys.try_for_each_concurrent(KEYS_AT_ONCE, |versions| self.copy_key(versions)).await?;
+        // An error drops no other key's copy, which would leave its unfinished upload behind.
+        let copies = keys.map_ok(|versions| self.copy_key(versions)).try_buffer_unordered(KEYS_AT_ONCE);
+        copies.fold(S3Result::<()>::Ok(()), |all, one| future::ready(all.and(one))).await?;
         if self.progress.borrow().failed == 0 {
             self.gateway.objects.configure(&self.bucket, vec![SettingEntry::removed(SettingKind::Source)]).await?;
         }
@@ -104,16 +107,21 @@ impl MigrationJob {
     /// The latest version comes first, and no other without it: an older one would be served as the current one.
     async fn copy_key(&self, versions: Vec<SourceVersion>) -> S3Result<()> {
         for (index, version) in versions.iter().enumerate() {
-            let now = self.gateway.platform.clock().now();
-            if self.watched.get().is_none_or(|watched| now.saturating_since(watched) > UNWATCHED_MAX) {
-                return Err(failed("the copy was interrupted"));
-            }
+            self.check_watched()?;
             if let Err(error) = self.copy_version(version).await {
                 self.note_error(&version.object.key, &error);
                 if index == 0 {
                     break;
                 }
             }
+        }
+        Ok(())
+    }
+
+    fn check_watched(&self) -> S3Result<()> {
+        let now = self.gateway.platform.clock().now();
+        if self.watched.get().is_none_or(|watched| now.saturating_since(watched) > UNWATCHED_MAX) {
+            return Err(failed("the copy was interrupted"));
         }
         Ok(())
     }
