@@ -109,3 +109,13 @@ def test_wrong_values_are_refused(simulate, subtests):
         for value in values:
             with subtests.test(name):
                 refused(code, simulate, **{name: value})
+
+
+def test_what_cannot_be_simulated_is_refused(root, iam):
+    custom = functools.partial(iam.simulate_custom_policy, ActionNames=[GET])
+    principal = functools.partial(iam.simulate_principal_policy, ActionNames=[GET], PolicySourceArn=root.new_user().arn)
+    organization = [{"ServiceControlPolicyInputList": [WRITE]}]
+    refused("ValidationError", custom)
+    refused("ValidationError", custom, PolicyInputList=[READ], OrderedOrganizationPolicyInputList=organization)
+    refused("ValidationError", principal, PolicyExclusionList=[{"PolicyType": "inline"}])
+    refused("ValidationError", principal, ResourceHandlingOption="EC2-VPC-EBS")

@@ -23,6 +23,9 @@ pub fn principal(call: &mut IamCall<'_>) -> S3Result<()> {
 }
 
 pub fn custom(call: &mut IamCall<'_>) -> S3Result<()> {
+    if call.parameters.list("PolicyInputList").is_empty() {
+        return Err(invalid("PolicyInputList", "not be null"));
+    }
     simulate(
         call,
         Identity { caller: Caller::User { account: call.account.id, arn: String::new() }, ..Identity::default() },
@@ -31,6 +34,7 @@ pub fn custom(call: &mut IamCall<'_>) -> S3Result<()> {
 
 fn simulate(call: &mut IamCall<'_>, mut identity: Identity) -> S3Result<()> {
     let parameters = call.parameters;
+    parameters.refuse(&["OrderedOrganizationPolicyInputList", "PolicyExclusionList", "ResourceHandlingOption"])?;
     add_given(call, &mut identity)?;
     let attached = parameters.get("ResourcePolicy").map(|text| parse(text, PolicyKind::Bucket)).transpose()?;
     let owner = match parameters.get("ResourceOwner") {
