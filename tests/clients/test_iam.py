@@ -122,6 +122,14 @@ def test_a_delegated_administrator_cannot_pass_its_boundary(root):
     assert [row["EvalDecision"] for row in results["EvaluationResults"]] == ["allowed", "implicitDeny", "explicitDeny"]
 
 
+def test_s3_control_is_refused_so_that_terraform_falls_back_to_s3(root):
+    path, headers = f"/v20180820/tags/arn:aws:s3:::{Bucket(root.s3).name}", {"x-amz-account-id": root.arn.split(":")[4]}
+    for method in ("GET", "POST", "DELETE"):
+        answer = root.raw.send(method, path, headers=headers)
+        assert (answer.status, answer.code) == (405, "MethodNotAllowed") and b"<ErrorResponse" in answer.body
+    assert root.raw.send("GET", path).code == "NoSuchBucket"
+
+
 def test_no_key_from_iam_or_sts_operates_the_cluster(server, root):
     operator, bucket = Principal(server.access), Bucket(root.s3)
     keys = operator.iam.create_access_key()["AccessKey"], operator.sts.get_session_token()["Credentials"]

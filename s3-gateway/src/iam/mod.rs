@@ -153,7 +153,8 @@ async fn account_name(request: &QueryRequest<'_>) -> S3Result<String> {
     }
 }
 
-fn error_reply(error: &S3Error, namespace: &str, id: RequestId) -> Reply {
+/// An error in the form that AWS's services other than S3 use.
+pub(crate) fn error_reply(error: &S3Error, namespace: &str, id: RequestId) -> Reply {
     let (code, status) = match error.code {
         Code::InvalidAccessKeyId | Code::InvalidToken => ("InvalidClientTokenId", 403),
         Code::ExpiredToken => ("ExpiredToken", 403),

@@ -183,6 +183,17 @@ fn health(gateway: &Gateway, parts: &http::request::Parts) -> Option<Reply> {
     Some(Reply::empty(if is_well { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE }))
 }
 
+/// S3 Control's paths look like keys in a bucket `v20180820`. Terraform's provider asks there for a bucket's tags, and
+/// falls back to S3's own calls after this code, in this form.
+fn refuse_s3_control(parts: &http::request::Parts, audit: &AuditNote, request_id: RequestId) -> Option<Reply> {
+    if !parts.uri.path().starts_with("/v20180820/") || !parts.headers.contains_key("x-amz-account-id") {
+        return None;
+    }
+    let error = S3Error::new(Code::MethodNotAllowed, "S3 Control is not implemented");
+    audit.error(error.code.name());
+    Some(iam::error_reply(&error, "http://awss3control.amazonaws.com/doc/2018-08-20/", request_id))
+}
+
 async fn try_handle(
     gateway: &Rc<Gateway>,
     mut parts: http::request::Parts,
@@ -219,6 +230,9 @@ async fn try_handle(
     let caller = gateway.verifier.authenticate_s3(&parts, &target, now_ms, &gateway.directory).await;
     let caller = caller.inspect_err(|_| progress.resource = target.resource())?;
     progress.identify(&caller);
+    if let Some(reply) = refuse_s3_control(&parts, &progress.audit, request_id) {
+        return Ok(reply);
+    }
     let taken = headers::take_from_query(&mut parts.headers, &target.query);
     let operation = taken.and_then(|()| route::route(&parts.method, &target, &parts.headers));
     // What is no operation cannot have been granted to the public.
