@@ -13,6 +13,7 @@ pub(crate) mod plain;
 pub(crate) mod poison;
 pub mod real;
 pub mod reserve;
+pub mod shared;
 pub(crate) mod uring;
 
 use std::io;
@@ -25,9 +26,7 @@ use bytes::Bytes;
 
 use crate::buffer::{BLOCK, Buffer};
 use crate::sim::disk::{SimDisk, SimFile};
-use crate::{Machine, Platform, sim};
-use poison::Poison;
-use real::{RealDisk, RealFile, SharedRealDisk};
+use real::{RealDisk, RealFile};
 use reserve::Reserve;
 
 /// The file that [`Disk::try_lock`] locks; never listed.
@@ -38,32 +37,6 @@ pub(crate) const LOCK_NAME: &str = "lock";
 pub struct Disk {
     pub(crate) kind: DiskKind,
     reserve: Arc<Reserve>,
-}
-
-/// A disk on its way to another reactor. The handle that it becomes there shares the reserve and the mark of a failed
-/// flush with the original.
-pub struct SharedDisk {
-    kind: SharedKind,
-    reserve: Arc<Reserve>,
-}
-
-enum SharedKind {
-    Real(SharedRealDisk),
-    Simulated(PathBuf, Arc<Poison>),
-}
-
-impl SharedDisk {
-    /// A handle that uses the reactor of `platform`, which must be of the same process.
-    pub fn open(self, platform: &Platform) -> Disk {
-        let kind = match (self.kind, &platform.inner.machine) {
-            (SharedKind::Real(disk), _) => disk.open(|| platform.ring()),
-            (SharedKind::Simulated(path, poison), Machine::Simulated(process)) => {
-                sim::disk::open(process, &path, poison)
-            }
-            (SharedKind::Simulated(..), Machine::Real { .. }) => unreachable!("a simulated disk stays in its process"),
-        };
-        Disk { kind, reserve: self.reserve }
-    }
 }
 
 #[derive(Clone)]
@@ -179,15 +152,6 @@ macro_rules! inside {
 impl Disk {
     pub(crate) fn new(kind: DiskKind) -> Disk {
         Disk { kind, reserve: Arc::default() }
-    }
-
-    /// For a handle on another reactor.
-    pub fn share(&self) -> SharedDisk {
-        let kind = match &self.kind {
-            DiskKind::Real(disk) => SharedKind::Real(disk.share()),
-            DiskKind::Simulated(disk) => SharedKind::Simulated(disk.path.clone(), disk.poison.clone()),
-        };
-        SharedDisk { kind, reserve: self.reserve.clone() }
     }
 
     /// The directory.

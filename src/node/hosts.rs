@@ -8,11 +8,9 @@ use std::time::Duration;
 
 use admin_api::trees::MountCredentials;
 use admin_api::volumes::{HostCertificates, HostCredentials};
-use chunkserver::service::ChunkService;
 use client::meta::MetaClient;
 use crypto::hash::hex_encode;
 use platform::disk::Disk;
-use platform::reactor::Reactor;
 use proto::roles::Roles;
 use rpc::budget::Budget;
 use rpc::call::Handler;
@@ -23,7 +21,7 @@ use tokio::sync::OnceCell;
 use super::certificates::{self, AUTHORITY_DAYS, AUTHORITY_FILE, Authority, NodeCertificates};
 use super::cluster::{NodeService, serve_storage};
 use super::replicas::Replicas;
-use super::{NodeError, document, memory, reactors};
+use super::{NodeError, document, memory};
 
 /// The lifetime of a host's certificate. The host renews it early.
 const HOST_CERTIFICATE_DAYS: u64 = 30;
@@ -35,19 +33,7 @@ pub enum MountIssuer {
     /// The gateway of `bixi dev` reads the authority in the cluster's directory, and the trusted ones in its own.
     Dev { cluster: Disk, own: Disk },
     /// A standalone server; `port` is the address and authority of its port for mounts.
-    Standalone { storage: LocalStorage, port: OnceCell<(String, Authority)> },
-}
-
-/// What a standalone server serves to its mounts.
-pub struct LocalStorage {
-    /// Its metadata replicas.
-    pub replicas: Replicas,
-    /// The handler of chunkserver requests on reactor 0.
-    pub stores: Handler,
-    /// Its stores.
-    pub service: ChunkService,
-    /// Reactors 1 and up.
-    pub others: Vec<Reactor>,
+    Standalone { replicas: Replicas, stores: Handler, port: OnceCell<(String, Authority)> },
 }
 
 impl MountIssuer {
@@ -61,8 +47,8 @@ impl MountIssuer {
                 let held: NodeCertificates = document::read(own, certificates::FILE).await?.ok_or_else(missing)?;
                 (credentials(meta, &authority, &held.authorities, host, Roles::MOUNT)?, None)
             }
-            MountIssuer::Standalone { storage, port } => {
-                let open = || open_port(meta.peers(), storage);
+            MountIssuer::Standalone { replicas, stores, port } => {
+                let open = || open_port(meta.peers(), replicas.clone(), Rc::clone(stores));
                 let (address, authority) = port.get_or_try_init(open).await?;
                 (credentials(meta, authority, &authority.certificate, host, Roles::MOUNT)?, Some(address.clone()))
             }
@@ -91,7 +77,7 @@ pub fn credentials(
     })
 }
 
-async fn open_port(peers: &Peers, storage: &LocalStorage) -> Result<(String, Authority), NodeError> {
+async fn open_port(peers: &Peers, replicas: Replicas, stores: Handler) -> Result<(String, Authority), NodeError> {
     let (platform, cluster) = (peers.platform(), peers.cluster());
     let authority = Authority::new(platform, cluster)?;
     let own = authority.issue(platform, "server", Roles::ALL, AUTHORITY_DAYS, &authority.certificate)?;
@@ -105,13 +91,11 @@ async fn open_port(peers: &Peers, storage: &LocalStorage) -> Result<(String, Aut
     };
     let listener = platform.net().listen("127.0.0.1:0").await.map_err(|error| NodeError::new(error.to_string()))?;
     let address = listener.local_addr();
-    let (replicas, stores) = (storage.replicas.clone(), Rc::clone(&storage.stores));
     let handler: Handler = Rc::new(move |call| {
         let (replicas, stores) = (replicas.clone(), Rc::clone(&stores));
         Box::pin(async move { serve_storage(&replicas, &stores, call).await })
     });
-    let others = reactors::spread_handler(platform, &storage.others, &storage.service, &handler).await?;
-    platform.tasks().spawn(rpc::server::serve_spread(platform.clone(), listener, config, handler, others));
+    platform.tasks().spawn(rpc::server::serve(platform.clone(), listener, config, handler));
     tracing::info!(address, "serving mounts of this machine");
     Ok((address, authority))
 }

@@ -18,6 +18,7 @@ use proto::plans::DiskReport;
 use proto::rows::DiskRow;
 use types::ids::StoreId;
 
+use super::process;
 use crate::checkers::Checker;
 use crate::cluster::Cluster;
 use crate::shape::Node;
@@ -29,7 +30,7 @@ pub const DIR: &str = "/chunks";
 pub async fn run(cluster: Rc<Cluster>, platform: Platform, index: usize) {
     let node = Node::Chunk(index);
     let clock = platform.clock().clone();
-    let reactors = super::reactors(&cluster, &platform);
+    let reactors = process::reactors(&cluster, &platform);
     let (home, last) = (&reactors[(index + 1) % reactors.len()], &reactors[reactors.len() - 1]);
     let store = loop {
         match open(&cluster, &platform, home).await {
@@ -45,9 +46,9 @@ pub async fn run(cluster: Rc<Cluster>, platform: Platform, index: usize) {
     let service = ChunkService::default();
     service.add(store.clone());
     let handler = service.handler(&platform, Rc::new(|_| Box::pin(std::future::ready(not_served()))));
-    let peers = super::peers(&platform);
+    let peers = process::peers(&platform);
     platform.tasks().spawn(super::listen(platform.clone(), node.address(), handler.clone())).detach();
-    let meta = super::meta_client(&peers, &node.name());
+    let meta = process::meta_client(&peers, &node.name());
     let Some(disk) = register(&cluster, &meta, node, store.id()).await else {
         // Declared lost: an operator replaces the disk, and the node joins again.
         return replace(&cluster, index);
@@ -58,7 +59,7 @@ pub async fn run(cluster: Rc<Cluster>, platform: Platform, index: usize) {
     } else {
         peers.register_local(&node.address(), handler);
         let peers = peers.share().on(last);
-        let meta = super::meta_client(&peers, &node.name());
+        let meta = process::meta_client(&peers, &node.name());
         background::start(&meta, Shards::new(peers.clone(), DiskMap::new(meta.clone())));
         last.tasks().spawn(super::client::heartbeat(meta)).detach();
         if index == 0 {

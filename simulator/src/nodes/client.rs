@@ -16,6 +16,7 @@ use proto::query::{Ask, AskAll};
 use proto::rows::ClusterRow;
 use rpc::peers::Peers;
 
+use super::process;
 use crate::cluster::Cluster;
 use crate::journal::Journal;
 use crate::layers::Layers;
@@ -29,7 +30,7 @@ const SERVER_WORKERS: u32 = 100;
 
 /// Builds the layers on `platform`.
 pub fn layers(cluster: &Cluster, platform: &Platform, name: &str, row: &ClusterRow, cache_bytes: usize) -> Layers {
-    layers_over(cluster, super::peers(platform), name, row, Cache::new(cache_bytes))
+    layers_over(cluster, process::peers(platform), name, row, Cache::new(cache_bytes))
 }
 
 fn layers_over(cluster: &Cluster, peers: Peers, name: &str, row: &ClusterRow, cache: Cache) -> Layers {
@@ -50,7 +51,7 @@ fn build(
     cache: Cache,
     objects: impl FnOnce(MetaClient, ChunkWriter, ChunkReader) -> Objects,
 ) -> Layers {
-    let meta = super::meta_client(&peers, name);
+    let meta = process::meta_client(&peers, name);
     let shards = Shards::new(peers, DiskMap::new(meta.clone()));
     let writer = ChunkWriter::new(meta.clone(), shards.clone());
     let reader = ChunkReader::with_cache(meta.clone(), shards.clone(), writer.clone(), cache);
@@ -61,7 +62,7 @@ fn build(
 /// A worker inside a server's process, as in `bixi server`: `peers` reach its store or replica by messages.
 pub async fn work_in_server(cluster: Rc<Cluster>, peers: Peers, node: Node) {
     let platform = peers.platform().clone();
-    let row = cluster_row(&super::meta_client(&peers, &node.name())).await;
+    let row = cluster_row(&process::meta_client(&peers, &node.name())).await;
     let layers = layers_over(&cluster, peers, &node.name(), &row, Cache::new(cluster.shape.cache_bytes));
     while !cluster.has_clients.get() {
         platform.clock().sleep(Duration::from_millis(100)).await;
@@ -95,10 +96,10 @@ pub async fn heartbeat(meta: MetaClient) {
 /// A client's process, until it dies.
 pub async fn run(cluster: Rc<Cluster>, platform: Platform, index: usize) {
     let node = Node::Client(index);
-    let row = cluster_row(&super::meta_client(&super::peers(&platform), &node.name())).await;
+    let row = cluster_row(&process::meta_client(&process::peers(&platform), &node.name())).await;
     let layers = layers(&cluster, &platform, &node.name(), &row, cluster.shape.cache_bytes);
     let mut stacks = vec![layers.clone()];
-    stacks.extend(super::reactors(&cluster, &platform)[1..].iter().map(|reactor| beside(&layers, reactor)));
+    stacks.extend(process::reactors(&cluster, &platform)[1..].iter().map(|reactor| beside(&layers, reactor)));
     for stack in &stacks {
         stack.meta.platform().tasks().spawn(heartbeat(stack.meta.clone())).detach();
     }

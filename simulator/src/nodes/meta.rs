@@ -19,6 +19,7 @@ use rpc::call::{Handler, Reply};
 use rpc::peers::Peers;
 use types::ids::StoreId;
 
+use super::process;
 use crate::checkers::Checker;
 use crate::cluster::Cluster;
 use crate::shape::{METAS, Node};
@@ -56,7 +57,7 @@ pub async fn run(cluster: Rc<Cluster>, platform: Platform, index: usize) {
         keep_entries: cluster.shape.keep_entries,
         hash_every: Duration::from_secs(30),
     };
-    let peers = super::peers(&platform);
+    let peers = process::peers(&platform);
     let serving: Rc<RefCell<Option<MetaServer>>> = Rc::default();
     loop {
         let Some(server) = start(&cluster, &platform, index, &peers, &config).await else { return };

@@ -3,18 +3,17 @@
 pub mod chunk;
 pub mod client;
 pub mod meta;
+pub mod process;
 
 use std::rc::Rc;
 use std::time::Duration;
 
-use ::client::meta::MetaClient;
 use platform::Platform;
 use rpc::budget::Budget;
 use rpc::call::Handler;
-use rpc::peers::Peers;
 use rpc::server::{LOOK_AGAIN, ServerConfig, serve};
 
-use crate::cluster::{CLUSTER, Cluster, SECRET, meta_addresses};
+use crate::cluster::{CLUSTER, Cluster, SECRET};
 use crate::shape::Node;
 
 /// Spawns the main task of a node's process.
@@ -25,21 +24,6 @@ pub fn start(cluster: Rc<Cluster>, platform: Platform, node: Node) {
         Node::Chunk(index) => tasks.spawn(chunk::run(cluster, platform, index)).detach(),
         Node::Client(index) => tasks.spawn(client::run(cluster, platform, index)).detach(),
     }
-}
-
-/// The calling side of a process.
-pub fn peers(platform: &Platform) -> Peers {
-    Peers::new(platform.clone(), CLUSTER, SECRET.to_vec())
-}
-
-/// The reactors of a process, beginning with that of `first`.
-fn reactors(cluster: &Cluster, first: &Platform) -> Vec<Platform> {
-    std::iter::once(first.clone()).chain((1..cluster.shape.reactors).map(|_| first.start_simulated_reactor())).collect()
-}
-
-/// A process's metadata client.
-fn meta_client(peers: &Peers, name: &str) -> MetaClient {
-    MetaClient::new(peers.clone(), name, meta_addresses())
 }
 
 /// Upgrades and restarts a node whose version is too old for the cluster, as an operator would.

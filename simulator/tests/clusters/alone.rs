@@ -45,7 +45,7 @@ async fn start(platform: Platform, shape: Shape) -> MetaServer {
         hash_every: Duration::from_secs(30),
     };
     let disk = platform.open_disk(Path::new(DIR)).expect("a disk");
-    let peers = simulator::nodes::peers(&platform);
+    let peers = simulator::nodes::process::peers(&platform);
     let state = StateStore::Memory(MemoryStore::default());
     let keyring = Keyring::new(Some(RootKey::draw(|bytes| bytes.fill(0x5a))));
     let started = MetaServer::start(platform, disk, state, peers, NAME.to_owned(), config, shape.times, keyring).await;
