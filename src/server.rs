@@ -111,7 +111,7 @@ async fn start_gateways(
     let running =
         RunningGateways { gateway: gateway.clone(), registries: registries.clone(), monitor: monitor.clone() };
     let (stores, node_service) = (storage.service.clone(), storage.node_service.clone());
-    let mounts = storage.mount_issuer(reactors);
+    let mounts = storage.mount_issuer();
     AdminParts {
         s3,
         gateway,

@@ -132,8 +132,8 @@ async fn export(registry: &Registry, name: &str) -> Result<Export, VolumeError> 
 fn home_of(name: &str, count: usize) -> usize {
     let mut hasher = DefaultHasher::new();
     name.split_once('@').map_or(name, |(volume, _)| volume).hash(&mut hasher);
-    let serving = platform::reactor::serving(count);
-    serving.start + (hasher.finish() % serving.len() as u64) as usize
+    let homes = platform::reactor::storing(count);
+    homes.start + (hasher.finish() % homes.len() as u64) as usize
 }
 
 #[cfg(test)]
@@ -143,10 +143,10 @@ mod tests {
     use super::home_of;
 
     #[test]
-    fn volumes_use_all_serving_reactors_and_snapshots_stay_with_their_volume() {
+    fn volumes_are_spread_over_many_reactors_and_snapshots_stay_with_their_volume() {
         let names: Vec<String> = (0..200).map(|number| format!("vm{number}")).collect();
         let homes = |count| names.iter().map(|name| home_of(name, count)).collect::<BTreeSet<_>>();
-        assert_eq!((homes(1), homes(8)), (BTreeSet::from([0]), (1..8).collect()));
+        assert_eq!((homes(3), homes(8)), (BTreeSet::from([0]), (1..8).collect()));
         assert!(names.iter().all(|name| home_of(&format!("{name}@monday"), 8) == home_of(name, 8)));
     }
 }

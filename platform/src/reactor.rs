@@ -29,7 +29,13 @@ use crate::{Machine, Platform, RunOptions};
 /// From this many reactors on, the first one is busy enough with the metadata.
 const MANY_REACTORS: usize = 4;
 
-/// The reactors, out of `count`, over which connections and volumes are spread.
+/// The reactors, out of `count`, over which stores, volumes and the connections of other nodes are spread. With few
+/// cores they stay together on the first, because waking a thread for each disk request costs more than it gains.
+pub fn storing(count: usize) -> Range<usize> {
+    if count >= MANY_REACTORS { 1..count } else { 0..1 }
+}
+
+/// The reactors, out of `count`, over which S3 connections are spread.
 pub fn serving(count: usize) -> Range<usize> {
     usize::from(count >= MANY_REACTORS)..count
 }

@@ -53,7 +53,7 @@ pub async fn serve(platform: Platform, listener: Listener, config: ServerConfig,
     serve_spread(platform, listener, config, handler, Vec::new()).await;
 }
 
-/// As [`serve`], but connections go in turn to this reactor and to those of the `others`, with their TLS and checksums.
+/// As [`serve`], but with enough `others` the connections go to their reactors in turn, with their TLS and checksums.
 #[boxed(?Send)]
 pub async fn serve_spread(
     platform: Platform,
@@ -62,7 +62,7 @@ pub async fn serve_spread(
     handler: Handler,
     others: Vec<Remote<Handler>>,
 ) {
-    let mut turns = platform::reactor::serving(1 + others.len()).cycle();
+    let mut turns = platform::reactor::storing(1 + others.len()).cycle();
     loop {
         let stream = match listener.accept().await {
             Ok(stream) => stream,

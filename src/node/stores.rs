@@ -24,8 +24,8 @@ pub struct Stores {
     service: ChunkService,
     /// Reactors 1 and up.
     others: Rc<[Reactor]>,
-    /// How many stores have gone to the `others`.
-    spread: Rc<Cell<usize>>,
+    /// How many stores have been given a reactor.
+    started: Rc<Cell<usize>>,
     scrub: Option<Duration>,
 }
 
@@ -33,7 +33,7 @@ impl Stores {
     /// Each store reads all its data once within `scrub`.
     pub fn new(platform: &Platform, others: &[Reactor], scrub: Option<Duration>) -> Stores {
         let (platform, service) = (platform.clone(), ChunkService::default());
-        Stores { platform, service, others: others.into(), spread: Rc::default(), scrub }
+        Stores { platform, service, others: others.into(), started: Rc::default(), scrub }
     }
 
     /// Where they are served.
@@ -62,20 +62,18 @@ impl Stores {
                 Ok(id)
             }
         };
-        let opened: Result<StoreId, String> = match self.next_reactor(identity.raft_id != 0) {
+        let opened: Result<StoreId, String> = match self.next_reactor() {
             Some(reactor) => self.platform.run_on(reactor, open).await?,
             None => open(&self.platform).await,
         };
         opened.map_err(|error| NodeError::new(format!("store in {}: {error}", data_dir.disk.path().display())))
     }
 
-    /// `None` is reactor 0. While that serves clients too, it keeps the stores that lie beside a metadata replica, so
-    /// that a small server wakes no thread for its disks.
-    fn next_reactor(&self, has_replica: bool) -> Option<&Reactor> {
-        if has_replica && platform::reactor::serving(1 + self.others.len()).contains(&0) {
-            return None;
-        }
-        self.others.get(self.spread.replace(self.spread.get() + 1).checked_rem(self.others.len())?)
+    /// `None` is reactor 0.
+    fn next_reactor(&self) -> Option<&Reactor> {
+        let turn = self.started.replace(self.started.get() + 1);
+        let index = platform::reactor::storing(1 + self.others.len()).cycle().nth(turn)?;
+        self.others.get(index.checked_sub(1)?)
     }
 }
 

@@ -27,7 +27,7 @@ use crate::node::cluster::{NodeService, RootKeySource};
 use crate::node::directories::{Directories, DirectoryContext, chunk_handler};
 use crate::node::discovery::{GroupDiscovery, ask_group};
 use crate::node::heartbeat::Heartbeat;
-use crate::node::hosts::{LocalStorage, MountIssuer};
+use crate::node::hosts::MountIssuer;
 use crate::node::membership::ReplicaMembership;
 use crate::node::monitor::Monitor;
 use crate::node::naming::{NodeFile, local};
@@ -215,16 +215,12 @@ impl Storage {
     }
 
     /// The issuer of credentials for mounts.
-    pub fn mount_issuer(&self, others: &[Reactor]) -> MountIssuer {
+    pub fn mount_issuer(&self) -> MountIssuer {
         match &self.node_service {
             Some(node) => MountIssuer::Node(Box::new(node.clone())),
             None => MountIssuer::Standalone {
-                storage: LocalStorage {
-                    replicas: self.replicas.clone(),
-                    stores: self.chunk_handler(),
-                    service: self.service.clone(),
-                    others: others.to_vec(),
-                },
+                replicas: self.replicas.clone(),
+                stores: self.chunk_handler(),
                 port: Default::default(),
             },
         }

@@ -69,7 +69,8 @@ impl Server {
         let meta = MetaClient::new(peers.clone(), "bench", vec![REPLICA.to_owned()]);
         meta.bare_command(Body::InitCluster(cluster_row())).await.expect("a new cluster");
         let mut disks = Vec::new();
-        for (number, reactor) in (1..=POLICY.shards() as u64).zip(reactors.iter().cycle()) {
+        for (number, index) in (1..=POLICY.shards() as u64).zip(platform::reactor::storing(count).cycle()) {
+            let reactor = reactors[index];
             disks.push(start_store(&meta, reactor, &service, &dir.join(number.to_string()), StoreId(number)).await);
         }
         report_disks(&meta, &service, &disks).await;
