@@ -12,10 +12,9 @@ use futures_util::future::join_all;
 use platform::Platform;
 use platform::buffer::{BLOCK, Buffer};
 use platform::disk::Open;
+use s3_gateway::http::lean_client::LeanHttp;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-
-use super::lean_http::LeanHttp;
 
 /// Bytes of the file that is read from.
 const READ_FILE_LEN: usize = 128 << 20;
@@ -146,7 +145,7 @@ async fn loopback(platform: &Platform, size: usize, concurrency: u32, upload: bo
         async move {
             let Ok(mut lean) = LeanHttp::open(&platform, &addr).await else { return };
             while platform.clock().now().saturating_since(start) < WINDOW {
-                if lean.exchange(&head, &body, |_| {}).await.is_err() {
+                if lean.exchange(&head, &body, &mut |_| {}).await.is_err() {
                     return;
                 }
                 count.set(count.get() + 1);

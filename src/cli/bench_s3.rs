@@ -16,13 +16,13 @@ use futures_util::future::join_all;
 use hdrhistogram::Histogram;
 use platform::Platform;
 use platform::clock::Instant;
-use s3_gateway::auth::signer::{Signer, UNSIGNED_PAYLOAD, Unsigned, joined};
+use s3_gateway::auth::signer::{Signer, UNSIGNED_PAYLOAD, Unsigned};
+use s3_gateway::http::lean_client::{LeanHttp, LeanHttpError, ResponseSummary, request_head};
 use serde_json::{Value, json};
 use types::size::format_size;
 
 use super::bench_limits;
 use super::failure::Failure;
-use super::lean_http::{LeanHttp, ResponseSummary};
 use super::object::delete_page;
 use super::output::{print_json, print_line};
 use super::session::{Call, S3};
@@ -265,11 +265,11 @@ fn count_error(load: &Load, why: String) {
     figures.first_error.get_or_insert(why);
 }
 
-type Outcome = Result<ResponseSummary, super::lean_http::LeanHttpError>;
+type Outcome = Result<ResponseSummary, LeanHttpError>;
 
 async fn put(load: &Load, signer: &Signer, lean: &mut LeanHttp, key: String) -> Outcome {
     let head = head(load, signer, "PUT", &format!("/{}/{key}", load.bucket), &[], load.body.len());
-    let mut heard = lean.exchange(&head, &load.body, |_| {}).await?;
+    let mut heard = lean.exchange(&head, &load.body, &mut |_| {}).await?;
     heard.len = load.body.len() as u64;
     Ok(heard)
 }
@@ -277,7 +277,7 @@ async fn put(load: &Load, signer: &Signer, lean: &mut LeanHttp, key: String) -> 
 async fn get(load: &Load, signer: &Signer, lean: &mut LeanHttp) -> Outcome {
     let key = key_of(load.next_object());
     let head = head(load, signer, "GET", &format!("/{}/{key}", load.bucket), &[], 0);
-    let heard = lean.exchange(&head, &Bytes::new(), |_| {}).await?;
+    let heard = lean.exchange(&head, &Bytes::new(), &mut |_| {}).await?;
     if heard.status == 200 && heard.len != load.body.len() as u64 {
         count_error(load, format!("an object of {} bytes instead of {}", heard.len, load.body.len()));
     }
@@ -291,7 +291,7 @@ async fn list(load: &Load, signer: &Signer, lean: &mut LeanHttp, token: &mut Opt
     }
     let head = head(load, signer, "GET", &format!("/{}", load.bucket), &query, 0);
     let mut page = Vec::with_capacity(400 << 10);
-    let heard = lean.exchange(&head, &Bytes::new(), |bytes| page.extend_from_slice(bytes)).await?;
+    let heard = lean.exchange(&head, &Bytes::new(), &mut |bytes| page.extend_from_slice(bytes)).await?;
     let text = String::from_utf8_lossy(&page);
     load.result.borrow_mut().keys += text.matches("<Key>").count() as u64;
     let after = text.split_once("<NextContinuationToken>").and_then(|(_, rest)| rest.split_once('<'));
@@ -306,26 +306,7 @@ fn key_of(number: u64) -> String {
 /// A signed request's bytes up to its body.
 fn head(load: &Load, signer: &Signer, method: &str, path: &str, query: &[(String, String)], len: usize) -> Vec<u8> {
     let request = Unsigned { method, path, query, headers: &[], payload_hash: UNSIGNED_PAYLOAD };
-    let mut out = Vec::with_capacity(512);
-    out.extend_from_slice(method.as_bytes());
-    out.push(b' ');
-    out.extend_from_slice(path.as_bytes());
-    if !query.is_empty() {
-        out.push(b'?');
-        out.extend_from_slice(joined(query).as_bytes());
-    }
-    out.extend_from_slice(b" HTTP/1.1\r\n");
-    for (name, value) in signer.sign(&request, load.platform.clock().unix_ms()) {
-        out.extend_from_slice(name.as_bytes());
-        out.extend_from_slice(b": ");
-        out.extend_from_slice(value.as_bytes());
-        out.extend_from_slice(b"\r\n");
-    }
-    if method == "PUT" {
-        out.extend_from_slice(format!("content-length: {len}\r\n").as_bytes());
-    }
-    out.extend_from_slice(b"\r\n");
-    out
+    request_head(signer, &request, len, load.platform.clock().unix_ms())
 }
 
 /// Uploads the objects that are read or listed later.
@@ -343,7 +324,7 @@ async fn fill(s3: &S3, load: &Rc<Load>, concurrency: u32) -> Result<(), Failure>
                     count_error(&load, format!("status {} for an object of the working set", heard.status));
                 }
             }
-            Ok::<_, super::lean_http::LeanHttpError>(())
+            Ok::<_, LeanHttpError>(())
         }
     });
     for result in join_all(workers).await {

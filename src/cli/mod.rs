@@ -66,7 +66,6 @@ mod bench_file;
 pub mod bench_limits;
 pub mod bench_s3;
 pub mod bench_volume;
-pub mod lean_http;
 pub mod lean_nbd;
 
 pub mod config;

@@ -1,12 +1,15 @@
-//! A client that costs next to nothing: prebuilt request bytes out, status and length in. The bench
-//! uses it so that it measures the server and not itself.
+//! A client that costs next to nothing: prebuilt request bytes out, status and length in. `bixi bench` uses it so that
+//! it measures the server and not itself. It is in this crate because the program's own is not always optimised.
 //!
 //! It understands what our own server sends (Content-Length answers) and nothing more.
 
+use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
 use platform::Platform;
 use platform::net::Stream;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+use crate::auth::signer::{Signer, Unsigned, joined};
 
 /// Bytes read at a time.
 const BUFFER_LEN: usize = 64 << 10;
@@ -45,11 +48,12 @@ impl LeanHttp {
     }
 
     /// Sends a request and reads its response; `see` is shown the body's bytes.
+    #[boxed(?Send)]
     pub async fn exchange(
         &mut self,
         head: &[u8],
         body: &Bytes,
-        mut see: impl FnMut(&[u8]),
+        see: &mut dyn FnMut(&[u8]),
     ) -> Result<ResponseSummary, LeanHttpError> {
         if body.len() <= 16 << 10 {
             // Small ones go out in one write.
@@ -97,6 +101,24 @@ impl LeanHttp {
             }
         }
     }
+}
+
+/// A signed request's bytes up to its body of `len` bytes.
+pub fn request_head(signer: &Signer, request: &Unsigned<'_>, len: usize, now_ms: u64) -> Vec<u8> {
+    let mut head = String::with_capacity(512);
+    head.extend([request.method, " ", request.path]);
+    if !request.query.is_empty() {
+        head.extend(["?", &joined(request.query)]);
+    }
+    head.push_str(" HTTP/1.1\r\n");
+    for (name, value) in signer.sign(request, now_ms) {
+        head.extend([&name, ": ", &value, "\r\n"]);
+    }
+    if request.method == "PUT" {
+        head.extend(["content-length: ", &len.to_string(), "\r\n"]);
+    }
+    head.push_str("\r\n");
+    head.into_bytes()
 }
 
 /// Status, body length and head length, once the head is whole.

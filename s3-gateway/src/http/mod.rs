@@ -4,6 +4,7 @@ pub mod accept;
 pub mod client;
 pub mod delayed;
 pub mod egress;
+pub mod lean_client;
 pub mod reply;
 pub mod server;
 pub mod watch;
