@@ -16,6 +16,7 @@
 #   make guest    the Linux guest that `make test` boots: QEMU, a kernel and tools from Debian, not installed
 #   make bench    what this machine reaches
 #   make compare  speed beside the peers on PATH, in turns
+#   make compare-volumes  volumes beside other builds, also after random writes
 #   make fuzz     feed damaged bytes to every decoder, for FUZZ_SECONDS
 
 SHELL := /bin/bash
@@ -69,7 +70,7 @@ deb: PACKAGES += dpkg-dev
 test: PACKAGES += $(TEST_PACKAGES)
 test-long clients: PACKAGES += $(TEST_PACKAGES) $(LONG_TEST_PACKAGES)
 
-.PHONY: help setup rocksdb build quick faultdev posix-suites run test test-long check ruff console collect programs unit fuzz-smoke sim-smoke e2e e2e-long sim sim-mixed sim-mutants previous soak figures scale bench fuzz venv guest clean-data deb tarball static clients compare
+.PHONY: help setup rocksdb build quick faultdev posix-suites run test test-long check ruff console collect programs unit fuzz-smoke sim-smoke e2e e2e-long sim sim-mixed sim-mutants previous soak figures scale bench fuzz venv guest clean-data deb tarball static clients compare compare-volumes
 
 help:
 	@sed -n 's/^#   //p' Makefile
@@ -301,6 +302,9 @@ bench: setup programs
 
 compare: setup build venv
 	@"$(VENV)/bin/python" benches/compare.py --program "$(BIN)" $(ARGS)
+
+compare-volumes: setup build venv
+	@"$(VENV)/bin/python" benches/volumes.py --program "$(BIN)" $(ARGS)
 
 fuzz: setup programs
 	@"$(BIN_FUZZ)" --seconds $(FUZZ_SECONDS)

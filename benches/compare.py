@@ -52,10 +52,10 @@ def free_port() -> int:
         return listener.getsockname()[1]
 
 
-def bixi(name: str, line: str, directories: int) -> Store:
+def bixi(name: str, line: str, directories: int, admin_flag: str = "") -> Store:
     program, *flags = shlex.split(line)
     start = [os.path.abspath(program), "server", *(f"d{number}" for number in range(directories)), *flags]
-    return Store(name, lambda port: [*start, f"--s3-addr=127.0.0.1:{port}", f"--admin-addr=127.0.0.1:{free_port()}"])
+    return Store(name, lambda port: [*start, f"--s3-addr=127.0.0.1:{port}", admin_flag or f"--admin-addr=127.0.0.1:{free_port()}"])
 
 
 def minio(port: int) -> list[str]:
