@@ -122,6 +122,8 @@ fn disk_that_answers_is_kept_while_a_commit_may_name_what_only_it_has() {
 fn open_chunk_on_lost_disks_is_sealed_empty_unless_an_object_names_it() {
     story(|world| async move {
         world.silent_disk(3).await;
+        // Its store answers no fence either.
+        world.fakes.borrow_mut().remove(&3);
         let grant = GrantChunks {
             session: 1,
             redundancy: Redundancy::Copies(1).into(),
