@@ -94,8 +94,8 @@ def test_a_volume_has_one_owner_whichever_reactor_it_lives_on(server, tmp_path):
         frozen = Nbd(server.nbd).go(f"{name}@s")
         assert one.read(0, 5) == b"later" and frozen.read(0, 8192) == noise(name, 8192)
         assert server.command("volume", "delete", f"{name}@s", "--yes").returncode == 4, "it is being read"
-        assert server.command("volume", "export", name, str(tmp_path / name)).returncode == 0
-        assert (tmp_path / name).read_bytes()[:5] == b"later"
+        assert server.command("volume", "export", f"{name}@s", "-o", tmp_path / name).returncode == 0
+        assert (tmp_path / name).read_bytes()[:8192] == noise(name, 8192)
         one.write(8192, b"still attached")
     server.kill()
     server.start()
@@ -117,6 +117,7 @@ def test_by_default_there_is_a_reactor_for_each_core_that_the_process_may_use(tm
     cores = sorted(os.sched_getaffinity(0))
     for allowed in (cores[:1], cores[:2]):
         running = Server(tmp_path / str(len(allowed)), dirs=1)
+        running.environment.pop("BIXI_THREADS", None)
         os.sched_setaffinity(0, allowed)
         try:
             running.start()
