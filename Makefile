@@ -301,7 +301,7 @@ bench: setup programs
 	BIXI="$(BIN)" benches/server.sh
 
 compare: setup build venv
-	@"$(VENV)/bin/python" benches/compare.py --program "$(BIN)" $(ARGS)
+	@"$(VENV)/bin/python" benches/compare.py --program "$(BIN)" $(or $(ARGS),--write)
 
 compare-volumes: setup build venv
 	@"$(VENV)/bin/python" benches/volumes.py --program "$(BIN)" $(ARGS)
