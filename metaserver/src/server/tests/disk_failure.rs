@@ -121,6 +121,10 @@ fn disk_that_answers_is_kept_while_a_commit_may_name_what_only_it_has() {
 #[test]
 fn open_chunk_on_lost_disks_is_sealed_empty_unless_an_object_names_it() {
     story(|world| async move {
+        for level in 2..=proto::level::EMPTY_SEALS {
+            let raise = Body::RaiseLevel(proto::members::RaiseLevel { level });
+            assert_eq!(world.server.context().propose_own(raise).await.expect("raised").refusal, 0);
+        }
         world.silent_disk(3).await;
         // Its store answers no fence either.
         world.fakes.borrow_mut().remove(&3);
