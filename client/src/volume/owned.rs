@@ -1,5 +1,5 @@
-//! The volumes that this process has attached. An operation that attaches a volume briefly checks here, so that it does
-//! not fence the process's own clients.
+//! The volumes that this reactor has attached. An operation that attaches a volume briefly checks here, so that it does
+//! not fence the reactor's own clients.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -7,25 +7,25 @@ use std::rc::{Rc, Weak};
 
 use super::error::{StopReason, VolumeError};
 
-/// The volumes of a process, by number.
+/// The volumes of a reactor, by number.
 #[derive(Default)]
 pub struct Owned(RefCell<BTreeMap<u64, Weak<RefCell<Option<VolumeError>>>>>);
 
 impl Owned {
-    /// Records that this process owns a volume, until the stop reason is set or dropped.
+    /// Records that this reactor owns a volume, until the stop reason is set or dropped.
     pub(super) fn note(&self, volume: u64, stop_reason: &StopReason) {
         let mut all = self.0.borrow_mut();
         all.retain(|_, stop_reason| stop_reason.strong_count() > 0);
         all.insert(volume, Rc::downgrade(stop_reason));
     }
 
-    /// Whether this process has a volume attached.
+    /// Whether this reactor has a volume attached.
     pub(super) fn has(&self, volume: u64) -> bool {
         let stop_reason = self.0.borrow().get(&volume).and_then(Weak::upgrade);
         stop_reason.is_some_and(|stop_reason| stop_reason.borrow().is_none())
     }
 
-    /// Whether this process still has a handle to the volume, even one that was fenced.
+    /// Whether this reactor still has a handle to the volume, even one that was fenced.
     pub(super) fn is_held(&self, volume: u64) -> bool {
         self.0.borrow().get(&volume).is_some_and(|stop_reason| stop_reason.strong_count() > 0)
     }

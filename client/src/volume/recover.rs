@@ -76,9 +76,9 @@ impl Volume {
         Volume::attach_as(context, name, options).await
     }
 
-    /// Attaches an unused volume for one short operation.
+    /// Attaches an unused volume for one short operation. Call it on the volume's reactor, or under another owner name.
     ///
-    /// # Errors `Busy` if any process has it attached, including this one.
+    /// # Errors `Busy` if another owner has it attached, or this reactor.
     pub(super) async fn attach_idle(context: &VolumeContext, name: &str) -> Result<Volume, VolumeError> {
         let meta = &context.meta;
         if meta.owned().has(named(meta, name).await?.id) {

@@ -321,7 +321,9 @@ pub(super) async fn ready(
         if waited > READY_ALONE
             && let Some(parent) = super::admin::list(meta).await?.into_iter().find(|row| row.id == volume)
         {
-            let attached = Box::pin(Volume::attach_idle(context, &parent.name)).await;
+            // Another reactor may be serving the parent, and an owner of the same name would be taken over at once.
+            let context = VolumeContext { owner: format!("{} (storing a snapshot)", context.owner), ..context.clone() };
+            let attached = Box::pin(Volume::attach_idle(&context, &parent.name)).await;
             let stored = match attached {
                 Ok(parent) => parent.detach().await,
                 Err(error) => Err(error),

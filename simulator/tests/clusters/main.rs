@@ -7,3 +7,4 @@ mod files;
 mod leader;
 mod metadata;
 mod seeds;
+mod volumes;
