@@ -506,7 +506,7 @@ async fn serve_gateways(
     platform::signal::wait_for_stop().await;
     gateways::finish(platform, &stop).await;
     monitor.save().await;
-    if platform.clock().timeout(Duration::from_secs(10), registries.close()).await.is_err() {
+    if !registries.close(Duration::from_secs(10)).await {
         tracing::warn!("volumes were not detached in time; the next owner takes them over");
     }
     Ok(())

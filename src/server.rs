@@ -141,9 +141,11 @@ async fn shut_down(platform: &Platform, running: &RunningGateways, storage: &Sto
     running.gateway.is_ready.set(false);
     gateways::finish(platform, &running.gateway.stop).await;
     let settle = async {
-        running.registries.close().await;
-        storage.settle().await;
-        running.monitor.save().await;
+        // A volume or a reactor that hangs must leave time for the checkpoints.
+        if !running.registries.close(Duration::from_secs(8)).await {
+            tracing::warn!("volumes were not detached in time; the next owner takes them over");
+        }
+        futures_util::future::join(storage.settle(), running.monitor.save()).await;
     };
     if platform.clock().timeout(Duration::from_secs(10), settle).await.is_err() {
         tracing::warn!("orderly stop took too long; the next start replays the log");

@@ -1,10 +1,12 @@
 //! The volumes of a process with several reactors. Each reactor has a [`Registry`], and a volume's name decides which.
 //!
-//! Two registries would take a volume from each other, so everything that may attach one goes through here.
+//! Two registries would take a volume from each other, so everything that attaches one under the process's name goes
+//! through here. The maintenance of detached volumes need not, because it yields to any client.
 
 use std::any::Any;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::rc::Rc;
+use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
 use client::meta::MetaClient;
@@ -15,6 +17,11 @@ use platform::reactor::remote::Remote;
 use crate::device::DeviceFuture;
 use crate::exports::{Export, Exports, Opened, RemoteExport};
 use crate::registry::Registry;
+
+/// How long a reactor may take to say what it has open.
+const QUESTION_TIMEOUT: Duration = Duration::from_secs(5);
+/// Metrics wait less: the others matter most while a reactor hangs.
+const COUNTS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The registries of all reactors, as the first reactor sees them. Cheap to clone.
 #[derive(Clone)]
@@ -67,30 +74,41 @@ impl Registries {
     }
 
     /// See [`Registry::is_read`]. All are asked, because the volume may have been opened under an earlier name.
+    ///
+    /// # Errors
+    /// A reactor does not answer.
     #[boxed(?Send)]
-    pub async fn is_read(&self, volume: u64, snapshot: Option<u64>) -> bool {
-        self.on_all(async move |registry| registry.is_read(volume, snapshot)).await.contains(&true)
+    pub async fn is_read(&self, volume: u64, snapshot: Option<u64>) -> Result<bool, VolumeError> {
+        let answers = self.on_all(QUESTION_TIMEOUT, async move |registry| registry.is_read(volume, snapshot)).await;
+        let answers: Option<Vec<bool>> = answers.into_iter().collect();
+        let silent = || VolumeError::Unavailable("a thread of this server does not answer; a disk may hang".into());
+        Ok(answers.ok_or_else(silent)?.contains(&true))
     }
 
-    /// IO counters of each attached volume.
+    /// IO counters of each attached volume whose reactor answers.
     #[boxed(?Send)]
     pub async fn counts(&self) -> Vec<(String, Counts)> {
-        self.on_all(async |registry| registry.counts()).await.into_iter().flatten().collect()
+        self.on_all(COUNTS_TIMEOUT, async |registry| registry.counts()).await.into_iter().flatten().flatten().collect()
     }
 
-    /// Detaches all volumes at shutdown.
+    /// Detaches all volumes at shutdown. Returns whether that was done within `timeout`.
     #[boxed(?Send)]
-    pub async fn close(&self) {
-        self.on_all(async |registry| registry.close().await).await;
+    pub async fn close(&self, timeout: Duration) -> bool {
+        self.on_all(timeout, async |registry| registry.close().await).await.iter().all(Option::is_some)
     }
 
-    /// Leaves out reactors that have ended.
-    async fn on_all<F>(&self, work: impl FnOnce(Registry) -> F + Copy + Send + 'static) -> Vec<F::Output>
+    /// `None` stands for a reactor that has ended or has not answered in time.
+    async fn on_all<F>(
+        &self,
+        timeout: Duration,
+        work: impl FnOnce(Registry) -> F + Copy + Send + 'static,
+    ) -> Vec<Option<F::Output>>
     where
         F: Future<Output: Send> + 'static,
     {
-        let calls = self.all.iter().map(|registry| registry.call(self.meta().platform(), work));
-        join_all(calls).await.into_iter().flatten().collect()
+        let platform = self.meta().platform();
+        let calls = self.all.iter().map(|registry| platform.clock().timeout(timeout, registry.call(platform, work)));
+        join_all(calls).await.into_iter().map(|answer| answer.ok()?.ok()).collect()
     }
 }
 

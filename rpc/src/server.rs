@@ -1,6 +1,8 @@
 //! The serving side: accepts connections, authenticates them, runs each request as a task.
 
+use std::collections::VecDeque;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
@@ -62,7 +64,9 @@ pub async fn serve_spread(
     handler: Handler,
     others: Vec<Remote<Handler>>,
 ) {
-    let mut turns = platform::reactor::storing(1 + others.len()).cycle();
+    let mut turns: VecDeque<usize> = platform::reactor::storing(1 + others.len()).collect();
+    // A socket on its way to a reactor holds a clone, so one that hangs is passed over.
+    let in_transit: Vec<Arc<()>> = (0..=others.len()).map(|_| Arc::default()).collect();
     loop {
         let stream = match listener.accept().await {
             Ok(stream) => stream,
@@ -72,14 +76,20 @@ pub async fn serve_spread(
                 continue;
             }
         };
-        let Some(index) = turns.next().filter(|index| *index > 0 && stream.can_detach()) else {
+        turns.rotate_left(1);
+        let next = turns.iter().copied().min_by_key(|index| Arc::strong_count(&in_transit[*index]));
+        let Some(index) = next.filter(|index| *index > 0 && stream.can_detach()) else {
             spawn_connection(&platform, stream, config.clone(), Rc::clone(&handler));
             continue;
         };
         let (other, config, detached) = (others[index - 1].clone(), config.clone(), stream.detach());
-        others[index - 1].reactor().send(move |platform| match detached.and_then(DetachedStream::attach) {
-            Ok(stream) => spawn_connection(platform, stream, config, other.at_home(platform)),
-            Err(error) => tracing::warn!(%error, "a connection could not move to its reactor"),
+        let transit = in_transit[index].clone();
+        others[index - 1].reactor().send(move |platform| {
+            drop(transit);
+            match detached.and_then(DetachedStream::attach) {
+                Ok(stream) => spawn_connection(platform, stream, config, other.at_home(platform)),
+                Err(error) => tracing::warn!(%error, "a connection could not move to its reactor"),
+            }
         });
     }
 }

@@ -156,10 +156,12 @@ impl Worker for SessionKeeper {
     }
 
     async fn step(&mut self) -> Next {
-        let Ok(addresses) = self.first.call(self.meta.platform(), async |first| first.addresses()).await else {
-            return Next::Done;
-        };
-        self.meta.set_addresses(addresses);
+        let addresses = self.first.call(self.meta.platform(), async |first| first.addresses());
+        match self.meta.platform().clock().timeout(SESSION_PERIOD / 2, addresses).await {
+            Ok(Ok(addresses)) => self.meta.set_addresses(addresses),
+            Ok(Err(ReactorEnded)) => return Next::Done,
+            Err(_) => tracing::debug!("reactor 0 does not answer"),
+        }
         // A reactor has no session before its first command. The timeout lets the next step bring new addresses.
         if self.meta.session() != 0 {
             let beat = self.meta.platform().clock().timeout(SESSION_PERIOD * 4, self.meta.heartbeat(Vec::new())).await;

@@ -228,10 +228,12 @@ impl Storage {
 
     /// Checkpoints stores and replicas, so that the next start has little to replay.
     pub async fn settle(&self) {
-        self.service.checkpoint(self.meta.platform()).await;
-        for server in self.replicas.servers() {
-            server.replica().settle().await;
-        }
+        let replicas = async {
+            for server in self.replicas.servers() {
+                server.replica().settle().await;
+            }
+        };
+        join(self.service.checkpoint(self.meta.platform()), replicas).await;
     }
 }
 

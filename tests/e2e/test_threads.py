@@ -1,6 +1,8 @@
 """A server with several reactors behaves like one with a single reactor, on whichever of them a connection lands."""
 
 import concurrent.futures
+import contextlib
+import ctypes
 import json
 import os
 import pathlib
@@ -101,6 +103,39 @@ def test_a_volume_has_one_owner_whichever_reactor_it_lives_on(server, tmp_path):
     server.start()
     for name in names:
         assert Nbd(server.nbd).go(name).read(0, 8206) == b"later" + noise(name, 8192)[5:] + b"still attached"
+
+
+@contextlib.contextmanager
+def stopped(pid: int, thread_name: str):
+    """Holds one thread of a child process, as a disk that hangs in the kernel would."""
+    seize, interrupt, detach, wait_for_threads = 0x4206, 0x4207, 17, 0x40000000
+    thread = next(int(task.name) for task in pathlib.Path(f"/proc/{pid}/task").iterdir() if (task / "comm").read_text().strip() == thread_name)
+    ptrace = ctypes.CDLL(None).ptrace
+    if ptrace(seize, thread, None, None) != 0:
+        pytest.skip("ptrace is not permitted")
+    assert ptrace(interrupt, thread, None, None) == 0
+    os.waitpid(thread, wait_for_threads)
+    try:
+        yield
+    finally:
+        assert ptrace(detach, thread, None, None) == 0
+
+
+def test_a_reactor_that_hangs_silences_only_its_disks(server):
+    def alive() -> int:
+        return sum(disk["state"] == "in" for disk in server.status()["disks"])
+
+    client, content = boto3_client(server.access), noise("hung", 3 << 20)
+    client.create_bucket(Bucket="hung")
+    client.put_object(Bucket="hung", Key="before", Body=content)
+    server.make("hung", MIB)
+    with stopped(server.process.pid, "reactor-1"):
+        wait_for("its two disks of six are silent", lambda: alive() == 4)
+        assert client.get_object(Bucket="hung", Key="before")["Body"].read() == content
+        assert server.metrics()["bixi_reactor_queued_messages"] > 0
+        refused = server.command("volume", "delete", "hung", "--keep-days", "0", "--yes", text=True)
+        assert refused.returncode != 0 and "does not answer" in refused.stderr
+    wait_for("they are back", lambda: alive() == 6)
 
 
 def test_stores_lie_on_other_threads_than_the_metadata(server):

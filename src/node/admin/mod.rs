@@ -23,6 +23,8 @@ mod volumes;
 mod errors;
 pub mod trash;
 
+use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -42,6 +44,7 @@ use s3_gateway::migration::job::MigrationJobs;
 use super::audit::readers::LogReaders;
 use super::cluster::NodeService;
 use super::hosts::MountIssuer;
+use super::metrics::process::ReactorReport;
 use super::monitor::Monitor;
 use super::monitor::reporter::{Reporter, ServerParts};
 use super::reactors::ClientStack;
@@ -85,11 +88,16 @@ impl AdminParts {
         self.spawn_reporter(listener.local_addr());
         let console = Console::new(&gateway, console::FILES, self.s3_url());
         let (parts, migrations, restorer) = (Rc::new(self), Rc::default(), Rc::default());
-        let log_readers = LogReaders::default();
+        let (log_readers, last_reports) = (LogReaders::default(), Rc::default());
         let dispatch: Dispatch = Box::new(move |route, parameters, body, caller| {
-            let (migrations, restorer) = (Rc::clone(&migrations), Rc::clone(&restorer));
-            let call =
-                AdminCall { parts: Rc::clone(&parts), migrations, restorer, log_readers: log_readers.clone(), caller };
+            let call = AdminCall {
+                parts: Rc::clone(&parts),
+                migrations: Rc::clone(&migrations),
+                restorer: Rc::clone(&restorer),
+                log_readers: log_readers.clone(),
+                last_reports: Rc::clone(&last_reports),
+                caller,
+            };
             Box::pin(async move {
                 call.parts.gateway.directory.note_use(&call.caller, "admin");
                 let response = admin_api::routes::dispatch(&call, route, &parameters, body.clone()).await?;
@@ -124,6 +132,8 @@ struct AdminCall {
     migrations: Rc<MigrationJobs>,
     restorer: Rc<TreeRestorer>,
     log_readers: LogReaders,
+    /// What each of the other reactors reported last.
+    last_reports: Rc<RefCell<BTreeMap<usize, ReactorReport>>>,
     caller: Identity,
 }
 

@@ -49,13 +49,13 @@ impl Handle<GetMetrics> for AdminCall {
         let observed = clock.timeout(SCRAPE_TIMEOUT, monitor.current());
         let (_, usage) = join(observed, clock.timeout(SCRAPE_TIMEOUT, self.usage_report())).await;
         let stores = self.parts.stores.statuses(self.meta().platform());
-        let volumes = clock.timeout(SCRAPE_TIMEOUT, self.registries().counts());
+        let volumes = self.registries().counts();
         let (reactors, stores, volumes) = join3(self.reactor_reports(), stores, volumes).await;
         let mut page = Page(self.parts.gateway.metrics.get().render());
         process::write_work(&mut page, self.meta(), &reactors);
         process::write_reader(&mut page, self.objects().reader(), &reactors);
         process::write_stores(&mut page, &stores);
-        process::write_volumes(&mut page, &volumes.unwrap_or_default());
+        process::write_volumes(&mut page, &volumes);
         process::write_traces(&mut page, self.parts.gateway.config.traces.as_ref());
         if let Ok(Ok(usage)) = usage {
             cluster::write_usage(&mut page, usage);
@@ -67,14 +67,16 @@ impl Handle<GetMetrics> for AdminCall {
 }
 
 impl AdminCall {
-    /// Of a reactor that hangs, only the length of its queue is known.
+    /// A reactor that hangs appears with its last report, so that sums of counters do not fall.
     async fn reactor_reports(&self) -> Vec<ReactorReport> {
         let platform = self.meta().platform();
-        let others = self.parts.others.iter().map(async |other| {
+        let others = self.parts.others.iter().enumerate().map(async |(index, other)| {
             let queued = other.reactor().queue_len() as u64;
             let report = async |stack: ClientStack| ReactorReport::of(&stack.meta, &stack.chunks.reader);
             let report = platform.clock().timeout(SCRAPE_TIMEOUT, other.call(platform, report)).await;
-            ReactorReport { queued, ..report.ok().and_then(Result::ok).unwrap_or_default() }
+            let mut last = self.last_reports.borrow_mut();
+            last.extend(report.ok().and_then(Result::ok).map(|report| (index, report)));
+            ReactorReport { queued, ..last.get(&index).cloned().unwrap_or_default() }
         });
         let queued = platform.reactor().queue_len() as u64;
         let own = ReactorReport { queued, ..ReactorReport::of(self.meta(), self.objects().reader()) };

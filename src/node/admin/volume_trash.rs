@@ -28,7 +28,7 @@ impl Handle<DeleteVolume> for AdminCall {
             let Some(row) = all.iter().find(|row| !row.hidden && row.name == snapshot) else {
                 return Err(ApiError::not_found(format!("there is no snapshot {}", request.name)));
             };
-            if registries.is_read(of, Some(row.number)).await {
+            if registries.is_read(of, Some(row.number)).await.map_err(volume_error)? {
                 return Err(ApiError::conflict(format!("{} is being read by a client of this server", request.name)));
             }
             if !request.dry_run {
@@ -43,11 +43,12 @@ impl Handle<DeleteVolume> for AdminCall {
         };
         let has_trash = volume::has_trash(meta).await.map_err(volume_error)?;
         let is_kept = has_trash && !keep.is_zero();
-        if !is_kept
-            && registries.is_read(volume::named(meta, &request.name).await.map_err(volume_error)?.id, None).await
-        {
-            let text = format!("a snapshot of {} is being read by a client of this server", request.name);
-            return Err(ApiError::conflict(text));
+        if !is_kept {
+            let id = volume::named(meta, &request.name).await.map_err(volume_error)?.id;
+            if registries.is_read(id, None).await.map_err(volume_error)? {
+                let text = format!("a snapshot of {} is being read by a client of this server", request.name);
+                return Err(ApiError::conflict(text));
+            }
         }
         if request.dry_run {
             volume::named(meta, &request.name).await.map_err(volume_error)?;

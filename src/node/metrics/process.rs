@@ -15,7 +15,7 @@ use super::text::{Labels, Page};
 type Row<T> = (&'static str, &'static str, fn(&T) -> u64);
 
 /// What each reactor counts for itself.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub struct ReactorReport {
     /// Its background workers.
     pub workers: Vec<WorkerStatus>,
