@@ -26,6 +26,7 @@ head -c 20M /dev/urandom >file
 bixi object cp file s3://first/
 bixi volume create vm1 --size 1G
 kill -9 $!
+wait $! || true
 bixi server data b c >log 2>&1 &
 {WAIT}
 bixi object cat s3://first/file | cmp - file
