@@ -256,7 +256,7 @@ pub struct LogEndRequest {
     /// The asking replica.
     #[prost(uint64, tag = "1")]
     pub raft_id: u64,
-    /// Index of the last entry that it holds durably.
+    /// Index of an entry that it holds durably; a leader resumes replication there.
     #[prost(uint64, tag = "2")]
     pub last_index: u64,
 }

@@ -142,6 +142,11 @@ impl Peers {
         self.0.local.borrow_mut().insert(address.to_owned(), handler);
     }
 
+    /// Whether a handler is registered here for `address`.
+    pub fn is_local(&self, address: &str) -> bool {
+        self.0.local.borrow().contains_key(address)
+    }
+
     /// Makes the addresses that are served here, now or later, reachable from other reactors.
     pub fn share(&self) -> SharedPeers {
         let routes = self.0.routes.get_or_init(|| {

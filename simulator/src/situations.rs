@@ -18,6 +18,7 @@ pub const PLACES: &[&str] = &[
     "replica starts a new incarnation",
     "recovering replica has all log ends",
     "replica that stopped is started again",
+    "restarted replica stops waiting",
     "seal is committed",
     "shard is rebuilt",
     "shards of a lost disk are dropped",
@@ -69,7 +70,6 @@ pub const RARE: &[&str] = &[
     "diverged replica drops its state",
     "node goes back",
     "older node is shut out",
-    "torn log forgiven",
     "volume change that failed is settled",
     "volume is taken over while it is attached",
 ];

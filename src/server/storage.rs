@@ -7,6 +7,7 @@ use std::time::Duration;
 use chunkserver::service::ChunkService;
 use client::meta::MetaClient;
 use futures_util::future::{join, join_all};
+use metaserver::consensus::replica::Replica;
 use platform::Platform;
 use platform::reactor::Reactor;
 use platform::tasks::TaskHandle;
@@ -35,6 +36,11 @@ use crate::node::replicas::Replicas;
 use crate::node::stores::{Stores, scrub_cycle};
 use crate::node::supervisor::{Group, ReplicaSpec, SupervisedReplica};
 use crate::node::{NodeError, bootstrap, certificates, founding, gateways, memory, reactors};
+
+/// How often an early election checks whether the replicas have compared their logs, and the pause between checks.
+/// Checks are counted instead of time, so that a stalled process still gives the replicas their turns.
+const COMPARE_POLLS: u32 = 150;
+const COMPARE_POLL: Duration = Duration::from_millis(2);
 
 /// The running stores and metadata replicas of this process.
 pub struct Storage {
@@ -324,12 +330,12 @@ async fn start_replicas(
             }
         }
     }
-    let founder = servers
-        .iter()
-        .map(SupervisedReplica::server)
-        .find(|server| server.replica().voters().contains(&server.replica().raft_id()));
-    match (founder, broken) {
-        (Some(founder), _) => founder.replica().campaign(),
+    let mut voters: Vec<Replica> = servers.iter().map(|one| one.server().replica().clone()).collect();
+    voters.retain(|replica| replica.voters().contains(&replica.raft_id()));
+    match (voters.first(), broken) {
+        (Some(_), _) => {
+            platform.tasks().spawn(elect_early(platform.clone(), voters, !naming.is_cluster_node()));
+        }
         (None, Some(error)) => return Err(error),
         (None, None) if naming.is_cluster_node() && (is_empty || !servers.is_empty()) => {}
         (None, None) => {
@@ -339,6 +345,24 @@ async fn start_replicas(
         }
     }
     Ok(servers)
+}
+
+/// Starts an election without waiting for its timeout, as soon as the replicas have compared their logs.
+async fn elect_early(platform: Platform, voters: Vec<Replica>, is_standalone: bool) {
+    for _ in 0..COMPARE_POLLS {
+        if !voters.iter().any(Replica::awaits_log_ends) {
+            break;
+        }
+        platform.clock().sleep(COMPARE_POLL).await;
+    }
+    if is_standalone {
+        // All replicas that could answer run in this process, and have done so.
+        voters.iter().for_each(Replica::stop_waiting);
+    }
+    // A replica whose log is behind another's is still recovering.
+    if let Some(candidate) = voters.iter().find(|replica| !replica.is_recovering() && replica.leader() == 0) {
+        candidate.campaign();
+    }
 }
 
 /// Suggests `--contact` when a cluster node finds no leader.

@@ -38,8 +38,7 @@ impl Replica {
                 if self.is_stuck() && !leads_alone(&core) {
                     self.step_down(&mut core);
                 } else if core.recovery.is_some() {
-                    // It must not campaign, but it must see that a leader is silent.
-                    core.raw.raft.election_elapsed += 1;
+                    self.tick_recovery(&mut core);
                 } else {
                     core.raw.tick();
                 }

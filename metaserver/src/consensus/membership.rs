@@ -129,7 +129,7 @@ impl Replica {
         let own = self.0.config.raft_id;
         let mut left = false;
         for address in self.others() {
-            let ask = LogEndRequest { raft_id: own, last_index: self.durable_index() };
+            let ask = LogEndRequest { raft_id: own, last_index: self.matching_index() };
             let request = self.0.peers.new_request();
             let call =
                 self.0.peers.call(&address, StoreId(0), request, Request::LogEnd(ask), Bytes::new(), ASK_TIMEOUT);

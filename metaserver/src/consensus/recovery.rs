@@ -9,15 +9,15 @@
 //! The replica then takes part again, in the highest reported term, with its vote in that term used up. Until its own
 //! log reaches the furthest reported log end, it votes only for candidates whose log does.
 //!
-//! A torn write was never acknowledged if the disk honours flushes. So a replica whose log ends in one asks too, but
-//! gives up after a timeout: after a power cut, two replicas of three must not wait for a third that is gone.
+//! Every replica that restarts does this, because a directory that was restored from an older copy looks like any other.
+//! But without evidence of a loss, it stops waiting after `PATIENCE`: two replicas of three must not wait for a third
+//! that is gone. A torn write is no evidence; it was never acknowledged if the disk honours flushes.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
-use platform::clock::Instant;
 use platform::injected::InjectedBug;
 use proto::plans::{LogEnd, LogEndRequest};
 use proto::service::{Answer, Request};
@@ -30,25 +30,45 @@ use super::replica::{Core, Replica};
 
 /// How long an answer may take.
 const TIMEOUT: Duration = Duration::from_secs(1);
-/// Pause between two rounds of questions.
-const PAUSE: Duration = Duration::from_millis(100);
-/// How long a replica with a torn write waits for the others.
-const TORN_TIMEOUT: Duration = Duration::from_secs(3);
+/// The first and the longest pause between two rounds of questions. Replicas of one process start moments apart.
+const PAUSE_MIN: Duration = Duration::from_millis(2);
+const PAUSE_MAX: Duration = Duration::from_millis(100);
+/// How long a replica without evidence of a loss waits for the missing answers, and then for a leader.
+const PATIENCE: Duration = Duration::from_secs(3);
+/// The floor of a replica that has stopped waiting.
+const NO_FLOOR: (u64, u64) = (0, 0);
 
 /// The state of a recovery in progress.
 pub(super) struct Recovering {
-    level: Recovery,
-    since: Instant,
+    /// There is evidence that it has lost a vote or acknowledged entries.
+    has_forgotten: bool,
+    /// Time without progress. It is counted in ticks, so a stalled process does not use it up. `None` until another
+    /// replica is heard: before that, waiting delays nothing.
+    waited: Option<Duration>,
     /// The newest known set of voters, and the applied index at which it held.
     voters: (u64, Vec<u64>),
     /// Term and index that the log must reach; known once all voters have answered.
     floor: Option<(u64, u64)>,
+    /// The highest index that another replica has applied. No rightful leader's log is shorter, so this bound holds
+    /// even after the replica has stopped waiting.
+    committed: u64,
 }
 
 impl Recovering {
-    pub(super) fn new(level: Recovery, now: Instant, voters: (u64, Vec<u64>)) -> Recovering {
-        tracing::warn!(?level, "this replica may have forgotten something and asks the others");
-        Recovering { level, since: now, voters, floor: None }
+    pub(super) fn new(level: Recovery, voters: (u64, Vec<u64>)) -> Recovering {
+        if level != Recovery::None {
+            tracing::warn!(?level, "this replica may have forgotten something and asks the others");
+        }
+        Recovering { has_forgotten: level == Recovery::Forgot, waited: None, voters, floor: None, committed: 0 }
+    }
+
+    /// Whether a log that ends at this term and index holds all that this replica may have acknowledged.
+    fn is_covered_by(&self, end: (u64, u64)) -> bool {
+        self.floor.is_some_and(|floor| end >= floor) && end.1 >= self.committed
+    }
+
+    fn begin_waiting(&mut self) {
+        self.waited.get_or_insert_default();
     }
 }
 
@@ -63,15 +83,16 @@ impl Replica {
             message.commit = last;
             return true;
         }
-        if beyond && core.recovery.is_none() {
+        if beyond && !core.recovery.as_ref().is_some_and(|recovery| recovery.has_forgotten) {
             // This replica once acknowledged more than its log holds.
             self.0.platform.cover("log is shorter than was acknowledged");
             self.begin_recovery(core);
         }
-        let Some(recovery) = &core.recovery else { return true };
+        let Some(recovery) = &mut core.recovery else { return true };
+        recovery.begin_waiting();
         match kind {
             MessageType::MsgRequestVote | MessageType::MsgRequestPreVote => {
-                let enough = recovery.floor.is_some_and(|floor| (message.log_term, message.index) >= floor);
+                let enough = recovery.is_covered_by((message.log_term, message.index));
                 self.0.platform.cover(if enough { "vote during recovery" } else { "vote refused during recovery" });
                 enough
             }
@@ -81,6 +102,9 @@ impl Replica {
                     // may be at those indexes now. An append detects that, because it names the preceding entry.
                     message.commit = 0;
                 }
+                if recovery.floor.is_some() {
+                    recovery.waited = Some(Duration::ZERO);
+                }
                 recovery.floor.is_some()
             }
             _ => false,
@@ -89,7 +113,12 @@ impl Replica {
 
     fn begin_recovery(&self, core: &mut Core) {
         let voters = core.raw.raft.prs().conf().to_conf_state().voters;
-        core.recovery = Some(Recovering::new(Recovery::Forgot, self.0.platform.clock().now(), (core.applied, voters)));
+        core.recovery = Some(Recovering::new(Recovery::Forgot, (core.applied, voters)));
+        let raft = &mut core.raw.raft;
+        if raft.state != StateRole::Follower {
+            let term = raft.term;
+            raft.become_follower(term, raft::INVALID_ID);
+        }
         let mut vote_state = self.0.vote_state.get();
         vote_state.recovery = Recovery::Forgot;
         self.0.vote_state.set(vote_state);
@@ -98,6 +127,7 @@ impl Replica {
 
     /// Asks the others until they have answered.
     pub(super) async fn resolve_recovery(self) {
+        let mut pause = PAUSE_MIN;
         loop {
             if self.stopped().is_some() || !self.awaits_log_ends() {
                 return;
@@ -112,58 +142,103 @@ impl Replica {
                     return;
                 }
             }
-            self.0.platform.clock().sleep(PAUSE).await;
+            self.0.platform.clock().sleep(pause).await;
+            pause = (pause * 2).min(PAUSE_MAX);
         }
     }
 
-    /// Whether recovery still needs the other replicas' answers. Ends recovery from a torn write after its timeout.
-    fn awaits_log_ends(&self) -> bool {
-        let core = &mut *self.0.core.borrow_mut();
-        let now = self.0.platform.clock().now();
-        let torn = |recovery: &Recovering| {
-            recovery.level == Recovery::Torn && now.saturating_since(recovery.since) >= TORN_TIMEOUT
-        };
-        if core.recovery.as_ref().is_some_and(torn) {
-            self.0.platform.cover("torn log forgiven");
-            self.end_recovery(core, "a torn write is no reason to wait longer");
+    /// Whether recovery still needs the other replicas' answers.
+    pub fn awaits_log_ends(&self) -> bool {
+        self.0.core.borrow().recovery.as_ref().is_some_and(|recovery| recovery.floor.is_none())
+    }
+
+    /// A tick during recovery. Without evidence of a loss and without progress, the replica gives up its floor.
+    pub(super) fn tick_recovery(&self, core: &mut Core) {
+        // It must not campaign, but it must see that a leader is silent.
+        core.raw.raft.election_elapsed += 1;
+        let own = &self.0.config;
+        let Some(recovery) = core.recovery.as_mut().filter(|recovery| !recovery.has_forgotten) else { return };
+        // A replica that knows no other voter may never hear one. It waits from when its process answers calls for it:
+        // the other replicas of the process have opened their directories by then.
+        if recovery.voters.1.iter().all(|id| *id == own.raft_id) && self.0.peers.is_local(&own.address) {
+            recovery.begin_waiting();
         }
-        core.recovery.as_ref().is_some_and(|recovery| recovery.floor.is_none())
+        let Some(waited) = &mut recovery.waited else { return };
+        *waited += own.tick;
+        if *waited >= PATIENCE {
+            self.give_up_floor(core);
+        }
+    }
+
+    /// Stops waiting for missing answers, for a caller that knows that none will come. No effect if there is evidence
+    /// of a loss.
+    pub fn stop_waiting(&self) {
+        if self.awaits_log_ends() {
+            self.give_up_floor(&mut self.0.core.borrow_mut());
+        }
+    }
+
+    fn give_up_floor(&self, core: &mut Core) {
+        let Some(recovery) = core.recovery.as_mut().filter(|recovery| !recovery.has_forgotten) else { return };
+        if recovery.floor.replace(NO_FLOOR) != Some(NO_FLOOR) {
+            self.0.platform.cover("restarted replica stops waiting");
+            tracing::info!("nothing shows a loss, so this replica stops waiting for the others");
+            self.end_recovery_if_caught_up(core);
+        }
     }
 
     /// One answer of each other voter, in order; `None` if one is missing or if the set of voters has changed.
     async fn collect_log_ends(&self) -> Option<Vec<LogEnd>> {
-        let own = self.0.config.raft_id;
-        let ask = LogEndRequest { raft_id: own, last_index: self.durable_index() };
-        let addresses = self.members();
         let others = self.other_voters()?;
-        // Also ask non-voters: they know the current voters if the former ones are gone.
-        let rest = addresses.keys().copied().filter(|id| *id != own && !others.contains(id));
-        let peers: Vec<u64> = others.iter().copied().chain(rest).collect();
-        let asked = peers.iter().copied().map(async |id| {
-            let Some(address) = addresses.get(&id) else {
-                tracing::debug!(other = format!("{id:x}"), "address is not known");
-                return None;
+        let answers = join_all(others.iter().map(|id| self.ask_log_end(*id))).await;
+        // If a new incarnation answers in a voter's place, that voter never will; only a known loss justifies waiting.
+        let counts = |end: &LogEnd, id: u64| end.raft_id == id || !self.has_forgotten();
+        let ends = answers.into_iter().zip(&others).map(|(end, id)| end.filter(|end| counts(end, *id)));
+        let mut ends: Option<Vec<LogEnd>> = ends.collect();
+        if ends.is_none() || others.is_empty() {
+            // Non-voters know the current voters if the former ones are gone, or if this one is no longer alone.
+            let is_asked = |id: &u64| *id == self.0.config.raft_id || others.contains(id);
+            let rest: Vec<u64> = self.members().into_keys().filter(|id| !is_asked(id)).collect();
+            let answers = join_all(rest.iter().map(|id| self.ask_log_end(*id))).await;
+            let is_silent_contact =
+                |(id, end): (&u64, Option<LogEnd>)| end.is_none() && self.0.config.other_contacts().any(|at| at == *id);
+            // A sole voter that a leader has shown to be behind must not take silence for consent.
+            let is_unproven = if self.has_forgotten() {
+                is_sole_voter(&self.0.core.borrow())
+            } else {
+                rest.iter().zip(answers).any(is_silent_contact)
             };
-            let (request, store) = (self.0.peers.new_request(), StoreId(id));
-            let call = self.0.peers.call(address, store, request, Request::LogEnd(ask), Bytes::new(), TIMEOUT);
-            match call.await.map(|reply| reply.answer) {
-                Ok(Answer::LogEnd(end)) => Some(end),
-                Ok(_) => None,
-                Err(error) => {
-                    tracing::debug!(other = format!("{id:x}"), address, %error, "log end not heard");
-                    None
-                }
-            }
-        });
-        let ends: Vec<Option<LogEnd>> = join_all(asked).await;
-        let mut changed = false;
-        for end in ends.iter().flatten() {
-            changed |= self.note_voters(end);
+            ends = ends.filter(|_| !is_unproven);
         }
-        let ends: Vec<LogEnd> = ends.into_iter().take(others.len()).collect::<Option<_>>()?;
-        let all = ends.iter().zip(&others).all(|(end, id)| end.raft_id == *id);
+        let now = self.other_voters()?;
+        let changed = now.iter().collect::<BTreeSet<_>>() != others.iter().collect();
         tracing::debug!(?others, ?ends, changed, "log ends heard");
-        (all && !changed).then_some(ends)
+        ends.filter(|_| !changed)
+    }
+
+    fn has_forgotten(&self) -> bool {
+        self.0.core.borrow().recovery.as_ref().is_some_and(|recovery| recovery.has_forgotten)
+    }
+
+    async fn ask_log_end(&self, id: u64) -> Option<LogEnd> {
+        let Some(address) = self.0.core.borrow().members.get(&id).cloned() else {
+            tracing::debug!(other = format!("{id:x}"), "address is not known");
+            return None;
+        };
+        let ask = Request::LogEnd(LogEndRequest { raft_id: self.0.config.raft_id, last_index: self.matching_index() });
+        let call = self.0.peers.call(&address, StoreId(id), self.0.peers.new_request(), ask, Bytes::new(), TIMEOUT);
+        match call.await.map(|reply| reply.answer) {
+            // An earlier incarnation of this replica had the same address.
+            Ok(Answer::LogEnd(end)) if end.raft_id != self.0.config.raft_id => {
+                self.note_answer(&end);
+                Some(end)
+            }
+            Ok(_) => None,
+            Err(error) => {
+                tracing::debug!(other = format!("{id:x}"), address, %error, "log end not heard");
+                None
+            }
+        }
     }
 
     /// The other voters, as far as known. Entries replayed during recovery may change them.
@@ -177,25 +252,24 @@ impl Replica {
         Some(recovery.voters.1.iter().copied().filter(|id| *id != own).collect())
     }
 
-    /// Adopts the answer's voters if they are newer. Returns whether the set changed.
-    fn note_voters(&self, end: &LogEnd) -> bool {
+    /// Adopts the answer's voters and addresses if they are newer.
+    fn note_answer(&self, end: &LogEnd) {
         let core = &mut *self.0.core.borrow_mut();
-        let Some(recovery) = &mut core.recovery else { return false };
-        if end.voters.is_empty() || end.applied <= recovery.voters.0 {
-            return false;
+        let Some(recovery) = &mut core.recovery else { return };
+        recovery.begin_waiting();
+        recovery.committed = recovery.committed.max(end.applied);
+        if !end.voters.is_empty() && end.applied > recovery.voters.0 {
+            recovery.voters = (end.applied, end.voters.clone());
+            core.learn_members(end);
         }
-        let changed = recovery.voters.1.iter().collect::<BTreeSet<_>>() != end.voters.iter().collect();
-        recovery.voters = (end.applied, end.voters.clone());
-        core.learn_members(end);
-        changed
     }
 
     fn heard(&self, ends: &[LogEnd]) {
         let core = &mut *self.0.core.borrow_mut();
-        let Some(recovery) = &mut core.recovery else { return };
+        let Some(recovery) = core.recovery.as_mut().filter(|recovery| recovery.floor.is_none()) else { return };
         let floor = ends.iter().map(|end| (end.last_term, end.last_index)).max().unwrap_or_default();
         let term = ends.iter().map(|end| end.term).max().unwrap_or_default();
-        recovery.floor = Some(floor);
+        (recovery.floor, recovery.waited) = (Some(floor), Some(Duration::ZERO));
         self.0.platform.cover("recovering replica has all log ends");
         tracing::info!(?floor, term, "the others have been heard");
         let raft = &mut core.raw.raft;
@@ -207,6 +281,7 @@ impl Replica {
             // It may have voted in this term; a vote for itself blocks a second one.
             raft.vote = self.0.config.raft_id;
         }
+        self.end_recovery_if_caught_up(core);
         self.0.work.notify_one();
     }
 
@@ -215,17 +290,25 @@ impl Replica {
         let log = &core.raw.raft.raft_log;
         let end = (log.last_term(), log.last_index());
         let durable = log.persisted >= end.1;
-        if durable && core.recovery.as_ref().and_then(|recovery| recovery.floor).is_some_and(|floor| end >= floor) {
-            self.end_recovery(core, "the log reaches as far as the others' did");
+        if durable && core.recovery.as_ref().is_some_and(|recovery| recovery.is_covered_by(end)) {
+            self.end_recovery(core);
         }
     }
 
-    fn end_recovery(&self, core: &mut Core, why: &str) {
-        tracing::info!(why, "this replica takes part again");
+    fn end_recovery(&self, core: &mut Core) {
+        tracing::info!("this replica takes part again");
         core.recovery = None;
         let mut vote_state = self.0.vote_state.get();
         vote_state.recovery = Recovery::None;
         self.0.vote_state.set(vote_state);
+        if is_sole_voter(core) && core.raw.raft.leader_id == raft::INVALID_ID {
+            // A sole voter need not wait for an election timeout. If Raft refuses, that timeout starts one later.
+            let _ = core.raw.campaign();
+        }
         self.0.work.notify_one();
     }
+}
+
+fn is_sole_voter(core: &Core) -> bool {
+    core.raw.raft.promotable() && core.raw.raft.prs().is_singleton()
 }

@@ -76,6 +76,13 @@ pub struct ReplicaConfig {
     pub hash_every: Duration,
 }
 
+impl ReplicaConfig {
+    /// Raft ids of the contacts at other addresses.
+    pub(super) fn other_contacts(&self) -> impl Iterator<Item = u64> {
+        self.contacts.iter().filter(|(_, address)| **address != self.address).map(|(id, _)| *id)
+    }
+}
+
 /// Why a proposal or a read got no answer.
 #[derive(Debug, Error, Clone)]
 pub enum ReplicaError {
@@ -453,12 +460,14 @@ impl Replica {
     pub fn log_end(&self, ask: LogEndRequest) -> LogEnd {
         let core = &mut *self.0.core.borrow_mut();
         let leads = core.raw.raft.state == StateRole::Leader;
+        let last_index = core.raw.raft.raft_log.last_index();
         if let Some(progress) = core.raw.raft.mut_prs().get_mut(ask.raft_id).filter(|_| leads) {
             // The caller may have lost entries or hold stale ones, so its last index does not prove a match.
             progress.matched = 0;
             if progress.state != ProgressState::Snapshot {
                 progress.become_probe();
-                progress.next_idx = ask.last_index + 1;
+                // Beyond the log raft-rs takes the term for 0, and a probe there matches any log that is shorter.
+                progress.next_idx = ask.last_index.min(last_index) + 1;
             }
         }
         let log = &core.raw.raft.raft_log;
@@ -481,11 +490,11 @@ impl Replica {
         }
     }
 
-    /// Index of the last entry that is durable here.
-    pub(super) fn durable_index(&self) -> u64 {
+    /// Index of the last committed entry that is durable here. Unlike later ones, it is in the leader's log too.
+    pub(super) fn matching_index(&self) -> u64 {
         let core = self.0.core.borrow();
         let log = &core.raw.raft.raft_log;
-        log.persisted.min(log.last_index())
+        log.persisted.min(log.committed)
     }
 
     /// Whether the replica may have lost entries or its vote, and so cannot be counted on for a quorum.

@@ -1,7 +1,8 @@
 //! Starting a replica: reads its directory, checks it for consistency, and decides how to continue.
 //!
 //! ```text
-//! vote state, log and state agree               -> resumes where it was
+//! vote state, log and state agree               -> `recovery`, since all three may be from an older
+//!                                                  copy; waits only briefly for a silent voter
 //! the log's tail was cut, or the log is older
 //! than the vote state or the state              -> `recovery`: no vote and no acknowledgement
 //!                                                  until the other voters have answered
@@ -57,6 +58,8 @@ struct Opened {
     snapshot: u64,
     /// The log was written by a release that did not record snapshots.
     is_old: bool,
+    /// This incarnation has run before.
+    is_restart: bool,
     hard_state: HardState,
     entries: Vec<Entry>,
 }
@@ -89,7 +92,8 @@ impl Replica {
             }
             other => other?,
         };
-        let Opened { vote_state, kept, writer, applied, conf, snapshot, is_old, hard_state, entries } = opened;
+        let Opened { vote_state, kept, writer, applied, conf, snapshot, is_old, is_restart, hard_state, entries } =
+            opened;
         config.raft_id = vote_state.raft_id;
         let ahead = writer.ahead();
         // Addresses in the state of an earlier incarnation are still useful.
@@ -116,14 +120,7 @@ impl Replica {
         }
         let raw = raw_node(&platform, &config, applied.0, mem.clone())?;
         let alone = voters == [config.raft_id];
-        let forgets = config.injected.has(InjectedBug::DoubtIgnored) || config.injected.has(InjectedBug::LogCutAtRot);
-        let recovery = (vote_state.recovery != Recovery::None && !alone && !forgets).then(|| {
-            platform.cover(match vote_state.recovery {
-                Recovery::Torn => "log ended in a torn write",
-                _ => "log has lost its end",
-            });
-            Recovering::new(vote_state.recovery, platform.clock().now(), (applied.0, voters))
-        });
+        let recovery = initial_recovery(&platform, &config, vote_state.recovery, is_restart, (applied.0, voters));
         let core = Core {
             raw,
             mem,
@@ -187,7 +184,7 @@ impl Replica {
     /// Starts the tasks.
     fn begin(&self, alone: bool, ahead: Rc<PrewriteState>) -> Result<(), StartError> {
         let inner = &self.0;
-        if alone {
+        if alone && !self.is_recovering() {
             // No reason to wait for an election timeout.
             inner.core.borrow_mut().raw.campaign().map_err(|error| StartError::Raft(error.to_string()))?;
         }
@@ -205,6 +202,29 @@ impl Replica {
         }
         Ok(())
     }
+}
+
+/// The recovery with which a replica starts. `voters` are those of its state, with the applied index.
+fn initial_recovery(
+    platform: &Platform,
+    config: &ReplicaConfig,
+    level: Recovery,
+    is_restart: bool,
+    voters: (u64, Vec<u64>),
+) -> Option<Recovering> {
+    let has_nobody_to_ask = voters.1 == [config.raft_id] && config.other_contacts().next().is_none();
+    let is_injected = |bug| config.injected.has(bug);
+    if has_nobody_to_ask || is_injected(InjectedBug::DoubtIgnored) || is_injected(InjectedBug::LogCutAtRot) {
+        return None;
+    }
+    match level {
+        // Recovery would hide the injected bug, because it uses up the vote.
+        Recovery::None if !is_restart || is_injected(InjectedBug::VoteNotWritten) => return None,
+        Recovery::None => {}
+        Recovery::Torn => platform.cover("log ended in a torn write"),
+        Recovery::Forgot => platform.cover("log has lost its end"),
+    }
+    Some(Recovering::new(level, voters))
 }
 
 fn raw_node(
@@ -282,7 +302,8 @@ async fn open(disk: &Disk, store: &StateStore, config: &ReplicaConfig) -> Result
     if kept != Some(vote_state) {
         disk.write_file(VOTE_STATE, &vote_state.encode()).await.map_err(LogError::from)?;
     }
-    Ok(Opened { vote_state, kept: Some(vote_state), writer, applied, conf, snapshot, is_old, hard_state, entries })
+    let (is_restart, kept) = (kept.is_some(), Some(vote_state));
+    Ok(Opened { vote_state, kept, writer, applied, conf, snapshot, is_old, is_restart, hard_state, entries })
 }
 
 fn log_config(vote_state: &VoteState, config: &ReplicaConfig) -> LogConfig {
@@ -421,6 +442,7 @@ async fn new_incarnation(platform: &Platform, disk: &Disk, config: &ReplicaConfi
         conf: ConfState::default(),
         snapshot: 0,
         is_old: false,
+        is_restart: false,
         hard_state: HardState::default(),
         entries: Vec::new(),
     })

@@ -242,6 +242,94 @@ fn leader_does_not_count_on_what_a_follower_has_lost_without_a_trace() {
 }
 
 #[test]
+fn older_directory_elects_no_replica_that_lacks_what_it_acknowledged() {
+    for (seed, delay) in (30..).zip([0, 1, 2].repeat(4)) {
+        happens_with(seed, 10_000, move |scene| async move {
+            scene.put(0..3).await;
+            let [leader, victim, late] = scene.roles();
+            let image = scene.cluster.simulation.disk_image(&Scene::name(victim), DIR);
+            scene.cluster.crash(Node::Meta(late));
+            // Acknowledged by the leader and the victim alone.
+            scene.put(3..6).await;
+            scene.cluster.crash(Node::Meta(leader));
+            scene.cluster.crash(Node::Meta(victim));
+            scene.cluster.simulation.restore_files(&Scene::name(victim), DIR, &image, |_| true);
+            // Time alone does not count as waiting for the leader.
+            scene.cluster.boot(Node::Meta(victim));
+            scene.wait(10).await;
+            scene.cluster.boot(Node::Meta(late));
+            scene.wait(delay).await;
+            scene.cluster.boot(Node::Meta(leader));
+            scene.wait_until_healthy().await;
+            scene.check(0..6).await;
+        });
+    }
+}
+
+#[test]
+fn older_directory_that_has_heard_of_later_entries_votes_for_no_log_without_them() {
+    happens_with(49, 10_000, |scene| async move {
+        scene.put(0..3).await;
+        let [leader, victim, late] = scene.roles();
+        let image = scene.cluster.simulation.disk_image(&Scene::name(victim), DIR);
+        scene.cluster.crash(Node::Meta(late));
+        scene.put(3..6).await;
+        scene.cluster.crash(Node::Meta(victim));
+        // The leader steps down, so no heartbeat shows the victim its loss.
+        scene.wait(3).await;
+        scene.cluster.simulation.restore_files(&Scene::name(victim), DIR, &image, |_| true);
+        scene.cluster.boot(Node::Meta(victim));
+        scene.wait(1).await;
+        scene.cluster.crash(Node::Meta(leader));
+        scene.cluster.boot(Node::Meta(late));
+        scene.wait(20).await;
+        assert_eq!(scene.leader(), None);
+        scene.cluster.boot(Node::Meta(leader));
+        scene.wait_until_healthy().await;
+        scene.check(0..6).await;
+    });
+}
+
+#[test]
+fn two_restarted_replicas_go_on_without_the_third() {
+    happens(50, |scene| async move {
+        scene.put(0..3).await;
+        let [leader, one, two] = scene.roles();
+        [leader, one, two].into_iter().for_each(|index| scene.cluster.crash(Node::Meta(index)));
+        scene.cluster.boot(Node::Meta(one));
+        scene.cluster.boot(Node::Meta(two));
+        scene.wait(6).await;
+        assert!(scene.leader().is_some());
+        scene.check(0..3).await;
+    });
+}
+
+#[test]
+fn restarted_replicas_go_on_when_the_one_with_the_longest_log_dies_before_the_election() {
+    happens(51, |scene| async move {
+        scene.put(0..3).await;
+        let [leader, one, two] = scene.roles();
+        scene.cluster.crash(Node::Meta(one));
+        scene.cluster.crash(Node::Meta(two));
+        // This entry reaches only the leader's log.
+        let clock = scene.actor.platform.clock();
+        assert!(clock.timeout(Duration::from_secs(3), scene.put(3..4)).await.is_err());
+        scene.cluster.boot(Node::Meta(one));
+        scene.cluster.boot(Node::Meta(two));
+        let replica = |index: usize| scene.cluster.metas()[index].as_ref().map(|meta| meta.replica().clone());
+        let has_compared = |index| replica(index).is_some_and(|replica| !replica.awaits_log_ends());
+        while !has_compared(one) || !has_compared(two) {
+            clock.sleep(Duration::from_micros(100)).await;
+        }
+        scene.cluster.crash(Node::Meta(leader));
+        assert!([one, two].into_iter().filter_map(replica).all(|replica| replica.is_recovering()));
+        scene.wait(6).await;
+        assert!(scene.leader().is_some());
+        scene.check(0..3).await;
+    });
+}
+
+#[test]
 fn failed_flush_stops_the_replica_and_the_others_go_on() {
     happens(7, |scene| async move {
         scene.put(0..3).await;

@@ -178,6 +178,9 @@ async fn can_spare_replica(context: &Context, body: &RemoveDisk) -> Result<(), M
     if !before.is_subset(&own) {
         return Err(MetaServerError::new(class::RETRY, code::OTHER, BEING_REPLACED));
     }
+    if replicas.values().flatten().any(|state| state.is_recovering) {
+        return Err(MetaServerError::new(class::RETRY, code::OTHER, "a replica of the metadata is catching up"));
+    }
     // The disk's process moves the last replica to another of its directories.
     let can_host_replica =
         |other: &DiskRow| other.address == row.address && other.state() == DiskState::In && !other.draining;
