@@ -6,13 +6,15 @@ BIXI_TEST_SEED: other moments."""
 import os
 import random
 import shutil
+import signal
 import time
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from harness import Cluster, Server, noise, variants, wait_for
+from harness import Cluster, Server, free_port, noise, variants, wait_for
 from ledger import Ledger, Load
+from nbd import Nbd
 
 STEPS = 100
 
@@ -98,14 +100,98 @@ def test_a_directory_that_comes_back_as_it_was_before_resurrects_nothing(server,
     server.start()
     fill(server, ledger, "new", 2 * STEPS)
     server.kill()
-    shutil.rmtree(server.dirs[victim])
-    shutil.copytree(copy, server.dirs[victim])
+    restore(copy, server.dirs[victim])
     server.start()
     check(server, ledger)
     fill(server, ledger, "after")
     server.kill()
     server.start()
     check(server, ledger)
+
+
+def change_objects(server: Server) -> None:
+    client = server.client()
+    client.delete_object(Bucket="first", Key="deleted")
+    client.put_object(Bucket="first", Key="added", Body=b"added")
+
+
+def check_changed_objects(server: Server) -> None:
+    listed = server.client(read_timeout=60).list_objects_v2(Bucket="first")["Contents"]
+    assert [entry["Key"] for entry in listed] == ["added"]
+
+
+def put_first_object(server: Server) -> None:
+    client = server.client()
+    client.create_bucket(Bucket="first")
+    client.put_object(Bucket="first", Key="deleted", Body=b"deleted")
+
+
+def restore(copy, directory) -> None:
+    shutil.rmtree(directory)
+    shutil.copytree(copy, directory)
+
+
+@pytest.mark.parametrize("newest", variants([2], [0, 1]))
+def test_a_majority_of_older_directories_does_not_outvote_the_newest(server, newest, tmp_path):
+    """The same as one replica that is rolled back while another had not yet received the last entries."""
+    put_first_object(server)
+    assert server.stop() == 0
+    older = [directory for directory in server.dirs if directory != server.dirs[newest]]
+    for directory in older:
+        shutil.copytree(directory, tmp_path / directory.name)
+    server.start()
+    change_objects(server)
+    server.kill()
+    for directory in older:
+        restore(tmp_path / directory.name, directory)
+    server.start()
+    check_changed_objects(server)
+
+
+def test_a_directory_from_when_it_was_the_only_one_does_not_lead_alone(tmp_path):
+    server = Server(tmp_path / "server", 1)
+    try:
+        server.start()
+        put_first_object(server)
+        assert server.stop() == 0
+        shutil.copytree(server.dirs[0], tmp_path / "copy")
+        server.dirs += [server.folder / "disk1", server.folder / "disk2"]
+        server.start()
+        wait_for("three replicas vote", lambda: server.status()["meta"]["voters"] == 3)
+        change_objects(server)
+        server.kill()
+        restore(tmp_path / "copy", server.dirs[0])
+        for _ in range(2):
+            server.start()
+            check_changed_objects(server)
+            server.kill()
+    finally:
+        server.kill()
+
+
+@pytest.mark.parametrize("victim", variants([1], [0, 2]))
+def test_a_snapshot_of_a_directory_in_use_takes_back_no_write_to_a_volume(victim, tmp_path):
+    """The copy holds the beginning of chunks that are still open at the end, and no shard remembers their length."""
+    nbd = f"127.0.0.1:{free_port()}"
+    server = Server(tmp_path / "server", 3, ("--redundancy", "copies:3", "--nbd-addr", nbd))
+    try:
+        server.start()
+        assert server.command("volume", "create", "disk", "--size", "16M").returncode == 0
+        disk, ledger = Nbd(nbd).go("disk"), Ledger()
+        disk.write(0, noise("old", 8192))
+        fill(server, ledger, "old", STEPS // 4)
+        server.signal(signal.SIGSTOP)
+        shutil.copytree(server.dirs[victim], tmp_path / "copy")
+        server.signal(signal.SIGCONT)
+        fill(server, ledger, "new", STEPS // 4)
+        disk.write(4096, noise("new", 8192))
+        server.kill()
+        restore(tmp_path / "copy", server.dirs[victim])
+        server.start()
+        check(server, ledger)
+        assert Nbd(nbd).go("disk").read(0, 12288) == noise("old", 8192)[:4096] + noise("new", 8192)
+    finally:
+        server.kill()
 
 
 def test_only_the_raft_log_rolled_back_is_outvoted(server, tmp_path):

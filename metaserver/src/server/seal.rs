@@ -85,6 +85,18 @@ pub fn decide(policy: Redundancy, answers: &[FenceReply], unanswered: usize) -> 
     Some(Decision { len, keep })
 }
 
+/// Marks lengths from disk as lower bounds where enough longer shards leave one to spare. After a restart of all
+/// shards, a disk that lost acknowledged appends looks like one that missed the last, unacknowledged one. Dropping its
+/// shard costs a repair; believing it would cut acknowledged bytes from the others.
+pub fn outvote_short_shards(policy: Redundancy, answers: &mut [FenceReply]) {
+    let mut lens: Vec<u64> = answers.iter().filter(|answer| !answer.cut).map(|answer| answer.len).collect();
+    lens.sort_unstable_by(|a, b| b.cmp(a));
+    let Some(held) = lens.get(policy.needed()) else { return };
+    for answer in answers {
+        answer.cut |= answer.from_disk && answer.len < *held;
+    }
+}
+
 /// Runs the seals of this leader.
 pub(crate) struct Sealer {
     context: Rc<Context>,
@@ -148,6 +160,10 @@ impl Sealer {
             let Some(policy) = row.redundancy.policy() else {
                 return Err(MetaServerError::new(class::GIVE_UP, code::OTHER, "chunk without a policy"));
             };
+            if row.of_volume {
+                // A volume's writes are acknowledged without a commit, so `committed_len` does not cover them.
+                outvote_short_shards(policy, &mut answers);
+            }
             // Such a chunk may have been granted on a zone that was already down. Waiting would not bring it back.
             let is_lost_and_unused = answers.len() + unanswered < policy.needed()
                 && row.live_bytes == 0
@@ -274,7 +290,7 @@ impl Drop for SealInProgress<'_> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Decision, FenceReply, Redundancy, decide};
+    use super::{Decision, FenceReply, Redundancy, decide, outvote_short_shards};
 
     fn answer(placement: u64, len: u64, cut: bool) -> FenceReply {
         FenceReply { placement, len, cut, from_disk: false }
@@ -316,6 +332,20 @@ mod tests {
         // One copy alone would be left.
         let answers = [old(1, 5), old(2, 5), answer(3, 9, false)];
         assert_eq!(decide(Redundancy::Copies(3), &answers, 0), Some(Decision { len: 5, keep: vec![1, 2, 3] }));
+    }
+
+    #[test]
+    fn short_shard_is_outvoted_after_a_restart_of_all_if_one_is_left_to_spare() {
+        let sealed = |lens: &[u64]| {
+            let old = |(placement, len): (u64, &u64)| FenceReply { from_disk: true, ..answer(placement, *len, false) };
+            let mut answers: Vec<FenceReply> = (1..).zip(lens).map(old).collect();
+            outvote_short_shards(Redundancy::Copies(3), &mut answers);
+            decide(Redundancy::Copies(3), &answers, 3 - lens.len()).map(|decision| (decision.len, decision.keep))
+        };
+        assert_eq!(sealed(&[5, 9, 9]), Some((9, vec![2, 3])));
+        assert_eq!(sealed(&[10, 5, 9]), Some((9, vec![1, 3])));
+        assert_eq!(sealed(&[9, 9, 10]), Some((9, vec![1, 2, 3])));
+        assert_eq!(sealed(&[5, 9]), Some((5, vec![1, 2])));
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! A seal in steps, with sealers that die anywhere: what may happen to shards between the fence and the
 //! commit? The decision is the code's own.
 
-use metaserver::server::seal::{FenceReply, decide};
+use metaserver::server::seal::{FenceReply, decide, outvote_short_shards};
 use types::redundancy::Redundancy;
 
 use super::{SearchResult, search};
@@ -20,6 +20,16 @@ enum Rule {
     DiskForgets,
     /// Like `DiskForgets`, but the shard does not report where its length is from.
     ForgettingIsSecret,
+    /// Like `DiskForgets`, but all shards have restarted, so every length is from disk.
+    AllRestart,
+    /// Like `AllRestart`, but short shards are outvoted, as in the chunks of a volume.
+    AllRestartInVolume,
+}
+
+impl Rule {
+    fn disk_forgets(self) -> bool {
+        matches!(self, Rule::DiskForgets | Rule::ForgettingIsSecret | Rule::AllRestart | Rule::AllRestartInVolume)
+    }
 }
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -116,7 +126,7 @@ fn seal(state: &SealState, policy: Redundancy, rule: Rule, next: &mut Vec<(Strin
             sealer.answers.sort_unstable();
             next.push((format!("fence {shard}"), after));
         }
-        let answers: Vec<FenceReply> = sealer
+        let mut answers: Vec<FenceReply> = sealer
             .answers
             .iter()
             .map(|(shard, len)| {
@@ -126,14 +136,17 @@ fn seal(state: &SealState, policy: Redundancy, rule: Rule, next: &mut Vec<(Strin
                     Rule::AsItIs => (had_more || *len == 0, had_more),
                     Rule::LossIsSecret => (had_more || *len == 0, false),
                     Rule::DiskForgets => (false, had_more),
+                    Rule::AllRestart | Rule::AllRestartInVolume => (false, true),
                     Rule::ReplaceFirst | Rule::CutIsSecret | Rule::ForgettingIsSecret => (false, false),
                 };
                 FenceReply { placement: *shard as u64, len: *len, cut, from_disk }
             })
             .collect();
-        let forgets = matches!(rule, Rule::DiskForgets | Rule::ForgettingIsSecret);
-        if forgets && answers.len() < state.layout.len() {
+        if rule.disk_forgets() && answers.len() < state.layout.len() {
             return;
+        }
+        if rule == Rule::AllRestartInVolume {
+            outvote_short_shards(policy, &mut answers);
         }
         if let Some(decision) = decide(policy, &answers, state.layout.len() - answers.len()) {
             let mut after = state.clone();
@@ -191,4 +204,10 @@ fn shard_must_say_that_its_length_is_what_the_disk_remembers() {
     assert!(model(COPIES, Rule::DiskForgets, 1, 2).is_safe());
     assert!(model(STRIPES, Rule::DiskForgets, 1, 1).is_safe());
     assert!(model(COPIES, Rule::ForgettingIsSecret, 1, 1).is_bad());
+}
+
+#[test]
+fn disk_that_forgot_is_outvoted_although_no_shard_remembers_its_length() {
+    assert!(model(COPIES, Rule::AllRestartInVolume, 1, 2).is_safe());
+    assert!(model(COPIES, Rule::AllRestart, 1, 1).is_bad());
 }
