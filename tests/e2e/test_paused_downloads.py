@@ -51,7 +51,10 @@ def test_a_download_goes_on_after_a_pause(tmp_path):
 def test_the_longest_paused_downloads_are_evicted(tmp_path, limit):
     server = server_with(tmp_path, **limit)
     try:
-        paused = [begun(server) for _ in range(3)]
+        paused = [begun(server)]
+        # The kernel takes bytes for a while after a client stops reading, so the first pause needs a head start.
+        time.sleep(1.5)
+        paused += [begun(server) for _ in range(2)]
         time.sleep(3)
         # The clients are kept: one that is garbage-collected closes its connection, and then none must be evicted.
         others = [boto3_client(server.access, attempts=6) for _ in range(3)]
@@ -59,7 +62,6 @@ def test_the_longest_paused_downloads_are_evicted(tmp_path, limit):
             assert client.get_object(Bucket="bucket", Key="film")["Body"].read() == TEXT
         with pytest.raises(BotoCoreError):
             paused[0].read()
-            paused[1].read()
         # A stop would wait for them.
         for answer in paused:
             answer.close()
