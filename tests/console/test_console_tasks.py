@@ -268,7 +268,9 @@ def test_a_dialog_keeps_what_was_typed_through_a_failure_and_a_sign_out_in_anoth
     tab.shows(re.compile("“New bucket” failed. A bucket cannot have this name.*Request id [0-9A-F]{16}"))
     other = tab.page.context.new_page()
     other.goto(tab.origin)
-    other.get_by_role("button", name="Sign out").click()
+    # Signing out loads the page again, and closing a page while it navigates can hang.
+    with other.expect_navigation():
+        other.get_by_role("button", name="Sign out").click()
     tab.shows("You signed out in another tab.")
     other.close()
     tab.sign_in(server.credentials())
