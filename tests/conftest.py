@@ -3,6 +3,7 @@
 import collections
 import os
 import pathlib
+import shutil
 
 import pytest
 
@@ -19,6 +20,26 @@ def pytest_collection_modifyitems(items):
     to wait for the other's last one."""
     count = collections.Counter(item.path for item in items)
     items.sort(key=lambda item: count[item.path])
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_fixture_setup(fixturedef, request):
+    """Removes the directories of a module's fixture after its teardown, unless a test has failed. pytest keeps them
+    to the end of the run, which adds up to more than ten gigabytes."""
+    if fixturedef.scope != "module":
+        return (yield)
+    base = request.config._tmp_path_factory.getbasetemp()
+    before, made = set(base.iterdir()), []
+
+    def remove() -> None:
+        for path in made if not request.session.testsfailed else []:
+            path.unlink() if path.is_symlink() else shutil.rmtree(path, ignore_errors=True)
+
+    # Finalizers run in reverse order, so this one follows the fixture's own.
+    request.addfinalizer(remove)
+    value = yield
+    made += set(base.iterdir()) - before
+    return value
 
 
 @pytest.hookimpl(wrapper=True)

@@ -180,7 +180,8 @@ def test_safe_to_remove_says_what_would_happen(server):
     for path in server.dirs[4:6]:
         shutil.rmtree(path)
     rest = [path for path in server.dirs if path not in server.dirs[4:6]]
-    server.dirs[:] = rest
+    # A sixth directory: with five, repair needs two shards on one, which a nearly full file system does not get.
+    server.dirs[:] = [*rest, server.folder / "spare"]
     server.start()
     check(server, load.acked)
     # They are silent and still known: removed as lost, they are forgotten, and repaired elsewhere.
