@@ -51,7 +51,7 @@ ARGS ?=
 SEEDS ?= 100
 SEED ?=
 SIM_SECONDS ?= 30
-MUTANT_SEEDS ?= 40
+MUTANT_SEEDS ?= 200
 FUZZ_SECONDS ?= 60
 HOURS ?= 1
 # What a change must pass always runs the same seeds; `make sim` and `make fuzz` draw new ones.
