@@ -66,6 +66,10 @@ impl Faults {
         self.cluster.excuse(index);
         self.simulation().disk_fault(&node.name(), DIR, DiskFault::FlushFails);
         self.later(self.cluster.draw.millis(500, 8000), move |this| {
+            // A calm period began by curing the disk and restarting the replica, and admits no further fault.
+            if this.calm.get() {
+                return;
+            }
             this.cluster.crash(node);
             this.simulation().disk_fault(&node.name(), DIR, DiskFault::Healthy);
             this.back_later(node, this.cluster.draw.millis(1, 2000));
@@ -84,7 +88,7 @@ impl Faults {
             if let Either::Right(_) = select(trap, patience).await {
                 return;
             }
-            if !this.on.get() {
+            if !this.on.get() || this.calm.get() {
                 return this.simulation().resume(&name);
             }
             this.cluster.fault("power cut in a delicate place", &format!("power cut of {name} at \"{place}\""));

@@ -6,6 +6,7 @@ use std::time::Duration;
 use client::object::api::WriteConditions;
 use platform::fault::DiskFault;
 use platform::sim::{DiskImage, SimOptions, Simulation};
+use proto::plans::LogEndRequest;
 
 use simulator::cluster::Cluster;
 use simulator::faults::metadata::PLACES;
@@ -287,6 +288,21 @@ fn older_directory_that_has_heard_of_later_entries_votes_for_no_log_without_them
         scene.cluster.boot(Node::Meta(leader));
         scene.wait_until_healthy().await;
         scene.check(0..6).await;
+    });
+}
+
+#[test]
+fn leader_counts_no_entry_beyond_its_log_that_a_follower_reports() {
+    happens(48, |scene| async move {
+        scene.put(0..3).await;
+        let [leader, follower, _] = scene.roles();
+        let replica = |index: usize| scene.cluster.metas()[index].as_ref().expect("runs").replica().clone();
+        let raft_id = replica(follower).raft_id();
+        replica(leader).log_end(LogEndRequest { raft_id, last_index: 1_000_000 });
+        scene.put(3..5).await;
+        scene.wait(1).await;
+        assert!((1..1_000).contains(&replica(leader).matched(raft_id)));
+        scene.wait_until_healthy().await;
     });
 }
 
