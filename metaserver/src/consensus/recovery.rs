@@ -202,7 +202,7 @@ impl Replica {
             let answers = join_all(rest.iter().map(|id| self.ask_log_end(*id))).await;
             let is_silent_contact =
                 |(id, end): (&u64, Option<LogEnd>)| end.is_none() && self.0.config.other_contacts().any(|at| at == *id);
-            // A sole voter that a leader has shown to be behind must not take silence for consent.
+            // A heartbeat has proved that a leader exists, so a sole voter must find it, or there would be two.
             let is_unproven = if self.has_forgotten() {
                 is_sole_voter(&self.0.core.borrow())
             } else {
