@@ -58,8 +58,9 @@ impl Store {
         let (slot, from) = {
             let mut state = self.0.state.borrow_mut();
             let max = self.0.slots_max(&state, Purpose::Data);
-            // The last available slots are left to appends.
-            if state.slots.written_count() >= wanted || state.slots.count() >= max {
+            // The last available slots are left to appends. On a full disk, so are those that were just freed.
+            let is_full = state.space.available < self.0.config.reserve_bytes + self.0.config.slot_size;
+            if state.slots.written_count() >= wanted || state.slots.count() >= max || is_full {
                 return Ok(());
             }
             if let Some(slot) = state.slots.take_partial() {
@@ -99,5 +100,42 @@ impl Store {
         let is_taken = state.slots.next_sequence() != last_sequence;
         let left = if is_taken { state.slots.written_count().min(wanted) } else { wanted };
         STEP_PAUSE.mul_f64(left as f64 / wanted as f64)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+    use std::time::Duration;
+
+    use platform::fault::DiskFault;
+    use types::ids::{PlacementId, StoreId};
+
+    use super::super::config::StoreConfig;
+    use super::super::tests::{append, config, simulated};
+    use super::Store;
+
+    #[test]
+    fn slots_freed_on_a_full_disk_are_not_prewritten() {
+        simulated(|sim| async move {
+            let platform = sim.node();
+            let disk = platform.open_disk(Path::new("/d")).expect("disk");
+            let config = StoreConfig { prewritten_slots: 4, reserve_bytes: 24 << 20, ..config() };
+            let store = Store::open(platform.clone(), disk, StoreId(7), config).await.expect("open");
+            for placement in 1..=8 {
+                append(&platform, &store, placement, 1, 0, b"a slot each").await.expect("append");
+            }
+            sim.fault(DiskFault::RoomFor(8 << 20));
+            store.start_maintenance();
+            let ready = || store.0.state.borrow().slots.written_count();
+            for placement in 1..=8 {
+                platform.clock().sleep(Duration::from_millis(1100)).await;
+                store.delete(&[PlacementId(placement)]).await.expect("delete");
+                assert_eq!(ready(), 0);
+            }
+            sim.fault(DiskFault::Healthy);
+            platform.clock().sleep(Duration::from_secs(30)).await;
+            assert_eq!(ready(), 4);
+        });
     }
 }

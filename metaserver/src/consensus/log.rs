@@ -159,7 +159,10 @@ const AHEAD_STEP: u64 = 128 << 10;
 const AHEAD_PAUSE: Duration = Duration::from_millis(20);
 /// Pause between two checks whether a segment is needed.
 const AHEAD_PERIOD: Duration = Duration::from_millis(250);
-/// Pause after the disk was full.
+/// A prewritten file grows only while this many segments would fit on the file system. It merely speeds up flushes,
+/// and must not take the space that deletions free or that the reserve releases for a flush of the state.
+const AHEAD_FREE_SEGMENTS: u64 = 4;
+/// Pause after the disk was short of space.
 const AHEAD_RETRY: Duration = Duration::from_secs(10);
 /// Pause between two writes while the current segment fills faster than the next is prewritten.
 const AHEAD_PAUSE_SHORT: Duration = Duration::from_millis(1);
@@ -433,12 +436,13 @@ impl Worker for SegmentPrewriter {
         }
         ahead.takes_old.set(false);
         match write_ahead(&self.platform, &self.disk, self.segment_size, ahead).await {
-            Ok(is_whole) => {
-                ahead.ready.set(is_whole);
-                ahead.takes_old.set(is_whole);
+            Ok(true) => {
+                ahead.ready.set(true);
+                ahead.takes_old.set(true);
                 Next::After(AHEAD_PERIOD)
             }
-            Err(DiskError::Full { .. }) => Next::After(AHEAD_RETRY),
+            Ok(false) if Rc::strong_count(ahead) == 1 => Next::Done,
+            Ok(false) | Err(DiskError::Full { .. }) => Next::After(AHEAD_RETRY),
             Err(error) => {
                 tracing::warn!(%error, "no log segment is written ahead; flushes will be slower");
                 Next::Done
@@ -447,16 +451,20 @@ impl Worker for SegmentPrewriter {
     }
 }
 
-/// Prewrites a segment in small steps. Returns `false` if the writer was dropped meanwhile.
+/// Prewrites a segment in small steps. Returns `false` if space is short or the writer was dropped meanwhile.
 async fn write_ahead(platform: &Platform, disk: &Disk, len: u64, ahead: &Rc<PrewriteState>) -> Result<bool, DiskError> {
     let file = disk.open(AHEAD_UNFINISHED, Open::CreateOrExisting).await?;
-    if file.len().await? > len {
+    let allocated = file.len().await?;
+    if allocated > len {
         file.set_len(len).await?;
     }
     let zeros = Buffer::zeros(len.min(AHEAD_STEP) as usize);
     let mut at = 0;
     // Overwrite any old content: a new segment must hold only zeros.
     while at < len {
+        if at + zeros.len() as u64 > allocated && disk.space()?.available < AHEAD_FREE_SEGMENTS * len {
+            return Ok(false);
+        }
         file.write_at(at, vec![zeros.clone()]).await?;
         at += zeros.len() as u64;
         // Stay only a little ahead of the current segment, because every write here delays a log flush.

@@ -246,6 +246,23 @@ fn segments_that_are_not_needed_any_more_are_written_ahead_again() {
 }
 
 #[test]
+fn segment_is_not_prewritten_into_the_last_free_space() {
+    story(|sim| async move {
+        const LEN: u64 = 1 << 20;
+        let platform = sim.node("n");
+        let disk = platform.open_disk(Path::new("/d")).expect("disk");
+        let (log, _) = LogWriter::open(disk.clone(), config(LEN)).await.expect("open");
+        sim.disk_fault("n", "/d", DiskFault::RoomFor(2 * LEN));
+        start_prewriting(&platform, disk.clone(), log.ahead(), LEN);
+        platform.clock().sleep(Duration::from_secs(15)).await;
+        assert_eq!(disk.space().expect("space").available, 2 * LEN);
+        sim.disk_fault("n", "/d", DiskFault::Healthy);
+        platform.clock().sleep(Duration::from_secs(15)).await;
+        assert_eq!(disk.read_file(AHEAD).await.expect("read").map(|bytes| bytes.len() as u64), Some(LEN));
+    });
+}
+
+#[test]
 fn power_cut_while_an_old_segment_is_written_over_loses_nothing() {
     const LEN: u64 = 64 << 10;
     let mut unfinished = 0;
