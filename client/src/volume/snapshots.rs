@@ -156,17 +156,24 @@ pub async fn take_snapshot(context: &VolumeContext, name: &str, snapshot: &str) 
     Ok(taken)
 }
 
-/// Asks the owner; `None`: it has not done so in time.
+/// Asks the owner; `None`: it has detached, or has not done so in time.
 async fn ask_owner(meta: &MetaClient, row: &VolumeRow, snapshot: &str) -> Result<Option<SnapshotRow>, VolumeError> {
     let clock = meta.platform().clock();
     let deadline = clock.now() + OWNER_PATIENCE;
     let mut seen = want_snapshot(meta, row.id, &row.name, snapshot, false).await?;
-    while clock.now() < deadline {
+    let mut asked_epoch = seen.epoch;
+    while clock.now() < deadline && seen.session != 0 {
         if !seen.wanted.iter().any(|name| name == snapshot) {
-            return match snapshot_named(meta, &seen, snapshot).await? {
-                Some(taken) => Ok(Some(taken)),
-                None => Err(VolumeError::Refused(format!("{} could not take the snapshot", seen.owner))),
-            };
+            if let Some(taken) = snapshot_named(meta, &seen, snapshot).await? {
+                return Ok(Some(taken));
+            }
+            if seen.epoch == asked_epoch {
+                return Err(VolumeError::Refused(format!("{} could not take the snapshot", seen.owner)));
+            }
+            // A detach dropped the request, and the volume has a new owner already.
+            seen = want_snapshot(meta, row.id, &row.name, snapshot, false).await?;
+            asked_epoch = seen.epoch;
+            continue;
         }
         let ask = AskWatch { name: row.name.clone(), revision: seen.revision };
         let view = meta.query(Ask::WatchVolume(ask)).await.map_err(meta_error)?;

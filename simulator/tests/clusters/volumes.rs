@@ -4,7 +4,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use client::volume::{self, AttachOptions, MaintenanceConfig, Volume, VolumeContext};
+use client::volume::{self, AttachOptions, MaintenanceConfig, Snapshot, Volume, VolumeContext};
 use platform::sim::Simulation;
 use simulator::cluster::Cluster;
 use simulator::nodes::client::{heartbeat, layers};
@@ -12,14 +12,14 @@ use simulator::shape::{CHUNKS, METAS, Node, Shape};
 use types::ids::Partition;
 use types::redundancy::Redundancy;
 
-#[test]
-fn a_clone_on_another_reactor_does_not_fence_a_parent_whose_checkpoint_is_late() {
+/// Runs `story` with the contexts of two reactors of one server.
+fn with_two_reactors(story: impl AsyncFnOnce(VolumeContext, VolumeContext) + 'static) {
     let mut shape = Shape::draw(0, &[], None, 0);
     (shape.level, shape.older) = (proto::level::CURRENT, Vec::new());
     let simulation = Simulation::new(0, shape.machine.clone());
     simulation.set_faults(false);
     let cluster = Rc::new(Cluster::new(shape, simulation.clone(), simulator::nodes::start));
-    let story = async move {
+    let whole = async move {
         (0..METAS).map(Node::Meta).chain((0..CHUNKS).map(Node::Chunk)).for_each(|node| cluster.boot(node));
         let meta = simulator::seed::found(&cluster).await.expect("a cluster").meta;
         // The reactors of a server have one name and a session each.
@@ -28,19 +28,55 @@ fn a_clone_on_another_reactor_does_not_fence_a_parent_whose_checkpoint_is_late()
             meta.platform().tasks().spawn(heartbeat(own.meta.clone())).detach();
             VolumeContext { meta: own.meta, shards: own.shards, reader: own.reader, owner: "server".to_owned() }
         });
-        volume::create(&meta, "parent", 1 << 20, Redundancy::Copies(2), Partition(0), None).await.expect("a volume");
+        story(one, other).await;
+        cluster.close();
+    };
+    simulation.run(whole, Duration::from_secs(600)).expect("the story ends");
+}
+
+#[test]
+fn a_clone_on_another_reactor_does_not_fence_a_parent_whose_checkpoint_is_late() {
+    with_two_reactors(async |one, other| {
+        let meta = &one.meta;
+        volume::create(meta, "parent", 1 << 20, Redundancy::Copies(2), Partition(0), None).await.expect("a volume");
         let config = MaintenanceConfig { period: Duration::from_secs(20), ..MaintenanceConfig::default() };
         let options = AttachOptions { force: false, since: None, for_maintenance: false, config };
         let parent = Volume::attach_as(&one, "parent", options).await.expect("it is free");
         parent.write(0, Bytes::from_static(b"before")).await.expect("a write");
         assert!(!parent.take_snapshot("s").await.expect("a snapshot").ready);
-        volume::clone(&meta, "parent", "s", "clone", 0, None).await.expect("a clone");
+        volume::clone(meta, "parent", "s", "clone", 0, None).await.expect("a clone");
 
         let clone = Volume::attach(&other, "clone", false, None).await.expect("it waits for the checkpoint");
 
         parent.write(0, Bytes::from_static(b"after!")).await.expect("the parent is still attached");
         assert_eq!(clone.read(0, 6).await.expect("a read"), b"before"[..]);
-        cluster.close();
-    };
-    simulation.run(story, Duration::from_secs(120)).expect("the story ends");
+    });
+}
+
+#[test]
+fn a_snapshot_is_taken_at_any_moment_of_a_detach() {
+    with_two_reactors(async |one, other| {
+        let (platform, clock) = (one.meta.platform(), one.meta.platform().clock());
+        volume::create(&one.meta, "v", 1 << 20, Redundancy::Copies(2), Partition(0), None).await.expect("a volume");
+        // The first round measures a detach, and the others spread their snapshots over that time.
+        let mut detach_time = Duration::ZERO;
+        for round in 0..40u8 {
+            let owner = Volume::attach(&one, "v", false, None).await.expect("it is free");
+            owner.write(0, Bytes::from(vec![round])).await.expect("a write");
+            let (began, own_clock) = (clock.now(), clock.clone());
+            let detach = platform.tasks().spawn(async move { owner.detach().await.map(|()| own_clock.now()) });
+            clock.sleep(detach_time * u32::from(round) / 40).await;
+            let (name, asked) = (format!("s{round}"), clock.now());
+
+            volume::take_snapshot(&other, "v", &name).await.expect("a snapshot");
+
+            assert!(clock.now().saturating_since(asked) < Duration::from_secs(4), "it waited for an owner that left");
+            let ended = detach.await.expect("the task").expect("detached");
+            if round == 0 {
+                detach_time = ended.saturating_since(began);
+            }
+            let snapshot = Snapshot::open(&other, "v", &name).await.expect("it is there");
+            assert_eq!(snapshot.read(0, 1).await.expect("a read"), [round][..]);
+        }
+    });
 }
