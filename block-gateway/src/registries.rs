@@ -42,7 +42,8 @@ impl Registries {
         self.first.meta()
     }
 
-    /// Runs `work` on the reactor of the volume or snapshot `name`, with its registry and that name.
+    /// Runs `work` on the reactor of the volume or snapshot `name`, with its registry and that name. It runs to its end
+    /// even if the caller stops waiting: half an attach would leave the volume owned by this process and unused.
     ///
     /// # Errors
     /// Those of `work`; the process is stopping.
@@ -52,12 +53,17 @@ impl Registries {
         work: impl FnOnce(Registry, String) -> F + Send + 'static,
     ) -> Result<T, VolumeError>
     where
-        T: Send,
+        T: Send + 'static,
         F: Future<Output = Result<T, VolumeError>> + 'static,
     {
         let (home, name) = (&self.all[home_of(name, self.all.len())], name.to_owned());
-        let done = home.call(self.meta().platform(), |registry| work(registry, name)).await;
-        done.map_err(|ended| VolumeError::Unavailable(ended.to_string()))?
+        let in_own_task = |registry: Registry| {
+            let platform = registry.meta().platform().clone();
+            platform.tasks().spawn(work(registry, name))
+        };
+        let done = home.call(self.meta().platform(), in_own_task).await;
+        let done = done.map_err(|ended| VolumeError::Unavailable(ended.to_string()))?;
+        done.unwrap_or_else(|_| Err(VolumeError::Unavailable("this process is stopping".into())))
     }
 
     /// See [`Registry::release`].

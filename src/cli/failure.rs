@@ -76,6 +76,11 @@ impl Failure {
         self.exit_code == NOT_FOUND
     }
 
+    /// Whether it conflicts with the present state, for instance because a volume is in use.
+    pub fn is_conflict(&self) -> bool {
+        self.exit_code == CONFLICT
+    }
+
     /// A dry run that found something to do.
     pub fn would_change() -> Failure {
         Failure::new(WOULD_CHANGE, "")

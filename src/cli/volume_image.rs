@@ -8,6 +8,7 @@ use std::fs::File;
 use std::io::{Read, Seek, SeekFrom};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
+use std::time::Duration;
 
 use admin_api::volume_data::{MapVolume, ReadVolume, WriteVolume, ZeroVolume};
 use admin_api::volume_trash::DeleteVolume;
@@ -36,6 +37,9 @@ const PART: u64 = 4 << 20;
 const DEPTH: usize = 4;
 /// The granularity of zero detection on import, in bytes.
 const GRAIN: u64 = 64 << 10;
+/// How long a failed import waits for its writes in the server to end, and how often it looks.
+const CLEANUP_PATIENCE: Duration = Duration::from_secs(20);
+const CLEANUP_PAUSE: Duration = Duration::from_millis(100);
 
 /// A range of a volume.
 #[derive(Clone, Copy)]
@@ -414,11 +418,20 @@ pub async fn import(platform: &Platform, args: &ImportArgs) -> Result<(), Failur
         Ok(moved) => print_line(&format!("imported {what}, {} of data", format_size(moved))),
         Err(failure) => {
             if !args.onto {
-                // Delete the partial volume, and report the original failure.
-                let _ = admin.apply(&DeleteVolume { name, keep_days: Some(0.0), dry_run: false }).await;
+                delete_partial(platform, &admin, name).await;
             }
             Err(failure)
         }
+    }
+}
+
+/// Deletes the volume of a failed import, which stays attached until the writes already sent have ended. Errors are
+/// dropped in favour of the import's own.
+async fn delete_partial(platform: &Platform, admin: &Admin, name: String) {
+    let (clock, delete) = (platform.clock(), DeleteVolume { name, keep_days: Some(0.0), dry_run: false });
+    let deadline = clock.now() + CLEANUP_PATIENCE;
+    while admin.apply(&delete).await.is_err_and(|failure| failure.is_conflict()) && clock.now() < deadline {
+        clock.sleep(CLEANUP_PAUSE).await;
     }
 }
 

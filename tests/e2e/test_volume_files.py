@@ -124,7 +124,8 @@ def test_an_import_that_is_broken_off_leaves_no_volume(server, tmp_path, by):
     if by == signal.SIGINT:
         assert b"broken off" in said and left == []
     for name in left:
-        volume(server, "delete", name, "--yes", "--keep-days", 0)
+        deleted = lambda: server.command("volume", "delete", name, "--yes", "--keep-days", "0").returncode == 0
+        wait_for("the writes that were sent have ended", deleted)
 
 
 def test_limits_that_are_not_named_stay(server):
