@@ -72,7 +72,10 @@ def ports_of(worker: int, workers: int) -> range:
     return PORTS[worker::workers]
 
 
-MY_PORTS = ports_of(int(os.environ.get("PYTEST_XDIST_WORKER", "gw0")[2:]), int(os.environ.get("PYTEST_XDIST_WORKER_COUNT", "1")))
+WORKER, WORKERS = int(os.environ.get("PYTEST_XDIST_WORKER", "gw0")[2:]), int(os.environ.get("PYTEST_XDIST_WORKER_COUNT", "1"))
+MY_PORTS = ports_of(WORKER, WORKERS)
+# Each worker's clusters have ports of their own too: a killed process does not hold its port.
+MY_DEV_PORTS = f"{24_000 + 8000 * WORKER // WORKERS}-{24_000 + 8000 * (WORKER + 1) // WORKERS - 1}"
 ports_tried = itertools.count(random.SystemRandom().randrange(len(MY_PORTS)))
 
 
@@ -291,7 +294,7 @@ class Cluster:
         self, directory: pathlib.Path, *, meta=3, chunk=6, redundancy="ec:4+2", environment=None, extra: tuple = ()
     ):
         self.directory = directory
-        self.environment = {**os.environ, **(environment or {})}
+        self.environment = {**os.environ, "BIXI_DEV_PORTS": MY_DEV_PORTS, **(environment or {})}
         self.argv = [program(), "dev", "--data", str(directory), "--meta", str(meta), "--chunk", str(chunk)]
         self.argv += ["--redundancy", redundancy, *extra]
         self.processes = {}

@@ -1,5 +1,6 @@
 //! `bixi server` and `bixi dev`.
 
+use std::ops::RangeInclusive;
 use std::path::PathBuf;
 
 use clap::Args;
@@ -122,4 +123,18 @@ pub struct DevArgs {
     /// Where volumes are exported by NBD; a free port by default
     #[arg(long, value_name = "HOST:PORT")]
     pub nbd_addr: Option<String>,
+    /// The range from which a new cluster takes its ports
+    #[arg(long, value_name = "FIRST-LAST", env = "BIXI_DEV_PORTS", default_value = DEV_PORTS, value_parser = port_range)]
+    pub ports: RangeInclusive<u16>,
+}
+
+/// Below the ephemeral range of Linux: a client could hold such a port when a process restarts, and a client of the
+/// dead process could even connect to itself.
+const DEV_PORTS: &str = "24000-31999";
+
+fn port_range(text: &str) -> Result<RangeInclusive<u16>, String> {
+    match text.split_once('-').map(|(first, last)| (first.parse(), last.parse())) {
+        Some((Ok(first), Ok(last))) if 0 < first && first <= last => Ok(first..=last),
+        _ => Err(format!("expected two ports in rising order, such as {DEV_PORTS}")),
+    }
 }

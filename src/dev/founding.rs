@@ -1,6 +1,7 @@
 //! Creates a `bixi dev` cluster, or checks that an existing one matches the flags.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::path::Path;
 
 use platform::Platform;
@@ -14,9 +15,6 @@ use crate::args::DevArgs;
 use crate::node::bootstrap::default_redundancy;
 use crate::node::identity::{self, Members};
 use crate::node::{NodeError, root_key};
-
-/// Ports of processes: below those that Linux gives to clients, and not those of tests/harness.py.
-const PORTS: std::ops::Range<u64> = 24_000..32_000;
 
 /// Whether the cluster is the one that was asked for.
 ///
@@ -98,16 +96,16 @@ pub async fn found(platform: &Platform, data: &Path, args: &DevArgs) -> Result<D
         let own = identity::fresh(platform, cluster, secret, level::CURRENT, role == Role::Meta);
         let listen = match (&role, &args.s3_addr) {
             (Role::S3, Some(address)) => address.clone(),
-            _ => free_port(platform, &mut held).await?,
+            _ => free_port(platform, &args.ports, &mut held).await?,
         };
         let admin = match (&role, &args.admin_addr) {
             (Role::S3, Some(address)) => address.clone(),
-            (Role::S3, None) => free_port(platform, &mut held).await?,
+            (Role::S3, None) => free_port(platform, &args.ports, &mut held).await?,
             _ => String::new(),
         };
         let nbd = match (&role, &args.nbd_addr) {
             (Role::S3, Some(address)) => address.clone(),
-            (Role::S3, None) => free_port(platform, &mut held).await?,
+            (Role::S3, None) => free_port(platform, &args.ports, &mut held).await?,
             _ => String::new(),
         };
         if own.raft_id != 0 {
@@ -149,12 +147,14 @@ pub async fn found(platform: &Platform, data: &Path, args: &DevArgs) -> Result<D
     Ok(DevConfig { version: 1, processes })
 }
 
-/// Avoids the ephemeral range: a client could hold such a port when the process restarts, and a client of the dead
-/// process could even connect to itself.
-async fn free_port(platform: &Platform, held: &mut Vec<platform::net::Listener>) -> Result<String, NodeError> {
-    let mut last = None;
-    for _ in 0..1000 {
-        let port = PORTS.start + platform.random().below(PORTS.end - PORTS.start);
+/// The first free port of `ports`, from a random start. Its listener is added to `held`.
+async fn free_port(
+    platform: &Platform,
+    ports: &RangeInclusive<u16>,
+    held: &mut Vec<platform::net::Listener>,
+) -> Result<String, NodeError> {
+    let (start, mut last) = (platform.random().below(ports.len() as u64) as usize, None);
+    for port in ports.clone().cycle().skip(start).take(ports.len()) {
         match platform.net().listen(&format!("{LOOPBACK}:{port}")).await {
             Ok(listener) => {
                 let address = listener.local_addr();
@@ -164,5 +164,6 @@ async fn free_port(platform: &Platform, held: &mut Vec<platform::net::Listener>)
             Err(error) => last = Some(error),
         }
     }
-    Err(NodeError::new(format!("no port of {PORTS:?} is free: {}", last.map_or(String::new(), |e| e.to_string()))))
+    let why = last.map_or(String::new(), |error| error.to_string());
+    Err(NodeError::new(format!("too few ports of --ports {}-{} are free: {why}", ports.start(), ports.end())))
 }
