@@ -39,6 +39,11 @@ def disk_in(server, directory) -> int:
     return next(number for number, row in disks(server).items() if row["path"] == str(directory))
 
 
+def delete_released(directory) -> None:
+    """A last checkpoint may still be on its way into a directory that the server has given up."""
+    wait_for("it is deleted", lambda: shutil.rmtree(directory, ignore_errors=True) or not directory.exists())
+
+
 class Load:
     """Puts objects for as long as it is told to, and remembers what was acked."""
 
@@ -113,7 +118,7 @@ def test_a_directory_is_drained_and_removed_under_load(server):
         assert disk not in disks(server)
         # Its process releases the directory.
         wait_for("the directory is given up", lambda: "its directory is given up" in server.log.read_text())
-        shutil.rmtree(gone)
+        delete_released(gone)
         load.more(30)
     finally:
         load.end()
@@ -230,7 +235,7 @@ def test_directories_are_added_and_replaced_without_a_restart(server):
     assert server.command("disk", "drain", number, "--wait").returncode == 0
     assert server.command("disk", "remove", number).returncode == 0
     wait_for("it leaves the list", lambda: str(new) not in json.loads((server.dirs[0] / "directories").read_text())["added"])
-    shutil.rmtree(new)
+    delete_released(new)
     assert server.stop() == 0
     server.start()
     assert not new.exists()
@@ -299,24 +304,32 @@ def test_a_metadata_replica_goes_elsewhere_when_its_directory_is_removed(server)
     wait_for("another replica votes", is_replaced, pause=0.5)
 
 
-def test_the_plan_is_what_is_done(server):
-    load = Load(server)
-    load.more(60)
-    load.end()
-    # Not every disk has something that would be moved.
-    disk = max(server.status()["disks"], key=lambda row: row["shards"])["disk"]
+def planned_while_draining(server, disk: int) -> dict:
+    """Drains a disk and checks each plan meanwhile. Returns the targets of the chunks that were seen in one."""
     assert server.command("disk", "drain", disk).returncode == 0
-    seen, moves = {}, None
-    deadline = time.monotonic() + 120
+    seen, deadline = {}, time.monotonic() + 120
     while disks(server)[disk]["state"] != "drained":
         assert time.monotonic() < deadline, server.log_tail()
         plan = told(server.command("plan", "--output", "json"))
         assert plan["moves_total"] == sum(total["moves"] for total in plan["totals"])
-        moves = [move for move in plan["moves"] if move["why"] == "drain"]
-        for move in moves:
+        for move in (move for move in plan["moves"] if move["why"] == "drain"):
             assert move["from"] == [disk] and disk not in move["to"], move
             homes = seen.setdefault(move["chunk"], move["to"])
             assert move["to"] == homes, f"{move} was planned to {homes}"
+    return seen
+
+
+def test_the_plan_is_what_is_done(server):
+    load = Load(server)
+    load.more(60)
+    load.end()
+    # A quick drain can be over between two looks at the plan.
+    for _ in range(3):
+        # Not every disk has something that would be moved.
+        disk = max(server.status()["disks"], key=lambda row: row["shards"])["disk"]
+        if seen := planned_while_draining(server, disk):
+            break
+        assert server.command("disk", "undrain", disk).returncode == 0
     assert seen, "nothing was planned"
     plan = told(server.command("plan", "--output", "json"))
     assert [move for move in plan["moves"] if move["why"] == "drain"] == []

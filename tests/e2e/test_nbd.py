@@ -417,6 +417,7 @@ def test_what_was_acknowledged_outlives_the_server(tmp_path):
         server.make("disk")
         for round in range(4):
             writers = Writers(server.nbd, "disk")
+            wait_for("a write is acknowledged", lambda: writers.acked)
             time.sleep(1.0)
             server.kill()
             for thread in writers.threads:

@@ -92,9 +92,13 @@ def test_the_last_answer_on_a_connection_says_so(tmp_path):
     try:
         assert ask().headers.get("connection") is None
         server.signal(signal.SIGTERM)
-        time.sleep(0.1)
-        last = ask()
-        assert (last.status, last.headers.get("connection")) == (200, "close")
+
+        def is_last() -> bool:
+            answer = ask()
+            assert answer.status == 200
+            return answer.headers.get("connection") == "close"
+
+        wait_for("an answer closes the connection", is_last, patience=20, pause=0.01)
         wait_for("it has ended", lambda: server.process.poll() is not None, patience=20)
         assert server.process.returncode == 0
     finally:

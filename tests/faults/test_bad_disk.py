@@ -27,16 +27,21 @@ FROZEN = [(redundancy, disk) for redundancy in ("copies:3", "ec:2+1") for disk i
 
 
 @pytest.fixture
-def stack(redundancy, tmp_path):
-    """Four disks, one more than a chunk needs."""
-    with Devices(tmp_path, 4, MIB) as devices:
+def disks():
+    """One more than a chunk needs."""
+    return 4
+
+
+@pytest.fixture
+def stack(redundancy, disks, tmp_path):
+    with Devices(tmp_path, disks, MIB) as devices:
         dirs = [mount / "data" for mount in devices.mounts]
         server = Server(tmp_path / "server", dirs, ("--redundancy", redundancy))
         server.start()
         try:
             yield devices, server
         finally:
-            for disk in range(4):
+            for disk in range(disks):
                 devices.heal(disk)
             server.kill()
 
@@ -117,7 +122,9 @@ class Times:
 
 
 @pytest.mark.parametrize("redundancy", variants(["copies:3"], ["ec:2+1"]))
+@pytest.mark.parametrize("disks", [5])
 def test_a_slow_disk_is_left_out_of_new_chunks(stack):
+    """With a disk to spare, because a busy machine can make a healthy one look slow too."""
     devices, server = stack
     ledger = Ledger()
     client = server.client(read_timeout=60)
@@ -129,9 +136,11 @@ def test_a_slow_disk_is_left_out_of_new_chunks(stack):
     with Load(client, ledger, writers=2, readers=1) as load:
         load.run_for_steps(STEPS)
         healthy = Times(put, PUTS)
+        found_slow = lambda: server.metrics()["bixi_disks_found_slow_total"]
+        before = found_slow()
         devices.delay(3, SLOW_MS)
         began = time.monotonic()
-        wait_for("the disk is found to be slow", lambda: server.metrics()["bixi_disks_found_slow_total"] > 0)
+        wait_for("the disk is found to be slow", lambda: found_slow() > before)
         found = time.monotonic() - began
         # It is tried again after 15 seconds, and these puts take less.
         without = Times(put, PUTS)

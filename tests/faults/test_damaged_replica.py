@@ -3,6 +3,7 @@ serve on, and it does no harm. Rows 8, 9, 10, 19, 20 and 28 of the fault table i
 
 BIXI_TEST_SEED: other moments."""
 
+import contextlib
 import os
 import random
 import shutil
@@ -62,7 +63,8 @@ def test_rot_in_the_middle_of_the_raft_log_costs_nothing(server, victim):
     kept = log.read_bytes()[damaged : damaged + 200]
     server.start()
     check(server, ledger)
-    assert log.read_bytes()[damaged : damaged + 200] == kept or not log.exists(), "it was cut"
+    with contextlib.suppress(FileNotFoundError):  # It is removed once the replica votes again.
+        assert log.read_bytes()[damaged : damaged + 200] == kept, "it was cut"
     fill(server, ledger, "after")
     server.kill()
     server.start()
@@ -227,8 +229,9 @@ def test_a_wiped_directory_joins_again_and_is_filled(server, victim):
     fill(server, ledger, "after")
 
     def is_whole():
-        chunks = server.status()["chunks"]
-        return chunks["degraded"] == 0 and chunks["lost"] == 0
+        status = server.status()
+        chunks, meta = status["chunks"], status["meta"]
+        return chunks["degraded"] == chunks["lost"] == 0 and meta["voters"] == meta["answering"] == 3
 
     wait_for("redundancy is whole again", is_whole, pause=0.5)
     # Filled: now another one may go.

@@ -6,7 +6,7 @@ import time
 
 import pytest
 
-from harness import variants
+from harness import variants, wait_for
 from ledger import Ledger, Load
 from networks import Networked, lacking, settled
 from wires import Wires
@@ -86,11 +86,15 @@ def test_wires_that_delay_cut_and_change_bytes_do_no_harm(net, how):
         spoils = {how: 5 * spoils[how]}
     servers = [name for name in net.names if name != "s3"]
     with Wires(net, servers) as wires:
-        load, ledger, client = through(net, lambda: wires.spoil(**spoils), f"wire-{how}", healed=wires.spoil)
+
+        def heal():
+            wait_for("each fault has happened", lambda: all(wires.did()[what] for what in spoils))
+            wires.spoil()
+
+        load, ledger, client = through(net, lambda: wires.spoil(**spoils), f"wire-{how}", healed=heal)
         did = wires.did()
         assert check(client, ledger) > 0
     print(f"{how}: {did}")
-    assert all(did[what] > 0 for what in spoils), did
     # A connection breaks several times a second: now and then "not now" is an honest answer, and nothing else is.
     assert [error for error in load.errors if "ServiceUnavailable" not in error] == []
     assert len(load.errors) < load.steps / 10, f"{len(load.errors)} refusals"
