@@ -136,8 +136,8 @@ def relay(old):
 
 def ordered_history(bucket) -> tuple:
     """`history`, and where the delete markers stand among the versions."""
-    markers = {marker["VersionId"] for marker in bucket.list_object_versions().get("DeleteMarkers", [])}
-    return history(bucket), [(key, version in markers) for key, version in bucket.versions()]
+    markers = {(marker["Key"], marker["VersionId"]) for marker in bucket.list_object_versions().get("DeleteMarkers", [])}
+    return history(bucket), [(key, (key, version) in markers) for key, version in bucket.versions()]
 
 
 @pytest.mark.parametrize("victim", ["command", "server"])
