@@ -39,6 +39,7 @@ use platform::net::{Listener, NetError, Stream};
 
 use self::api::AdminApi;
 use crate::gateway::Gateway;
+use crate::http::request_body::RequestBody;
 use crate::http::watch::{Watch, WatchedStream};
 use crate::identity::context::Peer;
 
@@ -67,9 +68,10 @@ async fn serve_connection(api: Rc<AdminApi>, stream: Stream, permit: Permit) {
     let opened = clock.now();
     let watch = &Rc::new(Watch::new(opened, permit));
     let address = stream.peer_addr().parse().ok().map(|peer: std::net::SocketAddr| peer.ip().to_canonical());
-    let service = service_fn(|mut request| async move {
+    let service = service_fn(|request| async move {
+        let (mut request, body) = RequestBody::watch(request);
         request.extensions_mut().insert(Peer { address, tls_version: None });
-        let mut response = api.respond(request, watch).await;
+        let mut response = body.announce_close(api.respond(request, watch).await);
         // A client that keeps polling reconnects between two requests, before the lifetime could cut one off.
         if clock.now() > opened + LIFETIME / 2 {
             response.headers_mut().insert("connection", HeaderValue::from_static("close"));

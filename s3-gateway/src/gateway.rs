@@ -12,7 +12,6 @@ use client::object::Objects;
 use client::object::api::{BucketInfo, WriteConditions};
 use http::HeaderValue;
 use http::request::Parts;
-use hyper::body::Incoming;
 use platform::Platform;
 use platform::connection_limiter::ConnectionLimiter;
 use platform::shared::Shared;
@@ -29,6 +28,7 @@ use crate::config::Config;
 use crate::dates;
 use crate::errors::{Code, S3Error, S3Result};
 use crate::http::egress::Egress;
+use crate::http::request_body::RequestBody;
 use crate::identity::directory::Directory;
 use crate::identity::issuers::Issuers;
 use crate::metrics::Metrics;
@@ -184,7 +184,7 @@ pub struct Call {
     /// The rights that it needs on its target.
     pub need: Rc<Need>,
     /// Its body until a handler takes it.
-    pub incoming: Option<Incoming>,
+    pub incoming: Option<RequestBody>,
     /// Memory set aside for the body.
     pub reservation: Option<MemoryReservation>,
 }

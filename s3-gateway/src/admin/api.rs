@@ -12,7 +12,6 @@ use futures_util::future::LocalBoxFuture;
 use http::Request;
 use http::request::Parts;
 use http_body_util::{BodyExt, Limited};
-use hyper::body::Incoming;
 use types::ids::RequestId;
 
 use super::console::Console;
@@ -23,6 +22,7 @@ use crate::audit::note::AuditNote;
 use crate::auth::{Payload, Verifier};
 use crate::errors::{Code, S3Error};
 use crate::gateway::Gateway;
+use crate::http::request_body::RequestBody;
 use crate::http::watch::Watch;
 use crate::identity::sender::Identity;
 
@@ -46,7 +46,7 @@ impl AdminApi {
         AdminApi { gateway, console, dispatch, verifier: Verifier::new(REGION), polls: RecentPolls::default() }
     }
 
-    pub(super) async fn respond(&self, request: Request<Incoming>, watch: &Rc<Watch>) -> AdminResponse {
+    pub(super) async fn respond(&self, request: Request<RequestBody>, watch: &Rc<Watch>) -> AdminResponse {
         watch.permit.works();
         let (parts, incoming) = request.into_parts();
         let id = self.gateway.next_request_id();
@@ -103,7 +103,7 @@ impl AdminApi {
         result
     }
 
-    async fn protected(&self, parts: &Parts, incoming: Incoming) -> ApiResult<AdminResponse> {
+    async fn protected(&self, parts: &Parts, incoming: RequestBody) -> ApiResult<AdminResponse> {
         // The holder of a presigned S3 URL could send it to this port, so signatures in the query are refused.
         if parts.uri.query().is_some() {
             return Err(ApiError::invalid("the admin API takes no query; sign in the Authorization header"));
@@ -117,7 +117,7 @@ impl AdminApi {
         }
     }
 
-    async fn call_route(&self, parts: &Parts, incoming: Incoming) -> ApiResult<Encoded> {
+    async fn call_route(&self, parts: &Parts, incoming: RequestBody) -> ApiResult<Encoded> {
         let (identity, signed) = self.authenticate(parts).await?;
         let found = Route::find(parts.method.as_str(), parts.uri.path());
         let roles = self.gateway.config.audit.roles.as_ref();
@@ -145,7 +145,7 @@ impl AdminApi {
         Ok((signed.identity, Some(signed.payload)))
     }
 
-    async fn read_body(&self, incoming: Incoming, len_max: usize) -> ApiResult<Bytes> {
+    async fn read_body(&self, incoming: RequestBody, len_max: usize) -> ApiResult<Bytes> {
         match self.gateway.platform.clock().timeout(BODY_TIMEOUT, Limited::new(incoming, len_max).collect()).await {
             Ok(Ok(body)) => Ok(body.to_bytes()),
             _ => Err(ApiError::new(400, "IncompleteBody", "the body cannot be read")),

@@ -10,12 +10,12 @@ use admin_api::error::{ApiError, ApiResult};
 use http::request::Parts;
 use http::{HeaderValue, Method, Request};
 use http_body_util::Either;
-use hyper::body::Incoming;
 
 use super::response::{self, AdminResponse};
 use super::session::Sessions;
 use crate::auth::SessionKey;
 use crate::gateway::Gateway;
+use crate::http::request_body::RequestBody;
 use crate::http::watch::Watch;
 use crate::uri;
 
@@ -44,7 +44,7 @@ pub async fn admit(sessions: &Sessions, parts: &Parts) -> ApiResult<Parts> {
 }
 
 /// Runs an admitted request.
-pub async fn send(gateway: &Rc<Gateway>, watch: &Rc<Watch>, request: Request<Incoming>) -> AdminResponse {
+pub async fn send(gateway: &Rc<Gateway>, watch: &Rc<Watch>, request: Request<RequestBody>) -> AdminResponse {
     let path = uri::decode_text_path(request.uri().path()).unwrap_or_default();
     let disposition = format!("attachment; filename*=UTF-8''{}", uri::encode(path.rsplit('/').next().unwrap_or("")));
     let mut response = crate::http::server::answer(gateway.clone(), watch.clone(), request).await;

@@ -10,12 +10,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::HeaderMap;
 use http_body_util::BodyExt;
-use hyper::body::Incoming;
 use platform::Platform;
 
 use super::chunked::Decoder;
 use crate::auth;
 use crate::errors::{Code, S3Error, S3Result, header_not_implemented};
+use crate::http::request_body::RequestBody;
 
 /// The largest body of one request, in bytes.
 pub const BODY_MAX: u64 = 5 << 30;
@@ -26,7 +26,7 @@ const PIECE_MIN: usize = 4 << 10;
 /// A body being read.
 pub struct Payload {
     platform: Platform,
-    incoming: Incoming,
+    incoming: RequestBody,
     decoder: Option<Decoder>,
     ready: VecDeque<Bytes>,
     /// Decoded bytes still to come.
@@ -71,7 +71,7 @@ impl Payload {
     /// `len` is what [`decoded_len`] gave.
     pub fn new(
         platform: &Platform,
-        incoming: Incoming,
+        incoming: RequestBody,
         headers: &HeaderMap,
         payload: auth::Payload,
         len: u64,
@@ -107,7 +107,7 @@ impl Payload {
     }
 
     /// The body of a form, of which only the length is declared.
-    pub fn form(platform: &Platform, incoming: Incoming, len: u64, idle: Duration) -> Payload {
+    pub fn form(platform: &Platform, incoming: RequestBody, len: u64, idle: Duration) -> Payload {
         Payload {
             platform: platform.clone(),
             incoming,

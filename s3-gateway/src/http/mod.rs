@@ -6,5 +6,6 @@ pub mod delayed;
 pub mod egress;
 pub mod lean_client;
 pub mod reply;
+pub mod request_body;
 pub mod server;
 pub mod watch;

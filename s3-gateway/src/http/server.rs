@@ -4,7 +4,7 @@
 //! `Expect: 100-continue` is answered after authentication.
 //!
 //! Invariants: heads are bounded (128 KiB, 200 lines) and timed; connections are bounded, the one that has waited
-//! longest for its client is evicted; a panic-free response forevery request, with one request id in headers, document
+//! longest for its client is evicted; a panic-free response for every request, with one request id in headers, document
 //! and log.
 
 use std::convert::Infallible;
@@ -26,6 +26,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use types::ids::RequestId;
 
 use super::reply::{OutgoingBody, Reply, ReplyBody};
+use super::request_body::RequestBody;
 use super::watch::{Tracked, Watch, WatchedStream};
 use crate::gateway::Gateway;
 use crate::identity::context::Peer;
@@ -66,7 +67,8 @@ pub(super) async fn serve_connection(gateway: &Rc<Gateway>, stream: Stream, watc
     let service = service_fn(move |mut request: Request<Incoming>| {
         request.extensions_mut().insert(peer);
         let (gateway, watch) = (service_gateway.clone(), service_watch.clone());
-        async move { Ok::<_, Infallible>(answer(gateway, watch, request).await) }
+        let (request, body) = RequestBody::watch(request);
+        async move { Ok::<_, Infallible>(body.announce_close(answer(gateway, watch, request).await)) }
     });
     let mut connection = http1::Builder::new()
         .half_close(true)
@@ -132,7 +134,7 @@ async fn linger(gateway: &Gateway, mut stream: WatchedStream) {
 pub(crate) async fn answer(
     gateway: Rc<Gateway>,
     watch: Rc<Watch>,
-    request: Request<Incoming>,
+    request: Request<RequestBody>,
 ) -> Response<OutgoingBody> {
     let request_id = gateway.next_request_id();
     let mut tracked = Tracked::start(&gateway, &watch, request_id, &request);
@@ -173,7 +175,7 @@ fn finish(gateway: &Gateway, reply: Reply, request_id: RequestId, tracked: Track
 
 /// Reads on what a client still sends after its request was refused: closing at once would reset the connection and the
 /// client might never see the response.
-fn drain(gateway: &Gateway, mut unread: Incoming) {
+fn drain(gateway: &Gateway, mut unread: RequestBody) {
     // Most bodies of refused requests have already arrived with the head.
     let mut read = 0;
     let platform = gateway.platform.clone();

@@ -16,7 +16,6 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use http::Request;
-use hyper::body::Incoming;
 use platform::clock::Instant;
 use platform::connection_limiter::Permit;
 use platform::net::Stream;
@@ -26,6 +25,7 @@ use types::ids::RequestId;
 use crate::access_log::record::AccessRecord;
 use crate::config::Config;
 use crate::gateway::Gateway;
+use crate::http::request_body::RequestBody;
 use crate::trace::span::RequestSpan;
 
 /// Where a connection stands.
@@ -189,7 +189,7 @@ struct Outcome {
 
 impl Tracked {
     /// The service was called.
-    pub fn start(gateway: &Rc<Gateway>, watch: &Rc<Watch>, id: RequestId, request: &Request<Incoming>) -> Tracked {
+    pub fn start(gateway: &Rc<Gateway>, watch: &Rc<Watch>, id: RequestId, request: &Request<RequestBody>) -> Tracked {
         let start = gateway.platform.clock().now();
         watch.enter(Phase::InFlight, start);
         gateway.metrics.lock().in_flight += 1;

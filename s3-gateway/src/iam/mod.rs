@@ -30,7 +30,6 @@ use client::object::accounts::AccountChange;
 use crypto::hash::{hex_encode, sha256};
 use http::request::Parts;
 use http::{Method, StatusCode};
-use hyper::body::Incoming;
 use types::ids::RequestId;
 
 use self::call::IamCall;
@@ -42,6 +41,7 @@ use crate::body::payload::{Payload, decoded_len};
 use crate::errors::{Code, S3Error, S3Result};
 use crate::gateway::Gateway;
 use crate::http::reply::Reply;
+use crate::http::request_body::RequestBody;
 use crate::identity::sender::Identity;
 use crate::target::RequestTarget;
 use crate::xml::write::Writer;
@@ -60,7 +60,7 @@ pub fn is_request(parts: &Parts, target: &RequestTarget) -> bool {
 }
 
 /// Answers such a request. Also returns the key that signed it.
-pub async fn handle(gateway: &Rc<Gateway>, parts: &Parts, body: Incoming, id: RequestId) -> (Reply, Option<String>) {
+pub async fn handle(gateway: &Rc<Gateway>, parts: &Parts, body: RequestBody, id: RequestId) -> (Reply, Option<String>) {
     let audit = AuditNote::of(parts);
     let mut request = match read(gateway, parts, body).await.inspect_err(|error| audit.error(error.code.name())) {
         Ok(request) => request,
@@ -88,7 +88,7 @@ pub async fn handle(gateway: &Rc<Gateway>, parts: &Parts, body: Incoming, id: Re
 }
 
 /// Reads the parameters and checks the signature, which always covers the body.
-async fn read<'a>(gateway: &'a Rc<Gateway>, parts: &'a Parts, body: Incoming) -> S3Result<QueryRequest<'a>> {
+async fn read<'a>(gateway: &'a Rc<Gateway>, parts: &'a Parts, body: RequestBody) -> S3Result<QueryRequest<'a>> {
     let (clock, patience) = (gateway.platform.clock(), gateway.config.body_timeout());
     let len = decoded_len(&parts.headers, &auth::Payload::Unsigned)?.unwrap_or(0);
     let _reservation = gateway.reserve_incoming(len)?;

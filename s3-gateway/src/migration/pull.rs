@@ -156,7 +156,7 @@ impl Pull<'_> {
         if let Some(md5) = md5 {
             headers::set(request, "content-md5", &base64_encode(&md5));
         }
-        call.incoming = Some(response.body);
+        call.incoming = Some(response.body.into());
         let reply = if part.is_some() { parts::upload(call).await } else { put::object(call).await }?;
         self.source.give_back(connection);
         self.transferred.set(self.transferred.get() + len);

@@ -41,7 +41,6 @@ use std::rc::Rc;
 
 use futures_util::future::LocalBoxFuture;
 use http::{Method, Request, StatusCode};
-use hyper::body::Incoming;
 use types::ids::RequestId;
 
 use self::route::Operation;
@@ -54,6 +53,7 @@ use crate::gateway::{Call, Gateway};
 use crate::headers;
 use crate::http::delayed;
 use crate::http::reply::Reply;
+use crate::http::request_body::RequestBody;
 use crate::iam;
 use crate::migration::follow;
 use crate::target::RequestTarget;
@@ -67,7 +67,7 @@ pub struct Outcome {
     /// The key it was signed with, once that was verified.
     pub access_key: Option<String>,
     /// An unread body that the client is sending.
-    pub unread: Option<Incoming>,
+    pub unread: Option<RequestBody>,
     /// The client expects `100 Continue` and got none. Its body may still arrive, so the connection cannot be reused.
     pub is_unasked: bool,
     /// For the bucket's access log.
@@ -79,7 +79,7 @@ struct Progress {
     operation: &'static str,
     resource: String,
     access_key: Option<String>,
-    incoming: Option<Incoming>,
+    incoming: Option<RequestBody>,
     cors: Option<http::HeaderMap>,
     audit: AuditNote,
     record: Option<Box<AccessRecord>>,
@@ -113,7 +113,7 @@ impl Progress {
 }
 
 /// Handles any request.
-pub async fn handle(gateway: &Rc<Gateway>, mut request: Request<Incoming>, request_id: RequestId) -> Outcome {
+pub async fn handle(gateway: &Rc<Gateway>, mut request: Request<RequestBody>, request_id: RequestId) -> Outcome {
     let pending = gateway.config.audit.trail.begin(&mut request, request_id, gateway.platform.clock());
     let (parts, incoming) = request.into_parts();
     // A client that waits for 100 Continue sends nothing once it has its response.
