@@ -128,7 +128,14 @@ impl Volume {
 #[boxed(?Send)]
 pub async fn take_snapshot(context: &VolumeContext, name: &str, snapshot: &str) -> Result<SnapshotRow, VolumeError> {
     let meta = &context.meta;
-    let row = named(meta, name).await?;
+    let mut row = named(meta, name).await?;
+    if row.session != 0 {
+        if let Some(taken) = ask_owner(meta, &row, snapshot).await? {
+            return Ok(taken);
+        }
+        // After a clean detach no attach is needed, which could collide with a client that reconnects.
+        row = named(meta, name).await?;
+    }
     if row.session == 0 && (row.clean || row.epoch == 0) {
         let body = TakeSnapshot { name: name.into(), snapshot: snapshot.into(), epoch: 0, sequence: 0 };
         match meta.command(partition_of(row.id), Body::TakeSnapshot(body)).await.map_err(meta_error) {
@@ -141,11 +148,6 @@ pub async fn take_snapshot(context: &VolumeContext, name: &str, snapshot: &str) 
             Err(VolumeError::Busy(_)) if snapshot_named(meta, &row, snapshot).await?.is_none() => {}
             Err(error) => return Err(error),
         }
-    }
-    if row.session != 0
-        && let Some(taken) = ask_owner(meta, &row, snapshot).await?
-    {
-        return Ok(taken);
     }
     // The volume is detached, or its owner does not answer.
     let volume = Volume::attach_idle(context, name).await?;
