@@ -44,6 +44,8 @@ pub struct Group {
 const CHECK_PERIOD: Duration = Duration::from_secs(1);
 const RESTART_PAUSE: Duration = Duration::from_secs(2);
 const RESTART_PAUSE_MAX: Duration = Duration::from_secs(120);
+/// The interval for checking that a stopped replica has closed its files.
+const CLOSE_POLL: Duration = Duration::from_millis(100);
 /// Bytes that opening the state may take on the disk.
 const OPEN_BYTES: u64 = 8 << 20;
 
@@ -163,18 +165,20 @@ impl Worker for ReplicaSupervisor {
             self.is_restart_due = true;
             return Next::After(self.pause);
         }
+        // A state that is still open cannot be opened again, and would be taken for damaged.
+        if !server.replica().let_go() {
+            return Next::After(CLOSE_POLL);
+        }
         self.is_restart_due = false;
         self.pause = (self.pause * 2).min(RESTART_PAUSE_MAX);
-        if server.replica().let_go() {
-            match start_once(&shared.start).await {
-                Ok(again) => {
-                    tracing::warn!(name = shared.start.name, "a metaserver replica that had stopped runs again");
-                    *shared.server.borrow_mut() = again;
-                }
-                Err(error) => tracing::warn!(%error, "a metaserver replica that has stopped does not start yet"),
+        match start_once(&shared.start).await {
+            Ok(again) => {
+                tracing::warn!(name = shared.start.name, "a metaserver replica that had stopped runs again");
+                *shared.server.borrow_mut() = again;
             }
-            self.started = clock.now();
+            Err(error) => tracing::warn!(%error, "a metaserver replica that has stopped does not start yet"),
         }
+        self.started = clock.now();
         Next::After(CHECK_PERIOD)
     }
 }

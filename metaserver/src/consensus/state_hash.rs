@@ -67,8 +67,8 @@ impl Replica {
             return false;
         }
         drop(self.0.writer.borrow_mut().take());
-        self.0.store.close(&self.0.platform);
+        let is_closed = self.0.store.close(&self.0.platform);
         // The segment prewriter ends once the writer is dropped.
-        self.0.ahead.strong_count() == 0
+        is_closed && self.0.ahead.strong_count() == 0
     }
 }

@@ -92,7 +92,7 @@ pub trait DiskStore {
     fn read_frozen(&self, platform: &Platform, job: FrozenJob) -> Result<(), StoreFault>;
 
     /// See [`StateStore::close`].
-    fn close(&self, platform: &Platform);
+    fn close(&self, platform: &Platform) -> bool;
 
     /// See [`StateStore::replace`].
     ///
@@ -222,11 +222,12 @@ impl StateStore {
         }
     }
 
-    /// Closes the files in the background, after which they can be opened again. All further calls fail.
-    pub fn close(&self, platform: &Platform) {
-        if let StateStore::Disk(store) = self {
-            store.close(platform);
-        }
+    /// Closes the files in the background; all other calls fail from now on. Call it until it returns `true`: only
+    /// then may the files be opened again or deleted.
+    #[must_use]
+    pub fn close(&self, platform: &Platform) -> bool {
+        let StateStore::Disk(store) = self else { return true };
+        store.close(platform)
     }
 
     /// Replaces the whole content, durably and atomically: a crash in the middle leaves the old.
@@ -303,17 +304,12 @@ mod tests {
             }
             assert_eq!(hashes[0], hashes[1]);
             assert_ne!(hashes[0].0, hashes[0].1);
-            rocks.close(&platform);
-            assert!(rocks.get(b"a").is_err() && rocks.write(&Vec::new()).is_err() && rocks.hash(&platform).is_err());
-            // The directory is released in the background.
-            for _ in 0..500 {
-                if let Ok(store) = RocksStore::open(&again) {
-                    assert_eq!(store.get(b"a").expect("get").as_deref(), Some(b"3".as_slice()));
-                    return;
-                }
-                platform.clock().sleep(std::time::Duration::from_millis(10)).await;
+            while !rocks.close(&platform) {
+                platform.clock().sleep(std::time::Duration::from_millis(5)).await;
             }
-            panic!("the directory stays locked");
+            assert!(rocks.get(b"a").is_err() && rocks.write(&Vec::new()).is_err() && rocks.hash(&platform).is_err());
+            let store = RocksStore::open(&again).expect("the directory is released");
+            assert_eq!(store.get(b"a").expect("get").as_deref(), Some(b"3".as_slice()));
         });
         #[expect(clippy::disallowed_methods, reason = "a test cleans up behind itself")]
         std::fs::remove_dir_all(&dir).expect("clean up");

@@ -48,6 +48,9 @@ const STEPPED_OVER_MAX: u64 = 5_000;
 /// ones.
 const COMPACTION_PAUSE: Duration = Duration::from_secs(10);
 
+/// How often closing looks whether other threads have finished with the database.
+const CLOSE_POLL: Duration = Duration::from_millis(10);
+
 /// The first key, and one past the last.
 type KeyRange = (Vec<u8>, Vec<u8>);
 
@@ -62,6 +65,8 @@ pub struct RocksStore {
     compacted: Cell<Option<Instant>>,
     /// None once it is closed.
     db: RefCell<Option<Arc<DB>>>,
+    /// A task that closes the database holds a clone until it has finished.
+    closing: Arc<()>,
     hot: RefCell<HotRows>,
 }
 
@@ -139,6 +144,7 @@ impl RocksStore {
             is_compacting: Arc::default(),
             compacted: Cell::default(),
             db: RefCell::new(Some(db)),
+            closing: Arc::default(),
             hot: RefCell::default(),
         }
     }
@@ -262,13 +268,21 @@ impl DiskStore for RocksStore {
         is_begun.recv().map_err(|error| fault("read", error))
     }
 
-    fn close(&self, platform: &Platform) {
+    fn close(&self, platform: &Platform) -> bool {
         if let Some(db) = self.db.borrow_mut().take() {
-            // Closing may flush memtables, so it runs in the blocking pool.
-            let inner = platform.clone();
-            platform.tasks().spawn(async move { inner.blocking_pool().run(move || drop(db)).await });
+            let (inner, closing) = (platform.clone(), Arc::clone(&self.closing));
+            platform.tasks().spawn(async move {
+                // A flush, a compaction or a long read may still use it.
+                while Arc::strong_count(&db) > 1 {
+                    inner.clock().sleep(CLOSE_POLL).await;
+                }
+                // Closing may flush memtables, so it runs in the blocking pool.
+                inner.blocking_pool().run(move || drop(db)).await;
+                drop(closing);
+            });
         }
         *self.hot.borrow_mut() = HotRows::default();
+        Arc::strong_count(&self.closing) == 1
     }
 
     fn replace(&self, pages: &[Vec<(Vec<u8>, Vec<u8>)>]) -> Result<(), StoreFault> {
@@ -352,6 +366,28 @@ fn point_to(dir: &Path, name: &str) -> Result<(), StoreFault> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn it_is_closed_only_when_no_thread_uses_its_files() {
+        let dir = std::env::temp_dir().join(format!("bixi-close-{}", std::process::id()));
+        let path = dir.clone();
+        platform::run(|platform| async move {
+            let store = RocksStore::open(&path).expect("open");
+            store.write(&vec![(b"key".to_vec(), Some(b"value".to_vec()))]).expect("write");
+            let flush = store.flusher();
+            for _ in 0..5 {
+                assert!(!store.close(&platform), "a flush is still to come");
+                platform.clock().sleep(CLOSE_POLL).await;
+            }
+            flush().expect("flush");
+            while !store.close(&platform) {
+                platform.clock().sleep(Duration::from_millis(1)).await;
+            }
+            let again = RocksStore::open(&path).expect("its lock is free");
+            assert_eq!(again.get(b"key").expect("get"), Some(b"value".to_vec()));
+        });
+        fs::remove_dir_all(&dir).expect("clean up");
+    }
 
     #[test]
     fn a_scan_over_many_deleted_rows_has_them_go() {
