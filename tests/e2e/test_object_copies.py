@@ -150,7 +150,7 @@ def test_a_slow_line_is_not_a_silent_one(server, bucket, tmp_path):
     """Twelve megabytes at two a second: longer than the time for an answer, both ways."""
     line, text = Line(server.s3, 2e6), noise("slow", 12 << 20)
     (tmp_path / "file").write_bytes(text)
-    slow = ("--timeout", "5", "--s3-url", f"http://127.0.0.1:{line.port}")
+    slow = ("--timeout", "3", "--s3-url", f"http://127.0.0.1:{line.port}")
     done = server.command("object", "cp", tmp_path / "file", f"s3://{bucket}/k", *slow)
     assert done.returncode == 0, done
     done = server.command("object", "cp", f"s3://{bucket}/k", tmp_path / "back", *slow)

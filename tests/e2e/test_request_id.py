@@ -56,7 +56,7 @@ def test_the_id_of_an_answer_is_in_the_logs_and_on_the_disks(server):
     assert 'operation="PutObject"' in line and "status=200" in line and "PUT /traced/some/key" in line
     assert f'access_key="{server.access.access_key}"' in line
     asked = served(lines_with(server.log, request))
-    assert asked.count("append") >= 3 and "propose" in asked
+    assert asked.count("append") == 3 and "propose" in asked
     for directory in server.dirs:
         found = records(directory, "--request", request)
         assert [record["kind"] for record in found] == ["data"]

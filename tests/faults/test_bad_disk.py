@@ -27,21 +27,16 @@ FROZEN = [(redundancy, disk) for redundancy in ("copies:3", "ec:2+1") for disk i
 
 
 @pytest.fixture
-def disks():
-    """One more than a chunk needs."""
-    return 4
-
-
-@pytest.fixture
-def stack(redundancy, disks, tmp_path):
-    with Devices(tmp_path, disks, MIB) as devices:
+def stack(redundancy, tmp_path):
+    """Four disks, one more than a chunk needs."""
+    with Devices(tmp_path, 4, MIB) as devices:
         dirs = [mount / "data" for mount in devices.mounts]
         server = Server(tmp_path / "server", dirs, ("--redundancy", redundancy))
         server.start()
         try:
             yield devices, server
         finally:
-            for disk in range(disks):
+            for disk in range(4):
                 devices.heal(disk)
             server.kill()
 
@@ -122,9 +117,7 @@ class Times:
 
 
 @pytest.mark.parametrize("redundancy", variants(["copies:3"], ["ec:2+1"]))
-@pytest.mark.parametrize("disks", [5])
 def test_a_slow_disk_is_left_out_of_new_chunks(stack):
-    """With a disk to spare, because a busy machine can make a healthy one look slow too."""
     devices, server = stack
     ledger = Ledger()
     client = server.client(read_timeout=60)
