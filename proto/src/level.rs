@@ -17,11 +17,13 @@
 //! | 9 | idle uploads are removed; chunks of a lost disk or an ended session are changed by pages |
 //! | 10 | tree buckets |
 //! | 11 | bucket settings, versions, object lock, lifecycle, quotas, accounts, encrypted objects; the cluster clock |
+//! | 12 | an open chunk that nothing refers to is sealed empty when too many of its shards are lost |
+//! | 13 | an import never goes over a client's write; trees can hide `.snap`; writes clear set-id bits; console sessions are revoked |
 
 /// The first level there was.
 pub const FIRST: u64 = 1;
 /// The level of this version.
-pub const CURRENT: u64 = 12;
+pub const CURRENT: u64 = 13;
 /// From this level on chunks are transcoded, redundancy can be changed and buckets go to the trash.
 pub const TRANSCODE: u64 = 2;
 /// From this level on there are volumes.
@@ -58,3 +60,7 @@ pub const TREES: u64 = 10;
 pub const S3_SETTINGS: u64 = 11;
 /// From this level on an open chunk that has lost too many shards is sealed empty if nothing refers to it.
 pub const EMPTY_SEALS: u64 = 12;
+/// From this level on an imported version is placed below what a client wrote, whatever the bucket's versioning was.
+pub const SAFE_IMPORTS: u64 = 13;
+/// From this level on a tree can hide `.snap`, and a change of content can clear set-user-id and set-group-id.
+pub const TREE_GUARDS: u64 = 13;
