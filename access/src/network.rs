@@ -2,8 +2,11 @@
 
 use std::net::IpAddr;
 
+use serde::Deserialize;
+
 /// `10.0.0.0/8`, `2001:db8::/32`, or one address.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(try_from = "String")]
 pub struct Network {
     address: IpAddr,
     prefix_bits: u32,
@@ -35,5 +38,14 @@ impl Network {
     /// Whether S3 counts access from the whole range as public.
     pub(crate) fn is_broad(&self) -> bool {
         self.prefix_bits < if self.address.is_ipv4() { 8 } else { 32 }
+    }
+}
+
+impl TryFrom<String> for Network {
+    type Error = String;
+
+    fn try_from(text: String) -> Result<Network, String> {
+        Network::parse(text.trim())
+            .ok_or_else(|| format!("{text:?} is neither an IP address nor a range like 10.0.0.0/8"))
     }
 }

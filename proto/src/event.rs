@@ -2,7 +2,7 @@
 
 use prost::{Enumeration, Message};
 
-use crate::rows::BucketRow;
+use crate::rows::{BucketRow, Pair};
 
 /// What happened to an object.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Enumeration)]
@@ -106,6 +106,12 @@ pub struct EventRow {
     /// None for lifecycle rules and access logs.
     #[prost(message, optional, tag = "10")]
     pub origin: Option<EventOrigin>,
+    /// Since feature level 13.
+    #[prost(string, tag = "11")]
+    pub content_type: String,
+    /// Since feature level 13.
+    #[prost(message, repeated, tag = "12")]
+    pub user_metadata: Vec<Pair>,
 }
 
 /// The queue of a target.

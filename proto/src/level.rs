@@ -62,5 +62,7 @@ pub const S3_SETTINGS: u64 = 11;
 pub const EMPTY_SEALS: u64 = 12;
 /// From this level on an imported version is placed below what a client wrote, whatever the bucket's versioning was.
 pub const SAFE_IMPORTS: u64 = 13;
+/// From this level on an event has the content type and the user metadata of its object.
+pub const EVENT_METADATA: u64 = 13;
 /// From this level on a tree can hide `.snap`, and a change of content can clear set-user-id and set-group-id.
 pub const TREE_GUARDS: u64 = 13;

@@ -41,7 +41,7 @@ use self::api::AdminApi;
 use crate::gateway::Gateway;
 use crate::http::request_body::RequestBody;
 use crate::http::watch::{Watch, WatchedStream};
-use crate::identity::context::Peer;
+use crate::identity::peer::Peer;
 
 /// Connections held at once, where there are descriptors for them.
 pub const CONNECTIONS_MAX: usize = 256;
@@ -67,10 +67,11 @@ async fn serve_connection(api: Rc<AdminApi>, stream: Stream, permit: Permit) {
     let (api, clock) = (&*api, api.gateway.platform.clock());
     let opened = clock.now();
     let watch = &Rc::new(Watch::new(opened, permit));
-    let address = stream.peer_addr().parse().ok().map(|peer: std::net::SocketAddr| peer.ip().to_canonical());
+    let peer = Peer::of_stream(&stream);
     let service = service_fn(|request| async move {
         let (mut request, body) = RequestBody::watch(request);
-        request.extensions_mut().insert(Peer { address, tls_version: None });
+        let client = peer.behind(&api.gateway.config.trusted_proxies, request.headers());
+        request.extensions_mut().insert(client);
         let mut response = body.announce_close(api.respond(request, watch).await);
         // A client that keeps polling reconnects between two requests, before the lifetime could cut one off.
         if clock.now() > opened + LIFETIME / 2 {

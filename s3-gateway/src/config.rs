@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use access::acl::ObjectOwnership;
+use access::network::Network;
 use crypto::suite::gcm::GcmSuite;
 use platform::tls::{ClientTls, ServerTls};
 use serde::Deserialize;
@@ -28,6 +29,16 @@ pub struct Config {
     pub session_max_s: u64,
     /// The object ownership of a new bucket whose creator names none. Default `BucketOwnerEnforced`: no ACLs.
     pub object_ownership: ObjectOwnership,
+    /// Whether ACL headers are accepted without effect where ACLs are disabled. Default false: they are refused.
+    pub ignore_acls: bool,
+    /// Whether signatures may name any region. Default false.
+    pub accept_any_region: bool,
+    /// Whether an AssumeRole that names no existing role starts a session of the sender. Default false: it is refused.
+    pub assume_role_ignores_arn: bool,
+    /// Origins that browsers may call from where a bucket has no CORS rules; each may have one `*`. Default: none.
+    pub cors_allow_origins: Vec<String>,
+    /// Addresses and CIDR ranges of proxies whose `X-Forwarded-For` and `X-Forwarded-Proto` are believed. Default: none.
+    pub trusted_proxies: Vec<Network>,
     /// Host names, addresses and CIDR ranges that outbound requests may reach although they are private or speak plain
     /// HTTP. Default: none.
     pub outbound_allow: Vec<String>,
@@ -45,7 +56,7 @@ pub struct Config {
     pub outbound_tls: Option<ClientTls>,
     /// The cipher of newly encrypted objects. Default `aes-256-gcm`.
     pub cipher: Cipher,
-    /// Refuse SSE-C unless this gateway serves TLS itself. Default false, since TLS often ends at a proxy.
+    /// Refuse SSE-C without TLS to this gateway or to a trusted proxy. Default false, since TLS often ends at a proxy.
     pub sse_c_needs_tls: bool,
     /// Create a KMS key when a write names one that does not exist. Default false: the write is refused.
     pub create_kms_keys: bool,
@@ -105,6 +116,19 @@ pub struct NotifyTarget {
     pub token: Option<String>,
     /// The file to which each event is appended as a line.
     pub file: Option<PathBuf>,
+    /// Whose messages the receiver expects. Default `aws`.
+    pub format: NotifyFormat,
+}
+
+/// The dialects of an event's message, by their names in the configuration.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum NotifyFormat {
+    /// As AWS sends it.
+    #[default]
+    Aws,
+    /// As MinIO sends it, with the object's content type and user metadata.
+    Minio,
 }
 
 impl Default for Config {
@@ -115,6 +139,11 @@ impl Default for Config {
             signature_v2: true,
             session_max_s: 604_800,
             object_ownership: ObjectOwnership::default(),
+            ignore_acls: false,
+            accept_any_region: false,
+            assume_role_ignores_arn: false,
+            cors_allow_origins: Vec::new(),
+            trusted_proxies: Vec::new(),
             outbound_allow: Vec::new(),
             public_url: None,
             otlp_endpoint: None,

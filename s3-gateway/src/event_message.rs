@@ -4,13 +4,14 @@ use client::object::api::BucketInfo;
 use client::object::version_id;
 use proto::event::{EVENT_NAMES, EventRow};
 use proto::rows::Versioning;
-use serde_json::json;
+use serde_json::{Map, Value, json};
 use types::ids::RequestId;
 
+use crate::config::NotifyFormat;
 use crate::{dates, uri};
 
 /// One line. Besides S3's `Records` it has `EventName` and `Key`, which receivers written for MinIO read.
-pub fn render(event: &EventRow, region: &str) -> String {
+pub fn render(event: &EventRow, region: &str, format: NotifyFormat) -> String {
     let (bucket, name) = (&event.bucket, EVENT_NAMES[event.kind() as usize]);
     let key = uri::encode_path(&event.key).replace("%20", "+");
     let mut object = json!({"key": key, "sequencer": format!("{:016X}", event.sequence)});
@@ -22,7 +23,7 @@ pub fn render(event: &EventRow, region: &str) -> String {
         object["versionId"] = json!(version_id::format(&bucket, event.version));
     }
     let origin = event.origin.as_ref();
-    let record = json!({
+    let mut record = json!({
         "eventVersion": "2.1",
         "eventSource": "aws:s3",
         "awsRegion": region,
@@ -42,6 +43,35 @@ pub fn render(event: &EventRow, region: &str) -> String {
             "object": object,
         },
     });
+    if format == NotifyFormat::Minio {
+        adapt_to_minio(&mut record, event);
+    }
     json!({"EventName": format!("s3:{name}"), "Key": format!("{}/{}", bucket.name, event.key), "Records": [record]})
         .to_string()
+}
+
+fn adapt_to_minio(record: &mut Value, event: &EventRow) {
+    record["eventVersion"] = json!("2.0");
+    record["eventSource"] = json!("minio:s3");
+    record["eventName"] = json!(format!("s3:{}", EVENT_NAMES[event.kind() as usize]));
+    record["requestParameters"]["principalId"] = record["userIdentity"]["principalId"].clone();
+    record["requestParameters"]["region"] = record["awsRegion"].clone();
+    record["source"] = json!({"host": record["requestParameters"]["sourceIPAddress"], "port": "", "userAgent": ""});
+    let object = &mut record["s3"]["object"];
+    object["key"] = json!(uri::encode(&event.key).replace("%20", "+"));
+    if !event.etag.is_empty() {
+        let content_type = if event.content_type.is_empty() { "binary/octet-stream" } else { &event.content_type };
+        let user = event.user_metadata.iter().map(|pair| (header_name(&pair.name), json!(pair.value)));
+        let metadata = Map::from_iter(user.chain([("content-type".to_owned(), json!(content_type))]));
+        (object["contentType"], object["userMetadata"]) = (json!(content_type), Value::Object(metadata));
+    }
+}
+
+/// `X-Amz-Meta-Camera-Model` for `camera-model`.
+fn header_name(name: &str) -> String {
+    let mut header = "X-Amz-Meta-".to_owned();
+    for letter in name.chars() {
+        header.push(if header.ends_with('-') { letter.to_ascii_uppercase() } else { letter });
+    }
+    header
 }

@@ -31,6 +31,7 @@ use crate::http::egress::Egress;
 use crate::http::request_body::RequestBody;
 use crate::identity::directory::Directory;
 use crate::identity::issuers::Issuers;
+use crate::identity::peer::Peer;
 use crate::metrics::Metrics;
 use crate::rights::grant;
 use crate::rights::right::Need;
@@ -215,6 +216,11 @@ impl Call {
             imported: self.parts.extensions.get().copied(),
             ..crate::headers::write_conditions(&self.parts.headers)?
         })
+    }
+
+    /// Where the request comes from.
+    pub fn peer(&self) -> Peer {
+        Peer::of(&self.parts)
     }
 
     /// A header as text; one that is not text counts as bad.

@@ -11,7 +11,7 @@ use platform::worker::{Next, Worker};
 use proto::event::{AcknowledgeEvents, AskEvents, EventQueueRow, EventRow};
 use proto::meta::Body;
 use proto::query::Ask;
-use s3_gateway::config::{Config, NotifyTarget};
+use s3_gateway::config::{Config, NotifyFormat, NotifyTarget};
 use s3_gateway::event_message;
 use s3_gateway::http::egress::{Egress, Url};
 use types::ids::Partition;
@@ -59,6 +59,7 @@ impl NotifyTargets {
                 meta: meta.clone(),
                 egress: Egress::new(platform, config),
                 region: config.region.clone(),
+                format: config.notify.get(&target).map(|target| target.format).unwrap_or_default(),
                 ask: AskEvents { target, consumer: platform.random().next_u64() },
                 sink,
                 queue: EventQueueRow::default(),
@@ -100,6 +101,7 @@ struct Delivery {
     meta: MetaClient,
     egress: Egress,
     region: String,
+    format: NotifyFormat,
     ask: AskEvents,
     sink: EventSink,
     queue: EventQueueRow,
@@ -155,7 +157,7 @@ impl Delivery {
 
     /// Delivers at least the first event; returns how many.
     async fn deliver(&self, events: &[EventRow]) -> Result<usize, String> {
-        let message = |event| event_message::render(event, &self.region) + "\n";
+        let message = |event| event_message::render(event, &self.region, self.format) + "\n";
         match &self.sink {
             EventSink::File(path) => {
                 let (path, lines) = (path.clone(), events.iter().map(message).collect::<String>());

@@ -3,6 +3,7 @@
 use proto::bucket::SettingKind;
 use proto::event::{AcknowledgeEvents, EventKind, EventOrigin, EventQueueRow, EventRow, Notifications};
 use proto::keys;
+use proto::level;
 use proto::meta::{Body, Command, CompleteUpload, DeleteObject, Outcome, PutObject};
 use proto::rows::ObjectRow;
 use proto::version::{UpdateObject, VersionRef};
@@ -46,7 +47,7 @@ impl ObjectEvent<'_> {
                     time_ms: env.now_ms,
                     rule: rule.id,
                     origin: origin.cloned(),
-                    ..self.row(txn, written)?
+                    ..self.row(txn, env, written)?
                 };
                 txn.put(keys::event(&rule.target, queue.next), &row);
                 queue.next += 1;
@@ -58,14 +59,14 @@ impl ObjectEvent<'_> {
         Ok(())
     }
 
-    fn row(&self, txn: &Txn<'_>, written: Option<&ObjectRow>) -> Result<EventRow, StoreFault> {
+    fn row(&self, txn: &Txn<'_>, env: &Env, written: Option<&ObjectRow>) -> Result<EventRow, StoreFault> {
         let object = match written {
             Some(row) => row.clone(),
             None => {
                 versions::find(txn, self.bucket, self.key, self.version)?.map(|found| found.row).unwrap_or_default()
             }
         };
-        Ok(EventRow {
+        let mut row = EventRow {
             kind: self.kind.into(),
             bucket: buckets::by_number(txn, self.bucket)?.unwrap_or_default(),
             key: self.key.to_owned(),
@@ -73,7 +74,13 @@ impl ObjectEvent<'_> {
             size: object.size,
             etag: object.meta.etag,
             ..EventRow::default()
-        })
+        };
+        if env.level >= level::EVENT_METADATA {
+            let content_type = object.meta.content.into_iter().find(|header| header.name == "content-type");
+            row.content_type = content_type.map(|header| header.value).unwrap_or_default();
+            row.user_metadata = object.meta.user;
+        }
+        Ok(row)
     }
 }
 

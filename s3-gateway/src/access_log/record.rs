@@ -11,7 +11,7 @@ use types::ids::RequestId;
 use super::buffer::LogStream;
 use super::destination::LogDestination;
 use crate::gateway::Gateway;
-use crate::identity::context::Peer;
+use crate::identity::peer::Peer;
 use crate::target::RequestTarget;
 use crate::{dates, uri};
 
@@ -62,7 +62,7 @@ impl AccessRecord {
             })
         });
         let Some(stream) = stream.flatten() else { return };
-        let peer: Peer = self.parts.extensions.get().copied().unwrap_or_default();
+        let peer = Peer::of(&self.parts);
         let (signature, authentication) = self.signature().unzip();
         let fields = [
             format!("{} {} [{}]", stream.owner, stream.source, time(self.received_ms)),

@@ -13,7 +13,7 @@ use types::ids::RequestId;
 use super::note::AuditNote;
 use crate::dates;
 use crate::errors::{Code, S3Error, S3Result};
-use crate::identity::context::Peer;
+use crate::identity::peer::Peer;
 
 /// With this many records queued, reads wait for the writer too.
 const BACKLOG_MAX: usize = 4_096;

@@ -63,6 +63,8 @@ pub struct Authorization {
 pub enum Endpoint<'a> {
     /// S3 in this region.
     S3 { region: &'a str },
+    /// S3 in whichever region the client names.
+    S3Anywhere,
     /// IAM or STS, which are global. The signature covers the body, whose SHA-256 is given in hex.
     Query { body_hash: &'a str },
 }
@@ -199,9 +201,11 @@ fn from_header(value: &str, headers: &HeaderMap, endpoint: Endpoint<'_>) -> S3Re
     let (amz_date, signed_ms) = header_date(headers)?;
     let payload_hash = match endpoint {
         Endpoint::Query { body_hash } => body_hash.to_owned(),
-        Endpoint::S3 { .. } => text_header(headers, "x-amz-content-sha256")?.ok_or_else(|| {
-            S3Error::new(Code::InvalidRequest, "Missing required header for this request: x-amz-content-sha256")
-        })?,
+        Endpoint::S3 { .. } | Endpoint::S3Anywhere => {
+            text_header(headers, "x-amz-content-sha256")?.ok_or_else(|| {
+                S3Error::new(Code::InvalidRequest, "Missing required header for this request: x-amz-content-sha256")
+            })?
+        }
     };
     let wrong = |why: String| malformed(&why);
     let scope = Scope::read(&credential, endpoint, &wrong)?;
@@ -269,7 +273,7 @@ fn from_query(query: &Query, headers: &HeaderMap, endpoint: Endpoint<'_>) -> S3R
     let in_query = || query.get("X-Amz-Content-Sha256").unwrap_or(UNSIGNED_PAYLOAD).to_owned();
     let payload_hash = match endpoint {
         Endpoint::Query { body_hash } => body_hash.to_owned(),
-        Endpoint::S3 { .. } => in_header.unwrap_or_else(in_query),
+        Endpoint::S3 { .. } | Endpoint::S3Anywhere => in_header.unwrap_or_else(in_query),
     };
     Ok(Authorization {
         carrier: SignatureLocation::Query,
@@ -311,6 +315,9 @@ impl Scope {
             return Err(wrong(format!("incorrect terminal \"{end}\". This endpoint uses \"aws4_request\".")));
         }
         if !matches!((service, endpoint), ("s3", _) | ("iam" | "sts", Endpoint::Query { .. })) {
+            if matches!(endpoint, Endpoint::Query { .. }) {
+                return Err(super::other_service());
+            }
             return Err(wrong(format!("incorrect service \"{service}\". This endpoint belongs to \"s3\".")));
         }
         if let Endpoint::S3 { region } = endpoint

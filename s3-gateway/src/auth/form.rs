@@ -2,7 +2,7 @@
 
 use crypto::hash::{constant_time_eq, hex_decode, hmac_sha256};
 
-use super::authorization::{ALGORITHM, Endpoint, Scope, version_2_refused};
+use super::authorization::{ALGORITHM, Scope, version_2_refused};
 use super::policy_document::PolicyDocument;
 use super::{Authenticated, Mechanism, Verifier, version2};
 use crate::body::form::Fields;
@@ -43,7 +43,7 @@ impl Verifier {
             return Err(invalid_argument("x-amz-algorithm", "", "X-Amz-Algorithm only supports \"AWS4-HMAC-SHA256\""));
         }
         let wrong = |why: String| invalid_argument("x-amz-credential", "", why);
-        let scope = Scope::read(field(fields, "x-amz-credential")?, Endpoint::S3 { region: &self.region }, &wrong)?;
+        let scope = Scope::read(field(fields, "x-amz-credential")?, self.own_endpoint(), &wrong)?;
         let date = field(fields, "x-amz-date")?;
         let signed_ms = dates::parse_amz_date(date);
         if signed_ms.is_none() || date.get(..8) != Some(scope.date.as_str()) {

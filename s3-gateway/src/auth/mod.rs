@@ -120,17 +120,27 @@ pub struct Verifier {
     region: String,
     keys: SigningKeys,
     takes_version_2: bool,
+    takes_any_region: bool,
 }
 
 impl Verifier {
     /// For the region clients must sign for, and Signature Version 4 alone.
     pub fn new(region: &str) -> Verifier {
-        Verifier { region: region.to_owned(), keys: SigningKeys::default(), takes_version_2: false }
+        Verifier {
+            region: region.to_owned(),
+            keys: SigningKeys::default(),
+            takes_version_2: false,
+            takes_any_region: false,
+        }
     }
 
     /// As a gateway's settings ask.
     pub fn of_gateway(config: &Config) -> Verifier {
-        Verifier { takes_version_2: config.signature_v2, ..Verifier::new(&config.region) }
+        Verifier {
+            takes_version_2: config.signature_v2,
+            takes_any_region: config.accept_any_region,
+            ..Verifier::new(&config.region)
+        }
     }
 
     /// Authenticates a request that only an account's own key may sign; `lookup` finds such a key.
@@ -212,7 +222,11 @@ impl Verifier {
     }
 
     fn s3_endpoint<'a>(&'a self, parts: &'a Parts) -> Endpoint<'a> {
-        Endpoint::S3 { region: asked_by(parts).unwrap_or(&self.region) }
+        asked_by(parts).map_or(self.own_endpoint(), |region| Endpoint::S3 { region })
+    }
+
+    fn own_endpoint(&self) -> Endpoint<'_> {
+        if self.takes_any_region { Endpoint::S3Anywhere } else { Endpoint::S3 { region: &self.region } }
     }
 
     fn check(&self, parts: &Parts, authorization: Authorization, credential: Credential) -> S3Result<Authenticated> {
@@ -230,6 +244,12 @@ impl Verifier {
         let mechanism = Mechanism { version: ALGORITHM, location, signed_ms: Some(authorization.signed_ms) };
         Ok(Authenticated { scope: authorization.scope, payload, ..Authenticated::signed(credential, mechanism) })
     }
+}
+
+/// The error for a call to one of AWS's other services.
+pub(crate) fn other_service() -> S3Error {
+    let why = "Only S3, IAM and STS are implemented. Targets for notifications are set in the server's configuration.";
+    S3Error::new(Code::NotImplemented, why)
 }
 
 /// Policies see a console's request as signed in a header, as its sign-in was.

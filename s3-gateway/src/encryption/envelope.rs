@@ -13,6 +13,7 @@ use proto::level;
 
 use super::key_id;
 use super::request::{CustomerHeaders, OWN};
+use crate::auth::SessionKey;
 use crate::errors::{Code, S3Error, S3Result};
 use crate::gateway::Call;
 
@@ -87,11 +88,13 @@ impl<'a> Envelope<'a> {
 
     /// The customer's key, which the request must carry for an SSE-C object and for no other.
     fn customer_key(&self, is_needed: bool) -> S3Result<Option<WrappingKey>> {
-        let config = &self.call.gateway.config;
+        // The console's own port never has TLS, whatever protects the S3 port.
+        let is_console = self.call.parts.extensions.get::<SessionKey>().is_some();
+        let needs_tls = self.call.gateway.config.sse_c_needs_tls || is_console;
         let why = match self.headers.key(&self.call.parts.headers)? {
             None if is_needed => KEY_MISSING,
             Some(_) if !is_needed => KEY_NOT_APPLICABLE,
-            Some(_) if config.sse_c_needs_tls && config.tls.is_none() => {
+            Some(_) if needs_tls && !self.call.peer().is_secure => {
                 return Err(S3Error::new(Code::InvalidArgument, "Requests with SSE-C must use a secure connection."));
             }
             key => return Ok(key),

@@ -29,7 +29,7 @@ use super::reply::{OutgoingBody, Reply, ReplyBody};
 use super::request_body::RequestBody;
 use super::watch::{Tracked, Watch, WatchedStream};
 use crate::gateway::Gateway;
-use crate::identity::context::Peer;
+use crate::identity::peer::Peer;
 use crate::operations;
 
 /// The longest head, and the largest single read of a body, in bytes.
@@ -60,12 +60,12 @@ pub(super) async fn serve_connection(gateway: &Rc<Gateway>, stream: Stream, watc
             }
         }
     };
-    let address = stream.peer_addr().parse().ok().map(|peer: std::net::SocketAddr| peer.ip().to_canonical());
-    let peer = Peer { address, tls_version: stream.tls_version() };
+    let peer = Peer::of_stream(&stream);
     let io = TokioIo::new(WatchedStream::new(stream, watch.clone(), gateway.clone()));
     let (service_gateway, service_watch) = (gateway.clone(), watch.clone());
     let service = service_fn(move |mut request: Request<Incoming>| {
-        request.extensions_mut().insert(peer);
+        let client = peer.behind(&service_gateway.config.trusted_proxies, request.headers());
+        request.extensions_mut().insert(client);
         let (gateway, watch) = (service_gateway.clone(), service_watch.clone());
         let (request, body) = RequestBody::watch(request);
         async move { Ok::<_, Infallible>(body.announce_close(answer(gateway, watch, request).await)) }

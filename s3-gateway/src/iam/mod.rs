@@ -51,6 +51,9 @@ const BODY_LEN_MAX: usize = 512 << 10;
 /// How often a change is tried while other gateways change the same account.
 const ATTEMPTS_MAX: usize = 20;
 
+/// The API versions of the services that clients of Ceph call on the S3 port, sometimes signed for S3.
+const OTHER_SERVICES: [(&str, &str); 2] = [("2010-03-31", "sns"), ("2012-11-05", "sqs")];
+
 /// Whether a request is for IAM or STS.
 pub fn is_request(parts: &Parts, target: &RequestTarget) -> bool {
     let is_form = |value: &http::HeaderValue| value.as_bytes().starts_with(b"application/x-www-form-urlencoded");
@@ -95,8 +98,13 @@ async fn read<'a>(gateway: &'a Rc<Gateway>, parts: &'a Parts, body: RequestBody)
     let reading = Payload::form(&gateway.platform, body, len, patience).collect(BODY_LEN_MAX, Code::ValidationError);
     let (body, _) = clock.timeout(patience, reading).await.map_err(|_| Code::RequestTimeout)??;
     let parameters = Parameters::parse(parts.uri.query().unwrap_or(""), &body)?;
-    let service = if sts::ACTIONS.contains(&parameters.action()) { "sts" } else { "iam" };
-    AuditNote::of(parts).iam_call(service, parameters.action(), |name| parameters.get(name));
+    let other = OTHER_SERVICES.iter().find(|(version, _)| parameters.get("Version") == Some(version));
+    let own = if sts::ACTIONS.contains(&parameters.action()) { "sts" } else { "iam" };
+    AuditNote::of(parts)
+        .iam_call(other.map_or(own, |(_, name)| name), parameters.action(), |name| parameters.get(name));
+    if other.is_some() {
+        return Err(auth::other_service());
+    }
     let mut request =
         QueryRequest { gateway, parts, parameters, identity: Identity::default(), now_ms: clock.unix_ms() };
     if request.parameters.action() != sts::UNSIGNED_ACTION {

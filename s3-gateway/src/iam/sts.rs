@@ -45,17 +45,28 @@ pub async fn run(request: &QueryRequest<'_>) -> S3Result<Writer> {
         "ProviderId",
     ])?;
     request.gateway.objects.needs_accounts().await?;
-    // MinIO's clients send no role, or a placeholder outside AWS's partitions because their SDK demands one.
-    let is_placeholder = |arn: &str| arn.is_empty() || arn.starts_with("arn:") && !arn.starts_with("arn:aws");
     match parameters.action() {
         UNSIGNED_ACTION => assume_with_web_identity(request, &mut out).await?,
         "GetSessionToken" => own_session(request, duration_s(request, 12 * HOUR_S, 36 * HOUR_S)?, &mut out).await?,
-        _ if parameters.get("RoleArn").is_none_or(is_placeholder) => {
+        _ if names_no_role(request).await? => {
             own_session(request, duration_s(request, HOUR_S, 7 * 24 * HOUR_S)?, &mut out).await?;
         }
         _ => assume_role(request, &mut out).await?,
     }
     Ok(out)
+}
+
+/// MinIO's clients send no role, or a placeholder because their SDK demands one. One that could be a real ARN counts
+/// as a placeholder only if the operator says so, and if there is no such role.
+async fn names_no_role(request: &QueryRequest<'_>) -> S3Result<bool> {
+    let arn = request.parameters.get("RoleArn").unwrap_or("");
+    if arn.is_empty() || arn.starts_with("arn:") && !arn.starts_with("arn:aws") {
+        return Ok(true);
+    } else if !request.gateway.config.assume_role_ignores_arn {
+        return Ok(false);
+    }
+    let Some((account, _)) = AccountId::split_arn(arn) else { return Ok(true) };
+    Ok(request.gateway.directory.current_account(account).await?.with_arn(Kind::Role, arn).is_none())
 }
 
 async fn own_session(request: &QueryRequest<'_>, duration_s: u64, out: &mut Writer) -> S3Result<()> {

@@ -1,26 +1,15 @@
 //! The condition keys that requests to every service have.
-//!
-//! Invariant: address and transport are those of the connection. No header, `X-Forwarded-For` included, sets them.
 
 use std::borrow::Cow;
-use std::net::IpAddr;
 
 use access::context::{ConditionKey, Context, Values};
 use access::principal::Caller;
 use http::HeaderMap;
 use http::request::Parts;
 
+use super::peer::Peer;
 use super::sender::Identity;
 use crate::dates;
-
-/// The client's connection. The server puts it into each request's extensions.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Peer {
-    /// None on a local socket.
-    pub address: Option<IpAddr>,
-    /// `1.2` or `1.3`; none without TLS.
-    pub tls_version: Option<&'static str>,
-}
 
 /// The `aws:` keys of one request.
 #[derive(Clone, Copy)]
@@ -46,13 +35,7 @@ impl Context for GlobalContext<'_> {
 impl<'a> GlobalContext<'a> {
     /// Of a request that `identity` has sent.
     pub fn new(identity: &'a Identity, parts: &'a Parts, region: &'a str, now_ms: u64) -> GlobalContext<'a> {
-        GlobalContext {
-            identity,
-            peer: parts.extensions.get().copied().unwrap_or_default(),
-            headers: &parts.headers,
-            region,
-            now_ms,
-        }
+        GlobalContext { identity, peer: Peer::of(parts), headers: &parts.headers, region, now_ms }
     }
 
     /// A header's value.
@@ -73,7 +56,7 @@ impl<'a> GlobalContext<'a> {
             "aws:epochtime" => (self.now_ms / 1_000).to_string().into(),
             "aws:referer" => self.header("referer")?,
             "aws:requestedregion" => self.region.into(),
-            "aws:securetransport" => self.peer.tls_version.map_or("false", |_| "true").into(),
+            "aws:securetransport" => self.peer.is_secure.to_string().into(),
             "aws:sourceip" => self.peer.address?.to_string().into(),
             "aws:useragent" => self.header("user-agent")?,
             _ => return None,

@@ -13,3 +13,4 @@ pub mod issuers;
 pub mod token;
 
 pub mod context;
+pub mod peer;

@@ -34,6 +34,22 @@ pub fn grants_to_others(headers: &HeaderMap) -> bool {
     })
 }
 
+/// The account that gets full control, if the headers grant that and nothing else.
+pub fn sole_grantee(headers: &HeaderMap) -> Option<String> {
+    let grants = from_headers(headers, "", "").ok().flatten().filter(|_| !headers.contains_key("x-amz-acl"))?.0;
+    match <[_; 1]>::try_from(grants) {
+        Ok([(Grantee::Account(name), Permission::FullControl)]) => Some(name),
+        _ => None,
+    }
+}
+
+/// Removes the canned ACL and the grants.
+pub fn remove_headers(headers: &mut HeaderMap) {
+    for name in PERMISSIONS.iter().map(|(.., name)| *name).chain(["x-amz-acl"]) {
+        headers.remove(name);
+    }
+}
+
 /// The ACL that the headers ask for, if any.
 pub fn from_headers(given: &HeaderMap, owner: &str, bucket_owner: &str) -> S3Result<Option<Acl>> {
     let mut grants = Vec::new();

@@ -9,6 +9,7 @@ use types::names::BucketName;
 
 use super::{object_lock, ownership, tagging};
 use crate::body::receive;
+use crate::config::Config;
 use crate::errors::{Code, S3Error, S3Result, invalid_argument};
 use crate::gateway::Call;
 use crate::headers;
@@ -68,7 +69,7 @@ pub async fn create(call: &mut Call) -> S3Result<Reply> {
     let payload = call.payload_or_empty()?;
     let document = receive::document(payload, &call.parts.headers, CONFIGURATION.bytes, false).await?;
     let gateway = call.gateway.clone();
-    let configured = read_configuration(&document, &gateway.config.region, call.need_mut());
+    let configured = read_configuration(&document, &gateway.config, call.need_mut());
     grant::check_in_account(call, name.as_str()).await?;
     let mut settings = [configured?, ownership::requested(call).await?].concat();
     let wants_lock = headers::flag(&call.parts.headers, "x-amz-bucket-object-lock-enabled")?;
@@ -90,7 +91,7 @@ pub async fn create(call: &mut Call) -> S3Result<Reply> {
 }
 
 /// The settings in a CreateBucketConfiguration. Only this gateway's region is accepted as the location.
-fn read_configuration(document: &[u8], region: &str, need: &mut Need) -> S3Result<Vec<SettingEntry>> {
+fn read_configuration(document: &[u8], config: &Config, need: &mut Need) -> S3Result<Vec<SettingEntry>> {
     let mut settings = Vec::new();
     if document.iter().all(u8::is_ascii_whitespace) {
         return Ok(settings);
@@ -104,7 +105,7 @@ fn read_configuration(document: &[u8], region: &str, need: &mut Need) -> S3Resul
             "LocationConstraint" => {
                 let location = element.text.trim();
                 need.state("s3:LocationConstraint", location);
-                if !location.is_empty() && location != region {
+                if !location.is_empty() && location != config.region && !config.accept_any_region {
                     return Err(S3Error::from(Code::InvalidLocationConstraint).field("LocationConstraint", location));
                 }
             }

@@ -2,6 +2,8 @@
 //!
 //! CORS tells a browser what a page may see. It grants no access, so it needs no signature.
 
+use std::borrow::Cow;
+
 use client::object::api::BucketInfo;
 use http::HeaderMap;
 use http::request::Parts;
@@ -24,8 +26,12 @@ const RULES_MAX: usize = 100;
 const REQUEST_HEADERS_MAX: usize = 200;
 const METHODS: [&str; 5] = ["GET", "PUT", "POST", "DELETE", "HEAD"];
 const REQUEST_METHOD: &str = "access-control-request-method";
+/// What pages may read under the operator's default rule. Browsers ignore the `*` in a request with credentials.
+const EXPOSED_BY_DEFAULT: &str = "Accept-Ranges Content-Disposition Content-Encoding Content-Range Date ETag Location \
+    x-amz-delete-marker x-amz-request-id x-amz-version-id *";
 const VARY: &str = "Origin, Access-Control-Request-Headers, Access-Control-Request-Method";
 
+#[derive(Clone)]
 struct CorsRule {
     origins: Vec<String>,
     methods: Vec<String>,
@@ -33,6 +39,8 @@ struct CorsRule {
     headers: Vec<String>,
     exposed: Vec<String>,
     max_age_s: Option<i32>,
+    /// Whether pages may send cookies and HTTP credentials along.
+    allows_credentials: bool,
 }
 
 /// `PUT /BUCKET?cors`.
@@ -53,22 +61,38 @@ pub async fn preflight(gateway: &Gateway, parts: &Parts, target: &RequestTarget)
         error.field("Method", method).field("ResourceType", if target.key.is_some() { "OBJECT" } else { "BUCKET" })
     };
     let bucket = bucket_of(gateway, target).await;
-    let rules = bucket.as_ref().and_then(stored).ok_or_else(|| forbidden(Code::AccessForbidden.into()))?;
+    let rules = rules_of(gateway, bucket.as_ref()).ok_or_else(|| forbidden(Code::AccessForbidden.into()))?;
     if !METHODS.contains(&method) {
         return Err(S3Error::new(Code::BadRequest, format!("Invalid Access-Control-Request-Method: {method}")));
     }
     let why = "CORSResponse: no rule of this bucket allows this origin with this method and these headers.";
-    let headers = allowed(rules, parts).ok_or_else(|| forbidden(S3Error::new(Code::AccessForbidden, why)))?;
+    let headers = allowed(&rules, parts).ok_or_else(|| forbidden(S3Error::new(Code::AccessForbidden, why)))?;
     Ok(Reply { headers, ..Reply::ok() })
 }
 
 /// The headers for the response to a request with an `Origin`, whether it succeeds or not.
 pub async fn response_headers(gateway: &Gateway, parts: &Parts, target: &RequestTarget) -> Option<HeaderMap> {
-    allowed(stored(&bucket_of(gateway, target).await?)?, parts)
+    allowed(&rules_of(gateway, bucket_of(gateway, target).await.as_ref())?, parts)
 }
 
 async fn bucket_of(gateway: &Gateway, target: &RequestTarget) -> Option<BucketInfo> {
     gateway.objects.bucket(&BucketName::new(target.bucket.as_deref()?).ok()?).await.ok()
+}
+
+/// The bucket's own rules, or else the operator's default.
+fn rules_of<'a>(gateway: &Gateway, bucket: Option<&'a BucketInfo>) -> Option<Cow<'a, [CorsRule]>> {
+    if let Some(bucket) = bucket.filter(|bucket| bucket.settings.get(SettingKind::Cors).is_some()) {
+        return stored(bucket).map(Cow::Borrowed);
+    }
+    let origins = Some(gateway.config.cors_allow_origins.clone()).filter(|origins| !origins.is_empty())?;
+    Some(Cow::Owned(vec![CorsRule {
+        origins,
+        methods: METHODS.map(str::to_owned).to_vec(),
+        headers: vec!["*".to_owned()],
+        exposed: EXPOSED_BY_DEFAULT.split(' ').map(str::to_owned).collect(),
+        max_age_s: None,
+        allows_credentials: true,
+    }]))
 }
 
 fn stored(bucket: &BucketInfo) -> Option<&[CorsRule]> {
@@ -87,11 +111,10 @@ fn allowed(rules: &[CorsRule], parts: &Parts) -> Option<HeaderMap> {
             && matches(&rule.methods, method)
             && names.iter().all(|name| matches(&rule.headers, name))
     })?;
-    let is_for_all = rule.origins.iter().any(|pattern| pattern == "*");
     let mut out = HeaderMap::new();
     for (name, value) in [
-        ("access-control-allow-origin", if is_for_all { "*" } else { origin }),
-        ("access-control-allow-credentials", if is_for_all { "" } else { "true" }),
+        ("access-control-allow-origin", if rule.allows_credentials { origin } else { "*" }),
+        ("access-control-allow-credentials", if rule.allows_credentials { "true" } else { "" }),
         ("access-control-allow-methods", &rule.methods.join(", ")),
         ("access-control-allow-headers", &names.join(", ")),
         ("access-control-expose-headers", &rule.exposed.join(", ")),
@@ -127,6 +150,7 @@ fn read_rule(element: &Element) -> S3Result<CorsRule> {
         headers: list("AllowedHeader").map(|name| name.to_ascii_lowercase()).collect(),
         exposed: list("ExposeHeader").collect(),
         max_age_s: element.value("MaxAgeSeconds")?,
+        allows_credentials: list("AllowedOrigin").all(|pattern| pattern != "*"),
     };
     require(!rule.origins.is_empty() && !rule.methods.is_empty())?;
     let invalid = |why: String| Err(S3Error::new(Code::InvalidRequest, why));

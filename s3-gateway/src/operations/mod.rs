@@ -3,6 +3,7 @@
 //! Invariant: [`handle`] is the only way in; it authenticates before it looks for an operation, and whatever happens
 //! the client gets S3's kind of response.
 
+mod other_apis;
 pub mod permissions;
 pub mod route;
 
@@ -183,17 +184,6 @@ fn health(gateway: &Gateway, parts: &http::request::Parts) -> Option<Reply> {
     Some(Reply::empty(if is_well { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE }))
 }
 
-/// S3 Control's paths look like keys in a bucket `v20180820`. Terraform's provider asks there for a bucket's tags, and
-/// falls back to S3's own calls after this code, in this form.
-fn refuse_s3_control(parts: &http::request::Parts, audit: &AuditNote, request_id: RequestId) -> Option<Reply> {
-    if !parts.uri.path().starts_with("/v20180820/") || !parts.headers.contains_key("x-amz-account-id") {
-        return None;
-    }
-    let error = S3Error::new(Code::MethodNotAllowed, "S3 Control is not implemented");
-    audit.error(error.code.name());
-    Some(iam::error_reply(&error, "http://awss3control.amazonaws.com/doc/2018-08-20/", request_id))
-}
-
 async fn try_handle(
     gateway: &Rc<Gateway>,
     mut parts: http::request::Parts,
@@ -214,6 +204,7 @@ async fn try_handle(
     if parts.headers.contains_key(http::header::ORIGIN) {
         progress.cors = Box::pin(cors::response_headers(gateway, &parts, &target)).await;
     }
+    other_apis::refuse(gateway, &parts, &target).await?;
     let now_ms = gateway.platform.clock().unix_ms();
     if let Some(boundary) = post::boundary(&parts, &target) {
         progress.operation = "PostObject";
@@ -230,7 +221,7 @@ async fn try_handle(
     let caller = gateway.verifier.authenticate_s3(&parts, &target, now_ms, &gateway.directory).await;
     let caller = caller.inspect_err(|_| progress.resource = target.resource())?;
     progress.identify(&caller);
-    if let Some(reply) = refuse_s3_control(&parts, &progress.audit, request_id) {
+    if let Some(reply) = other_apis::refuse_s3_control(&parts, &progress.audit, request_id) {
         return Ok(reply);
     }
     let taken = headers::take_from_query(&mut parts.headers, &target.query);
@@ -241,6 +232,7 @@ async fn try_handle(
     let operation = operation.inspect_err(|_| progress.resource = target.resource())?;
     progress.operation = operation.name();
     headers::refuse_unimplemented(&parts.headers).inspect_err(|_| progress.resource = target.resource())?;
+    acl::drop_ignored(gateway, operation, &target, &mut parts.headers).await;
     let need = permissions::of_request(operation, &target, &parts.headers, now_ms);
     let mut call = Call::new(gateway, parts, target, caller, need);
     if let Some(reply) = follow::prepare(operation, &call).await? {

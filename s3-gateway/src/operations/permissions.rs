@@ -121,6 +121,7 @@ fn setting_actions(setting: Setting) -> (&'static str, &'static str) {
 }
 
 fn add_for_new_bucket(need: &mut Need, headers: &HeaderMap) {
+    need.sole_grantee = acl_request::sole_grantee(headers);
     let locks = headers::flag(headers, "x-amz-bucket-object-lock-enabled").unwrap_or(true);
     let asked = [
         (acl_request::grants_to_others(headers), Setting::Acl),
@@ -138,6 +139,7 @@ fn add_for_new_object(need: &mut Need, operation: Operation, headers: &HeaderMap
     let text = |name| headers::text(headers, name).ok().flatten();
     if acl_request::grants_to_others(headers) {
         need.rights.push(Right::new("s3:PutObjectAcl").or_acl(Write));
+        need.sole_grantee = acl_request::sole_grantee(headers);
     }
     let tags = tagging::requested(headers).unwrap_or_default();
     if !tags.is_empty() && (operation != Operation::CopyObject || text("x-amz-tagging-directive") == Some("REPLACE")) {

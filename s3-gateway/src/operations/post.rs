@@ -11,7 +11,7 @@ use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
 
 use super::route::Operation;
-use super::{Progress, permissions, put, tagging, write};
+use super::{Progress, acl, permissions, put, tagging, write};
 use crate::auth::policy_document::PolicyDocument;
 use crate::body::form::{self, Fields, FormReader};
 use crate::body::payload::{BODY_MAX, Payload, decoded_len};
@@ -103,6 +103,7 @@ pub(super) async fn object(
     }
     headers::refuse_unimplemented(&parts.headers)?;
     target.key = Some(key);
+    acl::drop_ignored(gateway, Operation::PutObject, &target, &mut parts.headers).await;
     let need = permissions::of_request(Operation::PutObject, &target, &parts.headers, now_ms);
     let mut call = Call { reservation: Some(reservation), ..Call::new(gateway, parts, target, caller, need) };
     let upload = Upload { payload, reader, first };
@@ -204,8 +205,7 @@ fn answer(call: &Call, fields: &Fields, host: &str, etag: &str) -> Reply {
         let target = format!("{url}{joint}bucket={bucket}&key={key}&etag={etag}");
         return Reply::empty(StatusCode::SEE_OTHER).with("location", &target).with("etag", &quoted);
     }
-    let scheme = if call.gateway.config.tls.is_some() { "https" } else { "http" };
-    let location = call.target.address_of(scheme, host, bucket, key);
+    let location = call.target.address_of(call.peer().scheme(), host, bucket, key);
     let status = fields.get("success_action_status").unwrap_or_default();
     let reply = match status {
         "200" => Reply::ok(),

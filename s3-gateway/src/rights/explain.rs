@@ -9,8 +9,10 @@ use client::object::api::{BucketInfo, ObjectMeta};
 
 use super::facts::Facts;
 use super::right::{Need, Right};
+use crate::config::Config;
 use crate::gateway::Gateway;
-use crate::identity::context::{GlobalContext, Peer};
+use crate::identity::context::GlobalContext;
+use crate::identity::peer::Peer;
 use crate::identity::sender::Identity;
 
 /// A request that is only imagined.
@@ -68,7 +70,7 @@ impl Question<'_> {
         let as_owner = identity.is_root.then(|| Identity { caller: Caller::Root(owner), ..identity.clone() });
         let global = GlobalContext {
             identity: as_owner.as_ref().unwrap_or(identity),
-            peer: Peer { address: None, tls_version: gateway.config.tls.as_ref().map(|_| "1.3") },
+            peer: usual_peer(&gateway.config),
             headers: &http::HeaderMap::new(),
             region: &gateway.config.region,
             now_ms: gateway.platform.clock().unix_ms(),
@@ -81,6 +83,16 @@ impl Question<'_> {
             format!("arn:aws:s3:::{}/{}", bucket.name, key.unwrap_or("*"))
         };
         Facts { global, mechanism: None, bucket, need: &need, object }.decide(&right(action), &resource, owner)
+    }
+}
+
+/// A client at an unknown address that uses the gateway's own or public URL.
+fn usual_peer(config: &Config) -> Peer {
+    let is_public_secure = config.public_url.as_ref().is_some_and(|url| url.starts_with("https:"));
+    Peer {
+        address: None,
+        is_secure: config.tls.is_some() || is_public_secure && !config.trusted_proxies.is_empty(),
+        tls_version: config.tls.as_ref().map(|_| "1.3"),
     }
 }
 

@@ -56,7 +56,9 @@ impl Facts<'_> {
             Some(key) => format!("arn:aws:s3:::{}/{key}", self.bucket.name),
             None => format!("arn:aws:s3:::{}", self.bucket.name),
         };
-        self.need.rights.iter().all(|right| self.decide(right, &resource, bucket_owner) == Decision::Allowed)
+        self.need
+            .rights_in(&self.bucket.owner)
+            .all(|right| self.decide(right, &resource, bucket_owner) == Decision::Allowed)
     }
 
     pub(super) fn decide(&self, right: &Right, resource: &str, bucket_owner: AccountId) -> Decision {

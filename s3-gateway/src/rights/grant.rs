@@ -22,7 +22,8 @@ use super::right::{LIST, Need};
 use crate::auth::Mechanism;
 use crate::errors::{Code, S3Result};
 use crate::gateway::{Call, Gateway};
-use crate::identity::context::{GlobalContext, Peer};
+use crate::identity::context::GlobalContext;
+use crate::identity::peer::Peer;
 use crate::identity::sender::Identity;
 
 struct Grant {
@@ -159,7 +160,7 @@ impl Authorizer for Grant {
             _ if self.parts.headers.contains_key("x-amz-copy-source") => EventKind::Copy,
             _ => EventKind::Put,
         };
-        let address = self.parts.extensions.get::<Peer>().and_then(|peer| peer.address);
+        let address = Peer::of(&self.parts).address;
         Some(Box::new(EventOrigin {
             principal: self.identity.borrow().unique_id(),
             address: address.map(|address| address.to_string()).unwrap_or_default(),

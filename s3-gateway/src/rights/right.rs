@@ -51,9 +51,19 @@ pub struct Need {
     pub continues_upload: bool,
     /// Of a write: whether it makes an object visible.
     pub creates_object: Option<bool>,
+    /// Of a new object or bucket: the account that its ACL gives full control, if it grants nothing else.
+    pub sole_grantee: Option<String>,
 }
 
 impl Need {
+    /// The rights that are needed in a bucket of `owner`. An ACL for that owner alone gives nothing away, so it needs
+    /// no right of its own.
+    pub fn rights_in<'a>(&'a self, owner: &str) -> impl Iterator<Item = &'a Right> {
+        let is_for_owner = self.sole_grantee.as_deref() == Some(owner);
+        let sets_acl = |right: &Right| matches!(right.action, "s3:PutObjectAcl" | "s3:PutBucketAcl");
+        self.rights.iter().filter(move |right| !(is_for_owner && sets_acl(right)))
+    }
+
     /// Gives a condition key a value.
     pub fn state(&mut self, key: &str, value: impl Into<String>) {
         self.stated.push((ConditionKey::new(key), value.into()));
