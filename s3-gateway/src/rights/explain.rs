@@ -76,13 +76,12 @@ impl Question<'_> {
             now_ms: gateway.platform.clock().unix_ms(),
         };
         let mut need = Need::default();
-        let resource = if action.contains("Bucket") || action.ends_with("Configuration") {
+        if action.contains("Bucket") || action.ends_with("Configuration") {
             key.inspect(|prefix| need.state("s3:prefix", *prefix));
-            format!("arn:aws:s3:::{}", bucket.name)
         } else {
-            format!("arn:aws:s3:::{}/{}", bucket.name, key.unwrap_or("*"))
-        };
-        Facts { global, mechanism: None, bucket, need: &need, object }.decide(&right(action), &resource, owner)
+            need.key = Some(key.unwrap_or("*").to_owned());
+        }
+        Facts { global, mechanism: None, bucket, need: &need, object }.decide(&right(action), owner)
     }
 }
 

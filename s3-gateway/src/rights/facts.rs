@@ -8,9 +8,10 @@ use access::decision::{Decision, ResourcePolicies, decide};
 use access::policy::Request;
 use access::principal::{AccountId, Caller};
 use client::object::api::{BucketInfo, ObjectMeta};
+use proto::rows::BucketKind;
 
-use super::controls;
 use super::right::{Need, Right};
+use super::{controls, snapshot_path};
 use crate::auth::Mechanism;
 use crate::identity::context::GlobalContext;
 
@@ -52,16 +53,47 @@ impl Facts<'_> {
                 return true;
             }
         }
-        let resource = match &self.need.key {
+        self.need.rights_in(&self.bucket.owner).all(|right| self.decide(right, bucket_owner) == Decision::Allowed)
+    }
+
+    /// The decision about one right.
+    ///
+    /// A path into a snapshot needs the right to old versions of the live path. A Deny refuses it under either path and
+    /// either action, so that no policy has to know about snapshots.
+    pub(super) fn decide(&self, right: &Right, bucket_owner: AccountId) -> Decision {
+        let Some(live) = self.live_need() else { return self.evaluate(right, bucket_owner) };
+        let live = Facts { need: &live, ..*self };
+        // The ACL of a file in a snapshot could never be taken back.
+        let permission = right.permission.filter(|_| !right.on_stored_object);
+        let old = Right { action: snapshot_path::of_old_version(right.action), permission, ..*right };
+        let current = Right { action: snapshot_path::of_current_version(right.action), ..old };
+        let others = [(&live, &current), (self, &current), (self, &old)];
+        if others.iter().any(|(facts, right)| facts.evaluate(right, bucket_owner) == Decision::ExplicitDeny) {
+            return Decision::ExplicitDeny;
+        }
+        live.evaluate(&old, bucket_owner)
+    }
+
+    /// The need with its key or prefix outside the snapshot, if it reaches into one.
+    fn live_need(&self) -> Option<Need> {
+        if self.bucket.kind != BucketKind::Tree {
+            return None;
+        }
+        if let Some(key) = &self.need.key {
+            return Some(Need { key: Some(snapshot_path::live_path(key)?), ..self.need.clone() });
+        }
+        let index = self.need.stated.iter().position(|(key, _)| key.name == "s3:prefix")?;
+        let prefix = snapshot_path::live_path(&self.need.stated[index].1)?;
+        let mut live = self.need.clone();
+        live.stated[index].1 = prefix;
+        Some(live)
+    }
+
+    fn evaluate(&self, right: &Right, bucket_owner: AccountId) -> Decision {
+        let resource = &match &self.need.key {
             Some(key) => format!("arn:aws:s3:::{}/{key}", self.bucket.name),
             None => format!("arn:aws:s3:::{}", self.bucket.name),
         };
-        self.need
-            .rights_in(&self.bucket.owner)
-            .all(|right| self.decide(right, &resource, bucket_owner) == Decision::Allowed)
-    }
-
-    pub(super) fn decide(&self, right: &Right, resource: &str, bucket_owner: AccountId) -> Decision {
         let identity = self.global.identity;
         let permission = right.permission.filter(|_| controls::has_acls(self.bucket) && !identity.is_root);
         let (owner, acl) = match (permission, right.on_stored_object, self.object) {
