@@ -21,6 +21,7 @@ use types::ids::RequestId;
 use types::names::{BucketName, ObjectKey};
 
 use crate::access_log::buffer::LogBuffer;
+use crate::access_log::record::LoggedDeletion;
 use crate::auth::{Authenticated, Payload as SignedPayload, Verifier};
 use crate::body::hashing::Md5Queue;
 use crate::body::payload::{self, Payload};
@@ -188,13 +189,15 @@ pub struct Call {
     pub incoming: Option<RequestBody>,
     /// Memory set aside for the body.
     pub reservation: Option<MemoryReservation>,
+    /// What a DeleteObjects has done, for the access log.
+    pub deletions: Vec<LoggedDeletion>,
 }
 
 impl Call {
     /// A request whose body is not attached yet.
     pub fn new(gateway: &Rc<Gateway>, parts: Parts, target: RequestTarget, caller: Authenticated, need: Need) -> Call {
         let (gateway, parts, need) = (gateway.clone(), Rc::new(parts), Rc::new(need));
-        Call { gateway, parts, target, caller, need, incoming: None, reservation: None }
+        Call { gateway, parts, target, caller, need, incoming: None, reservation: None, deletions: Vec::new() }
     }
 
     /// What it needs, for a handler that finds condition keys in the body before it opens the bucket.

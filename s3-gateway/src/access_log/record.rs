@@ -1,4 +1,4 @@
-//! One request as a line in S3's access log format.
+//! One request as lines in S3's access log format.
 
 use std::time::Duration;
 
@@ -10,6 +10,7 @@ use types::ids::RequestId;
 
 use super::buffer::LogStream;
 use super::destination::LogDestination;
+use crate::errors::Code;
 use crate::gateway::Gateway;
 use crate::identity::peer::Peer;
 use crate::target::RequestTarget;
@@ -31,58 +32,141 @@ pub struct AccessRecord {
     pub error: Option<&'static str>,
     /// The headers of its response.
     pub response: HeaderMap,
+    /// What it is aimed at.
+    pub object: LoggedObject,
+    /// Of a copy, which also gets a line in the log of its source.
+    pub copy_source: Option<LoggedObject>,
+    /// Of a DeleteObjects, which also gets a line for each key.
+    pub deletions: Vec<LoggedDeletion>,
+}
+
+/// The bucket, key and version in a line.
+pub struct LoggedObject {
+    /// The bucket whose log gets the line.
+    pub bucket: String,
+    /// None for the bucket itself.
+    pub key: Option<String>,
+    /// The version id that the request names.
+    pub version: Option<String>,
+}
+
+/// One key of a DeleteObjects.
+pub struct LoggedDeletion {
+    /// What was to be deleted.
+    pub object: LoggedObject,
+    /// Why it was not.
+    pub error: Option<Code>,
+}
+
+/// The fields in which the lines of one request differ.
+#[derive(Clone, Copy)]
+struct Line<'a> {
+    object: &'a LoggedObject,
+    operation: &'a str,
+    /// The request line, which only the request's own line has.
+    request: Option<&'a str>,
+    status: u16,
+    error: Option<&'a str>,
+    sent_bytes: u64,
+    object_size: Option<&'a str>,
 }
 
 impl AccessRecord {
     /// `None` if the bucket is known to have no logging, so that such requests copy nothing.
     pub fn begin(gateway: &Gateway, parts: &Parts, target: &RequestTarget) -> Option<Box<AccessRecord>> {
         let has_no_logging = gateway.objects.is_cached_without(target.bucket.as_deref()?, SettingKind::Logging);
-        (!has_no_logging).then(|| {
-            let (parts, target, received_ms) = (parts.clone(), target.clone(), gateway.platform.clock().unix_ms());
-            Box::new(AccessRecord {
-                parts,
-                target,
-                received_ms,
-                requester: None,
-                error: None,
-                response: HeaderMap::new(),
-            })
+        (!has_no_logging).then(|| AccessRecord::new(gateway, parts, target))
+    }
+
+    /// Of a request that has just been received.
+    pub fn new(gateway: &Gateway, parts: &Parts, target: &RequestTarget) -> Box<AccessRecord> {
+        Box::new(AccessRecord {
+            parts: parts.clone(),
+            target: target.clone(),
+            received_ms: gateway.platform.clock().unix_ms(),
+            requester: None,
+            error: None,
+            response: HeaderMap::new(),
+            object: LoggedObject {
+                bucket: target.bucket.clone().unwrap_or_default(),
+                key: target.key.clone(),
+                version: target.query.get("versionId").map(str::to_owned),
+            },
+            copy_source: None,
+            deletions: Vec::new(),
         })
     }
 
-    /// Adds the line to the gateway's buffer, if the bucket has logging.
+    /// Adds its lines to the gateway's buffer, for the buckets that have logging.
     pub fn finish(&self, gateway: &Gateway, request: RequestId, status: u16, sent_bytes: u64, took: Duration) {
-        let stream = gateway.objects.peek_bucket(self.target.bucket.as_deref().unwrap_or(""), |bucket| {
-            let destination = LogDestination::of(bucket)?.clone();
+        let (operation, request_line) = (format!("REST.{}", self.operation()), self.request_line());
+        let own = Line {
+            object: &self.object,
+            operation: &operation,
+            request: Some(&request_line),
+            status,
+            error: self.error,
+            sent_bytes,
+            object_size: self.object_size(),
+        };
+        let further = Line { request: None, sent_bytes: 0, object_size: None, ..own };
+        let reading = if self.target.query.has("uploadId") { "REST.COPY.PART_GET" } else { "REST.COPY.OBJECT_GET" };
+        let source = self.copy_source.iter().map(|object| Line { object, operation: reading, ..further });
+        let deletions = self.deletions.iter().map(|LoggedDeletion { object, error }| Line {
+            object,
+            operation: "BATCH.DELETE.OBJECT",
+            status: error.map_or(204, Code::status),
+            error: error.map(Code::name),
+            ..further
+        });
+        for line in [own].into_iter().chain(source).chain(deletions) {
+            if let Some(stream) = self.stream(gateway, &line.object.bucket) {
+                let text = self.format(gateway, &stream, &line, request, took);
+                gateway.access_log.borrow_mut().push(stream, &text);
+            }
+        }
+    }
+
+    fn stream(&self, gateway: &Gateway, bucket: &str) -> Option<LogStream> {
+        gateway.objects.peek_bucket(bucket, |bucket| {
             Some(LogStream {
+                destination: LogDestination::of(bucket)?.clone(),
                 source: bucket.name.clone(),
                 owner: bucket.owner.clone(),
-                destination,
                 day: self.received_ms / DAY_MS,
             })
-        });
-        let Some(stream) = stream.flatten() else { return };
+        })?
+    }
+
+    fn format(
+        &self,
+        gateway: &Gateway,
+        stream: &LogStream,
+        line: &Line<'_>,
+        request: RequestId,
+        took: Duration,
+    ) -> String {
         let peer = Peer::of(&self.parts);
         let (signature, authentication) = self.signature().unzip();
         let fields = [
             format!("{} {} [{}]", stream.owner, stream.source, time(self.received_ms)),
             word(peer.address.map(|address| address.to_string()).as_deref()),
             word(self.requester.as_deref()),
-            format!("{request} REST.{}", word(Some(&self.operation()))),
-            word(self.target.key.as_deref().map(uri::encode_path).as_deref()),
-            quoted(Some(&self.request_line())),
-            format!("{status} {}", word(self.error)),
-            word((sent_bytes > 0).then(|| sent_bytes.to_string()).as_deref()),
-            word(self.object_size()),
+            format!("{request} {}", word(Some(line.operation))),
+            word(line.object.key.as_deref().map(uri::encode_path).as_deref()),
+            quoted(line.request),
+            format!("{} {}", line.status, word(line.error)),
+            word((line.sent_bytes > 0).then(|| line.sent_bytes.to_string()).as_deref()),
+            word(line.object_size),
             format!("{} -", took.as_millis()),
             quoted(self.header("referer")),
             quoted(self.header("user-agent")),
-            word(self.target.query.get("versionId")),
+            word(line.object.version.as_deref()),
             format!("{} {} - {}", gateway.host_id, word(signature), word(authentication)),
             word(self.header("host")),
             word(peer.tls_version.map(|version| format!("TLSv{version}")).as_deref()),
         ];
-        gateway.access_log.borrow_mut().push(stream, &(fields.join(" ") + " - -\n"));
+        fields.join(" ") + " - -\n"
     }
 
     fn header(&self, name: &str) -> Option<&str> {

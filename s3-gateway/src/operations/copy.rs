@@ -14,6 +14,7 @@ use types::names::{BucketName, ObjectKey};
 
 use super::route::Operation;
 use super::{permissions, versioning, write};
+use crate::access_log::record::LoggedObject;
 use crate::body::checksum::{self, ChecksumKind};
 use crate::body::default_checksum::DefaultChecksum;
 use crate::body::hashing::{HashPipeline, Hashes};
@@ -199,9 +200,7 @@ pub fn checksums(document: &mut Writer, checksums: &std::collections::BTreeMap<S
 
 /// Finds the source, checks access to it and the conditions on it.
 async fn source(call: &Call) -> S3Result<CopySource> {
-    let header = call.parts.headers.get("x-amz-copy-source").map(http::HeaderValue::as_bytes).unwrap_or(b"");
-    let text = std::str::from_utf8(header).unwrap_or("");
-    let (name, key, id) = read_source(text)?;
+    let (name, key, id) = read_source(source_header(call))?;
     let expected_owner = call.header("x-amz-source-expected-bucket-owner")?;
     let need = permissions::on_key(Operation::GetObject, Some(key.as_str()), id, &call.parts.headers);
     let bucket = call.open_bucket(&name, expected_owner, need).await?;
@@ -222,6 +221,20 @@ async fn source(call: &Call) -> S3Result<CopySource> {
         Verdict::Go => Ok(CopySource { bucket, object: info, is_version: id.is_some() }),
         Verdict::Failed | Verdict::NotModified => Err(Code::PreconditionFailed.into()),
     }
+}
+
+/// The source that a copy names, for its bucket's access log.
+pub(super) fn source_target(call: &Call) -> Option<LoggedObject> {
+    let (bucket, key, version) = read_source(source_header(call)).ok()?;
+    Some(LoggedObject {
+        bucket: bucket.as_str().to_owned(),
+        key: Some(key.as_str().to_owned()),
+        version: version.map(str::to_owned),
+    })
+}
+
+fn source_header(call: &Call) -> &str {
+    call.parts.headers.get("x-amz-copy-source").and_then(|value| str::from_utf8(value.as_bytes()).ok()).unwrap_or("")
 }
 
 /// Reads `[/]BUCKET/KEY[?versionId=ID]`, percent-encoded.

@@ -8,6 +8,7 @@ use types::names::ObjectKey;
 
 use super::route::Operation;
 use super::{object_lock, permissions, versioning};
+use crate::access_log::record::{LoggedDeletion, LoggedObject};
 use crate::audit::note::AuditNote;
 use crate::body::receive;
 use crate::conditions::bare_tag;
@@ -55,11 +56,10 @@ pub async fn many(call: &mut Call) -> S3Result<Reply> {
     let payload = call.payload()?;
     let document = receive::document(payload, &call.parts.headers, DOCUMENT.bytes, true).await?;
     let (quiet, wanted) = read_document(&document)?;
-    let call = &*call;
-    let bucket = &bucket;
+    let (shared, bucket) = (&*call, &bucket);
     let results: Vec<(Wanted, S3Result<Option<String>>)> = futures_util::stream::iter(wanted)
         .map(|wanted| async move {
-            let result = delete_if_allowed(call, bucket, &wanted).await;
+            let result = delete_if_allowed(shared, bucket, &wanted).await;
             (wanted, result)
         })
         .buffered(AT_ONCE)
@@ -69,6 +69,9 @@ pub async fn many(call: &mut Call) -> S3Result<Reply> {
     let audit = AuditNote::of(&call.parts);
     for (wanted, result) in &results {
         audit.detail(if result.is_ok() { "deleted" } else { "refused" }, &wanted.key);
+        if let (Ok(_), Some(version)) = (result, &wanted.version) {
+            audit.detail("deleted_versions", &format!("{version} {}", wanted.key));
+        }
         match result {
             Ok(_) if quiet => {}
             Ok(marker) => {
@@ -84,6 +87,11 @@ pub async fn many(call: &mut Call) -> S3Result<Reply> {
             }
         }
     }
+    let logged = results.into_iter().map(|(Wanted { key, version, .. }, result)| LoggedDeletion {
+        object: LoggedObject { bucket: bucket.name.clone(), key: Some(key), version },
+        error: result.err().map(|error| error.code),
+    });
+    call.deletions = logged.collect();
     Ok(Reply::xml(answer.finish("DeleteResult")))
 }
 

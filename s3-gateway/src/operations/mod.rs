@@ -87,6 +87,12 @@ struct Progress {
 }
 
 impl Progress {
+    /// Notes the operation: its label in metrics, and its name in the audit log.
+    fn name(&mut self, label: &'static str, api_name: &str) {
+        self.operation = label;
+        self.audit.action("s3", api_name);
+    }
+
     /// Notes the sender, unless it is anonymous.
     fn identify(&mut self, caller: &Authenticated) {
         self.audit.sender(&caller.identity);
@@ -96,12 +102,17 @@ impl Progress {
         }
     }
 
+    /// The source's bucket may have an access log where the destination's has none.
+    fn note_copy_source(&mut self, call: &Call) {
+        let Some(source) = copy::source_target(call) else { return };
+        let requester = call.caller.mechanism.map(|_| call.caller.identity.caller.arn());
+        let record = self.record.get_or_insert_with(|| AccessRecord::new(&call.gateway, &call.parts, &call.target));
+        (record.requester, record.copy_source) = (requester, Some(source));
+    }
+
     async fn finish_audit(&self, pending: PendingRecord, result: &mut S3Result<Reply>) {
-        match self.operation {
-            "Health" => return pending.discard(),
-            // The record has the HTTP method or the IAM action.
-            "Unknown" | "IamOrSts" => {}
-            operation => self.audit.action("s3", operation),
+        if self.operation == "Health" {
+            return pending.discard();
         }
         match result {
             Ok(reply) => reply.finish_audit(pending).await,
@@ -198,7 +209,7 @@ async fn try_handle(
     progress.audit.s3_target(&parts, &target);
     progress.record = AccessRecord::begin(gateway, &parts, &target);
     if parts.method == Method::OPTIONS {
-        progress.operation = "Preflight";
+        progress.name("Preflight", "Preflight");
         return Box::pin(cors::preflight(gateway, &parts, &target)).await;
     }
     if parts.headers.contains_key(http::header::ORIGIN) {
@@ -207,7 +218,7 @@ async fn try_handle(
     other_apis::refuse(gateway, &parts, &target).await?;
     let now_ms = gateway.platform.clock().unix_ms();
     if let Some(boundary) = post::boundary(&parts, &target) {
-        progress.operation = "PostObject";
+        progress.name("PostObject", "PostObject");
         progress.resource = target.resource();
         // A form carries its credentials in the body, so it authenticates itself.
         return Box::pin(post::object(gateway, parts, target, progress, &boundary)).await;
@@ -230,11 +241,14 @@ async fn try_handle(
     let operation =
         operation.map_err(|error| if caller.mechanism.is_some() { error } else { Code::AccessDenied.into() });
     let operation = operation.inspect_err(|_| progress.resource = target.resource())?;
-    progress.operation = operation.name();
+    progress.name(operation.name(), &operation.api_name(&target));
     headers::refuse_unimplemented(&parts.headers).inspect_err(|_| progress.resource = target.resource())?;
     acl::drop_ignored(gateway, operation, &target, &mut parts.headers).await;
     let need = permissions::of_request(operation, &target, &parts.headers, now_ms);
     let mut call = Call::new(gateway, parts, target, caller, need);
+    if matches!(operation, Operation::CopyObject | Operation::UploadPartCopy) {
+        progress.note_copy_source(&call);
+    }
     if let Some(reply) = follow::prepare(operation, &call).await? {
         return Ok(reply);
     }
@@ -247,6 +261,9 @@ async fn try_handle(
     call.incoming = progress.incoming.take();
     let result = run(operation, &mut call).await;
     progress.incoming = call.incoming.take();
+    if let Some(record) = &mut progress.record {
+        record.deletions = std::mem::take(&mut call.deletions);
+    }
     result.map_err(|error| {
         progress.resource = call.target.resource();
         with_names(error, &call.target)

@@ -89,6 +89,9 @@ pub(super) async fn object(
     fields.set("key", &key);
     let bucket = target.bucket.clone().unwrap_or_default();
     progress.audit.resource(&format!("{bucket}/{key}"));
+    if let Some(record) = &mut progress.record {
+        record.object.key = Some(key.clone());
+    }
     let now_ms = gateway.platform.clock().unix_ms();
     let (caller, policy) = gateway.verifier.authenticate_form(&fields, &bucket, now_ms, &gateway.directory).await?;
     progress.identify(&caller);

@@ -3,6 +3,8 @@
 //! Invariant: an unimplemented subresource returns NotImplemented; it is never taken for the plain operation (a `PUT
 //! ?tagging` must not become a PutObject), not even one that S3 adds later.
 
+use std::borrow::Cow;
+
 use http::{HeaderMap, Method};
 
 use super::settings::Setting;
@@ -51,7 +53,25 @@ pub enum Operation {
 }
 
 impl Operation {
-    /// Its name in counts and logs.
+    /// Its name in S3's API, for the audit log.
+    pub fn api_name(self, target: &RequestTarget) -> Cow<'static, str> {
+        let level = if target.key.is_some() { "Object" } else { "Bucket" };
+        match self {
+            Operation::ReadSetting(setting) => format!("Get{}", setting.api_name()).into(),
+            Operation::PutSetting(setting) => format!("Put{}", setting.api_name()).into(),
+            Operation::RemoveSetting(Setting::Lifecycle) => "DeleteBucketLifecycle".into(),
+            Operation::RemoveSetting(setting) => format!("Delete{}", setting.api_name()).into(),
+            Operation::GetAcl => format!("Get{level}Acl").into(),
+            Operation::PutAcl => format!("Put{level}Acl").into(),
+            Operation::GetObjectTagging => "GetObjectTagging".into(),
+            Operation::DeleteObjectTagging => "DeleteObjectTagging".into(),
+            Operation::GetObjectRetention => "GetObjectRetention".into(),
+            Operation::GetObjectLegalHold => "GetObjectLegalHold".into(),
+            _ => self.name().into(),
+        }
+    }
+
+    /// Its label in metrics, which several operations may share.
     pub fn name(self) -> &'static str {
         match self {
             Operation::ListBuckets => "ListBuckets",

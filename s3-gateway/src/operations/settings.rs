@@ -86,6 +86,29 @@ impl Setting {
         }
     }
 
+    /// What follows `Get`, `Put` and `Delete` in the names of its operations.
+    pub fn api_name(self) -> &'static str {
+        match self {
+            Setting::Acl => "BucketAcl",
+            Setting::Accelerate => "BucketAccelerateConfiguration",
+            Setting::Cors => "BucketCors",
+            Setting::Encryption => "BucketEncryption",
+            Setting::Lifecycle => "BucketLifecycleConfiguration",
+            Setting::Logging => "BucketLogging",
+            Setting::Notification => "BucketNotificationConfiguration",
+            Setting::ObjectLock => "ObjectLockConfiguration",
+            Setting::OwnershipControls => "BucketOwnershipControls",
+            Setting::Policy => "BucketPolicy",
+            Setting::PolicyStatus => "BucketPolicyStatus",
+            Setting::PublicAccessBlock => "PublicAccessBlock",
+            Setting::Replication => "BucketReplication",
+            Setting::RequestPayment => "BucketRequestPayment",
+            Setting::Tagging => "BucketTagging",
+            Setting::Versioning => "BucketVersioning",
+            Setting::Website => "BucketWebsite",
+        }
+    }
+
     /// Where it is stored, if it is.
     fn kind(self) -> Option<SettingKind> {
         Some(match self {
