@@ -85,6 +85,15 @@ impl Condition {
         if needs_all { values.all(passes) } else { values.any(passes) }
     }
 
+    /// Its own key, and those of the variables that its operands need.
+    pub fn keys(&self) -> impl Iterator<Item = &ConditionKey> {
+        let patterns = self.operands.iter().filter_map(|operand| match operand {
+            Operand::Text(pattern) | Operand::TextOfAnyCase(pattern) => Some(pattern),
+            _ => None,
+        });
+        [&self.key].into_iter().chain(patterns.flat_map(Pattern::required_keys))
+    }
+
     /// Whether it confines its statement to known callers or networks.
     pub fn confines(&self) -> bool {
         let Operator { is_negated, needs_all, if_exists, .. } = self.operator;

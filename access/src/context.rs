@@ -1,6 +1,7 @@
 //! Condition keys, and the request context that gives them values.
 
 use std::borrow::Cow;
+use std::fmt;
 
 /// A key's values in one request; none if the key is absent.
 pub type Values<'a> = Vec<Cow<'a, str>>;
@@ -34,7 +35,7 @@ pub struct ConditionKey {
     pub tag: String,
 }
 
-/// Keys about services that Bixi lacks (VPCs, organizations, access points) are valid and always absent.
+/// AWS's global keys. Stored policies may name those that Bixi never fills; [`crate::filled_keys`] refuses them in new ones.
 const GLOBAL_KEYS: &str = "assumedroot calledvia calledviafirst calledvialast currenttime ec2instancesourceprivateipv4 \
     ec2instancesourcevpc epochtime federatedprovider multifactorauthage multifactorauthpresent principalaccount \
     principalarn principalisawsservice principalorgid principalorgpaths principalservicename principalservicenameslist \
@@ -45,6 +46,7 @@ const GLOBAL_KEYS: &str = "assumedroot calledvia calledviafirst calledvialast cu
 
 const S3_KEYS: &str = "accessgrantsinstancearn accesspointnetworkorigin authtype dataaccesspointaccount \
     dataaccesspointarn delimiter existingobjecttag/ if-match if-none-match locationconstraint max-keys \
+    object-lock-event-hold object-lock-event-hold-duration-days \
     object-lock-legal-hold object-lock-mode object-lock-remaining-retention-days object-lock-retain-until-date \
     objectcreationoperation prefix requestobjecttag/ requestobjecttagkeys resourceaccount signatureage \
     signatureversion tlsversion versionid x-amz-acl x-amz-content-sha256 x-amz-copy-source x-amz-grant-full-control \
@@ -83,6 +85,12 @@ impl ConditionKey {
     }
 }
 
-fn is_listed(list: &str, name: &str) -> bool {
+impl fmt::Display for ConditionKey {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(out, "{}{}", self.name, self.tag)
+    }
+}
+
+pub(crate) fn is_listed(list: &str, name: &str) -> bool {
     list.split(' ').any(|listed| listed == name)
 }

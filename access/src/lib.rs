@@ -12,6 +12,7 @@ pub mod policy;
 pub mod actions;
 pub mod condition;
 pub mod context;
+pub mod filled_keys;
 pub mod network;
 pub mod pattern;
 pub mod principal;

@@ -91,6 +91,22 @@ impl Pattern {
         glob(&self.0, name, str::eq_ignore_ascii_case, || true)
     }
 
+    /// Whether it can match a name that begins with `prefix`, which has no wildcard. Case is ignored.
+    pub(crate) fn reaches(&self, prefix: &str) -> bool {
+        match self.0.first() {
+            Some(Token::Literal(literal)) => literal.to_ascii_lowercase().starts_with(prefix),
+            _ => true,
+        }
+    }
+
+    /// The keys of its variables that have no default.
+    pub(crate) fn required_keys(&self) -> impl Iterator<Item = &ConditionKey> {
+        self.0.iter().filter_map(|token| match token {
+            Token::Variable { key, default: None } => Some(key),
+            _ => None,
+        })
+    }
+
     /// Whether it has neither wildcards nor variables.
     pub(crate) fn is_fixed(&self) -> bool {
         self.0.iter().all(|token| matches!(token, Token::Literal(_)))

@@ -6,7 +6,8 @@ use serde_json::{Map, Value};
 
 use crate::actions;
 use crate::condition::Condition;
-use crate::context::Context;
+use crate::context::{ConditionKey, Context};
+use crate::filled_keys::Service;
 use crate::json::{self, Malformed, malformed};
 use crate::pattern::{Evaluation, Pattern, Syntax};
 use crate::principal::{AccountId, Caller, Naming, Principal};
@@ -83,9 +84,14 @@ struct Grammar<'a> {
 }
 
 impl Policy {
-    /// Parses and validates a document.
+    /// Parses a document as every release has accepted it.
     pub fn parse(text: &str, kind: PolicyKind) -> Result<Policy, Malformed> {
         Policy::read(text, kind, None)
+    }
+
+    /// Parses a document that is about to be stored. Its conditions must be on keys that Bixi fills.
+    pub fn parse_new(text: &str, kind: PolicyKind) -> Result<Policy, Malformed> {
+        Policy::read(text, kind, None)?.with_filled_keys(kind)
     }
 
     /// Parses a new policy for `bucket`, which must name only S3's actions and that bucket's resources.
@@ -96,7 +102,7 @@ impl Policy {
         if !named.all(|pattern| known.iter().any(|action| pattern.matches_name(action))) {
             return malformed("Policy has invalid action");
         }
-        Ok(policy)
+        policy.with_filled_keys(PolicyKind::Bucket)
     }
 
     /// Stands in for a stored policy that cannot be read.
@@ -127,6 +133,15 @@ impl Policy {
             Principal::Identity(arn) => Some(arn.as_str()),
             _ => None,
         })
+    }
+
+    fn with_filled_keys(self, kind: PolicyKind) -> Result<Policy, Malformed> {
+        match self.statements.iter().find_map(|statement| statement.unfilled_key(kind)) {
+            Some(key) => malformed(format!(
+                "Policy has an invalid condition key: {key} never has a value for these actions in Bixi"
+            )),
+            None => Ok(self),
+        }
     }
 
     fn read(text: &str, kind: PolicyKind, bucket: Option<&str>) -> Result<Policy, Malformed> {
@@ -172,6 +187,25 @@ impl Statement {
             });
         applies.then_some(if self.allows { Verdict::Allow(naming) } else { Verdict::Deny })
     }
+
+    /// A key that it needs and that none of the requests which it covers can have.
+    fn unfilled_key(&self, kind: PolicyKind) -> Option<&ConditionKey> {
+        let services = Vec::from_iter(Service::ALL.into_iter().filter(|service| self.covers(*service, kind)));
+        let variables = self.resources.members.iter().flat_map(Pattern::required_keys);
+        let mut keys = self.conditions.iter().flat_map(Condition::keys).chain(variables);
+        keys.find(|key| !services.is_empty() && !services.iter().any(|service| service.fills(key, kind)))
+    }
+
+    /// Whether it can apply to a request to this service. AWS's own services, such as log delivery, send none here.
+    fn covers(&self, service: Service, kind: PolicyKind) -> bool {
+        let is_asked = match kind {
+            PolicyKind::Identity => true,
+            PolicyKind::Bucket => service == Service::S3,
+            PolicyKind::Trust => service == Service::Sts,
+        };
+        let has_sender = self.principals.may_select(|principal| !matches!(principal, Principal::Service(_)));
+        is_asked && has_sender && self.actions.may_select(|action| action.reaches(service.prefix()))
+    }
 }
 
 impl<T> Selector<T> {
@@ -181,6 +215,11 @@ impl<T> Selector<T> {
 
     fn selects(&self, matches: impl Fn(&T) -> bool) -> bool {
         self.members.iter().any(matches) != self.is_negated
+    }
+
+    /// Whether it can select something of a class, given the members that reach into that class.
+    fn may_select(&self, reaches: impl Fn(&T) -> bool) -> bool {
+        self.is_negated || self.members.iter().any(reaches)
     }
 }
 

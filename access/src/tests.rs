@@ -135,7 +135,7 @@ fn only_fixed_callers_and_networks_keep_a_policy_private() {
         ("StringEquals", "aws:userid", "anonymous", true),
     ] {
         let text = document(json!({"Condition": {operator: {key: value}}}));
-        assert_eq!(Policy::parse_for_bucket(&text, "b").unwrap().is_public(), is_public, "{text}");
+        assert_eq!(Policy::parse(&text, PolicyKind::Bucket).unwrap().is_public(), is_public, "{text}");
     }
 }
 

@@ -1,12 +1,14 @@
 """Temporary credentials: roles, session policies, and tokens of an identity provider that the test runs itself."""
 
 import base64
+import contextlib
 import http.server
 import json
 import subprocess
 import threading
 import time
 
+import botocore.exceptions
 import pytest
 import rsa
 
@@ -106,6 +108,8 @@ class Discovery(http.server.BaseHTTPRequestHandler):
 
     def do_GET(self):
         self.server.asked += 1
+        if self.server.is_down:
+            return self.send_error(503)
         self.send_response(302 if self.path.startswith("/moved") else 200)
         self.send_header("Location", self.server.url)
         self.end_headers()
@@ -116,12 +120,12 @@ class Discovery(http.server.BaseHTTPRequestHandler):
 class Issuer(http.server.HTTPServer):
     def __init__(self):
         super().__init__(("127.0.0.1", 0), Discovery)
-        self.url, self.asked = f"http://127.0.0.1:{self.server_port}", 0
+        self.url, self.asked, self.is_down = f"http://127.0.0.1:{self.server_port}", 0, False
         self.key = rsa.PrivateKey.load_pkcs1(subprocess.check_output(["openssl", "genrsa", "-traditional", "2048"]))
 
-    def token(self, alg="RS256", **changes) -> str:
+    def token(self, alg="RS256", kid="k", **changes) -> str:
         claims = {"iss": self.url, "aud": ["app"], "sub": "ann", "exp": time.time() + 600, **changes}
-        signed = f"{encoded({'alg': alg, 'kid': 'k'})}.{encoded(claims)}"
+        signed = f"{encoded({'alg': alg, 'kid': kid})}.{encoded(claims)}"
         return f"{signed}.{encoded(rsa.sign(signed.encode(), self.key, 'SHA-256'))}"
 
 
@@ -201,3 +205,54 @@ def test_a_private_provider_needs_the_operator_and_redirects_are_not_followed(st
     assert issuer.asked == before
     refused("IDPCommunicationError", federate(root, moved), issuer.token(iss=moved))
     assert issuer.asked == before + 1
+
+
+TAGS = "https://aws.amazon.com/tags"
+GUEST = [
+    {TAGS: {"principal_tags": {"kind": ["guest"]}, "transitive_tag_keys": ["kind"]}},
+    {TAGS: [{"principal_tags": {"Kind": ["guest"]}, "transitive_tag_keys": ["kind"]}]},
+    {f"{TAGS}/principal_tags/kind": "guest", f"{TAGS}/transitive_tag_keys": ["kind"]},
+]
+
+
+@pytest.mark.parametrize("claims", GUEST)
+def test_the_tags_of_a_web_token_bind_its_session_and_the_next(root, issuer, claims):
+    assume, bucket = federate(root, issuer.url), Bucket(root.s3)
+    guests = {"StringEquals": {"aws:PrincipalTag/kind": "guest"}}
+    bucket.put_bucket_policy(Policy=policy(statement("s3:PutObject", effect="Deny", Principal="*", Condition=guests)))
+    root.holder(assume(issuer.token())).s3.put_object(Bucket=bucket.name, Key="a")
+    guest = root.holder(assume(issuer.token(**claims)))
+    refused("AccessDenied", guest.s3.put_object, Bucket=bucket.name, Key="a")
+    next_role = new_role(root, {"AWS": guest.arn})
+    chained = root.holder(guest.sts.assume_role(**next_role)["Credentials"])
+    refused("AccessDenied", chained.s3.put_object, Bucket=bucket.name, Key="a")
+    refused("InvalidInput", guest.sts.assume_role, **next_role, Tags=[{"Key": "KIND", "Value": "staff"}])
+
+
+def test_the_tags_of_a_web_token_are_valid_and_need_the_roles_trust(root, issuer):
+    assume = federate(root, issuer.url)
+    for claim in ("kind", {"principal_tags": {"kind": ["a", "b"]}}, {"principal_tags": {"kind": [1]}}, {"principal_tags": 1}):
+        refused("InvalidIdentityToken", assume, issuer.token(**{TAGS: claim}))
+    (provider,) = root.iam.list_open_id_connect_providers()["OpenIDConnectProviderList"]
+    trust = policy(statement("sts:AssumeRoleWithWebIdentity", None, Principal={"Federated": provider["Arn"]}))
+    role = {"RoleArn": root.iam.create_role(RoleName="plain", AssumeRolePolicyDocument=trust)["Role"]["Arn"]}
+    root.sts.assume_role_with_web_identity(**role, RoleSessionName="one", WebIdentityToken=issuer.token())
+    tagged = issuer.token(**GUEST[0])
+    refused("AccessDenied", root.sts.assume_role_with_web_identity, **role, RoleSessionName="one", WebIdentityToken=tagged)
+
+
+def test_an_unknown_key_id_while_the_issuer_is_down_leaves_the_good_keys(root):
+    def fetches_again():
+        with contextlib.suppress(botocore.exceptions.ClientError):
+            assume(issuer.token(kid="unknown"))
+        return issuer.asked > asked
+
+    with Issuer() as issuer:
+        threading.Thread(target=issuer.serve_forever, args=(0.05,), daemon=True).start()
+        assume = federate(root, issuer.url)
+        assume(issuer.token())
+        issuer.is_down, asked = True, issuer.asked
+        wait_for("the unknown key causes a fetch", fetches_again, pause=0.5)
+        assume(issuer.token())
+        refused("IDPCommunicationError", assume, issuer.token(kid="unknown"))
+        issuer.shutdown()

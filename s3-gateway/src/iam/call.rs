@@ -87,6 +87,7 @@ impl<'a> IamCall<'a> {
         let boundary =
             if sets_boundary { parameters.get("PermissionsBoundary") } else { self.subject.boundary.as_deref() };
         context.add("iam:PermissionsBoundary", boundary);
+        context.add("aws:ResourceAccount", [self.account.id.to_string().as_str()]);
         context.add_resource_tags(&self.subject);
         if creates || action.starts_with("Tag") {
             context.add_request_tags(&parameters.tags()?);

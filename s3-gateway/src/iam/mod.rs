@@ -21,6 +21,7 @@ mod providers;
 mod simulate;
 
 mod oidc;
+mod session_tags;
 mod sts;
 
 use std::rc::Rc;

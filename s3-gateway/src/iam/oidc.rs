@@ -4,10 +4,12 @@
 
 use std::rc::Rc;
 
+use access::filled_keys::TRUST_CLAIMS;
 use serde_json::Value;
 
 use super::providers;
 use super::request::QueryRequest;
+use super::session_tags::SessionTags;
 use crate::errors::{Code, S3Error, S3Result};
 use crate::identity::account::Account;
 use crate::identity::entity::{Entity, Kind};
@@ -63,7 +65,12 @@ impl WebIdentity {
     pub fn trust_keys(&self) -> Vec<(String, String)> {
         let of_claim =
             |name: &'static str| strings(&self.claims[name]).map(move |value| (self.key(name), value.to_owned()));
-        ["amr", "azp", "email", "groups"].into_iter().flat_map(of_claim).chain(self.session_keys()).collect()
+        TRUST_CLAIMS.into_iter().flat_map(of_claim).chain(self.session_keys()).collect()
+    }
+
+    /// The tags that the provider gives the session.
+    pub fn session_tags(&self) -> S3Result<SessionTags> {
+        SessionTags::of_claims(&self.claims)
     }
 
     fn key(&self, claim: &str) -> String {

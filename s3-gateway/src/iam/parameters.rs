@@ -11,6 +11,7 @@ use crate::uri::Query;
 
 const COUNT_MAX: usize = 1_000;
 pub const TAGS_MAX: usize = 50;
+const TAG_RULE: &str = "be at most 50 keys of 128 and values of 256 letters, digits or _.:/=+-@";
 /// The longest policy, white space included.
 const DOCUMENT_LEN_MAX: usize = 64 << 10;
 
@@ -29,6 +30,25 @@ pub struct Parameters(BTreeMap<String, String>);
 /// The error for a parameter that breaks a rule.
 pub fn invalid(name: &str, rule: &str) -> S3Error {
     S3Error::new(Code::ValidationError, format!("The specified value for {name} is invalid. It must {rule}."))
+}
+
+/// Checks the tags of an entity or a session.
+pub fn check_tags(tags: &[(&str, &str)]) -> S3Result<()> {
+    let fits = |text: &str, len: RangeInclusive<usize>| {
+        len.contains(&text.chars().count())
+            && text.chars().all(|letter| letter.is_alphanumeric() || " _.:/=+-@".contains(letter))
+    };
+    if tags.len() > TAGS_MAX || !tags.iter().all(|(key, value)| fits(key, 1..=128) && fits(value, 0..=256)) {
+        return Err(invalid("Tags", TAG_RULE));
+    }
+    let distinct: BTreeSet<_> = tags.iter().map(|(key, _)| key.to_ascii_lowercase()).collect();
+    if distinct.len() < tags.len() || distinct.iter().any(|key| key.starts_with("aws:")) {
+        return Err(S3Error::new(
+            Code::InvalidInput,
+            "Tag keys must differ by more than case, and not begin with aws:",
+        ));
+    }
+    Ok(())
 }
 
 impl Parameters {
@@ -137,28 +157,17 @@ impl Parameters {
 
     pub fn tags(&self) -> S3Result<Vec<(&str, &str)>> {
         let (keys, values) = (self.fields("Tags", "Key"), self.fields("Tags", "Value"));
-        let fits = |text: &str, len: RangeInclusive<usize>| {
-            len.contains(&text.chars().count())
-                && text.chars().all(|letter| letter.is_alphanumeric() || " _.:/=+-@".contains(letter))
-        };
-        let all_fit = keys.iter().all(|key| fits(key, 1..=128)) && values.iter().all(|value| fits(value, 0..=256));
-        if keys.len() > TAGS_MAX || keys.len() != values.len() || !all_fit {
-            return Err(invalid("Tags", "be at most 50 keys of 128 and values of 256 letters, digits or _.:/=+-@"));
+        if keys.len() != values.len() {
+            return Err(invalid("Tags", TAG_RULE));
         }
-        let distinct: BTreeSet<_> = keys.iter().map(|key| key.to_ascii_lowercase()).collect();
-        if distinct.len() < keys.len() || distinct.iter().any(|key| key.starts_with("aws:")) {
-            return Err(S3Error::new(
-                Code::InvalidInput,
-                "Tag keys must differ by more than case, and not begin with aws:",
-            ));
-        }
-        Ok(keys.into_iter().zip(values).collect())
+        let tags = Vec::from_iter(keys.into_iter().zip(values));
+        check_tags(&tags).map(|()| tags)
     }
 
     pub fn document(&self, name: &str, kind: PolicyKind) -> S3Result<Document> {
         self.text(name, DOCUMENT_LEN_MAX)?;
         let text = self.required(name)?;
-        Policy::parse(text, kind).map_err(|why| S3Error::new(Code::MalformedPolicyDocument, why.0))?;
+        Policy::parse_new(text, kind).map_err(|why| S3Error::new(Code::MalformedPolicyDocument, why.0))?;
         Ok(Document::new(text))
     }
 

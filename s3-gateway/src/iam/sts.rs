@@ -10,7 +10,8 @@ use access::principal::{AccountId, Caller};
 
 use super::oidc::WebIdentity;
 use super::parameters::invalid;
-use super::request::{QueryContext, QueryRequest, denied, enforce};
+use super::request::{QueryRequest, denied, enforce};
+use super::session_tags::SessionTags;
 use crate::errors::{Code, S3Error, S3Result};
 use crate::identity::account::Account;
 use crate::identity::entity::{Entity, Kind};
@@ -84,35 +85,21 @@ async fn own_session(request: &QueryRequest<'_>, duration_s: u64, out: &mut Writ
 }
 
 async fn assume_role(request: &QueryRequest<'_>, out: &mut Writer) -> S3Result<()> {
-    let (wanted, tags) = (RoleRequest::read(request).await?, request.parameters.tags()?);
-    let authorize = |action| {
-        let mut context = request.context();
-        context.add("sts:ExternalId", request.parameters.text("ExternalId", 1_224)?);
-        context.add_request_tags(&tags);
-        wanted.authorize(&request.identity.caller, action, context)
-    };
-    let role = authorize("sts:AssumeRole")?;
-    if !tags.is_empty() {
-        authorize("sts:TagSession")?;
-    }
-    wanted.grant(
-        role,
-        tags.iter().map(|(key, value)| (format!("aws:PrincipalTag/{key}"), (*value).to_owned())).collect(),
-        out,
-    )
+    let wanted = RoleRequest::read(request).await?;
+    let tags = SessionTags::of_chain(request.identity.token.as_deref(), &request.parameters.tags()?)?;
+    let external_id = request.parameters.text("ExternalId", 1_224)?;
+    let keys = Vec::from_iter(external_id.map(|id| ("sts:ExternalId".to_owned(), id.to_owned())));
+    let role = wanted.authorize(&request.identity.caller, "sts:AssumeRole", &keys, &tags)?;
+    wanted.grant(role, Vec::new(), tags, out)
 }
 
 async fn assume_with_web_identity(request: &QueryRequest<'_>, out: &mut Writer) -> S3Result<()> {
     let wanted = RoleRequest::read(request).await?;
     let holder = WebIdentity::verify(request, &wanted.account).await?;
-    let mut context = request.context();
-    for (key, value) in holder.trust_keys() {
-        context.add(&key, [value.as_str()]);
-    }
-    let role =
-        wanted.authorize(&Caller::Federated(holder.provider.arn.clone()), "sts:AssumeRoleWithWebIdentity", context)?;
+    let (caller, tags) = (Caller::Federated(holder.provider.arn.clone()), holder.session_tags()?);
+    let role = wanted.authorize(&caller, "sts:AssumeRoleWithWebIdentity", &holder.trust_keys(), &tags)?;
     out.text("SubjectFromWebIdentityToken", &holder.subject).text("Audience", &holder.audience);
-    wanted.grant(role, holder.session_keys(), out.text("Provider", &holder.provider.arn))
+    wanted.grant(role, holder.session_keys(), tags, out.text("Provider", &holder.provider.arn))
 }
 
 /// A request for a role, which may not exist.
@@ -136,24 +123,49 @@ impl<'a> RoleRequest<'a> {
         })
     }
 
-    fn authorize(&self, caller: &Caller, action: &str, mut context: QueryContext<'_>) -> S3Result<&Rc<Entity>> {
+    /// The role, if it trusts the caller with the action, and with setting tags if there are any.
+    fn authorize(
+        &self,
+        caller: &Caller,
+        action: &str,
+        keys: &[(String, String)],
+        tags: &SessionTags,
+    ) -> S3Result<&Rc<Entity>> {
         let role =
             self.account.with_arn(Kind::Role, self.arn).ok_or_else(|| denied(&caller.arn(), action, self.arn))?;
+        let mut context = self.request.context();
+        for (key, value) in keys {
+            context.add(key, [value.as_str()]);
+        }
         context.add("sts:RoleSessionName", [self.session_name]);
+        context.add("aws:ResourceAccount", [self.account.id.to_string().as_str()]);
         context.add_resource_tags(role);
-        let asked = Request { caller, action, resource: self.arn, owner: self.account.id, context: &context };
-        enforce(decide_trust(&asked, &self.request.identity.policies, &role.trust.policy(PolicyKind::Trust)), &asked)?;
+        tags.add_to(&mut context);
+        let trust = role.trust.policy(PolicyKind::Trust);
+        for action in [action].into_iter().chain((!tags.is_empty()).then_some("sts:TagSession")) {
+            let asked = Request { caller, action, resource: self.arn, owner: self.account.id, context: &context };
+            enforce(decide_trust(&asked, &self.request.identity.policies, &trust), &asked)?;
+        }
         Ok(role)
     }
 
-    fn grant(&self, role: &Rc<Entity>, context: Vec<(String, String)>, out: &mut Writer) -> S3Result<()> {
+    /// Issues a session that has these condition keys and tags.
+    fn grant(
+        &self,
+        role: &Rc<Entity>,
+        keys: Vec<(String, String)>,
+        tags: SessionTags,
+        out: &mut Writer,
+    ) -> S3Result<()> {
         let is_chained = matches!(self.request.identity.caller, Caller::Session { .. });
         let duration_s = duration_s(self.request, HOUR_S, if is_chained { HOUR_S } else { role.session_max_s })?;
         let session = self.account.session_of(role, self.session_name);
         out.open("AssumedRoleUser").text("Arn", &session.caller.arn());
         out.text("AssumedRoleId", &session.unique_id()).close("AssumedRoleUser");
         let subject = Subject::Role { id: role.id.clone(), session_name: self.session_name.to_owned() };
-        issue(self.request, &Token { context, ..new_token(self.request, &self.account, subject, duration_s)? }, out)
+        let mut token = Token { context: keys, ..new_token(self.request, &self.account, subject, duration_s)? };
+        tags.store_in(&mut token);
+        issue(self.request, &token, out)
     }
 }
 
@@ -178,6 +190,7 @@ fn new_token(request: &QueryRequest<'_>, account: &Account, subject: Subject, du
         policy: request.parameters.session_policy(POLICY_LEN_MAX)?,
         policy_arns: arns.into_iter().map(str::to_owned).collect(),
         context: Vec::new(),
+        transitive_tags: Vec::new(),
         issued_ms: request.now_ms,
         expires_ms: request.now_ms + duration_s * 1_000,
     })

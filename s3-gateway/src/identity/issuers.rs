@@ -1,6 +1,7 @@
 //! The signing keys of OpenID Connect providers, found by discovery and cached.
 //!
-//! Invariant: anybody can present a token, so a provider is asked at most once in a few seconds, whatever arrives.
+//! Invariants: anybody can present a token, so a provider is asked at most once in a few seconds, whatever arrives, and
+//! only its answer replaces keys: a fetch that fails takes none away.
 
 use std::cell::RefCell;
 use std::num::NonZeroUsize;
@@ -19,20 +20,43 @@ use tokio::sync::Mutex;
 use crate::http::egress::{Egress, Url};
 
 const CACHED: Duration = Duration::from_secs(300);
+/// How long keys stay in use while their provider cannot be asked for newer ones.
+const KEPT: Duration = Duration::from_secs(3_600);
 /// How soon an unknown key or a failure leads to another fetch.
 const RETRY_AFTER: Duration = Duration::from_secs(5);
 const ISSUERS_MAX: NonZeroUsize = NonZeroUsize::new(256).unwrap();
 const KEYS_MAX: usize = 100;
 
-/// Keys with their ids, or why they could not be had.
-type KeySet = Result<Vec<(String, PublicKey)>, String>;
-type Slot = Rc<Mutex<Option<(Instant, KeySet)>>>;
+/// Keys with their ids.
+type KeySet = Vec<(String, PublicKey)>;
+
+/// What is known of one issuer.
+#[derive(Default)]
+struct Slot {
+    /// The keys of the last fetch that succeeded, and its time.
+    keys: RefCell<Option<(Instant, KeySet)>>,
+    /// The last fetch. Locked while one is under way.
+    attempt: Mutex<Option<Attempt>>,
+}
+
+struct Attempt {
+    at: Instant,
+    result: Result<(), String>,
+}
+
+impl Slot {
+    fn key(&self, id: Option<&str>, now: Instant, age_max: Duration) -> Option<PublicKey> {
+        let keys = self.keys.borrow();
+        let (_, keys) = keys.as_ref().filter(|(at, _)| now.saturating_since(*at) < age_max)?;
+        keys.iter().find(|(own, _)| id.is_none_or(|id| id == own)).map(|(_, key)| key.clone())
+    }
+}
 
 /// The cache.
 pub struct Issuers {
     egress: Egress,
     clock: Clock,
-    slots: RefCell<LruCache<String, Slot>>,
+    slots: RefCell<LruCache<String, Rc<Slot>>>,
 }
 
 /// Decodes the base64 of JSON web tokens and keys.
@@ -48,25 +72,27 @@ impl Issuers {
 
     /// The issuer's key with this id; its first key for a token that names none.
     pub async fn key(&self, issuer: &str, id: Option<&str>) -> Result<Option<PublicKey>, String> {
-        let pick = |keys: &KeySet| -> Result<_, String> {
-            let mut keys = keys.as_ref().map_err(String::clone)?.iter();
-            Ok(keys.find(|(own, _)| id.is_none_or(|id| id == own)).map(|(_, key)| key.clone()))
-        };
-        let slot = self.slots.borrow_mut().get_or_insert(issuer.to_owned(), Slot::default).clone();
-        let mut slot = slot.lock().await;
-        if let Some((at, keys)) = &*slot {
-            let key = pick(keys);
-            if self.clock.now().saturating_since(*at) < if matches!(key, Ok(Some(_))) { CACHED } else { RETRY_AFTER } {
-                return key;
-            }
+        let slot = self.slots.borrow_mut().get_or_insert(issuer.to_owned(), Rc::default).clone();
+        // A token with a known key does not wait behind the fetch that another token has caused.
+        if let Some(key) = slot.key(id, self.clock.now(), CACHED) {
+            return Ok(Some(key));
         }
-        // A request that is dropped during the fetch still counts as an attempt.
-        slot.get_or_insert((self.clock.now(), Err("the last attempt was interrupted".to_owned())));
-        let keys = self.discover(issuer).await;
-        pick(&slot.insert((self.clock.now(), keys)).1)
+        let mut attempt = slot.attempt.lock().await;
+        if attempt.as_ref().is_none_or(|last| self.clock.now().saturating_since(last.at) >= RETRY_AFTER) {
+            // A request that is dropped during the fetch still counts as an attempt.
+            *attempt =
+                Some(Attempt { at: self.clock.now(), result: Err("the last attempt was interrupted".to_owned()) });
+            let fetched = self.discover(issuer).await;
+            let at = self.clock.now();
+            *attempt = Some(Attempt { at, result: fetched.map(|keys| *slot.keys.borrow_mut() = Some((at, keys))) });
+        }
+        match (slot.key(id, self.clock.now(), KEPT), &*attempt) {
+            (None, Some(Attempt { result: Err(why), .. })) => Err(why.clone()),
+            (key, _) => Ok(key),
+        }
     }
 
-    async fn discover(&self, issuer: &str) -> KeySet {
+    async fn discover(&self, issuer: &str) -> Result<KeySet, String> {
         let configuration =
             self.get(&format!("{}/.well-known/openid-configuration", issuer.trim_end_matches('/'))).await?;
         let set = self.get(configuration["jwks_uri"].as_str().ok_or("its configuration has no jwks_uri")?).await?;

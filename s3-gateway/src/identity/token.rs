@@ -22,6 +22,9 @@ pub struct Token {
     pub policy_arns: Vec<String>,
     /// Condition keys with their values: session tags, and what an identity provider has stated.
     pub context: Vec<(String, String)>,
+    /// The keys of the session tags that pass on to the sessions which this one starts.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub transitive_tags: Vec<String>,
     /// Milliseconds since 1970.
     pub issued_ms: u64,
     /// Milliseconds since 1970.

@@ -13,6 +13,7 @@ use crate::errors::{Code, S3Error, S3Result, invalid_argument};
 use crate::gateway::Call;
 use crate::headers;
 use crate::http::reply::Reply;
+use crate::rights::right::RequestedLock;
 use crate::xml::read::{Element, Limits};
 use crate::xml::schema::require;
 use crate::xml::write::Writer;
@@ -117,6 +118,19 @@ pub fn asks_to_bypass(call: &Call) -> S3Result<bool> {
     headers::flag(&call.parts.headers, "x-amz-bypass-governance-retention")
 }
 
+/// The lock headers of a write, for the conditions of policies.
+pub fn in_headers(given: &HeaderMap) -> RequestedLock<'_> {
+    let text = |name| headers::text(given, name).ok().flatten();
+    RequestedLock {
+        mode: text(MODE),
+        until: text(UNTIL),
+        legal_hold: text(LEGAL_HOLD),
+        event_hold: text(EVENT_HOLD),
+        event_hold_days: text(EVENT_DAYS),
+        event_hold_years: text(EVENT_YEARS),
+    }
+}
+
 /// The lock that a write asks for.
 pub async fn requested(call: &Call) -> S3Result<Option<LockRow>> {
     let given = &call.parts.headers;
@@ -179,14 +193,17 @@ fn check_event_hold(wanted: &Retention) -> S3Result<()> {
 /// Reads the document first, because policies can have conditions on what it asks for.
 async fn open_with_document(call: &mut Call, root: &str) -> S3Result<(BucketInfo, Element)> {
     let (document, now_ms) = (call.document(root, &DOCUMENT).await, now_ms(call));
-    for field in document.iter().flat_map(|root| &root.children) {
-        let (need, text) = (call.need_mut(), field.text.trim());
-        match (field.name.as_str(), dates::parse_rfc3339(text)) {
-            ("Mode", _) => need.state("s3:object-lock-mode", text),
-            ("Status", _) => need.state("s3:object-lock-legal-hold", text),
-            ("RetainUntilDate", Some(until_ms)) => need.state_retention(until_ms, now_ms),
-            _ => {}
-        }
+    if let Ok(root) = &document {
+        let duration = |unit| root.child("EventHoldDuration")?.child_text(unit);
+        let lock = RequestedLock {
+            mode: root.child_text("Mode"),
+            until: root.child_text("RetainUntilDate"),
+            legal_hold: root.child_text("Status"),
+            event_hold: root.child_text("EventHold"),
+            event_hold_days: duration("Days"),
+            event_hold_years: duration("Years"),
+        };
+        call.need_mut().state_lock(&lock, now_ms);
     }
     versioning::target(call, &call.bucket().await?).await?;
     Ok((lockable_bucket(call).await?, document?))

@@ -5,10 +5,10 @@ use http::HeaderMap;
 
 use super::route::Operation;
 use super::settings::Setting;
-use super::{acl_request, tagging};
+use super::{acl_request, object_lock, tagging};
+use crate::headers;
 use crate::rights::right::{LIST, Need, Right};
 use crate::target::RequestTarget;
-use crate::{dates, headers};
 
 const PUT: Right = Right::new("s3:PutObject").or_acl(Write);
 /// Storing tags with a new object.
@@ -146,15 +146,8 @@ fn add_for_new_object(need: &mut Need, operation: Operation, headers: &HeaderMap
         need.rights.push(TAG_NEW);
         need.state_tags(&tags);
     }
-    if let Some(mode) = text("x-amz-object-lock-mode") {
-        need.rights.push(Right::new("s3:PutObjectRetention"));
-        need.state("s3:object-lock-mode", mode.trim());
-    }
-    if let Some(until_ms) = text("x-amz-object-lock-retain-until-date").map(str::trim).and_then(dates::parse_rfc3339) {
-        need.state_retention(until_ms, now_ms);
-    }
-    if let Some(status) = text("x-amz-object-lock-legal-hold") {
-        need.rights.push(Right::new("s3:PutObjectLegalHold"));
-        need.state("s3:object-lock-legal-hold", status.trim());
-    }
+    let lock = object_lock::in_headers(headers);
+    need.rights.extend(lock.mode.map(|_| Right::new("s3:PutObjectRetention")));
+    need.rights.extend(lock.legal_hold.map(|_| Right::new("s3:PutObjectLegalHold")));
+    need.state_lock(&lock, now_ms);
 }

@@ -4,6 +4,12 @@ use std::collections::BTreeMap;
 
 use access::acl::Permission;
 use access::context::ConditionKey;
+use proto::lock::DAY_MS;
+
+use crate::dates;
+
+/// The longest event hold.
+const HOLD_DAYS_MAX: u64 = 36_500;
 
 /// An action, and how its resource is judged.
 #[derive(Clone, Copy, Debug)]
@@ -77,12 +83,45 @@ impl Need {
         }
     }
 
-    /// States the end of the retention that the request stores.
-    pub fn state_retention(&mut self, until_ms: u64, now_ms: u64) {
-        self.state("s3:object-lock-retain-until-date", crate::dates::iso8601(until_ms));
-        self.state(
-            "s3:object-lock-remaining-retention-days",
-            until_ms.saturating_sub(now_ms).div_ceil(86_400_000).to_string(),
-        );
+    /// States the lock that the request stores.
+    ///
+    /// An event hold keeps a version for its duration at least, so that duration counts against limits on retention too.
+    pub fn state_lock(&mut self, lock: &RequestedLock<'_>, now_ms: u64) {
+        let number = |text: Option<&str>| text?.trim().parse::<u64>().ok();
+        // AWS counts no leap days here.
+        let hold_days =
+            number(lock.event_hold_days).max(number(lock.event_hold_years).map(|years| years.saturating_mul(365)));
+        let held_until_ms = hold_days.map(|days| now_ms + days.min(HOLD_DAYS_MAX) * DAY_MS);
+        let until_ms = lock.until.map(str::trim).and_then(dates::parse_rfc3339).max(held_until_ms);
+        let word = |text: Option<&str>| text.map(|text| text.trim().to_owned());
+        let values = [
+            ("s3:object-lock-mode", word(lock.mode)),
+            ("s3:object-lock-legal-hold", word(lock.legal_hold)),
+            ("s3:object-lock-event-hold", word(lock.event_hold)),
+            ("s3:object-lock-event-hold-duration-days", hold_days.map(|days| days.to_string())),
+            ("s3:object-lock-retain-until-date", until_ms.map(dates::iso8601)),
+            (
+                "s3:object-lock-remaining-retention-days",
+                until_ms.map(|until_ms| until_ms.saturating_sub(now_ms).div_ceil(DAY_MS).to_string()),
+            ),
+        ];
+        self.stated.extend(values.into_iter().filter_map(|(key, value)| Some((ConditionKey::new(key), value?))));
     }
+}
+
+/// A lock as the headers or the document of a request spell it. The handler refuses what is malformed.
+#[derive(Default)]
+pub struct RequestedLock<'a> {
+    /// `GOVERNANCE` or `COMPLIANCE`.
+    pub mode: Option<&'a str>,
+    /// The date on which the retention ends.
+    pub until: Option<&'a str>,
+    /// `ON` or `OFF`.
+    pub legal_hold: Option<&'a str>,
+    /// `ON` or `OFF`.
+    pub event_hold: Option<&'a str>,
+    /// The duration of the event hold.
+    pub event_hold_days: Option<&'a str>,
+    /// The same in years.
+    pub event_hold_years: Option<&'a str>,
 }

@@ -1,0 +1,65 @@
+//! The condition keys that requests to Bixi can have, by service.
+//!
+//! A condition on any other key would never see a value, so its Deny would silently never apply, or always. New policies
+//! with such a condition are refused.
+
+use crate::context::{ConditionKey, is_listed};
+use crate::policy::PolicyKind;
+
+/// The APIs that Bixi serves.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Service {
+    S3,
+    Iam,
+    Sts,
+}
+
+const OF_EVERY_REQUEST: &str = "aws:currenttime aws:epochtime aws:federatedprovider aws:multifactorauthpresent \
+    aws:principalaccount aws:principalarn aws:principalisawsservice aws:principaltag/ aws:principaltype aws:referer \
+    aws:requestedregion aws:resourceaccount aws:securetransport aws:sourceip aws:tokenissuetime aws:useragent \
+    aws:userid aws:username aws:viaawsservice";
+const OF_ENTITIES: &str = "aws:requesttag/ aws:resourcetag/ aws:tagkeys iam:resourcetag/";
+const OF_IAM: &str = "iam:permissionsboundary iam:policyarn";
+const OF_STS: &str = "sts:externalid sts:rolesessionname sts:transitivetagkeys";
+/// All other keys of S3 are filled.
+const OF_ACCESS_POINTS: &str =
+    "s3:accessgrantsinstancearn s3:accesspointnetworkorigin s3:dataaccesspointaccount s3:dataaccesspointarn";
+
+/// The claims of a web token that stay with its session.
+const SESSION_CLAIMS: [&str; 2] = ["sub", "aud"];
+/// The claims that only the role's trust policy sees.
+pub const TRUST_CLAIMS: [&str; 4] = ["amr", "azp", "email", "groups"];
+/// Prefixes of keys that look like a provider's name and are not.
+const NO_PROVIDERS: &str = "aws iam jwt ldap s3 saml sts";
+
+impl Service {
+    pub const ALL: [Service; 3] = [Service::S3, Service::Iam, Service::Sts];
+
+    /// What its actions begin with.
+    pub fn prefix(self) -> &'static str {
+        match self {
+            Service::S3 => "s3:",
+            Service::Iam => "iam:",
+            Service::Sts => "sts:",
+        }
+    }
+
+    /// Whether a request to this service can have the key, as a policy of this kind sees it.
+    pub fn fills(self, key: &ConditionKey, kind: PolicyKind) -> bool {
+        let has = |list| is_listed(list, &key.name);
+        let is_own = match self {
+            Service::S3 => key.name.starts_with("s3:") && key.is_known() && !has(OF_ACCESS_POINTS),
+            Service::Iam => has(OF_ENTITIES) || has(OF_IAM),
+            Service::Sts => has(OF_ENTITIES) || has(OF_STS),
+        };
+        is_own || has(OF_EVERY_REQUEST) || is_claim(key, kind)
+    }
+}
+
+/// Whether the key is `PROVIDER:CLAIM`. The provider's name may have a port and a path.
+fn is_claim(key: &ConditionKey, kind: PolicyKind) -> bool {
+    let text = key.to_string().to_ascii_lowercase();
+    let Some((provider, claim)) = text.rsplit_once(':') else { return false };
+    let is_filled = SESSION_CLAIMS.contains(&claim) || kind == PolicyKind::Trust && TRUST_CLAIMS.contains(&claim);
+    is_filled && !is_listed(NO_PROVIDERS, provider)
+}
