@@ -8,8 +8,10 @@ pub mod decision;
 
 pub mod acl;
 pub mod policy;
+pub mod rewrite;
 
 pub mod actions;
+pub mod binding;
 pub mod condition;
 pub mod context;
 pub mod filled_keys;

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use serde_json::{Map, Value};
 
 use crate::actions;
+use crate::binding::{Binding, Bindings};
 use crate::condition::Condition;
 use crate::context::{ConditionKey, Context};
 use crate::filled_keys::Service;
@@ -105,6 +106,17 @@ impl Policy {
         policy.with_filled_keys(PolicyKind::Bucket)
     }
 
+    /// A stored policy with the bindings that were stored beside it.
+    #[must_use]
+    pub fn bound(mut self, bindings: &Bindings) -> Policy {
+        for principal in self.statements.iter_mut().flat_map(|statement| &mut statement.principals.members) {
+            if let Principal::Identity { arn, binding } = principal {
+                *binding = bindings.get(arn).cloned().unwrap_or(Binding::UNRECORDED);
+            }
+        }
+        self
+    }
+
     /// Stands in for a stored policy that cannot be read.
     pub fn deny_all() -> Policy {
         let (principals, actions, resources) = (Selector::all(), Selector::all(), Selector::all());
@@ -130,7 +142,7 @@ impl Policy {
     pub fn identities(&self) -> impl Iterator<Item = &str> {
         let principals = self.statements.iter().flat_map(|statement| &statement.principals.members);
         principals.filter_map(|principal| match principal {
-            Principal::Identity(arn) => Some(arn.as_str()),
+            Principal::Identity { arn, .. } => Some(arn.as_str()),
             _ => None,
         })
     }

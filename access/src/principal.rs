@@ -4,7 +4,11 @@ use std::fmt;
 
 use serde_json::Value;
 
+use crate::binding::{Binding, Holder};
 use crate::json;
+
+/// The beginning of a session's ARN.
+pub const STS: &str = "arn:aws:sts::";
 
 /// An account's number of 12 digits. It follows from the account's name, which is also its canonical ID.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -44,9 +48,9 @@ pub enum Caller {
     /// The root of an account.
     Root(AccountId),
     /// An IAM user.
-    User { account: AccountId, arn: String },
-    /// A session of a role.
-    Session { account: AccountId, arn: String, role_arn: String },
+    User { account: AccountId, arn: String, holder: Holder },
+    /// A session of a role; the holder is the role.
+    Session { account: AccountId, arn: String, role_arn: String, holder: Holder },
     /// The holder of a token from the identity provider with this ARN.
     Federated(String),
     /// A part of the store itself, such as `logging.s3.amazonaws.com`.
@@ -90,7 +94,10 @@ pub(crate) enum Principal {
     Everybody,
     Account(AccountId),
     /// The ARN of a user, a role or a session.
-    Identity(String),
+    Identity {
+        arn: String,
+        binding: Binding,
+    },
     Federated(String),
     Service(String),
 }
@@ -120,7 +127,7 @@ impl Principal {
     }
 
     /// An account's name may stand in for its id.
-    fn parse_arn(arn: &str) -> Option<Principal> {
+    pub fn parse_arn(arn: &str) -> Option<Principal> {
         let (service, rest) = arn.strip_prefix("arn:aws:")?.split_once("::")?;
         let (account, resource) = rest.split_once(':')?;
         let named = resource.split_once('/').filter(|(_, name)| !name.is_empty());
@@ -133,7 +140,10 @@ impl Principal {
         match (service, named) {
             ("iam", None) if resource == "root" => Some(Principal::Account(account)),
             ("iam", Some(("user" | "role", _))) | ("sts", Some(("assumed-role" | "federated-user", _))) => {
-                Some(Principal::Identity(format!("arn:aws:{service}::{account}:{resource}")))
+                Some(Principal::Identity {
+                    arn: format!("arn:aws:{service}::{account}:{resource}"),
+                    binding: Binding::BY_NAME,
+                })
             }
             _ => None,
         }
@@ -145,10 +155,20 @@ impl Principal {
             (Principal::Everybody, Caller::Federated(_)) => None,
             (Principal::Everybody, _) => Some(Naming::Group),
             (Principal::Account(account), _) if caller.account() == Some(*account) => Some(Naming::Account),
-            (Principal::Identity(own), Caller::Session { role_arn, .. }) if own == role_arn => Some(Naming::Group),
-            (Principal::Identity(own), Caller::User { arn, .. } | Caller::Session { arn, .. })
-            | (Principal::Federated(own), Caller::Federated(arn))
-            | (Principal::Service(own), Caller::Service(arn)) => (own == arn).then_some(Naming::Direct),
+            (Principal::Identity { arn: own, binding }, Caller::User { arn, holder, .. }) => {
+                binding.means(holder, own == arn).then_some(Naming::Direct)
+            }
+            (Principal::Identity { arn: own, binding }, Caller::Session { arn, holder, .. })
+                if own.starts_with(STS) =>
+            {
+                (own == arn && binding.means(holder, true)).then_some(Naming::Direct)
+            }
+            (Principal::Identity { arn: own, binding }, Caller::Session { role_arn, holder, .. }) => {
+                binding.means(holder, own == role_arn).then_some(Naming::Group)
+            }
+            (Principal::Federated(own), Caller::Federated(arn)) | (Principal::Service(own), Caller::Service(arn)) => {
+                (own == arn).then_some(Naming::Direct)
+            }
             _ => None,
         }
     }

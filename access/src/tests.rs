@@ -5,6 +5,7 @@ use std::rc::Rc;
 use serde_json::{Value, json};
 
 use crate::acl::{Acl, Permission};
+use crate::binding::Holder;
 use crate::context::ConditionKey;
 use crate::decision::{CallerPolicies, Decision, PublicAccessBlock, ResourcePolicies, decide};
 use crate::policy::{Policy, PolicyKind, Request, Verdict};
@@ -27,7 +28,10 @@ fn document(changes: Value) -> String {
 /// Whether the statement applies to a user's read of `key` while `aws:username` has these values.
 fn applies(changes: Value, key: &str, values: &[&str]) -> bool {
     let context: Vec<_> = values.iter().map(|value| (ConditionKey::new("AWS:UserName"), value.to_string())).collect();
-    let (caller, resource) = (&Caller::User { account: ACCOUNT, arn: USER.into() }, &format!("arn:aws:s3:::b/{key}"));
+    let (caller, resource) = (
+        &Caller::User { account: ACCOUNT, arn: USER.into(), holder: Holder::default() },
+        &format!("arn:aws:s3:::b/{key}"),
+    );
     let request = Request { caller, action: "s3:GetObject", resource, owner: ACCOUNT, context: &context };
     Policy::parse_for_bucket(&document(changes), "b").unwrap().evaluate(&request) != Verdict::Silent
 }
@@ -209,8 +213,13 @@ impl Case {
         let caller = &match self.caller {
             "anonymous" => Caller::Anonymous,
             "root" => Caller::Root(ACCOUNT),
-            "user" => Caller::User { account: ACCOUNT, arn: USER.into() },
-            _ => Caller::Session { account: ACCOUNT, arn: SESSION.into(), role_arn: String::new() },
+            "user" => Caller::User { account: ACCOUNT, arn: USER.into(), holder: Holder::default() },
+            _ => Caller::Session {
+                account: ACCOUNT,
+                arn: SESSION.into(),
+                role_arn: String::new(),
+                holder: Holder::default(),
+            },
         };
         let owner = if self.own { ACCOUNT } else { AccountId(2) };
         let action = if self.repairs { "s3:PutBucketPolicy" } else { "s3:ListBucket" };

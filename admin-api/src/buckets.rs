@@ -138,6 +138,21 @@ pub struct RestoredBucket {
     pub owner: String,
     /// `restored`.
     pub state: Disposition,
+    /// Only if it has a new name.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub policies: Option<RenamedPolicies>,
+}
+
+/// The policies that contain the old name of a bucket which is restored under another.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct RenamedPolicies {
+    /// The name it had.
+    pub old_name: String,
+    /// Whether its bucket policy is rewritten to the new name.
+    pub policy_rewritten: bool,
+    /// The policies of users, groups and roles that name the old bucket. They stay, and do not apply to the new name.
+    pub identity_policies: Vec<String>,
 }
 
 /// Deletes a bucket in the trash permanently.

@@ -3,6 +3,8 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::buckets::RenamedPolicies;
+
 /// What became of a bucket, volume, disk or node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
@@ -33,6 +35,9 @@ pub struct RestorePreview {
     pub id: String,
     /// The name it would get.
     pub name: String,
+    /// Only for a bucket that would get a new name.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub policies: Option<RenamedPolicies>,
 }
 
 /// A response whose form depends on `dry_run` in the request.

@@ -102,3 +102,14 @@ pub struct Generations {
     #[prost(uint64, tag = "5")]
     pub of_account: u64,
 }
+
+/// A console session. As a command, it ends the session; as a query, it asks whether that has happened.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct ConsoleSession {
+    /// When it ends by itself, milliseconds since 1970.
+    #[prost(uint64, tag = "1")]
+    pub expires_ms: u64,
+    /// Drawn when it began.
+    #[prost(uint64, tag = "2")]
+    pub nonce: u64,
+}

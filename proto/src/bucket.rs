@@ -24,6 +24,8 @@ pub enum SettingKind {
     Notification = 10,
     /// A [`crate::migration::SourceRow`], while missing keys are read from there.
     Source = 11,
+    /// What the principals of the policy stand for. Since feature level 13.
+    PolicyBindings = 12,
 }
 
 /// A setting and its value.

@@ -35,6 +35,7 @@
 //! | IAM access key | `43` access key bytes | IamKeyRow |
 //! | KMS key | `44` `00`, name | KmsKeyRow |
 //! | use of a KMS key | `44` `01`, name escaped, bucket u64 | empty |
+//! | revoked console session | `45` expiry u64, nonce u64 | empty |
 //! | volume | `50` name | VolumeRow |
 //! | volume of a number | `51` partition u16, volume u64 | name |
 //! | chunk of a volume | `52` volume u64, chunk u64 | VolumeChunkRow |
@@ -85,6 +86,7 @@ pub mod table {
     pub const ENTITY: u8 = 0x42;
     pub const IAM_KEY: u8 = 0x43;
     pub const KMS: u8 = 0x44;
+    pub const REVOKED_SESSION: u8 = 0x45;
     pub const VOLUME: u8 = 0x50;
     pub const VOLUME_NUMBER: u8 = 0x51;
     pub const VOLUME_CHUNK: u8 = 0x52;
@@ -431,6 +433,10 @@ pub fn entity(account: u64, name: &str) -> Vec<u8> {
 
 pub fn iam_key(access_key: &str) -> Vec<u8> {
     Key::table(table::IAM_KEY).bytes(access_key.as_bytes()).0
+}
+
+pub fn revoked_session(expires_ms: u64, nonce: u64) -> Vec<u8> {
+    Key::table(table::REVOKED_SESSION).u64(expires_ms).u64(nonce).0
 }
 
 /// The last 8 bytes of a key as a number: chunk of `disk_chunk`, `open_chunk`, `missing`; placement of `delete`; disk of `disk`; bucket of `trash`.

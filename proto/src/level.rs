@@ -18,7 +18,7 @@
 //! | 10 | tree buckets |
 //! | 11 | bucket settings, versions, object lock, lifecycle, quotas, accounts, encrypted objects; the cluster clock |
 //! | 12 | an open chunk that nothing refers to is sealed empty when too many of its shards are lost |
-//! | 13 | an import never goes over a client's write; trees can hide `.snap`; writes clear set-id bits; console sessions are revoked |
+//! | 13 | an import never goes over a client's write; trees can hide `.snap`; writes clear set-id bits; principals are bound to ids; a restore rewrites settings; console sessions are revoked; events have metadata |
 
 /// The first level there was.
 pub const FIRST: u64 = 1;
@@ -64,5 +64,11 @@ pub const EMPTY_SEALS: u64 = 12;
 pub const SAFE_IMPORTS: u64 = 13;
 /// From this level on an event has the content type and the user metadata of its object.
 pub const EVENT_METADATA: u64 = 13;
+/// From this level on the principals of policies are bound to unique ids.
+pub const BOUND_PRINCIPALS: u64 = 13;
+/// From this level on a restore changes the settings that name the bucket, in the same command.
+pub const RESTORED_SETTINGS: u64 = 13;
+/// From this level on the end of a console session is stored.
+pub const REVOKED_SESSIONS: u64 = 13;
 /// From this level on a tree can hide `.snap`, and a change of content can clear set-user-id and set-group-id.
 pub const TREE_GUARDS: u64 = 13;

@@ -45,7 +45,7 @@ pub struct Command {
     /// What to do.
     #[prost(
         oneof = "Body",
-        tags = "10,11,12,13,14,15,16,17,18,19,20,21,22,23,24,25,26,27,28,30,31,32,33,34,35,36,37,38,39,40,41,50,51,52,53,54,55,56,60,61,62,63,64,65,66,67,68,69,70,71,72,73,74,75,76,77,80,81,82,90,91,92,93,94,95,96,97,98,99,100,101,110"
+        tags = "10,11,12,13,14,15,16,17,18,19,20,21,22,23,24,25,26,27,28,30,31,32,33,34,35,36,37,38,39,40,41,50,51,52,53,54,55,56,60,61,62,63,64,65,66,67,68,69,70,71,72,73,74,75,76,77,80,81,82,90,91,92,93,94,95,96,97,98,99,100,101,102,110"
     )]
     pub body: Option<Body>,
 }
@@ -119,6 +119,8 @@ pub enum Body {
     ChangeAccount(account::ChangeAccount),
     #[prost(message, tag = "101")]
     NoteKeyUse(account::NoteKeyUse),
+    #[prost(message, tag = "102")]
+    RevokeSession(account::ConsoleSession),
     #[prost(message, tag = "50")]
     TrashBucket(trash::TrashBucket),
     #[prost(message, tag = "51")]

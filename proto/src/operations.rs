@@ -1,6 +1,7 @@
 //! One row for each command and each query of the metadata: its feature level, the roles that may send it, and whether
 //! it may use the reserved space of the metadata's disk. An operation without a row does not compile.
 
+use crate::bucket::{SettingEntry, SettingKind};
 use crate::level::{self, FIRST};
 use crate::meta::{Body, CreateBucket};
 use crate::query::Ask;
@@ -92,9 +93,10 @@ rules! { Body:
     PutAccessKey    => FIRST, GATEWAY, GROWS;
     ChangeAccount   => level::S3_SETTINGS, GATEWAY, ALWAYS;
     NoteKeyUse      => level::S3_SETTINGS, GATEWAY, ALWAYS;
+    RevokeSession   => level::REVOKED_SESSIONS, GATEWAY, ALWAYS;
     DeleteAccessKey => FIRST, GATEWAY, ALWAYS;
     // Settings, versions and lifecycle. Lifecycle rules and released locks free space, so a full disk takes them.
-    ConfigureBucket => level::S3_SETTINGS, GATEWAY, ALWAYS;
+    ConfigureBucket(body) => level_of_settings(&body.settings), GATEWAY, ALWAYS;
     CopyObject      => level::S3_SETTINGS, GATEWAY, GROWS;
     UpdateObject    => level::S3_SETTINGS, GATEWAY, ALWAYS;
     Transition      => level::S3_SETTINGS, GATEWAY, GROWS;
@@ -106,7 +108,7 @@ rules! { Body:
     StoreClock      => level::S3_SETTINGS, LEADER, ALWAYS;
     // The trash.
     TrashBucket     => level::TRANSCODE, MEMBERS, ALWAYS;
-    RestoreBucket   => FIRST, MEMBERS, ALWAYS;
+    RestoreBucket(body) => if body.settings.is_empty() { FIRST } else { level::RESTORED_SETTINGS }, MEMBERS, ALWAYS;
     PurgeBucket     => FIRST, MEMBERS, ALWAYS;
     PurgePage       => FIRST, LEADER, ALWAYS;
     TrashVolume     => level::VOLUME_TRASH, MEMBERS, ALWAYS;
@@ -157,6 +159,7 @@ rules! { Ask:
     AccessKey         => FIRST, GATEWAY, ALWAYS;
     Account           => level::S3_SETTINGS, GATEWAY, ALWAYS;
     IamKey            => level::S3_SETTINGS, GATEWAY, ALWAYS;
+    RevokedSession    => level::REVOKED_SESSIONS, GATEWAY, ALWAYS;
     AccessKeys        => FIRST, GATEWAY, ALWAYS;
     Chunks            => FIRST, CLIENTS, ALWAYS;
     Disks             => FIRST, CLIENTS, ALWAYS;
@@ -167,6 +170,7 @@ rules! { Ask:
     Safety            => FIRST, MEMBERS, ALWAYS;
     Plan              => FIRST, MEMBERS, ALWAYS;
     Trash             => FIRST, MEMBERS, ALWAYS;
+    TrashedSettings   => level::RESTORED_SETTINGS, MEMBERS, ALWAYS;
     TrashedVolumes    => FIRST, MEMBERS, ALWAYS;
     KmsKeys           => level::S3_SETTINGS, GATEWAY, ALWAYS;
     WrapKey           => level::S3_SETTINGS, GATEWAY, ALWAYS;
@@ -181,8 +185,13 @@ rules! { Ask:
 
 fn level_of_bucket(body: &CreateBucket) -> u64 {
     match body.kind() {
-        _ if !body.settings.is_empty() => level::S3_SETTINGS,
+        _ if !body.settings.is_empty() => level_of_settings(&body.settings),
         BucketKind::Tree => level::TREES,
         BucketKind::Flat => FIRST,
     }
+}
+
+fn level_of_settings(settings: &[SettingEntry]) -> u64 {
+    let binds = settings.iter().any(|entry| entry.kind == i32::from(SettingKind::PolicyBindings));
+    if binds { level::BOUND_PRINCIPALS } else { level::S3_SETTINGS }
 }

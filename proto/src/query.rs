@@ -18,7 +18,7 @@ use crate::{bucket, event, trash, version, volume};
 pub struct Query {
     #[prost(
         oneof = "Ask",
-        tags = "1,2,3,4,5,6,7,8,9,10,11,12,13,14,15,20,21,22,30,31,32,33,34,40,49,50,51,52,53,55,56,60,61,62,70,71"
+        tags = "1,2,3,4,5,6,7,8,9,10,11,12,13,14,15,20,21,22,30,31,32,33,34,40,49,50,51,52,53,55,56,57,58,60,61,62,70,71"
     )]
     pub ask: Option<Ask>,
     /// What the gateway has authorized it by.
@@ -49,6 +49,10 @@ pub enum Ask {
     Account(account::AskAccount),
     #[prost(message, tag = "56")]
     IamKey(AskAccessKey),
+    #[prost(message, tag = "57")]
+    RevokedSession(account::ConsoleSession),
+    #[prost(message, tag = "58")]
+    TrashedSettings(crate::trash::AskTrashedSettings),
     #[prost(message, tag = "9")]
     Chunks(AskChunks),
     #[prost(message, tag = "10")]
@@ -240,6 +244,9 @@ pub struct View {
     /// The query named an old generation, and was not answered.
     #[prost(bool, tag = "62")]
     pub old_generation: bool,
+    /// The console session has been ended.
+    #[prost(bool, tag = "63")]
+    pub is_revoked: bool,
     /// Volumes in the trash.
     #[prost(message, repeated, tag = "22")]
     pub trashed_volumes: Vec<trash::TrashedVolumeRow>,

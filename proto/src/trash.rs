@@ -2,6 +2,7 @@
 
 use prost::Message;
 
+use crate::bucket::SettingEntry;
 use crate::rows::TrashRow;
 use crate::volume::VolumeRow;
 
@@ -24,6 +25,17 @@ pub struct RestoreBucket {
     /// The name it gets; empty = the one it had.
     #[prost(string, tag = "2")]
     pub name: String,
+    /// Replace the settings that contain its old name.
+    #[prost(message, repeated, tag = "3")]
+    pub settings: Vec<SettingEntry>,
+}
+
+/// Asks for the settings of a bucket in the trash.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct AskTrashedSettings {
+    /// Its number.
+    #[prost(uint64, tag = "1")]
+    pub bucket: u64,
 }
 
 /// Purges a bucket in the trash before its retention ends.

@@ -188,7 +188,10 @@ fn golden_bytes_of_the_other_rows() {
     };
     assert_golden(trashed, &format!("0a16{hex}1080d095ffbc311880d095ffbc3120012a022000"));
     assert_golden(TrashBucket { name: "b".into(), keep_ms: 300 }, "0a016210ac02");
-    assert_golden(RestoreBucket { bucket: 4, name: "c".into() }, "0804120163");
+    assert_golden(RestoreBucket { bucket: 4, name: "c".into(), settings: Vec::new() }, "0804120163");
+    let bindings = proto::bucket::SettingEntry::new(proto::bucket::SettingKind::PolicyBindings, "{}");
+    assert_golden(RestoreBucket { bucket: 4, name: String::new(), settings: vec![bindings] }, "08041a06080c12027b7d");
+    assert_golden(proto::account::ConsoleSession { expires_ms: 1, nonce: 2 }, "08011002");
     assert_golden(PurgePage { bucket: 4 }, "0804");
     let key = AccessKeyRow {
         user: "anna".into(),

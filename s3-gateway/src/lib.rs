@@ -40,5 +40,6 @@ pub mod dates;
 pub mod event_message;
 pub mod metrics;
 pub mod migration;
+pub mod rename;
 pub mod trace;
 pub mod uri;

@@ -2,7 +2,9 @@
 
 use std::io::{BufRead, IsTerminal};
 
-use admin_api::buckets::{ListBucketTrash, PurgeBucket, RestoreBucket, TrashBucket, TrashedBucketUsage};
+use admin_api::buckets::{
+    ListBucketTrash, PurgeBucket, RenamedPolicies, RestoreBucket, TrashBucket, TrashedBucketUsage,
+};
 use admin_api::outcome::Disposition;
 use platform::Platform;
 use s3_gateway::dates::iso8601;
@@ -79,14 +81,32 @@ pub async fn restore(
     let request = RestoreBucket { bucket: bucket.to_owned(), new_name, dry_run: change.dry_run };
     if change.dry_run {
         let found = admin.preview(&request).await?;
-        print_would(change.output, &format!("would be restored: {} as {}", found.id, found.name))?;
+        let notes = policy_notes(found.policies.as_ref(), &found.name);
+        print_would(change.output, &format!("would be restored: {} as {}{notes}", found.id, found.name))?;
         return Err(Failure::would_change());
     }
     let done = admin.apply(&request).await?;
     match change.output {
         Output::Json => print_json(&done.json),
-        Output::Table => print_line(&format!("restored bucket {}", done.name)),
+        Output::Table => {
+            print_line(&format!("restored bucket {}{}", done.name, policy_notes(done.policies.as_ref(), &done.name)))
+        }
     }
+}
+
+/// The lines that follow the first, if policies name the bucket's old name.
+fn policy_notes(policies: Option<&RenamedPolicies>, new: &str) -> String {
+    let Some(policies) = policies else { return String::new() };
+    let (old, mut notes) = (&policies.old_name, String::new());
+    if policies.policy_rewritten {
+        notes += &format!("\nits bucket policy names {new} in place of {old}");
+    }
+    if !policies.identity_policies.is_empty() {
+        notes += &format!(
+            "\nthese identity policies name {old}; until you change them, they neither allow nor deny in {new}:"
+        );
+    }
+    policies.identity_policies.iter().fold(notes, |notes, policy| format!("{notes}\n  {}", printable(policy)))
 }
 
 /// Deletes a bucket in the trash permanently.

@@ -93,3 +93,30 @@ def test_a_link_names_one_object_for_at_most_a_week(server):
     changes = [{}, {"seconds": 604_801}, {"seconds": 0}, {"key": ""}, {"bucket": ""}, {"endpoint": "nowhere"}]
     statuses = [session.send("POST", "/console/link", body=json.dumps(good | change).encode()).status for change in changes]
     assert statuses == [200] + [400] * 5
+
+
+def test_a_session_that_signed_out_stays_ended_after_a_restart(tmp_path):
+    server = harness.Server(tmp_path, dirs=1)
+    server.start()
+    try:
+        server.client().create_bucket(Bucket="files")
+        ended, other = Session(server), Session(server)
+        assert ended.send("DELETE", "/console/session").status == 204
+        server.kill()
+        server.start()
+        for path in ("/console/session", "/v1/overview", "/v1/keys", "/console/s3/files"):
+            assert (ended.send("GET", path).status, other.send("GET", path).status) == (401, 200), path
+    finally:
+        server.kill()
+
+
+def test_the_plain_port_of_the_console_takes_no_customer_key(server):
+    session = Session(server)
+    server.client().create_bucket(Bucket="customer")
+    key = {
+        "x-amz-server-side-encryption-customer-algorithm": "AES256",
+        "x-amz-server-side-encryption-customer-key": "AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA=",
+        "x-amz-server-side-encryption-customer-key-md5": "cLyPS3KoaSFGi/joRB3OUQ==",
+    }
+    assert session.send("PUT", "/console/s3/customer/key", headers=session.headers | key).code == "InvalidArgument"
+    assert Raw(server.access).send("PUT", "/customer/key", headers=key).status == 200

@@ -1,7 +1,7 @@
 //! Reads and changes the rows of accounts. What their entities mean is the gateway's business.
 
 use async_recursion::async_recursion as boxed;
-use proto::account::{AccountPage, AskAccount, ChangeAccount, IamKeyRow, NoteKeyUse};
+use proto::account::{AccountPage, AskAccount, ChangeAccount, ConsoleSession, IamKeyRow, NoteKeyUse};
 use proto::level;
 use proto::meta::{Body, refusal};
 use proto::query::{Ask, AskAccessKey, View};
@@ -91,6 +91,28 @@ impl Objects {
             }
         };
         self.0.meta.platform().tasks().spawn(noting).detach();
+    }
+
+    /// Ends a console session for every gateway. Below its feature level nothing is stored.
+    ///
+    /// # Errors
+    /// `Unavailable`.
+    #[boxed(?Send)]
+    pub async fn revoke_session(&self, session: ConsoleSession) -> Result<(), ObjectError> {
+        if self.has_level(level::REVOKED_SESSIONS).await? {
+            self.0.meta.command(Partition(0), Body::RevokeSession(session)).await?;
+        }
+        Ok(())
+    }
+
+    /// Whether a console session has been ended.
+    ///
+    /// # Errors
+    /// `Unavailable`.
+    #[boxed(?Send)]
+    pub async fn is_revoked(&self, session: ConsoleSession) -> Result<bool, ObjectError> {
+        Ok(self.has_level(level::REVOKED_SESSIONS).await?
+            && self.0.meta.query(Ask::RevokedSession(session)).await?.is_revoked)
     }
 
     /// Below the feature level there are no such rows, and the leader may not know the query.

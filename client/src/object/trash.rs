@@ -3,12 +3,15 @@
 use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
+use proto::bucket::SettingEntry;
+use proto::level;
 use proto::meta::{Body as CommandBody, Outcome};
 use proto::query::{Ask, AskAll};
-use proto::trash::{PurgeBucket, RestoreBucket, TrashBucket, TrashEntry};
+use proto::trash::{AskTrashedSettings, PurgeBucket, RestoreBucket, TrashBucket, TrashEntry};
 use types::names::BucketName;
 
 use super::api::{BucketInfo, ObjectError, TrashedBucket};
+use super::settings::BucketSettings;
 use super::{Objects, convert, partition_of};
 
 fn trashed(entry: TrashEntry) -> TrashedBucket {
@@ -63,8 +66,35 @@ impl Objects {
     /// (it is being purged).
     #[boxed(?Send)]
     pub async fn restore_bucket(&self, id: u64, name: Option<&BucketName>) -> Result<BucketInfo, ObjectError> {
+        self.restore_bucket_with(id, name, Vec::new()).await
+    }
+
+    /// The settings of a bucket in the trash; `None` if the cluster's feature level cannot tell them.
+    ///
+    /// # Errors
+    /// `Unavailable`.
+    #[boxed(?Send)]
+    pub async fn trashed_settings(&self, id: u64) -> Result<Option<BucketSettings>, ObjectError> {
+        if !self.has_level(level::RESTORED_SETTINGS).await? {
+            return Ok(None);
+        }
+        let view = self.0.meta.query(Ask::TrashedSettings(AskTrashedSettings { bucket: id })).await?;
+        Ok(Some(BucketSettings::new(view.settings)))
+    }
+
+    /// As [`Objects::restore_bucket`], and replaces settings in the same step.
+    ///
+    /// # Errors
+    /// The same.
+    #[boxed(?Send)]
+    pub async fn restore_bucket_with(
+        &self,
+        id: u64,
+        name: Option<&BucketName>,
+        settings: Vec<SettingEntry>,
+    ) -> Result<BucketInfo, ObjectError> {
         let name = name.map(|name| name.as_str().to_owned()).unwrap_or_default();
-        let body = CommandBody::RestoreBucket(RestoreBucket { bucket: id, name });
+        let body = CommandBody::RestoreBucket(RestoreBucket { bucket: id, name, settings });
         let outcome = self.0.meta.command(partition_of(id), body).await?;
         let row = outcome.bucket.ok_or_else(|| ObjectError::Unavailable("outcome without a bucket".into()))?;
         self.bucket_changed(&row.name);

@@ -1,9 +1,10 @@
 //! Accounts. The gateway knows IAM's rules; a compare-and-set on the account's generation keeps them under races.
 
 use proto::account::{
-    AccountPage, AccountRow, AskAccount, ChangeAccount, EntityEntry, Generations, IamKeyRow, NoteKeyUse,
+    AccountPage, AccountRow, AskAccount, ChangeAccount, ConsoleSession, EntityEntry, Generations, IamKeyRow, NoteKeyUse,
 };
 use proto::keys;
+use proto::lock::DAY_MS;
 use proto::meta::{Outcome, refusal};
 use proto::rows::BucketRow;
 
@@ -14,6 +15,8 @@ use crate::store::StoreFault;
 /// A page ends with the entity that takes it past either limit.
 const PAGE_ENTITIES: usize = 256;
 const PAGE_BYTES: usize = 2 << 20;
+/// Rows of expired sessions that go when one more session is revoked.
+const EXPIRED_AT_ONCE: usize = 4;
 
 pub(super) fn change(txn: &mut Txn<'_>, body: &ChangeAccount) -> Applied {
     let new = || AccountRow { generation: 0, ..body.expected.clone() };
@@ -48,6 +51,18 @@ pub(super) fn note_key_use(txn: &mut Txn<'_>, env: &Env, body: &NoteKeyUse) -> A
     if let Some(row) = txn.get::<IamKeyRow>(&key)? {
         txn.put(key, &IamKeyRow { used_ms: env.now_ms, used_service: body.service.clone(), ..row });
     }
+    Ok(Outcome::default())
+}
+
+/// A row stays for a day beyond its session, because gateways judge expiry by their own clocks.
+pub(super) fn revoke_session(txn: &mut Txn<'_>, env: &Env, body: &ConsoleSession) -> Applied {
+    let first_kept = keys::revoked_session(env.now_ms.saturating_sub(DAY_MS), 0);
+    for (key, _) in txn.scan_prefix(&[keys::table::REVOKED_SESSION], EXPIRED_AT_ONCE)? {
+        if key < first_kept {
+            txn.delete(key);
+        }
+    }
+    txn.put_bytes(keys::revoked_session(body.expires_ms, body.nonce), Vec::new());
     Ok(Outcome::default())
 }
 

@@ -194,6 +194,7 @@ fn dispatch(txn: &mut Txn<'_>, env: &Env, cluster: ClusterRow, body: &Body) -> A
         Body::MoveExtents(body) => references::move_extents(txn, env, body),
         Body::PutAccessKey(body) => buckets::put_access_key(txn, env, body),
         Body::ChangeAccount(body) => accounts::change(txn, body),
+        Body::RevokeSession(body) => accounts::revoke_session(txn, env, body),
         Body::NoteKeyUse(body) => accounts::note_key_use(txn, env, body),
         Body::DeleteAccessKey(body) => buckets::delete_access_key(txn, body),
         Body::ConfigureBucket(body) => buckets::configure(txn, env, body),

@@ -8,7 +8,7 @@
 use bytes::Bytes;
 use proto::keys;
 use proto::meta::{Outcome, refusal};
-use proto::rows::{BucketRow, ObjectRow, PartRow, TrashRow};
+use proto::rows::{BucketRow, ObjectRow, PartRow, TrashRow, Versioning};
 use proto::trash::{PurgeBucket, PurgePage, RestoreBucket, TrashBucket};
 use types::ids::BlobId;
 use types::names::BucketName;
@@ -73,7 +73,10 @@ pub(super) fn restore(txn: &mut Txn<'_>, env: &Env, body: &RestoreBucket) -> App
     if txn.get::<BucketRow>(&keys::bucket(&name))?.is_some() {
         return refuse(refusal::BUCKET_EXISTS, format!("there is a bucket {name}"));
     }
-    let bucket = BucketRow { name, ..row.bucket };
+    let mut bucket = BucketRow { name, ..row.bucket };
+    if !body.settings.is_empty() {
+        settings::change(txn, &mut bucket, Versioning::Unversioned, &body.settings)?;
+    }
     buckets::remember(txn, env, &bucket);
     txn.delete(keys::trash(env.partition, bucket.id));
     Ok(Outcome { number: bucket.id, bucket: Some(bucket), ..Outcome::default() })

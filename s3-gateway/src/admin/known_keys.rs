@@ -38,12 +38,22 @@ impl KnownKeys {
 
     /// An account's own key.
     pub async fn account_key(&self, parts: &Parts, id: &str) -> Result<Option<AccessKey>, ObjectError> {
-        let seen = self.seen.borrow_mut().get(id).cloned().filter(|_| HEALTH_PATHS.contains(&parts.uri.path()));
-        if seen.is_none() {
-            return self.look_up(id).await;
-        }
-        match self.gateway.platform.clock().timeout(LOOKUP_TIMEOUT, self.look_up(id)).await {
-            Err(_) | Ok(Err(ObjectError::Unavailable(_))) => Ok(seen),
+        let seen = self.seen.borrow_mut().get(id).cloned();
+        self.or_remembered(parts, seen.map(Some), self.look_up(id)).await
+    }
+
+    /// The answer of a lookup. For the paths that report health, `remembered` stands in if none comes at once.
+    pub async fn or_remembered<T>(
+        &self,
+        parts: &Parts,
+        remembered: Option<T>,
+        lookup: impl Future<Output = Result<T, ObjectError>>,
+    ) -> Result<T, ObjectError> {
+        let Some(remembered) = remembered.filter(|_| HEALTH_PATHS.contains(&parts.uri.path())) else {
+            return lookup.await;
+        };
+        match self.gateway.platform.clock().timeout(LOOKUP_TIMEOUT, lookup).await {
+            Err(_) | Ok(Err(ObjectError::Unavailable(_))) => Ok(remembered),
             Ok(current) => current,
         }
     }

@@ -3,21 +3,25 @@
 //! The cookie is sealed with the cluster's key, so a session survives a restart and is valid on every node. Browsers
 //! send cookies to all ports of a host, so the cookie alone permits only downloads, which cannot carry a header.
 //!
-//! Invariant: a session holds no rights. Its access key is looked up for each request.
+//! Invariant: a session holds no rights. Each request looks up its access key, and whether it has signed out.
 
 use std::cell::RefCell;
 use std::num::NonZeroUsize;
 use std::rc::Rc;
+use std::time::Duration;
 
 use admin_api::error::{ApiError, ApiResult};
 use crypto::hash::{base64_decode, base64_encode, constant_time_eq, hex_encode, hmac_sha256};
+use futures_util::future::join;
 use http::request::Parts;
 use lru::LruCache;
+use proto::account::ConsoleSession;
 use serde::{Deserialize, Serialize};
+use tokio::sync::oneshot;
 
 use super::known_keys::KnownKeys;
 use crate::audit::note::AuditNote;
-use crate::errors::Code;
+use crate::errors::{Code, S3Result};
 use crate::gateway::Gateway;
 use crate::identity::sender::Credential;
 
@@ -25,13 +29,15 @@ const TOKEN_HEADER: &str = "x-bixi-token";
 /// Separates cookies from other sealed secrets, whose context is an access key id.
 const SEAL_CONTEXT: &str = "console session";
 const LIFETIME_S: u64 = 12 * 3_600;
+/// How long signing out waits until that is stored, and the pause between attempts.
+const SIGN_OUT_WAIT: Duration = Duration::from_secs(5);
 const SIGNED_OUT_MAX: NonZeroUsize = NonZeroUsize::new(16_384).unwrap();
 
 /// Issues and checks sessions.
 pub struct Sessions {
     gateway: Rc<Gateway>,
     keys: Rc<KnownKeys>,
-    /// The tokens of sessions that signed out at this process.
+    /// The tokens of sessions that this process knows to have signed out, for when the metadata cannot tell.
     signed_out: RefCell<LruCache<String, ()>>,
 }
 
@@ -41,6 +47,7 @@ pub struct Session {
     pub credential: Credential,
     /// What the page sends in a header.
     pub token: String,
+    id: ConsoleSession,
 }
 
 /// The sealed content of the cookie.
@@ -50,6 +57,12 @@ struct Ticket {
     expires_ms: u64,
     nonce: u64,
     token: String,
+}
+
+impl Ticket {
+    fn id(&self) -> ConsoleSession {
+        ConsoleSession { expires_ms: self.expires_ms, nonce: self.nonce }
+    }
 }
 
 impl Sessions {
@@ -68,12 +81,20 @@ impl Sessions {
             token: token(&credential, nonce),
         };
         let sealed = objects.seal_secret(SEAL_CONTEXT, admin_api::body::to_json(&ticket).as_bytes());
-        (Session { credential, token: ticket.token }, set_cookie(parts, &base64_encode(&sealed), lifetime_s))
+        (
+            Session { credential, id: ticket.id(), token: ticket.token },
+            set_cookie(parts, &base64_encode(&sealed), lifetime_s),
+        )
     }
 
     /// Ends a session. Returns the `Set-Cookie` header that deletes its cookie.
-    pub fn end(&self, parts: &Parts, session: Session) -> String {
+    ///
+    /// Without a quorum the session ends at this process now, and at the others when the metadata answers again.
+    pub async fn end(&self, parts: &Parts, session: Session) -> String {
         self.signed_out.borrow_mut().put(session.token, ());
+        let (platform, (stored, is_stored)) = (&self.gateway.platform, oneshot::channel());
+        platform.tasks().spawn(revoke(self.gateway.clone(), session.id, stored)).detach();
+        let _ = platform.clock().timeout(SIGN_OUT_WAIT, is_stored).await;
         set_cookie(parts, "", 0)
     }
 
@@ -90,7 +111,13 @@ impl Sessions {
     pub async fn check_cookie(&self, parts: &Parts) -> ApiResult<Session> {
         let ticket = self.valid_ticket(parts).ok_or_else(ended)?;
         let revoked = || ApiError::new(401, "KeyRevoked", "the session's access key was deleted or disabled");
-        let credential = match self.keys.credential(parts, &ticket.access_key).await {
+        let (credential, has_ended) =
+            join(self.keys.credential(parts, &ticket.access_key), self.has_ended(parts, &ticket)).await;
+        if has_ended? {
+            self.signed_out.borrow_mut().put(ticket.token, ());
+            return Err(ended());
+        }
+        let credential = match credential {
             Err(error) if error.code == Code::InvalidAccessKeyId => return Err(revoked()),
             found => found?,
         };
@@ -99,7 +126,12 @@ impl Sessions {
             return Err(revoked());
         }
         AuditNote::of(parts).sender(&credential.identity);
-        Ok(Session { credential, token: ticket.token })
+        Ok(Session { credential, id: ticket.id(), token: ticket.token })
+    }
+
+    async fn has_ended(&self, parts: &Parts, ticket: &Ticket) -> S3Result<bool> {
+        let lookup = self.gateway.objects.is_revoked(ticket.id());
+        Ok(self.keys.or_remembered(parts, Some(false), lookup).await?)
     }
 
     fn valid_ticket(&self, parts: &Parts) -> Option<Ticket> {
@@ -110,6 +142,16 @@ impl Sessions {
         let is_current = self.gateway.platform.clock().unix_ms() < ticket.expires_ms;
         (is_current && !self.signed_out.borrow().contains(&ticket.token)).then_some(ticket)
     }
+}
+
+/// Stores the end of a session; tries until that succeeds or the session has expired.
+async fn revoke(gateway: Rc<Gateway>, session: ConsoleSession, stored: oneshot::Sender<()>) {
+    let clock = gateway.platform.clock();
+    while gateway.objects.revoke_session(session).await.is_err() && clock.unix_ms() < session.expires_ms {
+        clock.sleep(SIGN_OUT_WAIT).await;
+    }
+    // The response may have left already.
+    let _ = stored.send(());
 }
 
 /// Whether a request claims to belong to a session.

@@ -8,7 +8,7 @@ use std::rc::Rc;
 use access::principal::Caller;
 
 use super::call::{IamCall, not_found};
-use super::{attachments, entities, groups, keys, policies, providers, render, simulate};
+use super::{attachments, entities, groups, keys, policies, providers, render, simulate, trust};
 use crate::errors::{Code, S3Error, S3Result};
 use crate::identity::entity::Kind::{Group, Policy, Provider, Role, User};
 use crate::identity::entity::{Entity, Kind};
@@ -51,7 +51,7 @@ const ACTIONS: &[(&str, &[Kind], About, Handler)] = &[
     ("Update_", &[User, Group], About::Named, entities::rename),
     ("Update_", &[Role], About::Named, entities::update_role),
     ("Update_Description", &[Role], About::Named, entities::update_description),
-    ("UpdateAssume_Policy", &[Role], About::Named, entities::update_trust),
+    ("UpdateAssume_Policy", &[Role], About::Named, trust::set),
     ("Delete_", &[User, Group, Role, Policy, Provider], About::Named, entities::delete),
     ("Tag_", TAGGED, About::Named, entities::tag),
     ("Untag_", TAGGED, About::Named, entities::untag),
@@ -113,6 +113,13 @@ pub fn find(name: &str) -> S3Result<Action> {
         Some(Action { kind, changes, about, handler })
     });
     found.ok_or_else(|| S3Error::new(Code::InvalidAction, format!("Could not find operation {name}")))
+}
+
+/// The names of all actions.
+pub fn names() -> impl Iterator<Item = String> {
+    ACTIONS
+        .iter()
+        .flat_map(|(template, kinds, ..)| kinds.iter().map(|kind| template.replace('_', render::title(*kind))))
 }
 
 impl Action {

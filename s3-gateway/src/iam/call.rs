@@ -12,6 +12,7 @@ use super::render;
 use super::request::{QueryRequest, enforce};
 use crate::errors::{Code, S3Error, S3Result};
 use crate::identity::account::Account;
+use crate::identity::bindings::NamedAccounts;
 use crate::identity::builtin;
 use crate::identity::entity::{Entity, Kind};
 use crate::xml::write::Writer;
@@ -26,6 +27,8 @@ pub struct IamCall<'a> {
     pub account: Rc<Account>,
     /// The index row of the access key that the request names.
     pub key_use: Option<IamKeyRow>,
+    /// The accounts that the trust policy names, where one is stored or shown. None below the feature level of bindings.
+    pub trusted: Option<NamedAccounts>,
     pub out: Writer,
 }
 
@@ -50,6 +53,7 @@ impl<'a> IamCall<'a> {
             subject: Rc::default(),
             account,
             key_use: None,
+            trusted: None,
             out: Writer::fragment(),
         }
     }

@@ -2,17 +2,14 @@
 
 use std::rc::Rc;
 
-use access::policy::PolicyKind;
-
 use super::call::{IamCall, within_quota};
 use super::parameters::TAGS_MAX;
-use super::{attachments, render};
+use super::{attachments, render, trust};
 use crate::errors::{Code, S3Error, S3Result};
 use crate::identity::entity::{Entity, Kind};
 
 /// Entities of one kind in an account.
 const ENTITIES_MAX: usize = 5_000;
-const TRUST_SIZE_MAX: usize = 4_096;
 
 /// Stores the new subject, with the tags and the boundary that the request gives it.
 pub fn add(call: &mut IamCall<'_>) -> S3Result<()> {
@@ -37,13 +34,14 @@ pub fn create(call: &mut IamCall<'_>) -> S3Result<()> {
 
 pub fn create_role(call: &mut IamCall<'_>) -> S3Result<()> {
     add(call)?;
-    set_trust(call, "AssumeRolePolicyDocument")?;
+    trust::set(call)?;
     update_role(call)?;
     get(call)
 }
 
 pub fn get(call: &mut IamCall<'_>) -> S3Result<()> {
-    render::entity(&mut call.out, &call.account, &call.subject);
+    let shown = trust::shown(call);
+    render::entity(&mut call.out, &call.account, &shown);
     Ok(())
 }
 
@@ -72,10 +70,6 @@ pub fn update_role(call: &mut IamCall<'_>) -> S3Result<()> {
 pub fn update_description(call: &mut IamCall<'_>) -> S3Result<()> {
     set_description(call)?;
     get(call)
-}
-
-pub fn update_trust(call: &mut IamCall<'_>) -> S3Result<()> {
-    set_trust(call, "PolicyDocument")
 }
 
 /// As in AWS, nothing is deleted along with an entity: what refers to it must be removed first.
@@ -135,12 +129,6 @@ pub fn summary(call: &mut IamCall<'_>) -> S3Result<()> {
 pub fn set_description(call: &mut IamCall<'_>) -> S3Result<()> {
     let Some(description) = call.parameters.text("Description", 1_000)? else { return Ok(()) };
     call.set(|entity| entity.description = Some(description.to_owned()))
-}
-
-fn set_trust(call: &mut IamCall<'_>, parameter: &str) -> S3Result<()> {
-    let trust = call.parameters.document(parameter, PolicyKind::Trust)?;
-    within_quota("ACLSizePerRole", trust.size(), TRUST_SIZE_MAX)?;
-    call.set(|role| role.trust = trust)
 }
 
 fn check_name_is_free(call: &IamCall<'_>, name: &str) -> S3Result<()> {

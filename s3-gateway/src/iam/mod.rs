@@ -19,6 +19,7 @@ mod keys;
 mod policies;
 mod providers;
 mod simulate;
+mod trust;
 
 mod oidc;
 mod session_tags;
@@ -31,6 +32,7 @@ use client::object::accounts::AccountChange;
 use crypto::hash::{hex_encode, sha256};
 use http::request::Parts;
 use http::{Method, StatusCode};
+use proto::level;
 use types::ids::RequestId;
 
 use self::call::IamCall;
@@ -43,6 +45,7 @@ use crate::errors::{Code, S3Error, S3Result};
 use crate::gateway::Gateway;
 use crate::http::reply::Reply;
 use crate::http::request_body::RequestBody;
+use crate::identity::bindings;
 use crate::identity::sender::Identity;
 use crate::target::RequestTarget;
 use crate::xml::write::Writer;
@@ -54,6 +57,12 @@ const ATTEMPTS_MAX: usize = 20;
 
 /// The API versions of the services that clients of Ceph call on the S3 port, sometimes signed for S3.
 const OTHER_SERVICES: [(&str, &str); 2] = [("2010-03-31", "sns"), ("2012-11-05", "sqs")];
+
+/// The actions that IAM and STS authorize, as policies name them.
+pub fn action_names() -> Vec<String> {
+    let of_sts = sts::ACTIONS.iter().chain(&["TagSession"]).map(|name| format!("sts:{name}"));
+    actions::names().map(|name| format!("iam:{name}")).chain(of_sts).collect()
+}
 
 /// Whether a request is for IAM or STS.
 pub fn is_request(parts: &Parts, target: &RequestTarget) -> bool {
@@ -127,12 +136,17 @@ async fn run(request: &mut QueryRequest<'_>) -> S3Result<Writer> {
         request.refresh_identity().await?;
         let mut call = IamCall::new(request, action.kind, stored.clone());
         call.key_use = keys::last_use(request).await?;
+        let binds = gateway.objects.has_level(level::BOUND_PRINCIPALS).await?;
+        call.trusted = if binds { Some(trust::named_accounts(&call).await?) } else { None };
         action.run(&mut call)?;
         if Rc::ptr_eq(&call.account, &stored) {
             return Ok(call.out);
         }
         let mut changed = Rc::unwrap_or_clone(call.account);
         changed.row.name.clone_from(&name);
+        if binds {
+            bindings::note_changed_names(&mut changed, &stored);
+        }
         match gateway.directory.store(&stored, changed).await? {
             AccountChange::Done => {
                 tracing::info!(

@@ -1,6 +1,9 @@
 //! Entities as IAM's responses show them.
 
+use std::rc::Rc;
+
 use crate::identity::account::Account;
+use crate::identity::bindings::NamedAccounts;
 use crate::identity::entity::{Document, Entity, Kind};
 use crate::uri;
 use crate::xml::write::Writer;
@@ -13,6 +16,7 @@ pub fn title(kind: Kind) -> &'static str {
         Kind::Role => "Role",
         Kind::Policy => "Policy",
         Kind::Provider => "OpenIDConnectProvider",
+        Kind::History => "History",
     }
 }
 
@@ -40,12 +44,14 @@ pub fn name_and_id<'w>(out: &'w mut Writer, entity: &Entity) -> &'w mut Writer {
 }
 
 /// The fields that listings show.
-pub fn summary<'w>(out: &'w mut Writer, account: &Account, entity: &Entity) -> &'w mut Writer {
+pub fn summary<'w>(out: &'w mut Writer, account: &Rc<Account>, entity: &Entity) -> &'w mut Writer {
     name_and_id(out, entity).text("Path", &entity.path).text("Arn", &entity.arn).time("CreateDate", entity.created_ms);
     out.optional("Description", entity.description.as_deref());
     match entity.kind {
         Kind::Role => {
-            document(out, "AssumeRolePolicyDocument", &entity.trust).number("MaxSessionDuration", entity.session_max_s)
+            let trust = NamedAccounts::only(account).show(entity.trust.text(), &entity.trust_bindings);
+            out.text("AssumeRolePolicyDocument", &uri::encode(&trust))
+                .number("MaxSessionDuration", entity.session_max_s)
         }
         Kind::Policy => {
             let attached = account.identities().filter(|other| other.attached.contains(&entity.arn)).count();
@@ -59,7 +65,7 @@ pub fn summary<'w>(out: &'w mut Writer, account: &Account, entity: &Entity) -> &
 }
 
 /// An element with all fields.
-pub fn entity(out: &mut Writer, account: &Account, entity: &Entity) {
+pub fn entity(out: &mut Writer, account: &Rc<Account>, entity: &Entity) {
     summary(out.open(title(entity.kind)), account, entity);
     if let Some(arn) = &entity.boundary {
         out.open("PermissionsBoundary").text("PermissionsBoundaryType", "Policy");

@@ -2,6 +2,7 @@
 
 use std::rc::Rc;
 
+use access::binding::Holder;
 use access::decision::{Decision, ResourcePolicies, decide};
 use access::policy::{Policy, PolicyKind, Request};
 use access::principal::{AccountId, Caller};
@@ -28,7 +29,10 @@ pub fn custom(call: &mut IamCall<'_>) -> S3Result<()> {
     }
     simulate(
         call,
-        Identity { caller: Caller::User { account: call.account.id, arn: String::new() }, ..Identity::default() },
+        Identity {
+            caller: Caller::User { account: call.account.id, arn: String::new(), holder: Holder::default() },
+            ..Identity::default()
+        },
     )
 }
 
@@ -71,7 +75,7 @@ fn add_given(call: &IamCall<'_>, identity: &mut Identity) -> S3Result<()> {
         identity.policies.boundary = Some(parse(text, PolicyKind::Identity)?);
     }
     if let Some(arn) = call.parameters.get("CallerArn") {
-        identity.caller = Caller::User { account: call.account.id, arn: arn.to_owned() };
+        identity.caller = Caller::User { account: call.account.id, arn: arn.to_owned(), holder: Holder::default() };
     }
     Ok(())
 }

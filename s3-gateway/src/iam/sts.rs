@@ -5,7 +5,7 @@
 use std::rc::Rc;
 
 use access::decision::decide_trust;
-use access::policy::{PolicyKind, Request};
+use access::policy::Request;
 use access::principal::{AccountId, Caller};
 
 use super::oidc::WebIdentity;
@@ -141,7 +141,7 @@ impl<'a> RoleRequest<'a> {
         context.add("aws:ResourceAccount", [self.account.id.to_string().as_str()]);
         context.add_resource_tags(role);
         tags.add_to(&mut context);
-        let trust = role.trust.policy(PolicyKind::Trust);
+        let trust = role.trust_policy();
         for action in [action].into_iter().chain((!tags.is_empty()).then_some("sts:TagSession")) {
             let asked = Request { caller, action, resource: self.arn, owner: self.account.id, context: &context };
             enforce(decide_trust(&asked, &self.request.identity.policies, &trust), &asked)?;

@@ -134,7 +134,7 @@ impl Account {
         }
         let caller = match entity.kind {
             Kind::Root => Caller::Root(self.id),
-            _ => Caller::User { account: self.id, arn: entity.arn.clone() },
+            _ => Caller::User { account: self.id, arn: entity.arn.clone(), holder: entity.holder() },
         };
         let (user, generation) = (self.row.name.clone(), Some(self.row.generation));
         Identity { user, caller, policies, entity: Some(entity.clone()), generation, ..Identity::default() }
@@ -144,7 +144,7 @@ impl Account {
     pub fn session_of(&self, role: &Rc<Entity>, session_name: &str) -> Identity {
         let arn = format!("arn:aws:sts::{}:assumed-role/{}/{session_name}", self.id, role.name);
         Identity {
-            caller: Caller::Session { account: self.id, arn, role_arn: role.arn.clone() },
+            caller: Caller::Session { account: self.id, arn, role_arn: role.arn.clone(), holder: role.holder() },
             ..self.identity_of(role)
         }
     }

@@ -4,6 +4,7 @@ use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
+use access::binding::{Bindings, Holder};
 use access::policy::{Policy, PolicyKind};
 use serde::{Deserialize, Serialize};
 
@@ -23,6 +24,8 @@ pub enum Kind {
     Provider,
     /// Holds the keys that the account's root made for itself through IAM.
     Root,
+    /// Remembers the names that users and roles have given up. Since feature level 13.
+    History,
 }
 
 impl Kind {
@@ -35,6 +38,7 @@ impl Kind {
             Kind::Policy => "policy",
             Kind::Provider => "oidc-provider",
             Kind::Root => "root",
+            Kind::History => "history",
         }
     }
 
@@ -76,6 +80,15 @@ pub struct Entity {
     pub keys: BTreeMap<String, Key>,
     /// Who may assume a role.
     pub trust: Document,
+    /// What the principals of the trust policy stand for.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub trust_bindings: Bindings,
+    /// Of a user or role, see [`Holder::name_free_since`]. Of the history: the same for the names that it has forgotten.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub name_free_since: Option<u64>,
+    /// Of the history: the generation at which each name was given up, by the key of its row.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub freed_names: BTreeMap<String, u64>,
     /// A role's longest session.
     pub session_max_s: u64,
     /// A policy's versions by number.
@@ -153,6 +166,16 @@ impl Entity {
         self.kind.row_name(&self.name)
     }
 
+    /// What tells it from others that have had its name.
+    pub fn holder(&self) -> Holder {
+        Holder { id: self.id.clone(), name_free_since: self.name_free_since.unwrap_or(0) }
+    }
+
+    /// A role's trust policy, bound to its principals.
+    pub fn trust_policy(&self) -> Policy {
+        Policy::clone(&self.trust.policy(PolicyKind::Trust)).bound(&self.trust_bindings)
+    }
+
     /// Adds a version to a policy and returns its number. The first becomes the default.
     pub fn add_version(&mut self, document: Document, created_ms: u64) -> u32 {
         self.last_version += 1;
@@ -179,6 +202,7 @@ mod tests {
             "keys": {"K": {"sealed_secret": "s", "is_active": true, "created_ms": 2, "policy": "{}"}},
             "trust": "{}", "session_max_s": 3, "versions": {"4": {"document": "{}", "created_ms": 5}},
             "default_version": 4, "last_version": 6, "issuer": "u", "client_ids": ["c"], "thumbprints": ["t"],
+            "trust_bindings": {"a": {"id": "i"}, "b": {"first_since": 7}}, "name_free_since": 8, "freed_names": {"user/n": 9},
         });
         let entity: Entity = serde_json::from_str(&stored.to_string()).unwrap();
         assert_eq!(serde_json::to_value(entity).unwrap(), stored);

@@ -12,5 +12,6 @@ pub mod entity;
 pub mod issuers;
 pub mod token;
 
+pub mod bindings;
 pub mod context;
 pub mod peer;

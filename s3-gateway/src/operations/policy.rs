@@ -1,17 +1,20 @@
 //! A bucket's policy, and its public access block.
 
+use access::binding::{Binding, Bindings};
 use access::decision::PublicAccessBlock;
 use access::policy::Policy;
 use access::principal::AccountId;
+use bytes::Bytes;
 use client::object::api::BucketInfo;
 use http::StatusCode;
 use proto::bucket::{SettingEntry, SettingKind};
+use proto::level;
 
 use crate::body::receive;
 use crate::errors::{Code, S3Error, S3Result};
 use crate::gateway::Call;
 use crate::http::reply::Reply;
-use crate::identity::entity::Kind;
+use crate::identity::bindings::NamedAccounts;
 use crate::rights::controls;
 use crate::xml::read::Limits;
 use crate::xml::write::Writer;
@@ -20,10 +23,12 @@ const LEN_MAX: usize = 20 << 10;
 const BLOCK: &str = "PublicAccessBlockConfiguration";
 const SWITCHES: [&str; 4] = ["BlockPublicAcls", "IgnorePublicAcls", "BlockPublicPolicy", "RestrictPublicBuckets"];
 
-/// `GET /BUCKET?policy`: the text as it was stored.
-pub fn get(bucket: &BucketInfo) -> S3Result<Reply> {
+/// `GET /BUCKET?policy`: the text as it was stored, unless a principal has been renamed or deleted since.
+pub async fn get(call: &Call, bucket: &BucketInfo) -> S3Result<Reply> {
     let text = bucket.settings.get(SettingKind::Policy).ok_or(Code::NoSuchBucketPolicy)?;
-    Ok(Reply::xml(String::from_utf8_lossy(text).into_owned()).with("content-type", "application/json"))
+    let bindings = controls::policy_bindings(bucket).unwrap_or_default();
+    let accounts = NamedAccounts::load(&call.gateway.directory, bindings.keys().map(String::as_str)).await?;
+    Ok(Reply::xml(accounts.show(&String::from_utf8_lossy(text), &bindings)).with("content-type", "application/json"))
 }
 
 /// `GET /BUCKET?policyStatus`.
@@ -42,9 +47,25 @@ pub async fn put(call: &mut Call) -> S3Result<Reply> {
     if policy.is_public() && controls::public_block(&bucket).is_some_and(|block| block.block_public_policy) {
         return Err(S3Error::new(Code::AccessDenied, "Public policies are blocked by the BlockPublicPolicy setting."));
     }
-    check_principals(call, &policy, AccountId::of(&bucket.owner)).await?;
-    call.gateway.objects.configure(&bucket, vec![SettingEntry::new(SettingKind::Policy, text)]).await?;
+    let bindings = NamedAccounts::load(&call.gateway.directory, policy.identities()).await?.bind(policy.identities());
+    check_principals(&bindings, AccountId::of(&bucket.owner))?;
+    let stored_bindings = serde_json::to_vec(&bindings).expect("bindings are JSON");
+    store(call, &bucket, Some(text.into()), (!bindings.is_empty()).then(|| stored_bindings.into())).await?;
     Ok(Reply::empty(StatusCode::NO_CONTENT))
+}
+
+/// `DELETE /BUCKET?policy`.
+pub async fn remove(call: &Call, bucket: &BucketInfo) -> S3Result<()> {
+    if bucket.settings.get(SettingKind::Policy).is_some() { store(call, bucket, None, None).await } else { Ok(()) }
+}
+
+/// A policy and its bindings change together.
+async fn store(call: &Call, bucket: &BucketInfo, text: Option<Bytes>, bindings: Option<Bytes>) -> S3Result<()> {
+    let mut settings = vec![SettingEntry { kind: SettingKind::Policy.into(), value: text }];
+    if call.gateway.objects.has_level(level::BOUND_PRINCIPALS).await? {
+        settings.push(SettingEntry { kind: SettingKind::PolicyBindings.into(), value: bindings });
+    }
+    Ok(call.gateway.objects.configure(bucket, settings).await?)
 }
 
 /// `GET /BUCKET?publicAccessBlock`.
@@ -88,11 +109,10 @@ async fn read_text(call: &mut Call) -> S3Result<String> {
 }
 
 /// Users and roles of the bucket's own account must exist. Checking other accounts would reveal their names.
-async fn check_principals(call: &Call, policy: &Policy, owner: AccountId) -> S3Result<()> {
-    let account = call.gateway.directory.current_account(owner).await?;
-    let mut own = policy.identities().filter(|arn| AccountId::split_arn(arn).is_some_and(|(id, _)| id == owner));
-    match own.find(|arn| [Kind::User, Kind::Role].iter().all(|kind| account.with_arn(*kind, arn).is_none())) {
-        Some(arn) => Err(S3Error::new(Code::MalformedPolicy, "Invalid principal in policy").field("Detail", arn)),
+fn check_principals(bindings: &Bindings, owner: AccountId) -> S3Result<()> {
+    let is_own = |arn: &str| AccountId::split_arn(arn).is_some_and(|(id, _)| id == owner);
+    match bindings.iter().find(|(arn, binding)| is_own(arn) && !matches!(binding, Binding::Id(_))) {
+        Some((arn, _)) => Err(S3Error::new(Code::MalformedPolicy, "Invalid principal in policy").field("Detail", arn)),
         None => Ok(()),
     }
 }

@@ -169,7 +169,7 @@ pub async fn read(call: &Call, setting: Setting) -> S3Result<Reply> {
         Setting::Lifecycle => lifecycle::get(&bucket),
         Setting::ObjectLock => object_lock::get_configuration(&bucket),
         Setting::OwnershipControls => ownership::get(&bucket),
-        Setting::Policy => policy::get(&bucket),
+        Setting::Policy => policy::get(call, &bucket).await,
         Setting::PolicyStatus => policy::status(&bucket),
         Setting::PublicAccessBlock => policy::get_block(&bucket),
         Setting::Replication => none(Code::ReplicationConfigurationNotFoundError),
@@ -205,6 +205,8 @@ pub async fn remove(call: &Call, setting: Setting) -> S3Result<Reply> {
     let bucket = call.fresh_bucket().await?;
     if setting == Setting::OwnershipControls {
         ownership::remove(call, &bucket).await?;
+    } else if setting == Setting::Policy {
+        policy::remove(call, &bucket).await?;
     } else if let Some(kind) = setting.kind().filter(|kind| bucket.settings.get(*kind).is_some()) {
         call.gateway.objects.configure(&bucket, vec![SettingEntry::removed(kind)]).await?;
     }

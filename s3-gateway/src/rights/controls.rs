@@ -1,6 +1,7 @@
 //! The settings of a bucket that govern access, as they are stored. One that cannot be read takes its strictest value.
 
 use access::acl::{Acl, ObjectOwnership};
+use access::binding::Bindings;
 use access::decision::PublicAccessBlock;
 use access::policy::{Policy, PolicyKind};
 use client::object::api::BucketInfo;
@@ -12,8 +13,15 @@ pub const NO_OWNERSHIP_CONTROLS: &str = "None";
 /// The bucket policy, which is stored as its text.
 pub fn policy(bucket: &BucketInfo) -> Option<&Policy> {
     bucket.settings.parsed(SettingKind::Policy, |text| {
-        Policy::parse(&String::from_utf8_lossy(text), PolicyKind::Bucket).unwrap_or_else(|_| Policy::deny_all())
+        let parsed = Policy::parse(&String::from_utf8_lossy(text), PolicyKind::Bucket).ok();
+        parsed.zip(policy_bindings(bucket)).map_or_else(Policy::deny_all, |(policy, bindings)| policy.bound(&bindings))
     })
+}
+
+/// What the principals of the bucket policy stand for; `None` if that cannot be read.
+pub fn policy_bindings(bucket: &BucketInfo) -> Option<Bindings> {
+    let stored = bucket.settings.get(SettingKind::PolicyBindings);
+    stored.map_or(Some(Bindings::new()), |bytes| serde_json::from_slice(bytes).ok())
 }
 
 /// The bucket's ACL, unless it is the private one.

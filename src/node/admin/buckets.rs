@@ -1,11 +1,11 @@
 //! Handlers for unfinished uploads and for the bucket trash. Every change is logged with the user who requested it.
 
 use admin_api::buckets::{
-    self as api, BucketTrash, BucketUploads, ListBucketTrash, ListUploads, PurgeBucket, RestoreBucket, RestoredBucket,
-    TrashBucket, TrashBucketPreview, TrashedBucketUsage, UploadList,
+    self as api, BucketTrash, BucketUploads, ListBucketTrash, ListUploads, PurgeBucket, TrashBucket,
+    TrashBucketPreview, TrashedBucketUsage, UploadList,
 };
 use admin_api::error::{ApiError, ApiResult};
-use admin_api::outcome::{Disposition, Outcome, RestorePreview};
+use admin_api::outcome::{Disposition, Outcome};
 use admin_api::routes::Handle;
 use client::object::api::{ObjectError, TrashedBucket};
 use s3_gateway::dates;
@@ -16,7 +16,7 @@ use super::errors::object_error;
 use super::trash::{ambiguous_name, id, keep_time};
 
 /// The log target for changes.
-const LOG: &str = "bixi::admin";
+pub(super) const LOG: &str = "bixi::admin";
 
 impl Handle<ListUploads> for AdminCall {
     async fn handle(&self, _: ListUploads) -> ApiResult<UploadList> {
@@ -63,38 +63,6 @@ impl Handle<TrashBucket> for AdminCall {
     }
 }
 
-impl Handle<RestoreBucket> for AdminCall {
-    async fn handle(&self, request: RestoreBucket) -> ApiResult<Outcome<RestorePreview, RestoredBucket>> {
-        let found = select(self.objects().list_trash().await.map_err(object_error)?, &request.bucket)?;
-        let new_name = if request.new_name.is_empty() { &found.bucket.name } else { &request.new_name };
-        let name = bucket_name(new_name)?;
-        if request.dry_run {
-            if found.is_purging {
-                return Err(ApiError::conflict("the bucket is being purged, a part of it is gone"));
-            }
-            return match self.objects().bucket(&name).await {
-                Ok(_) => Err(refused(ObjectError::BucketAlreadyExists, new_name)),
-                Err(ObjectError::NoSuchBucket) => {
-                    Ok(Outcome::Preview(RestorePreview { id: id(found.bucket.id), name: new_name.clone() }))
-                }
-                Err(error) => Err(object_error(error)),
-            };
-        }
-        let restored = self.objects().restore_bucket(found.bucket.id, Some(&name)).await;
-        let bucket = restored.map_err(|error| refused(error, new_name))?;
-        let (id, by) = (id(bucket.id), &self.caller);
-        tracing::info!(target: LOG, user = %by.user, access_key = %by.access_key, bucket = %found.bucket.name, %id,
-            name = %bucket.name, "a bucket was restored from the trash");
-        Ok(Outcome::Done(RestoredBucket {
-            id,
-            name: bucket.name,
-            was: found.bucket.name,
-            owner: bucket.owner,
-            state: Disposition::Restored,
-        }))
-    }
-}
-
 impl Handle<PurgeBucket> for AdminCall {
     async fn handle(&self, request: PurgeBucket) -> ApiResult<Outcome<TrashedBucketUsage, api::TrashedBucket>> {
         let found = select(self.objects().list_trash().await.map_err(object_error)?, &request.bucket)?;
@@ -111,7 +79,7 @@ impl Handle<PurgeBucket> for AdminCall {
 }
 
 /// Finds the trash entry with this name or id.
-fn select(trash: Vec<TrashedBucket>, wanted: &str) -> ApiResult<TrashedBucket> {
+pub(super) fn select(trash: Vec<TrashedBucket>, wanted: &str) -> ApiResult<TrashedBucket> {
     let is_wanted = |one: &TrashedBucket| one.bucket.name == wanted || id(one.bucket.id) == wanted;
     // A bucket that is being purged matches only if no other does.
     let (purging, mut kept): (Vec<_>, Vec<_>) = trash.into_iter().filter(is_wanted).partition(|one| one.is_purging);

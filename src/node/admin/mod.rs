@@ -3,6 +3,7 @@
 //! Each file serves the module of `admin_api` with the same name. The listener has already checked the caller's access.
 
 mod audit;
+mod bucket_restore;
 mod buckets;
 mod classes;
 mod cluster;

@@ -95,7 +95,7 @@ impl Handle<RestoreVolume> for AdminCall {
             )));
         }
         if request.dry_run {
-            return Ok(Outcome::Preview(RestorePreview { id: id(number), name }));
+            return Ok(Outcome::Preview(RestorePreview { id: id(number), name, policies: None }));
         }
         let row = volume::restore(meta, number, Some(&name)).await.map_err(volume_error)?;
         tracing::info!(volume = %row.name, id = %id(number), was, "a volume was restored from the trash");

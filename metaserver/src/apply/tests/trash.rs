@@ -15,7 +15,7 @@ impl World {
     }
 
     fn restore(&mut self, bucket: u64, name: &str) -> Outcome {
-        self.command(1, Body::RestoreBucket(RestoreBucket { bucket, name: name.into() }))
+        self.command(1, Body::RestoreBucket(RestoreBucket { bucket, name: name.into(), settings: Vec::new() }))
     }
 
     fn purge(&mut self, bucket: u64) -> u32 {

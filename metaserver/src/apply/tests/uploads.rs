@@ -51,7 +51,7 @@ fn unfinished_uploads_go_with_their_bucket_and_what_they_hold_comes_back() {
     assert_eq!(world.delete_bucket(), refusal::NONE);
     assert_eq!(world.delete_bucket(), refusal::NO_BUCKET);
     assert_ne!(world.bucket(), bucket, "its name is free at once");
-    let restore = Body::RestoreBucket(RestoreBucket { bucket, name: "other".into() });
+    let restore = Body::RestoreBucket(RestoreBucket { bucket, name: "other".into(), settings: Vec::new() });
     assert_eq!(world.command(1, restore).refusal, refusal::TRASH, "S3 knows no way back");
     assert_eq!(world.row(chunk).map(|row| row.live_bytes), Some(50));
     let page =

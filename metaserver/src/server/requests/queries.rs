@@ -8,7 +8,7 @@ use platform::injected::InjectedBug;
 use proto::keys;
 use proto::meta::ChunkEntry;
 use proto::query::{Ask, ListedAccessKey, ListedPart, Query, View};
-use proto::rows::{AccessKeyRow, BlobRef, BlobRow, BodyRow, BucketRow, PartRow, UploadRow};
+use proto::rows::{AccessKeyRow, BlobRef, BlobRow, BodyRow, BucketRow, PartRow, TrashRow, UploadRow};
 use proto::service::{class, code};
 use proto::tree::query::{Question, TreeView};
 use proto::volume::VolumeRow;
@@ -158,6 +158,13 @@ impl Queries {
             }
             Some(Ask::Account(ask)) => view.account = Some(accounts::page(&txn, &ask)?),
             Some(Ask::IamKey(ask)) => view.iam_key = txn.get(&keys::iam_key(&ask.access_key))?,
+            Some(Ask::RevokedSession(ask)) => {
+                view.is_revoked = txn.get_bytes(&keys::revoked_session(ask.expires_ms, ask.nonce))?.is_some();
+            }
+            Some(Ask::TrashedSettings(ask)) => {
+                let row: Option<TrashRow> = txn.get(&keys::trash(keys::partition_of(ask.bucket), ask.bucket))?;
+                view.settings = row.map(|row| settings::all(&txn, &row.bucket)).transpose()?.unwrap_or_default();
+            }
             Some(Ask::AccessKeys(_)) => {
                 for (key, value) in txn.scan_prefix(&[keys::table::ACCESS_KEY], usize::MAX)? {
                     let access_key = String::from_utf8_lossy(&key[1..]).into_owned();

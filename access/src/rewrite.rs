@@ -1,0 +1,119 @@
+//! A stored policy's text after something that it names has got another name. Text without such a name is not touched.
+
+use serde_json::Value;
+
+use crate::json;
+use crate::principal::Principal;
+
+const S3: &str = "arn:aws:s3:::";
+
+/// The text with other spellings for the users, roles and sessions that `new_name` gives one, by their ARN.
+pub fn principals(text: &str, new_name: impl Fn(&str) -> Option<String>) -> Option<String> {
+    statements(text, |statement| {
+        for path in ["/Principal/AWS", "/NotPrincipal/AWS"] {
+            replace_strings(statement.pointer_mut(path), |name| match Principal::parse_arn(name)? {
+                Principal::Identity { arn, .. } => new_name(&arn).map(|name| vec![name]),
+                _ => None,
+            });
+        }
+    })
+}
+
+/// The text of a bucket's policy that means for `new` what it meant for `old`.
+pub fn bucket(text: &str, old: &str, new: &str) -> Option<String> {
+    statements(text, |statement| {
+        for name in ["Resource", "NotResource"] {
+            replace_strings(statement.get_mut(name), |resource| moved(resource, old, new));
+        }
+        let operators = statement.get_mut("Condition").and_then(Value::as_object_mut).into_iter().flatten();
+        for (key, values) in operators.filter_map(|(_, keys)| keys.as_object_mut()).flatten() {
+            if key.eq_ignore_ascii_case("s3:x-amz-copy-source") {
+                replace_strings(Some(values), |source| {
+                    let (slash, path) = source.split_at(usize::from(source.starts_with('/')));
+                    Some(vec![format!("{slash}{new}/{}", path.strip_prefix(old)?.strip_prefix('/')?)])
+                });
+            }
+        }
+    })
+}
+
+/// Whether a policy says something about the bucket `old` that it does not say about `new`.
+pub fn depends_on_bucket(text: &str, old: &str, new: &str) -> bool {
+    let Ok(document) = json::object(text) else { return false };
+    let all = document.get("Statement").map_or(&[][..], json::members);
+    let resources = all.iter().flat_map(|statement| ["Resource", "NotResource"].map(|name| &statement[name]));
+    resources.flat_map(json::members).filter_map(Value::as_str).any(|resource| moved(resource, old, new).is_some())
+}
+
+/// The patterns that select in `new` what `resource` selects in `old`; `None` if it does so itself, or selects nothing.
+fn moved(resource: &str, old: &str, new: &str) -> Option<Vec<String>> {
+    let rests = rests_after(resource, &format!("{S3}{old}"));
+    let is_affected = !rests.is_empty() && rests != rests_after(resource, &format!("{S3}{new}"));
+    is_affected.then(|| rests.iter().map(|rest| format!("{S3}{new}{rest}")).collect())
+}
+
+/// What can remain of a pattern once it has matched a bucket's ARN. A wildcard may reach beyond the name, so there can
+/// be several.
+fn rests_after<'a>(pattern: &'a str, bucket_arn: &str) -> Vec<&'a str> {
+    let mut rests = vec![pattern];
+    for letter in bucket_arn.chars() {
+        let starred = rests.iter().filter(|rest| rest.starts_with('*')).copied();
+        let stepped = rests.iter().filter_map(|rest| rest.trim_start_matches('*').strip_prefix([letter, '?']));
+        rests = starred.chain(stepped).collect();
+        rests.sort_unstable();
+        rests.dedup();
+    }
+    // Only the end of the ARN or a key can follow, and `*x` selects all that `x` does.
+    let can_follow = |rest: &&str| rest.is_empty() || rest.starts_with(['/', '*', '?']);
+    let is_covered = |rest: &str| rests.iter().any(|other| other.strip_prefix('*') == Some(rest));
+    rests.iter().copied().filter(can_follow).filter(|rest| !is_covered(rest)).collect()
+}
+
+/// Edits each statement; `None` if that changes nothing.
+fn statements(text: &str, edit: impl Fn(&mut Value)) -> Option<String> {
+    let before = json::object(text).ok()?;
+    let mut document = before.clone();
+    match document.get_mut("Statement")? {
+        Value::Array(all) => all.iter_mut().for_each(edit),
+        only => edit(only),
+    }
+    (document != before).then(|| Value::Object(document).to_string())
+}
+
+/// Replaces each string of an element by those that `replace` returns for it, if any.
+fn replace_strings(element: Option<&mut Value>, replace: impl Fn(&str) -> Option<Vec<String>>) {
+    let Some(element) = element else { return };
+    let replaced = json::members(element).iter().flat_map(|member| match member.as_str().and_then(&replace) {
+        Some(strings) => strings.into_iter().map(Value::String).collect(),
+        None => vec![member.clone()],
+    });
+    let mut members: Vec<Value> = replaced.collect();
+    *element = if members.len() == 1 && !element.is_array() { members.remove(0) } else { Value::Array(members) };
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{S3, moved};
+    use crate::pattern::Pattern;
+
+    #[test]
+    fn a_moved_resource_selects_the_same_keys() {
+        for bucket in ["old", "old*", "o*", "*", "*d", "o?d", "*l*", "other", "olden"] {
+            for key in ["", "/*", "/hr/*", "*/pay", "/old/*", "?hr"] {
+                let resource = format!("{S3}{bucket}{key}");
+                let patterns = moved(&resource, "old", "new").unwrap_or_else(|| vec![resource.clone()]);
+                for path in ["", "/hr", "/hr/pay", "/old/hr/pay", "/d/pay"] {
+                    let selects =
+                        |pattern: &str, name| Pattern::wildcards(pattern).matches_name(&format!("{S3}{name}{path}"));
+                    let after = patterns.iter().any(|pattern| selects(pattern, "new"));
+                    assert_eq!(after, selects(&resource, "old"), "{resource} as {patterns:?} on {path}");
+                }
+            }
+        }
+        assert_eq!(moved("*", "old", "new"), None);
+        assert_eq!(
+            moved("arn:aws:s3:::old/${aws:username}/*", "old", "new").unwrap(),
+            ["arn:aws:s3:::new/${aws:username}/*"]
+        );
+    }
+}

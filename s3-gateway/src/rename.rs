@@ -1,0 +1,55 @@
+//! What must change, and what cannot, when a bucket leaves the trash under another name.
+
+use access::rewrite;
+use client::object::settings::BucketSettings;
+use proto::bucket::{SettingEntry, SettingKind};
+
+use crate::access_log::destination::DOCUMENT;
+use crate::identity::account::Account;
+use crate::identity::entity::{Document, Kind};
+use crate::xml::read;
+
+/// A bucket's old and new name.
+#[derive(Clone, Copy)]
+pub struct Rename<'a> {
+    /// The name it had.
+    pub old: &'a str,
+    /// The name it gets.
+    pub new: &'a str,
+}
+
+impl Rename<'_> {
+    /// The bucket's own settings that contain the old name, with the new one: its policy, and a log kept in itself.
+    pub fn settings(self, stored: &BucketSettings) -> Vec<SettingEntry> {
+        let policy = stored
+            .get(SettingKind::Policy)
+            .and_then(|text| rewrite::bucket(str::from_utf8(text).ok()?, self.old, self.new));
+        let logging = stored.get(SettingKind::Logging).and_then(|document| self.logging(document));
+        let changed = [(SettingKind::Policy, policy), (SettingKind::Logging, logging)];
+        changed.into_iter().filter_map(|(kind, text)| Some(SettingEntry::new(kind, text?))).collect()
+    }
+
+    /// The policies of an account that name the old bucket, each as its entity's ARN and what it is there. They are not
+    /// changed: they may be meant for the bucket that has the old name now.
+    pub fn identity_policies(self, account: &Account) -> Vec<String> {
+        let names_it = |document: &Document| rewrite::depends_on_bucket(document.text(), self.old, self.new);
+        let mut found = Vec::new();
+        for entity in account.identities().chain(account.all(Kind::Policy)).chain(account.all(Kind::Root)) {
+            let inline = entity.inline.iter().filter(|(_, document)| names_it(document));
+            found.extend(inline.map(|(name, _)| format!("{} (inline policy {name})", entity.arn)));
+            let limited = entity.keys.iter().filter(|(_, key)| key.policy.as_ref().is_some_and(names_it));
+            found.extend(limited.map(|(id, _)| format!("{} (policy of key {id})", entity.arn)));
+            let in_force = entity.versions.get(&entity.default_version);
+            found.extend(in_force.filter(|version| names_it(&version.document)).map(|_| entity.arn.clone()));
+        }
+        found
+    }
+
+    fn logging(self, document: &[u8]) -> Option<String> {
+        let mut root = read::parse(document, &DOCUMENT).ok()?;
+        let mut fields = root.children.iter_mut().flat_map(|enabled| &mut enabled.children);
+        let target = fields.find(|field| field.name == "TargetBucket" && field.text.trim() == self.old)?;
+        self.new.clone_into(&mut target.text);
+        Some(root.to_document())
+    }
+}

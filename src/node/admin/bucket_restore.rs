@@ -1,0 +1,107 @@
+//! The handler that takes a bucket out of the trash. Under another name, its own policy must follow it.
+
+use std::collections::BTreeSet;
+
+use access::principal::AccountId;
+use admin_api::buckets::{RenamedPolicies, RestoreBucket, RestoredBucket};
+use admin_api::error::{ApiError, ApiResult};
+use admin_api::outcome::{Disposition, Outcome, RestorePreview};
+use admin_api::routes::Handle;
+use client::object::api::{BucketInfo, ObjectError};
+use proto::bucket::{SettingEntry, SettingKind};
+use s3_gateway::rename::Rename;
+use types::names::BucketName;
+
+use super::AdminCall;
+use super::buckets::{LOG, bucket_name, refused, select};
+use super::errors::object_error;
+use super::trash::id;
+
+impl Handle<RestoreBucket> for AdminCall {
+    async fn handle(&self, request: RestoreBucket) -> ApiResult<Outcome<RestorePreview, RestoredBucket>> {
+        let found = select(self.objects().list_trash().await.map_err(object_error)?, &request.bucket)?;
+        let (number, was) = (found.bucket.id, &found.bucket.name);
+        let rename = Rename { old: was, new: if request.new_name.is_empty() { was } else { &request.new_name } };
+        let (name, id) = (bucket_name(rename.new)?, id(number));
+        let (mut settings, mut identity_policies) = (Some(Vec::new()), Vec::new());
+        if rename.old != rename.new {
+            let stored = self.objects().trashed_settings(number).await.map_err(object_error)?;
+            settings = stored.map(|stored| rename.settings(&stored));
+            identity_policies = self.policies_naming(rename, &found.bucket.owner).await.map_err(object_error)?;
+        }
+        if request.dry_run {
+            if found.is_purging {
+                return Err(ApiError::conflict("the bucket is being purged, a part of it is gone"));
+            }
+            self.check_name_is_free(&name).await?;
+            let policies = describe(rename, &settings.unwrap_or_default(), identity_policies);
+            return Ok(Outcome::Preview(RestorePreview { id, name: rename.new.to_owned(), policies }));
+        }
+        let restored = self.objects().restore_bucket_with(number, Some(&name), settings.clone().unwrap_or_default());
+        let BucketInfo { owner, .. } = restored.await.map_err(|error| refused(error, rename.new))?;
+        let by = &self.caller;
+        tracing::info!(target: LOG, user = %by.user, access_key = %by.access_key, bucket = %was, %id,
+            name = %rename.new, "a bucket was restored from the trash");
+        let settings = match settings {
+            Some(settings) => settings,
+            None => self.rename_afterwards(rename, &name).await?,
+        };
+        Ok(Outcome::Done(RestoredBucket {
+            id,
+            name: rename.new.to_owned(),
+            was: was.clone(),
+            owner,
+            state: Disposition::Restored,
+            policies: describe(rename, &settings, identity_policies),
+        }))
+    }
+}
+
+impl AdminCall {
+    async fn check_name_is_free(&self, name: &BucketName) -> ApiResult<()> {
+        match self.objects().bucket(name).await {
+            Ok(_) => Err(refused(ObjectError::BucketAlreadyExists, name.as_str())),
+            Err(ObjectError::NoSuchBucket) => Ok(()),
+            Err(error) => Err(object_error(error)),
+        }
+    }
+
+    /// Below the feature level at which a restore carries settings, they are changed right after it.
+    async fn rename_afterwards(&self, rename: Rename<'_>, name: &BucketName) -> ApiResult<Vec<SettingEntry>> {
+        let change = async {
+            let bucket = self.objects().bucket(name).await?;
+            let settings = rename.settings(&bucket.settings);
+            if !settings.is_empty() {
+                self.objects().configure(&bucket, settings.clone()).await?;
+            }
+            Ok(settings)
+        };
+        change.await.map_err(|error: ObjectError| {
+            let why = format!(
+                "the bucket is restored, but its policy may still name {}; store it again: {error}",
+                rename.old
+            );
+            ApiError::unavailable(why)
+        })
+    }
+
+    /// Looks in every account that has a key or a bucket, one at a time.
+    async fn policies_naming(&self, rename: Rename<'_>, owner: &str) -> Result<Vec<String>, ObjectError> {
+        let with_keys = self.objects().list_access_keys().await?.into_iter().map(|key| key.user);
+        let with_buckets = self.objects().list_buckets(None).await?.into_iter().map(|bucket| bucket.owner);
+        let mut found = Vec::new();
+        for name in with_keys.chain(with_buckets).chain([owner.to_owned()]).collect::<BTreeSet<_>>() {
+            let account = self.parts.gateway.directory.current_account(AccountId::of(&name)).await?;
+            found.extend(rename.identity_policies(&account));
+        }
+        Ok(found)
+    }
+}
+
+fn describe(rename: Rename<'_>, changed: &[SettingEntry], identity_policies: Vec<String>) -> Option<RenamedPolicies> {
+    (rename.old != rename.new).then(|| RenamedPolicies {
+        old_name: rename.old.to_owned(),
+        policy_rewritten: changed.iter().any(|entry| entry.kind() == SettingKind::Policy),
+        identity_policies,
+    })
+}
