@@ -32,7 +32,9 @@ def test_a_condition_on_a_key_without_values_is_refused_in_every_kind_of_policy(
     refused("MalformedPolicy", Bucket(root.s3).put_bucket_policy, Policy=deny_if(key, Principal="*"))
     refused("MalformedPolicyDocument", root.iam.create_policy, PolicyName="p", PolicyDocument=document)
     refused("MalformedPolicyDocument", root.iam.put_user_policy, UserName=user.name, PolicyName="p", PolicyDocument=document)
-    refused("MalformedPolicyDocument", root.sts.assume_role, RoleArn="arn:xxx:xxx:xxx:xxxx", RoleSessionName="ab", Policy=document)
+    refused(
+        "MalformedPolicyDocument", root.sts.assume_role, RoleArn="arn:xxx:xxx:xxx:xxxx", RoleSessionName="ab", Policy=document
+    )
     trust = deny_if(key, "sts:*", None, Principal="*")
     refused("MalformedPolicyDocument", root.iam.create_role, RoleName="r", AssumeRolePolicyDocument=trust)
     variable = policy(statement("s3:*", f"arn:aws:s3:::b/${{{key}}}/*", "Deny"))

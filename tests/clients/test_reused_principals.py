@@ -41,7 +41,10 @@ def delete(home, user):
 
 def trusting(root, arn: str, name="job") -> dict:
     trust = policy(statement("sts:AssumeRole", None, Principal={"AWS": arn}))
-    return {"RoleArn": root.iam.create_role(RoleName=name, AssumeRolePolicyDocument=trust)["Role"]["Arn"], "RoleSessionName": "one"}
+    return {
+        "RoleArn": root.iam.create_role(RoleName=name, AssumeRolePolicyDocument=trust)["Role"]["Arn"],
+        "RoleSessionName": "one",
+    }
 
 
 def named_by(bucket) -> str:

@@ -159,7 +159,16 @@ class Migration(Feature):
     def move(self, story):
         source = story.server.access
         story.move_to(story.elsewhere)
-        story.bixi("migrate", source.endpoint, "--access-key", source.access_key, "--secret-key", source.secret_key, "--bucket", story.name)
+        story.bixi(
+            "migrate",
+            source.endpoint,
+            "--access-key",
+            source.access_key,
+            "--secret-key",
+            source.secret_key,
+            "--bucket",
+            story.name,
+        )
         # S3 shows a tree as a bucket of its present files.
         story.has_snapshot = False
 

@@ -12,10 +12,11 @@ from harness import wait_for
 from identities import policy, serve, statement
 from raw import Raw
 
-SUBRESOURCES = (
-    "acl accelerate cors encryption lifecycle logging notification object-lock ownershipControls policy policyStatus "
-    "publicAccessBlock replication requestPayment tagging versioning website retention legal-hold"
-).split()
+SUBRESOURCES = {
+    *("acl", "accelerate", "cors", "encryption", "lifecycle", "logging", "notification", "object-lock", "ownershipControls"),
+    *("policy", "policyStatus", "publicAccessBlock", "replication", "requestPayment", "tagging", "versioning", "website"),
+    *("retention", "legal-hold"),
+}
 # Older names of the same requests.
 DEPRECATED = {"GetBucketLifecycle", "PutBucketLifecycle", "GetBucketNotification", "PutBucketNotification"}
 
