@@ -1,11 +1,12 @@
 """The settings that keep applications written for MinIO working, each beside a server with AWS's behaviour."""
 
 import json
+import subprocess
 
 import pytest
 
 from buckets import Bucket, refused
-from harness import boto3_client, wait_for
+from harness import boto3_client, client_path, wait_for
 from identities import Principal, new_account, policy, serve, statement
 
 SETTINGS = """
@@ -132,3 +133,13 @@ def test_full_control_for_the_buckets_owner_needs_only_the_right_to_write(strict
             grants = {"GrantFullControl": f"id={root.name}"} | more
             refused("AccessDenied", sender.s3.put_object, Bucket=bucket.name, Key="key", **grants)
     writer.s3.put_object(Bucket=Bucket(root.s3).name, Key="key", GrantFullControl=f'id="{root.name}"')
+
+
+@pytest.mark.long
+def test_mc_admin_is_told_what_to_use_instead(strict, tmp_path):
+    keys = strict.access
+    environment = keys.environment(tmp_path) | {"MC_HOST_bixi": f"http://{keys.access_key}:{keys.secret_key}@{keys.host}"}
+    for command in (["user", "list"], ["policy", "list"], ["info"]):
+        argv = [client_path("mc"), "admin", *command, "bixi"]
+        done = subprocess.run(argv, check=False, env=environment, capture_output=True, text=True, timeout=120)
+        assert "admin API is not implemented" in done.stdout + done.stderr, done

@@ -1,0 +1,64 @@
+"""Policies that the last release stored, before and after `bixi cluster finalize`."""
+
+import contextlib
+
+import pytest
+
+import harness
+from buckets import Bucket, refused
+from identities import Principal, policy, statement
+
+pytestmark = pytest.mark.long
+
+
+@contextlib.contextmanager
+def running(server, program: str):
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(harness, "program", lambda name="bixi": program)
+        server.start()
+        try:
+            yield Principal(server.access)
+        finally:
+            server.kill()
+
+
+def create(root, name: str):
+    root.iam.create_user(UserName=name)
+    return root.holder(root.iam.create_access_key(UserName=name)["AccessKey"])
+
+
+def create_again(root, user):
+    root.iam.delete_access_key(UserName=user.name, AccessKeyId=user.access.access_key)
+    root.iam.delete_user(UserName=user.name)
+    return create(root, user.name)
+
+
+def test_stored_policies_keep_their_holders_and_bind_no_successor(tmp_path):
+    server, released, present = harness.Server(tmp_path, dirs=1), harness.previous_program(), harness.program()
+    with running(server, released) as root:
+        bucket, ann = Bucket(root.s3), create(root, "ann")
+        never = statement("s3:*", effect="Deny", Principal="*", Condition={"StringEquals": {"aws:SourceVpc": "vpc-1"}})
+        bucket.put_bucket_policy(Policy=policy(statement("s3:PutObject", Principal={"AWS": ann.arn}), never))
+        trust = policy(statement("sts:AssumeRole", None, Principal={"AWS": ann.arn}))
+        role = {"RoleArn": root.iam.create_role(RoleName="job", AssumeRolePolicyDocument=trust)["Role"]["Arn"]}
+    with running(server, present) as root:
+        server.command("cluster", "finalize", check=True)
+        ann.s3.put_object(Bucket=bucket.name, Key="a")
+        ann.sts.assume_role(**role, RoleSessionName="one")
+        successor = create_again(root, ann)
+        refused("AccessDenied", successor.s3.put_object, Bucket=bucket.name, Key="a")
+        refused("AccessDenied", successor.sts.assume_role, **role, RoleSessionName="one")
+
+
+def test_before_finalize_the_last_release_reads_what_this_one_stores(tmp_path):
+    server, released, present = harness.Server(tmp_path, dirs=1), harness.previous_program(), harness.program()
+    with running(server, released) as root:
+        bucket, ann = Bucket(root.s3), create(root, "ann")
+    with running(server, present) as root:
+        ann = create_again(root, ann)
+        writes = statement("s3:PutObject", f"arn:aws:s3:::{bucket.name}/*", Principal={"AWS": ann.arn})
+        bucket.put_bucket_policy(Policy=policy(writes))
+        server.command("bucket", "delete", bucket.name, "--with-objects", "--yes", check=True)
+        server.command("bucket", "restore", bucket.name, "--as", "renamed", check=True)
+    with running(server, released):
+        ann.s3.put_object(Bucket="renamed", Key="a")
