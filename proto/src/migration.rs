@@ -4,7 +4,13 @@ use prost::Message;
 use prost::bytes::Bytes;
 
 /// Versions written here are numbered above this, imported ones below. So an import never hides a client's write.
+/// An object that was written without versioning has the number 0, and gets this one when its key's first import arrives.
 pub const IMPORTED_BELOW: u64 = 1 << 55;
+
+/// Whether a version's number is that of an import.
+pub fn is_imported(number: u64) -> bool {
+    (1..IMPORTED_BELOW).contains(&number)
+}
 
 /// Makes a write or a delete the import of a version or a delete marker.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]

@@ -4,16 +4,20 @@
 //! bucket was following its source.
 
 use proto::bucket::SettingKind;
-use proto::keys;
 use proto::meta::refusal;
-use proto::migration::{IMPORTED_BELOW, Imported};
+use proto::migration::{IMPORTED_BELOW, Imported, is_imported};
 use proto::rows::{BucketKind, BucketRow, ObjectRow, Versioning};
+use proto::version::NULL;
+use proto::{keys, level};
 
 use super::bucket_rows::{BucketRows, StoredVersion};
-use super::context::{Stop, refuse};
+use super::context::{Env, Stop, refuse};
 use super::txn::Txn;
 use super::versions;
 use crate::store::StoreFault;
+
+/// The version of a tombstone that stands for all versions of its key. No version has this id.
+const WHOLE_KEY: u64 = IMPORTED_BELOW;
 
 /// Puts `row` at its place among the versions of a key.
 pub(super) fn insert(
@@ -24,19 +28,25 @@ pub(super) fn insert(
 ) -> Result<ObjectRow, Stop> {
     let (bucket, env, Imported { number, modified_ms, is_null }) = (rows.bucket, rows.env, imported);
     let lacks_versions = (row.delete_marker || !is_null) && bucket.versioning() == Versioning::Unversioned;
-    if bucket.kind() == BucketKind::Tree || lacks_versions || !(1..IMPORTED_BELOW).contains(&number) {
+    if bucket.kind() == BucketKind::Tree || lacks_versions || !is_imported(number) {
         return refuse(refusal::BUCKET_STATE, "The bucket cannot hold this version.");
     }
     // It keeps its age, so lifecycle rules go on where they were.
     let clock_ms = env.clock_ms.saturating_sub(env.now_ms.saturating_sub(modified_ms));
     let mut row = ObjectRow { version: number, is_suspended: is_null, modified_ms, clock_ms, ..row };
-    let is_deleted = rows.txn.get_bytes(&keys::tombstone(bucket.id, key, row.id()))?.is_some();
+    let mut is_deleted = rows.txn.get_bytes(&keys::tombstone(bucket.id, key, row.id()))?.is_some();
+    if env.level >= level::SAFE_IMPORTS {
+        is_deleted |= rows.txn.get_bytes(&keys::tombstone(bucket.id, key, WHOLE_KEY))?.is_some();
+    }
     match versions::find(rows.txn, bucket.id, key, row.id())? {
         None if !is_deleted => {}
         Some(earlier) if is_null && (1..=number).contains(&earlier.row.version) => {
             versions::remove(rows, key, &earlier, false)?
         }
         _ => return refuse(refusal::PRECONDITION, "the version exists, or was replaced or deleted here"),
+    }
+    if env.level >= level::SAFE_IMPORTS {
+        raise_unversioned(rows, key)?;
     }
     let latest = match versions::current(rows.txn, bucket.id, key)? {
         None => versions::marker(rows.txn, bucket.id, key)?,
@@ -54,19 +64,49 @@ pub(super) fn insert(
 /// Remembers a delete that leaves no delete marker, if the bucket is following a source.
 pub(super) fn note_delete(
     txn: &mut Txn<'_>,
+    env: &Env,
     bucket: &BucketRow,
     key: &str,
     version: Option<u64>,
 ) -> Result<(), StoreFault> {
     if (version.is_some() || bucket.versioning() == Versioning::Unversioned) && is_following(txn, bucket.id)? {
-        txn.put_bytes(keys::tombstone(bucket.id, key, version.unwrap_or_default()), Vec::new());
+        let unnamed = if env.level >= level::SAFE_IMPORTS { WHOLE_KEY } else { NULL };
+        txn.put_bytes(keys::tombstone(bucket.id, key, version.unwrap_or(unnamed)), Vec::new());
     }
     Ok(())
 }
 
-/// Whether a key without versions must not be read from the source.
+/// The same for a version that a lifecycle rule removes. Nothing older may take the place of a latest one.
+pub(super) fn note_expiry(rows: &mut BucketRows<'_, '_>, key: &str, version: &StoredVersion) -> Result<(), StoreFault> {
+    if rows.env.level < level::SAFE_IMPORTS {
+        return Ok(());
+    }
+    let removed = if version.row.replaced_clock_ms == 0 { WHOLE_KEY } else { version.row.id() };
+    note_delete(rows.txn, rows.env, rows.bucket, key, (!version.is_current()).then_some(removed))
+}
+
+/// Whether a key without versions must not be read from the source. Removing a version that was written here uncovers
+/// the source's, so its tombstone does not count.
 pub(crate) fn is_deleted(txn: &Txn<'_>, bucket: u64, key: &str) -> Result<bool, StoreFault> {
-    Ok(is_following(txn, bucket)? && !txn.scan_prefix(&keys::tombstones(bucket, key), 1)?.is_empty())
+    if !is_following(txn, bucket)? {
+        return Ok(false);
+    }
+    let lowest = txn.scan_prefix(&keys::tombstones(bucket, key), 1)?.pop();
+    Ok(lowest.is_some_and(|(place, _)| place <= keys::tombstone(bucket, key, WHOLE_KEY)))
+}
+
+/// Numbers an object that was written without versioning above all imports. It stays the null version, in its row.
+fn raise_unversioned(rows: &mut BucketRows<'_, '_>, key: &str) -> Result<(), StoreFault> {
+    let bucket = rows.bucket.id;
+    let Some(null) = versions::find(rows.txn, bucket, key, NULL)?.filter(|null| null.row.version == 0) else {
+        return Ok(());
+    };
+    // Below level 13 imports were put above it. Clients have seen that order, so it stays.
+    let older = versions::older(rows.txn, bucket, key, IMPORTED_BELOW, 1)?.pop();
+    if !versions::current(rows.txn, bucket, key)?.iter().chain(&older).any(|other| is_imported(other.row.version)) {
+        rows.rewrite(null, |null| (null.row.version, null.row.is_suspended) = (IMPORTED_BELOW, true));
+    }
+    Ok(())
 }
 
 fn is_following(txn: &Txn<'_>, bucket: u64) -> Result<bool, StoreFault> {

@@ -15,7 +15,7 @@ use super::buckets::bucket_row;
 use super::context::{Applied, Env, Stop, refuse};
 use super::events::ObjectEvent;
 use super::txn::Txn;
-use super::{objects, references, uploads, versions};
+use super::{imports, objects, references, uploads, versions};
 use crate::store::StoreFault;
 
 /// A bucket's rules at one moment.
@@ -108,7 +108,11 @@ fn act(rows: &mut BucketRows<'_, '_>, rules: &ActiveRules, place: &[u8]) -> Resu
     }
     let Some(version) = versions::at(rows.txn, place.to_vec())? else { return Ok(false) };
     let mut event = ObjectEvent { kind: EventKind::Expiry, bucket: rules.bucket, key: &key, version: version.row.id() };
-    match rules.due(rows.txn, &key, &version.row)? {
+    let due = rules.due(rows.txn, &key, &version.row)?;
+    if due == Some(Due::Expiry) {
+        imports::note_expiry(rows, &key, &version)?;
+    }
+    match due {
         Some(Due::Expiry) if version.is_current() => {
             if let Some(marker) = versions::hide(rows, &key, Some(version))? {
                 (event.kind, event.version) = (EventKind::ExpiryMarker, marker.id());

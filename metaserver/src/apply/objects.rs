@@ -143,7 +143,7 @@ pub(super) fn delete(txn: &mut Txn<'_>, env: &Env, body: &DeleteObject) -> Appli
         return BucketRows::change(txn, env, &bucket, |rows| imports::insert(rows, &body.key, marker, imported))
             .map(brief_outcome);
     }
-    imports::note_delete(txn, &bucket, &body.key, body.version)?;
+    imports::note_delete(txn, env, &bucket, &body.key, body.version)?;
     if bucket.kind() == BucketKind::Tree && body.version() == NULL {
         let old = current(txn, env, bucket.id, &body.key)?;
         check(txn, &body.conditions, old.as_ref())?;
