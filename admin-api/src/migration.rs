@@ -1,7 +1,11 @@
 //! Copying a bucket from another S3 store.
 
+use std::collections::BTreeMap;
+
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+
+use crate::body::request_without_body;
 
 /// Copies the objects of a bucket into the existing one of the same name, while the request keeps being repeated.
 #[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
@@ -23,6 +27,21 @@ pub struct MigrateBucket {
     pub run: u64,
     /// Copy nothing now, but serve missing keys from there until a copy has succeeded.
     pub follow: bool,
+    /// The old store's rules that remove objects. The result names those that apply to what was written here.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub expiries: Vec<Expiry>,
+}
+
+/// What a lifecycle rule may remove.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct Expiry {
+    /// The rule's id.
+    pub rule: String,
+    /// Keys that begin with this.
+    pub prefix: String,
+    /// Their noncurrent versions; otherwise their current ones.
+    pub noncurrent: bool,
 }
 
 /// How far a copy is.
@@ -47,4 +66,107 @@ pub struct MigrationProgress {
     pub failed: u64,
     /// The first hundred of them.
     pub errors: Vec<String>,
+    /// The comparison that ends a run; none if the old store could not be listed.
+    pub compared: Option<Comparison>,
+    /// The rules among `expiries` that apply to an object which clients wrote here before the bucket began to follow,
+    /// each with one such key.
+    pub endangered: BTreeMap<String, String>,
+}
+
+/// The old store's current objects, listed anew after the copy and looked up here.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct Comparison {
+    /// All of them.
+    pub source: ObjectCount,
+    /// Those that are the current object here too.
+    pub same: ObjectCount,
+    /// Those whose key a client has written or deleted here.
+    pub changed_here: ObjectCount,
+    /// Those that were copied only now: the old store was written to during the run.
+    pub late: ObjectCount,
+    /// Those that are here below a newer version or delete marker, which was removed in the old store after its copy.
+    pub hidden_here: ObjectCount,
+    /// The others.
+    pub missing: ObjectCount,
+}
+
+/// A number of objects.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct ObjectCount {
+    /// How many.
+    pub objects: u64,
+    /// Their bytes.
+    pub bytes: u64,
+    /// The key of the first.
+    pub first_key: Option<String>,
+}
+
+request_without_body! {
+    /// Requests the buckets that follow another store: all for the root user, otherwise those of the caller's account.
+    ListFollowing
+}
+
+/// Buckets that follow another store.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct FollowingList {
+    /// By name.
+    pub buckets: Vec<Following>,
+}
+
+/// A bucket that reads the keys that it lacks from another store.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct Following {
+    /// Its name.
+    pub bucket: String,
+    /// The other store.
+    pub url: String,
+    /// Since when, in Unix milliseconds, if that is known.
+    pub since_ms: Option<u64>,
+}
+
+/// Makes a bucket stop reading from another store. What is not copied yet is no longer served.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct Unfollow {
+    /// Its name.
+    pub bucket: String,
+    /// Change nothing.
+    pub dry_run: bool,
+}
+
+/// What a bucket followed.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct Unfollowed {
+    /// Its name.
+    pub bucket: String,
+    /// The other store; none if it followed none.
+    pub url: Option<String>,
+}
+
+request_without_body! {
+    /// Requests the settings of this server that keep the applications of another store working.
+    GetCompatibility
+}
+
+/// Keys of the configuration's section `[s3]`.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct Compatibility {
+    /// The region that requests are signed for.
+    pub region: String,
+    /// The origins that buckets without a CORS configuration answer.
+    pub cors_allow_origins: Vec<String>,
+    /// ACL headers are accepted where ACLs are disabled.
+    pub ignore_acls: bool,
+    /// Signatures for any region are accepted.
+    pub accept_any_region: bool,
+    /// AssumeRole without a role's ARN gives a session of the caller.
+    pub assume_role_ignores_arn: bool,
+    /// The notification targets, and whether each gets MinIO's format.
+    pub notify_is_minio: BTreeMap<String, bool>,
 }

@@ -44,6 +44,8 @@ pub struct BucketSummary {
     pub readers: Vec<String>,
     /// The same for writing.
     pub writers: Vec<String>,
+    /// The store from which it reads the keys that it lacks, during a migration. Only its owner and root are told.
+    pub follows: Option<String>,
 }
 
 request_without_body! {

@@ -148,6 +148,12 @@ routes! {
     Root POST "/v1/quota" usage::SetQuota => 200 usage::Totals;
     /// Copy a bucket from another S3 store, or ask how far that is.
     Root POST "/v1/migrate" migration::MigrateBucket => 200 migration::MigrationProgress;
+    /// List the buckets that follow another S3 store.
+    AnyKey GET "/v1/migrate/following" migration::ListFollowing => 200 migration::FollowingList;
+    /// Make a bucket stop following another S3 store.
+    Root POST "/v1/migrate/unfollow" migration::Unfollow => 200 migration::Unfollowed;
+    /// Show the settings that keep the applications of another S3 store working.
+    Root GET "/v1/migrate/compatibility" migration::GetCompatibility => 200 migration::Compatibility;
     /// List storage classes.
     AnyKey GET "/v1/classes" classes::ListClasses => 200 classes::ClassList;
     /// Set the redundancy of a storage class.

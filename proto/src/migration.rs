@@ -39,4 +39,10 @@ pub struct SourceRow {
     /// Empty = the authorities that the machine trusts.
     #[prost(string, tag = "5")]
     pub ca_pem: String,
+    /// When the bucket began to follow it; 0 = unknown.
+    #[prost(uint64, tag = "6")]
+    pub since_ms: u64,
+    /// Its name there, since a bucket can leave the trash under another one. Empty = the same as here.
+    #[prost(string, tag = "7")]
+    pub bucket: String,
 }

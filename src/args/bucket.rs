@@ -38,6 +38,13 @@ pub enum BucketCommand {
         #[command(flatten)]
         change: ChangeArgs,
     },
+    /// Stop reading missing keys from the store that `bixi migrate --follow` named; what is not copied is no longer served
+    Unfollow {
+        /// Its name, also as s3://NAME
+        name: String,
+        #[command(flatten)]
+        change: ChangeArgs,
+    },
     /// List the buckets in the trash
     Trash {
         /// The action; list is the default
@@ -98,7 +105,7 @@ pub enum ObjectCommand {
     Cp {
         /// File, directory (with --recursive), - for standard input, or s3://BUCKET/KEY
         source: String,
-        /// File, directory or s3://BUCKET/KEY; a name ending in / keeps the source's base name
+        /// File, directory, - for standard output, or s3://BUCKET/KEY; a name ending in / keeps the source's base name
         target: String,
         /// Copy everything below the source
         #[arg(long, short)]

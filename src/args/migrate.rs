@@ -33,6 +33,9 @@ pub struct MigrateArgs {
     /// Serve objects from the old store until they are copied, so that clients can switch at once
     #[arg(long)]
     pub follow: bool,
+    /// Change nothing; list what would not come or would behave differently, and the settings that keep it working
+    #[arg(long, conflicts_with = "dry_run")]
+    pub check: bool,
     /// Take users, groups, policies and keys from the archive of `mc admin cluster iam export`
     #[arg(long, value_name = "ZIP")]
     pub iam_export: Option<PathBuf>,

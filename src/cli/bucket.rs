@@ -11,6 +11,7 @@ use types::size::format_size;
 
 use super::admin::Admin;
 use super::failure::Failure;
+use super::migrate::following;
 use super::output::{print_bytes, print_json, print_line, print_would, table};
 use super::session::{Call, S3};
 use super::trash;
@@ -33,6 +34,7 @@ pub async fn run(platform: Platform, command: BucketCommand) -> Result<(), Failu
         }
         BucketCommand::Delete { name, change, .. } => alter(&platform, &name, &change, "DELETE", "deleted").await,
         BucketCommand::List(args) => list(&platform, args).await,
+        BucketCommand::Unfollow { name, change } => following::end(&platform, bare(&name), &change).await,
         BucketCommand::Trash { read, .. } => trash::list(&platform, &read).await,
         BucketCommand::Restore { bucket, new_name, change } => {
             let new_name = new_name.as_deref().map(bare);
@@ -88,6 +90,8 @@ pub async fn list(platform: &Platform, args: ReadArgs) -> Result<(), Failure> {
     let admin = Admin::new(platform, &args.access)?;
     let asked = platform.clock().timeout(OPTIONAL_TIMEOUT, admin.call(&ListUploads)).await;
     let unfinished = asked.ok().and_then(Result::ok);
+    let following = following::list(platform, &admin).await;
+    let follows = |name: &str| following.iter().find(|entry| entry.bucket == name).map(|entry| entry.url.clone());
     // Uploads, their bytes, and whether there are more than were counted.
     let taken = |name: &str| -> Option<(u64, u64, bool)> {
         let known = &unfinished.as_ref()?.buckets;
@@ -103,19 +107,21 @@ pub async fn list(platform: &Platform, args: ReadArgs) -> Result<(), Failure> {
                 Some((uploads, bytes, true)) => format!("at least {uploads} ({})", format_size(bytes)),
                 None => "?".to_owned(),
             };
+            let heading =
+                &["BUCKET", "CREATED", "UNFINISHED UPLOADS", "FOLLOWS"][..if following.is_empty() { 3 } else { 4 }];
             let row = |(name, created): (String, String)| {
-                let unfinished = cell(&name);
-                vec![name, created, unfinished]
+                let (unfinished, source) = (cell(&name), follows(&name).unwrap_or_else(|| "-".to_owned()));
+                [name, created, unfinished, source][..heading.len()].to_vec()
             };
             let rows: Vec<Vec<String>> = rows.map(row).collect();
-            print_bytes(table(&["BUCKET", "CREATED", "UNFINISHED UPLOADS"], &rows).as_bytes())
+            print_bytes(table(heading, &rows).as_bytes())
         }
         Output::Json => {
             let rows: Vec<_> = rows
                 .map(|(name, created)| {
                     let sum = taken(&name);
                     json!({
-                        "name": name, "created": created,
+                        "name": name, "created": created, "follows": follows(&name),
                         "unfinished_uploads": sum.map(|(uploads, ..)| uploads),
                         "unfinished_bytes": sum.map(|(_, bytes, _)| bytes),
                         "unfinished_counted_all": sum.map(|(.., has_more)| !has_more),

@@ -1,5 +1,5 @@
 //! `bixi status`: is it safe, is it fast, is it full, in ten lines. `--output json` prints the server's status
-//! unchanged; `--all`, and a server without an overview, list its values. Warnings go to standard error.
+//! and the buckets that follow another store; `--all`, and a server without an overview, list its values. Warnings go to standard error.
 
 use std::io::IsTerminal;
 
@@ -7,10 +7,11 @@ use admin_api::overview::Overview;
 use admin_api::status::{ChunkCounts, GetStatus, MetadataStatus, Status};
 use admin_api::trees::ListTrees;
 use platform::Platform;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::admin::Admin;
 use super::failure::Failure;
+use super::migrate::following;
 use super::output::{print_bytes, print_json, printable};
 use super::overview;
 use super::screen::Screen;
@@ -24,9 +25,15 @@ pub async fn run(platform: Platform, StatusArgs { all, read }: StatusArgs) -> Re
     let admin = Admin::new(&platform, &read.access)?;
     let overview = if all || read.output == Output::Json { None } else { overview::fetch(&admin).await? };
     if let Some(overview) = overview {
-        print_answers(&admin, &Screen::of_user(&platform), &overview).await?;
+        let following =
+            if overview.stale_since_ms.is_some() { Vec::new() } else { following::list(&platform, &admin).await };
+        print_answers(&admin, &Screen::of_user(&platform), &overview, following::line(&following)).await?;
     } else {
-        let status = admin.call(&GetStatus).await?;
+        let mut status = admin.call(&GetStatus).await?;
+        let following = following::list(&platform, &admin).await;
+        if let Some(fields) = status.json.as_object_mut().filter(|_| !following.is_empty()) {
+            fields.insert("following".into(), json!(following));
+        }
         match read.output {
             Output::Json => print_json(&status.json),
             Output::Table => print_bytes(as_text(&status, &status.json).as_bytes()),
@@ -39,14 +46,20 @@ pub async fn run(platform: Platform, StatusArgs { all, read }: StatusArgs) -> Re
     Ok(())
 }
 
-async fn print_answers(admin: &Admin, screen: &Screen, overview: &Overview) -> Result<(), Failure> {
+async fn print_answers(
+    admin: &Admin,
+    screen: &Screen,
+    overview: &Overview,
+    last_line: Option<String>,
+) -> Result<(), Failure> {
     let is_stale = overview.stale_since_ms.is_some();
     let mut text = String::new();
     // Scripts match the beginning of the verdict, so it stays the first line, in English.
     if !is_stale && !std::io::stdout().is_terminal() {
         text = verdict(&admin.call(&GetStatus).await?.body) + "\n";
     }
-    text += &overview::as_text(screen, overview, LINES_MAX - text.lines().count());
+    text += &overview::as_text(screen, overview, LINES_MAX - text.lines().count() - usize::from(last_line.is_some()));
+    text.extend(last_line.map(|line| line + "\n"));
     print_bytes(text.as_bytes())?;
     if is_stale { Err(Failure::unavailable("the metadata does not answer")) } else { Ok(()) }
 }

@@ -4,7 +4,6 @@ import contextlib
 import datetime
 import json
 import os
-import shutil
 import socket
 import socketserver
 import subprocess
@@ -12,8 +11,10 @@ import threading
 
 import pytest
 
+import old_stores
 from buckets import Bucket, refused
-from harness import Access, Server, boto3_client, free_port, noise, program, wait_for
+from harness import Access, Server, boto3_client, noise, program, wait_for
+from old_stores import follow, mc
 from raw import Raw
 
 ODD = "a b+c/猫%2F"
@@ -40,34 +41,18 @@ def other_bixi(tmp_path_factory):
 
 @pytest.fixture(scope="module")
 def minio(tmp_path_factory):
-    if not (shutil.which("minio") and shutil.which("mc")):
-        pytest.skip("needs minio and mc")
-    folder, access = tmp_path_factory.mktemp("minio"), Access(f"127.0.0.1:{free_port()}", "admin", "old-secret")
-    settings = {"ROOT_USER": access.access_key, "ROOT_PASSWORD": access.secret_key, "UPDATE": "off", "BROWSER": "off"}
-    environment = os.environ | {"HOME": str(folder)} | {f"MINIO_{name}": value for name, value in settings.items()}
-    with subprocess.Popen(["minio", "server", folder / "data", "--quiet", "--address", access.host], env=environment) as process:
-        try:
-            wait_for("MinIO", lambda: mc(access, folder, "admin user list old", check=False) == 0, pause=0.3)
-            yield access
-        finally:
-            process.kill()
+    with old_stores.minio(tmp_path_factory.mktemp("minio")) as access:
+        yield access
 
 
-@pytest.fixture(params=["other_bixi", "minio"])
+@pytest.fixture(params=["other_bixi", pytest.param("minio", marks=pytest.mark.long)])
 def old(request):
     return request.getfixturevalue(request.param)
 
 
-def mc(old, folder, line: str, check=True) -> int:
-    environment = os.environ | {"HOME": str(folder), "MC_HOST_old": f"http://{old.access_key}:{old.secret_key}@{old.host}"}
-    return subprocess.run(["mc", *line.split()], cwd=folder, env=environment, check=check, capture_output=True).returncode
-
-
 def migrate(new, old, bucket, *more, code=0) -> dict:
-    keys = ("--access-key", old.access_key, "--secret-key", old.secret_key)
-    done = new.command("migrate", old.endpoint, *keys, "--bucket", bucket.name, "--output", "json", *map(str, more))
-    assert done.returncode == code, done.stderr
-    return json.loads(done.stdout)["buckets"][bucket.name] if done.stdout else {}
+    report = old_stores.migrate(new, old, bucket, more=more, code=code)
+    return report and report["buckets"][bucket.name]
 
 
 def history(bucket) -> list:
@@ -87,7 +72,9 @@ def test_versions_and_settings_arrive_and_a_second_run_copies_only_what_is_new(n
         bucket.put(ODD, b"x" * number, ContentType="text/x", Metadata={"n": str(number)}, Tagging=f"n={number}")
     bucket.delete_object(Key=ODD)
     bucket.upload("parts", BIG, b"tail")
-    bucket.put("locked", ObjectLockMode="COMPLIANCE", ObjectLockRetainUntilDate=datetime.datetime(2090, 1, 1, tzinfo=datetime.UTC))
+    bucket.put(
+        "locked", ObjectLockMode="COMPLIANCE", ObjectLockRetainUntilDate=datetime.datetime(2090, 1, 1, tzinfo=datetime.UTC)
+    )
     bucket.set_rules({"ID": "logs", "Filter": {"Prefix": "logs/"}, "Expiration": {"Days": 9}})
     assert migrate(new, old, bucket)["copied"] == 6
     bucket.put(ODD, b"back")
@@ -194,10 +181,7 @@ def test_a_following_bucket_serves_the_source_and_keeps_what_clients_change(new,
     bucket.create_bucket()
     if versioning:
         bucket.set_versioning(versioning)
-    # What --follow sends before it copies.
-    source = {"url": old.endpoint, "region": "us-east-1", "access_key": old.access_key, "secret_key": old.secret_key}
-    request = json.dumps(source | {"bucket": bucket.name, "follow": True}).encode()
-    assert Raw(Access(new.admin, new.access.access_key, new.access.secret_key)).send("POST", "/v1/migrate", body=request).status == 200
+    follow(new, old, bucket)
     bucket.put("replaced", b"new")
     bucket.delete_object(Key="deleted")
     bucket.copy_object(Key="copy", CopySource=f"{bucket.name}/copied")
@@ -205,7 +189,11 @@ def test_a_following_bucket_serves_the_source_and_keeps_what_clients_change(new,
     for _ in ("before the copy", "after it"):
         pages = bucket.s3.get_paginator("list_objects").paginate(Bucket=bucket.name, MaxKeys=1)
         assert [one["Key"] for page in pages for one in page["Contents"]] == [ODD, "copied", "copy", "guarded", "replaced"]
-        assert [bucket.read(ODD, Range="bytes=4-"), bucket.read("replaced"), bucket.read("copy")] == [b"bytes", b"new", b"old bytes"]
+        assert [bucket.read(ODD, Range="bytes=4-"), bucket.read("replaced"), bucket.read("copy")] == [
+            b"bytes",
+            b"new",
+            b"old bytes",
+        ]
         assert bucket.head_object(Key=ODD)["ContentLength"] == 9
         assert Raw(new.access).send("GET", f"/{bucket.name}/{ODD}", sign=False).status == 403
         refused("NoSuchKey", bucket.read, "deleted")
@@ -226,6 +214,7 @@ def test_encrypted_objects_stay_encrypted_and_unreadable_ones_are_named(new, oth
     migrate(new, other_bixi, bucket, "--iam-export", __file__, code=2)
 
 
+@pytest.mark.long
 def test_users_of_minio_keep_their_keys_and_rights(new, minio, tmp_path):
     bucket = Bucket(boto3_client(minio))
     bucket.put("k")
@@ -243,7 +232,15 @@ def test_users_of_minio_keep_their_keys_and_rights(new, minio, tmp_path):
         admin cluster bucket export old""".splitlines():
         mc(minio, tmp_path, line)
     for _ in range(2):
-        migrate(new, minio, bucket, "--iam-export", tmp_path / "old-iam-info.zip", "--bucket-export", tmp_path / "old-bucket-metadata.zip")
+        migrate(
+            new,
+            minio,
+            bucket,
+            "--iam-export",
+            tmp_path / "old-iam-info.zip",
+            "--bucket-export",
+            tmp_path / "old-bucket-metadata.zip",
+        )
     bucket.s3 = boto3_client(Access(new.s3, "app", "app-secret"))
     bucket.put("more", bucket.read("k"))
     refused("AccessDenied", bucket.delete_object, Key="k")

@@ -203,6 +203,8 @@ pub struct ObjectInfo {
     pub modified_ms: u64,
     /// Its version id; `null` if it was written without versioning.
     pub version: String,
+    /// Its place among the versions of its key; see [`proto::migration::IMPORTED_BELOW`].
+    pub number: u64,
     /// No newer version or delete marker exists.
     pub is_latest: bool,
     /// Names exactly this version in commands.

@@ -112,6 +112,7 @@ fn committed(bucket: &BucketInfo, key: &ObjectKey, row: Option<ObjectRow>) -> Re
 
 fn info_of(bucket: &BucketInfo, key: &str, row: ObjectRow, body: Body) -> ObjectInfo {
     ObjectInfo {
+        number: row.version,
         key: key.to_owned(),
         size: row.size,
         modified_ms: row.modified_ms,

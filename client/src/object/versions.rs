@@ -3,6 +3,7 @@
 use async_recursion::async_recursion as boxed;
 use proto::level;
 use proto::meta::{Body as CommandBody, DeleteObject};
+use proto::migration::is_imported;
 use proto::query::{Ask, AskVersions};
 use proto::rows::{BucketKind, Versioning};
 use proto::version::{CopyObject, NULL, ObjectUpdate, SHARED_BLOBS_MAX, UpdateObject};
@@ -149,6 +150,30 @@ impl Objects {
         if bucket.versioning == Versioning::Unversioned {
             return self.list_null_versions(bucket, query).await;
         }
+        self.list_numbered(bucket, query, version_marker, |_| true).await
+    }
+
+    /// [`Objects::list_versions`] without the versions that came from another store. A page may be empty and not the last.
+    ///
+    /// # Errors
+    /// `NoSuchBucket`, `NoSuchVersion` (the marker).
+    #[boxed(?Send)]
+    pub async fn list_own_versions(
+        &self,
+        bucket: &BucketInfo,
+        query: &ListQuery,
+        version_marker: Option<&str>,
+    ) -> Result<VersionsPage, ObjectError> {
+        self.list_numbered(bucket, query, version_marker, |number| !is_imported(number)).await
+    }
+
+    async fn list_numbered(
+        &self,
+        bucket: &BucketInfo,
+        query: &ListQuery,
+        version_marker: Option<&str>,
+        is_wanted: fn(u64) -> bool,
+    ) -> Result<VersionsPage, ObjectError> {
         let below =
             version_marker.map(|id| version_id::parse(bucket, id).ok_or(ObjectError::NoSuchVersion)).transpose()?;
         let ask = AskVersions {
@@ -158,7 +183,7 @@ impl Objects {
         };
         let view = *self.query_in(bucket, Ask::Versions(ask)).await?;
         let last = view.versions.last().filter(|last| last.object.key == view.next_after).map_or(0, |last| last.number);
-        let versions = view.versions.into_iter().map(|row| VersionSummary {
+        let versions = view.versions.into_iter().filter(|row| is_wanted(row.number)).map(|row| VersionSummary {
             version: version_id::format(bucket, if row.is_null { NULL } else { row.number }),
             object: convert::summary(row.object),
             is_latest: row.is_latest,

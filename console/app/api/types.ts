@@ -138,6 +138,7 @@ export interface Bucket {
   public: boolean;
   readers: string[];
   writers: string[];
+  follows?: string | null;
 }
 
 export interface Trashed {

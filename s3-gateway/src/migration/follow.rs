@@ -9,9 +9,9 @@ use futures_util::stream;
 use proto::bucket::SettingKind;
 use types::names::{BucketName, ObjectKey};
 
-use super::listing::VersionWalk;
 use super::pull::{self, DESCRIPTIVE, Pull};
 use super::source::{Source, failed};
+use super::walk;
 use crate::errors::{Code, S3Result};
 use crate::gateway::Call;
 use crate::http::reply::{Reply, ReplyBody};
@@ -75,8 +75,8 @@ impl<'a> MissingKey<'a> {
 
     async fn copy_latest(self) -> S3Result<()> {
         self.call.bucket().await?;
-        let versions = VersionWalk::new(&self.source, self.key).next_key().await?.unwrap_or_default();
-        if let Some(version) = versions.first().filter(|latest| latest.object.key == self.key) {
+        let versions = walk::versions_of(&self.source, self.key).await?.unwrap_or_default();
+        if let Some(version) = versions.first() {
             let (gateway, transferred) = (&self.call.gateway, &Cell::new(0));
             Pull { gateway, source: &self.source, bucket: &self.bucket, version, transferred }.run().await?;
         }

@@ -4,27 +4,42 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
+use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
-use admin_api::migration::MigrationProgress;
+use admin_api::migration::{Expiry, MigrationProgress, ObjectCount};
 use client::object::api::BucketInfo;
 use futures_util::{StreamExt, TryStreamExt, future, stream};
 use platform::clock::Instant;
 use proto::bucket::{SettingEntry, SettingKind};
+use types::size::format_size;
 
-use super::listing::{SourceVersion, VersionWalk};
+use super::compare;
 use super::pull::{Pull, Pulled};
 use super::source::{Source, failed};
+use super::walk::{self, SourceVersion, VersionWalk};
 use crate::errors::{S3Error, S3Result};
 use crate::gateway::Gateway;
 
 const KEYS_AT_ONCE: usize = 12;
-/// The pauses before a version is tried again.
-const RETRIES: [Duration; 2] = [Duration::from_millis(200), Duration::from_secs(2)];
 /// A job that `bixi migrate` has not polled for this long begins no further version.
 const UNWATCHED_MAX: Duration = Duration::from_secs(30);
 const ERRORS_MAX: usize = 100;
+
+/// What a job is to do.
+pub struct JobRequest {
+    /// The bucket here.
+    pub bucket: BucketInfo,
+    /// The bucket there.
+    pub source: Source,
+    /// Names one run of the command.
+    pub run: u64,
+    /// The rules that the command is going to bring.
+    pub expiries: Vec<Expiry>,
+    /// What clients write from this time on, they write under the source's rules.
+    pub since_ms: u64,
+}
 
 /// The jobs of this process, by bucket.
 #[derive(Default)]
@@ -33,40 +48,38 @@ pub struct MigrationJobs(RefCell<BTreeMap<u64, Rc<MigrationJob>>>);
 impl MigrationJobs {
     /// Whether polling would start a job.
     pub fn is_new(&self, bucket: &BucketInfo, run: u64) -> bool {
-        self.0.borrow().get(&bucket.id).is_none_or(|job| job.run != run)
+        self.0.borrow().get(&bucket.id).is_none_or(|job| job.request.run != run)
     }
 
     /// How far the bucket's job of this run is. A new run starts a job, and ends that of the run before.
-    pub fn poll(&self, gateway: &Rc<Gateway>, bucket: BucketInfo, source: Source, run: u64) -> MigrationProgress {
-        let (mut jobs, now, id) = (self.0.borrow_mut(), gateway.platform.clock().now(), bucket.id);
-        if let Some(job) = jobs.get(&id).filter(|job| job.run == run) {
-            job.watched.set(Some(now));
+    pub fn poll(&self, gateway: &Rc<Gateway>, request: JobRequest) -> MigrationProgress {
+        let (mut jobs, now, id) = (self.0.borrow_mut(), gateway.platform.clock().now(), request.bucket.id);
+        if let Some(job) = jobs.get(&id).filter(|job| job.request.run == request.run) {
+            job.watched.set(job.watched.get().and(Some(now)));
             return MigrationProgress { transferred_bytes: job.transferred.get(), ..job.progress.borrow().clone() };
         }
         let (progress, transferred) = Default::default();
-        let job = Rc::new(MigrationJob {
-            gateway: gateway.clone(),
-            bucket,
-            source,
-            run,
-            watched: Cell::new(Some(now)),
-            progress,
-            transferred,
-        });
+        let watched = Cell::new(Some(now));
+        let job = Rc::new(MigrationJob { gateway: gateway.clone(), request, watched, progress, transferred });
         if let Some(earlier) = jobs.insert(id, job.clone()) {
             earlier.watched.set(None);
         }
         gateway.platform.tasks().spawn(async move { job.run().await }).detach();
         MigrationProgress::default()
     }
+
+    /// Makes the bucket's job begin no further version.
+    pub fn stop(&self, bucket: &BucketInfo) {
+        if let Some(job) = self.0.borrow().get(&bucket.id) {
+            job.watched.set(None);
+        }
+    }
 }
 
 struct MigrationJob {
     gateway: Rc<Gateway>,
-    bucket: BucketInfo,
-    source: Source,
-    run: u64,
-    /// When it was last asked about; none once another run has taken over.
+    request: JobRequest,
+    /// When it was last asked about; none once it is stopped, or another run has taken over.
     watched: Cell<Option<Instant>>,
     progress: RefCell<MigrationProgress>,
     transferred: Cell<u64>,
@@ -74,7 +87,18 @@ struct MigrationJob {
 
 impl MigrationJob {
     async fn run(&self) {
-        if let Err(error) = future::try_join(self.count(), self.copy()).await {
+        // The count only serves the progress bar, so its errors end nothing.
+        let counting = async {
+            let _ = self.count().await;
+            future::pending().await
+        };
+        let (copied, _) = future::select(pin!(self.copy()), pin!(counting)).await.factor_first();
+        if let Err(error) = async {
+            copied?;
+            self.finish().await
+        }
+        .await
+        {
             self.note_error("", &error);
         }
         self.progress.borrow_mut().is_finished = true;
@@ -82,26 +106,75 @@ impl MigrationJob {
 
     /// Lists the source ahead of the copy, for the time that is left.
     async fn count(&self) -> S3Result<()> {
-        let mut walk = VersionWalk::new(&self.source, "");
-        while let Some(versions) = walk.next_key().await? {
-            self.progress.borrow_mut().listed_bytes += versions.iter().map(|version| version.object.size).sum::<u64>();
-        }
+        let (mut walk, mut bytes) = (VersionWalk::new(&self.request.source, ""), 0);
+        while self.next_key(&mut walk, &mut bytes).await?.is_some() {}
         Ok(())
     }
 
-    /// The bucket stops following its source only when everything is here.
+    /// `bytes` is the sum that this walk has found so far.
+    async fn next_key(&self, walk: &mut VersionWalk<'_>, bytes: &mut u64) -> S3Result<Option<Vec<SourceVersion>>> {
+        self.check_watched()?;
+        let versions = walk.next_key().await?;
+        *bytes = versions.iter().flatten().fold(*bytes, |sum, version| sum.saturating_add(version.object.size));
+        let progress = &mut *self.progress.borrow_mut();
+        progress.listed_bytes = progress.listed_bytes.max(*bytes);
+        Ok(versions)
+    }
+
     async fn copy(&self) -> S3Result<()> {
-        let keys = stream::try_unfold(VersionWalk::new(&self.source, ""), |mut walk| async move {
-            self.check_watched()?;
-            walk.next_key().await.map(|versions| versions.map(|versions| (versions, walk)))
+        let mut walk = VersionWalk::new(&self.request.source, "");
+        let keys = stream::try_unfold((&mut walk, 0), |(walk, mut bytes)| async move {
+            self.next_key(walk, &mut bytes).await.map(|versions| versions.map(|versions| (versions, (walk, bytes))))
         });
         // An error drops no other key's copy, which would leave its unfinished upload behind.
         let copies = keys.map_ok(|versions| self.copy_key(versions)).try_buffer_unordered(KEYS_AT_ONCE);
         copies.fold(S3Result::<()>::Ok(()), |all, one| future::ready(all.and(one))).await?;
-        if self.progress.borrow().failed == 0 {
-            self.gateway.objects.configure(&self.bucket, vec![SettingEntry::removed(SettingKind::Source)]).await?;
+        if !walk.lists_versions() && self.source_has_versions().await {
+            self.note_error("", &failed("it keeps versions but refuses to list them; only current objects are copied"));
         }
         Ok(())
+    }
+
+    /// A store without versions may not know the question either.
+    async fn source_has_versions(&self) -> bool {
+        match self.request.source.document("", &[("versioning", "")]).await {
+            Ok(setting) => matches!(setting.child_text("Status"), Some("Enabled" | "Suspended")),
+            Err(error) => error.is_transient(),
+        }
+    }
+
+    /// The bucket stops following its source only when everything is here.
+    async fn finish(&self) -> S3Result<()> {
+        let (objects, JobRequest { bucket, source, expiries, since_ms, .. }) = (&self.gateway.objects, &self.request);
+        let is_whole = || self.progress.borrow().failed == 0;
+        // What has failed is named already, and is not fetched once more.
+        let recheck = async |key: &str| if is_whole() { self.recheck(key).await } else { Ok(None) };
+        let compared = compare::with_source(objects, bucket, source, recheck, || self.check_watched()).await?;
+        let ObjectCount { objects: count, bytes, first_key } = compared.missing.clone();
+        self.progress.borrow_mut().compared = Some(compared);
+        if !is_whole() {
+            return Ok(());
+        }
+        if let Some(key) = first_key {
+            return Err(failed(format!(
+                "objects that it lists are not here: {count} ({}), such as {key}",
+                format_size(bytes)
+            )));
+        }
+        let endangered = compare::endangered(objects, bucket, expiries, *since_ms).await?;
+        self.progress.borrow_mut().endangered = endangered;
+        Ok(objects.configure(bucket, vec![SettingEntry::removed(SettingKind::Source)]).await?)
+    }
+
+    /// Copies a key unless its latest version is here. `None` if the source has no such key, or the copy fails.
+    async fn recheck(&self, key: &str) -> S3Result<Option<Pulled>> {
+        let Some(mut versions) = walk::versions_of(&self.request.source, key).await? else { return Ok(None) };
+        let pulled = self.pull(&versions.remove(0)).await.inspect_err(|error| self.note_error(key, error)).ok();
+        if matches!(pulled, Some(Pulled::Copied)) {
+            self.progress.borrow_mut().copied += 1;
+            self.copy_key(versions).await?;
+        }
+        Ok(pulled)
     }
 
     /// The latest version comes first, and no other without it: an older one would be served as the current one.
@@ -126,24 +199,21 @@ impl MigrationJob {
         Ok(())
     }
 
+    async fn pull(&self, version: &SourceVersion) -> S3Result<Pulled> {
+        let MigrationJob { gateway, request: JobRequest { bucket, source, .. }, transferred, .. } = self;
+        Box::pin(Pull { gateway, source, bucket, version, transferred }.run()).await
+    }
+
     async fn copy_version(&self, version: &SourceVersion) -> S3Result<()> {
-        let MigrationJob { gateway, bucket, source, transferred, .. } = self;
-        let pull = Pull { gateway, source, bucket, version, transferred };
-        let mut pulled = pull.run().await;
-        for pause in RETRIES {
-            if pulled.is_err() {
-                gateway.platform.clock().sleep(pause).await;
-                pulled = pull.run().await;
-            }
-        }
+        let pulled = self.pull(version).await?;
         let progress = &mut *self.progress.borrow_mut();
-        let (count, skipped) = match pulled? {
+        let (count, skipped) = match pulled {
             Pulled::Copied => (&mut progress.copied, 0),
             Pulled::Present => (&mut progress.present, version.object.size),
             Pulled::Superseded => (&mut progress.superseded, version.object.size),
         };
         *count += 1;
-        progress.skipped_bytes += skipped;
+        progress.skipped_bytes = progress.skipped_bytes.saturating_add(skipped);
         Ok(())
     }
 
@@ -151,7 +221,12 @@ impl MigrationJob {
         let mut progress = self.progress.borrow_mut();
         progress.failed += 1;
         if progress.errors.len() < ERRORS_MAX {
-            progress.errors.push(format!("{}/{key}: {} ({})", self.bucket.name, error.message, error.code.name()));
+            progress.errors.push(format!(
+                "{}/{key}: {} ({})",
+                self.request.bucket.name,
+                error.message,
+                error.code.name()
+            ));
         }
     }
 }

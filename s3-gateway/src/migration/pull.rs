@@ -1,24 +1,34 @@
 //! Copies one version. The source's response becomes the body of an ordinary PUT or part, so it is checked, encrypted
 //! and counted like any other.
 //!
-//! Invariant: nothing is committed unless its MD5 equals the source's ETag or, where that is no MD5, a second reading.
+//! Invariant: nothing is committed unless its MD5s give the source's ETag or, where they cannot, equal those of a second
+//! reading.
 
 use std::cell::Cell;
+use std::ops::Range;
 use std::rc::Rc;
+use std::time::Duration;
 
-use client::object::api::{BucketInfo, CompletePart, ObjectError, WriteConditions};
+use client::object::api::{BucketInfo, CompletePart, ObjectError, ObjectInfo, ObjectSummary, WriteConditions};
 use client::object::versions::Deletion;
-use crypto::hash::{Md5, base64_encode, hex_decode};
+use crypto::hash::{Md5, base64_encode, hex_encode};
 use http::HeaderMap;
+use proto::level;
+use proto::migration::is_imported;
+use proto::rows::Versioning;
 use proto::version::NULL;
 use types::names::ObjectKey;
 
-use super::listing::SourceVersion;
+use super::layout::{self, Layout};
 use super::source::{Source, failed};
+use super::walk::SourceVersion;
+use crate::body::payload::BODY_MAX;
 use crate::conditions::bare_tag;
-use crate::errors::{Code, S3Result};
+use crate::errors::{Code, S3Error, S3Result};
 use crate::gateway::{Call, Gateway};
+use crate::http::client::{ClientResponse, Connection};
 use crate::http::reply::{Reply, ReplyBody};
+use crate::operations::complete::KeptEtag;
 use crate::operations::tagging::{self, Tags};
 use crate::operations::{complete, multipart, parts, put};
 use crate::uri::{self, Query};
@@ -37,6 +47,11 @@ pub(super) const DESCRIPTIVE: [&str; 7] = [
 ];
 const ENCRYPTION: &str = "x-amz-server-side-encryption";
 const RETAIN_UNTIL: &str = "x-amz-object-lock-retain-until-date";
+/// The pauses before an object or a part that broke off is fetched again.
+const PAUSES: [Duration; 2] = [Duration::from_millis(200), Duration::from_secs(2)];
+
+/// A response whose body is not read yet.
+type Download = (ClientResponse, Connection);
 
 /// What became of a version.
 #[derive(Clone, Copy)]
@@ -58,33 +73,78 @@ pub(super) struct Pull<'a> {
     pub transferred: &'a Cell<u64>,
 }
 
-/// The tags of an object in the source, whose response headers are `head`.
+/// The tags of an object in the source, whose response to a GET has the headers `head`.
 pub(super) async fn tags(source: &Source, key: &str, query: &[(&str, &str)], head: &HeaderMap) -> S3Result<Tags> {
-    if !head.contains_key("x-amz-tagging-count") {
+    if head.get("x-amz-tagging-count").is_none_or(|count| count == "0") {
         return Ok(Tags::new());
     }
     let document = source.document(key, &[query, &[("tagging", "")]].concat()).await?;
     document.required("TagSet")?.children.iter().map(tagging::pair).collect()
 }
 
+/// Whether an imported version is the copy of this one. An ETag that is no MD5 is not always kept.
+pub(super) fn is_copy(own: &ObjectInfo, object: &ObjectSummary) -> bool {
+    let is_kept = own.meta.encryption.is_empty() && layout::is_usual(&object.etag);
+    let etag_fits = !is_kept || own.meta.etag.eq_ignore_ascii_case(&object.etag);
+    own.size == object.size && own.modified_ms == object.modified_ms && etag_fits
+}
+
 impl Pull<'_> {
     pub async fn run(&self) -> S3Result<Pulled> {
-        let SourceVersion { object, imported, is_marker, .. } = self.version;
-        let (key, id) = (ObjectKey::new(&object.key)?, if imported.is_null { NULL } else { imported.number });
-        match self.gateway.objects.head_version(self.bucket, &key, Some(id)).await {
-            Ok(own) if own.meta.etag == object.etag && own.modified_ms == object.modified_ms => {
-                return Ok(Pulled::Present);
-            }
-            Ok(own) if !imported.is_null && own.size == object.size && !own.meta.encryption.is_empty() => {
-                return Ok(Pulled::Present);
-            }
-            Ok(_) if !imported.is_null => return Err(failed("another version of the same moment was copied before")),
-            Err(ObjectError::DeleteMarker { .. }) if *is_marker => return Ok(Pulled::Present),
-            _ => {}
+        let SourceVersion { object, is_marker, .. } = self.version;
+        let key = ObjectKey::new(&object.key)?;
+        if let Some(settled) = self.settled(&key).await? {
+            return Ok(settled);
         }
-        match if *is_marker { self.copy_marker(&key).await } else { Box::pin(self.copy_object()).await } {
+        self.check_level(&key).await?;
+        let copied = if *is_marker {
+            self.copy_marker(&key).await
+        } else if layout::parts_count(&object.etag).is_some() || object.size > BODY_MAX {
+            Box::pin(self.copy_in_parts()).await
+        } else {
+            Box::pin(self.copy_whole()).await
+        };
+        match copied {
             Err(error) if error.code == Code::PreconditionFailed => Ok(Pulled::Superseded),
             copied => copied.map(|()| Pulled::Copied),
+        }
+    }
+
+    /// What can be told without fetching the version. The metaserver decides again when it arrives.
+    async fn settled(&self, key: &ObjectKey) -> S3Result<Option<Pulled>> {
+        let SourceVersion { object, imported, is_marker, .. } = self.version;
+        let has_versions = self.bucket.versioning != Versioning::Unversioned;
+        if !has_versions && (*is_marker || !imported.is_null) {
+            return Err(S3Error::new(Code::InvalidBucketState, "It has versions, and the bucket here keeps none."));
+        }
+        let id = has_versions.then_some(if imported.is_null { NULL } else { imported.number });
+        Ok(match self.gateway.objects.head_version(self.bucket, key, id).await {
+            Ok(own) if !is_imported(own.number) => Some(Pulled::Superseded),
+            Ok(own) if !is_marker && is_copy(&own, object) => Some(Pulled::Present),
+            Ok(_) if !imported.is_null => return Err(failed("another version of the same moment was copied before")),
+            Err(ObjectError::DeleteMarker { .. }) if !has_versions => Some(Pulled::Superseded),
+            Err(ObjectError::DeleteMarker { modified_ms, .. }) if *is_marker && modified_ms == object.modified_ms => {
+                Some(Pulled::Present)
+            }
+            Ok(_) | Err(ObjectError::DeleteMarker { .. } | ObjectError::NoSuchKey | ObjectError::NoSuchVersion) => None,
+            Err(error) => return Err(error.into()),
+        })
+    }
+
+    /// Below level 13 a version would go over an object that was written without versioning. This bucket has versioning,
+    /// so no such object can appear after the check.
+    async fn check_level(&self, key: &ObjectKey) -> S3Result<()> {
+        let objects = &self.gateway.objects;
+        if self.version.imported.is_null || objects.has_level(level::SAFE_IMPORTS).await? {
+            return Ok(());
+        }
+        match objects.head_version(self.bucket, key, Some(NULL)).await {
+            Ok(own) if own.number == 0 => Err(S3Error::new(
+                Code::InvalidBucketState,
+                "Its old versions would hide the object that was written here; run `bixi cluster finalize` first.",
+            )),
+            Ok(_) | Err(ObjectError::DeleteMarker { .. } | ObjectError::NoSuchVersion) => Ok(()),
+            Err(error) => Err(error.into()),
         }
     }
 
@@ -94,27 +154,37 @@ impl Pull<'_> {
         Ok(())
     }
 
-    async fn copy_object(&self) -> S3Result<()> {
+    async fn copy_whole(&self) -> S3Result<()> {
         let object = &self.version.object;
-        let (head, connection) = self.source.expect("HEAD", &object.key, &self.query(None)).await?;
-        self.source.give_back(connection);
-        let (digest, count) = object
-            .etag
-            .split_once('-')
-            .map_or((object.etag.as_str(), None), |(digest, count)| (digest, count.parse().ok()));
-        let digest = hex_decode(digest).filter(|digest| digest.len() == 16);
-        let (count, md5) =
-            (count.filter(|_| digest.is_some()), digest.filter(|_| !head.headers.contains_key(ENCRYPTION)));
-        let mut call = self.call(self.requested(&head.headers).await?, "");
-        let Some(count) = count else {
-            let md5 = match md5 {
-                Some(md5) => md5,
-                None => self.read_md5(None).await?,
-            };
-            return self.transfer(&mut call, None, Some(md5)).await.map(drop);
-        };
-        let upload = format!("uploadId={}", upload_id(multipart::create(&call).await?).ok_or(Code::InternalError)?);
-        let copied = self.copy_parts(&upload, count, md5.is_some()).await;
+        let (whole, mut md5, mut pauses) = (0..object.size, layout::md5_of(&object.etag), PAUSES.iter());
+        loop {
+            let (mut response, mut connection) = self.get(&whole).await?;
+            let method = response.header(ENCRYPTION).map(str::to_owned);
+            // With a KMS key an ETag only looks like an MD5. With SSE-S3 that depends on the store.
+            let is_first = pauses.len() == PAUSES.len();
+            if md5.is_none() || is_first && method.as_ref().is_some_and(|method| method != "AES256") {
+                md5 = Some(self.read_md5(&whole, Some((response, connection))).await?);
+                (response, connection) = self.get(&whole).await?;
+            }
+            let mut call = self.call(self.requested(&response.headers).await?, "");
+            let announced = base64_encode(md5.as_deref().unwrap_or_default());
+            headers::set(&mut Rc::make_mut(&mut call.parts).headers, "content-md5", &announced);
+            let Err(error) = self.store(call, &whole, (response, connection)).await else { return Ok(()) };
+            if error.code == Code::BadDigest && method.is_some() {
+                md5 = None;
+            }
+            self.pause(error, pauses.next()).await?;
+        }
+    }
+
+    async fn copy_in_parts(&self) -> S3Result<()> {
+        let layout = Layout::of(self.source, &self.version.object, &self.query()).await?;
+        // Some stores count an object's tags only in the response to a GET.
+        let first = self.get(&layout.parts[0]).await?;
+        let requested = self.requested(&first.0.headers).await?;
+        let created = multipart::create(&self.call(requested, "")).await?;
+        let upload = format!("uploadId={}", upload_id(created).ok_or(Code::InternalError)?);
+        let copied = self.copy_parts(&upload, &layout, first).await;
         if copied.is_err() {
             // If this fails too, the upload expires.
             let _ = multipart::abort(&self.call(HeaderMap::new(), &upload)).await;
@@ -122,49 +192,100 @@ impl Pull<'_> {
         copied
     }
 
-    /// Keeps the source's parts, and so its ETag.
-    async fn copy_parts(&self, upload: &str, count: u32, etag_is_md5: bool) -> S3Result<()> {
-        let mut named = Vec::new();
-        for number in 1..=count {
-            let part = number.to_string();
-            let md5 = if etag_is_md5 { None } else { Some(self.read_md5(Some(&part)).await?) };
-            let mut call = self.call(HeaderMap::new(), &format!("{upload}&partNumber={part}"));
-            named.push(CompletePart {
-                number,
-                etag: self.transfer(&mut call, Some(&part), md5).await?,
-                checksums: Default::default(),
-            });
+    async fn copy_parts(&self, upload: &str, layout: &Layout, first: Download) -> S3Result<()> {
+        let (is_encrypted, mut begun) = (first.0.headers.contains_key(ENCRYPTION), Some(first));
+        let (object, mut named) = (&self.version.object, Vec::new());
+        for (number, range) in (1..).zip(&layout.parts) {
+            let etag = self.copy_part(&format!("{upload}&partNumber={number}"), range, begun.take()).await?;
+            named.push(CompletePart { number, etag, checksums: Default::default() });
         }
-        let object = &self.version.object;
-        if etag_is_md5
-            && complete::whole_etag(named.iter().map(|part| part.etag.as_str())).as_ref() != Some(&object.etag)
-        {
-            return Err(Code::BadDigest.into());
+        if !layout::explains(&named, &object.etag) {
+            if layout.is_original && !is_encrypted {
+                return Err(mismatch());
+            }
+            for (part, range) in named.iter().zip(&layout.parts) {
+                if hex_encode(&self.read_md5(range, None).await?) != part.etag {
+                    return Err(mismatch());
+                }
+            }
         }
-        let mut expected = HeaderMap::new();
-        expected.insert("x-amz-mp-object-size", object.size.into());
-        complete::finish(&self.call(expected, upload), self.bucket.clone(), named).await.map(drop)
+        let mut call = self.call(HeaderMap::new(), upload);
+        if layout::is_usual(&object.etag) {
+            Rc::make_mut(&mut call.parts).extensions.insert(KeptEtag(object.etag.clone()));
+        }
+        complete::finish(&call, self.bucket.clone(), named).await.map(drop)
     }
 
-    /// Streams the object or one part; returns the ETag that it got here.
-    async fn transfer(&self, call: &mut Call, part: Option<&str>, md5: Option<Vec<u8>>) -> S3Result<String> {
-        let (response, connection) = self.source.expect("GET", &self.version.object.key, &self.query(part)).await?;
-        let len: u64 =
-            response.header("content-length").and_then(|text| text.parse().ok()).ok_or_else(|| failed("no length"))?;
-        let request = &mut Rc::make_mut(&mut call.parts).headers;
-        request.insert("content-length", len.into());
-        if let Some(md5) = md5 {
-            headers::set(request, "content-md5", &base64_encode(&md5));
+    /// Returns the part's MD5, in hex.
+    async fn copy_part(&self, query: &str, range: &Range<u64>, mut begun: Option<Download>) -> S3Result<String> {
+        let mut pauses = PAUSES.iter();
+        loop {
+            let download = self.take_or_get(&mut begun, range).await?;
+            match self.store(self.call(HeaderMap::new(), query), range, download).await {
+                Ok(etag) => return Ok(etag),
+                Err(error) => self.pause(error, pauses.next()).await?,
+            }
         }
+    }
+
+    /// Returns the error, unless another attempt is left and may succeed.
+    async fn pause(&self, error: S3Error, pause: Option<&Duration>) -> S3Result<()> {
+        let broke_off = matches!(error.code, Code::IncompleteBody | Code::RequestTimeout | Code::BadDigest);
+        let is_busy = matches!(error.code, Code::SlowDown | Code::ServiceUnavailable | Code::InternalError);
+        let Some(pause) = pause.filter(|_| broke_off || is_busy) else {
+            return Err(if error.code == Code::BadDigest { mismatch() } else { error });
+        };
+        self.gateway.platform.clock().sleep(*pause).await;
+        Ok(())
+    }
+
+    async fn take_or_get(&self, begun: &mut Option<Download>, range: &Range<u64>) -> S3Result<Download> {
+        match begun.take() {
+            Some(download) => Ok(download),
+            None => self.get(range).await,
+        }
+    }
+
+    /// Asks for these bytes of the version, and checks that the response is about them.
+    async fn get(&self, range: &Range<u64>) -> S3Result<Download> {
+        let object = &self.version.object;
+        let is_part = *range != (0..object.size);
+        let header = is_part.then(|| ("range".to_owned(), format!("bytes={}-{}", range.start, range.end - 1)));
+        let (response, connection) = self.source.expect("GET", &object.key, &self.query(), header.as_slice()).await?;
+        let is_as_listed = match layout::content_range(&response) {
+            Some(sent) => sent == (range.clone(), object.size),
+            None => !is_part && layout::content_length(&response).is_none_or(|len| len == object.size),
+        };
+        if is_as_listed {
+            Ok((response, connection))
+        } else {
+            Err(failed("the object has changed since it was listed"))
+        }
+    }
+
+    /// Streams a response into a PUT or a part; returns the ETag that it got here.
+    async fn store(&self, mut call: Call, range: &Range<u64>, (response, connection): Download) -> S3Result<String> {
+        let len = range.end - range.start;
+        Rc::make_mut(&mut call.parts).headers.insert("content-length", len.into());
         call.incoming = Some(response.body.into());
-        let reply = if part.is_some() { parts::upload(call).await } else { put::object(call).await }?;
+        let is_part = call.target.query.has("partNumber");
+        let reply = if is_part { parts::upload(&mut call).await } else { put::object(&mut call).await }?;
         self.source.give_back(connection);
         self.transferred.set(self.transferred.get() + len);
         Ok(bare_tag(headers::text(&reply.headers, "etag")?.unwrap_or("")).to_owned())
     }
 
-    async fn read_md5(&self, part: Option<&str>) -> S3Result<Vec<u8>> {
-        let (mut response, connection) = self.source.expect("GET", &self.version.object.key, &self.query(part)).await?;
+    async fn read_md5(&self, range: &Range<u64>, mut begun: Option<Download>) -> S3Result<Vec<u8>> {
+        let mut pauses = PAUSES.iter();
+        loop {
+            match self.md5_of_body(self.take_or_get(&mut begun, range).await?).await {
+                Ok(md5) => return Ok(md5),
+                Err(error) => self.pause(error, pauses.next()).await?,
+            }
+        }
+    }
+
+    async fn md5_of_body(&self, (mut response, connection): Download) -> S3Result<Vec<u8>> {
         let mut md5 = Md5::new();
         while let Some(piece) = self.source.next(&mut response).await? {
             md5.update(&piece);
@@ -194,13 +315,13 @@ impl Pull<'_> {
         {
             headers::set(&mut out, "x-amz-storage-class", class);
         }
-        let tags = tags(self.source, &self.version.object.key, &self.query(None), head).await?;
+        let tags = tags(self.source, &self.version.object.key, &self.query(), head).await?;
         headers::set(&mut out, "x-amz-tagging", &tagging::header(&tags));
         Ok(out)
     }
 
-    fn query<'a>(&'a self, part: Option<&'a str>) -> Vec<(&'a str, &'a str)> {
-        part.map(|number| ("partNumber", number)).into_iter().chain([("versionId", self.version.id.as_str())]).collect()
+    fn query(&self) -> Vec<(&str, &str)> {
+        self.version.id.iter().map(|id| ("versionId", id.as_str())).collect()
     }
 
     fn call(&self, headers: HeaderMap, query: &str) -> Call {
@@ -209,6 +330,10 @@ impl Pull<'_> {
         Rc::make_mut(&mut call.parts).extensions.insert(self.version.imported);
         call
     }
+}
+
+fn mismatch() -> S3Error {
+    S3Error::new(Code::BadDigest, "Its bytes do not match its ETag: it is damaged, or has changed since it was listed.")
 }
 
 fn upload_id(created: Reply) -> Option<String> {

@@ -1,6 +1,6 @@
 //! Signed reads of the bucket in the other store.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::net::IpAddr;
 use std::rc::Rc;
 use std::time::Duration;
@@ -24,6 +24,8 @@ pub const SEALED_FOR: &str = "migration source";
 const TIMEOUT: Duration = Duration::from_secs(60);
 const DOCUMENT: Limits = Limits { bytes: 16 << 20, elements: 1 << 16 };
 const SPARE_MAX: usize = 16;
+/// The pauses before a copy repeats a request, in milliseconds.
+const PAUSES_MS: [u64; 6] = [100, 300, 1000, 2000, 4000, 8000];
 
 /// A bucket in the other store.
 pub struct Source {
@@ -34,6 +36,41 @@ pub struct Source {
     tls: Option<ClientTls>,
     signer: Signer,
     spare: RefCell<Vec<Connection>>,
+    /// Empty while a client waits for the answer, since clients repeat their requests themselves.
+    pauses_ms: &'static [u64],
+    /// A request has used up its pauses, and none has succeeded since. Requests for objects then fail at once.
+    is_down: Cell<bool>,
+}
+
+/// A request to the source that did not succeed.
+pub(super) struct SourceError {
+    /// None if no whole response came.
+    pub status: Option<u16>,
+    why: String,
+}
+
+impl SourceError {
+    fn broken(why: impl std::fmt::Display) -> SourceError {
+        SourceError { status: None, why: why.to_string() }
+    }
+
+    /// Whether the same request may succeed later.
+    pub fn is_transient(&self) -> bool {
+        matches!(self.status, None | Some(408 | 429 | 500 | 502..))
+    }
+}
+
+impl From<SourceError> for S3Error {
+    fn from(error: SourceError) -> S3Error {
+        failed(error.why)
+    }
+}
+
+type SourceResult<T> = Result<T, SourceError>;
+
+/// The store that a bucket is following, if any.
+pub fn followed(bucket: &BucketInfo) -> Option<SourceRow> {
+    proto::decode(bucket.settings.get(SettingKind::Source)?).ok()
 }
 
 /// The error for anything that goes wrong with the source: clients retry it.
@@ -58,12 +95,20 @@ impl Source {
         let signer = Signer::new(Credentials { access_key: row.access_key.clone(), secret_key }, &row.region, address);
         Ok(Source {
             platform: gateway.platform.clone(),
-            bucket: bucket.into(),
+            bucket: if row.bucket.is_empty() { bucket } else { &row.bucket }.into(),
             address: address.into(),
             tls,
             signer,
             spare: RefCell::default(),
+            pauses_ms: &[],
+            is_down: Cell::new(false),
         })
+    }
+
+    /// Repeats requests that fail for a transient reason, for a quarter of a minute.
+    #[must_use]
+    pub fn patient(self) -> Source {
+        Source { pauses_ms: &PAUSES_MS, ..self }
     }
 
     /// The source that a bucket is following, if any.
@@ -75,7 +120,7 @@ impl Source {
 
     /// Checks that the source answers and is not this gateway, which would ask itself for missing keys without end.
     pub async fn check_is_another(&self, gateway: &Gateway) -> S3Result<()> {
-        let (response, _) = self.expect("HEAD", "", &[]).await?;
+        let (response, _) = self.expect("HEAD", "", &[], &[]).await?;
         if response.header("x-amz-id-2") == Some(&gateway.host_id) {
             return Err(S3Error::new(Code::InvalidArgument, "The source is this store itself."));
         }
@@ -89,15 +134,15 @@ impl Source {
         key: &str,
         query: &[(&str, &str)],
         headers: &[(String, String)],
-    ) -> S3Result<(ClientResponse, Connection)> {
+    ) -> SourceResult<(ClientResponse, Connection)> {
         let path = format!("/{}/{}", self.bucket, uri::encode_path(key));
         let query: Vec<_> = query.iter().map(|(name, value)| (uri::encode(name), uri::encode(value))).collect();
         let request = Unsigned { method, path: &path, query: &query, headers, payload_hash: UNSIGNED_PAYLOAD };
         let headers = self.signer.sign(&request, self.platform.clock().unix_ms());
         let (target, mut connection) = (format!("{path}?{}", joined(&query)), self.connect().await?);
         let sending = connection.send(method, target.trim_end_matches('?'), &headers, RequestBody::Whole(Bytes::new()));
-        let response = self.platform.clock().timeout(TIMEOUT, sending).await.map_err(failed)?.map_err(failed)?;
-        Ok((response, connection))
+        let response = self.platform.clock().timeout(TIMEOUT, sending).await.map_err(SourceError::broken)?;
+        Ok((response.map_err(SourceError::broken)?, connection))
     }
 
     /// A request that must succeed.
@@ -106,22 +151,67 @@ impl Source {
         method: &str,
         key: &str,
         query: &[(&str, &str)],
-    ) -> S3Result<(ClientResponse, Connection)> {
-        let (response, connection) = self.send(method, key, query, &[]).await?;
+        headers: &[(String, String)],
+    ) -> SourceResult<(ClientResponse, Connection)> {
+        self.repeat(key, async || self.expect_once(method, key, query, headers).await).await
+    }
+
+    /// The headers of an object or of one of its parts.
+    pub(super) async fn head(&self, key: &str, query: &[(&str, &str)]) -> SourceResult<ClientResponse> {
+        let (response, connection) = self.expect("HEAD", key, query, &[]).await?;
+        self.give_back(connection);
+        Ok(response)
+    }
+
+    pub(super) async fn document(&self, key: &str, query: &[(&str, &str)]) -> SourceResult<Element> {
+        self.repeat(key, async || {
+            let (response, connection) = self.expect_once("GET", key, query, &[]).await?;
+            let document = self.read(response).await?;
+            self.give_back(connection);
+            // A store that has sent its status early reports a failure in the body.
+            if document.name == "Error" {
+                return Err(SourceError::broken(document.child_text("Message").unwrap_or("an error")));
+            }
+            Ok(document)
+        })
+        .await
+    }
+
+    pub(super) async fn next(&self, response: &mut ClientResponse) -> SourceResult<Option<Bytes>> {
+        let piece = self.platform.clock().timeout(TIMEOUT, response.next()).await;
+        piece.map_err(SourceError::broken)?.map_err(SourceError::broken)
+    }
+
+    /// Runs `attempt` until it succeeds, fails for good, or the pauses are used up.
+    async fn repeat<T>(&self, key: &str, attempt: impl AsyncFn() -> SourceResult<T>) -> SourceResult<T> {
+        let mut pauses_ms = self.pauses_ms.iter();
+        loop {
+            let result = attempt().await;
+            let is_transient = result.as_ref().is_err_and(SourceError::is_transient);
+            match pauses_ms.next().filter(|_| is_transient && (key.is_empty() || !self.is_down.get())) {
+                Some(pause_ms) => self.platform.clock().sleep(Duration::from_millis(*pause_ms)).await,
+                None => {
+                    self.is_down.set(is_transient);
+                    return result;
+                }
+            }
+        }
+    }
+
+    async fn expect_once(
+        &self,
+        method: &str,
+        key: &str,
+        query: &[(&str, &str)],
+        headers: &[(String, String)],
+    ) -> SourceResult<(ClientResponse, Connection)> {
+        let (response, connection) = self.send(method, key, query, headers).await?;
         if response.status.is_success() {
             return Ok((response, connection));
         }
         let (status, error) = (response.status, self.read(response).await.unwrap_or_default());
-        Err(failed(format!("{status} {}", error.child_text("Message").unwrap_or(""))))
-    }
-
-    pub(super) async fn document(&self, key: &str, query: &[(&str, &str)]) -> S3Result<Element> {
-        let (response, connection) = self.expect("GET", key, query).await?;
-        self.read(response).await.inspect(|_| self.give_back(connection))
-    }
-
-    pub(super) async fn next(&self, response: &mut ClientResponse) -> S3Result<Option<Bytes>> {
-        self.platform.clock().timeout(TIMEOUT, response.next()).await.map_err(failed)?.map_err(failed)
+        let why = format!("{status} {}", error.child_text("Message").or(error.child_text("Code")).unwrap_or(""));
+        Err(SourceError { status: Some(status.as_u16()), why })
     }
 
     /// Keeps a connection whose response was read to its end.
@@ -131,27 +221,27 @@ impl Source {
         }
     }
 
-    async fn read(&self, mut response: ClientResponse) -> S3Result<Element> {
+    async fn read(&self, mut response: ClientResponse) -> SourceResult<Element> {
         let mut whole = Vec::new();
         while whole.len() <= DOCUMENT.bytes
             && let Some(piece) = self.next(&mut response).await?
         {
             whole.extend_from_slice(&piece);
         }
-        read::parse(&whole, &DOCUMENT).map_err(failed)
+        read::parse(&whole, &DOCUMENT).map_err(SourceError::broken)
     }
 
-    async fn connect(&self) -> S3Result<Connection> {
+    async fn connect(&self) -> SourceResult<Connection> {
         if let Some(spare) = self.spare.borrow_mut().pop().filter(|spare| !spare.is_closed()) {
             return Ok(spare);
         }
         let host = self.address.rsplit_once(':').map_or(self.address.as_str(), |(host, _)| host);
-        let mut result = Err(failed("its address is link-local"));
-        for address in self.platform.net().resolve(&self.address).await.map_err(failed)? {
+        let mut result = Err(SourceError { status: Some(403), why: "its address is link-local".into() });
+        for address in self.platform.net().resolve(&self.address).await.map_err(SourceError::broken)? {
             if result.is_err() && is_permitted(address.ip()) {
                 result = Connection::open_as(&self.platform, &address.to_string(), host, self.tls.as_ref())
                     .await
-                    .map_err(failed);
+                    .map_err(SourceError::broken);
             }
         }
         result

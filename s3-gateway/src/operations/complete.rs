@@ -26,11 +26,15 @@ use crate::xml::read::{self, Element, Limits};
 use crate::xml::write::Writer;
 
 /// Parts an upload may have.
-const PARTS_MAX: usize = 10_000;
+pub(crate) const PARTS_MAX: usize = 10_000;
 /// The least any part but the last may have, in bytes.
-const PART_LEN_MIN: u64 = 5 << 20;
+pub(crate) const PART_LEN_MIN: u64 = 5 << 20;
 /// Bounds of the document.
 const DOCUMENT: Limits = Limits { bytes: 8 << 20, elements: PARTS_MAX * 8 + 8 };
+
+/// In a migration's own request: the ETag that the object has in the other store, whose parts may be unknown.
+#[derive(Clone)]
+pub(crate) struct KeptEtag(pub String);
 
 /// `POST /BUCKET/KEY?uploadId`.
 pub async fn complete(call: &mut Call) -> S3Result<Reply> {
@@ -59,6 +63,9 @@ pub(crate) async fn finish(call: &Call, bucket: BucketInfo, named: Vec<CompleteP
     check_size(call, &chosen)?;
     let mut meta = upload.meta.clone();
     meta.etag = whole_etag(chosen.iter().map(|part| part.etag.as_str())).ok_or(Code::InvalidPart)?;
+    if let Some(KeptEtag(etag)) = call.parts.extensions.get() {
+        meta.etag.clone_from(etag);
+    }
     meta.checksums = whole_checksum(&upload, &chosen)?;
     if meta.checksums.is_empty() {
         meta.checksum_type = String::new();
@@ -79,7 +86,7 @@ pub(crate) async fn finish(call: &Call, bucket: BucketInfo, named: Vec<CompleteP
 
 fn answer(call: &Call, bucket: &BucketInfo, made: &ObjectInfo) -> Reply {
     let host = call.header("host").ok().flatten().unwrap_or("localhost");
-    let scheme = if call.gateway.config.tls.is_some() { "https" } else { "http" };
+    let scheme = call.peer().scheme();
     let address = call.target.address_of(scheme, host, &bucket.name, &made.key);
     let mut document = Writer::with_root("CompleteMultipartUploadResult", 512);
     document.text("Location", &address);

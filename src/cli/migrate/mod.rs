@@ -1,33 +1,45 @@
 //! `bixi migrate`: makes the buckets with their settings and users, then has the server copy the objects.
+//!
+//! One bucket's trouble is noted and never stops the others.
 
+mod adapt;
 mod archive;
+mod check;
+pub mod following;
+mod old_store;
+mod report;
 mod settings;
+mod translate;
 mod users;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use admin_api::migration::{MigrateBucket, MigrationProgress};
+use admin_api::rights::{BucketSummary, ListBuckets};
 use admin_api::usage::SetQuota;
 use bytes::Bytes;
 use crypto::secret::Secret;
 use platform::Platform;
 use s3_gateway::auth::signer::Credentials;
-use serde_json::{Value, json};
-use types::size::format_size;
+use serde_json::Value;
 
 use self::archive::Archive;
-use self::users::UserImport;
+use self::check::Check;
+use self::old_store::OldStore;
+use self::settings::BucketSettings;
+use self::translate::Findings;
 use super::admin::Admin;
 use super::failure::Failure;
 use super::iam::Iam;
-use super::output::{print_bytes, print_json, print_would, printable, table};
+use super::output::{print_would, printable};
 use super::progress::Progress;
 use super::s3_endpoint::S3Endpoint;
 use super::session::{Call, S3};
-use crate::args::{MigrateArgs, Output};
+use crate::args::MigrateArgs;
 
-const POLL: Duration = Duration::from_millis(200);
+/// The pause between two questions for progress doubles from the first to the second.
+const POLL: [Duration; 2] = [Duration::from_millis(25), Duration::from_millis(200)];
 
 /// Runs the command.
 pub async fn run(platform: Platform, args: MigrateArgs) -> Result<(), Failure> {
@@ -35,43 +47,59 @@ pub async fn run(platform: Platform, args: MigrateArgs) -> Result<(), Failure> {
     let mut migration = Migration::connect(&platform, &args).await?;
     let buckets = migration.buckets(&args.bucket).await?;
     if args.change.dry_run {
+        for bucket in &args.bucket {
+            migration.old.call("HEAD", bucket, &[]).await?;
+        }
         print_would(args.change.output, &printable(&format!("would be migrated: {}", buckets.join(", "))))?;
         return Err(Failure::would_change());
     }
     if let Some(archive) = &users {
         let iam = Iam::find(&platform, &args.change.access, None).await?;
-        UserImport { iam, archive, errors: &mut migration.errors }.run(&args.access_key).await?;
+        if args.check {
+            users::check(&iam, archive, &args.access_key, &mut migration.findings).await?;
+        } else {
+            users::import(&iam, archive, &args.access_key, &mut migration.findings).await?;
+        }
     }
-    for bucket in &buckets {
-        migration.prepare(bucket, args.follow).await?;
+    if args.check {
+        let elsewhere = client_of_old_store(&platform, &args, check::NO_REGION)?;
+        return Check::run(&mut migration, &buckets, &elsewhere, args.change.output).await;
     }
-    if args.follow {
-        eprintln!("Clients can switch now; stop writing to the old store.");
+    let (mut results, mut failures) = migration.run(&buckets, args.follow).await;
+    // With one bucket and nothing else to tell, the exit code says what its trouble is.
+    if buckets.len() == 1
+        && users.is_none()
+        && let Some((_, failure)) = failures.pop_first()
+    {
+        return Err(failure);
     }
-    let mut results = BTreeMap::new();
-    for bucket in &buckets {
-        results.insert(bucket.as_str(), migration.copy(bucket).await?);
+    for (bucket, failure) in failures {
+        let errors = vec![format!("{bucket}: {}", failure.message)];
+        migration.findings.errors.extend(errors.clone());
+        results
+            .insert(bucket, MigrationProgress { is_finished: true, failed: 1, errors, ..MigrationProgress::default() });
     }
-    report(args.change.output, &results, &migration.errors)
+    report::print(args.change.output, &results, migration.findings)
 }
 
 struct Migration {
-    old: S3,
+    old: OldStore,
     new: S3,
     admin: Admin,
     /// The request for any bucket.
     request: MigrateBucket,
     exported: Archive,
-    errors: Vec<String>,
+    /// The buckets that were here before this run.
+    existing: BTreeMap<String, BucketSummary>,
+    findings: Findings,
 }
 
 impl Migration {
     async fn connect(platform: &Platform, args: &MigrateArgs) -> Result<Migration, Failure> {
-        let access = &args.change.access;
-        let place = S3Endpoint::of_url(&args.source, access)?;
+        let (access, old) = (&args.change.access, client_of_old_store(platform, args, &args.region)?);
         let ca_pem = access.ca_file.as_ref().map(std::fs::read_to_string).transpose();
         let request = MigrateBucket {
-            url: format!("{}://{}", if place.tls.is_some() { "https" } else { "http" }, place.addr),
+            url: format!("{}://{}", if old.tls.is_some() { "https" } else { "http" }, old.addr),
             region: args.region.clone(),
             access_key: args.access_key.clone(),
             secret_key: args.secret_key.clone(),
@@ -79,101 +107,153 @@ impl Migration {
             run: platform.random().next_u64(),
             ..MigrateBucket::default()
         };
-        let credentials =
-            Credentials { access_key: args.access_key.clone(), secret_key: Secret::new(args.secret_key.clone()) };
+        let exported = args.bucket_export.as_deref().map(Archive::open).transpose()?.unwrap_or_default();
+        let (new, admin) = (S3::find(platform, access).await?, Admin::new(platform, access)?);
+        let existing = admin.call(&ListBuckets).await?.body.buckets;
         Ok(Migration {
-            exported: args.bucket_export.as_deref().map(Archive::open).transpose()?.unwrap_or_default(),
-            old: S3::at(platform, place, credentials, args.region.clone(), access),
-            new: S3::find(platform, access).await?,
-            admin: Admin::new(platform, access)?,
+            old: OldStore::new(old, args.iam_export.is_some() || args.bucket_export.is_some()),
+            existing: existing.into_iter().map(|own| (own.bucket.clone(), own)).collect(),
+            findings: Findings::default(),
+            exported,
+            new,
+            admin,
             request,
-            errors: Vec::new(),
         })
     }
 
-    /// The named buckets, which must exist, or else all.
+    /// The named buckets, or else all. The listing also tells which store it is; a key may lack the right to it.
     async fn buckets(&self, named: &[String]) -> Result<Vec<String>, Failure> {
-        for path in named {
-            self.old.call(&Call { method: "HEAD", path, query: &[], headers: &[] }, Bytes::new()).await?;
+        let all = self.old.buckets().await;
+        let mut names = if named.is_empty() { all? } else { named.to_vec() };
+        let mut seen = BTreeSet::new();
+        names.retain(|name| seen.insert(name.clone()));
+        Ok(names)
+    }
+
+    /// Returns the buckets whose copy has run, and those that could not be started or watched.
+    async fn run<'a>(
+        &mut self,
+        buckets: &'a [String],
+        follow: bool,
+    ) -> (BTreeMap<&'a str, MigrationProgress>, BTreeMap<&'a str, Failure>) {
+        let (mut results, mut failures) = (BTreeMap::new(), BTreeMap::new());
+        for bucket in buckets {
+            failures.extend(self.prepare(bucket, follow).await.err().map(|failure| (bucket.as_str(), failure)));
         }
-        if !named.is_empty() {
-            return Ok(named.to_vec());
+        if follow && failures.is_empty() {
+            eprintln!("Clients can switch now; stop writing to the old store.");
+        } else if follow && failures.len() < buckets.len() {
+            let names = printable(&Vec::from_iter(failures.keys().copied()).join(", "));
+            eprintln!("These buckets are not served here: {names}. Clients of the others can switch now.");
         }
-        let listed =
-            self.old.document(&Call { method: "GET", path: "", query: &[], headers: &[] }, Bytes::new()).await?;
-        Ok(listed
-            .all("Buckets")
-            .flat_map(|list| &list.children)
-            .filter_map(|bucket| bucket.child_text("Name"))
-            .map(Into::into)
-            .collect())
+        for bucket in buckets {
+            if !failures.contains_key(bucket.as_str()) {
+                match self.copy(bucket).await {
+                    Ok(result) => drop(results.insert(bucket.as_str(), result)),
+                    Err(failure) => drop(failures.insert(bucket.as_str(), failure)),
+                }
+            }
+        }
+        (results, failures)
+    }
+
+    /// Checks that the bucket exists there and can be filled here, before anything is changed.
+    async fn check_both_ends(&self, bucket: &str) -> Result<(), Failure> {
+        self.old.call("HEAD", bucket, &[]).await?;
+        if self.existing.get(bucket).is_some_and(|own| own.is_tree) {
+            return Err(Failure::conflict(format!("{bucket} is a tree bucket here; only flat ones are migrated")));
+        }
+        Ok(())
     }
 
     async fn prepare(&mut self, bucket: &str, follow: bool) -> Result<(), Failure> {
-        self.new.call(&Call { method: "PUT", path: bucket, query: &[], headers: &[] }, Bytes::new()).await?;
-        self.copy_settings(bucket, &settings::BEFORE_OBJECTS).await;
+        self.check_both_ends(bucket).await?;
+        match self.new.call(&Call { method: "PUT", path: bucket, query: &[], headers: &[] }, Bytes::new()).await {
+            Err(failure) if !failure.message.contains("BucketAlreadyOwnedByYou") => return Err(failure),
+            _ => {}
+        }
+        let mut settings = self.settings(bucket);
+        for name in settings::BEFORE_OBJECTS {
+            settings.copy(name).await;
+        }
+        settings.name_the_rest().await;
         if follow {
             self.admin.call(&MigrateBucket { bucket: bucket.into(), follow, ..self.request.clone() }).await?;
         }
         Ok(())
     }
 
+    /// Lifecycle rules must not act on half of a key's versions, and logs need their target bucket. So both come last.
     async fn copy(&mut self, bucket: &str) -> Result<MigrationProgress, Failure> {
-        let result = self.copy_objects(bucket).await?;
-        self.errors.extend(result.errors.iter().cloned());
-        if result.failed == 0 {
-            self.copy_settings(bucket, &settings::AFTER_OBJECTS).await;
-            let quota: Value = self.exported.json(&format!("{bucket}/quota.json"))?;
-            if let bytes @ Some(1..) = quota["size"].as_u64().max(quota["quota"].as_u64()) {
-                self.admin.call(&SetQuota { bucket: Some(bucket.into()), bytes, ..SetQuota::default() }).await?;
+        let lifecycle = self.settings(bucket).wanted("lifecycle").await;
+        let expiries = lifecycle.as_ref().filter(|_| self.existing.contains_key(bucket)).map(settings::expiries);
+        let request =
+            MigrateBucket { bucket: bucket.into(), expiries: expiries.unwrap_or_default(), ..self.request.clone() };
+        let result = self.copy_objects(&request).await?;
+        self.findings.errors.extend(result.errors.iter().cloned());
+        if result.failed > 0 {
+            return Ok(result);
+        }
+        // A copy takes long, and rules that were set here meanwhile stay.
+        if let Some(mut lifecycle) = lifecycle
+            && self.settings(bucket).lacks("lifecycle").await
+        {
+            for (rule, key) in &result.endangered {
+                settings::disable(&mut lifecycle, rule);
+                let why =
+                    format!("it may remove objects that were written here, such as {key}; enable it if that is wanted");
+                self.findings.errors.push(format!("lifecycle of {bucket}: rule {rule} is disabled: {why}"));
             }
+            self.settings(bucket).store("lifecycle", lifecycle).await;
+        }
+        self.settings(bucket).copy("logging").await;
+        if let Err(failure) = self.copy_quota(bucket).await {
+            self.findings.errors.push(format!("quota of {bucket}: {}", failure.message));
         }
         Ok(result)
     }
 
-    async fn copy_objects(&self, bucket: &str) -> Result<MigrationProgress, Failure> {
-        let request = MigrateBucket { bucket: bucket.into(), ..self.request.clone() };
+    async fn copy_objects(&self, request: &MigrateBucket) -> Result<MigrationProgress, Failure> {
         let (bar, mut before) = (Progress::start(self.new.platform()), MigrationProgress::default());
+        let [mut pause, pause_max] = POLL;
         loop {
-            let now = self.admin.call(&request).await?.body;
+            let now = self.admin.call(request).await?.body;
             bar.expect(now.listed_bytes.saturating_sub(before.listed_bytes));
-            (before.copied..now.copied).for_each(|_| bar.file_done(bucket));
-            bar.add((now.transferred_bytes + now.skipped_bytes).saturating_sub(bar.bytes()));
+            (before.copied..now.copied).for_each(|_| bar.file_done(&request.bucket));
+            bar.add(now.transferred_bytes.saturating_add(now.skipped_bytes).saturating_sub(bar.bytes()));
             if now.is_finished {
                 bar.finish();
                 return Ok(now);
             }
-            before = now;
-            self.new.platform().clock().sleep(POLL).await;
+            self.new.platform().clock().sleep(pause).await;
+            (before, pause) = (now, pause_max.min(pause * 2));
         }
     }
 
-    async fn copy_settings(&mut self, bucket: &str, names: &[&str]) {
-        for name in names {
-            let exported = self.exported.0.get(&format!("{bucket}/{name}.json")).cloned().map(Bytes::from);
-            if let Err(failure) = settings::copy(&self.old, &self.new, bucket, name, exported).await {
-                self.errors.push(format!("{name} of {}", failure.message));
-            }
+    async fn copy_quota(&self, bucket: &str) -> Result<(), Failure> {
+        let quota: Value = self.exported.json(&format!("{bucket}/quota.json"))?;
+        let bytes @ Some(1..) = quota["size"].as_u64().max(quota["quota"].as_u64()) else { return Ok(()) };
+        let unchanged = SetQuota { bucket: Some(bucket.into()), ..SetQuota::default() };
+        if self.admin.call(&SetQuota { dry_run: true, ..unchanged.clone() }).await?.quota_bytes == 0 {
+            self.admin.call(&SetQuota { bytes, ..unchanged }).await?;
+        }
+        Ok(())
+    }
+
+    fn settings<'a>(&'a mut self, bucket: &'a str) -> BucketSettings<'a> {
+        BucketSettings {
+            old: &self.old,
+            new: &self.new,
+            exported: &self.exported,
+            bucket,
+            findings: &mut self.findings,
         }
     }
 }
 
-fn report(output: Output, results: &BTreeMap<&str, MigrationProgress>, errors: &[String]) -> Result<(), Failure> {
-    let rows = results.iter().map(|(bucket, done)| {
-        let counts = [done.copied, done.present, done.superseded, done.failed].map(|count| count.to_string());
-        [bucket.to_string(), format_size(done.listed_bytes)].into_iter().chain(counts).collect()
-    });
-    match output {
-        Output::Json => print_json(&json!({"schema": 1, "buckets": results, "errors": errors}))?,
-        Output::Table => print_bytes(
-            table(&["BUCKET", "SIZE", "COPIED", "THERE BEFORE", "CHANGED HERE", "FAILED"], &Vec::from_iter(rows))
-                .as_bytes(),
-        )?,
-    }
-    errors.iter().for_each(|error| eprintln!("bixi: {}", printable(error)));
-    if errors.is_empty() {
-        Ok(())
-    } else {
-        Err(Failure::partial("not everything was migrated; fix the causes above and run this again"))
-    }
+fn client_of_old_store(platform: &Platform, args: &MigrateArgs, region: &str) -> Result<S3, Failure> {
+    let credentials =
+        Credentials { access_key: args.access_key.clone(), secret_key: Secret::new(args.secret_key.clone()) };
+    let access = &args.change.access;
+    Ok(S3::at(platform, S3Endpoint::of_url(&args.source, access)?, credentials, region.into(), access))
 }

@@ -1,48 +1,176 @@
-//! Copies a bucket's settings through S3.
+//! Copies a bucket's settings through S3. A setting that the bucket here has already stays as it is.
 
+use admin_api::migration::Expiry;
 use bytes::Bytes;
 use s3_gateway::xml::read::Element;
 
+use super::adapt;
+use super::archive::Archive;
+use super::old_store::{self, OldStore};
+use super::translate::{self, Findings};
 use crate::cli::failure::Failure;
-use crate::cli::session::{Call, S3};
+use crate::cli::session::{Call, S3, S3Response};
 
 /// The settings that clients need from the start, in the order in which they depend on each other.
 pub const BEFORE_OBJECTS: [&str; 8] =
     ["versioning", "object-lock", "encryption", "policy", "publicAccessBlock", "tagging", "cors", "notification"];
-/// Rules must not act on half of a key's versions, and logs need their target bucket.
-pub const AFTER_OBJECTS: [&str; 2] = ["lifecycle", "logging"];
-/// Elements that mean something only in the old store.
-const LEFT_OUT: [&str; 2] = ["ExpiryUpdatedAt", "KMSMasterKeyID"];
+/// The settings that this store does not have.
+const NEVER_BROUGHT: [&str; 2] = ["replication", "website"];
 
-/// Copies one setting, unless the new bucket has it already. `exported` stands in for the old store's answer.
-pub async fn copy(old: &S3, new: &S3, bucket: &str, name: &str, exported: Option<Bytes>) -> Result<(), Failure> {
-    let document = if exported.is_some() { exported } else { read(old, bucket, name).await? };
-    if let Some(document) = document
-        && read(new, bucket, name).await?.is_none()
-    {
-        new.call(&Call { method: "PUT", path: bucket, query: &[(name, "")], headers: &[] }, document).await?;
-    }
-    Ok(())
+/// One bucket in both stores.
+pub struct BucketSettings<'a> {
+    pub old: &'a OldStore,
+    pub new: &'a S3,
+    /// MinIO's export, whose policy stands in for the old store's answer.
+    pub exported: &'a Archive,
+    pub bucket: &'a str,
+    pub findings: &'a mut Findings,
 }
 
-/// `None` if the bucket has no such setting, or the store does not know it.
-async fn read(store: &S3, bucket: &str, name: &str) -> Result<Option<Bytes>, Failure> {
-    let response =
-        match store.call(&Call { method: "GET", path: bucket, query: &[(name, "")], headers: &[] }, Bytes::new()).await
-        {
-            Err(failure) if failure.is_not_found() || failure.message.contains("NotImplemented") => return Ok(None),
-            response => response?,
+impl BucketSettings<'_> {
+    /// Copies one setting, or as much of it as this store takes.
+    pub async fn copy(&mut self, name: &str) {
+        if name == "policy" {
+            if let Some(policy) = self.wanted_policy().await
+                && let Err(failure) = self.send("PUT", name, policy).await
+            {
+                self.failed(name, &failure);
+            }
+        } else if let Some(document) = self.wanted(name).await {
+            self.store(name, document).await;
+        }
+    }
+
+    /// The document that is to be stored here, if there is one.
+    pub async fn wanted(&mut self, name: &str) -> Option<Element> {
+        let mut root =
+            self.old.setting(self.bucket, name).await.inspect_err(|failure| self.failed(name, failure)).ok()??;
+        let own = old_store::document(self.send("GET", name, Bytes::new()).await);
+        let own = own.inspect_err(|failure| self.failed(name, failure)).ok()?;
+        match &own {
+            // An earlier run has left the rules whose target was not set up then.
+            Some(own) if name == "notification" => {
+                root.children.retain(|rule| {
+                    own.children.iter().all(|kept| adapt::destination(kept) != adapt::destination(rule))
+                });
+            }
+            Some(own) => {
+                if let (Some(here), Some(there)) = (own.child_text("Status"), root.child_text("Status"))
+                    && here != there
+                {
+                    self.warn(format!("{name} stays {here} as it is here; in the old store it is {there}"));
+                }
+                return None;
+            }
+            None => {}
+        }
+        let mut left = Vec::new();
+        let adapted = adapt::adapt(name, root, &mut left);
+        left.iter().for_each(|what| self.left(name, what));
+        let mut adapted = adapted?;
+        adapted.children.splice(..0, own.into_iter().flat_map(|own| own.children));
+        Some(adapted)
+    }
+
+    /// The same for the policy.
+    pub async fn wanted_policy(&mut self) -> Option<Bytes> {
+        let policy = match self.exported.0.get(&format!("{}/policy.json", self.bucket)) {
+            Some(exported) => Bytes::from(exported.clone()),
+            None => self.old.policy(self.bucket).await.inspect_err(|failure| self.failed("policy", failure)).ok()??,
         };
-    if name == "policy" {
-        return Ok(Some(response.body));
+        if !self.lacks("policy").await {
+            return None;
+        }
+        if self.old.is_minio() {
+            translate::bucket_policy(self.bucket, &policy, self.findings).map(Bytes::from)
+        } else {
+            Some(policy)
+        }
     }
-    let mut root = response.document()?;
-    leave_out(&mut root);
-    // A store that does not know a subresource may answer with a listing.
-    Ok((!root.children.is_empty() && root.name != "ListBucketResult").then(|| root.to_document().into()))
+
+    /// Whether the bucket here is known to have no policy, or no lifecycle configuration.
+    pub async fn lacks(&mut self, name: &str) -> bool {
+        let Err(failure) = self.send("GET", name, Bytes::new()).await else { return false };
+        if !failure.is_not_found() {
+            self.failed(name, &failure);
+        }
+        failure.is_not_found()
+    }
+
+    /// Stores a document. If it is refused, its rules are added one by one, and those that are refused are named.
+    pub async fn store(&mut self, name: &str, mut document: Element) {
+        let is_about_content = |failure: &Failure| matches!(old_store::status(failure), Some(400 | 501));
+        match self.send("PUT", name, document.to_document().into()).await {
+            Ok(_) => return,
+            Err(failure) if !is_about_content(&failure) => return self.failed(name, &failure),
+            Err(_) => {}
+        }
+        for rule in std::mem::take(adapt::rules_of(&mut document)) {
+            let what = adapt::describe(&rule);
+            adapt::rules_of(&mut document).push(rule);
+            if let Err(failure) = self.send("PUT", name, document.to_document().into()).await {
+                adapt::rules_of(&mut document).pop();
+                self.left(name, &format!("{what} ({})", failure.message));
+            }
+        }
+    }
+
+    /// Warns of what the old store has and no run brings. A store may refuse these questions.
+    pub async fn name_the_rest(&mut self) {
+        for name in NEVER_BROUGHT {
+            if let Ok(Some(_)) = self.old.setting(self.bucket, name).await {
+                self.warn(format!("its {name} configuration is not brought: Bixi has no such feature"));
+            }
+        }
+        let Ok(Some(acl)) = self.old.setting(self.bucket, "acl").await else { return };
+        let owner = acl.child("Owner").and_then(|owner| owner.child_text("ID")).unwrap_or("");
+        let grantees =
+            acl.all("AccessControlList").flat_map(|list| &list.children).filter_map(|grant| grant.child("Grantee"));
+        let mut others = grantees
+            .filter_map(|grantee| grantee.child_text("URI").or(grantee.child_text("ID").filter(|_| !owner.is_empty())));
+        if let Some(other) = others.find(|name| !name.is_empty() && *name != owner) {
+            self.warn(format!(
+                "its ACL, with a grant to {other}, is not brought; a bucket policy can give these rights"
+            ));
+        }
+    }
+
+    /// Names something that is left out of a setting.
+    pub fn left(&mut self, name: &str, what: &str) {
+        self.findings.errors.push(format!("{name} of {}: left out: {what}", self.bucket));
+    }
+
+    fn warn(&mut self, text: String) {
+        self.findings.warnings.push(format!("{}: {text}", self.bucket));
+    }
+
+    fn failed(&mut self, name: &str, failure: &Failure) {
+        self.findings.errors.push(format!("{name} of {}: {}", self.bucket, failure.message));
+    }
+
+    async fn send(&self, method: &str, name: &str, body: Bytes) -> Result<S3Response, Failure> {
+        self.new.call(&Call { method, path: self.bucket, query: &[(name, "")], headers: &[] }, body).await
+    }
 }
 
-fn leave_out(element: &mut Element) {
-    element.children.retain(|child| !LEFT_OUT.contains(&child.name.as_str()));
-    element.children.iter_mut().for_each(leave_out);
+/// What the enabled rules of a lifecycle configuration may remove. Filters by tag and size count as always true.
+pub fn expiries(lifecycle: &Element) -> Vec<Expiry> {
+    let rules = s3_gateway::operations::lifecycle_rules::read(lifecycle.clone()).map(|read| read.rules);
+    let mut found = Vec::new();
+    for rule in rules.unwrap_or_default() {
+        for (actions, noncurrent) in [(&rule.current, false), (&rule.noncurrent, true)] {
+            if actions.iter().any(|action| action.class.is_none()) {
+                found.push(Expiry { rule: rule.id.clone(), prefix: rule.prefix.clone(), noncurrent });
+            }
+        }
+    }
+    found
+}
+
+/// Switches off one rule of a lifecycle configuration.
+pub fn disable(lifecycle: &mut Element, id: &str) {
+    let named = lifecycle.children.iter_mut().filter(|rule| rule.child_text("ID") == Some(id));
+    for status in named.flat_map(|rule| &mut rule.children).filter(|child| child.name == "Status") {
+        "Disabled".clone_into(&mut status.text);
+    }
 }

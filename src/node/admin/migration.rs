@@ -1,24 +1,32 @@
-//! The handler that copies a bucket from another store.
+//! Handlers that copy a bucket from another store, and that show and end its following.
 
 use admin_api::error::{ApiError, ApiResult};
-use admin_api::migration::{MigrateBucket, MigrationProgress};
+use admin_api::migration::{
+    Compatibility, Following, FollowingList, GetCompatibility, ListFollowing, MigrateBucket, MigrationProgress,
+    Unfollow, Unfollowed,
+};
 use admin_api::routes::Handle;
 use proto::bucket::{SettingEntry, SettingKind};
 use proto::level;
 use proto::migration::SourceRow;
 use proto::rows::BucketKind;
+use s3_gateway::config::NotifyFormat;
 use s3_gateway::errors::S3Error;
-use s3_gateway::migration::source::{SEALED_FOR, Source};
+use s3_gateway::migration::job::JobRequest;
+use s3_gateway::migration::source::{SEALED_FOR, Source, followed};
 use types::names::BucketName;
 
 use super::AdminCall;
+use super::buckets::{bucket_name, refused};
 use super::errors::object_error;
 
 impl Handle<MigrateBucket> for AdminCall {
     async fn handle(&self, request: MigrateBucket) -> ApiResult<MigrationProgress> {
-        let MigrateBucket { bucket, url, region, access_key, secret_key, ca_pem, run, follow } = request;
+        let MigrateBucket { bucket, url, region, access_key, secret_key, ca_pem, run, follow, expiries } = request;
         let (objects, gateway) = (self.objects(), &self.parts.gateway);
         objects.needs_level(level::S3_SETTINGS, "migration").await.map_err(object_error)?;
+        // The command has just set its versioning, perhaps through another gateway.
+        objects.forget_bucket(&bucket);
         let bucket = objects.bucket(&BucketName::new(&bucket).map_err(S3Error::from)?).await.map_err(object_error)?;
         if bucket.kind == BucketKind::Tree {
             return Err(ApiError::conflict(format!(
@@ -27,13 +35,14 @@ impl Handle<MigrateBucket> for AdminCall {
             )));
         }
         let sealed_secret = objects.seal_secret(SEALED_FOR, secret_key.as_bytes()).into();
-        let row = SourceRow { url, region, access_key, sealed_secret, ca_pem };
-        let source = Source::new(gateway, &bucket.name, &row)?;
+        let since_ms = followed(&bucket).map_or(self.now_ms(), |earlier| earlier.since_ms);
+        let row = SourceRow { url, region, access_key, sealed_secret, ca_pem, since_ms, bucket: bucket.name.clone() };
+        let source = Source::new(gateway, &bucket.name, &row)?.patient();
         if follow || self.migrations.is_new(&bucket, run) {
             source.check_is_another(gateway).await?;
         }
         if !follow {
-            return Ok(self.migrations.poll(gateway, bucket, source, run));
+            return Ok(self.migrations.poll(gateway, JobRequest { bucket, source, run, expiries, since_ms }));
         }
 
         objects
@@ -41,5 +50,49 @@ impl Handle<MigrateBucket> for AdminCall {
             .await
             .map_err(object_error)?;
         Ok(MigrationProgress::default())
+    }
+}
+
+impl Handle<ListFollowing> for AdminCall {
+    async fn handle(&self, _: ListFollowing) -> ApiResult<FollowingList> {
+        let all = self.buckets_with_settings().await?;
+        let buckets = all.iter().filter(|bucket| self.manages(&bucket.owner)).filter_map(|bucket| {
+            let SourceRow { url, since_ms, .. } = followed(bucket)?;
+            Some(Following { bucket: bucket.name.clone(), url, since_ms: (since_ms > 0).then_some(since_ms) })
+        });
+        Ok(FollowingList { buckets: buckets.collect() })
+    }
+}
+
+impl Handle<Unfollow> for AdminCall {
+    async fn handle(&self, Unfollow { bucket: name, dry_run }: Unfollow) -> ApiResult<Unfollowed> {
+        let objects = self.objects();
+        objects.forget_bucket(&name);
+        let bucket = objects.bucket(&bucket_name(&name)?).await.map_err(|error| refused(error, &name))?;
+        let url = followed(&bucket).map(|row| row.url);
+        if url.is_some() && !dry_run {
+            // Deletes are no longer remembered, so a copy that went on could undo them.
+            self.migrations.stop(&bucket);
+            objects.configure(&bucket, vec![SettingEntry::removed(SettingKind::Source)]).await.map_err(object_error)?;
+        }
+        Ok(Unfollowed { bucket: name, url })
+    }
+}
+
+impl Handle<GetCompatibility> for AdminCall {
+    async fn handle(&self, _: GetCompatibility) -> ApiResult<Compatibility> {
+        let config = &self.parts.gateway.config;
+        Ok(Compatibility {
+            region: config.region.clone(),
+            cors_allow_origins: config.cors_allow_origins.clone(),
+            ignore_acls: config.ignore_acls,
+            accept_any_region: config.accept_any_region,
+            assume_role_ignores_arn: config.assume_role_ignores_arn,
+            notify_is_minio: config
+                .notify
+                .iter()
+                .map(|(name, target)| (name.clone(), target.format == NotifyFormat::Minio))
+                .collect(),
+        })
     }
 }

@@ -17,6 +17,7 @@ use proto::rows::BucketKind;
 use s3_gateway::identity::account::Account;
 use s3_gateway::identity::entity::{Entity, Kind};
 use s3_gateway::identity::sender::Identity;
+use s3_gateway::migration::source;
 use s3_gateway::rights::explain::{self, Question};
 use sentences::sentence;
 use types::names::{BucketName, ObjectKey};
@@ -103,7 +104,7 @@ impl Handle<CheckAccess> for AdminCall {
 
 impl AdminCall {
     /// Whether the caller is the root user, or the unrestricted root of this account.
-    fn manages(&self, account: &str) -> bool {
+    pub(super) fn manages(&self, account: &str) -> bool {
         self.caller.is_root
             || matches!(self.caller.caller, Caller::Root(_)) && self.caller.user == account && !self.caller.is_derived()
     }
@@ -135,6 +136,7 @@ impl AdminCall {
             public,
             readers: if public { Vec::new() } else { readers },
             writers: if open { Vec::new() } else { writers },
+            follows: source::followed(bucket).filter(|_| self.manages(&bucket.owner)).map(|row| row.url),
         }
     }
 
@@ -158,7 +160,7 @@ impl AdminCall {
         Ok(self.objects().cluster().await.map_err(object_error)?.feature_level >= level::S3_SETTINGS)
     }
 
-    async fn buckets_with_settings(&self) -> ApiResult<Vec<BucketInfo>> {
+    pub(super) async fn buckets_with_settings(&self) -> ApiResult<Vec<BucketInfo>> {
         let listed = self.objects().list_buckets(None).await.map_err(object_error)?;
         let lookups = stream::iter(listed).map(async |listed| {
             let is_current = |cached: &BucketInfo| (cached.id, cached.generation) == (listed.id, listed.generation);

@@ -15,7 +15,7 @@ import { href, navigate } from "../../state/route";
 import { bytes, count } from "../../text/format";
 import { t } from "../../text/sentences";
 import { BucketBrowser } from "./BucketBrowser";
-import { DeleteBucket, NewBucket } from "./bucketDialogs";
+import { DeleteBucket, NewBucket, Unfollow } from "./bucketDialogs";
 
 export function ObjectsPage({ path: [bucket, prefix = ""] }: { path: string[] }) {
   const filter = useSignal("");
@@ -43,7 +43,7 @@ function BucketTable({ filter }: { filter: Signal<string> }) {
   const query = useAdmin("GET /v1/buckets");
   const trash = useAdmin("GET /v1/trash");
   const columns: Column<Bucket>[] = [
-    { title: t("bucket"), cell: ({ bucket }) => bucketLink(bucket) },
+    { title: t("bucket"), cell: nameAndSource },
     { title: t("objects.count"), kind: "number optional", cell: (row) => count(row.objects) },
     { title: t("size"), kind: "number", cell: (row) => bytes(row.bytes) },
     { title: t("objects.users"), cell: users },
@@ -106,6 +106,20 @@ function bucketLink(bucket: string) {
     <a href={href("objects", bucket)}>
       <Name of={bucket} />
     </a>
+  );
+}
+
+function nameAndSource({ bucket, follows }: Bucket) {
+  if (!follows) return bucketLink(bucket);
+  return (
+    <>
+      {bucketLink(bucket)} <span class="care">{t("objects.follows", { url: follows })}</span>{" "}
+      {may("POST /v1/migrate/unfollow") && (
+        <DialogButton look="quiet" label={t("objects.unfollow")}>
+          <Unfollow bucket={bucket} url={follows} />
+        </DialogButton>
+      )}
+    </>
   );
 }
 

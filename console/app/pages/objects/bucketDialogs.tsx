@@ -30,6 +30,18 @@ export function NewBucket() {
   );
 }
 
+export function Unfollow({ bucket, url }: { bucket: string; url: string }) {
+  return (
+    <ChangeDialog
+      title={t("objects.unfollow")}
+      consequence={t("objects.unfollow.about", { name: bucket, url })}
+      command={sh`bixi bucket unfollow ${bucket}`}
+      confirm={t("objects.unfollow")}
+      run={() => admin("POST /v1/migrate/unfollow", { bucket })}
+    />
+  );
+}
+
 export function DeleteBucket({ bucket, objects }: Bucket) {
   if (may("POST /v1/trash")) return <TrashBucket bucket={bucket} objects={objects} />;
   return (
