@@ -58,6 +58,13 @@ impl Iam {
         }
         Err(Failure::not_found(format!("there is no policy {name}; `bixi policy list` shows them")))
     }
+
+    /// The document in force of a policy from a listing.
+    pub async fn document(&self, policy: &Element) -> Result<String, Failure> {
+        let wanted = [("PolicyArn", field(policy, "Arn")), ("VersionId", field(policy, "DefaultVersionId"))];
+        let version = self.call("GetPolicyVersion", &wanted).await?.children.pop().unwrap_or_default();
+        Ok(uri::decode_text_path(field(&version, "Document")).unwrap_or_default())
+    }
 }
 
 /// The text of a child, or the element's own if it has no such child.

@@ -53,9 +53,7 @@ async fn list(iam: &Iam, output: Output) -> Result<(), Failure> {
 
 async fn show(iam: &Iam, name: &str) -> Result<(), Failure> {
     let policy = iam.policy(name).await?;
-    let wanted = [("PolicyArn", field(&policy, "Arn")), ("VersionId", field(&policy, "DefaultVersionId"))];
-    let version = iam.call("GetPolicyVersion", &wanted).await?.children.pop().unwrap_or_default();
-    print_line(s3_gateway::uri::decode_text_path(field(&version, "Document")).unwrap_or_default().trim_end())
+    print_line(iam.document(&policy).await?.trim_end())
 }
 
 async fn delete(iam: &Iam, name: &str, change: &ChangeArgs) -> Result<(), Failure> {

@@ -1,0 +1,175 @@
+//! For each action that Bixi asks about, the action that MinIO asks about in the same request.
+
+use access::pattern::Pattern;
+
+use super::Callers;
+
+/// Asked about a bucket, under the same name in both.
+const OF_BUCKET: &str = "CreateBucket DeleteBucket DeleteBucketPolicy GetBucketCORS GetBucketLocation \
+    GetBucketNotification GetBucketObjectLockConfiguration GetBucketPolicy GetBucketPolicyStatus GetBucketTagging \
+    GetBucketVersioning GetEncryptionConfiguration GetLifecycleConfiguration GetReplicationConfiguration \
+    ListAllMyBuckets ListBucket ListBucketMultipartUploads PutBucketCORS PutBucketNotification \
+    PutBucketObjectLockConfiguration PutBucketPolicy PutBucketTagging PutBucketVersioning PutEncryptionConfiguration \
+    PutLifecycleConfiguration PutReplicationConfiguration";
+
+/// Asked about an object, under the same name in both.
+const OF_OBJECT: &str = "AbortMultipartUpload BypassGovernanceRetention DeleteObject DeleteObjectTagging GetObject \
+    GetObjectLegalHold GetObjectRetention GetObjectTagging ListMultipartUploadParts PutObject PutObjectLegalHold";
+
+/// Bixi's actions, their scope, and the action that MinIO asks about instead.
+const REPLACED: [(&str, Scope, &str); 9] = [
+    ("GetObjectVersion", Scope::Object, "GetObject"),
+    ("GetObjectVersionTagging", Scope::Object, "GetObjectTagging"),
+    ("PutObjectVersionTagging", Scope::Object, "PutObjectTagging"),
+    ("DeleteObjectVersionTagging", Scope::Object, "DeleteObjectTagging"),
+    ("GetObjectAcl GetObjectVersionAcl", Scope::ObjectsOfBucket, "GetBucketPolicy"),
+    ("PutObjectAcl PutObjectVersionAcl", Scope::ObjectsOfBucket, "PutBucketPolicy"),
+    (
+        "GetAccelerateConfiguration GetBucketAcl GetBucketLogging GetBucketRequestPayment GetBucketWebsite",
+        Scope::Bucket,
+        "GetBucketPolicy",
+    ),
+    ("PutBucketAcl", Scope::Bucket, "PutBucketPolicy"),
+    ("TagResource", Scope::Bucket, "PutBucketTagging"),
+];
+
+/// Actions that MinIO lacks, and the one that gives as much power there. A wildcard allows them only along with it:
+/// otherwise `s3:*` would open a way around a Deny of that action.
+const UNKNOWN_TO_MINIO: [(&str, Scope, &str); 3] = [
+    ("GetBucketOwnershipControls GetBucketPublicAccessBlock", Scope::Bucket, "GetBucketPolicy"),
+    (
+        "DeleteBucketWebsite PutAccelerateConfiguration PutBucketLogging PutBucketOwnershipControls \
+         PutBucketPublicAccessBlock PutBucketRequestPayment PutBucketWebsite",
+        Scope::Bucket,
+        "PutBucketPolicy",
+    ),
+    ("UpdateObjectEncryption", Scope::Object, "PutObject"),
+];
+
+/// Actions of S3 calls that Bixi lacks, or judges by another action.
+const ONLY_IN_MINIO: &str = "ForceDeleteBucket HeadBucket ListenBucketNotification ListenNotification PutObjectFanOut \
+    GetObjectVersionForReplication ReplicateDelete ReplicateObject ReplicateTags ResetBucketReplicationState \
+    RestoreObject";
+
+/// What MinIO matches against a statement's resources.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Scope {
+    Bucket,
+    Object,
+    /// The bucket, while Bixi asks about an object in it.
+    ObjectsOfBucket,
+}
+
+/// The requests in which an action is meant.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Occasion {
+    Always,
+    /// The upload of an object, with tags or a lock in its headers.
+    Upload,
+    /// A call on an object that is stored already.
+    AfterUpload,
+}
+
+/// One of Bixi's actions that a statement speaks about.
+pub struct Meant {
+    /// Without `s3:`.
+    pub name: &'static str,
+    pub scope: Scope,
+    pub occasion: Occasion,
+}
+
+/// A statement's `Action` and `NotAction`.
+pub struct Actions<'a> {
+    pub named: Vec<&'a str>,
+    pub excepted: Vec<&'a str>,
+}
+
+impl Actions<'_> {
+    /// Whether it is about all of S3.
+    pub fn is_everything(&self) -> bool {
+        self.excepted.is_empty() && self.named.iter().any(|name| ["*", "s3:*"].contains(name))
+    }
+
+    /// What an Allow of these actions grants here.
+    pub fn allowed(&self, callers: Callers) -> Vec<Meant> {
+        let mut meant = self.whatever_the_effect();
+        for (names, scope, _) in UNKNOWN_TO_MINIO.iter().filter(|(_, _, power)| self.cover(power)) {
+            meant.extend(always(names, *scope).filter(|action| self.cover(action.name)));
+        }
+        // MinIO stores the tags of an upload for anyone who may upload.
+        if self.cover("PutObjectTagging") {
+            meant.push(of_object("PutObjectTagging", Occasion::Always));
+        } else if self.cover("PutObject") {
+            meant.push(of_object("PutObjectTagging", Occasion::Upload));
+        }
+        // Its PutObjectRetention call refuses every anonymous caller.
+        if self.cover("PutObjectRetention") {
+            let occasion = if callers == Callers::Anonymous { Occasion::Upload } else { Occasion::Always };
+            meant.push(of_object("PutObjectRetention", occasion));
+        }
+        meant
+    }
+
+    /// What a Deny of these actions takes away here.
+    pub fn denied(&self, callers: Callers) -> Vec<Meant> {
+        let mut meant = self.whatever_the_effect();
+        for (names, scope, power) in UNKNOWN_TO_MINIO {
+            meant.extend(always(names, scope).filter(|action| self.cover(power) || self.cover(action.name)));
+        }
+        let own_names = "GetObjectAcl GetObjectVersionAcl PutObjectAcl PutObjectVersionAcl PutObjectRetention";
+        meant.extend(always(own_names, Scope::Object).filter(|action| self.cover(action.name)));
+        if self.cover("PutObjectTagging") {
+            let occasion = if self.cover("PutObject") { Occasion::Always } else { Occasion::AfterUpload };
+            meant.push(of_object("PutObjectTagging", occasion));
+        }
+        // MinIO heeds this action only in a Deny, and only for signed requests.
+        if callers == Callers::Signed && self.cover("DeleteObjectVersion") {
+            meant.push(of_object("DeleteObjectVersion", Occasion::Always));
+        }
+        meant
+    }
+
+    /// The named actions that give no right here.
+    pub fn without_counterpart(&self) -> Vec<&str> {
+        let is_lost = |name: &&str| match name.strip_prefix("s3:") {
+            Some(name) => ONLY_IN_MINIO.split(' ').any(|only| only == name),
+            None => *name != "*",
+        };
+        let everything_else = (self.named.is_empty() || self.named.contains(&"*")).then_some("admin:*");
+        self.named.iter().copied().filter(is_lost).chain(everything_else).collect()
+    }
+
+    /// Whether MinIO finds the action `s3:{name}` among them.
+    pub fn cover(&self, name: &str) -> bool {
+        let action = format!("s3:{name}");
+        let matches = |pattern: &&str| {
+            Pattern::wildcards(pattern).matches_name(&action)
+                || (*pattern, name) == ("s3:GetObjectVersion", "GetObject")
+        };
+        (self.named.is_empty() || self.named.iter().any(matches)) && !self.excepted.iter().any(matches)
+    }
+
+    fn whatever_the_effect(&self) -> Vec<Meant> {
+        let alike = always(OF_BUCKET, Scope::Bucket).chain(always(OF_OBJECT, Scope::Object));
+        let mut meant: Vec<Meant> = alike.filter(|action| self.cover(action.name)).collect();
+        for (names, scope, _) in REPLACED.iter().filter(|(_, _, asked)| self.cover(asked)) {
+            meant.extend(always(names, *scope));
+        }
+        if self.cover("DeleteObject") {
+            meant.push(of_object("DeleteObjectVersion", Occasion::Always));
+        }
+        // MinIO lists versions if either action is allowed. One Deny cannot know of the other action's Allow.
+        if self.cover("ListBucket") || self.cover("ListBucketVersions") {
+            meant.extend(always("ListBucketVersions", Scope::Bucket));
+        }
+        meant
+    }
+}
+
+fn always(names: &'static str, scope: Scope) -> impl Iterator<Item = Meant> {
+    names.split(' ').map(move |name| Meant { name, scope, occasion: Occasion::Always })
+}
+
+fn of_object(name: &'static str, occasion: Occasion) -> Meant {
+    Meant { name, scope: Scope::Object, occasion }
+}
