@@ -92,6 +92,8 @@ pub struct TreeTotals {
     pub snapshots: Vec<TreeSnapshot>,
     /// The period of automatic snapshots; 0 = none.
     pub snapshot_every_ms: u64,
+    /// `.snap` is switched off: mounts, NFS and S3 do not reach the snapshots.
+    pub snapshots_hidden: bool,
 }
 
 /// Starts the consistency check of a tree bucket, or asks for its result.

@@ -7,7 +7,7 @@ use crate::meta::{Body, CreateBucket};
 use crate::query::Ask;
 use crate::roles::Roles;
 use crate::rows::BucketKind;
-use crate::tree::change::Change;
+use crate::tree::change::{Action, Change};
 
 /// What holds for a command or a query.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -137,7 +137,7 @@ rules! { Body:
     FlattenVolume   => level::FLATTEN, AND_HOSTS, ALWAYS;
     // Trees.
     ChangeTree(body) => level::TREES, MOUNTS, body.change.as_ref().is_some_and(Change::grows);
-    ManageTree      => level::TREES, MOUNTS, ALWAYS;
+    ManageTree(body) => body.action.as_ref().map_or(level::TREES, Action::level), MOUNTS, ALWAYS;
     MaintainTree    => level::TREES, LEADER, ALWAYS;
 }
 

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use clap::{Args, Subcommand};
+use clap::{Args, Subcommand, ValueEnum};
 
 use super::{Access, ChangeArgs, ReadArgs};
 
@@ -55,7 +55,7 @@ pub enum FsCommand {
         #[command(flatten)]
         change: ChangeArgs,
     },
-    /// List, take, delete or schedule snapshots; every directory shows them in .snap
+    /// List, take, delete or schedule snapshots; every directory shows them in .snap, unless that is switched off
     Snapshots(SnapshotsArgs),
     /// Replace a file or directory by its version in a snapshot
     Restore {
@@ -93,10 +93,22 @@ pub struct SnapshotsArgs {
     #[arg(long, value_name = "PERIOD", group = "action")]
     pub every: Option<String>,
     /// How many automatic snapshots stay [default: as before, at first 24]
-    #[arg(long, value_name = "N", requires = "every", conflicts_with_all = ["take", "delete"])]
+    #[arg(long, value_name = "N", requires = "every", conflicts_with_all = ["take", "delete", "snapdir"])]
     #[arg(value_parser = clap::value_parser!(u32).range(1..tree::snapshots::SNAPSHOTS_MAX as i64))]
     pub keep: Option<u32>,
+    /// Whether mounts, NFS and S3 reach the snapshots through .snap; these commands always do
+    #[arg(long, value_enum, group = "action")]
+    pub snapdir: Option<SnapDirectory>,
     /// Where the server is, and how to print.
     #[command(flatten)]
     pub change: ChangeArgs,
+}
+
+/// The values of `--snapdir`.
+#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum SnapDirectory {
+    /// Every directory has a .snap
+    On,
+    /// There is no .snap, and files that are open in one become stale
+    Off,
 }

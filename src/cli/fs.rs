@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use client::file::restore;
+use client::meta::MetaError;
 use platform::Platform;
-use proto::tree::change::{Action, Dentry, SetQuota, SnapshotName};
+use proto::tree::change::{Action, Dentry, SetQuota, SetSnapDirectory, SnapshotName};
 use proto::tree::errno::Errno;
 use proto::tree::query::{Question, TreeStatus};
 use proto::tree::rows::{Directory, Quota, Schedule};
@@ -15,7 +16,7 @@ use types::size::format_size;
 use super::failure::Failure;
 use super::output::{print_bytes, print_json, print_line, print_would, table};
 use super::tree::{Tree, failure, split};
-use crate::args::{Access, ChangeArgs, FsCommand, Output, SnapshotsArgs};
+use crate::args::{Access, ChangeArgs, FsCommand, Output, SnapDirectory, SnapshotsArgs};
 
 /// The default of `--keep`.
 const KEEP: u32 = 24;
@@ -45,7 +46,9 @@ pub async fn run(platform: Platform, command: FsCommand) -> Result<(), Failure> 
         }
         FsCommand::Snapshots(args) => snapshots(&connect(&args.bucket, &args.change.access).await?, &args).await,
         FsCommand::Restore { path, from, change } => {
-            restore(&connect(&path, &change.access).await?, &path, &from, &change).await
+            let mut tree = connect(&path, &change.access).await?;
+            tree.client = tree.client.with_hidden_snapshots();
+            restore(&tree, &path, &from, &change).await
         }
         FsCommand::Rm { path, change } => remove(&connect(&path, &change.access).await?, &path, &change).await,
     }
@@ -69,6 +72,15 @@ async fn snapshots(Tree { client, .. }: &Tree, args: &SnapshotsArgs) -> Result<(
         let schedule = Schedule { every_ms: parse_period_ms(period)?, keep };
         stop_if_dry_run(change, &format!("set automatic snapshots: {}", describe(schedule)))?;
         client.manage(Action::SetSchedule(schedule)).await.map_err(failure(bucket))?;
+    } else if let Some(wanted) = args.snapdir {
+        let is_hidden = wanted == SnapDirectory::Off;
+        if is_hidden != client.status().await.map_err(failure(bucket))?.hides_snapshots {
+            stop_if_dry_run(change, &format!("switch .snap {}", describe_snap_directory(is_hidden)))?;
+            client.set_snap_directory(SetSnapDirectory { is_hidden }).await.map_err(|error| match error {
+                MetaError::Failed(refusal) => Failure::conflict(refusal.text),
+                error => Failure::failed(format!("{bucket}: {error}")),
+            })?;
+        }
     }
     print_snapshots(&client.status().await.map_err(failure(bucket))?, change.output)
 }
@@ -124,6 +136,10 @@ fn describe(Schedule { every_ms, keep }: Schedule) -> String {
     if every_ms == 0 { "off".to_owned() } else { format!("every {}{unit}, keeping {keep}", every_ms / ms) }
 }
 
+fn describe_snap_directory(is_hidden: bool) -> &'static str {
+    if is_hidden { "off" } else { "on" }
+}
+
 fn stop_if_dry_run(change: &ChangeArgs, action: &str) -> Result<(), Failure> {
     if change.dry_run {
         print_would(change.output, &format!("would {action}"))?;
@@ -151,16 +167,23 @@ fn print_usage(path: &str, Directory { usage, quota, .. }: Directory, output: Ou
     print_bytes(table(&["PATH", "SIZE", "FILES", "DIRECTORIES", "SIZE QUOTA", "INODE QUOTA"], &[row]).as_bytes())
 }
 
-fn print_snapshots(TreeStatus { snapshots, schedule, .. }: &TreeStatus, output: Output) -> Result<(), Failure> {
+fn print_snapshots(status: &TreeStatus, output: Output) -> Result<(), Failure> {
+    let TreeStatus { snapshots, schedule, hides_snapshots, .. } = status;
     if output == Output::Json {
         let rows = snapshots
             .iter()
             .map(|one| json!({"name": one.name, "created_ms": one.created_ms, "automatic": one.is_automatic}));
         let schedule = (schedule.every_ms > 0).then(|| json!({"every_ms": schedule.every_ms, "keep": schedule.keep}));
-        return print_json(&json!({"schema": 1, "snapshots": rows.collect::<Vec<_>>(), "schedule": schedule}));
+        return print_json(&json!({
+            "schema": 1, "snapshots": rows.collect::<Vec<_>>(), "schedule": schedule, "snapshots_hidden": hides_snapshots,
+        }));
     }
     let rows: Vec<_> = snapshots.iter().map(|one| vec![one.name.clone(), iso8601(one.created_ms)]).collect();
-    print_line(&format!("{}\nautomatic snapshots: {}", table(&["SNAPSHOT", "TAKEN"], &rows), describe(*schedule)))
+    let (schedule, snap_directory) = (describe(*schedule), describe_snap_directory(*hides_snapshots));
+    print_line(&format!(
+        "{}\n.snap: {snap_directory}\nautomatic snapshots: {schedule}",
+        table(&["SNAPSHOT", "TAKEN"], &rows)
+    ))
 }
 
 fn print_done(path: &str, done: &str, output: Output) -> Result<(), Failure> {

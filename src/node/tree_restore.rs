@@ -37,7 +37,8 @@ impl TreeRestorer {
             none => none.insert(open_session(tree.meta(), replicas).await?),
         };
         meta.set_addresses(tree.meta().addresses());
-        let mount = Mount::start(TreeClient::new(meta.clone(), tree.bucket(), TIMEOUT), objects.clone()).await?;
+        let tree = TreeClient::new(meta.clone(), tree.bucket(), TIMEOUT).with_hidden_snapshots();
+        let mount = Mount::start(tree, objects.clone()).await?;
         client::file::restore::restore(&mount, source, to).await.and(mount.stop().await)
     }
 }

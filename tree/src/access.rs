@@ -27,6 +27,18 @@ pub fn owns(caller: &Caller, attributes: &Attributes) -> bool {
     is_privileged(caller) || caller.uid == attributes.uid
 }
 
+/// The mode of a file after the caller has changed its content, as on ext4: root keeps the set-id bits, and a member of the
+/// file's group keeps a set-gid bit that grants nothing.
+pub fn mode_after_write(caller: &Caller, attributes: &Attributes) -> u32 {
+    if caller.uid == 0 {
+        attributes.mode
+    } else if is_in_group(caller, attributes.gid) {
+        mode::without_privileges(attributes.mode)
+    } else {
+        attributes.mode & !(mode::SET_UID | mode::SET_GID)
+    }
+}
+
 pub(crate) fn is_privileged(caller: &Caller) -> bool {
     caller.is_checked || caller.uid == 0
 }

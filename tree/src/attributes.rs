@@ -13,7 +13,7 @@ pub(crate) fn set(tree: &mut Tree<'_>, caller: &Caller, set: &SetAttributes) -> 
     let mut inode = Inode::load_live(tree, set.inode)?;
     check(caller, &inode.node.attributes, set)?;
     match set.size {
-        Some(size) => content::truncate(tree, &mut inode, size)?,
+        Some(size) => content::truncate(tree, caller, &mut inode, size)?,
         None => inode.mark_changed(tree),
     }
     let is_partial = set.size.is_some_and(|size| size != inode.node.attributes.size);

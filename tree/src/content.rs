@@ -11,8 +11,9 @@
 
 use std::ops::Range;
 
+use proto::level;
 use proto::meta::NewBody;
-use proto::tree::change::{Allocate, Changed, Rewrite, Write};
+use proto::tree::change::{Allocate, Caller, Changed, Rewrite, Write};
 use proto::tree::errno::Errno;
 use proto::tree::query::{FileMap, Span};
 use proto::tree::rows::{Piece, Usage};
@@ -20,7 +21,7 @@ use proto::tree::rows::{Piece, Usage};
 use crate::inode::{self, Inode};
 use crate::rows::{Result, require};
 use crate::store::{self, Tree, Version};
-use crate::{keys, mode, usage};
+use crate::{access, keys, mode, usage};
 
 /// The largest file: 1 PiB.
 pub const FILE_SIZE_MAX: u64 = 1 << 50;
@@ -48,7 +49,7 @@ pub fn blob_holder(key: &[u8], value: &[u8]) -> Result<Option<Piece>> {
     }
 }
 
-pub(crate) fn write(tree: &mut Tree<'_>, write: &Write) -> Result<Inode> {
+pub(crate) fn write(tree: &mut Tree<'_>, caller: &Caller, write: &Write) -> Result<Inode> {
     let mut file = load_file(tree, write.inode)?;
     require(write.runs.len() <= PIECES_MAX, Errno::Invalid)?;
     let mut size = file.node.attributes.size;
@@ -56,6 +57,7 @@ pub(crate) fn write(tree: &mut Tree<'_>, write: &Write) -> Result<Inode> {
         size = size.max(replace(tree, &mut file, run.offset.unwrap_or(size), &run.body, size)?);
     }
     set_new_content(tree, &mut file, size)?;
+    clear_set_id(tree, caller, &mut file);
     file.save(tree)?;
     Ok(file)
 }
@@ -70,7 +72,7 @@ pub(crate) fn rewrite(tree: &mut Tree<'_>, rewrite: &Rewrite) -> Result<()> {
     replace(tree, &mut file, rewrite.offset, &rewrite.body, size).map(drop)
 }
 
-pub(crate) fn allocate(tree: &mut Tree<'_>, allocate: &Allocate) -> Result<Changed> {
+pub(crate) fn allocate(tree: &mut Tree<'_>, caller: &Caller, allocate: &Allocate) -> Result<Changed> {
     let mut file = load_file(tree, allocate.inode)?;
     require(allocate.len > 0, Errno::Invalid)?;
     let (size, end) = (file.node.attributes.size, end_of(allocate.offset, allocate.len)?);
@@ -81,12 +83,13 @@ pub(crate) fn allocate(tree: &mut Tree<'_>, allocate: &Allocate) -> Result<Chang
     } else {
         file.mark_changed(tree);
     }
+    clear_set_id(tree, caller, &mut file);
     file.save(tree)?;
     Ok(Changed { attributes: file.node.attributes, is_partial, ..Changed::default() })
 }
 
 /// Sets the size. If too many pieces would go at once, it only cuts off the last of them and the size stays above `size`.
-pub(crate) fn truncate(tree: &mut Tree<'_>, file: &mut Inode, mut size: u64) -> Result<()> {
+pub(crate) fn truncate(tree: &mut Tree<'_>, caller: &Caller, file: &mut Inode, mut size: u64) -> Result<()> {
     check_file(file)?;
     end_of(size, 0)?;
     let old = file.node.attributes.size;
@@ -94,6 +97,7 @@ pub(crate) fn truncate(tree: &mut Tree<'_>, file: &mut Inode, mut size: u64) -> 
         size = size.midpoint(old);
     }
     punch(tree, file, size..old, PIECES_MAX)?;
+    clear_set_id(tree, caller, file);
     set_new_content(tree, file, size)
 }
 
@@ -167,6 +171,13 @@ fn replace(tree: &mut Tree<'_>, file: &mut Inode, offset: u64, body: &NewBody, s
     punch(tree, file, offset..end.min(size), usize::MAX)?;
     insert(tree, file, &piece)?;
     Ok(end)
+}
+
+/// In the same command as the change of content, because a gateway may not know of a `chmod` that another one has just made.
+fn clear_set_id(tree: &Tree<'_>, caller: &Caller, file: &mut Inode) {
+    if tree.rows.feature_level() >= level::TREE_GUARDS {
+        file.node.attributes.mode = access::mode_after_write(caller, &file.node.attributes);
+    }
 }
 
 /// Updates size, usage and times, and drops what S3 knew of the old bytes.

@@ -50,7 +50,7 @@ pub(crate) fn child(tree: &Tree<'_>, directory: &Inode, name: &[u8]) -> Result<O
         return Inode::try_load(tree, inode::join(snapshot.tick, number));
     }
     if at == LIVE && name == snapshots::DIRECTORY {
-        return Ok(Some(directory.snap_directory(tree)));
+        return Ok((!tree.hides_snapshots()).then(|| directory.snap_directory(tree)));
     }
     for kind in [mode::FILE, mode::DIRECTORY] {
         if let Some(dentry) = tree.get::<DentryRow>(at, &keys::dentry(number, name, kind))? {

@@ -56,6 +56,9 @@ impl Inode {
 
     pub fn try_load(tree: &Tree<'_>, inode: u64) -> Result<Option<Inode>> {
         let (at, number) = split(inode);
+        if at != LIVE && tree.hides_snapshots() {
+            return Ok(None);
+        }
         if at == SNAP_DIRECTORY {
             let directory = Inode::try_load(tree, number)?.filter(Inode::is_directory);
             return Ok(directory.map(|directory| directory.snap_directory(tree)));

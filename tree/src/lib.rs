@@ -8,7 +8,8 @@
 //! - no directory is below itself;
 //! - a blob is held by exactly one piece, current or old;
 //! - an orphan stays until every live mount has reported that it does not have it open;
-//! - a snapshot reads as the tree did when it was taken.
+//! - a snapshot reads as the tree did when it was taken;
+//! - while `.snap` is switched off, no inode of a snapshot can be loaded, except for an operator's restore.
 
 pub mod access;
 mod attributes;

@@ -8,7 +8,7 @@ use proto::tree::rows::{Attributes, DentryRow, Directory, InodeRef, Node, Usage}
 use crate::inode::{self, Inode};
 use crate::rows::{Result, require};
 use crate::store::Tree;
-use crate::{access, directory, keys, mode, orphans, time, usage};
+use crate::{access, directory, keys, mode, orphans, snapshots, time, usage};
 
 const DEPTH_MAX: usize = 1000;
 const LINKS_MAX: u32 = 65_000;
@@ -28,6 +28,8 @@ impl Slot {
         require(!inode::is_in_snapshot(at.parent), Errno::ReadOnly)?;
         let directory = directory::open(tree, caller, at.parent, access::EXECUTE)?;
         directory::check_name(&at.name)?;
+        // A name that lookup does not find must not be said to exist: `open` with `O_CREAT` would try both for ever.
+        require(at.name != snapshots::DIRECTORY || !tree.hides_snapshots(), Errno::NotPermitted)?;
         require(!directory::is_reserved(&at.name), if_reserved)?;
         require(directory.node.attributes.links > 0, Errno::NotFound)?;
         Ok(Slot { occupant: directory::child(tree, &directory, &at.name)?, directory: directory.node.attributes })

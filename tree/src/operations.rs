@@ -32,9 +32,9 @@ pub fn change(tree: &mut Tree<'_>, session: u64, caller: &Caller, change: &Chang
         Change::Remove(remove) => return names::remove(tree, caller, remove).map(nothing),
         Change::Rename(rename) => names::rename(tree, caller, rename).map(nothing),
         Change::SetAttributes(set) => attributes::set(tree, caller, set),
-        Change::Write(write) => content::write(tree, write).and_then(|inode| outcome(tree, &inode)),
+        Change::Write(write) => content::write(tree, caller, write).and_then(|inode| outcome(tree, &inode)),
         Change::Rewrite(rewrite) => content::rewrite(tree, rewrite).map(nothing),
-        Change::Allocate(allocate) => content::allocate(tree, allocate),
+        Change::Allocate(allocate) => content::allocate(tree, caller, allocate),
         Change::SetXattr(set) => xattrs::set(tree, set).and_then(|inode| outcome(tree, &inode)),
         Change::SetLock(set) => {
             let holds_locks = locks::set(tree, set.inode, Lock { session, ..set.lock })?;
@@ -57,6 +57,10 @@ pub fn manage(tree: &mut Tree<'_>, action: &Action) -> Result<()> {
         Action::TakeSnapshot(snapshot) => snapshots::request(tree, &snapshot.name),
         Action::DeleteSnapshot(snapshot) => snapshots::delete(tree, &snapshot.name),
         Action::SetSchedule(schedule) => snapshots::set_schedule(tree, *schedule),
+        Action::SetSnapDirectory(set) => {
+            tree.head.hides_snapshots = set.is_hidden;
+            Ok(())
+        }
     }
 }
 
@@ -120,6 +124,7 @@ pub fn status(tree: &Tree<'_>) -> Result<TreeStatus> {
         orphans: orphans::poll(tree, 0)?.orphans.len() as u64,
         open_orphans: open.len() as u64,
         is_freeing: has_rows(keys::REMOVAL)? || has_rows(keys::SWEEP)?,
+        hides_snapshots: tree.head.hides_snapshots,
         mounts: mounts.keys().copied().collect(),
     })
 }

@@ -40,6 +40,8 @@ pub trait Rows {
     /// Deletes a row.
     fn delete(&mut self, key: &[u8]);
 
+    /// The cluster's feature level, while a command is applied.
+    fn feature_level(&self) -> u64;
     /// Whether a session has begun and not ended.
     fn is_session_alive(&self, session: u64) -> Result<bool>;
 

@@ -116,6 +116,10 @@ impl Rows for Sample {
         self.rows.remove(key);
     }
 
+    fn feature_level(&self) -> u64 {
+        proto::level::CURRENT
+    }
+
     fn is_session_alive(&self, _: u64) -> Result<bool> {
         Ok(!self.has_session_ended)
     }

@@ -22,6 +22,7 @@ pub struct Tree<'a> {
     pub(crate) now_ms: u64,
     /// Directories with a quota whose usage this operation has changed, and their usage before it.
     pub(crate) charged: BTreeMap<u64, Usage>,
+    sees_hidden_snapshots: bool,
 }
 
 /// A row from a scan.
@@ -36,12 +37,23 @@ impl Tree<'_> {
     /// Runs one operation at the time `now_ms`. If it fails, the caller discards what it wrote.
     pub fn run<T>(rows: &mut dyn Rows, now_ms: u64, operation: impl FnOnce(&mut Tree<'_>) -> Result<T>) -> Result<T> {
         let before: TreeRow = decode(&rows.get(&[keys::HEAD])?.ok_or(Errno::Stale)?)?;
-        let mut tree = Tree { rows, head: before.clone(), now_ms, charged: BTreeMap::new() };
+        let mut tree =
+            Tree { rows, head: before.clone(), now_ms, charged: BTreeMap::new(), sees_hidden_snapshots: false };
         let result = operation(&mut tree)?;
         if tree.head != before {
             tree.rows.put(&[keys::HEAD], encode(tree.head.tick, &tree.head));
         }
         Ok(result)
+    }
+
+    /// Lets this operation reach snapshots even if `.snap` is switched off.
+    pub fn reveal_snapshots(&mut self) {
+        self.sees_hidden_snapshots = true;
+    }
+
+    /// Whether `.snap` and all inodes in snapshots are absent for this operation.
+    pub(crate) fn hides_snapshots(&self) -> bool {
+        self.head.hides_snapshots && !self.sees_hidden_snapshots
     }
 
     /// A row as the snapshot `at` sees it.

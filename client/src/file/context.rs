@@ -11,6 +11,7 @@ use tokio::sync::Semaphore;
 use super::content;
 use super::fragments::Fragments;
 use super::remote::{Result, TreeClient};
+use super::stalls::Stalls;
 use crate::object::Objects;
 
 /// Written bytes that a mount holds until they are committed.
@@ -31,10 +32,12 @@ pub(super) struct Context {
     /// Random at the start; changes whenever buffered writes are dropped.
     pub write_verifier: Cell<u64>,
     pub fragments: RefCell<Fragments>,
+    /// Present if writes are abandoned after a stall.
+    pub stalls: Option<Stalls>,
 }
 
 impl Context {
-    pub fn new(tree: TreeClient, objects: Objects) -> Context {
+    pub fn new(tree: TreeClient, objects: Objects, stalls: Option<Stalls>) -> Context {
         Context {
             write_verifier: Cell::new(tree.meta().platform().random().next_u64()),
             tree,
@@ -44,6 +47,7 @@ impl Context {
             free_bytes: Cell::new(0),
             is_snapshot_pending: Cell::new(false),
             fragments: RefCell::default(),
+            stalls,
         }
     }
 

@@ -13,6 +13,7 @@ use proto::tree::query::Question;
 use proto::tree::rows::{Lock, LockKind};
 use tokio::sync::OwnedSemaphorePermit;
 use tree::content::{FILE_SIZE_MAX, end_of};
+use tree::mode;
 
 use super::content;
 use super::context::Context;
@@ -85,18 +86,44 @@ impl Handle {
         self.read_ahead.read(&self.context, self.inode(), committed, self.streak.get(), range).await
     }
 
-    /// Buffers a write, or commits it if space is short. Fails while an earlier failure waits to be reported by [`Handle::flush`].
+    /// Whether the file had a set-uid or set-gid bit when this mount last saw its attributes.
+    pub fn has_set_id(&self) -> bool {
+        self.file.writes.committed().mode & (mode::SET_UID | mode::SET_GID) != 0
+    }
+
+    /// [`Handle::write_as`] root.
     #[boxed(?Send)]
     pub async fn write(&self, position: Position, data: Bytes) -> Result<()> {
-        let end = self.buffer(position, data).await?;
+        self.write_as(&Caller::default(), position, data).await
+    }
+
+    /// Buffers a write, or commits it if space is short. Fails while an earlier failure waits to be reported by [`Handle::flush`].
+    #[boxed(?Send)]
+    pub async fn write_as(&self, caller: &Caller, position: Position, data: Bytes) -> Result<()> {
+        let end = self.buffer(caller, position, data).await?;
         if self.file.writes.may_buffer(end) { Ok(()) } else { self.flush().await }
+    }
+
+    /// [`Handle::write_through_as`] root.
+    #[boxed(?Send)]
+    pub async fn write_through(&self, position: Position, data: Bytes) -> Result<()> {
+        self.write_through_as(&Caller::default(), position, data).await
     }
 
     /// Writes and commits.
     #[boxed(?Send)]
-    pub async fn write_through(&self, position: Position, data: Bytes) -> Result<()> {
-        self.buffer(position, data).await?;
+    pub async fn write_through_as(&self, caller: &Caller, position: Position, data: Bytes) -> Result<()> {
+        self.buffer(caller, position, data).await?;
         self.flush().await
+    }
+
+    /// Writes and commits, by one command with the writes that wait at the same time. It has no timeout.
+    #[boxed(?Send)]
+    pub async fn write_together(&self, caller: &Caller, position: Position, data: Bytes) -> Result<()> {
+        self.buffer(caller, position, data).await?;
+        let known = self.known_failures.get();
+        self.file.writes.drain_together().await;
+        self.report_failures_after(known)
     }
 
     /// `fsync`: makes the file's writes durable and visible everywhere. Reports, once, that buffered writes were dropped.
@@ -104,21 +131,16 @@ impl Handle {
     pub async fn flush(&self) -> Result<()> {
         let known = self.known_failures.get();
         self.file.writes.drain().await?;
-        let failures = self.file.writes.failures();
-        self.known_failures.set(failures.count);
-        if failures.count == known {
-            return self.check_locks();
-        }
-        Err(self.file.writes.take_unreported_failure().unwrap_or(failures.last))
+        self.report_failures_after(known)
     }
 
     /// `fallocate`.
     #[boxed(?Send)]
-    pub async fn allocate(&self, allocate: Allocate) -> Result<()> {
+    pub async fn allocate(&self, caller: &Caller, allocate: Allocate) -> Result<()> {
         self.check_locks()?;
         self.file.writes.drain().await?;
         let change = Change::Allocate(Allocate { inode: self.inode(), ..allocate });
-        let changed = self.context.tree.change_fenced(self.file.locks.session(), &Caller::default(), change).await?;
+        let changed = self.context.tree.change_fenced(self.file.locks.session(), caller, change).await?;
         self.file.writes.observe(&changed.attributes);
         Ok(())
     }
@@ -237,8 +259,17 @@ impl Handle {
         if losses == self.lock_losses_at_open { Ok(()) } else { Err(Errno::Io) }
     }
 
+    fn report_failures_after(&self, known: u64) -> Result<()> {
+        let failures = self.file.writes.failures();
+        self.known_failures.set(failures.count);
+        if failures.count == known {
+            return self.check_locks();
+        }
+        Err(self.file.writes.take_unreported_failure().unwrap_or(failures.last))
+    }
+
     /// Adds a write to the file's batch and returns where it is expected to end.
-    async fn buffer(&self, position: Position, data: Bytes) -> Result<u64> {
+    async fn buffer(&self, caller: &Caller, position: Position, data: Bytes) -> Result<u64> {
         let writes = &self.file.writes;
         let start = if let Position::At(offset) = position { offset } else { writes.committed().size };
         let end = end_of(start, data.len() as u64)?;
@@ -253,7 +284,7 @@ impl Handle {
         if writes.failures().count != self.known_failures.get() {
             return Err(writes.failures().last);
         }
-        writes.add(position, data, budget, self.file.locks.session());
+        writes.add(caller.uid, position, data, budget, self.file.locks.session());
         Ok(end)
     }
 

@@ -18,4 +18,5 @@ pub mod remote;
 mod reporter;
 pub mod restore;
 pub mod space;
+pub mod stalls;
 mod write_behind;

@@ -14,7 +14,7 @@ use proto::tree::change::{
 use proto::tree::errno::Errno;
 use proto::tree::query::{AskEntries, AskInode, Question, TreeView};
 use proto::tree::rows::Attributes;
-use tree::mode;
+use tree::{access, mode};
 
 use super::context::Context;
 use super::defragment::Defragmenter;
@@ -24,6 +24,7 @@ use super::read_ahead::ReadAhead;
 use super::remote::{Result, TreeClient};
 use super::reporter::Reporter;
 use super::space::{self, Space};
+use super::stalls::Stalls;
 use crate::object::Objects;
 
 /// A mount of a tree. It is known to the tree by its session, so a process has at most one for each bucket.
@@ -39,7 +40,18 @@ impl Mount {
     /// Registers the mount. The caller keeps the session alive with heartbeats.
     #[boxed(?Send)]
     pub async fn start(tree: TreeClient, objects: Objects) -> Result<Mount> {
-        let context = Rc::new(Context::new(tree, objects));
+        Mount::register(Context::new(tree, objects, None)).await
+    }
+
+    /// The same for a gateway whose clients send their writes elsewhere when it stalls: a stall abandons the writes under way.
+    /// The caller commits each write before it answers, and runs it in [`Stalls::unless_stalled`].
+    #[boxed(?Send)]
+    pub async fn start_with_stalls(tree: TreeClient, objects: Objects, stalls: Stalls) -> Result<Mount> {
+        Mount::register(Context::new(tree, objects, Some(stalls))).await
+    }
+
+    async fn register(context: Context) -> Result<Mount> {
+        let context = Rc::new(context);
         let (files, read_ahead) = (Rc::default(), Rc::default());
         let mut reporter = Reporter::new(Rc::clone(&context), Rc::clone(&files), Rc::clone(&read_ahead));
         reporter.round().await?;
@@ -169,6 +181,28 @@ impl Mount {
             self.files.get(set.inode).filter(|_| set.size.is_some()).and_then(|file| file.locks.session());
         self.drain(set.inode).await?;
         Ok(self.observe(self.tree().change_fenced(lock_session, caller, Change::SetAttributes(set)).await?.attributes))
+    }
+
+    /// Clears the set-id bits that a write of the caller clears, without undoing a concurrent `chmod`. The tree does so too when
+    /// it commits the write, but it is not told the caller's groups, and clears nothing below feature level 13.
+    #[boxed(?Send)]
+    pub async fn clear_set_id(&self, caller: &Caller, mut attributes: Attributes) -> Result<Attributes> {
+        loop {
+            let (inode, mode) = (attributes.inode, access::mode_after_write(caller, &attributes));
+            if mode == attributes.mode {
+                return Ok(attributes);
+            }
+            let set = SetAttributes {
+                inode,
+                mode: Some(mode),
+                if_changed: Some(attributes.changed),
+                ..SetAttributes::default()
+            };
+            attributes = match self.set_attributes(&Caller::default(), set).await {
+                Err(Errno::WouldBlock) => self.attributes(inode).await?,
+                changed => changed?,
+            };
+        }
     }
 
     /// Sets or removes an extended attribute.

@@ -7,7 +7,9 @@ use async_recursion::async_recursion as boxed;
 use proto::meta::{Body, ChunkEntry, refusal};
 use proto::query::Ask;
 use proto::service::code;
-use proto::tree::change::{Action, Caller, Change, ChangeTree, Changed, Dentry, ManageTree, SnapshotName};
+use proto::tree::change::{
+    Action, Caller, Change, ChangeTree, Changed, Dentry, ManageTree, SetSnapDirectory, SnapshotName,
+};
 use proto::tree::errno::Errno;
 use proto::tree::query::{AskCheck, AskInode, AskStatus, AskTree, CheckReport, Question, TreeStatus, TreeView};
 use proto::tree::rows::SnapshotRow;
@@ -50,12 +52,19 @@ pub struct TreeClient {
     meta: MetaClient,
     bucket: u64,
     timeout: Duration,
+    sees_hidden_snapshots: bool,
 }
 
 impl TreeClient {
     /// A call that no leader has answered after `timeout` fails with EIO. Calls to a bucket that is no tree fail with ESTALE.
     pub fn new(meta: MetaClient, bucket: u64, timeout: Duration) -> TreeClient {
-        TreeClient { meta, bucket, timeout }
+        TreeClient { meta, bucket, timeout, sees_hidden_snapshots: false }
+    }
+
+    /// The same tree for an operator's restore, which reads snapshots even if `.snap` is switched off.
+    #[must_use]
+    pub fn with_hidden_snapshots(self) -> TreeClient {
+        TreeClient { sees_hidden_snapshots: true, ..self }
     }
 
     /// The bucket's number.
@@ -102,6 +111,13 @@ impl TreeClient {
         self.complete(None, Body::ManageTree(ManageTree { bucket: self.bucket, action: Some(action) })).await.map(drop)
     }
 
+    /// Switches `.snap` off or on. The error is no errno, so that it can name the feature level that the cluster lacks.
+    #[boxed(?Send)]
+    pub async fn set_snap_directory(&self, set: SetSnapDirectory) -> std::result::Result<(), MetaError> {
+        let body = Body::ManageTree(ManageTree { bucket: self.bucket, action: Some(Action::SetSnapDirectory(set)) });
+        self.meta.command(self.partition(), body).await.map(drop)
+    }
+
     /// Requests a snapshot and waits until the mounts have flushed and it is taken.
     #[boxed(?Send)]
     pub async fn take_snapshot(&self, name: &str) -> Result<SnapshotRow> {
@@ -141,8 +157,12 @@ impl TreeClient {
     /// The answer, and the layouts of the chunks it names.
     #[boxed(?Send)]
     pub(super) async fn ask_as(&self, caller: &Caller, question: Question) -> Result<(TreeView, Vec<ChunkEntry>)> {
-        let ask =
-            Ask::Tree(Box::new(AskTree { bucket: self.bucket, caller: caller.clone(), question: Some(question) }));
+        let ask = Ask::Tree(Box::new(AskTree {
+            bucket: self.bucket,
+            caller: caller.clone(),
+            sees_hidden_snapshots: self.sees_hidden_snapshots,
+            question: Some(question),
+        }));
         let view = self.meta.query_within(ask, self.timeout).await.map_err(classify)?;
         let answer = *view.tree.ok_or(Errno::Stale)?;
         match answer.refusal {
@@ -168,7 +188,17 @@ impl TreeClient {
 
     /// Carries out a change only if `session` is still alive.
     pub(super) async fn change_in(&self, session: u64, change: Change) -> std::result::Result<Changed, SendError> {
-        self.send(session, self.body(&Caller::default(), change)).await
+        self.change_in_as(session, &Caller::default(), change).await
+    }
+
+    /// The same, on behalf of a user.
+    pub(super) async fn change_in_as(
+        &self,
+        session: u64,
+        caller: &Caller,
+        change: Change,
+    ) -> std::result::Result<Changed, SendError> {
+        self.send(session, self.body(caller, change)).await
     }
 
     /// The process's session, registering one if it has none.

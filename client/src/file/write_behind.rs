@@ -3,6 +3,7 @@
 //! A batch keeps its bytes until it is committed, so it can store them again if its session ends. Two kinds are never sent again:
 //! appends whose fate is unknown, and writes made under a lock that ended with the session. A batch that fails takes all that
 //! were written before the failure was known with it, so that the file does not go on behind a gap.
+//! A mount that watches for [stalls](super::stalls) also abandons the batches that were begun before one.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -10,8 +11,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::try_join_all;
-use platform::tasks::TaskHandle;
-use proto::tree::change::{Change, Changed, Run, Write};
+use platform::tasks::{TaskHandle, yield_now};
+use proto::tree::change::{Caller, Change, Changed, Run, Write};
 use proto::tree::errno::Errno;
 use proto::tree::rows::Attributes;
 use tokio::sync::{Notify, OwnedSemaphorePermit};
@@ -19,6 +20,7 @@ use tokio::sync::{Notify, OwnedSemaphorePermit};
 use super::context::{Context, DIRTY_BYTES_MAX};
 use super::dirty::{Dirty, DirtyRun, Position};
 use super::remote::{Result, SendError};
+use super::stalls::{StallCount, Stalls};
 use crate::chunk::writer::Pin;
 use crate::object::api::ObjectError;
 
@@ -38,6 +40,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 pub(super) struct Committed {
     pub version: u64,
     pub size: u64,
+    pub mode: u32,
 }
 
 /// Failed batches of a file: how many, and why the last one did.
@@ -60,6 +63,9 @@ struct Terms {
     /// The session whose lock protects these writes.
     lock_session: Option<u64>,
     failures_before: u64,
+    stalls_before: StallCount,
+    /// Root only if all of the writes are root's, since any other user clears the file's set-id bits.
+    uid: u32,
 }
 
 pub(super) struct WriteBehind {
@@ -112,7 +118,7 @@ impl WriteBehind {
     /// Notes attributes that came from the leader.
     pub fn observe(&self, attributes: &Attributes) {
         if attributes.version >= self.committed().version {
-            self.committed.set(Committed { version: attributes.version, size: attributes.size });
+            self.committed.set(Committed { version: attributes.version, size: attributes.size, mode: attributes.mode });
         }
     }
 
@@ -134,6 +140,7 @@ impl WriteBehind {
 
     pub fn add(
         self: &Rc<Self>,
+        uid: u32,
         position: Position,
         data: Bytes,
         budget: OwnedSemaphorePermit,
@@ -141,9 +148,11 @@ impl WriteBehind {
     ) {
         self.context.free_bytes.update(|free| free.saturating_sub(data.len() as u64));
         let failures_before = self.failures().count;
+        let stalls_before = self.context.stalls.as_ref().map(Stalls::count).unwrap_or_default();
         let fits = |batch: &Gathering| {
             batch.dirty.accepts(position)
                 && (batch.terms.lock_session, batch.terms.failures_before) == (lock_session, failures_before)
+                && batch.terms.stalls_before == stalls_before
         };
         if !self.gathering.borrow().as_ref().is_none_or(fits) {
             self.send();
@@ -151,11 +160,12 @@ impl WriteBehind {
         let mut batch = match self.gathering.take() {
             Some(mut batch) => {
                 batch.terms.budget.merge(budget);
+                batch.terms.uid = batch.terms.uid.max(uid);
                 batch
             }
             None => Gathering {
                 dirty: Dirty::default(),
-                terms: Terms { budget, lock_session, failures_before },
+                terms: Terms { budget, lock_session, failures_before, stalls_before, uid },
                 timer: self.send_later(),
             },
         };
@@ -174,9 +184,18 @@ impl WriteBehind {
         let (this, earlier) = (Rc::clone(self), self.sent_count.replace(self.sent_count.get() + 1));
         self.context.platform().tasks().spawn(async move {
             let runs = dirty.into_runs();
-            let result = this.commit(&runs, &terms, earlier).await;
+            let committing = this.commit(&runs, &terms, earlier);
+            let result = match &this.context.stalls {
+                Some(stalls) => stalls.unless_stalled(terms.stalls_before, committing).await,
+                None => Some(committing.await),
+            };
             this.wait_for(earlier).await;
-            this.finish(&runs, result);
+            // An abandoned batch is no failure: its writers are abandoned too, and have not been answered.
+            if let Some(result) = result {
+                this.record(&runs, result);
+            }
+            this.finished_count.update(|count| count + 1);
+            this.finished.notify_waiters();
         });
     }
 
@@ -188,6 +207,18 @@ impl WriteBehind {
         self.send();
         let waiting = self.wait_for(self.sent_count.get());
         self.context.platform().clock().timeout(self.context.tree.timeout(), waiting).await.map_err(|_| Errno::Io)
+    }
+
+    /// Group commit: waits until everything written so far is committed or has failed, but leaves the batch open for other
+    /// writers while an earlier one is under way.
+    pub async fn drain_together(self: &Rc<Self>) {
+        let batch_count = self.sent_count.get() + u64::from(self.gathering.borrow().is_some());
+        yield_now().await;
+        self.wait_for(batch_count.saturating_sub(1)).await;
+        if self.sent_count.get() < batch_count {
+            self.send();
+        }
+        self.wait_for(batch_count).await;
     }
 
     fn send_later(self: &Rc<Self>) -> TaskHandle<()> {
@@ -206,6 +237,7 @@ impl WriteBehind {
 
     async fn commit(&self, runs: &[DirtyRun], terms: &Terms, earlier: u64) -> Result<Changed> {
         let tree = self.context.tree.without_timeout();
+        let caller = Caller { uid: terms.uid, is_checked: terms.uid != 0, ..Caller::default() };
         let can_repeat = runs.iter().all(|run| run.position != Position::End);
         loop {
             let session = tree.session().await?;
@@ -219,7 +251,7 @@ impl WriteBehind {
                     if self.failures().count != terms.failures_before {
                         return Err(self.failures().last);
                     }
-                    match tree.change_in(session, Change::Write(Write { inode: self.inode, runs })).await {
+                    match tree.change_in_as(session, &caller, Change::Write(Write { inode: self.inode, runs })).await {
                         Err(SendError::NotApplied) => {}
                         Err(SendError::Unknown) if can_repeat => {}
                         done => return Ok(done?),
@@ -248,7 +280,7 @@ impl WriteBehind {
         Ok(stored.await?.into_iter().unzip())
     }
 
-    fn finish(&self, runs: &[DirtyRun], result: Result<Changed>) {
+    fn record(&self, runs: &[DirtyRun], result: Result<Changed>) {
         match result {
             Ok(changed) => {
                 self.observe(&changed.attributes);
@@ -275,7 +307,5 @@ impl WriteBehind {
                 self.context.write_verifier.update(|verifier| verifier.wrapping_add(1));
             }
         }
-        self.finished_count.update(|count| count + 1);
-        self.finished.notify_waiters();
     }
 }

@@ -5,6 +5,8 @@
 
 mod convert;
 pub mod in_memory;
+mod page_cache;
+mod process;
 mod requests;
 mod service;
 pub mod session;

@@ -23,6 +23,7 @@ use tokio::sync::mpsc::UnboundedSender;
 use tree::mode;
 
 use super::convert::{self, checked};
+use super::process::Process;
 use super::service::Service;
 
 /// How long the kernel may keep names and attributes.
@@ -162,13 +163,13 @@ impl Filesystem for Requests {
 
     fn getattr(&self, _: &Request, ino: INodeNo, _: Option<FileHandle>, reply: ReplyAttr) {
         let root = self.root;
-        serve!(self, reply, |service| service.mount.attributes(root.inode(ino)).await, |found| reply
+        serve!(self, reply, |service| service.attributes(root.inode(ino)).await, |found| reply
             .attr(&TTL, &root.attributes(&found)));
     }
 
     fn setattr(
         &self,
-        _: &Request,
+        request: &Request,
         ino: INodeNo,
         mode: Option<u32>,
         uid: Option<u32>,
@@ -187,7 +188,8 @@ impl Filesystem for Requests {
     ) {
         let (root, accessed, modified) = (self.root, atime.map(convert::new_time), mtime.map(convert::new_time));
         let set = SetAttributes { inode: root.inode(ino), mode, uid, gid, size, accessed, modified, if_changed: None };
-        serve!(self, reply, |service| service.set_attributes(fh, set).await, |new| reply
+        let process = Process::of(request);
+        serve!(self, reply, |service| service.set_attributes(process, fh, set).await, |new| reply
             .attr(&TTL, &root.attributes(&new)));
     }
 
@@ -290,7 +292,7 @@ impl Filesystem for Requests {
 
     fn write(
         &self,
-        _: &Request,
+        request: &Request,
         _: INodeNo,
         fh: FileHandle,
         offset: u64,
@@ -300,14 +302,13 @@ impl Filesystem for Requests {
         _: Option<LockOwner>,
         reply: ReplyWrite,
     ) {
-        // Pages of a mapping are written back through any handle, whose flags then mean nothing.
-        let flags = if origin.contains(WriteFlags::FUSE_WRITE_CACHE) { 0 } else { flags.0 };
-        let position = if flags & libc::O_APPEND == 0 { Position::At(offset) } else { Position::End };
-        let (len, data) = (data.len() as u32, Bytes::copy_from_slice(data));
-        if flags & (libc::O_DSYNC | libc::O_DIRECT) == 0 {
-            serve!(self, reply, |service| service.handle(fh)?.write(position, data).await, |()| reply.written(len));
+        let (process, len, data) = (Process::of(request), data.len() as u32, Bytes::copy_from_slice(data));
+        if origin.contains(WriteFlags::FUSE_WRITE_CACHE) {
+            // Pages of a mapping are written back through any handle, whose flags then mean nothing. As on ext4, set-id bits stay.
+            serve!(self, reply, |service| service.handle(fh)?.write(Position::At(offset), data).await, |()| reply
+                .written(len));
         } else {
-            serve!(self, reply, |service| service.handle(fh)?.write_through(position, data).await, |()| reply
+            serve!(self, reply, |service| service.write(process, fh, offset, flags.0, data).await, |()| reply
                 .written(len));
         }
     }
@@ -448,8 +449,18 @@ impl Filesystem for Requests {
         self.lock(waits.then(|| request.request_id()), fh, lock, reply);
     }
 
-    fn fallocate(&self, _: &Request, _: INodeNo, fh: FileHandle, offset: u64, len: u64, flags: i32, reply: ReplyEmpty) {
-        serve!(self, reply, |service| service.handle(fh)?.allocate(convert::allocate(offset, len, flags)?).await);
+    fn fallocate(
+        &self,
+        request: &Request,
+        _: INodeNo,
+        fh: FileHandle,
+        offset: u64,
+        len: u64,
+        flags: i32,
+        reply: ReplyEmpty,
+    ) {
+        let process = Process::of(request);
+        serve!(self, reply, |service| service.allocate(process, fh, convert::allocate(offset, len, flags)?).await);
     }
 
     fn lseek(&self, _: &Request, _: INodeNo, fh: FileHandle, offset: i64, whence: i32, reply: ReplyLseek) {
@@ -457,8 +468,8 @@ impl Filesystem for Requests {
             self,
             reply,
             |service| match whence {
-                libc::SEEK_DATA => service.handle(fh)?.seek_data(offset as u64).await,
-                libc::SEEK_HOLE => service.handle(fh)?.seek_hole(offset as u64).await,
+                libc::SEEK_DATA => service.pages.seek_data(&*service.handle(fh)?, offset as u64).await,
+                libc::SEEK_HOLE => service.pages.seek_hole(&*service.handle(fh)?, offset as u64).await,
                 _ => Err(Errno::Invalid),
             },
             |offset| reply.offset(offset as i64)

@@ -2,24 +2,23 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
-use std::num::NonZeroUsize;
 use std::rc::Rc;
 
 use bytes::Bytes;
+use client::file::dirty::Position;
 use client::file::handle::Handle;
 use client::file::mount::Mount;
 use client::file::remote::Result;
-use fuser::{FileHandle, FopenFlags};
-use lru::LruCache;
-use proto::tree::change::{Caller, Create, SetAttributes};
+use fuser::{FileHandle, FopenFlags, Notifier};
+use platform::Platform;
+use proto::tree::change::{Allocate, Caller, Create, SetAttributes};
 use proto::tree::errno::Errno;
 use proto::tree::rows::{Attributes, Lock};
 use tree::{access, mode};
 
 use super::convert;
-
-/// Files whose pages the kernel may keep from one open to the next.
-const CACHED_FILES: NonZeroUsize = NonZeroUsize::new(65_536).unwrap();
+use super::page_cache::PageCache;
+use super::process::Process;
 
 /// What the kernel is told of an open file.
 pub(super) struct Opened {
@@ -29,21 +28,22 @@ pub(super) struct Opened {
 }
 
 pub(super) struct Service {
+    platform: Platform,
     pub mount: Rc<Mount>,
+    pub pages: PageCache,
     /// Each with the flags it was opened with.
     handles: RefCell<BTreeMap<u64, (Rc<Handle>, i32)>>,
-    /// The version of a file and the write verifier at its last open. While both stay, the kernel's pages are right.
-    last_opened: RefCell<LruCache<u64, (u64, u64)>>,
     /// Requests that wait for a lock, and whether a signal has interrupted them.
     waiters: RefCell<BTreeMap<u64, Rc<Cell<bool>>>>,
 }
 
 impl Service {
-    pub fn new(mount: Rc<Mount>) -> Service {
+    pub fn new(platform: &Platform, mount: Rc<Mount>, notifier: Notifier) -> Service {
         Service {
+            platform: platform.clone(),
             mount,
+            pages: PageCache::new(platform.clone(), notifier),
             handles: RefCell::default(),
-            last_opened: RefCell::new(LruCache::new(CACHED_FILES)),
             waiters: RefCell::default(),
         }
     }
@@ -89,20 +89,61 @@ impl Service {
         Ok(self.register((handle, attributes), flags))
     }
 
+    pub async fn attributes(&self, inode: u64) -> Result<Attributes> {
+        Ok(self.pages.attributes(self.mount.attributes(inode).await?))
+    }
+
     pub async fn read(&self, handle: FileHandle, offset: u64, len: usize) -> Result<Bytes> {
         let (handle, flags) = self.handle_and_flags(handle)?;
         // The kernel asks for attributes before each read, except on descriptors that bypass its cache.
         if bypasses_cache(flags) {
             self.mount.attributes(handle.inode()).await?;
         }
+        self.pages.used(handle.inode());
         handle.read(offset, len).await
     }
 
-    pub async fn set_attributes(&self, handle: Option<FileHandle>, set: SetAttributes) -> Result<Attributes> {
+    /// `write` with the descriptor's present flags.
+    pub async fn write(
+        &self,
+        process: Process,
+        handle: FileHandle,
+        offset: u64,
+        flags: i32,
+        data: Bytes,
+    ) -> Result<()> {
+        let handle = self.handle(handle)?;
+        self.pages.used(handle.inode());
+        let caller = self.begin_change(&handle, process).await?;
+        let position = if flags & libc::O_APPEND == 0 { Position::At(offset) } else { Position::End };
+        if flags & (libc::O_DSYNC | libc::O_DIRECT) == 0 {
+            handle.write_as(&caller, position, data).await
+        } else {
+            handle.write_through_as(&caller, position, data).await
+        }
+    }
+
+    pub async fn allocate(&self, process: Process, handle: FileHandle, allocate: Allocate) -> Result<()> {
+        let handle = self.handle(handle)?;
+        handle.allocate(&self.begin_change(&handle, process).await?, allocate).await
+    }
+
+    pub async fn set_attributes(
+        &self,
+        process: Process,
+        handle: Option<FileHandle>,
+        set: SetAttributes,
+    ) -> Result<Attributes> {
         if let Some(handle) = handle {
             self.handle(handle)?.check_locks()?;
         }
-        self.mount.set_attributes(&convert::checked(), set).await
+        if set.size.is_none() {
+            return self.mount.set_attributes(&convert::checked(), set).await;
+        }
+        let writer = process.writer(&self.platform).await;
+        let truncated = self.mount.set_attributes(&Caller { uid: writer.uid, ..convert::checked() }, set).await?;
+        // Afterwards, because the kernel may have sent a mode along that keeps the set-gid bit.
+        self.mount.clear_set_id(&writer, truncated).await
     }
 
     /// A process closes one descriptor.
@@ -114,7 +155,8 @@ impl Service {
 
     /// The last descriptor and mapping of an open file are gone.
     pub async fn release(&self, handle: FileHandle) -> Result<()> {
-        let released = self.handle(handle)?;
+        let (released, flags) = self.handle_and_flags(handle)?;
+        self.pages.released(released.inode(), flags);
         released.release().await;
         self.handles.borrow_mut().remove(&handle.0);
         Ok(())
@@ -142,6 +184,18 @@ impl Service {
         }
     }
 
+    /// Clears the set-id bits that a change of content by this process clears, and returns the caller of that change.
+    async fn begin_change(&self, handle: &Handle, process: Process) -> Result<Caller> {
+        if !handle.has_set_id() {
+            return Ok(process.caller());
+        }
+        let writer = process.writer(&self.platform).await;
+        if writer.uid != 0 {
+            self.mount.clear_set_id(&writer, self.mount.attributes(handle.inode()).await?).await?;
+        }
+        Ok(writer)
+    }
+
     fn handle_and_flags(&self, handle: FileHandle) -> Result<(Rc<Handle>, i32)> {
         self.handles.borrow().get(&handle.0).cloned().ok_or(Errno::Stale)
     }
@@ -151,12 +205,9 @@ impl Service {
         if bypasses_cache(open_flags) {
             flags = FopenFlags::FOPEN_DIRECT_IO;
         } else if mode::is_file(attributes.mode) {
-            let now = (attributes.version, self.mount.write_verifier());
-            flags.set(
-                FopenFlags::FOPEN_KEEP_CACHE,
-                self.last_opened.borrow_mut().put(attributes.inode, now) == Some(now),
-            );
+            flags.set(FopenFlags::FOPEN_KEEP_CACHE, self.pages.revalidate(&attributes, self.mount.write_verifier()));
         }
+        self.pages.opened(attributes.inode, open_flags);
         let id = handle.id();
         self.handles.borrow_mut().insert(id, (Rc::new(handle), open_flags));
         Opened { handle: FileHandle(id), flags, attributes }

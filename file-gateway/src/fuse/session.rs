@@ -52,7 +52,7 @@ impl Session {
         let mounting = move || fuser::Session::new(requests, &options.place, &config(&options));
         let mut session = platform.blocking_pool().run(mounting).await?;
         let unmounter = session.unmount_callable();
-        let (service, ended) = (Rc::new(Service::new(mount)), Stop::default());
+        let (service, ended) = (Rc::new(Service::new(platform, mount, session.notifier())), Stop::default());
         let (reactor, serving, ending) = (platform.clone(), Rc::clone(&service), ended.clone());
         platform.tasks().spawn(async move {
             while let Some(job) = queue.recv().await {

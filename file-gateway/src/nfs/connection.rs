@@ -1,6 +1,6 @@
 //! One TCP connection: records in (RFC 5531, section 11), replies out in the order in which they are ready.
 //!
-//! Each call is a task that outlives the connection, so that a retransmission finds its results.
+//! Each call is a task that outlives the connection, so that a retransmission finds its results. A stall ends both.
 
 use std::io;
 use std::net::IpAddr;
@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
+use client::file::stalls::StallCount;
 use nfs3_types::rpc::fragment_header;
 use platform::Platform;
 use platform::connection_limiter::Permit;
@@ -36,6 +37,8 @@ pub(super) struct Connection {
     pub all_calls: Arc<Semaphore>,
     pub client: IpAddr,
     pub permit: Permit,
+    /// When it was accepted.
+    pub stalls_before: StallCount,
 }
 
 struct Reply {
@@ -48,12 +51,15 @@ impl Connection {
     pub async fn run(&self, stream: Stream) -> io::Result<()> {
         let (reader, writer) = tokio::io::split(stream);
         let (replies, queue) = mpsc::channel(CALLS_MAX);
-        tokio::select! {
-            biased;
-            () = self.permit.evicted() => Ok(()),
-            result = self.send(BufWriter::new(writer), queue) => result,
-            result = self.receive(BufReader::new(reader), replies) => result,
-        }
+        let serving = async {
+            tokio::select! {
+                biased;
+                () = self.permit.evicted() => Ok(()),
+                result = self.send(BufWriter::new(writer), queue) => result,
+                result = self.receive(BufReader::new(reader), replies) => result,
+            }
+        };
+        self.service.stalls.unless_stalled(self.stalls_before, serving).await.unwrap_or(Ok(()))
     }
 
     async fn receive(&self, mut reader: BufReader<ReadHalf<Stream>>, replies: Sender<Reply>) -> io::Result<()> {
@@ -63,12 +69,14 @@ impl Connection {
             self.permit.waits(self.platform.clock().now());
             let Ok(admission) = Arc::clone(&self.all_calls).acquire_owned().await else { break };
             let (service, client, platform) = (Rc::clone(&self.service), self.client, self.platform.clone());
+            let stalls_before = self.stalls_before;
             self.platform.tasks().spawn(async move {
                 let _timer = platform.meters().files.start(platform.clock());
                 let (rejection, results) = match call {
-                    Ok(call) => (None, service.serve(client, xid, call).await),
-                    Err(rejection) => (Some(rejection), Bytes::new()),
+                    Ok(call) => (None, service.serve(client, xid, call, stalls_before).await),
+                    Err(rejection) => (Some(rejection), Some(Bytes::new())),
                 };
+                let Some(results) = results else { return };
                 slot.send(Reply { header: call::reply_header(xid, rejection), results, _admission: admission });
             });
         }

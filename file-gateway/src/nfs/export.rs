@@ -37,7 +37,6 @@ impl Export {
         Ok(file)
     }
 
-    /// Buffered writes are still committed. If they fail, the write verifier changes.
     pub fn close(&self, inode: u64) {
         self.files.borrow_mut().pop(&inode);
     }

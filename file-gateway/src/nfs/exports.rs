@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use client::file::mount::Mount;
 use client::file::remote::{FOR_EVER, Result, TreeClient};
+use client::file::stalls::Stalls;
 use client::meta::MetaClient;
 use client::object::Objects;
 use client::object::api::ObjectError;
@@ -27,6 +28,7 @@ const EXPIRY_PERIOD: Duration = Duration::from_secs(1);
 pub(super) struct Exports {
     meta: MetaClient,
     objects: Objects,
+    stalls: Stalls,
     /// By bucket, each with the time of its last use.
     active: RefCell<BTreeMap<u64, (Rc<Export>, Instant)>>,
     /// Held while a mount starts or stops: a process may have only one for each bucket.
@@ -34,8 +36,8 @@ pub(super) struct Exports {
 }
 
 impl Exports {
-    pub fn new(meta: MetaClient, objects: Objects) -> Exports {
-        Exports { meta, objects, active: RefCell::default(), changing: Mutex::new(()) }
+    pub fn new(meta: MetaClient, objects: Objects, stalls: Stalls) -> Exports {
+        Exports { meta, objects, stalls, active: RefCell::default(), changing: Mutex::new(()) }
     }
 
     /// `/BUCKET` for each tree bucket.
@@ -66,12 +68,13 @@ impl Exports {
         if let Some(export) = self.touch(bucket) {
             return Ok(export);
         }
-        let export = Rc::new(Export::new(Mount::start(self.tree(bucket), self.objects.clone()).await?));
+        let mount = Mount::start_with_stalls(self.tree(bucket), self.objects.clone(), self.stalls.clone()).await?;
+        let export = Rc::new(Export::new(mount));
         self.active.borrow_mut().insert(bucket, (Rc::clone(&export), self.now()));
         Ok(export)
     }
 
-    /// Commits and stops the mounts that no call has used for `idle`.
+    /// Stops the mounts that no call has used for `idle`.
     pub async fn stop_idle(&self, idle: Duration) {
         let _changing = self.changing.lock().await;
         let is_idle = |_: &u64, (export, used): &mut (Rc<Export>, Instant)| {

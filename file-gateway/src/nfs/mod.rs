@@ -5,8 +5,8 @@
 //! accepts   records       decodes repeats    one each      open files
 //! ```
 //!
-//! The gateway keeps nothing that a client needs after a restart: handles and cookies are valid on every gateway, and a
-//! new write verifier makes clients send their uncommitted writes again.
+//! The gateway keeps nothing that a client needs after a restart: handles and cookies are valid on every gateway, and each write
+//! is committed before its reply. After a stall it drops its connections and calls, which clients may have repeated elsewhere.
 
 pub mod call;
 pub mod config;

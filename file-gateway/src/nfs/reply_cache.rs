@@ -46,8 +46,10 @@ impl ReplyCache {
         ReplyCache { clock, slots: RefCell::new(LruCache::new(REPLIES_MAX)) }
     }
 
-    pub async fn run_once(&self, key: CallKey, run: impl Future<Output = Bytes>) -> Bytes {
-        self.slot(key).get_or_init(|| async { (run.await, self.clock.now()) }).await.0.clone()
+    /// A run that is abandoned (`None`) leaves no results, so a retransmission runs again.
+    pub async fn run_once(&self, key: CallKey, run: impl Future<Output = Option<Bytes>>) -> Option<Bytes> {
+        let timed = async || run.await.map(|results| (results, self.clock.now())).ok_or(());
+        self.slot(key).get_or_try_init(timed).await.ok().map(|(results, _)| results.clone())
     }
 
     fn slot(&self, key: CallKey) -> Slot {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
+use client::file::stalls::Stalls;
 use client::meta::MetaClient;
 use client::object::Objects;
 use platform::Platform;
@@ -26,29 +27,58 @@ pub const CONNECTIONS_MAX: usize = 256;
 /// Calls of all connections that run or wait for their reply to be sent.
 const CALLS_MAX: u32 = 256;
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+/// The most connections that Linux queues for a listener by default.
+const BACKLOG_MAX: usize = 4096;
+/// The queue counts as empty when no connection comes for this long.
+const BACKLOG_WAIT: Duration = Duration::from_millis(2);
 
-/// Exports every tree bucket. When `stop` begins, it answers the calls in flight and commits buffered writes.
+/// Exports every tree bucket. When `stop` begins, it answers the calls in flight.
 #[boxed(?Send)]
 pub async fn serve(listener: Listener, meta: MetaClient, objects: Objects, key: HandleKey, config: Config, stop: Stop) {
     let (platform, _working) = (meta.platform().clone(), stop.work());
-    let exports = Rc::new(Exports::new(meta, objects));
+    let stalls = Stalls::new(platform.clock().clone());
+    let stall_check = platform.spawn_worker(stalls.clone());
+    let exports = Rc::new(Exports::new(meta, objects, stalls.clone()));
     let expiry = platform.spawn_worker(Expiry(Rc::clone(&exports)));
-    let service = Rc::new(Service { config, key, exports, replies: ReplyCache::new(platform.clock().clone()) });
+    let service = Rc::new(Service { config, key, exports, replies: ReplyCache::new(platform.clock().clone()), stalls });
     let calls = Arc::new(Semaphore::new(CALLS_MAX as usize));
     tokio::select! {
         biased;
         () = stop.begun() => {}
-        () = accept(&platform, listener, &service, &calls) => {}
+        () = listen(&platform, listener, &service, &calls) => {}
     }
     // The semaphore is fair: no call that arrives from now on is admitted.
     let _all_calls = calls.acquire_many(CALLS_MAX).await;
     calls.close();
     service.exports.stop_idle(Duration::ZERO).await;
     expiry.abort();
+    stall_check.abort();
 }
 
-async fn accept(platform: &Platform, listener: Listener, service: &Rc<Service>, calls: &Arc<Semaphore>) {
-    let limiter = ConnectionLimiter::new(service.config.connections_max);
+async fn listen(platform: &Platform, listener: Listener, service: &Rc<Service>, calls: &Arc<Semaphore>) {
+    let (limiter, stalls) = (ConnectionLimiter::new(service.config.connections_max), &service.stalls);
+    loop {
+        stalls.unless_stalled(stalls.count(), accept(platform, &listener, &limiter, service, calls)).await;
+        while stalls.unless_stalled(stalls.count(), close_backlog(platform, &listener)).await.is_none() {}
+    }
+}
+
+/// The kernel completes connections during a stall too, and they hold calls that are as old.
+async fn close_backlog(platform: &Platform, listener: &Listener) {
+    for _ in 0..BACKLOG_MAX {
+        if platform.clock().timeout(BACKLOG_WAIT, listener.accept()).await.is_err() {
+            break;
+        }
+    }
+}
+
+async fn accept(
+    platform: &Platform,
+    listener: &Listener,
+    limiter: &ConnectionLimiter,
+    service: &Rc<Service>,
+    calls: &Arc<Semaphore>,
+) {
     loop {
         let stream = match listener.accept().await {
             Ok(stream) => stream,
@@ -66,8 +96,8 @@ async fn accept(platform: &Platform, listener: Listener, service: &Rc<Service>, 
         };
         // At the limit, the connection that has been silent longest is closed. Its client connects again when it needs to.
         let Some(permit) = limiter.enter(platform.clock().now()) else { continue };
-        let (service, all_calls) = (Rc::clone(service), Arc::clone(calls));
-        let connection = Connection { platform: platform.clone(), service, all_calls, client, permit };
+        let (stalls_before, service, all_calls) = (service.stalls.count(), Rc::clone(service), Arc::clone(calls));
+        let connection = Connection { platform: platform.clone(), service, all_calls, client, permit, stalls_before };
         platform.tasks().spawn(async move {
             if let Err(error) = connection.run(stream).await {
                 tracing::debug!(peer, %error, "an NFS connection ended");

@@ -116,6 +116,10 @@ impl Rows for TreeRows<'_, '_> {
         self.txn.delete(keys::tree_row(self.bucket, key));
     }
 
+    fn feature_level(&self) -> u64 {
+        self.env.level
+    }
+
     fn is_session_alive(&self, session: u64) -> tree::rows::Result<bool> {
         match live_session(self.txn, SessionId(session)) {
             Err(Stop::Fault(fault)) => Err(fault.into()),

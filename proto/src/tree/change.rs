@@ -4,6 +4,7 @@ use prost::bytes::Bytes;
 use prost::{Enumeration, Message, Oneof};
 
 use super::rows::{Attributes, Lock, MountRow, Quota, Schedule, Time};
+use crate::level;
 use crate::meta::NewBody;
 
 /// The user on whose behalf an operation runs. The default is root.
@@ -15,7 +16,8 @@ pub struct Caller {
     pub gid: u32,
     #[prost(uint32, repeated, tag = "3")]
     pub groups: Vec<u32>,
-    /// The client's kernel has checked permissions already; the ids only say who owns new files.
+    /// The client's kernel has checked permissions already; the ids only name the owner of new files, and any user
+    /// but root clears set-id bits by a change of content.
     #[prost(bool, tag = "4")]
     pub is_checked: bool,
 }
@@ -283,7 +285,7 @@ pub struct Changed {
 pub struct ManageTree {
     #[prost(uint64, tag = "1")]
     pub bucket: u64,
-    #[prost(oneof = "Action", tags = "10,11,12,13,14")]
+    #[prost(oneof = "Action", tags = "10,11,12,13,14,15")]
     pub action: Option<Action>,
 }
 
@@ -302,6 +304,22 @@ pub enum Action {
     DeleteSnapshot(SnapshotName),
     #[prost(message, tag = "14")]
     SetSchedule(Schedule),
+    #[prost(message, tag = "15")]
+    SetSnapDirectory(SetSnapDirectory),
+}
+
+impl Action {
+    /// The feature level since which the cluster knows it.
+    pub fn level(&self) -> u64 {
+        if matches!(self, Action::SetSnapDirectory(_)) { level::TREE_GUARDS } else { level::TREES }
+    }
+}
+
+/// Switches `.snap` off or on. The snapshots themselves stay.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct SetSnapDirectory {
+    #[prost(bool, tag = "1")]
+    pub is_hidden: bool,
 }
 
 /// Sets the limits of a directory.

@@ -15,6 +15,9 @@ pub struct AskTree {
     /// Checked by `Lookup` and `List`.
     #[prost(message, required, tag = "2")]
     pub caller: Caller,
+    /// For an operator's restore: snapshots are found even if `.snap` is switched off.
+    #[prost(bool, tag = "3")]
+    pub sees_hidden_snapshots: bool,
     #[prost(oneof = "Question", tags = "10,11,12,13,14,15,16,17,18,19,20,21")]
     pub question: Option<Question>,
 }
@@ -233,6 +236,9 @@ pub struct TreeStatus {
     /// Removed subtrees or deleted snapshots are still being worked off.
     #[prost(bool, tag = "8")]
     pub is_freeing: bool,
+    /// `.snap` is switched off.
+    #[prost(bool, tag = "9")]
+    pub hides_snapshots: bool,
 }
 
 /// What a consistency check has found.

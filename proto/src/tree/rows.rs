@@ -40,6 +40,9 @@ pub struct TreeRow {
     /// Counts requests for snapshots.
     #[prost(uint64, tag = "11")]
     pub last_request: u64,
+    /// `.snap` is switched off. Since feature level 13.
+    #[prost(bool, tag = "12")]
+    pub hides_snapshots: bool,
 }
 
 /// Automatic snapshots.

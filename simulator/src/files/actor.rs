@@ -9,7 +9,7 @@ use client::file::handle::{Handle, IO_LEN_MAX};
 use client::file::mount::Mount;
 use client::file::remote::{FOR_EVER, Result, TreeClient};
 use futures_util::future::{join_all, join3};
-use proto::tree::change::{Action, Change, RenameMode, SnapshotName};
+use proto::tree::change::{Action, Caller, Change, RenameMode, SnapshotName};
 use proto::tree::errno::Errno;
 use proto::tree::query::{Question, TreeView};
 use proto::tree::rows::Attributes;
@@ -276,7 +276,9 @@ impl<'a> FileActor<'a> {
                 Change::Remove(remove) => mount.remove(&caller, remove).await,
                 Change::Rename(rename) => mount.rename(&caller, rename).await,
                 Change::SetAttributes(set) => mount.set_attributes(&caller, set).await.map(drop),
-                Change::Allocate(allocate) => mount.open(allocate.inode).await?.0.allocate(allocate).await,
+                Change::Allocate(allocate) => {
+                    mount.open(allocate.inode).await?.0.allocate(&Caller::default(), allocate).await
+                }
                 other => unreachable!("no operation becomes {other:?}"),
             },
         }

@@ -101,7 +101,7 @@ impl Handle<TakeTreeSnapshot> for AdminCall {
 
 impl Handle<RestoreTreePath> for AdminCall {
     async fn handle(&self, RestoreTreePath { bucket, snapshot, path }: RestoreTreePath) -> ApiResult<TreeTotals> {
-        let (tree, path) = (self.tree(&bucket).await?, path.trim_matches('/'));
+        let (tree, path) = (self.tree(&bucket).await?.with_hidden_snapshots(), path.trim_matches('/'));
         if path.split('/').any(|name| matches!(name, "" | "." | ".." | ".snap")) {
             return Err(ApiError::invalid("give a path inside the bucket, without `.`, `..` or `.snap`"));
         }
@@ -149,6 +149,7 @@ async fn totals(tree: &TreeClient, bucket: &str) -> Result<TreeTotals, Errno> {
         quota_bytes: root_quota(tree).await?.bytes,
         snapshots: snapshots.collect(),
         snapshot_every_ms: status.schedule.every_ms,
+        snapshots_hidden: status.hides_snapshots,
     })
 }
 

@@ -1,12 +1,11 @@
 //! READLINK, READ, WRITE and COMMIT.
 //!
-//! The write verifier is read before a write is buffered and after a commit has finished. So if the write is dropped at
-//! any time between, the client sees two different verifiers and sends it again.
+//! Every WRITE is committed before its reply, also an UNSTABLE one. A write that waited in this gateway after its reply could be
+//! committed over newer ones, once the client has moved to another gateway.
 
 use bytes::Bytes;
 use client::file::dirty::Position;
 use nfs3_types::nfs3::{COMMIT3resok, READ3resok, READLINK3resok, WRITE3resok, stable_how, wcc_data, writeverf3};
-use proto::tree::change::{Caller, SetAttributes};
 use proto::tree::errno::Errno;
 use proto::tree::rows::Attributes;
 use tree::{access, mode};
@@ -37,25 +36,22 @@ impl Operation<'_> {
         Ok(xdr::success(&READ3resok { file_attributes: self.post_op(&attributes), count, eof, data: data[..].into() }))
     }
 
-    pub(super) async fn write(&self, offset: u64, stable: stable_how, data: Bytes) -> Result<Vec<u8>> {
+    pub(super) async fn write(&self, offset: u64, data: Bytes) -> Result<Vec<u8>> {
         let attributes = self.committed().await?.attributes;
         self.check(&attributes, access::WRITE)?;
-        self.drop_privileges(attributes).await?;
-        let file = self.export.open(self.file.inode).await?;
-        let (count, verf, position) = (data.len() as u32, self.verifier(), Position::At(offset));
-        let (committed, written) = match stable {
-            stable_how::UNSTABLE => (stable, file.write(position, data).await),
-            stable_how::DATA_SYNC | stable_how::FILE_SYNC => {
-                (stable_how::FILE_SYNC, file.write_through(position, data).await)
-            }
-        };
-        // An open file repeats its failure until it is flushed, and a client need not send a COMMIT after an error.
+        if !data.is_empty() {
+            self.export.mount.clear_set_id(&self.caller, attributes).await?;
+        }
+        let (file, count) = (self.export.open(self.file.inode).await?, data.len() as u32);
+        let written = file.write_together(&self.caller, Position::At(offset), data).await;
+        // The next write starts with a handle that knows of no failure.
         written.inspect_err(|_| self.export.close(self.file.inode))?;
+        let (committed, verf) = (stable_how::FILE_SYNC, self.verifier());
         Ok(xdr::success(&WRITE3resok { file_wcc: wcc_data::default(), count, committed, verf }))
     }
 
+    /// There is nothing left to commit. The verifier tells a client whether another gateway took its unstable writes.
     pub(super) async fn commit(&self) -> Result<Vec<u8>> {
-        self.export.open(self.file.inode).await?.flush().await?;
         let file_wcc = wcc_data { after: self.post_op(&self.current().await?), ..wcc_data::default() };
         Ok(xdr::success(&COMMIT3resok { file_wcc, verf: self.verifier() }))
     }
@@ -69,19 +65,6 @@ impl Operation<'_> {
             mode::DIRECTORY => Err(Errno::IsDirectory.into()),
             _ => Err(Errno::Invalid.into()),
         }
-    }
-
-    /// Clears the set-uid and set-gid bits, without undoing a concurrent `chmod`.
-    async fn drop_privileges(&self, mut attributes: Attributes) -> Result<()> {
-        while self.caller.uid != 0 && mode::without_privileges(attributes.mode) != attributes.mode {
-            let (mode, if_changed) = (Some(mode::without_privileges(attributes.mode)), Some(attributes.changed));
-            let set = SetAttributes { inode: self.file.inode, mode, if_changed, ..SetAttributes::default() };
-            attributes = match self.export.mount.set_attributes(&Caller::default(), set).await {
-                Err(Errno::WouldBlock) => self.current().await?,
-                changed => changed?,
-            };
-        }
-        Ok(())
     }
 
     fn verifier(&self) -> writeverf3 {

@@ -37,7 +37,7 @@ impl Operation<'_> {
             Request::Access { wanted } => self.access(wanted).await,
             Request::ReadLink => self.read_link().await,
             Request::Read { offset, len } => self.read(offset, len).await,
-            Request::Write { offset, stable, data } => self.write(offset, stable, data).await,
+            Request::Write { offset, data, .. } => self.write(offset, data).await,
             Request::Create { name, how } => self.create(at(name), how).await,
             Request::MakeDirectory { name, initial } => self.make_directory(at(name), &initial).await,
             Request::MakeSymlink { name, initial, target } => self.make_symlink(at(name), &initial, target).await,
@@ -56,12 +56,12 @@ impl Operation<'_> {
         }
     }
 
-    /// The file's attributes after committing its buffered writes.
+    /// The file's attributes after the writes that are under way.
     async fn current(&self) -> Result<Attributes> {
         linked(self.export.mount.attributes(self.file.inode).await?)
     }
 
-    /// The file without its buffered writes. Its size and times must not reach the client.
+    /// The file without the writes that are under way. Its size and times must not reach the client.
     async fn committed(&self) -> Result<TreeView> {
         let view = self.export.mount.tree().ask(Question::Stat(AskInode { inode: self.file.inode })).await?;
         linked(view.attributes).map(|_| view)

@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 
 use proto::meta::ChunkEntry;
 use proto::query::{AskObject, AskObjects, View};
-use proto::tree::change::Caller;
 use proto::tree::errno::Errno;
 use proto::tree::query::{AskMap, AskTree, Question, TreeView};
 use tree::operations;
@@ -15,6 +14,9 @@ use crate::server::error::MetaServerError;
 
 pub(super) fn answer(context: &Context, ask: &AskTree) -> Result<View, MetaServerError> {
     let answer = context.read_tree(ask.bucket, |tree| {
+        if ask.sees_hidden_snapshots {
+            tree.reveal_snapshots();
+        }
         operations::answer(tree, &ask.caller, ask.question.as_ref().ok_or(Errno::Unsupported)?)
     });
     let answer = match answer {
@@ -35,7 +37,7 @@ pub(super) fn object(context: &Context, ask: &AskObject) -> Result<View, MetaSer
         return Ok(View::default());
     };
     let question = Some(Question::Map(AskMap { inode, offset: 0, len: row.size }));
-    let map = AskTree { bucket: ask.bucket, caller: Caller::default(), question };
+    let map = AskTree { bucket: ask.bucket, question, ..AskTree::default() };
     let view = if row.size == 0 { View::default() } else { answer(context, &map)? };
     Ok(View { object: Some(row), ..view })
 }
