@@ -21,6 +21,7 @@ use types::redundancy::Redundancy;
 
 use super::context::{Context, address_of};
 use super::error::MetaServerError;
+use super::placement::moves::missing_indexes;
 use super::scheduler::repairs::Repairs;
 
 /// The longest pause before the leader retries a failed seal.
@@ -191,8 +192,8 @@ impl Sealer {
             match (outcome.refusal, outcome.chunks.into_iter().next()) {
                 (refusal::NONE, Some(entry)) => {
                     self.context.platform.cover("seal is committed");
-                    if entry.row.shards.len() < policy.shards() {
-                        // Repair the dropped shards without waiting for the next rebuild of the queue.
+                    if !missing_indexes(&entry.row).is_empty() {
+                        // The queue leaves open chunks out. Repair dropped and damaged shards without waiting for its next rebuild.
                         self.repairs.add(chunk, &entry.row);
                     }
                     self.notify_shards(&entry, row.epoch, &disks);

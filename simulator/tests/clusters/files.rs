@@ -41,7 +41,7 @@ fn rename_fails_if_the_buffered_content_was_dropped() {
     simulation.run(story, Duration::from_secs(60)).expect("the story ends");
 }
 
-async fn mount(cluster: &Rc<Cluster>) -> Mount {
+pub(crate) async fn mount(cluster: &Rc<Cluster>) -> Mount {
     (0..METAS).map(Node::Meta).chain((0..CHUNKS).map(Node::Chunk)).for_each(|node| cluster.boot(node));
     let layers = simulator::seed::found(cluster).await.expect("a cluster");
     let name = BucketName::new("tree").expect("a valid name");

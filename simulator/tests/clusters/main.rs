@@ -6,5 +6,6 @@ mod alone;
 mod files;
 mod leader;
 mod metadata;
+mod repairs;
 mod seeds;
 mod volumes;
