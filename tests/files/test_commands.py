@@ -90,17 +90,36 @@ def test_fstab_helper_returns_when_it_is_mounted(server, tree):
     wait_for("the daemon has unregistered", lambda: tree.fsck()["mounts"] == 1)
 
 
+def test_buckets_named_as_directories_of_the_system_mount_from_its_root(server, tree):
+    """systemd runs mount(8) in /, which then turns `home` into /home."""
+    tree.mount()
+    tree.run("bucket", "create", "home", "--kind", "tree")
+    server.client().put_object(Bucket="home", Key="file", Body=b"")
+    (place := tree.folder / "place").mkdir()
+    argv = [HELPER, "/home", place, "-o", f"admin={server.admin},credentials={server.credentials_path}"]
+    (tree.folder / "bixi").symlink_to(program())
+    subprocess.run(argv, cwd="/", env={"PATH": f"{tree.folder}:/usr/bin:/bin"}, capture_output=True, check=True, timeout=30)
+    try:
+        assert os.listdir(place) == ["file"]
+        # `mount --all` recognises what is mounted by this name.
+        assert f"home {place} " in pathlib.Path("/proc/self/mounts").read_text()
+    finally:
+        subprocess.run(["umount", place], check=True)
+
+
 # Its namespace holds copies of all mounts, which would delay the unmounts of other tests.
 @pytest.mark.alone
-@pytest.mark.parametrize("how", ['-t bixi -o "$OPTIONS" "$BUCKET" place', "--fstab fstab --all"], ids=["type", "fstab"])
-def test_the_mount_command_finds_the_helper(server, tree, how):
+@pytest.mark.parametrize("how", ['-t bixi -o "$OPTIONS" "$BUCKET" place', "--all"], ids=["type", "fstab"])
+@pytest.mark.parametrize("namesake", ["true", 'mkdir "$BUCKET"', 'ln -s bin "$BUCKET"'], ids=["plain", "directory", "symlink"])
+def test_the_mount_command_finds_the_helper(server, tree, how, namesake):
+    """mount(8) hands the helper the real path of a file in its working directory that has the bucket's name."""
     (tree.mount().path / "file").touch()
     options = f"_netdev,admin={server.admin},credentials={server.credentials_path}"
     (tree.folder / "fstab").write_text(f"{tree.name} {tree.folder}/place bixi {options} 0 0\n")
     # Helper and program are installed in a mount namespace, where nothing else sees them.
     script = f"""
-        mkdir place bin; cp '{HELPER}' bin; ln -s '{program()}' bin/bixi
-        mount --bind bin /sbin; mount --bind bin /usr/local/bin
+        mkdir place bin; cp '{HELPER}' bin; ln -s '{program()}' bin/bixi; {namesake}
+        mount --bind bin /sbin; mount --bind bin /usr/local/bin; mount --bind fstab /etc/fstab
         mount {how}; ls place; umount place
     """
     argv, environment = ["unshare", "--mount", "sh", "-ec", script], {**os.environ, "OPTIONS": options, "BUCKET": tree.name}

@@ -15,6 +15,7 @@ from browser_tab import Tab, chromium_path, launched, new_context
 from fresh_root import CHECKOUT, ENVIRONMENT, System, booted, fresh_root, package, shell
 from harness import program
 
+FSTAB_LINE = re.search(r"^    (files /mnt/files bixi .*)", (CHECKOUT / "docs/install.md").read_text(), re.MULTILINE)[1]
 WAIT = "timeout 120 sh -c 'until bixi status; do sleep 0.2; done'"
 MAIN_JOB = f"""
 cd /root
@@ -109,9 +110,10 @@ def test_a_newcomer_installs_uses_upgrades_and_purges_the_package(deb, tmp_path)
         run("for d in /srv/b /srv/c; do install -d -o bixi -m 700 $d; bixi disk add $d; done")
         run("bixi cluster set-redundancy copies:3")
         run("timeout 120 sh -c 'until bixi status --all | grep \"meta.voters *3\"; do sleep 1; done'")
-        run("echo 'files /mnt/files bixi _netdev,x-systemd.requires=bixi.service' >>/etc/fstab; umount /mnt/files")
+        run(f"echo '{FSTAB_LINE}' >>/etc/fstab; umount /mnt/files")
     with booted(root) as run:
         assert run("cat /mnt/files/note") == "kept\n"
+        assert run("exec 3</mnt/files/note; systemctl restart bixi; cat <&3; cat /mnt/files/note") == "kept\n" * 2
         assert "/run/bixi-volume/vm1/socket" in run("test -S /run/bixi-volume/vm1/socket; bixi volume status vm1")
         run("umount /mnt/files; cp /usr/bin/bixi /other; echo >>/other; bixi cluster upgrade --settle 4 --program /other")
         assert "sudo bixi cluster upgrade" in run("dpkg -i /bixi.deb")
@@ -146,3 +148,12 @@ def test_cargo_installs_from_a_clone(tmp_path):
     subprocess.run(["cp", "-a", f"{toolchain}/bin", f"{toolchain}/lib", root / "usr/local"], check=True)
     install = "cargo install --locked --git file:///clone --root /usr/local bixi; rm -r /clone /cargo /vendor"
     shell(isolated(root), install + MAIN_JOB, ENVIRONMENT | {"CARGO_HOME": "/cargo"})
+
+
+def test_the_fstab_line_of_the_manual_waits_for_the_server_and_outlives_its_restart(tmp_path):
+    """systemd stops a unit together with one that it requires or is bound to."""
+    (tmp_path / "fstab").write_text(FSTAB_LINE + "\n")
+    generator = ["/lib/systemd/system-generators/systemd-fstab-generator", tmp_path, tmp_path, tmp_path]
+    subprocess.run(generator, env={"SYSTEMD_FSTAB": str(tmp_path / "fstab")}, check=True)
+    lines = (tmp_path / "mnt-files.mount").read_text().splitlines()
+    assert [line.split("=")[0] for line in lines if "bixi.service" in line and not line.startswith("Options=")] == ["After"]
