@@ -8,7 +8,7 @@
 #   make deb      a Debian package, in ./packages; PROFILE=dist compiles everything anew and optimises it as a whole
 #   make tarball  the same for any Linux with glibc 2.31 or later: a static program with units and manual
 #   make sim      SEEDS=n seeds of the simulator; SEED=s replays one; VOLUMES=1 works on volumes, FILES=1 on files, VERSIONS=1 on versions and locks, REACTORS=1 with several reactors
-#   make sim-mixed  SEEDS=n seeds in which nodes run the program of tests/previous-revision, are upgraded and go back
+#   make sim-mixed  SEEDS=n seeds in which nodes run the newest release of tests/previous-revision, are upgraded and go back
 #   make soak     HOURS=n of faults on real processes, disks and networks, with a report
 #   make sim-mutants  hunts every injected bug, MUTANT_SEEDS seeds each, and writes docs/injected-bugs.md
 #   make figures  the promises that name a figure, asserted on this machine, which must do nothing else (25 minutes)
@@ -64,8 +64,8 @@ TEST_SECONDS ?= 900
 PACKAGES := clang libclang-dev cmake make pkg-config protobuf-compiler fuse3 python3-venv curl ca-certificates gcc g++ \
             e2fsprogs xfsprogs iproute2 nftables faketime libnbd-bin qemu-utils fio libacl1-dev rsync git
 # What only some targets need.
-TEST_PACKAGES := dpkg-dev openssl chromium $(if $(shell command -v npm),,nodejs npm)
-LONG_TEST_PACKAGES := debootstrap systemd-container restic postgresql fonts-inter fonts-wqy-microhei
+TEST_PACKAGES := dpkg-dev openssl chromium systemd $(if $(shell command -v npm),,nodejs npm)
+LONG_TEST_PACKAGES := debootstrap systemd-container restic postgresql radosgw ceph-mon ceph-osd fonts-inter fonts-wqy-microhei
 deb: PACKAGES += dpkg-dev
 test: PACKAGES += $(TEST_PACKAGES)
 test-long clients: PACKAGES += $(TEST_PACKAGES) $(LONG_TEST_PACKAGES)
@@ -176,11 +176,12 @@ programs: rocksdb
 	cargo build --release --workspace --all-targets
 	$(RECORD)
 
+# `tidy` refuses `#[ignore]`; a test that is ignored in another way runs all the same.
 unit: programs
 	@if cargo nextest --version >/dev/null 2>&1; then
-	  cargo nextest run --release --workspace --no-fail-fast --status-level slow
+	  cargo nextest run --release --workspace --no-fail-fast --status-level slow --run-ignored all
 	else
-	  cargo test --release --workspace --no-fail-fast
+	  cargo test --release --workspace --no-fail-fast -- --include-ignored
 	fi
 
 fuzz-smoke: programs
@@ -221,14 +222,14 @@ e2e: programs faultdev console venv guest
 	@"$(VENV)/bin/pytest" -c tests/pytest.ini -n $(TEST_WORKERS) --dist loadfile --no-loadscope-reorder -m "not alone and not long" tests
 	"$(VENV)/bin/pytest" -c tests/pytest.ini -m "alone and not long" tests
 
-# Those marked `long` too. The released program is built for them, to be upgraded and to go back to.
+# Those marked `long` too. The released programs are built for them, to be upgraded and to go back to.
 e2e-long: programs faultdev posix-suites console venv guest previous clients static
 	@export PATH="$(CLIENTS)/conda/bin:$$PATH" NODE_PATH="$(CLIENTS)/node_modules"
 	[ ! -x "$(CLIENTS)/tofu/bin/tofu" ] || export BIXI_TEST_TOFU="$${BIXI_TEST_TOFU:-$(CLIENTS)/tofu}"
 	"$(VENV)/bin/pytest" -c tests/pytest.ini -n $(TEST_WORKERS) --dist loadfile --no-loadscope-reorder -m "not alone" tests
 	"$(VENV)/bin/pytest" -c tests/pytest.ini -m alone tests
 
-# The released program, for tests/e2e/test_upgrade.py and test_rolling_upgrade.py: some minutes, once.
+# The released programs, for tests/e2e/test_upgrade.py and test_rolling_upgrade.py: some minutes each, once.
 previous: rocksdb
 	@tests/previous.sh
 
@@ -256,15 +257,15 @@ venv:
 	  cp tests/requirements.txt "$(VENV)/requirements.installed"
 	fi
 
-# Clients and checkers that only long tests use; those tests skip without them. MinIO, Compose and OpenTofu come from conda-forge.
+# Clients and checkers that only long tests use; those tests skip without them. MinIO, Garage, Compose and OpenTofu come from conda-forge.
 clients: setup venv
 	@"$(VENV)/bin/pip" install --quiet --disable-pip-version-check -c tests/requirements.txt -r tests/requirements-long.txt
 	[ -d "$(CLIENTS)/node_modules/@aws-sdk/s3-request-presigner" ] ||
 	  npm install --loglevel=error --prefix "$(CLIENTS)" @aws-sdk/{client-s3,s3-request-presigner}@3.1184.0
 	if ! command -v micromamba >/dev/null; then
-	  echo "clients: without micromamba, put minio, mc, aws2 and docker-compose on the path yourself"
-	elif [ ! -x "$(CLIENTS)/conda/bin/aws2" ]; then
-	  micromamba create --quiet --yes --prefix "$(CLIENTS)/conda" --channel conda-forge minio-server minio-client docker-compose
+	  echo "clients: without micromamba, put minio, mc, garage, aws2 and docker-compose on the path yourself"
+	elif [ ! -x "$(CLIENTS)/conda/bin/aws2" ] || [ ! -x "$(CLIENTS)/conda/bin/garage" ]; then
+	  micromamba create --quiet --yes --prefix "$(CLIENTS)/conda" --channel conda-forge minio-server minio-client garage docker-compose
 	  micromamba create --quiet --yes --prefix "$(CLIENTS)/aws2" --channel conda-forge 'awscli>=2'
 	  ln -sf "$(CLIENTS)/aws2/bin/aws" "$(CLIENTS)/conda/bin/aws2"
 	fi

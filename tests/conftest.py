@@ -8,11 +8,22 @@ import shutil
 import pytest
 
 from guest import prepare
+from harness import RELEASES, previous_program
+
+pytest_plugins = ["skips"]
 
 LINES = 40
 # Those of `make guest`, if they are there, go before the machine's.
 if (prepare.tools() / "bin").exists():
     os.environ["PATH"] = f"{prepare.tools() / 'bin'}:{os.environ['PATH']}"
+
+
+@pytest.fixture(params=RELEASES)
+def released(request) -> str:
+    """The path of each released program in turn."""
+    if not os.path.exists(path := previous_program(request.param)):
+        pytest.skip(f"`make previous` builds the program of {request.param}")
+    return path
 
 
 def pytest_collection_modifyitems(items):

@@ -50,9 +50,15 @@ def program(name: str = "bixi") -> str:
     return str(target_dir() / "release" / name)
 
 
-def previous_program() -> str:
-    """Path of the released program, which `make previous` builds from tests/previous-revision."""
-    return os.environ.get("BIXI_PREVIOUS_PROGRAM", str(target_dir() / "previous" / "bixi"))
+# The released revisions, newest first.
+RELEASES = [revision[:7] for revision in pathlib.Path(__file__).with_name("previous-revision").read_text().split()]
+
+
+def previous_program(release: str = RELEASES[0]) -> str:
+    """Path of a released program, which `make previous` builds. BIXI_PREVIOUS_PROGRAM names another build of the newest."""
+    if release == RELEASES[0] and "BIXI_PREVIOUS_PROGRAM" in os.environ:
+        return os.environ["BIXI_PREVIOUS_PROGRAM"]
+    return str(target_dir() / "previous" / release / "bixi")
 
 
 def client_path(name: str) -> str:

@@ -1,5 +1,6 @@
 """boto3 does what its users do all day."""
 
+import base64
 import datetime
 import hashlib
 import io
@@ -60,14 +61,23 @@ def test_overwrite_replaces(s3, bucket):
         assert s3.get_object(Bucket=bucket, Key="k")["Body"].read() == noise(f"v{version}", 10_000 * version)
 
 
+def crc(body: bytes, polynomial: int, len_bytes: int) -> str:
+    """A reflected CRC in the form of S3's headers."""
+    value = ones = (1 << 8 * len_bytes) - 1
+    for byte in body:
+        value ^= byte
+        for _ in range(8):
+            value = value >> 1 ^ (polynomial if value & 1 else 0)
+    return base64.b64encode((value ^ ones).to_bytes(len_bytes, "big")).decode()
+
+
 @pytest.mark.parametrize("kind", ["CRC32", "CRC32C", "CRC64NVME", "SHA1", "SHA256"])
 def test_checksums_come_back(s3, bucket, kind):
     body = noise(kind, 50_000)
-    try:
-        put = s3.put_object(Bucket=bucket, Key="k", Body=body, ChecksumAlgorithm=kind)
-    except botocore.exceptions.MissingDependencyException:
-        # CRC32C and CRC64NVME need a package of their own; the checksum is then given by hand.
-        pytest.skip(f"boto3 cannot compute {kind} without awscrt")
+    # boto3 computes these two only with the package awscrt, which would also replace its signer in all other tests.
+    by_hand = {"CRC32C": (0x82F63B78, 4), "CRC64NVME": (0x9A6C9329AC4BC9B5, 8)}
+    checksum = {f"Checksum{kind}": crc(body, *by_hand[kind])} if kind in by_hand else {"ChecksumAlgorithm": kind}
+    put = s3.put_object(Bucket=bucket, Key="k", Body=body, **checksum)
     got = s3.get_object(Bucket=bucket, Key="k", ChecksumMode="ENABLED")
     assert got["Body"].read() == body
     assert got[f"Checksum{kind}"] == put[f"Checksum{kind}"]

@@ -202,8 +202,8 @@ def check_tree(running):
     assert client.call(nfs.Op.READLINK, client.lookup(root, "symlink"))[1] == b"dir/file"
     usage = json.loads(tell(running, "fs", "usage", "tree/dir", "--output", "json"))
     assert (usage["bytes"], usage["files"], usage["quota_bytes"]) == (FILE_SIZE, 1, 2 * MIB)
-    check = json.loads(running.command("fsck", "--output", "json").stdout)["trees"][0]["check"]
-    assert check["done"] and check["problems"] == []
+    checks = [tree["check"] for tree in json.loads(running.command("fsck", "--output", "json").stdout)["trees"]]
+    assert checks and all(check["done"] and check["problems"] == [] for check in checks)
 
 
 # Since this level buckets have settings and versions, and there are IAM users.
@@ -240,6 +240,25 @@ def check_settings(running):
     assert reader.get_object(Bucket="vault", Key="copy")["Body"].read() == pattern("second", 70_000)
 
 
+# Since this level a tree can switch `.snap` off.
+HIDDEN_SNAPSHOTS = 13
+
+
+def fill_hidden_snapshots(running):
+    tell(running, "bucket", "create", "hidden", "--kind", "tree")
+    running.client().put_object(Bucket="hidden", Key="file", Body=b"before")
+    tell(running, "fs", "snapshots", "hidden", "--take", "before")
+    tell(running, "fs", "snapshots", "hidden", "--snapdir", "off")
+    running.client().delete_object(Bucket="hidden", Key="file")
+
+
+def check_hidden_snapshots(running):
+    client = nfs.Client(running)
+    assert nfs.status(client.lookup, client.mount("/hidden"), ".snap") == "NOENT"
+    tell(running, "fs", "restore", "hidden/file", "--from", "before")
+    assert running.client().get_object(Bucket="hidden", Key="file")["Body"].read() == b"before"
+
+
 if __name__ == "__main__":
     with tempfile.TemporaryDirectory() as name:
         root = pathlib.Path(name)
@@ -251,6 +270,8 @@ if __name__ == "__main__":
         fill_trashed(running)
         fill_tree(running)
         fill_settings(running)
+        if running.status()["upgrade"]["level"] >= HIDDEN_SNAPSHOTS:
+            fill_hidden_snapshots(running)
         # Killed, not stopped: the store must be opened by recovery.
         running.kill()
         subprocess.run(["tar", "-C", root, "-czSf", pathlib.Path(sys.argv[1]).absolute(), "d1", "d2", "d3"], check=True)

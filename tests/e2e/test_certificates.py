@@ -11,7 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from harness import LONG, Cluster, is_ready, program, wait_for
+from harness import Cluster, is_ready, program, wait_for
 from nbd import Nbd
 from test_nodes import Load, Node, check, joined, told, voters
 
@@ -188,7 +188,8 @@ def test_the_authority_of_a_cluster_is_exchanged_while_it_works(tmp_path):
             node.kill()
 
 
-@pytest.mark.skipif(not LONG, reason="an exchange that was given up is forgotten after a minute; BIXI_TEST_LONG=1")
+# An exchange that was given up is forgotten only after a minute.
+@pytest.mark.long
 def test_an_exchange_of_the_authority_that_was_cut_short_is_made_good(tmp_path):
     nodes = [Node(tmp_path, name) for name in "abc"]
     first, second, third = nodes

@@ -2,7 +2,7 @@
 
 import pytest
 
-from harness import Cluster, is_ready, noise, target_dir, wait_for
+from harness import Cluster, is_ready, noise, wait_for
 from signs import Admin, Nodes, assert_same_words, frozen, running
 
 pytestmark = pytest.mark.long
@@ -60,12 +60,9 @@ def test_a_dev_cluster_names_its_processes_and_unreadable_data(tmp_path):
 
 
 @pytest.mark.parametrize("old", ["chunk-1", "meta-1"])
-def test_an_older_program_is_noticed_as_a_member_and_as_the_leader(tmp_path, old):
-    previous = target_dir() / "previous" / "bixi"
-    if not previous.exists():
-        pytest.skip("needs `make previous`")
+def test_an_older_program_is_noticed_as_a_member_and_as_the_leader(tmp_path, old, released):
     cluster = Cluster(tmp_path / "dev", meta=1, chunk=1, redundancy="copies:1")
-    present, cluster.argv[0] = cluster.argv[0], str(previous)
+    present, cluster.argv[0] = cluster.argv[0], released
     with running(cluster):
         for name in sorted(set(cluster.processes) - {old}):
             cluster.kill(name)

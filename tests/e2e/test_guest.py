@@ -89,17 +89,8 @@ class GuestServer(Server):
         self.attached = []
 
 
-def can_attach(attach: str) -> bool:
-    if attach == "nbd":
-        return True
-    told = subprocess.run([program(), "volume", "attach", "--help"], capture_output=True, text=True, timeout=60)
-    return told.returncode == 0 and "--vhost-user" in told.stdout
-
-
 @pytest.mark.parametrize("attach", ["nbd", pytest.param("vhost-user", marks=pytest.mark.long)])
 def test_what_a_guest_made_durable_outlives_all_of_it(attach, tmp_path):
-    if not can_attach(attach):
-        pytest.skip("this program has no `volume attach --vhost-user`")
     server, guest, ledger = GuestServer(tmp_path / "server", attach), None, Ledger()
     server.start()
     try:
@@ -165,8 +156,6 @@ def test_guest_over_nbd_sees_nothing_of_a_server_that_is_killed(tmp_path):
 
 @pytest.mark.long
 def test_guest_over_vhost_user_sees_nothing_of_killed_processes_and_its_disk_grows(tmp_path):
-    if not can_attach("vhost-user"):
-        pytest.skip("this program has no `volume attach --vhost-user`")
     server, guest, ledger = GuestServer(tmp_path / "server", "vhost-user"), None, Ledger()
     server.start()
     try:

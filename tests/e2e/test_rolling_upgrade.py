@@ -1,6 +1,6 @@
 """`bixi cluster upgrade` on real nodes, with a script in systemctl's place; tests/packages has the real systemd.
 
-The old program is the new one with a byte appended. The upgrade under load also starts from the released program.
+The old program is the new one with a byte appended. The upgrade under load also starts from each released program.
 """
 
 import concurrent.futures
@@ -19,14 +19,14 @@ import threading
 import botocore.exceptions
 import pytest
 
-from harness import Server, free_port, is_ready, noise, previous_program, program, wait_for
+from harness import RELEASES, Server, free_port, is_ready, noise, previous_program, program, wait_for
 
 pytestmark = pytest.mark.long
 
 UPGRADE = ("cluster", "upgrade", "--unit", "{node}", "--settle", "4")
 EVERYWHERE = ("--ssh", "env NODE={node} sh -c")
 UNANSWERED = (botocore.exceptions.EndpointConnectionError, botocore.exceptions.ConnectionClosedError)
-# The released program does not finish its responses when it stops.
+# 56ca26d does not finish its responses when it stops.
 CUT_SHORT = (botocore.exceptions.ResponseStreamingError, botocore.exceptions.IncompleteReadError)
 
 
@@ -152,13 +152,14 @@ def test_a_node_that_does_not_start_gets_its_old_program_back(cluster):
 
 
 @pytest.mark.timeout(900)
-@pytest.mark.parametrize("old", [program(), previous_program()], ids=["present", "released"])
-def test_no_request_fails_while_three_nodes_are_upgraded_and_taken_back(cluster, tmp_path, old):
-    if old == previous_program() and not os.path.exists(old):
-        pytest.skip("`make previous` builds the released program")
+@pytest.mark.parametrize("release", ["present", *RELEASES])
+def test_no_request_fails_while_three_nodes_are_upgraded_and_taken_back(cluster, tmp_path, release):
+    old = program() if release == "present" else previous_program(release)
+    if not os.path.exists(old):
+        pytest.skip(f"`make previous` builds the program of {release}")
     units = cluster("abc", old)
     first = units[0]
-    with load(units, CUT_SHORT if old == previous_program() else ()):
+    with load(units, CUT_SHORT if release == "56ca26d" else ()):
         wait_for("any node may stop", lambda: first.upgrade("--dry-run").returncode == 8, pause=1)
         order = json.loads(first.upgrade("--dry-run", "--output", "json").stdout)["upgraded"]
         second = next(unit for unit in units if unit.name == order[1])

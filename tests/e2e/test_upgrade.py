@@ -20,7 +20,6 @@ sys.path.insert(0, str(CORPUS))
 
 import make_store  # noqa: E402
 
-PREVIOUS = pathlib.Path(harness.previous_program())
 ROLES = ["chunk-1", "meta-1", "meta-2", "meta-3", "chunk-2", "chunk-3", "chunk-4", "s3"]
 
 
@@ -115,10 +114,9 @@ def check(cluster, acked):
 
 
 @pytest.mark.long
-@pytest.mark.skipif(not PREVIOUS.exists(), reason="`make previous` builds the program of the landing before")
-def test_two_versions_side_by_side_and_back(tmp_path, monkeypatch):
+def test_two_versions_side_by_side_and_back(tmp_path, monkeypatch, released):
     newer = harness.program()
-    monkeypatch.setattr(harness, "program", lambda name="bixi": str(PREVIOUS))
+    monkeypatch.setattr(harness, "program", lambda name="bixi": released)
     cluster = Cluster(tmp_path / "mixed", meta=3, chunk=4, redundancy="ec:2+1").start()
     monkeypatch.undo()
     try:
@@ -137,7 +135,7 @@ def test_two_versions_side_by_side_and_back(tmp_path, monkeypatch):
             run_by(name, newer)
         # Back, all of it, and then forward for good.
         for name in ROLES[:4]:
-            run_by(name, PREVIOUS)
+            run_by(name, released)
         for name in ROLES[:-1]:
             run_by(name, newer)
         load.end()
@@ -152,7 +150,7 @@ def test_two_versions_side_by_side_and_back(tmp_path, monkeypatch):
         wait_for("the directory says so", lambda: identity(cluster.data("chunk-2"))[32] == known)
         cluster.kill("chunk-2")
         spec = cluster.described("chunk-2")["argv"][1:]
-        refused = subprocess.run([PREVIOUS, *spec], capture_output=True, text=True, timeout=60)
+        refused = subprocess.run([released, *spec], capture_output=True, text=True, timeout=60)
         assert refused.returncode != 0 and "version" in refused.stderr, refused
         cluster.restart("chunk-2")
         cluster.wait_whole()

@@ -59,7 +59,7 @@ def test_a_paused_process_is_not_noticed_by_clients(cluster, who):
 
 
 @pytest.mark.timeout(600)
-@pytest.mark.skipif(PAUSE < 40, reason="a session lives for 30 s; BIXI_TEST_PAUSE=40 for the long run")
+@pytest.mark.long
 def test_a_writer_that_was_away_for_longer_than_its_session_lives_writes_nothing_old(cluster):
     """The gateway is the writer of chunks. While it is away its session ends, its chunks are fenced and sealed;
     afterwards it starts a new session."""

@@ -227,8 +227,13 @@ def tell(*argv, **more) -> str:
     return done.stdout
 
 
+def is_possible() -> bool:
+    """Whether this machine can take the guest's packages from Debian."""
+    return bool(shutil.which("apt-get")) and os.path.exists(KEYRING) and platform.machine() == "x86_64"
+
+
 if __name__ == "__main__":
-    if not shutil.which("apt-get") or not os.path.exists(KEYRING) or platform.machine() != "x86_64":
+    if not is_possible():
         print("guest: not a Debian system of amd64: no Linux guest is tested")
         sys.exit()
     make()

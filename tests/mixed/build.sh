@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
-# Builds `bixi-sim-mixed` in $CARGO_TARGET_DIR/mixed: the present crates and those of tests/previous-revision above one
+# Builds `bixi-sim-mixed` in $CARGO_TARGET_DIR/mixed: the present crates and those of the newest release above one
 # `platform` and one `types`, to whose current names renames.sed adapts the older sources. Prints the program's path.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 here=$PWD
-revision=$(cat tests/previous-revision)
+revision=$(head -n 1 tests/previous-revision)
 home=${CARGO_TARGET_DIR:-$HOME/.cache/bixi-target}/mixed
 if ! git cat-file -e "$revision^{commit}" 2>/dev/null; then
   echo "the history here does not reach back to $revision" >&2

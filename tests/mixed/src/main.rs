@@ -1,4 +1,4 @@
-//! `bixi-sim-mixed`: the simulator with the code of `tests/previous-revision` linked in as well. `build.sh` sets up the
+//! `bixi-sim-mixed`: the simulator with the code of the newest release linked in as well. `build.sh` sets up the
 //! workspace, in which the crates of both revisions share one `platform`.
 
 use std::rc::Rc;
@@ -8,15 +8,16 @@ use platform::sim::Simulation;
 use simulator::shape::{Node, Shape};
 use simulator::previous::{Previous, REVISION, Revision, Rows};
 use simulator_before::cluster as before;
+use simulator_before::shape::Node as NodeBefore;
 
 /// The previous revision's code, with its own `Cluster`.
 struct Program(Rc<before::Cluster>);
 
-fn node(node: Node) -> before::Node {
+fn node(node: Node) -> NodeBefore {
     match node {
-        Node::Meta(index) => before::Node::Meta(index),
-        Node::Chunk(index) => before::Node::Chunk(index),
-        Node::Client(index) => before::Node::Client(index),
+        Node::Meta(index) => NodeBefore::Meta(index),
+        Node::Chunk(index) => NodeBefore::Chunk(index),
+        Node::Client(index) => NodeBefore::Client(index),
     }
 }
 
@@ -36,7 +37,8 @@ fn program(shape: &Shape, simulation: &Simulation) -> Box<dyn Previous> {
     own.times.job_lease = shape.times.job_lease;
     own.rates.lose_zone = shape.rates.lose_zone;
     own.work.clients = shape.work.clients;
-    Box::new(Program(Rc::new(before::Cluster::new(own, simulation.clone()))))
+    own.reactors = shape.reactors;
+    Box::new(Program(Rc::new(before::Cluster::new(own, simulation.clone(), simulator_before::nodes::start))))
 }
 
 impl Previous for Program {

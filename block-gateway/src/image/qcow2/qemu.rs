@@ -1,4 +1,4 @@
-//! Images to and from QEMU's own tools, where they are installed: it checks ours, and we read its.
+//! Images to and from QEMU's own tools: it checks ours, and we read its.
 
 #![expect(clippy::disallowed_methods, reason = "the tools work on real files")]
 
@@ -17,16 +17,12 @@ use crate::image::{Extent, ImageError, Kind};
 struct Place(PathBuf);
 
 impl Place {
-    /// None: the tools are not here.
-    fn new(name: &str) -> Option<Place> {
+    fn new(name: &str) -> Place {
         let has = |tool: &str| Command::new(tool).arg("--version").output().is_ok();
-        if !has("qemu-img") || !has("qemu-io") {
-            eprintln!("skipped: qemu-img and qemu-io are not installed");
-            return None;
-        }
+        assert!(has("qemu-img") && has("qemu-io"), "install qemu-utils, as `make test` does");
         let path = std::env::temp_dir().join(format!("bixi-image-{}-{name}", std::process::id()));
         fs::create_dir_all(&path).expect("directory");
-        Some(Place(path))
+        Place(path)
     }
 
     fn at(&self, name: &str) -> PathBuf {
@@ -118,7 +114,7 @@ fn is_packed(kind: Kind) -> bool {
 
 #[test]
 fn qemu_finds_no_fault_in_our_images() {
-    let Some(place) = Place::new("check") else { return };
+    let place = Place::new("check");
     let empty = (0, Vec::new());
     let tiny = (1, vec![TestRange { start: 0, len: 1, is_data: true }]);
     let drawn = (100..112).map(|seed| ranges(&mut Draw(seed)));
@@ -142,7 +138,7 @@ fn qemu_finds_no_fault_in_our_images() {
 
 #[test]
 fn qemu_maps_our_images_as_they_were_written() {
-    let Some(place) = Place::new("map") else { return };
+    let place = Place::new("map");
     let size = 600 << 20;
     let added = [
         TestRange { start: CLUSTER, len: CLUSTER + 1, is_data: true },
@@ -187,7 +183,7 @@ fn qemu_maps_our_images_as_they_were_written() {
 
 #[test]
 fn an_increment_is_laid_over_an_older_image() {
-    let Some(place) = Place::new("increment") else { return };
+    let place = Place::new("increment");
     let size = 40 * CLUSTER + 700;
     let old = [
         TestRange { start: 100, len: 20 * CLUSTER + 500, is_data: true },
@@ -217,7 +213,7 @@ fn an_increment_is_laid_over_an_older_image() {
 
 #[test]
 fn images_with_more_than_one_refcount_block_are_whole() {
-    let Some(place) = Place::new("large") else { return };
+    let place = Place::new("large");
     // 3 GiB of data in a file with holes, so that it takes no room: pieces of zeroes are not written.
     let (size, step) = (3 << 30, 64 << 20);
     let (mut writer, zeroes) = (Writer::new(size).expect("size"), bytes::Bytes::from(vec![0; step as usize]));
@@ -238,7 +234,7 @@ fn images_with_more_than_one_refcount_block_are_whole() {
 
 #[test]
 fn a_file_that_was_left_half_done_is_no_image() {
-    let Some(place) = Place::new("half") else { return };
+    let place = Place::new("half");
     let (mut writer, mut sink) = (Writer::new(1 << 20).expect("size"), Sink::default());
     sink.write(writer.data(0, pattern(0, 1 << 20)));
     let mut rest = writer.finish();
@@ -251,7 +247,7 @@ fn a_file_that_was_left_half_done_is_no_image() {
 
 #[test]
 fn images_of_every_version_and_cluster_are_read() {
-    let Some(place) = Place::new("versions") else { return };
+    let place = Place::new("versions");
     for options in [
         "compat=0.10",
         "compat=0.10,cluster_size=512",
@@ -283,7 +279,7 @@ fn images_of_every_version_and_cluster_are_read() {
 
 #[test]
 fn packed_random_text_and_plain_clusters_are_read() {
-    let Some(place) = Place::new("packed") else { return };
+    let place = Place::new("packed");
     let mut draw = Draw(3);
     let mut disk = vec![0; 5_000_192];
     for (number, part) in disk.chunks_mut(30_000).enumerate() {
@@ -305,7 +301,7 @@ fn packed_random_text_and_plain_clusters_are_read() {
 
 #[test]
 fn snapshots_in_an_image_and_dirty_images_are_read() {
-    let Some(place) = Place::new("snapshots") else { return };
+    let place = Place::new("snapshots");
     place.run("qemu-img create -q -f qcow2 -o lazy_refcounts=on theirs.qcow2 10M");
     place.io("theirs.qcow2", &["write -P 7 0 1M"]);
     place.run("qemu-img snapshot -c one theirs.qcow2");
@@ -319,7 +315,7 @@ fn snapshots_in_an_image_and_dirty_images_are_read() {
 
 #[test]
 fn what_is_not_read_says_so() {
-    let Some(place) = Place::new("refused") else { return };
+    let place = Place::new("refused");
     let secret = "--object secret,id=key,data=abc -o encrypt.format=luks,encrypt.key-secret=key,encrypt.iter-time=10";
     for (options, what) in [
         (secret, "encryption"),
@@ -335,7 +331,7 @@ fn what_is_not_read_says_so() {
 
 #[test]
 fn an_image_with_a_backing_file_names_it() {
-    let Some(place) = Place::new("backing") else { return };
+    let place = Place::new("backing");
     place.run("qemu-img create -q -f qcow2 base.qcow2 1M");
     place.run("qemu-img create -q -f qcow2 -b base.qcow2 -F qcow2 theirs.qcow2");
     let file = place.read("theirs.qcow2");
