@@ -85,6 +85,7 @@ def random_statement(rng: random.Random, effect: str, resources: list) -> dict:
 
 
 def random_policy(rng: random.Random) -> dict:
+    """Without NotAction, with which MinIO fails to export."""
     statements = [random_statement(rng, rng.choice(["Allow", "Deny"]), RESOURCES) for _ in range(rng.randint(1, 3))]
     if rng.random() < 0.15:
         statements[0]["NotResource"] = statements[0].pop("Resource")
@@ -127,7 +128,7 @@ def requests() -> list:
     made = [Request("GET", "/", named_as="s3:ListAllMyBuckets")]
     for bucket in (f"/{LOCKED}", f"/{PLAIN}"):
         listings = [{}, {"prefix": "pub/", "max-keys": "5"}, {"prefix": "home/user1/", "max-keys": "50"}]
-        settings = ["location", "policy", "acl", "versioning", "uploads"]
+        settings = ["location", "policy", "acl", "versioning", "uploads", "cors", "tagging", "object-lock", "website"]
         made += [Request("GET", bucket, query) for query in [*listings, *({name: ""} for name in settings)]]
         made += [
             Request("GET", bucket, {"versions": ""}, named_as="s3:ListBucketVersions"),
@@ -156,6 +157,9 @@ def requests() -> list:
             Request("POST", f"{bucket}/pub/parts", {"uploads": ""}),
         ]
     return made + [
+        Request("GET", f"/{LOCKED}/pub/a", {"acl": ""}, named_as="s3:GetObjectAcl"),
+        Request("PUT", f"/{LOCKED}/pub/held", headers={"x-amz-object-lock-legal-hold": "ON"}, body=b"x"),
+        Request("PUT", f"/{LOCKED}/pub/copy", headers={"x-amz-copy-source": f"/{PLAIN}/secret/a"}),
         Request("GET", f"/{LOCKED}/pub/a", {"retention": ""}),
         Request("GET", f"/{LOCKED}/pub/a", {"legal-hold": ""}),
         Request("PUT", f"/{LOCKED}/pub/a", {"retention": ""}, body=RETENTION),

@@ -14,7 +14,10 @@ const OF_BUCKET: &str = "CreateBucket DeleteBucket DeleteBucketPolicy GetBucketC
 
 /// Asked about an object, under the same name in both.
 const OF_OBJECT: &str = "AbortMultipartUpload BypassGovernanceRetention DeleteObject DeleteObjectTagging GetObject \
-    GetObjectLegalHold GetObjectRetention GetObjectTagging ListMultipartUploadParts PutObject PutObjectLegalHold";
+    GetObjectLegalHold GetObjectRetention GetObjectTagging ListMultipartUploadParts PutObject";
+
+/// MinIO asks about these for a stored object. In an upload's headers they need no more than the right to upload.
+const FREE_IN_UPLOADS: [&str; 2] = ["PutObjectLegalHold", "PutObjectTagging"];
 
 /// Bixi's actions, their scope, and the action that MinIO asks about instead.
 const REPLACED: [(&str, Scope, &str); 9] = [
@@ -96,13 +99,10 @@ impl Actions<'_> {
         for (names, scope, _) in UNKNOWN_TO_MINIO.iter().filter(|(_, _, power)| self.cover(power)) {
             meant.extend(always(names, *scope).filter(|action| self.cover(action.name)));
         }
-        // MinIO stores the tags of an upload for anyone who may upload.
-        if self.cover("PutObjectTagging") {
-            meant.push(of_object("PutObjectTagging", Occasion::Always));
-        } else if self.cover("PutObject") {
-            meant.push(of_object("PutObjectTagging", Occasion::Upload));
+        for name in FREE_IN_UPLOADS.into_iter().filter(|name| self.cover(name) || self.cover("PutObject")) {
+            meant.push(of_object(name, if self.cover(name) { Occasion::Always } else { Occasion::Upload }));
         }
-        // Its PutObjectRetention call refuses every anonymous caller.
+        // MinIO's PutObjectRetention call refuses every anonymous caller.
         if self.cover("PutObjectRetention") {
             let occasion = if callers == Callers::Anonymous { Occasion::Upload } else { Occasion::Always };
             meant.push(of_object("PutObjectRetention", occasion));
@@ -118,9 +118,8 @@ impl Actions<'_> {
         }
         let own_names = "GetObjectAcl GetObjectVersionAcl PutObjectAcl PutObjectVersionAcl PutObjectRetention";
         meant.extend(always(own_names, Scope::Object).filter(|action| self.cover(action.name)));
-        if self.cover("PutObjectTagging") {
-            let occasion = if self.cover("PutObject") { Occasion::Always } else { Occasion::AfterUpload };
-            meant.push(of_object("PutObjectTagging", occasion));
+        for name in FREE_IN_UPLOADS.into_iter().filter(|name| self.cover(name)) {
+            meant.push(of_object(name, if self.cover("PutObject") { Occasion::Always } else { Occasion::AfterUpload }));
         }
         // MinIO heeds this action only in a Deny, and only for signed requests.
         if callers == Callers::Signed && self.cover("DeleteObjectVersion") {

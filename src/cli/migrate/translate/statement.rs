@@ -54,8 +54,7 @@ impl<'a> Statement<'a> {
         if meant.is_empty() || !self.binds_anyone() {
             return Ok(Vec::new());
         }
-        let named = texts(&self.element[if self.excepts_resources { "NotResource" } else { "Resource" }])?;
-        let mut resources: Vec<Resource> = named.into_iter().map(Resource::read).collect::<Result<_, _>>()?;
+        let mut resources = self.resources()?;
         let mut rules = Vec::new();
         if self.can_keep_wildcard()? {
             let kept = resources.extract_if(.., |resource| self.means_the_same_to_all_actions(resource));
@@ -86,6 +85,9 @@ impl<'a> Statement<'a> {
         if denies("ListBucket") && !denies("HeadBucket") && self.callers == Callers::Signed {
             losses.push("it denies s3:HeadBucket here along with s3:ListBucket".into());
         }
+        if self.narrows_object_acls() {
+            losses.push("s3:GetObjectAcl and s3:PutObjectAcl go by the object here, and by its bucket in MinIO".into());
+        }
         let conditions = self.element["Condition"].to_string();
         if conditions.contains("s3:versionid") && (self.actions.cover("DeleteObject") || denies("DeleteObjectVersion"))
         {
@@ -95,6 +97,22 @@ impl<'a> Statement<'a> {
             losses.push("behind a proxy, its condition sees the proxy unless [s3] trusted_proxies names it".into());
         }
         losses
+    }
+
+    fn resources(&self) -> Result<Vec<Resource>, String> {
+        let named = texts(&self.element[if self.excepts_resources { "NotResource" } else { "Resource" }])?;
+        named.into_iter().map(Resource::read).collect()
+    }
+
+    /// Whether its rules refuse a call on an object's ACL that MinIO let pass.
+    fn narrows_object_acls(&self) -> bool {
+        let resources = self.resources().unwrap_or_default();
+        let is_inexact = |one: &Resource| !(one.is_whole_buckets() || one.is_bucket());
+        let is_about = |names: [&str; 2]| names.iter().any(|name| self.actions.cover(name));
+        let by_bucket = is_about(["GetBucketPolicy", "PutBucketPolicy"])
+            && resources.iter().any(|one| is_inexact(one) && !one.buckets().is_empty());
+        let by_name = !self.allows && is_about(["GetObjectAcl", "PutObjectAcl"]);
+        by_bucket || by_name && (self.excepts_resources || resources.iter().any(is_inexact))
     }
 
     /// MinIO compares a bucket policy's principals with the empty name of an anonymous caller.

@@ -42,6 +42,13 @@ fn not_resource_excepts_the_bucket_with_its_objects() {
 }
 
 #[test]
+fn not_action_excepts_the_version_form_too_and_stays_within_s3() {
+    let statements = json!([{"Effect": "Allow", "NotAction": "s3:DeleteObject", "Resource": "*"}]);
+    assert!(allows(&statements, "s3:GetObjectVersion", "box/k"));
+    assert!(!allows(&statements, "s3:DeleteObjectVersion", "box/k") && !allows(&statements, "iam:CreateUser", "box"));
+}
+
+#[test]
 fn an_unknown_element_loses_an_allow_and_fails_a_deny() {
     let statement = |effect| json!({"Effect": effect, "Action": "s3:GetObject", "Resource": "*", "Unless": 1});
     let (document, findings) = translated(&statement("Allow")).unwrap();
