@@ -11,7 +11,7 @@ use bytes::Bytes;
 use crypto::hash::{hex_encode, sha256};
 use platform::Platform;
 use s3_gateway::auth::signer::{Signer, Unsigned};
-use s3_gateway::http::client::Connection;
+use s3_gateway::http::client::{ClientError, Connection};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
@@ -88,7 +88,12 @@ impl Admin {
             let exchange = connection.call(method, path, &headers, body);
             unless_silent(&self.platform, self.timeout, &traffic, exchange).await
         };
-        let (status, _, bytes) = exchange.await.map_err(|error| Failure::no_answer(&error))?;
+        let (status, _, bytes) = exchange.await.map_err(|error| match error {
+            ClientError::Connect { .. } => {
+                Failure::no_answer(&error, "is the server running? --admin-addr or BIXI_ADMIN_ADDR says where it is")
+            }
+            _ => Failure::no_answer(&error, ""),
+        })?;
         if status.is_success() {
             return Ok(bytes);
         }

@@ -26,6 +26,9 @@ const NAME_MAX: usize = 255;
 
 /// Writes an object to standard output.
 pub async fn cat(s3: &S3, bucket: &str, key: &str) -> Result<(), Failure> {
+    if key.is_empty() {
+        return Err(Failure::usage(format!("s3://{bucket} is a bucket; name one object: s3://BUCKET/KEY")));
+    }
     let (mut answer, connection, len) = open(s3, bucket, key).await?;
     let mut left = len;
     while let Some(piece) = s3.next(&mut answer).await? {

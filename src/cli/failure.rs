@@ -91,18 +91,18 @@ impl Failure {
         Failure::new(0, "")
     }
 
-    /// No response from a server.
-    pub fn no_answer(error: &ClientError) -> Failure {
+    /// No response from a server. `advice` names the flag that says where this port is.
+    pub fn no_answer(error: &ClientError, advice: &str) -> Failure {
         let code = match error {
             ClientError::Connect { .. } | ClientError::Lost(_) => UNREACHABLE,
             ClientError::TimedOut => TIMED_OUT,
             ClientError::Request(_) => FAILED,
         };
-        let advice = match error {
-            ClientError::Connect { .. } => "; is the server running? --admin-addr or BIXI_ADMIN_ADDR says where it is",
-            _ => "",
-        };
-        Failure::new(code, format!("{error}{advice}"))
+        match error {
+            ClientError::Request(_) => Failure::new(code, error.to_string()),
+            _ if advice.is_empty() => Failure::new(code, error.to_string()),
+            _ => Failure::new(code, format!("{error}; {advice}")),
+        }
     }
 
     /// An error response of the admin API. Its message already names the subject.

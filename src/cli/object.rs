@@ -45,6 +45,9 @@ async fn copy(
     recursive: bool,
     change: &ChangeArgs,
 ) -> Result<(), Failure> {
+    if let (Some(from), "-" | "/dev/stdout") = (remote(source), target) {
+        return copy_to_output(platform, from, recursive, change).await;
+    }
     let s3 = S3::find(platform, &change.access).await?;
     let Copies { jobs, left_out: mut failures } = match (remote(source), remote(target)) {
         (None, None) => return Err(Failure::usage("one of the two names must be remote: s3://BUCKET/KEY")),
@@ -93,6 +96,23 @@ async fn copy(
             Err(if copied == 0 { Failure::failed(message) } else { Failure::partial(message) })
         }
     }
+}
+
+/// Standard output carries the object's bytes alone, so no summary is printed.
+async fn copy_to_output(
+    platform: &Platform,
+    (bucket, key): (&str, &str),
+    recursive: bool,
+    change: &ChangeArgs,
+) -> Result<(), Failure> {
+    if recursive {
+        return Err(Failure::usage("standard output takes one object; leave out --recursive, or name a directory"));
+    }
+    if change.dry_run {
+        print_would(change.output, &printable(&format!("would copy s3://{bucket}/{key} -> standard output")))?;
+        return Err(Failure::would_change());
+    }
+    download::cat(&S3::find(platform, &change.access).await?, bucket, key).await
 }
 
 async fn execute(s3: &S3, job: &Job, progress: &Progress) -> Result<(), Failure> {

@@ -1,6 +1,6 @@
 //! The command line's S3 client. It asks the admin API where S3 is.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::time::Duration;
 
 use admin_api::routes::REGION;
@@ -39,6 +39,8 @@ pub struct S3 {
     signer: Signer,
     timeout: Duration,
     spare: RefCell<Vec<Connection>>,
+    /// What to do if nothing answers at `addr`. Empty once something has.
+    advice: Cell<&'static str>,
 }
 
 /// One request to S3.
@@ -92,7 +94,13 @@ impl S3 {
             }
         };
         let region = region.unwrap_or_else(|| REGION.to_owned());
-        Ok(S3::at(platform, place, credentials, region, access))
+        let advice = match access.s3_url {
+            Some(_) => "is S3 served there? --s3-url or BIXI_S3_URL says where it is",
+            None => {
+                "the admin port answers; if S3 is reached elsewhere from here, say where with --s3-url or BIXI_S3_URL"
+            }
+        };
+        Ok(S3 { advice: advice.into(), ..S3::at(platform, place, credentials, region, access) })
     }
 
     /// A client of any S3 store.
@@ -112,6 +120,7 @@ impl S3 {
             credentials,
             timeout: Duration::from_secs(access.timeout),
             spare: RefCell::new(Vec::new()),
+            advice: Cell::default(),
         }
     }
 
@@ -154,7 +163,8 @@ impl S3 {
             let answer = unless_silent(&self.platform, self.timeout, &traffic, sending).await?;
             Ok((answer, connection))
         };
-        let (answer, connection) = exchange.await.map_err(|error| Failure::no_answer(&error))?;
+        let (answer, connection) = exchange.await.map_err(|error| Failure::no_answer(&error, self.advice.get()))?;
+        self.advice.take();
         if answer.status.is_success() {
             return Ok((answer, connection));
         }
@@ -185,7 +195,7 @@ impl S3 {
 
     /// The next piece of a response.
     pub async fn next(&self, answer: &mut ClientResponse) -> Result<Option<Bytes>, Failure> {
-        within(&self.platform, self.timeout, answer.next()).await.map_err(|error| Failure::no_answer(&error))
+        within(&self.platform, self.timeout, answer.next()).await.map_err(|error| Failure::no_answer(&error, ""))
     }
 
     /// Keeps a connection whose response was read to its end.
