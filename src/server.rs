@@ -26,7 +26,7 @@ use self::banner::{RootCredentials, print_banner, write_credentials};
 use self::local_node::LocalNode;
 use self::settings::{Listeners, Settings};
 use self::storage::{Registration, Storage};
-use crate::args::ServerArgs;
+use crate::args::{LogFormat, ServerArgs};
 use crate::cli::failure::Failure;
 use crate::node::admin::AdminParts;
 use crate::node::gateways::{self, ChunkLayer};
@@ -38,6 +38,7 @@ use crate::node::{NodeError, audit, identity_files, memory};
 /// Runs until SIGINT or SIGTERM.
 pub fn run(args: ServerArgs) -> Result<(), Failure> {
     let settings = Settings::load(args)?;
+    crate::cli::start_log(settings.args.log_format.unwrap_or(LogFormat::Text));
     platform::run(|platform| serve(platform, settings)).map_err(Failure::from)
 }
 

@@ -17,11 +17,27 @@ pub(crate) fn malformed<T>(why: impl Into<String>) -> Result<T, Malformed> {
 
 /// Parses an object. The parser refuses more than 128 levels of nesting.
 pub(crate) fn object(text: &str) -> Result<Map<String, Value>, Malformed> {
-    let Ok(Value::Object(object)) = serde_json::from_str(text) else {
+    let Value::Object(object) = serde_json::from_str(text).map_err(|error| not_json(text, &error))? else {
         return malformed("Policies must be valid JSON and the first byte must be '{'");
     };
     serde_json::from_str::<UniqueNames>(text).map_err(|error| Malformed(error.to_string()))?;
     Ok(object)
+}
+
+/// Says where the text stops being JSON, and names what editors and people most often put there.
+fn not_json(text: &str, error: &serde_json::Error) -> Malformed {
+    let line = text.split('\n').nth(error.line().saturating_sub(1)).unwrap_or_default();
+    // The parser counts bytes, an editor characters.
+    let (before, rest) = line.split_at(line.floor_char_boundary(error.column().saturating_sub(1)));
+    let message = error.to_string();
+    let cause = match rest.chars().next() {
+        Some('\u{feff}') => "a byte order mark; save the file as UTF-8 without one",
+        Some('/' | '#') if !error.is_eof() => "a comment",
+        Some('\'' | '“' | '”' | '„') if !error.is_eof() => "a quotation mark other than \"",
+        _ => message.split(" at line ").next().unwrap_or_default(),
+    };
+    let column = before.chars().count() + 1;
+    Malformed(format!("Policies must be valid JSON: line {}, column {column}: {cause}", error.line()))
 }
 
 /// The members of a list, or the value itself.

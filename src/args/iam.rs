@@ -49,7 +49,7 @@ pub enum PolicyCommand {
     Create {
         /// The policy's name
         name: String,
-        /// A file with the policy in AWS's JSON
+        /// A file with the policy in AWS's JSON, which may have comments; - for standard input
         file: PathBuf,
         #[command(flatten)]
         change: ChangeArgs,

@@ -43,7 +43,7 @@ pub struct ServerArgs {
     #[arg(long, value_name = "FILE", requires = "tls_cert")]
     pub tls_key: Option<PathBuf>,
     /// Serve NBD inside TLS only (STARTTLS), with the certificate of --tls-cert
-    #[arg(long, requires = "tls_cert", requires = "nbd_addr")]
+    #[arg(long, requires = "nbd_addr")]
     pub nbd_tls: bool,
     /// Accept only NBD clients with a certificate from these authorities (PEM)
     #[arg(long, value_name = "FILE", requires = "nbd_tls")]
@@ -90,9 +90,9 @@ pub struct ServerArgs {
     /// Region that S3 clients sign for [default: us-east-1]
     #[arg(long, value_name = "REGION", env = "BIXI_S3_REGION")]
     pub s3_region: Option<String>,
-    /// text or json, on standard error
-    #[arg(long, value_enum, default_value_t = LogFormat::Text, env = "BIXI_LOG_FORMAT")]
-    pub log_format: LogFormat,
+    /// text or json, on standard error [default: text]
+    #[arg(long, value_enum, env = "BIXI_LOG_FORMAT")]
+    pub log_format: Option<LogFormat>,
 }
 
 /// `bixi dev --data DIR`.

@@ -54,10 +54,8 @@ fn options(node: NodeDescription) -> NodeOptions {
 }
 
 fn read_token() -> Result<String, Failure> {
-    let mut text = String::new();
-    let read = std::io::stdin().take(TOKEN_MAX).read_to_string(&mut text);
-    read.map_err(|error| Failure::failed(format!("standard input: {error}")))?;
-    Ok(text)
+    let token = super::text_file::read_from(std::io::stdin().take(TOKEN_MAX));
+    token.map_err(|error| Failure::failed(format!("standard input: {error}")))
 }
 
 fn print_result(file: &NodeFile, dirs: &[PathBuf], what: &str) -> Result<(), Failure> {

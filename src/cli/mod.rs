@@ -10,6 +10,10 @@
 pub mod failure;
 pub mod output;
 mod screen;
+mod spelling;
+
+pub mod home;
+pub mod text_file;
 
 mod admin;
 pub mod credentials;
@@ -39,6 +43,8 @@ pub mod node;
 mod overview;
 pub mod plan;
 pub mod policy;
+mod policy_file;
+mod policy_lint;
 pub mod safety;
 pub mod status;
 mod task;
@@ -74,7 +80,7 @@ pub mod debug;
 use std::future::Future;
 use std::io::IsTerminal;
 
-use clap::{CommandFactory, Parser};
+use clap::{CommandFactory, FromArgMatches};
 use platform::Platform;
 use tracing_subscriber::EnvFilter;
 
@@ -84,7 +90,8 @@ use crate::{bench_disk, dev, server};
 
 /// Runs the command of this process' arguments; returns its exit code.
 pub fn main() -> i32 {
-    let cli = match Cli::try_parse() {
+    let matches = home::expand_in_arguments(Cli::command()).try_get_matches();
+    let cli = match matches.and_then(|matches| Cli::from_arg_matches(&matches)) {
         Ok(cli) => cli,
         Err(error) => {
             // Help and version are printed on standard output and are no mistakes.
@@ -92,10 +99,10 @@ pub fn main() -> i32 {
             return if error.use_stderr() { failure::USAGE } else { 0 };
         }
     };
-    start_log(match &cli.command {
-        Command::Server(args) => args.log_format,
-        _ => LogFormat::Text,
-    });
+    // A server starts its log once it has read its configuration file.
+    if !matches!(cli.command, Command::Server(_)) {
+        start_log(LogFormat::Text);
+    }
     match run(cli.command) {
         Ok(()) => 0,
         Err(failure) => {
@@ -166,7 +173,7 @@ fn with_platform<F: Future<Output = Result<(), Failure>>>(make: impl FnOnce(Plat
 }
 
 /// Logs go to standard error; BIXI_LOG filters them (`info`, `debug`, `s3_gateway=debug`...).
-fn start_log(format: LogFormat) {
+pub fn start_log(format: LogFormat) {
     let filter = EnvFilter::try_from_env("BIXI_LOG").unwrap_or_else(|_| EnvFilter::new("warn,bixi=info"));
     let ansi = std::io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none();
     let builder = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).with_ansi(ansi);

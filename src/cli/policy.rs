@@ -2,13 +2,13 @@
 
 use std::path::Path;
 
-use access::policy::{Policy, PolicyKind};
 use platform::Platform;
 use serde_json::json;
 
 use super::failure::Failure;
 use super::iam::{Iam, field, print_done, unless_dry_run};
 use super::output::{print_bytes, print_json, print_line, table};
+use super::policy_file;
 use crate::args::{AttachmentArgs, ChangeArgs, InAccount, Output, PolicyCommand};
 
 /// Runs the command.
@@ -29,9 +29,7 @@ pub async fn run(platform: Platform, InAccount { account, command }: InAccount<P
 }
 
 async fn create(iam: &Iam, name: &str, file: &Path, change: &ChangeArgs) -> Result<(), Failure> {
-    let unusable = |why: String| Failure::usage(format!("cannot use {}: {why}", file.display()));
-    let text = std::fs::read_to_string(file).map_err(|error| unusable(error.to_string()))?;
-    Policy::parse(&text, PolicyKind::Identity).map_err(|why| unusable(why.0))?;
+    let text = policy_file::read(file)?;
     unless_dry_run(change, "policy", name, "created")?;
     iam.call("CreatePolicy", &[("PolicyName", name), ("PolicyDocument", &text)]).await?;
     print_done(change, "policy", name, "created")

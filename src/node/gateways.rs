@@ -140,6 +140,9 @@ pub async fn spawn_volumes(
 /// Derives the connection limits from memory and descriptors, and stores S3's in `config`.
 pub fn connections(config: &mut s3_gateway::config::Config) -> Connections {
     let s3 = config.connections_max.min(memory::shares().connections);
+    if s3 < config.connections_max && config.connections_max != s3_gateway::config::Config::default().connections_max {
+        tracing::warn!(s3, "memory allows fewer connections than connections_max asks for");
+    }
     let wanted = Connections {
         s3,
         admin: s3_gateway::admin::CONNECTIONS_MAX,

@@ -9,6 +9,7 @@ use platform::tls::{ServerTls, TlsError};
 use platform::worker::{Next, Worker};
 
 use crate::args::ServerArgs;
+use crate::cli::text_file;
 use crate::node::NodeError;
 
 /// How often the files are looked at; SIGHUP does it at once.
@@ -108,9 +109,8 @@ async fn read(platform: &Platform, cert: &Path, key: &Path) -> Result<Pem, NodeE
 }
 
 /// A file that an operator names.
-#[expect(clippy::disallowed_methods, reason = "the operator chooses its location")]
 fn named_file(path: &Path) -> Result<Vec<u8>, NodeError> {
-    std::fs::read(path).map_err(|error| NodeError::new(format!("{}: {error}", path.display())))
+    text_file::read_pem(path).map_err(|error| NodeError::new(format!("{}: {error}", path.display())))
 }
 
 fn with_cause(error: &TlsError) -> String {

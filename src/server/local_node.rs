@@ -11,7 +11,7 @@ use platform::tls::MutualTls;
 use rpc::peers::Peers;
 use types::ids::ClusterId;
 
-use super::settings::{Settings, listen};
+use super::settings::{Settings, check_first_redundancy, listen};
 use crate::node::bootstrap::{found_or_join, open_data_dirs};
 use crate::node::certificates::{self, NodeCertificates};
 use crate::node::directory_list::DirectoryList;
@@ -123,13 +123,9 @@ fn check_redundancy(settings: &Settings, data_dirs: &[DataDir]) -> Result<(), No
     let Some(wanted) = settings.redundancy else { return Ok(()) };
     let is_new_standalone =
         settings.args.internal_addr.is_none() && data_dirs.iter().all(|data_dir| data_dir.members.is_none());
-    if is_new_standalone && wanted.parity() > 0 && wanted.losses_on(data_dirs.len()) == 0 {
-        let text = format!(
-            "--redundancy {wanted} takes {} directories or more, and there are {}: losing one would lose data",
-            wanted.shards().div_ceil(wanted.parity()),
-            data_dirs.len()
-        );
-        return Err(NodeError { text, exit: 2 });
+    if !is_new_standalone {
+        return Ok(());
     }
-    Ok(())
+    check_first_redundancy(wanted, data_dirs.len())
+        .map_err(|why| NodeError { text: format!("--redundancy {why}"), exit: 2 })
 }

@@ -16,6 +16,7 @@ use s3_gateway::auth::signer::Credentials;
 use types::names::BucketName;
 
 use crate::cli::failure::Failure;
+use crate::cli::{home, text_file};
 use crate::node::NodeError;
 
 const ACCESS_KEY: &str = "BIXI_ROOT_ACCESS_KEY";
@@ -112,5 +113,6 @@ fn variable(name: &str) -> Result<Option<Secret<String>>, Failure> {
 
 #[expect(clippy::disallowed_methods, reason = "the operator chooses its location")]
 fn read(path: &Path) -> std::io::Result<String> {
-    std::io::read_to_string(File::open(path)?.take(FILE_LEN_MAX))
+    let path = home::expand(path.to_owned()).map_err(std::io::Error::other)?;
+    text_file::read_from(File::open(path)?.take(FILE_LEN_MAX))
 }

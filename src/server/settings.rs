@@ -5,14 +5,13 @@ use std::time::Duration;
 
 use platform::Platform;
 use platform::net::Listener;
-use s3_gateway::http::egress::Url;
-use s3_gateway::trace::export::traces_url;
 use types::redundancy::Redundancy;
 
 use super::certificate::Certificate;
 use super::notify::NotifyTargets;
 use super::provision::Provision;
 use crate::args::ServerArgs;
+use crate::cli::config::{ServerSection, values};
 use crate::cli::failure::Failure;
 use crate::node::naming::check_address;
 use crate::node::{NodeError, gateways};
@@ -42,23 +41,19 @@ impl Settings {
     /// Reads the configuration file, if there is one, and checks the result.
     pub fn load(args: ServerArgs) -> Result<Settings, Failure> {
         let (args, mut s3) = merged(args)?;
-        s3.domains.extend(args.s3_domain.iter().cloned());
-        s3.normalise_domains();
-        s3.region = args.s3_region.clone().unwrap_or(s3.region);
-        if !is_region(&s3.region) {
-            return Err(Failure::usage(format!("the region {:?} is not 1 to 63 of a-z, 0-9 and '-'", s3.region)));
+        merge_s3(&args, &mut s3)?;
+        if args.nbd_tls && args.tls_cert.is_none() {
+            return Err(Failure::usage("--nbd-tls needs a certificate: give --tls-cert and --tls-key"));
         }
         let redundancy = args.redundancy.as_deref().map(str::parse::<Redundancy>).transpose();
         let redundancy = redundancy.map_err(|error| Failure::usage(error.to_string()))?;
         let trash_keep = gateways::trash_keep(args.trash_days)?;
         args.contact.iter().try_for_each(|address| check_address("--contact", address))?;
         let provision = Provision::load(&args.bucket)?;
-        s3.outbound_allow.extend(args.outbound_allow.iter().cloned());
         s3.audit.dir = args.audit_dir.clone().or(s3.audit.dir);
         if s3.audit.roles.is_some() && s3.audit.dir.is_none() {
             return Err(Failure::usage("[audit.roles] needs an audit log; set dir in [audit], or --audit-dir"));
         }
-        merge_urls(&args, &mut s3)?;
         let notify = NotifyTargets::load(&args.notify, &mut s3)?;
         Ok(Settings { args, notify, s3, redundancy, trash_keep, provision })
     }
@@ -106,45 +101,60 @@ pub async fn listen(platform: &Platform, address: &str, flag: &str) -> Result<Li
     })
 }
 
-/// Checks `--public-url` and `--otlp-endpoint`. An empty value turns the setting off.
-fn merge_urls(args: &ServerArgs, s3: &mut s3_gateway::config::Config) -> Result<(), Failure> {
-    for (flag, setting) in [(&args.public_url, &mut s3.public_url), (&args.otlp_endpoint, &mut s3.otlp_endpoint)] {
-        let url = flag.as_ref().or(setting.as_ref()).filter(|url| !url.is_empty());
-        *setting = url.map(|url| url.trim_end_matches('/').to_owned());
+/// Refuses a redundancy that a new standalone server cannot keep on `dirs_count` directories.
+pub fn check_first_redundancy(wanted: Redundancy, dirs_count: usize) -> Result<(), String> {
+    if wanted.parity() == 0 || wanted.losses_on(dirs_count) > 0 {
+        return Ok(());
     }
-    // Signatures cover the path, so a proxy cannot serve S3 below a prefix.
-    let is_host = |rest: &str| rest.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.:[]".contains(&byte));
-    let is_origin = |url: &str| Url::parse(url).is_ok() && url.split_once("://").is_some_and(|(_, rest)| is_host(rest));
-    if !s3.public_url.as_deref().is_none_or(is_origin) {
-        return Err(Failure::usage("--public-url takes http://HOST[:PORT] or https://HOST[:PORT], without a path"));
-    }
-    let endpoint = s3.otlp_endpoint.as_deref().map(traces_url).transpose();
-    endpoint.map(drop).map_err(|error| Failure::usage(format!("--otlp-endpoint: {error}")))
+    let needed = wanted.shards().div_ceil(wanted.parity());
+    Err(format!("{wanted} takes {needed} directories or more, and there are {dirs_count}: losing one would lose data"))
 }
 
-/// Clients write it into host names and signatures.
-fn is_region(text: &str) -> bool {
-    let fine = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
-    (1..=63).contains(&text.len()) && text.bytes().all(fine)
+/// Checks the flags that have a key in `[s3]` as the file's values are checked, and puts them there.
+fn merge_s3(args: &ServerArgs, s3: &mut s3_gateway::config::Config) -> Result<(), Failure> {
+    let checked = |flag: &str, value: &str, check: fn(&str) -> Result<(), String>| {
+        check(value).map(|()| value.to_owned()).map_err(|why| Failure::usage(format!("{flag}: {why}")))
+    };
+    if let Some(region) = &args.s3_region {
+        s3.region = checked("--s3-region", region, values::region)?;
+    }
+    for domain in &args.s3_domain {
+        s3.domains.push(checked("--s3-domain", domain, values::domain)?);
+    }
+    s3.normalise_domains();
+    for host in &args.outbound_allow {
+        s3.outbound_allow.push(checked("--outbound-allow", host.trim(), values::outbound_host)?);
+    }
+    // An empty URL turns its setting off.
+    let url = |flag, given: &Option<String>, from_file: Option<String>, check| {
+        let url = given.clone().or(from_file).filter(|url| !url.is_empty());
+        url.map(|url| checked(flag, url.trim_end_matches('/'), check)).transpose()
+    };
+    s3.public_url = url("--public-url", &args.public_url, s3.public_url.take(), values::public_url)?;
+    s3.otlp_endpoint = url("--otlp-endpoint", &args.otlp_endpoint, s3.otlp_endpoint.take(), values::otlp_endpoint)?;
+    Ok(())
 }
 
 /// Flags and environment win over the file.
 pub fn merged(mut args: ServerArgs) -> Result<(ServerArgs, s3_gateway::config::Config), Failure> {
     let Some(path) = &args.config else { return Ok((args, s3_gateway::config::Config::default())) };
     let file = crate::cli::config::load(path)?;
-    let section = file.server;
+    // Without `..`, so that a new key does not compile until it is used.
+    let ServerSection { dirs, s3_addr, admin_addr, redundancy, tls_cert, tls_key, log_format, buckets, threads } =
+        file.server;
     if args.dirs.is_empty() {
-        args.dirs = section.dirs;
+        args.dirs = dirs;
     }
     if args.bucket.is_empty() {
-        args.bucket = section.buckets;
+        args.bucket = buckets;
     }
-    args.s3_addr = args.s3_addr.or(section.s3_addr);
-    args.admin_addr = args.admin_addr.or(section.admin_addr);
-    args.redundancy = args.redundancy.or(section.redundancy);
-    args.tls_cert = args.tls_cert.or(section.tls_cert);
-    args.threads = args.threads.or(section.threads);
-    args.tls_key = args.tls_key.or(section.tls_key);
+    args.s3_addr = args.s3_addr.or(s3_addr);
+    args.admin_addr = args.admin_addr.or(admin_addr);
+    args.redundancy = args.redundancy.or(redundancy);
+    args.tls_cert = args.tls_cert.or(tls_cert);
+    args.tls_key = args.tls_key.or(tls_key);
+    args.log_format = args.log_format.or(log_format);
+    args.threads = args.threads.or(threads);
     Ok((args, s3_gateway::config::Config { audit: file.audit, ..file.s3 }))
 }
 

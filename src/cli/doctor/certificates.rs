@@ -84,7 +84,11 @@ impl KeyPair {
     fn gather(certificate: &Path, key: &Path, uid: u32) -> KeyPair {
         let read = |path: &Path| {
             let is_denied = Permissions::of(path).is_some_and(|found| found.denies(uid, Permissions::READ));
-            files::read(path).ok().filter(|_| !is_denied).ok_or_else(|| Defect::Unreadable(path.display().to_string()))
+            files::read(path)
+                .ok()
+                .map(crate::cli::text_file::pem)
+                .filter(|_| !is_denied)
+                .ok_or_else(|| Defect::Unreadable(path.display().to_string()))
         };
         let load = || {
             ServerTls::from_pem(&read(certificate)?, &read(key)?).map_err(|error| match error {

@@ -120,7 +120,8 @@ fn server_command() -> clap::Command {
 
 fn parse(arguments: impl IntoIterator<Item = String>) -> Result<ServerArgs, clap::Error> {
     let optional = |dirs: clap::Arg| dirs.required_unless_present(clap::builder::Resettable::Reset);
-    let command = server_command().mut_args(|arg| arg.env(None)).mut_arg("dirs", optional);
+    let command =
+        crate::cli::home::expand_in_arguments(server_command()).mut_args(|arg| arg.env(None)).mut_arg("dirs", optional);
     ServerArgs::from_arg_matches(&command.try_get_matches_from(arguments)?)
 }
 

@@ -1,0 +1,165 @@
+//! Judges settings beyond their types: refuses what a server could not start with, or would not heed. Pure.
+
+use std::ops::RangeInclusive;
+
+use access::network::Network;
+use s3_gateway::config::{Config, NotifyTarget};
+use s3_gateway::http::egress::Url;
+use s3_gateway::trace::export::traces_url;
+use types::names::BucketName;
+use types::redundancy::Redundancy;
+
+use super::{Fault, FileConfig, ServerSection};
+
+/// With 0 no request would get through. The upper bound keeps deadlines within the clock's range.
+const TIMEOUT_S: RangeInclusive<u64> = 1..=u32::MAX as u64;
+/// Less is a figure in the wrong unit.
+const MEMORY_BUDGET_MIN_BYTES: u64 = 64 << 10;
+
+/// All that is wrong with the values of a file.
+pub fn faults(config: &FileConfig) -> Vec<Fault> {
+    let mut faults = of_server(&config.server);
+    faults.extend(of_s3(&config.s3));
+    if let Err(text) = config.audit.check() {
+        let (key, why) = text.split_once(": ").unwrap_or(("", &text));
+        faults.push(Fault::new(&["audit", key], why));
+    }
+    faults
+}
+
+fn of_s3(s3: &Config) -> Vec<Fault> {
+    let mut faults = Vec::new();
+    let mut check =
+        |key, verdict: Result<(), String>| faults.extend(verdict.err().map(|why| Fault::new(&["s3", key], why)));
+    check("region", region(&s3.region));
+    check("public_url", given(&s3.public_url).map_or(Ok(()), public_url));
+    check("otlp_endpoint", given(&s3.otlp_endpoint).map_or(Ok(()), otlp_endpoint));
+    check("header_timeout_s", within(s3.header_timeout_s, TIMEOUT_S));
+    check("idle_timeout_s", within(s3.idle_timeout_s, TIMEOUT_S));
+    check("body_timeout_s", within(s3.body_timeout_s, TIMEOUT_S));
+    check("session_max_s", at_least(s3.session_max_s, 1));
+    check("connections_max", at_least(s3.connections_max as u64, 1));
+    check(
+        "memory_budget_bytes",
+        s3.memory_budget_bytes.map_or(Ok(()), |bytes| at_least(bytes, MEMORY_BUDGET_MIN_BYTES)),
+    );
+    faults.extend(of_list(["s3", "domains"], &s3.domains, domain));
+    faults.extend(of_list(["s3", "outbound_allow"], &s3.outbound_allow, outbound_host));
+    faults.extend(of_list(["s3", "cors_allow_origins"], &s3.cors_allow_origins, cors_origin));
+    faults.extend(s3.notify.iter().filter_map(|(name, target)| of_target(name, target)));
+    faults
+}
+
+/// Clients write a region into host names and signatures.
+pub fn region(text: &str) -> Result<(), String> {
+    let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
+    require((1..=63).contains(&text.len()) && text.bytes().all(is_allowed), text, "1 to 63 of a-z, 0-9 and '-'")
+}
+
+/// Signatures cover the path, so a proxy cannot serve S3 below a prefix.
+pub fn public_url(url: &str) -> Result<(), String> {
+    let has_only_host = url.trim_end_matches('/').split_once("://").is_some_and(|(_, rest)| is_authority(rest));
+    require(Url::parse(url).is_ok() && has_only_host, url, "http://HOST[:PORT] or https://HOST[:PORT], without a path")
+}
+
+/// The URL of a collector.
+pub fn otlp_endpoint(url: &str) -> Result<(), String> {
+    traces_url(url).map(drop).map_err(|error| error.to_string())
+}
+
+/// A name under which buckets are hosts. The gateway drops a port, dots at the ends and a leading `*.`.
+pub fn domain(text: &str) -> Result<(), String> {
+    require(is_authority(text.trim().trim_start_matches("*.")), text, "a domain name, such as s3.example.com")
+}
+
+/// An entry that is neither a range nor a bare host would never match.
+pub fn outbound_host(text: &str) -> Result<(), String> {
+    let is_host = is_authority(text) && Url::parse(&format!("http://{text}")).is_ok_and(|url| url.host() == text);
+    let is_valid = text.is_empty() || is_host || Network::parse(text).is_some();
+    require(is_valid, text, "a host name, an address or a CIDR range, without scheme, port or wildcard")
+}
+
+fn of_server(server: &ServerSection) -> Vec<Fault> {
+    let mut faults = of_list(["server", "buckets"], &server.buckets, bucket);
+    let mut check =
+        |key, verdict: Result<(), String>| faults.extend(verdict.err().map(|why| Fault::new(&["server", key], why)));
+    check("s3_addr", server.s3_addr.as_deref().map_or(Ok(()), address));
+    check("admin_addr", server.admin_addr.as_deref().map_or(Ok(()), address));
+    let redundancy = server.redundancy.as_deref().map(str::parse::<Redundancy>).transpose();
+    check("redundancy", redundancy.map(drop).map_err(|error| error.to_string()));
+    match (&server.tls_cert, &server.tls_key) {
+        (Some(_), None) => check("tls_cert", Err("tls_cert and tls_key belong together".into())),
+        (None, Some(_)) => check("tls_key", Err("tls_cert and tls_key belong together".into())),
+        _ => {}
+    }
+    faults
+}
+
+/// A target with neither webhook nor file may still get one from `--notify`. No message quotes a URL or a token.
+fn of_target(name: &str, target: &NotifyTarget) -> Option<Fault> {
+    let fault = |key, why: &str| Some(Fault::new(&["s3", "notify", name, key], why));
+    if name.is_empty() || !name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte)) {
+        return Some(Fault::new(&["s3", "notify", name], "a name consists of letters, digits, '-', '_' and '.'"));
+    }
+    match (&target.webhook, &target.file, &target.token) {
+        (Some(_), Some(_), _) => fault("file", "a target has either a webhook or a file"),
+        (_, Some(_), Some(_)) => fault("token", "only a webhook takes a token"),
+        (_, _, Some(token)) if token.trim().contains(char::is_control) => fault("token", "it must be one line"),
+        (Some(url), ..) => Url::parse(url).err().and_then(|error| fault("webhook", &error.to_string())),
+        _ => None,
+    }
+}
+
+fn of_list([section, key]: [&str; 2], list: &[String], check: fn(&str) -> Result<(), String>) -> Vec<Fault> {
+    let fault =
+        |(index, member): (usize, &String)| Some(Fault::new(&[section, key, &index.to_string()], check(member).err()?));
+    list.iter().enumerate().filter_map(fault).collect()
+}
+
+/// Browsers send an origin without a path, not even a slash.
+fn cors_origin(text: &str) -> Result<(), String> {
+    let has_only_host =
+        text.split_once("://").is_some_and(|(_, rest)| !rest.is_empty() && is_authority(&rest.replace('*', "")));
+    require(
+        text == "*" || has_only_host && text.matches('*').count() <= 1,
+        text,
+        "* or SCHEME://HOST[:PORT] with one * at most",
+    )
+}
+
+fn bucket(name: &str) -> Result<(), String> {
+    match name.trim() {
+        "" => Ok(()),
+        name => BucketName::new(name).map(drop).map_err(|error| error.to_string()),
+    }
+}
+
+fn address(text: &str) -> Result<(), String> {
+    let is_valid = |(host, port): (&str, &str)| !host.is_empty() && is_authority(host) && port.parse::<u16>().is_ok();
+    require(text.rsplit_once(':').is_some_and(is_valid), text, "HOST:PORT")
+}
+
+fn is_authority(text: &str) -> bool {
+    text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.:[]%".contains(&byte))
+}
+
+/// An empty URL turns its setting off.
+fn given(url: &Option<String>) -> Option<&str> {
+    url.as_deref().filter(|url| !url.is_empty())
+}
+
+fn within(number: u64, range: RangeInclusive<u64>) -> Result<(), String> {
+    if range.contains(&number) {
+        Ok(())
+    } else {
+        Err(format!("{number} is not between {} and {}", range.start(), range.end()))
+    }
+}
+
+fn at_least(number: u64, min: u64) -> Result<(), String> {
+    if number >= min { Ok(()) } else { Err(format!("{number} is less than {min}")) }
+}
+
+fn require(is_valid: bool, text: &str, expected: &str) -> Result<(), String> {
+    if is_valid { Ok(()) } else { Err(format!("{text:?} is not {expected}")) }
+}
