@@ -270,6 +270,10 @@ def test_real_stores_are_served_and_arrive_whole(new, store, tmp_path):
         upload(plain, "even", {1: 5 * MIB, 2: 5 * MIB, 3: 9})
         upload(plain, "gaps", {1: 5 * MIB + 1, 3: 6 * MIB, 7: 9})
         buckets = [plain]
+        plain.set_rules({"ID": "logs", "Filter": {"Prefix": "logs/"}, "Expiration": {"Days": 9}})
+        cors = [{"AllowedMethods": ["GET"], "AllowedOrigins": ["https://app.example"]}]
+        if store is not old_stores.minio:
+            plain.put_bucket_cors(CORSConfiguration={"CORSRules": cors})
         if store is old_stores.garage:
             upload(plain, "small parts", {1: 100, 2: 200})
         else:
@@ -290,4 +294,24 @@ def test_real_stores_are_served_and_arrive_whole(new, store, tmp_path):
             assert [report["buckets"][bucket.name][counted] for bucket in buckets] == [len(expected), 1007][: len(buckets)]
             assert report["warnings"] == []
         assert contents(plain, new.client()) == expected
+        (rule,) = new.client().get_bucket_lifecycle_configuration(Bucket=plain.name)["Rules"]
+        assert (rule["Filter"], rule["Expiration"]["Days"]) == ({"Prefix": "logs/"}, 9)
+        assert store is old_stores.minio or new.client().get_bucket_cors(Bucket=plain.name)["CORSRules"] == cors
         assert all(contents(bucket, new.client()) == contents(bucket, s3) for bucket in buckets[1:])
+
+
+@pytest.mark.long
+def test_encrypted_and_compressed_objects_of_real_minio_arrive_once(new, tmp_path):
+    settings = {"KMS_SECRET_KEY": "key:" + "A" * 43 + "=", "COMPRESSION_ENABLE": "on", "COMPRESSION_EXTENSIONS": ".txt"}
+    with old_stores.minio(tmp_path, **settings) as old:
+        bucket = Bucket(boto3_client(old))
+        kinds = {"s3": {"ServerSideEncryption": "AES256"}, "kms": {"ServerSideEncryption": "aws:kms"}, "plain.txt": {}}
+        for name, more in kinds.items():
+            bucket.put(f"empty/{name}", b"", **more)
+            bucket.put(f"whole/{name}", b"text" * 9000, **more)
+            upload(bucket, f"parts/{name}", {1: 5 * MIB, 4: 9}, **more)
+        for counted in ("copied", "present"):
+            done = migrate(new, old, bucket)["buckets"][bucket.name]
+            assert done[counted] == done["compared"]["same"]["objects"] == 9
+        here, there = ({key: digest for key, (_, digest) in contents(bucket, s3).items()} for s3 in (new.client(), bucket.s3))
+        assert here == there
