@@ -19,12 +19,14 @@ pub struct OldStore {
     is_minio: Cell<bool>,
     /// A request has used up its pauses, and none has succeeded since. Others then fail at once.
     is_down: Cell<bool>,
+    /// Until it has, a refused connection more likely means a wrong address than a restart.
+    has_answered: Cell<bool>,
 }
 
 impl OldStore {
     /// `is_minio` if that is known already; otherwise its responses tell.
     pub fn new(s3: S3, is_minio: bool) -> OldStore {
-        OldStore { s3, is_minio: Cell::new(is_minio), is_down: Cell::new(false) }
+        OldStore { s3, is_minio: Cell::new(is_minio), is_down: Cell::new(false), has_answered: Cell::new(false) }
     }
 
     pub fn is_minio(&self) -> bool {
@@ -68,7 +70,11 @@ impl OldStore {
             let result = self.s3.call(&Call { method, path, query, headers: &[] }, Bytes::new()).await;
             let is_transient =
                 result.as_ref().is_err_and(|failure| matches!(status(failure), None | Some(408 | 429 | 500 | 502..)));
-            if let Some(pause_ms) = pauses_ms.next().filter(|_| is_transient && !self.is_down.get()) {
+            let is_reached = !result.as_ref().is_err_and(|failure| failure.message.starts_with("cannot connect"));
+            self.has_answered.set(self.has_answered.get() || is_reached);
+            if let Some(pause_ms) =
+                pauses_ms.next().filter(|_| is_transient && self.has_answered.get() && !self.is_down.get())
+            {
                 self.s3.platform().clock().sleep(Duration::from_millis(*pause_ms)).await;
                 continue;
             }
