@@ -36,6 +36,7 @@ use super::output::{print_would, printable};
 use super::progress::Progress;
 use super::s3_endpoint::S3Endpoint;
 use super::session::{Call, S3};
+use super::text_file;
 use crate::args::MigrateArgs;
 
 /// The pause between two questions for progress doubles from the first to the second.
@@ -97,13 +98,14 @@ struct Migration {
 impl Migration {
     async fn connect(platform: &Platform, args: &MigrateArgs) -> Result<Migration, Failure> {
         let (access, old) = (&args.change.access, client_of_old_store(platform, args, &args.region)?);
-        let ca_pem = access.ca_file.as_ref().map(std::fs::read_to_string).transpose();
+        let ca_pem = access.ca_file.as_deref().map(text_file::read_pem).transpose();
+        let ca_pem = ca_pem.map_err(|error| Failure::caused("cannot read --ca-file", &error))?.unwrap_or_default();
         let request = MigrateBucket {
             url: format!("{}://{}", if old.tls.is_some() { "https" } else { "http" }, old.addr),
             region: args.region.clone(),
             access_key: args.access_key.clone(),
             secret_key: args.secret_key.clone(),
-            ca_pem: ca_pem.map_err(|error| Failure::caused("cannot read --ca-file", &error))?.unwrap_or_default(),
+            ca_pem: String::from_utf8_lossy(&ca_pem).into_owned(),
             run: platform.random().next_u64(),
             ..MigrateBucket::default()
         };

@@ -116,16 +116,11 @@ fn present(answer: Result<S3Response, Failure>) -> Result<Option<S3Response>, Fa
     }
 }
 
-/// The usual advice is about this cluster's address and key.
+/// The usual advice is about this cluster's key.
 fn about_old_store(failure: Failure) -> Failure {
-    let (facts, advice) = match status(&failure) {
-        None => (failure.message.split("; ").next(), ""),
-        Some(status) => {
-            let is_about_key =
-                matches!(status, 301 | 401 | 403) || failure.message.contains("AuthorizationHeaderMalformed");
-            let facts = failure.message.rfind(')').map(|end| &failure.message[..=end]);
-            (facts, if is_about_key { "; see --access-key, --secret-key and --region" } else { "" })
-        }
-    };
-    Failure { message: format!("the old store: {}{advice}", facts.unwrap_or_default()), ..failure }
+    let facts = failure.message.split_once("); ").map_or(failure.message.clone(), |(facts, _)| format!("{facts})"));
+    let is_about_key =
+        matches!(status(&failure), Some(301 | 401 | 403)) || facts.contains("AuthorizationHeaderMalformed");
+    let advice = if is_about_key { "; see --access-key, --secret-key and --region" } else { "" };
+    Failure { message: format!("the old store: {facts}{advice}"), ..failure }
 }
