@@ -12,8 +12,8 @@ pub mod output;
 mod screen;
 mod spelling;
 
-pub mod home;
 pub mod text_file;
+pub mod tilde;
 
 mod admin;
 pub mod credentials;
@@ -90,7 +90,7 @@ use crate::{bench_disk, dev, server};
 
 /// Runs the command of this process' arguments; returns its exit code.
 pub fn main() -> i32 {
-    let matches = home::expand_in_arguments(Cli::command()).try_get_matches();
+    let matches = tilde::expand_in_arguments(Cli::command()).try_get_matches();
     let cli = match matches.and_then(|matches| Cli::from_arg_matches(&matches)) {
         Ok(cli) => cli,
         Err(error) => {

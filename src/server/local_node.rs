@@ -11,7 +11,8 @@ use platform::tls::MutualTls;
 use rpc::peers::Peers;
 use types::ids::ClusterId;
 
-use super::settings::{Settings, check_first_redundancy, listen};
+use super::settings::{Settings, listen};
+use crate::cli::config::values::check_first_redundancy;
 use crate::node::bootstrap::{found_or_join, open_data_dirs};
 use crate::node::certificates::{self, NodeCertificates};
 use crate::node::directory_list::DirectoryList;

@@ -16,7 +16,7 @@ use s3_gateway::auth::signer::Credentials;
 use types::names::BucketName;
 
 use crate::cli::failure::Failure;
-use crate::cli::{home, text_file};
+use crate::cli::{text_file, tilde};
 use crate::node::NodeError;
 
 const ACCESS_KEY: &str = "BIXI_ROOT_ACCESS_KEY";
@@ -113,6 +113,6 @@ fn variable(name: &str) -> Result<Option<Secret<String>>, Failure> {
 
 #[expect(clippy::disallowed_methods, reason = "the operator chooses its location")]
 fn read(path: &Path) -> std::io::Result<String> {
-    let path = home::expand(path.to_owned()).map_err(std::io::Error::other)?;
+    let path = tilde::expand(path.to_owned()).map_err(std::io::Error::other)?;
     text_file::read_from(File::open(path)?.take(FILE_LEN_MAX))
 }

@@ -11,15 +11,11 @@ use super::certificate::Certificate;
 use super::notify::NotifyTargets;
 use super::provision::Provision;
 use crate::args::ServerArgs;
-use crate::cli::config::{ServerSection, values};
+use crate::cli::config::keys::{ADMIN_ADDR, S3_ADDR, ServerSection};
+use crate::cli::config::values;
 use crate::cli::failure::Failure;
 use crate::node::naming::check_address;
 use crate::node::{NodeError, gateways};
-
-/// The default of `--s3-addr`.
-pub const S3_ADDR: &str = "127.0.0.1:9000";
-/// The default of `--admin-addr`.
-pub const ADMIN_ADDR: &str = "127.0.0.1:9001";
 
 /// Flags, environment and configuration file, merged and checked.
 pub struct Settings {
@@ -99,15 +95,6 @@ pub async fn listen(platform: &Platform, address: &str, flag: &str) -> Result<Li
             Err(_) => NodeError { text: format!("{error}{cause}; {flag} takes IP:PORT"), exit: 2 },
         }
     })
-}
-
-/// Refuses a redundancy that a new standalone server cannot keep on `dirs_count` directories.
-pub fn check_first_redundancy(wanted: Redundancy, dirs_count: usize) -> Result<(), String> {
-    if wanted.parity() == 0 || wanted.losses_on(dirs_count) > 0 {
-        return Ok(());
-    }
-    let needed = wanted.shards().div_ceil(wanted.parity());
-    Err(format!("{wanted} takes {needed} directories or more, and there are {dirs_count}: losing one would lose data"))
 }
 
 /// Checks the flags that have a key in `[s3]` as the file's values are checked, and puts them there.

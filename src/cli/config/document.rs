@@ -6,7 +6,7 @@ use serde::de::DeserializeOwned;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue, Deserializer};
 
-use super::Fault;
+use super::keys::Fault;
 use crate::cli::spelling::nearest;
 use crate::cli::text_file::line_at;
 
@@ -106,7 +106,8 @@ fn explained(place: &[String], message: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::Document;
-    use crate::cli::config::{FileConfig, values};
+    use crate::cli::config::keys::FileConfig;
+    use crate::cli::config::values;
 
     fn errors(text: &str) -> Vec<String> {
         let (config, mut document) = Document::parse::<FileConfig>(text);

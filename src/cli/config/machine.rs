@@ -9,10 +9,10 @@ use std::path::{Path, PathBuf};
 
 use platform::tls::ServerTls;
 
-use super::{Fault, FileConfig, ServerSection};
+use super::keys::{ADMIN_ADDR, Fault, FileConfig, S3_ADDR, ServerSection};
+use super::values::check_first_redundancy;
 use crate::cli::failure::Failure;
 use crate::cli::text_file;
-use crate::server::settings::{ADMIN_ADDR, S3_ADDR, check_first_redundancy};
 
 /// All that is wrong.
 pub fn faults(FileConfig { server, s3, audit }: &FileConfig) -> Vec<Fault> {

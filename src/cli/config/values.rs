@@ -9,7 +9,7 @@ use s3_gateway::trace::export::traces_url;
 use types::names::BucketName;
 use types::redundancy::Redundancy;
 
-use super::{Fault, FileConfig, ServerSection};
+use super::keys::{Fault, FileConfig, ServerSection};
 
 /// With 0 no request would get through. The upper bound keeps deadlines within the clock's range.
 const TIMEOUT_S: RangeInclusive<u64> = 1..=u32::MAX as u64;
@@ -77,6 +77,15 @@ pub fn outbound_host(text: &str) -> Result<(), String> {
     let is_host = is_authority(text) && Url::parse(&format!("http://{text}")).is_ok_and(|url| url.host() == text);
     let is_valid = text.is_empty() || is_host || Network::parse(text).is_some();
     require(is_valid, text, "a host name, an address or a CIDR range, without scheme, port or wildcard")
+}
+
+/// Refuses a redundancy that a new standalone server cannot keep on `dirs_count` directories.
+pub fn check_first_redundancy(wanted: Redundancy, dirs_count: usize) -> Result<(), String> {
+    if wanted.parity() == 0 || wanted.losses_on(dirs_count) > 0 {
+        return Ok(());
+    }
+    let needed = wanted.shards().div_ceil(wanted.parity());
+    Err(format!("{wanted} takes {needed} directories or more, and there are {dirs_count}: losing one would lose data"))
 }
 
 fn of_server(server: &ServerSection) -> Vec<Fault> {

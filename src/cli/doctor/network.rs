@@ -11,8 +11,8 @@ use serde::{Deserialize, Serialize};
 use super::files::text;
 use super::finding::Findings;
 use super::setup::Setup;
+use crate::cli::config::keys::S3_ADDR;
 use crate::node::naming::NodeFile;
-use crate::server::settings::S3_ADDR;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 

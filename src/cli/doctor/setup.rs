@@ -7,11 +7,12 @@ use clap::{Args, FromArgMatches};
 
 use super::files::{self, Permissions};
 use crate::args::{Access, CREDENTIALS_FILE, DoctorArgs, ServerArgs};
+use crate::cli::config::keys::ADMIN_ADDR;
 use crate::cli::failure::Failure;
 use crate::cli::package::PackageSettings;
 use crate::cli::{config, credentials};
 use crate::node::identity_files::CREDENTIALS;
-use crate::server::settings::{ADMIN_ADDR, Settings, merged};
+use crate::server::settings::{Settings, merged};
 
 /// The server that is examined.
 pub struct Setup {
@@ -120,8 +121,9 @@ fn server_command() -> clap::Command {
 
 fn parse(arguments: impl IntoIterator<Item = String>) -> Result<ServerArgs, clap::Error> {
     let optional = |dirs: clap::Arg| dirs.required_unless_present(clap::builder::Resettable::Reset);
-    let command =
-        crate::cli::home::expand_in_arguments(server_command()).mut_args(|arg| arg.env(None)).mut_arg("dirs", optional);
+    let command = crate::cli::tilde::expand_in_arguments(server_command())
+        .mut_args(|arg| arg.env(None))
+        .mut_arg("dirs", optional);
     ServerArgs::from_arg_matches(&command.try_get_matches_from(arguments)?)
 }
 

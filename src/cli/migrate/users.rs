@@ -12,7 +12,7 @@ mod present;
 use std::collections::BTreeSet;
 
 use self::export::Export;
-use self::plan::Step;
+use self::plan::ImportStep;
 use self::present::Present;
 use super::archive::Archive;
 use super::translate::Findings;
@@ -39,13 +39,18 @@ pub async fn check(iam: &Iam, archive: &Archive, old_root: &str, findings: &mut 
     steps(iam, archive, old_root, findings).await.map(drop)
 }
 
-async fn steps(iam: &Iam, archive: &Archive, old_root: &str, findings: &mut Findings) -> Result<Vec<Step>, Failure> {
+async fn steps(
+    iam: &Iam,
+    archive: &Archive,
+    old_root: &str,
+    findings: &mut Findings,
+) -> Result<Vec<ImportStep>, Failure> {
     let export = Export::read(archive, findings)?;
     let present = Present::read(iam).await?;
     Ok(plan::steps(&export, &present, old_root, findings))
 }
 
-async fn take(iam: &Iam, step: &Step) -> Result<(), Failure> {
+async fn take(iam: &Iam, step: &ImportStep) -> Result<(), Failure> {
     for (action, parameters) in &step.calls {
         let parameters: Vec<(&str, &str)> = parameters.iter().map(|(name, value)| (*name, value.as_str())).collect();
         iam.call(action, &parameters).await?;

@@ -2,7 +2,7 @@
 
 use access::pattern::Pattern;
 
-use super::Callers;
+use super::terms::Callers;
 
 /// Asked about a bucket, under the same name in both.
 const OF_BUCKET: &str = "CreateBucket DeleteBucket DeleteBucketPolicy GetBucketCORS GetBucketLocation \

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 
 use super::resources::{USER_NAME_KEYS, with_variables};
-use super::{Callers, members};
+use super::terms::{Callers, members};
 
 /// Keys that hold the same in both stores.
 const ALIKE: &str = "aws:CurrentTime aws:EpochTime aws:SecureTransport aws:SourceIp s3:LocationConstraint \

@@ -11,6 +11,7 @@ mod conditions;
 mod resources;
 mod rules;
 mod statement;
+pub mod terms;
 
 #[cfg(test)]
 mod tests;
@@ -20,6 +21,7 @@ use serde_json::Value;
 
 use self::rules::Rules;
 use self::statement::Statement;
+use self::terms::{Callers, Reach, members};
 
 /// What an operator must know about a migration. Each line names its subject.
 #[derive(Debug, Default)]
@@ -28,27 +30,6 @@ pub struct Findings {
     pub errors: Vec<String>,
     /// Rights that are narrower here, and names that change.
     pub warnings: Vec<String>,
-}
-
-/// The callers that a policy binds in MinIO.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Callers {
-    /// The users and keys that it is attached to.
-    Signed,
-    /// A bucket policy is never asked about a signed request.
-    Anonymous,
-}
-
-/// What policies say about an action.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Reach {
-    Absent,
-    /// Allowed only under a condition.
-    Conditional,
-    /// Allowed on some resource.
-    Granted,
-    /// A Deny names it.
-    Restricted,
 }
 
 /// The policy of a user, a group or a key.
@@ -117,13 +98,4 @@ fn translate(subject: &str, policy: &Value, callers: Callers, findings: &mut Fin
         }
     }
     Ok(rules)
-}
-
-/// The members of a list, or the value itself; none of `null`.
-fn members(value: &Value) -> &[Value] {
-    match value {
-        Value::Null => &[],
-        Value::Array(list) => list,
-        one => std::slice::from_ref(one),
-    }
 }

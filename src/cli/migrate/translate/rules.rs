@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde_json::{Value, json};
 
 use super::conditions::Conditions;
-use super::{Callers, Reach};
+use super::terms::{Callers, Reach};
 
 /// The largest policy that a server stores, for an identity as for a bucket.
 const DOCUMENT_LEN_MAX: usize = 20 << 10;

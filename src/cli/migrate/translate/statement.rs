@@ -8,7 +8,7 @@ use super::actions::{Actions, Meant, Occasion, Scope};
 use super::conditions::Conditions;
 use super::resources::Resource;
 use super::rules::Rule;
-use super::{Callers, members};
+use super::terms::{Callers, members};
 
 const ELEMENTS: [&str; 8] =
     ["Sid", "Effect", "Principal", "Action", "NotAction", "Resource", "NotResource", "Condition"];

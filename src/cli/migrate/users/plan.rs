@@ -8,7 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::export::{Export, Key, Mapping};
 use super::names::{Names, OTHER_LEN_MAX, USER_LEN_MAX, is_allowed};
 use super::present::{Present, Rights};
-use crate::cli::migrate::translate::{self, Findings, IdentityPolicy, Reach};
+use crate::cli::migrate::translate::terms::Reach;
+use crate::cli::migrate::translate::{self, Findings, IdentityPolicy};
 
 /// What MinIO allows with any of the first actions, while Bixi needs the last.
 const IMPLIED: [(&[&str], &str, &str); 3] = [
@@ -21,7 +22,7 @@ const IMPLIED: [(&[&str], &str, &str); 3] = [
 type Call = (&'static str, Vec<(&'static str, String)>);
 
 /// The calls that bring one policy, group, user or key.
-pub struct Step {
+pub struct ImportStep {
     /// `user app`, by its name in MinIO.
     pub subject: String,
     /// The subjects of earlier steps that must have succeeded.
@@ -30,7 +31,7 @@ pub struct Step {
 }
 
 /// The steps in their order. What is here already needs no call.
-pub fn steps(export: &Export, present: &Present, old_root: &str, findings: &mut Findings) -> Vec<Step> {
+pub fn steps(export: &Export, present: &Present, old_root: &str, findings: &mut Findings) -> Vec<ImportStep> {
     let (policies, key_policies, unfit, steps) = Default::default();
     let users = names("user", export.users.keys(), &present.users, USER_LEN_MAX, findings);
     let groups = names("group", export.groups.keys(), &present.groups, OTHER_LEN_MAX, findings);
@@ -59,7 +60,7 @@ struct Plan<'a> {
     key_policies: BTreeMap<String, IdentityPolicy>,
     /// The subjects that stay behind.
     unfit: BTreeSet<String>,
-    steps: Vec<Step>,
+    steps: Vec<ImportStep>,
 }
 
 /// What a step needs and calls, or why there is none.
@@ -206,7 +207,7 @@ impl<'a> Plan<'a> {
     /// Adds the step, or says why its subject stays behind.
     fn finish(&mut self, subject: String, planned: Planned) {
         match (self.blocker(&planned), planned) {
-            (None, Ok((needs, calls))) => self.steps.push(Step { subject, needs, calls }),
+            (None, Ok((needs, calls))) => self.steps.push(ImportStep { subject, needs, calls }),
             (Some(why), _) | (_, Err(why)) => {
                 self.findings.errors.push(format!("{subject} is withheld: {why}"));
                 self.unfit.insert(subject);
