@@ -4,6 +4,7 @@ import errno
 import mmap
 import os
 import subprocess
+import sys
 
 import pytest
 
@@ -55,6 +56,28 @@ def test_lseek_finds_no_hole_where_read_sees_bytes(sparse):
     assert os.lseek(fd, 5 * PAGE, os.SEEK_HOLE) == 7 * PAGE
     assert data_ranges(fd) == [(0, PAGE), (5 * PAGE, 7 * PAGE), (9 * PAGE, 10 * PAGE), (MIB - PAGE, MIB)]
     assert mapping[:].count(1) == 4
+
+
+def test_lseek_keeps_up_with_a_process_that_stores_meanwhile(tree):
+    path, count = tree.mount().path / "file", 40
+    with open(path, "wb") as file:
+        file.truncate(MIB)
+    script = f"""
+import mmap, os, sys
+fd = os.open("{path}", os.O_RDWR)
+mapping = mmap.mmap(fd, 0)
+os.close(fd)
+for page in range(0, 2 * {count}, 2):
+    mapping[page * mmap.PAGESIZE] = 1
+    print(page, flush=True)
+sys.stdin.read()
+"""
+    with open(path, "rb") as file, subprocess.Popen([sys.executable, "-c", script], stdin=subprocess.PIPE, stdout=subprocess.PIPE) as writer:
+        for _ in range(count):
+            offset = int(writer.stdout.readline()) * PAGE
+            assert os.lseek(file.fileno(), offset, os.SEEK_DATA) == offset
+            assert os.lseek(file.fileno(), offset, os.SEEK_HOLE) > offset
+    assert path.read_bytes().count(1) == count
 
 
 def test_a_file_that_is_one_hole_takes_no_blocks(tree):

@@ -8,6 +8,7 @@ import subprocess
 
 import pytest
 
+from mounts import Tree
 from nfs import UNCHECKED, Client, NfsServer
 
 OWNER, GROUP = 1000, 2000
@@ -121,6 +122,12 @@ def test_bits_that_another_mount_set_after_the_open_are_cleared(tree, change):
         (there / "file").chmod(0o6777)
         writer.communicate(b"\n")
     assert (writer.returncode, mode_of(there / "file")) == (0, "0o777")
+
+
+def test_appends_clear_set_id_bits_before_the_cluster_is_finalized(tmp_path, ext4):
+    subprocess.run(["tar", "-C", tmp_path, "-xzf", pathlib.Path(__file__).parents[1] / "corpus/v12.tar.gz"], check=True)
+    with NfsServer(tmp_path, dirs=[tmp_path / f"d{number}" for number in (1, 2, 3)]) as server, Tree(server) as tree:
+        assert modes_after(tree.mount().path, "other", ["append"]) == modes_after(ext4, "other", ["append"])
 
 
 def test_a_file_that_s3_replaces_loses_its_set_id_bits(server, tree):
