@@ -7,6 +7,8 @@ use bytes::Bytes;
 use client::file::dirty::Position;
 use client::file::mount::Mount;
 use client::file::remote::{FOR_EVER, TreeClient};
+use client::file::stalls::Stalls;
+use client::object::Objects;
 use platform::sim::Simulation;
 use proto::rows::BucketKind;
 use proto::tree::change::{Action, Caller, Create, Dentry, Rename, SetQuota};
@@ -41,10 +43,41 @@ fn rename_fails_if_the_buffered_content_was_dropped() {
     simulation.run(story, Duration::from_secs(60)).expect("the story ends");
 }
 
+#[test]
+fn stall_abandons_the_batch_under_way_and_fails_no_later_write() {
+    let mut shape = Shape::draw(0, &[], None, 0);
+    shape.have_files();
+    let simulation = Simulation::new(0, shape.machine.clone());
+    simulation.set_faults(false);
+    let cluster = Rc::new(Cluster::new(shape, simulation.clone(), simulator::nodes::start));
+    let story = async move {
+        let (tree, objects) = new_tree(&cluster).await;
+        let clock = cluster.simulation.platform().clock().clone();
+        // Without its worker, any sleep is a stall.
+        let mount = Mount::start_with_stalls(tree, objects, Stalls::new(clock.clone())).await.expect("a mount");
+        let create = Create { at: Dentry::new(ROOT, "file"), mode: tree::mode::FILE, ..Create::default() };
+        let (handle, _) = mount.create_and_open(&Caller::default(), create).await.expect("a file");
+        clock.sleep(Duration::from_secs(2)).await;
+        handle.write(Position::At(0), Bytes::from_static(b"old and long")).await.expect("it is buffered");
+        clock.sleep(Duration::from_millis(600)).await;
+
+        let new = Bytes::from_static(b"new");
+        handle.write_together(&Caller::default(), Position::At(0), new.clone()).await.expect("it is committed");
+        assert_eq!(handle.read(0, 100).await, Ok(new));
+        cluster.close();
+    };
+    simulation.run(story, Duration::from_secs(60)).expect("the story ends");
+}
+
 pub(crate) async fn mount(cluster: &Rc<Cluster>) -> Mount {
+    let (tree, objects) = new_tree(cluster).await;
+    Mount::start(tree, objects).await.expect("a mount")
+}
+
+async fn new_tree(cluster: &Rc<Cluster>) -> (TreeClient, Objects) {
     (0..METAS).map(Node::Meta).chain((0..CHUNKS).map(Node::Chunk)).for_each(|node| cluster.boot(node));
     let layers = simulator::seed::found(cluster).await.expect("a cluster");
     let name = BucketName::new("tree").expect("a valid name");
     let bucket = layers.objects.create_bucket_of_kind(&name, "owner", BucketKind::Tree).await.expect("a bucket");
-    Mount::start(TreeClient::new(layers.meta, bucket.id, FOR_EVER), layers.objects).await.expect("a mount")
+    (TreeClient::new(layers.meta, bucket.id, FOR_EVER), layers.objects)
 }
