@@ -60,7 +60,7 @@ pub struct LoggedDeletion {
 
 /// The fields in which the lines of one request differ.
 #[derive(Clone, Copy)]
-struct Line<'a> {
+struct LineFields<'a> {
     object: &'a LoggedObject,
     operation: &'a str,
     /// The request line, which only the request's own line has.
@@ -100,7 +100,7 @@ impl AccessRecord {
     /// Adds its lines to the gateway's buffer, for the buckets that have logging.
     pub fn finish(&self, gateway: &Gateway, request: RequestId, status: u16, sent_bytes: u64, took: Duration) {
         let (operation, request_line) = (format!("REST.{}", self.operation()), self.request_line());
-        let own = Line {
+        let own = LineFields {
             object: &self.object,
             operation: &operation,
             request: Some(&request_line),
@@ -109,10 +109,10 @@ impl AccessRecord {
             sent_bytes,
             object_size: self.object_size(),
         };
-        let further = Line { request: None, sent_bytes: 0, object_size: None, ..own };
+        let further = LineFields { request: None, sent_bytes: 0, object_size: None, ..own };
         let reading = if self.target.query.has("uploadId") { "REST.COPY.PART_GET" } else { "REST.COPY.OBJECT_GET" };
-        let source = self.copy_source.iter().map(|object| Line { object, operation: reading, ..further });
-        let deletions = self.deletions.iter().map(|LoggedDeletion { object, error }| Line {
+        let source = self.copy_source.iter().map(|object| LineFields { object, operation: reading, ..further });
+        let deletions = self.deletions.iter().map(|LoggedDeletion { object, error }| LineFields {
             object,
             operation: "BATCH.DELETE.OBJECT",
             status: error.map_or(204, Code::status),
@@ -142,7 +142,7 @@ impl AccessRecord {
         &self,
         gateway: &Gateway,
         stream: &LogStream,
-        line: &Line<'_>,
+        line: &LineFields<'_>,
         request: RequestId,
         took: Duration,
     ) -> String {

@@ -316,7 +316,7 @@ impl Scope {
         }
         if !matches!((service, endpoint), ("s3", _) | ("iam" | "sts", Endpoint::Query { .. })) {
             if matches!(endpoint, Endpoint::Query { .. }) {
-                return Err(super::other_service());
+                return Err(other_service());
             }
             return Err(wrong(format!("incorrect service \"{service}\". This endpoint belongs to \"s3\".")));
         }
@@ -333,6 +333,12 @@ impl Scope {
         let text = format!("{date}/{scope_region}/{service}/{end}");
         Ok(Scope { access_key: access_key.to_owned(), date: date.to_owned(), text })
     }
+}
+
+/// The error for a call to one of AWS's other services.
+pub(crate) fn other_service() -> S3Error {
+    let why = "Only S3, IAM and STS are implemented. Targets for notifications are set in the server's configuration.";
+    S3Error::new(Code::NotImplemented, why)
 }
 
 /// `a;b;c`: lower-case, none empty, none twice.

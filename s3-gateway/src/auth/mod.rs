@@ -246,12 +246,6 @@ impl Verifier {
     }
 }
 
-/// The error for a call to one of AWS's other services.
-pub(crate) fn other_service() -> S3Error {
-    let why = "Only S3, IAM and STS are implemented. Targets for notifications are set in the server's configuration.";
-    S3Error::new(Code::NotImplemented, why)
-}
-
 /// Policies see a console's request as signed in a header, as its sign-in was.
 async fn of_session(SessionKey(key): &SessionKey, now_ms: u64, directory: &Directory) -> S3Result<Authenticated> {
     let mechanism = Mechanism { version: ALGORITHM, location: "REST-HEADER", signed_ms: Some(now_ms) };

@@ -113,7 +113,7 @@ async fn read<'a>(gateway: &'a Rc<Gateway>, parts: &'a Parts, body: RequestBody)
     AuditNote::of(parts)
         .iam_call(other.map_or(own, |(_, name)| name), parameters.action(), |name| parameters.get(name));
     if other.is_some() {
-        return Err(auth::other_service());
+        return Err(auth::authorization::other_service());
     }
     let mut request =
         QueryRequest { gateway, parts, parameters, identity: Identity::default(), now_ms: clock.unix_ms() };

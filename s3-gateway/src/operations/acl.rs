@@ -2,19 +2,15 @@
 
 use access::acl::{Acl, Grantee, ObjectOwnership};
 use client::object::api::{BucketInfo, ObjectError, ObjectMeta};
-use http::HeaderMap;
 use proto::bucket::{SettingEntry, SettingKind};
 use proto::version::ObjectUpdate;
-use types::names::BucketName;
 
-use super::route::Operation;
 use super::{acl_request, versioning};
 use crate::body::receive;
 use crate::errors::{Code, S3Error, S3Result, invalid_argument};
-use crate::gateway::{Call, Gateway};
+use crate::gateway::Call;
 use crate::http::reply::Reply;
 use crate::rights::controls;
-use crate::target::RequestTarget;
 
 /// `GET /BUCKET[/KEY]?acl`.
 pub async fn get(call: &Call) -> S3Result<Reply> {
@@ -80,28 +76,6 @@ pub async fn for_new_object(call: &Call, bucket: &BucketInfo, meta: &mut ObjectM
         meta.acl = Box::pin(storable(call, &bucket, &acl, &meta.owner)).await?.unwrap_or_default().into();
     }
     Ok(())
-}
-
-/// With `ignore_acls`, removes the ACL headers of a write that would be refused for them. The write then needs no
-/// right to set an ACL either.
-pub async fn drop_ignored(gateway: &Gateway, operation: Operation, target: &RequestTarget, headers: &mut HeaderMap) {
-    if !gateway.config.ignore_acls || !acl_request::grants_to_others(headers) {
-        return;
-    }
-    let is_ignored = match operation {
-        Operation::CreateBucket => {
-            let named = headers.get("x-amz-object-ownership").and_then(|name| ObjectOwnership::parse(name.as_bytes()));
-            named.unwrap_or(gateway.config.object_ownership) == ObjectOwnership::BucketOwnerEnforced
-        }
-        Operation::PutObject | Operation::CopyObject | Operation::CreateMultipartUpload => {
-            let Ok(name) = BucketName::new(target.bucket.as_deref().unwrap_or("")) else { return };
-            Box::pin(gateway.objects.bucket(&name)).await.is_ok_and(|bucket| !controls::has_acls(&bucket))
-        }
-        _ => false,
-    };
-    if is_ignored {
-        acl_request::remove_headers(headers);
-    }
 }
 
 /// Checks that every account in an ACL exists.

@@ -9,6 +9,7 @@ pub mod route;
 
 pub mod acl;
 pub mod acl_request;
+mod ignored_acls;
 pub mod ownership;
 pub mod policy;
 
@@ -243,7 +244,7 @@ async fn try_handle(
     let operation = operation.inspect_err(|_| progress.resource = target.resource())?;
     progress.name(operation.name(), &operation.api_name(&target));
     headers::refuse_unimplemented(&parts.headers).inspect_err(|_| progress.resource = target.resource())?;
-    acl::drop_ignored(gateway, operation, &target, &mut parts.headers).await;
+    ignored_acls::drop_headers(gateway, operation, &target, &mut parts.headers).await;
     let need = permissions::of_request(operation, &target, &parts.headers, now_ms);
     let mut call = Call::new(gateway, parts, target, caller, need);
     if matches!(operation, Operation::CopyObject | Operation::UploadPartCopy) {

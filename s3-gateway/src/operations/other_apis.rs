@@ -10,7 +10,7 @@ use types::ids::RequestId;
 use types::names::BucketName;
 
 use crate::audit::note::AuditNote;
-use crate::auth;
+use crate::auth::authorization::other_service;
 use crate::errors::{Code, S3Error, S3Result};
 use crate::gateway::Gateway;
 use crate::http::reply::Reply;
@@ -25,7 +25,7 @@ pub(super) async fn refuse(gateway: &Gateway, parts: &Parts, target: &RequestTar
     let is_json_call =
         target.bucket.is_none() && parts.method == Method::POST && parts.headers.contains_key("x-amz-target");
     if is_json_call {
-        return Err(auth::other_service());
+        return Err(other_service());
     }
     let rest = parts.uri.path().strip_prefix("/minio/").filter(|_| target.bucket.as_deref() == Some("minio"));
     let has_minio_path = rest.is_some_and(|rest| MINIO_PATHS.iter().any(|path| rest.starts_with(path)));

@@ -11,7 +11,7 @@ use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
 
 use super::route::Operation;
-use super::{Progress, acl, permissions, put, tagging, write};
+use super::{Progress, ignored_acls, permissions, put, tagging, write};
 use crate::auth::policy_document::PolicyDocument;
 use crate::body::form::{self, Fields, FormReader};
 use crate::body::payload::{BODY_MAX, Payload, decoded_len};
@@ -106,7 +106,7 @@ pub(super) async fn object(
     }
     headers::refuse_unimplemented(&parts.headers)?;
     target.key = Some(key);
-    acl::drop_ignored(gateway, Operation::PutObject, &target, &mut parts.headers).await;
+    ignored_acls::drop_headers(gateway, Operation::PutObject, &target, &mut parts.headers).await;
     let need = permissions::of_request(Operation::PutObject, &target, &parts.headers, now_ms);
     let mut call = Call { reservation: Some(reservation), ..Call::new(gateway, parts, target, caller, need) };
     let upload = Upload { payload, reader, first };
