@@ -6,6 +6,9 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+/// The first generation of an account, at which no name can have been given up yet.
+pub const NEVER_HELD: u64 = 1;
+
 /// The bindings of one policy, by ARN. Stored as JSON beside the policy's text.
 pub type Bindings = BTreeMap<String, Binding>;
 
@@ -24,14 +27,15 @@ pub enum Binding {
 pub struct Holder {
     /// Its unique id.
     pub id: String,
-    /// The generation of its account at which the previous holder gave up the name; 0 if none is known.
+    /// The generation of its account at which the previous holder gave up the name. [`NEVER_HELD`] if none is
+    /// known; 0 if this one has had the name since before there were bindings.
     pub name_free_since: u64,
 }
 
 impl Binding {
-    /// Of a policy that is only simulated: whichever entity has the name.
+    /// Whichever entity has the name.
     pub(crate) const BY_NAME: Binding = Binding::FirstSince(u64::MAX);
-    /// Of a policy that was stored before there were bindings.
+    /// Of a policy that was stored before there were bindings: the entity that had the name when they were introduced.
     pub(crate) const UNRECORDED: Binding = Binding::FirstSince(0);
 
     /// Whether it stands for `holder`, which has the ARN now or does not.

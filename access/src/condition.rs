@@ -74,15 +74,19 @@ impl Condition {
     }
 
     pub fn holds(&self, evaluation: &Evaluation<'_>) -> bool {
-        let Operator { is_negated, needs_all, if_exists, .. } = self.operator;
+        let Operator { is_negated, needs_all, .. } = self.operator;
         let values = evaluation.context.values(&self.key);
         if values.is_empty() {
-            let wants_absence = self.operands.iter().any(|operand| matches!(operand, Operand::IsAbsent(true)));
-            return needs_all || if_exists || wants_absence;
+            return self.holds_if_absent();
         }
         let passes = |value: &str| self.operands.iter().any(|operand| operand.matches(value, evaluation)) != is_negated;
         let mut values = values.iter().map(AsRef::as_ref);
         if needs_all { values.all(passes) } else { values.any(passes) }
+    }
+
+    pub fn holds_if_absent(&self) -> bool {
+        let wants_absence = self.operands.iter().any(|operand| matches!(operand, Operand::IsAbsent(true)));
+        self.operator.needs_all || self.operator.if_exists || wants_absence
     }
 
     /// Its own key, and those of the variables that its operands need.

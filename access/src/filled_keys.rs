@@ -3,8 +3,11 @@
 //! A condition on any other key would never see a value, so its Deny would silently never apply, or always. New policies
 //! with such a condition are refused.
 
+use serde_json::Value;
+
+use crate::condition::Condition;
 use crate::context::{ConditionKey, is_listed};
-use crate::policy::PolicyKind;
+use crate::pattern::{Pattern, Syntax};
 
 /// The APIs that Bixi serves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,6 +28,23 @@ const OF_STS: &str = "sts:externalid sts:rolesessionname sts:transitivetagkeys";
 const OF_ACCESS_POINTS: &str =
     "s3:accessgrantsinstancearn s3:accesspointnetworkorigin s3:dataaccesspointaccount s3:dataaccesspointarn";
 
+const OF_NEW_OBJECTS: &str = "PutObject PutObjectAcl PutObjectLegalHold PutObjectRetention PutObjectTagging \
+    PutObjectVersionTagging BypassGovernanceRetention";
+const OF_STORED_OBJECTS: &str = "GetObject GetObjectAcl GetObjectLegalHold GetObjectRetention GetObjectTagging \
+    GetObjectVersion GetObjectVersionAcl GetObjectVersionTagging PutObjectAcl PutObjectLegalHold PutObjectRetention \
+    PutObjectTagging PutObjectVersionAcl PutObjectVersionTagging DeleteObjectTagging DeleteObjectVersionTagging \
+    UpdateObjectEncryption BypassGovernanceRetention";
+const OF_LISTINGS: &str = "ListBucket ListBucketMultipartUploads ListBucketVersions";
+/// The beginnings of the keys that only some of S3's actions have, and those actions.
+const BY_ACTION: [(&str, &str); 6] = [
+    ("s3:existingobjecttag/", OF_STORED_OBJECTS),
+    ("s3:requestobjecttag", OF_NEW_OBJECTS),
+    ("s3:object-lock-", OF_NEW_OBJECTS),
+    ("s3:prefix", OF_LISTINGS),
+    ("s3:delimiter", OF_LISTINGS),
+    ("s3:max-keys", OF_LISTINGS),
+];
+
 /// The claims of a web token that stay with its session.
 const SESSION_CLAIMS: [&str; 2] = ["sub", "aud"];
 /// The claims that only the role's trust policy sees.
@@ -44,22 +64,38 @@ impl Service {
         }
     }
 
-    /// Whether a request to this service can have the key, as a policy of this kind sees it.
-    pub fn fills(self, key: &ConditionKey, kind: PolicyKind) -> bool {
+    /// Whether a request to this service can have the key. A trust policy sees more claims than others.
+    pub fn fills(self, key: &ConditionKey, is_trust_policy: bool) -> bool {
         let has = |list| is_listed(list, &key.name);
         let is_own = match self {
             Service::S3 => key.name.starts_with("s3:") && key.is_known() && !has(OF_ACCESS_POINTS),
             Service::Iam => has(OF_ENTITIES) || has(OF_IAM),
             Service::Sts => has(OF_ENTITIES) || has(OF_STS),
         };
-        is_own || has(OF_EVERY_REQUEST) || is_claim(key, kind)
+        is_own || has(OF_EVERY_REQUEST) || is_claim(key, is_trust_policy)
     }
 }
 
+/// Whether a `Condition` element can hold for one of the actions that this name or pattern selects.
+pub fn can_hold(element: &Value, action: &str) -> bool {
+    let (conditions, action) =
+        (Condition::parse_all(element, Syntax { wildcards: true, variables: true }), Pattern::wildcards(action));
+    lacking(&conditions.unwrap_or_default(), |name| action.matches_name(name)).is_none()
+}
+
+/// A key that a condition needs, and that none of the actions which `is_selected` accepts has.
+pub(crate) fn lacking(conditions: &[Condition], is_selected: impl Fn(&str) -> bool) -> Option<&ConditionKey> {
+    let mut needed = conditions.iter().filter(|condition| !condition.holds_if_absent()).map(|condition| &condition.key);
+    needed.find(|key| {
+        let row = BY_ACTION.iter().find(|(beginning, _)| key.name.starts_with(beginning));
+        row.is_some_and(|(_, actions)| !actions.split(' ').any(|action| is_selected(&format!("s3:{action}"))))
+    })
+}
+
 /// Whether the key is `PROVIDER:CLAIM`. The provider's name may have a port and a path.
-fn is_claim(key: &ConditionKey, kind: PolicyKind) -> bool {
+fn is_claim(key: &ConditionKey, is_trust_policy: bool) -> bool {
     let text = key.to_string().to_ascii_lowercase();
     let Some((provider, claim)) = text.rsplit_once(':') else { return false };
-    let is_filled = SESSION_CLAIMS.contains(&claim) || kind == PolicyKind::Trust && TRUST_CLAIMS.contains(&claim);
+    let is_filled = SESSION_CLAIMS.contains(&claim) || is_trust_policy && TRUST_CLAIMS.contains(&claim);
     is_filled && !is_listed(NO_PROVIDERS, provider)
 }

@@ -8,7 +8,7 @@ use crate::actions;
 use crate::binding::{Binding, Bindings};
 use crate::condition::Condition;
 use crate::context::{ConditionKey, Context};
-use crate::filled_keys::Service;
+use crate::filled_keys::{self, Service};
 use crate::json::{self, Malformed, malformed};
 use crate::pattern::{Evaluation, Pattern, Syntax};
 use crate::principal::{AccountId, Caller, Naming, Principal};
@@ -107,11 +107,19 @@ impl Policy {
     }
 
     /// A stored policy with the bindings that were stored beside it.
+    ///
+    /// A Deny for a name without a known id holds for every holder of the name. It must not lapse while the policy still
+    /// shows that name.
     #[must_use]
     pub fn bound(mut self, bindings: &Bindings) -> Policy {
-        for principal in self.statements.iter_mut().flat_map(|statement| &mut statement.principals.members) {
-            if let Principal::Identity { arn, binding } = principal {
-                *binding = bindings.get(arn).cloned().unwrap_or(Binding::UNRECORDED);
+        for statement in &mut self.statements {
+            let denies_them = !statement.allows && !statement.principals.is_negated;
+            for principal in &mut statement.principals.members {
+                let Principal::Identity { arn, binding } = principal else { continue };
+                *binding = match bindings.get(arn).cloned().unwrap_or(Binding::UNRECORDED) {
+                    Binding::FirstSince(_) if denies_them => Binding::BY_NAME,
+                    stored => stored,
+                };
             }
         }
         self
@@ -205,7 +213,13 @@ impl Statement {
         let services = Vec::from_iter(Service::ALL.into_iter().filter(|service| self.covers(*service, kind)));
         let variables = self.resources.members.iter().flat_map(Pattern::required_keys);
         let mut keys = self.conditions.iter().flat_map(Condition::keys).chain(variables);
-        keys.find(|key| !services.is_empty() && !services.iter().any(|service| service.fills(key, kind)))
+        let unfilled = keys.find(|key| {
+            !services.is_empty() && !services.iter().any(|service| service.fills(key, kind == PolicyKind::Trust))
+        });
+        // An Allow that never applies is noticed at once. A Deny that never applies is not.
+        let is_selected = |name: &str| self.actions.selects(|action| action.matches_name(name));
+        let is_deny_here = !self.allows && !services.is_empty();
+        unfilled.or_else(|| filled_keys::lacking(&self.conditions, is_selected).filter(|_| is_deny_here))
     }
 
     /// Whether it can apply to a request to this service. AWS's own services, such as log delivery, send none here.

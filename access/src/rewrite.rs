@@ -19,7 +19,7 @@ pub fn principals(text: &str, new_name: impl Fn(&str) -> Option<String>) -> Opti
     })
 }
 
-/// The text of a bucket's policy that means for `new` what it meant for `old`.
+/// The text of a policy that means for the bucket `new` what it meant for `old`.
 pub fn bucket(text: &str, old: &str, new: &str) -> Option<String> {
     statements(text, |statement| {
         for name in ["Resource", "NotResource"] {
@@ -35,14 +35,6 @@ pub fn bucket(text: &str, old: &str, new: &str) -> Option<String> {
             }
         }
     })
-}
-
-/// Whether a policy says something about the bucket `old` that it does not say about `new`.
-pub fn depends_on_bucket(text: &str, old: &str, new: &str) -> bool {
-    let Ok(document) = json::object(text) else { return false };
-    let all = document.get("Statement").map_or(&[][..], json::members);
-    let resources = all.iter().flat_map(|statement| ["Resource", "NotResource"].map(|name| &statement[name]));
-    resources.flat_map(json::members).filter_map(Value::as_str).any(|resource| moved(resource, old, new).is_some())
 }
 
 /// The patterns that select in `new` what `resource` selects in `old`; `None` if it does so itself, or selects nothing.

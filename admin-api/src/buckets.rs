@@ -149,8 +149,8 @@ pub struct RestoredBucket {
 pub struct RenamedPolicies {
     /// The name it had.
     pub old_name: String,
-    /// Whether its bucket policy is rewritten to the new name.
-    pub policy_rewritten: bool,
+    /// Whether its bucket policy is rewritten to the new name. A dry run below feature level 13 cannot tell.
+    pub policy_rewritten: Option<bool>,
     /// The policies of users, groups and roles that name the old bucket. They stay, and do not apply to the new name.
     pub identity_policies: Vec<String>,
 }

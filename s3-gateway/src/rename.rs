@@ -32,7 +32,7 @@ impl Rename<'_> {
     /// The policies of an account that name the old bucket, each as its entity's ARN and what it is there. They are not
     /// changed: they may be meant for the bucket that has the old name now.
     pub fn identity_policies(self, account: &Account) -> Vec<String> {
-        let names_it = |document: &Document| rewrite::depends_on_bucket(document.text(), self.old, self.new);
+        let names_it = |document: &Document| rewrite::bucket(document.text(), self.old, self.new).is_some();
         let mut found = Vec::new();
         for entity in account.identities().chain(account.all(Kind::Policy)).chain(account.all(Kind::Root)) {
             let inline = entity.inline.iter().filter(|(_, document)| names_it(document));

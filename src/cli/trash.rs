@@ -98,8 +98,10 @@ pub async fn restore(
 fn policy_notes(policies: Option<&RenamedPolicies>, new: &str) -> String {
     let Some(policies) = policies else { return String::new() };
     let (old, mut notes) = (&policies.old_name, String::new());
-    if policies.policy_rewritten {
-        notes += &format!("\nits bucket policy names {new} in place of {old}");
+    match policies.policy_rewritten {
+        Some(true) => notes += &format!("\nits bucket policy names {new} in place of {old}"),
+        None => notes += &format!("\nits bucket policy, if it has one, is rewritten to {new} right after the restore"),
+        Some(false) => {}
     }
     if !policies.identity_policies.is_empty() {
         notes += &format!(

@@ -85,3 +85,14 @@ def test_event_holds_have_their_own_keys(root):
     assert holds(root, {"StringEquals": {"s3:object-lock-event-hold": "ON"}})("Days", 1) == {403}
     ask = holds(root, {"NumericGreaterThan": {"s3:object-lock-event-hold-duration-days": 365}})
     assert [ask("Years", 1), ask("Years", 2), ask("Days", 366)] == [{200}, {403}, {403}]
+
+
+def test_a_deny_with_a_key_that_none_of_its_actions_has_is_refused(root):
+    bucket = Bucket(root.s3)
+    for key, action, other in (
+        ("s3:ExistingObjectTag/keep", "s3:DeleteObject", "s3:GetObject"),
+        ("s3:object-lock-mode", "s3:DeleteObjectVersion", "s3:Put*"),
+        ("s3:prefix", "s3:GetObject", "s3:ListBucket"),
+    ):
+        refused("MalformedPolicy", bucket.put_bucket_policy, Policy=deny_if(key, action, Principal="*"))
+        bucket.put_bucket_policy(Policy=deny_if(key, [action, other], Principal="*"))

@@ -92,3 +92,12 @@ def test_in_a_flat_bucket_snap_is_a_name_like_any_other(server):
     root.s3.put_object(Bucket=name, Key=PAY[0])
     root.s3.put_bucket_policy(Bucket=name, Policy=policy(statement("s3:GetObject", Principal="*")))
     assert root.raw.send("GET", f"/{name}/{PAY[0]}", sign=False).status == 200
+
+
+def test_a_condition_on_the_source_of_a_copy_holds_however_that_is_spelt(tree):
+    from_hr = {"StringLike": {"s3:x-amz-copy-source": f"{tree.name}/hr/*"}}
+    tree.set_policy(tree.rule("s3:PutObject", effect="Deny", Condition=from_hr))
+    for key, status in (("hr/pay", 403), ("%68r/pay", 403), (PAY[0], 403), (".snap/mon/news", 200)):
+        for slash in ("", "/"):
+            source = {"x-amz-copy-source": f"{slash}{tree.name}/{key}"}
+            assert tree.root.raw.send("PUT", f"/{tree.name}/copy", headers=source).status == status, source

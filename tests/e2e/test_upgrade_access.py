@@ -27,16 +27,25 @@ def create(root, name: str):
     return root.holder(root.iam.create_access_key(UserName=name)["AccessKey"])
 
 
-def create_again(root, user):
+def delete(root, user):
     root.iam.delete_access_key(UserName=user.name, AccessKeyId=user.access.access_key)
     root.iam.delete_user(UserName=user.name)
+
+
+def create_again(root, user):
+    delete(root, user)
     return create(root, user.name)
 
 
 def test_stored_policies_keep_their_holders_and_bind_no_successor(tmp_path):
     server, released, present = harness.Server(tmp_path, dirs=1), harness.previous_program(), harness.program()
     with running(server, released) as root:
-        bucket, ann = Bucket(root.s3), create(root, "ann")
+        bucket, ann, bob = Bucket(root.s3), create(root, "ann"), create(root, "bob")
+        guarded = Bucket(root.s3)
+        allow_bob = statement("s3:PutObject", Principal={"AWS": bob.arn})
+        deny_ann = statement("s3:PutObject", effect="Deny", Principal={"AWS": ann.arn})
+        guarded.put_bucket_policy(Policy=policy(allow_bob, deny_ann))
+        delete(root, bob)
         never = statement("s3:*", effect="Deny", Principal="*", Condition={"StringEquals": {"aws:SourceVpc": "vpc-1"}})
         bucket.put_bucket_policy(Policy=policy(statement("s3:PutObject", Principal={"AWS": ann.arn}), never))
         trust = policy(statement("sts:AssumeRole", None, Principal={"AWS": ann.arn}))
@@ -48,6 +57,9 @@ def test_stored_policies_keep_their_holders_and_bind_no_successor(tmp_path):
         successor = create_again(root, ann)
         refused("AccessDenied", successor.s3.put_object, Bucket=bucket.name, Key="a")
         refused("AccessDenied", successor.sts.assume_role, **role, RoleSessionName="one")
+        root.entitle(successor, statement("s3:*"))
+        for user in (successor, create(root, "bob")):
+            refused("AccessDenied", user.s3.put_object, Bucket=guarded.name, Key="a")
 
 
 def test_before_finalize_the_last_release_reads_what_this_one_stores(tmp_path):

@@ -103,3 +103,15 @@ def test_snapdir_cannot_be_switched_off_before_the_cluster_is_finalized(tmp_path
         assert refused.returncode == 4 and "bixi cluster finalize" in refused.stderr, refused
         assert server.command("cluster", "finalize").returncode == 0
         assert server.command("fs", "snapshots", "tree", "--snapdir", "off").returncode == 0
+
+
+def test_s3_serves_no_snapshot_under_a_path_that_its_directory_did_not_have(tree, s3):
+    mount = tree.mount().path
+    (mount / "dir").rename(mount / "public")
+    assert (mount / "public/.snap/mon/pay").read_bytes() == b"secret"
+    with pytest.raises(s3.exceptions.ClientError, match="NoSuchKey"):
+        s3.get_object(Bucket=tree.name, Key="public/.snap/mon/pay")
+    for prefix in ("public/.snap/", "public/.snap/mon/"):
+        assert s3.list_objects_v2(Bucket=tree.name, Prefix=prefix)["KeyCount"] == 0
+    (mount / "public").rename(mount / "dir")
+    assert s3.list_objects_v2(Bucket=tree.name, Prefix="dir/.snap/")["Contents"][0]["Key"] == "dir/.snap/mon/pay"

@@ -21,7 +21,8 @@ const SCAN: usize = 128;
 pub fn list(tree: &Tree<'_>, ask: &AskObjects) -> Result<View> {
     let mut page = Page { ask, view: View::default() };
     let path = &ask.prefix[..ask.prefix.rfind('/').map_or(0, |slash| slash + 1)];
-    let Some(top) = objects::resolve(tree, path)?.filter(|_| ask.max > 0) else { return Ok(page.view) };
+    let is_listed = ask.max > 0 && objects::is_in_place(tree, path)?;
+    let Some(top) = objects::resolve(tree, path)?.filter(|_| is_listed) else { return Ok(page.view) };
     if !path.is_empty() && path == ask.prefix && !top.has_entries() && top.at() != SNAP_DIRECTORY {
         page.add(path, &top);
     }
@@ -119,11 +120,13 @@ impl Cursor {
                 from: Some(from),
             }));
         }
-        let mut snapshots: Vec<_> = directory::snapshots_of(tree, directory.parent)?
-            .into_iter()
-            .map(|entry| ([&entry.name[..], b"/"].concat(), DentryRow { inode: entry.inode, node: None }))
-            .filter(|(name, _)| name.starts_with(&prefix) && *name >= from)
-            .collect();
+        let (mut snapshots, live_path) = (Vec::new(), path.strip_suffix(".snap/").unwrap_or(&path));
+        for entry in directory::snapshots_of(tree, directory.parent)? {
+            let name = [&entry.name[..], b"/"].concat();
+            if name.starts_with(&prefix) && name >= from && objects::had_path(tree, entry.inode, live_path)? {
+                snapshots.push((name, DentryRow { inode: entry.inode, node: None }));
+            }
+        }
         snapshots.sort_by(|one, other| one.0.cmp(&other.0));
         Ok(Some(Cursor { directory: directory.parent, path, prefix, buffered: snapshots.into(), from: None }))
     }

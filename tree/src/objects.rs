@@ -8,7 +8,7 @@ use proto::tree::change::{Caller, Dentry};
 use proto::tree::errno::Errno;
 use proto::tree::rows::{PartsRow, Piece};
 
-use crate::inode::{Inode, ROOT};
+use crate::inode::{self, Inode, ROOT};
 use crate::rows::{Result, require};
 use crate::store::Tree;
 use crate::{content, directory, keys, mode, names, snapshots, time, usage, xattrs};
@@ -28,6 +28,23 @@ pub fn head(tree: &Tree<'_>, key: &str) -> Result<Option<(u64, ObjectRow)>> {
         row.parts = tree.get::<PartsRow>(inode.at(), &inode.key(keys::PARTS))?.unwrap_or_default().parts;
     }
     Ok(Some((inode.number(), row)))
+}
+
+/// Whether a key that leads through `DIR/.snap/NAME/` finds there what `.snap/NAME/DIR/` has; any other key does.
+///
+/// A directory takes its snapshots along when it is moved. Policies know only paths, so S3 must not serve under the new path
+/// what a Deny protects under the old one.
+pub fn is_in_place(tree: &Tree<'_>, key: &str) -> Result<bool> {
+    let Some((directory, rest)) = key.split_once("/.snap/") else { return Ok(true) };
+    let Some((snapshot, _)) = rest.split_once('/') else { return Ok(true) };
+    let top = resolve(tree, &format!("{directory}/.snap/{snapshot}/"))?;
+    top.map_or(Ok(true), |top| had_path(tree, top.number(), &format!("{directory}/")))
+}
+
+/// Whether a directory in a snapshot has this path there. The path is empty or ends with a slash.
+pub(crate) fn had_path(tree: &Tree<'_>, directory: u64, path: &str) -> Result<bool> {
+    let root = Inode::load(tree, inode::join(inode::split(directory).0, ROOT))?;
+    Ok(resolve_below(tree, root, path)?.is_some_and(|found| found.number() == directory))
 }
 
 /// Whether a key can be a path in a tree.
@@ -105,7 +122,10 @@ pub fn delete(tree: &mut Tree<'_>, key: &str) -> Result<()> {
 
 /// The regular file of a key, or the directory if the key is empty or ends with a slash.
 pub(crate) fn resolve(tree: &Tree<'_>, key: &str) -> Result<Option<Inode>> {
-    let mut inode = Inode::load(tree, ROOT)?;
+    resolve_below(tree, Inode::load(tree, ROOT)?, key)
+}
+
+fn resolve_below(tree: &Tree<'_>, mut inode: Inode, key: &str) -> Result<Option<Inode>> {
     for name in components(key) {
         let child = if inode.is_directory() { directory::child(tree, &inode, name)? } else { None };
         let Some(child) = child else { return Ok(None) };
@@ -120,7 +140,7 @@ pub(crate) fn summary(inode: &Inode) -> ObjectRow {
     let attributes = &inode.node.attributes;
     let mut meta = inode.node.object.clone().unwrap_or_default();
     if meta.etag.is_empty() {
-        let number = crate::inode::split(attributes.inode).1;
+        let number = inode::split(attributes.inode).1;
         meta.etag = if inode.is_directory() { EMPTY_ETAG.into() } else { format!("{number}-{}", attributes.version) };
     }
     let size = if inode.is_directory() { 0 } else { attributes.size };

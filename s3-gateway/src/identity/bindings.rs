@@ -1,12 +1,12 @@
 //! Binds the users and roles that a policy names to their unique ids, and shows what has become of them.
 //!
-//! A policy may name a user that does not exist yet, and older policies have no bindings. Such a name stands for its first
-//! holder. So that the second can be told from the first, an account remembers the names that were given up.
+//! A policy may name a user that does not exist yet. Such a name stands for its first holder. So that the second can be
+//! told from the first, an account remembers the names that were given up.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use access::binding::{Binding, Bindings};
+use access::binding::{Binding, Bindings, NEVER_HELD};
 use access::principal::{AccountId, STS};
 use access::rewrite;
 use client::object::api::ObjectError;
@@ -51,7 +51,9 @@ impl NamedAccounts {
                 Some(session) => account.named(Kind::Role, session.split('/').next()?),
                 None => account.with_arn(Kind::User, arn).or_else(|| account.with_arn(Kind::Role, arn)),
             };
-            Some(holder.map_or(Binding::FirstSince(account.row.generation), |holder| Binding::Id(holder.id.clone())))
+            Some(holder.map_or(Binding::FirstSince(account.row.generation.max(NEVER_HELD)), |holder| {
+                Binding::Id(holder.id.clone())
+            }))
         };
         arns.filter_map(|arn| Some((arn.to_owned(), bind(arn)?))).collect()
     }
@@ -82,7 +84,8 @@ pub fn note_changed_names(new: &mut Account, old: &Account) {
     let empty = || Entity { kind: Kind::History, id: HISTORY_ID.to_owned(), ..Entity::default() };
     let mut history = old.with_id(HISTORY_ID).map_or_else(empty, |history| Entity::clone(history));
     for entity in &taken {
-        let name_free_since = history.freed_names.get(&entity.row_name()).copied().or(history.name_free_since);
+        let name_free_since =
+            history.freed_names.get(&entity.row_name()).copied().or(history.name_free_since).or(Some(NEVER_HELD));
         new.put(Entity { name_free_since, ..Entity::clone(entity) });
     }
     for entity in &freed {
@@ -133,7 +136,7 @@ mod tests {
     #[test]
     fn a_name_that_was_forgotten_still_counts_as_used() {
         let mut account = Account::load(AccountId(1), AccountPage::default(), Rc::new([])).unwrap();
-        assert_eq!([pass_through(&mut account, "ann"), pass_through(&mut account, "ANN")], [0, 2]);
+        assert_eq!([pass_through(&mut account, "ann"), pass_through(&mut account, "ANN")], [1, 2]);
         for number in 0..FREED_NAMES_MAX {
             pass_through(&mut account, &number.to_string());
         }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use client::object::api::{BucketInfo, ObjectError, ObjectInfo, ObjectMeta};
 use client::object::writer::ObjectWriter;
-use proto::rows::Versioning;
+use proto::rows::{BucketKind, Versioning};
 use types::names::{BucketName, ObjectKey};
 
 use super::route::Operation;
@@ -29,8 +29,8 @@ use crate::http::reply::Reply;
 use crate::operations::get::part_number;
 use crate::operations::put::refusal;
 use crate::range;
-use crate::rights::grant;
 use crate::rights::right::Need;
+use crate::rights::{grant, snapshot_path};
 use crate::uri;
 use crate::xml::write::Writer;
 
@@ -220,6 +220,21 @@ async fn source(call: &Call) -> S3Result<CopySource> {
     match conditions.check(&info.meta.etag, info.modified_ms) {
         Verdict::Go => Ok(CopySource { bucket, object: info, is_version: id.is_some() }),
         Verdict::Failed | Verdict::NotModified => Err(Code::PreconditionFailed.into()),
+    }
+}
+
+/// Gives `s3:x-amz-copy-source` the plain spellings of the source beside the header's own, so that a condition holds
+/// however a client spells it: with or without the first slash, percent-encoded, or through a snapshot.
+pub(super) async fn state_source(call: &mut Call) {
+    let Ok((name, key, _)) = read_source(source_header(call)) else { return };
+    let mut live = snapshot_path::live_path(key.as_str());
+    if live.is_some() && !call.gateway.objects.bucket(&name).await.is_ok_and(|bucket| bucket.kind == BucketKind::Tree) {
+        live = None;
+    }
+    for path in [key.as_str()].into_iter().chain(live.as_deref()) {
+        for slash in ["", "/"] {
+            call.need_mut().state("s3:x-amz-copy-source", format!("{slash}{}/{path}", name.as_str()));
+        }
     }
 }
 

@@ -249,6 +249,7 @@ async fn try_handle(
     let mut call = Call::new(gateway, parts, target, caller, need);
     if matches!(operation, Operation::CopyObject | Operation::UploadPartCopy) {
         progress.note_copy_source(&call);
+        Box::pin(copy::state_source(&mut call)).await;
     }
     if let Some(reply) = follow::prepare(operation, &call).await? {
         return Ok(reply);

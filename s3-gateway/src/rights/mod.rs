@@ -10,4 +10,4 @@ pub mod explain;
 pub mod facts;
 pub mod grant;
 pub mod right;
-mod snapshot_path;
+pub mod snapshot_path;

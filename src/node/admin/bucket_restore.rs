@@ -34,7 +34,7 @@ impl Handle<RestoreBucket> for AdminCall {
                 return Err(ApiError::conflict("the bucket is being purged, a part of it is gone"));
             }
             self.check_name_is_free(&name).await?;
-            let policies = describe(rename, &settings.unwrap_or_default(), identity_policies);
+            let policies = describe(rename, settings.as_deref(), identity_policies);
             return Ok(Outcome::Preview(RestorePreview { id, name: rename.new.to_owned(), policies }));
         }
         let restored = self.objects().restore_bucket_with(number, Some(&name), settings.clone().unwrap_or_default());
@@ -52,7 +52,7 @@ impl Handle<RestoreBucket> for AdminCall {
             was: was.clone(),
             owner,
             state: Disposition::Restored,
-            policies: describe(rename, &settings, identity_policies),
+            policies: describe(rename, Some(&settings), identity_policies),
         }))
     }
 }
@@ -98,10 +98,14 @@ impl AdminCall {
     }
 }
 
-fn describe(rename: Rename<'_>, changed: &[SettingEntry], identity_policies: Vec<String>) -> Option<RenamedPolicies> {
+fn describe(
+    rename: Rename<'_>,
+    changed: Option<&[SettingEntry]>,
+    identity_policies: Vec<String>,
+) -> Option<RenamedPolicies> {
     (rename.old != rename.new).then(|| RenamedPolicies {
         old_name: rename.old.to_owned(),
-        policy_rewritten: changed.iter().any(|entry| entry.kind() == SettingKind::Policy),
+        policy_rewritten: changed.map(|changed| changed.iter().any(|entry| entry.kind() == SettingKind::Policy)),
         identity_policies,
     })
 }

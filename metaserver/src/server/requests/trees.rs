@@ -33,7 +33,10 @@ pub(super) fn answer(context: &Context, ask: &AskTree) -> Result<View, MetaServe
 
 /// A file as an object, with the first page of its map.
 pub(super) fn object(context: &Context, ask: &AskObject) -> Result<View, MetaServerError> {
-    let Some((inode, row)) = context.read_tree(ask.bucket, |tree| tree::objects::head(tree, &ask.key))? else {
+    let found = context.read_tree(ask.bucket, |tree| {
+        if tree::objects::is_in_place(tree, &ask.key)? { tree::objects::head(tree, &ask.key) } else { Ok(None) }
+    })?;
+    let Some((inode, row)) = found else {
         return Ok(View::default());
     };
     let question = Some(Question::Map(AskMap { inode, offset: 0, len: row.size }));

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use serde_json::Value;
+use access::filled_keys;
+use serde_json::{Value, json};
 
 use super::actions::{Actions, Meant, Occasion, Scope};
 use super::conditions::Conditions;
@@ -157,6 +158,9 @@ impl<'a> Statement<'a> {
         }
         let conditions = Conditions::translate(&self.element["Condition"], action, self.callers)?;
         let Some(mut conditions) = conditions.filter(|_| !arns.is_empty()) else { return Ok(None) };
+        if !self.allows && !filled_keys::can_hold(&json!(conditions), &format!("s3:{action}")) {
+            return Ok(None);
+        }
         if occasion != Occasion::Always {
             conditions.add("Null", UPLOAD_KEY, vec![(occasion == Occasion::AfterUpload).to_string()])?;
         }
