@@ -259,6 +259,31 @@ def check_hidden_snapshots(running):
     assert running.client().get_object(Bucket="hidden", Key="file")["Body"].read() == b"before"
 
 
+# Since this level the principals of policies are bound to unique ids.
+BOUND_PRINCIPALS = 13
+
+
+def fill_bound_principals(running):
+    """The policy names a user that is renamed afterwards, and one whose name goes to a successor."""
+    root = identities.Principal(running.access)
+    renamed, deleted = root.new_user(), root.iam.create_user(UserName="reused")["User"]
+    root.s3.create_bucket(Bucket="bound")
+    reads = identities.statement("s3:GetObject", Principal={"AWS": [renamed.arn, deleted["Arn"]]})
+    root.s3.put_bucket_policy(Bucket="bound", Policy=identities.policy(reads))
+    root.iam.update_user(UserName=renamed.name, NewUserName="renamed")
+    root.iam.delete_user(UserName="reused")
+    root.iam.create_user(UserName="reused")
+    successor = root.holder(root.iam.create_access_key(UserName="reused")["AccessKey"])
+    keys = [[user.access.access_key, user.access.secret_key] for user in (renamed, successor)]
+    root.s3.put_object(Bucket="bound", Key="keys", Body=json.dumps(keys))
+
+
+def check_bound_principals(running):
+    keys = json.load(running.client().get_object(Bucket="bound", Key="keys")["Body"])
+    users = [identities.Principal(harness.Access(running.endpoint, *key)) for key in keys]
+    assert [user.raw.send("GET", "/bound/keys").status for user in users] == [200, 403]
+
+
 if __name__ == "__main__":
     with tempfile.TemporaryDirectory() as name:
         root = pathlib.Path(name)
@@ -272,6 +297,7 @@ if __name__ == "__main__":
         fill_settings(running)
         if running.status()["upgrade"]["level"] >= HIDDEN_SNAPSHOTS:
             fill_hidden_snapshots(running)
+            fill_bound_principals(running)
         # Killed, not stopped: the store must be opened by recovery.
         running.kill()
         subprocess.run(["tar", "-C", root, "-czSf", pathlib.Path(sys.argv[1]).absolute(), "d1", "d2", "d3"], check=True)

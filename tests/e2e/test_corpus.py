@@ -30,5 +30,7 @@ def test_a_store_of_every_landed_version_opens(version, tmp_path):
                 make_store.check_settings(server)
             if int(version[1:].split(".")[0]) >= make_store.HIDDEN_SNAPSHOTS:
                 make_store.check_hidden_snapshots(server)
+            if int(version[1:].split(".")[0]) >= make_store.BOUND_PRINCIPALS:
+                make_store.check_bound_principals(server)
         finally:
             assert server.stop() == 0
