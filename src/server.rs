@@ -39,6 +39,9 @@ use crate::node::{NodeError, audit, identity_files, memory};
 pub fn run(args: ServerArgs) -> Result<(), Failure> {
     let settings = Settings::load(args)?;
     crate::cli::start_log(settings.args.log_format.unwrap_or(LogFormat::Text));
+    for why in &settings.warnings {
+        tracing::warn!(why, "a setting is not valid");
+    }
     platform::run(|platform| serve(platform, settings)).map_err(Failure::from)
 }
 

@@ -3,7 +3,7 @@
 //! `keys` lists what it may have, `document` parses it and knows the lines, `values` judges what it says, and
 //! `machine` what it names.
 //!
-//! Invariant: a value is used as it is written, or refused with its line.
+//! Invariant: a value is used as it is written, or named with its line: in an error, or in a server's warning.
 
 mod document;
 pub mod keys;
@@ -15,22 +15,38 @@ use std::path::{Path, PathBuf};
 use serde_json::json;
 
 use self::document::Document;
-use self::keys::{Fault, FileConfig};
+use self::keys::{Fault, FileConfig, Severity};
 use super::failure::Failure;
 use super::output::{print_json, print_line, printable};
 use super::{text_file, tilde};
 use crate::args::Output;
 
-/// Reads a file, or says all that is wrong with it. Flags may still complete it.
-pub fn load(path: &Path) -> Result<FileConfig, Failure> {
-    load_and_check(path, |_| Vec::new())
+/// A file that a server can start with.
+pub struct Loaded {
+    /// What it says. Flags may still complete it.
+    pub config: FileConfig,
+    /// What is wrong with it all the same, each with file, line and remedy.
+    pub warnings: Vec<String>,
+}
+
+/// Reads a file for a server, or says all that keeps it from starting. `is_overridden` tells whether a flag takes the
+/// place of a key, which is given with its sections.
+pub fn load(path: &Path, is_overridden: impl Fn(&[&str]) -> bool) -> Result<Loaded, Failure> {
+    let remedy = |fault: &Fault| match fault.severity {
+        Severity::Warning => Some("correct or remove it"),
+        Severity::FatalIfUsed if is_overridden(&Vec::from_iter(fault.place.iter().map(String::as_str))) => {
+            Some("it is overridden, so correct or remove it")
+        }
+        Severity::Fatal | Severity::FatalIfUsed => None,
+    };
+    load_and_check(path, |_| Vec::new(), remedy)
 }
 
 /// Runs `bixi config check`: also refuses what a server with this file alone would refuse on this machine.
 pub fn check(file: Option<PathBuf>, output: Output) -> Result<(), Failure> {
     let named = file.or_else(|| std::env::var_os("BIXI_CONFIG").map(PathBuf::from));
     let path = tilde::expand(named.unwrap_or_else(|| PathBuf::from("bixi.toml"))).map_err(Failure::usage)?;
-    let loaded = load_and_check(&path, machine::faults);
+    let loaded = load_and_check(&path, machine::faults, |_| None);
     if output == Output::Json {
         let errors: Vec<&str> = match &loaded {
             Ok(_) => Vec::new(),
@@ -42,18 +58,31 @@ pub fn check(file: Option<PathBuf>, output: Output) -> Result<(), Failure> {
     if output == Output::Table { print_line(&format!("{}: fine", path.display())) } else { Ok(()) }
 }
 
-fn load_and_check(path: &Path, more_faults: fn(&FileConfig) -> Vec<Fault>) -> Result<FileConfig, Failure> {
+/// A fault with a `remedy` is only a warning.
+fn load_and_check(
+    path: &Path,
+    more_faults: fn(&FileConfig) -> Vec<Fault>,
+    remedy: impl Fn(&Fault) -> Option<&'static str>,
+) -> Result<Loaded, Failure> {
     let text = text_file::read(path).map_err(|error| match error.kind() {
         std::io::ErrorKind::NotFound => Failure::not_found(format!("there is no file {}", path.display())),
         _ => Failure::failed(format!("cannot read {}: {error}", path.display())),
     })?;
     let (mut config, mut document) = Document::parse::<FileConfig>(&text);
-    document.add(expand_paths(&mut config));
-    document.add(values::faults(&config));
-    document.add(more_faults(&config));
-    let lines = document.errors().map(|(line, text)| format!("{}:{line}: {}", path.display(), printable(text)));
+    let mut faults = expand_paths(&mut config);
+    faults.extend(values::faults(&config));
+    faults.extend(more_faults(&config));
+    let shown = |line: usize, text: &str| format!("{}:{line}: {}", path.display(), printable(text));
+    let mut warnings = Vec::new();
+    for fault in faults {
+        match remedy(&fault) {
+            Some(remedy) => warnings.push(format!("{}; {remedy}", shown(document.line_of(&fault), &fault.text))),
+            None => document.add(vec![fault]),
+        }
+    }
+    let lines = document.errors().map(|(line, text)| shown(line, text));
     let message = lines.collect::<Vec<_>>().join("\nbixi: ");
-    if message.is_empty() { Ok(config) } else { Err(Failure::failed(message)) }
+    if message.is_empty() { Ok(Loaded { config, warnings }) } else { Err(Failure::failed(message)) }
 }
 
 fn expand_paths(FileConfig { server, s3, audit }: &mut FileConfig) -> Vec<Fault> {
@@ -75,5 +104,5 @@ fn expand_paths(FileConfig { server, s3, audit }: &mut FileConfig) -> Vec<Fault>
     for (name, target) in &mut s3.notify {
         expand(&["s3", "notify", name, "file"], target.file.as_mut());
     }
-    faults
+    faults.into_iter().map(|fault| fault.with(Severity::FatalIfUsed)).collect()
 }

@@ -1,7 +1,8 @@
 //! Reads the file with `access_key=` and `secret_key=` lines that a server keeps in its first
-//! directory, as a shell would read it. The secret is never printed.
+//! directory. A shell's quotes, `export` and comments are understood. The secret is never printed.
 
 use std::path::{Path, PathBuf};
+use std::sync::Once;
 
 use crypto::secret::Secret;
 use s3_gateway::auth::signer::Credentials;
@@ -15,6 +16,12 @@ use crate::args::CREDENTIALS_FILE;
 const QUOTE: &str = r"'\''";
 /// Semicolons tried as the end of one command; each costs a pass over the line.
 const COMMANDS_MAX: usize = 256;
+const KEYS: [&str; 2] = ["access_key", "secret_key"];
+/// How the values begin and end that only a shell could tell.
+const EXPANSIONS: [(&str, char); 5] = [("${", '}'), ("$(", ')'), ("$'", '\''), ("\"$", '"'), ("`", '`')];
+
+/// A command may read the file once for each of its clients.
+static WARNED: Once = Once::new();
 
 /// The file to read for `--credentials`: the packaged service's stands in for a default that does not exist.
 pub fn locate(path: &Path) -> PathBuf {
@@ -34,7 +41,10 @@ pub fn read(path: &Path) -> Result<Credentials, Failure> {
              (a server keeps it in its first directory)"
         ))
     })?;
-    parse(&text).map_err(|why| Failure::usage(format!("credentials {shown} {why}")))
+    let mut warnings = Vec::new();
+    let parsed = parse(&text, &mut warnings).map_err(|why| Failure::usage(format!("credentials {shown} {why}")))?;
+    WARNED.call_once(|| warnings.iter().for_each(|warning| eprintln!("bixi: warning: credentials {shown}: {warning}")));
+    Ok(parsed)
 }
 
 /// The contents of a credentials file. Shells read it too, so a secret with characters special to them is quoted.
@@ -44,21 +54,31 @@ pub fn text(access_key: &str, secret_key: &str) -> String {
     format!("access_key={access_key}\nsecret_key={secret_key}\n")
 }
 
-/// The last assignment of a name counts.
-fn parse(text: &str) -> Result<Credentials, String> {
-    let (mut access_key, mut secret_key) = (String::new(), String::new());
-    for (index, line) in text.lines().map(str::trim).enumerate() {
-        for (name, value) in assignments(line).map_err(|why| format!("cannot be used: line {} {why}", index + 1))? {
-            match name.as_str() {
-                "access_key" => access_key = value,
-                "secret_key" => secret_key = value,
-                _ => {}
+/// The first assignment of a key counts. A shell takes the last, so one with another value gets a warning.
+fn parse(text: &str, warnings: &mut Vec<String>) -> Result<Credentials, String> {
+    let mut found: [Option<(usize, String)>; 2] = [None, None];
+    for (number, line) in (1..).zip(text.lines().map(str::trim)) {
+        let assigned = match assignments(line) {
+            Ok(assigned) => assigned,
+            Err(why) if found.contains(&None) => return Err(format!("cannot be used: line {number} {why}")),
+            Err(why) => {
+                warnings.push(format!("line {number} is not used, and {why}"));
+                continue;
+            }
+        };
+        for (name, value) in assigned.into_iter().filter(|(_, value)| !value.is_empty()) {
+            let Some(index) = KEYS.iter().position(|key| *key == name) else { continue };
+            let (first, kept) = found[index].get_or_insert_with(|| (number, value.clone()));
+            if *kept != value {
+                warnings.push(format!(
+                    "{name} has different values in line {first} and line {number}; the first is used, so remove one"
+                ));
             }
         }
     }
-    if access_key.is_empty() || secret_key.is_empty() {
+    let [Some((_, access_key)), Some((_, secret_key))] = found else {
         return Err("need the lines access_key=... and secret_key=...".into());
-    }
+    };
     Ok(Credentials { access_key, secret_key: Secret::new(secret_key) })
 }
 
@@ -69,15 +89,26 @@ fn assignments(line: &str) -> Result<Vec<(String, String)>, &'static str> {
         return Ok(Vec::new());
     };
     let (name, value) = (name.trim(), value.trim());
-    let is_key = ["access_key", "secret_key"].contains(&name);
-    if is_key && ["${", "$(", "$'", "\"$", "`"].iter().any(|expansion| value.starts_with(expansion)) {
+    let is_key = KEYS.contains(&name);
+    let is_expansion = |(start, end): &(&str, char)| value.strip_prefix(start).is_some_and(|rest| rest.contains(*end));
+    if is_key && EXPANSIONS.iter().any(is_expansion) {
         return Err("needs a shell to expand it; write the key itself, in single quotes");
+    }
+    if is_key && is_bare(line) {
+        return Ok(vec![(name.to_owned(), value.to_owned())]);
     }
     match as_shell(line).or_else(|| as_shell(&format!("{name}={value}"))) {
         Some(assigned) => Ok(assigned),
         None if is_key && value.starts_with(['"', '\'']) => Err("has a quote that is not closed, or text after it"),
         None => Ok(vec![(name.to_owned(), value.to_owned())]),
     }
+}
+
+/// Whether nothing shows that a line was written for a shell. Its backslashes are then part of the value.
+fn is_bare(line: &str) -> bool {
+    let is_key = |word: &str| word.split_once('=').is_some_and(|(name, _)| KEYS.contains(&name));
+    let has_more = line.split_whitespace().skip(1).any(|word| word.starts_with('#') || is_key(word));
+    !(has_more || line.starts_with("export ") || line.contains(['"', '\'', ';']))
 }
 
 /// `None` unless the line has only assignments, `export` and a comment.
@@ -108,7 +139,11 @@ fn as_shell(line: &str) -> Option<Vec<(String, String)>> {
 
 #[cfg(test)]
 mod tests {
-    use super::{parse, text};
+    use super::{Credentials, text};
+
+    fn parse(text: &str) -> Result<Credentials, String> {
+        super::parse(text, &mut Vec::new())
+    }
 
     fn secret(line: &str) -> String {
         parse(&format!("access_key=BXA\n{line}\n")).unwrap().secret_key.expose().clone()
@@ -130,8 +165,8 @@ mod tests {
     }
 
     #[test]
-    fn a_bare_value_that_no_shell_takes_is_read_as_it_stands() {
-        for bare in ["it's", "two words", "a;b", "a#b", "a$b"] {
+    fn a_bare_value_is_read_as_it_stands() {
+        for bare in ["it's", "two words", "a;b", "a#b", "a$b", r"ab\cd", r"ab\", "a b=c", "`ab", "$(ab"] {
             assert_eq!(secret(&format!("secret_key={bare}")), bare);
         }
         assert_eq!(secret("secret_key = \"a b\" # old; secret_key=c"), "a b");

@@ -12,7 +12,7 @@ use super::notify::NotifyTargets;
 use super::provision::Provision;
 use crate::args::ServerArgs;
 use crate::cli::config::keys::{ADMIN_ADDR, S3_ADDR, ServerSection};
-use crate::cli::config::values;
+use crate::cli::config::{self, Loaded, values};
 use crate::cli::failure::Failure;
 use crate::node::naming::check_address;
 use crate::node::{NodeError, gateways};
@@ -31,13 +31,15 @@ pub struct Settings {
     pub provision: Provision,
     /// Where events go.
     pub notify: NotifyTargets,
+    /// What is wrong and does not keep the server from starting. It is logged once there is a log.
+    pub warnings: Vec<String>,
 }
 
 impl Settings {
     /// Reads the configuration file, if there is one, and checks the result.
     pub fn load(args: ServerArgs) -> Result<Settings, Failure> {
-        let (args, mut s3) = merged(args)?;
-        merge_s3(&args, &mut s3)?;
+        let (args, mut s3, mut warnings) = merged(args)?;
+        merge_s3(&args, &mut s3, &mut warnings)?;
         if args.nbd_tls && args.tls_cert.is_none() {
             return Err(Failure::usage("--nbd-tls needs a certificate: give --tls-cert and --tls-key"));
         }
@@ -51,7 +53,7 @@ impl Settings {
             return Err(Failure::usage("[audit.roles] needs an audit log; set dir in [audit], or --audit-dir"));
         }
         let notify = NotifyTargets::load(&args.notify, &mut s3)?;
-        Ok(Settings { args, notify, s3, redundancy, trash_keep, provision })
+        Ok(Settings { args, notify, s3, redundancy, trash_keep, provision, warnings })
     }
 }
 
@@ -98,19 +100,24 @@ pub async fn listen(platform: &Platform, address: &str, flag: &str) -> Result<Li
 }
 
 /// Checks the flags that have a key in `[s3]` as the file's values are checked, and puts them there.
-fn merge_s3(args: &ServerArgs, s3: &mut s3_gateway::config::Config) -> Result<(), Failure> {
+fn merge_s3(args: &ServerArgs, s3: &mut s3_gateway::config::Config, warnings: &mut Vec<String>) -> Result<(), Failure> {
     let checked = |flag: &str, value: &str, check: fn(&str) -> Result<(), String>| {
         check(value).map(|()| value.to_owned()).map_err(|why| Failure::usage(format!("{flag}: {why}")))
     };
     if let Some(region) = &args.s3_region {
         s3.region = checked("--s3-region", region, values::region)?;
     }
+    let mut warn = |flag: &str, verdict: Result<(), String>| {
+        warnings.extend(verdict.err().map(|why| format!("{flag}: {why}; correct or remove it")));
+    };
     for domain in &args.s3_domain {
-        s3.domains.push(checked("--s3-domain", domain, values::domain)?);
+        warn("--s3-domain", values::domain(domain));
+        s3.domains.push(domain.clone());
     }
     s3.normalise_domains();
-    for host in &args.outbound_allow {
-        s3.outbound_allow.push(checked("--outbound-allow", host.trim(), values::outbound_host)?);
+    for host in args.outbound_allow.iter().map(|host| host.trim()) {
+        warn("--outbound-allow", values::outbound_host(host));
+        s3.outbound_allow.push(host.to_owned());
     }
     // An empty URL turns its setting off.
     let url = |flag, given: &Option<String>, from_file: Option<String>, check| {
@@ -122,10 +129,30 @@ fn merge_s3(args: &ServerArgs, s3: &mut s3_gateway::config::Config) -> Result<()
     Ok(())
 }
 
-/// Flags and environment win over the file.
-pub fn merged(mut args: ServerArgs) -> Result<(ServerArgs, s3_gateway::config::Config), Failure> {
-    let Some(path) = &args.config else { return Ok((args, s3_gateway::config::Config::default())) };
-    let file = crate::cli::config::load(path)?;
+/// Whether a flag or the environment takes the place of a key of the file.
+fn overrides(args: &ServerArgs, place: &[&str]) -> bool {
+    match place {
+        ["server", "dirs", ..] => !args.dirs.is_empty(),
+        ["server", "buckets", ..] => !args.bucket.is_empty(),
+        ["server", "s3_addr"] => args.s3_addr.is_some(),
+        ["server", "admin_addr"] => args.admin_addr.is_some(),
+        ["server", "tls_cert"] => args.tls_cert.is_some(),
+        ["server", "tls_key"] => args.tls_key.is_some(),
+        ["s3", "region"] => args.s3_region.is_some(),
+        ["s3", "public_url"] => args.public_url.is_some(),
+        ["s3", "otlp_endpoint"] => args.otlp_endpoint.is_some(),
+        ["s3", "notify", name, "webhook" | "file"] => {
+            args.notify.iter().any(|flag| flag.starts_with(&format!("{name}=")))
+        }
+        ["audit", "dir"] => args.audit_dir.is_some(),
+        _ => false,
+    }
+}
+
+/// Flags and environment win over the file. Also returns the warnings about the file.
+pub fn merged(mut args: ServerArgs) -> Result<(ServerArgs, s3_gateway::config::Config, Vec<String>), Failure> {
+    let Some(path) = &args.config else { return Ok((args, s3_gateway::config::Config::default(), Vec::new())) };
+    let Loaded { config: file, warnings } = config::load(path, |place| overrides(&args, place))?;
     // Without `..`, so that a new key does not compile until it is used.
     let ServerSection { dirs, s3_addr, admin_addr, redundancy, tls_cert, tls_key, log_format, buckets, threads } =
         file.server;
@@ -142,7 +169,7 @@ pub fn merged(mut args: ServerArgs) -> Result<(ServerArgs, s3_gateway::config::C
     args.tls_key = args.tls_key.or(tls_key);
     args.log_format = args.log_format.or(log_format);
     args.threads = args.threads.or(threads);
-    Ok((args, s3_gateway::config::Config { audit: file.audit, ..file.s3 }))
+    Ok((args, s3_gateway::config::Config { audit: file.audit, ..file.s3 }, warnings))
 }
 
 #[cfg(test)]
@@ -160,7 +187,7 @@ mod tests {
         let path = file.display().to_string();
         let cli = Cli::parse_from(["bixi", "server", "x", "--config", &path, "--s3-addr", "127.0.0.1:9000"]);
         let Command::Server(args) = cli.command else { panic!("a server was asked for") };
-        let merged = merged(*args).map(|(args, _)| (args.s3_addr, args.admin_addr));
+        let merged = merged(*args).map(|(args, ..)| (args.s3_addr, args.admin_addr));
         std::fs::remove_file(&file).expect("cleared");
         assert_eq!(merged.expect("a good file"), (Some("127.0.0.1:9000".into()), Some("0.0.0.0:9001".into())));
     }

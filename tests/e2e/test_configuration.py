@@ -1,4 +1,4 @@
-"""The configuration file: every key has an effect, and every value is used or refused with its line."""
+"""The configuration file: every key has an effect, and every value is used or named with its line."""
 
 import http.server
 import json
@@ -252,18 +252,12 @@ server log_format = "xml"
 server buckets = ["Not_A_Bucket"]
 server threads = 0
 s3 region = "US East"
-s3 domains = ["https://s3.store.test"]
-s3 session_max_s = 0
-s3 outbound_allow = ["http://hooks.test"]
-s3 outbound_allow = ["hooks.test:8080"]
-s3 outbound_allow = ["10.0.0.0/33"]
 s3 public_url = "s3.store.test"
 s3 public_url = "https://store.test/s3"
 s3 otlp_endpoint = "collector:4318"
 s3 trace_one_in = 0
 s3 connections_max = 0
 s3 header_timeout_s = 0
-s3 idle_timeout_s = 9223372036854775807
 s3 body_timeout_s = -1
 s3 memory_budget_bytes = 512
 s3 cors_allow_origins = ["https://app.test/"]
@@ -273,15 +267,37 @@ s3 notify.hook.token = "alone"
 s3.notify.hook webhook = "hooks.test/in"
 s3.notify.hook webhok = "http://127.0.0.1/"
 s3.notify.hook file = "missing/events"
-s3.notify.hook token = "unused"; file = "events"
 audit dir = "bixi.toml"
 audit file_bytes = 1
 audit roles = {{ system = ["A"], security = ["B"], audit = ["C"] }}
 """
+# A released server has served with these, under the flags after the bar. So a server only warns of them.
+TOLERATED = """
+s3 domains = ["https://s3.store.test"]
+s3 session_max_s = 0
+s3 outbound_allow = ["http://hooks.test"]
+s3 outbound_allow = ["127.0.0.1:8080"]
+s3 outbound_allow = ["*.hooks.test"]
+s3 outbound_allow = ["10.0.0.0/33"]
+s3 idle_timeout_s = 0
+s3 idle_timeout_s = 9223372036854775807
+s3 body_timeout_s = 0
+s3 memory_budget_bytes = 30000
+s3.notify.hook token = ""; file = "events"
+s3 region = "" | --s3-region us-east-1
+s3 public_url = "TODO" | --public-url https://s3.store.test
+s3 otlp_endpoint = "TODO" | --otlp-endpoint=
+server buckets = ["X_"] | --bucket good
+s3.notify.hook webhook = "TODO" | --notify hook=events
+audit dir = "" | --audit-dir audit
+"""
 
 
-@pytest.mark.parametrize("case", REFUSED.strip().splitlines())
+@pytest.mark.parametrize("case", [*REFUSED.strip().splitlines(), *TOLERATED.strip().splitlines()])
 def test_check_and_server_refuse_the_same_values(tmp_path, case):
+    """Where the server does not refuse, it logs what the check says."""
+    is_tolerated = case in TOLERATED.splitlines()
+    case, _, flags = case.partition(" | ")
     s3, admin = (f"127.0.0.1:{free_port()}" for _ in range(2))
     section, setting = case.format(s3=s3).split(" ", 1)
     others = {"dirs": '["store"]', "s3_addr": f'"{s3}"', "admin_addr": f'"{admin}"'}
@@ -291,7 +307,21 @@ def test_check_and_server_refuse_the_same_values(tmp_path, case):
     checked = bixi(tmp_path, "config", "check")
     assert checked.returncode == 1 and f"bixi.toml:{len(lines) + 1}: " in checked.stderr, checked.stderr
     assert [path.name for path in tmp_path.iterdir()] == ["bixi.toml"]
-    assert bixi(tmp_path, "server", "--config", "bixi.toml").returncode in (1, 2, 4)
+    if flags or not is_tolerated:
+        assert bixi(tmp_path, "server", "--config", "bixi.toml").returncode in (1, 2, 4)
+    if is_tolerated:
+        server = FromFile(tmp_path)
+        server.s3, server.admin, server.dirs, server.extra = s3, admin, [tmp_path / "elsewhere/store"], flags.split()
+        with running(server):
+            Bucket(server.client()).put("k")
+        (warning,) = [line for line in server.log.read_text().replace('\\"', '"').splitlines() if "bixi.toml:" in line]
+        assert checked.stderr.removeprefix("bixi: ").strip() in warning and "WARN" in warning and "remove it" in warning
+
+
+def test_a_flag_that_matches_no_host_gets_a_warning(tmp_path):
+    with running(Server(tmp_path, 1, ["--outbound-allow", "127.0.0.1:8080", "--s3-domain", "https://s3.store.test"])) as server:
+        Bucket(server.client()).put("k")
+    assert all(f"{flag}: " in server.log.read_text() for flag in ("--outbound-allow", "--s3-domain"))
 
 
 def test_all_errors_come_at_once_each_with_its_line(tmp_path):

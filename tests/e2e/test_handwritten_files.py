@@ -111,7 +111,7 @@ QUOTED = r'''"it's a \"\$ecret\"; #1"'''
     [
         f'access_key="admin"\nsecret_key={QUOTED}\n',
         f"export access_key=admin  # root's\n\texport secret_key={QUOTED} # a; b\n",
-        f"access_key=old\nsecret_key=old\naccess_key='ad'min; secret_key={QUOTED};\nexport access_key secret_key",
+        f"access_key=admin\naccess_key='ad'min; secret_key={QUOTED};\nexport access_key secret_key",
         "#!/bin/sh\nset -a\nexport access_key=admin secret_key=it\\'s' a \"$ecret\"; #1'\n",
     ],
     ids=["quotes", "export", "twice", "script"],
@@ -123,7 +123,16 @@ def test_credentials_read_as_the_shell_reads_them(server, tmp_path, text):
     for content in [text.encode(), f"# für uns\n{text}".encode("cp1252"), *(encode(text) for encode in ENCODINGS.values())]:
         file.write_bytes(content)
         done = command(["bucket", "list"], server.admin, file)
-        assert done.returncode == 0, (content, done.stderr)
+        assert done.returncode == 0 and not done.stderr, (content, done.stderr)
+
+
+def test_a_bare_value_stands_as_it_is_and_the_first_assignment_counts(tmp_path):
+    secret = r"ab\cd12345678"
+    with running(Server(tmp_path, 1, environment={"BIXI_ROOT_ACCESS_KEY": "admin", "BIXI_ROOT_SECRET_KEY": secret})) as server:
+        (tmp_path / "keys").write_text(f"access_key=admin\nsecret_key={secret}\n\naccess_key=other\nsecret_key=hidden\n")
+        done = command(["object", "ls"], server.admin, tmp_path / "keys", text=True)
+    assert done.returncode == 0 and "hidden" not in done.stderr and "cd123" not in done.stderr, done.stderr
+    assert [done.stderr.count(lines) for lines in ("line 1 and line 4", "line 2 and line 5")] == [1, 1]
 
 
 @pytest.mark.parametrize("value", ['"hidden', '"$HIDDEN"', "$(cat hidden)"])

@@ -48,17 +48,27 @@ impl<'a> Document<'a> {
         (T::default(), document)
     }
 
-    /// Notes each fault at its value, or at the nearest table around it if the file does not have it.
+    /// Notes each fault as an error.
     pub fn add(&mut self, faults: Vec<Fault>) {
-        for Fault { place, text } in faults {
-            let mut value = &self.root;
-            for name in &place {
-                let member = name.parse::<usize>().ok().and_then(|index| value.get_ref().get(index));
-                let Some(inner) = member.or_else(|| value.get_ref().get(name.as_str())) else { break };
-                value = inner;
-            }
-            self.errors.entry(value.span().start).or_insert(text);
+        for Fault { place, text, .. } in faults {
+            self.errors.entry(self.offset_of(&place)).or_insert(text);
         }
+    }
+
+    /// The line of a fault.
+    pub fn line_of(&self, fault: &Fault) -> usize {
+        line_at(self.text, self.offset_of(&fault.place))
+    }
+
+    /// Where a value is, or the nearest table around it if the file does not have it.
+    fn offset_of(&self, place: &[String]) -> usize {
+        let mut value = &self.root;
+        for name in place {
+            let member = name.parse::<usize>().ok().and_then(|index| value.get_ref().get(index));
+            let Some(inner) = member.or_else(|| value.get_ref().get(name.as_str())) else { break };
+            value = inner;
+        }
+        value.span().start
     }
 
     /// Line and text of each error, from the top.

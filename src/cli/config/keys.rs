@@ -56,13 +56,34 @@ pub struct Fault {
     pub place: Vec<String>,
     /// What is wrong, beginning with the key.
     pub text: String,
+    /// What a server does about it.
+    pub severity: Severity,
+}
+
+/// Whether a server starts with a fault. `bixi config check` refuses all.
+///
+/// A file that a released server has served with must not stop its successor.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Severity {
+    /// It does not start.
+    Fatal,
+    /// It starts, with a warning, only if a flag overrides the value.
+    FatalIfUsed,
+    /// It starts with a warning, and takes the value as it is.
+    Warning,
 }
 
 impl Fault {
     /// `why` the value at `place` is refused.
     pub fn new(place: &[&str], why: impl std::fmt::Display) -> Fault {
         let key = place.iter().rfind(|name| name.parse::<usize>().is_err()).unwrap_or(&"");
-        Fault { place: place.iter().map(|name| (*name).to_owned()).collect(), text: format!("{key}: {why}") }
+        let place = place.iter().map(|name| (*name).to_owned()).collect();
+        Fault { place, text: format!("{key}: {why}"), severity: Severity::Fatal }
+    }
+
+    /// The same fault with another severity.
+    pub fn with(self, severity: Severity) -> Fault {
+        Fault { severity, ..self }
     }
 }
 

@@ -1,4 +1,4 @@
-//! Judges settings beyond their types: refuses what a server could not start with, or would not heed. Pure.
+//! Judges settings beyond their types: finds what a server could not start with, or would not heed. Pure.
 
 use std::ops::RangeInclusive;
 
@@ -9,12 +9,15 @@ use s3_gateway::trace::export::traces_url;
 use types::names::BucketName;
 use types::redundancy::Redundancy;
 
+use super::keys::Severity::{self, Fatal, FatalIfUsed, Warning};
 use super::keys::{Fault, FileConfig, ServerSection};
 
-/// With 0 no request would get through. The upper bound keeps deadlines within the clock's range.
+/// 0 does not turn a timeout off, and the upper bound is over a century.
 const TIMEOUT_S: RangeInclusive<u64> = 1..=u32::MAX as u64;
 /// Less is a figure in the wrong unit.
 const MEMORY_BUDGET_MIN_BYTES: u64 = 64 << 10;
+/// With less, not even the smallest object can be written.
+const MEMORY_BUDGET_USABLE_BYTES: u64 = 4 << 10;
 
 /// All that is wrong with the values of a file.
 pub fn faults(config: &FileConfig) -> Vec<Fault> {
@@ -29,24 +32,26 @@ pub fn faults(config: &FileConfig) -> Vec<Fault> {
 
 fn of_s3(s3: &Config) -> Vec<Fault> {
     let mut faults = Vec::new();
-    let mut check =
-        |key, verdict: Result<(), String>| faults.extend(verdict.err().map(|why| Fault::new(&["s3", key], why)));
-    check("region", region(&s3.region));
-    check("public_url", given(&s3.public_url).map_or(Ok(()), public_url));
-    check("otlp_endpoint", given(&s3.otlp_endpoint).map_or(Ok(()), otlp_endpoint));
-    check("header_timeout_s", within(s3.header_timeout_s, TIMEOUT_S));
-    check("idle_timeout_s", within(s3.idle_timeout_s, TIMEOUT_S));
-    check("body_timeout_s", within(s3.body_timeout_s, TIMEOUT_S));
-    check("session_max_s", at_least(s3.session_max_s, 1));
-    check("connections_max", at_least(s3.connections_max as u64, 1));
-    check(
-        "memory_budget_bytes",
-        s3.memory_budget_bytes.map_or(Ok(()), |bytes| at_least(bytes, MEMORY_BUDGET_MIN_BYTES)),
-    );
-    faults.extend(of_list(["s3", "domains"], &s3.domains, domain));
-    faults.extend(of_list(["s3", "outbound_allow"], &s3.outbound_allow, outbound_host));
-    faults.extend(of_list(["s3", "cors_allow_origins"], &s3.cors_allow_origins, cors_origin));
-    faults.extend(s3.notify.iter().filter_map(|(name, target)| of_target(name, target)));
+    let mut check = |key, severity, verdict: Result<(), String>| {
+        faults.extend(verdict.err().map(|why| Fault::new(&["s3", key], why).with(severity)));
+    };
+    let fatal_if = |serves_nothing| if serves_nothing { Fatal } else { Warning };
+    check("region", FatalIfUsed, region(&s3.region));
+    check("public_url", FatalIfUsed, given(&s3.public_url).map_or(Ok(()), public_url));
+    check("otlp_endpoint", FatalIfUsed, given(&s3.otlp_endpoint).map_or(Ok(()), otlp_endpoint));
+    check("header_timeout_s", fatal_if(s3.header_timeout_s == 0), within(s3.header_timeout_s, TIMEOUT_S));
+    check("idle_timeout_s", Warning, within(s3.idle_timeout_s, TIMEOUT_S));
+    check("body_timeout_s", Warning, within(s3.body_timeout_s, TIMEOUT_S));
+    check("session_max_s", Warning, at_least(s3.session_max_s, 1));
+    check("connections_max", Fatal, at_least(s3.connections_max as u64, 1));
+    if let Some(bytes) = s3.memory_budget_bytes {
+        let severity = fatal_if(bytes < MEMORY_BUDGET_USABLE_BYTES);
+        check("memory_budget_bytes", severity, at_least(bytes, MEMORY_BUDGET_MIN_BYTES));
+    }
+    faults.extend(of_list(["s3", "domains"], Warning, &s3.domains, domain));
+    faults.extend(of_list(["s3", "outbound_allow"], Warning, &s3.outbound_allow, outbound_host));
+    faults.extend(of_list(["s3", "cors_allow_origins"], Fatal, &s3.cors_allow_origins, cors_origin));
+    faults.extend(s3.notify.iter().flat_map(|(name, target)| of_target(name, target)));
     faults
 }
 
@@ -89,11 +94,12 @@ pub fn check_first_redundancy(wanted: Redundancy, dirs_count: usize) -> Result<(
 }
 
 fn of_server(server: &ServerSection) -> Vec<Fault> {
-    let mut faults = of_list(["server", "buckets"], &server.buckets, bucket);
+    let mut faults = of_list(["server", "buckets"], FatalIfUsed, &server.buckets, bucket);
+    for (key, text) in [("s3_addr", &server.s3_addr), ("admin_addr", &server.admin_addr)] {
+        faults.extend(text.as_deref().and_then(|text| of_address(key, text)));
+    }
     let mut check =
         |key, verdict: Result<(), String>| faults.extend(verdict.err().map(|why| Fault::new(&["server", key], why)));
-    check("s3_addr", server.s3_addr.as_deref().map_or(Ok(()), address));
-    check("admin_addr", server.admin_addr.as_deref().map_or(Ok(()), address));
     let redundancy = server.redundancy.as_deref().map(str::parse::<Redundancy>).transpose();
     check("redundancy", redundancy.map(drop).map_err(|error| error.to_string()));
     match (&server.tls_cert, &server.tls_key) {
@@ -105,23 +111,35 @@ fn of_server(server: &ServerSection) -> Vec<Fault> {
 }
 
 /// A target with neither webhook nor file may still get one from `--notify`. No message quotes a URL or a token.
-fn of_target(name: &str, target: &NotifyTarget) -> Option<Fault> {
-    let fault = |key, why: &str| Some(Fault::new(&["s3", "notify", name, key], why));
+fn of_target(name: &str, target: &NotifyTarget) -> Vec<Fault> {
+    let fault = |key, severity, why: &str| Some(Fault::new(&["s3", "notify", name, key], why).with(severity));
     if name.is_empty() || !name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte)) {
-        return Some(Fault::new(&["s3", "notify", name], "a name consists of letters, digits, '-', '_' and '.'"));
+        return vec![Fault::new(&["s3", "notify", name], "a name consists of letters, digits, '-', '_' and '.'")];
     }
-    match (&target.webhook, &target.file, &target.token) {
-        (Some(_), Some(_), _) => fault("file", "a target has either a webhook or a file"),
-        (_, Some(_), Some(_)) => fault("token", "only a webhook takes a token"),
-        (_, _, Some(token)) if token.trim().contains(char::is_control) => fault("token", "it must be one line"),
-        (Some(url), ..) => Url::parse(url).err().and_then(|error| fault("webhook", &error.to_string())),
+    let of_place = match (&target.webhook, &target.file) {
+        (Some(_), Some(_)) => fault("file", FatalIfUsed, "a target has either a webhook or a file"),
+        (Some(url), None) => Url::parse(url).err().and_then(|error| fault("webhook", FatalIfUsed, &error.to_string())),
+        (None, _) => None,
+    };
+    let of_token = match (&target.webhook, &target.file, &target.token) {
+        (None, Some(_), Some(_)) => fault("token", Warning, "only a webhook takes a token"),
+        (_, _, Some(token)) if token.trim().contains(char::is_control) => {
+            fault("token", Warning, "it must be one line")
+        }
         _ => None,
-    }
+    };
+    of_place.into_iter().chain(of_token).collect()
 }
 
-fn of_list([section, key]: [&str; 2], list: &[String], check: fn(&str) -> Result<(), String>) -> Vec<Fault> {
-    let fault =
-        |(index, member): (usize, &String)| Some(Fault::new(&[section, key, &index.to_string()], check(member).err()?));
+fn of_list(
+    [section, key]: [&str; 2],
+    severity: Severity,
+    list: &[String],
+    check: fn(&str) -> Result<(), String>,
+) -> Vec<Fault> {
+    let fault = |(index, member): (usize, &String)| {
+        Some(Fault::new(&[section, key, &index.to_string()], check(member).err()?).with(severity))
+    };
     list.iter().enumerate().filter_map(fault).collect()
 }
 
@@ -143,9 +161,10 @@ fn bucket(name: &str) -> Result<(), String> {
     }
 }
 
-fn address(text: &str) -> Result<(), String> {
-    let is_valid = |(host, port): (&str, &str)| !host.is_empty() && is_authority(host) && port.parse::<u16>().is_ok();
-    require(text.rsplit_once(':').is_some_and(is_valid), text, "HOST:PORT")
+fn of_address(key: &str, text: &str) -> Option<Fault> {
+    let parts = text.rsplit_once(':').filter(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok());
+    let why = require(parts.is_some_and(|(host, _)| is_authority(host)), text, "HOST:PORT").err()?;
+    Some(Fault::new(&["server", key], why).with(if parts.is_some() { FatalIfUsed } else { Fatal }))
 }
 
 fn is_authority(text: &str) -> bool {

@@ -96,7 +96,7 @@ impl Invocation {
         if let Err(failure) = Settings::load(server.clone()) {
             errors.extend(failure.message.split("\nbixi: ").map(Into::into));
         }
-        let mut server = merged(server.clone()).map_or(server, |(complete, _)| complete);
+        let mut server = merged(server.clone()).map_or(server, |(complete, ..)| complete);
         let named_files = [&mut server.tls_cert, &mut server.tls_key, &mut server.root_key];
         for path in server.dirs.iter_mut().chain(named_files.into_iter().flatten()) {
             *path = absolute(&self.working_dir.join(&path));
@@ -133,7 +133,7 @@ fn named_dirs(args: &DoctorArgs) -> Vec<PathBuf> {
         return args.dirs.clone();
     }
     if let Some(path) = &args.config {
-        return config::load(path).map(|file| file.server.dirs).unwrap_or_default();
+        return config::load(path, |_| true).map(|file| file.config.server.dirs).unwrap_or_default();
     }
     let given = &args.read.access.credentials;
     let file = credentials::locate(given);
