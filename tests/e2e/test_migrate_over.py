@@ -7,7 +7,9 @@ import pytest
 import harness
 from buckets import Bucket, refused
 from harness import Server, boto3_client, wait_for
+from minio_rights import document, statement
 from old_stores import follow, migrate
+from raw import Raw
 
 
 def bixi(folder, *flags):
@@ -96,6 +98,67 @@ def test_what_clients_write_after_the_switch_is_under_the_copied_rules(new, old)
     own.put("k")
     migrate(new, old, source, more=["--follow"])
     assert own.get_bucket_lifecycle_configuration()["Rules"][0]["Status"] == "Enabled"
+
+
+def make_public(bucket, *more: dict) -> None:
+    statements = [statement("Allow", ["GetObject", "DeleteObject"], [f"{bucket.name}/*"]), *more]
+    bucket.put_bucket_policy(Policy=json.dumps(document(*(one | {"Principal": "*"} for one in statements))))
+
+
+def anonymous(server, bucket, key: str, method="GET") -> int:
+    return Raw(server.access).exchange(method, f"/{bucket.name}/{key}", {"host": server.s3}, b"").status
+
+
+@pytest.mark.parametrize("denies", [False, True])
+def test_a_policy_does_not_open_what_was_here_before(new, old, denies):
+    source = Bucket(boto3_client(old))
+    make_public(source, *[statement("Deny", ["PutObject"], [f"{source.name}/frozen"])] * denies)
+    own = twin(new, source)
+    own.put("private")
+    assert "Allow statements" in migrate(new, old, source, more=["--check"], code=7)["not_brought"][0]
+    for flags in ([], ["--follow"]):
+        (said,) = migrate(new, old, source, more=flags, code=7)["errors"]
+        assert "Allow statements" in said and "such as private" in said
+        assert [anonymous(new, own, "private", method) for method in ("GET", "DELETE")] == [403, 403]
+    if denies:
+        assert [one["Effect"] for one in json.loads(own.get_bucket_policy()["Policy"])["Statement"]] == ["Deny"]
+    source.put("k")
+    own.delete_object(Key="private")
+    own.put("hidden")
+    own.set_versioning("Enabled")
+    own.delete_object(Key="hidden")
+    assert "such as hidden" in migrate(new, old, source, code=7)["errors"][0]
+    own.delete_object(Key="hidden", VersionId="null")
+    migrate(new, old, source)
+    assert anonymous(new, own, "k") == 200
+
+
+def test_copies_and_writes_after_the_switch_do_not_hold_a_policy_back(new, old):
+    source = Bucket(boto3_client(old))
+    source.put("copied")
+    migrate(new, old, source)
+    make_public(source)
+    follow(new, old, source)
+    new.client().put_object(Bucket=source.name, Key="written", Body=b"new")
+    for flags in (["--follow"], [], ["--check"]):
+        migrate(new, old, source, more=flags)
+        assert [anonymous(new, source, key) for key in ("copied", "written")] == [200, 200]
+
+
+@pytest.mark.long
+def test_a_node_of_the_previous_release_is_refused_before_anything_changes(old, tmp_path, monkeypatch):
+    server, source = Server(tmp_path, 1), Bucket(boto3_client(old))
+    with monkeypatch.context() as patch:
+        patch.setattr(harness, "program", lambda name="bixi": harness.previous_program())
+        server.start()
+    try:
+        keys = ("--access-key", old.access_key, "--secret-key", old.secret_key)
+        for flags in ([], ["--check"]):
+            done = server.command("migrate", old.endpoint, *keys, "--bucket", source.name, *flags, text=True)
+            assert done.returncode == 4 and "upgrade it first" in done.stderr, done.stderr
+        assert server.client().list_buckets()["Buckets"] == []
+    finally:
+        server.kill()
 
 
 def test_object_lock_comes_over_a_bucket_with_objects(new, old):

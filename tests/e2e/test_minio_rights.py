@@ -8,8 +8,10 @@ import os
 import random
 import shutil
 
+import boto3
 import pytest
 
+import harness
 import minio_rights
 from buckets import Bucket, refused
 from harness import Access, Server, boto3_client
@@ -196,3 +198,60 @@ def test_what_exists_here_under_the_same_name_lends_no_rights(new, empty, tmp_pa
     bucket.s3 = as_user(new, "app")
     bucket.put("k")
     refused("AccessDenied", bucket.read, "k")
+
+
+def create_untranslated(new, name: str, policy: dict, *users: str) -> None:
+    (new.folder / "policy.json").write_text(json.dumps(policy))
+    new.command("policy", "create", name, new.folder / "policy.json", check=True)
+    for user in users:
+        new.command("user", "create", user, check=True)
+        new.command("policy", "attach", name, "--user", user, check=True)
+
+
+def test_an_untranslated_policy_that_others_hold_or_that_has_no_translation_is_an_error(new, empty, tmp_path):
+    reads = document(statement("Allow", ["GetObject"], ["*"]))
+    by_tags = {"ForAnyValue:StringEquals": {"s3:RequestObjectTagKeys": "team"}}
+    guard = document(statement("Deny", ["*"], ["*"], Condition=by_tags))
+    create_untranslated(new, "reads", reads, "app", "outsider")
+    create_untranslated(new, "guard", guard, "guest")
+    users, mappings = {"app": ENABLED, "guest": ENABLED}, attached(app="reads", guest="guard")
+    export = write_export(tmp_path / "iam.zip", policies={"reads": reads, "guard": guard}, users=users, user_mappings=mappings)
+    of_guard, of_reads = [line for line in migrate(new, empty.access, export, code=7)["errors"] if "untranslated" in line]
+    assert "rewrite it" in of_guard and "detach it" in of_reads
+    assert json.loads(new.command("policy", "show", "reads").stdout) == reads
+    new.command("policy", "detach", "reads", "--user", "outsider", check=True)
+    migrate(new, empty.access, export, code=7)
+    assert b"s3:GetObjectVersion" in new.command("policy", "show", "reads").stdout
+
+
+@pytest.mark.long
+def test_a_rerun_translates_the_policies_that_the_previous_release_copied(minio, tmp_path, monkeypatch):
+    key = "SERVICEACCOUNT000001"
+    keeps = document(statement("Allow", ["*"], ["*"]), statement("Deny", ["DeleteObject", "PutObjectTagging"], ["*"]))
+    narrow = ENABLED | {"accessKey": key, "parent": "keeper", "status": "on", "sessionPolicy": keeps, "claims": {}}
+    files = {"policies": {"keeps": keeps}, "users": {"keeper": ENABLED}, "user_mappings": attached(keeper="keeps")}
+    export = minio.export_after_import(**files, svcaccts={key: narrow}, groups={}, group_mappings={})
+    public = statement("Allow", ["GetObject", "PutObject", "AbortMultipartUpload"], [f"{PLAIN}/*"], Principal={"AWS": ["*"]})
+    boto3_client(minio.access).put_bucket_policy(Bucket=PLAIN, Policy=json.dumps(document(public)))
+    new = Server(tmp_path / "new", 1)
+    try:
+        with monkeypatch.context() as patch:
+            patch.setattr(harness, "program", lambda name="bixi": harness.previous_program())
+            new.start()
+            migrate(new, minio.access, export)
+            new.stop()
+        new.start()
+        new.command("cluster", "finalize", check=True)
+        report = migrate(new, minio.access, export, code=7)
+        replaced = [line.split(" is ")[0] for line in report["warnings"] if "its translation replaces it" in line]
+        assert {"policy keeps", f"policy of s3://{PLAIN}"} <= set(replaced), report
+        assert not any("is named" in line or "exists here" in line for line in report["warnings"]), report
+        assert [line.split(" keeps ")[0] for line in report["errors"]] == [f"key {key}"]
+        refused("AccessDenied", as_user(new, "keeper").delete_object, Bucket=PLAIN, Key="k", VersionId="null")
+        assert "aws:PrincipalType" in new.client().get_bucket_policy(Bucket=PLAIN)["Policy"]
+        root = {"aws_access_key_id": new.access.access_key, "aws_secret_access_key": new.access.secret_key}
+        boto3.client("iam", "us-east-1", endpoint_url=new.endpoint, **root).delete_access_key(UserName="keeper", AccessKeyId=key)
+        assert not any("untranslated" in line for line in migrate(new, minio.access, export)["warnings"])
+        as_user(new, key).list_buckets()
+    finally:
+        new.kill()

@@ -1,6 +1,6 @@
 //! `bixi migrate --check`: what would not come or would behave differently. It only reads, in both stores.
 
-use admin_api::migration::{Compatibility, GetCompatibility};
+use admin_api::migration::Compatibility;
 use bytes::Bytes;
 use s3_gateway::xml::read::Element;
 use serde::Serialize;
@@ -46,7 +46,7 @@ impl Check<'_> {
         elsewhere: &S3,
         output: Output,
     ) -> Result<(), Failure> {
-        let server = migration.admin.call(&GetCompatibility).await?.body;
+        let server = migration.server.clone();
         let mut check = Check { migration, server, differences: Vec::new(), open_to_browsers: Vec::new() };
         for bucket in buckets {
             if let Err(failure) = check.bucket(bucket).await {
@@ -67,7 +67,10 @@ impl Check<'_> {
         }
         for name in BEFORE_OBJECTS.into_iter().chain(["lifecycle", "logging"]) {
             if name == "policy" {
-                self.migration.settings(bucket).wanted_policy().await;
+                let mut settings = self.migration.settings(bucket);
+                if settings.wanted_policy().await.waiting.is_some() {
+                    settings.withhold_allows("unless all objects that are here already came by a migration");
+                }
                 continue;
             }
             match (name, self.migration.settings(bucket).wanted(name).await) {

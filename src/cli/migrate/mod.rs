@@ -7,15 +7,17 @@ mod archive;
 mod check;
 pub mod following;
 mod old_store;
+mod policy;
 mod report;
 mod settings;
 mod translate;
+mod untranslated;
 mod users;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use admin_api::migration::{MigrateBucket, MigrationProgress};
+use admin_api::migration::{Compatibility, GetCompatibility, MigrateBucket, MigrationProgress};
 use admin_api::rights::{BucketSummary, ListBuckets};
 use admin_api::usage::SetQuota;
 use bytes::Bytes;
@@ -27,6 +29,7 @@ use serde_json::Value;
 use self::archive::Archive;
 use self::check::Check;
 use self::old_store::OldStore;
+use self::policy::WantedPolicy;
 use self::settings::BucketSettings;
 use self::translate::Findings;
 use super::admin::Admin;
@@ -87,11 +90,14 @@ struct Migration {
     old: OldStore,
     new: S3,
     admin: Admin,
+    server: Compatibility,
     /// The request for any bucket.
     request: MigrateBucket,
     exported: Archive,
     /// The buckets that were here before this run.
     existing: BTreeMap<String, BucketSummary>,
+    /// By bucket, the policies whose Allow statements wait for the end of its copy.
+    waiting_policies: BTreeMap<String, Bytes>,
     findings: Findings,
 }
 
@@ -111,11 +117,22 @@ impl Migration {
         };
         let exported = args.bucket_export.as_deref().map(Archive::open).transpose()?.unwrap_or_default();
         let (new, admin) = (S3::find(platform, access).await?, Admin::new(platform, access)?);
+        let server = admin.call(&GetCompatibility).await.map_err(|failure| {
+            if !failure.is_not_found() {
+                return failure;
+            }
+            let node = &access.admin_addr;
+            Failure::conflict(format!(
+                "the node at {node} runs an older program; upgrade it first (bixi cluster upgrade). Nothing was changed"
+            ))
+        })?;
         let existing = admin.call(&ListBuckets).await?.body.buckets;
         Ok(Migration {
             old: OldStore::new(old, args.iam_export.is_some() || args.bucket_export.is_some()),
             existing: existing.into_iter().map(|own| (own.bucket.clone(), own)).collect(),
+            waiting_policies: BTreeMap::new(),
             findings: Findings::default(),
+            server: server.body,
             exported,
             new,
             admin,
@@ -141,6 +158,10 @@ impl Migration {
         let (mut results, mut failures) = (BTreeMap::new(), BTreeMap::new());
         for bucket in buckets {
             failures.extend(self.prepare(bucket, follow).await.err().map(|failure| (bucket.as_str(), failure)));
+        }
+        if follow && !self.waiting_policies.is_empty() {
+            let names = printable(&Vec::from_iter(self.waiting_policies.keys().map(String::as_str)).join(", "));
+            eprintln!("These buckets hold objects here, so their policies allow nothing during the copy: {names}.");
         }
         if follow && failures.is_empty() {
             eprintln!("Clients can switch now; stop writing to the old store.");
@@ -174,25 +195,52 @@ impl Migration {
             Err(failure) if !failure.message.contains("BucketAlreadyOwnedByYou") => return Err(failure),
             _ => {}
         }
-        let mut settings = self.settings(bucket);
         for name in settings::BEFORE_OBJECTS {
-            settings.copy(name).await;
+            if name == "policy" {
+                self.begin_policy(bucket).await;
+            } else {
+                self.settings(bucket).copy(name).await;
+            }
         }
-        settings.name_the_rest().await;
+        self.settings(bucket).name_the_rest().await;
         if follow {
             self.admin.call(&MigrateBucket { bucket: bucket.into(), follow, ..self.request.clone() }).await?;
         }
         Ok(())
     }
 
+    async fn begin_policy(&mut self, bucket: &str) {
+        let WantedPolicy { now, waiting } = self.settings(bucket).wanted_policy().await;
+        if let Some(policy) = now {
+            self.settings(bucket).store_policy(policy).await;
+        }
+        self.waiting_policies.extend(waiting.map(|policy| (bucket.to_owned(), policy)));
+    }
+
+    async fn finish_policy(&mut self, bucket: &str, result: &mut MigrationProgress) {
+        let Some(policy) = self.waiting_policies.remove(bucket) else { return };
+        let mut settings = self.settings(bucket);
+        match result.endangered.remove(policy::QUESTION) {
+            Some(key) => settings.withhold_allows(&format!(
+                "since they may open objects that were written here, such as {key}; set the policy if that is wanted"
+            )),
+            None if result.failed > 0 => settings.withhold_allows("until a run copies all objects"),
+            None => settings.complete_policy(policy).await,
+        }
+    }
+
     /// Lifecycle rules must not act on half of a key's versions, and logs need their target bucket. So both come last.
     async fn copy(&mut self, bucket: &str) -> Result<MigrationProgress, Failure> {
         let lifecycle = self.settings(bucket).wanted("lifecycle").await;
         let expiries = lifecycle.as_ref().filter(|_| self.existing.contains_key(bucket)).map(settings::expiries);
-        let request =
-            MigrateBucket { bucket: bucket.into(), expiries: expiries.unwrap_or_default(), ..self.request.clone() };
-        let result = self.copy_objects(&request).await?;
+        let mut expiries = expiries.unwrap_or_default();
+        if self.waiting_policies.contains_key(bucket) {
+            expiries.extend(policy::question());
+        }
+        let request = MigrateBucket { bucket: bucket.into(), expiries, ..self.request.clone() };
+        let mut result = self.copy_objects(&request).await?;
         self.findings.errors.extend(result.errors.iter().cloned());
+        self.finish_policy(bucket, &mut result).await;
         if result.failed > 0 {
             return Ok(result);
         }

@@ -7,7 +7,7 @@ use s3_gateway::xml::read::Element;
 use super::adapt;
 use super::archive::Archive;
 use super::old_store::{self, OldStore};
-use super::translate::{self, Findings};
+use super::translate::Findings;
 use crate::cli::failure::Failure;
 use crate::cli::session::{Call, S3, S3Response};
 
@@ -28,15 +28,9 @@ pub struct BucketSettings<'a> {
 }
 
 impl BucketSettings<'_> {
-    /// Copies one setting, or as much of it as this store takes.
+    /// Copies one setting other than the policy, or as much of it as this store takes.
     pub async fn copy(&mut self, name: &str) {
-        if name == "policy" {
-            if let Some(policy) = self.wanted_policy().await
-                && let Err(failure) = self.send("PUT", name, policy).await
-            {
-                self.failed(name, &failure);
-            }
-        } else if let Some(document) = self.wanted(name).await {
+        if let Some(document) = self.wanted(name).await {
             self.store(name, document).await;
         }
     }
@@ -72,23 +66,7 @@ impl BucketSettings<'_> {
         Some(adapted)
     }
 
-    /// The same for the policy.
-    pub async fn wanted_policy(&mut self) -> Option<Bytes> {
-        let policy = match self.exported.0.get(&format!("{}/policy.json", self.bucket)) {
-            Some(exported) => Bytes::from(exported.clone()),
-            None => self.old.policy(self.bucket).await.inspect_err(|failure| self.failed("policy", failure)).ok()??,
-        };
-        if !self.lacks("policy").await {
-            return None;
-        }
-        if self.old.is_minio() {
-            translate::bucket_policy(self.bucket, &policy, self.findings).map(Bytes::from)
-        } else {
-            Some(policy)
-        }
-    }
-
-    /// Whether the bucket here is known to have no policy, or no lifecycle configuration.
+    /// Whether the bucket here is known to have no such setting.
     pub async fn lacks(&mut self, name: &str) -> bool {
         let Err(failure) = self.send("GET", name, Bytes::new()).await else { return false };
         if !failure.is_not_found() {
@@ -144,11 +122,13 @@ impl BucketSettings<'_> {
         self.findings.warnings.push(format!("{}: {text}", self.bucket));
     }
 
-    fn failed(&mut self, name: &str, failure: &Failure) {
+    /// Names a setting that could not be read or stored.
+    pub fn failed(&mut self, name: &str, failure: &Failure) {
         self.findings.errors.push(format!("{name} of {}: {}", self.bucket, failure.message));
     }
 
-    async fn send(&self, method: &str, name: &str, body: Bytes) -> Result<S3Response, Failure> {
+    /// A request about a setting of the bucket here.
+    pub async fn send(&self, method: &str, name: &str, body: Bytes) -> Result<S3Response, Failure> {
         self.new.call(&Call { method, path: self.bucket, query: &[(name, "")], headers: &[] }, body).await
     }
 }

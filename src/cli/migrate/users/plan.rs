@@ -10,6 +10,7 @@ use super::names::{Names, OTHER_LEN_MAX, USER_LEN_MAX, is_allowed};
 use super::present::{Present, Rights};
 use crate::cli::migrate::translate::terms::Reach;
 use crate::cli::migrate::translate::{self, Findings, IdentityPolicy};
+use crate::cli::migrate::untranslated;
 
 /// What MinIO allows with any of the first actions, while Bixi needs the last.
 const IMPLIED: [(&[&str], &str, &str); 3] = [
@@ -32,10 +33,11 @@ pub struct ImportStep {
 
 /// The steps in their order. What is here already needs no call.
 pub fn steps(export: &Export, present: &Present, old_root: &str, findings: &mut Findings) -> Vec<ImportStep> {
-    let (policies, key_policies, unfit, steps) = Default::default();
+    let (policies, key_policies, has_earlier_import, unfit, steps) = Default::default();
     let users = names("user", export.users.keys(), &present.users, USER_LEN_MAX, findings);
     let groups = names("group", export.groups.keys(), &present.groups, OTHER_LEN_MAX, findings);
-    let mut plan = Plan { export, present, findings, users, groups, policies, key_policies, unfit, steps };
+    let mut plan =
+        Plan { export, present, findings, users, groups, policies, key_policies, has_earlier_import, unfit, steps };
     plan.add_policies();
     export.groups.keys().for_each(|name| plan.add_group(name));
     export.users.keys().for_each(|name| plan.add_user(name));
@@ -58,6 +60,8 @@ struct Plan<'a> {
     policies: BTreeMap<&'a str, (String, IdentityPolicy)>,
     /// The policies that narrow a service account, by its key.
     key_policies: BTreeMap<String, IdentityPolicy>,
+    /// An untranslated policy was found here.
+    has_earlier_import: bool,
     /// The subjects that stay behind.
     unfit: BTreeSet<String>,
     steps: Vec<ImportStep>,
@@ -75,6 +79,12 @@ impl<'a> Plan<'a> {
         for (name, policy) in &export.policies {
             let (subject, mut found) = (format!("policy {name}"), Findings::default());
             match translate::identity_policy(&subject, policy, &mut found) {
+                translated if self.is_untranslated(name, translated.as_ref().ok()) => {
+                    if let Err(why) = self.replace_policy(name, translated) {
+                        found.errors.push(format!("{subject} is an untranslated copy of MinIO's and stays so: {why}"));
+                        self.unfit.insert(subject);
+                    }
+                }
                 Ok(policy) => self.add_policy(name, policy, &mut names),
                 Err(why) => {
                     found.errors.push(format!("{subject} is not brought: {why}"));
@@ -97,7 +107,45 @@ impl<'a> Plan<'a> {
         warn_if_renamed("policy", name, &own, self.findings);
         let create = ("CreatePolicy", vec![("PolicyName", own.clone()), ("PolicyDocument", document.clone())]);
         self.finish(format!("policy {name}"), Ok((Vec::new(), Vec::from_iter((!is_here(&own)).then_some(create)))));
-        self.policies.insert(name, (format!("arn:aws:iam::{}:policy/{own}", self.present.account), policy));
+        self.policies.insert(name, (self.arn(&own), policy));
+    }
+
+    /// Whether an earlier import has stored the policy as it was in MinIO, and its translation is another.
+    fn is_untranslated(&self, name: &str, translation: Option<&IdentityPolicy>) -> bool {
+        self.present.policies.get(name).is_some_and(|own| {
+            untranslated::is_copy(own, &self.export.policies[name])
+                && translation.is_none_or(|translation| translation.document.as_ref() != Some(own))
+        })
+    }
+
+    /// Makes the translation the policy's version in force. It may allow more, so no other holder may have the policy.
+    fn replace_policy(&mut self, name: &'a str, translated: Result<IdentityPolicy, String>) -> Result<(), String> {
+        const BY_HAND: &str = "rewrite it here, or delete its holders' keys";
+        self.has_earlier_import = true;
+        let policy = translated.map_err(|why| format!("{why}; {BY_HAND}"))?;
+        let document = policy.document.clone().ok_or_else(|| format!("nothing of it has a translation; {BY_HAND}"))?;
+        let arn = self.arn(name);
+        self.policies.insert(name, (arn.clone(), policy));
+        let count = |mappings: &BTreeMap<String, Mapping>, here: &BTreeMap<String, Rights>| {
+            let holders = mappings.iter().filter(|(_, mapping)| mapping.names().any(|held| held == name));
+            holders.filter(|(holder, _)| here.get(*holder).is_some_and(|own| own.attached.contains(&arn))).count()
+        };
+        let Plan { export, present, .. } = *self;
+        let expected = count(&export.user_policies, &present.users) + count(&export.group_policies, &present.groups);
+        if present.policy_uses[name] > expected {
+            return Err("users, groups or roles have it here that lack it in MinIO; detach it from them".into());
+        }
+        let subject = format!("policy {name}");
+        self.findings
+            .warnings
+            .push(format!("{subject} is an untranslated copy of MinIO's; its translation replaces it"));
+        let parameters = vec![("PolicyArn", arn), ("PolicyDocument", document), ("SetAsDefault", "true".into())];
+        self.finish(subject, Ok((Vec::new(), vec![("CreatePolicyVersion", parameters)])));
+        Ok(())
+    }
+
+    fn arn(&self, policy: &str) -> String {
+        format!("arn:aws:iam::{}:policy/{policy}", self.present.account)
     }
 
     fn add_group(&mut self, name: &str) {
@@ -162,6 +210,13 @@ impl<'a> Plan<'a> {
             None => return Err(format!("its user {owner} is not in the export")),
         };
         if keys_here.is_some_and(|keys| keys.contains(id)) {
+            // The policy of a key can be neither read nor replaced.
+            if self.has_earlier_import && key.policy().is_some() {
+                let remedy = "delete it here (aws iam delete-access-key), and the next run brings it back";
+                self.findings
+                    .errors
+                    .push(format!("key {id} keeps the untranslated policy of an earlier import; {remedy}"));
+            }
             return Ok(Default::default());
         }
         if let Some(time) = key.expiration() {

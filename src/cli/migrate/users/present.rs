@@ -12,6 +12,8 @@ pub struct Present {
     pub account: AccountId,
     /// The documents in force of the account's own policies; empty for one below a path, which no import makes.
     pub policies: BTreeMap<String, String>,
+    /// How many users, groups and roles use each of these policies, also as a boundary.
+    pub policy_uses: BTreeMap<String, usize>,
     pub users: BTreeMap<String, Rights>,
     pub groups: BTreeMap<String, Rights>,
     pub root_keys: BTreeSet<String>,
@@ -35,11 +37,21 @@ impl Present {
         let account = AccountId::split_arn(field(&caller, "Arn")).map(|(account, _)| account);
         let mut present = Present {
             account: account.ok_or_else(|| Failure::failed("IAM does not name the account of these credentials"))?,
-            policies: policies(iam).await?,
+            policies: BTreeMap::new(),
+            policy_uses: BTreeMap::new(),
             users: BTreeMap::new(),
             groups: BTreeMap::new(),
             root_keys: listed(iam, "ListAccessKeys", &[], "AccessKeyId").await?,
         };
+        for policy in iam.list("ListPolicies", &[("Scope", "Local")]).await? {
+            let document = if field(&policy, "Path") == "/" { iam.document(&policy).await? } else { String::new() };
+            let count = |name| field(&policy, name).parse::<usize>().unwrap_or(0);
+            let name = field(&policy, "PolicyName");
+            present.policies.insert(name.to_owned(), document);
+            present
+                .policy_uses
+                .insert(name.to_owned(), count("AttachmentCount") + count("PermissionsBoundaryUsageCount"));
+        }
         for name in listed(iam, "ListGroups", &[], "GroupName").await? {
             present.groups.insert(name.clone(), Rights::read(iam, "Group", &name).await?);
         }
@@ -72,15 +84,6 @@ impl Rights {
             ..Rights::default()
         })
     }
-}
-
-async fn policies(iam: &Iam) -> Result<BTreeMap<String, String>, Failure> {
-    let mut documents = BTreeMap::new();
-    for policy in iam.list("ListPolicies", &[("Scope", "Local")]).await? {
-        let document = if field(&policy, "Path") == "/" { iam.document(&policy).await? } else { String::new() };
-        documents.insert(field(&policy, "PolicyName").to_owned(), document);
-    }
-    Ok(documents)
 }
 
 async fn listed(iam: &Iam, action: &str, parameters: &[(&str, &str)], name: &str) -> Result<BTreeSet<String>, Failure> {
