@@ -259,6 +259,7 @@ s3 trace_one_in = 0
 s3 connections_max = 0
 s3 header_timeout_s = 0
 s3 body_timeout_s = -1
+s3 body_timeout_s = 0
 s3 memory_budget_bytes = 512
 s3 cors_allow_origins = ["https://app.test/"]
 s3 trusted_proxies = ["proxy"]
@@ -281,7 +282,6 @@ s3 outbound_allow = ["*.hooks.test"]
 s3 outbound_allow = ["10.0.0.0/33"]
 s3 idle_timeout_s = 0
 s3 idle_timeout_s = 9223372036854775807
-s3 body_timeout_s = 0
 s3 memory_budget_bytes = 30000
 s3.notify.hook token = ""; file = "events"
 s3 region = "" | --s3-region us-east-1

@@ -41,7 +41,7 @@ fn of_s3(s3: &Config) -> Vec<Fault> {
     check("otlp_endpoint", FatalIfUsed, given(&s3.otlp_endpoint).map_or(Ok(()), otlp_endpoint));
     check("header_timeout_s", fatal_if(s3.header_timeout_s == 0), within(s3.header_timeout_s, TIMEOUT_S));
     check("idle_timeout_s", Warning, within(s3.idle_timeout_s, TIMEOUT_S));
-    check("body_timeout_s", Warning, within(s3.body_timeout_s, TIMEOUT_S));
+    check("body_timeout_s", fatal_if(s3.body_timeout_s == 0), within(s3.body_timeout_s, TIMEOUT_S));
     check("session_max_s", Warning, at_least(s3.session_max_s, 1));
     check("connections_max", Fatal, at_least(s3.connections_max as u64, 1));
     if let Some(bytes) = s3.memory_budget_bytes {
