@@ -30,7 +30,8 @@ def test_only_health_and_metrics_are_public_and_only_status_and_uploads_take_any
     public = {"/health/live", "/health/ready", "/metrics"}
     assert admitted(sign=False) == public
     for_the_console = {"/v1/overview", "/v1/history", "/v1/buckets", "/v1/access", "/v1/access/check"}
-    assert admitted(sign=True) == public | for_the_console | {"/v1/status", "/v1/uploads", "/v1/usage", "/v1/classes"}
+    for_commands = {"/v1/status", "/v1/uploads", "/v1/usage", "/v1/classes", "/v1/migrate/following"}
+    assert admitted(sign=True) == public | for_the_console | for_commands
 
 
 def test_task_list_shows_the_workers_and_their_progress(server):

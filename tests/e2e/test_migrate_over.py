@@ -7,6 +7,7 @@ import pytest
 import harness
 from buckets import Bucket, refused
 from harness import Server, boto3_client, wait_for
+from identities import new_account
 from minio_rights import document, statement
 from old_stores import follow, migrate
 from raw import Raw
@@ -225,6 +226,9 @@ def test_a_following_is_shown_until_it_is_ended(new, old):
 
     assert new.command("bucket", "unfollow", own.name, "--dry-run").returncode == 8
     assert all(places()) and own.name in new.command("status", text=True).stdout
+    keys = new_account(new).access
+    stranger = Raw(harness.Access(new.admin, keys.access_key, keys.secret_key))
+    assert json.loads(stranger.send("GET", "/v1/migrate/following").body)["buckets"] == []
     # It goes on reading the old store's bucket under a new name.
     new.command("bucket", "delete", own.name, "--with-objects", "--yes", check=True)
     new.command("bucket", "restore", own.name, "--as", "renamed", check=True)
