@@ -8,10 +8,21 @@ mod dev;
 mod node;
 mod server;
 
+use std::io::Write;
+
 fn main() {
     #[cfg(all(target_env = "gnu", target_feature = "crt-static"))]
     use_built_in_resolvers();
-    std::process::exit(cli::main());
+    exit_without_handlers(cli::main());
+}
+
+/// Ends the process without running exit handlers. Those destroy RocksDB's static tables, which a thread that is still
+/// opening, flushing or closing a replica would then read. All that is stored is crash-safe, so no thread is waited for.
+fn exit_without_handlers(code: i32) -> ! {
+    // Standard output may be closed already, and nothing is left to report that to.
+    let _ = std::io::stdout().flush();
+    // SAFETY: `_exit` has no preconditions.
+    unsafe { libc::_exit(code) }
 }
 
 /// A static glibc would load the machine's name service modules, which belong to another glibc and may crash it.

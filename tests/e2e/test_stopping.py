@@ -4,6 +4,7 @@ connection."""
 import http.client
 import signal
 import socket
+import subprocess
 import threading
 import time
 
@@ -103,3 +104,16 @@ def test_the_last_answer_on_a_connection_says_so(tmp_path):
         assert server.process.returncode == 0
     finally:
         server.kill()
+
+
+def test_a_stop_destroys_nothing_that_threads_still_use(tmp_path):
+    """RocksDB keeps tables in C++ statics, and a thread may be opening a replica when the process ends.
+
+    The moment is rare, so a preloaded library stands in for those tables: it crashes whenever exit handlers run.
+    """
+    source, library = tmp_path / "statics.c", tmp_path / "statics.so"
+    source.write_text("#include <stdlib.h>\n__attribute__((destructor)) static void destroy(void) { abort(); }\n")
+    subprocess.run(["gcc", "-shared", "-fPIC", "-o", library, source], check=True)
+    server = Server(tmp_path, environment={"LD_PRELOAD": str(library)})
+    server.start()
+    assert server.stop() == 0
