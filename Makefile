@@ -207,7 +207,7 @@ ruff: venv
 
 # Installs the console's tools when their pins change, and checks its sources.
 console:
-	@cd console
+	@cd admin/console
 	cmp -s package-lock.json node_modules/.installed || { npm ci --loglevel=error && cp package-lock.json node_modules/.installed; }
 	npm run --silent check
 

@@ -130,7 +130,7 @@ class Tab:
         """No finding of axe, and no sideways scrolling at any width."""
         expect(self.page.locator(".placeholder")).to_have_count(0)
         if not self.page.evaluate("'axe' in window"):
-            self.page.evaluate((ROOT / "console/node_modules/axe-core/axe.min.js").read_text() + ";0")
+            self.page.evaluate((ROOT / "admin/console/node_modules/axe-core/axe.min.js").read_text() + ";0")
         found = self.page.evaluate("axe.run({resultTypes: ['violations']}).then(result => result.violations)")
         assert [(rule["id"], node["html"]) for rule in found for node in rule["nodes"]] == [], self.page.url
         for width in (360, 768, 1280):

@@ -5,10 +5,10 @@ use std::num::NonZeroU64;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use access::acl::ObjectOwnership;
-use access::network::Network;
 use crypto::suite::gcm::GcmSuite;
 use platform::tls::{ClientTls, ServerTls};
+use policy::acl::ObjectOwnership;
+use policy::network::Network;
 use serde::Deserialize;
 
 use crate::audit::config::AuditConfig;

@@ -6,7 +6,6 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
 
-use access::principal::AccountId;
 use client::kms::KeyService;
 use client::object::Objects;
 use client::object::api::{BucketInfo, WriteConditions};
@@ -16,6 +15,7 @@ use platform::Platform;
 use platform::connection_limiter::ConnectionLimiter;
 use platform::shared::Shared;
 use platform::stop::Stop;
+use policy::principal::AccountId;
 use rpc::budget::{Budget, Share};
 use types::ids::RequestId;
 use types::names::{BucketName, ObjectKey};

@@ -59,7 +59,7 @@ pub fn refuse_unimplemented(headers: &HeaderMap) -> S3Result<()> {
         }
         let Some(value) = headers.get(name).and_then(|value| value.to_str().ok()) else { continue };
         match name {
-            "x-amz-acl" if !value.is_empty() && access::acl::Acl::canned(value, "", "").is_none() => {
+            "x-amz-acl" if !value.is_empty() && policy::acl::Acl::canned(value, "", "").is_none() => {
                 return Err(invalid_argument(name, value, "The canned ACL you provided is not valid"));
             }
             "x-amz-storage-class" => match value {

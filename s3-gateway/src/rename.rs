@@ -1,7 +1,7 @@
 //! What must change, and what cannot, when a bucket leaves the trash under another name.
 
-use access::rewrite;
 use client::object::settings::BucketSettings;
+use policy::rewrite;
 use proto::bucket::{SettingEntry, SettingKind};
 
 use crate::access_log::destination::DOCUMENT;

@@ -71,7 +71,7 @@ fn row(record: &AuditRecord) -> Vec<String> {
         error => error,
     };
     let cells: [&str; 7] = [&sequence.to_string(), time, &user, source, action, result, resource];
-    cells.map(|cell| sentences::format::printable(if cell.is_empty() { "-" } else { cell })).to_vec()
+    cells.map(|cell| i18n::format::printable(if cell.is_empty() { "-" } else { cell })).to_vec()
 }
 
 async fn verify(

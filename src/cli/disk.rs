@@ -6,8 +6,8 @@ use std::time::Duration;
 use admin_api::cluster::CheckRemoval;
 use admin_api::disks::{AddDisk, Disk, DiskCondition, DrainDisks, DrainedDisks, RemoveDisk};
 use admin_api::status::{GetStatus, Status};
+use i18n::{Sentence, sentence};
 use platform::Platform;
-use sentences::{Sentence, sentence};
 use serde_json::json;
 use types::size::format_size;
 

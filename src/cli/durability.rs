@@ -10,8 +10,8 @@ use std::collections::BTreeSet;
 
 use admin_api::disks::{Disk, DiskCondition};
 use admin_api::status::{FailureDomains, GetStatus, Status};
+use i18n::{Sentence, sentence};
 use platform::Platform;
-use sentences::{Sentence, sentence};
 use serde::Serialize;
 use types::redundancy::Redundancy;
 

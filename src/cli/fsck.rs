@@ -5,8 +5,8 @@
 use admin_api::disks::{CheckDisk, Disk, DiskCondition, ShardDifference};
 use admin_api::status::{ChunkCounts, GetStatus};
 use admin_api::usage::{CheckObjects, ObjectCheck};
+use i18n::{Sentence, sentence};
 use platform::Platform;
-use sentences::{Sentence, sentence};
 use serde::Serialize;
 
 use super::admin::Admin;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use admin_api::overview::{GetOverview, Overview, Rate, Verdict};
-use sentences::{Sentence, sentence};
+use i18n::{Sentence, sentence};
 
 use super::admin::Admin;
 use super::failure::Failure;

@@ -1,8 +1,8 @@
 //! `bixi plan`: what the cluster would move now, why, from where to where, and how long it takes.
 
 use admin_api::cluster::{GetPlan, Plan, PlanTotal, PlannedMove};
+use i18n::sentence;
 use platform::Platform;
-use sentences::sentence;
 use types::size::format_size;
 
 use super::admin::Admin;

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use access::policy::{Policy, PolicyKind};
+use policy::policy::{Policy, PolicyKind};
 use serde_json::{Value, json};
 
 use super::failure::Failure;

@@ -2,7 +2,7 @@
 //!
 //! IAM stores such a policy, as AWS does. A misspelt Allow then gives nothing, and a misspelt Deny protects nothing.
 
-use access::pattern::Pattern;
+use policy::pattern::Pattern;
 use serde_json::Value;
 
 use super::spelling::nearest;
@@ -12,7 +12,7 @@ const IAM_PREFIX: &str = "arn:aws:iam::";
 
 /// Each warning with the action or resource that it is about.
 pub fn warnings(document: &Value) -> Vec<(&str, String)> {
-    let known = [access::actions::all(), s3_gateway::iam::action_names()].concat();
+    let known = [policy::actions::all(), s3_gateway::iam::action_names()].concat();
     let mut warnings = Vec::new();
     for statement in members(&document["Statement"]) {
         let texts = |name: &str| members(&statement[name]).iter().filter_map(Value::as_str).collect::<Vec<_>>();

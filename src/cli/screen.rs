@@ -3,9 +3,9 @@
 use std::io::IsTerminal;
 
 use admin_api::overview::Level;
+use i18n::format::{Language, Reader};
+use i18n::{Catalog, Sentence};
 use platform::Platform;
-use sentences::format::{Language, Reader};
-use sentences::{Catalog, Sentence};
 use terminal::Style;
 
 use super::failure::Failure;

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use admin_api::overview::Level;
 use admin_api::status::GetStatus;
+use i18n::sentence;
 use platform::Platform;
-use sentences::sentence;
 
 use super::admin::Admin;
 use super::failure::Failure;

@@ -24,7 +24,7 @@ class Session:
 
 def test_all_files_are_served_under_the_policy_and_compress_to_80_kb(server):
     session, total = Session(server), 0
-    for path in re.findall(r'\("(/[^"]*)"', (ROOT / "console/src/lib.rs").read_text()):
+    for path in re.findall(r'\("(/[^"]*)"', (ROOT / "admin/console/src/lib.rs").read_text()):
         answer = session.send("GET", path, headers={})
         policy = answer.headers["content-security-policy"]
         assert answer.status == 200 and "default-src 'none'; script-src 'self'" in policy and "unsafe" not in policy
@@ -34,8 +34,8 @@ def test_all_files_are_served_under_the_policy_and_compress_to_80_kb(server):
 
 
 def test_every_sentence_that_the_page_names_exists_in_both_languages():
-    catalog = json.loads((ROOT / "sentences/sentences.json").read_text())
-    used = {key for path in (ROOT / "console/app").rglob("*.ts*") for key in re.findall(r'\bt\("([^"]+)"', path.read_text())}
+    catalog = json.loads((ROOT / "lib/i18n/sentences.json").read_text())
+    used = {key for path in (ROOT / "admin/console/app").rglob("*.ts*") for key in re.findall(r'\bt\("([^"]+)"', path.read_text())}
     assert used
     for key in used:
         english, chinese = (set(re.findall(r"\{(\w+)", catalog[f"ui.{key}"][language])) for language in ("en", "zh"))

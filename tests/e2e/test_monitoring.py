@@ -66,7 +66,7 @@ def test_every_metric_that_is_named_exists_and_every_one_is_documented(page):
 
 
 def test_every_finding_has_an_alert_in_its_words_and_every_alert_a_runbook(page):
-    sentences = json.loads((ROOT / "sentences/sentences.json").read_text())
+    sentences = json.loads((ROOT / "lib/i18n/sentences.json").read_text())
     titles = {code: sentences[f"finding.{code}.title"]["en"] for code in re.findall(r'bixi_findings\{code="(\w+)"', page)}
     assert titles == {code: rule["annotations"]["summary"] for rule in RULES for code in re.findall(r'code="(\w+)"', rule["expr"])}
     for rule in RULES:

@@ -15,14 +15,14 @@ def sources(*ends: str) -> str:
 def test_every_test_that_the_page_names_is_there():
     there = set(re.findall(r"(?:\bfn|\bdef) (\w+)\(", sources("rs", "py")))
     # Small models are modules.
-    there |= {path.stem for path in (ROOT / "simulator" / "src" / "models").glob("*.rs")}
+    there |= {path.stem for path in (ROOT / "tests" / "simulator" / "src" / "models").glob("*.rs")}
     # Names of tests are sentences; what else looks like one is a metric.
     named = {name for name in re.findall(r"`([a-z][a-z0-9]*(?:_[a-z0-9]+){2,})`", PAGE) if not name.startswith("bixi_")}
     assert len(named) > 200 and not named - there, sorted(named - there)
 
 
 def test_every_file_and_fuzz_target_that_the_page_names_is_there():
-    files = re.findall(r"`(test_\w+\.py|tests/[\w./]+|simulator/[\w./]+)`", PAGE)
+    files = re.findall(r"`(test_\w+\.py|tests/[\w./]+)`", PAGE)
     assert files and all((ROOT / name).exists() or list((ROOT / "tests").rglob(name)) for name in files), files
     targets = set(re.findall(r'target\("([\w-]+)"', (ROOT / "fuzz" / "src" / "targets.rs").read_text()))
     named = {name for list_of in re.findall(r"fuzz targets? ((?:`[\w-]+`(?:, | and )?)+)", PAGE) for name in re.findall(r"`([\w-]+)`", list_of)}

@@ -13,7 +13,7 @@ import pytest
 from harness import Cluster, noise, wait_for
 from mounts import Tree
 
-SOURCES = pathlib.Path(__file__).parents[2] / "tree"
+SOURCES = pathlib.Path(__file__).parents[2] / "lib/tree"
 INSERTER = """
 import sqlite3, sys
 database = sqlite3.connect(sys.argv[1], isolation_level=None)

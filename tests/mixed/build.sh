@@ -19,8 +19,8 @@ if [ "$(cat "$home/revision" 2>/dev/null)" != "$stamp" ]; then
   find "$home/before" -name '*.rs' -exec sed -i -E -f tests/mixed/renames.sed {} +
   # Two packages of one name must differ by their version.
   sed -i -e 's/^version = "0.1.0"/version = "0.0.1"/' \
-    -e "s|^platform = { path = \"platform\"|platform = { path = \"$here/platform\"|" \
-    -e "s|^types = { path = \"types\"|types = { path = \"$here/types\"|" "$home/before/Cargo.toml"
+    -e "s|^platform = { path = \"platform\"|platform = { path = \"$here/lib/platform\"|" \
+    -e "s|^types = { path = \"types\"|types = { path = \"$here/lib/types\"|" "$home/before/Cargo.toml"
   echo "$stamp" >"$home/revision"
 fi
 sed -e "s|\.\./\.\./|$here/|" -e "s|^path = \"src/|path = \"$here/tests/mixed/src/|" tests/mixed/Cargo.toml >"$home/Cargo.toml"

@@ -7,10 +7,10 @@
 use std::hint::black_box;
 use std::time::Instant;
 
-use access::context::ConditionKey;
-use access::decision::{CallerPolicies, Decision, ResourcePolicies, decide};
-use access::policy::{Policy, Request};
-use access::principal::{AccountId, Caller};
+use policy::context::ConditionKey;
+use policy::decision::{CallerPolicies, Decision, ResourcePolicies, decide};
+use policy::policy::{Policy, Request};
+use policy::principal::{AccountId, Caller};
 
 const WINDOWS: usize = 101;
 const DECISIONS: u32 = 1_000;

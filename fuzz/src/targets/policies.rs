@@ -1,10 +1,10 @@
 //! Access policies: damaged ones are refused or evaluated without a panic, and wildcards agree with a plain matcher.
 
-use access::acl::Acl;
-use access::context::ConditionKey;
-use access::pattern::Pattern;
-use access::policy::{Policy, PolicyKind, Request, Verdict};
-use access::principal::{AccountId, Caller};
+use policy::acl::Acl;
+use policy::context::ConditionKey;
+use policy::pattern::Pattern;
+use policy::policy::{Policy, PolicyKind, Request, Verdict};
+use policy::principal::{AccountId, Caller};
 
 use crate::input::Input;
 

@@ -3,12 +3,12 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use access::principal::AccountId;
 use bytes::Bytes;
 use client::object::api::{ObjectMeta, WriteConditions};
 use crypto::hash::{hex_encode, md5};
 use platform::clock::Instant;
 use platform::worker::{Next, Worker};
+use policy::principal::AccountId;
 use proto::lock::DAY_MS;
 use types::names::{BucketName, ObjectKey};
 

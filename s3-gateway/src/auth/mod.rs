@@ -21,11 +21,11 @@ mod version2;
 
 use std::fmt::Write as _;
 
-use access::principal::{AccountId, Caller};
 use client::object::api::{AccessKey, ObjectError};
 use crypto::hash::{constant_time_eq, hex_decode, hex_encode, hmac_sha256, sha256};
 use crypto::secret::Secret;
 use http::request::Parts;
+use policy::principal::{AccountId, Caller};
 
 use self::authorization::{ALGORITHM, Authorization, Endpoint, SignatureLocation};
 use self::canonical::Spelling;

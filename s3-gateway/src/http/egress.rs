@@ -6,11 +6,11 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use access::network::Network;
 use bytes::Bytes;
 use http::{StatusCode, Uri};
 use platform::Platform;
 use platform::tls::ClientTls;
+use policy::network::Network;
 
 use super::client::{ClientError, Connection, RequestBody};
 use crate::config::Config;

@@ -5,7 +5,7 @@
 
 use std::rc::Rc;
 
-use access::principal::Caller;
+use policy::principal::Caller;
 
 use super::call::{IamCall, not_found};
 use super::{attachments, entities, groups, keys, policies, providers, render, simulate, trust};

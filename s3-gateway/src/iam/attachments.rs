@@ -1,6 +1,6 @@
 //! The policies of a user, group or role: inline, attached, and as its permissions boundary.
 
-use access::policy::PolicyKind;
+use policy::policy::PolicyKind;
 
 use super::call::{IamCall, keyed, not_found, within_quota};
 use super::render;

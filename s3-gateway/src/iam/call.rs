@@ -2,9 +2,9 @@
 
 use std::rc::Rc;
 
-use access::decision::{ResourcePolicies, decide};
-use access::policy::Request;
-use access::principal::Caller;
+use policy::decision::{ResourcePolicies, decide};
+use policy::policy::Request;
+use policy::principal::Caller;
 use proto::account::IamKeyRow;
 
 use super::parameters::Parameters;

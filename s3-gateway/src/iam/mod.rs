@@ -27,11 +27,11 @@ mod sts;
 
 use std::rc::Rc;
 
-use access::principal::AccountId;
 use client::object::accounts::AccountChange;
 use crypto::hash::{hex_encode, sha256};
 use http::request::Parts;
 use http::{Method, StatusCode};
+use policy::principal::AccountId;
 use proto::level;
 use types::ids::RequestId;
 

@@ -4,7 +4,7 @@
 
 use std::rc::Rc;
 
-use access::filled_keys::TRUST_CLAIMS;
+use policy::filled_keys::TRUST_CLAIMS;
 use serde_json::Value;
 
 use super::providers;

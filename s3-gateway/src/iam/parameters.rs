@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
-use access::policy::{Policy, PolicyKind};
+use policy::policy::{Policy, PolicyKind};
 
 use crate::errors::{Code, S3Error, S3Result};
 use crate::identity::entity::Document;

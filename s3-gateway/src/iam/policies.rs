@@ -1,6 +1,6 @@
 //! Managed policies and their versions.
 
-use access::policy::PolicyKind;
+use policy::policy::PolicyKind;
 
 use super::call::{IamCall, keyed, not_found, within_quota};
 use super::parameters::invalid;

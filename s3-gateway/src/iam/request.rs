@@ -1,10 +1,10 @@
 //! An authenticated request to IAM or STS, and its condition keys.
 
-use access::context::{ConditionKey, Context, Values};
-use access::decision::Decision;
-use access::policy::Request;
 use crypto::keys::{make_access_key, make_secret_key};
 use http::request::Parts;
+use policy::context::{ConditionKey, Context, Values};
+use policy::decision::Decision;
+use policy::policy::Request;
 
 use super::parameters::Parameters;
 use crate::errors::{Code, S3Error, S3Result};

@@ -2,10 +2,10 @@
 
 use std::rc::Rc;
 
-use access::binding::Holder;
-use access::decision::{Decision, ResourcePolicies, decide};
-use access::policy::{Policy, PolicyKind, Request};
-use access::principal::{AccountId, Caller};
+use policy::binding::Holder;
+use policy::decision::{Decision, ResourcePolicies, decide};
+use policy::policy::{Policy, PolicyKind, Request};
+use policy::principal::{AccountId, Caller};
 
 use super::call::IamCall;
 use super::parameters::invalid;

@@ -4,9 +4,9 @@
 
 use std::rc::Rc;
 
-use access::decision::decide_trust;
-use access::policy::Request;
-use access::principal::{AccountId, Caller};
+use policy::decision::decide_trust;
+use policy::policy::Request;
+use policy::principal::{AccountId, Caller};
 
 use super::oidc::WebIdentity;
 use super::parameters::invalid;

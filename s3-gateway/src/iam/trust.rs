@@ -2,8 +2,8 @@
 
 use std::rc::Rc;
 
-use access::binding::Bindings;
-use access::policy::PolicyKind;
+use policy::binding::Bindings;
+use policy::policy::PolicyKind;
 
 use super::call::{IamCall, within_quota};
 use super::parameters::Parameters;

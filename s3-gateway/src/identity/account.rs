@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use access::decision::CallerPolicies;
-use access::policy::{Policy, PolicyKind};
-use access::principal::{AccountId, Caller};
 use bytes::Bytes;
+use policy::decision::CallerPolicies;
+use policy::policy::{Policy, PolicyKind};
+use policy::principal::{AccountId, Caller};
 use proto::account::{AccountPage, AccountRow, ChangeAccount, EntityEntry};
 
 use super::entity::{Entity, Kind};

@@ -6,10 +6,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use access::binding::{Binding, Bindings, NEVER_HELD};
-use access::principal::{AccountId, STS};
-use access::rewrite;
 use client::object::api::ObjectError;
+use policy::binding::{Binding, Bindings, NEVER_HELD};
+use policy::principal::{AccountId, STS};
+use policy::rewrite;
 
 use super::account::Account;
 use super::directory::Directory;
@@ -111,7 +111,7 @@ fn split(arn: &str) -> Option<(AccountId, &str)> {
 mod tests {
     use std::rc::Rc;
 
-    use access::principal::AccountId;
+    use policy::principal::AccountId;
     use proto::account::AccountPage;
 
     use super::{FREED_NAMES_MAX, HISTORY_ID, note_changed_names};

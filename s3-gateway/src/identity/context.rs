@@ -2,10 +2,10 @@
 
 use std::borrow::Cow;
 
-use access::context::{ConditionKey, Context, Values};
-use access::principal::Caller;
 use http::HeaderMap;
 use http::request::Parts;
+use policy::context::{ConditionKey, Context, Values};
+use policy::principal::Caller;
 
 use super::peer::Peer;
 use super::sender::Identity;

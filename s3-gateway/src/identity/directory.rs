@@ -9,8 +9,6 @@ use std::num::NonZeroUsize;
 use std::rc::Rc;
 use std::time::Duration;
 
-use access::policy::PolicyKind;
-use access::principal::AccountId;
 use client::object::Objects;
 use client::object::accounts::AccountChange;
 use client::object::api::ObjectError;
@@ -19,6 +17,8 @@ use crypto::secret::Secret;
 use lru::LruCache;
 use platform::clock::{Clock, Instant};
 use platform::shared::Shared;
+use policy::policy::PolicyKind;
+use policy::principal::AccountId;
 
 use super::account::Account;
 use super::builtin;

@@ -4,8 +4,8 @@ use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use access::binding::{Bindings, Holder};
-use access::policy::{Policy, PolicyKind};
+use policy::binding::{Bindings, Holder};
+use policy::policy::{Policy, PolicyKind};
 use serde::{Deserialize, Serialize};
 
 /// The kinds of entities. Names are unique within a kind, whatever their case.

@@ -4,10 +4,10 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use access::network::Network;
 use http::HeaderMap;
 use http::request::Parts;
 use platform::net::Stream;
+use policy::network::Network;
 
 /// The client's end of a request. The listeners put it into each request's extensions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -77,8 +77,8 @@ fn parse_address(text: &str) -> Option<IpAddr> {
 
 #[cfg(test)]
 mod tests {
-    use access::network::Network;
     use http::{HeaderMap, HeaderValue};
+    use policy::network::Network;
 
     use super::Peer;
 

@@ -2,10 +2,10 @@
 
 use std::rc::Rc;
 
-use access::decision::CallerPolicies;
-use access::principal::{AccountId, Caller};
 use client::object::api::AccessKey;
 use crypto::secret::Secret;
+use policy::decision::CallerPolicies;
+use policy::principal::{AccountId, Caller};
 
 use super::entity::Entity;
 use super::token::Token;

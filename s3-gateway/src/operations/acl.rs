@@ -1,7 +1,7 @@
 //! ACLs of buckets and objects, and the owner of a new object.
 
-use access::acl::{Acl, Grantee, ObjectOwnership};
 use client::object::api::{BucketInfo, ObjectError, ObjectMeta};
+use policy::acl::{Acl, Grantee, ObjectOwnership};
 use proto::bucket::{SettingEntry, SettingKind};
 use proto::version::ObjectUpdate;
 

@@ -1,7 +1,7 @@
 //! An ACL in S3's three spellings: a canned name, grant headers, and a document. Pure.
 
-use access::acl::{Acl, GRANTS_MAX, Grantee, Permission};
 use http::HeaderMap;
+use policy::acl::{Acl, GRANTS_MAX, Grantee, Permission};
 
 use crate::errors::{Code, S3Error, S3Result, invalid_argument};
 use crate::headers;

@@ -1,7 +1,7 @@
 //! The setting `ignore_acls`: where ACLs are disabled, the ACL headers of a write are dropped, as MinIO does.
 
-use access::acl::ObjectOwnership;
 use http::HeaderMap;
+use policy::acl::ObjectOwnership;
 use types::names::BucketName;
 
 use super::acl_request;

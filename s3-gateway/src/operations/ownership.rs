@@ -1,7 +1,7 @@
 //! Ownership controls, which switch a bucket's ACLs on and off.
 
-use access::acl::{Acl, ObjectOwnership};
 use client::object::api::BucketInfo;
+use policy::acl::{Acl, ObjectOwnership};
 use proto::bucket::{SettingEntry, SettingKind};
 use proto::level;
 

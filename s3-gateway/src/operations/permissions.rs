@@ -1,7 +1,7 @@
 //! The table of the rights that each operation needs. An operation or a setting without a row does not compile.
 
-use access::acl::Permission::{Read, ReadAcp, Write, WriteAcp};
 use http::HeaderMap;
+use policy::acl::Permission::{Read, ReadAcp, Write, WriteAcp};
 
 use super::route::Operation;
 use super::settings::Setting;

@@ -1,12 +1,12 @@
 //! A bucket's policy, and its public access block.
 
-use access::binding::{Binding, Bindings};
-use access::decision::PublicAccessBlock;
-use access::policy::Policy;
-use access::principal::AccountId;
 use bytes::Bytes;
 use client::object::api::BucketInfo;
 use http::StatusCode;
+use policy::binding::{Binding, Bindings};
+use policy::decision::PublicAccessBlock;
+use policy::policy::Policy;
+use policy::principal::AccountId;
 use proto::bucket::{SettingEntry, SettingKind};
 use proto::level;
 

@@ -1,10 +1,10 @@
 //! The settings of a bucket that govern access, as they are stored. One that cannot be read takes its strictest value.
 
-use access::acl::{Acl, ObjectOwnership};
-use access::binding::Bindings;
-use access::decision::PublicAccessBlock;
-use access::policy::{Policy, PolicyKind};
 use client::object::api::BucketInfo;
+use policy::acl::{Acl, ObjectOwnership};
+use policy::binding::Bindings;
+use policy::decision::PublicAccessBlock;
+use policy::policy::{Policy, PolicyKind};
 use proto::bucket::SettingKind;
 
 /// Stored for a bucket whose ownership controls were deleted. Having no setting means `BucketOwnerEnforced`.

@@ -2,10 +2,10 @@
 
 use std::sync::LazyLock;
 
-use access::acl::Permission;
-use access::decision::{CallerPolicies, Decision};
-use access::principal::{AccountId, Caller};
 use client::object::api::{BucketInfo, ObjectMeta};
+use policy::acl::Permission;
+use policy::decision::{CallerPolicies, Decision};
+use policy::principal::{AccountId, Caller};
 
 use super::facts::Facts;
 use super::right::{Need, Right};
@@ -32,7 +32,7 @@ pub struct Question<'a> {
 
 /// The S3 action of this name, in any case, with or without `s3:`.
 pub fn action_named(name: &str) -> Option<&'static str> {
-    static ALL: LazyLock<Vec<String>> = LazyLock::new(access::actions::all);
+    static ALL: LazyLock<Vec<String>> = LazyLock::new(policy::actions::all);
     let is_named =
         |action: &&str| [action, action.trim_start_matches("s3:")].iter().any(|one| one.eq_ignore_ascii_case(name));
     ALL.iter().map(String::as_str).find(is_named)

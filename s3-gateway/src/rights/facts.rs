@@ -2,12 +2,12 @@
 
 use std::borrow::Cow;
 
-use access::acl::Acl;
-use access::context::{ConditionKey, Context, Values};
-use access::decision::{Decision, ResourcePolicies, decide};
-use access::policy::Request;
-use access::principal::{AccountId, Caller};
 use client::object::api::{BucketInfo, ObjectMeta};
+use policy::acl::Acl;
+use policy::context::{ConditionKey, Context, Values};
+use policy::decision::{Decision, ResourcePolicies, decide};
+use policy::policy::Request;
+use policy::principal::{AccountId, Caller};
 use proto::rows::BucketKind;
 
 use super::right::{Need, Right};

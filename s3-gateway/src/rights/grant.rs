@@ -6,12 +6,12 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 
-use access::principal::{AccountId, Caller};
 use client::object::api::{BucketInfo, ObjectError, ObjectMeta};
 use client::object::authorizer::{Authorization, Authorizer};
 use client::object::version_id;
 use futures_util::future::LocalBoxFuture;
 use http::request::Parts;
+use policy::principal::{AccountId, Caller};
 use proto::account::Generations;
 use proto::bucket::SettingKind;
 use proto::event::{EventKind, EventOrigin};

@@ -1,4 +1,4 @@
-//! Authorization of S3 requests: gathers what `access::decision::decide` needs, and keeps its answer current.
+//! Authorization of S3 requests: gathers what `policy::decision::decide` needs, and keeps its answer current.
 //!
 //! Leaves to others: which rights an operation needs (`operations/permissions.rs`).
 //!

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use access::acl::Permission;
-use access::context::ConditionKey;
+use policy::acl::Permission;
+use policy::context::ConditionKey;
 use proto::lock::DAY_MS;
 
 use crate::dates;

@@ -2,7 +2,7 @@
 
 use std::ops::RangeInclusive;
 
-use access::network::Network;
+use policy::network::Network;
 use s3_gateway::config::{Config, NotifyTarget};
 use s3_gateway::http::egress::Url;
 use s3_gateway::trace::export::traces_url;

@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
+use i18n::sentence;
 use platform::tls::{ServerTls, TlsError, validity};
-use sentences::sentence;
 use serde::{Deserialize, Serialize};
 
 use super::directories::read_document;

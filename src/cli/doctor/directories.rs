@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 
 use crypto::envelope::RootKey;
 use crypto::hash::hex_encode;
+use i18n::sentence;
 use proto::identity::Identity;
 use proto::level;
-use sentences::sentence;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize, Serialize};
 

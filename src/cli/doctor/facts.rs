@@ -4,8 +4,8 @@ use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
+use i18n::{Sentence, sentence};
 use platform::Platform;
-use sentences::{Sentence, sentence};
 use serde::{Deserialize, Serialize};
 
 use super::certificates::Certificates;

@@ -5,7 +5,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-use sentences::sentence;
+use i18n::sentence;
 use serde::{Deserialize, Serialize};
 
 use super::files::text;

@@ -1,7 +1,7 @@
 //! What the rules produce: a cause with its remedy.
 
 use admin_api::overview::{self, Level};
-use sentences::{Sentence, sentence};
+use i18n::{Sentence, sentence};
 use serde::Serialize;
 
 use crate::cli::screen::Screen;

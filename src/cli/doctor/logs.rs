@@ -4,8 +4,8 @@ use std::io::{self, Read, Seek, SeekFrom};
 use std::path::Path;
 use std::process::Command;
 
+use i18n::sentence;
 use s3_gateway::dates::parse_rfc3339;
-use sentences::sentence;
 use serde::{Deserialize, Serialize};
 
 use super::files;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use sentences::sentence;
+use i18n::sentence;
 use serde::{Deserialize, Serialize};
 
 use super::files::text;

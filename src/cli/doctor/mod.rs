@@ -16,8 +16,8 @@ mod machine;
 mod network;
 mod server;
 
+use i18n::sentence;
 use platform::Platform;
-use sentences::sentence;
 use serde_json::json;
 
 use self::facts::Facts;

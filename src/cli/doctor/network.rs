@@ -5,7 +5,7 @@ use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpListener, TcpStream, ToSocketAddrs};
 use std::time::Duration;
 
-use sentences::sentence;
+use i18n::sentence;
 use serde::{Deserialize, Serialize};
 
 use super::files::text;

@@ -2,8 +2,8 @@
 
 use admin_api::overview::Overview;
 use admin_api::status::{GetStatus, Status};
+use i18n::sentence;
 use platform::Platform;
-use sentences::sentence;
 use serde::{Deserialize, Serialize};
 
 use super::finding::Findings;

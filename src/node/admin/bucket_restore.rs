@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use access::principal::AccountId;
 use admin_api::buckets::{RenamedPolicies, RestoreBucket, RestoredBucket};
 use admin_api::error::{ApiError, ApiResult};
 use admin_api::outcome::{Disposition, Outcome, RestorePreview};
 use admin_api::routes::Handle;
 use client::object::api::{BucketInfo, ObjectError};
+use policy::principal::AccountId;
 use proto::bucket::{SettingEntry, SettingKind};
 use s3_gateway::rename::Rename;
 use types::names::BucketName;

@@ -1,11 +1,11 @@
 //! Handlers for access keys.
 
-use access::principal::AccountId;
 use admin_api::body::NoContent;
 use admin_api::error::{ApiError, ApiResult};
 use admin_api::keys::{CreateKey, CreatedKey, DeleteKey, Key, KeyList, ListKeys};
 use admin_api::routes::Handle;
 use client::object::api::ObjectError;
+use policy::principal::AccountId;
 
 use super::AdminCall;
 use super::errors::object_error;

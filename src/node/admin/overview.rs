@@ -5,7 +5,7 @@ use admin_api::history::{EventPage, GetHistory, History, ListEvents};
 use admin_api::machines::{ListMachines, MachineList};
 use admin_api::overview::{Addresses, GetOverview, Overview};
 use admin_api::routes::{Handle, Route};
-use sentences::{Sentence, sentence};
+use i18n::{Sentence, sentence};
 
 use super::AdminCall;
 

@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use access::principal::{AccountId, Caller};
 use admin_api::error::{ApiError, ApiResult};
 use admin_api::keys::{Key, ListKeys};
 use admin_api::rights::{
@@ -12,6 +11,8 @@ use admin_api::routes::Handle;
 use admin_api::usage::Totals;
 use client::object::api::{BucketInfo, ObjectError};
 use futures_util::{StreamExt, stream};
+use i18n::sentence;
+use policy::principal::{AccountId, Caller};
 use proto::level;
 use proto::rows::BucketKind;
 use s3_gateway::identity::account::Account;
@@ -19,7 +20,6 @@ use s3_gateway::identity::entity::{Entity, Kind};
 use s3_gateway::identity::sender::Identity;
 use s3_gateway::migration::source;
 use s3_gateway::rights::explain::{self, Question};
-use sentences::sentence;
 use types::names::{BucketName, ObjectKey};
 
 use super::AdminCall;

@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use admin_api::history::{Event, EventPage, History, UsualLatency};
 use admin_api::machines::Machine;
 use admin_api::overview::{Finding, Level, Overview, SlowestDisk, Verdict};
+use i18n::{Sentence, sentence};
 use proto::query::View;
-use sentences::{Sentence, sentence};
 use serde::{Deserialize, Serialize};
 
 use super::capacity::{self, CapacityHistory};

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use admin_api::history::DayOfUse;
 use admin_api::overview::{Capacity, Level, Verdict};
+use i18n::{Sentence, sentence};
 use proto::query::DiskEntry;
-use sentences::{Sentence, sentence};
 use serde::{Deserialize, Serialize};
 
 use super::survey::Survey;

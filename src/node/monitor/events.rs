@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use admin_api::history::{Event, EventPage};
 use admin_api::overview::{Finding, Level};
-use sentences::{Sentence, sentence};
+use i18n::{Sentence, sentence};
 use serde::{Deserialize, Serialize};
 
 const EVENTS_MAX: usize = 500;

@@ -4,9 +4,9 @@
 use std::collections::BTreeSet;
 
 use admin_api::overview::{Finding, Level};
+use i18n::{Sentence, sentence};
 use proto::query::DiskEntry;
 use proto::query::health::{ServerReport, StoreReport};
-use sentences::{Sentence, sentence};
 
 use super::capacity::{self, CapacityHistory};
 use super::inventory::Inventory;

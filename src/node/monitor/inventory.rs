@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use i18n::{Sentence, sentence};
 use proto::query::DiskEntry;
-use sentences::{Sentence, sentence};
 use serde::{Deserialize, Serialize};
 
 use super::survey::Survey;

@@ -3,9 +3,9 @@
 use admin_api::disks::{Disk, DiskCondition, ScrubProgress};
 use admin_api::machines::{Machine, MachineDisk};
 use admin_api::overview::{Finding, Level, Overview, Verdict};
+use i18n::sentence;
 use proto::query::{DiskEntry, StatusView};
 use proto::rows::DiskState;
-use sentences::sentence;
 
 use super::inventory::{Inventory, KnownDisk};
 use super::safety;

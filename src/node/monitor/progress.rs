@@ -1,7 +1,7 @@
 //! How far rebuilds and drains are. The leader tells what is left; the share done follows from the peak of that.
 
 use admin_api::overview::Work;
-use sentences::{Sentence, sentence};
+use i18n::{Sentence, sentence};
 use serde::{Deserialize, Serialize};
 
 use super::survey::Survey;

@@ -1,9 +1,9 @@
 //! Is it safe, and what if a machine fails? Both take the worse of data and metadata.
 
 use admin_api::overview::{Level, Safety, Verdict, Work};
+use i18n::{Sentence, sentence};
 use proto::query::health::Exposure;
 use proto::rows::DiskState;
-use sentences::{Sentence, sentence};
 use types::redundancy::losses_survived;
 
 use super::capacity;

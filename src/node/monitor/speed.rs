@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 
 use admin_api::history::HistoryStep;
 use admin_api::overview::{Level, Rate, Rates, Verdict};
+use i18n::sentence;
 use proto::query::health::RequestCounts;
-use sentences::sentence;
 use serde::{Deserialize, Serialize};
 use types::latency::Histogram;
 

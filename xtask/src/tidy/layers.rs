@@ -8,15 +8,15 @@ use super::workspace::Workspace;
 
 /// The layers, lowest first. A new crate is entered here, in the same change as it is made.
 const LAYERS: [&[&str]; 8] = [
-    &["types", "sentences"],
-    &["proto", "erasure", "crypto", "admin-api", "access"],
-    &["platform", "tree"],
-    &["rpc"],
+    &["lib/types", "lib/i18n"],
+    &["lib/proto", "lib/erasure", "lib/crypto", "admin/api", "lib/policy"],
+    &["lib/platform", "lib/tree"],
+    &["lib/rpc"],
     &["client", "metaserver", "chunkserver"],
-    &["s3-gateway", "block-gateway", "file-gateway", "console"],
+    &["s3-gateway", "block-gateway", "file-gateway", "admin/console"],
     &[
         ".",
-        "simulator",
+        "tests/simulator",
         "fuzz",
         "tests",
         "tests/faultdev",

@@ -22,7 +22,7 @@ const fn rule(dependency: &'static str, path: &'static [&'static str], places: &
     Rule { dependency, path, places }
 }
 
-const PLATFORM: &[&str] = &["platform/"];
+const PLATFORM: &[&str] = &["lib/platform/"];
 const VHOST: &[&str] = &["block-gateway/src/vhost/"];
 
 /// Whole packages.
@@ -32,24 +32,24 @@ const PACKAGES: [Rule; 26] = [
     rule("tokio-rustls", &["tokio_rustls"], PLATFORM),
     rule("rustls-pki-types", &["rustls_pki_types"], PLATFORM),
     rule("rustls-webpki", &["webpki"], PLATFORM),
-    rule("rcgen", &["rcgen"], &["src/node/certificates", "platform/tests", "rpc/tests", "benches/"]),
+    rule("rcgen", &["rcgen"], &["src/node/certificates", "lib/platform/tests", "lib/rpc/tests", "benches/"]),
     rule("raft", &["raft"], &["metaserver/src/consensus"]),
     rule("raft-proto", &["raft_proto"], &["metaserver/src/consensus"]),
     rule("prost-old", &["prost_old"], &["metaserver/src/consensus"]),
     rule("rocksdb", &["rocksdb"], &["metaserver/src/store"]),
-    rule("prost", &["prost"], &["proto/"]),
-    rule("reed-solomon-erasure", &["reed_solomon_erasure"], &["erasure/"]),
-    rule("crc32fast", &["crc32fast"], &["types/src/checksum"]),
-    rule("crc-fast", &["crc_fast"], &["types/src/checksum"]),
+    rule("prost", &["prost"], &["lib/proto/"]),
+    rule("reed-solomon-erasure", &["reed_solomon_erasure"], &["lib/erasure/"]),
+    rule("crc32fast", &["crc32fast"], &["lib/types/src/checksum"]),
+    rule("crc-fast", &["crc_fast"], &["lib/types/src/checksum"]),
     rule("hyper", &["hyper"], &["s3-gateway/"]),
     rule("hyper-util", &["hyper_util"], &["s3-gateway/"]),
-    rule("ring", &["ring"], &["crypto/", "platform/src/random", "platform/src/tls"]),
-    rule("md-5", &["md5"], &["crypto/"]),
+    rule("ring", &["ring"], &["lib/crypto/", "lib/platform/src/random", "lib/platform/src/tls"]),
+    rule("md-5", &["md5"], &["lib/crypto/"]),
     rule("fuser", &["fuser"], &["file-gateway/src/fuse/", "tests/faultdev/"]),
     rule("nfs3_types", &["nfs3_types"], &["file-gateway/src/nfs/"]),
-    rule("tikv-jemallocator", &["tikv_jemallocator"], &["platform/src/allocator"]),
+    rule("tikv-jemallocator", &["tikv_jemallocator"], &["lib/platform/src/allocator"]),
     rule("miniz_oxide", &["miniz_oxide"], &["block-gateway/src/image/", "src/cli/migrate/archive.rs"]),
-    rule("aws-lc-rs", &["aws_lc_rs"], &["crypto/"]),
+    rule("aws-lc-rs", &["aws_lc_rs"], &["lib/crypto/"]),
     rule("vhost", &["vhost"], VHOST),
     rule("vm-memory", &["vm_memory"], VHOST),
     rule("vmm-sys-util", &["vmm_sys_util"], VHOST),

@@ -9,9 +9,9 @@ use super::workspace::{Source, Workspace};
 /// Where threads share state, as beginnings of paths.
 const PLACES: &[&str] = &[
     // Between reactors: mailboxes, buffers, certificates, permits and meters.
-    "platform/",
-    "rpc/src/budget.rs",
-    "rpc/src/peers.rs",
+    "lib/platform/",
+    "lib/rpc/src/budget.rs",
+    "lib/rpc/src/peers.rs",
     "chunkserver/src/service.rs",
     "client/src/chunk/cache.rs",
     "client/src/object/lookups.rs",
@@ -22,11 +22,11 @@ const PLACES: &[&str] = &[
     "s3-gateway/src/trace/",
     // With threads that are no reactors.
     "block-gateway/src/vhost/",
-    "erasure/src/decode_cache.rs",
+    "lib/erasure/src/decode_cache.rs",
     "file-gateway/src/fuse/in_memory.rs",
     "metaserver/src/store/rocks.rs",
     // Not part of a server.
-    "simulator/",
+    "tests/simulator/",
 ];
 
 /// Reports the first use of shared state in each file outside [`PLACES`] and tests.

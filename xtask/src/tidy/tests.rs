@@ -17,16 +17,19 @@ impl Tree {
         let tree = Tree { root };
         tree.write(
             "Cargo.toml",
-            "[workspace]\nmembers = ['types', 'platform', 'client']\n[workspace.dependencies]\n\
-             types = { path = 'types' }\nplatform = { path = 'platform' }\nclient = { path = 'client' }\n\
+            "[workspace]\nmembers = ['lib/types', 'lib/platform', 'client']\n[workspace.dependencies]\n\
+             types = { path = 'lib/types' }\nplatform = { path = 'lib/platform' }\nclient = { path = 'client' }\n\
              tokio = '1'\nring = '0.17'\nio-uring = '0.7'\nprost-old = { package = 'prost', version = '0.11' }\n\
              tls = { package = 'rustls', version = '0.23' }\n\
              [package]\nname = 'bixi'\n[dependencies]\nclient.workspace = true\ntokio.workspace = true\n",
         );
         tree.write("src/main.rs", "//! The program.\nuse tokio::sync::mpsc;\nfn main() {}\n");
-        tree.member("types", "");
-        tree.member("platform", "types.workspace = true\ntokio.workspace = true\nio-uring.workspace = true\n");
-        tree.member("client", "types.workspace = true\nplatform = { path = '../platform' }\ntokio.workspace = true\n");
+        tree.member("lib/types", "");
+        tree.member("lib/platform", "types.workspace = true\ntokio.workspace = true\nio-uring.workspace = true\n");
+        tree.member(
+            "client",
+            "types.workspace = true\nplatform = { path = '../lib/platform' }\ntokio.workspace = true\n",
+        );
         tree
     }
 
@@ -72,11 +75,14 @@ impl Drop for Tree {
 #[test]
 fn a_tidy_tree_has_no_findings() {
     let tree = Tree::new("tidy");
-    tree.write("platform/src/lib.rs", "//! P.\nmod disk;\nuse io_uring::IoUring;\nuse tokio::{net, time::sleep};\n");
-    tree.write("platform/src/disk.rs", "//! D.\nmod file { mod deep; }\n// todo!() is only named here\n");
-    tree.write("platform/src/disk/file/deep.rs", "//! E.\nconst TEXT: &str = \"dbg!(io_uring::x)\";\n");
-    tree.write("platform/tests/contract.rs", "//! T.\nmod shared;\n");
-    tree.write("platform/tests/shared/mod.rs", "//! S.\n");
+    tree.write(
+        "lib/platform/src/lib.rs",
+        "//! P.\nmod disk;\nuse io_uring::IoUring;\nuse tokio::{net, time::sleep};\n",
+    );
+    tree.write("lib/platform/src/disk.rs", "//! D.\nmod file { mod deep; }\n// todo!() is only named here\n");
+    tree.write("lib/platform/src/disk/file/deep.rs", "//! E.\nconst TEXT: &str = \"dbg!(io_uring::x)\";\n");
+    tree.write("lib/platform/tests/contract.rs", "//! T.\nmod shared;\n");
+    tree.write("lib/platform/tests/shared/mod.rs", "//! S.\n");
     tree.write("client/src/bin/tool.rs", "//! B.\nfn main() { tokio::select! { biased; _ = x => {} } }\n");
     assert_eq!(tree.findings(), Vec::<String>::new());
     assert!(tree.report().is_good());
@@ -86,11 +92,11 @@ fn a_tidy_tree_has_no_findings() {
 #[test]
 fn a_dependency_must_lead_to_a_lower_layer() {
     let tree = Tree::new("layer-up");
-    tree.member("types", "[dev-dependencies]\nplatform.workspace = true\n");
-    tree.assert_one(&["types/Cargo.toml", "layer 0 depends on `platform` of layer 2"]);
+    tree.member("lib/types", "[dev-dependencies]\nplatform.workspace = true\n");
+    tree.assert_one(&["lib/types/Cargo.toml", "layer 0 depends on `lib/platform` of layer 2"]);
     let tree = Tree::new("layer-target");
-    tree.member("platform", "[target.'cfg(unix)'.dependencies]\nclient = { path = '../client' }\n");
-    tree.assert_one(&["platform/Cargo.toml", "layer 2 depends on `client` of layer 4"]);
+    tree.member("lib/platform", "[target.'cfg(unix)'.dependencies]\nclient = { path = '../../client' }\n");
+    tree.assert_one(&["lib/platform/Cargo.toml", "layer 2 depends on `client` of layer 4"]);
 }
 
 #[test]
@@ -106,9 +112,9 @@ fn a_member_must_have_a_layer() {
 fn a_foreign_package_is_listed_only_by_its_crate() {
     let tree = Tree::new("package-manifest");
     tree.member("client", "ring.workspace = true\n");
-    tree.assert_one(&["client/Cargo.toml", "`ring` may only be used in crypto/"]);
+    tree.assert_one(&["client/Cargo.toml", "`ring` may only be used in lib/crypto/"]);
     tree.member("client", "tls.workspace = true\n");
-    tree.assert_one(&["client/Cargo.toml", "`tls` may only be used in platform/"]);
+    tree.assert_one(&["client/Cargo.toml", "`tls` may only be used in lib/platform/"]);
     tree.member("client", "prost-old.workspace = true\n");
     tree.assert_one(&["client/Cargo.toml", "`prost-old` may only be used in metaserver/src/consensus"]);
 }
@@ -116,22 +122,22 @@ fn a_foreign_package_is_listed_only_by_its_crate() {
 #[test]
 fn a_foreign_package_is_named_only_in_its_place() {
     let tree = Tree::new("package-source");
-    tree.member("platform", "ring.workspace = true\n");
+    tree.member("lib/platform", "ring.workspace = true\n");
     for (text, line) in [
         ("use ring::rand;\n", 2),
         ("\nfn f() { ring::rand::f(); }\n", 3),
         ("use {std::fs, ring};\n", 2),
         ("use ::ring::rand;\n", 2),
     ] {
-        tree.write("platform/src/lib.rs", &format!("//! P.\n{text}"));
-        tree.assert_one(&[&format!("platform/src/lib.rs:{line}: `ring` may only be used in")]);
+        tree.write("lib/platform/src/lib.rs", &format!("//! P.\n{text}"));
+        tree.assert_one(&[&format!("lib/platform/src/lib.rs:{line}: `ring` may only be used in")]);
     }
     for text in ["use crate::ring;\nfn f() { ring::g(); }\n", "fn ring() {}\n", "/// ring::rand\nfn f() {}\n"] {
-        tree.write("platform/src/lib.rs", &format!("//! P.\n{text}"));
+        tree.write("lib/platform/src/lib.rs", &format!("//! P.\n{text}"));
         assert_eq!(tree.findings(), Vec::<String>::new());
     }
-    tree.write("platform/src/lib.rs", "//! P.\nmod random_source;\n");
-    tree.write("platform/src/random_source.rs", "//! R.\nuse ring::rand;\n");
+    tree.write("lib/platform/src/lib.rs", "//! P.\nmod random_source;\n");
+    tree.write("lib/platform/src/random_source.rs", "//! R.\nuse ring::rand;\n");
     assert_eq!(tree.findings(), Vec::<String>::new());
 }
 
@@ -139,32 +145,32 @@ fn a_foreign_package_is_named_only_in_its_place() {
 fn what_touches_the_machine_in_tokio_is_named_only_in_platform() {
     let tree = Tree::new("package-tokio");
     tree.write("client/src/lib.rs", "//! C.\nuse tokio::{sync::mpsc,\n    time::sleep};\n");
-    tree.assert_one(&["client/src/lib.rs:3: `tokio::time` may only be used in platform/"]);
+    tree.assert_one(&["client/src/lib.rs:3: `tokio::time` may only be used in lib/platform/"]);
     tree.write("client/src/lib.rs", "//! C.\nfn f() { tokio::spawn(g()); }\n");
-    tree.assert_one(&["client/src/lib.rs:2: `tokio::spawn` may only be used in platform/"]);
+    tree.assert_one(&["client/src/lib.rs:2: `tokio::spawn` may only be used in lib/platform/"]);
     let tree = Tree::new("package-program");
     tree.write("src/main.rs", "//! M.\nuse tokio::sync::Notify;\nuse tokio::time_util::X;\n");
     tree.assert_one(&["src/main.rs:3", "tokio::sync and tokio::io only, not tokio::time_util"]);
     tree.write("src/main.rs", "//! M.\nuse tokio::net::TcpStream;\n");
-    tree.assert_one(&["src/main.rs:2", "`tokio::net` may only be used in platform/"]);
+    tree.assert_one(&["src/main.rs:2", "`tokio::net` may only be used in lib/platform/"]);
 }
 
 #[test]
 fn every_file_opens_with_a_header() {
     let tree = Tree::new("header");
-    tree.write("types/src/lib.rs", "// Not a header.\n");
-    tree.assert_one(&["types/src/lib.rs: does not open with a module header"]);
+    tree.write("lib/types/src/lib.rs", "// Not a header.\n");
+    tree.assert_one(&["lib/types/src/lib.rs: does not open with a module header"]);
 }
 
 #[test]
 fn a_file_that_no_mod_line_reaches_is_dead() {
     let tree = Tree::new("dead");
-    tree.write("types/src/lib.rs", "//! T.\nmod alive;\n");
-    tree.write("types/src/alive.rs", "//! A.\n// mod dead;\n");
-    tree.write("types/src/alive/dead.rs", "//! D.\n");
-    tree.assert_one(&["types/src/alive/dead.rs: no `mod` line leads here"]);
-    tree.write("types/src/alive.rs", "//! A.\n#[path = \"alive/dead.rs\"]\nmod dead;\n");
-    tree.assert_one(&["types/src/alive.rs:2: `#[path]`"]);
+    tree.write("lib/types/src/lib.rs", "//! T.\nmod alive;\n");
+    tree.write("lib/types/src/alive.rs", "//! A.\n// mod dead;\n");
+    tree.write("lib/types/src/alive/dead.rs", "//! D.\n");
+    tree.assert_one(&["lib/types/src/alive/dead.rs: no `mod` line leads here"]);
+    tree.write("lib/types/src/alive.rs", "//! A.\n#[path = \"alive/dead.rs\"]\nmod dead;\n");
+    tree.assert_one(&["lib/types/src/alive.rs:2: `#[path]`"]);
 }
 
 #[test]
@@ -177,8 +183,8 @@ fn unfinished_code_and_unordered_selects_are_errors() {
         ("#[ignore = \"slow\"]\nfn f() {}", "`#[ignore`"),
         ("fn f() { tokio::select! { _ = x => {} } }", "`select!` without"),
     ] {
-        tree.write("types/src/lib.rs", &format!("//! T.\n{code}\n"));
-        tree.assert_one(&["types/src/lib.rs:2", name]);
+        tree.write("lib/types/src/lib.rs", &format!("//! T.\n{code}\n"));
+        tree.assert_one(&["lib/types/src/lib.rs:2", name]);
     }
 }
 
@@ -186,34 +192,34 @@ fn unfinished_code_and_unordered_selects_are_errors() {
 fn long_files_are_warned_of_and_very_long_ones_refused() {
     let tree = Tree::new("long");
     let text = |lines: usize| "//! T.\n".repeat(lines);
-    tree.write("types/src/lib.rs", &text(600));
+    tree.write("lib/types/src/lib.rs", &text(600));
     assert_eq!(tree.findings(), Vec::<String>::new());
-    tree.write("types/src/lib.rs", &text(601));
-    tree.assert_one(&["types/src/lib.rs: 601 lines"]);
+    tree.write("lib/types/src/lib.rs", &text(601));
+    tree.assert_one(&["lib/types/src/lib.rs: 601 lines"]);
     assert!(tree.report().is_good());
-    tree.write("types/src/lib.rs", &text(1101));
-    tree.assert_one(&["types/src/lib.rs: 1101 lines"]);
+    tree.write("lib/types/src/lib.rs", &text(1101));
+    tree.assert_one(&["lib/types/src/lib.rs: 1101 lines"]);
     assert!(!tree.report().is_good());
 }
 
 #[test]
 fn two_modules_may_import_each_other_but_three_may_not_form_a_cycle() {
     let tree = Tree::new("cycle");
-    tree.write("types/src/lib.rs", "//! T.\nmod a;\nmod b;\n");
-    tree.write("types/src/a.rs", "//! A.\nuse crate::b::B;\n");
-    tree.write("types/src/b/mod.rs", "//! B.\nmod c;\nuse super::a::A;\nfn f() { c::g(); }\n");
+    tree.write("lib/types/src/lib.rs", "//! T.\nmod a;\nmod b;\n");
+    tree.write("lib/types/src/a.rs", "//! A.\nuse crate::b::B;\n");
+    tree.write("lib/types/src/b/mod.rs", "//! B.\nmod c;\nuse super::a::A;\nfn f() { c::g(); }\n");
     for code in [
         "use super::B;",
         "mod tests { use crate::a::A; }",
         "use other::a::A; // crate::a",
         "mod inline { use super::super::a; }",
     ] {
-        tree.write("types/src/b/c.rs", &format!("//! C.\n{code}\n"));
+        tree.write("lib/types/src/b/c.rs", &format!("//! C.\n{code}\n"));
         assert_eq!(tree.findings(), Vec::<String>::new(), "{code}");
     }
     for code in ["use crate::{a::{self}};", "fn g() { super::super::a::f() }", "mod tests {} use crate::a::A;"] {
-        tree.write("types/src/b/c.rs", &format!("//! C.\n{code}\n"));
-        tree.assert_one(&["types/src/a.rs: import cycle: a.rs -> b/mod.rs -> b/c.rs -> a.rs"]);
+        tree.write("lib/types/src/b/c.rs", &format!("//! C.\n{code}\n"));
+        tree.assert_one(&["lib/types/src/a.rs: import cycle: a.rs -> b/mod.rs -> b/c.rs -> a.rs"]);
     }
 }
 
@@ -235,14 +241,14 @@ fn a_home_made_name_is_refused_with_its_standard_term() {
         ("type LaidOut = u8;", "restripe backlog"),
         ("trait Inner {}", "too general"),
     ] {
-        tree.write("types/src/lib.rs", &format!("//! T.\n{code}\n"));
-        tree.assert_one(&["types/src/lib.rs:2", advice]);
+        tree.write("lib/types/src/lib.rs", &format!("//! T.\n{code}\n"));
+        tree.assert_one(&["lib/types/src/lib.rs:2", advice]);
     }
     let allowed =
         "struct LogEnd; struct Extender; const FILE: &str = \"ballot\"; impl Deref for A { type Target = B; }";
-    tree.write("types/src/lib.rs", &format!("//! T.\n{allowed}\nmod disk_census;\n"));
-    tree.write("types/src/disk_census/mod.rs", "//! C.\n");
-    tree.assert_one(&["types/src/disk_census/mod.rs: `disk_census`", "inventory check"]);
+    tree.write("lib/types/src/lib.rs", &format!("//! T.\n{allowed}\nmod disk_census;\n"));
+    tree.write("lib/types/src/disk_census/mod.rs", "//! C.\n");
+    tree.assert_one(&["lib/types/src/disk_census/mod.rs: `disk_census`", "inventory check"]);
 }
 
 #[test]
@@ -255,19 +261,19 @@ fn a_comment_may_not_point_outside_the_repository() {
         ("fn f() {} /* Issue #3 */", "issue 3"),
         ("// In `../design/formats.md`.", "../design/formats.md"),
     ] {
-        tree.write("types/src/lib.rs", &format!("//! T.\n{comment}\n"));
-        tree.assert_one(&["types/src/lib.rs:2", reference, "points outside"]);
+        tree.write("lib/types/src/lib.rs", &format!("//! T.\n{comment}\n"));
+        tree.assert_one(&["lib/types/src/lib.rs:2", reference, "points outside"]);
     }
     let allowed = "//! docs/formats.md, [x](../../docs/formats.md#keys), <https://a.example/b.md>, RFC 1321, `WORDS`.\n\
                    // One decision: 3 copies.\nconst TEXT: &str = \"// issue 3\";\n";
-    tree.write("types/src/lib.rs", allowed);
+    tree.write("lib/types/src/lib.rs", allowed);
     assert_eq!(tree.findings(), Vec::<String>::new());
 }
 
 #[test]
 fn locks_and_atomics_outside_the_shared_types_are_refused() {
     let tree = Tree::new("sharing");
-    tree.write("platform/src/lib.rs", "//! P.\nuse std::sync::Mutex;\n");
+    tree.write("lib/platform/src/lib.rs", "//! P.\nuse std::sync::Mutex;\n");
     for shared in [
         "use std::sync::{Arc, RwLock};",
         "struct Hits(std::sync::atomic::AtomicU64);",

@@ -1,6 +1,6 @@
 //! For each action that Bixi asks about, the action that MinIO asks about in the same request.
 
-use access::pattern::Pattern;
+use policy::pattern::Pattern;
 
 use super::terms::Callers;
 

@@ -16,7 +16,7 @@ pub mod terms;
 #[cfg(test)]
 mod tests;
 
-use access::policy::{Policy, PolicyKind};
+use policy::policy::{Policy, PolicyKind};
 use serde_json::Value;
 
 use self::rules::Rules;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use access::filled_keys;
+use policy::filled_keys;
 use serde_json::{Value, json};
 
 use super::actions::{Actions, Meant, Occasion, Scope};

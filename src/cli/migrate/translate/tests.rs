@@ -1,8 +1,8 @@
 //! What no MinIO at hand can show. `tests/e2e/test_minio_rights.py` compares the rest with the real one.
 
-use access::context::ConditionKey;
-use access::policy::{Policy, PolicyKind, Request, Verdict};
-use access::principal::{AccountId, Caller};
+use policy::context::ConditionKey;
+use policy::policy::{Policy, PolicyKind, Request, Verdict};
+use policy::principal::{AccountId, Caller};
 use serde_json::{Value, json};
 
 use super::{Findings, bucket_policy, identity_policy};

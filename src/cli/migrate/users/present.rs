@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use access::principal::AccountId;
+use policy::principal::AccountId;
 
 use crate::cli::failure::Failure;
 use crate::cli::iam::{Iam, field};

@@ -1,7 +1,7 @@
 //! Machines and their disks, as an operator in front of the rack needs them.
 
+use i18n::Sentence;
 use schemars::JsonSchema;
-use sentences::Sentence;
 use serde::{Deserialize, Serialize};
 
 use crate::body::request_without_body;

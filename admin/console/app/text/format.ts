@@ -1,4 +1,4 @@
-// How values are written. sentences/src/format.rs has the same rules; sentences/examples.json holds both to them.
+// How values are written. lib/i18n/src/format.rs has the same rules; lib/i18n/examples.json holds both to them.
 
 import { language } from "../state/preferences";
 

@@ -84,7 +84,7 @@ mod tests {
     #[test]
     #[expect(clippy::disallowed_methods, reason = "reads and writes a golden file")]
     fn openapi_document_matches_the_types() {
-        let path = "../docs/openapi.json";
+        let path = "../../docs/openapi.json";
         let text = format!("{:#}\n", super::document());
         if std::env::var_os("UPDATE").is_some() {
             std::fs::write(path, &text).expect("docs is writable");

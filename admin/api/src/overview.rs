@@ -1,7 +1,7 @@
 //! The first screen: is it safe, is it fast, is it full, and what needs attention.
 
+use i18n::Sentence;
 use schemars::JsonSchema;
-use sentences::Sentence;
 use serde::{Deserialize, Serialize};
 
 use crate::body::{display_as_serialized, request_without_body};

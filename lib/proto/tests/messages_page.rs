@@ -2,8 +2,8 @@
 //! stored or sent. `UPDATE=1` writes the page anew; what stands between a heading and its first
 //! message is kept.
 
-const PAGE: &str = include_str!("../../docs/messages.md");
-const PAGE_PATH: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/messages.md");
+const PAGE: &str = include_str!("../../../docs/messages.md");
+const PAGE_PATH: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/messages.md");
 
 /// Which section of the page tells of which source.
 const SECTIONS: &[(&str, &str)] = &[

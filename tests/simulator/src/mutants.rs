@@ -65,7 +65,7 @@ fn report(hunts: &[Hunt], seeds_max: u64) -> String {
         "# Injected bugs\n\nBugs that the simulator injects on purpose, to show that its checkers find \
          them. Written by \
          `make sim-mutants`;\neach switch belongs to the simulated machine (`platform::injected`) and is off on a real \
-         one. Each bug is searched for with\nthe faults that uncover it (`simulator/src/uncover.rs`); the \
+         one. Each bug is searched for with\nthe faults that uncover it (`tests/simulator/src/uncover.rs`); the \
          seed that finds it must \
          pass without it.\n\n| bug | what is wrong | found by | seeds |\n|---|---|---|---|\n",
     );

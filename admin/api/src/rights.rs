@@ -1,7 +1,7 @@
 //! Who may use what.
 
+use i18n::Sentence;
 use schemars::JsonSchema;
-use sentences::Sentence;
 use serde::{Deserialize, Serialize};
 
 use crate::body::request_without_body;

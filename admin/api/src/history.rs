@@ -1,7 +1,7 @@
 //! The past as this server saw it: requests, use of room, and events.
 
+use i18n::Sentence;
 use schemars::JsonSchema;
-use sentences::Sentence;
 use serde::{Deserialize, Serialize};
 
 use crate::body::request_without_body;
