@@ -1,8 +1,12 @@
-//! No import cycle runs through more than two modules of a crate.
+//! Imports inside a crate run one way, between files and between folders. Test code does not count.
 //!
-//! A module is a file, and it imports another if it names a path into it; a `mod` line is no import. Two files may
-//! import each other, like a type and one of its parts. A longer cycle leaves no file to start reading from: move
-//! what the files share (errors, types, handles) into a file that imports none of them. Test code does not count.
+//! A file imports another if it names a path into it; a `mod` line is no import. Two files may import each other, like
+//! a type and one of its parts. A longer cycle leaves no file to start reading from: move what the files share (errors,
+//! types, handles) into a file that imports none of them.
+//!
+//! A folder is a module with files of submodules. Among the children of one module, at any depth, no cycle of any length
+//! runs through a folder; a child imports another if anything in it does. A module and its own descendants are not
+//! siblings, so imports between them, in either direction, are left to the rule for files.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -10,62 +14,127 @@ use super::Finding;
 use super::syntax::{Token, matches, paths};
 use super::workspace::{Member, Source, Workspace};
 
-/// For each file, the files that it imports.
-type Imports<'a> = BTreeMap<&'a str, BTreeSet<&'a str>>;
+/// A path from the root of the crate.
+type Module<'a> = Vec<&'a str>;
 
-/// Reports a shortest cycle through each file that is on one, unless a reported cycle already contains the file.
+/// For each module, the modules that it imports.
+type Imports<'a> = BTreeMap<Module<'a>, BTreeSet<Module<'a>>>;
+
+/// The modules of one crate that are files.
+struct CrateModules<'a> {
+    /// The crate's `src/`.
+    root: String,
+    files: BTreeMap<Module<'a>, &'a Source>,
+}
+
+/// Reports a shortest cycle through each file or folder that is on one, unless a reported cycle already contains it.
 pub fn check(workspace: &Workspace, findings: &mut Vec<Finding>) {
     for member in &workspace.members {
-        let root = if member.folder == "." { "src/".to_owned() } else { format!("{}/src/", member.folder) };
-        let imports = imports(member, &root);
-        let mut reported = BTreeSet::new();
-        for (&file, imported) in &imports {
-            if reported.contains(file) {
-                continue;
-            }
-            let cycles = imported.iter().filter_map(|next| shortest_cycle(&imports, file, next));
-            let Some(cycle) = cycles.min_by_key(Vec::len) else { continue };
-            let names: Vec<&str> = cycle.iter().chain([&file]).map(|path| &path[root.len()..]).collect();
-            findings.push(Finding::error(file, format!("import cycle: {}", names.join(" -> "))));
-            reported.extend(cycle);
-        }
+        let modules = CrateModules::of(member);
+        let imports = modules.imports();
+        check_files(&modules, &imports, findings);
+        check_folders(&modules, &imports, findings);
     }
 }
 
-/// The shortest cycle of at least three files that begins with `first` and `second`.
-fn shortest_cycle<'a>(imports: &Imports<'a>, first: &'a str, second: &'a str) -> Option<Vec<&'a str>> {
+fn check_files(modules: &CrateModules<'_>, imports: &Imports<'_>, findings: &mut Vec<Finding>) {
+    let mut by_path: Vec<&Module<'_>> = imports.keys().collect();
+    by_path.sort_by_key(|module| modules.file_name(module));
+    for cycle in cycles(imports, by_path, 3) {
+        let names: Vec<&str> = cycle.iter().map(|module| modules.file_name(module)).collect();
+        let place = format!("{}{}", modules.root, names[0]);
+        findings.push(Finding::error(place, format!("import cycle: {}", names.join(" -> "))));
+    }
+}
+
+fn check_folders(modules: &CrateModules<'_>, imports: &Imports<'_>, findings: &mut Vec<Finding>) {
+    let mut between_siblings = Imports::new();
+    // For each pair of siblings, one import that joins them.
+    let mut examples = BTreeMap::new();
+    for (importer, imported) in imports.iter().flat_map(|(importer, all)| all.iter().map(move |one| (importer, one))) {
+        let Some(depth) = importer.iter().zip(imported).position(|(left, right)| left != right) else { continue };
+        let (from, to) = (&importer[..=depth], &imported[..=depth]);
+        between_siblings.entry(from.to_vec()).or_default().insert(to.to_vec());
+        let example = format!("{} imports {}", modules.file_name(importer), modules.file_name(imported));
+        examples.entry((from, to)).or_insert(example);
+    }
+    let folders = between_siblings.keys().filter(|module| modules.is_folder(module)).collect();
+    for cycle in cycles(&between_siblings, folders, 2) {
+        let names: Vec<String> = cycle.iter().map(|module| module.join("/")).collect();
+        let steps = cycle.iter().zip(&cycle[1..]);
+        let reasons: Vec<&str> = steps.map(|(from, to)| examples[&(&from[..], &to[..])].as_str()).collect();
+        let text = format!("folders import each other: {} ({})", names.join(" -> "), reasons.join(", "));
+        findings.push(Finding::error(format!("{}{}", modules.root, names[0]), text));
+    }
+}
+
+/// A shortest cycle of at least `len_min` modules through each of `starts` that no earlier cycle contains. Each cycle
+/// ends with the module that it begins with.
+fn cycles<'a>(imports: &'a Imports<'a>, starts: Vec<&'a Module<'a>>, len_min: usize) -> Vec<Vec<&'a Module<'a>>> {
+    let mut found: Vec<Vec<&Module<'_>>> = Vec::new();
+    for start in starts {
+        if found.iter().all(|cycle| !cycle.contains(&start)) {
+            let candidates = imports[start].iter().filter_map(|next| shortest_cycle(imports, start, next, len_min));
+            found.extend(candidates.min_by_key(Vec::len));
+        }
+    }
+    found
+}
+
+fn shortest_cycle<'a>(
+    imports: &'a Imports<'a>,
+    first: &'a Module<'a>,
+    second: &'a Module<'a>,
+    len_min: usize,
+) -> Option<Vec<&'a Module<'a>>> {
     let mut visited = BTreeSet::from([first, second]);
     let mut queue = VecDeque::from([vec![first, second]]);
     while let Some(path) = queue.pop_front() {
-        let imported = &imports[path.last()?];
-        if path.len() > 2 && imported.contains(first) {
-            return Some(path);
+        let Some(imported) = imports.get(*path.last()?) else { continue };
+        if path.len() >= len_min && imported.contains(first) {
+            return Some([&path[..], &[first]].concat());
         }
-        queue.extend(imported.iter().filter(|next| visited.insert(next)).map(|&next| [&path[..], &[next]].concat()));
+        queue.extend(imported.iter().filter(|next| visited.insert(next)).map(|next| [&path[..], &[next]].concat()));
     }
     None
 }
 
-fn imports<'a>(member: &'a Member, root: &str) -> Imports<'a> {
-    let mut modules: BTreeMap<Vec<&str>, &Source> =
-        member.sources.iter().filter_map(|source| Some((module_path(&source.path, root)?, source))).collect();
-    // Without a library, the program is the root of the crate.
-    if let Some(main) = modules.remove(&["main"][..]) {
-        modules.entry(Vec::new()).or_insert(main);
-    }
-    let mut imports = Imports::new();
-    for (module, source) in &modules {
-        let imported = imports.entry(&source.path).or_default();
-        for (inline, tokens) in scopes(&source.tokens) {
-            for path in paths(&tokens) {
-                let absolute = resolve([&module[..], &inline[..]].concat(), &path.segments);
-                let file = (0..=absolute.len()).rev().find_map(|len| modules.get(&absolute[..len]));
-                imported.extend(file.map(|file| file.path.as_str()));
-            }
+impl<'a> CrateModules<'a> {
+    fn of(member: &'a Member) -> CrateModules<'a> {
+        let root = if member.folder == "." { "src/".to_owned() } else { format!("{}/src/", member.folder) };
+        let mut files: BTreeMap<Module<'_>, &Source> =
+            member.sources.iter().filter_map(|source| Some((module_path(&source.path, &root)?, source))).collect();
+        // Without a library, the program is the root of the crate.
+        if let Some(main) = files.remove(&["main"][..]) {
+            files.entry(Vec::new()).or_insert(main);
         }
-        imported.remove(source.path.as_str());
+        CrateModules { root, files }
     }
-    imports
+
+    /// The module's file, from `src/`.
+    fn file_name(&self, module: &[&'a str]) -> &'a str {
+        &self.files[module].path[self.root.len()..]
+    }
+
+    fn is_folder(&self, module: &[&str]) -> bool {
+        self.files.keys().any(|other| other.len() > module.len() && other.starts_with(module))
+    }
+
+    fn imports(&self) -> Imports<'a> {
+        let mut imports = Imports::new();
+        for (module, source) in &self.files {
+            let imported = imports.entry(module.clone()).or_default();
+            for (inline, tokens) in scopes(&source.tokens) {
+                for path in paths(&tokens) {
+                    let absolute = resolve([&module[..], &inline[..]].concat(), &path.segments);
+                    // Of the modules that a path begins with, the longest sorts last.
+                    imported.extend(self.files.keys().rfind(|file| absolute.starts_with(file)).cloned());
+                }
+            }
+            imported.remove(module);
+        }
+        imports
+    }
 }
 
 /// `["a", "b"]` for `a/b.rs` and `a/b/mod.rs` below `root`; `None` for tests and for files elsewhere.

@@ -203,24 +203,66 @@ fn long_files_are_warned_of_and_very_long_ones_refused() {
 }
 
 #[test]
-fn two_modules_may_import_each_other_but_three_may_not_form_a_cycle() {
+fn two_files_may_import_each_other_but_three_may_not_form_a_cycle() {
     let tree = Tree::new("cycle");
-    tree.write("lib/types/src/lib.rs", "//! T.\nmod a;\nmod b;\n");
+    tree.write("lib/types/src/lib.rs", "//! T.\nmod a;\nmod b;\nmod c;\n");
     tree.write("lib/types/src/a.rs", "//! A.\nuse crate::b::B;\n");
-    tree.write("lib/types/src/b/mod.rs", "//! B.\nmod c;\nuse super::a::A;\nfn f() { c::g(); }\n");
+    tree.write("lib/types/src/b.rs", "//! B.\nuse super::a::A;\nfn f() { super::c::g(); }\n");
     for code in [
-        "use super::B;",
+        "use super::b::B;",
         "mod tests { use crate::a::A; }",
         "use other::a::A; // crate::a",
-        "mod inline { use super::super::a; }",
+        "mod inline { use super::a; }",
     ] {
-        tree.write("lib/types/src/b/c.rs", &format!("//! C.\n{code}\n"));
+        tree.write("lib/types/src/c.rs", &format!("//! C.\n{code}\n"));
         assert_eq!(tree.findings(), Vec::<String>::new(), "{code}");
     }
-    for code in ["use crate::{a::{self}};", "fn g() { super::super::a::f() }", "mod tests {} use crate::a::A;"] {
-        tree.write("lib/types/src/b/c.rs", &format!("//! C.\n{code}\n"));
-        tree.assert_one(&["lib/types/src/a.rs: import cycle: a.rs -> b/mod.rs -> b/c.rs -> a.rs"]);
+    for code in ["use crate::{a::{self}};", "fn g() { super::a::f() }", "mod tests {} use crate::a::A;"] {
+        tree.write("lib/types/src/c.rs", &format!("//! C.\n{code}\n"));
+        tree.assert_one(&["lib/types/src/a.rs: import cycle: a.rs -> b.rs -> c.rs -> a.rs"]);
     }
+}
+
+#[test]
+fn a_folder_and_its_sibling_may_not_import_each_other() {
+    let tree = Tree::new("folders");
+    tree.write("client/src/lib.rs", "//! T.\nmod a;\nmod b;\nuse b::B;\n");
+    tree.write("client/src/a.rs", "//! A.\nuse crate::b::c::C;\n");
+    tree.write("client/src/b/mod.rs", "//! B.\nmod c;\nmod d;\nmod tests;\nuse self::c::C;\n");
+    tree.write("client/src/b/c.rs", "//! C.\nuse super::B;\n");
+    tree.write("client/src/b/tests.rs", "//! T.\nuse crate::a::A;\n");
+    for code in ["use crate::Error;", "use super::c::C;", "mod tests { use crate::a::A; }"] {
+        tree.write("client/src/b/d.rs", &format!("//! D.\n{code}\n"));
+        assert_eq!(tree.findings(), Vec::<String>::new(), "{code}");
+    }
+    for code in ["use crate::a::A;", "fn f() { super::super::a::g() }"] {
+        tree.write("client/src/b/d.rs", &format!("//! D.\n{code}\n"));
+        tree.assert_one(&[
+            "client/src/b: folders import each other: b -> a -> b (b/d.rs imports a.rs, a.rs imports b/c.rs)",
+        ]);
+    }
+}
+
+#[test]
+fn a_long_cycle_through_a_nested_folder_is_found() {
+    let tree = Tree::new("folders-nested");
+    tree.write("client/src/lib.rs", "//! T.\nmod top;\n");
+    tree.write("client/src/top/mod.rs", "//! T.\nmod a;\nmod b;\nmod c;\n");
+    tree.write("client/src/top/a.rs", "//! A.\nmod part;\n");
+    tree.write("client/src/top/a/part.rs", "//! P.\nuse crate::top::b::B;\n");
+    tree.write("client/src/top/b.rs", "//! B.\nuse super::c::C;\n");
+    tree.write("client/src/top/c.rs", "//! C.\nuse super::a::A;\n");
+    tree.assert_one(&["folders import each other: top/a -> top/b -> top/c -> top/a"]);
+}
+
+#[test]
+fn a_file_of_tests_does_not_make_a_folder() {
+    let tree = Tree::new("folders-tests");
+    tree.write("client/src/lib.rs", "//! T.\nmod a;\nmod b;\n");
+    tree.write("client/src/a.rs", "//! A.\nmod tests;\nuse crate::b::B;\n");
+    tree.write("client/src/a/tests.rs", "//! T.\n");
+    tree.write("client/src/b.rs", "//! B.\nuse crate::a::A;\n");
+    assert_eq!(tree.findings(), Vec::<String>::new());
 }
 
 #[test]
