@@ -105,11 +105,12 @@ setup:
 
 # RocksDB is compiled once for all checkouts. The first time, cargo meanwhile compiles what does not need it, or the
 # processors would idle for a third of the time. That run is expected to fail when it reaches RocksDB; `build` continues
-# from there.
+# from there. The times of the sources are settled before that run: a later change of them would discard what it compiled.
 rocksdb:
 	@if compgen -G "$(CARGO_TARGET_DIR)/rocksdb/*/librocksdb.a" >/dev/null; then
 	  exec metaserver/rocksdb.sh "$(CARGO_TARGET_DIR)/rocksdb"
 	fi
+	$(RESTORE)
 	metaserver/rocksdb.sh "$(CARGO_TARGET_DIR)/rocksdb" &
 	while kill -0 $$! 2>/dev/null && [ ! -f .cargo/machine.toml ]; do sleep 0.1; done
 	if [ -f .cargo/machine.toml ]; then

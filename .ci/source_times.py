@@ -4,7 +4,8 @@ Cargo compiles a package again whose files are newer than its last build. It com
 is compiled again, and what another checkout built from other files a moment ago passes for this one's. `record`, after a build, notes
 content and time of every file beside what was built. `restore`, before a build, gives files of the same content the same time again,
 and any other file the present time. If something was built since without a record, nobody knows from which content: then only the
-checkout of the record is left as it is, and all files of another one get the present time.
+checkout of the record is left as it is, and all files of another one get the present time. `restore` also records the times that it
+gives, so that the next build continues one that failed or was interrupted.
 
     source_times.py record|restore TARGET_DIR
 """
@@ -33,6 +34,7 @@ def digest_of(name: str) -> str:
 
 def record(note: pathlib.Path) -> None:
     files = {name: [digest_of(name), os.stat(name).st_mtime_ns] for name in sources()}
+    note.parent.mkdir(parents=True, exist_ok=True)
     draft = note.with_suffix(".new")
     draft.write_text(json.dumps({"checkout": os.getcwd(), "files": files}))
     draft.replace(note)
@@ -41,8 +43,9 @@ def record(note: pathlib.Path) -> None:
 def is_latest(note: pathlib.Path) -> bool:
     """Whether cargo has built no package of ours since."""
     noted_at = note.stat().st_mtime_ns
-    ours = (note.parent / ".fingerprint").glob("*/invoked.timestamp")
-    built = (stamp for stamp in ours if stamp.parent.name.startswith(("bixi", "xtask")))
+    target = note.parent.parent
+    stamps = (stamp for profile in ("release", "dist") for stamp in target.glob(f"{profile}/.fingerprint/*/invoked.timestamp"))
+    built = (stamp for stamp in stamps if stamp.parent.name.startswith(("bixi", "xtask")))
     return all(stamp.stat().st_mtime_ns <= noted_at for stamp in built)
 
 
@@ -64,13 +67,13 @@ def restore(note: pathlib.Path) -> None:
             changed += 1
         elif os.stat(name).st_mtime_ns != modified_ns:
             os.utime(name, ns=(modified_ns, modified_ns))
-    if changed:
+    if changed and checkout:
         print(f"sources: {changed} files are not as they were last built")
+    record(note)
 
 
 if __name__ == "__main__":
     if len(sys.argv) != 3 or sys.argv[1] not in ("record", "restore"):
         sys.exit(__doc__)
     note = pathlib.Path(sys.argv[2]) / "release" / "sources.json"
-    if note.parent.is_dir():
-        {"record": record, "restore": restore}[sys.argv[1]](note)
+    {"record": record, "restore": restore}[sys.argv[1]](note)

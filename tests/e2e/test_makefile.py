@@ -1,0 +1,81 @@
+"""The Makefile and the scripts in .ci, on a tiny project that stands in for the workspace."""
+
+import os
+import pathlib
+import re
+import shutil
+import subprocess
+
+import pytest
+
+CHECKOUT = pathlib.Path(__file__).parents[2]
+
+# The program links only once the stand-in for RocksDB is there, which appears after cargo has compiled the library.
+PROJECT = {
+    "Cargo.toml": """
+        [package]
+        name = "bixi"
+        version = "1.2.3"
+        edition = "2024"
+        [dependencies]
+        bixi-types = { path = "types" }
+        [profile.dist]
+        inherits = "release"
+    """,
+    "src/main.rs": 'fn main() { println!("{}", include_str!("../rocksdb.built")) }',
+    "types/Cargo.toml": '[package]\nname = "bixi-types"\nedition = "2024"',
+    "types/src/lib.rs": "",
+    "metaserver/rocksdb.sh": """#!/bin/bash
+        mkdir -p .cargo "$1/1" && touch .cargo/machine.toml
+        until compgen -G "$1/../*/deps/libbixi_types*.rlib" >/dev/null; do sleep 0.1; done
+        [ -f rocksdb.built ] || touch rocksdb.built "$1/1/librocksdb.a"
+    """,
+    ".gitignore": "/.cargo\n/rocksdb.built\n/Cargo.lock\n",
+}
+
+
+class Project:
+    def __init__(self, folder: pathlib.Path):
+        self.root, self.target = folder / "checkout", folder / "target"
+        shutil.copytree(CHECKOUT / ".ci", self.root / ".ci")
+        shutil.copy(CHECKOUT / "Makefile", self.root)
+        for name, text in PROJECT.items():
+            self.write(name, text)
+        self.run("git", "init", "--quiet")
+
+    def write(self, name: str, text: str):
+        path = self.root / name
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.write_text(text)
+        path.chmod(0o755)
+
+    def run(self, *command, good=True) -> str:
+        # The make that runs these tests must not pass its flags on.
+        environment = {name: value for name, value in os.environ.items() if not name.startswith(("MAKE", "MFLAGS"))}
+        environment["CARGO_TARGET_DIR"] = str(self.target)
+        done = subprocess.run(command, cwd=self.root, env=environment, capture_output=True, text=True, check=False)
+        assert (done.returncode == 0) == good, done.stdout + done.stderr
+        return done.stdout + done.stderr
+
+    def compiled(self, *arguments, good=True) -> list[str]:
+        """The packages that `make` compiles."""
+        return re.findall(r"Compiling (\S+)", self.run("make", *arguments, good=good))
+
+
+@pytest.fixture
+def project(tmp_path):
+    return Project(tmp_path)
+
+
+def test_the_first_build_compiles_a_library_once(project):
+    assert project.compiled("build").count("bixi-types") == 1
+    assert project.compiled("build") == []
+    project.write("types/src/lib.rs", "// changed")
+    assert project.compiled("build") == ["bixi-types", "bixi"]
+
+
+def test_a_build_continues_one_that_failed(project):
+    project.write("src/main.rs", "broken")
+    assert project.compiled("build", good=False).count("bixi-types") == 1
+    project.write("src/main.rs", PROJECT["src/main.rs"])
+    assert project.compiled("build") == ["bixi"]
