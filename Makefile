@@ -70,7 +70,7 @@ deb: PACKAGES += dpkg-dev
 test: PACKAGES += $(TEST_PACKAGES)
 test-long clients: PACKAGES += $(TEST_PACKAGES) $(LONG_TEST_PACKAGES)
 
-.PHONY: help setup rocksdb build quick faultdev posix-suites run test test-long check ruff console collect programs unit fuzz-smoke sim-smoke e2e e2e-long sim sim-mixed sim-mutants previous soak figures scale bench fuzz venv guest clean-data deb tarball static clients compare compare-volumes
+.PHONY: help setup rocksdb build quick faultdev posix-suites run test test-long check ruff mypy console collect programs unit fuzz-smoke sim-smoke e2e e2e-long sim sim-mixed sim-mutants previous soak figures scale bench fuzz venv guest clean-data deb tarball static clients compare compare-volumes
 
 help:
 	@sed -n 's/^#   //p' Makefile
@@ -153,7 +153,7 @@ static: rocksdb
 test: setup
 	@report=()
 	step() { local since=$$SECONDS; $(MAKE) --no-print-directory "$$1"; report+=("$$(printf '%5d s  %s' $$((SECONDS - since)) "$$1")"); }
-	for one in rocksdb guest check ruff console collect unit fuzz-smoke sim-smoke e2e; do step "$$one"; done
+	for one in rocksdb guest check ruff mypy console collect unit fuzz-smoke sim-smoke e2e; do step "$$one"; done
 	printf '%s\n' "$${report[@]}"
 	if [ "$$SECONDS" -gt "$(TEST_SECONDS)" ]; then
 	  echo "make test: WARNING: took $$SECONDS s, $(TEST_SECONDS) s are allowed: mark the slowest tests \`long\`, or make them quicker"
@@ -161,7 +161,7 @@ test: setup
 	echo "make test: all good"
 
 test-long: setup
-	@for one in rocksdb guest check ruff console collect unit fuzz-smoke; do $(MAKE) --no-print-directory "$$one"; done
+	@for one in rocksdb guest check ruff mypy console collect unit fuzz-smoke; do $(MAKE) --no-print-directory "$$one"; done
 	$(MAKE) --no-print-directory sim-smoke SIM_SECONDS=300
 	$(MAKE) --no-print-directory e2e-long
 	echo "make test-long: all good"
@@ -205,6 +205,9 @@ posix-suites:
 
 ruff: venv
 	@"$(VENV)/bin/ruff" check --no-cache --quiet .
+
+mypy: venv
+	@"$(VENV)/bin/python" .ci/check_types.py
 
 # Installs the console's tools when their pins change, and checks its sources.
 console:

@@ -5,6 +5,7 @@ import pathlib
 import re
 import shutil
 import subprocess
+import sys
 
 import pytest
 
@@ -38,7 +39,8 @@ class Project:
     def __init__(self, folder: pathlib.Path):
         self.root, self.target = folder / "checkout", folder / "target"
         shutil.copytree(CHECKOUT / ".ci", self.root / ".ci")
-        shutil.copy(CHECKOUT / "Makefile", self.root)
+        for name in ("Makefile", "mypy.ini"):
+            shutil.copy(CHECKOUT / name, self.root)
         for name, text in PROJECT.items():
             self.write(name, text)
         self.run("git", "init", "--quiet")
@@ -79,3 +81,15 @@ def test_a_build_continues_one_that_failed(project):
     assert project.compiled("build", good=False).count("bixi-types") == 1
     project.write("src/main.rs", PROJECT["src/main.rs"])
     assert project.compiled("build") == ["bixi"]
+
+
+def test_new_python_outside_tests_needs_annotations(project):
+    mypy = ("make", "--old-file=venv", "mypy", f"VENV={sys.prefix}")
+    untyped, typed = "def twice(n):\n    return 2 * n\n", "def twice(n: int) -> int:\n    return 2 * n\n"
+    for name, text in {"tests/new.py": untyped, "benches/compare.py": untyped, "deploy/new.py": typed}.items():
+        project.write(name, text)
+    project.run(*mypy)
+    for name in ("benches/new.py", ".ci/new.py"):
+        project.write(name, untyped)
+    refused = re.findall(r"^(\S+):1: error: .*no-untyped-def", project.run(*mypy, good=False), re.MULTILINE)
+    assert sorted(refused) == [".ci/new.py", "benches/new.py"]
