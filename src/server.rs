@@ -21,6 +21,7 @@ use platform::Platform;
 use platform::reactor::Reactor;
 use platform::stop::Stop;
 use s3_gateway::gateway::Gateway;
+use telemetry::audit_log;
 
 use self::banner::{RootCredentials, print_banner, write_credentials};
 use self::local_node::LocalNode;
@@ -33,7 +34,7 @@ use crate::node::gateways::{self, ChunkLayer};
 use crate::node::memory_release::MemoryRelease;
 use crate::node::monitor::Monitor;
 use crate::node::reactors::{self, ClientStack};
-use crate::node::{NodeError, audit, identity_files, memory};
+use crate::node::{NodeError, identity_files, memory};
 
 /// Runs until SIGINT or SIGTERM.
 pub fn run(args: ServerArgs) -> Result<(), Failure> {
@@ -56,7 +57,7 @@ async fn serve(platform: Platform, settings: Settings) -> Result<(), NodeError> 
     let running = start_gateways(settings, listeners, &node, &storage, registration, &reactors).await?;
     platform::signal::wait_for_stop().await;
     shut_down(&platform, &running, &storage).await;
-    audit::finish(&platform, &trail).await;
+    audit_log::finish(&platform, &trail).await;
     reactors.iter().for_each(Reactor::end);
     Ok(())
 }
@@ -98,7 +99,7 @@ async fn start_gateways(
     config.tls = certificate.s3.clone();
     let url = format!("{}://{s3}", if config.tls.is_some() { "https" } else { "http" });
     let (region, limits, stop) = (config.region.clone(), gateways::connections(&mut config), Stop::default());
-    audit::start(platform, &config.audit)?;
+    audit_log::start(platform, &config.audit).map_err(NodeError::new)?;
     let gateway = gateways::spawn_s3(platform, listeners.s3, &objects, &others, config, &stop).await?;
     notify.spawn(meta, &gateway.config);
     let registries = gateways::spawn_volumes(&first, &others, &node.naming.node).await?;

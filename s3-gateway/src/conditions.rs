@@ -3,7 +3,7 @@
 //! Conditions of writes and deletes are not decided here: they travel in the command and are
 //! decided where it is applied, so that of racing writers exactly one wins.
 
-use crate::dates;
+use s3_client::dates;
 
 /// The preconditions of a read.
 #[derive(Clone, Debug, Default)]

@@ -6,13 +6,14 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use crypto::suite::gcm::GcmSuite;
+use platform::Platform;
 use platform::tls::{ClientTls, ServerTls};
 use policy::acl::ObjectOwnership;
 use policy::network::Network;
+use s3_client::egress::Egress;
 use serde::Deserialize;
-
-use crate::audit::config::AuditConfig;
-use crate::trace::span::TraceSink;
+use telemetry::audit::config::AuditConfig;
+use telemetry::trace::span::TraceSink;
 
 /// Settings of the S3 gateway.
 #[derive(Clone, Deserialize)]
@@ -168,6 +169,11 @@ impl Default for Config {
 }
 
 impl Config {
+    /// The client for URLs that users choose.
+    pub fn egress(&self, platform: &Platform) -> Egress {
+        Egress::new(platform, self.outbound_allow.clone(), self.outbound_tls.clone())
+    }
+
     /// Writes domains as hosts are compared: in lower case, without a port and without the dot that ends a full name.
     pub fn normalise_domains(&mut self) {
         for domain in &mut self.domains {

@@ -5,7 +5,9 @@
 
 use std::borrow::Cow;
 
+use admin_api::error::ApiError;
 use client::object::api::ObjectError;
+use s3_client::xml::read::Malformed;
 use types::names::NameError;
 
 macro_rules! codes {
@@ -177,6 +179,18 @@ impl S3Error {
     }
 }
 
+impl From<S3Error> for ApiError {
+    fn from(error: S3Error) -> ApiError {
+        ApiError::new(error.code.status(), error.code.name(), error.message)
+    }
+}
+
+impl From<Malformed> for S3Error {
+    fn from(_: Malformed) -> S3Error {
+        Code::MalformedXML.into()
+    }
+}
+
 impl From<Code> for S3Error {
     fn from(code: Code) -> S3Error {
         S3Error::new(code, code.message())
@@ -256,7 +270,7 @@ impl From<ObjectError> for S3Error {
 fn delete_marker(version: String, modified_ms: u64, is_named: bool) -> S3Error {
     let error = if is_named {
         let error = S3Error::from(Code::MethodNotAllowed).field("ResourceType", "DeleteMarker");
-        error.header("allow", "DELETE").header("last-modified", crate::dates::http_date(modified_ms))
+        error.header("allow", "DELETE").header("last-modified", s3_client::dates::http_date(modified_ms))
     } else {
         Code::NoSuchKey.into()
     };

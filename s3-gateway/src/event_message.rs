@@ -4,11 +4,11 @@ use client::object::api::BucketInfo;
 use client::object::version_id;
 use proto::event::{EVENT_NAMES, EventRow};
 use proto::rows::Versioning;
+use s3_client::{dates, uri};
 use serde_json::{Map, Value, json};
 use types::ids::RequestId;
 
 use crate::config::NotifyFormat;
-use crate::{dates, uri};
 
 /// One line. Besides S3's `Records` it has `EventName` and `Key`, which receivers written for MinIO read.
 pub fn render(event: &EventRow, region: &str, format: NotifyFormat) -> String {

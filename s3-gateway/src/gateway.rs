@@ -17,6 +17,8 @@ use platform::shared::Shared;
 use platform::stop::Stop;
 use policy::principal::AccountId;
 use rpc::budget::{Budget, Share};
+use s3_client::dates;
+use s3_client::xml::read::{self, Element, Limits};
 use types::ids::RequestId;
 use types::names::{BucketName, ObjectKey};
 
@@ -26,9 +28,7 @@ use crate::auth::{Authenticated, Payload as SignedPayload, Verifier};
 use crate::body::hashing::Md5Queue;
 use crate::body::payload::{self, Payload};
 use crate::config::Config;
-use crate::dates;
 use crate::errors::{Code, S3Error, S3Result};
-use crate::http::egress::Egress;
 use crate::http::request_body::RequestBody;
 use crate::identity::directory::Directory;
 use crate::identity::issuers::Issuers;
@@ -37,7 +37,6 @@ use crate::metrics::Metrics;
 use crate::rights::grant;
 use crate::rights::right::Need;
 use crate::target::RequestTarget;
-use crate::xml::read::{self, Element, Limits};
 
 /// What one large body may hold on its way in: two hash jobs, the connection's buffer, decoding, and the appends in
 /// flight with their parity.
@@ -93,7 +92,7 @@ impl Gateway {
         Gateway {
             platform: platform.clone(),
             directory: Directory::new(&objects, platform.clock()),
-            issuers: Issuers::new(Egress::new(platform, &config), platform.clock()),
+            issuers: Issuers::new(config.egress(platform), platform.clock()),
             iam_changes: Arc::default(),
             key_service: Box::new(objects.kms()),
             objects,

@@ -9,12 +9,12 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use client::object::api::{ObjectInfo, ObjectMeta, WriteConditions};
 use http::{HeaderMap, HeaderName, HeaderValue};
+use s3_client::dates;
+use s3_client::uri::Query;
 
 use crate::body::checksum::ChecksumKind;
 use crate::conditions::{ReadConditions, bare_tag};
-use crate::dates;
 use crate::errors::{Code, S3Error, S3Result, header_not_implemented, invalid_argument};
-use crate::uri::Query;
 
 /// Bytes of user metadata an object may carry, names and values.
 pub const USER_METADATA_MAX: usize = 2_048;
@@ -304,8 +304,8 @@ mod tests {
         decoded_word, encoded_word, object_meta, refuse_unimplemented, take_from_query, user_metadata, write_conditions,
     };
     use crate::errors::Code;
-    use crate::uri::Query;
     use http::HeaderMap;
+    use s3_client::uri::Query;
 
     fn headers(pairs: &[(&'static str, &str)]) -> HeaderMap {
         let mut map = HeaderMap::new();

@@ -29,17 +29,12 @@ pub mod range;
 pub mod target;
 
 pub mod errors;
-pub mod xml;
 
-pub mod admin;
 pub mod http;
 
 pub mod access_log;
 pub mod audit;
-pub mod dates;
 pub mod event_message;
 pub mod metrics;
 pub mod migration;
 pub mod rename;
-pub mod trace;
-pub mod uri;

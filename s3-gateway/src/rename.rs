@@ -3,11 +3,11 @@
 use client::object::settings::BucketSettings;
 use policy::rewrite;
 use proto::bucket::{SettingEntry, SettingKind};
+use s3_client::xml::read;
 
 use crate::access_log::destination::DOCUMENT;
 use crate::identity::account::Account;
 use crate::identity::entity::{Document, Kind};
-use crate::xml::read;
 
 /// A bucket's old and new name.
 #[derive(Clone, Copy)]

@@ -5,9 +5,9 @@
 
 use http::HeaderMap;
 use http::request::Parts;
+use s3_client::uri::{self, Query};
 
 use crate::errors::{Code, S3Error, S3Result};
-use crate::uri::{self, Query};
 
 /// What a request points at.
 #[derive(Clone, Debug, Default)]

@@ -10,8 +10,8 @@ use admin_api::volumes::{GetVolume, VolumeStatus};
 use bytes::Bytes;
 use crypto::hash::{hex_encode, sha256};
 use platform::Platform;
-use s3_gateway::auth::signer::{Signer, Unsigned};
-use s3_gateway::http::client::{ClientError, Connection};
+use s3_client::connection::{ClientError, Connection};
+use s3_client::signer::{Signer, Unsigned};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 

@@ -6,12 +6,12 @@ use std::path::Path;
 use admin_api::audit::{AuditRecord, ListAudit, VerifyAudit};
 use platform::Platform;
 use serde_json::json;
+use telemetry::audit_log;
 
 use super::admin::Admin;
 use super::failure::Failure;
 use super::output::{print_bytes, print_json, print_line, table};
 use crate::args::{AuditCommand, Output, ReadArgs};
-use crate::node::audit;
 
 /// Runs the command.
 pub async fn run(platform: Platform, command: AuditCommand) -> Result<(), Failure> {
@@ -34,9 +34,9 @@ async fn collect(
 ) -> Result<Vec<AuditRecord>, Failure> {
     let mut records = Vec::new();
     loop {
-        request.limit = Some((limit - records.len()).min(audit::list::LIMIT_MAX));
+        request.limit = Some((limit - records.len()).min(audit_log::list::LIMIT_MAX));
         let page = match dir {
-            Some(dir) => audit::list::page(dir, &request).map_err(|error| unreadable(dir, &error))?,
+            Some(dir) => audit_log::list::page(dir, &request).map_err(|error| unreadable(dir, &error))?,
             None => Admin::new(platform, &read.access)?.call(&request).await?.body,
         };
         if !page.enabled {
@@ -82,7 +82,7 @@ async fn verify(
 ) -> Result<(), Failure> {
     let parsed = anchor.as_deref().map(str::parse).transpose().map_err(Failure::usage)?;
     let check = match dir {
-        Some(dir) => audit::verify::verify(dir, parsed).map_err(|error| unreadable(dir, &error))?,
+        Some(dir) => audit_log::verify::verify(dir, parsed).map_err(|error| unreadable(dir, &error))?,
         None => Admin::new(platform, &read.access)?.call(&VerifyAudit { anchor }).await?.body,
     };
     let is_intact = check.problems.is_empty();

@@ -16,7 +16,7 @@ use futures_util::future::join_all;
 use hdrhistogram::Histogram;
 use platform::Platform;
 use platform::clock::Instant;
-use s3_gateway::auth::signer::{Signer, UNSIGNED_PAYLOAD, Unsigned};
+use s3_client::signer::{Signer, UNSIGNED_PAYLOAD, Unsigned};
 use s3_gateway::http::lean_client::{LeanHttp, LeanHttpError, ResponseSummary, request_head};
 use serde_json::{Value, json};
 use types::size::format_size;
@@ -287,7 +287,7 @@ async fn get(load: &Load, signer: &Signer, lean: &mut LeanHttp) -> Outcome {
 async fn list(load: &Load, signer: &Signer, lean: &mut LeanHttp, token: &mut Option<String>) -> Outcome {
     let mut query = vec![("list-type".to_owned(), "2".to_owned())];
     if let Some(token) = token.take() {
-        query.push(("continuation-token".to_owned(), s3_gateway::uri::encode(&token)));
+        query.push(("continuation-token".to_owned(), s3_client::uri::encode(&token)));
     }
     let head = head(load, signer, "GET", &format!("/{}", load.bucket), &query, 0);
     let mut page = Vec::with_capacity(400 << 10);

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Once;
 
 use crypto::secret::Secret;
-use s3_gateway::auth::signer::Credentials;
+use s3_client::signer::Credentials;
 
 use super::failure::Failure;
 use super::package::PackageSettings;

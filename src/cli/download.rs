@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use crypto::hash::{hex_encode, sha256};
-use s3_gateway::http::client::{ClientResponse, RequestBody};
+use s3_client::connection::{ClientResponse, RequestBody};
 
 use super::failure::Failure;
 use super::output::print_bytes;
@@ -72,7 +72,7 @@ async fn open(
     s3: &S3,
     bucket: &str,
     key: &str,
-) -> Result<(ClientResponse, s3_gateway::http::client::Connection, u64), Failure> {
+) -> Result<(ClientResponse, s3_client::connection::Connection, u64), Failure> {
     let path = format!("{bucket}/{key}");
     let call = Call { method: "GET", path: &path, query: &[], headers: &[] };
     let (answer, connection) = s3.send(&call, RequestBody::Whole(Bytes::new())).await?;

@@ -1,6 +1,6 @@
 //! Why a command ended, and the exit code that says it to scripts.
 
-use s3_gateway::http::client::ClientError;
+use s3_client::connection::ClientError;
 
 use crate::node::NodeError;
 

@@ -9,7 +9,7 @@ use proto::tree::change::{Action, Dentry, SetQuota, SetSnapDirectory, SnapshotNa
 use proto::tree::errno::Errno;
 use proto::tree::query::{Question, TreeStatus};
 use proto::tree::rows::{Directory, Quota, Schedule};
-use s3_gateway::dates::iso8601;
+use s3_client::dates::iso8601;
 use serde_json::json;
 use types::size::format_size;
 

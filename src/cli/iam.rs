@@ -1,8 +1,8 @@
 //! The command line's client of the IAM query API.
 
 use platform::Platform;
-use s3_gateway::uri;
-use s3_gateway::xml::read::Element;
+use s3_client::uri;
+use s3_client::xml::read::Element;
 use serde_json::json;
 
 use super::failure::Failure;

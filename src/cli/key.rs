@@ -49,7 +49,7 @@ pub async fn run(platform: Platform, command: KeyCommand) -> Result<(), Failure>
                 print_would(change.output, &format!("would be deleted: {access_key}"))?;
                 return Err(Failure::would_change());
             }
-            admin.call_for_bytes(&DeleteKey { access_key: s3_gateway::uri::encode(&access_key) }).await?;
+            admin.call_for_bytes(&DeleteKey { access_key: s3_client::uri::encode(&access_key) }).await?;
             match change.output {
                 Output::Json => print_json(&json!({"access_key": access_key, "state": "deleted"})),
                 Output::Table => print_line(&format!("deleted key {access_key}")),
@@ -59,7 +59,7 @@ pub async fn run(platform: Platform, command: KeyCommand) -> Result<(), Failure>
 }
 
 fn as_table(keys: &[Key]) -> String {
-    let created = |key: &Key| s3_gateway::dates::iso8601(key.created_ms);
+    let created = |key: &Key| s3_client::dates::iso8601(key.created_ms);
     let root = |key: &Key| if key.is_root { "root" } else { "" }.to_owned();
     let rows: Vec<Vec<String>> =
         keys.iter().map(|key| vec![key.access_key.clone(), key.user.clone(), root(key), created(key)]).collect();

@@ -53,7 +53,7 @@ async fn list(platform: &Platform, args: &ReadArgs) -> Result<(), Failure> {
     }
     let row = |key: KmsKey| {
         let state = if key.is_enabled { "enabled" } else { "disabled" };
-        vec![key.name, state.to_owned(), key.versions.to_string(), s3_gateway::dates::iso8601(key.created_ms), key.arn]
+        vec![key.name, state.to_owned(), key.versions.to_string(), s3_client::dates::iso8601(key.created_ms), key.arn]
     };
     let rows: Vec<Vec<String>> = keys.into_iter().map(row).collect();
     print_bytes(table(&["NAME", "STATE", "VERSIONS", "CREATED", "ARN"], &rows).as_bytes())

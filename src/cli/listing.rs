@@ -74,7 +74,7 @@ impl<'a> Pages<'a> {
         self.token = document.child_text("NextContinuationToken").map(str::to_owned);
         self.done = self.token.is_none() || document.child_text("IsTruncated") != Some("true");
         let name = |text: &str| {
-            let decoded = s3_gateway::uri::decode_text_path(text);
+            let decoded = s3_client::uri::decode_text_path(text);
             decoded.ok_or_else(|| Failure::failed("the server's listing cannot be read"))
         };
         let mut rows = VecDeque::new();

@@ -6,7 +6,7 @@
 use bytes::Bytes;
 use futures_util::StreamExt;
 use platform::Platform;
-use s3_gateway::xml::write::Writer;
+use s3_client::xml::write::Writer;
 use serde_json::json;
 use types::size::format_size;
 

@@ -6,7 +6,7 @@
 use admin_api::status::Status;
 use platform::Platform;
 use platform::tls::ClientTls;
-use s3_gateway::http::client::Connection;
+use s3_client::connection::Connection;
 
 use super::failure::Failure;
 use crate::args::Access;

@@ -4,7 +4,7 @@
 
 use bytes::Bytes;
 use futures_util::StreamExt;
-use s3_gateway::http::client::RequestBody;
+use s3_client::connection::RequestBody;
 
 use super::failure::Failure;
 use super::progress::Progress;
@@ -26,7 +26,7 @@ pub async fn object(s3: &S3, source: &str, target: &str, progress: &Progress) ->
     let about = s3.call(&Call { method: "HEAD", path: source, query: &[], headers: &[] }, Bytes::new()).await?;
     let len = length(&about);
     progress.expect(len);
-    let from = ("x-amz-copy-source".to_owned(), s3_gateway::uri::encode_path(source));
+    let from = ("x-amz-copy-source".to_owned(), s3_client::uri::encode_path(source));
     if len > SINGLE_MAX {
         return in_parts(s3, &about, (len, from), target, progress).await;
     }

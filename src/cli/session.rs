@@ -10,10 +10,10 @@ use crypto::hash::{hex_encode, sha256};
 use http::HeaderMap;
 use platform::Platform;
 use platform::tls::ClientTls;
-use s3_gateway::auth::signer::{Credentials, Signer, UNSIGNED_PAYLOAD, Unsigned, joined};
-use s3_gateway::http::client::{ClientResponse, Connection, RequestBody};
-use s3_gateway::uri;
-use s3_gateway::xml::read::{self, Element, Limits};
+use s3_client::connection::{ClientResponse, Connection, RequestBody};
+use s3_client::signer::{Credentials, Signer, UNSIGNED_PAYLOAD, Unsigned, joined};
+use s3_client::uri;
+use s3_client::xml::read::{self, Element, Limits};
 
 use super::admin::Admin;
 use super::credentials;

@@ -4,7 +4,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use platform::Platform;
-use s3_gateway::http::client::{ClientError, Traffic};
+use s3_client::connection::{ClientError, Traffic};
 
 /// How many times within one timeout the connection is checked for traffic.
 const CHECKS_PER_TIMEOUT: u32 = 8;

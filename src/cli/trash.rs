@@ -7,7 +7,7 @@ use admin_api::buckets::{
 };
 use admin_api::outcome::Disposition;
 use platform::Platform;
-use s3_gateway::dates::iso8601;
+use s3_client::dates::iso8601;
 use types::size::format_size;
 
 use super::admin::Admin;

@@ -13,9 +13,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::StreamExt;
-use s3_gateway::http::client::RequestBody;
-use s3_gateway::xml::read::Element;
-use s3_gateway::xml::write::Writer;
+use s3_client::connection::RequestBody;
+use s3_client::xml::read::Element;
+use s3_client::xml::write::Writer;
 use tokio::sync::mpsc;
 
 use super::failure::Failure;

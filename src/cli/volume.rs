@@ -8,7 +8,7 @@ use admin_api::volumes::{
 };
 use crypto::suite::Suite;
 use platform::Platform;
-use s3_gateway::dates::iso8601;
+use s3_client::dates::iso8601;
 use serde::de::DeserializeOwned;
 use types::size::{format_size, parse_size};
 

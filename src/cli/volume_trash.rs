@@ -2,7 +2,7 @@
 
 use admin_api::volume_trash::{DeleteVolume, DeletedVolume, ListVolumeTrash, PurgeVolume, RestoreVolume};
 use platform::Platform;
-use s3_gateway::dates::iso8601;
+use s3_client::dates::iso8601;
 use types::size::format_size;
 
 use super::admin::Admin;

@@ -145,7 +145,7 @@ pub fn connections(config: &mut s3_gateway::config::Config) -> Connections {
     }
     let wanted = Connections {
         s3,
-        admin: s3_gateway::admin::CONNECTIONS_MAX,
+        admin: admin_server::listener::CONNECTIONS_MAX,
         nbd: nbd::server::CONNECTIONS_MAX,
         nfs: file_gateway::nfs::server::CONNECTIONS_MAX,
     };
@@ -184,7 +184,10 @@ pub async fn spawn_s3(
 ) -> Result<Rc<Gateway>, NodeError> {
     config.memory_budget_bytes = config.memory_budget_bytes.or(Some(memory::shares().bodies));
     config.outbound_tls = platform::tls::ClientTls::with_system_roots(&super::system_roots::system_roots(), None).ok();
-    config.traces = s3_gateway::trace::export::start(platform, &config);
+    if let Some(endpoint) = &config.otlp_endpoint {
+        config.traces =
+            telemetry::trace::export::start(platform, endpoint, config.trace_one_in, config.outbound_tls.clone());
+    }
     let gateway = Rc::new(Gateway::new(platform, objects.clone(), config, stop.clone()));
     s3_gateway::access_log::writer::spawn(&gateway);
     let mut other_gateways = Vec::new();

@@ -31,7 +31,6 @@ pub mod voters;
 
 // Serving clients and operators.
 pub mod admin;
-pub mod audit;
 pub mod gateways;
 pub mod hosts;
 pub mod metrics;

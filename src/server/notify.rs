@@ -11,9 +11,9 @@ use platform::worker::{Next, Worker};
 use proto::event::{AcknowledgeEvents, AskEvents, EventQueueRow, EventRow};
 use proto::meta::Body;
 use proto::query::Ask;
+use s3_client::egress::{Egress, Url};
 use s3_gateway::config::{Config, NotifyFormat, NotifyTarget};
 use s3_gateway::event_message;
-use s3_gateway::http::egress::{Egress, Url};
 use types::ids::Partition;
 
 use crate::cli::failure::Failure;
@@ -57,7 +57,7 @@ impl NotifyTargets {
         for (target, sink) in self.0 {
             let worker = Delivery {
                 meta: meta.clone(),
-                egress: Egress::new(platform, config),
+                egress: config.egress(platform),
                 region: config.region.clone(),
                 format: config.notify.get(&target).map(|target| target.format).unwrap_or_default(),
                 ask: AskEvents { target, consumer: platform.random().next_u64() },

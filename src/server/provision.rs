@@ -12,7 +12,7 @@ use client::object::Objects;
 use client::object::api::{AccessKey, ObjectError};
 use crypto::hash::constant_time_eq;
 use crypto::secret::Secret;
-use s3_gateway::auth::signer::Credentials;
+use s3_client::signer::Credentials;
 use types::names::BucketName;
 
 use crate::cli::failure::Failure;

@@ -3,10 +3,10 @@
 use bytes::Bytes;
 use crypto::hash::sha256;
 use crypto::secret::Secret;
+use s3_client::xml::read::{Element, Limits, parse};
+use s3_client::xml::write::Writer;
 use s3_gateway::auth::chunk_signature::{ChunkSigning, SignedHead};
 use s3_gateway::body::chunked::Decoder;
-use s3_gateway::xml::read::{Element, Limits, parse};
-use s3_gateway::xml::write::Writer;
 
 use crate::input::Input;
 
@@ -109,7 +109,7 @@ fn is_sayable(character: char) -> bool {
 
 fn check(bytes: &[u8]) {
     if let Ok(root) = parse(bytes, &LIMITS) {
-        assert!(depth(&root) <= s3_gateway::xml::read::DEPTH_MAX, "depth is bounded");
+        assert!(depth(&root) <= s3_client::xml::read::DEPTH_MAX, "depth is bounded");
     }
 }
 

@@ -6,12 +6,12 @@ use std::task::{Context, Poll, Waker};
 use client::object::api::{AccessKey, ObjectError};
 use crypto::secret::Secret;
 use http::request::Parts;
+use s3_client::dates;
+use s3_client::signer::{Credentials, Signer, UNSIGNED_PAYLOAD, Unsigned, joined};
+use s3_client::uri::{Query, decode, encode, encode_path};
 use s3_gateway::auth::Verifier;
-use s3_gateway::auth::signer::{Credentials, Signer, UNSIGNED_PAYLOAD, Unsigned, joined};
-use s3_gateway::dates;
 use s3_gateway::range::{Wanted, copy_source, wanted};
 use s3_gateway::target::RequestTarget;
-use s3_gateway::uri::{Query, decode, encode, encode_path};
 
 use crate::input::Input;
 

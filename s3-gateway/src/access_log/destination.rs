@@ -2,10 +2,10 @@
 
 use client::object::api::BucketInfo;
 use proto::bucket::SettingKind;
+use s3_client::xml::read::{self, Element, Limits};
+use s3_client::xml::schema::require;
 
 use crate::errors::{Code, S3Error, S3Result};
-use crate::xml::read::{self, Element, Limits};
-use crate::xml::schema::require;
 
 /// Bounds of a BucketLoggingStatus.
 pub const DOCUMENT: Limits = Limits { bytes: 64 << 10, elements: 1024 };

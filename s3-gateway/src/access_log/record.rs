@@ -6,6 +6,7 @@ use http::HeaderMap;
 use http::request::Parts;
 use proto::bucket::SettingKind;
 use proto::lock::DAY_MS;
+use s3_client::{dates, uri};
 use types::ids::RequestId;
 
 use super::buffer::LogStream;
@@ -14,7 +15,6 @@ use crate::errors::Code;
 use crate::gateway::Gateway;
 use crate::identity::peer::Peer;
 use crate::target::RequestTarget;
-use crate::{dates, uri};
 
 /// Query parameters with which a reader of the log could repeat the request or decrypt its object.
 const SECRETS: [&str; 3] = ["signature", "security-token", "customer-key"];

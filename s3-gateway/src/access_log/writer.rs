@@ -10,12 +10,13 @@ use platform::clock::Instant;
 use platform::worker::{Next, Worker};
 use policy::principal::AccountId;
 use proto::lock::DAY_MS;
+use s3_client::dates;
 use types::names::{BucketName, ObjectKey};
 
 use super::buffer::LogStream;
+use crate::encryption;
 use crate::errors::{Code, S3Result};
 use crate::gateway::{Call, Gateway};
-use crate::{dates, encryption};
 
 /// How often the worker looks at the buffer.
 const POLL: Duration = Duration::from_millis(500);

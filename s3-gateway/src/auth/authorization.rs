@@ -5,11 +5,11 @@
 
 use http::HeaderMap;
 use http::request::Parts;
+use s3_client::dates;
+use s3_client::signer::UNSIGNED_PAYLOAD;
+use s3_client::uri::Query;
 
-use super::signer::UNSIGNED_PAYLOAD;
-use crate::dates;
 use crate::errors::{Code, S3Error, S3Result, invalid_argument};
-use crate::uri::Query;
 
 /// The largest accepted difference between a request's date and our clock.
 const SKEW_MAX_MS: u64 = 15 * 60 * 1_000;

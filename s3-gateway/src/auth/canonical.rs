@@ -7,9 +7,9 @@
 
 use http::HeaderMap;
 use http::request::Parts;
+use s3_client::uri;
 
 use super::authorization::{Authorization, SignatureLocation};
-use crate::uri;
 
 /// How path and query are spelt.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

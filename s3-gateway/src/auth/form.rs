@@ -1,12 +1,12 @@
 //! Authenticates a POST form: checks the signature over its policy, and the policy's conditions.
 
 use crypto::hash::{constant_time_eq, hex_decode, hmac_sha256};
+use s3_client::dates;
 
 use super::authorization::{ALGORITHM, Scope, version_2_refused};
 use super::policy_document::PolicyDocument;
 use super::{Authenticated, Mechanism, Verifier, version2};
 use crate::body::form::Fields;
-use crate::dates;
 use crate::errors::{Code, S3Error, S3Result, invalid_argument};
 use crate::identity::directory::Directory;
 

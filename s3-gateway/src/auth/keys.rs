@@ -6,9 +6,10 @@
 use std::cell::RefCell;
 use std::num::NonZeroUsize;
 
-use crypto::hash::{constant_time_eq, hmac_sha256};
+use crypto::hash::constant_time_eq;
 use crypto::secret::Secret;
 use lru::LruCache;
+use s3_client::signer::key_chain;
 
 use crate::identity::sender::Credential;
 
@@ -46,16 +47,4 @@ impl SigningKeys {
         entries.put(identity.access_key.clone(), entry);
         derived
     }
-}
-
-/// The signing key for the service `s3`.
-pub fn signing_key(secret_key: &str, date: &str, region: &str) -> [u8; 32] {
-    key_chain(secret_key, &format!("{date}/{region}/s3/aws4_request"))
-}
-
-/// One HMAC for each part of the scope.
-fn key_chain(secret_key: &str, scope: &str) -> [u8; 32] {
-    let (start, mut parts) = (Secret::new(format!("AWS4{secret_key}")), scope.split('/').map(str::as_bytes));
-    let date_key = hmac_sha256(start.expose().as_bytes(), &[parts.next().unwrap_or_default()]);
-    parts.fold(date_key, |key, part| hmac_sha256(&key, &[part]))
 }

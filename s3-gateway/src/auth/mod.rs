@@ -16,7 +16,6 @@ pub mod chunk_signature;
 mod form;
 pub mod keys;
 pub mod policy_document;
-pub mod signer;
 mod version2;
 
 use std::fmt::Write as _;
@@ -26,13 +25,13 @@ use crypto::hash::{constant_time_eq, hex_decode, hex_encode, hmac_sha256, sha256
 use crypto::secret::Secret;
 use http::request::Parts;
 use policy::principal::{AccountId, Caller};
+use s3_client::signer::UNSIGNED_PAYLOAD;
+use telemetry::audit::note::AuditNote;
 
 use self::authorization::{ALGORITHM, Authorization, Endpoint, SignatureLocation};
 use self::canonical::Spelling;
 use self::chunk_signature::{ChunkSigning, SignedHead};
 use self::keys::SigningKeys;
-use self::signer::UNSIGNED_PAYLOAD;
-use crate::audit::note::AuditNote;
 use crate::config::Config;
 use crate::errors::{Code, S3Error, S3Result, invalid_argument};
 use crate::identity::directory::{Directory, unknown_key};
@@ -90,7 +89,7 @@ pub struct Authenticated {
 /// The access key of a console session that the admin listener has checked. It is a request extension, which no
 /// client can set.
 #[derive(Clone)]
-pub(crate) struct SessionKey(pub String);
+pub struct SessionKey(pub String);
 
 /// A witness that [`verify`] has succeeded.
 struct Proof;
@@ -159,7 +158,7 @@ impl Verifier {
     }
 
     /// Authenticates a sign-in to the console. A temporary key is refused, because the session could outlive it.
-    pub(crate) async fn authenticate_sign_in(
+    pub async fn authenticate_sign_in(
         &self,
         parts: &Parts,
         now_ms: u64,
@@ -211,7 +210,7 @@ impl Verifier {
         now_ms: u64,
         directory: &Directory,
     ) -> S3Result<Authenticated> {
-        let query = crate::uri::Query::parse(parts.uri.query().unwrap_or("")).unwrap_or_default();
+        let query = s3_client::uri::Query::parse(parts.uri.query().unwrap_or("")).unwrap_or_default();
         if authorization::is_anonymous(parts, &query) {
             let key = parts.extensions.get().ok_or(Code::MissingAuthenticationToken)?;
             return of_session(key, now_ms, directory).await;
@@ -235,7 +234,7 @@ impl Verifier {
         authorization.check_scope_date()?;
         let signing_key = self.keys.derive(&credential, &authorization.scope);
         let head = verify(parts, &authorization, signing_key.expose())?;
-        note.sender(&credential.identity);
+        crate::audit::note_sender(&note, &credential.identity);
         let payload = payload(&authorization, signing_key, head)?;
         let location = match authorization.carrier {
             SignatureLocation::Header => "REST-HEADER",

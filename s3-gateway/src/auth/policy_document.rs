@@ -4,10 +4,10 @@
 //! no condition names refuses the upload.
 
 use crypto::hash::base64_decode;
+use s3_client::dates;
 use serde_json::Value;
 
 use crate::body::form::Fields;
-use crate::dates;
 use crate::errors::{Code, S3Error, S3Result};
 
 /// Bytes of a policy, encoded.

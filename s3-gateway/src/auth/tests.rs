@@ -7,11 +7,11 @@ use client::object::api::AccessKey;
 use crypto::secret::Secret;
 use http::request::Parts;
 use proptest::prelude::{any, proptest};
+use s3_client::signer::{Credentials, Signer, UNSIGNED_PAYLOAD, Unsigned};
+use s3_client::uri;
 
-use super::signer::{Credentials, Signer, UNSIGNED_PAYLOAD, Unsigned};
 use super::{Authenticated, Payload, Verifier};
 use crate::errors::{Code, S3Result};
-use crate::uri;
 
 const ACCESS: &str = "AKIAIOSFODNN7EXAMPLE";
 const SECRET: &str = "wJalrXUtnFEMI/K7MDENG/bPxRfiCYEXAMPLEKEY";
@@ -63,7 +63,7 @@ fn signed(method: &str, path: &str, query: &[(&str, &str)], extra: &[(&str, &str
     let headers = signer().sign(&unsigned, NOW_MS);
     let mut target = path.to_owned();
     if !query.is_empty() {
-        target = format!("{path}?{}", super::signer::joined(&query));
+        target = format!("{path}?{}", s3_client::signer::joined(&query));
     }
     let headers: Vec<(&str, &str)> = headers.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
     request(method, &target, &headers)

@@ -7,12 +7,12 @@ use std::collections::BTreeMap;
 
 use crypto::hash::{base64_decode, constant_time_eq, hmac_sha1};
 use http::request::Parts;
+use s3_client::dates;
+use s3_client::uri::Query;
 
-use crate::dates;
 use crate::errors::{Code, S3Error, S3Result};
 use crate::identity::sender::Credential;
 use crate::target::RequestTarget;
-use crate::uri::Query;
 
 /// The parameters that are signed as part of the resource, besides `response-*`.
 const SUBRESOURCES: &str = "accelerate acl analytics cors delete inventory lifecycle location logging metrics \

@@ -233,11 +233,11 @@ fn malformed(why: &'static str) -> S3Error {
 mod tests {
     use super::Decoder;
     use crate::auth::chunk_signature::{ChunkSigning, SignedHead};
-    use crate::auth::keys::signing_key;
     use crate::errors::Code;
     use bytes::Bytes;
     use crypto::secret::Secret;
     use proptest::prelude::{any, proptest};
+    use s3_client::signer::signing_key;
 
     type Decoded = Result<(Vec<u8>, Vec<(String, String)>), Code>;
 

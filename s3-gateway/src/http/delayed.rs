@@ -7,14 +7,13 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::StreamExt;
 use futures_util::future::LocalBoxFuture;
-use futures_util::stream;
+use futures_util::{StreamExt, stream};
 use http::{HeaderValue, StatusCode};
 use platform::clock::Clock;
+use s3_client::xml::write::DECLARATION;
 
 use super::reply::{Reply, ReplyBody};
-use crate::xml::write::DECLARATION;
 
 /// The time between two blanks.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -60,8 +59,8 @@ mod tests {
     use platform::sim::{SimOptions, Simulation};
 
     use super::{Reply, ReplyBody, reply};
-    use crate::xml::read::{self, Limits};
-    use crate::xml::write::Writer;
+    use s3_client::xml::read::{self, Limits};
+    use s3_client::xml::write::Writer;
 
     fn after(seconds: u64) -> (Reply, Vec<u8>) {
         let simulation = Simulation::new(1, SimOptions::default());

@@ -7,9 +7,8 @@ use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
 use platform::Platform;
 use platform::net::Stream;
+use s3_client::signer::{Signer, Unsigned, joined};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-
-use crate::auth::signer::{Signer, Unsigned, joined};
 
 /// Bytes read at a time.
 const BUFFER_LEN: usize = 64 << 10;

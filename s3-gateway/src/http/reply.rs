@@ -12,13 +12,13 @@ use futures_util::stream::{self, Stream};
 use http::{HeaderMap, HeaderValue, StatusCode};
 use http_body::{Body, Frame, SizeHint};
 use rpc::request::during;
+use s3_client::xml::write::Writer;
+use telemetry::audit::trail::PendingRecord;
 use types::ids::RequestId;
 
 use super::watch::Tracked;
-use crate::audit::trail::PendingRecord;
 use crate::errors::S3Error;
 use crate::gateway::MemoryReservation;
-use crate::xml::write::Writer;
 
 /// Objects up to this many bytes are sent in one write with their head.
 pub const WHOLE_MAX: u64 = 64 << 10;

@@ -23,11 +23,11 @@ pub struct RequestBody {
 }
 
 /// Outlives a [`RequestBody`], to tell whether it was read to its end.
-pub(crate) struct BodyWatch(Rc<Cell<bool>>);
+pub struct BodyWatch(Rc<Cell<bool>>);
 
 impl RequestBody {
     /// Wraps the body of `request`.
-    pub(crate) fn watch(request: Request<Incoming>) -> (Request<RequestBody>, BodyWatch) {
+    pub fn watch(request: Request<Incoming>) -> (Request<RequestBody>, BodyWatch) {
         let request = request.map(RequestBody::from);
         let watch = BodyWatch(Rc::clone(&request.body().is_abandoned));
         (request, watch)
@@ -42,7 +42,7 @@ impl From<Incoming> for RequestBody {
 
 impl BodyWatch {
     /// Adds `Connection: close` if the body was dropped before its end.
-    pub(crate) fn announce_close<B>(&self, mut response: Response<B>) -> Response<B> {
+    pub fn announce_close<B>(&self, mut response: Response<B>) -> Response<B> {
         if self.0.get() {
             response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
         }

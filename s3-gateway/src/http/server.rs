@@ -131,11 +131,7 @@ async fn linger(gateway: &Gateway, mut stream: WatchedStream) {
 }
 
 /// One request in, one response out.
-pub(crate) async fn answer(
-    gateway: Rc<Gateway>,
-    watch: Rc<Watch>,
-    request: Request<RequestBody>,
-) -> Response<OutgoingBody> {
+pub async fn answer(gateway: Rc<Gateway>, watch: Rc<Watch>, request: Request<RequestBody>) -> Response<OutgoingBody> {
     let request_id = gateway.next_request_id();
     let mut tracked = Tracked::start(&gateway, &watch, request_id, &request);
     let is_head = request.method() == Method::HEAD;

@@ -19,6 +19,7 @@ use http::Request;
 use platform::clock::Instant;
 use platform::connection_limiter::Permit;
 use platform::net::Stream;
+use telemetry::trace::span::RequestSpan;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use types::ids::RequestId;
 
@@ -26,7 +27,6 @@ use crate::access_log::record::AccessRecord;
 use crate::config::Config;
 use crate::gateway::Gateway;
 use crate::http::request_body::RequestBody;
-use crate::trace::span::RequestSpan;
 
 /// Where a connection stands.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -6,6 +6,7 @@ use policy::decision::{ResourcePolicies, decide};
 use policy::policy::Request;
 use policy::principal::Caller;
 use proto::account::IamKeyRow;
+use s3_client::xml::write::Writer;
 
 use super::parameters::Parameters;
 use super::render;
@@ -15,7 +16,6 @@ use crate::identity::account::Account;
 use crate::identity::bindings::NamedAccounts;
 use crate::identity::builtin;
 use crate::identity::entity::{Entity, Kind};
-use crate::xml::write::Writer;
 
 pub struct IamCall<'a> {
     pub request: &'a QueryRequest<'a>,

@@ -2,6 +2,7 @@
 
 use crypto::hash::base64_encode;
 use proto::account::IamKeyRow;
+use s3_client::xml::write::Writer;
 
 use super::call::{IamCall, not_found, within_quota};
 use super::parameters::invalid;
@@ -9,7 +10,6 @@ use super::policies;
 use super::request::QueryRequest;
 use crate::errors::{Code, S3Error, S3Result};
 use crate::identity::entity::{Document, Entity, Key};
-use crate::xml::write::Writer;
 
 const CREATED_MAX: usize = 2;
 /// Other stores give one user many keys.

@@ -33,12 +33,13 @@ use http::request::Parts;
 use http::{Method, StatusCode};
 use policy::principal::AccountId;
 use proto::level;
+use s3_client::xml::write::Writer;
+use telemetry::audit::note::AuditNote;
 use types::ids::RequestId;
 
 use self::call::IamCall;
 use self::parameters::Parameters;
 use self::request::QueryRequest;
-use crate::audit::note::AuditNote;
 use crate::auth;
 use crate::body::payload::{Payload, decoded_len};
 use crate::errors::{Code, S3Error, S3Result};
@@ -48,7 +49,6 @@ use crate::http::request_body::RequestBody;
 use crate::identity::bindings;
 use crate::identity::sender::Identity;
 use crate::target::RequestTarget;
-use crate::xml::write::Writer;
 
 /// The longest policy, percent-encoded, and a little more.
 const BODY_LEN_MAX: usize = 512 << 10;
@@ -86,7 +86,7 @@ pub async fn handle(gateway: &Rc<Gateway>, parts: &Parts, body: RequestBody, id:
         false => ("https://iam.amazonaws.com/doc/2010-05-08/", run(&mut request).await),
     };
     gateway.directory.note_use(&request.identity, if is_sts { "sts" } else { "iam" });
-    audit.sender(&request.identity);
+    crate::audit::note_sender(&audit, &request.identity);
     let reply = match result.inspect_err(|error| audit.error(error.code.name())) {
         Ok(result) => {
             let mut out = Writer::new(1_024);
@@ -110,8 +110,12 @@ async fn read<'a>(gateway: &'a Rc<Gateway>, parts: &'a Parts, body: RequestBody)
     let parameters = Parameters::parse(parts.uri.query().unwrap_or(""), &body)?;
     let other = OTHER_SERVICES.iter().find(|(version, _)| parameters.get("Version") == Some(version));
     let own = if sts::ACTIONS.contains(&parameters.action()) { "sts" } else { "iam" };
-    AuditNote::of(parts)
-        .iam_call(other.map_or(own, |(_, name)| name), parameters.action(), |name| parameters.get(name));
+    crate::audit::note_iam_call(
+        &AuditNote::of(parts),
+        other.map_or(own, |(_, name)| name),
+        parameters.action(),
+        |name| parameters.get(name),
+    );
     if other.is_some() {
         return Err(auth::authorization::other_service());
     }

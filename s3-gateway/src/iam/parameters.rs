@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
 use policy::policy::{Policy, PolicyKind};
+use s3_client::uri::Query;
 
 use crate::errors::{Code, S3Error, S3Result};
 use crate::identity::entity::Document;
-use crate::uri::Query;
 
 const COUNT_MAX: usize = 1_000;
 pub const TAGS_MAX: usize = 50;

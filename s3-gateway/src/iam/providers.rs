@@ -1,10 +1,11 @@
 //! OpenID Connect providers. Nothing is fetched from one until a token of it is presented.
 
+use s3_client::egress::Url;
+
 use super::call::{IamCall, within_quota};
 use super::parameters::invalid;
 use super::{entities, render};
 use crate::errors::{Code, S3Error, S3Result};
-use crate::http::egress::Url;
 use crate::identity::entity::Kind;
 
 const CLIENTS_MAX: usize = 100;

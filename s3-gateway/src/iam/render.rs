@@ -2,11 +2,12 @@
 
 use std::rc::Rc;
 
+use s3_client::uri;
+use s3_client::xml::write::Writer;
+
 use crate::identity::account::Account;
 use crate::identity::bindings::NamedAccounts;
 use crate::identity::entity::{Document, Entity, Kind};
-use crate::uri;
-use crate::xml::write::Writer;
 
 /// A kind's word in the names of actions, parameters and elements.
 pub fn title(kind: Kind) -> &'static str {

@@ -7,6 +7,7 @@ use std::rc::Rc;
 use policy::decision::decide_trust;
 use policy::policy::Request;
 use policy::principal::{AccountId, Caller};
+use s3_client::xml::write::Writer;
 
 use super::oidc::WebIdentity;
 use super::parameters::invalid;
@@ -16,7 +17,6 @@ use crate::errors::{Code, S3Error, S3Result};
 use crate::identity::account::Account;
 use crate::identity::entity::{Entity, Kind};
 use crate::identity::token::{Subject, Token};
-use crate::xml::write::Writer;
 
 pub const NAMESPACE: &str = "https://sts.amazonaws.com/doc/2011-06-15/";
 /// Its token is its proof.

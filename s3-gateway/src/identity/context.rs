@@ -6,10 +6,10 @@ use http::HeaderMap;
 use http::request::Parts;
 use policy::context::{ConditionKey, Context, Values};
 use policy::principal::Caller;
+use s3_client::dates;
 
 use super::peer::Peer;
 use super::sender::Identity;
-use crate::dates;
 
 /// The `aws:` keys of one request.
 #[derive(Clone, Copy)]

@@ -14,10 +14,9 @@ use bytes::Bytes;
 use crypto::jws::PublicKey;
 use lru::LruCache;
 use platform::clock::{Clock, Instant};
+use s3_client::egress::{Egress, Url};
 use serde_json::Value;
 use tokio::sync::Mutex;
-
-use crate::http::egress::{Egress, Url};
 
 const CACHED: Duration = Duration::from_secs(300);
 /// How long keys stay in use while their provider cannot be asked for newer ones.

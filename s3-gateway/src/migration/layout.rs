@@ -8,11 +8,11 @@ use std::ops::Range;
 
 use client::object::api::{CompletePart, ObjectSummary};
 use crypto::hash::{hex_decode, hex_encode, md5};
+use s3_client::connection::ClientResponse;
 
 use super::source::{Source, failed};
 use crate::body::payload::BODY_MAX;
 use crate::errors::S3Result;
-use crate::http::client::ClientResponse;
 use crate::operations::complete::{PART_LEN_MIN, PARTS_MAX, whole_etag};
 
 const MIB: u64 = 1 << 20;

@@ -5,12 +5,12 @@
 
 use client::object::api::{ListPage, ListQuery, ObjectSummary};
 use client::object::version_id::NULL_ID;
+use s3_client::xml::read::Element;
+use s3_client::{dates, uri};
 
 use super::source::{Source, failed};
 use crate::conditions::bare_tag;
 use crate::errors::S3Result;
-use crate::xml::read::Element;
-use crate::{dates, uri};
 
 /// A version or a delete marker as it is listed.
 pub(super) struct ListedVersion {

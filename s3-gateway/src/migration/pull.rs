@@ -17,6 +17,10 @@ use proto::level;
 use proto::migration::is_imported;
 use proto::rows::Versioning;
 use proto::version::NULL;
+use s3_client::connection::{ClientResponse, Connection};
+use s3_client::dates;
+use s3_client::uri::{self, Query};
+use s3_client::xml::read::{self, Limits};
 use types::names::ObjectKey;
 
 use super::layout::{self, Layout};
@@ -26,14 +30,11 @@ use crate::body::payload::BODY_MAX;
 use crate::conditions::bare_tag;
 use crate::errors::{Code, S3Error, S3Result};
 use crate::gateway::{Call, Gateway};
-use crate::http::client::{ClientResponse, Connection};
+use crate::headers;
 use crate::http::reply::{Reply, ReplyBody};
-use crate::operations::complete::KeptEtag;
+use crate::operations::complete::{self, KeptEtag};
 use crate::operations::tagging::{self, Tags};
-use crate::operations::{complete, multipart, parts, put};
-use crate::uri::{self, Query};
-use crate::xml::read::{self, Limits};
-use crate::{dates, headers};
+use crate::operations::{multipart, parts, put};
 
 /// Beginnings of the names of the headers that describe an object.
 pub(super) const DESCRIPTIVE: [&str; 7] = [

@@ -11,13 +11,13 @@ use platform::Platform;
 use platform::tls::ClientTls;
 use proto::bucket::SettingKind;
 use proto::migration::SourceRow;
+use s3_client::connection::{ClientResponse, Connection, RequestBody};
+use s3_client::signer::{Credentials, Signer, UNSIGNED_PAYLOAD, Unsigned, joined};
+use s3_client::uri;
+use s3_client::xml::read::{self, Element, Limits};
 
-use crate::auth::signer::{Credentials, Signer, UNSIGNED_PAYLOAD, Unsigned, joined};
 use crate::errors::{Code, S3Error, S3Result};
 use crate::gateway::Gateway;
-use crate::http::client::{ClientResponse, Connection, RequestBody};
-use crate::uri;
-use crate::xml::read::{self, Element, Limits};
 
 /// What the source's secret key is sealed for.
 pub const SEALED_FOR: &str = "migration source";

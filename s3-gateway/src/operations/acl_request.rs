@@ -2,11 +2,11 @@
 
 use http::HeaderMap;
 use policy::acl::{Acl, GRANTS_MAX, Grantee, Permission};
+use s3_client::xml::read::{self, Element, Limits};
+use s3_client::xml::write::Writer;
 
 use crate::errors::{Code, S3Error, S3Result, invalid_argument};
 use crate::headers;
-use crate::xml::read::{self, Element, Limits};
-use crate::xml::write::Writer;
 
 /// Bounds of a document.
 pub const DOCUMENT: Limits = Limits { bytes: 64 << 10, elements: 1_024 };

@@ -1,17 +1,16 @@
 //! GetObjectAttributes.
 
 use http::StatusCode;
+use s3_client::dates;
+use s3_client::xml::write::Writer;
 
 use super::versioning;
-use crate::dates;
-use crate::encryption;
 use crate::errors::{Code, S3Error, S3Result, invalid_argument};
 use crate::gateway::Call;
-use crate::headers;
 use crate::http::reply::Reply;
 use crate::operations::copy::checksums;
 use crate::operations::get::part_checksum;
-use crate::xml::write::Writer;
+use crate::{encryption, headers};
 
 const KNOWN: [&str; 5] = ["ETag", "Checksum", "ObjectParts", "StorageClass", "ObjectSize"];
 

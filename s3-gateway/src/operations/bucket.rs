@@ -5,6 +5,8 @@ use http::StatusCode;
 use proto::bucket::SettingEntry;
 use proto::lock::DefaultRetention;
 use proto::rows::BucketKind;
+use s3_client::xml::read::{self, Limits};
+use s3_client::xml::write::Writer;
 use types::names::BucketName;
 
 use super::{object_lock, ownership, tagging};
@@ -17,8 +19,6 @@ use crate::http::reply::Reply;
 use crate::operations::list::number_parameter;
 use crate::rights::grant;
 use crate::rights::right::{Need, Right};
-use crate::xml::read::{self, Limits};
-use crate::xml::write::Writer;
 
 /// Bounds of a CreateBucketConfiguration.
 const CONFIGURATION: Limits = Limits { bytes: 64 << 10, elements: 512 };
@@ -141,7 +141,7 @@ pub async fn location(call: &Call) -> S3Result<Reply> {
     call.fresh_bucket().await?;
     let region = call.gateway.config.region.as_str();
     let mut document = Writer::new(256);
-    document.open(&format!("LocationConstraint xmlns=\"{}\"", crate::xml::write::NAMESPACE));
+    document.open(&format!("LocationConstraint xmlns=\"{}\"", s3_client::xml::write::NAMESPACE));
     if region != "us-east-1" {
         document.raw_text(region);
     }

@@ -8,6 +8,8 @@ use std::collections::BTreeMap;
 
 use client::object::api::{BucketInfo, CompletePart, ObjectError, ObjectInfo, PartInfo, UploadInfo};
 use crypto::hash::{base64_decode, base64_encode, hex_decode, hex_encode};
+use s3_client::xml::read::{self, Element, Limits};
+use s3_client::xml::write::Writer;
 use types::names::ObjectKey;
 
 use super::write;
@@ -22,8 +24,6 @@ use crate::http::reply::Reply;
 use crate::operations::copy::checksums;
 use crate::operations::list::PAGE_MAX;
 use crate::operations::put::refusal;
-use crate::xml::read::{self, Element, Limits};
-use crate::xml::write::Writer;
 
 /// Parts an upload may have.
 pub(crate) const PARTS_MAX: usize = 10_000;

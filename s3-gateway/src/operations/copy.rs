@@ -10,6 +10,8 @@ use bytes::Bytes;
 use client::object::api::{BucketInfo, ObjectError, ObjectInfo, ObjectMeta};
 use client::object::writer::ObjectWriter;
 use proto::rows::{BucketKind, Versioning};
+use s3_client::uri;
+use s3_client::xml::write::Writer;
 use types::names::{BucketName, ObjectKey};
 
 use super::route::Operation;
@@ -21,18 +23,14 @@ use crate::body::hashing::{HashPipeline, Hashes};
 use crate::body::payload::BODY_MAX;
 use crate::body::receive::{self, Received};
 use crate::conditions::Verdict;
-use crate::encryption;
 use crate::errors::{Code, S3Error, S3Result, invalid_argument};
 use crate::gateway::Call;
-use crate::headers;
 use crate::http::reply::Reply;
 use crate::operations::get::part_number;
 use crate::operations::put::refusal;
-use crate::range;
 use crate::rights::right::Need;
 use crate::rights::{grant, snapshot_path};
-use crate::uri;
-use crate::xml::write::Writer;
+use crate::{encryption, headers, range};
 
 /// `PUT /BUCKET/KEY` with `x-amz-copy-source`.
 pub async fn object(call: &mut Call) -> S3Result<Reply> {

@@ -8,6 +8,8 @@ use client::object::api::BucketInfo;
 use http::HeaderMap;
 use http::request::Parts;
 use proto::bucket::{SettingEntry, SettingKind};
+use s3_client::xml::read::{self, Element, Limits};
+use s3_client::xml::schema::require;
 use types::names::BucketName;
 
 use crate::errors::{Code, S3Error, S3Result};
@@ -15,8 +17,6 @@ use crate::gateway::{Call, Gateway};
 use crate::headers;
 use crate::http::reply::Reply;
 use crate::target::RequestTarget;
-use crate::xml::read::{self, Element, Limits};
-use crate::xml::schema::require;
 
 const DOCUMENT: Limits = Limits { bytes: 64 << 10, elements: 4096 };
 /// Escaping can make the stored document longer than the one that was sent.

@@ -4,23 +4,22 @@ use client::object::api::{BucketInfo, ObjectError, WriteConditions};
 use client::object::versions::Deletion;
 use futures_util::StreamExt;
 use http::StatusCode;
+use s3_client::dates;
+use s3_client::xml::read::{self, Element, Limits};
+use s3_client::xml::write::Writer;
+use telemetry::audit::note::AuditNote;
 use types::names::ObjectKey;
 
 use super::route::Operation;
 use super::{object_lock, permissions, versioning};
 use crate::access_log::record::{LoggedDeletion, LoggedObject};
-use crate::audit::note::AuditNote;
 use crate::body::receive;
 use crate::conditions::bare_tag;
-use crate::dates;
 use crate::errors::{Code, S3Error, S3Result};
 use crate::gateway::Call;
 use crate::headers;
 use crate::http::reply::Reply;
 use crate::rights::grant;
-
-use crate::xml::read::{self, Element, Limits};
-use crate::xml::write::Writer;
 
 /// Keys one request may delete.
 const KEYS_MAX: usize = 1_000;

@@ -4,6 +4,8 @@ use client::object::api::{BucketInfo, ObjectInfo};
 use proto::bucket::{SettingEntry, SettingKind};
 use proto::encryption::{BucketEncryption, SseKind, SseMethod};
 use proto::version::ObjectUpdate;
+use s3_client::xml::read::{Element, Limits};
+use s3_client::xml::write::Writer;
 
 use super::versioning;
 use crate::encryption::envelope::{self, Envelope};
@@ -11,8 +13,6 @@ use crate::encryption::{self, key_id, request};
 use crate::errors::{Code, S3Error, S3Result, invalid_argument};
 use crate::gateway::Call;
 use crate::http::reply::Reply;
-use crate::xml::read::{Element, Limits};
-use crate::xml::write::Writer;
 
 const DOCUMENT: Limits = Limits { bytes: 16 << 10, elements: 32 };
 const CONFIGURATION: &str = "ServerSideEncryptionConfiguration";

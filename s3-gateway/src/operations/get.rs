@@ -2,23 +2,21 @@
 
 use std::collections::BTreeMap;
 
+use bytes::Bytes;
 use client::object::api::{BucketInfo, ObjectInfo};
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
-
-use bytes::Bytes;
+use s3_client::dates;
+use s3_client::uri::Query;
 
 use super::route::Operation;
 use super::{lifecycle, object_lock, permissions, versioning};
 use crate::conditions::{self, Verdict};
-use crate::dates;
-use crate::encryption;
 use crate::errors::{Code, S3Error, S3Result, invalid_argument};
 use crate::gateway::Call;
-use crate::headers;
 use crate::http::reply::{ObjectStream, Reply, ReplyBody, WHOLE_MAX};
 use crate::range::{self, Wanted};
 use crate::rights::grant;
-use crate::uri::Query;
+use crate::{encryption, headers};
 
 /// Query parameters that replace a header of the response.
 const OVERRIDES: [(&str, &str); 6] = [

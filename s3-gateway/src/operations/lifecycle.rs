@@ -6,13 +6,14 @@ use proto::bucket::{SettingEntry, SettingKind};
 use proto::lifecycle::Lifecycle;
 use proto::lock::DAY_MS;
 use proto::rows::Pair;
+use s3_client::xml::read::Limits;
+use s3_client::{dates, uri};
 
 use super::lifecycle_rules;
 use crate::errors::{Code, S3Error, S3Result};
 use crate::gateway::Call;
+use crate::headers;
 use crate::http::reply::Reply;
-use crate::xml::read::Limits;
-use crate::{dates, headers, uri};
 
 const DOCUMENT: Limits = Limits { bytes: 2 << 20, elements: 100_000 };
 const MINIMUM_SIZE: &str = "x-amz-transition-default-minimum-object-size";

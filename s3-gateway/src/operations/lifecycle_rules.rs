@@ -6,12 +6,12 @@ use proto::class;
 use proto::lifecycle::{KEPT_VERSIONS_MAX, Lifecycle, LifecycleAction, LifecycleRule};
 use proto::lock::DAY_MS;
 use proto::rows::Pair;
+use s3_client::dates;
+use s3_client::xml::read::Element;
+use s3_client::xml::schema::require;
 
 use super::tagging;
-use crate::dates;
 use crate::errors::{Code, S3Error, S3Result, invalid_argument};
-use crate::xml::read::Element;
-use crate::xml::schema::require;
 
 const RULES_MAX: usize = 1000;
 const ID_LEN_MAX: usize = 255;

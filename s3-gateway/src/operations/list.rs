@@ -5,6 +5,8 @@
 
 use client::object::api::{BucketInfo, ListPage, ListQuery, ObjectError, ObjectSummary};
 use crypto::hash::{base64_decode, base64_encode};
+use s3_client::uri::{self, Query};
+use s3_client::xml::write::Writer;
 
 use crate::errors::{Code, S3Error, S3Result, invalid_argument};
 use crate::gateway::Call;
@@ -12,8 +14,6 @@ use crate::headers;
 use crate::http::reply::Reply;
 use crate::migration::listing;
 use crate::rights::controls::object_owner;
-use crate::uri::{self, Query};
-use crate::xml::write::Writer;
 
 /// Keys and prefixes a page may hold.
 pub const PAGE_MAX: usize = 1_000;

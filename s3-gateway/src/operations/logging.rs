@@ -2,6 +2,7 @@
 
 use client::object::api::BucketInfo;
 use proto::bucket::{SettingEntry, SettingKind};
+use s3_client::xml::write::Writer;
 use types::names::{BucketName, KEY_LEN_MAX};
 
 use crate::access_log::destination::{DOCUMENT, LogDestination};
@@ -9,7 +10,6 @@ use crate::errors::{Code, S3Error, S3Result, invalid_argument};
 use crate::gateway::Call;
 use crate::http::reply::Reply;
 use crate::rights::right::{Need, Right};
-use crate::xml::write::Writer;
 
 const ROOT: &str = "BucketLoggingStatus";
 /// Leaves room for the rest of a log object's key.

@@ -43,22 +43,21 @@ use std::rc::Rc;
 
 use futures_util::future::LocalBoxFuture;
 use http::{Method, Request, StatusCode};
+use telemetry::audit::note::AuditNote;
+use telemetry::audit::trail::PendingRecord;
 use types::ids::RequestId;
 
 use self::route::Operation;
 use crate::access_log::record::AccessRecord;
-use crate::audit::note::AuditNote;
-use crate::audit::trail::PendingRecord;
 use crate::auth::Authenticated;
 use crate::errors::{Code, S3Error, S3Result};
 use crate::gateway::{Call, Gateway};
-use crate::headers;
 use crate::http::delayed;
 use crate::http::reply::Reply;
 use crate::http::request_body::RequestBody;
-use crate::iam;
 use crate::migration::follow;
 use crate::target::RequestTarget;
+use crate::{headers, iam};
 
 /// What became of a request.
 pub struct Outcome {
@@ -96,7 +95,7 @@ impl Progress {
 
     /// Notes the sender, unless it is anonymous.
     fn identify(&mut self, caller: &Authenticated) {
-        self.audit.sender(&caller.identity);
+        crate::audit::note_sender(&self.audit, &caller.identity);
         self.access_key = caller.mechanism.map(|_| caller.identity.access_key.clone());
         if let Some(record) = &mut self.record {
             record.requester = caller.mechanism.map(|_| caller.identity.caller.arn());
@@ -127,7 +126,7 @@ impl Progress {
 
 /// Handles any request.
 pub async fn handle(gateway: &Rc<Gateway>, mut request: Request<RequestBody>, request_id: RequestId) -> Outcome {
-    let pending = gateway.config.audit.trail.begin(&mut request, request_id, gateway.platform.clock());
+    let pending = crate::audit::begin(&gateway.config, &mut request, request_id, gateway.platform.clock());
     let (parts, incoming) = request.into_parts();
     // A client that waits for 100 Continue sends nothing once it has its response.
     let sends_anyway = !parts.headers.contains_key(http::header::EXPECT);
@@ -207,7 +206,7 @@ async fn try_handle(
         return Ok(reply);
     }
     let target = RequestTarget::read(&parts, &gateway.config.domains)?;
-    progress.audit.s3_target(&parts, &target);
+    crate::audit::note_target(&progress.audit, &parts, &target);
     progress.record = AccessRecord::begin(gateway, &parts, &target);
     if parts.method == Method::OPTIONS {
         progress.name("Preflight", "Preflight");

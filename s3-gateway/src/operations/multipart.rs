@@ -1,16 +1,15 @@
 //! Multipart uploads: create, list, abort.
 
 use http::StatusCode;
+use s3_client::xml::write::Writer;
 
 use super::{lifecycle, write};
 use crate::body::checksum::{self, COMPOSITE, ChecksumKind, FULL_OBJECT};
-use crate::encryption;
 use crate::errors::{Code, S3Error, S3Result, invalid_argument};
 use crate::gateway::Call;
-use crate::headers;
 use crate::http::reply::Reply;
 use crate::operations::list::{Encoding, PAGE_MAX, number_parameter};
-use crate::xml::write::Writer;
+use crate::{encryption, headers};
 
 /// `POST /BUCKET/KEY?uploads`.
 pub async fn create(call: &Call) -> S3Result<Reply> {

@@ -3,14 +3,14 @@
 use client::object::api::BucketInfo;
 use proto::bucket::{SettingEntry, SettingKind};
 use proto::event::{EVENT_NAMES, NotificationRule, Notifications};
+use s3_client::uri;
+use s3_client::xml::read::{Element, Limits};
+use s3_client::xml::schema::require;
+use s3_client::xml::write::Writer;
 
 use crate::errors::{Code, S3Error, S3Result, invalid_argument};
 use crate::gateway::Call;
 use crate::http::reply::Reply;
-use crate::uri;
-use crate::xml::read::{Element, Limits};
-use crate::xml::schema::require;
-use crate::xml::write::Writer;
 
 const ROOT: &str = "NotificationConfiguration";
 const DOCUMENT: Limits = Limits { bytes: 256 << 10, elements: 4096 };

@@ -6,17 +6,17 @@ use proto::bucket::{SettingEntry, SettingKind};
 use proto::lock::{DefaultRetention, LockMode, LockRow, Period, Retention};
 use proto::rows::Versioning;
 use proto::version::ObjectUpdate;
+use s3_client::dates;
+use s3_client::xml::read::{Element, Limits};
+use s3_client::xml::schema::require;
+use s3_client::xml::write::Writer;
 
 use super::versioning;
-use crate::dates;
 use crate::errors::{Code, S3Error, S3Result, invalid_argument};
 use crate::gateway::Call;
 use crate::headers;
 use crate::http::reply::Reply;
 use crate::rights::right::RequestedLock;
-use crate::xml::read::{Element, Limits};
-use crate::xml::schema::require;
-use crate::xml::write::Writer;
 
 const DOCUMENT: Limits = Limits { bytes: 16 << 10, elements: 32 };
 const CONFIGURATION: &str = "ObjectLockConfiguration";

@@ -6,10 +6,10 @@
 use client::object::api::ObjectError;
 use http::Method;
 use http::request::Parts;
+use telemetry::audit::note::AuditNote;
 use types::ids::RequestId;
 use types::names::BucketName;
 
-use crate::audit::note::AuditNote;
 use crate::auth::authorization::other_service;
 use crate::errors::{Code, S3Error, S3Result};
 use crate::gateway::Gateway;

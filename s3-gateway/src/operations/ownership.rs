@@ -4,6 +4,8 @@ use client::object::api::BucketInfo;
 use policy::acl::{Acl, ObjectOwnership};
 use proto::bucket::{SettingEntry, SettingKind};
 use proto::level;
+use s3_client::xml::read::Limits;
+use s3_client::xml::write::Writer;
 
 use super::{acl, acl_request};
 use crate::errors::{Code, S3Result};
@@ -11,8 +13,6 @@ use crate::gateway::Call;
 use crate::headers;
 use crate::http::reply::Reply;
 use crate::rights::controls::{self, NO_OWNERSHIP_CONTROLS};
-use crate::xml::read::Limits;
-use crate::xml::write::Writer;
 
 const ROOT: &str = "OwnershipControls";
 const DOCUMENT: Limits = Limits { bytes: 16 << 10, elements: 16 };

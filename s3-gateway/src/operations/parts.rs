@@ -1,18 +1,18 @@
 //! Parts of an upload: put and list.
 
+use s3_client::xml::write::Writer;
+
 use super::lifecycle;
 use crate::body::checksum::ChecksumKind;
 use crate::body::default_checksum::DefaultChecksum;
 use crate::body::receive;
-use crate::encryption;
 use crate::errors::{Code, S3Error, S3Result};
 use crate::gateway::Call;
-use crate::headers;
 use crate::http::reply::Reply;
 use crate::operations::copy::checksums;
 use crate::operations::get::part_number;
 use crate::operations::list::{Encoding, PAGE_MAX, number_parameter};
-use crate::xml::write::Writer;
+use crate::{encryption, headers};
 
 /// `PUT /BUCKET/KEY?partNumber&uploadId`.
 pub async fn upload(call: &mut Call) -> S3Result<Reply> {

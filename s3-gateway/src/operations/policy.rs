@@ -9,6 +9,8 @@ use policy::policy::Policy;
 use policy::principal::AccountId;
 use proto::bucket::{SettingEntry, SettingKind};
 use proto::level;
+use s3_client::xml::read::Limits;
+use s3_client::xml::write::Writer;
 
 use crate::body::receive;
 use crate::errors::{Code, S3Error, S3Result};
@@ -16,8 +18,6 @@ use crate::gateway::Call;
 use crate::http::reply::Reply;
 use crate::identity::bindings::NamedAccounts;
 use crate::rights::controls;
-use crate::xml::read::Limits;
-use crate::xml::write::Writer;
 
 const LEN_MAX: usize = 20 << 10;
 const BLOCK: &str = "PublicAccessBlockConfiguration";

@@ -9,6 +9,8 @@ use std::rc::Rc;
 use client::object::api::{BucketInfo, ObjectInfo};
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
+use s3_client::uri;
+use s3_client::xml::write::Writer;
 
 use super::route::Operation;
 use super::{Progress, ignored_acls, permissions, put, tagging, write};
@@ -16,14 +18,11 @@ use crate::auth::policy_document::PolicyDocument;
 use crate::body::form::{self, Fields, FormReader};
 use crate::body::payload::{BODY_MAX, Payload, decoded_len};
 use crate::body::{checksum, receive};
-use crate::encryption;
 use crate::errors::{Code, S3Error, S3Result, invalid_argument};
 use crate::gateway::{Call, Gateway};
-use crate::headers;
 use crate::http::reply::Reply;
 use crate::target::RequestTarget;
-use crate::uri;
-use crate::xml::write::Writer;
+use crate::{encryption, headers};
 
 /// Fields that become headers of a PUT, beside those that begin with `x-amz-`.
 const CONTENT: [&str; 7] = [

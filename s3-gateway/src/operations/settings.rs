@@ -3,6 +3,9 @@
 
 use http::StatusCode;
 use proto::bucket::{SettingEntry, SettingKind};
+use s3_client::uri::Query;
+use s3_client::xml::read::Limits;
+use s3_client::xml::write::Writer;
 
 use super::{
     acl, cors, encryption, lifecycle, logging, notification, object_lock, ownership, policy, tagging, versioning,
@@ -10,9 +13,6 @@ use super::{
 use crate::errors::{Code, S3Error, S3Result};
 use crate::gateway::Call;
 use crate::http::reply::Reply;
-use crate::uri::Query;
-use crate::xml::read::Limits;
-use crate::xml::write::Writer;
 
 /// A setting S3 has.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

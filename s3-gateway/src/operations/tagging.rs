@@ -7,14 +7,14 @@ use http::{HeaderMap, StatusCode};
 use proto::bucket::{SettingEntry, SettingKind};
 use proto::rows::Pair;
 use proto::version::{ObjectUpdate, TagSet};
+use s3_client::uri::{self, Query};
+use s3_client::xml::read::{self, Element, Limits};
+use s3_client::xml::write::Writer;
 
 use super::versioning;
 use crate::errors::{Code, S3Error, S3Result, invalid_argument};
 use crate::gateway::Call;
 use crate::http::reply::Reply;
-use crate::uri::{self, Query};
-use crate::xml::read::{self, Element, Limits};
-use crate::xml::write::Writer;
 
 /// Values by key.
 pub type Tags = BTreeMap<String, String>;

@@ -5,13 +5,13 @@ use client::object::version_id::{self, NULL_ID};
 use http::HeaderMap;
 use proto::rows::Versioning;
 use proto::version::ObjectUpdate;
+use s3_client::xml::read::Limits;
+use s3_client::xml::write::Writer;
 
 use crate::errors::{Code, S3Error, S3Result, invalid_argument};
 use crate::gateway::Call;
 use crate::headers;
 use crate::http::reply::Reply;
-use crate::xml::read::Limits;
-use crate::xml::write::Writer;
 
 /// How often a request reads an object again that keeps being replaced under it.
 pub const ATTEMPTS_MAX: usize = 8;

@@ -5,8 +5,7 @@ use std::collections::BTreeMap;
 use policy::acl::Permission;
 use policy::context::ConditionKey;
 use proto::lock::DAY_MS;
-
-use crate::dates;
+use s3_client::dates;
 
 /// The longest event hold.
 const HOLD_DAYS_MAX: u64 = 36_500;

@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 
 use clap::ValueEnum;
-use s3_gateway::audit::config::AuditConfig;
 use serde::{Deserialize, Deserializer};
+use telemetry::audit::config::AuditConfig;
 
 use crate::args::LogFormat;
 

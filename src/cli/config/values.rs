@@ -3,9 +3,9 @@
 use std::ops::RangeInclusive;
 
 use policy::network::Network;
+use s3_client::egress::Url;
 use s3_gateway::config::{Config, NotifyTarget};
-use s3_gateway::http::egress::Url;
-use s3_gateway::trace::export::traces_url;
+use telemetry::trace::export::traces_url;
 use types::names::BucketName;
 use types::redundancy::Redundancy;
 

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::Command;
 
 use i18n::sentence;
-use s3_gateway::dates::parse_rfc3339;
+use s3_client::dates::parse_rfc3339;
 use serde::{Deserialize, Serialize};
 
 use super::files;

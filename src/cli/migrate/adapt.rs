@@ -6,8 +6,8 @@ use std::collections::BTreeSet;
 
 use proto::class;
 use proto::event::EVENT_NAMES;
+use s3_client::xml::read::Element;
 use s3_gateway::operations::{lifecycle_rules, tagging};
-use s3_gateway::xml::read::Element;
 
 /// The children that each element may have. An element without a row holds only text.
 const KNOWN: [(&str, &str); 31] = [

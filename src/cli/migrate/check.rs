@@ -2,7 +2,7 @@
 
 use admin_api::migration::Compatibility;
 use bytes::Bytes;
-use s3_gateway::xml::read::Element;
+use s3_client::xml::read::Element;
 use serde::Serialize;
 use serde_json::json;
 use types::names::BucketName;

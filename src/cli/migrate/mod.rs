@@ -23,7 +23,7 @@ use admin_api::usage::SetQuota;
 use bytes::Bytes;
 use crypto::secret::Secret;
 use platform::Platform;
-use s3_gateway::auth::signer::Credentials;
+use s3_client::signer::Credentials;
 use serde_json::Value;
 
 use self::archive::Archive;

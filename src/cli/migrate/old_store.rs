@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::time::Duration;
 
 use bytes::Bytes;
-use s3_gateway::xml::read::Element;
+use s3_client::xml::read::Element;
 
 use super::adapt;
 use crate::cli::failure::Failure;

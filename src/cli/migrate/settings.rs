@@ -2,7 +2,7 @@
 
 use admin_api::migration::Expiry;
 use bytes::Bytes;
-use s3_gateway::xml::read::Element;
+use s3_client::xml::read::Element;
 
 use super::adapt;
 use super::archive::Archive;

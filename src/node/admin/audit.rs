@@ -6,9 +6,9 @@ use std::path::Path;
 use admin_api::audit::{AuditCheck, AuditPage, ListAudit, VerifyAudit};
 use admin_api::error::{ApiError, ApiResult};
 use admin_api::routes::Handle;
+use telemetry::audit_log::{list, verify};
 
 use super::AdminCall;
-use crate::node::audit::{list, verify};
 
 impl Handle<ListAudit> for AdminCall {
     async fn handle(&self, request: ListAudit) -> ApiResult<AuditPage> {

@@ -8,7 +8,7 @@ use admin_api::error::{ApiError, ApiResult};
 use admin_api::outcome::{Disposition, Outcome};
 use admin_api::routes::Handle;
 use client::object::api::{ObjectError, TrashedBucket};
-use s3_gateway::dates;
+use s3_client::dates;
 use types::names::BucketName;
 
 use super::AdminCall;
@@ -16,7 +16,7 @@ use super::errors::object_error;
 use super::trash::{ambiguous_name, id, keep_time};
 
 /// The log target for changes.
-pub(super) const LOG: &str = "bixi::admin";
+pub(super) const LOG: &str = "crate::admin";
 
 impl Handle<ListUploads> for AdminCall {
     async fn handle(&self, _: ListUploads) -> ApiResult<UploadList> {

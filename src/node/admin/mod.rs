@@ -30,19 +30,19 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use admin_api::volumes::NbdEndpoint;
+use admin_server::listener::api::{AdminApi, Dispatch};
+use admin_server::listener::console::Console;
 use block_gateway::registries::Registries;
 use chunkserver::service::ChunkService;
 use client::meta::MetaClient;
 use client::object::Objects;
 use platform::net::Listener;
 use platform::reactor::remote::Remote;
-use s3_gateway::admin::api::{AdminApi, Dispatch};
-use s3_gateway::admin::console::Console;
 use s3_gateway::gateway::Gateway;
 use s3_gateway::identity::sender::Identity;
 use s3_gateway::migration::job::MigrationJobs;
+use telemetry::audit_log::readers::LogReaders;
 
-use super::audit::readers::LogReaders;
 use super::cluster::NodeService;
 use super::hosts::MountIssuer;
 use super::metrics::process::ReactorReport;
@@ -106,7 +106,8 @@ impl AdminParts {
                 Ok(response)
             })
         });
-        let serving = s3_gateway::admin::serve(AdminApi::new(gateway, console, dispatch), listener, connections_max);
+        let serving =
+            admin_server::listener::serve(AdminApi::new(gateway, console, dispatch), listener, connections_max);
         platform.tasks().spawn(async move {
             let Err(error) = serving.await;
             panic!("the admin API is not served any more: {error}: {:?}", std::error::Error::source(&error));

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use s3_gateway::dates;
+use s3_client::dates;
 
 /// The longest retention.
 const KEEP_DAYS_MAX: f64 = 36_525.0;

@@ -7,7 +7,7 @@ use client::chunk::reader::ChunkReader;
 use client::meta::MetaClient;
 use client::volume::Counts;
 use platform::worker::WorkerStatus;
-use s3_gateway::trace::span::TraceSink;
+use telemetry::trace::span::TraceSink;
 
 use super::text::{Labels, Page};
 

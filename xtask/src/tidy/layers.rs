@@ -7,20 +7,21 @@ use super::Finding;
 use super::workspace::Workspace;
 
 /// The layers, lowest first. A new crate is entered here, in the same change as it is made.
-const LAYERS: [&[&str]; 8] = [
+const LAYERS: [&[&str]; 10] = [
     &["lib/types", "lib/i18n"],
     &["lib/proto", "lib/erasure", "lib/crypto", "admin/api", "lib/policy"],
     &["lib/platform", "lib/tree"],
-    &["lib/rpc"],
-    &["client", "metaserver", "chunkserver"],
+    &["lib/rpc", "lib/s3-client"],
+    &["client", "metaserver", "chunkserver", "lib/telemetry"],
     &["s3-gateway", "block-gateway", "file-gateway", "admin/console"],
+    &["node"],
+    &["admin/server", "benches"],
     &[
         ".",
         "tests/simulator",
         "fuzz",
         "tests",
         "tests/faultdev",
-        "benches",
         "xtask",
         "tests/mixed/before/simulator",
         "tests/mixed/before/metaserver",

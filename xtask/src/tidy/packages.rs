@@ -23,6 +23,7 @@ const fn rule(dependency: &'static str, path: &'static [&'static str], places: &
 }
 
 const PLATFORM: &[&str] = &["lib/platform/"];
+const HYPER: &[&str] = &["s3-gateway/", "lib/s3-client/src/connection", "admin/server/src/listener/"];
 const VHOST: &[&str] = &["block-gateway/src/vhost/"];
 
 /// Whole packages.
@@ -41,8 +42,8 @@ const PACKAGES: [Rule; 26] = [
     rule("reed-solomon-erasure", &["reed_solomon_erasure"], &["lib/erasure/"]),
     rule("crc32fast", &["crc32fast"], &["lib/types/src/checksum"]),
     rule("crc-fast", &["crc_fast"], &["lib/types/src/checksum"]),
-    rule("hyper", &["hyper"], &["s3-gateway/"]),
-    rule("hyper-util", &["hyper_util"], &["s3-gateway/"]),
+    rule("hyper", &["hyper"], HYPER),
+    rule("hyper-util", &["hyper_util"], HYPER),
     rule("ring", &["ring"], &["lib/crypto/", "lib/platform/src/random", "lib/platform/src/tls"]),
     rule("md-5", &["md5"], &["lib/crypto/"]),
     rule("fuser", &["fuser"], &["file-gateway/src/fuse/", "tests/faultdev/"]),

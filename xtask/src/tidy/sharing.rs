@@ -15,11 +15,10 @@ const PLACES: &[&str] = &[
     "chunkserver/src/service.rs",
     "client/src/chunk/cache.rs",
     "client/src/object/lookups.rs",
-    "s3-gateway/src/audit/",
     "s3-gateway/src/body/hashing.rs",
     "s3-gateway/src/gateway.rs",
     "s3-gateway/src/identity/directory.rs",
-    "s3-gateway/src/trace/",
+    "lib/telemetry/",
     // With threads that are no reactors.
     "block-gateway/src/vhost/",
     "lib/erasure/src/decode_cache.rs",

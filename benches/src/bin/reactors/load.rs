@@ -4,8 +4,8 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use platform::clock::Instant;
 use platform::tls::ClientTls;
-use s3_gateway::auth::signer::{Signer, UNSIGNED_PAYLOAD, Unsigned};
-use s3_gateway::http::client::{Connection, RequestBody};
+use s3_client::connection::{Connection, RequestBody};
+use s3_client::signer::{Signer, UNSIGNED_PAYLOAD, Unsigned};
 
 use super::server::{BUCKET, Endpoint};
 

@@ -28,7 +28,7 @@ use proto::meta::Body;
 use proto::plans::DiskReport;
 use proto::rows::{ClusterRow, DiskRow};
 use rpc::peers::Peers;
-use s3_gateway::auth::signer::Credentials;
+use s3_client::signer::Credentials;
 use s3_gateway::config::Config;
 use s3_gateway::gateway::Gateway;
 use types::ids::{ClusterId, StoreId};

@@ -1,5 +1,6 @@
 //! The queue of audit records between requests and the writer of the log.
 
+use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -7,13 +8,11 @@ use admin_api::audit::AuditRecord;
 use futures_util::{Stream, StreamExt, stream};
 use http::Request;
 use platform::clock::Clock;
+use s3_client::dates;
 use tokio::sync::watch::Sender;
 use types::ids::RequestId;
 
 use super::note::AuditNote;
-use crate::dates;
-use crate::errors::{Code, S3Error, S3Result};
-use crate::identity::peer::Peer;
 
 /// With this many records queued, reads wait for the writer too.
 const BACKLOG_MAX: usize = 4_096;
@@ -30,6 +29,11 @@ pub struct Trail {
     durable: Sender<u64>,
 }
 
+/// The log cannot be written, so the request must not run.
+#[derive(Debug, thiserror::Error)]
+#[error("The audit log cannot be written, so requests are refused. The server's log says why.")]
+pub struct LogFailing;
+
 /// The record of a request in flight. It is queued when it is dropped.
 pub struct PendingRecord {
     trail: Arc<Trail>,
@@ -43,26 +47,22 @@ impl Trail {
     }
 
     /// Starts the record of a request and attaches its note; `None` if no log is kept.
-    ///
-    /// # Errors
-    /// The log cannot be written, so the request must not run.
     pub fn begin<B>(
         self: &Arc<Trail>,
         request: &mut Request<B>,
+        source: Option<IpAddr>,
         id: RequestId,
         clock: &Clock,
-    ) -> S3Result<Option<PendingRecord>> {
+    ) -> Result<Option<PendingRecord>, LogFailing> {
         if !self.is_enabled.load(Ordering::Relaxed) {
             return Ok(None);
         }
         if self.is_failing.load(Ordering::Relaxed) {
-            let why = "The audit log cannot be written, so requests are refused. The server's log says why.";
-            return Err(S3Error::new(Code::ServiceUnavailable, why));
+            return Err(LogFailing);
         }
-        let address = request.extensions().get::<Peer>().and_then(|peer| peer.address);
         let note = AuditNote::new(AuditRecord {
             time: dates::iso8601(clock.unix_ms()),
-            source: address.map(|address| address.to_string()).unwrap_or_default(),
+            source: source.map(|address| address.to_string()).unwrap_or_default(),
             action: format!("http:{:.16}", request.method().as_str()),
             read_only: request.method().is_safe(),
             request_id: id.to_string(),
@@ -158,7 +158,7 @@ mod tests {
         let simulation = Simulation::new(1, SimOptions::default());
         let (platform, trail) = (simulation.platform(), Arc::new(Trail::default()));
         trail.enable();
-        let begin = || trail.begin(&mut Request::put("/").body(()).unwrap(), RequestId(1), platform.clock());
+        let begin = || trail.begin(&mut Request::put("/").body(()).unwrap(), None, RequestId(1), platform.clock());
         drop(begin());
         let mut answered = pin!(begin().unwrap().unwrap().finish(200));
         assert!(answered.as_mut().now_or_never().is_none());
@@ -175,7 +175,7 @@ mod tests {
         let simulation = Simulation::new(1, SimOptions::default());
         let (trail, mut request) = (Arc::new(Trail::default()), Request::put("/").body(()).unwrap());
         trail.enable();
-        let pending = trail.begin(&mut request, RequestId(1), simulation.platform().clock()).unwrap().unwrap();
+        let pending = trail.begin(&mut request, None, RequestId(1), simulation.platform().clock()).unwrap().unwrap();
         let note = pending.note.clone();
         let work = stream::iter([bytes::Bytes::from("<Error/>")]).inspect(move |_| note.error("InternalError"));
         let mut sent = pin!(pending.finish_after(200, work).count());

@@ -5,10 +5,8 @@ use admin_api::error::{ApiError, ErrorDetail, ErrorResponse};
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Response, StatusCode};
 use http_body_util::{Either, Full};
+use s3_gateway::http::reply::OutgoingBody;
 use types::ids::RequestId;
-
-use crate::errors::S3Error;
-use crate::http::reply::OutgoingBody;
 
 /// A whole document, or the streamed response of the S3 gateway.
 pub type AdminResponse = Response<Either<Full<Bytes>, OutgoingBody>>;
@@ -40,11 +38,5 @@ pub fn error(ApiError { status, code, message }: ApiError, id: RequestId) -> Adm
 pub fn protect(headers: &mut HeaderMap) {
     for (name, value) in PROTECTIONS {
         headers.insert(name, HeaderValue::from_static(value));
-    }
-}
-
-impl From<S3Error> for ApiError {
-    fn from(error: S3Error) -> ApiError {
-        ApiError::new(error.code.status(), error.code.name(), error.message)
     }
 }

@@ -36,12 +36,12 @@ use hyper_util::rt::TokioIo;
 use platform::clock::Instant;
 use platform::connection_limiter::{ConnectionLimiter, Permit};
 use platform::net::{Listener, NetError, Stream};
+use s3_gateway::gateway::Gateway;
+use s3_gateway::http::request_body::RequestBody;
+use s3_gateway::http::watch::{Watch, WatchedStream};
+use s3_gateway::identity::peer::Peer;
 
 use self::api::AdminApi;
-use crate::gateway::Gateway;
-use crate::http::request_body::RequestBody;
-use crate::http::watch::{Watch, WatchedStream};
-use crate::identity::peer::Peer;
 
 /// Connections held at once, where there are descriptors for them.
 pub const CONNECTIONS_MAX: usize = 256;

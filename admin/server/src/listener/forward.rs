@@ -10,14 +10,14 @@ use admin_api::error::{ApiError, ApiResult};
 use http::request::Parts;
 use http::{HeaderValue, Method, Request};
 use http_body_util::Either;
+use s3_client::uri;
+use s3_gateway::auth::SessionKey;
+use s3_gateway::gateway::Gateway;
+use s3_gateway::http::request_body::RequestBody;
+use s3_gateway::http::watch::Watch;
 
 use super::response::{self, AdminResponse};
 use super::session::Sessions;
-use crate::auth::SessionKey;
-use crate::gateway::Gateway;
-use crate::http::request_body::RequestBody;
-use crate::http::watch::Watch;
-use crate::uri;
 
 const PREFIX: &str = "/console/s3";
 
@@ -47,13 +47,13 @@ pub async fn admit(sessions: &Sessions, parts: &Parts) -> ApiResult<Parts> {
 pub async fn send(gateway: &Rc<Gateway>, watch: &Rc<Watch>, request: Request<RequestBody>) -> AdminResponse {
     let path = uri::decode_text_path(request.uri().path()).unwrap_or_default();
     let disposition = format!("attachment; filename*=UTF-8''{}", uri::encode(path.rsplit('/').next().unwrap_or("")));
-    let mut response = crate::http::server::answer(gateway.clone(), watch.clone(), request).await;
+    let mut response = s3_gateway::http::server::answer(gateway.clone(), watch.clone(), request).await;
     let headers = response.headers_mut();
     response::protect(headers);
     // The saved file has the stored bytes, not what the browser would decompress.
     headers.remove("content-encoding");
     headers.remove("content-disposition");
     headers.insert("content-type", HeaderValue::from_static("application/octet-stream"));
-    crate::headers::set(headers, "content-disposition", &disposition);
+    s3_gateway::headers::set(headers, "content-disposition", &disposition);
     response.map(Either::Right)
 }

@@ -16,14 +16,14 @@ use futures_util::future::join;
 use http::request::Parts;
 use lru::LruCache;
 use proto::account::ConsoleSession;
+use s3_gateway::errors::{Code, S3Result};
+use s3_gateway::gateway::Gateway;
+use s3_gateway::identity::sender::Credential;
 use serde::{Deserialize, Serialize};
+use telemetry::audit::note::AuditNote;
 use tokio::sync::oneshot;
 
 use super::known_keys::KnownKeys;
-use crate::audit::note::AuditNote;
-use crate::errors::{Code, S3Result};
-use crate::gateway::Gateway;
-use crate::identity::sender::Credential;
 
 const TOKEN_HEADER: &str = "x-bixi-token";
 /// Separates cookies from other sealed secrets, whose context is an access key id.
@@ -125,7 +125,7 @@ impl Sessions {
         if token(&credential, ticket.nonce) != ticket.token {
             return Err(revoked());
         }
-        AuditNote::of(parts).sender(&credential.identity);
+        s3_gateway::audit::note_sender(&AuditNote::of(parts), &credential.identity);
         Ok(Session { credential, id: ticket.id(), token: ticket.token })
     }
 

@@ -1,22 +1,21 @@
-//! Reads configuration documents strictly: an element that is unknown, repeated or of the wrong type is `MalformedXML`.
+//! Reads configuration documents strictly: an element that is unknown, repeated or of the wrong type is [`Malformed`].
 //! Ignoring one could turn a narrow rule into one for the whole bucket.
 
 use std::str::FromStr;
 
 use crypto::hash::{hex_encode, md5};
 
-use super::read::Element;
+use super::read::{Element, Malformed};
 use super::write::Writer;
-use crate::errors::{Code, S3Result};
 
-/// `MalformedXML` unless the condition holds.
-pub fn require(condition: bool) -> S3Result<()> {
-    if condition { Ok(()) } else { Err(Code::MalformedXML.into()) }
+/// [`Malformed`] unless the condition holds.
+pub fn require(condition: bool) -> Result<(), Malformed> {
+    if condition { Ok(()) } else { Err(Malformed) }
 }
 
 impl Element {
     /// Checks that it has only these children, and those in `once` at most once.
-    pub fn allow(&self, once: &[&str], repeated: &[&str]) -> S3Result<&Element> {
+    pub fn allow(&self, once: &[&str], repeated: &[&str]) -> Result<&Element, Malformed> {
         require(self.children.iter().all(|child| once.iter().chain(repeated).any(|name| *name == child.name)))?;
         require(self.text.trim().is_empty() && once.iter().all(|name| self.all(name).nth(1).is_none()))?;
         Ok(self)
@@ -28,17 +27,17 @@ impl Element {
     }
 
     /// A child that must be there.
-    pub fn required(&self, name: &str) -> S3Result<&Element> {
-        self.child(name).ok_or_else(|| Code::MalformedXML.into())
+    pub fn required(&self, name: &str) -> Result<&Element, Malformed> {
+        self.child(name).ok_or(Malformed)
     }
 
     /// The trimmed text of a child, as `read` understands it.
-    pub fn read<T>(&self, name: &str, read: impl FnOnce(&str) -> Option<T>) -> S3Result<Option<T>> {
-        self.child_text(name).map(|text| read(text.trim()).ok_or_else(|| Code::MalformedXML.into())).transpose()
+    pub fn read<T>(&self, name: &str, read: impl FnOnce(&str) -> Option<T>) -> Result<Option<T>, Malformed> {
+        self.child_text(name).map(|text| read(text.trim()).ok_or(Malformed)).transpose()
     }
 
     /// A child that is a number or a boolean.
-    pub fn value<T: FromStr>(&self, name: &str) -> S3Result<Option<T>> {
+    pub fn value<T: FromStr>(&self, name: &str) -> Result<Option<T>, Malformed> {
         self.read(name, |text| text.to_ascii_lowercase().parse().ok())
     }
 

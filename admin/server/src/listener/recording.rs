@@ -9,8 +9,7 @@ use http::request::Parts;
 use lru::LruCache;
 use platform::clock::Instant;
 use serde_json::Value;
-
-use crate::audit::note::AuditNote;
+use telemetry::audit::note::AuditNote;
 
 /// The fields of request bodies that are recorded. The first that is present names the resource.
 const FIELDS: [&str; 22] = [

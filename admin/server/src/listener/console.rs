@@ -8,8 +8,15 @@ use admin_api::routes::{ROUTES, Route};
 use bytes::Bytes;
 use http::Uri;
 use http::request::Parts;
+use s3_client::signer::{Credentials, Signer, UNSIGNED_PAYLOAD, Unsigned};
+use s3_client::uri;
+use s3_gateway::auth::Verifier;
+use s3_gateway::gateway::Gateway;
+use s3_gateway::headers;
+use s3_gateway::identity::sender::Credential;
 use serde::Deserialize;
 use serde_json::{Value, json};
+use telemetry::audit::note::AuditNote;
 use types::names::{BucketName, ObjectKey};
 
 use super::files::Files;
@@ -17,12 +24,6 @@ use super::known_keys::KnownKeys;
 use super::permissions;
 use super::response::{self, AdminResponse};
 use super::session::{Session, Sessions};
-use crate::audit::note::AuditNote;
-use crate::auth::Verifier;
-use crate::auth::signer::{Credentials, Signer, UNSIGNED_PAYLOAD, Unsigned};
-use crate::gateway::Gateway;
-use crate::identity::sender::Credential;
-use crate::{headers, uri};
 
 /// The longest life of a presigned URL: a week.
 const LINK_MAX_S: u64 = 604_800;

@@ -8,9 +8,7 @@ use std::cell::RefCell;
 use crypto::hash::{hex_encode, hmac_sha256, sha256};
 use crypto::secret::Secret;
 
-use super::keys::signing_key;
-use crate::dates;
-use crate::uri;
+use crate::{dates, uri};
 
 /// The payload hash of a body that is not signed.
 pub const UNSIGNED_PAYLOAD: &str = "UNSIGNED-PAYLOAD";
@@ -129,6 +127,18 @@ impl Signer {
         }
         (hex_encode(&hmac_sha256(key.1.expose(), &[to_sign.as_bytes()])), names)
     }
+}
+
+/// The signing key for the service `s3`.
+pub fn signing_key(secret_key: &str, date: &str, region: &str) -> [u8; 32] {
+    key_chain(secret_key, &format!("{date}/{region}/s3/aws4_request"))
+}
+
+/// The signing key for any scope: one HMAC for each of its parts.
+pub fn key_chain(secret_key: &str, scope: &str) -> [u8; 32] {
+    let (start, mut parts) = (Secret::new(format!("AWS4{secret_key}")), scope.split('/').map(str::as_bytes));
+    let date_key = hmac_sha256(start.expose().as_bytes(), &[parts.next().unwrap_or_default()]);
+    parts.fold(date_key, |key, part| hmac_sha256(&key, &[part]))
 }
 
 /// `a=b&c=d`.

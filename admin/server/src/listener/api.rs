@@ -12,19 +12,19 @@ use futures_util::future::LocalBoxFuture;
 use http::Request;
 use http::request::Parts;
 use http_body_util::{BodyExt, Limited};
+use s3_gateway::auth::{Payload, Verifier};
+use s3_gateway::errors::{Code, S3Error};
+use s3_gateway::gateway::Gateway;
+use s3_gateway::http::request_body::RequestBody;
+use s3_gateway::http::watch::Watch;
+use s3_gateway::identity::sender::Identity;
+use telemetry::audit::note::AuditNote;
 use types::ids::RequestId;
 
 use super::console::Console;
 use super::recording::{self, RecentPolls};
 use super::response::{self, AdminResponse};
 use super::{files, forward, permissions, session};
-use crate::audit::note::AuditNote;
-use crate::auth::{Payload, Verifier};
-use crate::errors::{Code, S3Error};
-use crate::gateway::Gateway;
-use crate::http::request_body::RequestBody;
-use crate::http::watch::Watch;
-use crate::identity::sender::Identity;
 
 const BODY_TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -61,7 +61,7 @@ impl AdminApi {
             self.audited(parts, id, async |parts| self.protected(parts, incoming).await).await
         };
         let mut response = result.unwrap_or_else(|error| response::error(error, id));
-        crate::headers::set(response.headers_mut(), "x-amz-request-id", &id.to_string());
+        s3_gateway::headers::set(response.headers_mut(), "x-amz-request-id", &id.to_string());
         response.headers_mut().insert("date", self.gateway.date_header());
         watch.permit.waits(self.gateway.platform.clock().now());
         response
@@ -86,7 +86,7 @@ impl AdminApi {
         handler: impl AsyncFnOnce(&Parts) -> ApiResult<AdminResponse>,
     ) -> ApiResult<AdminResponse> {
         let (mut head, clock) = (Request::from_parts(parts, ()), self.gateway.platform.clock());
-        let pending = self.gateway.config.audit.trail.begin(&mut head, id, clock)?;
+        let pending = s3_gateway::audit::begin(&self.gateway.config, &mut head, id, clock)?;
         let (parts, ()) = head.into_parts();
         let note = AuditNote::of(&parts);
         recording::describe_head(&note, &parts);

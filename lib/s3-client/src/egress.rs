@@ -12,8 +12,7 @@ use platform::Platform;
 use platform::tls::ClientTls;
 use policy::network::Network;
 
-use super::client::{ClientError, Connection, RequestBody};
-use crate::config::Config;
+use crate::connection::{ClientError, Connection, RequestBody};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 const RESPONSE_LEN_MAX: usize = 1 << 20;
@@ -93,9 +92,9 @@ pub struct Egress {
 }
 
 impl Egress {
-    /// With the gateway's allow-list and certificate authorities.
-    pub fn new(platform: &Platform, config: &Config) -> Egress {
-        Egress { platform: platform.clone(), allowed: config.outbound_allow.clone(), tls: config.outbound_tls.clone() }
+    /// `allowed` lists the private hosts that may be reached; `tls` has the certificate authorities.
+    pub fn new(platform: &Platform, allowed: Vec<String>, tls: Option<ClientTls>) -> Egress {
+        Egress { platform: platform.clone(), allowed, tls }
     }
 
     /// Sends a request and reads the whole response.

@@ -9,10 +9,10 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use admin_api::audit::AuditRecord;
-use s3_gateway::audit::config::AuditConfig;
 
 use super::chain::{Anchor, ChainLink};
 use super::files::{HEAD, LogHead, lines, segment_path, segments};
+use crate::audit::config::AuditConfig;
 
 /// The one writer of a directory. All its calls block.
 pub struct LogWriter {

@@ -1,5 +1,6 @@
 //! Sends spans to a collector by OTLP/HTTP, in its JSON encoding.
 
+use std::num::NonZeroU64;
 use std::ops::Range;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -7,13 +8,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use platform::Platform;
 use platform::clock::Instant;
+use platform::tls::ClientTls;
 use platform::worker::{Next, Worker};
+use s3_client::egress::{Egress, EgressError, Url};
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
 
 use super::span::{RequestSpan, TraceSink};
-use crate::config::Config;
-use crate::http::egress::{Egress, EgressError, Url};
 
 /// Traced requests that may wait, and that go into one POST.
 const QUEUE_MAX: usize = 2048;
@@ -32,13 +33,13 @@ pub fn traces_url(endpoint: &str) -> Result<Url, EgressError> {
     Url::parse(&format!("{}/v1/traces", endpoint.trim_end_matches('/').trim_end_matches("/v1/traces")))
 }
 
-/// Starts the exporter if the configuration has an endpoint, which the caller has checked with [`traces_url`].
-pub fn start(platform: &Platform, config: &Config) -> Option<TraceSink> {
-    let url = traces_url(config.otlp_endpoint.as_deref()?).ok()?;
+/// Starts the exporter for one request in `one_in`. The caller has checked `endpoint` with [`traces_url`].
+pub fn start(platform: &Platform, endpoint: &str, one_in: NonZeroU64, tls: Option<ClientTls>) -> Option<TraceSink> {
+    let url = traces_url(endpoint).ok()?;
     // The operator chose this host. Allowing it here does not open it to URLs that users choose.
-    let egress = Egress::new(platform, &Config { outbound_allow: vec![url.host().to_owned()], ..config.clone() });
+    let egress = Egress::new(platform, vec![url.host().to_owned()], tls);
     let (queue, spans) = mpsc::channel(QUEUE_MAX);
-    let sink = TraceSink { queue, one_in: config.trace_one_in, dropped: Default::default() };
+    let sink = TraceSink { queue, one_in, dropped: Default::default() };
     platform.spawn_worker(Exporter {
         platform: platform.clone(),
         egress,

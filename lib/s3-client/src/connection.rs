@@ -97,7 +97,7 @@ pub struct ClientResponse {
     pub status: StatusCode,
     /// Its headers.
     pub headers: HeaderMap,
-    pub(crate) body: Incoming,
+    pub body: Incoming,
 }
 
 impl Connection {
@@ -108,7 +108,7 @@ impl Connection {
     }
 
     /// Connects to `addr`, whose certificate must be for `host`.
-    pub(crate) async fn open_as(
+    pub async fn open_as(
         platform: &Platform,
         addr: &str,
         host: &str,

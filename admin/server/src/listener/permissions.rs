@@ -2,9 +2,8 @@
 
 use admin_api::error::{ApiError, ApiResult};
 use admin_api::routes::{Access, Route};
-
-use crate::audit::config::{Role, Roles};
-use crate::identity::sender::Identity;
+use s3_gateway::identity::sender::Identity;
+use telemetry::audit::config::{Role, Roles};
 
 /// Path prefixes and their roles. All other routes belong to the system administrator.
 const OWNERS: [(&str, Role); 5] = [

@@ -1,6 +1,6 @@
 //! The audit log on disk: JSON lines in a hash chain, in files that rotate.
 //!
-//! The gateway collects the records (`s3_gateway::audit`). The files are ordinary text files for other tools to
+//! The gateway collects the records (`crate::audit`). The files are ordinary text files for other tools to
 //! follow, so they are written by blocking calls on the blocking pool and not through a block-aligned `Disk`.
 
 #![allow(clippy::disallowed_methods, reason = "append-only text files outside the data disks; never simulated")]
@@ -18,11 +18,10 @@ use std::time::Duration;
 use admin_api::audit::AuditRecord;
 use platform::Platform;
 use platform::worker::{Next, Worker};
-use s3_gateway::audit::config::AuditConfig;
-use s3_gateway::audit::trail::Trail;
 
 use self::writer::LogWriter;
-use super::NodeError;
+use crate::audit::config::AuditConfig;
+use crate::audit::trail::Trail;
 
 const LAST_FLUSH: Duration = Duration::from_secs(10);
 const RETRY: Duration = Duration::from_secs(1);
@@ -30,9 +29,9 @@ const RETRY: Duration = Duration::from_secs(1);
 const GATHER: Duration = Duration::from_millis(1);
 
 /// Opens the log, if one is configured, and starts writing the trail's records to it.
-pub fn start(platform: &Platform, config: &AuditConfig) -> Result<(), NodeError> {
+pub fn start(platform: &Platform, config: &AuditConfig) -> Result<(), String> {
     let Some(dir) = &config.dir else { return Ok(()) };
-    let unusable = |error| NodeError::new(format!("cannot keep the audit log in {}: {error}", dir.display()));
+    let unusable = |error| format!("cannot keep the audit log in {}: {error}", dir.display());
     let (log, trail) = (Some(LogWriter::open(dir, config).map_err(unusable)?), config.trail.clone());
     trail.enable();
     record_event(platform, &trail, "server:Start");
@@ -49,7 +48,7 @@ pub async fn finish(platform: &Platform, trail: &Trail) {
 }
 
 fn record_event(platform: &Platform, trail: &Trail, action: &str) {
-    let time = s3_gateway::dates::iso8601(platform.clock().unix_ms());
+    let time = s3_client::dates::iso8601(platform.clock().unix_ms());
     trail.push(AuditRecord { time, action: action.to_owned(), ..AuditRecord::default() });
 }
 

@@ -1,0 +1,3 @@
+//! Serves the admin API and the web console.
+
+pub mod listener;
