@@ -8,10 +8,10 @@ use telemetry::audit::note::AuditNote;
 use telemetry::audit::trail::PendingRecord;
 use types::ids::RequestId;
 
+use crate::accounts::peer::Peer;
+use crate::accounts::sender::Identity;
 use crate::config::Config;
 use crate::errors::{Code, S3Error, S3Result};
-use crate::identity::peer::Peer;
-use crate::identity::sender::Identity;
 use crate::target::RequestTarget;
 
 /// The IAM and STS parameters that are recorded.

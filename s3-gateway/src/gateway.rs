@@ -24,18 +24,18 @@ use types::names::{BucketName, ObjectKey};
 
 use crate::access_log::buffer::LogBuffer;
 use crate::access_log::record::LoggedDeletion;
-use crate::auth::{Authenticated, Payload as SignedPayload, Verifier};
+use crate::accounts::directory::Directory;
+use crate::accounts::issuers::Issuers;
+use crate::accounts::peer::Peer;
+use crate::authentication::{Authenticated, Payload as SignedPayload, Verifier};
+use crate::authorization::request_authorizer;
+use crate::authorization::required::RequiredPermissions;
 use crate::body::hashing::Md5Queue;
 use crate::body::payload::{self, Payload};
 use crate::config::Config;
 use crate::errors::{Code, S3Error, S3Result};
 use crate::http::request_body::RequestBody;
-use crate::identity::directory::Directory;
-use crate::identity::issuers::Issuers;
-use crate::identity::peer::Peer;
 use crate::metrics::Metrics;
-use crate::rights::grant;
-use crate::rights::right::Need;
 use crate::target::RequestTarget;
 
 /// What one large body may hold on its way in: two hash jobs, the connection's buffer, decoding, and the appends in
@@ -183,7 +183,7 @@ pub struct Call {
     /// The sender.
     pub caller: Authenticated,
     /// The rights that it needs on its target.
-    pub need: Rc<Need>,
+    pub need: Rc<RequiredPermissions>,
     /// Its body until a handler takes it.
     pub incoming: Option<RequestBody>,
     /// Memory set aside for the body.
@@ -194,13 +194,19 @@ pub struct Call {
 
 impl Call {
     /// A request whose body is not attached yet.
-    pub fn new(gateway: &Rc<Gateway>, parts: Parts, target: RequestTarget, caller: Authenticated, need: Need) -> Call {
+    pub fn new(
+        gateway: &Rc<Gateway>,
+        parts: Parts,
+        target: RequestTarget,
+        caller: Authenticated,
+        need: RequiredPermissions,
+    ) -> Call {
         let (gateway, parts, need) = (gateway.clone(), Rc::new(parts), Rc::new(need));
         Call { gateway, parts, target, caller, need, incoming: None, reservation: None, deletions: Vec::new() }
     }
 
     /// What it needs, for a handler that finds condition keys in the body before it opens the bucket.
-    pub fn need_mut(&mut self) -> &mut Need {
+    pub fn need_mut(&mut self) -> &mut RequiredPermissions {
         Rc::make_mut(&mut self.need)
     }
 
@@ -209,7 +215,7 @@ impl Call {
         let (mut parts, mut target) = (http::Request::new(()).into_parts().0, RequestTarget::default());
         (parts.method, parts.headers) = (http::Method::PUT, headers);
         (target.bucket, target.key) = (Some(bucket.name.clone()), Some(key.to_owned()));
-        Call::new(gateway, parts, target, Authenticated::internal(&bucket.owner), Need::default())
+        Call::new(gateway, parts, target, Authenticated::internal(&bucket.owner), RequiredPermissions::default())
     }
 
     /// The conditions of a write. Only the migration's own calls can make it an import.
@@ -243,15 +249,15 @@ impl Call {
 
     /// The bucket, if the caller has the rights that the operation needs and the expected owner is right.
     pub async fn bucket(&self) -> S3Result<BucketInfo> {
-        grant::open(self, self.own_bucket().await?, self.need.clone()).await
+        request_authorizer::open(self, self.own_bucket().await?, self.need.clone()).await
     }
 
     /// The same with its settings and the caller's rights as they are now, for answers that need no other query.
     pub async fn fresh_bucket(&self) -> S3Result<BucketInfo> {
-        match grant::open_current(self, self.own_bucket().await?, self.need.clone()).await {
+        match request_authorizer::open_current(self, self.own_bucket().await?, self.need.clone()).await {
             // The cached bucket is gone, and another may have its name.
             Err(error) if error.code == Code::NoSuchBucket => {
-                grant::open_current(self, self.own_bucket().await?, self.need.clone()).await
+                request_authorizer::open_current(self, self.own_bucket().await?, self.need.clone()).await
             }
             bucket => bucket,
         }
@@ -262,9 +268,9 @@ impl Call {
         &self,
         name: &BucketName,
         expected_owner: Option<&str>,
-        need: Need,
+        need: RequiredPermissions,
     ) -> S3Result<BucketInfo> {
-        grant::open(self, self.find_bucket(name, expected_owner).await?, Rc::new(need)).await
+        request_authorizer::open(self, self.find_bucket(name, expected_owner).await?, Rc::new(need)).await
     }
 
     async fn own_bucket(&self) -> S3Result<BucketInfo> {

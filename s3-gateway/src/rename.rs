@@ -6,8 +6,8 @@ use proto::bucket::{SettingEntry, SettingKind};
 use s3_client::xml::read;
 
 use crate::access_log::destination::DOCUMENT;
-use crate::identity::account::Account;
-use crate::identity::entity::{Document, Kind};
+use crate::accounts::account::Account;
+use crate::accounts::entity::{Document, Kind};
 
 /// A bucket's old and new name.
 #[derive(Clone, Copy)]

@@ -39,7 +39,7 @@ pub struct ReplicaMembership {
     unlisted: BTreeMap<u64, Instant>,
 }
 
-/// Facts derived from the cluster's disk rows.
+/// PolicyContext derived from the cluster's disk rows.
 struct Disks {
     nodes: Vec<Node>,
     /// Stores that are to stay in use.

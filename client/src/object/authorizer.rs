@@ -16,7 +16,7 @@ pub trait Authorizer {
     /// The request, for the events that it causes; none if the bucket has no notifications.
     fn origin(&self) -> Option<Box<EventOrigin>>;
     /// Judges by the current settings and account; `Denied` if the request is no longer allowed.
-    fn judge_again(&self) -> LocalBoxFuture<'_, Result<(), ObjectError>>;
+    fn reauthorize(&self) -> LocalBoxFuture<'_, Result<(), ObjectError>>;
     /// Whether the request may have the object that was found, or learn that there is none.
     fn admits(&self, object: Option<&ObjectMeta>) -> bool;
 }

@@ -31,7 +31,7 @@ impl Objects {
             if !view.old_generation {
                 return Ok(view);
             }
-            authorizer.judge_again().await?;
+            authorizer.reauthorize().await?;
         }
         Err(keeps_changing())
     }
@@ -45,7 +45,7 @@ impl Objects {
         let Some(authorizer) = &bucket.authorization.0 else { return Ok(meta.command(partition, body).await?) };
         for _ in 0..ATTEMPTS_MAX {
             match meta.command_at(partition, body.clone(), Some(authorizer.generations()), authorizer.origin()).await {
-                Err(MetaError::Refused { code: refusal::OLD_GENERATION, .. }) => authorizer.judge_again().await?,
+                Err(MetaError::Refused { code: refusal::OLD_GENERATION, .. }) => authorizer.reauthorize().await?,
                 outcome => return Ok(outcome?),
             }
         }

@@ -1,7 +1,7 @@
 //! Forms that browsers post: taken apart the same however they arrive, policies that fail closed.
 
 use crypto::hash::base64_encode;
-use s3_gateway::auth::policy_document::PolicyDocument;
+use s3_gateway::authentication::policy_document::PolicyDocument;
 use s3_gateway::body::form::{FormReader, boundary};
 
 use crate::input::Input;

@@ -9,7 +9,7 @@ use http::request::Parts;
 use s3_client::dates;
 use s3_client::signer::{Credentials, Signer, UNSIGNED_PAYLOAD, Unsigned, joined};
 use s3_client::uri::{Query, decode, encode, encode_path};
-use s3_gateway::auth::Verifier;
+use s3_gateway::authentication::Verifier;
 use s3_gateway::range::{Wanted, copy_source, wanted};
 use s3_gateway::target::RequestTarget;
 

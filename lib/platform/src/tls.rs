@@ -18,12 +18,12 @@ use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 use crate::net::{Stream, StreamKind};
 
 mod mutual;
-mod shown;
+mod server_certificate;
 mod trust;
 pub mod validity;
 
 pub use mutual::{MutualTls, Shown};
-use shown::{Exchangeable, certified_key};
+use server_certificate::{Exchangeable, certified_key};
 use trust::Trust;
 
 /// Why TLS could not be set up.

@@ -11,9 +11,9 @@ use types::ids::RequestId;
 
 use super::buffer::LogStream;
 use super::destination::LogDestination;
+use crate::accounts::peer::Peer;
 use crate::errors::Code;
 use crate::gateway::Gateway;
-use crate::identity::peer::Peer;
 use crate::target::RequestTarget;
 
 /// Query parameters with which a reader of the log could repeat the request or decrypt its object.

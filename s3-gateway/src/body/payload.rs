@@ -13,7 +13,7 @@ use http_body_util::BodyExt;
 use platform::Platform;
 
 use super::chunked::Decoder;
-use crate::auth;
+use crate::authentication;
 use crate::errors::{Code, S3Error, S3Result, header_not_implemented};
 use crate::http::request_body::RequestBody;
 
@@ -40,7 +40,7 @@ pub struct Payload {
 }
 
 /// How long the decoded body is, from its headers. `Ok(None)`: no length was given at all.
-pub fn decoded_len(headers: &HeaderMap, payload: &auth::Payload) -> S3Result<Option<u64>> {
+pub fn decoded_len(headers: &HeaderMap, payload: &authentication::Payload) -> S3Result<Option<u64>> {
     let number = |name: &'static str| match headers.get(name) {
         None => Ok(None),
         Some(value) => {
@@ -50,7 +50,7 @@ pub fn decoded_len(headers: &HeaderMap, payload: &auth::Payload) -> S3Result<Opt
             if digits { text.parse::<u64>().map(Some).map_err(|_| bad()) } else { Err(bad()) }
         }
     };
-    if matches!(payload, auth::Payload::Chunked { .. }) {
+    if matches!(payload, authentication::Payload::Chunked { .. }) {
         let len = number("x-amz-decoded-content-length").ok().flatten();
         return len.map(Some).ok_or_else(|| Code::MissingContentLength.into());
     }
@@ -73,7 +73,7 @@ impl Payload {
         platform: &Platform,
         incoming: RequestBody,
         headers: &HeaderMap,
-        payload: auth::Payload,
+        payload: authentication::Payload,
         len: u64,
         idle: Duration,
     ) -> S3Result<Payload> {
@@ -86,9 +86,9 @@ impl Payload {
             value.to_str().unwrap_or("").split(',').any(|coding| coding.trim().eq_ignore_ascii_case("aws-chunked"))
         });
         let (decoder, signed_sha256) = match payload {
-            auth::Payload::Unsigned => (None, None),
-            auth::Payload::Exact(sha256) => (None, Some(sha256)),
-            auth::Payload::Chunked { signing, trailer } => (Some(Decoder::new(signing, trailer)), None),
+            authentication::Payload::Unsigned => (None, None),
+            authentication::Payload::Exact(sha256) => (None, Some(sha256)),
+            authentication::Payload::Chunked { signing, trailer } => (Some(Decoder::new(signing, trailer)), None),
         };
         if decoder.is_none() && aws_chunked && headers.contains_key("x-amz-decoded-content-length") {
             return Err(header_not_implemented("Content-Encoding"));

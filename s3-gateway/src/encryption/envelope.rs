@@ -13,7 +13,7 @@ use proto::level;
 
 use super::key_id;
 use super::request::{CustomerHeaders, OWN};
-use crate::auth::SessionKey;
+use crate::authentication::SessionKey;
 use crate::errors::{Code, S3Error, S3Result};
 use crate::gateway::Call;
 

@@ -28,8 +28,8 @@ use types::ids::RequestId;
 use super::reply::{OutgoingBody, Reply, ReplyBody};
 use super::request_body::RequestBody;
 use super::watch::{Tracked, Watch, WatchedStream};
+use crate::accounts::peer::Peer;
 use crate::gateway::Gateway;
-use crate::identity::peer::Peer;
 use crate::operations;
 
 /// The longest head, and the largest single read of a body, in bytes.

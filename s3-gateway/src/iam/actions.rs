@@ -9,9 +9,9 @@ use policy::principal::Caller;
 
 use super::call::{IamCall, not_found};
 use super::{attachments, entities, groups, keys, policies, providers, render, simulate, trust};
+use crate::accounts::entity::Entity;
+use crate::accounts::entity::Kind::{self, Group, Policy, Provider, Role, User};
 use crate::errors::{Code, S3Error, S3Result};
-use crate::identity::entity::Kind::{Group, Policy, Provider, Role, User};
-use crate::identity::entity::{Entity, Kind};
 
 type Handler = fn(&mut IamCall<'_>) -> S3Result<()>;
 

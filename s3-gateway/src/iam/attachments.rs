@@ -4,8 +4,8 @@ use policy::policy::PolicyKind;
 
 use super::call::{IamCall, keyed, not_found, within_quota};
 use super::render;
+use crate::accounts::entity::{Document, Kind};
 use crate::errors::S3Result;
-use crate::identity::entity::{Document, Kind};
 
 const ATTACHED_MAX: usize = 20;
 /// All inline policies of an entity with their white space, which AWS's quotas leave unbounded.

@@ -11,11 +11,11 @@ use s3_client::xml::write::Writer;
 use super::parameters::Parameters;
 use super::render;
 use super::request::{QueryRequest, enforce};
+use crate::accounts::account::Account;
+use crate::accounts::bindings::NamedAccounts;
+use crate::accounts::builtin;
+use crate::accounts::entity::{Entity, Kind};
 use crate::errors::{Code, S3Error, S3Result};
-use crate::identity::account::Account;
-use crate::identity::bindings::NamedAccounts;
-use crate::identity::builtin;
-use crate::identity::entity::{Entity, Kind};
 
 pub struct IamCall<'a> {
     pub request: &'a QueryRequest<'a>,

@@ -5,8 +5,8 @@ use std::rc::Rc;
 use super::call::{IamCall, within_quota};
 use super::parameters::TAGS_MAX;
 use super::{attachments, render, trust};
+use crate::accounts::entity::{Entity, Kind};
 use crate::errors::{Code, S3Error, S3Result};
-use crate::identity::entity::{Entity, Kind};
 
 /// Entities of one kind in an account.
 const ENTITIES_MAX: usize = 5_000;

@@ -2,8 +2,8 @@
 
 use super::call::{IamCall, not_found, within_quota};
 use super::entities;
+use crate::accounts::entity::Kind;
 use crate::errors::S3Result;
-use crate::identity::entity::Kind;
 
 const GROUPS_PER_USER_MAX: usize = 100;
 

@@ -8,8 +8,8 @@ use super::call::{IamCall, not_found, within_quota};
 use super::parameters::invalid;
 use super::policies;
 use super::request::QueryRequest;
+use crate::accounts::entity::{Document, Entity, Key};
 use crate::errors::{Code, S3Error, S3Result};
-use crate::identity::entity::{Document, Entity, Key};
 
 const CREATED_MAX: usize = 2;
 /// Other stores give one user many keys.

@@ -10,10 +10,10 @@ use serde_json::Value;
 use super::providers;
 use super::request::QueryRequest;
 use super::session_tags::SessionTags;
+use crate::accounts::account::Account;
+use crate::accounts::entity::{Entity, Kind};
+use crate::accounts::issuers::base64url;
 use crate::errors::{Code, S3Error, S3Result};
-use crate::identity::account::Account;
-use crate::identity::entity::{Entity, Kind};
-use crate::identity::issuers::base64url;
 
 const TOKEN_LEN_MAX: usize = 20_000;
 /// How far the provider's clock may be ahead.

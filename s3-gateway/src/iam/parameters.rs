@@ -6,8 +6,8 @@ use std::ops::RangeInclusive;
 use policy::policy::{Policy, PolicyKind};
 use s3_client::uri::Query;
 
+use crate::accounts::entity::Document;
 use crate::errors::{Code, S3Error, S3Result};
-use crate::identity::entity::Document;
 
 const COUNT_MAX: usize = 1_000;
 pub const TAGS_MAX: usize = 50;

@@ -6,8 +6,8 @@ use s3_client::xml::write::Writer;
 use super::call::{IamCall, keyed, not_found, within_quota};
 use super::parameters::invalid;
 use super::{entities, render};
+use crate::accounts::entity::{Entity, Kind};
 use crate::errors::{Code, S3Error, S3Result};
-use crate::identity::entity::{Entity, Kind};
 
 /// More than AWS's 6,144, so that every policy of MinIO fits.
 pub const SIZE_MAX: usize = 20 << 10;

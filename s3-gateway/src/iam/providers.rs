@@ -5,8 +5,8 @@ use s3_client::egress::Url;
 use super::call::{IamCall, within_quota};
 use super::parameters::invalid;
 use super::{entities, render};
+use crate::accounts::entity::Kind;
 use crate::errors::{Code, S3Error, S3Result};
-use crate::identity::entity::Kind;
 
 const CLIENTS_MAX: usize = 100;
 const THUMBPRINTS_MAX: usize = 5;

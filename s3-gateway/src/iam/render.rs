@@ -5,9 +5,9 @@ use std::rc::Rc;
 use s3_client::uri;
 use s3_client::xml::write::Writer;
 
-use crate::identity::account::Account;
-use crate::identity::bindings::NamedAccounts;
-use crate::identity::entity::{Document, Entity, Kind};
+use crate::accounts::account::Account;
+use crate::accounts::bindings::NamedAccounts;
+use crate::accounts::entity::{Document, Entity, Kind};
 
 /// A kind's word in the names of actions, parameters and elements.
 pub fn title(kind: Kind) -> &'static str {

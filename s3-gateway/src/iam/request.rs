@@ -7,11 +7,11 @@ use policy::decision::Decision;
 use policy::policy::Request;
 
 use super::parameters::Parameters;
+use crate::accounts::context::GlobalContext;
+use crate::accounts::entity::Entity;
+use crate::accounts::sender::Identity;
 use crate::errors::{Code, S3Error, S3Result};
 use crate::gateway::Gateway;
-use crate::identity::context::GlobalContext;
-use crate::identity::entity::Entity;
-use crate::identity::sender::Identity;
 
 pub struct QueryRequest<'a> {
     pub gateway: &'a Gateway,

@@ -7,8 +7,8 @@ use serde_json::Value;
 
 use super::parameters::check_tags;
 use super::request::QueryContext;
+use crate::accounts::token::Token;
 use crate::errors::{Code, S3Error, S3Result};
-use crate::identity::token::Token;
 
 /// AWS's claim for tags. Providers that cannot nest claims append the rest of the path to its name.
 const CLAIM: &str = "https://aws.amazon.com/tags";

@@ -10,8 +10,8 @@ use policy::principal::{AccountId, Caller};
 use super::call::IamCall;
 use super::parameters::invalid;
 use super::policies;
+use crate::accounts::sender::Identity;
 use crate::errors::{Code, S3Error, S3Result};
-use crate::identity::sender::Identity;
 
 /// Pairs of an action and a resource in one request.
 const PAIRS_MAX: usize = 100;

@@ -13,10 +13,10 @@ use super::oidc::WebIdentity;
 use super::parameters::invalid;
 use super::request::{QueryRequest, denied, enforce};
 use super::session_tags::SessionTags;
+use crate::accounts::account::Account;
+use crate::accounts::entity::{Entity, Kind};
+use crate::accounts::token::{Subject, Token};
 use crate::errors::{Code, S3Error, S3Result};
-use crate::identity::account::Account;
-use crate::identity::entity::{Entity, Kind};
-use crate::identity::token::{Subject, Token};
 
 pub const NAMESPACE: &str = "https://sts.amazonaws.com/doc/2011-06-15/";
 /// Its token is its proof.

@@ -7,9 +7,9 @@ use policy::policy::PolicyKind;
 
 use super::call::{IamCall, within_quota};
 use super::parameters::Parameters;
+use crate::accounts::bindings::NamedAccounts;
+use crate::accounts::entity::{Document, Entity, Kind};
 use crate::errors::S3Result;
-use crate::identity::bindings::NamedAccounts;
-use crate::identity::entity::{Document, Entity, Kind};
 
 const SIZE_MAX: usize = 4_096;
 

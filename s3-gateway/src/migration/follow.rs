@@ -12,12 +12,12 @@ use types::names::{BucketName, ObjectKey};
 use super::pull::{self, DESCRIPTIVE, Pull};
 use super::source::{Source, failed};
 use super::walk;
+use crate::authorization::request_authorizer;
 use crate::errors::{Code, S3Result};
 use crate::gateway::Call;
 use crate::http::reply::{Reply, ReplyBody};
 use crate::operations::copy;
 use crate::operations::route::Operation;
-use crate::rights::grant;
 
 /// Beginnings of the names of the response headers that are passed on, besides the descriptive ones.
 const PASSED_ON: [&str; 5] = ["content-", "etag", "last-modified", "accept-ranges", "x-amz-mp-parts-count"];
@@ -105,7 +105,7 @@ impl<'a> MissingKey<'a> {
             _ => return Err(failed(response.status)),
         }
         let tags = pull::tags(&source, key, &[], &response.headers).await?;
-        if !grant::also_allows(
+        if !request_authorizer::also_allows(
             call,
             &bucket,
             &call.need,

@@ -6,11 +6,11 @@ use proto::bucket::{SettingEntry, SettingKind};
 use proto::version::ObjectUpdate;
 
 use super::{acl_request, versioning};
+use crate::authorization::controls;
 use crate::body::receive;
 use crate::errors::{Code, S3Error, S3Result, invalid_argument};
 use crate::gateway::Call;
 use crate::http::reply::Reply;
-use crate::rights::controls;
 
 /// `GET /BUCKET[/KEY]?acl`.
 pub async fn get(call: &Call) -> S3Result<Reply> {

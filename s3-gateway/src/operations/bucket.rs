@@ -10,6 +10,8 @@ use s3_client::xml::write::Writer;
 use types::names::BucketName;
 
 use super::{object_lock, ownership, tagging};
+use crate::authorization::request_authorizer;
+use crate::authorization::required::{RequiredPermissions, Right};
 use crate::body::receive;
 use crate::config::Config;
 use crate::errors::{Code, S3Error, S3Result, invalid_argument};
@@ -17,8 +19,6 @@ use crate::gateway::Call;
 use crate::headers;
 use crate::http::reply::Reply;
 use crate::operations::list::number_parameter;
-use crate::rights::grant;
-use crate::rights::right::{Need, Right};
 
 /// Bounds of a CreateBucketConfiguration.
 const CONFIGURATION: Limits = Limits { bytes: 64 << 10, elements: 512 };
@@ -27,7 +27,7 @@ const PAGE_MAX: usize = 10_000;
 
 /// `GET /`: the caller's buckets; all of them for the root user.
 pub async fn list(call: &Call) -> S3Result<Reply> {
-    grant::check_in_account(call, "*").await?;
+    request_authorizer::check_in_account(call, "*").await?;
     let query = &call.target.query;
     let identity = &call.caller.identity;
     let owner = (!identity.is_root).then_some(identity.user.as_str());
@@ -70,7 +70,7 @@ pub async fn create(call: &mut Call) -> S3Result<Reply> {
     let document = receive::document(payload, &call.parts.headers, CONFIGURATION.bytes, false).await?;
     let gateway = call.gateway.clone();
     let configured = read_configuration(&document, &gateway.config, call.need_mut());
-    grant::check_in_account(call, name.as_str()).await?;
+    request_authorizer::check_in_account(call, name.as_str()).await?;
     let mut settings = [configured?, ownership::requested(call).await?].concat();
     let wants_lock = headers::flag(&call.parts.headers, "x-amz-bucket-object-lock-enabled")?;
     settings.extend(wants_lock.then(|| object_lock::setting(&DefaultRetention::default())));
@@ -91,7 +91,7 @@ pub async fn create(call: &mut Call) -> S3Result<Reply> {
 }
 
 /// The settings in a CreateBucketConfiguration. Only this gateway's region is accepted as the location.
-fn read_configuration(document: &[u8], config: &Config, need: &mut Need) -> S3Result<Vec<SettingEntry>> {
+fn read_configuration(document: &[u8], config: &Config, need: &mut RequiredPermissions) -> S3Result<Vec<SettingEntry>> {
     let mut settings = Vec::new();
     if document.iter().all(u8::is_ascii_whitespace) {
         return Ok(settings);

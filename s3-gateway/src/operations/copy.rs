@@ -17,6 +17,8 @@ use types::names::{BucketName, ObjectKey};
 use super::route::Operation;
 use super::{permissions, versioning, write};
 use crate::access_log::record::LoggedObject;
+use crate::authorization::required::RequiredPermissions;
+use crate::authorization::{request_authorizer, snapshot_path};
 use crate::body::checksum::{self, ChecksumKind};
 use crate::body::default_checksum::DefaultChecksum;
 use crate::body::hashing::{HashPipeline, Hashes};
@@ -28,8 +30,6 @@ use crate::gateway::Call;
 use crate::http::reply::Reply;
 use crate::operations::get::part_number;
 use crate::operations::put::refusal;
-use crate::rights::right::Need;
-use crate::rights::{grant, snapshot_path};
 use crate::{encryption, headers, range};
 
 /// `PUT /BUCKET/KEY` with `x-amz-copy-source`.
@@ -123,11 +123,11 @@ async fn check_copied_tags(call: &Call, bucket: &BucketInfo, source: &CopySource
     }
     let version = source.is_version.then_some(version.as_str());
     let reading = permissions::on_key(Operation::GetObjectTagging, Some(key), version, &call.parts.headers);
-    grant::open_current(call, source.bucket.clone(), reading.into()).await?;
-    let mut writing = Need::clone(&call.need);
+    request_authorizer::open_current(call, source.bucket.clone(), reading.into()).await?;
+    let mut writing = RequiredPermissions::clone(&call.need);
     writing.rights.push(permissions::TAG_NEW);
     writing.state_tags(&meta.tags);
-    grant::open_current(call, bucket.clone(), writing.into()).await.map(drop)
+    request_authorizer::open_current(call, bucket.clone(), writing.into()).await.map(drop)
 }
 
 /// Metadata and tags come from the source unless a directive says otherwise; all else comes from the request.

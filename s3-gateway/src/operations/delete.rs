@@ -13,13 +13,13 @@ use types::names::ObjectKey;
 use super::route::Operation;
 use super::{object_lock, permissions, versioning};
 use crate::access_log::record::{LoggedDeletion, LoggedObject};
+use crate::authorization::request_authorizer;
 use crate::body::receive;
 use crate::conditions::bare_tag;
 use crate::errors::{Code, S3Error, S3Result};
 use crate::gateway::Call;
 use crate::headers;
 use crate::http::reply::Reply;
-use crate::rights::grant;
 
 /// Keys one request may delete.
 const KEYS_MAX: usize = 1_000;
@@ -103,7 +103,7 @@ async fn delete_if_allowed(call: &Call, bucket: &BucketInfo, wanted: &Wanted) ->
         wanted.version.as_deref(),
         &call.parts.headers,
     );
-    delete(call, &grant::open(call, bucket.clone(), need.into()).await?, wanted).await
+    delete(call, &request_authorizer::open(call, bucket.clone(), need.into()).await?, wanted).await
 }
 
 /// Returns the id of the delete marker that was added or removed.

@@ -10,12 +10,12 @@ use s3_client::uri::Query;
 
 use super::route::Operation;
 use super::{lifecycle, object_lock, permissions, versioning};
+use crate::authorization::request_authorizer;
 use crate::conditions::{self, Verdict};
 use crate::errors::{Code, S3Error, S3Result, invalid_argument};
 use crate::gateway::Call;
 use crate::http::reply::{ObjectStream, Reply, ReplyBody, WHOLE_MAX};
 use crate::range::{self, Wanted};
-use crate::rights::grant;
 use crate::{encryption, headers};
 
 /// Query parameters that replace a header of the response.
@@ -97,7 +97,7 @@ fn hide_unreadable(call: &Call, bucket: &BucketInfo, info: &mut ObjectInfo) {
     let operations = [Operation::GetObjectTagging, Operation::GetObjectRetention, Operation::GetObjectLegalHold];
     let [tags, retention, legal_hold] = operations.map(|operation| {
         let need = permissions::on_key(operation, Some(&info.key), call.need.version.as_deref(), &call.parts.headers);
-        grant::also_allows(call, bucket, &need, &info.meta)
+        request_authorizer::also_allows(call, bucket, &need, &info.meta)
     });
     info.meta.tags.retain(|_, _| tags);
     if let Some(lock) = &mut info.meta.lock {

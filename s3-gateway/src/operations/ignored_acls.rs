@@ -6,8 +6,8 @@ use types::names::BucketName;
 
 use super::acl_request;
 use super::route::Operation;
+use crate::authorization::controls;
 use crate::gateway::Gateway;
-use crate::rights::controls;
 use crate::target::RequestTarget;
 
 /// Removes the headers for which the write would be refused. It then needs no right to set an ACL either.

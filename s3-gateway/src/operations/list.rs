@@ -8,12 +8,12 @@ use crypto::hash::{base64_decode, base64_encode};
 use s3_client::uri::{self, Query};
 use s3_client::xml::write::Writer;
 
+use crate::authorization::controls::object_owner;
 use crate::errors::{Code, S3Error, S3Result, invalid_argument};
 use crate::gateway::Call;
 use crate::headers;
 use crate::http::reply::Reply;
 use crate::migration::listing;
-use crate::rights::controls::object_owner;
 
 /// Keys and prefixes a page may hold.
 pub const PAGE_MAX: usize = 1_000;

@@ -49,7 +49,7 @@ use types::ids::RequestId;
 
 use self::route::Operation;
 use crate::access_log::record::AccessRecord;
-use crate::auth::Authenticated;
+use crate::authentication::Authenticated;
 use crate::errors::{Code, S3Error, S3Result};
 use crate::gateway::{Call, Gateway};
 use crate::http::delayed;

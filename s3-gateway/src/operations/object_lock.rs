@@ -12,11 +12,11 @@ use s3_client::xml::schema::require;
 use s3_client::xml::write::Writer;
 
 use super::versioning;
+use crate::authorization::required::RequestedLock;
 use crate::errors::{Code, S3Error, S3Result, invalid_argument};
 use crate::gateway::Call;
 use crate::headers;
 use crate::http::reply::Reply;
-use crate::rights::right::RequestedLock;
 
 const DOCUMENT: Limits = Limits { bytes: 16 << 10, elements: 32 };
 const CONFIGURATION: &str = "ObjectLockConfiguration";

@@ -10,7 +10,7 @@ use telemetry::audit::note::AuditNote;
 use types::ids::RequestId;
 use types::names::BucketName;
 
-use crate::auth::authorization::other_service;
+use crate::authentication::signature::other_service;
 use crate::errors::{Code, S3Error, S3Result};
 use crate::gateway::Gateway;
 use crate::http::reply::Reply;

@@ -8,11 +8,11 @@ use s3_client::xml::read::Limits;
 use s3_client::xml::write::Writer;
 
 use super::{acl, acl_request};
+use crate::authorization::controls::{self, NO_OWNERSHIP_CONTROLS};
 use crate::errors::{Code, S3Result};
 use crate::gateway::Call;
 use crate::headers;
 use crate::http::reply::Reply;
-use crate::rights::controls::{self, NO_OWNERSHIP_CONTROLS};
 
 const ROOT: &str = "OwnershipControls";
 const DOCUMENT: Limits = Limits { bytes: 16 << 10, elements: 16 };

@@ -6,8 +6,8 @@ use policy::acl::Permission::{Read, ReadAcp, Write, WriteAcp};
 use super::route::Operation;
 use super::settings::Setting;
 use super::{acl_request, object_lock, tagging};
+use crate::authorization::required::{LIST, RequiredPermissions, Right};
 use crate::headers;
-use crate::rights::right::{LIST, Need, Right};
 use crate::target::RequestTarget;
 
 const PUT: Right = Right::new("s3:PutObject").or_acl(Write);
@@ -15,7 +15,12 @@ const PUT: Right = Right::new("s3:PutObject").or_acl(Write);
 pub const TAG_NEW: Right = Right::new("s3:PutObjectTagging").or_acl(Write);
 
 /// What a request needs on the bucket or key in its path.
-pub fn of_request(operation: Operation, target: &RequestTarget, headers: &HeaderMap, now_ms: u64) -> Need {
+pub fn of_request(
+    operation: Operation,
+    target: &RequestTarget,
+    headers: &HeaderMap,
+    now_ms: u64,
+) -> RequiredPermissions {
     let mut need = on_key(operation, target.key.as_deref(), target.query.get("versionId"), headers);
     match operation {
         Operation::CreateBucket => add_for_new_bucket(&mut need, headers),
@@ -43,14 +48,24 @@ pub fn of_request(operation: Operation, target: &RequestTarget, headers: &Header
 }
 
 /// What an operation needs on any key: the source of a copy, or one key of a DeleteObjects.
-pub fn on_key(operation: Operation, key: Option<&str>, version: Option<&str>, headers: &HeaderMap) -> Need {
+pub fn on_key(
+    operation: Operation,
+    key: Option<&str>,
+    version: Option<&str>,
+    headers: &HeaderMap,
+) -> RequiredPermissions {
     let mut rights = Vec::from_iter(right(operation, key, version));
     let can_bypass =
         operation == Operation::PutObjectRetention || operation == Operation::DeleteObject && version.is_some();
     if can_bypass && headers::flag(headers, "x-amz-bypass-governance-retention").unwrap_or(true) {
         rights.push(Right::new("s3:BypassGovernanceRetention"));
     }
-    Need { rights, key: key.map(str::to_owned), version: version.map(str::to_owned), ..Need::default() }
+    RequiredPermissions {
+        rights,
+        key: key.map(str::to_owned),
+        version: version.map(str::to_owned),
+        ..RequiredPermissions::default()
+    }
 }
 
 fn right(operation: Operation, key: Option<&str>, version: Option<&str>) -> Option<Right> {
@@ -120,7 +135,7 @@ fn setting_actions(setting: Setting) -> (&'static str, &'static str) {
     }
 }
 
-fn add_for_new_bucket(need: &mut Need, headers: &HeaderMap) {
+fn add_for_new_bucket(need: &mut RequiredPermissions, headers: &HeaderMap) {
     need.sole_grantee = acl_request::sole_grantee(headers);
     let locks = headers::flag(headers, "x-amz-bucket-object-lock-enabled").unwrap_or(true);
     let asked = [
@@ -135,7 +150,7 @@ fn add_for_new_bucket(need: &mut Need, headers: &HeaderMap) {
 }
 
 /// Headers that are malformed state nothing here; the handler refuses them.
-fn add_for_new_object(need: &mut Need, operation: Operation, headers: &HeaderMap, now_ms: u64) {
+fn add_for_new_object(need: &mut RequiredPermissions, operation: Operation, headers: &HeaderMap, now_ms: u64) {
     let text = |name| headers::text(headers, name).ok().flatten();
     if acl_request::grants_to_others(headers) {
         need.rights.push(Right::new("s3:PutObjectAcl").or_acl(Write));

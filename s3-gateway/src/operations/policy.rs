@@ -12,12 +12,12 @@ use proto::level;
 use s3_client::xml::read::Limits;
 use s3_client::xml::write::Writer;
 
+use crate::accounts::bindings::NamedAccounts;
+use crate::authorization::controls;
 use crate::body::receive;
 use crate::errors::{Code, S3Error, S3Result};
 use crate::gateway::Call;
 use crate::http::reply::Reply;
-use crate::identity::bindings::NamedAccounts;
-use crate::rights::controls;
 
 const LEN_MAX: usize = 20 << 10;
 const BLOCK: &str = "PublicAccessBlockConfiguration";

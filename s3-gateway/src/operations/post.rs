@@ -14,7 +14,7 @@ use s3_client::xml::write::Writer;
 
 use super::route::Operation;
 use super::{Progress, ignored_acls, permissions, put, tagging, write};
-use crate::auth::policy_document::PolicyDocument;
+use crate::authentication::policy_document::PolicyDocument;
 use crate::body::form::{self, Fields, FormReader};
 use crate::body::payload::{BODY_MAX, Payload, decoded_len};
 use crate::body::{checksum, receive};
@@ -56,7 +56,7 @@ pub(super) async fn object(
     progress: &mut Progress,
     boundary: &str,
 ) -> S3Result<Reply> {
-    let signed = crate::auth::Payload::Unsigned;
+    let signed = crate::authentication::Payload::Unsigned;
     let len = decoded_len(&parts.headers, &signed)?.ok_or(Code::MissingContentLength)?;
     if len > BODY_MAX + FORM_LEN_MAX {
         return Err(Code::EntityTooLarge.into());

@@ -38,8 +38,8 @@ use client::meta::MetaClient;
 use client::object::Objects;
 use platform::net::Listener;
 use platform::reactor::remote::Remote;
+use s3_gateway::accounts::sender::Identity;
 use s3_gateway::gateway::Gateway;
-use s3_gateway::identity::sender::Identity;
 use s3_gateway::migration::job::MigrationJobs;
 use telemetry::audit_log::readers::LogReaders;
 

@@ -15,11 +15,11 @@ use i18n::sentence;
 use policy::principal::{AccountId, Caller};
 use proto::level;
 use proto::rows::BucketKind;
-use s3_gateway::identity::account::Account;
-use s3_gateway::identity::entity::{Entity, Kind};
-use s3_gateway::identity::sender::Identity;
+use s3_gateway::accounts::account::Account;
+use s3_gateway::accounts::entity::{Entity, Kind};
+use s3_gateway::accounts::sender::Identity;
+use s3_gateway::authorization::explain::{self, Question};
 use s3_gateway::migration::source;
-use s3_gateway::rights::explain::{self, Question};
 use types::names::{BucketName, ObjectKey};
 
 use super::AdminCall;

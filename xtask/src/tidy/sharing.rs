@@ -17,7 +17,7 @@ const PLACES: &[&str] = &[
     "client/src/object/lookups.rs",
     "s3-gateway/src/body/hashing.rs",
     "s3-gateway/src/gateway.rs",
-    "s3-gateway/src/identity/directory.rs",
+    "s3-gateway/src/accounts/directory.rs",
     "lib/telemetry/",
     // With threads that are no reactors.
     "block-gateway/src/vhost/",

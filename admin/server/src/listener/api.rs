@@ -12,12 +12,12 @@ use futures_util::future::LocalBoxFuture;
 use http::Request;
 use http::request::Parts;
 use http_body_util::{BodyExt, Limited};
-use s3_gateway::auth::{Payload, Verifier};
+use s3_gateway::accounts::sender::Identity;
+use s3_gateway::authentication::{Payload, Verifier};
 use s3_gateway::errors::{Code, S3Error};
 use s3_gateway::gateway::Gateway;
 use s3_gateway::http::request_body::RequestBody;
 use s3_gateway::http::watch::Watch;
-use s3_gateway::identity::sender::Identity;
 use telemetry::audit::note::AuditNote;
 use types::ids::RequestId;
 

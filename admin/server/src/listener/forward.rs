@@ -11,7 +11,7 @@ use http::request::Parts;
 use http::{HeaderValue, Method, Request};
 use http_body_util::Either;
 use s3_client::uri;
-use s3_gateway::auth::SessionKey;
+use s3_gateway::authentication::SessionKey;
 use s3_gateway::gateway::Gateway;
 use s3_gateway::http::request_body::RequestBody;
 use s3_gateway::http::watch::Watch;

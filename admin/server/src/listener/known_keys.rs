@@ -12,9 +12,9 @@ use std::time::Duration;
 use client::object::api::{AccessKey, ObjectError};
 use http::request::Parts;
 use lru::LruCache;
+use s3_gateway::accounts::sender::Credential;
 use s3_gateway::errors::S3Result;
 use s3_gateway::gateway::Gateway;
-use s3_gateway::identity::sender::Credential;
 
 /// Signing in is among them, because a session grants nothing by itself.
 const HEALTH_PATHS: [&str; 5] = ["/v1/overview", "/v1/machines", "/v1/history", "/v1/events", "/console/session"];

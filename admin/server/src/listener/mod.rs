@@ -36,10 +36,10 @@ use hyper_util::rt::TokioIo;
 use platform::clock::Instant;
 use platform::connection_limiter::{ConnectionLimiter, Permit};
 use platform::net::{Listener, NetError, Stream};
+use s3_gateway::accounts::peer::Peer;
 use s3_gateway::gateway::Gateway;
 use s3_gateway::http::request_body::RequestBody;
 use s3_gateway::http::watch::{Watch, WatchedStream};
-use s3_gateway::identity::peer::Peer;
 
 use self::api::AdminApi;
 

@@ -2,7 +2,7 @@
 
 use admin_api::error::{ApiError, ApiResult};
 use admin_api::routes::{Access, Route};
-use s3_gateway::identity::sender::Identity;
+use s3_gateway::accounts::sender::Identity;
 use telemetry::audit::config::{Role, Roles};
 
 /// Path prefixes and their roles. All other routes belong to the system administrator.

@@ -10,12 +10,12 @@
 //! Invariants: identity and signature come from the same place (header or query, never both); an `x-amz-*` header that
 //! arrived unsigned is refused; comparison takes constant time; nothing here prints a secret.
 
-pub mod authorization;
 pub mod canonical;
 pub mod chunk_signature;
 mod form;
 pub mod keys;
 pub mod policy_document;
+pub mod signature;
 mod version2;
 
 use std::fmt::Write as _;
@@ -28,14 +28,14 @@ use policy::principal::{AccountId, Caller};
 use s3_client::signer::UNSIGNED_PAYLOAD;
 use telemetry::audit::note::AuditNote;
 
-use self::authorization::{ALGORITHM, Authorization, Endpoint, SignatureLocation};
 use self::canonical::Spelling;
 use self::chunk_signature::{ChunkSigning, SignedHead};
 use self::keys::SigningKeys;
+use self::signature::{ALGORITHM, Authorization, Endpoint, SignatureLocation};
+use crate::accounts::directory::{Directory, unknown_key};
+use crate::accounts::sender::{Credential, Identity};
 use crate::config::Config;
 use crate::errors::{Code, S3Error, S3Result, invalid_argument};
-use crate::identity::directory::{Directory, unknown_key};
-use crate::identity::sender::{Credential, Identity};
 use crate::target::RequestTarget;
 
 /// How a request was signed, in the words of S3's condition keys.
@@ -181,7 +181,7 @@ impl Verifier {
         now_ms: u64,
         directory: &Directory,
     ) -> S3Result<Authenticated> {
-        let caller = if authorization::is_anonymous(parts, &target.query) {
+        let caller = if signature::is_anonymous(parts, &target.query) {
             let caller = match parts.extensions.get() {
                 Some(key) => Box::pin(of_session(key, now_ms, directory)).await?,
                 None => Authenticated::anonymous(),
@@ -211,7 +211,7 @@ impl Verifier {
         directory: &Directory,
     ) -> S3Result<Authenticated> {
         let query = s3_client::uri::Query::parse(parts.uri.query().unwrap_or("")).unwrap_or_default();
-        if authorization::is_anonymous(parts, &query) {
+        if signature::is_anonymous(parts, &query) {
             let key = parts.extensions.get().ok_or(Code::MissingAuthenticationToken)?;
             return of_session(key, now_ms, directory).await;
         }
@@ -253,7 +253,7 @@ async fn of_session(SessionKey(key): &SessionKey, now_ms: u64, directory: &Direc
 
 /// Reads an authorization and makes the checks that need no key.
 fn read_checked(parts: &Parts, endpoint: Endpoint<'_>, now_ms: u64) -> S3Result<Authorization> {
-    let authorization = authorization::read(parts, endpoint)?;
+    let authorization = signature::read(parts, endpoint)?;
     authorization.check_time(now_ms)?;
     authorization.check_signed_headers(&parts.headers)?;
     Ok(authorization)

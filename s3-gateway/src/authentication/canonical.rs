@@ -9,7 +9,7 @@ use http::HeaderMap;
 use http::request::Parts;
 use s3_client::uri;
 
-use super::authorization::{Authorization, SignatureLocation};
+use super::signature::{Authorization, SignatureLocation};
 
 /// How path and query are spelt.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -7,13 +7,13 @@ use policy::acl::Permission;
 use policy::decision::{CallerPolicies, Decision};
 use policy::principal::{AccountId, Caller};
 
-use super::facts::Facts;
-use super::right::{Need, Right};
+use super::policy_context::PolicyContext;
+use super::required::{RequiredPermissions, Right};
+use crate::accounts::context::GlobalContext;
+use crate::accounts::peer::Peer;
+use crate::accounts::sender::Identity;
 use crate::config::Config;
 use crate::gateway::Gateway;
-use crate::identity::context::GlobalContext;
-use crate::identity::peer::Peer;
-use crate::identity::sender::Identity;
 
 /// A request that is only imagined.
 #[derive(Clone, Copy)]
@@ -75,13 +75,13 @@ impl Question<'_> {
             region: &gateway.config.region,
             now_ms: gateway.platform.clock().unix_ms(),
         };
-        let mut need = Need::default();
+        let mut need = RequiredPermissions::default();
         if action.contains("Bucket") || action.ends_with("Configuration") {
             key.inspect(|prefix| need.state("s3:prefix", *prefix));
         } else {
             need.key = Some(key.unwrap_or("*").to_owned());
         }
-        Facts { global, mechanism: None, bucket, need: &need, object }.decide(&right(action), owner)
+        PolicyContext { global, mechanism: None, bucket, need: &need, object }.decide(&right(action), owner)
     }
 }
 

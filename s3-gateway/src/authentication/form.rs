@@ -3,12 +3,12 @@
 use crypto::hash::{constant_time_eq, hex_decode, hmac_sha256};
 use s3_client::dates;
 
-use super::authorization::{ALGORITHM, Scope, version_2_refused};
 use super::policy_document::PolicyDocument;
+use super::signature::{ALGORITHM, Scope, version_2_refused};
 use super::{Authenticated, Mechanism, Verifier, version2};
+use crate::accounts::directory::Directory;
 use crate::body::form::Fields;
 use crate::errors::{Code, S3Error, S3Result, invalid_argument};
-use crate::identity::directory::Directory;
 
 impl Verifier {
     /// Turns the fields of a form posted to `bucket` into `Authenticated`, and gives its policy, which was found to

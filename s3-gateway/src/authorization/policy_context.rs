@@ -10,10 +10,10 @@ use policy::policy::Request;
 use policy::principal::{AccountId, Caller};
 use proto::rows::BucketKind;
 
-use super::right::{Need, Right};
+use super::required::{RequiredPermissions, Right};
 use super::{controls, snapshot_path};
-use crate::auth::Mechanism;
-use crate::identity::context::GlobalContext;
+use crate::accounts::context::GlobalContext;
+use crate::authentication::Mechanism;
 
 /// The beginnings of the condition keys that only the request which creates an upload can have.
 const OF_CREATION: [&str; 7] = [
@@ -28,7 +28,7 @@ const OF_CREATION: [&str; 7] = [
 
 /// Everything that a decision depends on.
 #[derive(Clone, Copy)]
-pub struct Facts<'a> {
+pub struct PolicyContext<'a> {
     /// The sender and its connection.
     pub global: GlobalContext<'a>,
     /// How it signed.
@@ -36,12 +36,12 @@ pub struct Facts<'a> {
     /// The bucket with its settings.
     pub bucket: &'a BucketInfo,
     /// What the request needs.
-    pub need: &'a Need,
+    pub need: &'a RequiredPermissions,
     /// The stored object, once it has been read.
     pub object: Option<&'a ObjectMeta>,
 }
 
-impl Facts<'_> {
+impl PolicyContext<'_> {
     /// Whether the sender has all the rights that are needed.
     pub fn allow(&self) -> bool {
         let (identity, bucket_owner) = (self.global.identity, AccountId::of(&self.bucket.owner));
@@ -62,7 +62,7 @@ impl Facts<'_> {
     /// either action, so that no policy has to know about snapshots.
     pub(super) fn decide(&self, right: &Right, bucket_owner: AccountId) -> Decision {
         let Some(live) = self.live_need() else { return self.evaluate(right, bucket_owner) };
-        let live = Facts { need: &live, ..*self };
+        let live = PolicyContext { need: &live, ..*self };
         // The ACL of a file in a snapshot could never be taken back.
         let permission = right.permission.filter(|_| !right.on_stored_object);
         let old = Right { action: snapshot_path::of_old_version(right.action), permission, ..*right };
@@ -75,12 +75,12 @@ impl Facts<'_> {
     }
 
     /// The need with its key or prefix outside the snapshot, if it reaches into one.
-    fn live_need(&self) -> Option<Need> {
+    fn live_need(&self) -> Option<RequiredPermissions> {
         if self.bucket.kind != BucketKind::Tree {
             return None;
         }
         if let Some(key) = &self.need.key {
-            return Some(Need { key: Some(snapshot_path::live_path(key)?), ..self.need.clone() });
+            return Some(RequiredPermissions { key: Some(snapshot_path::live_path(key)?), ..self.need.clone() });
         }
         let index = self.need.stated.iter().position(|(key, _)| key.name == "s3:prefix")?;
         let prefix = snapshot_path::live_path(&self.need.stated[index].1)?;
@@ -132,7 +132,7 @@ impl Facts<'_> {
     }
 }
 
-impl Context for Facts<'_> {
+impl Context for PolicyContext<'_> {
     fn values(&self, key: &ConditionKey) -> Values<'_> {
         let stated = self.need.stated.iter().filter(|(own, _)| own == key).map(|(_, value)| value.into());
         let values: Values<'_> = stated.chain(self.value(key)).collect();

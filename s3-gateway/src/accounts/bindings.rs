@@ -115,8 +115,8 @@ mod tests {
     use proto::account::AccountPage;
 
     use super::{FREED_NAMES_MAX, HISTORY_ID, note_changed_names};
-    use crate::identity::account::Account;
-    use crate::identity::entity::Entity;
+    use crate::accounts::account::Account;
+    use crate::accounts::entity::Entity;
 
     fn change(account: &mut Account, edit: impl FnOnce(&mut Account)) {
         let old = account.clone();

@@ -11,7 +11,7 @@ use crypto::secret::Secret;
 use lru::LruCache;
 use s3_client::signer::key_chain;
 
-use crate::identity::sender::Credential;
+use crate::accounts::sender::Credential;
 
 const ENTRIES_MAX: NonZeroUsize = NonZeroUsize::new(4_096).unwrap();
 

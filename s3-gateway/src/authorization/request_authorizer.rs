@@ -17,20 +17,20 @@ use proto::bucket::SettingKind;
 use proto::event::{EventKind, EventOrigin};
 use types::names::{BucketName, ObjectKey};
 
-use super::facts::Facts;
-use super::right::{LIST, Need};
-use crate::auth::Mechanism;
+use super::policy_context::PolicyContext;
+use super::required::{LIST, RequiredPermissions};
+use crate::accounts::context::GlobalContext;
+use crate::accounts::peer::Peer;
+use crate::accounts::sender::Identity;
+use crate::authentication::Mechanism;
 use crate::errors::{Code, S3Result};
 use crate::gateway::{Call, Gateway};
-use crate::identity::context::GlobalContext;
-use crate::identity::peer::Peer;
-use crate::identity::sender::Identity;
 
-struct Grant {
+struct RequestAuthorizer {
     gateway: Rc<Gateway>,
     parts: Rc<Parts>,
     mechanism: Option<Mechanism>,
-    need: Rc<Need>,
+    need: Rc<RequiredPermissions>,
     /// When the request was first judged. A long upload is not failed by the time that it took.
     now_ms: u64,
     identity: RefCell<Identity>,
@@ -40,8 +40,8 @@ struct Grant {
 }
 
 /// The bucket, if the sender has the rights that it needs there.
-pub async fn open(call: &Call, bucket: BucketInfo, need: Rc<Need>) -> S3Result<BucketInfo> {
-    let grant = Rc::new(Grant::new(call, bucket, need));
+pub async fn open(call: &Call, bucket: BucketInfo, need: Rc<RequiredPermissions>) -> S3Result<BucketInfo> {
+    let grant = Rc::new(RequestAuthorizer::new(call, bucket, need));
     if !grant.allows(&grant.need, None) {
         Box::pin(grant.reconsider()).await?;
     }
@@ -49,8 +49,8 @@ pub async fn open(call: &Call, bucket: BucketInfo, need: Rc<Need>) -> S3Result<B
 }
 
 /// As [`open`], with the bucket's settings and the sender's rights as they are now.
-pub async fn open_current(call: &Call, bucket: BucketInfo, need: Rc<Need>) -> S3Result<BucketInfo> {
-    let grant = Rc::new(Grant::new(call, bucket, need));
+pub async fn open_current(call: &Call, bucket: BucketInfo, need: Rc<RequiredPermissions>) -> S3Result<BucketInfo> {
+    let grant = Rc::new(RequestAuthorizer::new(call, bucket, need));
     grant.reconsider().await?;
     Ok(grant.bucket())
 }
@@ -59,23 +59,26 @@ pub async fn open_current(call: &Call, bucket: BucketInfo, need: Rc<Need>) -> S3
 pub async fn check_in_account(call: &Call, name: &str) -> S3Result<()> {
     let identity = call.gateway.directory.refresh(&call.caller.identity).await?.ok_or(Code::InvalidAccessKeyId)?;
     let bucket = BucketInfo { name: name.to_owned(), owner: identity.user.clone(), ..BucketInfo::default() };
-    let grant = Grant { identity: RefCell::new(identity), ..Grant::new(call, bucket, call.need.clone()) };
+    let grant = RequestAuthorizer {
+        identity: RefCell::new(identity),
+        ..RequestAuthorizer::new(call, bucket, call.need.clone())
+    };
     if grant.allows(&call.need, None) { Ok(()) } else { Err(Code::AccessDenied.into()) }
 }
 
 /// Whether a request that has read an object has a further right to it.
-pub fn also_allows(call: &Call, bucket: &BucketInfo, need: &Need, object: &ObjectMeta) -> bool {
-    Grant::new(call, bucket.clone(), call.need.clone()).allows(need, Some(object))
+pub fn also_allows(call: &Call, bucket: &BucketInfo, need: &RequiredPermissions, object: &ObjectMeta) -> bool {
+    RequestAuthorizer::new(call, bucket.clone(), call.need.clone()).allows(need, Some(object))
 }
 
-impl Grant {
-    fn new(call: &Call, bucket: BucketInfo, need: Rc<Need>) -> Grant {
+impl RequestAuthorizer {
+    fn new(call: &Call, bucket: BucketInfo, need: Rc<RequiredPermissions>) -> RequestAuthorizer {
         let mut identity = call.caller.identity.clone();
         if identity.is_root {
             // The cluster's root acts as the root of whichever account it operates.
             identity.caller = Caller::Root(AccountId::of(&bucket.owner));
         }
-        Grant {
+        RequestAuthorizer {
             gateway: call.gateway.clone(),
             parts: call.parts.clone(),
             mechanism: call.caller.mechanism,
@@ -87,14 +90,14 @@ impl Grant {
         }
     }
 
-    fn bucket(self: &Rc<Grant>) -> BucketInfo {
+    fn bucket(self: &Rc<RequestAuthorizer>) -> BucketInfo {
         BucketInfo { authorization: Authorization(Some(self.clone())), ..self.bucket.borrow().clone() }
     }
 
-    fn allows(&self, need: &Need, object: Option<&ObjectMeta>) -> bool {
+    fn allows(&self, need: &RequiredPermissions, object: Option<&ObjectMeta>) -> bool {
         let (identity, bucket) = (&*self.identity.borrow(), &*self.bucket.borrow());
         let global = GlobalContext::new(identity, &self.parts, &self.gateway.config.region, self.now_ms);
-        Facts { global, mechanism: self.mechanism, bucket, need, object }.allow()
+        PolicyContext { global, mechanism: self.mechanism, bucket, need, object }.allow()
     }
 
     fn is_for_stored_object(&self) -> bool {
@@ -102,7 +105,7 @@ impl Grant {
     }
 
     /// Judges by what is stored now.
-    async fn reconsider(self: &Rc<Grant>) -> Result<(), ObjectError> {
+    async fn reconsider(self: &Rc<RequestAuthorizer>) -> Result<(), ObjectError> {
         let (objects, bucket) = (&self.gateway.objects, self.bucket());
         let Some((key, version)) = self.stored_object(&bucket) else {
             objects.confirm(&bucket).await?;
@@ -141,7 +144,7 @@ impl Grant {
     }
 }
 
-impl Authorizer for Grant {
+impl Authorizer for RequestAuthorizer {
     fn generations(&self) -> Generations {
         let (identity, bucket) = (self.identity.borrow(), self.bucket.borrow());
         Generations {
@@ -169,7 +172,7 @@ impl Authorizer for Grant {
         }))
     }
 
-    fn judge_again(&self) -> LocalBoxFuture<'_, Result<(), ObjectError>> {
+    fn reauthorize(&self) -> LocalBoxFuture<'_, Result<(), ObjectError>> {
         Box::pin(async {
             self.reload().await?;
             let object = self.admitted.borrow();
@@ -183,7 +186,7 @@ impl Authorizer for Grant {
             return true;
         }
         if object.is_none() {
-            let mut listing = Need { rights: vec![LIST], ..Need::default() };
+            let mut listing = RequiredPermissions { rights: vec![LIST], ..RequiredPermissions::default() };
             listing.state("s3:prefix", self.need.key.clone().unwrap_or_default());
             return self.allows(&listing, None);
         }

@@ -2,12 +2,12 @@
 //!
 //! Leaves to others: which rights an operation needs (`operations/permissions.rs`).
 //!
-//! Invariant: a handler reaches a bucket only through [`grant::open`], and the `BucketInfo` that it gets carries the
+//! Invariant: a handler reaches a bucket only through [`request_authorizer::open`], and the `BucketInfo` that it gets carries the
 //! judgement into every query and command.
 
 pub mod controls;
 pub mod explain;
-pub mod facts;
-pub mod grant;
-pub mod right;
+pub mod policy_context;
+pub mod request_authorizer;
+pub mod required;
 pub mod snapshot_path;

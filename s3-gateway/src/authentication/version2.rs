@@ -10,8 +10,8 @@ use http::request::Parts;
 use s3_client::dates;
 use s3_client::uri::Query;
 
+use crate::accounts::sender::Credential;
 use crate::errors::{Code, S3Error, S3Result};
-use crate::identity::sender::Credential;
 use crate::target::RequestTarget;
 
 /// The parameters that are signed as part of the resource, besides `response-*`.

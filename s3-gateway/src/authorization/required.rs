@@ -43,7 +43,7 @@ pub const LIST: Right = Right::new("s3:ListBucket").or_acl(Permission::Read);
 
 /// The rights that are needed on one resource.
 #[derive(Clone, Debug, Default)]
-pub struct Need {
+pub struct RequiredPermissions {
     /// All of them are needed.
     pub rights: Vec<Right>,
     /// None for the bucket itself.
@@ -60,7 +60,7 @@ pub struct Need {
     pub sole_grantee: Option<String>,
 }
 
-impl Need {
+impl RequiredPermissions {
     /// The rights that are needed in a bucket of `owner`. An ACL for that owner alone gives nothing away, so it needs
     /// no right of its own.
     pub fn rights_in<'a>(&'a self, owner: &str) -> impl Iterator<Item = &'a Right> {
