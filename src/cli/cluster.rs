@@ -54,7 +54,7 @@ fn options(node: NodeDescription) -> NodeOptions {
 }
 
 fn read_token() -> Result<String, Failure> {
-    let token = super::text_file::read_from(std::io::stdin().take(TOKEN_MAX));
+    let token = platform::text_file::read_from(std::io::stdin().take(TOKEN_MAX));
     token.map_err(|error| Failure::failed(format!("standard input: {error}")))
 }
 

@@ -12,13 +12,14 @@ pub mod values;
 
 use std::path::{Path, PathBuf};
 
+use platform::text_file;
 use serde_json::json;
 
 use self::document::Document;
 use self::keys::{Fault, FileConfig, Severity};
 use super::failure::Failure;
 use super::output::{print_json, print_line, printable};
-use super::{text_file, tilde};
+use super::tilde;
 use crate::args::Output;
 
 /// A file that a server can start with.

@@ -5,11 +5,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Once;
 
 use crypto::secret::Secret;
+use platform::text_file;
 use s3_client::signer::Credentials;
 
 use super::failure::Failure;
 use super::package::PackageSettings;
-use super::text_file;
 use crate::args::CREDENTIALS_FILE;
 
 /// A single quote inside a shell's single quotes.

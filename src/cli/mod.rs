@@ -12,7 +12,6 @@ pub mod output;
 mod screen;
 mod spelling;
 
-pub mod text_file;
 pub mod tilde;
 
 mod admin;

@@ -14,7 +14,7 @@ pub struct PackageSettings(pub BTreeMap<String, String>);
 impl PackageSettings {
     /// `None` if the package is not installed.
     pub fn read() -> Option<PackageSettings> {
-        Some(PackageSettings::parse(&super::text_file::read(FILE.as_ref()).ok()?))
+        Some(PackageSettings::parse(&platform::text_file::read(FILE.as_ref()).ok()?))
     }
 
     /// The data directories.

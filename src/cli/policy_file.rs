@@ -2,12 +2,13 @@
 
 use std::path::Path;
 
+use platform::text_file;
 use policy::policy::{Policy, PolicyKind};
 use serde_json::{Value, json};
 
 use super::failure::Failure;
 use super::output::printable;
-use super::{policy_lint, text_file};
+use super::policy_lint;
 
 /// Reads and checks an identity policy, and warns of what can never match. `-` is standard input.
 pub fn read(path: &Path) -> Result<String, Failure> {

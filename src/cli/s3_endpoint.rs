@@ -106,7 +106,7 @@ fn trust(access: &Access, shown: Option<&str>) -> Result<ClientTls, Failure> {
         return ClientTls::with_system_roots(&system_roots(), shown)
             .map_err(|error| Failure::caused("cannot speak TLS", &error));
     };
-    let pem = super::text_file::read_pem(path)
+    let pem = platform::text_file::read_pem(path)
         .map_err(|error| Failure::usage(format!("cannot read {}: {error}", path.display())))?;
     ClientTls::with_roots_pem(&pem).map_err(|error| Failure::caused("cannot use --ca-file", &error))
 }

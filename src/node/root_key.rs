@@ -189,7 +189,7 @@ fn read_at(path: &Path) -> Result<RootKey, NodeError> {
     let mut text = Secret::new(Vec::with_capacity(FILE_MAX as usize));
     // Bounded, because the path may name a device.
     File::open(path).and_then(|file| file.take(FILE_MAX).read_to_end(text.expose_mut())).map_err(failed)?;
-    parsed(&Secret::new(crate::cli::text_file::decode(text.expose()).map_err(failed)?.into_bytes()), path)
+    parsed(&Secret::new(platform::text_file::decode(text.expose()).map_err(failed)?.into_bytes()), path)
 }
 
 /// Creates the operator's key file unless it exists. A crash leaves the whole file or none, and perhaps an unused

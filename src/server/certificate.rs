@@ -4,12 +4,11 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use platform::Platform;
 use platform::tls::{ServerTls, TlsError};
 use platform::worker::{Next, Worker};
+use platform::{Platform, text_file};
 
 use crate::args::ServerArgs;
-use crate::cli::text_file;
 use crate::node::NodeError;
 
 /// How often the files are looked at; SIGHUP does it at once.

@@ -184,6 +184,15 @@ impl Disk {
         inside!(DiskKind, self, disk => disk.remove(name).await)
     }
 
+    /// Removes the folders whose names begin with `prefix`, with all that they hold, durably. Only RocksDB makes
+    /// folders, so a simulated disk has none.
+    pub async fn remove_folders(&self, prefix: &'static str) -> Result<(), DiskError> {
+        match &self.kind {
+            DiskKind::Real(disk) => disk.remove_folders(prefix).await,
+            DiskKind::Simulated(_) => Ok(()),
+        }
+    }
+
     /// Renames a file, durably and atomically; replaces `to` if it is there. It may take from the reserve.
     pub async fn rename(&self, from: &str, to: &str) -> Result<(), DiskError> {
         self.at_any_rate(0, async || inside!(DiskKind, self, disk => disk.rename(from, to).await)).await

@@ -33,6 +33,7 @@ pub mod sim;
 pub mod spans;
 pub mod stop;
 pub mod tasks;
+pub mod text_file;
 pub mod tls;
 pub mod worker;
 

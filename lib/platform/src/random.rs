@@ -6,6 +6,10 @@ use std::cell::Cell;
 use std::rc::Rc;
 
 use ring::rand::{SecureRandom, SystemRandom};
+use ring::signature::{ECDSA_P256_SHA256_ASN1_SIGNING, EcdsaKeyPair};
+
+/// The DER before the 32 bytes of an Ed25519 key (RFC 8410, section 7).
+const ED25519_PKCS8_HEAD: [u8; 16] = [0x30, 0x2e, 2, 1, 0, 0x30, 5, 6, 3, 0x2b, 0x65, 0x70, 4, 0x22, 4, 0x20];
 
 /// A source of randomness; clones share one stream.
 #[derive(Clone)]
@@ -34,6 +38,22 @@ impl Random {
         match &self.secure {
             Some(secure) => secure.fill(out).expect("the operating system gives no random bytes"),
             None => self.generator.fill(out),
+        }
+    }
+
+    /// A new private key for signatures, as PKCS 8: ECDSA on P-256. A simulated machine gets Ed25519, whose signatures
+    /// need no randomness, so that certificates follow from the seed too.
+    pub fn signing_key(&self) -> Vec<u8> {
+        match &self.secure {
+            Some(secure) => {
+                let key = EcdsaKeyPair::generate_pkcs8(&ECDSA_P256_SHA256_ASN1_SIGNING, secure);
+                key.expect("the operating system gives no random bytes").as_ref().to_vec()
+            }
+            None => {
+                let mut seed = [0; 32];
+                self.generator.fill(&mut seed);
+                [&ED25519_PKCS8_HEAD[..], &seed].concat()
+            }
         }
     }
 

@@ -1,7 +1,7 @@
 //! TLS 1.2 and 1.3 around a stream, by rustls with the ring provider.
 //!
-//! What it leaves to others: where certificates come from, which peers may do what. Keys and nonces come from
-//! the operating system even on a simulated machine, so runs that must replay use plain streams.
+//! What it leaves to others: where certificates come from, which peers may do what. Nonces come from
+//! the operating system, so a run that must replay uses plain streams, or [`MutualTls`], which has a simulated form.
 
 use std::io;
 use std::sync::Arc;

@@ -35,7 +35,8 @@ pub(crate) struct Opened {
 }
 
 impl Opened {
-    fn new(stream: Stream, peer: Roles, keys: Keys, inside_tls: bool) -> Opened {
+    fn new(stream: Stream, peer: Roles, keys: Keys) -> Opened {
+        let inside_tls = stream.tls_version().is_some();
         let (send, receive) = if inside_tls { (None, None) } else { (Some(keys.send), Some(keys.receive)) };
         Opened { stream, peer, send, receive }
     }
@@ -55,7 +56,7 @@ pub(crate) async fn open(
         (stream, peer) = (inside, Roles::of_uris(cluster, &uris));
     }
     let keys = initiate(&mut stream, cluster, secret, random).await?;
-    Ok(Opened::new(stream, peer, keys, tls.is_some()))
+    Ok(Opened::new(stream, peer, keys))
 }
 
 /// Opens `stream` as the one that was called.
@@ -72,7 +73,7 @@ pub(crate) async fn welcome(
         (stream, peer) = (inside, Roles::of_uris(cluster, &uris));
     }
     let keys = accept(&mut stream, cluster, secret, random).await?;
-    Ok(Opened::new(stream, peer, keys, tls.is_some()))
+    Ok(Opened::new(stream, peer, keys))
 }
 
 fn hello(cluster: ClusterId, message: Vec<u8>) -> Outgoing {

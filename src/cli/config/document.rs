@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use platform::text_file::line_at;
 use serde::de::DeserializeOwned;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue, Deserializer};
 
 use super::keys::Fault;
 use crate::cli::spelling::nearest;
-use crate::cli::text_file::line_at;
 
 /// Each error costs another pass over the file.
 const ERRORS_MAX: usize = 100;

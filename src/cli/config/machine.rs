@@ -7,12 +7,12 @@ use std::net::{SocketAddr, ToSocketAddrs, UdpSocket};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
+use platform::text_file;
 use platform::tls::ServerTls;
 
 use super::keys::{ADMIN_ADDR, Fault, FileConfig, S3_ADDR, ServerSection};
 use super::values::check_first_redundancy;
 use crate::cli::failure::Failure;
-use crate::cli::text_file;
 
 /// All that is wrong.
 pub fn faults(FileConfig { server, s3, audit }: &FileConfig) -> Vec<Fault> {

@@ -86,7 +86,7 @@ impl KeyPair {
             let is_denied = Permissions::of(path).is_some_and(|found| found.denies(uid, Permissions::READ));
             files::read(path)
                 .ok()
-                .map(crate::cli::text_file::pem)
+                .map(platform::text_file::pem)
                 .filter(|_| !is_denied)
                 .ok_or_else(|| Defect::Unreadable(path.display().to_string()))
         };

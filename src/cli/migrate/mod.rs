@@ -22,7 +22,7 @@ use admin_api::rights::{BucketSummary, ListBuckets};
 use admin_api::usage::SetQuota;
 use bytes::Bytes;
 use crypto::secret::Secret;
-use platform::Platform;
+use platform::{Platform, text_file};
 use s3_client::signer::Credentials;
 use serde_json::Value;
 
@@ -39,7 +39,6 @@ use super::output::{print_would, printable};
 use super::progress::Progress;
 use super::s3_endpoint::S3Endpoint;
 use super::session::{Call, S3};
-use super::text_file;
 use crate::args::MigrateArgs;
 
 /// The pause between two questions for progress doubles from the first to the second.

@@ -61,6 +61,8 @@ pub(crate) struct SimStream {
     pub(crate) side: usize,
     pub(crate) peer: String,
     pub(crate) local: String,
+    /// What the other end showed in a handshake of mutual TLS, as DER.
+    pub(crate) peer_certificate: Option<Vec<u8>>,
 }
 
 impl Drop for SimStream {

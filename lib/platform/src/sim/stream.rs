@@ -71,6 +71,7 @@ fn offer(process: &Rc<Process>, accepting: &Rc<RefCell<Accepting>>, port: u16, a
     let client_addr = format!("{}:{}", process.name, 49_152 + process.world.network_random.below(16_000));
     let server_addr = format!("{}:{port}", server.name);
     accepting.queue.push_back(SimStream {
+        peer_certificate: None,
         process: server,
         connection: connection.clone(),
         side: 1,
@@ -80,7 +81,14 @@ fn offer(process: &Rc<Process>, accepting: &Rc<RefCell<Accepting>>, port: u16, a
     if let Some(waker) = accepting.waker.take() {
         waker.wake();
     }
-    SimStream { process: process.clone(), connection, side: 0, peer: addr.to_owned(), local: client_addr }
+    SimStream {
+        process: process.clone(),
+        connection,
+        side: 0,
+        peer: addr.to_owned(),
+        local: client_addr,
+        peer_certificate: None,
+    }
 }
 
 fn split(addr: &str) -> Option<(&str, u16)> {

@@ -5,6 +5,9 @@
 //! is refused even if both were made by the same authority. What the URI names mean is the
 //! business of the layer above. Certificates are exchanged without a restart: connections that
 //! are open go on, new ones use the new certificate.
+//!
+//! On a simulated stream the two ends exchange their certificates and check them at the virtual time, and nothing is
+//! encrypted: TLS's nonces would not follow from the seed.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,10 +17,12 @@ use rustls::server::danger::ClientCertVerifier;
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 use types::checksum::crc64;
 
 use super::{TlsError, certificates, provider, validity};
+use crate::clock::Clock;
 use crate::net::{Stream, StreamKind};
 use crate::shared::Shared;
 
@@ -41,13 +46,19 @@ pub struct Shown(CertificateDer<'static>);
 impl Shown {
     /// Of a stream; none outside TLS.
     pub fn on(stream: &Stream) -> Option<Shown> {
-        let StreamKind::Tls(inside) = &stream.kind else { return None };
-        inside.get_ref().1.peer_certificates().and_then(<[_]>::first).cloned().map(Shown)
+        match &stream.kind {
+            StreamKind::Tls(inside) => {
+                inside.get_ref().1.peer_certificates().and_then(<[_]>::first).cloned().map(Shown)
+            }
+            StreamKind::Simulated(stream) => stream.peer_certificate.clone().map(|der| Shown(der.into())),
+            _ => None,
+        }
     }
 }
 
 #[derive(Clone)]
 struct Configs {
+    own: CertificateDer<'static>,
     verifier: Arc<dyn ClientCertVerifier>,
     server: Arc<ServerConfig>,
     client: Arc<ClientConfig>,
@@ -114,6 +125,9 @@ impl MutualTls {
     /// # Errors
     /// The other end has no certificate of the cluster, or went away.
     pub async fn accept(&self, stream: Stream) -> Result<(Stream, Vec<String>), TlsError> {
+        if let StreamKind::Simulated(simulated) = &stream.kind {
+            return self.simulate(Clock::simulated(simulated.process.clone()), stream).await;
+        }
         let server = self.0.configs.lock().server.clone();
         let (peer, local) = (stream.peer.clone(), stream.local.clone());
         let inside = TlsAcceptor::from(server)
@@ -132,6 +146,9 @@ impl MutualTls {
     /// The other end has no certificate of the cluster, refuses ours, or went away. With TLS 1.3
     /// a refusal of ours may show only at the first read.
     pub async fn connect(&self, stream: Stream) -> Result<(Stream, Vec<String>), TlsError> {
+        if let StreamKind::Simulated(simulated) = &stream.kind {
+            return self.simulate(Clock::simulated(simulated.process.clone()), stream).await;
+        }
         let client = self.0.configs.lock().client.clone();
         let (peer, local) = (stream.peer.clone(), stream.local.clone());
         let name = ServerName::try_from(self.0.name.clone()).map_err(|_| TlsError::ServerName(self.0.name.clone()))?;
@@ -142,6 +159,30 @@ impl MutualTls {
         let leaf = inside.get_ref().1.peer_certificates().and_then(<[_]>::first);
         let names = self.member_names(leaf, &peer)?;
         Ok((Stream { kind: StreamKind::Tls(Box::new(TlsStream::Client(inside))), peer, local }, names))
+    }
+
+    /// The handshake of either end of a simulated stream.
+    async fn simulate(&self, clock: Clock, mut stream: Stream) -> Result<(Stream, Vec<String>), TlsError> {
+        let (own, peer) = (self.0.configs.lock().own.clone(), stream.peer.clone());
+        let exchange = async {
+            stream.write_all(&[&(own.len() as u16).to_be_bytes(), own.as_ref()].concat()).await?;
+            let mut der = vec![0; stream.read_u16().await?.into()];
+            stream.read_exact(&mut der).await?;
+            let shown = Shown(der.into());
+            if !self.trusts(&shown, clock.unix_ms()) {
+                return Err(std::io::Error::new(
+                    std::io::ErrorKind::PermissionDenied,
+                    "its certificate is not trusted",
+                ));
+            }
+            Ok(shown)
+        };
+        let Shown(leaf) = exchange.await.map_err(|source| TlsError::Handshake { peer: peer.clone(), source })?;
+        let names = self.member_names(Some(&leaf), &peer)?;
+        if let StreamKind::Simulated(simulated) = &mut stream.kind {
+            simulated.peer_certificate = Some(leaf.to_vec());
+        }
+        Ok((stream, names))
     }
 
     /// The URI names of a verified certificate, if it is a member's.
@@ -190,6 +231,7 @@ impl Configs {
             .with_client_cert_verifier(verifier.clone())
             .with_single_cert(chain.clone(), key()?)
             .map_err(TlsError::Config)?;
+        let own = chain[0].clone();
         let mut client = ClientConfig::builder_with_provider(provider())
             .with_protocol_versions(&versions)
             .map_err(TlsError::Config)?
@@ -198,6 +240,6 @@ impl Configs {
             .map_err(TlsError::Config)?;
         // A resumed session would bypass certificates that were exchanged since.
         client.resumption = rustls::client::Resumption::disabled();
-        Ok(Configs { verifier, server: Arc::new(server), client: Arc::new(client) })
+        Ok(Configs { own, verifier, server: Arc::new(server), client: Arc::new(client) })
     }
 }
