@@ -12,40 +12,35 @@ use std::process::{Child, Command, Stdio};
 use std::rc::Rc;
 use std::time::Duration;
 
+use admin_server::handlers::AdminParts;
+use admin_server::handlers::trash::{TRASH_DAYS, trash_keep};
+use admin_server::monitor::Monitor;
+use admin_server::monitor::reporter::{Reporter, ServerParts};
 use chunkserver::service::ChunkService;
 use clap::Parser;
 use client::meta::MetaClient;
-use metaserver::server::times::ServerTimes;
+use node::directories::identity::{self, Members};
+use node::directories::{bootstrap, root_key};
+use node::gateways::reactors::ClientStack;
+use node::gateways::{self, ChunkLayer};
+use node::membership::heartbeat::Heartbeat;
+use node::membership::hosts::MountIssuer;
+use node::resources::memory;
+use node::startup::role::RoleProcess;
+use node::stores::{SCRUB_DAYS, StoreSettings};
+use node::{NodeError, certificates as tls};
 use platform::Platform;
 use platform::disk::Disk;
 use platform::stop::Stop;
 use proto::level;
-use rpc::budget::Budget;
 use rpc::peers::Peers;
-use rpc::server::{LOOK_AGAIN, ServerConfig, serve};
 use serde::{Deserialize, Serialize};
 use types::ids::ClusterId;
 use types::redundancy::Redundancy;
 
-use crate::args::DevArgs;
-use crate::args::LifecycleArgs;
+use crate::args::{DevArgs, LifecycleArgs};
 use crate::cli::failure::Failure;
 use crate::cli::output;
-use crate::node::admin::AdminParts;
-use crate::node::chunks::{DiskLocation, RegisteredDisks};
-use crate::node::directories::{Directories, DirectoryContext, chunk_handler};
-use crate::node::directory_list::DirectoryList;
-use crate::node::gateways::{self, ChunkLayer};
-use crate::node::heartbeat::Heartbeat;
-use crate::node::hosts::MountIssuer;
-use crate::node::identity::{self, Members};
-use crate::node::monitor::Monitor;
-use crate::node::monitor::reporter::{Reporter, ServerParts};
-use crate::node::naming::Naming;
-use crate::node::reactors::ClientStack;
-use crate::node::stores::{self, Stores};
-use crate::node::supervisor::{FeatureLevelSync, Group, ReplicaSpec, SupervisedReplica};
-use crate::node::{NodeError, bootstrap, certificates as tls, memory, root_key};
 
 pub mod certificates;
 mod founding;
@@ -340,89 +335,35 @@ async fn process(platform: Platform, spec: &Path) -> Result<(), NodeError> {
         return Err(NodeError::new(format!("{}: no identity; the directory was emptied", config.dir.display())));
     };
     let security = tls::load(&platform, &data_dir.disk, own.cluster).await?;
-    let peers = Peers::secured(platform.clone(), own.cluster, own.cluster_secret.to_vec(), Some(security.clone()));
+    let peers = Peers::secured(platform.clone(), own.cluster, own.cluster_secret.to_vec(), Some(security));
     let founders = Members { version: 1, founders: config.metas.clone() }.founders();
     let addresses: Vec<String> = founders.values().cloned().collect();
-    let meta = MetaClient::new(peers.clone(), &config.name, addresses);
-    let internal = ServerConfig {
-        cluster: own.cluster,
-        secret: own.cluster_secret.to_vec(),
-        tls: Some(security),
-        budget: Budget::new(usize::try_from(memory::shares().calls).unwrap_or(usize::MAX)),
-        slow: Duration::from_secs(1),
-        look_again: LOOK_AGAIN,
-    };
+    let meta = MetaClient::new(peers, &config.name, addresses);
+    let (address, call_bytes) = (config.listen.clone(), memory::shares().calls);
+    let process = RoleProcess { meta: meta.clone(), data_dir: data_dir.clone(), address, call_bytes };
     match config.role {
         Role::Meta => {
-            let listener = listen(&platform, &config.listen).await?;
-            let group = Group { founders, ..Group::default() };
             let keyring = root_key::load(&platform, std::slice::from_ref(&data_dir), None, false).await?;
-            let (name, address) = (config.name.clone(), config.listen.clone());
-            let (inner, own) = (platform.clone(), data_dir.clone());
             // The processes of `bixi dev` inherit this setting through the environment.
             let lifecycle =
                 LifecycleArgs::try_parse_from(["bixi"]).map_err(|error| NodeError::new(error.to_string()))?;
-            let times = ServerTimes {
-                lifecycle_day: Duration::from_secs(lifecycle.lifecycle_day_seconds),
-                ..ServerTimes::default()
-            };
-            let start = ReplicaSpec {
-                platform: inner,
-                peers: peers.clone(),
-                data_dir: own,
-                name,
-                address,
-                group,
-                keyring,
-                times,
-            };
-            let replica = SupervisedReplica::start(start).await?;
-            let handler = replica.handler();
-            peers.register_local(&config.listen, Rc::clone(&handler));
-            platform.tasks().spawn(serve(platform.clone(), listener, internal, handler));
+            let settings = crate::server::state::replica_settings(lifecycle.lifecycle_day_seconds);
+            let replica = process.start_replica(founders, keyring, settings).await?;
             let parts = ServerParts { address: config.listen.clone(), ..ServerParts::default() };
             platform.spawn_worker(Reporter::of_server(&meta, parts));
-            platform.spawn_worker(FeatureLevelSync { data_dir: data_dir.clone(), replica: replica.clone() });
             platform::signal::wait_for_stop().await;
             replica.server().replica().settle().await;
         }
         Role::Chunk => {
-            let listener = listen(&platform, &config.listen).await?;
-            let stores = Stores::new(&platform, &[], stores::scrub_cycle(stores::SCRUB_DAYS)?);
-            let (service, store) = (stores.service().clone(), stores.start(&data_dir).await?);
-            let registered_disks = RegisteredDisks::default();
-            let (node, address) = (config.name.as_str(), config.listen.as_str());
             let domain = match config.zone.as_str() {
-                "" => node.to_owned(),
-                zone => format!("{zone}/{node}"),
+                "" => config.name.clone(),
+                zone => format!("{zone}/{}", config.name),
             };
-            registered_disks.add(store, &data_dir.disk, &DiskLocation { node, domain: &domain, address, replica: "" });
-            let added = DirectoryList::read(std::slice::from_ref(&data_dir)).await?;
-            let parts = DirectoryContext {
-                platform: platform.clone(),
-                stores,
-                registered_disks: registered_disks.clone(),
-                meta: meta.clone(),
-                naming: Naming::new(None, (node, address)),
-                domain: Some(domain),
-                replicas: None,
-                is_root_key_given: false,
-            };
-            let known = added.open(&platform).await;
-            let directories = Directories::new(std::slice::from_ref(&data_dir), added, parts)?;
-            let handler = chunk_handler(&directories);
-            peers.register_local(address, Rc::clone(&handler));
-            directories.serve_all(&known).await;
-            platform.tasks().spawn(serve(platform.clone(), listener, internal, handler));
-            platform.spawn_worker(Heartbeat::with_disks(meta.clone(), registered_disks.clone(), directories));
-            platform.spawn_worker(Reporter::of_server(
-                &meta,
-                ServerParts { stores: service.clone(), ..ServerParts::default() },
-            ));
-            let layer = ChunkLayer::new(&meta, 0);
-            layer.spawn_executor(&meta);
+            let stores = process.start_store(domain, StoreSettings::new(SCRUB_DAYS)?).await?;
+            let parts = ServerParts { stores: stores.clone(), ..ServerParts::default() };
+            platform.spawn_worker(Reporter::of_server(&meta, parts));
             platform::signal::wait_for_stop().await;
-            service.checkpoint(&platform).await;
+            stores.checkpoint(&platform).await;
         }
         Role::S3 => serve_gateways(&platform, &config, &data_dir, &meta, own.cluster, founders.len()).await?,
     }
@@ -464,7 +405,7 @@ async fn serve_gateways(
     let stack = ClientStack { meta: meta.clone(), chunks: layer, objects: objects.clone() };
     let registries = gateways::spawn_volumes(&stack, &[], "s3").await?;
     let mut gateway = s3_gateway::config::Config::default();
-    let held = gateways::connections(&mut gateway);
+    let held = gateways::connections(&mut gateway, admin_server::listener::CONNECTIONS_MAX);
     let stop = Stop::default();
     let nbd = nbd_listener.map(|listener| gateways::spawn_nbd(platform, listener, &registries, None, held.nbd, &stop));
     let gateway = gateways::spawn_s3(platform, s3_listener, &objects, &[], gateway, &stop).await?;
@@ -482,7 +423,7 @@ async fn serve_gateways(
             own: data_dir.disk.clone(),
         },
         metadata_copies: replicas,
-        trash_keep: gateways::trash_keep(gateways::TRASH_DAYS)?,
+        trash_keep: trash_keep(TRASH_DAYS)?,
         registries: registries.clone(),
         nbd,
         nfs: None,

@@ -2,10 +2,8 @@
 //! server in `server.rs` and `dev.rs`.
 
 mod args;
-mod bench_disk;
 mod cli;
 mod dev;
-mod node;
 mod server;
 
 use std::io::Write;

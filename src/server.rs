@@ -6,17 +6,26 @@
 
 mod banner;
 mod certificate;
-mod local_node;
 pub mod nfs;
 mod notify;
 mod provision;
 pub mod settings;
-mod storage;
+pub mod state;
 
 use std::rc::Rc;
 use std::time::Duration;
 
+use admin_server::handlers::AdminParts;
+use admin_server::monitor::Monitor;
 use block_gateway::registries::Registries;
+use node::NodeError;
+use node::certificates::identity_files;
+use node::gateways::reactors::{self, ClientStack};
+use node::gateways::{self, ChunkLayer};
+use node::resources::memory;
+use node::resources::memory_release::MemoryRelease;
+use node::startup::local_node::LocalNode;
+use node::startup::storage::{Registration, Storage};
 use platform::Platform;
 use platform::reactor::Reactor;
 use platform::stop::Stop;
@@ -24,17 +33,9 @@ use s3_gateway::gateway::Gateway;
 use telemetry::audit_log;
 
 use self::banner::{RootCredentials, print_banner, write_credentials};
-use self::local_node::LocalNode;
 use self::settings::{Listeners, Settings};
-use self::storage::{Registration, Storage};
 use crate::args::{LogFormat, ServerArgs};
 use crate::cli::failure::Failure;
-use crate::node::admin::AdminParts;
-use crate::node::gateways::{self, ChunkLayer};
-use crate::node::memory_release::MemoryRelease;
-use crate::node::monitor::Monitor;
-use crate::node::reactors::{self, ClientStack};
-use crate::node::{NodeError, identity_files, memory};
 
 /// Runs until SIGINT or SIGTERM.
 pub fn run(args: ServerArgs) -> Result<(), Failure> {
@@ -49,10 +50,10 @@ pub fn run(args: ServerArgs) -> Result<(), Failure> {
 async fn serve(platform: Platform, settings: Settings) -> Result<(), NodeError> {
     // Ports first: a port in use is the most common mistake and must leave the directories untouched.
     let listeners = Listeners::bind(&platform, &settings.args).await?;
-    let (node, internal_port) = LocalNode::open(&platform, &settings).await?;
+    let (node, internal_port) = LocalNode::open(&platform, &settings.node).await?;
     let reactors = reactors::start_others(&platform, settings.args.threads.unwrap_or_default())?;
-    let storage = Storage::start(&platform, &settings.args, &node, internal_port, &reactors).await?;
-    let registration = storage.register(&settings, &node).await?;
+    let storage = Storage::start(&platform, &settings.node, &node, internal_port, &reactors).await?;
+    let registration = storage.register(&settings.node, &node).await?;
     let trail = settings.s3.audit.trail.clone();
     let running = start_gateways(settings, listeners, &node, &storage, registration, &reactors).await?;
     platform::signal::wait_for_stop().await;
@@ -98,7 +99,11 @@ async fn start_gateways(
     let (s3, admin, certificate) = (listeners.s3.local_addr(), listeners.admin.local_addr(), listeners.certificate);
     config.tls = certificate.s3.clone();
     let url = format!("{}://{s3}", if config.tls.is_some() { "https" } else { "http" });
-    let (region, limits, stop) = (config.region.clone(), gateways::connections(&mut config), Stop::default());
+    let (region, limits, stop) = (
+        config.region.clone(),
+        gateways::connections(&mut config, admin_server::listener::CONNECTIONS_MAX),
+        Stop::default(),
+    );
     audit_log::start(platform, &config.audit).map_err(NodeError::new)?;
     let gateway = gateways::spawn_s3(platform, listeners.s3, &objects, &others, config, &stop).await?;
     notify.spawn(meta, &gateway.config);
@@ -112,7 +117,7 @@ async fn start_gateways(
         nfs::spawn(listener, meta, &objects, &node.cluster.1, args.nfs.config(limits.nfs), &stop);
     }
     certificate.spawn_reload(platform);
-    let monitor = storage.start_monitor();
+    let monitor = Monitor::start(meta, storage.working_disks());
     let running =
         RunningGateways { gateway: gateway.clone(), registries: registries.clone(), monitor: monitor.clone() };
     let (stores, node_service) = (storage.service.clone(), storage.node_service.clone());

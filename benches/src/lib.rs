@@ -1,3 +1,24 @@
-//! Benchmarks of single parts; each is a program in `src/bin`, run by `make bench`.
-//!
-//! Figures of the whole system come from `bixi bench`, which needs a running server.
+//! The loads and measurements behind `bixi bench`. Benchmarks of single parts are the programs in `src/bin`, run by
+//! `make bench`.
+
+#![allow(clippy::disallowed_methods, reason = "measures the real machine, and is never simulated")]
+
+pub mod disk;
+pub mod files;
+pub mod s3;
+pub mod volume;
+
+pub mod lean_http;
+mod lean_nbd;
+mod limits;
+
+/// Why a measurement gave no figures.
+#[derive(Debug)]
+pub enum BenchError {
+    /// The options do not fit together.
+    Usage(&'static str),
+    /// The server did not serve the load.
+    Failed(String),
+    /// What failed, and its cause.
+    Caused(&'static str, Box<dyn std::error::Error>),
+}

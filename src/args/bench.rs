@@ -2,7 +2,9 @@
 
 use std::path::PathBuf;
 
-use clap::{Args, Subcommand, ValueEnum};
+use benches::s3::BenchOperation;
+use benches::volume::VolumeOperation;
+use clap::{Args, Subcommand};
 
 use super::{Access, Output};
 
@@ -26,17 +28,6 @@ pub enum BenchCommand {
         #[arg(long, short, value_enum, default_value_t = Output::Table)]
         output: Output,
     },
-}
-
-/// What `bixi bench s3` does.
-#[derive(ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]
-pub enum BenchOperation {
-    /// Write objects
-    Put,
-    /// Read objects of a working set
-    Get,
-    /// List a bucket in pages of 1000 keys
-    List,
 }
 
 /// `bixi bench s3`.
@@ -70,39 +61,6 @@ pub struct BenchS3Args {
     /// How to print
     #[arg(long, short, value_enum, default_value_t = Output::Table)]
     pub output: Output,
-}
-
-/// What `bixi bench volume` does.
-#[derive(ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]
-pub enum VolumeOperation {
-    /// Random writes
-    Write,
-    /// Zipf-distributed writes: a few blocks get most of them
-    Zipf,
-    /// Random reads
-    Read,
-    /// Sequential writes
-    SeqWrite,
-    /// Sequential reads
-    SeqRead,
-}
-
-impl VolumeOperation {
-    /// Whether it changes the volume.
-    pub fn is_write(self) -> bool {
-        !matches!(self, VolumeOperation::Read | VolumeOperation::SeqRead)
-    }
-
-    /// Its name in reports.
-    pub fn name(self) -> &'static str {
-        match self {
-            VolumeOperation::Write => "write",
-            VolumeOperation::Zipf => "zipf write",
-            VolumeOperation::Read => "read",
-            VolumeOperation::SeqWrite => "seq write",
-            VolumeOperation::SeqRead => "seq read",
-        }
-    }
 }
 
 /// `bixi bench volume`.

@@ -55,14 +55,14 @@ pub struct ServerArgs {
     #[arg(long, value_name = "FILE", env = "BIXI_ROOT_KEY")]
     pub root_key: Option<PathBuf>,
     /// Days in which the scrub reads all stored data once to find corruption (0: no scrub)
-    #[arg(long, value_name = "DAYS", env = "BIXI_SCRUB_DAYS", default_value_t = crate::node::stores::SCRUB_DAYS)]
+    #[arg(long, value_name = "DAYS", env = "BIXI_SCRUB_DAYS", default_value_t = node::stores::SCRUB_DAYS)]
     pub scrub_days: f64,
     /// Threads that serve requests, 1 to 32 [default: one for each core]
     #[arg(long, value_name = "COUNT", env = "BIXI_THREADS")]
-    pub threads: Option<crate::node::reactors::ReactorCount>,
+    pub threads: Option<node::gateways::reactors::ReactorCount>,
     /// For how many days a volume, or a bucket that was deleted with its objects, can be restored, unless its deletion
     /// says otherwise
-    #[arg(long, value_name = "DAYS", env = "BIXI_TRASH_DAYS", default_value_t = crate::node::gateways::TRASH_DAYS)]
+    #[arg(long, value_name = "DAYS", env = "BIXI_TRASH_DAYS", default_value_t = admin_server::handlers::trash::TRASH_DAYS)]
     pub trash_days: f64,
     /// A webhook or a file to which buckets may send events, as arn:aws:sqs:::NAME. May be repeated
     #[arg(long, value_name = "NAME=URL|FILE", env = "BIXI_NOTIFY", value_delimiter = ',', hide_env_values = true)]

@@ -7,6 +7,8 @@ use admin_api::body::to_json;
 use admin_api::cluster::{CheckRemoval, CreateToken, Finalize, RemoveNode, RotateAuthority, SetRedundancy};
 use admin_api::disks::DiskCondition;
 use admin_api::status::{FeatureLevels, GetStatus};
+use node::directories::naming::NodeFile;
+use node::membership::founding::{self, NodeOptions};
 use platform::Platform;
 use types::redundancy::Redundancy;
 
@@ -14,8 +16,6 @@ use super::admin::Admin;
 use super::failure::Failure;
 use super::output::{print_json, print_line, print_would};
 use crate::args::{ChangeArgs, ClusterCommand, NodeDescription, Output};
-use crate::node::founding::{self, NodeOptions};
-use crate::node::naming::NodeFile;
 
 /// The longest token read from standard input, bytes.
 const TOKEN_MAX: u64 = 64 << 10;

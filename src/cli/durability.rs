@@ -10,6 +10,7 @@ use std::collections::BTreeSet;
 
 use admin_api::disks::{Disk, DiskCondition};
 use admin_api::status::{FailureDomains, GetStatus, Status};
+use admin_server::monitor::survival::folded;
 use i18n::{Sentence, sentence};
 use platform::Platform;
 use serde::Serialize;
@@ -20,7 +21,6 @@ use super::failure::Failure;
 use super::output::{print_json, print_line};
 use super::screen::Screen;
 use crate::args::{DurabilityArgs, Output};
-use crate::node::survival::folded;
 
 const YEAR_S: f64 = 365.25 * 86_400.0;
 /// Seconds for a new metadata replica to catch up.

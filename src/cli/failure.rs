@@ -1,8 +1,7 @@
 //! Why a command ended, and the exit code that says it to scripts.
 
+use node::NodeError;
 use s3_client::connection::ClientError;
-
-use crate::node::NodeError;
 
 /// Wrong use of the command line.
 pub const USAGE: i32 = 2;

@@ -4,7 +4,10 @@ use std::time::Duration;
 
 use admin_api::trees::IssueMountCredentials;
 use admin_api::volumes::{HostCredentials, IssueHostCredentials};
+use admin_server::monitor::reporter::Reporter;
 use client::meta::MetaClient;
+use node::membership::heartbeat::Heartbeat;
+use node::membership::service::cluster_of;
 use platform::Platform;
 use platform::clock::Instant;
 use platform::tls::MutualTls;
@@ -14,9 +17,6 @@ use rpc::peers::Peers;
 
 use super::admin::Admin;
 use super::failure::Failure;
-use crate::node::cluster::cluster_of;
-use crate::node::heartbeat::Heartbeat;
-use crate::node::monitor::reporter::Reporter;
 
 /// The interval for fetching a new certificate and the metaservers' addresses.
 const RENEW_PERIOD: Duration = Duration::from_secs(24 * 3600);

@@ -1,7 +1,7 @@
 //! The command line's behaviour: runs a command, prints, and turns what happened into an exit code.
 //!
-//! Leaves to others: the servers themselves (`server.rs`, `dev.rs`) and measuring the machine
-//! (`bench_disk.rs`). Invariants: results on standard output, everything else on standard error;
+//! Leaves to others: the servers themselves (`server.rs`, `dev.rs`).
+//! Invariants: results on standard output, everything else on standard error;
 //! a closed standard output ends quietly; no escape codes unless it is a terminal.
 
 // Commands work on the user's files and environment; no cluster decision depends on them.
@@ -67,11 +67,7 @@ pub mod progress;
 mod server_copy;
 pub mod upload;
 
-mod bench_file;
-pub mod bench_limits;
-pub mod bench_s3;
-pub mod bench_volume;
-pub mod lean_nbd;
+mod bench;
 
 pub mod config;
 pub mod debug;
@@ -84,8 +80,8 @@ use platform::Platform;
 use tracing_subscriber::EnvFilter;
 
 use self::failure::Failure;
-use crate::args::{BenchCommand, Cli, Command, ConfigCommand, DebugCommand, LogFormat, NodeArgs, Output};
-use crate::{bench_disk, dev, server};
+use crate::args::{Cli, Command, ConfigCommand, DebugCommand, LogFormat, NodeArgs};
+use crate::{dev, server};
 
 /// Runs the command of this process' arguments; returns its exit code.
 pub fn main() -> i32 {
@@ -147,14 +143,7 @@ fn run(command: Command) -> Result<(), Failure> {
         Command::Key(command) => with_platform(|platform| key::run(platform, command)),
         Command::Cluster(command) => with_platform(|platform| cluster::run(platform, command)),
         Command::Config(ConfigCommand::Check { file, output }) => config::check(file, output),
-        Command::Bench(BenchCommand::S3(args)) => with_platform(|platform| bench_s3::run(platform, args)),
-        Command::Bench(BenchCommand::Volume(args)) => with_platform(|platform| bench_volume::run(platform, args)),
-        Command::Bench(BenchCommand::File(args)) => bench_file::run(&args),
-        Command::Bench(BenchCommand::FuseInMemory { place }) => bench_file::serve_in_memory(&place),
-        Command::Bench(BenchCommand::Disk { dir, output }) => with_platform(|platform| async move {
-            let done = bench_disk::run(platform, &dir, output == Output::Json).await;
-            done.map_err(|error| Failure::caused("cannot measure the disk", &error))
-        }),
+        Command::Bench(command) => bench::run(command),
         Command::Debug(DebugCommand::Records { dir, request, output }) => debug::records(&dir, request, output),
         Command::Manual { dir } => std::fs::create_dir_all(&dir)
             .and_then(|()| clap_mangen::generate_to(Cli::command(), &dir))

@@ -4,13 +4,13 @@
 //! one behind a proxy. The host of `--admin-addr` is then tried first.
 
 use admin_api::status::Status;
+use node::resources::system_roots::system_roots;
 use platform::Platform;
 use platform::tls::ClientTls;
 use s3_client::connection::Connection;
 
 use super::failure::Failure;
 use crate::args::Access;
-use crate::node::system_roots::system_roots;
 
 /// An endpoint.
 pub struct S3Endpoint {

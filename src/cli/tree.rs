@@ -5,6 +5,7 @@ use std::time::Duration;
 use admin_api::trees::GetTree;
 use client::file::mount::Mount;
 use client::file::remote::TreeClient;
+use node::gateways::{self, ChunkLayer};
 use platform::Platform;
 use proto::tree::errno::Errno;
 
@@ -12,7 +13,6 @@ use super::admin::Admin;
 use super::failure::Failure;
 use super::host::{self, Purpose};
 use crate::args::Access;
-use crate::node::gateways::{self, ChunkLayer};
 
 /// The read cache of a mount. It is small because the kernel caches pages too.
 const CACHE_BYTES: usize = 32 << 20;

@@ -8,12 +8,12 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::Duration;
 
-use block_gateway::nbd;
 use block_gateway::registries::Registries;
 use block_gateway::registry::{Lease, Registry};
-use block_gateway::vhost;
+use block_gateway::{nbd, vhost};
 use client::volume::VolumeError;
 use futures_util::future::{Either, select};
+use node::gateways::{self, ChunkLayer};
 use platform::Platform;
 use platform::stop::Stop;
 use types::size::{format_size, parse_size};
@@ -24,7 +24,6 @@ use super::host::{self, Purpose};
 use super::output::print_line;
 use super::volume_lines::{self, NbdAddress};
 use crate::args::AttachArgs;
-use crate::node::gateways::{self, ChunkLayer};
 
 /// The interval for checking whether the volume is still ours.
 const LEASE_PERIOD: Duration = Duration::from_secs(1);

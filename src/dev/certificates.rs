@@ -4,6 +4,11 @@
 use std::path::Path;
 use std::time::Duration;
 
+use node::NodeError;
+use node::certificates::{AUTHORITY_FILE, Authority, FILE, NODE_DAYS, NodeCertificates, RELOAD_PERIOD, is_old};
+use node::directories::document::{read, write};
+use node::directories::identity;
+use node::directories::naming::{NODE_FILE, NodeFile};
 use platform::Platform;
 use platform::disk::Disk;
 use proto::roles::Roles;
@@ -14,11 +19,6 @@ use super::{DevConfig, ProcessConfig, Role, read_config};
 use crate::args::{Output, RotateArgs};
 use crate::cli::failure::Failure;
 use crate::cli::output;
-use crate::node::NodeError;
-use crate::node::certificates::{AUTHORITY_FILE, Authority, FILE, NODE_DAYS, NodeCertificates, RELOAD_PERIOD, is_old};
-use crate::node::document::{read, write};
-use crate::node::identity;
-use crate::node::naming::{NODE_FILE, NodeFile};
 
 /// The roles in a process's certificate.
 fn roles(process: &ProcessConfig) -> Roles {

@@ -4,17 +4,15 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::path::Path;
 
+use node::NodeError;
+use node::directories::bootstrap::{self, default_redundancy};
+use node::directories::identity::{self, Members};
+use node::directories::root_key;
 use platform::Platform;
-use platform::disk::Disk;
-use proto::level;
-use types::ids::ClusterId;
 use types::redundancy::Redundancy;
 
 use super::{DevConfig, LOOPBACK, ProcessConfig, Role, io};
 use crate::args::DevArgs;
-use crate::node::bootstrap::default_redundancy;
-use crate::node::identity::{self, Members};
-use crate::node::{NodeError, root_key};
 
 /// Whether the cluster is the one that was asked for.
 ///
@@ -67,11 +65,7 @@ pub async fn found(platform: &Platform, data: &Path, args: &DevArgs) -> Result<D
         Some(text) => text.parse::<Redundancy>().map_err(|error| usage(error.to_string()))?,
         None => default_redundancy(chunks as usize),
     };
-    let cluster = ClusterId(identity::random_id(platform));
-    let mut secret = [0; 32];
-    platform.random().fill(&mut secret);
     let mut data_dirs = Vec::new();
-    let mut founders = BTreeMap::new();
     let mut processes = Vec::new();
     let zones = args.zones.unwrap_or(1);
     if zones == 0 || zones > chunks {
@@ -86,14 +80,13 @@ pub async fn found(platform: &Platform, data: &Path, args: &DevArgs) -> Result<D
     let mut held = Vec::new();
     for (name, role, zone) in names {
         let dir = data.join(&name);
-        let mut data_dir = identity::open(platform, &dir).await?;
+        let data_dir = identity::open(platform, &dir).await?;
         if data_dir.members.is_some() || data_dir.lacks_members {
             return Err(NodeError::conflict(format!(
                 "{} holds data of a cluster but dev.json is missing; restore it or choose another --data",
                 dir.display()
             )));
         }
-        let own = identity::fresh(platform, cluster, secret, level::CURRENT, role == Role::Meta);
         let listen = match (&role, &args.s3_addr) {
             (Role::S3, Some(address)) => address.clone(),
             _ => free_port(platform, &args.ports, &mut held).await?,
@@ -108,11 +101,6 @@ pub async fn found(platform: &Platform, data: &Path, args: &DevArgs) -> Result<D
             (Role::S3, None) => free_port(platform, &args.ports, &mut held).await?,
             _ => String::new(),
         };
-        if own.raft_id != 0 {
-            founders.insert(own.raft_id, listen.clone());
-        }
-        identity::write_identity(&mut data_dir, own).await?;
-        identity::begin_founding(&data_dir).await?;
         data_dirs.push(data_dir);
         processes.push(ProcessConfig {
             name,
@@ -127,17 +115,11 @@ pub async fn found(platform: &Platform, data: &Path, args: &DevArgs) -> Result<D
             zone,
         });
     }
-    let metas: Vec<&Disk> = data_dirs
-        .iter()
-        .zip(&processes)
-        .filter(|(_, process)| process.role == Role::Meta)
-        .map(|(data_dir, _)| &data_dir.disk)
-        .collect();
-    root_key::keep(platform, &metas, true).await?;
+    let replicas = metas as usize;
+    root_key::found(platform, &data_dirs[..replicas], None).await?;
+    let founders =
+        bootstrap::found(platform, &mut data_dirs, replicas, |index, _| processes[index].listen.clone()).await?;
     let members = Members::of(&founders);
-    for data_dir in &mut data_dirs {
-        identity::write_members(data_dir, &members).await?;
-    }
     for process in &mut processes {
         process.metas = members.founders.clone();
         let path = process.dir.join("process.json");

@@ -3,12 +3,13 @@
 use std::path::Path;
 
 use client::object::api::AccessKey;
+use node::NodeError;
+use node::certificates::identity_files;
+use node::directories::identity::DataDir;
+use node::directories::naming::NodeFile;
 use types::redundancy::Redundancy;
 
 use crate::cli::{credentials, output};
-use crate::node::identity::DataDir;
-use crate::node::naming::NodeFile;
-use crate::node::{NodeError, identity_files};
 
 /// Writes the root user's key to every directory. Returns whether it is new to the first one.
 pub async fn write_credentials(data_dirs: &[DataDir], root: &AccessKey) -> Result<bool, NodeError> {

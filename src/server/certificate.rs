@@ -4,12 +4,12 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use node::NodeError;
 use platform::tls::{ServerTls, TlsError};
 use platform::worker::{Next, Worker};
 use platform::{Platform, text_file};
 
 use crate::args::ServerArgs;
-use crate::node::NodeError;
 
 /// How often the files are looked at; SIGHUP does it at once.
 const PERIOD: Duration = Duration::from_secs(30);

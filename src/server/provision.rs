@@ -12,13 +12,13 @@ use client::object::Objects;
 use client::object::api::{AccessKey, ObjectError};
 use crypto::hash::constant_time_eq;
 use crypto::secret::Secret;
+use node::NodeError;
 use platform::text_file;
 use s3_client::signer::Credentials;
 use types::names::BucketName;
 
 use crate::cli::failure::Failure;
 use crate::cli::tilde;
-use crate::node::NodeError;
 
 const ACCESS_KEY: &str = "BIXI_ROOT_ACCESS_KEY";
 const SECRET_KEY: &str = "BIXI_ROOT_SECRET_KEY";

@@ -1,8 +1,13 @@
 //! The first stage of startup: merges and checks the settings, and binds the ports. No directory is touched yet.
 
-use std::error::Error as _;
 use std::time::Duration;
 
+use node::NodeError;
+use node::directories::naming::check_address;
+use node::port::listen;
+use node::resources::memory;
+use node::startup::local_node::NodeConfig;
+use node::stores::StoreSettings;
 use platform::Platform;
 use platform::net::Listener;
 use types::redundancy::Redundancy;
@@ -14,8 +19,6 @@ use crate::args::ServerArgs;
 use crate::cli::config::keys::{ADMIN_ADDR, S3_ADDR, ServerSection};
 use crate::cli::config::{self, Loaded, values};
 use crate::cli::failure::Failure;
-use crate::node::naming::check_address;
-use crate::node::{NodeError, gateways};
 
 /// Flags, environment and configuration file, merged and checked.
 pub struct Settings {
@@ -23,8 +26,8 @@ pub struct Settings {
     pub args: ServerArgs,
     /// The S3 gateway's settings.
     pub s3: s3_gateway::config::Config,
-    /// `--redundancy`, if given.
-    pub redundancy: Option<Redundancy>,
+    /// What its stores and replicas are started with.
+    pub node: NodeConfig,
     /// `--trash-days`.
     pub trash_keep: Duration,
     /// The root user's key and `--bucket`.
@@ -45,7 +48,7 @@ impl Settings {
         }
         let redundancy = args.redundancy.as_deref().map(str::parse::<Redundancy>).transpose();
         let redundancy = redundancy.map_err(|error| Failure::usage(error.to_string()))?;
-        let trash_keep = gateways::trash_keep(args.trash_days)?;
+        let trash_keep = admin_server::handlers::trash::trash_keep(args.trash_days)?;
         args.contact.iter().try_for_each(|address| check_address("--contact", address))?;
         let provision = Provision::load(&args.bucket)?;
         s3.audit.dir = args.audit_dir.clone().or(s3.audit.dir);
@@ -53,7 +56,17 @@ impl Settings {
             return Err(Failure::usage("[audit.roles] needs an audit log; set dir in [audit], or --audit-dir"));
         }
         let notify = NotifyTargets::load(&args.notify, &mut s3)?;
-        Ok(Settings { args, notify, s3, redundancy, trash_keep, provision, warnings })
+        let node = NodeConfig {
+            dirs: args.dirs.clone(),
+            internal_addr: args.internal_addr.clone(),
+            contacts: args.contact.clone(),
+            root_key_file: args.root_key.clone(),
+            redundancy,
+            stores: StoreSettings::new(args.scrub_days)?,
+            replicas: super::state::replica_settings(args.lifecycle.lifecycle_day_seconds),
+            call_bytes: memory::shares().calls,
+        };
+        Ok(Settings { args, notify, s3, node, trash_keep, provision, warnings })
     }
 }
 
@@ -86,17 +99,6 @@ impl Listeners {
         };
         Ok(Listeners { s3, admin, nbd, nfs, certificate: Certificate::load(args)? })
     }
-}
-
-/// Binds `address`; an error names the `flag` that sets it.
-pub async fn listen(platform: &Platform, address: &str, flag: &str) -> Result<Listener, NodeError> {
-    platform.net().listen(address).await.map_err(|error| {
-        let cause = error.source().map(|cause| format!(": {cause}")).unwrap_or_default();
-        match address.parse::<std::net::SocketAddr>() {
-            Ok(_) => NodeError::new(format!("{error}{cause}; is another server running? choose another with {flag}")),
-            Err(_) => NodeError { text: format!("{error}{cause}; {flag} takes IP:PORT"), exit: 2 },
-        }
-    })
 }
 
 /// Checks the flags that have a key in `[s3]` as the file's values are checked, and puts them there.

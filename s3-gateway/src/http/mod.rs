@@ -2,7 +2,6 @@
 
 pub mod accept;
 pub mod delayed;
-pub mod lean_client;
 pub mod reply;
 pub mod request_body;
 pub mod server;

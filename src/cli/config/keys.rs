@@ -47,7 +47,7 @@ pub struct ServerSection {
     /// Buckets to create at the start. Default: none.
     pub buckets: Vec<String>,
     /// Threads that serve requests. Default: that of `--threads`.
-    pub threads: Option<crate::node::reactors::ReactorCount>,
+    pub threads: Option<node::gateways::reactors::ReactorCount>,
 }
 
 /// Something wrong with a value.

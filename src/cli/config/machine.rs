@@ -7,11 +7,11 @@ use std::net::{SocketAddr, ToSocketAddrs, UdpSocket};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
+use node::directories::bootstrap::check_first_redundancy;
 use platform::text_file;
 use platform::tls::ServerTls;
 
 use super::keys::{ADMIN_ADDR, Fault, FileConfig, S3_ADDR, ServerSection};
-use super::values::check_first_redundancy;
 use crate::cli::failure::Failure;
 
 /// All that is wrong.

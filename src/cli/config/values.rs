@@ -84,15 +84,6 @@ pub fn outbound_host(text: &str) -> Result<(), String> {
     require(is_valid, text, "a host name, an address or a CIDR range, without scheme, port or wildcard")
 }
 
-/// Refuses a redundancy that a new standalone server cannot keep on `dirs_count` directories.
-pub fn check_first_redundancy(wanted: Redundancy, dirs_count: usize) -> Result<(), String> {
-    if wanted.parity() == 0 || wanted.losses_on(dirs_count) > 0 {
-        return Ok(());
-    }
-    let needed = wanted.shards().div_ceil(wanted.parity());
-    Err(format!("{wanted} takes {needed} directories or more, and there are {dirs_count}: losing one would lose data"))
-}
-
 fn of_server(server: &ServerSection) -> Vec<Fault> {
     let mut faults = of_list(["server", "buckets"], FatalIfUsed, &server.buckets, bucket);
     for (key, text) in [("s3_addr", &server.s3_addr), ("admin_addr", &server.admin_addr)] {

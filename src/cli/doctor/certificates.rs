@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use i18n::sentence;
+use node::certificates::{self, NodeCertificates};
 use platform::tls::{ServerTls, TlsError, validity};
 use serde::{Deserialize, Serialize};
 
@@ -11,7 +12,6 @@ use super::files::{self, Permissions};
 use super::finding::{Finding, Findings, Severity};
 use super::setup::Setup;
 use crate::cli::output::shell_word;
-use crate::node::certificates::{self, NodeCertificates};
 
 /// The server's finding, whose words are used here too.
 const EXPIRING: &str = "certificate_expiring";

@@ -8,6 +8,12 @@ use std::path::{Path, PathBuf};
 use crypto::envelope::RootKey;
 use crypto::hash::hex_encode;
 use i18n::sentence;
+use node::certificates;
+use node::certificates::identity_files::CREDENTIALS;
+use node::directories::added::{self, DirectoryList};
+use node::directories::identity::{IDENTITY, IDENTITY_FILES, MEMBERS, is_of_a_store};
+use node::directories::naming::{NODE_FILE, NodeFile};
+use node::directories::{document, root_key};
 use proto::identity::Identity;
 use proto::level;
 use serde::de::{DeserializeOwned, IgnoredAny};
@@ -18,14 +24,8 @@ use super::files::{self, Permissions};
 use super::finding::Findings;
 use super::setup::Setup;
 use crate::cli::output::shell_word;
-use crate::node::directory_list::{self, DirectoryList};
-use crate::node::identity::{IDENTITY, IDENTITY_FILES, MEMBERS, is_of_a_store};
-use crate::node::identity_files::CREDENTIALS;
-use crate::node::naming::{NODE_FILE, NodeFile};
-use crate::node::{certificates, document, root_key};
 
-const DOCUMENTS: [&str; 5] =
-    [MEMBERS, NODE_FILE, directory_list::FILE, certificates::FILE, certificates::AUTHORITY_FILE];
+const DOCUMENTS: [&str; 5] = [MEMBERS, NODE_FILE, added::FILE, certificates::FILE, certificates::AUTHORITY_FILE];
 const SECRETS: [&str; 5] = [CREDENTIALS, IDENTITY, root_key::FILE, certificates::FILE, certificates::AUTHORITY_FILE];
 const ENTRIES_MAX: usize = 10_000;
 /// How far a file's time may be ahead of the clock.
@@ -45,7 +45,7 @@ pub struct Directories {
 impl Directories {
     pub fn gather(setup: &Setup) -> Directories {
         let given = &setup.server.dirs;
-        let lists = given.iter().filter_map(|dir| read_document::<DirectoryList>(&dir.join(directory_list::FILE)));
+        let lists = given.iter().filter_map(|dir| read_document::<DirectoryList>(&dir.join(added::FILE)));
         let newest = lists.max_by_key(DirectoryList::generation).unwrap_or_default();
         let added = newest.added.iter().filter(|dir| !given.contains(dir));
         Directories {

@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use i18n::sentence;
+use node::certificates::FIRST_CLOCK;
+use node::resources::memory;
 use serde::{Deserialize, Serialize};
 
 use super::files::text;
 use super::finding::Findings;
 use super::setup::Setup;
-use crate::node::certificates::FIRST_CLOCK;
-use crate::node::memory;
 
 const MEMORY_MIN: u64 = 512 << 20;
 const MEMORY_AVAILABLE_MIN: u64 = 128 << 20;

@@ -6,13 +6,13 @@ use std::net::{SocketAddr, TcpListener, TcpStream, ToSocketAddrs};
 use std::time::Duration;
 
 use i18n::sentence;
+use node::directories::naming::NodeFile;
 use serde::{Deserialize, Serialize};
 
 use super::files::text;
 use super::finding::Findings;
 use super::setup::Setup;
 use crate::cli::config::keys::S3_ADDR;
-use crate::node::naming::NodeFile;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 

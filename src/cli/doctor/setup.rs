@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, FromArgMatches};
+use node::certificates::identity_files::CREDENTIALS;
 
 use super::files::{self, Permissions};
 use crate::args::{Access, CREDENTIALS_FILE, DoctorArgs, ServerArgs};
@@ -11,7 +12,6 @@ use crate::cli::config::keys::ADMIN_ADDR;
 use crate::cli::failure::Failure;
 use crate::cli::package::PackageSettings;
 use crate::cli::{config, credentials};
-use crate::node::identity_files::CREDENTIALS;
 use crate::server::settings::{Settings, merged};
 
 /// The server that is examined.

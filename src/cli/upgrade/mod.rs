@@ -13,6 +13,9 @@ use std::path::Path;
 
 use admin_api::disks::Disk;
 use admin_api::status::Status;
+use node::directories::document;
+use node::directories::identity::IDENTITY;
+use node::directories::naming::{NODE_FILE, NodeFile};
 use platform::Platform;
 use proto::identity::Identity;
 use serde_json::json;
@@ -24,9 +27,6 @@ use super::admin::Admin;
 use super::failure::Failure;
 use super::output::{print_json, print_line, printable};
 use crate::args::{Output, UpgradeArgs};
-use crate::node::document;
-use crate::node::identity::IDENTITY;
-use crate::node::naming::{NODE_FILE, NodeFile};
 
 const FINALIZE: &str = "When all nodes run the new program and you will not go back: bixi cluster finalize";
 

@@ -33,7 +33,7 @@ const PACKAGES: [Rule; 26] = [
     rule("tokio-rustls", &["tokio_rustls"], PLATFORM),
     rule("rustls-pki-types", &["rustls_pki_types"], PLATFORM),
     rule("rustls-webpki", &["webpki"], PLATFORM),
-    rule("rcgen", &["rcgen"], &["src/node/certificates", "lib/platform/tests", "lib/rpc/tests", "benches/"]),
+    rule("rcgen", &["rcgen"], &["node/src/certificates/", "lib/platform/tests", "lib/rpc/tests", "benches/"]),
     rule("raft", &["raft"], &["metaserver/src/consensus"]),
     rule("raft-proto", &["raft_proto"], &["metaserver/src/consensus"]),
     rule("prost-old", &["prost_old"], &["metaserver/src/consensus"]),

@@ -1,0 +1,153 @@
+//! The handlers of the admin API: one `impl Handle<Request> for AdminCall` for each row of [`admin_api::routes`].
+//!
+//! Each file serves the module of `admin_api` with the same name. The listener has already checked the caller's access.
+
+mod audit;
+mod bucket_restore;
+mod buckets;
+mod classes;
+mod cluster;
+mod disks;
+mod keys;
+mod kms;
+mod migration;
+mod overview;
+mod process;
+mod rights;
+mod status;
+mod trees;
+mod usage;
+mod volume_data;
+mod volume_trash;
+mod volumes;
+
+mod errors;
+pub mod trash;
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use admin_api::volumes::NbdEndpoint;
+use block_gateway::registries::Registries;
+use chunkserver::service::ChunkService;
+use client::meta::MetaClient;
+use client::object::Objects;
+use node::gateways::reactors::ClientStack;
+use node::gateways::tree_restore::TreeRestorer;
+use node::membership::hosts::MountIssuer;
+use node::membership::service::NodeService;
+use platform::net::Listener;
+use platform::reactor::remote::Remote;
+use s3_gateway::accounts::sender::Identity;
+use s3_gateway::gateway::Gateway;
+use s3_gateway::migration::job::MigrationJobs;
+use telemetry::audit_log::readers::LogReaders;
+
+use super::metrics::process::ReactorReport;
+use super::monitor::Monitor;
+use super::monitor::reporter::{Reporter, ServerParts};
+use crate::listener::api::{AdminApi, Dispatch};
+use crate::listener::console::Console;
+
+/// The parts of a process that the handlers work with.
+pub struct AdminParts {
+    /// The address on which S3 listens.
+    pub s3: String,
+    /// The S3 gateway.
+    pub gateway: Rc<Gateway>,
+    /// The local stores.
+    pub stores: ChunkService,
+    /// The service for other nodes; `None` unless this process is a cluster node.
+    pub node_service: Option<NodeService>,
+    /// Issues credentials for mounts.
+    pub mounts: MountIssuer,
+    /// The number of metadata replicas at startup.
+    pub metadata_copies: usize,
+    /// The default retention of buckets and volumes in the trash.
+    pub trash_keep: Duration,
+    /// The volumes attached here.
+    pub registries: Registries,
+    /// The NBD listener, if there is one.
+    pub nbd: Option<NbdEndpoint>,
+    /// The address of the NFS listener, if there is one.
+    pub nfs: Option<String>,
+    /// The cluster's health and history.
+    pub monitor: Rc<Monitor>,
+    /// The client stacks of reactors 1 and up.
+    pub others: Vec<Remote<ClientStack>>,
+}
+
+impl AdminParts {
+    /// Serves the admin API in a task.
+    pub fn spawn(self, listener: Listener, connections_max: usize) {
+        let (platform, objects) = (self.gateway.platform.clone(), self.gateway.objects.clone());
+        objects.follow_policy();
+        objects.run_transitions();
+        let gateway = self.gateway.clone();
+        self.spawn_reporter(listener.local_addr());
+        let console = Console::new(&gateway, console::FILES, self.s3_url());
+        let (parts, migrations, restorer) = (Rc::new(self), Rc::default(), Rc::default());
+        let (log_readers, last_reports) = (LogReaders::default(), Rc::default());
+        let dispatch: Dispatch = Box::new(move |route, parameters, body, caller| {
+            let call = AdminCall {
+                parts: Rc::clone(&parts),
+                migrations: Rc::clone(&migrations),
+                restorer: Rc::clone(&restorer),
+                log_readers: log_readers.clone(),
+                last_reports: Rc::clone(&last_reports),
+                caller,
+            };
+            Box::pin(async move {
+                call.parts.gateway.directory.note_use(&call.caller, "admin");
+                let response = admin_api::routes::dispatch(&call, route, &parameters, body.clone()).await?;
+                call.note_change(route, &body).await;
+                Ok(response)
+            })
+        });
+        let serving = crate::listener::serve(AdminApi::new(gateway, console, dispatch), listener, connections_max);
+        platform.tasks().spawn(async move {
+            let Err(error) = serving.await;
+            panic!("the admin API is not served any more: {error}: {:?}", std::error::Error::source(&error));
+        });
+    }
+
+    fn spawn_reporter(&self, admin: String) {
+        let (stores, gateway) = (self.stores.clone(), Some(self.gateway.clone()));
+        let parts = ServerParts { admin, stores, gateway, ..ServerParts::default() };
+        self.gateway.platform.spawn_worker(Reporter::of_server(self.registries.meta(), parts));
+    }
+
+    /// The URL at which clients reach S3.
+    fn s3_url(&self) -> String {
+        let config = &self.gateway.config;
+        let scheme = if config.tls.is_some() { "https" } else { "http" };
+        config.public_url.clone().unwrap_or_else(|| format!("{scheme}://{}", self.s3))
+    }
+}
+
+/// The context of one request.
+struct AdminCall {
+    parts: Rc<AdminParts>,
+    migrations: Rc<MigrationJobs>,
+    restorer: Rc<TreeRestorer>,
+    log_readers: LogReaders,
+    /// What each of the other reactors reported last.
+    last_reports: Rc<RefCell<BTreeMap<usize, ReactorReport>>>,
+    caller: Identity,
+}
+
+impl AdminCall {
+    fn meta(&self) -> &MetaClient {
+        self.parts.registries.meta()
+    }
+
+    fn objects(&self) -> &Objects {
+        &self.parts.gateway.objects
+    }
+
+    fn registries(&self) -> &Registries {
+        &self.parts.registries
+    }
+}

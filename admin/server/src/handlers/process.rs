@@ -1,0 +1,85 @@
+//! Handlers for the health, metrics and background workers of this process.
+
+use std::time::Duration;
+
+use admin_api::body::Text;
+use admin_api::error::ApiResult;
+use admin_api::process::{GetLiveness, GetMetrics, GetReadiness, ListTasks, Readiness, Task, TaskList};
+use admin_api::routes::Handle;
+use futures_util::future::{join, join_all, join3};
+use node::gateways::reactors::ClientStack;
+
+use super::AdminCall;
+use crate::metrics::cluster;
+use crate::metrics::process::{self, ReactorReport};
+use crate::metrics::text::Page;
+
+/// A scrape waits no longer for a leader: its other metrics matter most during an outage.
+const SCRAPE_TIMEOUT: Duration = Duration::from_secs(1);
+
+impl Handle<GetLiveness> for AdminCall {
+    async fn handle(&self, _: GetLiveness) -> ApiResult<Text> {
+        Ok(Text("live\n".to_owned()))
+    }
+}
+
+impl Handle<GetReadiness> for AdminCall {
+    async fn handle(&self, _: GetReadiness) -> ApiResult<Readiness> {
+        Ok(Readiness(self.parts.gateway.is_ready.get()))
+    }
+}
+
+impl Handle<ListTasks> for AdminCall {
+    async fn handle(&self, _: ListTasks) -> ApiResult<TaskList> {
+        let reactors = self.reactor_reports().await;
+        let now = self.meta().platform().clock().now();
+        let tasks = reactors.into_iter().flat_map(|reactor| reactor.workers).map(|worker| Task {
+            name: worker.name,
+            state: worker.state,
+            steps: worker.steps,
+            next_step_in_ms: worker.next_step.map(|due| due.saturating_since(now).as_millis() as u64),
+        });
+        Ok(TaskList { schema: 1, tasks: tasks.collect() })
+    }
+}
+
+impl Handle<GetMetrics> for AdminCall {
+    async fn handle(&self, _: GetMetrics) -> ApiResult<Text> {
+        let (clock, monitor) = (self.meta().platform().clock(), &self.parts.monitor);
+        let observed = clock.timeout(SCRAPE_TIMEOUT, monitor.current());
+        let (_, usage) = join(observed, clock.timeout(SCRAPE_TIMEOUT, self.usage_report())).await;
+        let stores = self.parts.stores.statuses(self.meta().platform());
+        let volumes = self.registries().counts();
+        let (reactors, stores, volumes) = join3(self.reactor_reports(), stores, volumes).await;
+        let mut page = Page(self.parts.gateway.metrics.get().render());
+        process::write_work(&mut page, self.meta(), &reactors);
+        process::write_reader(&mut page, self.objects().reader(), &reactors);
+        process::write_stores(&mut page, &stores);
+        process::write_volumes(&mut page, &volumes);
+        process::write_traces(&mut page, self.parts.gateway.config.traces.as_ref());
+        if let Ok(Ok(usage)) = usage {
+            cluster::write_usage(&mut page, usage);
+        }
+        let assessor = monitor.last().await.borrow();
+        cluster::write(&mut page, &assessor.overview(self.now_ms()), assessor.survey());
+        Ok(Text(page.0))
+    }
+}
+
+impl AdminCall {
+    /// A reactor that hangs appears with its last report, so that sums of counters do not fall.
+    async fn reactor_reports(&self) -> Vec<ReactorReport> {
+        let platform = self.meta().platform();
+        let others = self.parts.others.iter().enumerate().map(async |(index, other)| {
+            let queued = other.reactor().queue_len() as u64;
+            let report = async |stack: ClientStack| ReactorReport::of(&stack.meta, &stack.chunks.reader);
+            let report = platform.clock().timeout(SCRAPE_TIMEOUT, other.call(platform, report)).await;
+            let mut last = self.last_reports.borrow_mut();
+            last.extend(report.ok().and_then(Result::ok).map(|report| (index, report)));
+            ReactorReport { queued, ..last.get(&index).cloned().unwrap_or_default() }
+        });
+        let queued = platform.reactor().queue_len() as u64;
+        let own = ReactorReport { queued, ..ReactorReport::of(self.meta(), self.objects().reader()) };
+        std::iter::once(own).chain(join_all(others).await).collect()
+    }
+}

@@ -1,0 +1,103 @@
+//! The handler for the state of the cluster.
+
+use admin_api::disks::{Disk, DiskCondition};
+use admin_api::error::ApiResult;
+use admin_api::routes::Handle;
+use admin_api::status::{
+    ChunkCounts, DrainProgress, FailureDomains, FaultTolerance, FeatureLevels, GetStatus, MetadataStatus,
+    RepairProgress, Status,
+};
+use crypto::hash::hex_encode;
+use platform::tls::ServerTls;
+use proto::query::{Ask, AskAll, StatusView};
+
+use super::AdminCall;
+use super::errors::unavailable;
+use crate::monitor::machines::describe_disk;
+use crate::monitor::survival;
+
+impl Handle<GetStatus> for AdminCall {
+    async fn handle(&self, _: GetStatus) -> ApiResult<Status> {
+        let (meta, s3) = (self.meta(), &self.parts.gateway.config);
+        let view = meta.query(Ask::Status(AskAll {})).await.map_err(unavailable)?.status.unwrap_or_default();
+        let entries = meta.query(Ask::Disks(AskAll {})).await.map_err(unavailable)?.disks;
+        let cluster = meta.query(Ask::Cluster(AskAll {})).await.map_err(unavailable)?.cluster.unwrap_or_default();
+        let (total_bytes, available_bytes) = survival::space(&entries);
+        let (data, metadata) = survival::spreads(&entries, view.voters.len() as u64);
+        let policy = cluster.redundancy.policy();
+        let survives = policy.map(|policy| survival::survives(policy, &view, (data, metadata)));
+        let disks: Vec<Disk> =
+            entries.iter().filter(|entry| !entry.row.removed).map(|entry| describe_disk(entry, &view)).collect();
+        let has_chunks = view.healthy + view.crowded + view.degraded + view.lost > 0;
+        Ok(Status {
+            schema: 1,
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            cluster_id: format!("{:016x}", meta.peers().cluster().0),
+            ready: true,
+            s3: self.parts.s3.clone(),
+            s3_region: Some(s3.region.clone()),
+            s3_tls: s3.tls.is_some(),
+            s3_certificate_sha256: s3.tls.as_ref().and_then(ServerTls::fingerprint).map(|hash| hex_encode(&hash)),
+            redundancy: policy.unwrap_or_else(|| self.objects().policy()).to_string(),
+            upgrade: FeatureLevels { level: cluster.feature_level, known: proto::level::CURRENT },
+            meta: metadata_status(&view),
+            chunks: Some(ChunkCounts {
+                healthy: view.healthy,
+                co_located: view.crowded,
+                degraded: view.degraded,
+                lost: view.lost,
+                survives_losses: has_chunks.then_some(view.survives.into()),
+            }),
+            repair: repair_progress(&view),
+            drain: drain_progress(&disks, &view),
+            survives: survives.map(|survives| FaultTolerance { disks: survives.disks, nodes: survives.nodes }),
+            spread: Some(FailureDomains {
+                disks: data.disks,
+                nodes: data.nodes,
+                metadata_disks: metadata.disks,
+                metadata_nodes: metadata.nodes,
+            }),
+            used: view.is_used || has_chunks,
+            live_bytes: view.live_bytes,
+            total_bytes,
+            available_bytes,
+            disks,
+        })
+    }
+}
+
+fn metadata_status(view: &StatusView) -> MetadataStatus {
+    let voters = view.voters.len() as u64;
+    // Leaders of older versions do not report which voters respond.
+    let answering = if view.answering.is_empty() { voters } else { view.answering.len() as u64 };
+    MetadataStatus {
+        leader: view.leader_name.clone(),
+        term: view.term,
+        applied: view.applied,
+        voters,
+        answering,
+        survives_losses: answering.saturating_sub(voters / 2 + 1),
+        full: view.is_full,
+    }
+}
+
+fn repair_progress(view: &StatusView) -> RepairProgress {
+    RepairProgress {
+        bad_shards: view.bad_shards,
+        chunks_left: view.repair_chunks,
+        bytes_left: view.repair_bytes,
+        bytes_per_second: view.repair_bytes_per_s,
+        eta_seconds: (view.repair_eta_s > 0).then_some(view.repair_eta_s),
+    }
+}
+
+fn drain_progress(disks: &[Disk], view: &StatusView) -> DrainProgress {
+    let draining = || disks.iter().filter(|disk| disk.draining && disk.state != DiskCondition::Lost);
+    DrainProgress {
+        disks: draining().count() as u64,
+        shards_left: draining().map(|disk| disk.shards).sum(),
+        bytes_left: draining().map(|disk| disk.shard_bytes).sum(),
+        bytes_per_second: view.drain_bytes_per_s,
+        eta_seconds: (view.drain_eta_s > 0).then_some(view.drain_eta_s),
+    }
+}

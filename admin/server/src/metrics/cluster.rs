@@ -1,0 +1,122 @@
+//! Metrics of the whole cluster. Every server reports the same, so queries take the maximum over instances.
+
+use admin_api::overview::{Finding, Overview, Rate};
+use admin_api::usage::{Totals, UsageReport};
+use proto::query::DiskEntry;
+
+use super::text::{Labels, Page};
+use crate::monitor::findings;
+use crate::monitor::survey::{Survey, Voter};
+
+/// Without a quorum only the findings are written: old figures would look current.
+pub fn write(page: &mut Page, overview: &Overview, survey: &Survey) {
+    write_findings(page, &overview.findings);
+    if overview.stale_since_ms.is_none() && survey.is_known() {
+        write_answers(page, overview);
+        write_repairs(page, survey);
+        write_raft(page, survey);
+        write_machines(page, survey);
+        write_disks(page, survey);
+    }
+}
+
+/// The usage of buckets and accounts.
+pub fn write_usage(page: &mut Page, UsageReport { buckets, accounts, .. }: UsageReport) {
+    type Of = fn(&Totals) -> u64;
+    let rows: [(&str, &str, Of); 5] = [
+        ("used_bytes", "Bytes of all versions and unfinished uploads.", |totals| totals.bytes),
+        ("objects", "Current versions.", |totals| totals.objects),
+        ("old_versions", "Noncurrent versions.", |totals| totals.old_versions),
+        ("quota_bytes", "The limit of bytes; 0 means none.", |totals| totals.quota_bytes),
+        ("quota_objects", "The limit of versions; 0 means none.", |totals| totals.quota_objects),
+    ];
+    for (name, help, of) in rows {
+        let live = buckets.iter().filter(|entry| !entry.in_trash);
+        let series =
+            live.map(|entry| (Labels::of("bucket", &entry.bucket).and("account", &entry.account), of(&entry.totals)));
+        page.family(&format!("bixi_bucket_{name}"), help, series);
+        let series = accounts.iter().map(|entry| (Labels::of("account", &entry.account), of(&entry.totals)));
+        page.family(&format!("bixi_account_{name}"), help, series);
+    }
+}
+
+fn write_findings(page: &mut Page, all: &[Finding]) {
+    let count = |code| (Labels::of("code", code), all.iter().filter(|finding| finding.code == code).count());
+    page.family("bixi_findings", "Open findings of each kind.", findings::CODES.map(count));
+    let series = all.iter().map(|finding| {
+        let labels = Labels::of("code", &finding.code).and("level", finding.level).and("title", &finding.title.text);
+        let disk = finding.disk.map(|disk| disk.to_string()).unwrap_or_default();
+        (labels.and("machine", finding.machine.as_deref().unwrap_or_default()).and("disk", disk), 1)
+    });
+    page.family("bixi_finding", "1 for each open finding, with the title that status and console show.", series);
+}
+
+fn write_answers(page: &mut Page, Overview { safety, room, rates, .. }: &Overview) {
+    let survived = [("disk", safety.survives_disks), ("machine", safety.survives_machines)];
+    let survived = survived.map(|(domain, count)| (Labels::of("domain", domain), count));
+    page.family("bixi_cluster_survivable_failures", "Failures that both data and metadata survive now.", survived);
+    page.one("bixi_cluster_stored_bytes", "Users' data in chunks, without redundancy.", room.stored_bytes);
+    page.one("bixi_cluster_free_bytes", "Users' data that still fits.", room.free_bytes);
+    page.one("bixi_cluster_capacity_bytes", "Users' data that would fit on empty disks.", room.total_bytes);
+    let services = [("s3", &rates.s3), ("volumes", &rates.volumes), ("files", &rates.files)];
+    let each = |value: fn(&Rate) -> Option<f64>| {
+        services.into_iter().filter_map(move |(name, rate)| Some((Labels::of("service", name), value(rate)?)))
+    };
+    let (per_second, p99) = (each(|rate| Some(rate.per_second)), each(|rate| Some(rate.p99_us? as f64 / 1e6)));
+    page.family(
+        "bixi_cluster_requests_per_second",
+        "Requests of the last minute, with those of mounts and hosts.",
+        per_second,
+    );
+    page.family("bixi_cluster_request_p99_seconds", "The 99th percentile of their latency.", p99);
+}
+
+fn write_repairs(page: &mut Page, Survey { status, disks, .. }: &Survey) {
+    let states = ["healthy", "co_located", "degraded", "lost"].map(|state| Labels::of("state", state));
+    let counts = [status.healthy, status.crowded, status.degraded, status.lost];
+    page.family("bixi_cluster_chunks", "Chunks by health.", states.into_iter().zip(counts));
+    page.one("bixi_repair_queued_chunks", "Chunks that wait for their repair.", status.repair_chunks);
+    page.one("bixi_repair_remaining_bytes", "Bytes that repairs still have to write.", status.repair_bytes);
+    let draining = Vec::from_iter(disks.iter().filter(|entry| entry.row.draining).map(|entry| entry.disk));
+    let left: u64 = status.loads.iter().filter(|load| draining.contains(&load.disk)).map(|load| load.bytes).sum();
+    page.one("bixi_drain_remaining_bytes", "Bytes on draining disks.", left);
+}
+
+fn write_raft(page: &mut Page, survey: &Survey) {
+    page.one("bixi_raft_term", "The Raft term; it rises with each election.", survey.status.term);
+    page.one("bixi_raft_applied_index", "The last log entry that the leader has applied.", survey.status.applied);
+    page.one("bixi_raft_voters", "Voting replicas of the metadata.", survey.voters.len());
+    page.one(
+        "bixi_raft_voters_answering",
+        "Voters that the leader heard from recently.",
+        survey.answering_voters().count(),
+    );
+    let each = |value: fn(&Voter) -> f64| {
+        let labels = |voter: &Voter| Labels::of("machine", &voter.machine).and("replica", &voter.progress.address);
+        survey.voters.iter().map(move |voter| (labels(voter), value(voter)))
+    };
+    let (entries, age) = (each(|one| one.progress.entries_behind as f64), each(|one| one.progress.lag_ms as f64 / 1e3));
+    page.family("bixi_raft_replica_lag_entries", "Committed entries that a voter lacks.", entries);
+    page.family("bixi_raft_replica_lag_seconds", "The age of the oldest entry that a voter lacks.", age);
+}
+
+fn write_machines(page: &mut Page, survey: &Survey) {
+    let up = survey.machines.iter().map(|(name, answers)| (Labels::of("machine", name), u8::from(*answers)));
+    page.family("bixi_machine_up", "1 if the machine answers the leader.", up);
+    let servers = || survey.health.servers.iter().map(|server| (Labels::of("machine", &server.node), server));
+    let offsets = servers().map(|(labels, server)| (labels, server.clock_ahead_ms as f64 / 1e3));
+    page.family("bixi_machine_clock_offset_seconds", "How far a clock is ahead of the leader's.", offsets);
+    let expiries = servers().flat_map(|(labels, server)| {
+        findings::certificates(server).map(move |(kind, expiry_s)| (labels.and("certificate", kind), expiry_s))
+    });
+    page.family("bixi_certificate_expiry_timestamp_seconds", "When a certificate expires.", expiries);
+}
+
+fn write_disks(page: &mut Page, survey: &Survey) {
+    let labels = |entry: &DiskEntry| Labels::of("machine", &entry.row.node).and("disk", entry.disk);
+    let up = survey.disks.iter().map(|entry| (labels(entry), u8::from(entry.is_working())));
+    page.family("bixi_disk_up", "1 if the disk works.", up);
+    let each = |value: fn(&DiskEntry) -> u64| survey.working().map(move |entry| (labels(entry), value(entry)));
+    page.family("bixi_disk_size_bytes", "The size of a disk's file system.", each(|entry| entry.total_bytes));
+    page.family("bixi_disk_available_bytes", "Bytes that a disk can still take.", each(|entry| entry.available_bytes));
+}

@@ -1,0 +1,171 @@
+//! Watches the cluster's health for the overview, the console and `/metrics`.
+//!
+//! ```text
+//! every process: reporter --> leader's summary --> Monitor --> assessor (pure) --> answers, findings, events
+//! ```
+//!
+//! Each process with an admin API has a monitor and keeps its own history, so it can answer without a quorum.
+
+pub mod assessor;
+pub mod reporter;
+pub mod survey;
+
+mod capacity;
+mod events;
+pub mod findings;
+mod inventory;
+pub mod machines;
+mod progress;
+mod safety;
+mod speed;
+mod units;
+
+mod history_file;
+pub mod survival;
+
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::time::Duration;
+
+use client::meta::{MetaClient, MetaError};
+use platform::clock::Instant;
+use platform::disk::Disk;
+use platform::worker::{Next, Worker};
+use proto::query::health::AskHealth;
+use proto::query::{Ask, AskAll, View};
+use proto::service::code;
+use tokio::sync::{Mutex, OnceCell};
+
+use self::assessor::Assessor;
+use self::history_file::HistoryFile;
+
+/// Between two observations in the background.
+const PERIOD: Duration = Duration::from_secs(5);
+/// Entries of disks that all monitors together aim to ask of the leader.
+const ENTRIES_PER_SECOND: u64 = 1000;
+/// Without an answer for this long, the metadata counts as unavailable. A change of leader takes less.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
+/// Between two saves of the history.
+const SAVE_PERIOD: Duration = Duration::from_secs(60);
+
+/// Feeds the [`Assessor`] and stores what it remembers.
+pub struct Monitor {
+    meta: MetaClient,
+    file: HistoryFile,
+    /// Loaded on first use, so that it does not delay the start.
+    assessor: OnceCell<RefCell<Assessor>>,
+    /// Held during an observation, so that an older answer never replaces a newer one.
+    observing: Mutex<()>,
+    /// When the last observation for a request began. Requests that came before share it.
+    observed: Cell<Instant>,
+}
+
+impl Monitor {
+    /// Starts its worker. `directories` lists where the history may be kept.
+    pub fn start(meta: &MetaClient, directories: impl Fn() -> Vec<Disk> + 'static) -> Rc<Monitor> {
+        let platform = meta.platform();
+        let monitor = Rc::new(Monitor {
+            meta: meta.clone(),
+            file: HistoryFile::new(platform, directories),
+            assessor: OnceCell::new(),
+            observing: Mutex::new(()),
+            observed: Cell::new(Instant(0)),
+        });
+        platform.spawn_worker(Watch { monitor: Rc::clone(&monitor), saved: platform.clock().now() });
+        monitor
+    }
+
+    /// The assessor as of the last observation.
+    pub async fn last(&self) -> &RefCell<Assessor> {
+        self.assessor.get_or_init(async || RefCell::new(self.file.load().await)).await
+    }
+
+    /// The assessor after a new observation. During an outage it returns at once and leaves the retries to the worker.
+    pub async fn current(&self) -> &RefCell<Assessor> {
+        let clock = self.meta.platform().clock();
+        let (asked, assessor) = (clock.now(), self.last().await);
+        let is_due = || !assessor.borrow().is_stale() && self.observed.get() < asked;
+        if is_due() {
+            let _turn = self.observing.lock().await;
+            if is_due() {
+                let began = clock.now();
+                self.observe(AskHealth { is_background: false }).await;
+                self.observed.set(began);
+            }
+        }
+        assessor
+    }
+
+    /// Writes the history to disk.
+    pub async fn save(&self) {
+        let memory = self.last().await.borrow().memory().clone();
+        self.file.save(memory).await;
+    }
+
+    async fn observe(&self, ask: AskHealth) {
+        let (clock, assessor) = (self.meta.platform().clock(), self.last().await);
+        let asked_ms = clock.unix_ms();
+        match clock.timeout(LEADER_TIMEOUT, self.query(ask)).await {
+            Ok(Ok(view)) => assessor.borrow_mut().observe(clock.unix_ms(), view),
+            Ok(Err(_)) | Err(_) => assessor.borrow_mut().observe_silence(asked_ms),
+        }
+    }
+
+    async fn query(&self, ask: AskHealth) -> Result<View, MetaError> {
+        match self.meta.query(Ask::Health(ask)).await {
+            // The leader runs an older program.
+            Err(MetaError::Failed(failure)) if failure.code == code::BAD_REQUEST => Ok(View {
+                status: self.meta.query(Ask::Status(AskAll {})).await?.status,
+                disks: self.meta.query(Ask::Disks(AskAll {})).await?.disks,
+                ..*self.meta.query(Ask::Cluster(AskAll {})).await?
+            }),
+            answer => Ok(*answer?),
+        }
+    }
+}
+
+/// Observes while no request does.
+struct Watch {
+    monitor: Rc<Monitor>,
+    saved: Instant,
+}
+
+impl Watch {
+    fn is_stale(&self) -> bool {
+        self.monitor.assessor.get().is_some_and(|assessor| assessor.borrow().is_stale())
+    }
+}
+
+impl Worker for Watch {
+    fn name(&self) -> String {
+        "health-monitor".to_owned()
+    }
+
+    fn state(&self) -> String {
+        if self.is_stale() { "no answer from the leader" } else { "watching" }.to_owned()
+    }
+
+    async fn step(&mut self) -> Next {
+        let turn = self.monitor.observing.lock().await;
+        self.monitor.observe(AskHealth { is_background: true }).await;
+        drop(turn);
+        let now = self.monitor.meta.platform().clock().now();
+        if now >= self.saved + SAVE_PERIOD {
+            self.saved = now;
+            self.monitor.save().await;
+        }
+        Next::After(pause(&self.monitor.last().await.borrow()))
+    }
+}
+
+/// Every machine asks for every disk, so large clusters ask less often.
+fn pause(assessor: &Assessor) -> Duration {
+    let entries = (assessor.survey().machines.len() * assessor.survey().disks.len()) as u64;
+    match assessor.is_stale() {
+        true => PERIOD / 10,
+        false => Duration::from_secs(entries / ENTRIES_PER_SECOND).clamp(PERIOD, SAVE_PERIOD),
+    }
+}
+
+#[cfg(test)]
+mod tests;

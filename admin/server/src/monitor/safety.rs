@@ -1,0 +1,127 @@
+//! Is it safe, and what if a machine fails? Both take the worse of data and metadata.
+
+use admin_api::overview::{Level, Safety, Verdict, Work};
+use i18n::{Sentence, sentence};
+use proto::query::health::Exposure;
+use proto::rows::DiskState;
+use types::redundancy::losses_survived;
+
+use super::capacity;
+use super::survey::Survey;
+use super::survival::folded;
+
+/// What may fail now. `rebuild` is the rebuild under way.
+pub(super) fn figures(survey: &Survey, rebuild: Option<&Work>) -> Safety {
+    let (data, majority) = (exposure(survey), survey.voters.len() / 2 + 1);
+    let voters = || survey.answering_voters();
+    let is_needed = |machine: &&String| {
+        data.needed_nodes.contains(machine) || voters().filter(|voter| voter.machine != **machine).count() < majority
+    };
+    let of_disks = data.filesystems.min(losses_survived(voters().map(|voter| voter.place).collect(), majority));
+    let of_machines = data.nodes.min(losses_survived(voters().map(|voter| &voter.machine).collect(), majority));
+    let (survives_disks, survives_machines) = if survey.status.lost > 0 { (0, 0) } else { (of_disks, of_machines) };
+    Safety {
+        survives_disks,
+        survives_machines,
+        disks: survey.filesystems().len() as u64,
+        machines: survey.machines.len() as u64,
+        must_run: survey.machines.keys().filter(is_needed).cloned().collect(),
+        until_ms: rebuild.and_then(|work| work.until_ms),
+    }
+}
+
+pub(super) fn answer(survey: &Survey, safety: &Safety, rebuild: Option<&Work>) -> Verdict {
+    if survey.status.lost > 0 {
+        return Verdict::new(Level::Trouble, sentence!("safe.unreadable", share = share_unreadable(survey)))
+            .with([sentence!("finding.data_unreadable.remedy")]);
+    }
+    let (answering, voters) = (survey.answering_voters().count(), survey.voters.len());
+    if survey.status.degraded == 0 && answering == voters {
+        return at_rest(survey, safety);
+    }
+    let has_silent_disk = survey.disks.iter().any(|entry| !entry.alive && entry.row.state() == DiskState::In);
+    let waiting = (survey.status.degraded > 0 && has_silent_disk).then(|| sentence!("safe.waiting"));
+    let metadata = (answering < voters).then(|| sentence!("safe.metadata", answering = answering, of = voters));
+    let progress = rebuild.map(|work| work.sentence.clone()).or(waiting).or(metadata);
+    let shared = (safety.disks == 1 && survey.working().count() > 1).then(|| shared_filesystem(survey));
+    Verdict::new(Level::Care, after_a_failure(survey, safety)).with(progress).with(shared)
+}
+
+/// What happens if a machine stops now.
+pub(super) fn if_it_fails(survey: &Survey, safety: &Safety, machine: &String) -> Verdict {
+    let policy = survey.policy();
+    let others = survey.working().filter(|entry| entry.row.node != *machine && !entry.row.draining).count();
+    let (level, code) = match safety.must_run.contains(machine) {
+        _ if !survey.machines[machine] => (Level::Unknown, "what_if.down"),
+        _ if safety.machines == 1 => (Level::Trouble, "what_if.only"),
+        true if exposure(survey).needed_nodes.contains(machine) => (Level::Trouble, "what_if.data"),
+        true => (Level::Trouble, "what_if.metadata"),
+        false if others * policy.parity().max(1) < policy.shards() => (Level::Care, "what_if.read_only"),
+        false => (Level::Whole, "what_if.fine"),
+    };
+    let until = safety.until_ms.filter(|_| code == "what_if.data");
+    Verdict::new(level, sentence!(code, machine = machine))
+        .with(until.map(|until| sentence!("what_if.wait", until = until)))
+}
+
+/// The share of the chunks that cannot be read, rounded up to a percent.
+pub(super) fn share_unreadable(survey: &Survey) -> f64 {
+    let status = &survey.status;
+    (status.lost * 100).div_ceil((status.healthy + status.crowded + status.degraded + status.lost).max(1)) as f64
+        / 100.0
+}
+
+/// The leader's count. Without one, shards are taken to be spread evenly.
+fn exposure(survey: &Survey) -> Exposure {
+    survey.status.exposure.as_deref().cloned().unwrap_or_else(|| {
+        let (policy, machines) = (survey.policy(), survey.storing_machines());
+        let spare = (policy.parity() as u64).min(survey.status.survives.into());
+        let survived = |parts: usize| folded(policy.shards() as u64, spare, parts as u64).1;
+        let (filesystems, nodes) = (survived(survey.filesystems().len()), survived(machines.len()));
+        let has_chunks = survey.status.live_bytes > 0;
+        let needed_nodes = machines.into_iter().filter(|_| nodes == 0 && has_chunks).map(str::to_owned).collect();
+        Exposure { filesystems, nodes, needed_nodes }
+    })
+}
+
+fn after_a_failure(survey: &Survey, safety: &Safety) -> Sentence {
+    let machines = &safety.must_run;
+    match (safety.machines > 1 && !machines.is_empty(), safety.until_ms) {
+        // A rebuild does not bring a replica of the metadata back.
+        (true, Some(until)) if survey.answering_voters().count() == survey.voters.len() => {
+            sentence!("safe.keep_until", machines = machines, until = until)
+        }
+        (true, _) => sentence!("safe.keep", machines = machines),
+        _ if capacity::blocks_rebuild(survey) => sentence!("safe.no_room"),
+        _ if safety.survives_disks == 0 => sentence!("safe.no_other_disk"),
+        _ => sentence!("safe.reduced", disks = safety.survives_disks),
+    }
+}
+
+fn at_rest(survey: &Survey, safety: &Safety) -> Verdict {
+    let Safety { survives_disks, survives_machines, .. } = *safety;
+    if safety.disks <= 1 {
+        let shared = (survey.working().count() > 1).then(|| shared_filesystem(survey));
+        return Verdict::new(Level::Care, sentence!("safe.one_disk")).with(shared).with([sentence!("safe.add_disks")]);
+    }
+    if survives_disks == 0 {
+        let step = if survey.policy().parity() == 0 { "safe.add_copies" } else { "safe.three_disks" };
+        return Verdict::new(Level::Care, sentence!("safe.no_spare")).with([sentence!(step)]);
+    }
+    let (level, sentence) = match (survey.is_used(), survives_machines) {
+        (false, 0) => (Level::Unknown, sentence!("safe.empty_disk")),
+        (false, _) => (Level::Unknown, sentence!("safe.empty_machine")),
+        (true, 0) if safety.machines == 1 => (Level::Whole, sentence!("safe.one_machine")),
+        // Only the metadata holds anything, and it needs no one machine. The sentence is about the chunks to come.
+        (true, 0) if safety.must_run.is_empty() => (Level::Care, sentence!("safe.empty_disk")),
+        (true, 0) => (Level::Care, sentence!("safe.few_machines", machines = safety.must_run)),
+        (true, 1) => (Level::Whole, sentence!("safe.any_machine")),
+        (true, _) => (Level::Whole, sentence!("safe.any_machines", count = survives_machines)),
+    };
+    let margin = sentence!("safe.margin", disks = survives_disks, of = safety.disks);
+    Verdict::new(level, sentence).with([margin]).with((survives_machines == 0).then(|| sentence!("safe.add_machines")))
+}
+
+fn shared_filesystem(survey: &Survey) -> Sentence {
+    sentence!("safe.one_filesystem", directories = survey.working().count())
+}

@@ -1,0 +1,195 @@
+//! Opens the directories of a process, and creates a new cluster in them or adds new ones to an existing cluster.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+
+use platform::Platform;
+use proto::level;
+use proto::meta::Body;
+use proto::rows::{ClusterRow, RedundancyRow};
+use types::ids::ClusterId;
+use types::redundancy::Redundancy;
+
+use super::identity::{self, DataDir, Members, OpenError};
+use super::naming::local;
+use super::root_key;
+use crate::NodeError;
+
+/// Partitions of a cluster made by this version.
+const PARTITIONS: u32 = 16;
+/// Logical bytes of a chunk in a small cluster.
+const CHUNK_CAPACITY: u64 = 128 << 20;
+/// Bytes of a cell.
+const CELL: u64 = 64 << 10;
+
+/// Redundancy by the number of failure domains.
+pub fn default_redundancy(domains: usize) -> Redundancy {
+    match domains {
+        0..=2 => Redundancy::Copies(1),
+        3..=5 => Redundancy::Copies(3),
+        _ => Redundancy::Erasure { data: 4, parity: 2 },
+    }
+}
+
+/// Refuses a redundancy that a new standalone server cannot keep on `dirs_count` directories.
+pub fn check_first_redundancy(wanted: Redundancy, dirs_count: usize) -> Result<(), String> {
+    if wanted.parity() == 0 || wanted.losses_on(dirs_count) > 0 {
+        return Ok(());
+    }
+    let needed = wanted.shards().div_ceil(wanted.parity());
+    Err(format!("{wanted} takes {needed} directories or more, and there are {dirs_count}: losing one would lose data"))
+}
+
+/// The first command of a new cluster. It has no effect on a cluster that is initialized.
+pub fn init_command(cluster: ClusterId, policy: Redundancy) -> Body {
+    Body::InitCluster(ClusterRow {
+        cluster: cluster.0,
+        feature_level: level::CURRENT,
+        partitions: PARTITIONS,
+        redundancy: RedundancyRow::from(policy),
+        chunk_capacity: CHUNK_CAPACITY,
+        cell_size: CELL,
+        raised_ms: 0,
+        ..ClusterRow::default()
+    })
+}
+
+/// Opens the directories and names each by its position in the list, from 1. A directory on a failed disk is skipped if
+/// others belong to a cluster.
+///
+/// # Errors
+/// In use, given twice, copies of each other, or none can be opened.
+pub async fn open_data_dirs(platform: &Platform, dirs: &[PathBuf]) -> Result<(Vec<DataDir>, Vec<String>), NodeError> {
+    let (mut data_dirs, mut names): (Vec<DataDir>, Vec<String>) = Default::default();
+    let mut broken = Vec::new();
+    for (at, path) in dirs.iter().enumerate() {
+        // Absolute, as in the file `directories`, so that the working directory of the next start does not matter.
+        let path = &std::path::absolute(path).unwrap_or_else(|_| path.clone());
+        let data_dir = match identity::open(platform, path).await {
+            Ok(data_dir) => data_dir,
+            Err(OpenError::Disk(error)) => {
+                broken.push(error);
+                continue;
+            }
+            Err(OpenError::Refused(error)) => return Err(error),
+        };
+        if data_dirs.iter().any(|other| other.disk.path() == data_dir.disk.path()) {
+            return Err(NodeError { text: format!("{} is given twice", path.display()), exit: 2 });
+        }
+        if let Some(own) = &data_dir.identity
+            && let Some(twin) =
+                data_dirs.iter().find(|other| other.identity.as_ref().is_some_and(|it| it.store == own.store))
+        {
+            return Err(NodeError::conflict(format!(
+                "{} and {} are the same store: one is a copy of the other; leave the copy out",
+                twin.disk.path().display(),
+                path.display()
+            )));
+        }
+        data_dirs.push(data_dir);
+        names.push((at + 1).to_string());
+    }
+    let is_founded = data_dirs.iter().any(|data_dir| data_dir.members.is_some());
+    for error in broken {
+        if !is_founded {
+            return Err(error);
+        }
+        tracing::error!(%error, "this directory is not served, the others are");
+    }
+    if data_dirs.is_empty() {
+        return Err(NodeError { text: "give at least one directory".into(), exit: 2 });
+    }
+    Ok((data_dirs, names))
+}
+
+/// Creates a cluster if all directories are new; otherwise adds the new ones to the cluster of the others. `root_key`
+/// is the operator's key file. Returns the founding replicas.
+///
+/// # Errors
+/// The directories belong to several clusters, or a disk fails.
+pub async fn found_or_join(
+    platform: &Platform,
+    data_dirs: &mut [DataDir],
+    root_key: Option<&Path>,
+) -> Result<BTreeMap<u64, String>, NodeError> {
+    let old = data_dirs.iter().find(|data_dir| data_dir.members.is_some()).cloned();
+    let Some(DataDir { disk, identity: Some(first), members: Some(members), .. }) = old else {
+        data_dirs.iter().try_for_each(DataDir::check_new)?;
+        root_key::found(platform, data_dirs, root_key).await?;
+        let replicas = if data_dirs.len() >= 3 { 3 } else { 1 };
+        return found(platform, data_dirs, replicas, |_, raft_id| local(raft_id)).await;
+    };
+    for data_dir in data_dirs.iter() {
+        if let (Some(identity), Some(_)) = (&data_dir.identity, &data_dir.members)
+            && identity.cluster != first.cluster
+        {
+            return Err(NodeError::conflict(format!(
+                "{} belongs to {} but {} to {}; give each cluster its own directories",
+                data_dir.disk.path().display(),
+                identity.cluster,
+                disk.path().display(),
+                first.cluster
+            )));
+        }
+    }
+    // Restore a lost `members` file from another directory.
+    for data_dir in data_dirs.iter_mut().filter(|data_dir| data_dir.lacks_members) {
+        if data_dir.identity.as_ref().is_some_and(|own| own.cluster == first.cluster) {
+            tracing::warn!(dir = %data_dir.disk.path().display(), "its file `members` was missing and is written \
+                again");
+            identity::write_members(data_dir, &members).await?;
+        }
+    }
+    let present: BTreeSet<u64> = data_dirs
+        .iter()
+        .filter(|data_dir| data_dir.members.is_some())
+        .filter_map(|data_dir| data_dir.identity.as_ref().map(|own| own.raft_id))
+        .collect();
+    let mut missing = members.founders().keys().filter(|id| !present.contains(id)).count();
+    // Replicas that replaced founders stand in the place of missing ones.
+    let joined = present.iter().filter(|id| **id != 0 && !members.founders().contains_key(id)).count();
+    missing = missing.saturating_sub(joined);
+    data_dirs.iter().filter(|data_dir| data_dir.members.is_none()).try_for_each(DataDir::check_new)?;
+    for data_dir in data_dirs.iter_mut().filter(|data_dir| data_dir.members.is_none()) {
+        let with_replica = missing > 0;
+        missing -= usize::from(with_replica);
+        let own = identity::fresh(platform, first.cluster, first.cluster_secret, first.feature_level, with_replica);
+        tracing::warn!(dir = %data_dir.disk.path().display(), "new directory joins the cluster as a new store");
+        if with_replica {
+            identity::begin_founding(data_dir).await?;
+        }
+        identity::write_identity(data_dir, own).await?;
+        identity::write_members(data_dir, &members).await?;
+    }
+    Ok(members.founders())
+}
+
+/// Makes new directories a cluster. The first `replicas` of them get a metadata replica, which is reached at
+/// `address(index, raft_id)`. Returns those founders.
+///
+/// # Errors
+/// A disk error.
+pub async fn found(
+    platform: &Platform,
+    data_dirs: &mut [DataDir],
+    replicas: usize,
+    address: impl Fn(usize, u64) -> String,
+) -> Result<BTreeMap<u64, String>, NodeError> {
+    let cluster = ClusterId(identity::random_id(platform));
+    let mut secret = [0; 32];
+    platform.random().fill(&mut secret);
+    let mut founders = BTreeMap::new();
+    for (index, data_dir) in data_dirs.iter_mut().enumerate() {
+        let own = identity::fresh(platform, cluster, secret, level::CURRENT, index < replicas);
+        if own.raft_id != 0 {
+            founders.insert(own.raft_id, address(index, own.raft_id));
+        }
+        identity::write_identity(data_dir, own).await?;
+        identity::begin_founding(data_dir).await?;
+    }
+    let members = Members::of(&founders);
+    for data_dir in data_dirs.iter_mut() {
+        identity::write_members(data_dir, &members).await?;
+    }
+    Ok(founders)
+}

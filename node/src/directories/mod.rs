@@ -1,0 +1,9 @@
+//! The small files in a data directory that say which cluster, node and store it belongs to.
+
+pub mod added;
+pub mod bootstrap;
+pub mod document;
+pub mod identity;
+pub mod naming;
+pub mod replica_files;
+pub mod root_key;

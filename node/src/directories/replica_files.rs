@@ -1,0 +1,83 @@
+//! Cleans up a directory after its metadata replica has left the group.
+
+use platform::disk::DiskError;
+
+use super::identity::{self, DataDir};
+use crate::NodeError;
+
+/// Durably removes the replica from the directory's identity. Its files may still be open, so they stay until
+/// [`clear`].
+///
+/// # Errors
+/// A disk error.
+pub async fn without_replica(mut data_dir: DataDir) -> Result<DataDir, NodeError> {
+    let Some(own) = data_dir.identity.clone() else { return Ok(data_dir) };
+    identity::write_identity(&mut data_dir, proto::identity::Identity { raft_id: 0, ..own }).await?;
+    Ok(data_dir)
+}
+
+/// Whether files of an earlier replica remain.
+///
+/// # Errors
+/// A disk error.
+pub async fn left_over(data_dir: &DataDir) -> Result<bool, NodeError> {
+    let found = data_dir.disk.read_file("ballot").await;
+    Ok(found.map_err(|error| NodeError::new(format!("{}: {error}", data_dir.disk.path().display())))?.is_some())
+}
+
+/// Deletes the replica files in a directory whose identity names no replica. None of them may be open.
+pub async fn clear(data_dir: &DataDir) -> Result<(), NodeError> {
+    if data_dir.identity.as_ref().is_none_or(|own| own.raft_id != 0) {
+        return Ok(());
+    }
+    let disk = &data_dir.disk;
+    let failed = |error: DiskError| NodeError::new(format!("{}: {error}", disk.path().display()));
+    disk.remove_folders("state-").await.map_err(failed)?;
+    let mut names = disk.list().await.map_err(failed)?;
+    names.retain(|name| name == "ballot" || ["log-", "state-", "ahead"].iter().any(|like| name.starts_with(like)));
+    // The vote state (`ballot`) goes last, because it marks that the other files may exist.
+    names.sort_by_key(|name| name == "ballot");
+    for name in names {
+        disk.remove(&name).await.map_err(failed)?;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use types::ids::ClusterId;
+
+    use super::{clear, identity};
+
+    #[test]
+    #[expect(clippy::disallowed_methods, reason = "the test creates and inspects files directly")]
+    fn only_what_a_replica_left_is_cleared_away_and_only_where_none_is() {
+        let path = std::env::temp_dir().join(format!("bixi-clear-{}", std::process::id()));
+        let kept = ["identity", "data", "checkpoint", "node.json", "logs"];
+        let left = ["ballot", "log-0000000000000001", "ahead-unfinished", "state-current"];
+        let there =
+            || -> Vec<&str> { kept.iter().chain(&left).copied().filter(|name| path.join(name).exists()).collect() };
+        std::fs::create_dir_all(path.join("state-1")).expect("directory");
+        for name in kept.iter().chain(&left) {
+            std::fs::write(path.join(name), name).expect("file");
+        }
+        let inner = path.clone();
+        let cleared = platform::run(move |platform| async move {
+            let disk = platform.open_disk(&inner).expect("disk");
+            let mut own = identity::fresh(&platform, ClusterId(1), [0; 32], 1, true);
+            let data_dir = |own| identity::DataDir::new(disk.clone(), own);
+            clear(&data_dir(Some(own.clone()))).await.expect("nothing to do");
+            clear(&data_dir(None)).await.expect("nothing to do");
+            let before = inner.join("ballot").exists() && inner.join("state-1").exists();
+            own.raft_id = 0;
+            clear(&data_dir(Some(own.clone()))).await.expect("cleared");
+            // Repeated, as after a crash.
+            clear(&data_dir(Some(own))).await.expect("cleared");
+            before
+        });
+        assert!(cleared, "a replica lives there");
+        assert_eq!(there(), kept);
+        assert!(!path.join("state-1").exists());
+        std::fs::remove_dir_all(&path).expect("removed");
+    }
+}

@@ -1,0 +1,246 @@
+//! The cluster's root key: a file of one line, readable by its owner alone.
+//!
+//! It is stored in the directories of every process that may hold a metaserver replica (`root-key`), or wherever the
+//! operator wants it (`--root-key FILE`); never in the log or the state. It is made when a cluster is founded, or by
+//! the first start of this version on a cluster of an older feature level, and handed to nodes that join by mutual TLS.
+//! One that the operator keeps is never sent.
+//!
+//! A crash leaves some directories without it; the next start copies it there. Without it everything is served except
+//! encrypted volumes.
+
+use std::fs::{File, OpenOptions};
+use std::io::{Read, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
+
+use crypto::envelope::RootKey;
+use crypto::secret::Secret;
+use metaserver::server::keyring::Keyring;
+use platform::Platform;
+use platform::disk::Disk;
+use proto::level;
+
+use super::identity::DataDir;
+use crate::NodeError;
+
+/// The file in a directory.
+pub const FILE: &str = "root-key";
+
+/// The most bytes read from a key file; more than a valid one has.
+const FILE_MAX: u64 = 256;
+
+/// Draws a root key.
+fn drawn(platform: &Platform) -> RootKey {
+    RootKey::draw(|bytes| platform.random().fill(bytes))
+}
+
+fn parsed(text: &Secret<Vec<u8>>, place: &Path) -> Result<RootKey, NodeError> {
+    RootKey::parse(text.expose()).map_err(|error| NodeError::conflict(format!("{}: {error}", place.display())))
+}
+
+async fn read(disk: &Disk) -> Result<Option<RootKey>, NodeError> {
+    let place = disk.path().join(FILE);
+    let text = disk.read_file(FILE).await;
+    let text = text.map_err(|error| NodeError::new(format!("{}: {error}", place.display())))?;
+    text.map(|text| parsed(&Secret::new(text), &place)).transpose()
+}
+
+/// Keeps a root key in a directory, durably.
+///
+/// # Errors
+/// A disk error.
+pub async fn write(disk: &Disk, root: &RootKey) -> Result<(), NodeError> {
+    let place = disk.path().join(FILE);
+    let written = disk.write_file(FILE, root.text().expose().as_bytes()).await;
+    written.map_err(|error| NodeError::new(format!("{}: {error}", place.display())))
+}
+
+/// The distinct keys with the directories that hold them, most frequent first, and the error of a damaged copy.
+async fn counted<'a>(disks: &[&'a Disk]) -> (Vec<(RootKey, Vec<&'a Disk>)>, Option<NodeError>) {
+    let mut found: Vec<(RootKey, Vec<&Disk>)> = Vec::new();
+    let mut damaged = None;
+    for disk in disks.iter().copied() {
+        let root = match read(disk).await {
+            Ok(Some(root)) => root,
+            Ok(None) => continue,
+            Err(error) => {
+                damaged = Some(error);
+                continue;
+            }
+        };
+        match found.iter_mut().find(|(known, _)| known.name() == root.name()) {
+            Some((_, places)) => places.push(disk),
+            None => found.push((root, vec![disk])),
+        }
+    }
+    found.sort_by_key(|(_, places)| std::cmp::Reverse(places.len()));
+    (found, damaged)
+}
+
+/// The root key that more of these directories hold than any other, to be copied to others.
+pub async fn most_held(disks: &[&Disk]) -> Option<RootKey> {
+    let mut found = counted(disks).await.0.into_iter();
+    let (root, places) = found.next()?;
+    found.next().is_none_or(|(_, next)| next.len() < places.len()).then_some(root)
+}
+
+/// The key that most directories hold. A corrupted file can look like a different valid key.
+async fn held(disks: &[&Disk]) -> Result<Option<RootKey>, NodeError> {
+    let (found, damaged) = counted(disks).await;
+    match damaged {
+        // Never generate a new key in place of a damaged one.
+        Some(error) if found.is_empty() => return Err(error),
+        Some(error) => tracing::error!(%error, "this copy of the root key is not counted on"),
+        None => {}
+    }
+    let place = |places: &[&Disk]| places.first().map(|disk| disk.path().join(FILE)).unwrap_or_default();
+    if let [(_, most), (_, next), ..] = &found[..] {
+        let (one, other) = (place(most), place(next));
+        if most.len() == next.len() {
+            let text = format!("{} and {} are different keys; keep the right one", one.display(), other.display());
+            return Err(NodeError::conflict(text));
+        }
+        for disk in found.iter().skip(1).flat_map(|(_, places)| places) {
+            let (odd, right) = (disk.path().join(FILE), one.display());
+            tracing::error!(
+                "{} is another key than {right}, which more directories have; remove it, and it is copied again",
+                odd.display()
+            );
+        }
+    }
+    Ok(found.into_iter().next().map(|(root, _)| root))
+}
+
+/// Ensures that all directories hold the root key. If none has one and `may_make` is set, generates it.
+///
+/// # Errors
+/// A disk error, a damaged file, or conflicting keys.
+pub async fn keep(platform: &Platform, disks: &[&Disk], may_make: bool) -> Result<Option<RootKey>, NodeError> {
+    let root = match held(disks).await? {
+        Some(root) => root,
+        None if may_make => drawn(platform),
+        None => return Ok(None),
+    };
+    for disk in disks {
+        match read(disk).await {
+            Ok(None) => write(disk, &root).await?,
+            Ok(Some(_)) => {}
+            Err(error) => tracing::warn!(%error, "the root key is not copied there"),
+        }
+    }
+    Ok(Some(root))
+}
+
+/// Creates the root key of a new cluster, before anything else is stored.
+///
+/// # Errors
+/// A disk error or an invalid key file.
+pub async fn found(platform: &Platform, data_dirs: &[DataDir], path: Option<&Path>) -> Result<(), NodeError> {
+    match path {
+        Some(path) => make_at(platform, path),
+        None => keep(platform, &disks(data_dirs), true).await.map(|_| ()),
+    }
+}
+
+/// Loads the root key at startup. With `is_source` no other node can have one, so a cluster that predates encryption
+/// gets its key here.
+///
+/// # Errors
+/// A disk error, a damaged file, conflicting keys, or a missing `--root-key` file.
+pub async fn load(
+    platform: &Platform,
+    data_dirs: &[DataDir],
+    path: Option<&Path>,
+    is_source: bool,
+) -> Result<Keyring, NodeError> {
+    let root = match path {
+        Some(path) => {
+            let root = read_at(path)?;
+            match held(&disks(data_dirs)).await? {
+                Some(other) if other.name() != root.name() => {
+                    let text = format!("{} is another key than the one in {FILE} of the directories", path.display());
+                    return Err(NodeError::conflict(text));
+                }
+                Some(_) => tracing::warn!("--root-key is given, and {FILE} is still in a directory beside the data"),
+                None => {}
+            }
+            Some(root)
+        }
+        None => {
+            let is_older = |data_dir: &DataDir| {
+                data_dir.identity.as_ref().is_some_and(|own| own.feature_level < level::ENCRYPTION)
+            };
+            keep(platform, &disks(data_dirs), is_source && data_dirs.iter().any(is_older)).await?
+        }
+    };
+    if root.is_none() {
+        tracing::warn!("there is no {FILE}: encrypted volumes cannot be served by this process's metaserver");
+    }
+    Ok(Keyring::new(root))
+}
+
+fn disks(data_dirs: &[DataDir]) -> Vec<&Disk> {
+    data_dirs.iter().map(|data_dir| &data_dir.disk).collect()
+}
+
+#[expect(clippy::disallowed_methods, reason = "the operator chooses its location")]
+fn read_at(path: &Path) -> Result<RootKey, NodeError> {
+    let failed = |error: std::io::Error| NodeError::conflict(format!("{}: {error}", path.display()));
+    let mut text = Secret::new(Vec::with_capacity(FILE_MAX as usize));
+    // Bounded, because the path may name a device.
+    File::open(path).and_then(|file| file.take(FILE_MAX).read_to_end(text.expose_mut())).map_err(failed)?;
+    parsed(&Secret::new(platform::text_file::decode(text.expose()).map_err(failed)?.into_bytes()), path)
+}
+
+/// Creates the operator's key file unless it exists. A crash leaves the whole file or none, and perhaps an unused
+/// `.tmp` file.
+#[expect(clippy::disallowed_methods, reason = "the operator chooses its location")]
+fn make_at(platform: &Platform, path: &Path) -> Result<(), NodeError> {
+    let failed = |error: std::io::Error| NodeError::new(format!("{}: {error}", path.display()));
+    if path.exists() {
+        return read_at(path).map(|_| ());
+    }
+    let mut name = path.file_name().unwrap_or_default().to_owned();
+    name.push(format!(".{}.tmp", platform.random().next_u64()));
+    let temporary = path.with_file_name(name);
+    let write = || {
+        let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&temporary)?;
+        file.write_all(drawn(platform).text().expose().as_bytes())?;
+        file.sync_all()
+    };
+    // Unlike a rename, a link never replaces a key that another process has created meanwhile.
+    let done = write().and_then(|()| std::fs::hard_link(&temporary, path));
+    let removed = std::fs::remove_file(&temporary);
+    done.and(removed).map_err(failed)?;
+    let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    // Before anything is encrypted under it, its name must outlive a power cut too.
+    File::open(parent).and_then(|parent| parent.sync_all()).map_err(failed)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{make_at, read_at};
+    use std::os::unix::fs::PermissionsExt;
+    use std::path::Path;
+
+    #[test]
+    #[expect(clippy::disallowed_methods, reason = "a test looks at files")]
+    fn operators_file_is_made_once_whole_and_for_its_owner_alone() {
+        platform::run(|platform| async move {
+            let dir = std::env::temp_dir().join(format!("bixi-root-key-{}", platform.random().next_u64()));
+            std::fs::create_dir(&dir).expect("a directory");
+            let path = dir.join("key");
+            make_at(&platform, &path).expect("made");
+            let made = read_at(&path).expect("read").name();
+            make_at(&platform, &path).expect("it is there");
+            assert_eq!(read_at(&path).expect("read").name(), made, "it stays what it was");
+            assert_eq!(std::fs::metadata(&path).expect("there").permissions().mode() & 0o777, 0o600);
+            assert_eq!(std::fs::read_dir(&dir).expect("listed").count(), 1, "no other file is left");
+            std::fs::write(&path, b"").expect("cut short");
+            assert!(make_at(&platform, &path).is_err(), "a file that is no key is not replaced");
+            assert!(make_at(&platform, &dir.join("absent/key")).is_err());
+            assert!(read_at(Path::new("/dev/zero")).is_err(), "it has no end");
+            std::fs::remove_dir_all(&dir).expect("clean up");
+        });
+    }
+}

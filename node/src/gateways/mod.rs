@@ -1,0 +1,211 @@
+//! Builds the client layers of a process and starts the S3 and NBD gateways on them.
+
+pub mod reactors;
+pub mod tree_restore;
+use std::rc::Rc;
+use std::time::Duration;
+
+use admin_api::volumes::NbdEndpoint;
+use block_gateway::nbd;
+use block_gateway::registries::Registries;
+use block_gateway::registry::Registry;
+use client::background;
+use client::chunk::cache::Cache;
+use client::chunk::reader::ChunkReader;
+use client::chunk::shards::Shards;
+use client::chunk::writer::ChunkWriter;
+use client::disks::DiskMap;
+use client::meta::MetaClient;
+use client::object::{ObjectConfig, Objects};
+use client::volume::{MaintenanceConfig, VolumeContext, start_detach_retries, start_idle_maintenance};
+use platform::Platform;
+use platform::net::Listener;
+use platform::reactor::remote::Remote;
+use platform::stop::Stop;
+use platform::tls::ServerTls;
+use proto::level;
+use proto::query::{Ask, AskAll};
+use proto::rows::ClusterRow;
+use s3_gateway::gateway::Gateway;
+use types::redundancy::Redundancy;
+
+use self::reactors::ClientStack;
+use super::NodeError;
+use crate::resources::descriptors::{self, Connections};
+use crate::resources::memory;
+
+/// The chunk layer of a process.
+#[derive(Clone)]
+pub struct ChunkLayer {
+    /// Calls to shards.
+    pub shards: Shards,
+    /// Appends.
+    pub writer: ChunkWriter,
+    /// Reads.
+    pub reader: ChunkReader,
+}
+
+impl ChunkLayer {
+    /// Builds the layer with a read cache of `cache_bytes`.
+    pub fn new(meta: &MetaClient, cache_bytes: usize) -> ChunkLayer {
+        ChunkLayer::with_cache(meta, Cache::new(cache_bytes))
+    }
+
+    /// Builds the layer with the read cache of another reactor.
+    pub fn with_cache(meta: &MetaClient, cache: Cache) -> ChunkLayer {
+        let shards = Shards::new(meta.peers().clone(), DiskMap::new(meta.clone()));
+        let writer = ChunkWriter::new(meta.clone(), shards.clone());
+        let reader = ChunkReader::with_cache(meta.clone(), shards.clone(), writer.clone(), cache);
+        ChunkLayer { shards, writer, reader }
+    }
+
+    /// Runs the background executor beside a chunkserver.
+    pub fn spawn_executor(&self, meta: &MetaClient) {
+        background::start(meta, self.shards.clone());
+    }
+}
+
+/// The cluster's row and policy.
+///
+/// # Errors
+/// No leader in time.
+pub async fn cluster(meta: &MetaClient) -> Result<(ClusterRow, Redundancy), NodeError> {
+    let view = meta.query(Ask::Cluster(AskAll {})).await.map_err(|error| NodeError::new(error.to_string()))?;
+    let row = view.cluster.ok_or_else(|| NodeError::new("the cluster is not initialised"))?;
+    if row.feature_level > level::CURRENT {
+        return Err(NodeError::conflict(format!(
+            "the cluster is at feature level {}, and this version of bixi knows levels up to {}; start a newer one",
+            row.feature_level,
+            level::CURRENT
+        )));
+    }
+    let policy =
+        row.redundancy.policy().ok_or_else(|| NodeError::new("the cluster's redundancy is unknown to this version"))?;
+    Ok((row, policy))
+}
+
+/// The object layer.
+pub fn objects(
+    meta: &MetaClient,
+    chunks: &ChunkLayer,
+    row: &ClusterRow,
+    policy: Redundancy,
+    replicas: usize,
+) -> Objects {
+    let config = ObjectConfig::new(policy, replicas);
+    Objects::new(meta.clone(), chunks.writer.clone(), chunks.reader.clone(), row, config)
+}
+
+/// The volume registry of one reactor; `owner` names this process to others.
+pub fn volumes(meta: &MetaClient, chunks: &ChunkLayer, owner: &str) -> Registry {
+    Registry::new(meta.clone(), chunks.shards.clone(), chunks.reader.clone(), owner)
+}
+
+/// The volume registries of a server. Its last reactor also maintains the detached volumes.
+///
+/// # Errors
+/// The process is stopping.
+pub async fn spawn_volumes(
+    first: &ClientStack,
+    others: &[Remote<ClientStack>],
+    owner: &str,
+) -> Result<Registries, NodeError> {
+    let start = |ClientStack { meta, chunks, .. }: &ClientStack, owner: &str, is_last: bool| {
+        let (shards, reader) = (chunks.shards.clone(), chunks.reader.clone());
+        let context = VolumeContext { meta: meta.clone(), shards, reader, owner: owner.to_owned() };
+        if is_last {
+            start_idle_maintenance(context.clone(), MaintenanceConfig::default());
+        }
+        start_detach_retries(context, MaintenanceConfig::default());
+        volumes(meta, chunks, owner)
+    };
+    let mut registries = Vec::new();
+    for (index, stack) in others.iter().enumerate() {
+        let (owner, is_last) = (owner.to_owned(), index + 1 == others.len());
+        let build = async move |stack: ClientStack| Remote::new(stack.meta.platform(), start(&stack, &owner, is_last));
+        registries.push(stack.call(first.meta.platform(), build).await?);
+    }
+    Ok(Registries::new(start(first, owner, others.is_empty()), registries))
+}
+
+/// Derives the connection limits from memory and descriptors, and stores S3's in `config`. The admin listener
+/// would take `admin`.
+pub fn connections(config: &mut s3_gateway::config::Config, admin: usize) -> Connections {
+    let s3 = config.connections_max.min(memory::shares().connections);
+    if s3 < config.connections_max && config.connections_max != s3_gateway::config::Config::default().connections_max {
+        tracing::warn!(s3, "memory allows fewer connections than connections_max asks for");
+    }
+    let wanted =
+        Connections { s3, admin, nbd: nbd::server::CONNECTIONS_MAX, nfs: file_gateway::nfs::server::CONNECTIONS_MAX };
+    let found = descriptors::connections(wanted);
+    config.connections_max = found.s3;
+    found
+}
+
+/// Serves volumes to NBD clients as a task, `connections_max` at once.
+pub fn spawn_nbd(
+    platform: &Platform,
+    listener: Listener,
+    registries: &Registries,
+    tls: Option<ServerTls>,
+    connections_max: usize,
+    stop: &Stop,
+) -> NbdEndpoint {
+    let endpoint = NbdEndpoint { address: listener.local_addr(), tls: tls.is_some() };
+    let serving =
+        nbd::server::serve(platform.clone(), listener, registries.clone(), tls, connections_max, stop.clone());
+    platform.tasks().spawn(serving);
+    endpoint
+}
+
+/// Serves S3 here and on the `others`. The returned gateway holds the metrics of all.
+///
+/// # Errors
+/// The process is stopping.
+pub async fn spawn_s3(
+    platform: &Platform,
+    listener: Listener,
+    objects: &Objects,
+    others: &[Remote<ClientStack>],
+    mut config: s3_gateway::config::Config,
+    stop: &Stop,
+) -> Result<Rc<Gateway>, NodeError> {
+    config.memory_budget_bytes = config.memory_budget_bytes.or(Some(memory::shares().bodies));
+    config.outbound_tls =
+        platform::tls::ClientTls::with_system_roots(&crate::resources::system_roots::system_roots(), None).ok();
+    if let Some(endpoint) = &config.otlp_endpoint {
+        config.traces =
+            telemetry::trace::export::start(platform, endpoint, config.trace_one_in, config.outbound_tls.clone());
+    }
+    let gateway = Rc::new(Gateway::new(platform, objects.clone(), config, stop.clone()));
+    s3_gateway::access_log::writer::spawn(&gateway);
+    let mut other_gateways = Vec::new();
+    for stack in others {
+        let make = gateway.for_other_reactor();
+        let start = async |stack: ClientStack| {
+            let gateway = Rc::new(make(stack.meta.platform(), stack.objects));
+            s3_gateway::access_log::writer::spawn(&gateway);
+            Remote::new(stack.meta.platform(), gateway)
+        };
+        other_gateways.push(stack.call(platform, start).await?);
+    }
+    let served = gateway.clone();
+    platform.tasks().spawn(async move {
+        // Only a bug breaks a listener. Without it the process would look healthy and serve nothing.
+        if let Err(error) = s3_gateway::http::accept::serve_s3(served, other_gateways, listener).await {
+            panic!("S3 is not served any more: {error}: {:?}", std::error::Error::source(&error));
+        }
+    });
+    Ok(gateway)
+}
+
+/// The grace period for requests in flight at shutdown.
+const LAST_REQUESTS: Duration = Duration::from_secs(25);
+
+/// Takes no new clients and lets those that are there finish.
+pub async fn finish(platform: &Platform, stop: &Stop) {
+    stop.begin();
+    if platform.clock().timeout(LAST_REQUESTS, stop.finished()).await.is_err() {
+        tracing::warn!("some requests took longer than the {} s that a stop waits for them", LAST_REQUESTS.as_secs());
+    }
+}

@@ -1,0 +1,175 @@
+//! The reactors of a server, and the client stack that each of them has.
+//!
+//! Reactor 0 is the thread that started the process. It runs the metadata replicas, accepts connections, serves the
+//! admin API and sends the disks' heartbeats.
+
+use std::num::NonZeroUsize;
+use std::time::Duration;
+
+use chunkserver::service::ChunkService;
+use client::meta::MetaClient;
+use client::object::Objects;
+use platform::Platform;
+use platform::reactor::remote::Remote;
+use platform::reactor::{Reactor, ReactorEnded};
+use platform::worker::{Next, Worker};
+use rpc::call::{Handler, forward};
+
+use super::ChunkLayer;
+use crate::NodeError;
+use crate::resources::memory;
+use crate::resources::memory_release::MemoryRelease;
+
+/// Beyond this, a process for each NUMA node serves better.
+const REACTORS_MAX: usize = 32;
+
+const SESSION_PERIOD: Duration = Duration::from_secs(1);
+
+/// The value of `--threads`.
+#[derive(Clone, Copy, Debug, serde::Deserialize)]
+#[serde(try_from = "usize")]
+pub struct ReactorCount(usize);
+
+impl Default for ReactorCount {
+    /// One for each core that the process may use, as far as its memory allows.
+    fn default() -> ReactorCount {
+        let cores = std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
+        ReactorCount(cores.min(memory::shares().reactors).min(REACTORS_MAX))
+    }
+}
+
+impl TryFrom<usize> for ReactorCount {
+    type Error = String;
+
+    fn try_from(count: usize) -> Result<ReactorCount, String> {
+        (1..=REACTORS_MAX)
+            .contains(&count)
+            .then_some(ReactorCount(count))
+            .ok_or_else(|| format!("a server has 1 to {REACTORS_MAX} threads"))
+    }
+}
+
+impl std::str::FromStr for ReactorCount {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<ReactorCount, String> {
+        text.trim().parse().unwrap_or(0).try_into()
+    }
+}
+
+/// What one reactor needs to read and write: its own session, open chunks and connections.
+#[derive(Clone)]
+pub struct ClientStack {
+    /// The metadata client.
+    pub meta: MetaClient,
+    /// The chunk layer.
+    pub chunks: ChunkLayer,
+    /// The object layer.
+    pub objects: Objects,
+}
+
+/// Starts reactors 1 to `count - 1`.
+///
+/// # Errors
+/// The system refuses a thread.
+pub fn start_others(platform: &Platform, ReactorCount(count): ReactorCount) -> Result<Vec<Reactor>, NodeError> {
+    let started: Result<_, _> = (1..count).map(|index| platform.start_reactor(&format!("reactor-{index}"))).collect();
+    started.map_err(|error| NodeError::new(format!("cannot start {count} threads: {error}; lower --threads")))
+}
+
+/// For each of the `others`, a handler that sends requests for stores straight to them, and the rest to `first`.
+///
+/// # Errors
+/// The process is stopping.
+pub async fn spread_handler(
+    platform: &Platform,
+    others: &[Reactor],
+    stores: &ChunkService,
+    first: &Handler,
+) -> Result<Vec<Remote<Handler>>, NodeError> {
+    let first = Remote::new(platform, first.clone());
+    let build = others.iter().map(|reactor| {
+        let (stores, first) = (stores.clone(), first.clone());
+        platform.run_on(reactor, move |platform| {
+            std::future::ready(Remote::new(platform, stores.handler(platform, forward(platform, first))))
+        })
+    });
+    Ok(futures_util::future::try_join_all(build).await?)
+}
+
+impl ClientStack {
+    /// Builds a stack like this one on the reactor of each handler, which serves `address` there. They share the read
+    /// cache.
+    ///
+    /// # Errors
+    /// The process is stopping.
+    pub async fn spread(
+        &self,
+        address: &str,
+        handlers: &[Remote<Handler>],
+    ) -> Result<Vec<Remote<ClientStack>>, NodeError> {
+        let stacks = handlers.iter().map(|handler| self.build_beside(address.to_owned(), handler.clone()));
+        Ok(futures_util::future::try_join_all(stacks).await?)
+    }
+
+    async fn build_beside(
+        &self,
+        address: String,
+        handler: Remote<Handler>,
+    ) -> Result<Remote<ClientStack>, ReactorEnded> {
+        let reactor = handler.reactor().clone();
+        let (peers, name, addresses) = (self.meta.peers().share(), self.meta.name().to_owned(), self.meta.addresses());
+        let (cache, make_objects) = (self.chunks.reader.cache().clone(), self.objects.for_other_reactor());
+        let first = Remote::new(self.meta.platform(), self.meta.clone());
+        let build = move |platform: &Platform| {
+            let meta = MetaClient::new(peers.on(platform), &name, addresses);
+            meta.peers().register_local(&address, handler.at_home(platform));
+            let chunks = ChunkLayer::with_cache(&meta, cache);
+            let objects = make_objects(meta.clone(), chunks.writer.clone(), chunks.reader.clone());
+            objects.follow_policy();
+            platform.spawn_worker(SessionKeeper { meta: meta.clone(), first });
+            platform.spawn_worker(MemoryRelease::new(&chunks.reader));
+            std::future::ready(Remote::new(platform, ClientStack { meta, chunks, objects }))
+        };
+        self.meta.platform().run_on(&reactor, build).await
+    }
+}
+
+impl From<ReactorEnded> for NodeError {
+    fn from(ended: ReactorEnded) -> NodeError {
+        NodeError::new(ended.to_string())
+    }
+}
+
+/// Keeps a reactor's session alive, and its list of replicas like that of reactor 0.
+struct SessionKeeper {
+    meta: MetaClient,
+    first: Remote<MetaClient>,
+}
+
+impl Worker for SessionKeeper {
+    fn name(&self) -> String {
+        "session".to_owned()
+    }
+
+    fn state(&self) -> String {
+        format!("session {}", self.meta.session())
+    }
+
+    async fn step(&mut self) -> Next {
+        let addresses = self.first.call(self.meta.platform(), async |first| first.addresses());
+        match self.meta.platform().clock().timeout(SESSION_PERIOD / 2, addresses).await {
+            Ok(Ok(addresses)) => self.meta.set_addresses(addresses),
+            Ok(Err(ReactorEnded)) => return Next::Done,
+            Err(_) => tracing::debug!("reactor 0 does not answer"),
+        }
+        // A reactor has no session before its first command. The timeout lets the next step bring new addresses.
+        if self.meta.session() != 0 {
+            let beat = self.meta.platform().clock().timeout(SESSION_PERIOD * 4, self.meta.heartbeat(Vec::new())).await;
+            if !matches!(beat, Ok(Ok(_))) {
+                tracing::debug!("a reactor's heartbeat was not acknowledged");
+            }
+        }
+        Next::After(SESSION_PERIOD)
+    }
+}

@@ -1,0 +1,63 @@
+//! The heartbeat: reports this process and its disks to the leader, and applies what the leader replies.
+
+use std::time::Duration;
+
+use client::meta::MetaClient;
+use platform::worker::{Next, Worker};
+
+use super::disks::Directories;
+use crate::stores::registration::RegisteredDisks;
+
+const PERIOD: Duration = Duration::from_secs(1);
+
+/// The worker that sends heartbeats.
+pub struct Heartbeat {
+    meta: MetaClient,
+    disks: RegisteredDisks,
+    directories: Option<Directories>,
+    is_acknowledged: bool,
+}
+
+impl Heartbeat {
+    /// For a process that only keeps its session alive.
+    pub fn without_disks(meta: MetaClient) -> Heartbeat {
+        Heartbeat { meta, disks: RegisteredDisks::default(), directories: None, is_acknowledged: false }
+    }
+
+    /// For a process with stores. It also registers new disks and closes removed ones.
+    pub fn with_disks(meta: MetaClient, disks: RegisteredDisks, directories: Directories) -> Heartbeat {
+        Heartbeat { meta, disks, directories: Some(directories), is_acknowledged: false }
+    }
+}
+
+impl Worker for Heartbeat {
+    fn name(&self) -> String {
+        "heartbeat".to_owned()
+    }
+
+    fn state(&self) -> String {
+        if self.is_acknowledged { "acknowledged" } else { "not acknowledged" }.to_owned()
+    }
+
+    async fn step(&mut self) -> Next {
+        if let Err(error) = self.disks.register(&self.meta).await {
+            tracing::warn!(%error, "a disk is not registered");
+        }
+        let reports = match &self.directories {
+            Some(directories) => directories.reports().await,
+            None => Vec::new(),
+        };
+        let reply = self.meta.heartbeat(reports).await;
+        self.is_acknowledged = reply.is_ok();
+        match (reply, &self.directories) {
+            (Ok(ack), Some(directories)) => {
+                directories.drop_removed(&ack.removed).await;
+                directories.move_last_replica();
+                directories.raise(ack.level).await;
+            }
+            (Ok(_), None) => {}
+            (Err(error), _) => tracing::debug!(%error, "heartbeat was not acknowledged"),
+        }
+        Next::After(PERIOD)
+    }
+}

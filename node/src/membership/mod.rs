@@ -1,0 +1,13 @@
+//! How a node founds or joins a cluster, which nodes hold the metadata's replicas, and how disks and replicas come and go.
+
+pub mod discovery;
+pub mod disks;
+pub mod founding;
+pub mod heartbeat;
+pub mod hosts;
+pub mod reconcile;
+pub mod replicas;
+pub mod rotation;
+pub mod service;
+pub mod supervisor;
+pub mod voters;

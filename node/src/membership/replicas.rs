@@ -1,0 +1,378 @@
+//! The metaserver replicas of a process that holds several: when the directory of one is removed, another directory
+//! takes its place. One that cannot be spared moves before its directory is removed.
+//!
+//! The new replica joins as a learner, catches up, and then votes (`metaserver/src/consensus`, `membership`); the old
+//! one leaves in the same change. The new Raft id is in the directory's identity before it starts, so that a crash in
+//! between is repaired by the next start.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+use std::time::Duration;
+
+use client::meta::{MetaClient, MetaError};
+use metaserver::server::MetaServer;
+use metaserver::server::keyring::Keyring;
+use platform::Platform;
+use proto::query::{Ask, AskAll};
+use proto::rows::DiskState;
+use rpc::peers::{Peers, split_address};
+
+use super::supervisor::{Group, ReplicaSettings, ReplicaSpec, SupervisedReplica};
+use crate::NodeError;
+use crate::directories::identity::{self, DataDir};
+use crate::directories::naming::Naming;
+use crate::directories::replica_files::left_over;
+use crate::stores::registration::RegisteredDisks;
+
+/// How often a replica in a removed directory tries to leave the group, and the pause between.
+const LEAVE_TRIES: u32 = 100;
+const LEAVE_PAUSE: Duration = Duration::from_secs(3);
+
+/// How long a removed replica may take to close its files.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(20);
+/// The number of replicas in a process with three or more directories.
+const REPLICAS: usize = 3;
+const CLOSE_POLL: Duration = Duration::from_millis(50);
+
+/// The next change to the local replicas; see [`Replicas::next_step`].
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum ReplicaAction {
+    /// No change.
+    Nothing,
+    /// Start a replica in this directory.
+    Begin(PathBuf),
+    /// Remove the replica with this Raft id.
+    Leave(u64),
+}
+
+struct SharedReplicas {
+    platform: Platform,
+    peers: Peers,
+    meta: MetaClient,
+    registered_disks: RegisteredDisks,
+    naming: Naming,
+    /// The target number of replicas, given enough directories; 0 on a cluster node, where `membership` decides.
+    wanted: usize,
+    keyring: Keyring,
+    settings: ReplicaSettings,
+    running: RefCell<Vec<SupervisedReplica>>,
+}
+
+/// The replicas. Cheap to clone.
+#[derive(Clone)]
+pub struct Replicas(Rc<SharedReplicas>);
+
+impl Replicas {
+    /// Takes over the replicas that were started with the process.
+    pub fn new(
+        peers: &Peers,
+        meta: &MetaClient,
+        registered_disks: &RegisteredDisks,
+        naming: &Naming,
+        running: Vec<SupervisedReplica>,
+        keyring: Keyring,
+        settings: ReplicaSettings,
+    ) -> Replicas {
+        Replicas(Rc::new(SharedReplicas {
+            platform: meta.platform().clone(),
+            peers: peers.clone(),
+            meta: meta.clone(),
+            registered_disks: registered_disks.clone(),
+            naming: naming.clone(),
+            wanted: if naming.is_cluster_node() { 0 } else { REPLICAS },
+            keyring,
+            settings,
+            running: RefCell::new(running),
+        }))
+    }
+
+    /// The running replicas.
+    pub fn servers(&self) -> Vec<MetaServer> {
+        self.0.running.borrow().iter().map(SupervisedReplica::server).collect()
+    }
+
+    /// The replica that a call addresses: by Raft id, or by the number in its address, which stays the same in a new
+    /// incarnation. 0 means the leader, or else any.
+    pub fn addressed(&self, number: u64) -> Option<MetaServer> {
+        let servers = self.servers();
+        if number != 0 {
+            let numbers =
+                |server: &MetaServer| [server.replica().raft_id(), split_address(server.replica().address()).1];
+            return servers.into_iter().find(|server| numbers(server).contains(&number));
+        }
+        servers.iter().find(|server| server.replica().is_leader()).or(servers.first()).cloned()
+    }
+
+    /// The Raft id of the replica in this directory, 0 = it has none.
+    pub fn raft_id_in(&self, data_dir: &DataDir) -> u64 {
+        let running = self.0.running.borrow();
+        let here = running.iter().find(|one| one.dir() == data_dir.disk.path());
+        let named = || data_dir.identity.as_ref().map_or(0, |own| own.raft_id);
+        here.map_or_else(named, |one| one.server().replica().raft_id())
+    }
+
+    /// Members of the group that replicas here know, by Raft id.
+    pub fn known(&self) -> BTreeMap<u64, String> {
+        let servers = self.servers();
+        let newest = servers.iter().max_by_key(|server| server.replica().applied());
+        newest.map(|server| server.replica().group()).unwrap_or_default()
+    }
+
+    /// Stops a replica that has left the group, and returns its directory.
+    pub fn take_out(&self, raft_id: u64, why: &str) -> Option<PathBuf> {
+        let mut running = self.0.running.borrow_mut();
+        let at = running.iter().position(|one| one.server().replica().raft_id() == raft_id)?;
+        let gone = running.remove(at);
+        gone.retire(why);
+        Some(gone.dir().to_owned())
+    }
+
+    /// Stops the replica in a removed directory. On a cluster node it leaves the group first.
+    pub fn stop_in(&self, dir: &Path) {
+        if self.0.naming.is_cluster_node() {
+            let raft_id = {
+                let running = self.0.running.borrow();
+                running.iter().find(|one| one.dir() == dir).map(|one| one.server().replica().raft_id())
+            };
+            if let Some(raft_id) = raft_id {
+                let this = self.clone();
+                self.0.platform.tasks().spawn(async move { this.leave(raft_id).await });
+            }
+            return;
+        }
+        let mut running = self.0.running.borrow_mut();
+        let gone = running.iter().position(|one| one.dir() == dir).map(|at| running.remove(at));
+        if let Some(gone) = gone {
+            gone.retire("its directory was removed");
+        }
+    }
+
+    async fn leave(&self, raft_id: u64) {
+        for _ in 0..LEAVE_TRIES {
+            match self.0.meta.leave_replica(raft_id).await {
+                Ok(()) => {
+                    self.take_out(raft_id, "its directory was removed");
+                    return;
+                }
+                Err(error) => tracing::warn!(%error, "the replica in the directory that was removed stays for now"),
+            }
+            self.0.platform.clock().sleep(LEAVE_PAUSE).await;
+        }
+    }
+
+    /// Starts replicas in directories without one, in place of those whose directories were removed. Returns the
+    /// updated directories.
+    pub async fn fill(&self, data_dirs: &[DataDir]) -> Vec<DataDir> {
+        let mut begun = Vec::new();
+        let mut gone = match self.gone().await {
+            Ok(gone) => gone,
+            Err(error) => {
+                tracing::warn!(%error, "it is not known whether a metaserver replica is missing");
+                return begun;
+            }
+        };
+        for data_dir in data_dirs {
+            let has_one = data_dir.identity.as_ref().is_none_or(|own| own.raft_id != 0);
+            if has_one || self.0.running.borrow().len() >= self.0.wanted {
+                continue;
+            }
+            let Some(replaces) = gone.pop() else { break };
+            let contacts = self.contacts();
+            match self.start_in(data_dir, replaces, contacts).await {
+                Ok(data_dir) => {
+                    tracing::warn!(dir = %data_dir.disk.path().display(), "a metaserver replica begins here");
+                    begun.push(data_dir);
+                }
+                Err(error) => tracing::error!(%error, "no metaserver replica begins here"),
+            }
+        }
+        begun
+    }
+
+    /// Whether [`Replicas::next_step`] may find something to do.
+    pub fn need_attention(&self) -> bool {
+        !self.0.running.borrow().is_empty()
+            && (self.known().len() < REPLICAS || self.has_too_many() || self.lacks_one())
+    }
+
+    /// A replica of the group does not run: its directory may have been removed, and [`Replicas::fill`] is to begin
+    /// another one.
+    pub fn lacks_one(&self) -> bool {
+        !self.0.naming.is_cluster_node() && self.0.running.borrow().len() < self.known().len()
+    }
+
+    /// Happens when a replaced replica returns with its directory. On a cluster node `membership` handles it.
+    fn has_too_many(&self) -> bool {
+        !self.0.naming.is_cluster_node() && self.known().len() > REPLICAS
+    }
+
+    /// Decides the next change.
+    ///
+    /// With more than three replicas one leaves, preferably one that is not running, because each raises the quorum.
+    ///
+    /// The last replica leaves a draining directory in two steps: a new one starts in a directory that stays, and the
+    /// old one leaves once the new one votes. A crash or a cancelled drain in between leaves both; one is then removed,
+    /// because a group of two tolerates no failure.
+    ///
+    /// With enough directories the group grows to three. Without a free directory, the replica of a removed directory
+    /// is dropped before another directory goes.
+    ///
+    /// # Errors
+    /// No leader in time.
+    pub async fn next_step(&self, data_dirs: &[DataDir]) -> Result<ReplicaAction, NodeError> {
+        let runs = |id: &u64| self.servers().iter().any(|server| server.replica().raft_id() == *id);
+        if self.has_too_many() {
+            let group = self.known();
+            let leaving = group.keys().find(|id| !runs(id)).or_else(|| group.keys().last());
+            return Ok(leaving.map_or(ReplicaAction::Nothing, |id| ReplicaAction::Leave(*id)));
+        }
+        let disks =
+            self.0.meta.query(Ask::Disks(AskAll {})).await.map_err(|error| NodeError::new(error.to_string()))?;
+        let row = |data_dir: &DataDir| {
+            let store = data_dir.identity.as_ref().map(|own| own.store.0);
+            disks.disks.iter().map(|disk| &disk.row).find(|row| Some(row.store) == store)
+        };
+        let stays =
+            |data_dir: &&DataDir| row(data_dir).is_some_and(|row| row.state() == DiskState::In && !row.draining);
+        let leaves = |data_dir: &&DataDir| row(data_dir).is_some_and(|row| row.draining && !row.removed);
+        let raft_id = |data_dir: &DataDir| self.raft_id_in(data_dir);
+        let group = self.known();
+        let votes = |id: u64| self.servers().iter().any(|server| server.replica().voters().contains(&id));
+        let holders = |of: &dyn Fn(&&DataDir) -> bool| -> Vec<u64> {
+            data_dirs.iter().filter(|data_dir| of(data_dir)).map(raft_id).filter(|id| group.contains_key(id)).collect()
+        };
+        let is_removed =
+            |address: &String| disks.disks.iter().any(|disk| disk.row.removed && disk.row.replica == *address);
+        let has_free = data_dirs.iter().filter(stays).any(|data_dir| raft_id(data_dir) == 0);
+        if !self.0.naming.is_cluster_node() && !has_free && !holders(&leaves).is_empty() {
+            // The replica of a removed directory cannot be replaced, and counting it would cost the majority.
+            if let Some((dead, _)) = group.iter().find(|(id, address)| is_removed(address) && !runs(id)) {
+                return Ok(ReplicaAction::Leave(*dead));
+            }
+        }
+        let is_settled = !group.is_empty() && group.keys().all(|id| votes(*id));
+        let has_room = data_dirs.iter().filter(stays).count() >= REPLICAS;
+        let may_grow = !self.0.naming.is_cluster_node() && is_settled && has_room;
+        Ok(match (&holders(&leaves)[..], &holders(&stays)[..]) {
+            ([old, ..], [other, ..]) if votes(*other) => ReplicaAction::Leave(*old),
+            ([], [_] | [_, _]) if may_grow && group.len() < REPLICAS => {
+                for data_dir in data_dirs.iter().filter(stays).filter(|data_dir| raft_id(data_dir) == 0) {
+                    if !left_over(data_dir).await? {
+                        return Ok(ReplicaAction::Begin(data_dir.disk.path().to_owned()));
+                    }
+                }
+                ReplicaAction::Nothing
+            }
+            // In a cluster of several nodes there may be more to come (`voters`).
+            ([], [one, other])
+                if group.len() == 2 && !self.0.naming.is_cluster_node() && votes(*one) && votes(*other) =>
+            {
+                ReplicaAction::Leave(*other)
+            }
+            ([_, ..], []) if data_dirs.iter().filter(stays).all(|data_dir| raft_id(data_dir) == 0) => {
+                let mut free = data_dirs.iter().filter(stays);
+                free.next()
+                    .map_or(ReplicaAction::Nothing, |data_dir| ReplicaAction::Begin(data_dir.disk.path().to_owned()))
+            }
+            _ => ReplicaAction::Nothing,
+        })
+    }
+
+    /// Starts an additional replica.
+    ///
+    /// # Errors
+    /// A disk error.
+    pub async fn begin_in(&self, data_dir: &DataDir) -> Result<DataDir, NodeError> {
+        if left_over(data_dir).await? {
+            return Err(NodeError::new(format!("{} still holds an earlier replica", data_dir.disk.path().display())));
+        }
+        tracing::warn!(dir = %data_dir.disk.path().display(), "a replica of the metadata begins here");
+        self.start_in(data_dir, 0, self.contacts()).await
+    }
+
+    /// Removes a local replica from the group. Returns whether all its files are closed.
+    ///
+    /// # Errors
+    /// The leader refuses.
+    pub async fn leave_group(&self, raft_id: u64) -> Result<bool, NodeError> {
+        self.0.meta.leave_replica(raft_id).await.map_err(|error| NodeError::new(error.to_string()))?;
+        let gone = {
+            let mut running = self.0.running.borrow_mut();
+            let at = running.iter().position(|one| one.server().replica().raft_id() == raft_id);
+            at.map(|at| running.remove(at))
+        };
+        let Some(gone) = gone else { return Ok(false) };
+        gone.retire("it has left the group");
+        self.0.registered_disks.has_no_replica(gone.server().replica().address());
+        let clock = self.0.platform.clock();
+        let deadline = clock.now() + CLOSE_TIMEOUT;
+        while !gone.server().replica().let_go() {
+            if clock.now() >= deadline {
+                return Ok(false);
+            }
+            clock.sleep(CLOSE_POLL).await;
+        }
+        Ok(true)
+    }
+
+    /// Members whose directories were removed.
+    async fn gone(&self) -> Result<Vec<u64>, MetaError> {
+        let disks = self.0.meta.query(Ask::Disks(AskAll {})).await?.disks;
+        let removed: BTreeSet<String> =
+            disks.into_iter().filter(|entry| entry.row.removed).map(|entry| entry.row.replica).collect();
+        let Some(server) = self.servers().into_iter().find(|server| server.replica().stopped().is_none()) else {
+            return Ok(Vec::new());
+        };
+        let members = server.replica().group();
+        Ok(members.into_iter().filter(|(_, address)| removed.contains(address)).map(|(id, _)| id).collect())
+    }
+
+    fn contacts(&self) -> BTreeMap<u64, String> {
+        let address = |one: &SupervisedReplica| {
+            let server = one.server();
+            (server.replica().raft_id(), server.replica().address().to_owned())
+        };
+        self.0.running.borrow().iter().map(address).collect()
+    }
+
+    /// Starts a replica in a directory without one; it joins through `contacts`.
+    ///
+    /// # Errors
+    /// A disk error.
+    pub async fn start_in(
+        &self,
+        data_dir: &DataDir,
+        replaces: u64,
+        contacts: BTreeMap<u64, String>,
+    ) -> Result<DataDir, NodeError> {
+        let platform = &self.0.platform;
+        let Some(mut own) = data_dir.identity.clone() else { return Err(NodeError::new("directory without identity")) };
+        own.raft_id = identity::random_id(platform);
+        let (raft_id, address, store) = (own.raft_id, self.0.naming.replica(own.raft_id), own.store);
+        let mut data_dir = data_dir.clone();
+        identity::begin_founding(&data_dir).await?;
+        identity::write_identity(&mut data_dir, own).await?;
+        let group = Group { contacts, replaces, ..Group::default() };
+        let name = self.0.naming.replica_name(&format!("meta-{raft_id:x}"));
+        let (peers, keyring) = (self.0.peers.clone(), self.0.keyring.clone());
+        let (platform, at) = (platform.clone(), address.clone());
+        let start = ReplicaSpec {
+            platform,
+            peers,
+            data_dir: data_dir.clone(),
+            name,
+            address: at,
+            group,
+            keyring,
+            settings: self.0.settings.clone(),
+        };
+        let replica = SupervisedReplica::start(start).await?;
+        self.0.peers.register_local(&address, replica.handler());
+        self.0.meta.add_address(&address);
+        self.0.registered_disks.has_replica(store, &address);
+        self.0.running.borrow_mut().push(replica);
+        Ok(data_dir)
+    }
+}

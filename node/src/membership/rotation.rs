@@ -1,0 +1,263 @@
+//! Online rotation of the cluster's certificate authority (`bixi cluster rotate-certificates --authority`). Afterwards
+//! certificates of the old authority are invalid.
+//!
+//! ```text
+//! ask     every node responds and can take part
+//! trust   every node trusts the new authority and the old one
+//! sign    every node presents a certificate of the new authority
+//! forget  every node trusts only the new authority
+//! ```
+//!
+//! One node coordinates, and starts a phase when all nodes have completed the previous one. After an interruption at
+//! any point the nodes still trust each other, and the command can be repeated. Nodes are always contacted in the same
+//! order, so the first one refuses a concurrent rotation. Hosts that attach volumes learn of the change from heartbeat
+//! replies and fetch new certificates between the phases.
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use platform::clock::Instant;
+use proto::members::{ExchangeAuthority, exchange};
+use proto::query::{Ask, AskAll};
+use proto::roles::Roles;
+use proto::rows::{DiskRow, DiskState};
+use proto::service::{Answer, Failure, Request, class, code};
+use rpc::call::{CallError, Reply};
+use rpc::peers::split_address;
+use tokio::sync::Mutex;
+use types::ids::StoreId;
+
+use super::service::NodeService;
+use crate::NodeError;
+use crate::certificates::identity_files::{self, IdentityFiles};
+use crate::certificates::{AUTHORITY_FILE, Authority, NODE_DAYS, NodeCertificates};
+
+/// The pause between phases, in which hosts that attach volumes renew their certificates.
+const PAUSE: Duration = Duration::from_secs(10);
+/// How long a node may take for a step.
+const TIMEOUT: Duration = Duration::from_secs(10);
+/// The retry interval for an unreachable node.
+const TRY_AGAIN: Duration = Duration::from_millis(300);
+/// A rotation without a message for this long counts as abandoned.
+const ABANDONED_AFTER: Duration = Duration::from_secs(60);
+
+#[derive(Clone, Copy)]
+struct Rotation {
+    /// The new authority.
+    authority: u64,
+    heard: Instant,
+    /// The last step was taken.
+    is_over: bool,
+}
+
+/// This node's state in a rotation.
+#[derive(Clone, Default)]
+pub struct RotationState {
+    current: Rc<RefCell<Option<Rotation>>>,
+    /// Serializes read-modify-write of the certificate files.
+    pub identity_files: Rc<Mutex<()>>,
+}
+
+impl RotationState {
+    /// Checks that a phase may run now, and records it. Only `TRUST` starts a rotation.
+    fn admit(&self, authority: u64, step: u32, now: Instant) -> Result<(), &'static str> {
+        let mut current = self.current.borrow_mut();
+        let is_on = |one: &Rotation| !one.is_over && now.saturating_since(one.heard) < ABANDONED_AFTER;
+        let is_other = |one: &Rotation| one.authority != authority && (step > exchange::TRUST || is_on(one));
+        match &*current {
+            Some(other) if is_other(other) => return Err("another exchange of the authority is under way"),
+            _ if step == exchange::ASK => return Ok(()),
+            None if step != exchange::TRUST => return Err("it has not heard of that exchange; give the command again"),
+            _ => {}
+        }
+        *current = Some(Rotation { authority, heard: now, is_over: step == exchange::FORGET });
+        Ok(())
+    }
+
+    /// Whether a rotation is in progress. A node that joined now and started later would trust only the old authority.
+    pub fn is_on(&self, now: Instant) -> bool {
+        self.current.borrow().is_some_and(|one| !one.is_over && now.saturating_since(one.heard) < ABANDONED_AFTER)
+    }
+}
+
+/// The trusted authorities after a phase, the signing one first.
+fn trusted(step: u32, held: &str, new: &str) -> String {
+    let others = held.replace(new, "");
+    match step {
+        exchange::TRUST => format!("{others}{new}"),
+        exchange::SIGN => format!("{new}{others}"),
+        _ => new.to_owned(),
+    }
+}
+
+impl NodeService {
+    /// Rotates the authority on all nodes, in about 20 seconds. Returns the number of nodes.
+    ///
+    /// # Errors
+    /// The message names the node that failed a phase.
+    pub async fn exchange_authority(&self) -> Result<usize, NodeError> {
+        let new = Authority::new(&self.platform, self.cluster.0)?;
+        let text = serde_json::to_string(&new).map_err(|error| NodeError::new(error.to_string()))?;
+        let mut taking_part = BTreeSet::new();
+        for step in [exchange::ASK, exchange::TRUST, exchange::SIGN, exchange::FORGET] {
+            if step > exchange::TRUST {
+                self.platform.clock().sleep(PAUSE).await;
+            }
+            let nodes = self.nodes().await?;
+            // A node that joined just before the rotation and has started since first catches up on the missed phases.
+            for address in nodes.iter().filter(|_| step > exchange::TRUST) {
+                for missed in exchange::TRUST..step {
+                    if !taking_part.contains(address) {
+                        self.send_step(address, &text, missed).await?;
+                    }
+                }
+            }
+            for address in &nodes {
+                self.send_step(address, &text, step).await?;
+            }
+            taking_part.extend(nodes);
+        }
+        Ok(taking_part.len())
+    }
+
+    /// How many nodes would take part.
+    ///
+    /// # Errors
+    /// The metaserver does not answer.
+    pub async fn count_nodes(&self) -> Result<usize, NodeError> {
+        Ok(self.nodes().await?.len())
+    }
+
+    /// Where the nodes of the cluster are reached, in order.
+    async fn nodes(&self) -> Result<BTreeSet<String>, NodeError> {
+        let disks = self.meta.query(Ask::Disks(AskAll {})).await.map_err(|error| NodeError::new(error.to_string()))?;
+        let in_use = |row: &DiskRow| row.state() == DiskState::In;
+        let present: BTreeSet<String> =
+            disks.disks.iter().filter(|disk| in_use(&disk.row)).map(|disk| disk.row.node.clone()).collect();
+        // A node that has been down until all its disks count as lost may still return, so it must take part.
+        let counts = |row: &DiskRow| in_use(row) || !row.removed && !present.contains(&row.node);
+        let stores = disks.disks.into_iter().filter(|disk| counts(&disk.row)).map(|disk| disk.row.address);
+        let replicas = self.group().await?.into_values().map(|address| split_address(&address).0.to_owned());
+        Ok(stores.chain(replicas).chain([self.file.internal.clone()]).collect())
+    }
+
+    async fn send_step(&self, address: &str, authority: &str, step: u32) -> Result<(), NodeError> {
+        let ask = ExchangeAuthority { authority: authority.to_owned(), step };
+        let failed = |why: String| {
+            let text = format!(
+                "{address} does not exchange its authority: {why}. All nodes still trust each other; give the command \
+                 again in a minute, when each of them answers, or remove those that are gone"
+            );
+            NodeError::conflict(text)
+        };
+        if address == self.file.internal {
+            return self.take_step(&ask).await.map_err(|error| failed(error.text));
+        }
+        let peers = self.meta.peers();
+        let clock = self.platform.clock();
+        let deadline = clock.now() + TIMEOUT;
+        loop {
+            let request = Request::ExchangeAuthority(ask.clone());
+            let called = peers.call(address, StoreId(0), peers.new_request(), request, Bytes::new(), TIMEOUT).await;
+            match called {
+                Ok(_) => return Ok(()),
+                Err(CallError::Refused(failure)) => return Err(failed(failure.text)),
+                Err(error) if clock.now() >= deadline => return Err(failed(error.to_string())),
+                // The node may be starting. Phases are idempotent, so retry.
+                Err(_) => clock.sleep(TRY_AGAIN).await,
+            }
+        }
+    }
+
+    /// Handles one phase for the coordinating node.
+    pub(super) async fn exchange_step(&self, ask: &ExchangeAuthority) -> Reply {
+        match self.take_step(ask).await {
+            Ok(()) => Reply::of(Answer::Done(Default::default())),
+            Err(error) => Reply::of(Answer::Failed(Failure::new(class::GIVE_UP, code::CONFLICT, error.text))),
+        }
+    }
+
+    /// Runs one phase locally. A crash leaves either the old certificates or the new ones.
+    async fn take_step(&self, ask: &ExchangeAuthority) -> Result<(), NodeError> {
+        let new: Authority = serde_json::from_str(&ask.authority)
+            .map_err(|error| NodeError::new(format!("the authority that came: {error}")))?;
+        if new.cluster()? != self.cluster.0 {
+            return Err(NodeError::new("the authority that came is of another cluster"));
+        }
+        let _turn = self.exchange.identity_files.lock().await;
+        let data_dirs = self.directories.data_dirs();
+        let (Some(held), Some(present)) = IdentityFiles::of(&self.platform, &data_dirs, true).await.trust() else {
+            return Err(NodeError::new(format!("node {} does not keep {AUTHORITY_FILE}", self.file.name)));
+        };
+        let admitted = self.exchange.admit(new.serial, ask.step, self.platform.clock().now());
+        admitted.map_err(NodeError::new)?;
+        if ask.step == exchange::ASK {
+            return Ok(());
+        }
+        let authorities = trusted(ask.step, &held.authorities, &new.certificate);
+        let signs = if ask.step == exchange::TRUST { &present } else { &new };
+        let made: NodeCertificates =
+            signs.issue(&self.platform, &self.file.name, Roles::ALL, NODE_DAYS, &authorities)?;
+        if ask.step != exchange::TRUST {
+            identity_files::put(&data_dirs, AUTHORITY_FILE, &new).await?;
+        }
+        self.install_certificates(&data_dirs, &made).await?;
+        let what = ["it is trusted besides the old one", "it signs", "it alone is trusted"];
+        let what = what.get(ask.step.saturating_sub(1) as usize).unwrap_or(&"");
+        tracing::info!(authority = %format!("{:016x}", new.serial), "the cluster's authority is exchanged: {what}");
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use proto::members::exchange::{ASK, FORGET, SIGN, TRUST};
+
+    use super::{ABANDONED_AFTER, Instant, RotationState, trusted};
+
+    #[test]
+    fn every_node_trusts_the_certificates_of_every_other_one_while_an_authority_is_exchanged() {
+        let signer = |step: u32| if step >= SIGN { "new;" } else { "old;" };
+        let mut held = vec!["old;".to_owned()];
+        for step in [TRUST, SIGN, FORGET] {
+            held.push(trusted(step, &held[held.len() - 1], "new;"));
+        }
+        assert_eq!(held, ["old;", "old;new;", "new;old;", "new;"]);
+        // Nodes are one step apart at most.
+        for step in 0..3u32 {
+            for (one, other) in [(step, step + 1), (step + 1, step)] {
+                assert!(held[one as usize].contains(signer(other)), "{one} {other}");
+            }
+        }
+        // The command is repeated after an interruption, with yet another authority.
+        assert_eq!(trusted(TRUST, "new;old;", "newer;"), "new;old;newer;");
+        assert_eq!(trusted(FORGET, "newer;new;old;", "newer;"), "newer;");
+    }
+
+    #[test]
+    fn two_exchanges_do_not_mix() {
+        let (under_way, now) = (RotationState::default(), Instant(1));
+        assert!(under_way.admit(1, SIGN, now).is_err(), "a node that has just started trusts no new authority");
+        assert!(under_way.admit(3, ASK, now).is_ok(), "asking begins nothing");
+        assert!(under_way.admit(1, TRUST, now).is_ok());
+        assert!(under_way.admit(2, TRUST, now).is_err() && under_way.admit(2, ASK, now).is_err());
+        assert!(under_way.admit(1, SIGN, now).is_ok());
+        assert!(under_way.admit(2, SIGN, now + ABANDONED_AFTER * 2).is_err());
+        assert!(
+            under_way.admit(2, TRUST, now + ABANDONED_AFTER + Duration::from_secs(1)).is_ok(),
+            "the first was given up"
+        );
+        assert!(under_way.admit(1, FORGET, now + ABANDONED_AFTER * 2).is_err());
+        assert!(under_way.admit(2, SIGN, now + ABANDONED_AFTER * 2).is_ok());
+        assert!(under_way.admit(2, FORGET, now + ABANDONED_AFTER * 2).is_ok());
+        assert!(under_way.admit(2, FORGET, now + ABANDONED_AFTER * 2).is_ok(), "its answer was lost");
+        assert!(!under_way.is_on(now + ABANDONED_AFTER * 2));
+        assert!(under_way.admit(3, TRUST, now + ABANDONED_AFTER * 2).is_ok(), "the next one begins at once");
+        assert!(under_way.is_on(now + ABANDONED_AFTER * 2) && !under_way.is_on(now + ABANDONED_AFTER * 4));
+    }
+}

@@ -1,0 +1,433 @@
+//! Join tokens, and the service that a cluster node offers to other nodes.
+//!
+//! ```text
+//! cluster init  -> directories founded, authority.json, tls.json, node.json   (first node)
+//! cluster token -> a certificate that may ask to join, for a day, with the cluster's secret
+//! cluster join  -> JoinNode by that certificate -> tls.json, identity, members, node.json
+//! server        -> finds node.json, opens its internal address, serves stores, replicas and gateways
+//! ```
+//!
+//! `node.json` is written last: after an earlier crash, `cluster join` accepts the directories again.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use admin_api::volumes::HostCredentials;
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use bytes::Bytes;
+use client::meta::MetaClient;
+use crypto::envelope::RootKey;
+use crypto::hash::hex_encode;
+use metaserver::server::keyring::Keyring;
+use platform::Platform;
+use platform::tls::MutualTls;
+use platform::worker::{Next, Worker};
+use proto::members::{JoinNode, NodeJoined};
+use proto::query::{Ask, AskAll};
+use proto::roles::{Roles, member_name};
+use proto::rows::DiskState;
+use proto::service::{Answer, Failure, Request, class, code};
+use rpc::call::{Call, Handler, Reply};
+use rpc::peers::Peers;
+use serde::{Deserialize, Serialize};
+use types::ids::{ClusterId, StoreId};
+
+use super::discovery;
+use super::disks::Directories;
+use super::replicas::Replicas;
+use super::rotation::RotationState;
+use crate::NodeError;
+use crate::certificates::identity_files::{self, IdentityFiles};
+use crate::certificates::{AUTHORITY_FILE, Authority, FILE, NODE_DAYS, NodeCertificates, is_old};
+use crate::directories::identity::DataDir;
+use crate::directories::naming::NodeFile;
+use crate::directories::root_key;
+
+/// The prefix of a token, with its format version.
+const TOKEN_PREFIX: &str = "bixi-join-1.";
+const ASK_TIMEOUT: Duration = Duration::from_secs(10);
+/// The interval for checking whether the node's certificate needs renewal.
+const RENEW_PERIOD: Duration = Duration::from_secs(300);
+const RENEW_FIRST: Duration = Duration::from_secs(30);
+
+/// A join token. It permits a join request and nothing else. No `Debug`: it holds secrets.
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Token {
+    cluster: String,
+    /// The address of the node that issued it.
+    address: String,
+    /// The cluster's secret, hex.
+    secret: String,
+    certificates: NodeCertificates,
+}
+
+impl Token {
+    /// One line of text.
+    ///
+    /// # Errors
+    /// None in practice.
+    pub fn text(&self) -> Result<String, NodeError> {
+        let json = serde_json::to_vec(self).map_err(|error| NodeError::new(error.to_string()))?;
+        Ok(format!("{TOKEN_PREFIX}{}", URL_SAFE_NO_PAD.encode(json)))
+    }
+
+    /// Parses a token.
+    ///
+    /// # Errors
+    /// It is malformed or of another version.
+    pub fn parse(text: &str) -> Result<Token, NodeError> {
+        let bad = |why: &str| NodeError { text: format!("this is no token of `bixi cluster token`: {why}"), exit: 2 };
+        let body = text.trim().strip_prefix(TOKEN_PREFIX).ok_or_else(|| bad("it does not begin like one"))?;
+        let json = URL_SAFE_NO_PAD.decode(body).map_err(|_| bad("it is cut short or altered"))?;
+        serde_json::from_slice(&json).map_err(|_| bad("it is cut short or altered"))
+    }
+
+    /// The cluster to join.
+    ///
+    /// # Errors
+    /// It is altered.
+    pub fn cluster(&self) -> Result<ClusterId, NodeError> {
+        let number = u64::from_str_radix(&self.cluster, 16);
+        number.map(ClusterId).map_err(|_| NodeError { text: "the token is altered".into(), exit: 2 })
+    }
+
+    /// The cluster's secret.
+    ///
+    /// # Errors
+    /// It is altered.
+    pub fn secret(&self) -> Result<[u8; 32], NodeError> {
+        secret_of(&self.secret).ok_or_else(|| NodeError { text: "the token is altered".into(), exit: 2 })
+    }
+
+    /// Requests to join as node `name`.
+    ///
+    /// # Errors
+    /// Not reached, or refused, with the cause.
+    pub async fn ask(&self, platform: &Platform, name: &str) -> Result<NodeJoined, NodeError> {
+        let (cluster, held) = (self.cluster()?, &self.certificates);
+        let tls = MutualTls::new(
+            &member_name(cluster),
+            held.authorities.as_bytes(),
+            held.certificate.as_bytes(),
+            held.key.as_bytes(),
+        )
+        .map_err(|error| NodeError::new(format!("the token's certificate: {error}")))?;
+        let peers = Peers::secured(platform.clone(), cluster, self.secret()?.to_vec(), Some(tls));
+        ask_for_certificate(&peers, &self.address, name, false).await.map_err(|error| {
+            let ends = platform.clock().unix_ms() / 1000 > held.ends;
+            let hint = match (ends, error.exit) {
+                (true, _) => "the token has expired; get another one with `bixi cluster token`; ",
+                (false, 1) => "the node that gave the token must answer; any other node gives one too; ",
+                _ => "",
+            };
+            NodeError { text: format!("{hint}{}", error.text), ..error }
+        })
+    }
+}
+
+async fn ask_for_certificate(peers: &Peers, address: &str, name: &str, renews: bool) -> Result<NodeJoined, NodeError> {
+    let ask = Request::JoinNode(JoinNode { name: name.to_owned(), renews });
+    let called = peers.call(address, StoreId(0), peers.new_request(), ask, Bytes::new(), ASK_TIMEOUT).await;
+    match called.map(|reply| reply.answer) {
+        Ok(Answer::NodeJoined(joined)) => Ok(joined),
+        Ok(_) => Err(NodeError::new(format!("{address} answered something else than was asked"))),
+        Err(rpc::call::CallError::Refused(failure)) if failure.code == code::CONFLICT => {
+            Err(NodeError::conflict(failure.text))
+        }
+        Err(error) => Err(NodeError::new(error.to_string())),
+    }
+}
+
+/// Parses the cluster's id and secret in a host's credentials.
+pub fn cluster_of(credentials: &HostCredentials) -> Result<(ClusterId, [u8; 32]), NodeError> {
+    let damaged = || NodeError::new("the credentials from the server are damaged");
+    let cluster = u64::from_str_radix(&credentials.cluster, 16).map_err(|_| damaged())?;
+    Ok((ClusterId(cluster), secret_of(&credentials.secret).ok_or_else(damaged)?))
+}
+
+/// Hands a call from another process to the local stores or to the replica that it names.
+pub async fn serve_storage(replicas: &Replicas, stores: &Handler, call: Call) -> Reply {
+    if call.body.servers().meets(Roles::CHUNK) {
+        return stores(call).await;
+    }
+    let Some(server) = replicas.addressed(call.store.0) else {
+        let text = "that metaserver replica is not here";
+        return Reply::failed(class::ELSEWHERE, code::NOT_LEADER, text);
+    };
+    let reply = server.handle(call).await;
+    reply.unwrap_or_else(|| Reply::failed(class::GIVE_UP, code::BAD_REQUEST, "not a metaserver's request"))
+}
+
+/// Parses 64 hex digits.
+fn secret_of(digits: &str) -> Option<[u8; 32]> {
+    let mut secret = [0; 32];
+    if digits.len() != 64 || !digits.is_ascii() {
+        return None;
+    }
+    for (byte, pair) in secret.iter_mut().zip(digits.as_bytes().chunks_exact(2)) {
+        *byte = u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok()?;
+    }
+    Some(secret)
+}
+
+/// What a node serves to the others.
+#[derive(Clone)]
+pub struct NodeService {
+    /// Clock, tasks, network and disks.
+    pub platform: Platform,
+    /// Its directories: each has its certificates and the cluster's authority.
+    pub directories: Directories,
+    /// Its mutual TLS configuration.
+    pub tls: MutualTls,
+    /// Its `node.json`.
+    pub file: NodeFile,
+    /// The cluster and its secret.
+    pub cluster: (ClusterId, [u8; 32]),
+    /// The metadata client.
+    pub meta: MetaClient,
+    /// Its replicas.
+    pub replicas: Replicas,
+    /// Its stores.
+    pub stores: Handler,
+    /// The cluster's root key.
+    pub root_key: RootKeySource,
+    /// Its state in a rotation of the authority.
+    pub exchange: RotationState,
+}
+
+/// The root key of a process.
+#[derive(Clone)]
+pub struct RootKeySource {
+    /// The key, once there is one.
+    pub keyring: Keyring,
+    /// It comes from `--root-key`, and is never sent to other nodes.
+    pub is_given: bool,
+}
+
+/// The root key that came with a certificate, if one did.
+///
+/// # Errors
+/// It cannot be parsed.
+pub fn root_key_of(joined: &NodeJoined) -> Result<Option<RootKey>, NodeError> {
+    if joined.root_key.is_empty() {
+        return Ok(None);
+    }
+    let parsed = RootKey::parse(joined.root_key.as_bytes());
+    parsed.map(Some).map_err(|error| NodeError::new(format!("the root key that came: {error}")))
+}
+
+/// The cluster's authority that came with a certificate; older nodes give none.
+///
+/// # Errors
+/// It cannot be parsed.
+pub fn authority_of(joined: &NodeJoined) -> Result<Option<Authority>, NodeError> {
+    if joined.authority.is_empty() {
+        return Ok(None);
+    }
+    let parsed = serde_json::from_str(&joined.authority);
+    parsed.map(Some).map_err(|error| NodeError::new(format!("the authority that came: {error}")))
+}
+
+impl NodeService {
+    /// The cluster's authority, if a directory has it, and the authorities that this node trusts.
+    async fn authority(&self) -> Result<Option<(Authority, String)>, NodeError> {
+        identity_files::authority(&self.platform, &self.directories.data_dirs()).await
+    }
+
+    /// Like [`Self::authority`], but its absence is an error.
+    async fn authority_here(&self) -> Result<(Authority, String), NodeError> {
+        self.authority().await?.ok_or_else(|| {
+            let text = format!("node {} does not keep {AUTHORITY_FILE} yet; ask another node", self.file.name);
+            NodeError::conflict(text)
+        })
+    }
+
+    /// The handler of calls from other nodes.
+    pub fn handler(self) -> Handler {
+        let this = Rc::new(self);
+        Rc::new(move |call: Call| {
+            let this = Rc::clone(&this);
+            Box::pin(async move {
+                match &call.body {
+                    Request::JoinNode(ask) => return this.admit_node(ask).await.unwrap_or_else(Reply::of),
+                    Request::ExchangeAuthority(ask) => return this.exchange_step(ask).await,
+                    _ => {}
+                }
+                serve_storage(&this.replicas, &this.stores, call).await
+            })
+        })
+    }
+
+    async fn admit_node(&self, ask: &JoinNode) -> Result<Reply, Answer> {
+        let refused = |code: u32, text: String| Answer::Failed(Failure::new(class::GIVE_UP, code, text));
+        let other = |error: &dyn std::fmt::Display| refused(code::OTHER, error.to_string());
+        let (authority, trusted) = self.authority_here().await.map_err(|error| refused(code::CONFLICT, error.text))?;
+        // This also keeps the new authority from a caller that has only a certificate of the old one.
+        if self.exchange.is_on(self.platform.clock().now()) {
+            return Err(refused(code::CONFLICT, "the cluster's authority is being exchanged; join in a minute".into()));
+        }
+        let file = NodeFile { name: ask.name.clone(), ..self.file.clone() };
+        file.check().map_err(|error| refused(code::BAD_REQUEST, error.text))?;
+        let disks = self.meta.query(Ask::Disks(AskAll {})).await.map_err(|error| other(&error))?.disks;
+        let is_taken = disks.iter().any(|disk| disk.row.node == ask.name && disk.row.state() == DiskState::In);
+        if (is_taken || ask.name == self.file.name) && !ask.renews {
+            return Err(refused(code::CONFLICT, format!("there is a node {} already; give --name", ask.name)));
+        }
+        let made = authority.issue(&self.platform, &ask.name, Roles::ALL, NODE_DAYS, &trusted);
+        let made = made.map_err(|error| other(&error))?;
+        let certificates = serde_json::to_string(&made).map_err(|error| other(&error))?;
+        let group = self.group().await.map_err(|error| other(&error))?;
+        let (member_ids, members) = group.into_iter().unzip();
+        tracing::info!(node = %ask.name, renews = ask.renews, "a node was given a certificate");
+        let RootKeySource { keyring, is_given } = &self.root_key;
+        let root = keyring.root().filter(|_| !is_given);
+        let root_key = root.map_or_else(String::new, |root| root.text().expose().clone());
+        let authority = serde_json::to_string(&authority).map_err(|error| other(&error))?;
+        Ok(Reply::of(Answer::NodeJoined(NodeJoined { certificates, member_ids, members, root_key, authority })))
+    }
+
+    /// Issues a join token that is valid for `days`.
+    ///
+    /// # Errors
+    /// The authority's key is not here.
+    pub async fn token(&self, days: u64) -> Result<String, NodeError> {
+        let (authority, trusted) = self.authority_here().await?;
+        let name = format!("token of {}", self.file.name);
+        let certificates = authority.issue(&self.platform, &name, Roles::JOIN, days.clamp(1, 30), &trusted)?;
+        let token = Token {
+            cluster: format!("{:016x}", self.cluster.0.0),
+            address: self.file.internal.clone(),
+            secret: hex_encode(&self.cluster.1),
+            certificates,
+        };
+        token.text()
+    }
+
+    /// The metadata's replicas and where they are reached. A node without one asks those it knows of.
+    pub(super) async fn group(&self) -> Result<BTreeMap<u64, String>, NodeError> {
+        let known = self.replicas.known();
+        if !known.is_empty() {
+            return Ok(known);
+        }
+        let contacts = self.file.contacts().into_values().collect();
+        let group = discovery::ask_group(&self.meta, &contacts).await?;
+        Ok(group.member_ids.into_iter().zip(group.members).collect())
+    }
+
+    /// Issues the credentials with which a host attaches volumes or mounts trees.
+    ///
+    /// # Errors
+    /// The authority's key is not here.
+    pub async fn host_credentials(&self, host: &str, roles: Roles) -> Result<HostCredentials, NodeError> {
+        let (authority, trusted) = self.authority_here().await?;
+        let credentials = super::hosts::credentials(&self.meta, &authority, &trusted, host, roles)?;
+        Ok(HostCredentials { addresses: self.group().await?.into_values().collect(), ..credentials })
+    }
+
+    /// The worker that renews this node's certificate. It also fetches the authority and the root key if the node
+    /// joined under a version that did not hand them out.
+    pub fn renewal(self) -> impl Worker {
+        CertificateRenewal { node: self, has_waited: false, last: None }
+    }
+
+    async fn renew_if_old(&self) -> Result<(), NodeError> {
+        let turn = self.exchange.identity_files.lock().await;
+        let data_dirs = self.directories.data_dirs();
+        let held = IdentityFiles::of(&self.platform, &data_dirs, true).await.trust().0;
+        let is_old = held.is_none_or(|held| is_old(&self.platform, &held));
+        let lacks_root = self.root_key.keyring.root().is_none() && !self.root_key.is_given;
+        let authority = self.authority().await?;
+        if let Some((authority, trusted)) = &authority
+            && is_old
+        {
+            let name = &self.file.name;
+            let made = authority.issue(&self.platform, name, Roles::ALL, NODE_DAYS, trusted)?;
+            self.install_certificates(&data_dirs, &made).await?;
+        }
+        drop(turn);
+        if authority.is_some() && !lacks_root {
+            return Ok(());
+        }
+        let disks = self.meta.query(Ask::Disks(AskAll {})).await.map_err(|error| NodeError::new(error.to_string()))?;
+        let mut nodes: Vec<String> = disks.disks.into_iter().map(|disk| disk.row.address).collect();
+        nodes.sort_unstable();
+        nodes.dedup();
+        let mut last = NodeError::new("no other node is known");
+        for address in nodes.into_iter().filter(|address| *address != self.file.internal) {
+            match ask_for_certificate(self.meta.peers(), &address, &self.file.name, true).await {
+                Ok(joined) => {
+                    let made: NodeCertificates = serde_json::from_str(&joined.certificates)
+                        .map_err(|error| NodeError::new(format!("{address}: {error}")))?;
+                    // Store the root key first: a node with the authority but no root key would generate a new one.
+                    if let Some(root) = root_key_of(&joined)?.filter(|_| lacks_root) {
+                        for data_dir in &data_dirs {
+                            root_key::write(&data_dir.disk, &root).await?;
+                        }
+                        self.root_key.keyring.set(root);
+                    }
+                    if let Some(authority) = authority_of(&joined)? {
+                        identity_files::put(&data_dirs, AUTHORITY_FILE, &authority).await?;
+                    }
+                    return self.install_certificates(&data_dirs, &made).await;
+                }
+                Err(error) => last = error,
+            }
+        }
+        Err(last)
+    }
+
+    pub(super) async fn install_certificates(
+        &self,
+        data_dirs: &[DataDir],
+        made: &NodeCertificates,
+    ) -> Result<(), NodeError> {
+        identity_files::put(data_dirs, FILE, made).await?;
+        let replaced = self.tls.replace(made.authorities.as_bytes(), made.certificate.as_bytes(), made.key.as_bytes());
+        replaced.map_err(|error| NodeError::new(format!("{FILE}: {error}")))
+    }
+}
+
+struct CertificateRenewal {
+    node: NodeService,
+    has_waited: bool,
+    last: Option<Result<(), NodeError>>,
+}
+
+impl Worker for CertificateRenewal {
+    fn name(&self) -> String {
+        "certificate-renewal".to_owned()
+    }
+
+    fn state(&self) -> String {
+        match &self.last {
+            None => "not checked yet".to_owned(),
+            Some(Ok(())) => "up to date".to_owned(),
+            Some(Err(error)) => error.to_string(),
+        }
+    }
+
+    async fn step(&mut self) -> Next {
+        if !std::mem::replace(&mut self.has_waited, true) {
+            return Next::After(RENEW_FIRST);
+        }
+        if let Err(error) = self.last.insert(self.node.renew_if_old().await) {
+            tracing::warn!(%error, "the node's certificate was not renewed; it is tried again");
+        }
+        Next::After(RENEW_PERIOD)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Token;
+
+    #[test]
+    fn what_is_no_token_is_refused() {
+        for text in ["", "bixi-join-1.", "bixi-join-1.@", "bixi-join-2.e30", "bixi-join-1.e30"] {
+            assert!(Token::parse(text).is_err(), "{text}");
+        }
+    }
+}

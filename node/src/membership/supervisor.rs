@@ -1,0 +1,300 @@
+//! Starts metadata replicas and restarts them when they stop.
+//!
+//! A replica stops when its disk fails or its state diverges from the others. It is then recovered from its directory
+//! as at process start, with exponential backoff.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::rc::Rc;
+use std::time::Duration;
+
+use futures_util::future::LocalBoxFuture;
+use metaserver::consensus::replica::{ReplicaConfig, StartError};
+use metaserver::server::MetaServer;
+use metaserver::server::keyring::Keyring;
+use metaserver::server::times::ServerTimes;
+use metaserver::store::StateStore;
+use platform::Platform;
+use platform::clock::Instant;
+use platform::injected::InjectedBugs;
+use platform::worker::{Next, Worker};
+use proto::level;
+use proto::service::{class, code};
+use rpc::call::{Handler, Reply};
+use rpc::peers::Peers;
+
+use crate::NodeError;
+use crate::directories::identity::{self, DataDir};
+
+/// What a starting replica knows about its Raft group.
+#[derive(Clone, Default)]
+pub struct Group {
+    /// The founding replicas (Raft id to address); empty for a replica that joins.
+    pub founders: BTreeMap<u64, String>,
+    /// Replicas that it can reach at the start.
+    pub contacts: BTreeMap<u64, String>,
+    /// Addresses of other nodes (HOST:PORT), in case `contacts` are unreachable.
+    pub machines: Vec<String>,
+    /// The founder in whose place it joins, 0 = none.
+    pub replaces: u64,
+}
+
+/// The interval for checking that the replica runs, and the first and the longest delay before a restart.
+const CHECK_PERIOD: Duration = Duration::from_secs(1);
+const RESTART_PAUSE: Duration = Duration::from_secs(2);
+const RESTART_PAUSE_MAX: Duration = Duration::from_secs(120);
+/// The interval for checking that a stopped replica has closed its files.
+const CLOSE_POLL: Duration = Duration::from_millis(100);
+
+/// Keeps the state of replicas: RocksDB in a server, a map in the simulator.
+pub trait StateEngine {
+    /// Opens the state of the replica in `data_dir`.
+    fn open<'a>(
+        &'a self,
+        platform: &'a Platform,
+        data_dir: &'a DataDir,
+    ) -> LocalBoxFuture<'a, Result<OpenedState, String>>;
+
+    /// Learns how the start on that state has ended, before the replica applies anything.
+    fn started(&self, _result: &Result<MetaServer, StartError>) {}
+}
+
+/// The state that a replica starts on.
+pub struct OpenedState {
+    /// Its rows.
+    pub store: StateStore,
+    /// Why the state was unusable, if `store` is an empty one in its place.
+    pub damage: Option<String>,
+}
+
+/// What all replicas of a process are started with. [`ReplicaConfig`] explains the numbers.
+#[derive(Clone)]
+pub struct ReplicaSettings {
+    /// Where their state lies.
+    pub engine: Rc<dyn StateEngine>,
+    /// Their timeouts and periods.
+    pub times: ServerTimes,
+    /// The highest feature level that they know.
+    pub level: u64,
+    /// Bytes of a segment of the log.
+    pub segment_size: u64,
+    /// Entries between two flushes of the state.
+    pub flush_entries: u64,
+    /// Entries that the log keeps behind a flushed state.
+    pub keep_entries: u64,
+    /// How often replicas compare their states.
+    pub hash_every: Duration,
+}
+
+impl ReplicaSettings {
+    /// The sizes that a server runs with.
+    pub fn new(engine: Rc<dyn StateEngine>, times: ServerTimes) -> ReplicaSettings {
+        ReplicaSettings {
+            engine,
+            times,
+            level: level::CURRENT,
+            segment_size: 16 << 20,
+            flush_entries: 20_000,
+            keep_entries: 1000,
+            hash_every: Duration::from_secs(3600),
+        }
+    }
+}
+
+/// What a replica is started with, each time.
+pub struct ReplicaSpec {
+    /// The process.
+    pub platform: Platform,
+    /// RPC to the other replicas.
+    pub peers: Peers,
+    /// Its directory.
+    pub data_dir: DataDir,
+    /// Its display name.
+    pub name: String,
+    /// Where it is reached.
+    pub address: String,
+    /// Its Raft group.
+    pub group: Group,
+    /// The root key, which unwraps the keys of volumes.
+    pub keyring: Keyring,
+    /// What it shares with the other replicas of the process.
+    pub settings: ReplicaSettings,
+}
+
+struct SharedReplica {
+    start: ReplicaSpec,
+    server: RefCell<MetaServer>,
+    is_retired: Cell<bool>,
+}
+
+/// A replica that is kept running. Cheap to clone.
+#[derive(Clone)]
+pub struct SupervisedReplica(Rc<SharedReplica>);
+
+impl SupervisedReplica {
+    /// Starts the replica.
+    ///
+    /// # Errors
+    /// A disk error, or damage that only peers could repair when there are none.
+    pub async fn start(start: ReplicaSpec) -> Result<SupervisedReplica, NodeError> {
+        let server = start_once(&start).await?;
+        let platform = start.platform.clone();
+        let kept = SupervisedReplica(Rc::new(SharedReplica {
+            start,
+            server: RefCell::new(server),
+            is_retired: Cell::new(false),
+        }));
+        platform.spawn_worker(ReplicaSupervisor {
+            replica: kept.clone(),
+            pause: RESTART_PAUSE,
+            started: platform.clock().now(),
+            is_restart_due: false,
+        });
+        Ok(kept)
+    }
+
+    /// The replica as it runs now.
+    pub fn server(&self) -> MetaServer {
+        self.0.server.borrow().clone()
+    }
+
+    /// Its directory.
+    pub fn dir(&self) -> &Path {
+        self.0.start.data_dir.disk.path()
+    }
+
+    /// Stops it permanently.
+    pub fn retire(&self, why: &str) {
+        self.0.is_retired.set(true);
+        self.server().replica().retire(why);
+    }
+
+    /// Passes calls to the running replica, also after a restart.
+    pub fn handler(&self) -> Handler {
+        let replica = self.clone();
+        Rc::new(move |call| {
+            let server = replica.server();
+            Box::pin(async move {
+                let reply = server.handle(call).await;
+                reply.unwrap_or_else(|| Reply::failed(class::GIVE_UP, code::BAD_REQUEST, "not a metaserver's request"))
+            })
+        })
+    }
+}
+
+struct ReplicaSupervisor {
+    replica: SupervisedReplica,
+    /// The delay before the next restart.
+    pause: Duration,
+    /// The time of the last attempt to start.
+    started: Instant,
+    is_restart_due: bool,
+}
+
+impl Worker for ReplicaSupervisor {
+    fn name(&self) -> String {
+        "replica-supervisor".to_owned()
+    }
+
+    fn state(&self) -> String {
+        let state = if self.replica.server().replica().stopped().is_some() { "stopped" } else { "running" };
+        format!("{}: {state}", self.replica.0.start.name)
+    }
+
+    async fn step(&mut self) -> Next {
+        let (shared, server) = (&self.replica.0, self.replica.server());
+        let clock = shared.start.platform.clock();
+        if shared.is_retired.get() {
+            return Next::Done;
+        }
+        if server.replica().stopped().is_none() {
+            return Next::After(CHECK_PERIOD);
+        }
+        if !self.is_restart_due {
+            if clock.now().saturating_since(self.started) > RESTART_PAUSE_MAX * 2 {
+                self.pause = RESTART_PAUSE;
+            }
+            self.is_restart_due = true;
+            return Next::After(self.pause);
+        }
+        // A state that is still open cannot be opened again, and would be taken for damaged.
+        if !server.replica().let_go() {
+            return Next::After(CLOSE_POLL);
+        }
+        self.is_restart_due = false;
+        self.pause = (self.pause * 2).min(RESTART_PAUSE_MAX);
+        match start_once(&shared.start).await {
+            Ok(again) => {
+                tracing::warn!(name = shared.start.name, "a metaserver replica that had stopped runs again");
+                *shared.server.borrow_mut() = again;
+            }
+            Err(error) => tracing::warn!(%error, "a metaserver replica that has stopped does not start yet"),
+        }
+        self.started = clock.now();
+        Next::After(CHECK_PERIOD)
+    }
+}
+
+async fn start_once(start: &ReplicaSpec) -> Result<MetaServer, NodeError> {
+    let ReplicaSpec { platform, peers, data_dir, name, address, group, keyring, settings } = start;
+    let Some(identity) = &data_dir.identity else { return Err(NodeError::new("directory without identity")) };
+    let path = data_dir.disk.path().to_owned();
+    let failed = |error: &dyn std::fmt::Display| NodeError::new(format!("metaserver in {}: {error}", path.display()));
+    let state = settings.engine.open(platform, data_dir).await.map_err(|error| failed(&error))?;
+    let config = ReplicaConfig {
+        raft_id: identity.raft_id,
+        address: address.clone(),
+        founders: group.founders.clone(),
+        contacts: group.contacts.clone(),
+        machines: group.machines.clone(),
+        replaces: group.replaces,
+        founding: identity::is_founding(data_dir).await?,
+        injected: InjectedBugs::default(),
+        state_damaged: state.damage,
+        store: identity.store,
+        level: settings.level,
+        tick: Duration::from_millis(50),
+        election_ticks: 9,
+        segment_size: settings.segment_size,
+        flush_entries: settings.flush_entries,
+        keep_entries: settings.keep_entries,
+        hash_every: settings.hash_every,
+    };
+    let (platform, disk, peers, keyring) = (platform.clone(), data_dir.disk.clone(), peers.clone(), keyring.clone());
+    let started =
+        MetaServer::start(platform, disk, state.store, peers, name.clone(), config, settings.times, keyring).await;
+    settings.engine.started(&started);
+    let server = started.map_err(|error| failed(&error))?;
+    identity::founding_is_over(data_dir).await?;
+    Ok(server)
+}
+
+/// How often a replica's process looks at the cluster's feature level.
+const LEVEL_PERIOD: Duration = Duration::from_secs(2);
+
+/// The worker that copies the cluster's feature level from a replica's state to the directory's identity.
+pub struct FeatureLevelSync {
+    /// The replica's directory.
+    pub data_dir: DataDir,
+    /// The replica.
+    pub replica: SupervisedReplica,
+}
+
+impl Worker for FeatureLevelSync {
+    fn name(&self) -> String {
+        "feature-level-sync".to_owned()
+    }
+
+    fn state(&self) -> String {
+        format!("level {}", self.data_dir.identity.as_ref().map_or(0, |own| own.feature_level))
+    }
+
+    async fn step(&mut self) -> Next {
+        match identity::raised(self.data_dir.clone(), self.replica.server().level()).await {
+            Ok(raised) => self.data_dir = raised,
+            Err(error) => tracing::warn!(%error, "the new feature level was not written to the directory"),
+        }
+        Next::After(LEVEL_PERIOD)
+    }
+}

@@ -1,0 +1,6 @@
+//! What the machine gives the process: memory, file descriptors and trusted certificate authorities.
+
+pub mod descriptors;
+pub mod memory;
+pub mod memory_release;
+pub mod system_roots;

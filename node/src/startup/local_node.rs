@@ -1,0 +1,148 @@
+//! Locks the directories and learns from them which cluster and node this process is.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use metaserver::server::keyring::Keyring;
+use platform::Platform;
+use platform::net::Listener;
+use platform::tls::MutualTls;
+use rpc::peers::Peers;
+use types::ids::ClusterId;
+use types::redundancy::Redundancy;
+
+use crate::NodeError;
+use crate::certificates::{self, NodeCertificates, identity_files};
+use crate::directories::added::DirectoryList;
+use crate::directories::bootstrap::{check_first_redundancy, found_or_join, open_data_dirs};
+use crate::directories::identity::DataDir;
+use crate::directories::naming::{Naming, NodeFile};
+use crate::directories::{replica_files, root_key};
+use crate::membership::founding;
+use crate::membership::supervisor::ReplicaSettings;
+use crate::port::listen;
+use crate::stores::StoreSettings;
+
+/// The name of a standalone server, and the in-process address of its stores.
+const STANDALONE: (&str, &str) = ("server", "local-chunks");
+
+/// What a process with stores and replicas is started with.
+pub struct NodeConfig {
+    /// Its directories.
+    pub dirs: Vec<PathBuf>,
+    /// HOST:PORT for other nodes, if it is to be set or changed.
+    pub internal_addr: Option<String>,
+    /// Other nodes, in case all have new addresses.
+    pub contacts: Vec<String>,
+    /// The root key's file, if the operator keeps it.
+    pub root_key_file: Option<PathBuf>,
+    /// The redundancy of a new cluster; an existing one must have it.
+    pub redundancy: Option<Redundancy>,
+    /// The settings of its stores.
+    pub stores: StoreSettings,
+    /// The settings of its replicas.
+    pub replicas: ReplicaSettings,
+    /// Bytes of payloads that calls of other processes may hold.
+    pub call_bytes: usize,
+}
+
+/// The directories and identity of this process.
+pub struct LocalNode {
+    /// The directories from the command line, followed by those that were added at run time.
+    pub data_dirs: Vec<DataDir>,
+    /// How many came from the command line.
+    pub given_count: usize,
+    /// A name for each directory, used in failure domains and replica names.
+    pub names: Vec<String>,
+    /// The list of added directories.
+    pub added: DirectoryList,
+    /// The founding replicas, Raft id to address; empty on a node that joined later.
+    pub founders: BTreeMap<u64, String>,
+    /// `node.json`; `None` for a standalone server.
+    pub file: Option<NodeFile>,
+    /// Names and addresses of the local parts.
+    pub naming: Naming,
+    /// The cluster's id and secret.
+    pub cluster: (ClusterId, [u8; 32]),
+    /// The root key.
+    pub keyring: Keyring,
+    /// RPC to local and remote parts.
+    pub peers: Peers,
+}
+
+/// The port for other nodes, bound but not served yet.
+pub struct InternalPort {
+    /// `--internal-addr`.
+    pub listener: Listener,
+    /// Mutual TLS with `certificates`.
+    pub tls: MutualTls,
+    /// The node's certificates at startup.
+    pub certificates: NodeCertificates,
+}
+
+impl LocalNode {
+    /// Opens the directories, and creates a cluster in them if all are new. A cluster node also gets its internal port.
+    pub async fn open(
+        platform: &Platform,
+        config: &NodeConfig,
+    ) -> Result<(LocalNode, Option<InternalPort>), NodeError> {
+        let key_file = config.root_key_file.as_deref();
+        let (mut data_dirs, mut names) = open_data_dirs(platform, &config.dirs).await?;
+        let given_count = data_dirs.len();
+        let added = DirectoryList::read(&data_dirs).await?;
+        for data_dir in added.open(platform).await {
+            names.extend(data_dir.identity.as_ref().map(|own| own.store.to_string()));
+            data_dirs.push(data_dir);
+        }
+        check_redundancy(config, &data_dirs)?;
+        let founders = found_or_join(platform, &mut data_dirs, key_file).await?;
+        let (file, moved_from) =
+            founding::node_file(platform, &data_dirs, given_count, config.internal_addr.as_deref()).await?;
+        let listener = match &file {
+            Some(own) => Some(listen(platform, &own.internal, "--internal-addr").await?),
+            None if config.contacts.is_empty() => None,
+            None => {
+                return Err(NodeError {
+                    text: "--contact is for nodes of a cluster, and this is none".into(),
+                    exit: 2,
+                });
+            }
+        };
+        let keyring =
+            root_key::load(platform, &data_dirs, key_file, founding::is_source(&data_dirs[..given_count])).await?;
+        for data_dir in &data_dirs {
+            replica_files::clear(data_dir).await?;
+        }
+        let identity = data_dirs[0].identity.as_ref().ok_or_else(|| NodeError::new("directory without identity"))?;
+        let (id, secret) = (identity.cluster, identity.cluster_secret);
+        identity_files::spread(platform, &data_dirs, key_file.is_some()).await;
+
+        let port = match file.as_ref().zip(listener) {
+            Some((own, listener)) => {
+                let certificates = founding::certificates(platform, &data_dirs, &own.name).await?;
+                Some(InternalPort { listener, tls: certificates::secured(id, &certificates)?, certificates })
+            }
+            None => None,
+        };
+        let peers = Peers::secured(platform.clone(), id, secret.to_vec(), port.as_ref().map(|port| port.tls.clone()));
+        if let (Some(file), Some(before)) = (&file, &moved_from) {
+            founding::move_to(&peers, &data_dirs, file, before).await?;
+        }
+        let naming = Naming::new(file.clone(), STANDALONE);
+        let founders = founders.into_keys().map(|raft_id| (raft_id, naming.replica(raft_id))).collect();
+        let cluster = (id, secret);
+        Ok((LocalNode { data_dirs, given_count, names, added, founders, file, naming, cluster, keyring, peers }, port))
+    }
+}
+
+/// Refuses to create a standalone server with too few directories for its redundancy.
+fn check_redundancy(config: &NodeConfig, data_dirs: &[DataDir]) -> Result<(), NodeError> {
+    let Some(wanted) = config.redundancy else { return Ok(()) };
+    let is_new_standalone =
+        config.internal_addr.is_none() && data_dirs.iter().all(|data_dir| data_dir.members.is_none());
+    if !is_new_standalone {
+        return Ok(());
+    }
+    check_first_redundancy(wanted, data_dirs.len())
+        .map_err(|why| NodeError { text: format!("--redundancy {why}"), exit: 2 })
+}

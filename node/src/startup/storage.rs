@@ -1,0 +1,373 @@
+//! Starts the stores and metadata replicas, then registers with the leader.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use chunkserver::service::ChunkService;
+use client::meta::MetaClient;
+use futures_util::future::{join, join_all};
+use metaserver::consensus::replica::Replica;
+use platform::Platform;
+use platform::disk::Disk;
+use platform::reactor::Reactor;
+use platform::tasks::TaskHandle;
+use proto::rows::ClusterRow;
+use rpc::call::Handler;
+use rpc::peers::split_address;
+use types::ids::StoreId;
+use types::redundancy::Redundancy;
+
+use super::local_node::{InternalPort, LocalNode, NodeConfig};
+use crate::directories::bootstrap;
+use crate::directories::naming::{NodeFile, local};
+use crate::gateways::{self, reactors};
+use crate::membership::discovery::{GroupDiscovery, ask_group};
+use crate::membership::disks::{Directories, DirectoryContext, chunk_handler};
+use crate::membership::founding;
+use crate::membership::heartbeat::Heartbeat;
+use crate::membership::hosts::MountIssuer;
+use crate::membership::reconcile::ReplicaMembership;
+use crate::membership::replicas::Replicas;
+use crate::membership::rotation::RotationState;
+use crate::membership::service::{NodeService, RootKeySource};
+use crate::membership::supervisor::{Group, ReplicaSpec, SupervisedReplica};
+use crate::stores::Stores;
+use crate::stores::registration::{DiskLocation, RegisteredDisks};
+use crate::{NodeError, certificates};
+
+/// How often an early election checks whether the replicas have compared their logs, and the pause between checks.
+/// Checks are counted instead of time, so that a stalled process still gives the replicas their turns.
+const COMPARE_POLLS: u32 = 150;
+const COMPARE_POLL: Duration = Duration::from_millis(2);
+
+/// The running stores and metadata replicas of this process.
+pub struct Storage {
+    /// The metadata client.
+    pub meta: MetaClient,
+    /// The stores.
+    pub service: ChunkService,
+    /// The service for other nodes; `None` for a standalone server.
+    pub node_service: Option<NodeService>,
+    registered_disks: RegisteredDisks,
+    replicas: Replicas,
+    directories: Directories,
+    /// Runs until the leader has responded once.
+    discovery: TaskHandle<()>,
+}
+
+/// What a process learns when it registers.
+pub struct Registration {
+    /// The cluster's settings.
+    pub cluster: ClusterRow,
+    /// The redundancy in force.
+    pub policy: Redundancy,
+    /// The number of metadata replicas.
+    pub voters: usize,
+    /// The cluster has removed this node and refuses all its disks.
+    pub is_refused: bool,
+}
+
+impl Storage {
+    /// Recovers the stores, starts the replicas and serves both to other nodes. It needs no leader.
+    pub async fn start(
+        platform: &Platform,
+        config: &NodeConfig,
+        node: &LocalNode,
+        port: Option<InternalPort>,
+        others: &[Reactor],
+    ) -> Result<Storage, NodeError> {
+        let LocalNode { data_dirs, naming, peers, .. } = node;
+        let stores = Stores::new(platform, others, config.stores);
+        let service = stores.service().clone();
+        let contacts = node.file.as_ref().map(NodeFile::contacts).unwrap_or_default();
+        // `node.json` and `--contact` may have newer addresses of the other nodes than the local metadata.
+        let machines = contacts.values().map(|address| split_address(address).0).filter(|at| *at != naming.stores);
+        let machines: BTreeSet<String> = machines.map(str::to_owned).chain(config.contacts.iter().cloned()).collect();
+        // All recover concurrently, so startup takes as long as the slowest.
+        let opened = join_all(data_dirs.iter().map(|data_dir| stores.start(data_dir)));
+        let (servers, opened) = join(start_replicas(platform, config, node, &contacts, &machines), opened).await;
+        let servers = servers?;
+        let registered_disks = describe_disks(node, opened)?;
+
+        let mut addresses: Vec<String> =
+            servers.iter().map(|one| one.server().replica().address().to_owned()).collect();
+        addresses.extend(contacts.values().filter(|address| !addresses.contains(address)).cloned().collect::<Vec<_>>());
+        addresses.extend(config.contacts.iter().cloned());
+        let meta = MetaClient::new(peers.clone(), &naming.node, addresses);
+        let replicas = Replicas::new(
+            peers,
+            &meta,
+            &registered_disks,
+            naming,
+            servers,
+            node.keyring.clone(),
+            config.replicas.clone(),
+        );
+        let discovery =
+            platform.spawn_worker(GroupDiscovery { meta: meta.clone(), replicas: replicas.clone(), machines });
+        let parts = DirectoryContext {
+            platform: platform.clone(),
+            stores,
+            registered_disks: registered_disks.clone(),
+            meta: meta.clone(),
+            naming: naming.clone(),
+            domain: None,
+            replicas: Some(replicas.clone()),
+            is_root_key_given: config.root_key_file.is_some(),
+        };
+        let (given, added) = data_dirs.split_at(node.given_count);
+        let directories = Directories::new(given, node.added.clone(), parts)?;
+        directories.add_served(added);
+        peers.register_local(&naming.stores, chunk_handler(&directories));
+        let mut storage =
+            Storage { meta, service, node_service: None, registered_disks, replicas, directories, discovery };
+        if let Some((file, port)) = node.file.clone().zip(port) {
+            storage.node_service = Some(storage.serve_other_nodes(config, node, file, port, others).await?);
+        }
+        Ok(storage)
+    }
+
+    async fn serve_other_nodes(
+        &self,
+        config: &NodeConfig,
+        node: &LocalNode,
+        file: NodeFile,
+        port: InternalPort,
+        others: &[Reactor],
+    ) -> Result<NodeService, NodeError> {
+        let (platform, directories) = (self.meta.platform(), self.directories.clone());
+        let disks = move || directories.data_dirs().into_iter().map(|data_dir| data_dir.disk).collect();
+        certificates::spawn_reload(platform, disks, port.tls.clone(), port.certificates);
+        let node_service = NodeService {
+            platform: platform.clone(),
+            directories: self.directories.clone(),
+            tls: port.tls,
+            file,
+            cluster: node.cluster,
+            meta: self.meta.clone(),
+            replicas: self.replicas.clone(),
+            stores: self.chunk_handler(),
+            root_key: RootKeySource { keyring: node.keyring.clone(), is_given: config.root_key_file.is_some() },
+            exchange: RotationState::default(),
+        };
+        let config = crate::port::internal(&node.peers, config.call_bytes);
+        let handler = node_service.clone().handler();
+        let others = reactors::spread_handler(platform, others, &self.service, &handler).await?;
+        platform.tasks().spawn(rpc::server::serve_spread(platform.clone(), port.listener, config, handler, others));
+        platform.spawn_worker(node_service.clone().renewal());
+        Ok(node_service)
+    }
+
+    /// The handler of chunkserver requests on reactor 0.
+    pub fn chunk_handler(&self) -> Handler {
+        chunk_handler(&self.directories)
+    }
+
+    /// Waits for a leader, initializes a new cluster, registers the disks and starts the heartbeat.
+    pub async fn register(&self, config: &NodeConfig, node: &LocalNode) -> Result<Registration, NodeError> {
+        let Storage { meta, registered_disks, directories, .. } = self;
+        let file = node.file.as_ref();
+        // Only the founding node can find the cluster uninitialized.
+        if !node.founders.is_empty() {
+            let policy = config.redundancy.unwrap_or_else(|| bootstrap::default_redundancy(node.data_dirs.len()));
+            meta.bare_command(bootstrap::init_command(node.cluster.0, policy)).await.map_err(|error| {
+                let text = format!("{error}; are more than half of the metaserver's directories there and sound?");
+                with_contact_hint(NodeError::new(text), file)
+            })?;
+        }
+        let (cluster, policy) = gateways::cluster(meta).await.map_err(|error| with_contact_hint(error, file))?;
+        self.discovery.abort();
+        if config.redundancy.is_some_and(|wanted| wanted != policy) {
+            return Err(NodeError::conflict(format!(
+                "the cluster was made with --redundancy {policy}; start without the flag (changing it is not built yet)"
+            )));
+        }
+        if let Some(own) = file {
+            founding::check_name_unique(meta, own).await?;
+        }
+        registered_disks.register(meta).await.map_err(|error| NodeError::new(error.to_string()))?;
+        meta.heartbeat(directories.reports().await).await.map_err(|error| NodeError::new(error.to_string()))?;
+        let is_refused = registered_disks.is_refused();
+        directories.spawn_replica_check();
+        meta.platform().spawn_worker(Heartbeat::with_disks(
+            meta.clone(),
+            registered_disks.clone(),
+            directories.clone(),
+        ));
+        let voters = match file {
+            Some(file) => self.start_membership(file, &config.contacts).await?,
+            None => self.replicas.servers().len(),
+        };
+        Ok(Registration { cluster, policy, voters, is_refused })
+    }
+
+    /// Starts the membership worker of a cluster node. Returns the number of voters.
+    async fn start_membership(&self, file: &NodeFile, contacts: &[String]) -> Result<usize, NodeError> {
+        let known = file.contacts().into_values().chain(self.replicas.known().into_values());
+        let group = ask_group(&self.meta, &known.chain(contacts.iter().cloned()).collect()).await?;
+        let (meta, replicas, directories) = (self.meta.clone(), self.replicas.clone(), self.directories.clone());
+        let membership = ReplicaMembership::new(meta, replicas, directories, file.clone(), contacts.to_vec());
+        self.meta.platform().spawn_worker(membership);
+        Ok(group.voters.len())
+    }
+
+    /// Lists, whenever it is called, the directories whose stores have not failed.
+    pub fn working_disks(&self) -> impl Fn() -> Vec<Disk> + use<> {
+        let (service, disks) = (self.service.clone(), self.registered_disks.clone());
+        move || disks.working(&service)
+    }
+
+    /// The issuer of credentials for mounts.
+    pub fn mount_issuer(&self) -> MountIssuer {
+        match &self.node_service {
+            Some(node) => MountIssuer::Node(Box::new(node.clone())),
+            None => MountIssuer::Standalone {
+                replicas: self.replicas.clone(),
+                stores: self.chunk_handler(),
+                port: Default::default(),
+            },
+        }
+    }
+
+    /// Checkpoints stores and replicas, so that the next start has little to replay.
+    pub async fn settle(&self) {
+        let replicas = async {
+            for server in self.replicas.servers() {
+                server.replica().settle().await;
+            }
+        };
+        join(self.service.checkpoint(self.meta.platform()), replicas).await;
+    }
+}
+
+/// Lists the opened stores for registration. A store that failed to open is fatal only if it is the only one.
+fn describe_disks(node: &LocalNode, stores: Vec<Result<StoreId, NodeError>>) -> Result<RegisteredDisks, NodeError> {
+    let LocalNode { data_dirs, names, naming, .. } = node;
+    let registered_disks = RegisteredDisks::default();
+    for ((opened, name), data_dir) in stores.into_iter().zip(names).zip(data_dirs) {
+        let raft_id = data_dir.identity.as_ref().map_or(0, |own| own.raft_id);
+        let replica = if raft_id == 0 { String::new() } else { naming.replica(raft_id) };
+        match opened {
+            Ok(store) => {
+                let (domain, node, address) = (naming.domain(name), &naming.node, &naming.stores);
+                registered_disks.add(
+                    store,
+                    &data_dir.disk,
+                    &DiskLocation { node, domain: &domain, address, replica: &replica },
+                );
+            }
+            Err(error) if data_dirs.len() > 1 => {
+                tracing::error!(%error, "this directory is not served; its chunks are read from the others");
+            }
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(registered_disks)
+}
+
+/// Starts the replica of every directory that has one. `known` are the group's members as last seen, `machines` the
+/// nodes to ask if all of those have moved.
+async fn start_replicas(
+    platform: &Platform,
+    config: &NodeConfig,
+    node: &LocalNode,
+    known: &BTreeMap<u64, String>,
+    machines: &BTreeSet<String>,
+) -> Result<Vec<SupervisedReplica>, NodeError> {
+    let LocalNode { peers, data_dirs, names, founders, naming, keyring, .. } = node;
+    let mut servers = Vec::new();
+    let mut broken = None;
+    // In a standalone server all replicas are local, both founders and their replacements.
+    let present =
+        data_dirs.iter().filter_map(|data_dir| data_dir.identity.as_ref().map(|own| own.raft_id)).filter(|id| *id != 0);
+    let mut contacts: BTreeMap<u64, String> = present.map(|id| (id, naming.replica(id))).collect();
+    let is_empty = contacts.is_empty();
+    // Founders whose directories are not here any more: those that join take their places.
+    let is_gone = |id: &u64| !contacts.contains_key(id) && !naming.is_cluster_node();
+    let mut gone: Vec<u64> = founders.keys().copied().filter(is_gone).collect();
+    contacts.extend(known.iter().map(|(id, address)| (*id, address.clone())));
+    let starting = data_dirs.iter().zip(names).filter_map(|(data_dir, name)| {
+        let raft_id = data_dir.identity.as_ref().map(|own| own.raft_id).filter(|id| *id != 0)?;
+        let founder = founders.contains_key(&raft_id);
+        let group = Group {
+            founders: if founder { founders.clone() } else { BTreeMap::new() },
+            contacts: contacts.clone(),
+            machines: machines.iter().cloned().collect(),
+            replaces: if founder { 0 } else { gone.pop().unwrap_or(0) },
+        };
+        Some(async move {
+            let (name, address) = (naming.replica_name(&format!("meta-{name}")), naming.replica(raft_id));
+            let (platform, peers, data_dir, keyring) =
+                (platform.clone(), peers.clone(), data_dir.clone(), keyring.clone());
+            SupervisedReplica::start(ReplicaSpec {
+                platform,
+                peers,
+                data_dir,
+                name,
+                address,
+                group,
+                keyring,
+                settings: config.replicas.clone(),
+            })
+            .await
+        })
+    });
+    let starting: Vec<_> = starting.collect();
+    for started in join_all(starting).await {
+        match started {
+            Ok(replica) => {
+                let server = replica.server();
+                peers.register_local(server.replica().address(), replica.handler());
+                // Its address from before the process became a cluster node, which local replicas may still use.
+                peers.register_local(&local(server.replica().raft_id()), replica.handler());
+                servers.push(replica);
+            }
+            Err(error) => {
+                tracing::error!(%error, "this replica does not run; the others go on if they are more than half");
+                broken = Some(error);
+            }
+        }
+    }
+    let mut voters: Vec<Replica> = servers.iter().map(|one| one.server().replica().clone()).collect();
+    voters.retain(|replica| replica.voters().contains(&replica.raft_id()));
+    match (voters.first(), broken) {
+        (Some(_), _) => {
+            platform.tasks().spawn(elect_early(platform.clone(), voters, !naming.is_cluster_node()));
+        }
+        (None, Some(error)) => return Err(error),
+        (None, None) if naming.is_cluster_node() && (is_empty || !servers.is_empty()) => {}
+        (None, None) => {
+            return Err(NodeError::new(
+                "none of these directories holds a metaserver replica; add the cluster's other directories",
+            ));
+        }
+    }
+    Ok(servers)
+}
+
+/// Starts an election without waiting for its timeout, as soon as the replicas have compared their logs.
+async fn elect_early(platform: Platform, voters: Vec<Replica>, is_standalone: bool) {
+    for _ in 0..COMPARE_POLLS {
+        if !voters.iter().any(Replica::awaits_log_ends) {
+            break;
+        }
+        platform.clock().sleep(COMPARE_POLL).await;
+    }
+    if is_standalone {
+        // All replicas that could answer run in this process, and have done so.
+        voters.iter().for_each(Replica::stop_waiting);
+    }
+    // A replica whose log is behind another's is still recovering.
+    if let Some(candidate) = voters.iter().find(|replica| !replica.is_recovering() && replica.leader() == 0) {
+        candidate.campaign();
+    }
+}
+
+/// Suggests `--contact` when a cluster node finds no leader.
+fn with_contact_hint(error: NodeError, node: Option<&NodeFile>) -> NodeError {
+    if node.is_none() || error.exit != 1 {
+        return error;
+    }
+    let text = format!("{}; if all nodes were given new addresses, name another one with --contact", error.text);
+    NodeError { text, ..error }
+}
