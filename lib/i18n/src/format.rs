@@ -14,22 +14,7 @@
 //! | `sentence` | another sentence | rendered by the catalog |
 
 use serde_json::Value;
-
-const MONTHS: [&str; 12] = [
-    "January",
-    "February",
-    "March",
-    "April",
-    "May",
-    "June",
-    "July",
-    "August",
-    "September",
-    "October",
-    "November",
-    "December",
-];
-const DAY_S: i64 = 86_400;
+use time::UtcDateTime;
 
 /// A language of the catalog.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -104,24 +89,25 @@ impl Reader {
     }
 
     fn time(&self, unix_ms: u64) -> String {
-        let minutes = self.local_s(unix_ms).rem_euclid(DAY_S) / 60;
+        let local = self.local(unix_ms);
         let zone = if self.utc_offset_s.is_some() { "" } else { " UTC" };
-        let clock = format!("{:02}:{:02}{zone}", minutes / 60, minutes % 60);
-        let date @ (_, month, day) = self.civil(unix_ms);
-        if self.now_ms.is_some_and(|now_ms| self.civil(now_ms) == date) {
+        let clock = format!("{:02}:{:02}{zone}", local.hour(), local.minute());
+        if self.now_ms.is_some_and(|now_ms| self.local(now_ms).date() == local.date()) {
             return clock;
         }
-        self.language.pick(format!("{day} {} {clock}", MONTHS[month - 1]), format!("{month}月{day}日 {clock}"))
+        let (month, day) = (local.month(), local.day());
+        self.language.pick(format!("{day} {month} {clock}"), format!("{}月{day}日 {clock}", u8::from(month)))
     }
 
     fn date(&self, unix_ms: u64) -> String {
-        let (month, day) = (self.month(unix_ms), self.civil(unix_ms).2);
+        let (month, day) = (self.month(unix_ms), self.local(unix_ms).day());
         self.language.pick(format!("{day} {month}"), format!("{month}{day}日"))
     }
 
     fn month(&self, unix_ms: u64) -> String {
-        let (year, month, _) = self.civil(unix_ms);
-        self.language.pick(format!("{} {year}", MONTHS[month - 1]), format!("{year}年{month}月"))
+        let local = self.local(unix_ms);
+        let (year, month) = (local.year(), local.month());
+        self.language.pick(format!("{month} {year}"), format!("{year}年{}月", u8::from(month)))
     }
 
     fn list(&self, mut items: Vec<String>) -> String {
@@ -132,19 +118,10 @@ impl Reader {
         items.join(self.language.pick(", ", "、")) + self.language.pick(" and ", " 和 ") + &last
     }
 
-    fn local_s(&self, unix_ms: u64) -> i64 {
-        (unix_ms / 1000) as i64 + i64::from(self.utc_offset_s.unwrap_or(0))
-    }
-
-    /// Year, month and day, by Howard Hinnant's `civil_from_days`.
-    fn civil(&self, unix_ms: u64) -> (i64, usize, i64) {
-        let days = self.local_s(unix_ms).div_euclid(DAY_S) + 719_468;
-        let (era, day_of_era) = (days / 146_097, days % 146_097);
-        let year_of_era = (day_of_era - day_of_era / 1460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
-        let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-        let since_march = (5 * day_of_year + 2) / 153;
-        let month = (since_march + 2) % 12 + 1;
-        (era * 400 + year_of_era + i64::from(month <= 2), month as usize, day_of_year - (153 * since_march + 2) / 5 + 1)
+    /// What the reader's clock shows, at most the end of the year 9999.
+    fn local(&self, unix_ms: u64) -> UtcDateTime {
+        let local_s = (unix_ms / 1000) as i64 + i64::from(self.utc_offset_s.unwrap_or(0));
+        UtcDateTime::from_unix_timestamp(local_s).unwrap_or(UtcDateTime::MAX)
     }
 }
 
@@ -190,5 +167,10 @@ mod tests {
                 assert_eq!(reader.format(&kind, &value), Some(expected), "{kind} {value}");
             }
         }
+    }
+
+    #[test]
+    fn a_time_beyond_the_calendar_is_its_last_day() {
+        assert_eq!(Reader::default().format("date", &u64::MAX.into()).as_deref(), Some("31 December 9999"));
     }
 }

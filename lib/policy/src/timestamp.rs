@@ -1,5 +1,7 @@
 //! Dates in conditions: seconds since 1970, or the W3C profile of ISO 8601, whose tail may be left out.
 
+use time::{Date, Month};
+
 /// Seconds since 1970.
 pub(crate) fn parse(text: &str) -> Option<f64> {
     if let Ok(seconds) = text.parse::<u64>() {
@@ -13,16 +15,16 @@ pub(crate) fn parse(text: &str) -> Option<f64> {
         Some(("-", offset)) => -seconds_of_day(offset)?,
         Some(_) => return None,
     };
-    Some(f64::from(days(date)?) * 86_400.0 + seconds_of_day(time)? - offset)
+    Some(midnight_s(date)? as f64 + seconds_of_day(time)? - offset)
 }
 
-fn days(date: &str) -> Option<i32> {
+/// A day beyond the end of its month counts on into the next: 31 April is 1 May.
+fn midnight_s(date: &str) -> Option<i64> {
     let mut fields = date.splitn(3, '-');
     let mut next = |max| fields.next().unwrap_or("1").parse::<i32>().ok().filter(|field| (1..=max).contains(field));
     let (year, month, day) = (next(9999)?, next(12)?, next(31)?);
-    // Years are counted from March, so that a leap day is the last of its year.
-    let (year, month) = if month > 2 { (year, month - 3) } else { (year - 1, month + 9) };
-    Some(year * 365 + year / 4 - year / 100 + year / 400 + (153 * month + 2) / 5 + day - 719_469)
+    let first = Date::from_calendar_date(year, Month::try_from(month as u8).ok()?, 1).ok()?;
+    Some(first.midnight().as_utc().unix_timestamp() + i64::from(day - 1) * 86_400)
 }
 
 fn seconds_of_day(time: &str) -> Option<f64> {

@@ -1,24 +1,15 @@
 //! The four date formats that S3 uses, and their parsers. Pure; milliseconds since 1970.
 //!
 //! ISO 8601 in documents (`2026-01-31T12:00:00.000Z`), HTTP dates in headers, `20260131T120000Z` and `20260131` in
-//! signatures. Civil dates by Hinnant's days algorithm.
+//! signatures. Times after the year 9999 are written as its last millisecond.
 
 use std::time::{Duration, UNIX_EPOCH};
 
-const MONTHS: [&str; 12] = ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
-/// The end of the year 9999, beyond which `httpdate` panics.
-const HTTP_DATE_MAX_MS: u64 = 253_402_300_799_999;
+use time::{Date, Month, UtcDateTime};
 
-/// A calendar date and time in UTC.
-struct Civil {
-    year: u64,
-    month: u64,
-    day: u64,
-    hour: u64,
-    minute: u64,
-    second: u64,
-    milli: u64,
-}
+const MONTHS: [&str; 12] = ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
+/// The end of the year 9999, beyond which no calendar here counts.
+const UNIX_MS_MAX: u64 = 253_402_300_799_999;
 
 /// `2026-01-31T12:00:00.000Z`.
 pub fn iso8601(unix_ms: u64) -> String {
@@ -29,15 +20,16 @@ pub fn iso8601(unix_ms: u64) -> String {
 
 /// Appends what [`iso8601`] gives; listings write thousands of them.
 pub fn push_iso8601(out: &mut String, unix_ms: u64) {
-    let c = civil(unix_ms);
-    push_padded(out, c.year, 4);
+    let utc = utc(unix_ms);
+    let (year, month, day) = utc.to_calendar_date();
+    push_padded(out, year as u16, 4);
     for (separator, value, width) in [
-        ('-', c.month, 2),
-        ('-', c.day, 2),
-        ('T', c.hour, 2),
-        (':', c.minute, 2),
-        (':', c.second, 2),
-        ('.', c.milli, 3),
+        ('-', u8::from(month).into(), 2),
+        ('-', day.into(), 2),
+        ('T', utc.hour().into(), 2),
+        (':', utc.minute().into(), 2),
+        (':', utc.second().into(), 2),
+        ('.', utc.millisecond(), 3),
     ] {
         out.push(separator);
         push_padded(out, value, width);
@@ -47,13 +39,15 @@ pub fn push_iso8601(out: &mut String, unix_ms: u64) {
 
 /// `Sat, 31 Jan 2026 12:00:00 GMT`; milliseconds are cut off.
 pub fn http_date(unix_ms: u64) -> String {
-    httpdate::fmt_http_date(UNIX_EPOCH + Duration::from_millis(unix_ms.min(HTTP_DATE_MAX_MS)))
+    httpdate::fmt_http_date(UNIX_EPOCH + Duration::from_millis(unix_ms.min(UNIX_MS_MAX)))
 }
 
 /// `20260131T120000Z`.
 pub fn amz_date(unix_ms: u64) -> String {
-    let c = civil(unix_ms);
-    format!("{:04}{:02}{:02}T{:02}{:02}{:02}Z", c.year, c.month, c.day, c.hour, c.minute, c.second)
+    let utc = utc(unix_ms);
+    let (year, month, day) = utc.to_calendar_date();
+    let (hour, minute, second) = utc.as_hms();
+    format!("{year}{:02}{day:02}T{hour:02}{minute:02}{second:02}Z", u8::from(month))
 }
 
 /// Reads `20260131T120000Z`.
@@ -125,46 +119,24 @@ fn digits(bytes: &[u8]) -> Option<u64> {
     bytes.iter().try_fold(0, |sum, byte| byte.is_ascii_digit().then(|| sum * 10 + u64::from(byte - b'0')))
 }
 
+/// A day beyond the end of its month, and a leap second, count on into what follows.
 fn moment(year: u64, month: u64, day: u64, hour: u64, minute: u64, second: u64) -> Option<u64> {
     let fits = (1970..=9999).contains(&year) && (1..=12).contains(&month) && (1..=31).contains(&day);
     if !fits || hour > 23 || minute > 59 || second > 60 {
         return None;
     }
-    let y = if month <= 2 { year - 1 } else { year };
-    let era = y / 400;
-    let year_of_era = y - era * 400;
-    let shifted = (month + 9) % 12;
-    let day_of_year = (153 * shifted + 2) / 5 + day - 1;
-    let day_of_era = year_of_era * 365 + year_of_era / 4 - year_of_era / 100 + day_of_year;
-    let days = (era * 146_097 + day_of_era).checked_sub(719_468)?;
-    Some((days * 86_400 + hour * 3_600 + minute * 60 + second) * 1_000)
+    let first = Date::from_calendar_date(year as i32, Month::try_from(month as u8).ok()?, 1).ok()?;
+    let first_s = first.midnight().as_utc().unix_timestamp() as u64;
+    Some((first_s + (day - 1) * 86_400 + hour * 3_600 + minute * 60 + second) * 1_000)
 }
 
-fn civil(unix_ms: u64) -> Civil {
-    let seconds = unix_ms / 1_000;
-    let days = seconds / 86_400;
-    let rest = seconds % 86_400;
-    let z = days + 719_468;
-    let era = z / 146_097;
-    let day_of_era = z - era * 146_097;
-    let year_of_era = (day_of_era - day_of_era / 1_460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
-    let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    let shifted = (5 * day_of_year + 2) / 153;
-    let month = if shifted < 10 { shifted + 3 } else { shifted - 9 };
-    Civil {
-        year: year_of_era + era * 400 + u64::from(month <= 2),
-        month,
-        day: day_of_year - (153 * shifted + 2) / 5 + 1,
-        hour: rest / 3_600,
-        minute: rest / 60 % 60,
-        second: rest % 60,
-        milli: unix_ms % 1_000,
-    }
+fn utc(unix_ms: u64) -> UtcDateTime {
+    UtcDateTime::UNIX_EPOCH + Duration::from_millis(unix_ms.min(UNIX_MS_MAX))
 }
 
-fn push_padded(out: &mut String, value: u64, width: u32) {
+fn push_padded(out: &mut String, value: u16, width: u32) {
     for place in (0..width).rev() {
-        out.push((b'0' + (value / 10u64.pow(place) % 10) as u8) as char);
+        out.push((b'0' + (value / 10u16.pow(place) % 10) as u8) as char);
     }
 }
 
@@ -178,6 +150,7 @@ mod tests {
         assert_eq!(amz_date(ms), "20130524T000000Z");
         assert_eq!(http_date(ms), "Fri, 24 May 2013 00:00:00 GMT");
         assert_eq!(http_date(u64::MAX), "Fri, 31 Dec 9999 23:59:59 GMT");
+        assert_eq!(iso8601(u64::MAX), "9999-12-31T23:59:59.999Z");
         assert_eq!(iso8601(ms + 7), "2013-05-24T00:00:00.007Z");
         assert_eq!(iso8601(951_782_400_000), "2000-02-29T00:00:00.000Z");
     }

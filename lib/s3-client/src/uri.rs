@@ -3,7 +3,10 @@
 //! S3 encodes everything but `A-Z a-z 0-9 - . _ ~` (and `/` inside paths), once, with upper-case
 //! digits. In a query `+` stands for a space; in a path it is a plus.
 
-const UPPER: &[u8; 16] = b"0123456789ABCDEF";
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
+
+const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+const ENCODED_IN_PATHS: &AsciiSet = &ENCODED.remove(b'/');
 
 /// Whether S3 leaves the byte as it is.
 pub fn is_unreserved(byte: u8) -> bool {
@@ -12,15 +15,7 @@ pub fn is_unreserved(byte: u8) -> bool {
 
 /// Appends `bytes` encoded; `/` stays if `keep_slash`.
 pub fn push_encoded(out: &mut String, bytes: &[u8], keep_slash: bool) {
-    for &byte in bytes {
-        if is_unreserved(byte) || (keep_slash && byte == b'/') {
-            out.push(byte as char);
-        } else {
-            out.push('%');
-            out.push(UPPER[usize::from(byte >> 4)] as char);
-            out.push(UPPER[usize::from(byte & 15)] as char);
-        }
-    }
+    out.extend(percent_encode(bytes, if keep_slash { ENCODED_IN_PATHS } else { ENCODED }));
 }
 
 /// A query name or value, encoded.

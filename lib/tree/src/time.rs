@@ -1,6 +1,7 @@
 //! Timestamps of files.
 
 use proto::tree::rows::Time;
+use time::UtcDateTime;
 
 /// Nanoseconds of a second.
 pub const NANOS: u32 = 1_000_000_000;
@@ -27,29 +28,12 @@ pub(crate) fn after(last: Time, now_ms: u64) -> Time {
     Time { seconds: last.seconds + i64::from(nanos / NANOS), nanos: nanos % NANOS }
 }
 
-/// `20261225T031500Z`.
+/// `20261225T031500Z`, at most the end of the year 9999. Names of automatic snapshots hold it, so all replicas must agree.
 pub(crate) fn compact_utc(ms: u64) -> String {
-    let seconds = to_ms(of_ms(ms)) / 1000;
-    let leap_day =
-        |year: u64| u64::from(year.is_multiple_of(4) && !year.is_multiple_of(100) || year.is_multiple_of(400));
-    let (mut year, mut month, mut day) = (1970, 0, seconds / 86_400);
-    while day >= 365 + leap_day(year) {
-        day -= 365 + leap_day(year);
-        year += 1;
-    }
-    let lengths = [31, 28 + leap_day(year), 31, 30, 31, 30, 31, 31, 30, 31, 30, 31];
-    while day >= lengths[month] {
-        day -= lengths[month];
-        month += 1;
-    }
-    format!(
-        "{year}{:02}{:02}T{:02}{:02}{:02}Z",
-        month + 1,
-        day + 1,
-        seconds / 3600 % 24,
-        seconds / 60 % 60,
-        seconds % 60
-    )
+    let utc = UtcDateTime::from_unix_timestamp(of_ms(ms).seconds).unwrap_or(UtcDateTime::MAX);
+    let (year, month, day) = utc.to_calendar_date();
+    let (hour, minute, second) = utc.as_hms();
+    format!("{year}{:02}{day:02}T{hour:02}{minute:02}{second:02}Z", u8::from(month))
 }
 
 #[cfg(test)]

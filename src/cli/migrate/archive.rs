@@ -1,17 +1,16 @@
 //! Reads the ZIP archives that MinIO's `mc admin cluster ... export` writes.
 
 use std::collections::BTreeMap;
+use std::io::{Cursor, Read};
 use std::path::Path;
 
 use serde::de::DeserializeOwned;
-use types::checksum::crc32;
+use zip::ZipArchive;
 
 use crate::cli::failure::Failure;
 
 /// Bytes of all files together, unpacked.
-const UNPACKED_MAX: usize = 1 << 30;
-const END_OF_DIRECTORY: &[u8] = b"PK\x05\x06";
-const DEFLATE: usize = 8;
+const UNPACKED_MAX: u64 = 1 << 30;
 
 /// Files by path.
 #[derive(Default)]
@@ -21,7 +20,7 @@ impl Archive {
     pub fn open(path: &Path) -> Result<Archive, Failure> {
         let unusable = |why: String| Failure::usage(format!("cannot use {}: {why}", path.display()));
         let bytes = std::fs::read(path).map_err(|error| unusable(error.to_string()))?;
-        unpack(&bytes).ok_or_else(|| unusable("it is not a whole ZIP archive".into()))
+        unpack(&bytes, UNPACKED_MAX).ok_or_else(|| unusable("it is not a whole ZIP archive".into()))
     }
 
     /// A JSON file; the default if there is none.
@@ -31,24 +30,38 @@ impl Archive {
     }
 }
 
-/// Goes by the central directory, because a streamed archive has no sizes in its local headers.
-fn unpack(zip: &[u8]) -> Option<Archive> {
-    let number =
-        |at: usize, len: usize| Some(zip.get(at..at + len)?.iter().rfold(0, |sum, byte| sum << 8 | usize::from(*byte)));
-    let end = zip.windows(4).rposition(|window| window == END_OF_DIRECTORY)?;
-    let (mut files, mut entry, mut room) = (BTreeMap::new(), number(end + 16, 4)?, UNPACKED_MAX);
-    for _ in 0..number(end + 10, 2)? {
-        let (method, crc, packed_len) = (number(entry + 10, 2)?, number(entry + 16, 4)?, number(entry + 20, 4)?);
-        let (name, header) = (zip.get(entry + 46..)?.get(..number(entry + 28, 2)?)?, number(entry + 42, 4)?);
-        let packed = zip.get(header + 30 + number(header + 26, 2)? + number(header + 28, 2)?..)?.get(..packed_len)?;
-        let content = if method == DEFLATE {
-            miniz_oxide::inflate::decompress_to_vec_with_limit(packed, room).ok()?
-        } else {
-            packed.to_vec()
-        };
-        room = room.checked_sub(content.len()).filter(|_| crc32(&content) as usize == crc)?;
-        files.insert(String::from_utf8_lossy(name).replace('\\', "/"), content);
-        entry += 46 + name.len() + number(entry + 30, 2)? + number(entry + 32, 2)?;
+/// `None` if the archive is damaged or holds more than `room_bytes`, whatever sizes it declares.
+fn unpack(bytes: &[u8], mut room_bytes: u64) -> Option<Archive> {
+    let mut zip = ZipArchive::new(Cursor::new(bytes)).ok()?;
+    let mut files = BTreeMap::new();
+    for index in 0..zip.len() {
+        let file = zip.by_index(index).ok()?;
+        let path = String::from_utf8_lossy(file.name_raw()).replace('\\', "/");
+        let mut content = Vec::new();
+        file.take(room_bytes + 1).read_to_end(&mut content).ok()?;
+        room_bytes = room_bytes.checked_sub(content.len() as u64)?;
+        files.insert(path, content);
     }
     Some(Archive(files))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::{Cursor, Write};
+
+    use zip::write::{SimpleFileOptions, ZipWriter};
+
+    use super::unpack;
+
+    #[test]
+    fn the_bound_counts_all_files_together() {
+        let mut zip = ZipWriter::new(Cursor::new(Vec::new()));
+        for name in ["a", "b"] {
+            zip.start_file(name, SimpleFileOptions::default()).unwrap();
+            zip.write_all(&[0; 1000]).unwrap();
+        }
+        let bytes = zip.finish().unwrap().into_inner();
+        assert_eq!(unpack(&bytes, 2000).unwrap().0["b"], [0; 1000]);
+        assert!(unpack(&bytes, 1999).is_none());
+    }
 }

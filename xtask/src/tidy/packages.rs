@@ -27,7 +27,7 @@ const HYPER: &[&str] = &["s3-gateway/", "lib/s3-client/src/connection", "admin/s
 const VHOST: &[&str] = &["block-gateway/src/vhost/"];
 
 /// Whole packages.
-const PACKAGES: [Rule; 26] = [
+const PACKAGES: &[Rule] = &[
     rule("io-uring", &["io_uring"], PLATFORM),
     rule("rustls", &["rustls"], PLATFORM),
     rule("tokio-rustls", &["tokio_rustls"], PLATFORM),
@@ -49,7 +49,12 @@ const PACKAGES: [Rule; 26] = [
     rule("fuser", &["fuser"], &["file-gateway/src/fuse/", "tests/faultdev/"]),
     rule("nfs3_types", &["nfs3_types"], &["file-gateway/src/nfs/"]),
     rule("tikv-jemallocator", &["tikv_jemallocator"], &["lib/platform/src/allocator"]),
-    rule("miniz_oxide", &["miniz_oxide"], &["block-gateway/src/image/", "src/cli/migrate/archive.rs"]),
+    rule("miniz_oxide", &["miniz_oxide"], &["block-gateway/src/image/"]),
+    rule("zip", &["zip"], &["src/cli/migrate/archive.rs"]),
+    rule("strsim", &["strsim"], &["src/cli/spelling.rs"]),
+    rule("zeroize", &["zeroize"], &["lib/crypto/src/secret.rs"]),
+    rule("ipnet", &["ipnet"], &["lib/policy/src/network.rs"]),
+    rule("percent-encoding", &["percent_encoding"], &["lib/s3-client/src/uri.rs"]),
     rule("aws-lc-rs", &["aws_lc_rs"], &["lib/crypto/"]),
     rule("vhost", &["vhost"], VHOST),
     rule("vm-memory", &["vm_memory"], VHOST),
