@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::acl::{Acl, Permission};
 use crate::policy::{Policy, Request, Verdict};
-use crate::principal::{AccountId, Caller, Naming};
+use crate::principal::{AccountId, Caller, PrincipalMatch};
 
 /// The policies that come with a caller.
 #[derive(Clone, Debug, Default)]
@@ -76,10 +76,10 @@ pub fn decide(request: &Request<'_>, caller: &CallerPolicies, resource: &Resourc
     let is_allowed = match attached {
         _ if resource.shuts_out(request.caller) => false,
         // A session that a user has narrowed still bears the user's ARN, and must stay narrow.
-        Verdict::Allow(Naming::Direct) if is_own => {
+        Verdict::Allow(PrincipalMatch::Direct) if is_own => {
             matches!(request.caller, Caller::Session { .. }) || limits[1] != Some(Verdict::Silent)
         }
-        Verdict::Allow(Naming::Group) if is_own => within_limits,
+        Verdict::Allow(PrincipalMatch::Group) if is_own => within_limits,
         // The ACL does not count within the account, because the default one names the whole account.
         _ if is_own => account_allows,
         _ => {

@@ -11,7 +11,7 @@ use crate::context::{ConditionKey, Context};
 use crate::filled_keys::{self, Service};
 use crate::json::{self, Malformed, malformed};
 use crate::pattern::{Evaluation, Pattern, Syntax};
-use crate::principal::{AccountId, Caller, Naming, Principal};
+use crate::principal::{AccountId, Caller, Principal, PrincipalMatch};
 
 /// The longest document of any kind, white space included.
 pub const TEXT_LEN_MAX: usize = 128 << 10;
@@ -49,7 +49,7 @@ pub enum Verdict {
     #[default]
     Silent,
     /// A statement allows it.
-    Allow(Naming),
+    Allow(PrincipalMatch),
     /// A statement denies it.
     Deny,
 }
@@ -193,11 +193,13 @@ impl Policy {
 impl Statement {
     fn evaluate(&self, request: &Request<'_>, evaluation: &Evaluation<'_>) -> Option<Verdict> {
         let named = self.principals.members.iter().filter_map(|principal| principal.names(request.caller)).max();
-        let naming = match (self.principals.is_negated, named) {
+        let principal_match = match (self.principals.is_negated, named) {
             (false, named) => named?,
-            (true, None) => Naming::Group,
+            (true, None) => PrincipalMatch::Group,
             // An account in `NotPrincipal` exempts its root alone.
-            (true, Some(Naming::Account)) if !matches!(request.caller, Caller::Root(_)) => Naming::Group,
+            (true, Some(PrincipalMatch::Account)) if !matches!(request.caller, Caller::Root(_)) => {
+                PrincipalMatch::Group
+            }
             (true, Some(_)) => return None,
         };
         let applies = self.actions.selects(|action| action.matches_name(request.action))
@@ -205,7 +207,7 @@ impl Statement {
             && self.conditions.iter().all(|condition| {
                 if request.context.is_settled(&condition.key) { self.allows } else { condition.holds(evaluation) }
             });
-        applies.then_some(if self.allows { Verdict::Allow(naming) } else { Verdict::Deny })
+        applies.then_some(if self.allows { Verdict::Allow(principal_match) } else { Verdict::Deny })
     }
 
     /// A key that it needs and that none of the requests which it covers can have.

@@ -80,7 +80,7 @@ impl Caller {
 
 /// How closely a statement names a caller, loosest first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Naming {
+pub enum PrincipalMatch {
     /// Its account, which passes the right on by its own policies.
     Account,
     /// Its role, or everybody.
@@ -149,25 +149,25 @@ impl Principal {
         }
     }
 
-    pub fn names(&self, caller: &Caller) -> Option<Naming> {
+    pub fn names(&self, caller: &Caller) -> Option<PrincipalMatch> {
         match (self, caller) {
             // A provider's tokens count only where the provider is named.
             (Principal::Everybody, Caller::Federated(_)) => None,
-            (Principal::Everybody, _) => Some(Naming::Group),
-            (Principal::Account(account), _) if caller.account() == Some(*account) => Some(Naming::Account),
+            (Principal::Everybody, _) => Some(PrincipalMatch::Group),
+            (Principal::Account(account), _) if caller.account() == Some(*account) => Some(PrincipalMatch::Account),
             (Principal::Identity { arn: own, binding }, Caller::User { arn, holder, .. }) => {
-                binding.means(holder, own == arn).then_some(Naming::Direct)
+                binding.means(holder, own == arn).then_some(PrincipalMatch::Direct)
             }
             (Principal::Identity { arn: own, binding }, Caller::Session { arn, holder, .. })
                 if own.starts_with(STS) =>
             {
-                (own == arn && binding.means(holder, true)).then_some(Naming::Direct)
+                (own == arn && binding.means(holder, true)).then_some(PrincipalMatch::Direct)
             }
             (Principal::Identity { arn: own, binding }, Caller::Session { role_arn, holder, .. }) => {
-                binding.means(holder, own == role_arn).then_some(Naming::Group)
+                binding.means(holder, own == role_arn).then_some(PrincipalMatch::Group)
             }
             (Principal::Federated(own), Caller::Federated(arn)) | (Principal::Service(own), Caller::Service(arn)) => {
-                (own == arn).then_some(Naming::Direct)
+                (own == arn).then_some(PrincipalMatch::Direct)
             }
             _ => None,
         }
