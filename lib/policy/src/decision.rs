@@ -60,31 +60,36 @@ const POLICY_REPAIR: [&str; 3] = ["s3:GetBucketPolicy", "s3:PutBucketPolicy", "s
 /// Decides a request.
 pub fn decide(request: &Request<'_>, caller: &CallerPolicies, resource: &ResourcePolicies<'_>) -> Decision {
     let account = request.caller.account();
-    let (is_root, is_own) = (matches!(request.caller, Caller::Root(_)), account == Some(request.owner));
+    let is_root = matches!(request.caller, Caller::Root(_));
+    let is_role_session = matches!(request.caller, Caller::Session { .. });
+    let is_own = account == Some(request.owner);
     if is_root && is_own && caller.session.is_empty() && POLICY_REPAIR.contains(&request.action) {
         return Decision::Allowed;
     }
     let verdict = |policies: &[Rc<Policy>]| policies.iter().map(|policy| policy.evaluate(request)).max();
     let identity = verdict(&caller.identity).unwrap_or_default();
-    let limits = [verdict(caller.boundary.as_slice()), verdict(&caller.session)];
+    let boundary = verdict(caller.boundary.as_slice());
+    let session = verdict(&caller.session);
     let attached = resource.verdict(request);
-    if identity.max(attached) == Verdict::Deny || limits.contains(&Some(Verdict::Deny)) {
+    if [Some(identity), boundary, session, Some(attached)].contains(&Some(Verdict::Deny)) {
         return Decision::ExplicitDeny;
     }
-    let within_limits = !limits.contains(&Some(Verdict::Silent));
+    // A caller without a boundary, or without session policies, is not limited by them.
+    let boundary_allows = boundary != Some(Verdict::Silent);
+    let session_allows = session != Some(Verdict::Silent);
+    let within_limits = boundary_allows && session_allows;
     let account_allows = (is_root || identity != Verdict::Silent) && within_limits;
     let is_allowed = match attached {
         _ if resource.shuts_out(request.caller) => false,
         // A session that a user has narrowed still bears the user's ARN, and must stay narrow.
-        Verdict::Allow(PrincipalMatch::Direct) if is_own => {
-            matches!(request.caller, Caller::Session { .. }) || limits[1] != Some(Verdict::Silent)
-        }
+        Verdict::Allow(PrincipalMatch::Direct) if is_own => is_role_session || session_allows,
         Verdict::Allow(PrincipalMatch::Group) if is_own => within_limits,
         // The ACL does not count within the account, because the default one names the whole account.
         _ if is_own => account_allows,
         _ => {
-            (account_allows || account.is_none())
-                && (attached != Verdict::Silent || resource.acl_grants(request.caller))
+            let has_no_account = account.is_none();
+            let owner_allows = attached != Verdict::Silent || resource.acl_grants(request.caller);
+            (account_allows || has_no_account) && owner_allows
         }
     };
     if is_allowed { Decision::Allowed } else { Decision::ImplicitDeny }
