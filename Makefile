@@ -3,9 +3,9 @@
 #   make run      install what is lacking, build, start the all-in-one server on ./data
 #   make test     install what is lacking, then what every change must pass, in a quarter of an hour: the same as .ci/run
 #   make test-long  every test there is, in an hour and a half at most
-#   make build    the program, at $(CARGO_TARGET_DIR)/release/bixi
+#   make build    the program, at $(CARGO_TARGET_DIR)/release/bixi; PROFILE=dist builds it as it is shipped
 #   make quick    the same while you change it: compiles only what a change touches, serves a sixth slower
-#   make deb      a Debian package, in ./packages; PROFILE=dist compiles everything anew and optimises it as a whole
+#   make deb      a Debian package, in ./packages, of the profile dist: every crate is compiled anew and optimised
 #   make tarball  the same for any Linux with glibc 2.31 or later: a static program with units and manual
 #   make sim      SEEDS=n seeds of the simulator; SEED=s replays one; VOLUMES=1 works on volumes, FILES=1 on files, VERSIONS=1 on versions and locks, REACTORS=1 with several reactors
 #   make sim-mixed  SEEDS=n seeds in which nodes run the newest release of tests/previous-revision, are upgraded and go back
@@ -32,7 +32,10 @@ export PATH := $(PATH):$(HOME)/.cargo/bin
 # The checkout stays clean.
 export PYTHONDONTWRITEBYTECODE := 1
 
-BIN := $(CARGO_TARGET_DIR)/release/bixi
+# Packages are optimised throughout; `release` leaves some crates out, to compile sooner.
+PROFILE = release
+deb tarball: PROFILE = dist
+BIN = $(CARGO_TARGET_DIR)/$(PROFILE)/bixi
 # Around each build: cargo knows the times of files, not their contents, and several checkouts build into one directory.
 RESTORE := python3 .ci/source_times.py restore "$(CARGO_TARGET_DIR)"
 RECORD := python3 .ci/source_times.py record "$(CARGO_TARGET_DIR)"
@@ -45,7 +48,6 @@ PYTHON ?= $(firstword $(wildcard /usr/bin/python3) python3)
 
 CLIENTS ?= $(HOME)/.cache/bixi-clients
 
-PROFILE ?= release
 DATA ?= ./data
 ARGS ?=
 SEEDS ?= 100
@@ -114,38 +116,35 @@ rocksdb:
 	metaserver/rocksdb.sh "$(CARGO_TARGET_DIR)/rocksdb" &
 	while kill -0 $$! 2>/dev/null && [ ! -f .cargo/machine.toml ]; do sleep 0.1; done
 	if [ -f .cargo/machine.toml ]; then
-	  cargo build --release --package bixi --keep-going 2>&1 | grep --line-buffered -E '^ +(Downloaded|Compiling) ' || true
+	  cargo build --profile $(PROFILE) --package bixi --keep-going 2>&1 | grep --line-buffered -E '^ +(Downloaded|Compiling) ' || true
 	fi
 	wait $$!
 
 # The program alone. Its packages have the features that the whole workspace asks for, so nothing is compiled twice.
 build: rocksdb
 	@$(RESTORE)
-	cargo build --release --package bixi
+	cargo build --profile $(PROFILE) --package bixi
 	$(RECORD)
 
 quick: rocksdb
 	@$(RESTORE)
-	CARGO_INCREMENTAL=1 cargo build --release --package bixi
+	CARGO_INCREMENTAL=1 cargo build --profile $(PROFILE) --package bixi
 	$(RECORD)
 
 run: setup build
 	@exec "$(BIN)" server "$(DATA)" $(ARGS)
 
-deb: setup rocksdb
-	@$(RESTORE)
-	cargo build --profile $(PROFILE) --package bixi
-	$(RECORD)
-	deploy/package.sh deb "$(CARGO_TARGET_DIR)/$(PROFILE)/bixi" packages
+deb: setup build
+	@deploy/package.sh deb "$(BIN)" packages
 
 tarball: setup static
-	@deploy/package.sh tarball "$(CARGO_TARGET_DIR)/$(PROFILE)/bixi-static" packages
+	@deploy/package.sh tarball "$(BIN)-static" packages
 
 # Only the program's own crate is compiled again. The second build puts the usual program back in its place.
 static: rocksdb
 	@$(RESTORE)
 	cargo rustc --profile $(PROFILE) --package bixi --bin bixi -- -C target-feature=+crt-static -C linker=deploy/link-static.sh
-	cp --remove-destination "$(CARGO_TARGET_DIR)/$(PROFILE)"/{bixi,bixi-static}
+	cp --remove-destination "$(BIN)" "$(BIN)-static"
 	cargo build --profile $(PROFILE) --package bixi
 	$(RECORD)
 
@@ -300,7 +299,7 @@ sim-mutants: setup programs
 scale: setup programs
 	@"$(BIN_SCALE)" $(if $(SEED),--seed $(SEED)) --report docs/scale.md --revision "$$(git describe --always --dirty 2>/dev/null || echo unknown)" $(ARGS)
 
-bench: setup programs
+bench: setup programs build
 	@"$(CARGO_TARGET_DIR)/release/erasure"
 	"$(CARGO_TARGET_DIR)/release/reactors"
 	BIXI="$(BIN)" benches/server.sh

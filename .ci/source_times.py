@@ -28,6 +28,13 @@ def sources() -> list[str]:
     return [name for name in os.fsdecode(listed).split("\0") if name and os.path.isfile(name)]
 
 
+def commit() -> str:
+    try:
+        return subprocess.run(["git", "rev-parse", "HEAD"], check=True, capture_output=True, text=True).stdout
+    except (OSError, subprocess.CalledProcessError):
+        return ""
+
+
 def digest_of(name: str) -> str:
     return hashlib.sha256(pathlib.Path(name).read_bytes()).hexdigest()
 
@@ -36,7 +43,7 @@ def record(note: pathlib.Path) -> None:
     files = {name: [digest_of(name), os.stat(name).st_mtime_ns] for name in sources()}
     note.parent.mkdir(parents=True, exist_ok=True)
     draft = note.with_suffix(".new")
-    draft.write_text(json.dumps({"checkout": os.getcwd(), "files": files}))
+    draft.write_text(json.dumps({"checkout": os.getcwd(), "commit": commit(), "files": files}))
     draft.replace(note)
 
 
@@ -54,7 +61,10 @@ def restore(note: pathlib.Path) -> None:
         last = json.loads(note.read_text())
         checkout, files = last["checkout"], last["files"]
     except (OSError, ValueError, KeyError):
-        checkout, files = "", {}
+        last, checkout, files = {}, "", {}
+    # build.rs puts the commit into the program, and cargo may be watching another checkout's HEAD for it.
+    if last.get("commit") != commit() and files.pop("build.rs", None):
+        os.utime("build.rs")
     if files and not is_latest(note):
         if checkout == os.getcwd():
             return

@@ -37,7 +37,7 @@ pub const CREDENTIALS_FILE: &str = "./data/credentials";
 
 /// A distributed storage engine: one pool of disks, S3 in front.
 #[derive(Parser)]
-#[command(name = "bixi", version, about, max_term_width = 100, arg_required_else_help = true)]
+#[command(name = "bixi", version = env!("BIXI_VERSION"), about, max_term_width = 100, arg_required_else_help = true)]
 pub struct Cli {
     /// What to do.
     #[command(subcommand)]
@@ -430,6 +430,11 @@ mod tests {
     #[test]
     fn the_command_line_is_consistent() {
         Cli::command().debug_assert();
+    }
+
+    #[test]
+    fn the_minor_version_is_the_feature_level() {
+        assert_eq!(env!("CARGO_PKG_VERSION_MINOR"), proto::level::CURRENT.to_string(), "raise `version` in Cargo.toml");
     }
 
     #[test]

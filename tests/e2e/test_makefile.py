@@ -6,6 +6,7 @@ import re
 import shutil
 import subprocess
 import sys
+import tomllib
 
 import pytest
 
@@ -23,7 +24,7 @@ PROJECT = {
         [profile.dist]
         inherits = "release"
     """,
-    "src/main.rs": 'fn main() { println!("{}", include_str!("../rocksdb.built")) }',
+    "src/main.rs": 'fn main() { println!("{}{}", env!("BIXI_VERSION"), include_str!("../rocksdb.built")) }',
     "types/Cargo.toml": '[package]\nname = "bixi-types"\nedition = "2024"',
     "types/src/lib.rs": "",
     "metaserver/rocksdb.sh": """#!/bin/bash
@@ -39,7 +40,7 @@ class Project:
     def __init__(self, folder: pathlib.Path):
         self.root, self.target = folder / "checkout", folder / "target"
         shutil.copytree(CHECKOUT / ".ci", self.root / ".ci")
-        for name in ("Makefile", "mypy.ini"):
+        for name in ("Makefile", "mypy.ini", "build.rs", ".gitattributes"):
             shutil.copy(CHECKOUT / name, self.root)
         for name, text in PROJECT.items():
             self.write(name, text)
@@ -58,6 +59,14 @@ class Project:
         done = subprocess.run(command, cwd=self.root, env=environment, capture_output=True, text=True, check=False)
         assert (done.returncode == 0) == good, done.stdout + done.stderr
         return done.stdout + done.stderr
+
+    def commit(self) -> str:
+        self.run("git", "add", "--all")
+        self.run("git", "-c", "user.name=t", "-c", "user.email=t@example.com", "commit", "--allow-empty", "--message=t")
+        return self.run("git", "rev-parse", "HEAD")[:10]
+
+    def version(self) -> str:
+        return self.run(self.target / "release/bixi").strip()
 
     def compiled(self, *arguments, good=True) -> list[str]:
         """The packages that `make` compiles."""
@@ -81,6 +90,53 @@ def test_a_build_continues_one_that_failed(project):
     assert project.compiled("build", good=False).count("bixi-types") == 1
     project.write("src/main.rs", PROJECT["src/main.rs"])
     assert project.compiled("build") == ["bixi"]
+
+
+def test_the_version_names_the_commit_of_a_clone_and_of_a_worktree(project):
+    first = project.commit()
+    project.run("make", "build")
+    assert project.version() == f"1.2.3 ({first})"
+    second = project.commit()
+    project.run("cargo", "build", "--release")
+    assert project.version() == f"1.2.3 ({second})"
+    project.run("make", "build")
+
+    clone = project.root
+    project.run("git", "worktree", "add", "--detach", "../worktree", first)
+    project.root = clone.with_name("worktree")
+    project.write("rocksdb.built", "")
+    project.write(".cargo/machine.toml", "")
+    assert project.compiled("build") == ["bixi"]
+    assert project.version() == f"1.2.3 ({first})"
+    project.root = clone
+    assert project.compiled("build") == ["bixi"]
+    assert project.version() == f"1.2.3 ({second})"
+
+
+def test_sources_without_git_name_their_own_commit_or_none(project):
+    archived = project.commit()
+    project.run("bash", "-c", "mkdir unpacked && git archive HEAD | tar -x -C unpacked && touch unpacked/rocksdb.built")
+    project.commit()
+    project.root /= "unpacked"
+    project.run("cargo", "build", "--release")
+    assert project.version() == f"1.2.3 ({archived})"
+    project.write("build.rs", (CHECKOUT / "build.rs").read_text())
+    project.run("cargo", "build", "--release")
+    assert project.version() == "1.2.3"
+
+
+@pytest.mark.parametrize(("goal", "profile"), [("deb", "dist"), ("tarball", "dist"), ("e2e-long", "release")])
+def test_packages_are_built_by_dist_and_tests_by_release(project, goal, profile):
+    commands = project.run("make", "--dry-run", goal)
+    assert set(re.findall(r"--profile (\w+)", commands)) == {profile}
+
+
+def test_dist_takes_back_every_exception_of_release():
+    profiles = tomllib.loads((CHECKOUT / "Cargo.toml").read_text())["profile"]
+    release, dist = profiles["release"], profiles["dist"]
+    for package in release["package"]:
+        settings = release | dist | release["package"][package] | dist["package"].get(package, {})
+        assert (settings["opt-level"], settings["debug-assertions"]) == (3, False), package
 
 
 def test_new_python_outside_tests_needs_annotations(project):

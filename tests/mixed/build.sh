@@ -18,7 +18,7 @@ if [ "$(cat "$home/revision" 2>/dev/null)" != "$stamp" ]; then
   git archive "$revision" | tar -x -C "$home/before"
   find "$home/before" -name '*.rs' -exec sed -i -E -f tests/mixed/renames.sed {} +
   # Two packages of one name must differ by their version.
-  sed -i -e 's/^version = "0.1.0"/version = "0.0.1"/' \
+  sed -i -e 's/^version = "[0-9.]*"$/version = "0.0.1"/' \
     -e "s|^platform = { path = \"platform\"|platform = { path = \"$here/lib/platform\"|" \
     -e "s|^types = { path = \"types\"|types = { path = \"$here/lib/types\"|" "$home/before/Cargo.toml"
   echo "$stamp" >"$home/revision"
