@@ -38,11 +38,13 @@ use serde::{Deserialize, Serialize};
 use types::ids::ClusterId;
 use types::redundancy::Redundancy;
 
-use crate::args::{DevArgs, LifecycleArgs};
-use crate::cli::failure::Failure;
-use crate::cli::output;
+use self::flags::DevArgs;
+use crate::failure::Failure;
+use crate::output;
+use crate::server::flags::LifecycleArgs;
 
 pub mod certificates;
+pub mod flags;
 mod founding;
 
 use founding::{check_same, found};

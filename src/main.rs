@@ -1,17 +1,30 @@
-//! `bixi`: one program for everything. Arguments in `args.rs`; what talks to a running server in `cli/`; what is a
-//! server in `server.rs` and `dev.rs`.
+//! `bixi`: one program for everything. Each module imports only those after it.
+//!
+//! - `commands`: the command line, one folder or file for each noun;
+//! - `dev`, `server`: the commands that are servers;
+//! - `config`: the configuration file;
+//! - `clients`, `input`, `output`, `flags`, `failure`: what commands share.
 
-mod args;
-mod cli;
+mod commands;
+
 mod dev;
 mod server;
+
+mod config;
+
+mod clients;
+mod input;
+mod output;
+
+mod failure;
+mod flags;
 
 use std::io::Write;
 
 fn main() {
     #[cfg(all(target_env = "gnu", target_feature = "crt-static"))]
     use_built_in_resolvers();
-    exit_without_handlers(cli::main());
+    exit_without_handlers(commands::main());
 }
 
 /// Ends the process without running exit handlers. Those destroy RocksDB's static tables, which a thread that is still

@@ -6,6 +6,7 @@
 
 mod banner;
 mod certificate;
+pub mod flags;
 pub mod nfs;
 mod notify;
 mod provision;
@@ -33,14 +34,15 @@ use s3_gateway::gateway::Gateway;
 use telemetry::audit_log;
 
 use self::banner::{RootCredentials, print_banner, write_credentials};
+use self::flags::ServerArgs;
 use self::settings::{Listeners, Settings};
-use crate::args::{LogFormat, ServerArgs};
-use crate::cli::failure::Failure;
+use crate::failure::Failure;
+use crate::output::log::LogFormat;
 
 /// Runs until SIGINT or SIGTERM.
 pub fn run(args: ServerArgs) -> Result<(), Failure> {
     let settings = Settings::load(args)?;
-    crate::cli::start_log(settings.args.log_format.unwrap_or(LogFormat::Text));
+    crate::output::log::start_log(settings.args.log_format.unwrap_or(LogFormat::Text));
     for why in &settings.warnings {
         tracing::warn!(why, "a setting is not valid");
     }

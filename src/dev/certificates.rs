@@ -15,10 +15,11 @@ use proto::roles::Roles;
 use serde_json::json;
 use types::ids::ClusterId;
 
+use super::flags::RotateArgs;
 use super::{DevConfig, ProcessConfig, Role, read_config};
-use crate::args::{Output, RotateArgs};
-use crate::cli::failure::Failure;
-use crate::cli::output;
+use crate::failure::Failure;
+use crate::flags::Output;
+use crate::output;
 
 /// The roles in a process's certificate.
 fn roles(process: &ProcessConfig) -> Roles {

@@ -11,8 +11,8 @@ use node::directories::root_key;
 use platform::Platform;
 use types::redundancy::Redundancy;
 
+use super::flags::DevArgs;
 use super::{DevConfig, LOOPBACK, ProcessConfig, Role, io};
-use crate::args::DevArgs;
 
 /// Whether the cluster is the one that was asked for.
 ///

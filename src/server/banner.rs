@@ -9,7 +9,8 @@ use node::directories::identity::DataDir;
 use node::directories::naming::NodeFile;
 use types::redundancy::Redundancy;
 
-use crate::cli::{credentials, output};
+use crate::input::credentials;
+use crate::output;
 
 /// Writes the root user's key to every directory. Returns whether it is new to the first one.
 pub async fn write_credentials(data_dirs: &[DataDir], root: &AccessKey) -> Result<bool, NodeError> {

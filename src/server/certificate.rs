@@ -9,7 +9,7 @@ use platform::tls::{ServerTls, TlsError};
 use platform::worker::{Next, Worker};
 use platform::{Platform, text_file};
 
-use crate::args::ServerArgs;
+use super::flags::ServerArgs;
 
 /// How often the files are looked at; SIGHUP does it at once.
 const PERIOD: Duration = Duration::from_secs(30);

@@ -16,7 +16,7 @@ use s3_gateway::config::{Config, NotifyFormat, NotifyTarget};
 use s3_gateway::event_message;
 use types::ids::Partition;
 
-use crate::cli::failure::Failure;
+use crate::failure::Failure;
 
 /// How often an empty queue is looked at, and the first pause after a failure.
 const POLL: Duration = Duration::from_millis(200);

@@ -17,8 +17,8 @@ use platform::text_file;
 use s3_client::signer::Credentials;
 use types::names::BucketName;
 
-use crate::cli::failure::Failure;
-use crate::cli::tilde;
+use crate::failure::Failure;
+use crate::input::tilde;
 
 const ACCESS_KEY: &str = "BIXI_ROOT_ACCESS_KEY";
 const SECRET_KEY: &str = "BIXI_ROOT_SECRET_KEY";

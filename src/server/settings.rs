@@ -13,12 +13,12 @@ use platform::net::Listener;
 use types::redundancy::Redundancy;
 
 use super::certificate::Certificate;
+use super::flags::ServerArgs;
 use super::notify::NotifyTargets;
 use super::provision::Provision;
-use crate::args::ServerArgs;
-use crate::cli::config::keys::{ADMIN_ADDR, S3_ADDR, ServerSection};
-use crate::cli::config::{self, Loaded, values};
-use crate::cli::failure::Failure;
+use crate::config::keys::{ADMIN_ADDR, S3_ADDR, ServerSection};
+use crate::config::{self, Loaded, values};
+use crate::failure::Failure;
 
 /// Flags, environment and configuration file, merged and checked.
 pub struct Settings {
@@ -179,7 +179,7 @@ mod tests {
     use clap::Parser;
 
     use super::merged;
-    use crate::args::{Cli, Command};
+    use crate::commands::{Cli, Command};
 
     #[test]
     #[expect(clippy::disallowed_methods, reason = "an operator's file")]

@@ -12,7 +12,7 @@ from mounts import Tree, race
 
 INODES = int(os.environ.get("BIXI_TEST_INODES", "4000"))
 WRITERS = 40
-LIMIT = (pathlib.Path(__file__).parents[2] / "src/cli/tree_limit.rs").read_text()
+LIMIT = (pathlib.Path(__file__).parents[2] / "src/commands/fs/tree_limit.rs").read_text()
 
 
 def memory_bytes(cluster, name, field) -> int:

@@ -1,0 +1,127 @@
+//! The command line's client of the admin API.
+
+use std::ops::Deref;
+use std::time::Duration;
+
+use admin_api::error::ErrorResponse;
+use admin_api::outcome::Outcome;
+use admin_api::routes::{REGION, Request};
+use admin_api::volumes::{GetVolume, VolumeStatus};
+use bytes::Bytes;
+use crypto::hash::{hex_encode, sha256};
+use platform::Platform;
+use s3_client::connection::{ClientError, Connection};
+use s3_client::signer::{Signer, Unsigned};
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+
+use super::timeout::unless_silent;
+use crate::failure::Failure;
+use crate::flags::Access;
+use crate::input::credentials;
+
+/// A client of the admin API.
+pub struct Admin {
+    platform: Platform,
+    addr: String,
+    signer: Signer,
+    timeout: Duration,
+}
+
+impl Admin {
+    /// For the server that `access` names.
+    pub fn new(platform: &Platform, access: &Access) -> Result<Admin, Failure> {
+        let credentials = credentials::read(&access.credentials)?;
+        let signer = Signer::new(credentials, REGION, &access.admin_addr);
+        let timeout = Duration::from_secs(access.timeout);
+        Ok(Admin { platform: platform.clone(), addr: access.admin_addr.clone(), signer, timeout })
+    }
+
+    /// Sends a request whose response is JSON.
+    pub async fn call<T: DeserializeOwned>(&self, request: &impl Request<Response = T>) -> Result<Reply<T>, Failure> {
+        Reply::parse(&self.call_for_bytes(request).await?)
+    }
+
+    /// Sends a request that has `dry_run` set.
+    pub async fn preview<P: DeserializeOwned, D>(
+        &self,
+        request: &impl Request<Response = Outcome<P, D>>,
+    ) -> Result<P, Failure> {
+        Ok(Reply::parse(&self.call_for_bytes(request).await?)?.body)
+    }
+
+    /// Sends a request that has `dry_run` unset.
+    pub async fn apply<P, D: DeserializeOwned>(
+        &self,
+        request: &impl Request<Response = Outcome<P, D>>,
+    ) -> Result<Reply<D>, Failure> {
+        Reply::parse(&self.call_for_bytes(request).await?)
+    }
+
+    /// The status of a volume.
+    pub async fn volume(&self, name: &str) -> Result<Reply<VolumeStatus>, Failure> {
+        self.call(&GetVolume { name: name.to_owned() }).await
+    }
+
+    /// Fails if a volume has this name.
+    pub async fn has_no_volume(&self, name: &str) -> Result<(), Failure> {
+        match self.volume(name).await {
+            Ok(_) => Err(Failure::conflict(format!("there is a volume {name}"))),
+            Err(failure) if failure.is_not_found() => Ok(()),
+            Err(failure) => Err(failure),
+        }
+    }
+
+    /// Sends a request and returns the body of the response.
+    pub async fn call_for_bytes<R: Request>(&self, request: &R) -> Result<Bytes, Failure> {
+        let (parameters, body) = request.encode();
+        self.send(R::ROUTE.method, &format!("{}{parameters}", R::ROUTE.prefix()), body).await
+    }
+
+    async fn send(&self, method: &str, path: &str, body: Bytes) -> Result<Bytes, Failure> {
+        let payload_hash = hex_encode(&sha256(&body));
+        let request = Unsigned { method, path, query: &[], headers: &[], payload_hash: &payload_hash };
+        let headers = self.signer.sign(&request, self.platform.clock().unix_ms());
+        let exchange = async {
+            let mut connection = Connection::open(&self.platform, &self.addr, None).await?;
+            let traffic = connection.traffic();
+            let exchange = connection.call(method, path, &headers, body);
+            unless_silent(&self.platform, self.timeout, &traffic, exchange).await
+        };
+        let (status, _, bytes) = exchange.await.map_err(|error| match error {
+            ClientError::Connect { .. } => {
+                Failure::no_answer(&error, "is the server running? --admin-addr or BIXI_ADMIN_ADDR says where it is")
+            }
+            _ => Failure::no_answer(&error, ""),
+        })?;
+        if status.is_success() {
+            return Ok(bytes);
+        }
+        let ErrorResponse { error } = serde_json::from_slice(&bytes).unwrap_or_default();
+        Err(Failure::from_admin_api(status.as_u16(), &error.code, &error.message))
+    }
+}
+
+/// A response, both typed and as it was sent.
+pub struct Reply<T> {
+    /// The typed response.
+    pub body: T,
+    /// What `--output json` prints: a newer server's keys are kept, and those an older one lacks are not invented.
+    pub json: Value,
+}
+
+impl<T: DeserializeOwned> Reply<T> {
+    fn parse(bytes: &[u8]) -> Result<Reply<T>, Failure> {
+        let parsed =
+            serde_json::from_slice(bytes).and_then(|json: Value| Ok(Reply { body: T::deserialize(&json)?, json }));
+        parsed.map_err(|error| Failure::caused("the server's response cannot be read", &error))
+    }
+}
+
+impl<T> Deref for Reply<T> {
+    type Target = T;
+
+    fn deref(&self) -> &T {
+        &self.body
+    }
+}

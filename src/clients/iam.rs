@@ -1,0 +1,90 @@
+//! The command line's client of the IAM query API.
+
+use platform::Platform;
+use s3_client::uri;
+use s3_client::xml::read::Element;
+use serde_json::json;
+
+use super::s3::{Call, S3};
+use crate::failure::Failure;
+use crate::flags::{Access, ChangeArgs, Output};
+use crate::output::{print_json, print_line, print_would};
+
+/// Calls IAM for one account.
+pub struct Iam {
+    s3: S3,
+    account: Option<String>,
+}
+
+impl Iam {
+    /// For `account`, or for the account of the credentials.
+    pub async fn find(platform: &Platform, access: &Access, account: Option<String>) -> Result<Iam, Failure> {
+        Ok(Iam { s3: S3::find(platform, access).await?, account })
+    }
+
+    /// Runs an action and returns its result element.
+    pub async fn call(&self, action: &str, parameters: &[(&str, &str)]) -> Result<Element, Failure> {
+        let account = self.account.as_deref().map(|name| ("BixiAccount", name));
+        let pairs = parameters.iter().copied().chain(account).chain([("Action", action)]);
+        let form: Vec<_> = pairs.map(|(name, value)| format!("{name}={}", uri::encode(value))).collect();
+        let headers = &[("content-type".to_owned(), "application/x-www-form-urlencoded".to_owned())];
+        let response =
+            self.s3.document(&Call { method: "POST", path: "", query: &[], headers }, form.join("&").into()).await?;
+        Ok(response.children.into_iter().next().unwrap_or_default())
+    }
+
+    /// The members of all pages of a listing.
+    pub async fn list(&self, action: &str, parameters: &[(&str, &str)]) -> Result<Vec<Element>, Failure> {
+        let (mut members, mut marker) = (Vec::new(), String::new());
+        loop {
+            let page = self.call(action, &[parameters, &[("Marker", &marker)]].concat()).await?;
+            marker = field(&page, "Marker").to_owned();
+            members.extend(page.children.into_iter().flat_map(|list| list.children));
+            if marker.is_empty() {
+                return Ok(members);
+            }
+        }
+    }
+
+    /// A managed policy by name or ARN. The account's own comes before a built-in one of the same name.
+    pub async fn policy(&self, name: &str) -> Result<Element, Failure> {
+        for scope in ["Local", "AWS"] {
+            let mut policies = self.list("ListPolicies", &[("Scope", scope)]).await?.into_iter();
+            if let Some(policy) =
+                policies.find(|policy| [field(policy, "PolicyName"), field(policy, "Arn")].contains(&name))
+            {
+                return Ok(policy);
+            }
+        }
+        Err(Failure::not_found(format!("there is no policy {name}; `bixi policy list` shows them")))
+    }
+
+    /// The document in force of a policy from a listing.
+    pub async fn document(&self, policy: &Element) -> Result<String, Failure> {
+        let wanted = [("PolicyArn", field(policy, "Arn")), ("VersionId", field(policy, "DefaultVersionId"))];
+        let version = self.call("GetPolicyVersion", &wanted).await?.children.pop().unwrap_or_default();
+        Ok(uri::decode_text_path(field(&version, "Document")).unwrap_or_default())
+    }
+}
+
+/// The text of a child, or the element's own if it has no such child.
+pub fn field<'a>(element: &'a Element, name: &str) -> &'a str {
+    element.child_text(name).unwrap_or(&element.text)
+}
+
+/// Ends a dry run, saying that the `kind` named `name` would get into `state`.
+pub fn unless_dry_run(change: &ChangeArgs, kind: &str, name: &str, state: &str) -> Result<(), Failure> {
+    if !change.dry_run {
+        return Ok(());
+    }
+    print_would(change.output, &format!("would be {state}: {kind} {name}"))?;
+    Err(Failure::would_change())
+}
+
+/// Says that it has.
+pub fn print_done(change: &ChangeArgs, kind: &str, name: &str, state: &str) -> Result<(), Failure> {
+    match change.output {
+        Output::Json => print_json(&json!({"schema": 1, kind: name, "state": state})),
+        Output::Table => print_line(&format!("{state} {kind} {name}")),
+    }
+}

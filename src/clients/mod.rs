@@ -1,0 +1,11 @@
+//! How commands reach a running server: by its admin API, S3 and IAM, or as a host with a certificate of its own.
+
+// Commands work on the user's files and environment; no cluster decision depends on them.
+#![allow(clippy::disallowed_methods)]
+
+pub mod admin;
+pub mod host;
+pub mod iam;
+pub mod s3;
+pub mod s3_endpoint;
+pub mod timeout;

@@ -1,0 +1,128 @@
+//! Finds the S3 endpoint and the certificates to trust there.
+//!
+//! The server reports its listening address, which may be useless to the client: `0.0.0.0`, a container's address, or
+//! one behind a proxy. The host of `--admin-addr` is then tried first.
+
+use admin_api::status::Status;
+use node::resources::system_roots::system_roots;
+use platform::Platform;
+use platform::tls::ClientTls;
+use s3_client::connection::Connection;
+
+use crate::failure::Failure;
+use crate::flags::Access;
+
+/// An endpoint.
+pub struct S3Endpoint {
+    /// HOST:PORT.
+    pub addr: String,
+    /// The trusted certificates, if S3 is served with TLS.
+    pub tls: Option<ClientTls>,
+}
+
+impl S3Endpoint {
+    /// From `http://HOST[:PORT]`, `https://...` or `HOST:PORT`.
+    ///
+    /// # Errors
+    /// It is none of these.
+    pub fn of_url(url: &str, access: &Access) -> Result<S3Endpoint, Failure> {
+        let (with_tls, rest) = match url.split_once("://") {
+            None => (false, url),
+            Some((scheme, rest)) if scheme.eq_ignore_ascii_case("http") => (false, rest),
+            Some((scheme, rest)) if scheme.eq_ignore_ascii_case("https") => (true, rest),
+            Some(_) => {
+                return Err(Failure::usage(format!("--s3-url {url}: write http://HOST:PORT or https://HOST:PORT")));
+            }
+        };
+        let host = rest.trim_end_matches('/');
+        if host.is_empty() || host.contains(['/', '?', '#', '@', ' ']) {
+            return Err(Failure::usage(format!("--s3-url {url}: write http://HOST:PORT, without a path")));
+        }
+        let has_port = split(host).is_some();
+        let addr = if has_port { host.to_owned() } else { format!("{host}:{}", if with_tls { 443 } else { 80 }) };
+        Ok(S3Endpoint { addr, tls: if with_tls { Some(trust(access, None)?) } else { None } })
+    }
+
+    /// The endpoint that the server's status reports.
+    ///
+    /// # Errors
+    /// The status has no address, or `--ca-file` is unusable.
+    pub async fn from_status(platform: &Platform, status: &Status, access: &Access) -> Result<S3Endpoint, Failure> {
+        let advertised = status.s3.as_str();
+        let (addr, with_tls) = match (advertised.strip_prefix("https://"), advertised.strip_prefix("http://")) {
+            (Some(addr), _) => (addr, true),
+            (None, Some(addr)) => (addr, false),
+            (None, None) => (advertised, status.s3_tls),
+        };
+        if addr.is_empty() {
+            return Err(Failure::failed("the server does not say where S3 is; name it with --s3-url"));
+        }
+        // The reported fingerprint is trusted only over loopback, where it cannot be altered in transit.
+        let typed = split(&access.admin_addr).map_or(access.admin_addr.as_str(), |(host, _)| host);
+        let shown = status.s3_certificate_sha256.as_deref().filter(|_| is_loopback(typed));
+        let tls = if with_tls { Some(trust(access, shown)?) } else { None };
+        let mut places = candidates(addr, typed);
+        let last = places.pop().unwrap_or_else(|| addr.to_owned());
+        for addr in places {
+            if Connection::open(platform, &addr, tls.as_ref()).await.is_ok() {
+                return Ok(S3Endpoint { addr, tls });
+            }
+        }
+        Ok(S3Endpoint { addr: last, tls })
+    }
+}
+
+/// Addresses to try for S3, most likely first. The server listens on `advertised`; `typed` is the host of
+/// `--admin-addr`.
+fn candidates(advertised: &str, typed: &str) -> Vec<String> {
+    let Some((host, port)) = split(advertised) else { return vec![advertised.to_owned()] };
+    let by_typed = format!("{typed}:{port}");
+    let is_everywhere = matches!(host, "0.0.0.0" | "[::]" | "*");
+    if is_everywhere || by_typed == advertised {
+        vec![by_typed]
+    } else if is_loopback(typed) {
+        vec![advertised.to_owned(), by_typed]
+    } else {
+        vec![by_typed, advertised.to_owned()]
+    }
+}
+
+fn split(addr: &str) -> Option<(&str, &str)> {
+    let (host, port) = addr.rsplit_once(':')?;
+    let is_port = !port.is_empty() && port.bytes().all(|byte| byte.is_ascii_digit());
+    (is_port && (!host.contains(':') || host.ends_with(']'))).then_some((host, port))
+}
+
+fn is_loopback(host: &str) -> bool {
+    let bare = host.trim_matches(['[', ']']);
+    bare.eq_ignore_ascii_case("localhost")
+        || bare.parse::<std::net::IpAddr>().is_ok_and(|address| address.is_loopback())
+}
+
+/// The certificates of `--ca-file`, or else those that this machine trusts and the one `shown` by the server.
+fn trust(access: &Access, shown: Option<&str>) -> Result<ClientTls, Failure> {
+    let Some(path) = &access.ca_file else {
+        let shown = shown.and_then(|hex| crypto::hash::hex_decode(hex)?.try_into().ok());
+        return ClientTls::with_system_roots(&system_roots(), shown)
+            .map_err(|error| Failure::caused("cannot speak TLS", &error));
+    };
+    let pem = platform::text_file::read_pem(path)
+        .map_err(|error| Failure::usage(format!("cannot read {}: {error}", path.display())))?;
+    ClientTls::with_roots_pem(&pem).map_err(|error| Failure::caused("cannot use --ca-file", &error))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::candidates;
+
+    #[test]
+    fn the_host_that_was_typed_wins() {
+        let of = |advertised, typed| candidates(advertised, typed).join(" ");
+        assert_eq!(of("127.0.0.1:9000", "127.0.0.1"), "127.0.0.1:9000");
+        assert_eq!(of("0.0.0.0:9000", "10.0.0.5"), "10.0.0.5:9000");
+        assert_eq!(of("[::]:9000", "[fd00::5]"), "[fd00::5]:9000");
+        assert_eq!(of("172.17.0.2:9000", "store.example"), "store.example:9000 172.17.0.2:9000");
+        // The admin API of a server on this machine, whose S3 listens elsewhere only.
+        assert_eq!(of("10.0.0.5:9000", "localhost"), "10.0.0.5:9000 localhost:9000");
+    }
+}

@@ -1,0 +1,58 @@
+//! `bixi bench file`: measures in scratch directories, and prints the three figures of each operation side by side.
+
+use std::path::Path;
+use std::{fs, io};
+
+use benches::files::{FileBench, Rate, measure, measure_fuse};
+use file_gateway::fuse::in_memory;
+use serde_json::json;
+
+use super::flags::BenchFileArgs;
+use crate::failure::Failure;
+use crate::flags::Output;
+use crate::output::{print_bytes, print_json, print_line, table};
+
+/// Runs the command.
+pub fn run(args: &BenchFileArgs) -> Result<(), Failure> {
+    let bench = &FileBench { files: args.files, threads: &args.threads, size: args.size };
+    let local = in_scratch_directory(&args.local, |dir| measure(dir, bench))?;
+    let tree = in_scratch_directory(&args.dir, |dir| measure(dir, bench))?;
+    let fuse = in_scratch_directory(&args.local, |dir| measure_fuse(dir, bench)).unwrap_or_else(|failure| {
+        eprintln!("bixi: {}", failure.message);
+        Vec::new()
+    });
+    let (mut results, mut rows) = (Vec::new(), Vec::new());
+    for (index, Rate { operation, threads, unit, .. }) in tree.iter().enumerate() {
+        let values = [&tree, &local, &fuse].map(|rates| rates.get(index).map(|rate| rate.value));
+        results.push(json!({
+            "operation": operation, "threads": threads, "unit": unit,
+            "bixi": values[0], "local": values[1], "fuse": values[2],
+        }));
+        let cells = values.map(|value| value.map_or("-".to_owned(), |value| format!("{value:.0}")));
+        rows.push([[operation.to_string(), threads.to_string(), unit.to_string()], cells].concat());
+    }
+    let heading = ["OPERATION", "THREADS", "UNIT", "BIXI", "LOCAL DISK", "FUSE ALONE"];
+    match args.output {
+        Output::Json => print_json(&json!({"schema": 1, "results": results})),
+        Output::Table => print_bytes(table(&heading, &rows).as_bytes()),
+    }
+}
+
+/// The child process: prints an empty line when it has mounted, and serves until its standard input closes.
+pub fn serve_in_memory(place: &Path) -> Result<(), Failure> {
+    let served = in_memory::serve_while(place, || {
+        if print_line("").is_ok() {
+            let _ = io::copy(&mut io::stdin(), &mut io::sink());
+        }
+    });
+    served.map_err(|error| Failure::caused("the file system in memory", &error))
+}
+
+fn in_scratch_directory(parent: &Path, work: impl Fn(&Path) -> io::Result<Vec<Rate>>) -> Result<Vec<Rate>, Failure> {
+    let dir = parent.join(format!("bixi-bench-{}", std::process::id()));
+    let measured = fs::create_dir(&dir).and_then(|()| {
+        let (rates, removed) = (work(&dir), fs::remove_dir_all(&dir));
+        rates.and_then(|rates| removed.map(|()| rates))
+    });
+    measured.map_err(|error| Failure::caused(&format!("cannot measure in {}", parent.display()), &error))
+}

@@ -1,0 +1,168 @@
+//! The trash: `bixi bucket delete --with-objects`, `bixi bucket trash|restore|purge`.
+
+use std::io::{BufRead, IsTerminal};
+
+use admin_api::buckets::{
+    ListBucketTrash, PurgeBucket, RenamedPolicies, RestoreBucket, TrashBucket, TrashedBucketUsage,
+};
+use admin_api::outcome::Disposition;
+use platform::Platform;
+use s3_client::dates::iso8601;
+use types::size::format_size;
+
+use super::flags::TrashArgs;
+use crate::clients::admin::Admin;
+use crate::failure::Failure;
+use crate::flags::{ChangeArgs, Output, ReadArgs};
+use crate::output::{print_bytes, print_json, print_line, print_would, printable, table};
+
+/// Moves a bucket with all it holds to the trash.
+pub async fn delete(platform: &Platform, name: &str, how: &TrashArgs, change: &ChangeArgs) -> Result<(), Failure> {
+    let admin = Admin::new(platform, &change.access)?;
+    let request = |dry_run| TrashBucket { bucket: name.to_owned(), keep_days: how.keep_days, dry_run };
+    // A dry run first, so that confirmation is requested only for something that exists.
+    let found = admin.preview(&request(true)).await?;
+    if change.dry_run {
+        let days = found.keep_seconds as f64 / 86_400.0;
+        print_would(change.output, &format!("would go to the trash with all it holds, for {days:.1} days: {name}"))?;
+        return Err(Failure::would_change());
+    }
+    confirm(how.yes, "bucket", name, "go to the trash with all it holds")?;
+    let done = admin.apply(&request(false)).await?;
+    match change.output {
+        Output::Json => print_json(&done.json),
+        Output::Table => print_line(&format!(
+            "bucket {name} is in the trash until {}; bixi bucket restore {} takes it out again",
+            iso8601(done.kept_until_ms),
+            done.id,
+        )),
+    }
+}
+
+/// Lists what is in the trash.
+pub async fn list(platform: &Platform, args: &ReadArgs) -> Result<(), Failure> {
+    let found = Admin::new(platform, &args.access)?.call(&ListBucketTrash).await?;
+    match args.output {
+        Output::Json => print_json(&found.json),
+        Output::Table => print_bytes(as_table(&found.buckets).as_bytes()),
+    }
+}
+
+fn as_table(buckets: &[TrashedBucketUsage]) -> String {
+    let row = |one: &TrashedBucketUsage| {
+        let least = if one.counted_all { "" } else { ">" };
+        let until = if one.bucket.state == Disposition::Purging {
+            "being purged".to_owned()
+        } else {
+            iso8601(one.bucket.kept_until_ms)
+        };
+        vec![
+            one.bucket.id.clone(),
+            one.bucket.name.clone(),
+            one.bucket.owner.clone(),
+            format!("{least}{}", one.objects),
+            format!("{least}{}", format_size(one.bytes)),
+            iso8601(one.bucket.deleted_ms),
+            until,
+        ]
+    };
+    let rows: Vec<Vec<String>> = buckets.iter().map(row).collect();
+    table(&["ID", "BUCKET", "OWNER", "OBJECTS", "SIZE", "DELETED", "KEPT UNTIL"], &rows)
+}
+
+/// Takes a bucket out of the trash.
+pub async fn restore(
+    platform: &Platform,
+    bucket: &str,
+    new_name: Option<&str>,
+    change: &ChangeArgs,
+) -> Result<(), Failure> {
+    let admin = Admin::new(platform, &change.access)?;
+    let new_name = new_name.unwrap_or_default().to_owned();
+    let request = RestoreBucket { bucket: bucket.to_owned(), new_name, dry_run: change.dry_run };
+    if change.dry_run {
+        let found = admin.preview(&request).await?;
+        let notes = policy_notes(found.policies.as_ref(), &found.name);
+        print_would(change.output, &format!("would be restored: {} as {}{notes}", found.id, found.name))?;
+        return Err(Failure::would_change());
+    }
+    let done = admin.apply(&request).await?;
+    match change.output {
+        Output::Json => print_json(&done.json),
+        Output::Table => {
+            print_line(&format!("restored bucket {}{}", done.name, policy_notes(done.policies.as_ref(), &done.name)))
+        }
+    }
+}
+
+/// The lines that follow the first, if policies name the bucket's old name.
+fn policy_notes(policies: Option<&RenamedPolicies>, new: &str) -> String {
+    let Some(policies) = policies else { return String::new() };
+    let (old, mut notes) = (&policies.old_name, String::new());
+    match policies.policy_rewritten {
+        Some(true) => notes += &format!("\nits bucket policy names {new} in place of {old}"),
+        None => notes += &format!("\nits bucket policy, if it has one, is rewritten to {new} right after the restore"),
+        Some(false) => {}
+    }
+    if !policies.identity_policies.is_empty() {
+        notes += &format!(
+            "\nthese identity policies name {old}; until you change them, they neither allow nor deny in {new}:"
+        );
+    }
+    policies.identity_policies.iter().fold(notes, |notes, policy| format!("{notes}\n  {}", printable(policy)))
+}
+
+/// Deletes a bucket in the trash permanently.
+pub async fn purge(platform: &Platform, bucket: &str, yes: bool, change: &ChangeArgs) -> Result<(), Failure> {
+    let admin = Admin::new(platform, &change.access)?;
+    let found = admin.preview(&PurgeBucket { bucket: bucket.to_owned(), dry_run: true }).await?;
+    let (name, id) = (found.bucket.name, found.bucket.id);
+    if change.dry_run {
+        let objects = found.objects;
+        let bytes = format_size(found.bytes);
+        print_would(change.output, &format!("would be purged: {id}, bucket {name}, {objects} objects, {bytes}"))?;
+        return Err(Failure::would_change());
+    }
+    confirm(yes, "bucket", &name, "be removed for good")?;
+    // By its id: another one of this name may come to the trash meanwhile.
+    let done = admin.apply(&PurgeBucket { bucket: id, dry_run: false }).await?;
+    match change.output {
+        Output::Json => print_json(&done.json),
+        Output::Table => print_line(&format!("bucket {name} is being purged; its space comes back step by step")),
+    }
+}
+
+/// Has the user type the name of the bucket or volume (`kind`), unless `--yes` was given. Fails without a terminal.
+pub fn confirm(yes: bool, kind: &str, name: &str, what: &str) -> Result<(), Failure> {
+    if yes {
+        return Ok(());
+    }
+    if !std::io::stdin().is_terminal() || !std::io::stderr().is_terminal() {
+        return Err(Failure::usage(format!("{kind} {name} would {what}; say --yes if that is meant")));
+    }
+    eprint!("The {kind} {} will {what}. Type its name to go on: ", printable(name));
+    let mut typed = String::new();
+    std::io::stdin().lock().read_line(&mut typed).map_err(|error| Failure::caused("cannot read the answer", &error))?;
+    if typed.trim() == name { Ok(()) } else { Err(Failure::failed("that is not its name; nothing was done")) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::as_table;
+    use serde_json::json;
+
+    #[test]
+    fn the_trash_is_listed_with_what_it_holds_and_until_when() {
+        let kept = json!({
+            "id": "5:3", "name": "b", "owner": "u", "objects": 7, "bytes": 2048, "counted_all": true,
+            "deleted_ms": 0, "kept_until_ms": 86_400_000, "state": "kept",
+        });
+        let mut purged = kept.clone();
+        purged["state"] = "purging".into();
+        purged["counted_all"] = false.into();
+        let text = as_table(&[kept, purged].map(|one| serde_json::from_value(one).expect("a bucket")));
+        let lines: Vec<&str> = text.lines().collect();
+        assert!(lines[1].starts_with("5:3") && lines[1].contains("1970-01-02T00:00:00"), "{text}");
+        assert!(lines[2].contains(">7") && lines[2].ends_with("being purged"), "{text}");
+    }
+}

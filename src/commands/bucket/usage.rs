@@ -1,0 +1,101 @@
+//! `bixi usage` and `bixi quota set|clear`.
+
+use admin_api::usage::{GetUsage, SetQuota, Totals};
+use clap::{ArgGroup, Args, Subcommand};
+use platform::Platform;
+use types::size::format_size;
+
+use crate::clients::admin::Admin;
+use crate::failure::Failure;
+use crate::flags::{ChangeArgs, Output, ReadArgs};
+use crate::output::{print_bytes, print_change, print_json, table};
+
+/// `bixi quota`.
+#[derive(Subcommand)]
+pub enum QuotaCommand {
+    /// Limit what a bucket or an account may store; a limit that is not given stays
+    #[command(group(ArgGroup::new("limit").required(true).multiple(true)))]
+    Set {
+        #[command(flatten)]
+        of: QuotaHolder,
+        /// The most bytes of all versions and unfinished uploads (0: no limit)
+        #[arg(long, value_name = "SIZE", group = "limit", alias = "size", value_parser = types::size::parse_size)]
+        bytes: Option<u64>,
+        /// The most objects, old versions included (0: no limit)
+        #[arg(long, value_name = "N", group = "limit")]
+        objects: Option<u64>,
+        #[command(flatten)]
+        change: ChangeArgs,
+    },
+    /// Remove the limits of a bucket or an account
+    Clear {
+        #[command(flatten)]
+        of: QuotaHolder,
+        #[command(flatten)]
+        change: ChangeArgs,
+    },
+}
+
+/// A bucket or an account.
+#[derive(Args)]
+#[group(required = true, multiple = false)]
+pub struct QuotaHolder {
+    /// The bucket
+    #[arg(long, value_name = "NAME")]
+    pub bucket: Option<String>,
+    /// The account, with all its flat buckets
+    #[arg(long, value_name = "NAME")]
+    pub account: Option<String>,
+}
+
+/// Runs `bixi usage`.
+pub async fn show(platform: Platform, args: ReadArgs) -> Result<(), Failure> {
+    let report = Admin::new(&platform, &args.access)?.call(&GetUsage).await?.body;
+    if args.output == Output::Json {
+        return print_json(&report);
+    }
+    let buckets = report.buckets.iter().map(|entry| {
+        let note = match (entry.in_trash, entry.is_counted) {
+            (true, _) => " (in the trash)",
+            (false, false) => " (still being counted)",
+            (false, true) => "",
+        };
+        row(&entry.account, format!("{}{note}", entry.bucket), &entry.totals)
+    });
+    let accounts = report.accounts.iter().map(|entry| row(&entry.account, "(all flat buckets)".into(), &entry.totals));
+    let mut rows: Vec<_> = accounts.chain(buckets).collect();
+    rows.sort_by(|left, right| left[0].cmp(&right[0]));
+    print_bytes(table(&["ACCOUNT", "BUCKET", "USED", "OBJECTS", "OLD VERSIONS", "QUOTA"], &rows).as_bytes())
+}
+
+/// Runs `bixi quota`.
+pub async fn quota(platform: Platform, command: QuotaCommand) -> Result<(), Failure> {
+    let (of, bytes, objects, change) = match command {
+        QuotaCommand::Set { of, bytes, objects, change } => (of, bytes, objects, change),
+        QuotaCommand::Clear { of, change } => (of, Some(0), Some(0), change),
+    };
+    let request = SetQuota { bucket: of.bucket, account: of.account, bytes, objects, dry_run: change.dry_run };
+    let totals = Admin::new(&platform, &change.access)?.call(&request).await?.body;
+    let name = request.bucket.or(request.account).unwrap_or_default();
+    print_change(&change, &format!("quota of {name}: {}; {} used", limits(&totals), format_size(totals.bytes)), &totals)
+}
+
+fn row(account: &str, bucket: String, totals: &Totals) -> Vec<String> {
+    vec![
+        account.into(),
+        bucket,
+        format_size(totals.bytes),
+        totals.objects.to_string(),
+        totals.old_versions.to_string(),
+        limits(totals),
+    ]
+}
+
+fn limits(totals: &Totals) -> String {
+    match (totals.quota_bytes, totals.quota_objects) {
+        (0, 0) => "none".into(),
+        (bytes, 0) => format_size(bytes),
+        (0, objects) => format!("{objects} objects"),
+        (bytes, objects) => format!("{}, {objects} objects", format_size(bytes)),
+    }
+}

@@ -1,0 +1,341 @@
+//! `bixi durability`: how likely the cluster as it stands loses data within a year, and what that depends on.
+//!
+//! The model is a birth-death Markov chain (Angus, "On computing MTBF for a k-out-of-n:G repairable system", 1988; for
+//! copysets Cidon et al., "Copysets: Reducing the Frequency of Data Loss in Cloud Storage", 2013): one of `N` parts
+//! fails, another one before the first is rebuilt, and so on until more have failed than a chunk survives; then a chunk
+//! must have shards on exactly these. It counts parts that never come back, independent of each other. It does not
+//! count operator errors and bugs, which are likelier than anything it prints beyond nine nines.
+
+use std::collections::BTreeSet;
+
+use admin_api::disks::{Disk, DiskCondition};
+use admin_api::status::{FailureDomains, GetStatus, Status};
+use admin_server::monitor::survival::folded;
+use clap::Args;
+use i18n::{Sentence, sentence};
+use platform::Platform;
+use serde::Serialize;
+use types::redundancy::Redundancy;
+
+use crate::clients::admin::Admin;
+use crate::failure::Failure;
+use crate::flags::{Access, Output};
+use crate::output::screen::Screen;
+use crate::output::{print_json, print_line};
+
+/// `bixi durability`.
+#[derive(Args, Clone, Debug)]
+pub struct DurabilityArgs {
+    /// Annual rate of permanent disk failures
+    #[arg(long, default_value_t = 2.0, value_name = "PERCENT", value_parser = parse_percent)]
+    pub disk_failures_percent: f64,
+    /// Annual rate of permanent node failures
+    #[arg(long, default_value_t = 0.5, value_name = "PERCENT", value_parser = parse_percent)]
+    pub node_failures_percent: f64,
+    /// What one node rebuilds in a second
+    #[arg(long, default_value_t = 64.0, value_name = "MIB", value_parser = parse_above_zero)]
+    pub repair_mib_per_s: f64,
+    /// From a failure to the beginning of the repair
+    #[arg(long, default_value_t = 10.0, value_name = "MINUTES", value_parser = parse_above_zero)]
+    pub notice_minutes: f64,
+    /// Where the server is.
+    #[command(flatten)]
+    pub access: Access,
+    /// How to print
+    #[arg(long, short, value_enum, default_value_t = Output::Table)]
+    pub output: Output,
+}
+
+/// Parses an annual failure rate. The model is undefined at 100 %.
+fn parse_percent(text: &str) -> Result<f64, String> {
+    match text.parse() {
+        Ok(percent) if (0.0..100.0).contains(&percent) => Ok(percent),
+        _ => Err("a number from 0 to below 100 is wanted".to_owned()),
+    }
+}
+
+fn parse_above_zero(text: &str) -> Result<f64, String> {
+    match text.parse::<f64>() {
+        Ok(number) if number > 0.0 && number.is_finite() => Ok(number),
+        _ => Err("a number above 0 is wanted".to_owned()),
+    }
+}
+
+const YEAR_S: f64 = 365.25 * 86_400.0;
+/// Seconds for a new metadata replica to catch up.
+const REPLICA_S: f64 = 60.0;
+
+/// Runs the command.
+pub async fn run(platform: Platform, args: DurabilityArgs) -> Result<(), Failure> {
+    let status = Admin::new(&platform, &args.access)?.call(&GetStatus).await?;
+    let answer = of_cluster(&status, &args)?;
+    match args.output {
+        Output::Json => print_json(&answer),
+        Output::Table => {
+            let screen = Screen::of_user(&platform);
+            lines(&answer).iter().try_for_each(|line| print_line(&screen.say(line)))
+        }
+    }
+}
+
+/// The model's parameters for one kind of part: disks or nodes.
+#[derive(Clone, Copy, Debug)]
+struct FailureModel {
+    /// How many there are.
+    count: u64,
+    /// How many of them hold shards of one chunk.
+    width: u64,
+    /// How many of those a chunk can lose.
+    survives: u64,
+    /// Chunks.
+    chunks: u64,
+    /// Likelihood that a part fails permanently within a year.
+    yearly: f64,
+    /// From a failure to the last byte rebuilt, seconds.
+    rebuild_s: f64,
+}
+
+/// The probability that `survives + 1` simultaneous failures destroy some chunk.
+fn hit(parts: &FailureModel) -> f64 {
+    let fatal = parts.survives + 1;
+    // Of all sets of `fatal` parts, those that one chunk cannot lose; chunks are spread independently.
+    let one: f64 = (0..fatal).map(|i| (parts.width as f64 - i as f64) / (parts.count as f64 - i as f64)).product();
+    -f64::exp_m1(parts.chunks as f64 * f64::ln_1p(-one.clamp(0.0, 1.0 - 1e-15)))
+}
+
+/// Losses of data a year.
+fn yearly_losses(parts: &FailureModel) -> f64 {
+    if parts.chunks == 0 || parts.survives >= parts.count {
+        return 0.0;
+    }
+    let rate = -f64::ln_1p(-parts.yearly.min(0.999_999)) / YEAR_S;
+    let first = parts.count as f64 * rate * YEAR_S;
+    let further: f64 =
+        (1..=parts.survives).map(|i| (parts.count - i) as f64 * rate * parts.rebuild_s / i as f64).product();
+    first * further * hit(parts)
+}
+
+/// The command's output.
+#[derive(Serialize, Debug)]
+struct Estimate {
+    schema: u32,
+    redundancy: String,
+    used: bool,
+    chunks: u64,
+    shard_bytes: u64,
+    disks: Risk,
+    nodes: Risk,
+    metadata: Risk,
+    chance_of_loss_per_year: f64,
+    nines: Option<f64>,
+}
+
+/// The risk from one kind of failure.
+#[derive(Serialize, Debug)]
+struct Risk {
+    count: u64,
+    failures_percent_per_year: f64,
+    survives: u64,
+    rebuild_seconds: f64,
+    chance_that_the_next_hits_a_chunk: f64,
+    losses_per_year: f64,
+}
+
+fn risk(parts: &FailureModel) -> Risk {
+    Risk {
+        count: parts.count,
+        failures_percent_per_year: parts.yearly * 100.0,
+        survives: parts.survives,
+        rebuild_seconds: parts.rebuild_s.round(),
+        chance_that_the_next_hits_a_chunk: hit(parts),
+        losses_per_year: yearly_losses(parts),
+    }
+}
+
+fn of_cluster(status: &Status, args: &DurabilityArgs) -> Result<Estimate, Failure> {
+    let policy: Redundancy =
+        status.redundancy.parse().map_err(|_| Failure::failed("the server's status lacks a known redundancy"))?;
+    let (shards, parity) = (policy.shards() as u64, policy.parity() as u64);
+    let disks: Vec<&Disk> = status.disks.iter().filter(|disk| disk.state == DiskCondition::In).collect();
+    let counts = status.chunks.clone().unwrap_or_default();
+    let chunks = counts.healthy + counts.co_located + counts.degraded;
+    // Older servers do not report shared file systems; each directory then counts as a disk.
+    let domains = status.spread.clone().unwrap_or_else(|| {
+        let nodes = disks.iter().map(|disk| &disk.node).collect::<BTreeSet<_>>().len() as u64;
+        FailureDomains { disks: disks.len() as u64, nodes, metadata_disks: disks.len() as u64, metadata_nodes: nodes }
+    });
+    let bytes: u64 = disks.iter().map(|disk| disk.shard_bytes).sum();
+    // A chunk may have less redundancy than the policy until it is repaired.
+    let least = counts.survives_losses.unwrap_or(parity);
+    let part = |count: u64, percent: f64| {
+        let (width, survives) = folded(shards, parity.min(least), count);
+        // All surviving parts share the rebuild.
+        let speed = args.repair_mib_per_s * 1_048_576.0 * count.saturating_sub(1).max(1) as f64;
+        let rebuild_s = args.notice_minutes * 60.0 + bytes as f64 / count.max(1) as f64 / speed;
+        FailureModel { count, width, survives, chunks, yearly: percent / 100.0, rebuild_s }
+    };
+    let disk = part(domains.disks, args.disk_failures_percent);
+    let node = part(domains.nodes, args.node_failures_percent);
+    // Losing the metadata's majority permanently loses everything. A replica fails with its disk or its node.
+    let replicas = status.meta.voters.max(1);
+    let either = 1.0 - (1.0 - args.disk_failures_percent / 100.0) * (1.0 - args.node_failures_percent / 100.0);
+    let spare = status.meta.survives_losses;
+    let (width, survives) = folded(replicas, spare, domains.metadata_disks);
+    let is_used = chunks > 0 || status.used;
+    let metadata = FailureModel {
+        count: width,
+        width,
+        survives,
+        // The metadata holds tiny objects, and chunks are meaningless without it.
+        chunks: u64::from(is_used),
+        yearly: either,
+        rebuild_s: args.notice_minutes * 60.0 + REPLICA_S,
+    };
+    let losses = yearly_losses(&disk) + yearly_losses(&node) + yearly_losses(&metadata);
+    let chance = -f64::exp_m1(-losses);
+    Ok(Estimate {
+        schema: 1,
+        redundancy: status.redundancy.clone(),
+        used: is_used,
+        chunks,
+        shard_bytes: bytes,
+        disks: risk(&disk),
+        nodes: risk(&node),
+        metadata: risk(&metadata),
+        chance_of_loss_per_year: chance,
+        nines: (chance > 0.0).then(|| -chance.log10()),
+    })
+}
+
+fn lines(answer: &Estimate) -> Vec<Sentence> {
+    if !answer.used {
+        return vec![sentence!("cli.durability_empty")];
+    }
+    let total = answer.nines.map_or_else(
+        || sentence!("cli.durability_certain"),
+        |nines| {
+            let (odds, nines) = (odds(answer.chance_of_loss_per_year), format!("{nines:.1}"));
+            sentence!("cli.durability", odds = odds, nines = nines, redundancy = answer.redundancy)
+        },
+    );
+    let part = |name, risk: &Risk| {
+        sentence!(
+            "cli.risk",
+            part = sentence!(name),
+            count = risk.count,
+            survives = risk.survives,
+            percent = risk.failures_percent_per_year,
+            rebuild = risk.rebuild_seconds,
+            odds = odds(-f64::exp_m1(-risk.losses_per_year)),
+        )
+    };
+    let advice = match (answer.disks.survives.min(answer.metadata.survives), answer.nodes.survives) {
+        (0, _) => "cli.durability_add_disks",
+        (_, 0) => "cli.durability_add_machines",
+        _ => "cli.durability_back_up",
+    };
+    let mut lines = vec![total];
+    // Without chunks, all data is in the metadata.
+    if answer.chunks > 0 {
+        lines.extend([part("cli.risk_disks", &answer.disks), part("cli.risk_machines", &answer.nodes)]);
+    }
+    lines.extend([part("cli.risk_metadata", &answer.metadata), sentence!(advice)]);
+    lines
+}
+
+/// A probability as "1 in N", with two significant digits.
+fn odds(chance: f64) -> Sentence {
+    if chance < 1e-12 {
+        return sentence!("cli.odds_tiny");
+    }
+    let step = 10f64.powf(chance.recip().log10().floor() - 1.0);
+    sentence!("cli.odds", n = (chance.recip() / step).round() * step)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    /// A Monte Carlo check of the formula: parts fail and are rebuilt, and a chunk is on `width` random parts. Returns
+    /// the losses in `years`; after a loss everything counts as rebuilt.
+    fn simulated(parts: &FailureModel, years: f64, seed: u64) -> f64 {
+        let mut state = seed;
+        let mut draw = move || {
+            state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+            (state >> 11) as f64 / (1u64 << 53) as f64
+        };
+        let rate = -f64::ln_1p(-parts.yearly) / YEAR_S;
+        let (mut now, mut back, mut losses) = (0.0, Vec::<f64>::new(), 0.0);
+        while now < years * YEAR_S {
+            now += -(1.0 - draw()).ln() / (rate * (parts.count - back.len() as u64) as f64);
+            back.retain(|until| *until > now);
+            back.push(now + parts.rebuild_s);
+            if back.len() as u64 > parts.survives {
+                if draw() < hit(parts) {
+                    losses += 1.0;
+                }
+                back.clear();
+            }
+        }
+        losses
+    }
+
+    #[test]
+    fn formula_agrees_with_playing_it_through() {
+        let parts =
+            FailureModel { count: 12, width: 6, survives: 2, chunks: 40, yearly: 0.9, rebuild_s: YEAR_S / 400.0 };
+        for (parts, years) in [
+            (parts, 40_000.0),
+            (FailureModel { survives: 1, width: 3, chunks: 7, ..parts }, 8_000.0),
+            (FailureModel { survives: 0, width: 1, chunks: 1, ..parts }, 2_000.0),
+        ] {
+            let (predicted, seen) = (yearly_losses(&parts) * years, simulated(&parts, years, 7));
+            assert!(seen > 100.0, "{seen} losses say little");
+            assert!((predicted / seen - 1.0).abs() < 0.25, "{parts:?}: {predicted} by the formula, {seen} by playing");
+        }
+    }
+
+    #[derive(clap::Parser)]
+    struct Words {
+        #[command(flatten)]
+        args: DurabilityArgs,
+    }
+
+    fn of(status: &Value) -> Estimate {
+        let Words { args } = clap::Parser::parse_from(["durability"]);
+        let typed = serde_json::from_value(status.clone()).expect("a status");
+        of_cluster(&typed, &args).unwrap_or_else(|_| panic!("no answer for {status}"))
+    }
+
+    #[test]
+    fn one_disk_with_all_the_metadata_is_no_safe_place_for_small_objects() {
+        let status = |disks: u64, used: bool| {
+            json!({
+                "redundancy": "copies:3", "used": used, "chunks": {"healthy": 0},
+                "meta": {"voters": 3, "survives_losses": 1},
+                "disks": [{"state": "in", "shard_bytes": 0}],
+                "spread": {"disks": disks, "nodes": 1, "metadata_disks": disks, "metadata_nodes": 1},
+            })
+        };
+        let (one, three) = (of(&status(1, true)), of(&status(3, true)));
+        assert!(one.chance_of_loss_per_year > 0.01, "{one:?}");
+        assert!(three.chance_of_loss_per_year < 1e-5, "{three:?}");
+        assert!(one.nines > Some(0.0) && three.nines > one.nines);
+        let empty = of(&status(1, false));
+        assert!(empty.nines.is_none() && lines(&empty).last().is_some_and(|line| line.code == "cli.durability_empty"));
+    }
+
+    #[test]
+    fn more_redundancy_and_quicker_repair_give_more_nines() {
+        let parts = FailureModel { count: 100, width: 6, survives: 2, chunks: 10_000, yearly: 0.02, rebuild_s: 3600.0 };
+        let losses = yearly_losses(&parts);
+        assert!(losses > 0.0 && losses < 1e-6, "{losses}");
+        assert!(yearly_losses(&FailureModel { survives: 3, width: 7, ..parts }) < losses / 100.0);
+        assert!(yearly_losses(&FailureModel { rebuild_s: 36_000.0, ..parts }) > losses * 90.0);
+        assert!(yearly_losses(&FailureModel { chunks: 0, ..parts }) == 0.0);
+        // Every chunk is on all three: the next one always hits.
+        assert!(hit(&FailureModel { count: 3, width: 3, survives: 2, chunks: 1, ..parts }) > 0.999);
+    }
+}

@@ -1,0 +1,162 @@
+//! `bixi cluster init|token|join|remove|set-redundancy|finalize`.
+
+pub mod durability;
+pub mod flags;
+pub mod plan;
+pub mod upgrade;
+
+use std::io::Read as _;
+use std::path::PathBuf;
+
+use admin_api::body::to_json;
+use admin_api::cluster::{CheckRemoval, CreateToken, Finalize, RemoveNode, RotateAuthority, SetRedundancy};
+use admin_api::disks::DiskCondition;
+use admin_api::status::{FeatureLevels, GetStatus};
+use node::directories::naming::NodeFile;
+use node::membership::founding::{self, NodeOptions};
+use platform::Platform;
+use types::redundancy::Redundancy;
+
+use self::flags::{ClusterCommand, NodeDescription};
+use crate::clients::admin::Admin;
+use crate::failure::Failure;
+use crate::flags::{ChangeArgs, Output};
+use crate::output::{print_json, print_line, print_would};
+
+/// The longest token read from standard input, bytes.
+const TOKEN_MAX: u64 = 64 << 10;
+
+/// Runs the command.
+pub async fn run(platform: Platform, command: ClusterCommand) -> Result<(), Failure> {
+    match command {
+        ClusterCommand::Init { dirs, node } => {
+            let file = founding::init(&platform, &dirs, options(node)).await?;
+            print_result(&file, &dirs, "is the first of a cluster")?;
+            print_line("Then `bixi cluster token` prints what another machine needs for `bixi cluster join`.")
+        }
+        ClusterCommand::Token { days, access } => {
+            let admin = Admin::new(&platform, &access)?;
+            let answer = admin.call(&CreateToken { days }).await?;
+            print_line(&answer.token)
+        }
+        ClusterCommand::Join { token, dirs, node } => {
+            let token = if token == "-" { read_token()? } else { token };
+            let file = founding::join(&platform, &token, &dirs, options(node)).await?;
+            print_result(&file, &dirs, "belongs to the cluster")
+        }
+        ClusterCommand::Remove { name, lost, yes: _, change } => remove(&platform, &name, lost, &change).await,
+        ClusterCommand::SetRedundancy { policy, yes, change } => set_redundancy(&platform, &policy, yes, &change).await,
+        ClusterCommand::Upgrade(args) => self::upgrade::run(&platform, &args).await,
+        ClusterCommand::Finalize { change } => finalize(&platform, &change).await,
+        ClusterCommand::RotateCertificates(args) => match &args.data {
+            Some(data) => crate::dev::certificates::rotate(&platform, data, &args).await,
+            None => exchange_authority(&platform, &args.change).await,
+        },
+    }
+}
+
+fn options(node: NodeDescription) -> NodeOptions {
+    NodeOptions { name: node.name, internal: node.internal_addr, zone: node.zone, rack: node.rack }
+}
+
+fn read_token() -> Result<String, Failure> {
+    let token = platform::text_file::read_from(std::io::stdin().take(TOKEN_MAX));
+    token.map_err(|error| Failure::failed(format!("standard input: {error}")))
+}
+
+fn print_result(file: &NodeFile, dirs: &[PathBuf], what: &str) -> Result<(), Failure> {
+    let dirs: Vec<String> = dirs.iter().map(|dir| dir.display().to_string()).collect();
+    print_line(&format!("Node {} {what}. Start it:\n\n  bixi server {}\n", file.name, dirs.join(" ")))
+}
+
+async fn remove(platform: &Platform, name: &str, lost: bool, change: &ChangeArgs) -> Result<(), Failure> {
+    let admin = Admin::new(platform, &change.access)?;
+    if change.dry_run {
+        let in_use =
+            super::disk::all(&admin).await?.into_iter().find(|row| row.node == name && row.state == DiskCondition::In);
+        if let Some(row) = in_use.filter(|_| !lost) {
+            return Err(Failure::conflict(format!("disk {} of {name} is in use; drain the node first", row.disk)));
+        }
+        let answer = admin.call(&CheckRemoval { disks: Vec::new(), nodes: vec![name.to_owned()] }).await?;
+        print_would(change.output, &format!("would be removed: node {name}; {}", answer.reason))?;
+        return Err(Failure::would_change());
+    }
+    let done = admin.call(&RemoveNode { node: name.to_owned(), lost }).await?;
+    match change.output {
+        Output::Json => print_json(&done.json),
+        Output::Table => print_line(&format!(
+            "removed node {name}: disks {}, {} replicas of the metadata; stop its process. Its certificate lets it in \
+             until bixi cluster rotate-certificates --authority",
+            to_json(&done.disks),
+            done.replicas
+        )),
+    }
+}
+
+async fn set_redundancy(platform: &Platform, policy: &str, yes: bool, change: &ChangeArgs) -> Result<(), Failure> {
+    let parity = |text: &str| text.parse::<Redundancy>().map(Redundancy::parity);
+    let wanted = parity(policy).map_err(|error| Failure::usage(error.to_string()))?;
+    let admin = Admin::new(platform, &change.access)?;
+    let status = admin.call(&GetStatus).await?;
+    let now = &status.redundancy;
+    if parity(now).is_ok_and(|before| wanted < before) && !yes && !change.dry_run {
+        return Err(Failure::usage(format!(
+            "with {policy} instead of {now} all data would survive fewer losses; say --yes if that is meant"
+        )));
+    }
+    if change.dry_run {
+        if now == policy {
+            return Ok(());
+        }
+        print_would(change.output, &format!("would be set: redundancy {policy} instead of {now}"))?;
+        return Err(Failure::would_change());
+    }
+    let done = admin.call(&SetRedundancy { policy: policy.to_owned() }).await?;
+    match change.output {
+        Output::Json => print_json(&done.json),
+        Output::Table => {
+            let policy = &done.redundancy;
+            print_line(&format!("new data is stored with {policy} within some seconds; bixi plan shows what follows"))
+        }
+    }
+}
+
+async fn exchange_authority(platform: &Platform, change: &ChangeArgs) -> Result<(), Failure> {
+    let admin = Admin::new(platform, &change.access)?;
+    let done = admin.call(&RotateAuthority { dry_run: change.dry_run }).await?;
+    if change.dry_run {
+        print_would(
+            change.output,
+            &format!("would exchange the authority and the certificates of {} nodes", done.nodes),
+        )?;
+        return Err(Failure::would_change());
+    }
+    match change.output {
+        Output::Json => print_json(&done.json),
+        Output::Table => print_line(&format!(
+            "exchanged the authority and the certificates of {} nodes; tokens issued before are no longer valid",
+            done.nodes
+        )),
+    }
+}
+
+async fn finalize(platform: &Platform, change: &ChangeArgs) -> Result<(), Failure> {
+    let admin = Admin::new(platform, &change.access)?;
+    if change.dry_run {
+        let FeatureLevels { level: now, known } = admin.call(&GetStatus).await?.upgrade;
+        if now >= known {
+            return Ok(());
+        }
+        print_would(
+            change.output,
+            &format!("would raise the feature level from {now} to {known}; older versions are shut out then"),
+        )?;
+        return Err(Failure::would_change());
+    }
+    let done = admin.call(&Finalize).await?;
+    match change.output {
+        Output::Json => print_json(&done.json),
+        Output::Table if done.before == done.feature_level => print_line("there is nothing to finalize"),
+        Output::Table => print_line(&format!("feature level {}; older versions are shut out", done.feature_level)),
+    }
+}

@@ -1,0 +1,82 @@
+//! `bixi plan`: what the cluster would move now, why, from where to where, and how long it takes.
+
+use admin_api::cluster::{GetPlan, Plan, PlanTotal, PlannedMove};
+use i18n::sentence;
+use platform::Platform;
+use types::size::format_size;
+
+use crate::clients::admin::Admin;
+use crate::failure::Failure;
+use crate::flags::{Output, ReadArgs};
+use crate::output::screen::Screen;
+use crate::output::{print_bytes, print_json, table};
+
+/// The most moves that the table lists.
+const SHOWN: usize = 20;
+
+/// Runs the command.
+pub async fn run(platform: Platform, args: ReadArgs) -> Result<(), Failure> {
+    let plan = Admin::new(&platform, &args.access)?.call(&GetPlan).await?;
+    match args.output {
+        Output::Json => print_json(&plan.json),
+        Output::Table => print_bytes(as_text(&Screen::of_user(&platform), &plan).as_bytes()),
+    }
+}
+
+fn as_text(screen: &Screen, plan: &Plan) -> String {
+    let count = plan.moves_total;
+    if count == 0 {
+        return screen.say(&sentence!("cli.plan_empty")) + "\n";
+    }
+    let (bytes, eta, speed) = (plan.bytes_total, plan.eta_seconds, plan.bytes_per_second);
+    let mut summary = vec![sentence!("cli.plan", count = count, bytes = bytes, eta = eta, speed = speed)];
+    let blocked: u64 = plan.totals.iter().map(|total| total.blocked).sum();
+    summary.extend((blocked > 0).then(|| sentence!("cli.plan_blocked", count = blocked)));
+    let mut out = screen.say_all(&summary) + "\n\n";
+    let total = |row: &PlanTotal| {
+        let blocked = row.blocked.to_string();
+        vec![row.why.to_string(), row.moves.to_string(), format_size(row.bytes), blocked]
+    };
+    let totals: Vec<Vec<String>> = plan.totals.iter().map(total).collect();
+    out.push_str(&table(&["WHY", "MOVES", "BYTES", "NO ROOM NOW"], &totals));
+    out.push('\n');
+    let disks = |disks: &[u64]| {
+        let disks: Vec<String> = disks.iter().map(u64::to_string).collect();
+        if disks.is_empty() { "-".to_owned() } else { disks.join(",") }
+    };
+    let one = |row: &PlannedMove| {
+        let state = if row.under_way { "under way" } else { "waits" };
+        let size = format_size(row.bytes);
+        vec![row.why.to_string(), row.chunk.clone(), size, disks(&row.from), disks(&row.to), state.to_owned()]
+    };
+    let moves: Vec<Vec<String>> = plan.moves.iter().take(SHOWN).map(one).collect();
+    let more = count - moves.len() as u64;
+    out.push_str(&table(&["WHY", "CHUNK", "BYTES", "FROM", "TO", "STATE"], &moves));
+    if more > 0 {
+        out.push_str(&format!("and {more} more\n"));
+    }
+    out
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    fn as_text(json: &Value) -> String {
+        super::as_text(&super::Screen::default(), &serde_json::from_value(json.clone()).expect("a plan"))
+    }
+
+    #[test]
+    fn plan_says_what_moves_why_and_from_where_to_where() {
+        assert_eq!(as_text(&json!({"moves_total": 0})), "nothing is to be moved\n");
+        let text = as_text(&json!({
+            "moves_total": 30, "bytes_total": 4096, "bytes_per_second": 2048, "eta_seconds": 2,
+            "totals": [{"why": "drain", "moves": 30, "bytes": 4096, "blocked": 1}],
+            "moves": [{"why": "drain", "chunk": "c7", "bytes": 4096, "from": [3], "to": [7], "under_way": false}],
+        }));
+        assert!(text.starts_with("30 moves") && text.contains("about 2 s"), "{text}");
+        let line = text.lines().find(|line| line.contains("c7")).unwrap_or_default();
+        assert!(line.contains("drain") && line.contains('3') && line.ends_with("waits"), "{text}");
+        assert!(text.ends_with("and 29 more\n"), "{text}");
+    }
+}

@@ -1,0 +1,158 @@
+//! `bixi node list|drain|undrain`: a node is a process that disks belong to.
+
+use std::collections::BTreeMap;
+
+use admin_api::body::to_json;
+use admin_api::disks::DiskCondition::{self, Drained, Draining, In, Silent};
+use admin_api::disks::{Disk, DrainDisks};
+use admin_api::machines::{ListMachines, Machine, MachineDisk};
+use admin_api::status::GetStatus;
+use platform::Platform;
+use serde::Serialize;
+use serde_json::json;
+use types::size::format_size;
+
+use super::flags::NodeCommand;
+use super::{all, print_draining, summary, wait_drained};
+use crate::clients::admin::Admin;
+use crate::failure::Failure;
+use crate::flags::{ChangeArgs, Output, ReadArgs};
+use crate::output::screen::Screen;
+use crate::output::{print_bytes, print_json, print_would, table};
+
+/// Runs the command.
+pub async fn run(platform: Platform, command: NodeCommand) -> Result<(), Failure> {
+    match command {
+        NodeCommand::List(args) => list(&platform, &args).await,
+        NodeCommand::Drain { name, wait, change } => {
+            let disks = set_draining(&platform, &name, true, &change).await?;
+            if wait.wait { wait_drained(&platform, &disks, &change).await } else { Ok(()) }
+        }
+        NodeCommand::Undrain { name, change } => set_draining(&platform, &name, false, &change).await.map(|_| ()),
+    }
+}
+
+async fn list(platform: &Platform, args: &ReadArgs) -> Result<(), Failure> {
+    let admin = Admin::new(platform, &args.access)?;
+    let status = admin.call(&GetStatus).await?;
+    let nodes = nodes(&status.disks);
+    if args.output == Output::Json {
+        return print_json(&json!({"schema": 1, "nodes": nodes}));
+    }
+    // Older servers lack the route, and only the root user may call it.
+    let machines = admin.call(&ListMachines).await.map(|list| list.body.machines).unwrap_or_default();
+    print_bytes(as_table(&nodes, &machines).as_bytes())?;
+    Screen::of_user(platform).print_summary(&summary(&status))
+}
+
+/// The sums over the disks of one node.
+#[derive(Serialize)]
+struct NodeSummary {
+    node: String,
+    state: DiskCondition,
+    disks: Vec<u64>,
+    disks_in_use: usize,
+    shards: u64,
+    shard_bytes: u64,
+    total_bytes: u64,
+    available_bytes: u64,
+}
+
+fn nodes(disks: &[Disk]) -> Vec<NodeSummary> {
+    let mut by_node: BTreeMap<&str, Vec<&Disk>> = BTreeMap::new();
+    for disk in disks {
+        by_node.entry(&disk.node).or_default().push(disk);
+    }
+    let summary = |(name, disks): (&str, Vec<&Disk>)| {
+        let count = |state| disks.iter().filter(|disk| disk.state == state).count();
+        NodeSummary {
+            node: name.to_owned(),
+            state: [In, Draining, Drained].into_iter().find(|state| count(*state) > 0).unwrap_or(Silent),
+            disks: disks.iter().map(|disk| disk.disk).collect(),
+            disks_in_use: count(In),
+            shards: disks.iter().map(|disk| disk.shards).sum(),
+            shard_bytes: disks.iter().map(|disk| disk.shard_bytes).sum(),
+            total_bytes: disks.iter().map(|disk| disk.total_bytes).sum(),
+            available_bytes: disks.iter().map(|disk| disk.available_bytes).sum(),
+        }
+    };
+    by_node.into_iter().map(summary).collect()
+}
+
+fn as_table(nodes: &[NodeSummary], machines: &[Machine]) -> String {
+    let row = |row: &NodeSummary| {
+        let machine = machines.iter().find(|machine| machine.name == row.node);
+        let disks = row.disks.len().to_string();
+        vec![
+            row.node.clone(),
+            row.state.to_string(),
+            disks,
+            row.shards.to_string(),
+            format_size(row.shard_bytes),
+            format_size(machine.map_or(row.available_bytes, available_bytes)),
+            machine.and_then(|machine| machine.version.as_deref()).unwrap_or("-").to_owned(),
+            machine.map_or("-", |machine| if machine.may_stop { "yes" } else { "no" }).to_owned(),
+        ]
+    };
+    let rows: Vec<Vec<String>> = nodes.iter().map(row).collect();
+    table(&["NODE", "STATE", "DISKS", "SHARDS", "HELD", "AVAILABLE", "VERSION", "MAY STOP"], &rows)
+}
+
+/// Counts a file system once, however many directories are on it.
+fn available_bytes(machine: &Machine) -> u64 {
+    let is_first = |(index, one): &(usize, &MachineDisk)| {
+        !machine.disks[..*index].iter().any(|other| one.shares_filesystem_with.contains(&other.disk.disk))
+    };
+    machine.disks.iter().enumerate().filter(is_first).map(|(_, one)| one.disk.available_bytes).sum()
+}
+
+async fn set_draining(
+    platform: &Platform,
+    name: &str,
+    draining: bool,
+    change: &ChangeArgs,
+) -> Result<Vec<u64>, Failure> {
+    let admin = Admin::new(platform, &change.access)?;
+    if change.dry_run {
+        let nodes = nodes(&all(&admin).await?);
+        let Some(node) = nodes.iter().find(|node| node.node == name) else {
+            return Err(Failure::not_found(format!("there is no node {name}; see bixi node list")));
+        };
+        let what = if draining { "drained" } else { "taken back into use" };
+        let bytes = format_size(node.shard_bytes);
+        print_would(
+            change.output,
+            &format!("would be {what}: disks {}, {} shards, {bytes}", to_json(&node.disks), node.shards),
+        )?;
+        return Err(Failure::would_change());
+    }
+    let done = admin.call(&DrainDisks { disks: Vec::new(), node: name.to_owned(), draining }).await?;
+    print_draining(&done, change.output)?;
+    Ok(done.body.disks)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Disk, Drained, Draining, In, Machine, MachineDisk, available_bytes, nodes};
+
+    #[test]
+    fn a_shared_file_system_counts_once() {
+        let disks = [(1, vec![2]), (2, vec![1]), (3, vec![])].map(|(disk, shares_filesystem_with)| MachineDisk {
+            disk: Disk { disk, available_bytes: 10, ..Disk::default() },
+            shares_filesystem_with,
+            ..MachineDisk::default()
+        });
+        assert_eq!(available_bytes(&Machine { disks: disks.into(), ..Machine::default() }), 20);
+    }
+
+    #[test]
+    fn node_is_drained_when_all_its_disks_are() {
+        let disk = |disk, node: &str, state| Disk { disk, node: node.into(), state, shards: 2, ..Disk::default() };
+        let state = |disks: &[Disk]| nodes(disks)[0].state;
+        assert_eq!(state(&[disk(1, "a", In), disk(2, "a", Drained)]), In);
+        assert_eq!(state(&[disk(1, "a", Draining), disk(2, "a", Drained)]), Draining);
+        assert_eq!(state(&[disk(1, "a", Drained), disk(2, "a", Drained)]), Drained);
+        let two = nodes(&[disk(1, "b", In), disk(2, "a", In), disk(3, "b", In)]);
+        assert_eq!((two.len(), two[1].node.as_str(), two[1].shards), (2, "b", 4));
+    }
+}

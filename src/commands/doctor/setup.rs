@@ -1,0 +1,180 @@
+//! Finds out how the server is started: from its running process, else from the package, else from our arguments.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use clap::{Args, FromArgMatches};
+use node::certificates::identity_files::CREDENTIALS;
+
+use super::files::{self, Permissions};
+use super::flags::DoctorArgs;
+use crate::config;
+use crate::config::keys::ADMIN_ADDR;
+use crate::failure::Failure;
+use crate::flags::{Access, CREDENTIALS_FILE};
+use crate::input::credentials;
+use crate::input::package::PackageSettings;
+use crate::server::flags::ServerArgs;
+use crate::server::settings::{Settings, merged};
+
+/// The server that is examined.
+pub struct Setup {
+    /// Its settings, with absolute paths.
+    pub server: ServerArgs,
+    /// Why it would refuse these settings.
+    pub errors: Vec<String>,
+    /// `/proc/PID`, if it runs.
+    pub process: Option<PathBuf>,
+    /// It is the package's service.
+    pub is_packaged: bool,
+    /// The user that it runs as.
+    pub uid: u32,
+    /// How to reach it.
+    pub access: Access,
+    /// `--log`.
+    pub log: Option<PathBuf>,
+}
+
+impl Setup {
+    pub fn find(args: &DoctorArgs) -> Result<Setup, Failure> {
+        let dirs = named_dirs(args);
+        let process = dirs.iter().find_map(|dir| process_of(dir));
+        let package = PackageSettings::read().filter(|package| package.dirs().iter().any(|dir| dirs.contains(dir)));
+        let invocation = match (&process, &package) {
+            _ if !args.server_flags.is_empty() => Invocation::of_flags(&args.server_flags),
+            (Some(process), _) => Invocation::of_process(process),
+            (None, Some(package)) => Invocation::of_package(package),
+            (None, None) => Invocation::of_flags(&[]),
+        };
+        let (mut server, errors) = invocation.settings(args.config.as_deref())?;
+        let named = dirs.iter().map(|dir| absolute(dir));
+        let more: Vec<PathBuf> = named.filter(|dir| !server.dirs.iter().any(|own| is_same(own, dir))).collect();
+        server.dirs.extend(more);
+        let running_as = process.as_ref().and_then(Permissions::of).map(|owner| owner.uid);
+        let uid = match &args.user {
+            Some(user) => uid_of(user).ok_or_else(|| Failure::usage(format!("there is no user {user:?}")))?,
+            // SAFETY: geteuid touches no memory.
+            None => running_as.or(package.as_ref().and(uid_of("bixi"))).unwrap_or(unsafe { libc::geteuid() }),
+        };
+        let access = access_to(&server, args.read.access.clone());
+        Ok(Setup { server, errors, process, is_packaged: package.is_some(), uid, access, log: args.log.clone() })
+    }
+}
+
+/// What `bixi server` is started with.
+struct Invocation {
+    arguments: Vec<String>,
+    environment: BTreeMap<String, String>,
+    working_dir: PathBuf,
+}
+
+impl Invocation {
+    fn of_flags(flags: &[String]) -> Invocation {
+        Invocation { arguments: flags.to_vec(), ..Invocation::of_process(Path::new("/proc/self")) }
+    }
+
+    fn of_package(package: &PackageSettings) -> Invocation {
+        Invocation { arguments: package.arguments(), environment: package.0.clone(), working_dir: "/".into() }
+    }
+
+    fn of_process(process: &Path) -> Invocation {
+        let environment = files::text(process.join("environ"));
+        let variables = environment.split('\0').filter_map(|variable| variable.split_once('='));
+        Invocation {
+            arguments: files::text(process.join("cmdline")).split_terminator('\0').skip(2).map(Into::into).collect(),
+            environment: variables.map(|(name, value)| (name.into(), value.into())).collect(),
+            working_dir: process.join("cwd").read_link().unwrap_or_default(),
+        }
+    }
+
+    /// The settings as far as they can be read, and the errors that the server would print.
+    fn settings(&self, config: Option<&Path>) -> Result<(ServerArgs, Vec<String>), Failure> {
+        let mut errors = Vec::new();
+        let parsed = parse(self.arguments.iter().cloned().chain(self.environment_as_flags())).or_else(|error| {
+            errors.extend(error.to_string().lines().next().map(|line| line.replacen("error: ", "", 1)));
+            parse([])
+        });
+        let mut server = parsed.map_err(|error| Failure::usage(error.to_string()))?;
+        server.config = config.map(absolute).or(server.config.map(|path| self.working_dir.join(path)));
+        if let Err(failure) = Settings::load(server.clone()) {
+            errors.extend(failure.message.split("\nbixi: ").map(Into::into));
+        }
+        let mut server = merged(server.clone()).map_or(server, |(complete, ..)| complete);
+        let named_files = [&mut server.tls_cert, &mut server.tls_key, &mut server.root_key];
+        for path in server.dirs.iter_mut().chain(named_files.into_iter().flatten()) {
+            *path = absolute(&self.working_dir.join(&path));
+        }
+        Ok((server, errors))
+    }
+
+    /// Clap reads only this process's environment.
+    fn environment_as_flags(&self) -> Vec<String> {
+        let as_flag = |arg: &clap::Arg| {
+            let (flag, value) = (format!("--{}", arg.get_long()?), self.environment.get(arg.get_env()?.to_str()?)?);
+            let is_given = self.arguments.iter().any(|word| word.split('=').next() == Some(&flag));
+            (!is_given && arg.get_action().takes_values()).then(|| format!("{flag}={value}"))
+        };
+        server_command().get_arguments().filter_map(as_flag).collect()
+    }
+}
+
+fn server_command() -> clap::Command {
+    ServerArgs::augment_args(clap::Command::new("bixi server")).no_binary_name(true)
+}
+
+fn parse(arguments: impl IntoIterator<Item = String>) -> Result<ServerArgs, clap::Error> {
+    let optional = |dirs: clap::Arg| dirs.required_unless_present(clap::builder::Resettable::Reset);
+    let command = crate::input::tilde::expand_in_arguments(server_command())
+        .mut_args(|arg| arg.env(None))
+        .mut_arg("dirs", optional);
+    ServerArgs::from_arg_matches(&command.try_get_matches_from(arguments)?)
+}
+
+/// The directories from our arguments, else from the configuration file, else the one with the credentials.
+fn named_dirs(args: &DoctorArgs) -> Vec<PathBuf> {
+    if !args.dirs.is_empty() {
+        return args.dirs.clone();
+    }
+    if let Some(path) = &args.config {
+        return config::load(path, |_| true).map(|file| file.config.server.dirs).unwrap_or_default();
+    }
+    let given = &args.read.access.credentials;
+    let file = credentials::locate(given);
+    let dir = file.parent().filter(|dir| file != *given || dir.join("lock").exists());
+    dir.map(absolute).into_iter().collect()
+}
+
+/// Replaces defaults by what the server's settings say.
+fn access_to(server: &ServerArgs, mut access: Access) -> Access {
+    if let Some(address) = server.admin_addr.as_ref().filter(|_| access.admin_addr == ADMIN_ADDR) {
+        access.admin_addr.clone_from(address);
+    }
+    if access.credentials == Path::new(CREDENTIALS_FILE) {
+        let copies = server.dirs.iter().map(|dir| dir.join(CREDENTIALS));
+        access.credentials = copies.min_by_key(|file| !file.exists()).unwrap_or(access.credentials);
+    }
+    access
+}
+
+/// The server that has the directory's lock open. Trying the lock instead could keep a server from starting.
+fn process_of(dir: &Path) -> Option<PathBuf> {
+    let lock = dir.join("lock").canonicalize().ok()?;
+    let entries = |dir: &Path| dir.read_dir().into_iter().flatten().flatten().map(|entry| entry.path());
+    entries(Path::new("/proc"))
+        .filter(|process| files::text(process.join("cmdline")).split('\0').nth(1) == Some("server"))
+        .find(|process| entries(&process.join("fd")).any(|open| open.read_link().is_ok_and(|path| path == lock)))
+}
+
+fn uid_of(user: &str) -> Option<u32> {
+    let users = files::text("/etc/passwd");
+    let listed = users.lines().find_map(|line| line.strip_prefix(user)?.strip_prefix(':')?.split(':').nth(1));
+    listed.unwrap_or(user).parse().ok()
+}
+
+fn absolute(path: &Path) -> PathBuf {
+    std::path::absolute(path).unwrap_or_else(|_| path.to_owned())
+}
+
+fn is_same(one: &Path, other: &Path) -> bool {
+    one == other || one.canonicalize().is_ok_and(|one| other.canonicalize().is_ok_and(|other| one == other))
+}

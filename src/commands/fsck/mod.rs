@@ -1,0 +1,199 @@
+//! `bixi fsck`: compares every disk with the metadata, page by page, and prints the shards whose presence or length
+//! differs. It changes nothing; the leader runs the same check continuously and repairs what it finds. Shard contents
+//! are verified by the scrub. Trees, reference counts and usage are checked too, and not repaired.
+
+pub mod trees;
+
+use admin_api::disks::{CheckDisk, Disk, DiskCondition, ShardDifference};
+use admin_api::status::{ChunkCounts, GetStatus};
+use admin_api::usage::{CheckObjects, ObjectCheck};
+use i18n::{Sentence, sentence};
+use platform::Platform;
+use serde::Serialize;
+
+use self::trees::TreeReport;
+use crate::clients::admin::Admin;
+use crate::failure::Failure;
+use crate::flags::{Output, ReadArgs};
+use crate::output::screen::Screen;
+use crate::output::{print_bytes, print_json, printable, table};
+
+#[derive(Serialize)]
+struct Report {
+    /// Every disk that is not lost was compared, nothing differs, no chunk lacks a shard, and the metadata is consistent.
+    sound: bool,
+    differences: usize,
+    disks_unchecked: usize,
+    chunks: Option<ChunkCounts>,
+    disks: Vec<DiskReport>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    trees: Vec<TreeReport>,
+    /// Not done in a cluster that is older than reference counts.
+    objects: ObjectCheck,
+}
+
+#[derive(Serialize)]
+struct DiskReport {
+    disk: u64,
+    path: String,
+    state: DiskCondition,
+    shards: u64,
+    differences: Vec<ShardDifference>,
+}
+
+/// Runs the command.
+pub async fn run(platform: Platform, args: ReadArgs) -> Result<(), Failure> {
+    let admin = Admin::new(&platform, &args.access)?;
+    let status = admin.call(&GetStatus).await?;
+    let mut disks = Vec::new();
+    for disk in &status.disks {
+        disks.push(check_disk(&admin, disk).await?);
+    }
+    let request = CheckObjects { id: platform.random().next_u64() };
+    let ask = async || Ok(admin.call(&request).await?.body);
+    let objects = trees::poll(&platform, ask, |check: &ObjectCheck| check.done).await?;
+    let report = report(status.body.chunks, disks, trees::check_all(&platform, &admin).await?, objects);
+    match args.output {
+        Output::Json => print_json(&report)?,
+        Output::Table => {
+            print_bytes(as_text(&report).as_bytes())?;
+            Screen::of_user(&platform).print_summary(&next_steps(&report))?;
+        }
+    }
+    match (report.sound, report.differences) {
+        (true, _) => Ok(()),
+        (_, 0) if trees::problem_count(&report.trees) > 0 => Err(Failure::failed("a tree is inconsistent")),
+        (_, 0) if report.objects.problem_count > 0 => Err(Failure::failed("reference counts or usage are wrong")),
+        (_, 0) => Err(Failure::failed("not everything is there, or could be compared")),
+        _ => Err(Failure::failed("disks and metadata differ")),
+    }
+}
+
+async fn check_disk(admin: &Admin, disk: &Disk) -> Result<DiskReport, Failure> {
+    let (mut shards, mut differences, mut after) = (0, Vec::new(), 0);
+    while disk.state.is_served() && after < u64::MAX {
+        let page = admin.call(&CheckDisk { disk: disk.disk, after }).await?.body;
+        if page.upto <= after {
+            return Err(Failure::failed("the server's answer cannot be understood"));
+        }
+        shards += page.expected;
+        differences.extend(page.differences);
+        after = page.upto;
+    }
+    Ok(DiskReport { disk: disk.disk, path: disk.path.clone(), state: disk.state, shards, differences })
+}
+
+fn report(chunks: Option<ChunkCounts>, disks: Vec<DiskReport>, trees: Vec<TreeReport>, objects: ObjectCheck) -> Report {
+    let differences = disks.iter().map(|disk| disk.differences.len()).sum();
+    let disks_unchecked =
+        disks.iter().filter(|disk| !disk.state.is_served() && disk.state != DiskCondition::Lost).count();
+    let is_complete = chunks.as_ref().is_some_and(|chunks| chunks.degraded == 0 && chunks.lost == 0);
+    Report {
+        sound: differences == 0
+            && disks_unchecked == 0
+            && is_complete
+            && objects.problem_count == 0
+            && trees.iter().all(TreeReport::is_sound),
+        differences,
+        disks_unchecked,
+        chunks,
+        disks,
+        trees,
+        objects,
+    }
+}
+
+fn next_steps(report: &Report) -> Vec<Sentence> {
+    let ChunkCounts { degraded, lost, .. } = report.chunks.clone().unwrap_or_default();
+    let steps = [
+        (report.sound, "cli.fsck_sound"),
+        (report.disks_unchecked > 0 || lost > 0, "cli.fsck_unreached"),
+        (report.differences > 0 || degraded > 0, "cli.fsck_repairs"),
+        (report.objects.problem_count > 0 || trees::problem_count(&report.trees) > 0, "cli.fsck_metadata"),
+    ];
+    steps.into_iter().filter(|(applies, _)| *applies).map(|(_, code)| sentence!(code)).collect()
+}
+
+fn as_text(report: &Report) -> String {
+    let ChunkCounts { degraded, lost, .. } = report.chunks.clone().unwrap_or_default();
+    let mut out = if report.sound {
+        "sound: every disk holds what the metadata says\n\n".to_owned()
+    } else {
+        let trees = match report.trees.iter().filter(|tree| !tree.is_sound()).count() {
+            0 => String::new(),
+            count => format!(", {count} trees inconsistent or not checked"),
+        };
+        format!(
+            "NOT SOUND: {} differences, {} disks not reached, {degraded} chunks degraded, {lost} lost{trees}\n\n",
+            report.differences, report.disks_unchecked
+        )
+    };
+    let cells = |cells: &[&dyn ToString]| cells.iter().map(|cell| cell.to_string()).collect::<Vec<_>>();
+    let (mut disks, mut rows) = (Vec::new(), Vec::new());
+    for disk in &report.disks {
+        disks.push(cells(&[&disk.disk, &disk.state, &disk.shards, &disk.differences.len(), &disk.path]));
+        for one in &disk.differences {
+            rows.push(cells(&[&disk.disk, &one.kind, &one.chunk, &one.placement, &one.have, &one.want]));
+        }
+    }
+    out.push_str(&table(&["disk", "state", "shards", "differences", "path"], &disks));
+    if !rows.is_empty() {
+        out.push('\n');
+        out.push_str(&table(&["disk", "kind", "chunk", "placement", "have", "want"], &rows));
+    }
+    out.extend(report.objects.problems.iter().map(|what| format!("objects: {}\n", printable(what))));
+    out + &trees::as_text(&report.trees)
+}
+
+#[cfg(test)]
+mod tests {
+    use admin_api::disks::DifferenceKind;
+    use admin_api::disks::DiskCondition::{In, Lost, Silent};
+    use admin_api::trees::TreeCheck;
+
+    use super::{ChunkCounts, DiskReport, ObjectCheck, ShardDifference, TreeReport, as_text, report};
+
+    #[test]
+    fn wrong_reference_count_is_not_sound() {
+        let objects = ObjectCheck { done: true, problem_count: 1, problems: vec!["blob 7".into()] };
+        let text = as_text(&report(Some(ChunkCounts::default()), Vec::new(), Vec::new(), objects));
+        assert!(text.starts_with("NOT SOUND") && text.contains("blob 7"), "{text}");
+    }
+
+    #[test]
+    fn tree_with_a_problem_or_without_a_check_is_not_sound() {
+        let of = |done, problems: Vec<String>| {
+            let check = TreeCheck { done, problem_count: problems.len() as u64, problems, ..TreeCheck::default() };
+            report(
+                Some(ChunkCounts::default()),
+                Vec::new(),
+                vec![TreeReport { totals: Default::default(), check }],
+                ObjectCheck::default(),
+            )
+        };
+        assert!(of(true, vec![]).sound && !of(false, vec![]).sound);
+        let text = as_text(&of(true, vec!["inode 7 has no entry".into()]));
+        assert!(text.starts_with("NOT SOUND") && text.contains("inode 7 has no entry"), "{text}");
+    }
+
+    #[test]
+    fn only_a_whole_and_fully_compared_cluster_is_sound() {
+        let of = |degraded, state, differences| {
+            let disk = DiskReport { disk: 1, path: "/d".into(), state, shards: 3, differences };
+            report(
+                Some(ChunkCounts { degraded, ..ChunkCounts::default() }),
+                vec![disk],
+                Vec::new(),
+                ObjectCheck::default(),
+            )
+        };
+        assert!(of(0, In, vec![]).sound);
+        assert!(of(0, Lost, vec![]).sound, "its chunks count as degraded until they are repaired");
+        assert!(!of(1, In, vec![]).sound);
+        assert!(!of(0, Silent, vec![]).sound);
+        let report = of(0, In, vec![ShardDifference { kind: DifferenceKind::Missing, ..ShardDifference::default() }]);
+        assert!(!report.sound);
+        let text = as_text(&report);
+        assert!(text.starts_with("NOT SOUND: 1 differences") && text.contains("missing"), "{text}");
+    }
+}

@@ -1,0 +1,91 @@
+//! `bixi key create|list|delete`. A secret is shown once, when its key is made.
+
+use admin_api::keys::{CreateKey, DeleteKey, Key, ListKeys};
+use clap::Subcommand;
+use platform::Platform;
+use serde_json::json;
+
+use crate::clients::admin::Admin;
+use crate::failure::Failure;
+use crate::flags::{ChangeArgs, Output, ReadArgs};
+use crate::output::{print_bytes, print_json, print_line, print_would, table};
+
+/// `bixi key ...`.
+#[derive(Subcommand)]
+pub enum KeyCommand {
+    /// Make a key for a user; its secret is shown once
+    Create {
+        /// The key's owner; buckets belong to users
+        #[arg(long)]
+        user: String,
+        #[command(flatten)]
+        change: ChangeArgs,
+    },
+    /// List keys, without secrets
+    #[command(visible_alias = "ls")]
+    List(ReadArgs),
+    /// Delete a key
+    Delete {
+        /// The access key id
+        access_key: String,
+        #[command(flatten)]
+        change: ChangeArgs,
+    },
+}
+
+/// Runs the command.
+pub async fn run(platform: Platform, command: KeyCommand) -> Result<(), Failure> {
+    match command {
+        KeyCommand::Create { user, change } => {
+            let admin = Admin::new(&platform, &change.access)?;
+            if change.dry_run {
+                print_would(change.output, &format!("would be created: a key for {user}"))?;
+                return Err(Failure::would_change());
+            }
+            let made = admin.call(&CreateKey { user }).await?;
+            match change.output {
+                Output::Json => print_json(&made.body),
+                Output::Table => print_bytes(
+                    format!(
+                        "# user {}; the secret is not shown again\naccess_key={}\nsecret_key={}\n",
+                        made.user, made.access_key, made.secret_key
+                    )
+                    .as_bytes(),
+                ),
+            }
+        }
+        KeyCommand::List(args) => {
+            let found = Admin::new(&platform, &args.access)?.call(&ListKeys).await?;
+            let keys = found.body.keys;
+            match args.output {
+                Output::Json => print_json(&json!({"schema": 1, "keys": keys})),
+                Output::Table => print_bytes(as_table(&keys).as_bytes()),
+            }
+        }
+        KeyCommand::Delete { access_key, change } => {
+            let admin = Admin::new(&platform, &change.access)?;
+            if change.dry_run {
+                let found = admin.call(&ListKeys).await?;
+                let keys = found.body.keys;
+                if !keys.iter().any(|key| key.access_key == access_key.as_str()) {
+                    return Err(Failure::not_found(format!("there is no key {access_key}")));
+                }
+                print_would(change.output, &format!("would be deleted: {access_key}"))?;
+                return Err(Failure::would_change());
+            }
+            admin.call_for_bytes(&DeleteKey { access_key: s3_client::uri::encode(&access_key) }).await?;
+            match change.output {
+                Output::Json => print_json(&json!({"access_key": access_key, "state": "deleted"})),
+                Output::Table => print_line(&format!("deleted key {access_key}")),
+            }
+        }
+    }
+}
+
+fn as_table(keys: &[Key]) -> String {
+    let created = |key: &Key| s3_client::dates::iso8601(key.created_ms);
+    let root = |key: &Key| if key.is_root { "root" } else { "" }.to_owned();
+    let rows: Vec<Vec<String>> =
+        keys.iter().map(|key| vec![key.access_key.clone(), key.user.clone(), root(key), created(key)]).collect();
+    table(&["ACCESS KEY", "USER", "ROLE", "CREATED"], &rows)
+}

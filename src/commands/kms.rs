@@ -1,0 +1,94 @@
+//! `bixi kms create|list|disable|enable|rotate|delete`.
+
+use admin_api::kms::{ChangeKmsKey, KmsKey, KmsKeyAction, ListKmsKeys};
+use clap::{Args, Subcommand};
+use platform::Platform;
+use serde_json::json;
+
+use crate::clients::admin::Admin;
+use crate::failure::Failure;
+use crate::flags::{ChangeArgs, Output, ReadArgs};
+use crate::output::{print_bytes, print_json, print_line, print_would, table};
+
+/// `bixi kms ...`.
+#[derive(Subcommand)]
+pub enum KmsCommand {
+    /// Make a key that S3 requests can name
+    Create(KmsKeyArgs),
+    /// List keys
+    #[command(visible_alias = "ls")]
+    List(ReadArgs),
+    /// Refuse reads and writes of a key's objects until it is enabled again
+    Disable(KmsKeyArgs),
+    /// Take a disabled key back into use
+    Enable(KmsKeyArgs),
+    /// Give a key a new version for new objects; existing objects stay readable
+    Rotate(KmsKeyArgs),
+    /// Delete a key; its objects can never be read again
+    Delete {
+        #[command(flatten)]
+        key: KmsKeyArgs,
+        /// Yes, I mean it
+        #[arg(long)]
+        yes: bool,
+    },
+}
+
+/// A command that changes one key.
+#[derive(Args, Clone, Debug)]
+pub struct KmsKeyArgs {
+    /// The key's name: letters, digits and -_.
+    pub name: String,
+    #[command(flatten)]
+    pub change: ChangeArgs,
+}
+
+/// Runs the command.
+pub async fn run(platform: Platform, command: KmsCommand) -> Result<(), Failure> {
+    let (key, action, state) = match command {
+        KmsCommand::List(args) => return list(&platform, &args).await,
+        KmsCommand::Create(key) => (key, KmsKeyAction::Create, "created"),
+        KmsCommand::Disable(key) => (key, KmsKeyAction::Disable, "disabled"),
+        KmsCommand::Enable(key) => (key, KmsKeyAction::Enable, "enabled"),
+        KmsCommand::Rotate(key) => (key, KmsKeyAction::Rotate, "rotated"),
+        KmsCommand::Delete { key, yes } if yes || key.change.dry_run => (key, KmsKeyAction::Delete, "deleted"),
+        KmsCommand::Delete { .. } => {
+            return Err(Failure::usage(
+                "the objects of a deleted key can never be read again; add --yes, or disable it",
+            ));
+        }
+    };
+    change(&platform, key, action, state).await
+}
+
+async fn change(platform: &Platform, key: KmsKeyArgs, action: KmsKeyAction, state: &str) -> Result<(), Failure> {
+    let KmsKeyArgs { name, change } = key;
+    let admin = Admin::new(platform, &change.access)?;
+    if change.dry_run {
+        let exists = admin.call(&ListKmsKeys).await?.body.keys.iter().any(|key| key.name == name);
+        match (action == KmsKeyAction::Create, exists) {
+            (true, true) => return Err(Failure::conflict(format!("key {name} exists already"))),
+            (false, false) => return Err(Failure::not_found(format!("there is no key {name}"))),
+            _ => print_would(change.output, &format!("would be {state}: key {name}"))?,
+        }
+        return Err(Failure::would_change());
+    }
+    admin.call_for_bytes(&ChangeKmsKey { name: name.clone(), action }).await?;
+    match change.output {
+        Output::Json => print_json(&json!({"name": name, "state": state})),
+        Output::Table => print_line(&format!("{state} key {name}")),
+    }
+}
+
+async fn list(platform: &Platform, args: &ReadArgs) -> Result<(), Failure> {
+    let keys = Admin::new(platform, &args.access)?.call(&ListKmsKeys).await?.body.keys;
+    if args.output == Output::Json {
+        return print_json(&json!({"schema": 1, "keys": keys}));
+    }
+    let row = |key: KmsKey| {
+        let state = if key.is_enabled { "enabled" } else { "disabled" };
+        vec![key.name, state.to_owned(), key.versions.to_string(), s3_client::dates::iso8601(key.created_ms), key.arn]
+    };
+    let rows: Vec<Vec<String>> = keys.into_iter().map(row).collect();
+    print_bytes(table(&["NAME", "STATE", "VERSIONS", "CREATED", "ARN"], &rows).as_bytes())
+}

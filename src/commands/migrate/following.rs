@@ -1,0 +1,47 @@
+//! Buckets that follow another store: how `status` and `bucket list` show them, and `bixi bucket unfollow`.
+
+use std::time::Duration;
+
+use admin_api::migration::{Following, ListFollowing, Unfollow};
+use platform::Platform;
+
+use crate::clients::admin::Admin;
+use crate::failure::Failure;
+use crate::flags::{ChangeArgs, Output};
+use crate::output::{print_json, print_line, print_would, printable};
+
+/// How long a command that is about something else waits for the list.
+const OPTIONAL_TIMEOUT: Duration = Duration::from_secs(3);
+const NAMED_MAX: usize = 3;
+
+/// Empty too if the admin API is out of reach, or too old for the route.
+pub async fn list(platform: &Platform, admin: &Admin) -> Vec<Following> {
+    let asked = platform.clock().timeout(OPTIONAL_TIMEOUT, admin.call(&ListFollowing)).await;
+    asked.ok().and_then(Result::ok).map(|list| list.body.buckets).unwrap_or_default()
+}
+
+/// The line of `bixi status`.
+pub fn line(following: &[Following]) -> Option<String> {
+    let names: Vec<_> = following.iter().take(NAMED_MAX).map(|entry| entry.bucket.as_str()).collect();
+    let more =
+        if following.len() > NAMED_MAX { format!(" and {} more", following.len() - NAMED_MAX) } else { String::new() };
+    let url = &following.first()?.url;
+    let store = if following.iter().all(|entry| entry.url == *url) { url } else { "other stores" };
+    let next = "run `bixi migrate` again, or `bixi bucket unfollow NAME`";
+    Some(printable(&format!("still following {store}: {}{more}; {next}", names.join(", "))))
+}
+
+/// Runs `bixi bucket unfollow`.
+pub async fn end(platform: &Platform, bucket: &str, change: &ChangeArgs) -> Result<(), Failure> {
+    let request = Unfollow { bucket: bucket.into(), dry_run: change.dry_run };
+    let done = Admin::new(platform, &change.access)?.call(&request).await?.body;
+    let text = match done.url.as_deref().map(printable) {
+        None => format!("{bucket} follows no other store"),
+        Some(url) if change.dry_run => {
+            print_would(change.output, &format!("would stop following {url}: {bucket}"))?;
+            return Err(Failure::would_change());
+        }
+        Some(url) => format!("{bucket} no longer follows {url}; `bixi migrate` fetches what is not copied yet"),
+    };
+    if change.output == Output::Json { print_json(&done) } else { print_line(&text) }
+}

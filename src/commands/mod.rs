@@ -1,0 +1,326 @@
+//! Every command, with its flags beside its behaviour. This file lists them, runs one, and turns what happened into an
+//! exit code.
+//!
+//! Leaves to others: the servers themselves (`server.rs`, `dev.rs`).
+//! Invariants: results on standard output, everything else on standard error;
+//! a closed standard output ends quietly; no escape codes unless it is a terminal.
+
+// Commands work on the user's files and environment; no cluster decision depends on them.
+#![allow(clippy::disallowed_methods)]
+
+mod audit;
+mod bench;
+mod bucket;
+mod cluster;
+mod config;
+mod debug;
+mod disk;
+mod doctor;
+mod fs;
+mod fsck;
+mod iam;
+mod kms;
+mod migrate;
+mod object;
+mod status;
+mod task;
+mod volume;
+
+use std::future::Future;
+use std::path::PathBuf;
+
+use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
+use platform::Platform;
+
+use self::audit::AuditCommand;
+use self::bench::flags::BenchCommand;
+use self::bucket::class::ClassCommand;
+use self::bucket::flags::BucketCommand;
+use self::bucket::usage::QuotaCommand;
+use self::cluster::durability::DurabilityArgs;
+use self::cluster::flags::ClusterCommand;
+use self::config::ConfigCommand;
+use self::debug::DebugCommand;
+use self::disk::flags::{DiskCommand, NodeArgs};
+use self::disk::safety::SafeArgs;
+use self::doctor::flags::DoctorArgs;
+use self::fs::flags::FsCommand;
+use self::fs::mount::MountArgs;
+use self::iam::flags::{InAccount, PolicyCommand, UserCommand};
+use self::iam::key::KeyCommand;
+use self::kms::KmsCommand;
+use self::migrate::flags::MigrateArgs;
+use self::object::flags::ObjectCommand;
+use self::status::StatusArgs;
+use self::status::top::TopArgs;
+use self::task::TaskCommand;
+use self::volume::flags::VolumeCommand;
+use crate::dev::flags::DevArgs;
+use crate::failure::{self, Failure};
+use crate::flags::ReadArgs;
+use crate::input::tilde;
+use crate::output;
+use crate::output::log::{LogFormat, start_log};
+use crate::server::flags::ServerArgs;
+use crate::{dev, server};
+
+/// A distributed storage engine: one pool of disks, S3 in front.
+#[derive(Parser)]
+#[command(name = "bixi", version = env!("BIXI_VERSION"), about, max_term_width = 100, arg_required_else_help = true)]
+pub struct Cli {
+    /// What to do.
+    #[command(subcommand)]
+    pub command: Command,
+}
+
+/// Every command.
+#[derive(Subcommand)]
+pub enum Command {
+    /// Run everything in one process on the given directories
+    #[command(
+        after_help = "BIXI_ROOT_ACCESS_KEY and BIXI_ROOT_SECRET_KEY set the root user's key at the first start; \
+        with _FILE appended they name files that hold it. Without them a random key is made and printed."
+    )]
+    Server(Box<ServerArgs>),
+    /// Run a whole cluster of processes on this machine's loopback
+    Dev(DevArgs),
+    /// Show whether the cluster is safe, fast and how full
+    Status(StatusArgs),
+    /// Show the status and the disks, and keep them up to date
+    Top(TopArgs),
+    /// Examine this machine and its server, running or not, and name causes and remedies; exits with 1 if it finds any
+    Doctor(Box<DoctorArgs>),
+    /// Compare what disks hold with what the metadata says; exits with 1 if they differ
+    Fsck(ReadArgs),
+    /// Make, list and delete buckets
+    #[command(subcommand)]
+    Bucket(BucketCommand),
+    /// Copy, list, show and remove objects (remote names are s3://BUCKET/KEY)
+    #[command(subcommand)]
+    Object(ObjectCommand),
+    /// Show what buckets and accounts store, and their quotas
+    Usage(ReadArgs),
+    /// Limit what a bucket or an account may store
+    #[command(subcommand)]
+    Quota(QuotaCommand),
+    /// List and set the redundancy of storage classes
+    #[command(subcommand)]
+    Class(ClassCommand),
+    /// Copy buckets, versions, settings and users from MinIO or another S3 store; run it again to resume
+    Migrate(Box<MigrateArgs>),
+    /// Mount a tree bucket as a file system
+    Mount(MountArgs),
+    /// Manage a tree bucket: usage, quotas, snapshots, restoring and removing
+    #[command(subcommand)]
+    Fs(FsCommand),
+    /// Make, list and delete access keys
+    #[command(subcommand)]
+    Key(KeyCommand),
+    /// Make, list and delete the IAM users of an account
+    User(InAccount<UserCommand>),
+    /// Manage policies and give them to users
+    Policy(InAccount<PolicyCommand>),
+    /// Manage the named keys that encrypt objects (SSE-KMS)
+    #[command(subcommand)]
+    Kms(KmsCommand),
+    /// List, add, drain, replace and remove disks
+    #[command(subcommand)]
+    Disk(DiskCommand),
+    /// List and drain nodes: the processes that disks belong to
+    Node(NodeArgs),
+    /// Make, list, resize and delete volumes: block devices for machines
+    #[command(subcommand)]
+    Volume(VolumeCommand),
+    /// List and verify the audit log
+    #[command(subcommand)]
+    Audit(AuditCommand),
+    /// List the background workers of a server process
+    #[command(subcommand)]
+    Task(TaskCommand),
+    /// Show what the cluster would move now, and why
+    Plan(ReadArgs),
+    /// Ask whether disks or nodes can be removed at once, now, without losing data or the metadata's majority; exits
+    /// with 1 if not
+    SafeToRemove(SafeArgs),
+    /// Estimate how likely the cluster as it stands loses data within a year
+    Durability(DurabilityArgs),
+    /// Create, join and manage a cluster of several nodes
+    #[command(subcommand)]
+    Cluster(ClusterCommand),
+    /// Check configuration files
+    #[command(subcommand)]
+    Config(ConfigCommand),
+    /// Measure a running server, or this machine
+    #[command(subcommand)]
+    Bench(BenchCommand),
+    /// Look at stored bytes; the server need not run
+    #[command(subcommand)]
+    Debug(DebugCommand),
+    /// Write a man page for each command
+    Manual {
+        /// Where to, created if missing
+        dir: PathBuf,
+    },
+    /// Print completions for a shell
+    Completions {
+        /// bash, zsh, fish, elvish or powershell
+        shell: clap_complete::Shell,
+    },
+}
+
+/// Runs the command of this process' arguments; returns its exit code.
+pub fn main() -> i32 {
+    let matches = tilde::expand_in_arguments(Cli::command()).try_get_matches();
+    let cli = match matches.and_then(|matches| Cli::from_arg_matches(&matches)) {
+        Ok(cli) => cli,
+        Err(error) => {
+            // Help and version are printed on standard output and are no mistakes.
+            let _ = error.print();
+            return if error.use_stderr() { failure::USAGE } else { 0 };
+        }
+    };
+    // A server starts its log once it has read its configuration file.
+    if !matches!(cli.command, Command::Server(_)) {
+        start_log(LogFormat::Text);
+    }
+    match run(cli.command) {
+        Ok(()) => 0,
+        Err(failure) => {
+            if !failure.message.is_empty() {
+                eprintln!("bixi: {}", failure.message);
+            }
+            failure.exit_code
+        }
+    }
+}
+
+fn run(command: Command) -> Result<(), Failure> {
+    match command {
+        Command::Server(args) => server::run(*args),
+        Command::Dev(args) => dev::run(args),
+        Command::Node(NodeArgs { spec: Some(spec), .. }) => dev::run_node(&spec),
+        Command::Node(NodeArgs { command: Some(command), .. }) => {
+            with_platform(|platform| disk::node::run(platform, command))
+        }
+        Command::Node(_) => Err(Failure::usage("say what to do: bixi node list|drain|undrain")),
+        Command::Disk(command) => with_platform(|platform| disk::run(platform, command)),
+        Command::Volume(command) => with_platform(|platform| volume::run(platform, command)),
+        Command::Audit(command) => with_platform(|platform| audit::run(platform, command)),
+        Command::Task(command) => with_platform(|platform| task::run(platform, command)),
+        Command::Plan(args) => with_platform(|platform| cluster::plan::run(platform, args)),
+        Command::Durability(args) => with_platform(|platform| cluster::durability::run(platform, args)),
+        Command::SafeToRemove(args) => with_platform(|platform| disk::safety::run(platform, args)),
+        Command::Status(args) => with_platform(|platform| status::run(platform, args)),
+        Command::Top(args) => with_platform(|platform| status::top::run(platform, args)),
+        Command::Doctor(args) => with_platform(|platform| doctor::run(platform, *args)),
+        Command::Fsck(args) => with_platform(|platform| fsck::run(platform, args)),
+        Command::Bucket(command) => with_platform(|platform| bucket::run(platform, command)),
+        Command::Object(command) => with_platform(|platform| object::run(platform, command)),
+        Command::Usage(args) => with_platform(|platform| bucket::usage::show(platform, args)),
+        Command::Quota(command) => with_platform(|platform| bucket::usage::quota(platform, command)),
+        Command::Class(command) => with_platform(|platform| bucket::class::run(platform, command)),
+        Command::Migrate(args) => with_platform(|platform| migrate::run(platform, *args)),
+        Command::Mount(args) => fs::mount::run(&args),
+        Command::Fs(command) => with_platform(|platform| fs::run(platform, command)),
+        Command::User(command) => with_platform(|platform| iam::user::run(platform, command)),
+        Command::Policy(command) => with_platform(|platform| iam::policy::run(platform, command)),
+        Command::Kms(command) => with_platform(|platform| kms::run(platform, command)),
+        Command::Key(command) => with_platform(|platform| iam::key::run(platform, command)),
+        Command::Cluster(command) => with_platform(|platform| cluster::run(platform, command)),
+        Command::Config(ConfigCommand::Check { file, output }) => config::check(file, output),
+        Command::Bench(command) => bench::run(command),
+        Command::Debug(DebugCommand::Records { dir, request, output }) => debug::records(&dir, request, output),
+        Command::Manual { dir } => std::fs::create_dir_all(&dir)
+            .and_then(|()| clap_mangen::generate_to(Cli::command(), &dir))
+            .map_err(|error| Failure::caused(&format!("cannot write to {}", dir.display()), &error)),
+        Command::Completions { shell } => {
+            let mut script = Vec::new();
+            clap_complete::generate(shell, &mut Cli::command(), "bixi", &mut script);
+            output::print_bytes(&script)
+        }
+    }
+}
+
+fn with_platform<F: Future<Output = Result<(), Failure>>>(make: impl FnOnce(Platform) -> F) -> Result<(), Failure> {
+    platform::run(make)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Cli;
+    use clap::{CommandFactory, Parser};
+
+    #[test]
+    fn the_command_line_is_consistent() {
+        Cli::command().debug_assert();
+    }
+
+    #[test]
+    fn the_minor_version_is_the_feature_level() {
+        assert_eq!(env!("CARGO_PKG_VERSION_MINOR"), proto::level::CURRENT.to_string(), "raise `version` in Cargo.toml");
+    }
+
+    #[test]
+    fn every_command_of_the_manual_parses() {
+        for line in [
+            "bixi server a b c --s3-addr 127.0.0.1:1 --admin-addr 127.0.0.1:2 --redundancy ec:4+2",
+            "bixi dev --data d --meta 3 --chunk 6 --redundancy ec:4+2",
+            "bixi status --output json",
+            "bixi fsck --output json",
+            "bixi bucket create b --admin-addr h:1 --credentials f",
+            "bixi bucket delete b --with-objects --yes --keep-days 0.5",
+            "bixi bucket trash --output json",
+            "bixi bucket trash list",
+            "bixi bucket restore b --as c",
+            "bixi bucket purge 5:3 --yes --dry-run",
+            "bixi object cp -r a s3://b/c",
+            "bixi object ls",
+            "bixi key create --user u --output json",
+            "bixi disk list --output json",
+            "bixi disk add d --node n",
+            "bixi disk drain 3 4 --wait",
+            "bixi disk undrain 3",
+            "bixi disk replace 3 d --dry-run",
+            "bixi disk remove 3",
+            "bixi disk remove 3 --lost --yes",
+            "bixi task list --output json",
+            "bixi node list",
+            "bixi node drain n",
+            "bixi node undrain n",
+            "bixi node --spec f",
+            "bixi cluster init a b --internal-addr h:1 --name n --zone z --rack r",
+            "bixi cluster token --days 2",
+            "bixi cluster join T a b --internal-addr h:1",
+            "bixi cluster remove n",
+            "bixi cluster remove n --lost --yes",
+            "bixi cluster set-redundancy ec:4+2 --dry-run",
+            "bixi cluster set-redundancy copies:1 --yes",
+            "bixi cluster finalize --dry-run",
+            "bixi cluster rotate-certificates --authority",
+            "bixi cluster rotate-certificates --data d --dry-run",
+            "bixi plan --output json",
+            "bixi safe-to-remove disk 3 node n --output json",
+            "bixi config check f",
+            "bixi bench s3 --op put --size 4k -c 16 --secs 5 --output json",
+            "bixi bench s3 --op get --size 1M -c 8 --cold",
+            "bixi bench disk d",
+            "bixi debug records d --request 00000000000000AB --output json",
+            "bixi completions bash",
+        ] {
+            assert!(Cli::try_parse_from(line.split(' ')).is_ok(), "{line}");
+        }
+        for line in [
+            "bixi disk remove 3 --lost",
+            "bixi bucket delete b --keep-days 3",
+            "bixi node",
+            "bixi cluster rotate-certificates",
+            "bixi safe-to-remove disk",
+            "bixi server",
+            "bixi statsu",
+            "bixi status --outptu json",
+            "bixi bench s3 --op put --size 4x",
+        ] {
+            assert!(Cli::try_parse_from(line.split(' ')).is_err(), "{line}");
+        }
+    }
+}

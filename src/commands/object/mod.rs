@@ -1,0 +1,189 @@
+//! `bixi object cp|ls|cat|rm`.
+//!
+//! Recursive copies go on past a file that fails and end with exit code 7 if some were copied. What is copied where:
+//! `copies.rs`.
+
+pub mod copies;
+pub mod download;
+pub mod flags;
+pub mod listing;
+pub mod server_copy;
+pub mod upload;
+
+use bytes::Bytes;
+use futures_util::StreamExt;
+use platform::Platform;
+use s3_client::xml::write::Writer;
+use serde_json::json;
+use types::size::format_size;
+
+use self::copies::{Copies, Job, all_keys, as_folder};
+use self::flags::ObjectCommand;
+use self::listing::Pages;
+use crate::clients::s3::{Call, S3, remote, remote_or_usage};
+use crate::failure::Failure;
+use crate::flags::{ChangeArgs, Output};
+use crate::output::progress::Progress;
+use crate::output::{print_json, print_line, print_would, printable};
+
+/// Files in flight.
+const AT_ONCE: usize = 8;
+
+/// Runs the command.
+pub async fn run(platform: Platform, command: ObjectCommand) -> Result<(), Failure> {
+    match command {
+        ObjectCommand::Cp { source, target, recursive, change } => {
+            copy(&platform, &source, &target, recursive, &change).await
+        }
+        ObjectCommand::Ls { target, recursive, read } => listing::run(&platform, target, recursive, read).await,
+        ObjectCommand::Cat { source, access } => {
+            let (bucket, key) = remote_or_usage(&source)?;
+            let s3 = S3::find(&platform, &access).await?;
+            download::cat(&s3, bucket, key).await
+        }
+        ObjectCommand::Rm { target, recursive, change } => remove(&platform, &target, recursive, &change).await,
+    }
+}
+
+async fn copy(
+    platform: &Platform,
+    source: &str,
+    target: &str,
+    recursive: bool,
+    change: &ChangeArgs,
+) -> Result<(), Failure> {
+    if let (Some(from), "-" | "/dev/stdout") = (remote(source), target) {
+        return copy_to_output(platform, from, recursive, change).await;
+    }
+    let s3 = S3::find(platform, &change.access).await?;
+    let Copies { jobs, left_out: mut failures } = match (remote(source), remote(target)) {
+        (None, None) => return Err(Failure::usage("one of the two names must be remote: s3://BUCKET/KEY")),
+        (None, Some(target)) => Copies::up(source, target, recursive)?,
+        (Some(from), None) => Copies::down(&s3, from, target, recursive).await?,
+        (Some(from), Some(to)) => Copies::across(&s3, from, to, recursive).await?,
+    };
+    if change.dry_run {
+        for job in &jobs {
+            print_would(change.output, &format!("would copy {}", printable(&job.name())))?;
+        }
+        for failure in &failures {
+            eprintln!("bixi: {}", failure.message);
+        }
+        return if jobs.is_empty() { Ok(()) } else { Err(Failure::would_change()) };
+    }
+    let progress = Progress::start(platform);
+    let (s3, shown) = (&s3, &progress);
+    let results: Vec<Result<(), Failure>> = futures_util::stream::iter(&jobs)
+        .map(|job| async move {
+            let result = execute(s3, job, shown).await;
+            if result.is_ok() {
+                shown.file_done(&job.name());
+            }
+            result
+        })
+        .buffered(AT_ONCE)
+        .collect()
+        .await;
+    progress.finish();
+    failures.extend(results.into_iter().filter_map(Result::err));
+    match change.output {
+        Output::Json => print_json(&json!({
+            "schema": 1, "files": progress.files(), "bytes": progress.bytes(), "failed": failures.len(),
+        }))?,
+        Output::Table => eprintln!("copied {} files, {}", progress.files(), format_size(progress.bytes())),
+    }
+    match (failures.len(), progress.files()) {
+        (0, _) => Ok(()),
+        (1, 0) => Err(failures.remove(0)),
+        (count, copied) => {
+            for failure in &failures {
+                eprintln!("bixi: {}", failure.message);
+            }
+            let message = format!("{count} files were not copied, {copied} were");
+            Err(if copied == 0 { Failure::failed(message) } else { Failure::partial(message) })
+        }
+    }
+}
+
+/// Standard output carries the object's bytes alone, so no summary is printed.
+async fn copy_to_output(
+    platform: &Platform,
+    (bucket, key): (&str, &str),
+    recursive: bool,
+    change: &ChangeArgs,
+) -> Result<(), Failure> {
+    if recursive {
+        return Err(Failure::usage("standard output takes one object; leave out --recursive, or name a directory"));
+    }
+    if change.dry_run {
+        print_would(change.output, &printable(&format!("would copy s3://{bucket}/{key} -> standard output")))?;
+        return Err(Failure::would_change());
+    }
+    download::cat(&S3::find(platform, &change.access).await?, bucket, key).await
+}
+
+async fn execute(s3: &S3, job: &Job, progress: &Progress) -> Result<(), Failure> {
+    match job {
+        Job::Up { source, bucket, key } => upload::file(s3, source, bucket, key, progress).await,
+        Job::UpInput { bucket, key } => upload::standard_input(s3, bucket, key, progress).await,
+        Job::Down { bucket, key, target } => download::file(s3, bucket, key, target, progress).await,
+        Job::Across { source, target } => server_copy::object(s3, source, target, progress).await,
+    }
+}
+
+async fn remove(platform: &Platform, target: &str, recursive: bool, change: &ChangeArgs) -> Result<(), Failure> {
+    let (bucket, key) = remote_or_usage(target)?;
+    let s3 = S3::find(platform, &change.access).await?;
+    let keys = if recursive {
+        all_keys(Pages::of_tree(&s3, bucket, key, &as_folder(key))).await?
+    } else {
+        if key.is_empty() {
+            return Err(Failure::usage(format!("{target} is a bucket; name a key, or add --recursive")));
+        }
+        // S3 silently accepts the deletion of a missing key, but the user should get an error.
+        let path = format!("{bucket}/{key}");
+        s3.call(&Call { method: "HEAD", path: &path, query: &[], headers: &[] }, Bytes::new()).await?;
+        vec![key.to_owned()]
+    };
+    if change.dry_run {
+        for key in &keys {
+            print_would(change.output, &format!("would remove s3://{bucket}/{}", printable(key)))?;
+        }
+        return if keys.is_empty() { Ok(()) } else { Err(Failure::would_change()) };
+    }
+    let mut refused = Vec::new();
+    for page in keys.chunks(1_000) {
+        refused.extend(delete_page(&s3, bucket, page).await?);
+    }
+    let removed = keys.len() - refused.len();
+    match change.output {
+        Output::Json => print_json(&json!({"schema": 1, "removed": removed}))?,
+        Output::Table => print_line(&format!("removed {removed} objects"))?,
+    }
+    if refused.is_empty() {
+        return Ok(());
+    }
+    for why in &refused {
+        eprintln!("bixi: {why}");
+    }
+    Err(Failure::partial(format!("{} objects were not removed", refused.len())))
+}
+
+/// Deletes up to 1,000 keys in one request. Returns, for each that was not removed, its name and why.
+pub async fn delete_page(s3: &S3, bucket: &str, keys: &[String]) -> Result<Vec<String>, Failure> {
+    let mut document = Writer::with_root("Delete", keys.len() * 64).exact();
+    document.boolean("Quiet", true);
+    for key in keys {
+        document.open("Object").text("Key", key).close("Object");
+    }
+    let body = Bytes::from(document.finish("Delete"));
+    let md5 = crypto::hash::base64_encode(&crypto::hash::md5(&body));
+    let headers = [("content-md5".to_owned(), md5)];
+    let call = Call { method: "POST", path: bucket, query: &[("delete", "")], headers: &headers };
+    let answer = s3.document(&call, body).await?;
+    let errors = answer.children.iter().filter(|child| child.name == "Error").map(|error| {
+        let text = |name| error.child_text(name).unwrap_or("");
+        format!("{} was not removed: {}", printable(text("Key")), text("Message"))
+    });
+    Ok(errors.collect())
+}

@@ -1,0 +1,73 @@
+//! From an object to another inside the store: nothing of it comes to this machine.
+//!
+//! S3 copies up to 5 GiB in one request; larger objects are copied in parts, with their metadata.
+
+use bytes::Bytes;
+use futures_util::StreamExt;
+use s3_client::connection::RequestBody;
+
+use super::upload;
+use crate::clients::s3::{Call, S3, S3Response};
+use crate::failure::Failure;
+use crate::output::progress::Progress;
+
+/// The most that one request copies.
+const SINGLE_MAX: u64 = 5 << 30;
+/// The least bytes of a part; more if there would be more than 10,000.
+const PART_LEN: u64 = 512 << 20;
+/// Parts in flight.
+const AT_ONCE: usize = 4;
+/// Headers that a multipart copy must carry over, in addition to `x-amz-meta-*`.
+const KEPT: [&str; 6] =
+    ["cache-control", "content-disposition", "content-encoding", "content-language", "content-type", "expires"];
+
+/// Copies `source` to `target`, both `BUCKET/KEY`.
+pub async fn object(s3: &S3, source: &str, target: &str, progress: &Progress) -> Result<(), Failure> {
+    let about = s3.call(&Call { method: "HEAD", path: source, query: &[], headers: &[] }, Bytes::new()).await?;
+    let len = length(&about);
+    progress.expect(len);
+    let from = ("x-amz-copy-source".to_owned(), s3_client::uri::encode_path(source));
+    if len > SINGLE_MAX {
+        return in_parts(s3, &about, (len, from), target, progress).await;
+    }
+    let call = Call { method: "PUT", path: target, query: &[], headers: &[from] };
+    upload::settled(target, s3.document(&call, Bytes::new()).await?)?;
+    progress.add(len);
+    Ok(())
+}
+
+fn length(about: &S3Response) -> u64 {
+    about.header("content-length").and_then(|text| text.parse().ok()).unwrap_or(0)
+}
+
+async fn in_parts(
+    s3: &S3,
+    about: &S3Response,
+    (len, from): (u64, (String, String)),
+    target: &str,
+    progress: &Progress,
+) -> Result<(), Failure> {
+    let kept = about.headers.iter().filter_map(|(name, value)| {
+        let is_kept = KEPT.contains(&name.as_str()) || name.as_str().starts_with("x-amz-meta-");
+        is_kept.then(|| Some((name.as_str().to_owned(), value.to_str().ok()?.to_owned()))).flatten()
+    });
+    let upload = upload::start(s3, target, &kept.collect::<Vec<_>>()).await?;
+    // Pin the ETag, because another client may overwrite the source during the copy.
+    let unchanged = about.etag.clone().map(|etag| ("x-amz-copy-source-if-match".to_owned(), etag));
+    let part_len = PART_LEN.max(len.div_ceil(10_000));
+    let work = futures_util::stream::iter(0..len.div_ceil(part_len)).map(|index| {
+        let (upload, offset) = (upload.as_str(), index * part_len);
+        let end = len.min(offset + part_len);
+        let range = ("x-amz-copy-source-range".to_owned(), format!("bytes={offset}-{}", end - 1));
+        let headers: Vec<_> = [from.clone(), range].into_iter().chain(unchanged.clone()).collect();
+        async move {
+            let nothing = RequestBody::Whole(Bytes::new());
+            let got = upload::part(s3, target, upload, index + 1, &headers, nothing).await?;
+            let copied = upload::settled(target, got.document()?)?;
+            progress.add(end - offset);
+            Ok((index + 1, copied.child_text("ETag").unwrap_or("").to_owned()))
+        }
+    });
+    let results: Vec<Result<(u64, String), Failure>> = work.buffered(AT_ONCE).collect().await;
+    upload::finish(s3, target, &upload, results.into_iter().collect()).await
+}

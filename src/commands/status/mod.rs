@@ -1,0 +1,189 @@
+//! `bixi status`: is it safe, is it fast, is it full, in ten lines. `--output json` prints the server's status
+//! and the buckets that follow another store; `--all`, and a server without an overview, list its values. Warnings go to standard error.
+
+pub mod overview;
+pub mod top;
+
+use std::io::IsTerminal;
+
+use admin_api::overview::Overview;
+use admin_api::status::{ChunkCounts, GetStatus, MetadataStatus, Status};
+use admin_api::trees::ListTrees;
+use clap::Args;
+use platform::Platform;
+use serde_json::{Value, json};
+
+use super::fs::tree_limit::inode_warning;
+use super::migrate::following;
+use crate::clients::admin::Admin;
+use crate::failure::Failure;
+use crate::flags::{Output, ReadArgs};
+use crate::output::screen::Screen;
+use crate::output::{print_bytes, print_json, printable};
+
+/// `bixi status`.
+#[derive(Args, Clone, Debug)]
+pub struct StatusArgs {
+    /// List every value that the server reports
+    #[arg(long)]
+    pub all: bool,
+    #[command(flatten)]
+    pub read: ReadArgs,
+}
+
+const LINES_MAX: usize = 10;
+
+/// Runs the command.
+pub async fn run(platform: Platform, StatusArgs { all, read }: StatusArgs) -> Result<(), Failure> {
+    let admin = Admin::new(&platform, &read.access)?;
+    let overview = if all || read.output == Output::Json { None } else { overview::fetch(&admin).await? };
+    if let Some(overview) = overview {
+        let following =
+            if overview.stale_since_ms.is_some() { Vec::new() } else { following::list(&platform, &admin).await };
+        print_answers(&admin, &Screen::of_user(&platform), &overview, following::line(&following)).await?;
+    } else {
+        let mut status = admin.call(&GetStatus).await?;
+        let following = following::list(&platform, &admin).await;
+        if let Some(fields) = status.json.as_object_mut().filter(|_| !following.is_empty()) {
+            fields.insert("following".into(), json!(following));
+        }
+        match read.output {
+            Output::Json => print_json(&status.json),
+            Output::Table => print_bytes(as_text(&status, &status.json).as_bytes()),
+        }?;
+    }
+    // Older servers lack the route, and only the root user may call it.
+    if let Some(warning) = admin.call(&ListTrees).await.ok().and_then(|list| inode_warning(&list.trees)) {
+        eprintln!("bixi: warning: {warning}");
+    }
+    Ok(())
+}
+
+async fn print_answers(
+    admin: &Admin,
+    screen: &Screen,
+    overview: &Overview,
+    last_line: Option<String>,
+) -> Result<(), Failure> {
+    let is_stale = overview.stale_since_ms.is_some();
+    let mut text = String::new();
+    // Scripts match the beginning of the verdict, so it stays the first line, in English.
+    if !is_stale && !std::io::stdout().is_terminal() {
+        text = verdict(&admin.call(&GetStatus).await?.body) + "\n";
+    }
+    text += &overview::as_text(screen, overview, LINES_MAX - text.lines().count() - usize::from(last_line.is_some()));
+    text.extend(last_line.map(|line| line + "\n"));
+    print_bytes(text.as_bytes())?;
+    if is_stale { Err(Failure::unavailable("the metadata does not answer")) } else { Ok(()) }
+}
+
+/// The lines of the table: the verdict, then every value of the tree.
+fn as_text(status: &Status, json: &Value) -> String {
+    let mut out = format!("{}\n\n", verdict(status));
+    let mut rows = Vec::new();
+    flatten("", json, &mut rows);
+    let width = rows.iter().map(|(name, _)| name.len()).max().unwrap_or(0);
+    for (name, value) in rows {
+        out.push_str(&format!("{name:width$}  {}\n", printable(&value)));
+    }
+    out
+}
+
+/// Never reports an empty or unchecked cluster as safe.
+pub fn verdict(status: &Status) -> String {
+    let Some(ChunkCounts { healthy, co_located, degraded, lost, survives_losses }) = status.chunks else {
+        return "not checked: the server gives no count of chunks".to_owned();
+    };
+    let sum = healthy + co_located + degraded + lost;
+    let MetadataStatus { voters, answering, .. } = status.meta;
+    match (status.ready, sum, lost, degraded) {
+        (false, ..) => "not ready: requests are refused for now".to_owned(),
+        (_, _, 1.., _) => format!("DATA LOST: {lost} of {sum} chunks cannot be read"),
+        (_, _, _, 1..) => {
+            format!("degraded: {degraded} of {sum} chunks lack redundancy; `bixi plan` shows the repairs")
+        }
+        _ if answering < voters => {
+            let left = status.meta.survives_losses;
+            format!("degraded: {answering} of {voters} replicas of the metadata answer, {left} more can be lost")
+        }
+        _ if status.available_bytes == 0 || status.meta.full => {
+            "FULL: writes are refused; delete something, or add a disk (`bixi disk add`)".to_owned()
+        }
+        (_, 0, ..) => "empty: no chunk is written yet (small objects are stored in the metadata)".to_owned(),
+        _ if survives_losses == Some(0) => {
+            format!("whole, but losing one disk loses data of some of {sum} chunks")
+        }
+        _ if status.survives.as_ref().is_some_and(|survives| survives.disks == 0) => {
+            "whole, but losing one disk loses data: directories of one file system are one disk".to_owned()
+        }
+        _ if status.survives.as_ref().is_some_and(|survives| survives.nodes == 0) => {
+            format!("whole: all {sum} chunks have their full redundancy, but losing one machine loses data")
+        }
+        _ if co_located > 0 => {
+            format!("safe, but {co_located} of {sum} chunks have co-located shards for lack of disks")
+        }
+        _ => format!("safe: all {sum} chunks have their full redundancy"),
+    }
+}
+
+fn flatten(name: &str, value: &Value, rows: &mut Vec<(String, String)>) {
+    let below = |key: &str| if name.is_empty() { key.to_owned() } else { format!("{name}.{key}") };
+    match value {
+        // The JSON comes from the network, so the recursion is bounded.
+        Value::Object(map) if name.matches('.').count() < 8 => {
+            for (key, value) in map {
+                flatten(&below(key), value, rows);
+            }
+        }
+        Value::Array(values) if name.matches('.').count() < 8 => {
+            for (index, value) in values.iter().enumerate() {
+                flatten(&below(&index.to_string()), value, rows);
+            }
+        }
+        Value::String(text) => rows.push((name.to_owned(), text.clone())),
+        other => rows.push((name.to_owned(), other.to_string())),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    fn as_text(json: &Value) -> String {
+        super::as_text(&serde_json::from_value(json.clone()).expect("a status"), json)
+    }
+
+    #[test]
+    fn only_checked_and_whole_clusters_are_safe() {
+        let of = |ready: bool, healthy: u64, degraded: u64, lost: u64| {
+            let chunks = json!({"healthy": healthy, "crowded": 0, "degraded": degraded, "lost": lost});
+            as_text(&json!({"ready": ready, "available_bytes": 5, "chunks": chunks}))
+        };
+        assert!(of(true, 3, 0, 0).starts_with("safe"));
+        for text in [of(true, 0, 0, 0), of(false, 3, 0, 0), of(true, 3, 1, 0), of(true, 3, 0, 1), as_text(&json!({}))] {
+            assert!(!text.starts_with("safe"), "{text}");
+        }
+        assert!(of(true, 3, 0, 0).contains("chunks.healthy   3\n"));
+        let once = json!({"healthy": 3, "crowded": 0, "degraded": 0, "lost": 0, "survives_losses": 0});
+        let text = as_text(&json!({"ready": true, "available_bytes": 5, "chunks": once}));
+        assert!(text.starts_with("whole, but losing one disk loses data"), "{text}");
+        let chunks = json!({"healthy": 3, "crowded": 0, "degraded": 0, "lost": 0, "survives_losses": 2});
+        for (survives, available, begins) in [
+            (json!({"disks": 2, "nodes": 1}), 5, "safe"),
+            (
+                json!({"disks": 2, "nodes": 0}),
+                5,
+                "whole: all 3 chunks have their full redundancy, but losing one machine",
+            ),
+            (json!({"disks": 0, "nodes": 0}), 5, "whole, but losing one disk loses data"),
+            (json!({"disks": 2, "nodes": 1}), 0, "FULL"),
+        ] {
+            let tree = json!({"ready": true, "chunks": chunks, "survives": survives, "available_bytes": available});
+            let text = as_text(&tree);
+            assert!(text.starts_with(begins), "{text}");
+        }
+        let meta = json!({"voters": 3, "answering": 2, "survives_losses": 0});
+        let text = as_text(&json!({"ready": true, "chunks": chunks, "meta": meta}));
+        assert!(text.starts_with("degraded: 2 of 3 replicas of the metadata answer, 0 more can be lost\n"), "{text}");
+    }
+}

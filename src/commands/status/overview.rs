@@ -1,0 +1,75 @@
+//! The server's three answers and its findings as lines of text, for `bixi status` and `bixi top`.
+
+use std::collections::BTreeMap;
+
+use admin_api::overview::{GetOverview, Overview, Rate, Verdict};
+use i18n::{Sentence, sentence};
+
+use crate::clients::admin::Admin;
+use crate::failure::Failure;
+use crate::output::screen::{Screen, labelled};
+
+/// Fetches the overview; `None` from a server that is older than the route.
+pub async fn fetch(admin: &Admin) -> Result<Option<Overview>, Failure> {
+    match admin.call(&GetOverview).await {
+        Ok(reply) => Ok(Some(reply.body)),
+        Err(failure) if failure.is_not_found() => Ok(None),
+        Err(failure) => Err(failure),
+    }
+}
+
+/// At most two lines for each answer, then the findings. Those that exceed `lines_max` share the last line.
+pub fn as_text(screen: &Screen, overview: &Overview, lines_max: usize) -> String {
+    let work: Vec<Sentence> = overview.work.iter().map(|work| work.sentence.clone()).collect();
+    let mut out = answer(screen, "cli.safe", &overview.safe, &work);
+    out += &answer(screen, "cli.fast", &overview.fast, &rates(overview));
+    out += &answer(screen, "cli.full", &overview.full, &[]);
+    let left = lines_max.saturating_sub(out.lines().count()).max(1);
+    let findings = &overview.findings;
+    let (shown, rest) = findings.split_at(if findings.len() > left { left - 1 } else { findings.len() });
+    for finding in shown {
+        let title = screen.paint(finding.level, &screen.say(&finding.title));
+        out += &format!("{title} {}\n", screen.say_all([&finding.cause, &finding.remedy]));
+    }
+    if !rest.is_empty() {
+        let kinds: BTreeMap<_, _> = rest.iter().map(|finding| (&finding.code, &finding.title)).collect();
+        let titles = screen.say_all(kinds.into_values());
+        out += &(screen.say(&sentence!("cli.more_findings", count = rest.len(), titles = titles)) + "\n");
+    }
+    out
+}
+
+fn answer(screen: &Screen, question: &str, answer: &Verdict, figures: &[Sentence]) -> String {
+    let first = labelled(&screen.say(&sentence!(question)), &screen.paint(answer.level, &screen.say(&answer.sentence)));
+    let figures = figures.iter().filter(|figure| !answer.details.contains(figure));
+    match screen.say_all(answer.details.iter().chain(figures)).as_str() {
+        "" => first,
+        details => first + &labelled("", details),
+    }
+}
+
+fn rates(overview: &Overview) -> Vec<Sentence> {
+    let rate = |(service, rate): (&str, &Rate)| {
+        let (p50, p99) = rate.p50_us.zip(rate.p99_us)?;
+        Some(sentence!("cli.rate", service = sentence!(service), rate = rate.per_second, p50 = p50, p99 = p99))
+    };
+    let rates = &overview.rates;
+    let services = [("cli.s3", &rates.s3), ("cli.volumes", &rates.volumes), ("cli.files", &rates.files)];
+    services.into_iter().filter_map(rate).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use admin_api::overview::Finding;
+
+    use super::*;
+
+    #[test]
+    fn findings_beyond_the_last_line_are_counted_and_named() {
+        let finding = Finding { title: Sentence { text: "Slow.".into(), ..Sentence::default() }, ..Finding::default() };
+        let overview = Overview { findings: vec![finding; 50], ..Overview::default() };
+        let text = as_text(&Screen::default(), &overview, 10);
+        assert_eq!(text.lines().count(), 10);
+        assert!(text.ends_with("44 more: Slow. `bixi doctor` lists all.\n"), "{text}");
+    }
+}

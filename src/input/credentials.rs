@@ -1,0 +1,174 @@
+//! Reads the file with `access_key=` and `secret_key=` lines that a server keeps in its first
+//! directory. A shell's quotes, `export` and comments are understood. The secret is never printed.
+
+use std::path::{Path, PathBuf};
+use std::sync::Once;
+
+use crypto::secret::Secret;
+use platform::text_file;
+use s3_client::signer::Credentials;
+
+use super::package::PackageSettings;
+use crate::failure::Failure;
+use crate::flags::CREDENTIALS_FILE;
+
+/// A single quote inside a shell's single quotes.
+const QUOTE: &str = r"'\''";
+/// Semicolons tried as the end of one command; each costs a pass over the line.
+const COMMANDS_MAX: usize = 256;
+const KEYS: [&str; 2] = ["access_key", "secret_key"];
+/// How the values begin and end that only a shell could tell.
+const EXPANSIONS: [(&str, char); 5] = [("${", '}'), ("$(", ')'), ("$'", '\''), ("\"$", '"'), ("`", '`')];
+
+/// A command may read the file once for each of its clients.
+static WARNED: Once = Once::new();
+
+/// The file to read for `--credentials`: the packaged service's stands in for a default that does not exist.
+pub fn locate(path: &Path) -> PathBuf {
+    let is_missing_default = path == Path::new(CREDENTIALS_FILE) && !path.exists();
+    let packaged = || Some(PackageSettings::read()?.dirs().first()?.join("credentials"));
+    is_missing_default.then(packaged).flatten().unwrap_or_else(|| path.to_owned())
+}
+
+/// Reads a credentials file.
+pub fn read(path: &Path) -> Result<Credentials, Failure> {
+    let path = &locate(path);
+    let shown = path.display();
+    let text = text_file::read(path).map_err(|error| {
+        let sudo = if error.kind() == std::io::ErrorKind::PermissionDenied { "use sudo, or " } else { "" };
+        Failure::usage(format!(
+            "cannot read credentials {shown}: {error}; {sudo}name the file with --credentials or BIXI_CREDENTIALS \
+             (a server keeps it in its first directory)"
+        ))
+    })?;
+    let mut warnings = Vec::new();
+    let parsed = parse(&text, &mut warnings).map_err(|why| Failure::usage(format!("credentials {shown} {why}")))?;
+    WARNED.call_once(|| warnings.iter().for_each(|warning| eprintln!("bixi: warning: credentials {shown}: {warning}")));
+    Ok(parsed)
+}
+
+/// The contents of a credentials file. Shells read it too, so a secret with characters special to them is quoted.
+pub fn text(access_key: &str, secret_key: &str) -> String {
+    let is_plain = secret_key.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.@+/=,:%".contains(&byte));
+    let secret_key = if is_plain { secret_key.to_owned() } else { format!("'{}'", secret_key.replace('\'', QUOTE)) };
+    format!("access_key={access_key}\nsecret_key={secret_key}\n")
+}
+
+/// The first assignment of a key counts. A shell takes the last, so one with another value gets a warning.
+fn parse(text: &str, warnings: &mut Vec<String>) -> Result<Credentials, String> {
+    let mut found: [Option<(usize, String)>; 2] = [None, None];
+    for (number, line) in (1..).zip(text.lines().map(str::trim)) {
+        let assigned = match assignments(line) {
+            Ok(assigned) => assigned,
+            Err(why) if found.contains(&None) => return Err(format!("cannot be used: line {number} {why}")),
+            Err(why) => {
+                warnings.push(format!("line {number} is not used, and {why}"));
+                continue;
+            }
+        };
+        for (name, value) in assigned.into_iter().filter(|(_, value)| !value.is_empty()) {
+            let Some(index) = KEYS.iter().position(|key| *key == name) else { continue };
+            let (first, kept) = found[index].get_or_insert_with(|| (number, value.clone()));
+            if *kept != value {
+                warnings.push(format!(
+                    "{name} has different values in line {first} and line {number}; the first is used, so remove one"
+                ));
+            }
+        }
+    }
+    let [Some((_, access_key)), Some((_, secret_key))] = found else {
+        return Err("need the lines access_key=... and secret_key=...".into());
+    };
+    Ok(Credentials { access_key, secret_key: Secret::new(secret_key) })
+}
+
+/// What a line assigns. A shell would not take `name = value`, or a bare value with spaces or a lone quote; they are
+/// read too.
+fn assignments(line: &str) -> Result<Vec<(String, String)>, &'static str> {
+    let Some((name, value)) = line.strip_prefix("export ").unwrap_or(line).split_once('=') else {
+        return Ok(Vec::new());
+    };
+    let (name, value) = (name.trim(), value.trim());
+    let is_key = KEYS.contains(&name);
+    let is_expansion = |(start, end): &(&str, char)| value.strip_prefix(start).is_some_and(|rest| rest.contains(*end));
+    if is_key && EXPANSIONS.iter().any(is_expansion) {
+        return Err("needs a shell to expand it; write the key itself, in single quotes");
+    }
+    if is_key && is_bare(line) {
+        return Ok(vec![(name.to_owned(), value.to_owned())]);
+    }
+    match as_shell(line).or_else(|| as_shell(&format!("{name}={value}"))) {
+        Some(assigned) => Ok(assigned),
+        None if is_key && value.starts_with(['"', '\'']) => Err("has a quote that is not closed, or text after it"),
+        None => Ok(vec![(name.to_owned(), value.to_owned())]),
+    }
+}
+
+/// Whether nothing shows that a line was written for a shell. Its backslashes are then part of the value.
+fn is_bare(line: &str) -> bool {
+    let is_key = |word: &str| word.split_once('=').is_some_and(|(name, _)| KEYS.contains(&name));
+    let has_more = line.split_whitespace().skip(1).any(|word| word.starts_with('#') || is_key(word));
+    !(has_more || line.starts_with("export ") || line.contains(['"', '\'', ';']))
+}
+
+/// `None` unless the line has only assignments, `export` and a comment.
+fn as_shell(line: &str) -> Option<Vec<(String, String)>> {
+    let is_name =
+        |name: &str| !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
+    let (mut assigned, mut rest) = (Vec::new(), line);
+    while !rest.is_empty() {
+        // A semicolon ends a command unless it is quoted or in a comment. Only then does a word after it count.
+        let ends_command = |at: &usize| {
+            let words = |text: String| shlex::split(&text).map(|words| words.len());
+            words(rest[..*at].to_owned()).is_some_and(|count| words(format!("{} x", &rest[..*at])) == Some(count + 1))
+        };
+        let end = rest.match_indices(';').map(|(at, _)| at).take(COMMANDS_MAX).find(ends_command).unwrap_or(rest.len());
+        let words = shlex::split(&rest[..end])?;
+        let is_export = words.first().is_some_and(|word| word == "export");
+        for word in &words[usize::from(is_export)..] {
+            match word.split_once('=') {
+                Some((name, value)) if is_name(name) => assigned.push((name.to_owned(), value.to_owned())),
+                None if is_export && is_name(word) => {}
+                _ => return None,
+            }
+        }
+        rest = rest.get(end + 1..).unwrap_or_default();
+    }
+    Some(assigned)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Credentials, text};
+
+    fn parse(text: &str) -> Result<Credentials, String> {
+        super::parse(text, &mut Vec::new())
+    }
+
+    fn secret(line: &str) -> String {
+        parse(&format!("access_key=BXA\n{line}\n")).unwrap().secret_key.expose().clone()
+    }
+
+    #[test]
+    fn both_lines_are_needed() {
+        let found = parse("# keys\naccess_key=BXA\nsecret_key=a=b/+\n").unwrap();
+        assert_eq!((found.access_key.as_str(), found.secret_key.expose().as_str()), ("BXA", "a=b/+"));
+        assert!(parse("access_key=BXA\n").is_err());
+        assert!(parse("access_key=\nsecret_key=\n").is_err());
+    }
+
+    #[test]
+    fn what_is_written_is_read_back() {
+        for odd in ["it's", "a b # c", "$(x)", "\"q\"", r"back\slash", "a;b", "#"] {
+            assert_eq!(parse(&text("BXA", odd)).unwrap().secret_key.expose(), odd);
+        }
+    }
+
+    #[test]
+    fn a_bare_value_is_read_as_it_stands() {
+        for bare in ["it's", "two words", "a;b", "a#b", "a$b", r"ab\cd", r"ab\", "a b=c", "`ab", "$(ab"] {
+            assert_eq!(secret(&format!("secret_key={bare}")), bare);
+        }
+        assert_eq!(secret("secret_key = \"a b\" # old; secret_key=c"), "a b");
+    }
+}

@@ -1,0 +1,9 @@
+//! What a user hands to `bixi` beside flags: the credentials file, the package's settings, paths and misspelt names.
+
+// These are the user's files and environment; no cluster decision depends on them.
+#![allow(clippy::disallowed_methods)]
+
+pub mod credentials;
+pub mod package;
+pub mod spelling;
+pub mod tilde;

@@ -1,0 +1,105 @@
+//! What is printed: tables for people, JSON for machines. Only here is standard output written.
+
+// These are the user's terminal and environment; no cluster decision depends on them.
+#![allow(clippy::disallowed_methods)]
+
+pub mod log;
+pub mod progress;
+pub mod screen;
+
+use std::io::{ErrorKind, Write};
+
+use admin_api::body::to_json;
+use serde::Serialize;
+use serde_json::json;
+use terminal::measure_text_width;
+
+use crate::failure::Failure;
+use crate::flags::{ChangeArgs, Output};
+
+/// Writes to standard output; one that was closed early ends the command quietly.
+pub fn print_bytes(bytes: &[u8]) -> Result<(), Failure> {
+    let mut out = std::io::stdout().lock();
+    match out.write_all(bytes).and_then(|()| out.flush()) {
+        Ok(()) => Ok(()),
+        Err(error) if error.kind() == ErrorKind::BrokenPipe => Err(Failure::output_closed()),
+        Err(error) => Err(Failure::caused("cannot write to standard output", &error)),
+    }
+}
+
+/// Prints a line.
+pub fn print_line(line: &str) -> Result<(), Failure> {
+    print_bytes(format!("{line}\n").as_bytes())
+}
+
+/// Prints a JSON document and a line end.
+pub fn print_json(value: &impl Serialize) -> Result<(), Failure> {
+    print_line(&to_json(value))
+}
+
+/// Prints what a dry run would have done.
+pub fn print_would(output: Output, text: &str) -> Result<(), Failure> {
+    match output {
+        Output::Json => print_json(&json!({ "dry_run": true, "would_change": text })),
+        Output::Table => print_line(text),
+    }
+}
+
+/// Prints the result of a change, or ends a dry run with it.
+pub fn print_change(change: &ChangeArgs, text: &str, value: &impl Serialize) -> Result<(), Failure> {
+    if change.dry_run {
+        print_would(change.output, &format!("would be set: {text}"))?;
+        return Err(Failure::would_change());
+    }
+    if change.output == Output::Json { print_json(value) } else { print_line(text) }
+}
+
+/// Lines up rows under a heading. Cells are made safe for terminals.
+pub fn table(heading: &[&str], rows: &[Vec<String>]) -> String {
+    let mut widths: Vec<usize> = heading.iter().map(|cell| cell.chars().count()).collect();
+    let rows: Vec<Vec<String>> = rows.iter().map(|row| row.iter().map(|cell| printable(cell)).collect()).collect();
+    for row in &rows {
+        for (width, cell) in widths.iter_mut().zip(row) {
+            *width = (*width).max(measure_text_width(cell));
+        }
+    }
+    let mut out = String::new();
+    let mut push = |cells: Vec<&str>| {
+        let last = cells.len().saturating_sub(1);
+        for (index, cell) in cells.iter().enumerate() {
+            out.push_str(cell);
+            if index < last {
+                let gap = widths[index].saturating_sub(measure_text_width(cell)) + 2;
+                out.extend(std::iter::repeat_n(' ', gap));
+            }
+        }
+        out.push('\n');
+    };
+    push(heading.to_vec());
+    for row in &rows {
+        push(row.iter().map(String::as_str).collect());
+    }
+    out
+}
+
+/// A name as a terminal may show it: control characters are escaped.
+pub fn printable(text: &str) -> String {
+    if text.chars().any(char::is_control) { text.escape_debug().to_string() } else { text.to_owned() }
+}
+
+/// Text as one word of a shell line.
+pub fn shell_word(text: &str) -> String {
+    shlex::try_quote(&text.replace('\0', "")).unwrap_or_default().into_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::table;
+
+    #[test]
+    fn columns_line_up_and_control_characters_do_not_reach_the_terminal() {
+        let rows = [vec!["a".to_owned(), "1".to_owned()], vec!["long\u{1b}[31m".to_owned(), "2".to_owned()]];
+        let text = table(&["NAME", "N"], &rows);
+        assert_eq!(text, "NAME            N\na               1\nlong\\u{1b}[31m  2\n");
+    }
+}

@@ -1,0 +1,105 @@
+//! The flags of `bixi server`.
+
+use std::path::PathBuf;
+
+use clap::{Args, Parser};
+
+use crate::output::log::LogFormat;
+
+/// `bixi server DIR [DIR...]`.
+#[derive(Args, Clone, Debug)]
+pub struct ServerArgs {
+    /// Data directories, created if missing. With several, data is stored redundantly across them
+    #[arg(required_unless_present = "config", value_name = "DIR")]
+    pub dirs: Vec<PathBuf>,
+    /// Where S3 is served [default: 127.0.0.1:9000]
+    #[arg(long, value_name = "HOST:PORT", env = "BIXI_S3_ADDR")]
+    pub s3_addr: Option<String>,
+    /// Where health, metrics and the admin API are served [default: 127.0.0.1:9001]
+    #[arg(long, value_name = "HOST:PORT", env = "BIXI_ADMIN_ADDR")]
+    pub admin_addr: Option<String>,
+    /// Export every volume by name over NBD at HOST:PORT or unix:PATH; off by default
+    #[arg(long, value_name = "HOST:PORT", env = "BIXI_NBD_ADDR")]
+    pub nbd_addr: Option<String>,
+    /// The address at which other nodes reach this one over mutual TLS; kept for later starts. Without it the only
+    /// internal port is one on 127.0.0.1, opened for the first mount
+    #[arg(long, value_name = "HOST:PORT", env = "BIXI_INTERNAL_ADDR")]
+    pub internal_addr: Option<String>,
+    /// Where another node is reached now; needed when all nodes were given new addresses since they last ran. May be
+    /// repeated
+    #[arg(long, value_name = "HOST:PORT")]
+    pub contact: Vec<String>,
+    /// copies:N or ec:K+M; by default by the number of directories
+    #[arg(long, value_name = "POLICY", env = "BIXI_REDUNDANCY")]
+    pub redundancy: Option<String>,
+    /// A TOML file; flags and environment win over it
+    #[arg(long, value_name = "FILE", env = "BIXI_CONFIG")]
+    pub config: Option<PathBuf>,
+    /// Certificate chain in PEM: serve S3 with TLS
+    #[arg(long, value_name = "FILE", requires = "tls_key")]
+    pub tls_cert: Option<PathBuf>,
+    /// Its private key in PEM
+    #[arg(long, value_name = "FILE", requires = "tls_cert")]
+    pub tls_key: Option<PathBuf>,
+    /// Serve NBD inside TLS only (STARTTLS), with the certificate of --tls-cert
+    #[arg(long, requires = "nbd_addr")]
+    pub nbd_tls: bool,
+    /// Accept only NBD clients with a certificate from these authorities (PEM)
+    #[arg(long, value_name = "FILE", requires = "nbd_tls")]
+    pub nbd_client_ca: Option<PathBuf>,
+    #[command(flatten)]
+    pub nfs: crate::server::nfs::NfsArgs,
+    /// File with the root key that wraps the keys of volumes and objects (one line of 64 hex digits; created if this
+    /// start creates the cluster). By default the key is stored in the data directories
+    #[arg(long, value_name = "FILE", env = "BIXI_ROOT_KEY")]
+    pub root_key: Option<PathBuf>,
+    /// Days in which the scrub reads all stored data once to find corruption (0: no scrub)
+    #[arg(long, value_name = "DAYS", env = "BIXI_SCRUB_DAYS", default_value_t = node::stores::SCRUB_DAYS)]
+    pub scrub_days: f64,
+    /// Threads that serve requests, 1 to 32 [default: one for each core]
+    #[arg(long, value_name = "COUNT", env = "BIXI_THREADS")]
+    pub threads: Option<node::gateways::reactors::ReactorCount>,
+    /// For how many days a volume, or a bucket that was deleted with its objects, can be restored, unless its deletion
+    /// says otherwise
+    #[arg(long, value_name = "DAYS", env = "BIXI_TRASH_DAYS", default_value_t = admin_server::handlers::trash::TRASH_DAYS)]
+    pub trash_days: f64,
+    /// A webhook or a file to which buckets may send events, as arn:aws:sqs:::NAME. May be repeated
+    #[arg(long, value_name = "NAME=URL|FILE", env = "BIXI_NOTIFY", value_delimiter = ',', hide_env_values = true)]
+    pub notify: Vec<String>,
+    /// A host or range that webhooks and identity providers may have although it is private or without TLS
+    #[arg(long, value_name = "HOST|CIDR", env = "BIXI_OUTBOUND_ALLOW", value_delimiter = ',')]
+    pub outbound_allow: Vec<String>,
+    /// The URL at which clients reach S3, if a proxy or a DNS name stands before it; shared links use it
+    #[arg(long, value_name = "URL", env = "BIXI_PUBLIC_URL")]
+    pub public_url: Option<String>,
+    /// Send OpenTelemetry traces of S3 requests to this OTLP/HTTP collector; off by default
+    #[arg(long, value_name = "URL", env = "BIXI_OTLP_ENDPOINT")]
+    pub otlp_endpoint: Option<String>,
+    /// Record every S3, IAM and admin request in a hash-chained log in this directory
+    #[arg(long, value_name = "DIR", env = "BIXI_AUDIT_DIR")]
+    pub audit_dir: Option<PathBuf>,
+    #[command(flatten)]
+    pub lifecycle: LifecycleArgs,
+    /// Create this bucket for the root user unless it exists; may be repeated, or list names with commas
+    #[arg(long, value_name = "NAME", env = "BIXI_BUCKETS", value_delimiter = ',')]
+    pub bucket: Vec<String>,
+    /// Domain under which BUCKET.DOMAIN is a bucket; may be repeated
+    #[arg(long, value_name = "DOMAIN")]
+    pub s3_domain: Vec<String>,
+    /// Region that S3 clients sign for [default: us-east-1]
+    #[arg(long, value_name = "REGION", env = "BIXI_S3_REGION")]
+    pub s3_region: Option<String>,
+    /// text or json, on standard error [default: text]
+    #[arg(long, value_enum, env = "BIXI_LOG_FORMAT")]
+    pub log_format: Option<LogFormat>,
+}
+
+/// The pace of lifecycle rules.
+#[derive(Parser, Clone, Copy, Debug)]
+#[command(about = None, long_about = None)]
+pub struct LifecycleArgs {
+    /// Seconds that a day has in lifecycle rules. Shorten it only to test rules, alike on all nodes
+    #[arg(long, value_name = "SECONDS", env = "BIXI_LIFECYCLE_DAY_SECONDS", default_value_t = 86_400)]
+    #[arg(value_parser = clap::value_parser!(u64).range(1..=86_400))]
+    pub lifecycle_day_seconds: u64,
+}
