@@ -16,9 +16,11 @@ use admin_server::handlers::AdminParts;
 use admin_server::handlers::trash::{TRASH_DAYS, trash_keep};
 use admin_server::monitor::Monitor;
 use admin_server::monitor::reporter::{Reporter, ServerParts};
+use bytes::Bytes;
 use chunkserver::service::ChunkService;
 use clap::Parser;
 use client::meta::MetaClient;
+use http::StatusCode;
 use node::directories::identity::{self, Members};
 use node::directories::{bootstrap, root_key};
 use node::gateways::reactors::ClientStack;
@@ -34,6 +36,7 @@ use platform::disk::Disk;
 use platform::stop::Stop;
 use proto::level;
 use rpc::peers::Peers;
+use s3_client::connection::Connection;
 use serde::{Deserialize, Serialize};
 use types::ids::ClusterId;
 use types::redundancy::Redundancy;
@@ -245,20 +248,17 @@ impl Children {
 }
 
 async fn wait_ready(platform: &Platform, gateway: &ProcessConfig, children: &mut Children) -> Result<(), NodeError> {
-    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
     let deadline = platform.clock().now() + READY;
     while platform.clock().now() < deadline {
         if let Some(name) = children.ended() {
             return Err(NodeError::new(format!("process {name} ended; see {name}.log in the data directory")));
         }
-        if let Ok(mut stream) = platform.net().connect(&gateway.admin).await {
-            let request = format!("GET /health/ready HTTP/1.1\r\nHost: {}\r\nConnection: close\r\n\r\n", gateway.admin);
-            let mut answer = Vec::new();
-            let asked = stream.write_all(request.as_bytes()).await;
-            let read = platform.clock().timeout(Duration::from_secs(2), stream.read_to_end(&mut answer)).await;
-            if asked.is_ok() && matches!(read, Ok(Ok(_))) && answer.starts_with(b"HTTP/1.1 200") {
-                return Ok(());
-            }
+        let probe = async {
+            let mut connection = Connection::open(platform, &gateway.admin, None).await?;
+            connection.call("GET", "/health/ready", &[("host".into(), gateway.admin.clone())], Bytes::new()).await
+        };
+        if let Ok(Ok((StatusCode::OK, _, _))) = platform.clock().timeout(Duration::from_secs(2), probe).await {
+            return Ok(());
         }
         platform.clock().sleep(Duration::from_millis(50)).await;
     }

@@ -93,9 +93,9 @@ impl Failure {
     /// No response from a server. `advice` names the flag that says where this port is.
     pub fn no_answer(error: &ClientError, advice: &str) -> Failure {
         let code = match error {
-            ClientError::Connect { .. } | ClientError::Lost(_) => UNREACHABLE,
+            ClientError::Connect { .. } | ClientError::Resolve(_) | ClientError::Lost(_) => UNREACHABLE,
             ClientError::TimedOut => TIMED_OUT,
-            ClientError::Request(_) => FAILED,
+            ClientError::Request(_) | ClientError::LinkLocal => FAILED,
         };
         match error {
             ClientError::Request(_) => Failure::new(code, error.to_string()),

@@ -10,31 +10,27 @@ use admin_api::volumes::{GetVolume, VolumeStatus};
 use bytes::Bytes;
 use crypto::hash::{hex_encode, sha256};
 use platform::Platform;
-use s3_client::connection::{ClientError, Connection};
-use s3_client::signer::{Signer, Unsigned};
+use s3_client::client::{Client, Endpoint};
+use s3_client::connection::{ClientError, RequestBody};
+use s3_client::signer::Unsigned;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use super::timeout::unless_silent;
 use crate::failure::Failure;
 use crate::flags::Access;
 use crate::input::credentials;
 
 /// A client of the admin API.
 pub struct Admin {
-    platform: Platform,
-    addr: String,
-    signer: Signer,
-    timeout: Duration,
+    client: Client,
 }
 
 impl Admin {
     /// For the server that `access` names.
     pub fn new(platform: &Platform, access: &Access) -> Result<Admin, Failure> {
         let credentials = credentials::read(&access.credentials)?;
-        let signer = Signer::new(credentials, REGION, &access.admin_addr);
-        let timeout = Duration::from_secs(access.timeout);
-        Ok(Admin { platform: platform.clone(), addr: access.admin_addr.clone(), signer, timeout })
+        let endpoint = Endpoint { addr: access.admin_addr.clone(), tls: None };
+        Ok(Admin { client: Client::new(platform, endpoint, credentials, REGION, Duration::from_secs(access.timeout)) })
     }
 
     /// Sends a request whose response is JSON.
@@ -81,14 +77,12 @@ impl Admin {
     async fn send(&self, method: &str, path: &str, body: Bytes) -> Result<Bytes, Failure> {
         let payload_hash = hex_encode(&sha256(&body));
         let request = Unsigned { method, path, query: &[], headers: &[], payload_hash: &payload_hash };
-        let headers = self.signer.sign(&request, self.platform.clock().unix_ms());
         let exchange = async {
-            let mut connection = Connection::open(&self.platform, &self.addr, None).await?;
-            let traffic = connection.traffic();
-            let exchange = connection.call(method, path, &headers, body);
-            unless_silent(&self.platform, self.timeout, &traffic, exchange).await
+            // The connection is not kept: commands that poll go on while a server restarts.
+            let (mut response, _connection) = self.client.send_encoded(&request, RequestBody::Whole(body)).await?;
+            Ok((response.status, self.client.read(&mut response, usize::MAX).await?))
         };
-        let (status, _, bytes) = exchange.await.map_err(|error| match error {
+        let (status, bytes) = exchange.await.map_err(|error| match error {
             ClientError::Connect { .. } => {
                 Failure::no_answer(&error, "is the server running? --admin-addr or BIXI_ADMIN_ADDR says where it is")
             }

@@ -1,11 +1,12 @@
 //! The command line's client of the IAM query API.
 
 use platform::Platform;
+use s3_client::client::Call;
 use s3_client::uri;
 use s3_client::xml::read::Element;
 use serde_json::json;
 
-use super::s3::{Call, S3};
+use super::s3::S3;
 use crate::failure::Failure;
 use crate::flags::{Access, ChangeArgs, Output};
 use crate::output::{print_json, print_line, print_would};

@@ -8,4 +8,3 @@ pub mod host;
 pub mod iam;
 pub mod s3;
 pub mod s3_endpoint;
-pub mod timeout;

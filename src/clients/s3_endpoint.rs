@@ -7,69 +7,60 @@ use admin_api::status::Status;
 use node::resources::system_roots::system_roots;
 use platform::Platform;
 use platform::tls::ClientTls;
+use s3_client::client::Endpoint;
 use s3_client::connection::Connection;
 
 use crate::failure::Failure;
 use crate::flags::Access;
 
-/// An endpoint.
-pub struct S3Endpoint {
-    /// HOST:PORT.
-    pub addr: String,
-    /// The trusted certificates, if S3 is served with TLS.
-    pub tls: Option<ClientTls>,
+/// From `http://HOST[:PORT]`, `https://...` or `HOST:PORT`.
+///
+/// # Errors
+/// It is none of these.
+pub fn of_url(url: &str, access: &Access) -> Result<Endpoint, Failure> {
+    let (with_tls, rest) = match url.split_once("://") {
+        None => (false, url),
+        Some((scheme, rest)) if scheme.eq_ignore_ascii_case("http") => (false, rest),
+        Some((scheme, rest)) if scheme.eq_ignore_ascii_case("https") => (true, rest),
+        Some(_) => {
+            return Err(Failure::usage(format!("--s3-url {url}: write http://HOST:PORT or https://HOST:PORT")));
+        }
+    };
+    let host = rest.trim_end_matches('/');
+    if host.is_empty() || host.contains(['/', '?', '#', '@', ' ']) {
+        return Err(Failure::usage(format!("--s3-url {url}: write http://HOST:PORT, without a path")));
+    }
+    let has_port = split(host).is_some();
+    let addr = if has_port { host.to_owned() } else { format!("{host}:{}", if with_tls { 443 } else { 80 }) };
+    Ok(Endpoint { addr, tls: if with_tls { Some(trust(access, None)?) } else { None } })
 }
 
-impl S3Endpoint {
-    /// From `http://HOST[:PORT]`, `https://...` or `HOST:PORT`.
-    ///
-    /// # Errors
-    /// It is none of these.
-    pub fn of_url(url: &str, access: &Access) -> Result<S3Endpoint, Failure> {
-        let (with_tls, rest) = match url.split_once("://") {
-            None => (false, url),
-            Some((scheme, rest)) if scheme.eq_ignore_ascii_case("http") => (false, rest),
-            Some((scheme, rest)) if scheme.eq_ignore_ascii_case("https") => (true, rest),
-            Some(_) => {
-                return Err(Failure::usage(format!("--s3-url {url}: write http://HOST:PORT or https://HOST:PORT")));
-            }
-        };
-        let host = rest.trim_end_matches('/');
-        if host.is_empty() || host.contains(['/', '?', '#', '@', ' ']) {
-            return Err(Failure::usage(format!("--s3-url {url}: write http://HOST:PORT, without a path")));
-        }
-        let has_port = split(host).is_some();
-        let addr = if has_port { host.to_owned() } else { format!("{host}:{}", if with_tls { 443 } else { 80 }) };
-        Ok(S3Endpoint { addr, tls: if with_tls { Some(trust(access, None)?) } else { None } })
+/// The endpoint that the server's status reports.
+///
+/// # Errors
+/// The status has no address, or `--ca-file` is unusable.
+pub async fn from_status(platform: &Platform, status: &Status, access: &Access) -> Result<Endpoint, Failure> {
+    let advertised = status.s3.as_str();
+    let (addr, with_tls) = match (advertised.strip_prefix("https://"), advertised.strip_prefix("http://")) {
+        (Some(addr), _) => (addr, true),
+        (None, Some(addr)) => (addr, false),
+        (None, None) => (advertised, status.s3_tls),
+    };
+    if addr.is_empty() {
+        return Err(Failure::failed("the server does not say where S3 is; name it with --s3-url"));
     }
-
-    /// The endpoint that the server's status reports.
-    ///
-    /// # Errors
-    /// The status has no address, or `--ca-file` is unusable.
-    pub async fn from_status(platform: &Platform, status: &Status, access: &Access) -> Result<S3Endpoint, Failure> {
-        let advertised = status.s3.as_str();
-        let (addr, with_tls) = match (advertised.strip_prefix("https://"), advertised.strip_prefix("http://")) {
-            (Some(addr), _) => (addr, true),
-            (None, Some(addr)) => (addr, false),
-            (None, None) => (advertised, status.s3_tls),
-        };
-        if addr.is_empty() {
-            return Err(Failure::failed("the server does not say where S3 is; name it with --s3-url"));
+    // The reported fingerprint is trusted only over loopback, where it cannot be altered in transit.
+    let typed = split(&access.admin_addr).map_or(access.admin_addr.as_str(), |(host, _)| host);
+    let shown = status.s3_certificate_sha256.as_deref().filter(|_| is_loopback(typed));
+    let tls = if with_tls { Some(trust(access, shown)?) } else { None };
+    let mut places = candidates(addr, typed);
+    let last = places.pop().unwrap_or_else(|| addr.to_owned());
+    for addr in places {
+        if Connection::open(platform, &addr, tls.as_ref()).await.is_ok() {
+            return Ok(Endpoint { addr, tls });
         }
-        // The reported fingerprint is trusted only over loopback, where it cannot be altered in transit.
-        let typed = split(&access.admin_addr).map_or(access.admin_addr.as_str(), |(host, _)| host);
-        let shown = status.s3_certificate_sha256.as_deref().filter(|_| is_loopback(typed));
-        let tls = if with_tls { Some(trust(access, shown)?) } else { None };
-        let mut places = candidates(addr, typed);
-        let last = places.pop().unwrap_or_else(|| addr.to_owned());
-        for addr in places {
-            if Connection::open(platform, &addr, tls.as_ref()).await.is_ok() {
-                return Ok(S3Endpoint { addr, tls });
-            }
-        }
-        Ok(S3Endpoint { addr: last, tls })
     }
+    Ok(Endpoint { addr: last, tls })
 }
 
 /// Addresses to try for S3, most likely first. The server listens on `advertised`; `typed` is the host of

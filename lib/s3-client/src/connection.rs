@@ -1,6 +1,6 @@
 //! A small HTTP/1.1 client for the command line, the bench and tests: one connection, kept alive.
 //!
-//! It signs nothing itself (`auth::signer` does) and retries nothing. Timeouts are left to the caller:
+//! It signs nothing itself (`client` does) and retries nothing. Timeouts are left to the caller:
 //! [`Connection::traffic`] distinguishes a slow connection from a stalled one.
 
 use std::cell::Cell;
@@ -35,6 +35,11 @@ pub enum ClientError {
         /// The operating system's error.
         why: String,
     },
+    #[error(transparent)]
+    Resolve(io::Error),
+    /// Only of a client that refuses such addresses.
+    #[error("its address is link-local")]
+    LinkLocal,
     /// The connection broke.
     #[error("connection lost: {0}")]
     Lost(#[from] hyper::Error),

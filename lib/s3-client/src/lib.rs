@@ -3,9 +3,11 @@
 //! The command line, migration, webhooks and the trace exporter send their requests through it. It decides nothing
 //! about buckets or rights.
 
+pub mod client;
 pub mod connection;
 pub mod dates;
 pub mod egress;
+pub mod retry;
 pub mod signer;
 pub mod uri;
 pub mod xml;

@@ -23,6 +23,7 @@ pub struct Credentials {
 }
 
 /// Signs requests for one key, host and region.
+#[derive(Clone)]
 pub struct Signer {
     credentials: Credentials,
     region: String,

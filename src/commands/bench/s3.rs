@@ -3,9 +3,10 @@
 use benches::s3::{BenchOperation, S3Bench, as_text, measure};
 use bytes::Bytes;
 use platform::Platform;
+use s3_client::client::{Call, Endpoint};
 
 use super::flags::BenchS3Args;
-use crate::clients::s3::{Call, S3};
+use crate::clients::s3::S3;
 use crate::commands::object::delete_page;
 use crate::commands::object::listing::Pages;
 use crate::failure::Failure;
@@ -15,7 +16,8 @@ use crate::output::{print_json, print_line};
 /// Runs the command.
 pub async fn run(platform: Platform, args: BenchS3Args) -> Result<(), Failure> {
     let s3 = S3::find(&platform, &args.access).await?;
-    if s3.tls.is_some() {
+    let Endpoint { addr, tls } = s3.client.endpoint();
+    if tls.is_some() {
         return Err(Failure::usage("bench s3 measures plain HTTP; this server speaks TLS"));
     }
     if args.cold && args.op != BenchOperation::Get {
@@ -24,8 +26,8 @@ pub async fn run(platform: Platform, args: BenchS3Args) -> Result<(), Failure> {
     let bucket = format!("bixi-bench-{:016x}", platform.random().next_u64());
     s3.call(&Call { method: "PUT", path: &bucket, query: &[], headers: &[] }, Bytes::new()).await?;
     let BenchS3Args { op, size, concurrency, secs, cold, objects, .. } = args;
-    let (signer, disk) = (&|| s3.signer(), &super::disk_of(&args.access.credentials));
-    let bench = S3Bench { addr: &s3.addr, signer, bucket: &bucket, disk, op, size, concurrency, secs, cold, objects };
+    let (signer, disk) = (&|| s3.client.signer().clone(), &super::disk_of(&args.access.credentials));
+    let bench = S3Bench { addr, signer, bucket: &bucket, disk, op, size, concurrency, secs, cold, objects };
     let measured = measure(&platform, &bench).await;
     let cleaned = if args.keep { Ok(()) } else { clean(&s3, &bucket).await };
     let report = measured?;

@@ -11,13 +11,14 @@ use admin_api::buckets::ListUploads;
 use admin_api::trees::CreateTree;
 use bytes::Bytes;
 use platform::Platform;
+use s3_client::client::Call;
 use serde_json::json;
 use types::size::format_size;
 
 use self::flags::{BucketCommand, BucketKind};
 use super::migrate::following;
 use crate::clients::admin::Admin;
-use crate::clients::s3::{Call, S3};
+use crate::clients::s3::S3;
 use crate::failure::Failure;
 use crate::flags::{ChangeArgs, Output, ReadArgs};
 use crate::output::{print_bytes, print_json, print_line, print_would, table};

@@ -2,6 +2,7 @@
 
 use admin_api::migration::Compatibility;
 use bytes::Bytes;
+use s3_client::client::Call;
 use s3_client::xml::read::Element;
 use serde::Serialize;
 use serde_json::json;
@@ -10,7 +11,7 @@ use types::names::BucketName;
 use super::old_store::status;
 use super::settings::{self, BEFORE_OBJECTS};
 use super::{Migration, adapt};
-use crate::clients::s3::{Call, S3};
+use crate::clients::s3::S3;
 use crate::failure::Failure;
 use crate::flags::Output;
 use crate::output::{print_json, print_line, printable};

@@ -24,6 +24,7 @@ use admin_api::usage::SetQuota;
 use bytes::Bytes;
 use crypto::secret::Secret;
 use platform::{Platform, text_file};
+use s3_client::client::Call;
 use s3_client::signer::Credentials;
 use serde_json::Value;
 
@@ -36,8 +37,8 @@ use self::settings::BucketSettings;
 use self::translate::Findings;
 use crate::clients::admin::Admin;
 use crate::clients::iam::Iam;
-use crate::clients::s3::{Call, S3};
-use crate::clients::s3_endpoint::S3Endpoint;
+use crate::clients::s3::S3;
+use crate::clients::s3_endpoint;
 use crate::failure::Failure;
 use crate::output::progress::Progress;
 use crate::output::{print_would, printable};
@@ -107,7 +108,7 @@ impl Migration {
         let ca_pem = access.ca_file.as_deref().map(text_file::read_pem).transpose();
         let ca_pem = ca_pem.map_err(|error| Failure::caused("cannot read --ca-file", &error))?.unwrap_or_default();
         let request = MigrateBucket {
-            url: format!("{}://{}", if old.tls.is_some() { "https" } else { "http" }, old.addr),
+            url: old.client.endpoint().url(),
             region: args.region.clone(),
             access_key: args.access_key.clone(),
             secret_key: args.secret_key.clone(),
@@ -305,5 +306,5 @@ fn client_of_old_store(platform: &Platform, args: &MigrateArgs, region: &str) ->
     let credentials =
         Credentials { access_key: args.access_key.clone(), secret_key: Secret::new(args.secret_key.clone()) };
     let access = &args.change.access;
-    Ok(S3::at(platform, S3Endpoint::of_url(&args.source, access)?, credentials, region.into(), access))
+    Ok(S3::at(platform, s3_endpoint::of_url(&args.source, access)?, credentials, region, access))
 }

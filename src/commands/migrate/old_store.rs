@@ -1,13 +1,14 @@
 //! What the command itself reads from the old store: its buckets and their settings. The server reads the objects.
 
 use std::cell::Cell;
-use std::time::Duration;
 
 use bytes::Bytes;
+use s3_client::client::Call;
+use s3_client::retry;
 use s3_client::xml::read::Element;
 
 use super::adapt;
-use crate::clients::s3::{Call, S3, S3Response};
+use crate::clients::s3::{S3, S3Response};
 use crate::failure::Failure;
 
 /// The pauses before a request is repeated, in milliseconds.
@@ -65,27 +66,22 @@ impl OldStore {
 
     /// Repeats a request that fails for a transient reason.
     pub async fn call(&self, method: &str, path: &str, query: &[(&str, &str)]) -> Result<S3Response, Failure> {
-        let mut pauses_ms = PAUSES_MS.iter();
-        loop {
+        let attempt = async || {
             let result = self.s3.call(&Call { method, path, query, headers: &[] }, Bytes::new()).await;
-            let is_transient =
-                result.as_ref().is_err_and(|failure| matches!(status(failure), None | Some(408 | 429 | 500 | 502..)));
             let is_reached = !result.as_ref().is_err_and(|failure| failure.message.starts_with("cannot connect"));
             self.has_answered.set(self.has_answered.get() || is_reached);
-            if let Some(pause_ms) =
-                pauses_ms.next().filter(|_| is_transient && self.has_answered.get() && !self.is_down.get())
-            {
-                self.s3.platform().clock().sleep(Duration::from_millis(*pause_ms)).await;
-                continue;
-            }
-            self.is_down.set(is_transient);
-            let response = result.map_err(about_old_store)?;
-            let has_own_header = response.headers.keys().any(|name| name.as_str().starts_with("x-minio-"));
-            if has_own_header || response.header("server").is_some_and(|name| name.starts_with("MinIO")) {
-                self.is_minio.set(true);
-            }
-            return Ok(response);
+            result
+        };
+        let is_transient = |failure: &Failure| retry::is_transient(status(failure));
+        let may_repeat = |failure: &Failure| is_transient(failure) && self.has_answered.get() && !self.is_down.get();
+        let result = retry::repeat(self.s3.platform().clock(), &PAUSES_MS, may_repeat, attempt).await;
+        self.is_down.set(result.as_ref().is_err_and(is_transient));
+        let response = result.map_err(about_old_store)?;
+        let has_own_header = response.headers.keys().any(|name| name.as_str().starts_with("x-minio-"));
+        if has_own_header || response.header("server").is_some_and(|name| name.starts_with("MinIO")) {
+            self.is_minio.set(true);
         }
+        Ok(response)
     }
 }
 

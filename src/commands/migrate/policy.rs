@@ -5,13 +5,13 @@
 
 use admin_api::migration::Expiry;
 use bytes::Bytes;
+use s3_client::client::Call;
 use serde_json::Value;
 
 use super::settings::BucketSettings;
 use super::translate::terms::members;
 use super::translate::{self, Findings};
 use super::untranslated::is_same;
-use crate::clients::s3::Call;
 
 /// The id under which the server is asked for objects that were written here. No lifecycle rule has an empty one.
 pub const QUESTION: &str = "";

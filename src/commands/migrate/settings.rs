@@ -2,13 +2,14 @@
 
 use admin_api::migration::Expiry;
 use bytes::Bytes;
+use s3_client::client::Call;
 use s3_client::xml::read::Element;
 
 use super::adapt;
 use super::archive::Archive;
 use super::old_store::{self, OldStore};
 use super::translate::Findings;
-use crate::clients::s3::{Call, S3, S3Response};
+use crate::clients::s3::{S3, S3Response};
 use crate::failure::Failure;
 
 /// The settings that clients need from the start, in the order in which they depend on each other.

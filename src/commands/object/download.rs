@@ -12,9 +12,10 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use crypto::hash::{hex_encode, sha256};
+use s3_client::client::Call;
 use s3_client::connection::{ClientResponse, RequestBody};
 
-use crate::clients::s3::{Call, S3};
+use crate::clients::s3::S3;
 use crate::failure::Failure;
 use crate::output::print_bytes;
 use crate::output::progress::Progress;
@@ -35,7 +36,7 @@ pub async fn cat(s3: &S3, bucket: &str, key: &str) -> Result<(), Failure> {
         left = left.saturating_sub(piece.len() as u64);
         print_bytes(&piece)?;
     }
-    s3.give_back(connection);
+    s3.client.give_back(connection);
     complete(left)
 }
 
@@ -64,7 +65,7 @@ pub async fn file(s3: &S3, bucket: &str, key: &str, target: &Path, progress: &Pr
         partial.give_up();
         return Err(failure);
     }
-    s3.give_back(connection);
+    s3.client.give_back(connection);
     partial.finish()
 }
 

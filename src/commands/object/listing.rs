@@ -4,11 +4,12 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use platform::Platform;
+use s3_client::client::Call;
 use serde_json::json;
 use types::size::format_size;
 
 use super::copies::as_folder;
-use crate::clients::s3::{Call, S3, remote_or_usage};
+use crate::clients::s3::{S3, remote_or_usage};
 use crate::commands::bucket;
 use crate::failure::Failure;
 use crate::flags::{Output, ReadArgs};

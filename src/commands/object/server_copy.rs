@@ -4,10 +4,11 @@
 
 use bytes::Bytes;
 use futures_util::StreamExt;
+use s3_client::client::Call;
 use s3_client::connection::RequestBody;
 
 use super::upload;
-use crate::clients::s3::{Call, S3, S3Response};
+use crate::clients::s3::{S3, S3Response};
 use crate::failure::Failure;
 use crate::output::progress::Progress;
 

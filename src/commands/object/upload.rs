@@ -13,12 +13,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::StreamExt;
+use s3_client::client::Call;
 use s3_client::connection::RequestBody;
 use s3_client::xml::read::Element;
 use s3_client::xml::write::Writer;
 use tokio::sync::mpsc;
 
-use crate::clients::s3::{Call, S3, S3Response};
+use crate::clients::s3::{S3, S3Response};
 use crate::failure::Failure;
 use crate::output::progress::Progress;
 
