@@ -29,7 +29,6 @@ impl Failure {
         Failure { exit_code, message: message.into() }
     }
 
-    /// It failed.
     pub fn failed(message: impl Into<String>) -> Failure {
         Failure::new(FAILED, message)
     }

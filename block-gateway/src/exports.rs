@@ -12,7 +12,6 @@ use crate::device::{Device, DeviceFuture};
 
 /// A device that was opened.
 pub struct Export {
-    /// The device.
     pub device: Rc<dyn Device>,
     /// Keeps it attached until it is dropped.
     pub lease: Box<dyn Any>,

@@ -54,7 +54,6 @@ impl Admin {
         Reply::parse(&self.call_for_bytes(request).await?)
     }
 
-    /// The status of a volume.
     pub async fn volume(&self, name: &str) -> Result<Reply<VolumeStatus>, Failure> {
         self.call(&GetVolume { name: name.to_owned() }).await
     }
@@ -98,7 +97,6 @@ impl Admin {
 
 /// A response, both typed and as it was sent.
 pub struct Reply<T> {
-    /// The typed response.
     pub body: T,
     /// What `--output json` prints: a newer server's keys are kept, and those an older one lacks are not invented.
     pub json: Value,

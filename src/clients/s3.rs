@@ -34,14 +34,11 @@ pub struct S3 {
 pub struct S3Response {
     /// The ETag header, with its quotes.
     pub etag: Option<String>,
-    /// All headers.
     pub headers: HeaderMap,
-    /// The body.
     pub body: Bytes,
 }
 
 impl S3Response {
-    /// A header as text.
     pub fn header(&self, name: &str) -> Option<&str> {
         self.headers.get(name).and_then(|value| value.to_str().ok())
     }

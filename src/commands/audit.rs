@@ -46,7 +46,6 @@ pub enum AuditCommand {
     },
 }
 
-/// Runs the command.
 pub async fn run(platform: Platform, command: AuditCommand) -> Result<(), Failure> {
     match command {
         AuditCommand::List { dir, limit, before, changes, read } => {

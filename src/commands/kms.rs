@@ -43,7 +43,6 @@ pub struct KmsKeyArgs {
     pub change: ChangeArgs,
 }
 
-/// Runs the command.
 pub async fn run(platform: Platform, command: KmsCommand) -> Result<(), Failure> {
     let (key, action, state) = match command {
         KmsCommand::List(args) => return list(&platform, &args).await,

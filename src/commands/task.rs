@@ -17,7 +17,6 @@ pub enum TaskCommand {
     List(ReadArgs),
 }
 
-/// Runs the command.
 pub async fn run(platform: Platform, TaskCommand::List(args): TaskCommand) -> Result<(), Failure> {
     let list = Admin::new(&platform, &args.access)?.call(&ListTasks).await?;
     match args.output {

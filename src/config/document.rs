@@ -55,7 +55,6 @@ impl<'a> Document<'a> {
         }
     }
 
-    /// The line of a fault.
     pub fn line_of(&self, fault: &Fault) -> usize {
         line_at(self.text, self.offset_of(&fault.place))
     }

@@ -19,7 +19,6 @@ pub const ADMIN_ADDR: &str = "127.0.0.1:9001";
 pub struct FileConfig {
     /// What `bixi server` is started with.
     pub server: ServerSection,
-    /// The S3 gateway.
     pub s3: s3_gateway::config::Config,
     /// The audit log and the administrator roles.
     pub audit: AuditConfig,

@@ -30,7 +30,6 @@ pub fn locate(path: &Path) -> PathBuf {
     is_missing_default.then(packaged).flatten().unwrap_or_else(|| path.to_owned())
 }
 
-/// Reads a credentials file.
 pub fn read(path: &Path) -> Result<Credentials, Failure> {
     let path = &locate(path);
     let shown = path.display();

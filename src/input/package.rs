@@ -17,7 +17,6 @@ impl PackageSettings {
         Some(PackageSettings::parse(&platform::text_file::read(FILE.as_ref()).ok()?))
     }
 
-    /// The data directories.
     pub fn dirs(&self) -> Vec<PathBuf> {
         self.0.get("BIXI_DIRS").map_or(DIRS, String::as_str).split_whitespace().map(PathBuf::from).collect()
     }

@@ -51,7 +51,6 @@ impl Progress {
         }
     }
 
-    /// Bytes have been copied.
     pub fn add(&self, bytes: u64) {
         self.bytes.set(self.bytes.get() + bytes);
         if let Some(bar) = &self.bar {
@@ -81,7 +80,6 @@ impl Progress {
         )
     }
 
-    /// A file is complete.
     pub fn file_done(&self, name: &str) {
         self.files.set(self.files.get() + 1);
         if let Some(bar) = &self.bar {

@@ -16,7 +16,6 @@ pub mod handshake {
     pub const NO_ZEROES: u16 = 2;
 }
 
-/// Options.
 pub mod option {
     pub const EXPORT_NAME: u32 = 1;
     pub const ABORT: u32 = 2;
@@ -54,7 +53,6 @@ pub mod info {
     pub const BLOCK_SIZE: u16 = 3;
 }
 
-/// Flags of an export.
 pub mod export_flag {
     pub const HAS_FLAGS: u16 = 1;
     pub const READ_ONLY: u16 = 1 << 1;

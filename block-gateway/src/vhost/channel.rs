@@ -62,7 +62,6 @@ pub enum Next {
     Whole,
     /// A part of its header, or there is no room for the answer to it.
     Part,
-    /// Nothing.
     Nothing,
 }
 

@@ -33,7 +33,6 @@ pub mod status {
     pub const UNSUPP: u8 = 2;
 }
 
-/// Flags of descriptors.
 pub mod descriptor_flag {
     pub const NEXT: u16 = 1;
     pub const WRITE: u16 = 2;

@@ -153,7 +153,6 @@ struct Script {
     sent: BTreeMap<u64, (u16, u64)>,
 }
 
-/// Sessions.
 pub fn session(input: &mut Input) {
     let mut script = script(input);
     let is_damaged = input.once_in(2);

@@ -18,7 +18,6 @@ use crate::suite::gcm::{Gcm, GcmSuite};
 
 /// Bytes of a data key, and of a key that wraps one.
 pub const KEY_LEN: usize = 32;
-/// Bytes of a salt.
 pub const SALT_LEN: usize = 16;
 /// Plaintext bytes of every segment but the last.
 pub const SEGMENT_LEN: usize = 64 << 10;

@@ -11,7 +11,6 @@ use base64::engine::general_purpose::STANDARD;
 use md5::Digest;
 use ring::{digest, hmac};
 
-/// SHA-256 of `bytes`.
 pub fn sha256(bytes: &[u8]) -> [u8; 32] {
     let mut hasher = Sha256::new();
     hasher.update(bytes);
@@ -52,7 +51,6 @@ pub fn hmac_sha1(key: &[u8], message: &[u8]) -> [u8; 20] {
 pub struct Sha256(digest::Context);
 
 impl Sha256 {
-    /// Starts an empty message.
     pub fn new() -> Sha256 {
         Sha256(digest::Context::new(&digest::SHA256))
     }
@@ -62,7 +60,6 @@ impl Sha256 {
         self.0.update(bytes);
     }
 
-    /// Ends the message.
     pub fn finish(self) -> [u8; 32] {
         exact(self.0.finish().as_ref())
     }
@@ -79,7 +76,6 @@ impl Default for Sha256 {
 pub struct Sha1(digest::Context);
 
 impl Sha1 {
-    /// Starts an empty message.
     pub fn new() -> Sha1 {
         Sha1(digest::Context::new(&digest::SHA1_FOR_LEGACY_USE_ONLY))
     }
@@ -89,7 +85,6 @@ impl Sha1 {
         self.0.update(bytes);
     }
 
-    /// Ends the message.
     pub fn finish(self) -> [u8; 20] {
         exact(self.0.finish().as_ref())
     }
@@ -106,7 +101,6 @@ impl Default for Sha1 {
 pub struct Md5(md5::Md5);
 
 impl Md5 {
-    /// Starts an empty message.
     pub fn new() -> Md5 {
         Md5::default()
     }
@@ -116,7 +110,6 @@ impl Md5 {
         self.0.update(bytes);
     }
 
-    /// Ends the message.
     pub fn finish(self) -> [u8; 16] {
         self.0.finalize().into()
     }

@@ -52,7 +52,6 @@ impl Stream {
         self.blocks(whole);
     }
 
-    /// Ends the message.
     pub fn finish(mut self) -> [u8; 16] {
         let bits = self.len.wrapping_mul(8);
         let mut padding = [0; BLOCK + 8];

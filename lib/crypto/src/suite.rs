@@ -53,7 +53,6 @@ pub enum Suite {
     Sm4Xts,
 }
 
-/// All suites.
 pub const SUITES: [Suite; 2] = [Suite::Aes256Xts, Suite::Sm4Xts];
 
 /// An unknown suite name.

@@ -41,7 +41,6 @@ impl Matrix {
         self.cells.len() / self.columns
     }
 
-    /// One row.
     pub fn row(&self, row: usize) -> &[u8] {
         &self.cells[row * self.columns..(row + 1) * self.columns]
     }

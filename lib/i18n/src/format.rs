@@ -19,7 +19,6 @@ use time::UtcDateTime;
 /// A language of the catalog.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Language {
-    /// English.
     #[default]
     English,
     /// Simplified Chinese.
@@ -40,7 +39,6 @@ impl Language {
 /// The language and clock of the person who reads.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Reader {
-    /// The language.
     pub language: Language,
     /// Seconds east of UTC. If unknown, times are in UTC and say so.
     pub utc_offset_s: Option<i32>,

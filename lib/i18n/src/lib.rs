@@ -68,7 +68,6 @@ impl Catalog {
         &BUILT_IN
     }
 
-    /// The template of a code.
     pub fn template(&self, code: &str, language: Language) -> Option<&str> {
         self.0.get(code).map(|templates| language.pick(templates.en.as_str(), templates.zh.as_str()))
     }

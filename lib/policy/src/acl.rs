@@ -36,7 +36,6 @@ impl ObjectOwnership {
     }
 }
 
-/// What a grant permits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Permission {
     /// Reading an object, or listing a bucket.

@@ -8,7 +8,6 @@ pub type Values<'a> = Vec<Cow<'a, str>>;
 
 /// The facts of a request. They are asked for one by one, so a request pays only for what its policies name.
 pub trait Context {
-    /// The values of `key`.
     fn values(&self, key: &ConditionKey) -> Values<'_>;
 
     /// Whether conditions on `key` were met by an earlier request that this one continues. They then neither keep a

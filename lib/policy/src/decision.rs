@@ -46,9 +46,7 @@ pub struct PublicAccessBlock {
 /// The answer to a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Decision {
-    /// It may be done.
     Allowed,
-    /// A statement denies it.
     ExplicitDeny,
     /// Nothing allows it.
     ImplicitDeny,
@@ -57,7 +55,6 @@ pub enum Decision {
 /// The owner's root can always do these, so that no policy locks it out for good.
 const POLICY_REPAIR: [&str; 3] = ["s3:GetBucketPolicy", "s3:PutBucketPolicy", "s3:DeleteBucketPolicy"];
 
-/// Decides a request.
 pub fn decide(request: &Request<'_>, caller: &CallerPolicies, resource: &ResourcePolicies<'_>) -> Decision {
     let account = request.caller.account();
     let is_root = matches!(request.caller, Caller::Root(_));

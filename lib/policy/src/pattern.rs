@@ -31,7 +31,6 @@ impl Evaluation<'_> {
     }
 }
 
-/// A parsed pattern.
 #[derive(Clone, Debug)]
 pub struct Pattern(Vec<Token>);
 

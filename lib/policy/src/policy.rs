@@ -48,13 +48,10 @@ pub enum Verdict {
     /// No statement applies.
     #[default]
     Silent,
-    /// A statement allows it.
     Allow(PrincipalMatch),
-    /// A statement denies it.
     Deny,
 }
 
-/// A parsed document.
 #[derive(Clone, Debug)]
 pub struct Policy {
     statements: Vec<Statement>,

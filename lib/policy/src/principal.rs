@@ -45,12 +45,19 @@ pub enum Caller {
     /// The request is not signed.
     #[default]
     Anonymous,
-    /// The root of an account.
     Root(AccountId),
-    /// An IAM user.
-    User { account: AccountId, arn: String, holder: Holder },
+    User {
+        account: AccountId,
+        arn: String,
+        holder: Holder,
+    },
     /// A session of a role; the holder is the role.
-    Session { account: AccountId, arn: String, role_arn: String, holder: Holder },
+    Session {
+        account: AccountId,
+        arn: String,
+        role_arn: String,
+        holder: Holder,
+    },
     /// The holder of a token from the identity provider with this ARN.
     Federated(String),
     /// A part of the store itself, such as `logging.s3.amazonaws.com`.

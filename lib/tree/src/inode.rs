@@ -87,7 +87,6 @@ impl Inode {
         Ok(Inode { parent, name: Bytes::copy_from_slice(name), node, is_embedded: true })
     }
 
-    /// This directory's `.snap`.
     pub fn snap_directory(&self, tree: &Tree<'_>) -> Inode {
         let attributes = Attributes {
             inode: join(SNAP_DIRECTORY, self.number()),

@@ -74,7 +74,6 @@ pub fn maintain(tree: &mut Tree<'_>, budget: usize) -> Result<bool> {
         | orphans::purge(tree, budget)?)
 }
 
-/// Answers a query.
 pub fn answer(tree: &Tree<'_>, caller: &Caller, question: &Question) -> Result<TreeView> {
     Ok(match question {
         Question::Lookup(at) => view(directory::lookup(tree, caller, at)?),

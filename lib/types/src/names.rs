@@ -18,7 +18,6 @@ pub enum NameError {
         /// The rule it breaks.
         why: &'static str,
     },
-    /// An empty key.
     #[error("key is empty")]
     KeyEmpty,
     /// A key beyond 1,024 bytes.

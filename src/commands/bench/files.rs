@@ -12,7 +12,6 @@ use crate::failure::Failure;
 use crate::flags::Output;
 use crate::output::{print_bytes, print_json, print_line, table};
 
-/// Runs the command.
 pub fn run(args: &BenchFileArgs) -> Result<(), Failure> {
     let bench = &FileBench { files: args.files, threads: &args.threads, size: args.size };
     let local = in_scratch_directory(&args.local, |dir| measure(dir, bench))?;

@@ -13,7 +13,6 @@ use self::flags::BenchCommand;
 use crate::failure::Failure;
 use crate::flags::Output;
 
-/// Runs the command.
 pub fn run(command: BenchCommand) -> Result<(), Failure> {
     match command {
         BenchCommand::S3(args) => platform::run(|platform| s3::run(platform, args)),

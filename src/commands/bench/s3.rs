@@ -13,7 +13,6 @@ use crate::failure::Failure;
 use crate::flags::Output;
 use crate::output::{print_json, print_line};
 
-/// Runs the command.
 pub async fn run(platform: Platform, args: BenchS3Args) -> Result<(), Failure> {
     let s3 = S3::find(&platform, &args.access).await?;
     let Endpoint { addr, tls } = s3.client.endpoint();

@@ -16,7 +16,6 @@ use crate::failure::Failure;
 use crate::flags::Output;
 use crate::output::{print_json, print_line};
 
-/// Runs the command.
 pub async fn run(platform: Platform, args: BenchVolumeArgs) -> Result<(), Failure> {
     let admin = Admin::new(&platform, &args.access)?;
     let (name, is_ours) = match &args.overwrite {

@@ -33,7 +33,6 @@ pub enum ClassCommand {
     },
 }
 
-/// Runs the command.
 pub async fn run(platform: Platform, command: ClassCommand) -> Result<(), Failure> {
     let (name, redundancy, change) = match command {
         ClassCommand::List(args) => return list(&platform, args).await,

@@ -26,7 +26,6 @@ use crate::output::{print_bytes, print_json, print_line, print_would, table};
 /// How long the listing waits for the optional count of unfinished uploads.
 const OPTIONAL_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Runs the command.
 pub async fn run(platform: Platform, command: BucketCommand) -> Result<(), Failure> {
     match command {
         BucketCommand::Create { name, kind: BucketKind::Tree, change } if !change.dry_run => {

@@ -65,7 +65,6 @@ const YEAR_S: f64 = 365.25 * 86_400.0;
 /// Seconds for a new metadata replica to catch up.
 const REPLICA_S: f64 = 60.0;
 
-/// Runs the command.
 pub async fn run(platform: Platform, args: DurabilityArgs) -> Result<(), Failure> {
     let status = Admin::new(&platform, &args.access)?.call(&GetStatus).await?;
     let answer = of_cluster(&status, &args)?;
@@ -81,13 +80,11 @@ pub async fn run(platform: Platform, args: DurabilityArgs) -> Result<(), Failure
 /// The model's parameters for one kind of part: disks or nodes.
 #[derive(Clone, Copy, Debug)]
 struct FailureModel {
-    /// How many there are.
     count: u64,
     /// How many of them hold shards of one chunk.
     width: u64,
     /// How many of those a chunk can lose.
     survives: u64,
-    /// Chunks.
     chunks: u64,
     /// Likelihood that a part fails permanently within a year.
     yearly: f64,

@@ -26,7 +26,6 @@ use crate::output::{print_json, print_line, print_would};
 /// The longest token read from standard input, bytes.
 const TOKEN_MAX: u64 = 64 << 10;
 
-/// Runs the command.
 pub async fn run(platform: Platform, command: ClusterCommand) -> Result<(), Failure> {
     match command {
         ClusterCommand::Init { dirs, node } => {

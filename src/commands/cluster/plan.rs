@@ -14,7 +14,6 @@ use crate::output::{print_bytes, print_json, table};
 /// The most moves that the table lists.
 const SHOWN: usize = 20;
 
-/// Runs the command.
 pub async fn run(platform: Platform, args: ReadArgs) -> Result<(), Failure> {
     let plan = Admin::new(&platform, &args.access)?.call(&GetPlan).await?;
     match args.output {

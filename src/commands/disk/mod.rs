@@ -26,7 +26,6 @@ use crate::output::{print_bytes, print_json, print_line, print_would, table};
 const POLL_PERIOD: Duration = Duration::from_secs(1);
 const LINE_EVERY: Duration = Duration::from_secs(10);
 
-/// Runs the command.
 pub async fn run(platform: Platform, command: DiskCommand) -> Result<(), Failure> {
     match command {
         DiskCommand::List(args) => list(&platform, args).await,

@@ -20,7 +20,6 @@ use crate::flags::{ChangeArgs, Output, ReadArgs};
 use crate::output::screen::Screen;
 use crate::output::{print_bytes, print_json, print_would, table};
 
-/// Runs the command.
 pub async fn run(platform: Platform, command: NodeCommand) -> Result<(), Failure> {
     match command {
         NodeCommand::List(args) => list(&platform, &args).await,

@@ -23,7 +23,6 @@ pub struct SafeArgs {
     pub output: Output,
 }
 
-/// Runs the command.
 pub async fn run(platform: Platform, args: SafeArgs) -> Result<(), Failure> {
     let (disks, nodes) = parsed(&args.what)?;
     let answer = Admin::new(&platform, &args.access)?.call(&CheckRemoval { disks, nodes }).await?;

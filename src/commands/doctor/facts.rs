@@ -56,7 +56,6 @@ impl Facts {
         })
     }
 
-    /// Applies all rules.
     pub fn findings(&self) -> Vec<Finding> {
         let mut found = Findings::default();
         for error in &self.settings_errors {

@@ -31,7 +31,6 @@ pub struct Setup {
     pub uid: u32,
     /// How to reach it.
     pub access: Access,
-    /// `--log`.
     pub log: Option<PathBuf>,
 }
 

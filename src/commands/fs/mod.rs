@@ -29,7 +29,6 @@ const KEEP: u32 = 24;
 /// The units of `--every`, in milliseconds.
 const UNITS: [(&str, u64); 4] = [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1000)];
 
-/// Runs the command.
 pub async fn run(platform: Platform, command: FsCommand) -> Result<(), Failure> {
     let connect = async |path: &str, access: &Access| {
         Tree::connect(&platform, access, split(path).0, Duration::from_secs(access.timeout)).await

@@ -41,7 +41,6 @@ struct DiskReport {
     differences: Vec<ShardDifference>,
 }
 
-/// Runs the command.
 pub async fn run(platform: Platform, args: ReadArgs) -> Result<(), Failure> {
     let admin = Admin::new(&platform, &args.access)?;
     let status = admin.call(&GetStatus).await?;

@@ -33,7 +33,6 @@ pub enum KeyCommand {
     },
 }
 
-/// Runs the command.
 pub async fn run(platform: Platform, command: KeyCommand) -> Result<(), Failure> {
     match command {
         KeyCommand::Create { user, change } => {

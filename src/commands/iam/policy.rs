@@ -12,7 +12,6 @@ use crate::failure::Failure;
 use crate::flags::{ChangeArgs, Output};
 use crate::output::{print_bytes, print_json, print_line, table};
 
-/// Runs the command.
 pub async fn run(platform: Platform, InAccount { account, command }: InAccount<PolicyCommand>) -> Result<(), Failure> {
     let find = |access| Iam::find(&platform, access, account);
     match &command {

@@ -17,7 +17,6 @@ const BELONGINGS: [(&str, &str, &str); 4] = [
     ("ListGroupsForUser", "GroupName", "RemoveUserFromGroup"),
 ];
 
-/// Runs the command.
 pub async fn run(platform: Platform, InAccount { account, command }: InAccount<UserCommand>) -> Result<(), Failure> {
     let find = |access| Iam::find(&platform, access, account);
     match &command {

@@ -46,7 +46,6 @@ use crate::output::{print_would, printable};
 /// The pause between two questions for progress doubles from the first to the second.
 const POLL: [Duration; 2] = [Duration::from_millis(25), Duration::from_millis(200)];
 
-/// Runs the command.
 pub async fn run(platform: Platform, args: MigrateArgs) -> Result<(), Failure> {
     let users = args.iam_export.as_deref().map(Archive::open).transpose()?;
     let mut migration = Migration::connect(&platform, &args).await?;

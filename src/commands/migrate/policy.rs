@@ -63,7 +63,6 @@ impl BucketSettings<'_> {
         }
     }
 
-    /// Stores a policy.
     pub async fn store_policy(&mut self, policy: Bytes) {
         if let Err(failure) = self.send("PUT", "policy", policy).await {
             self.failed("policy", &failure);

@@ -203,7 +203,6 @@ async fn keys_below(s3: &S3, bucket: &str, folder: &str) -> Result<Vec<String>, 
     all_keys(Pages::new(s3, bucket, folder, "")).await
 }
 
-/// The keys of all pages.
 pub async fn all_keys(mut pages: Pages<'_>) -> Result<Vec<String>, Failure> {
     let mut keys = Vec::new();
     while let Some(rows) = pages.next().await? {

@@ -17,7 +17,6 @@ use crate::output::{print_bytes, print_line, printable};
 
 /// A key or a common prefix.
 pub struct Row {
-    /// Its name.
     pub key: String,
     /// Bytes; `None` for a common prefix.
     pub size: Option<u64>,

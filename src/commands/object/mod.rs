@@ -30,7 +30,6 @@ use crate::output::{print_json, print_line, print_would, printable};
 /// Files in flight.
 const AT_ONCE: usize = 8;
 
-/// Runs the command.
 pub async fn run(platform: Platform, command: ObjectCommand) -> Result<(), Failure> {
     match command {
         ObjectCommand::Cp { source, target, recursive, change } => {

@@ -134,7 +134,6 @@ pub async fn start(s3: &S3, target: &str, headers: &[(String, String)]) -> Resul
     upload.ok_or_else(|| Failure::failed("the server gave no upload id"))
 }
 
-/// Sends one part.
 pub async fn part(
     s3: &S3,
     target: &str,

@@ -33,7 +33,6 @@ pub struct StatusArgs {
 
 const LINES_MAX: usize = 10;
 
-/// Runs the command.
 pub async fn run(platform: Platform, StatusArgs { all, read }: StatusArgs) -> Result<(), Failure> {
     let admin = Admin::new(&platform, &read.access)?;
     let overview = if all || read.output == Output::Json { None } else { overview::fetch(&admin).await? };

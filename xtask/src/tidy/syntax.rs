@@ -21,7 +21,6 @@ pub struct NamedPath {
     pub is_import: bool,
 }
 
-/// All tokens of `text`.
 pub fn tokens(text: &str) -> Vec<Token> {
     scan(text, |token, first| !is_prose(token, first))
 }

@@ -8,7 +8,6 @@ use aes_gcm::aes::cipher::{Array, Block, BlockCipherDecrypt, BlockCipherEncrypt,
 
 use super::{BLOCK, BlockSuite, UNIT};
 
-/// Blocks of a unit.
 const BLOCKS: usize = (UNIT / BLOCK) as usize;
 
 /// How a tweak becomes the next one: times alpha in a field of 2^128 elements, whose bits two standards write
@@ -18,7 +17,6 @@ pub trait Doubling {
     fn read(bytes: [u8; 16]) -> u128;
     /// To the bytes of a block.
     fn write(tweak: u128) -> [u8; 16];
-    /// The next one.
     fn next(tweak: u128) -> u128;
 }
 

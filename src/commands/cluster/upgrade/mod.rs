@@ -31,7 +31,6 @@ use crate::output::{print_json, print_line, printable};
 
 const FINALIZE: &str = "When all nodes run the new program and you will not go back: bixi cluster finalize";
 
-/// Runs the command.
 pub async fn run(platform: &Platform, args: &UpgradeArgs) -> Result<(), Failure> {
     if args.ssh.as_ref().is_some_and(|ssh| !ssh.contains("{node}")) {
         return Err(Failure::usage("--ssh needs {node} in it, like 'ssh root@{node}'"));

@@ -36,7 +36,6 @@ impl Conditions {
         Ok(can_hold.then_some(conditions))
     }
 
-    /// Adds a condition.
     pub fn add(&mut self, operator: &str, key: &str, values: Vec<String>) -> Result<(), String> {
         match self.0.entry(operator.into()).or_default().insert(key.into(), values.clone()) {
             Some(other) if other != values => Err(format!("two of its conditions become {operator} on {key}")),
@@ -44,7 +43,6 @@ impl Conditions {
         }
     }
 
-    /// Whether there is none.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
