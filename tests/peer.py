@@ -1,5 +1,5 @@
 """A member of a `bixi dev` cluster that is played byte by byte: certificates and secret are right, what it says need not
-be. The frames are those of docs/formats.md, the messages those of docs/messages.md.
+be. The frames are those of docs/formats.md, the fields those of lib/proto/tests/fields.txt.
 """
 
 import hashlib
@@ -14,7 +14,7 @@ import zlib
 
 HEADER = 80
 REQUEST, ANSWER, HELLO = 1, 2, 3
-# Of requests, the tags in docs/messages.md.
+# Of requests, the numbers in that list.
 APPEND, FENCE, SEAL, READ, DELETE, LIST_SHARDS, RAFT = 1, 2, 3, 4, 5, 6, 30
 FAILED = 1
 CRC64 = 0x9A6C9329AC4BC9B5

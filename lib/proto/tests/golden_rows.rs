@@ -1,5 +1,5 @@
 //! Pins the bytes of the rows of the metadata and of the envelopes of commands and calls. Which
-//! number each field has is held by `messages_page.rs`; these show that the encoding is protobuf's.
+//! number each field has is held by `golden_fields.rs`; these show that the encoding is protobuf's.
 
 use proto::chunk::{Append, ShardName};
 use proto::members::{DrainDisks, RemoveDisk};

@@ -82,7 +82,7 @@ pub fn check(workspace: &Workspace, findings: &mut Vec<Finding>) {
             if is_deref || !["struct", "enum", "union", "trait", "type"].contains(&keyword.text.as_str()) {
                 continue;
             }
-            // In `proto` such a name is a published message (docs/messages.md), like `Answer` beside `Request`.
+            // In `proto` such a name is a published message, like `Answer` beside `Request`.
             let text = if TOO_GENERAL.contains(&name.text.as_str()) && !source.path.starts_with("lib/proto/") {
                 Some(format!("`{}` is too general: say of what", name.text))
             } else {
