@@ -7,7 +7,7 @@ use proto::meta::{CreateBucket, DeleteAccessKey, DeleteBucket, Outcome, PutAcces
 use proto::rows::{AccessKeyRow, BucketKind, BucketRow, Versioning};
 
 use super::context::{Applied, Env, Stop, refuse};
-use super::txn::Txn;
+use super::txn::{Row, Txn};
 use super::{settings, trash, trees};
 use crate::store::StoreFault;
 
@@ -135,7 +135,7 @@ pub(super) fn put_access_key(txn: &mut Txn<'_>, env: &Env, body: &PutAccessKey) 
     }
     if body.only_first_root {
         for (_, value) in txn.scan_prefix(&[keys::table::ACCESS_KEY], usize::MAX)? {
-            let row: AccessKeyRow = super::txn::prost_free::Row::from_bytes(&value)?;
+            let row = AccessKeyRow::from_bytes(&value)?;
             if row.is_root {
                 return refuse(refusal::EXISTS, "there is a root key");
             }
@@ -154,7 +154,7 @@ pub(super) fn delete_access_key(txn: &mut Txn<'_>, body: &DeleteAccessKey) -> Ap
     if row.is_root {
         let mut roots = 0;
         for (_, value) in txn.scan_prefix(&[keys::table::ACCESS_KEY], usize::MAX)? {
-            let row: AccessKeyRow = super::txn::prost_free::Row::from_bytes(&value)?;
+            let row = AccessKeyRow::from_bytes(&value)?;
             roots += usize::from(row.is_root);
         }
         if roots <= 1 {

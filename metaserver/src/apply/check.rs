@@ -13,7 +13,7 @@ use proto::tree::query::CheckReport;
 use types::ids::BlobId;
 
 use super::bucket_rows::StoredVersion;
-use super::txn::prost_free::Row;
+use super::txn::Row;
 use crate::store::{FrozenState, StoreFault};
 
 const PROBLEMS_MAX: usize = 100;

@@ -9,7 +9,7 @@ use proto::rows::{ChunkRow, ChunkState, ClassRow, ClusterRow, DiskRow, DiskState
 use types::ids::{ChunkId, DiskId, Partition, SessionId};
 
 use super::context::{Applied, Env, Stop, refuse};
-use super::txn::Txn;
+use super::txn::{Row, Txn};
 
 const ROOT: Partition = Partition(0);
 
@@ -83,7 +83,7 @@ pub(super) fn register_session(txn: &mut Txn<'_>, body: &RegisterSession) -> App
 pub(super) fn register_disk(txn: &mut Txn<'_>, env: &Env, row: &DiskRow) -> Applied {
     let mut lost = Vec::new();
     for (key, value) in txn.scan_prefix(&[keys::table::DISK], usize::MAX)? {
-        let old: DiskRow = super::txn::prost_free::Row::from_bytes(&value)?;
+        let old = DiskRow::from_bytes(&value)?;
         let number = keys::last_u64(&key).unwrap_or(0);
         if old.store == row.store {
             if old.removed {

@@ -40,7 +40,7 @@ use types::checksum::crc64;
 use types::ids::{Partition, SessionId};
 
 use self::context::{Applied, Env, Stop, refuse};
-use self::txn::Txn;
+use self::txn::{Row, Txn};
 use crate::store::StoreFault;
 
 /// Outcomes a session may leave unacknowledged.
@@ -102,7 +102,7 @@ fn once(txn: &mut Txn<'_>, env: &Env, command: &Command) -> Applied {
         if first.body_hash != body_hash {
             return refuse(refusal::OTHER_BODY, "this sequence number was used for another command");
         }
-        return proto::decode(&first.outcome).map_err(|error| Stop::Fault(StoreFault(error.to_string())));
+        return Ok(Outcome::from_bytes(&first.outcome)?);
     }
     if command.floor > session.floor && command.floor < command.sequence {
         for sequence in session.floor + 1..=command.floor {

@@ -19,8 +19,7 @@ use types::volume::{SIZE_MAX, VolumeName};
 
 use super::chunks::chunk_row;
 use super::context::{Applied, Env, Stop, refuse};
-use super::txn::Txn;
-use super::txn::prost_free::Row;
+use super::txn::{Row, Txn};
 use super::volumes::{done, give_back, named, owned, save, tick};
 use crate::store::StoreFault;
 

@@ -15,8 +15,7 @@ use types::names::BucketName;
 
 use super::bucket_rows::{BucketRows, StoredVersion};
 use super::context::{Applied, Env, Stop, refuse};
-use super::txn::Txn;
-use super::txn::prost_free::Row;
+use super::txn::{Row, Txn};
 use super::{buckets, locks, references, settings};
 
 /// The longest time a bucket or volume is kept: a hundred years.

@@ -4,68 +4,21 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 
 use platform::injected::{InjectedBug, InjectedBugs};
-use prost_free::Row;
+use proto::Encodable;
 use proto::keys::{self, Counter};
 use types::ids::Partition;
 
 use crate::store::{Batch, StateStore, StoreFault};
 
-/// Rows are protobuf messages; this names what the transaction needs of them.
-pub mod prost_free {
-    /// A row that can be stored.
-    pub trait Row: Sized {
-        /// Its bytes.
-        fn to_bytes(&self) -> Vec<u8>;
-        /// Reads it back; damage is the store's fault.
-        fn from_bytes(bytes: &[u8]) -> Result<Self, crate::store::StoreFault>;
+/// A protobuf message as the value of a row.
+pub trait Row: Encodable {
+    /// Decodes a stored value; damage is the store's fault.
+    fn from_bytes(bytes: &[u8]) -> Result<Self, StoreFault> {
+        proto::decode(bytes).map_err(|error| StoreFault(error.to_string()))
     }
-
-    macro_rules! rows {
-        ($($row:ty),* $(,)?) => {$(
-            impl Row for $row {
-                fn to_bytes(&self) -> Vec<u8> {
-                    proto::encode(self)
-                }
-                fn from_bytes(bytes: &[u8]) -> Result<Self, crate::store::StoreFault> {
-                    proto::decode(bytes).map_err(|error| crate::store::StoreFault(error.to_string()))
-                }
-            }
-        )*};
-    }
-
-    rows!(
-        proto::account::AccountRow,
-        proto::account::IamKeyRow,
-        proto::bucket::UsageRow,
-        proto::event::EventQueueRow,
-        proto::event::EventRow,
-        proto::event::Notifications,
-        proto::lifecycle::Lifecycle,
-        proto::lifecycle::LifecycleScanRow,
-        proto::lock::DefaultRetention,
-        proto::encryption::KmsKeyRow,
-        proto::rows::AccessKeyRow,
-        proto::rows::BlobRow,
-        proto::rows::BucketRow,
-        proto::rows::ChunkRow,
-        proto::rows::ClockRow,
-        proto::rows::ClusterRow,
-        proto::rows::CounterRow,
-        proto::rows::DeleteRow,
-        proto::rows::DiskRow,
-        proto::rows::ObjectRow,
-        proto::rows::OutcomeRow,
-        proto::rows::PartRow,
-        proto::rows::SessionRow,
-        proto::rows::TrashRow,
-        proto::rows::UploadRow,
-        proto::trash::TrashedVolumeRow,
-        proto::volume::SnapshotRow,
-        proto::volume::SweepRow,
-        proto::volume::VolumeChunkRow,
-        proto::volume::VolumeRow,
-    );
 }
+
+impl<M: Encodable> Row for M {}
 
 /// A row's value in a transaction; none: the row is deleted.
 type Change = Option<Vec<u8>>;
@@ -122,7 +75,7 @@ impl<'a> Txn<'a> {
 
     /// Writes a row.
     pub fn put<R: Row>(&mut self, key: Vec<u8>, row: &R) {
-        self.change(key, Some(row.to_bytes()));
+        self.change(key, Some(proto::encode(row)));
     }
 
     /// Writes bytes.

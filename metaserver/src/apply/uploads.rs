@@ -12,8 +12,7 @@ use super::bucket_rows::BucketRows;
 use super::buckets::bucket_row;
 use super::context::{Applied, Env, Stop, refuse};
 use super::objects::{brief_outcome, check, current, replace};
-use super::txn::Txn;
-use super::txn::prost_free::Row;
+use super::txn::{Row, Txn};
 use super::{locks, references, trees};
 
 /// The smallest part that is not the last, bytes.

@@ -8,8 +8,7 @@ use proto::rows::{BucketKind, BucketRow, ObjectRow, PartRow, TrashRow};
 use super::bucket_rows::{BucketRows, StoredVersion};
 use super::buckets::bucket_row;
 use super::context::{Applied, Env, refuse};
-use super::txn::Txn;
-use super::txn::prost_free::Row;
+use super::txn::{Row, Txn};
 use crate::store::StoreFault;
 
 /// Rows that one command counts. The parts of an upload are counted together.

@@ -11,8 +11,7 @@ use proto::version::NULL;
 
 use super::bucket_rows::{BucketRows, StoredVersion};
 use super::context::Stop;
-use super::txn::Txn;
-use super::txn::prost_free::Row;
+use super::txn::{Row, Txn};
 use crate::store::StoreFault;
 
 type Lookup = Result<Option<StoredVersion>, StoreFault>;

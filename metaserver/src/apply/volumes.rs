@@ -18,8 +18,7 @@ use types::volume::{SIZE_MAX, VolumeName};
 use super::chunks::{chunk_row, live_session, settle};
 use super::context::{Applied, Env, Stop, refuse};
 use super::snapshots;
-use super::txn::Txn;
-use super::txn::prost_free::Row;
+use super::txn::{Row, Txn};
 use crate::store::StoreFault;
 
 /// Chunks that one command gives back, takes or drops at most.

@@ -23,8 +23,7 @@ use super::error::MetaServerError;
 use super::placement::disk_table::DiskTable;
 use super::placement::liveness::Liveness;
 use super::times::ServerTimes;
-use crate::apply::txn::Txn;
-use crate::apply::txn::prost_free::Row;
+use crate::apply::txn::{Row, Txn};
 use crate::consensus::replica::{Replica, ReplicaError};
 use crate::store::StoreFault;
 

@@ -8,8 +8,7 @@ use proto::{keys, level};
 use types::ids::{Partition, SessionId};
 
 use super::periodic::{CHUNKS_PER_COMMAND, Periodic, RunsOn};
-use crate::apply::txn::Txn;
-use crate::apply::txn::prost_free::Row;
+use crate::apply::txn::{Row, Txn};
 use crate::server::context::Context;
 use crate::server::error::MetaServerError;
 

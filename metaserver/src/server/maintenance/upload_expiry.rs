@@ -8,8 +8,7 @@ use proto::{keys, level};
 use types::ids::Partition;
 
 use super::periodic::{Periodic, RunsOn};
-use crate::apply::txn::Txn;
-use crate::apply::txn::prost_free::Row;
+use crate::apply::txn::{Row, Txn};
 use crate::server::context::{Context, bucket_exists, bucket_of_upload};
 use crate::server::error::MetaServerError;
 use crate::server::times::ServerTimes;

@@ -8,8 +8,7 @@ use proto::volume::{PurgeVolume, SweepVolume, VolumeRow};
 use proto::{keys, level};
 
 use super::periodic::{Periodic, RunsOn};
-use crate::apply::txn::Txn;
-use crate::apply::txn::prost_free::Row;
+use crate::apply::txn::{Row, Txn};
 use crate::server::context::Context;
 use crate::server::error::MetaServerError;
 

@@ -14,7 +14,7 @@ use tree::check::{FrozenRows, VisitRow};
 use tree::rows::Result;
 use types::ids::{BlobId, Partition, SessionId};
 
-use crate::apply::txn::prost_free::Row;
+use crate::apply::txn::Row;
 use crate::server::context::Context;
 use crate::store::{FrozenState, StoreFault};
 

@@ -15,8 +15,7 @@ use proto::keys;
 use proto::meta::Body;
 use proto::service::{class, code};
 
-use crate::apply::txn::Txn;
-use crate::apply::txn::prost_free::Row;
+use crate::apply::txn::{Row, Txn};
 use crate::server::context::Context;
 use crate::server::error::MetaServerError;
 use crate::server::keyring::Keyring;

@@ -5,7 +5,7 @@ use proto::query::{AskObjects, AskUploads, ListedObject, ListedUpload, View, com
 use proto::rows::UploadRow;
 use types::ids::Partition;
 
-use crate::apply::txn::prost_free::Row;
+use crate::apply::txn::Row;
 use crate::store::{StateStore, StoreFault};
 
 /// The most rows of one page.

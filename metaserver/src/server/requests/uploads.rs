@@ -7,8 +7,7 @@ use proto::query::UnfinishedUploads;
 use proto::rows::PartRow;
 use types::ids::Partition;
 
-use crate::apply::txn::Txn;
-use crate::apply::txn::prost_free::Row;
+use crate::apply::txn::{Row, Txn};
 use crate::server::context::{Context, bucket_of_upload};
 use crate::store::StoreFault;
 

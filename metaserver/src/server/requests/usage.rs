@@ -5,8 +5,7 @@ use proto::keys::table;
 use proto::query::View;
 use proto::rows::BucketKind;
 
-use crate::apply::txn::Txn;
-use crate::apply::txn::prost_free::Row;
+use crate::apply::txn::{Row, Txn};
 use crate::apply::usage;
 use crate::server::context::Context;
 use crate::store::StoreFault;

@@ -16,8 +16,7 @@ use proto::volume::{CreateVolume, Encryption, VolumeKey, VolumeRow};
 use proto::{keys, level};
 use types::ids::Partition;
 
-use crate::apply::txn::Txn;
-use crate::apply::txn::prost_free::Row;
+use crate::apply::txn::{Row, Txn};
 use crate::server::context::Context;
 use crate::server::error::MetaServerError;
 use crate::server::keyring::Keyring;

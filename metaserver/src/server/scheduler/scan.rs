@@ -14,8 +14,7 @@ use proto::rows::{BlobRow, ChunkRow};
 use types::ids::{BlobId, ChunkId};
 
 use super::plan::MaintenancePlan;
-use crate::apply::txn::Txn;
-use crate::apply::txn::prost_free::Row;
+use crate::apply::txn::{Row, Txn};
 use crate::server::context::Context;
 use crate::server::error::MetaServerError;
 use crate::server::placement::planner::{ChunkJob, Pool};

@@ -2,8 +2,7 @@
 
 use std::cmp::Reverse;
 
-use metaserver::apply::txn::Txn;
-use metaserver::apply::txn::prost_free::Row;
+use metaserver::apply::txn::{Row, Txn};
 use metaserver::store::StateStore;
 use proto::bucket::UsageRow;
 use proto::keys::{self, table};
