@@ -8,8 +8,9 @@ use crypto::secret::Secret;
 use crypto::suite::gcm::GcmSuite;
 use futures_util::future::LocalBoxFuture;
 use proto::encryption::{AskDataKey, ChangeKmsKey, KmsAction, KmsKeyRow, KmsStatus};
-use proto::meta::{Body, refusal};
+use proto::meta::Body;
 use proto::query::{Ask, AskAll};
+use proto::refusal::Refusal;
 use thiserror::Error;
 use types::ids::Partition;
 
@@ -72,7 +73,7 @@ impl ClusterKms {
     /// Creates, changes or deletes a key.
     ///
     /// # Errors
-    /// The refusals `MALFORMED` (the name), `EXISTS`, `NO_KMS_KEY` and `KMS_KEY_STATE`.
+    /// The refusals `Malformed` (the name), `Exists`, `NoKmsKey` and `KmsKeyState`.
     #[boxed(?Send)]
     pub async fn change(&self, name: &str, action: KmsAction) -> Result<(), MetaError> {
         let mut change = ChangeKmsKey { name: name.to_owned(), action: action.into(), ..ChangeKmsKey::default() };
@@ -99,8 +100,8 @@ impl KeyService for ClusterKms {
     fn create<'a>(&'a self, name: &'a str) -> KmsFuture<'a, ()> {
         Box::pin(async move {
             match self.change(name, KmsAction::Create).await {
-                Ok(()) | Err(MetaError::Refused { code: refusal::EXISTS, .. }) => Ok(()),
-                Err(MetaError::Refused { code: refusal::MALFORMED, .. }) => Err(KmsError::NotFound),
+                Ok(()) | Err(MetaError::Refused { refusal: Refusal::Exists, .. }) => Ok(()),
+                Err(MetaError::Refused { refusal: Refusal::Malformed, .. }) => Err(KmsError::NotFound),
                 Err(error) => Err(KmsError::Unavailable(error.to_string())),
             }
         })

@@ -12,11 +12,13 @@ use platform::Platform;
 use platform::clock::Instant;
 use proto::account::Generations;
 use proto::event::EventOrigin;
-use proto::meta::{Body, ChunkEntry, Command, FinishMove, Outcome, RegisterSession, refusal};
+use proto::meta::{Body, ChunkEntry, Command, FinishMove, RegisterSession};
+use proto::outcome::{Outcome, Registered};
 use proto::plans::{
     CheckDisk, DiskChecked, DiskReport, GrantRequest, Heartbeat, HeartbeatAck, Job, LeaseJobRequest, SealRequest,
 };
 use proto::query::{Ask, Query, View};
+use proto::refusal::Refusal;
 use proto::rows::RedundancyRow;
 use proto::service::{Answer, Failure, Request, class, code};
 use proto::volume::AskVolumeKey;
@@ -53,14 +55,7 @@ pub enum MetaError {
     SessionEnded,
     /// The state machine refused the command.
     #[error("refused: {text}")]
-    Refused {
-        /// See `proto::meta::refusal`.
-        code: u32,
-        /// Details for the error message.
-        text: String,
-        /// The whole outcome.
-        outcome: Box<Outcome>,
-    },
+    Refused { refusal: Refusal, text: String },
     /// The leader could not serve the request; the failure's class says whether a retry can help.
     #[error("{}", .0.text)]
     Failed(Failure),
@@ -265,7 +260,7 @@ impl MetaClient {
             let outcome = outcome_of(registered?)?;
             self.0.outstanding.borrow_mut().clear();
             self.0.next_sequence.set(1);
-            self.0.session.set(outcome.number);
+            self.0.session.set(outcome.read::<Registered>().id);
         }
     }
 
@@ -363,7 +358,7 @@ impl MetaClient {
 
     fn checked_outcome(&self, ticket: &Ticket, reply: Reply) -> Result<Box<Outcome>, MetaError> {
         match outcome_of(reply) {
-            Err(MetaError::Refused { code: refusal::NO_SESSION, .. }) => {
+            Err(MetaError::Refused { refusal: Refusal::NoSession, .. }) => {
                 if self.0.session.get() == ticket.session {
                     tracing::warn!(session = ticket.session, "session has ended, registering again");
                     self.0.session.set(0);
@@ -540,11 +535,9 @@ fn unexpected_answer() -> MetaError {
 }
 
 fn outcome_of(reply: Reply) -> Result<Box<Outcome>, MetaError> {
-    match reply.answer {
-        Answer::Outcome(outcome) if outcome.refusal == refusal::NONE => Ok(outcome),
-        Answer::Outcome(outcome) => {
-            Err(MetaError::Refused { code: outcome.refusal, text: outcome.text.clone(), outcome })
-        }
-        _ => Err(unexpected_answer()),
+    let Answer::Outcome(outcome) = reply.answer else { return Err(unexpected_answer()) };
+    match outcome.refusal() {
+        None => Ok(outcome),
+        Some(refusal) => Err(MetaError::Refused { refusal, text: outcome.text().to_owned() }),
     }
 }

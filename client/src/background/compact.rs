@@ -5,6 +5,7 @@
 use bytes::Bytes;
 use platform::buffer::Buffer;
 use proto::meta::{Body, ChunkEntry, ExtentMove, MoveExtents};
+use proto::outcome::Counted;
 use proto::plans::LiveExtent;
 use proto::rows::{ChunkRow, ExtentRow};
 use types::ids::ChunkId;
@@ -65,7 +66,7 @@ impl Compactor {
         let outcome = self.meta.command(chunk.partition(), body).await;
         // Until here the new chunks could not be released.
         drop(pins);
-        Ok(outcome.map_err(|error| error.to_string())?.number)
+        Ok(outcome.map_err(|error| error.to_string())?.read::<Counted>().count)
     }
 
     /// The new chunk's policy, bytes of one append, and what every extent must be a multiple of.

@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
-use proto::meta::{Body, ChunkEntry, refusal};
+use proto::meta::{Body, ChunkEntry};
 use proto::query::Ask;
+use proto::refusal::Refusal;
 use proto::service::code;
 use proto::tree::change::{
     Action, Caller, Change, ChangeTree, Changed, Dentry, ManageTree, SetSnapDirectory, SnapshotName,
@@ -165,10 +166,7 @@ impl TreeClient {
         }));
         let view = self.meta.query_within(ask, self.timeout).await.map_err(classify)?;
         let answer = *view.tree.ok_or(Errno::Stale)?;
-        match answer.refusal {
-            refusal::NONE => Ok((answer, view.chunks)),
-            code => Err(Errno::of_refusal(code).unwrap_or(Errno::Io)),
-        }
+        answer.errno().map_or(Ok((answer, view.chunks)), Err)
     }
 
     /// Carries out a change that names no stored bytes, in whichever session the process has.
@@ -242,9 +240,9 @@ impl TreeClient {
 
 pub(super) fn classify(error: MetaError) -> SendError {
     match error {
-        MetaError::Refused { code, .. } if let Some(errno) = Errno::of_refusal(code) => SendError::Refused(errno),
-        MetaError::Refused { code: refusal::NO_BUCKET, .. } => SendError::Refused(Errno::Stale),
-        MetaError::SessionEnded | MetaError::Refused { code: refusal::CHUNK, .. } => SendError::NotApplied,
+        MetaError::Refused { refusal: Refusal::Tree(errno), .. } => SendError::Refused(errno),
+        MetaError::Refused { refusal: Refusal::NoBucket, .. } => SendError::Refused(Errno::Stale),
+        MetaError::SessionEnded | MetaError::Refused { refusal: Refusal::Chunk, .. } => SendError::NotApplied,
         MetaError::Failed(failure) if failure.code == code::FULL => SendError::Refused(Errno::NoSpace),
         error => {
             tracing::warn!(%error, "a call about files failed");

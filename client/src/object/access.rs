@@ -9,6 +9,7 @@ use crypto::keys::{make_access_key, make_secret_key};
 use crypto::secret::Secret;
 use proto::meta::{Body as CommandBody, DeleteAccessKey, PutAccessKey};
 use proto::query::{Ask, AskAccessKey, AskAll};
+use proto::refusal::Refusal;
 use proto::rows::AccessKeyRow;
 use types::ids::Partition;
 
@@ -130,7 +131,7 @@ impl Objects {
             CommandBody::PutAccessKey(PutAccessKey { access_key: access_key.clone(), row, only_first_root: is_root });
         match self.0.meta.command(Partition(0), body).await {
             Ok(_) => {}
-            Err(MetaError::Refused { code: proto::meta::refusal::EXISTS, text, .. }) => {
+            Err(MetaError::Refused { refusal: Refusal::Exists, text }) => {
                 return Err(ObjectError::Invalid(text));
             }
             Err(error) => return Err(error.into()),

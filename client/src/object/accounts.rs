@@ -3,8 +3,9 @@
 use async_recursion::async_recursion as boxed;
 use proto::account::{AccountPage, AskAccount, ChangeAccount, ConsoleSession, IamKeyRow, NoteKeyUse};
 use proto::level;
-use proto::meta::{Body, refusal};
+use proto::meta::Body;
 use proto::query::{Ask, AskAccessKey, View};
+use proto::refusal::Refusal;
 use types::ids::Partition;
 
 use super::Objects;
@@ -66,8 +67,8 @@ impl Objects {
         self.0.changes.raise();
         match outcome {
             Ok(_) => Ok(AccountChange::Done),
-            Err(MetaError::Refused { code: refusal::OLD_GENERATION, .. }) => Ok(AccountChange::Stale),
-            Err(MetaError::Refused { code: refusal::EXISTS, .. }) => Ok(AccountChange::KeyTaken),
+            Err(MetaError::Refused { refusal: Refusal::OldGeneration, .. }) => Ok(AccountChange::Stale),
+            Err(MetaError::Refused { refusal: Refusal::Exists, .. }) => Ok(AccountChange::KeyTaken),
             Err(error) => Err(error.into()),
         }
     }

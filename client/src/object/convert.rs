@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use proto::meta::{Conditions, refusal};
+use proto::meta::Conditions;
 use proto::query::{AskObjects, ListedObject, ListedPart, ListedUpload};
+use proto::refusal::Refusal;
 use proto::rows::{BucketRow, MetaRow, Pair, PartBound};
 use proto::tree::errno::Errno;
 
@@ -153,44 +154,41 @@ impl From<MetaError> for ObjectError {
                 ObjectError::Trash(failure.text)
             }
             MetaError::Failed(failure) => ObjectError::Unavailable(failure.text),
-            MetaError::Refused { code, text, .. } => refused(code, text),
+            MetaError::Refused { refusal, text } => refused(refusal, text),
         }
     }
 }
 
-fn refused(code: u32, text: String) -> ObjectError {
-    match code {
-        refusal::NO_BUCKET => ObjectError::NoSuchBucket,
-        refusal::BUCKET_EXISTS => ObjectError::BucketAlreadyExists,
-        refusal::BUCKET_YOURS => ObjectError::BucketAlreadyOwnedByYou,
-        refusal::BUCKET_NOT_EMPTY => ObjectError::BucketNotEmpty,
-        refusal::NO_KEY => ObjectError::NoSuchKey,
-        refusal::NO_UPLOAD => ObjectError::NoSuchUpload,
-        refusal::INVALID_PART => ObjectError::InvalidPart { number: text.parse().unwrap_or(0) },
-        refusal::PART_ORDER => ObjectError::InvalidPartOrder,
-        refusal::PART_TOO_SMALL => {
-            let (number, size) = text.split_once(' ').unwrap_or((&text, "0"));
-            ObjectError::EntityTooSmall { number: number.parse().unwrap_or(0), size: size.parse().unwrap_or(0) }
+fn refused(refusal: Refusal, text: String) -> ObjectError {
+    match refusal {
+        Refusal::NoBucket => ObjectError::NoSuchBucket,
+        Refusal::BucketExists => ObjectError::BucketAlreadyExists,
+        Refusal::BucketYours => ObjectError::BucketAlreadyOwnedByYou,
+        Refusal::BucketNotEmpty => ObjectError::BucketNotEmpty,
+        Refusal::NoKey => ObjectError::NoSuchKey,
+        Refusal::NoUpload => ObjectError::NoSuchUpload,
+        Refusal::InvalidPart { number } => ObjectError::InvalidPart { number },
+        Refusal::PartOrder => ObjectError::InvalidPartOrder,
+        Refusal::PartTooSmall { number, size } => ObjectError::EntityTooSmall { number, size },
+        Refusal::Precondition => ObjectError::PreconditionFailed,
+        Refusal::Locked => ObjectError::Locked,
+        Refusal::Quota => ObjectError::QuotaExceeded(text),
+        Refusal::BucketState => ObjectError::BucketState(text),
+        Refusal::Replaced => ObjectError::Replaced,
+        Refusal::Trash => ObjectError::Trash(text),
+        Refusal::NoAccessKey => ObjectError::NoSuchAccessKey,
+        Refusal::Chunk | Refusal::NotInitialised | Refusal::Disk | Refusal::Epoch => ObjectError::Unavailable(text),
+        Refusal::Tree(Errno::Quota) => ObjectError::QuotaExceeded("a directory above this key".into()),
+        Refusal::Tree(Errno::NoSpace) => ObjectError::NoSpace("the tree is full".into()),
+        Refusal::Tree(Errno::Io) => ObjectError::Damaged("rows of the tree are missing".into()),
+        Refusal::Tree(Errno::Range) => {
+            ObjectError::Invalid("names of metadata have at most 250 bytes in a tree bucket".into())
         }
-        refusal::PRECONDITION => ObjectError::PreconditionFailed,
-        refusal::LOCKED => ObjectError::Locked,
-        refusal::QUOTA => ObjectError::QuotaExceeded(text),
-        refusal::BUCKET_STATE => ObjectError::BucketState(text),
-        refusal::REPLACED => ObjectError::Replaced,
-        refusal::TRASH => ObjectError::Trash(text),
-        refusal::NO_ACCESS_KEY => ObjectError::NoSuchAccessKey,
-        refusal::CHUNK | refusal::NOT_INITIALISED | refusal::DISK | refusal::EPOCH => ObjectError::Unavailable(text),
-        _ => match Errno::of_refusal(code) {
-            Some(Errno::Quota) => ObjectError::QuotaExceeded("a directory above this key".into()),
-            Some(Errno::NoSpace) => ObjectError::NoSpace("the tree is full".into()),
-            Some(Errno::Io) => ObjectError::Damaged("rows of the tree are missing".into()),
-            Some(Errno::Range) => {
-                ObjectError::Invalid("names of metadata have at most 250 bytes in a tree bucket".into())
-            }
-            Some(Errno::Invalid) => ObjectError::PathConflict("a part of it is empty, . or .., or holds NUL".into()),
-            Some(errno) => ObjectError::PathConflict(errno.to_string()),
-            None => ObjectError::Invalid(text),
-        },
+        Refusal::Tree(Errno::Invalid) => {
+            ObjectError::PathConflict("a part of it is empty, . or .., or holds NUL".into())
+        }
+        Refusal::Tree(errno) => ObjectError::PathConflict(errno.to_string()),
+        _ => ObjectError::Invalid(text),
     }
 }
 

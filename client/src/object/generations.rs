@@ -4,8 +4,10 @@
 //! the metaserver tells and does nothing; the request is judged again, and goes on only if it is still allowed.
 
 use async_recursion::async_recursion as boxed;
-use proto::meta::{Body, Outcome, refusal};
+use proto::meta::Body;
+use proto::outcome::Outcome;
 use proto::query::{Ask, AskAll, View};
+use proto::refusal::Refusal;
 
 use super::api::{BucketInfo, ObjectError};
 use super::{Objects, partition_of};
@@ -45,7 +47,7 @@ impl Objects {
         let Some(authorizer) = &bucket.authorization.0 else { return Ok(meta.command(partition, body).await?) };
         for _ in 0..ATTEMPTS_MAX {
             match meta.command_at(partition, body.clone(), Some(authorizer.generations()), authorizer.origin()).await {
-                Err(MetaError::Refused { code: refusal::OLD_GENERATION, .. }) => authorizer.reauthorize().await?,
+                Err(MetaError::Refused { refusal: Refusal::OldGeneration, .. }) => authorizer.reauthorize().await?,
                 outcome => return Ok(outcome?),
             }
         }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use async_recursion::async_recursion as boxed;
 use proto::meta::{AbortUpload, Body as CommandBody, CompleteUpload, CreateUpload, NamedPart, PutPart};
+use proto::outcome::UploadCreated;
 use proto::query::{Ask, AskParts, AskUploads, ListedPart, ListedUpload};
 use types::names::ObjectKey;
 
@@ -35,9 +36,9 @@ impl Objects {
             meta: meta_row(&meta),
             checksum_kind: checksum_kind.to_owned(),
         });
-        let outcome = self.command_in(bucket, body).await?;
-        let row = outcome.upload.ok_or_else(|| ObjectError::Unavailable("outcome without an upload".into()))?;
-        Ok(upload(ListedUpload { upload: outcome.number, row }))
+        let UploadCreated { id, row } = self.command_in(bucket, body).await?.read();
+        let row = row.ok_or_else(|| ObjectError::Unavailable("outcome without an upload".into()))?;
+        Ok(upload(ListedUpload { upload: id, row }))
     }
 
     /// The upload's own row.

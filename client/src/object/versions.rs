@@ -4,6 +4,7 @@ use async_recursion::async_recursion as boxed;
 use proto::level;
 use proto::meta::{Body as CommandBody, DeleteObject};
 use proto::migration::is_imported;
+use proto::outcome::ObjectDeleted;
 use proto::query::{Ask, AskVersions};
 use proto::rows::{BucketKind, Versioning};
 use proto::version::{CopyObject, NULL, ObjectUpdate, SHARED_BLOBS_MAX, UpdateObject};
@@ -79,8 +80,8 @@ impl Objects {
             version,
             bypass_governance: deletion.bypass_governance && version.is_some(),
         });
-        let outcome = self.command_in(bucket, command).await?;
-        Ok(Deleted { existed: outcome.existed, marker: outcome.object.map(|row| version_id::format(bucket, row.id())) })
+        let ObjectDeleted { existed, marker } = self.command_in(bucket, command).await?.read();
+        Ok(Deleted { existed, marker: marker.map(|row| version_id::format(bucket, row.id())) })
     }
 
     /// Changes the tags, access control list, key or lock of a version that was just read.

@@ -1,6 +1,6 @@
 //! Maps errors of the metaserver and the chunk layer to [`VolumeError`].
 
-use proto::meta::refusal;
+use proto::refusal::Refusal;
 
 use super::error::{StopReason, VolumeError};
 use crate::chunk::reader::ReadError;
@@ -10,9 +10,9 @@ use crate::meta::MetaError;
 /// Maps a metaserver error to what the caller of a volume operation does next.
 pub(super) fn meta_error(error: MetaError) -> VolumeError {
     match error {
-        MetaError::Refused { code: refusal::NO_VOLUME, text, .. } => VolumeError::NotFound(text),
-        MetaError::Refused { code: refusal::VOLUME_BUSY | refusal::EXISTS, text, .. } => VolumeError::Busy(text),
-        MetaError::Refused { code: refusal::VOLUME_FENCED, text, .. } => VolumeError::Fenced(text),
+        MetaError::Refused { refusal: Refusal::NoVolume, text } => VolumeError::NotFound(text),
+        MetaError::Refused { refusal: Refusal::VolumeBusy | Refusal::Exists, text } => VolumeError::Busy(text),
+        MetaError::Refused { refusal: Refusal::VolumeFenced, text } => VolumeError::Fenced(text),
         MetaError::Refused { text, .. } => VolumeError::Refused(text),
         MetaError::Failed(failure) => VolumeError::Refused(failure.text),
         error => VolumeError::Unavailable(error.to_string()),
@@ -37,7 +37,7 @@ impl From<WriteError> for VolumeError {
 pub(super) fn note_fenced(stop_reason: &StopReason, error: &MetaError) {
     let why = match error {
         MetaError::SessionEnded => VolumeError::Fenced("the session has ended".into()),
-        MetaError::Refused { code: refusal::VOLUME_FENCED | refusal::NO_VOLUME, text, .. } => {
+        MetaError::Refused { refusal: Refusal::VolumeFenced | Refusal::NoVolume, text } => {
             VolumeError::Fenced(text.clone())
         }
         _ => return,

@@ -13,8 +13,9 @@ use futures_util::future::try_join_all;
 use platform::clock::Instant;
 use platform::injected::InjectedBug;
 use proto::journal::record_kind;
-use proto::meta::{Body, ChunkEntry, refusal};
+use proto::meta::{Body, ChunkEntry};
 use proto::query::{Ask, AskChunks};
+use proto::refusal::Refusal;
 use proto::rows::ChunkState;
 use proto::volume::{AttachVolume, PageRow, SnapshotRow, VolumeRow};
 use types::ids::ChunkId;
@@ -214,7 +215,7 @@ async fn become_owner(
                 return Ok((row, before, asked, cipher));
             }
             // Its owner may be dead: the leader knows after some seconds.
-            Err(MetaError::Refused { code: refusal::VOLUME_BUSY | refusal::OTHER_BODY, text, .. }) => {
+            Err(MetaError::Refused { refusal: Refusal::VolumeBusy | Refusal::OtherBody, text }) => {
                 if clock.now() >= deadline {
                     return Err(VolumeError::Busy(text));
                 }

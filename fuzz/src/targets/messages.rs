@@ -1,7 +1,8 @@
 //! Protobuf messages: any bytes are refused or read; what is read has one stable encoding.
 
 use proto::checkpoint::{Checkpoint, ShardEntry, SlotEntry};
-use proto::meta::{Command, Outcome};
+use proto::meta::Command;
+use proto::outcome::Outcome;
 use proto::plans::{Heartbeat, HeartbeatAck, Job, MetaState};
 use proto::query::{Query, View};
 use proto::rows::{

@@ -1,18 +1,13 @@
-//! Commands of the metaserver and their outcomes.
+//! Commands of the metaserver.
 
 use prost::bytes::Bytes;
 use prost::{Message, Oneof};
 
-use crate::account;
 use crate::chunk::ShardName;
 use crate::encryption::{BlobEncryption, ChangeKmsKey};
-use crate::members;
-use crate::rows::{
-    AccessKeyRow, BucketRow, ChunkRow, ClusterRow, DiskRow, ExtentRow, MetaRow, ObjectRow, PartRow, RedundancyRow,
-    ShardRow, TrashRow, UploadRow,
-};
+use crate::rows::{AccessKeyRow, ChunkRow, ClusterRow, DiskRow, ExtentRow, MetaRow, RedundancyRow, ShardRow};
 use crate::tree::change;
-use crate::{bucket, class, event, lifecycle, trash, version, volume};
+use crate::{account, bucket, class, event, lifecycle, members, trash, version, volume};
 
 /// A command for the log. (session, sequence) make it exactly-once; session 0 is the leader
 /// itself, whose commands are idempotent by their conditions.
@@ -230,7 +225,7 @@ pub struct LoseDisk {
 pub struct DropShards {
     #[prost(uint64, tag = "1")]
     pub disk: u64,
-    /// Chunks at most. The outcome's number says how many there were.
+    /// Chunks at most.
     #[prost(uint32, tag = "2")]
     pub most: u32,
 }
@@ -565,99 +560,6 @@ pub struct PutAccessKey {
 pub struct DeleteAccessKey {
     #[prost(string, tag = "1")]
     pub access_key: String,
-}
-
-/// Why a command was refused; decided in apply, so every replica agrees.
-pub mod refusal {
-    pub const NONE: u32 = 0;
-    pub const NO_BUCKET: u32 = 1;
-    pub const BUCKET_EXISTS: u32 = 2;
-    pub const BUCKET_YOURS: u32 = 3;
-    pub const BUCKET_NOT_EMPTY: u32 = 4;
-    pub const NO_KEY: u32 = 5;
-    pub const NO_UPLOAD: u32 = 6;
-    pub const INVALID_PART: u32 = 7;
-    pub const PART_ORDER: u32 = 8;
-    pub const PART_TOO_SMALL: u32 = 9;
-    pub const PRECONDITION: u32 = 10;
-    pub const NO_SESSION: u32 = 11;
-    /// The chunk is marked for deletion, gone, or not in the state that the command expects.
-    pub const CHUNK: u32 = 12;
-    pub const EPOCH: u32 = 13;
-    pub const NO_ACCESS_KEY: u32 = 14;
-    /// The account or the bucket settings that the sender went by have changed.
-    pub const OLD_GENERATION: u32 = 60;
-    pub const BELOW_FLOOR: u32 = 15;
-    pub const OTHER_BODY: u32 = 16;
-    pub const TOO_MANY_OUTSTANDING: u32 = 17;
-    pub const EXISTS: u32 = 18;
-    pub const MALFORMED: u32 = 19;
-    pub const DISK: u32 = 20;
-    pub const NOT_INITIALISED: u32 = 21;
-    pub const NO_DISK: u32 = 22;
-    /// A bucket or volume in the trash is not in a state for it.
-    pub const TRASH: u32 = 30;
-    pub const NO_VOLUME: u32 = 40;
-    /// Attached by another session.
-    pub const VOLUME_BUSY: u32 = 41;
-    /// Another owner has taken the volume over, or it was detached.
-    pub const VOLUME_FENCED: u32 = 42;
-    /// Object lock protects the version.
-    pub const LOCKED: u32 = 50;
-    pub const QUOTA: u32 = 51;
-    /// The bucket's kind, versioning or object lock does not allow it.
-    pub const BUCKET_STATE: u32 = 52;
-    /// The version was replaced or deleted since the sender read it.
-    pub const REPLACED: u32 = 53;
-    pub const NO_KMS_KEY: u32 = 70;
-    /// The KMS key may not be changed in this way.
-    pub const KMS_KEY_STATE: u32 = 71;
-    /// An operation on a tree failed: this plus its errno.
-    pub const ERRNO: u32 = 1000;
-}
-
-/// The result of applying a command.
-#[derive(Clone, PartialEq, Message)]
-pub struct Outcome {
-    /// See [`refusal`]; 0 = done.
-    #[prost(uint32, tag = "1")]
-    pub refusal: u32,
-    /// A readable reason; for refusals of a part, its number.
-    #[prost(string, tag = "2")]
-    pub text: String,
-    /// A number given out (session, disk, bucket, upload, move, epoch).
-    #[prost(uint64, tag = "3")]
-    pub number: u64,
-    /// The object that is now visible.
-    #[prost(message, optional, tag = "4")]
-    pub object: Option<ObjectRow>,
-    /// Chunks granted.
-    #[prost(message, repeated, tag = "5")]
-    pub chunks: Vec<ChunkEntry>,
-    #[prost(message, optional, tag = "6")]
-    pub bucket: Option<BucketRow>,
-    #[prost(message, optional, tag = "7")]
-    pub part: Option<PartRow>,
-    #[prost(message, optional, tag = "8")]
-    pub upload: Option<UploadRow>,
-    /// Something existed (delete); something is left (purge).
-    #[prost(bool, tag = "9")]
-    pub existed: bool,
-    /// The bucket that is in the trash now.
-    #[prost(message, optional, tag = "20")]
-    pub trashed: Option<TrashRow>,
-    /// The volume that is in the trash now.
-    #[prost(message, optional, tag = "21")]
-    pub trashed_volume: Option<trash::TrashedVolumeRow>,
-    /// The volume as it is now.
-    #[prost(message, optional, tag = "30")]
-    pub volume: Option<volume::VolumeRow>,
-    /// The snapshot as it is now.
-    #[prost(message, optional, tag = "31")]
-    pub snapshot: Option<volume::SnapshotRow>,
-    /// Of an operation on a tree.
-    #[prost(message, optional, tag = "40")]
-    pub changed: Option<change::Changed>,
 }
 
 /// A chunk with its number.

@@ -4,6 +4,7 @@
 use prost::bytes::Bytes;
 use prost::{Message, Oneof};
 
+use crate::outcome::Outcome;
 use crate::{chunk, members, meta, plans, query, volume};
 
 // Large kinds are boxed: a request is moved from future to future on its way.
@@ -130,7 +131,7 @@ pub enum Answer {
     #[prost(message, tag = "7")]
     DiskAdded(chunk::DiskAdded),
     #[prost(message, tag = "20")]
-    Outcome(Box<meta::Outcome>),
+    Outcome(Box<Outcome>),
     #[prost(message, tag = "21")]
     View(Box<query::View>),
     #[prost(message, tag = "22")]

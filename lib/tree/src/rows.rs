@@ -1,6 +1,7 @@
 //! What a tree needs of the place that keeps it.
 
 use proto::meta::NewBody;
+use proto::refusal::Refusal;
 use proto::rows::ExtentRow;
 use proto::tree::errno::Errno;
 
@@ -12,12 +13,7 @@ pub enum TreeError {
     Errno(#[from] Errno),
     /// Stored bytes were not accepted, for instance because their session has ended: store them again.
     #[error("{text}")]
-    Refused {
-        /// See `proto::meta::refusal`.
-        code: u32,
-        /// The reason.
-        text: String,
-    },
+    Refused { refusal: Refusal, text: String },
     /// Rows cannot be read: the replica stops.
     #[error("{0}")]
     Damaged(String),

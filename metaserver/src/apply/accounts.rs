@@ -5,7 +5,7 @@ use proto::account::{
 };
 use proto::keys;
 use proto::lock::DAY_MS;
-use proto::meta::{Outcome, refusal};
+use proto::refusal::Refusal;
 use proto::rows::BucketRow;
 
 use super::context::{Applied, Env, refuse};
@@ -22,11 +22,11 @@ pub(super) fn change(txn: &mut Txn<'_>, body: &ChangeAccount) -> Applied {
     let new = || AccountRow { generation: 0, ..body.expected.clone() };
     let row = txn.get(&keys::account(body.account))?.unwrap_or_else(new);
     if row != body.expected {
-        return refuse(refusal::OLD_GENERATION, "the account has changed");
+        return refuse(Refusal::OldGeneration, "the account has changed");
     }
     for access_key in &body.added_keys {
         if is_key_taken(txn, access_key)? {
-            return refuse(refusal::EXISTS, "access key exists");
+            return refuse(Refusal::Exists, "access key exists");
         }
         txn.put(keys::iam_key(access_key), &IamKeyRow { account: body.account, ..IamKeyRow::default() });
     }
@@ -38,7 +38,7 @@ pub(super) fn change(txn: &mut Txn<'_>, body: &ChangeAccount) -> Applied {
         if document.is_empty() { txn.delete(key) } else { txn.put_bytes(key, document.to_vec()) }
     }
     txn.put(keys::account(body.account), &AccountRow { generation: row.generation + 1, ..row });
-    Ok(Outcome::default())
+    Ok(())
 }
 
 /// Keys of accounts and keys of IAM users share one namespace.
@@ -51,7 +51,7 @@ pub(super) fn note_key_use(txn: &mut Txn<'_>, env: &Env, body: &NoteKeyUse) -> A
     if let Some(row) = txn.get::<IamKeyRow>(&key)? {
         txn.put(key, &IamKeyRow { used_ms: env.now_ms, used_service: body.service.clone(), ..row });
     }
-    Ok(Outcome::default())
+    Ok(())
 }
 
 /// A row stays for a day beyond its session, because gateways judge expiry by their own clocks.
@@ -63,7 +63,7 @@ pub(super) fn revoke_session(txn: &mut Txn<'_>, env: &Env, body: &ConsoleSession
         }
     }
     txn.put_bytes(keys::revoked_session(body.expires_ms, body.nonce), Vec::new());
-    Ok(Outcome::default())
+    Ok(())
 }
 
 /// Whether the bucket's settings and the account are still those that a gateway has judged by.

@@ -5,7 +5,7 @@
 
 use platform::injected::InjectedBug;
 use proto::bucket::{Usage, UsageRow};
-use proto::meta::refusal;
+use proto::refusal::Refusal;
 use proto::rows::{BucketKind, BucketRow, ObjectRow, PartRow};
 use proto::{keys, level};
 
@@ -85,7 +85,7 @@ impl BucketRows<'_, '_> {
     pub fn destroy(&mut self, version: &StoredVersion, bypass_governance: bool) -> Result<usize, Stop> {
         let lock = version.row.meta.lock.filter(|_| !self.txn.injected(InjectedBug::LockNotChecked));
         if lock.is_some_and(|lock| lock.protects(self.env.clock_ms, bypass_governance)) {
-            return refuse(refusal::LOCKED, "the version is locked");
+            return refuse(Refusal::Locked, "the version is locked");
         }
         self.take_out(version);
         references::release(self.txn, self.env, &version.row.body)
@@ -139,13 +139,13 @@ impl BucketRows<'_, '_> {
 
     fn settle(mut self, before: &UsageRow) -> Result<(), Stop> {
         if before.is_counted && !before.quota.allows(before.usage, self.totals.usage) {
-            return refuse(refusal::QUOTA, "the bucket");
+            return refuse(Refusal::Quota, "the bucket");
         }
         let account_key = keys::account_usage(&self.bucket.owner);
         if let Some(account) = self.txn.get::<UsageRow>(&account_key)? {
             let usage = account.usage.plus(self.totals.usage).minus(before.usage);
             if before.is_counted && !account.quota.allows(account.usage, usage) {
-                return refuse(refusal::QUOTA, "the account that owns the bucket");
+                return refuse(Refusal::Quota, "the account that owns the bucket");
             }
             self.txn.put(account_key, &UsageRow { usage, ..account });
         }

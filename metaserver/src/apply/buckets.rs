@@ -3,7 +3,9 @@
 use proto::bucket::{ConfigureBucket, SettingKind, UsageRow};
 use proto::keys::{self, Counter};
 use proto::level;
-use proto::meta::{CreateBucket, DeleteAccessKey, DeleteBucket, Outcome, PutAccessKey, refusal};
+use proto::meta::{CreateBucket, DeleteAccessKey, DeleteBucket, PutAccessKey};
+use proto::outcome::Outcome;
+use proto::refusal::Refusal;
 use proto::rows::{AccessKeyRow, BucketKind, BucketRow, Versioning};
 
 use super::context::{Applied, Env, Stop, refuse};
@@ -23,18 +25,20 @@ pub(crate) fn by_number(txn: &Txn<'_>, bucket: u64) -> Result<Option<BucketRow>,
 pub(super) fn bucket_row(txn: &Txn<'_>, env: &Env, bucket: u64) -> Result<BucketRow, Stop> {
     match by_number(txn, bucket)?.filter(|_| keys::partition_of(bucket) == env.partition) {
         Some(row) => Ok(row),
-        None => refuse(refusal::NO_BUCKET, "no such bucket"),
+        None => refuse(Refusal::NoBucket, "no such bucket"),
     }
 }
 
-pub(super) fn create(txn: &mut Txn<'_>, env: &Env, body: &CreateBucket) -> Applied {
+pub(super) fn create(txn: &mut Txn<'_>, env: &Env, body: &CreateBucket) -> Applied<Outcome> {
     if types::names::BucketName::new(&body.name).is_err() || body.owner.is_empty() {
-        return refuse(refusal::MALFORMED, "bucket name or owner");
+        return refuse(Refusal::Malformed, "bucket name or owner");
     }
     let key = keys::bucket(&body.name);
     if let Some(row) = txn.get::<BucketRow>(&key)? {
-        let code = if row.owner == body.owner { refusal::BUCKET_YOURS } else { refusal::BUCKET_EXISTS };
-        return Ok(Outcome { refusal: code, text: "bucket exists".into(), bucket: Some(row), ..Outcome::default() });
+        let refusal = if row.owner == body.owner { Refusal::BucketYours } else { Refusal::BucketExists };
+        let mut outcome = Outcome::refused(refusal, "bucket exists");
+        outcome.bucket = Some(row);
+        return Ok(outcome);
     }
     // A bucket's number holds its partition in the top bits, as a chunk's does.
     let id = (u64::from(env.partition.0) << 48) | txn.next(env.partition, Counter::Bucket)?;
@@ -57,22 +61,22 @@ pub(super) fn create(txn: &mut Txn<'_>, env: &Env, body: &CreateBucket) -> Appli
     } else if env.level >= level::S3_SETTINGS {
         txn.put(keys::usage(id), &UsageRow { is_counted: true, ..UsageRow::default() });
     }
-    Ok(Outcome { number: id, bucket: Some(row), ..Outcome::default() })
+    Ok(row.into())
 }
 
 pub(super) fn configure(txn: &mut Txn<'_>, env: &Env, body: &ConfigureBucket) -> Applied {
     let mut row = bucket_row(txn, env, body.bucket)?;
     settings::change(txn, &mut row, body.versioning(), &body.settings)?;
     txn.put(keys::bucket(&row.name), &row);
-    Ok(Outcome::default())
+    Ok(())
 }
 
 /// The bucket of a name, which must be in the command's partition.
 pub(super) fn named(txn: &Txn<'_>, env: &Env, name: &str) -> Result<BucketRow, Stop> {
     match txn.get::<BucketRow>(&keys::bucket(name))? {
-        None => refuse(refusal::NO_BUCKET, "no such bucket"),
+        None => refuse(Refusal::NoBucket, "no such bucket"),
         Some(row) if (row.id >> 48) as u16 != env.partition.0 => {
-            refuse(refusal::MALFORMED, "bucket of another partition")
+            refuse(Refusal::Malformed, "bucket of another partition")
         }
         Some(row) => Ok(row),
     }
@@ -100,57 +104,57 @@ pub(super) fn delete(txn: &mut Txn<'_>, env: &Env, body: &DeleteBucket) -> Appli
     if row.kind() == BucketKind::Tree {
         let status = trees::run(txn, env, row.id, |tree| tree::operations::status(tree))?;
         if status.usage.files + status.usage.directories > 0 || !status.snapshots.is_empty() {
-            return refuse(refusal::BUCKET_NOT_EMPTY, "bucket holds files or snapshots");
+            return refuse(Refusal::BucketNotEmpty, "bucket holds files or snapshots");
         }
         // Orphans and unfinished uploads may be left.
         trash::give_up(txn, env, row);
-        return Ok(Outcome::default());
+        return Ok(());
     }
     let objects = keys::object(env.partition, row.id, "");
     if !txn.scan_prefix(&objects, 1)?.is_empty() {
-        return refuse(refusal::BUCKET_NOT_EMPTY, "bucket holds objects or unfinished uploads");
+        return refuse(Refusal::BucketNotEmpty, "bucket holds objects or unfinished uploads");
     }
     if !txn.scan_prefix(&keys::content(keys::table::OLD_VERSION, row.id, ""), 1)?.is_empty() {
-        return refuse(refusal::BUCKET_NOT_EMPTY, "bucket holds versions or delete markers");
+        return refuse(Refusal::BucketNotEmpty, "bucket holds versions or delete markers");
     }
     let uploads = keys::uploads(env.partition, row.id);
     let tombstones = keys::content(keys::table::TOMBSTONE, row.id, "");
     if !txn.scan_prefix(&uploads, 1)?.is_empty() || !txn.scan_prefix(&tombstones, 1)?.is_empty() {
         if env.level < level::UPLOADS_GO_ALONG {
-            return refuse(refusal::BUCKET_NOT_EMPTY, "bucket holds objects or unfinished uploads");
+            return refuse(Refusal::BucketNotEmpty, "bucket holds objects or unfinished uploads");
         }
         // The uploads are unreachable from now on; the trash removes them page by page.
         trash::give_up(txn, env, row);
-        return Ok(Outcome::default());
+        return Ok(());
     }
     forget(txn, env, &row);
     settings::erase(txn, row.id)?;
-    Ok(Outcome::default())
+    Ok(())
 }
 
 pub(super) fn put_access_key(txn: &mut Txn<'_>, env: &Env, body: &PutAccessKey) -> Applied {
     let key = keys::access_key(&body.access_key);
     if body.access_key.is_empty() || body.access_key.len() > 128 || body.row.user.is_empty() {
-        return refuse(refusal::MALFORMED, "access key or user");
+        return refuse(Refusal::Malformed, "access key or user");
     }
     if body.only_first_root {
         for (_, value) in txn.scan_prefix(&[keys::table::ACCESS_KEY], usize::MAX)? {
             let row = AccessKeyRow::from_bytes(&value)?;
             if row.is_root {
-                return refuse(refusal::EXISTS, "there is a root key");
+                return refuse(Refusal::Exists, "there is a root key");
             }
         }
     }
     if super::accounts::is_key_taken(txn, &body.access_key)? {
-        return refuse(refusal::EXISTS, "access key exists");
+        return refuse(Refusal::Exists, "access key exists");
     }
     txn.put(key, &AccessKeyRow { created_ms: env.now_ms, ..body.row.clone() });
-    Ok(Outcome::default())
+    Ok(())
 }
 
 pub(super) fn delete_access_key(txn: &mut Txn<'_>, body: &DeleteAccessKey) -> Applied {
     let key = keys::access_key(&body.access_key);
-    let Some(row) = txn.get::<AccessKeyRow>(&key)? else { return refuse(refusal::NO_ACCESS_KEY, "no such access key") };
+    let Some(row) = txn.get::<AccessKeyRow>(&key)? else { return refuse(Refusal::NoAccessKey, "no such access key") };
     if row.is_root {
         let mut roots = 0;
         for (_, value) in txn.scan_prefix(&[keys::table::ACCESS_KEY], usize::MAX)? {
@@ -158,9 +162,9 @@ pub(super) fn delete_access_key(txn: &mut Txn<'_>, body: &DeleteAccessKey) -> Ap
             roots += usize::from(row.is_root);
         }
         if roots <= 1 {
-            return refuse(refusal::MALFORMED, "the last root key cannot be deleted");
+            return refuse(Refusal::Malformed, "the last root key cannot be deleted");
         }
     }
     txn.delete(key);
-    Ok(Outcome::default())
+    Ok(())
 }

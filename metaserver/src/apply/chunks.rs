@@ -5,9 +5,11 @@ use proto::chunk::ShardName;
 use proto::keys::{self, Counter};
 use proto::level;
 use proto::meta::{
-    ChunkEntry, Deleted, DiskShards, EndSession, FinishMove, GrantChunks, Outcome, RaiseEpoch, ReleaseChunks,
-    SealChunk, StartMove, refusal,
+    ChunkEntry, Deleted, DiskShards, EndSession, FinishMove, GrantChunks, RaiseEpoch, ReleaseChunks, SealChunk,
+    StartMove,
 };
+use proto::outcome::{EpochRaised, MoveStarted, Outcome};
+use proto::refusal::Refusal;
 use proto::rows::{
     ChunkRow, ChunkState, CounterRow, DeleteRow, DiskRow, DiskState, MoveRow, RedundancyRow, SessionRow, ShardRow,
 };
@@ -24,14 +26,14 @@ const GRANT_MAX: usize = 64;
 pub(super) fn chunk_row(txn: &Txn<'_>, chunk: u64) -> Result<ChunkRow, Stop> {
     match txn.get(&keys::chunk(ChunkId(chunk)))? {
         Some(row) => Ok(row),
-        None => refuse(refusal::CHUNK, format!("chunk {} does not exist", ChunkId(chunk))),
+        None => refuse(Refusal::Chunk, format!("chunk {} does not exist", ChunkId(chunk))),
     }
 }
 
 pub(super) fn live_session(txn: &Txn<'_>, session: SessionId) -> Result<(), Stop> {
     match txn.get::<SessionRow>(&keys::session(ROOT, session))? {
         Some(row) if !row.ended => Ok(()),
-        _ => refuse(refusal::NO_SESSION, format!("session {session} is unknown or has ended")),
+        _ => refuse(Refusal::NoSession, format!("session {session} is unknown or has ended")),
     }
 }
 
@@ -46,26 +48,26 @@ fn takes_shards(txn: &Txn<'_>, disk: u64) -> Result<bool, Stop> {
     Ok(row.is_some_and(|row| row.state() == DiskState::In && !row.draining))
 }
 
-pub(super) fn grant(txn: &mut Txn<'_>, env: &Env, body: &GrantChunks) -> Applied {
+pub(super) fn grant(txn: &mut Txn<'_>, env: &Env, body: &GrantChunks) -> Applied<Vec<ChunkEntry>> {
     live_session(txn, SessionId(body.session))?;
-    let Some(policy) = body.redundancy.policy() else { return refuse(refusal::MALFORMED, "no such redundancy") };
+    let Some(policy) = body.redundancy.policy() else { return refuse(Refusal::Malformed, "no such redundancy") };
     if body.target_redundancy.is_some_and(|target| target.policy().is_none()) {
-        return refuse(refusal::MALFORMED, "no such redundancy to become");
+        return refuse(Refusal::Malformed, "no such redundancy to become");
     }
     if body.chunks.is_empty() || body.chunks.len() > GRANT_MAX || body.capacity == 0 {
-        return refuse(refusal::MALFORMED, "grant of 0 or more than 64 chunks");
+        return refuse(Refusal::Malformed, "grant of 0 or more than 64 chunks");
     }
     let mut granted = Vec::new();
     for planned in &body.chunks {
         if planned.disks.len() != policy.shards() {
-            return refuse(refusal::MALFORMED, "a disk for each shard is needed");
+            return refuse(Refusal::Malformed, "a disk for each shard is needed");
         }
         let mut shards = Vec::new();
         for (index, disk) in planned.disks.iter().enumerate() {
             // It may have been drained since the leader chose it.
             let is_strict = env.level >= level::NO_GRANT_ON_DRAINED;
             if !(if is_strict { takes_shards(txn, *disk)? } else { in_use(txn, *disk)? }) {
-                return refuse(refusal::DISK, format!("disk {} takes no new shards", DiskId(*disk)));
+                return refuse(Refusal::Disk, format!("disk {} takes no new shards", DiskId(*disk)));
             }
             let placement = txn.next(ROOT, Counter::Placement)?;
             shards.push(ShardRow { index: index as u32, placement, disk: *disk, bad: false });
@@ -90,15 +92,15 @@ pub(super) fn grant(txn: &mut Txn<'_>, env: &Env, body: &GrantChunks) -> Applied
         txn.put(keys::chunk(chunk), &row);
         granted.push(ChunkEntry { chunk: chunk.0, row });
     }
-    Ok(Outcome { chunks: granted, ..Outcome::default() })
+    Ok(granted)
 }
 
 pub(super) fn end_session(txn: &mut Txn<'_>, env: &Env, body: &EndSession) -> Applied {
     let session = SessionId(body.session);
     let key = keys::session(ROOT, session);
-    let Some(mut row) = txn.get::<SessionRow>(&key)? else { return refuse(refusal::NO_SESSION, "no such session") };
+    let Some(mut row) = txn.get::<SessionRow>(&key)? else { return refuse(Refusal::NoSession, "no such session") };
     if row.ended {
-        return Ok(Outcome::default());
+        return Ok(());
     }
     row.ended = true;
     txn.put(key, &row);
@@ -109,7 +111,7 @@ pub(super) fn end_session(txn: &mut Txn<'_>, env: &Env, body: &EndSession) -> Ap
     // Its open chunks stay listed, so that the leader fences and seals them; no command of the session can name them
     // any more. From `level::PAGES` on, later commands release them page by page.
     if env.level >= level::PAGES {
-        return Ok(Outcome::default());
+        return Ok(());
     }
     for (key, _) in txn.scan_prefix(&keys::open_chunks(session), usize::MAX)? {
         let Some(chunk) = keys::last_u64(&key) else { continue };
@@ -117,7 +119,7 @@ pub(super) fn end_session(txn: &mut Txn<'_>, env: &Env, body: &EndSession) -> Ap
         row.released = true;
         settle(txn, ChunkId(chunk), row)?;
     }
-    Ok(Outcome::default())
+    Ok(())
 }
 
 /// Releases chunks whose sessions have ended.
@@ -130,36 +132,32 @@ pub(super) fn release(txn: &mut Txn<'_>, body: &ReleaseChunks) -> Applied {
             settle(txn, ChunkId(*chunk), row)?;
         }
     }
-    Ok(Outcome::default())
+    Ok(())
 }
 
-pub(super) fn raise_epoch(txn: &mut Txn<'_>, body: &RaiseEpoch) -> Applied {
+pub(super) fn raise_epoch(txn: &mut Txn<'_>, body: &RaiseEpoch) -> Applied<Outcome> {
     let mut row = chunk_row(txn, body.chunk)?;
     if row.state() != ChunkState::Open {
-        return Ok(Outcome {
-            refusal: refusal::CHUNK,
-            text: "not open".into(),
-            chunks: vec![ChunkEntry { chunk: body.chunk, row }],
-            ..Outcome::default()
-        });
+        let mut outcome = Outcome::refused(Refusal::Chunk, "not open");
+        outcome.chunks.push(ChunkEntry { chunk: body.chunk, row });
+        return Ok(outcome);
     }
     row.epoch += 1;
     txn.put(keys::chunk(ChunkId(body.chunk)), &row);
-    Ok(Outcome { number: row.epoch, chunks: vec![ChunkEntry { chunk: body.chunk, row }], ..Outcome::default() })
+    Ok(EpochRaised { epoch: row.epoch, chunks: vec![ChunkEntry { chunk: body.chunk, row }] }.into())
 }
 
-pub(super) fn seal(txn: &mut Txn<'_>, env: &Env, body: &SealChunk) -> Applied {
+pub(super) fn seal(txn: &mut Txn<'_>, env: &Env, body: &SealChunk) -> Applied<ChunkEntry> {
     let chunk = ChunkId(body.chunk);
     let mut row = chunk_row(txn, body.chunk)?;
     if row.state() != ChunkState::Open {
         row.released |= body.release;
-        let entry = settle(txn, chunk, row)?;
-        return Ok(Outcome { chunks: vec![entry], ..Outcome::default() });
+        return settle(txn, chunk, row);
     }
     if row.epoch != body.epoch {
-        return refuse(refusal::EPOCH, format!("epoch is {}", row.epoch));
+        return refuse(Refusal::Epoch, format!("epoch is {}", row.epoch));
     }
-    let Some(policy) = row.redundancy.policy() else { return refuse(refusal::MALFORMED, "chunk without a policy") };
+    let Some(policy) = row.redundancy.policy() else { return refuse(Refusal::Malformed, "chunk without a policy") };
     let (mut kept, mut dropped) = (Vec::new(), Vec::new());
     for shard in row.shards.iter().copied() {
         // A disk that was declared lost meanwhile holds nothing, whatever it answered.
@@ -169,14 +167,14 @@ pub(super) fn seal(txn: &mut Txn<'_>, env: &Env, body: &SealChunk) -> Applied {
     if kept.len() < policy.needed() {
         // Nothing can be read from it. That is harmless only if nothing refers to it; later commits are beyond its end.
         if env.level < level::EMPTY_SEALS || body.len > 0 || row.live_bytes > 0 {
-            return refuse(refusal::CHUNK, "fewer shards than a read needs");
+            return refuse(Refusal::Chunk, "fewer shards than a read needs");
         }
         row.committed_len = 0;
     }
     let logical = body.len.saturating_mul(policy.needed() as u64);
     if logical < row.committed_len {
         return refuse(
-            refusal::CHUNK,
+            Refusal::Chunk,
             format!("seal at {logical} is below a committed extent ending at {}", row.committed_len),
         );
     }
@@ -187,8 +185,7 @@ pub(super) fn seal(txn: &mut Txn<'_>, env: &Env, body: &SealChunk) -> Applied {
     for shard in dropped {
         forget_shard(txn, chunk, &row.shards, shard)?;
     }
-    let entry = settle(txn, chunk, row)?;
-    Ok(Outcome { chunks: vec![entry], ..Outcome::default() })
+    settle(txn, chunk, row)
 }
 
 /// Queues the deletion of a shard that left the layout.
@@ -259,10 +256,10 @@ pub(super) fn drop_disk(txn: &mut Txn<'_>, chunk: ChunkId, disk: u64) -> Result<
     Ok(())
 }
 
-pub(super) fn start_move(txn: &mut Txn<'_>, body: &StartMove) -> Applied {
+pub(super) fn start_move(txn: &mut Txn<'_>, body: &StartMove) -> Applied<MoveStarted> {
     let mut row = chunk_row(txn, body.chunk)?;
     if row.state() != ChunkState::Sealed || row.pending_move.is_some() || body.shards.is_empty() {
-        return refuse(refusal::CHUNK, "not sealed, or a move is pending");
+        return refuse(Refusal::Chunk, "not sealed, or a move is pending");
     }
     let transcode = match &body.target_redundancy {
         Some(target_redundancy) => Some(check_transcode(&row, target_redundancy, &body.shards)?),
@@ -273,7 +270,7 @@ pub(super) fn start_move(txn: &mut Txn<'_>, body: &StartMove) -> Applied {
     let mut shards = Vec::new();
     for shard in &body.shards {
         if shard.index as usize >= count || !takes_shards(txn, shard.disk)? {
-            return refuse(refusal::DISK, "no such shard or disk");
+            return refuse(Refusal::Disk, "no such shard or disk");
         }
         let placement = txn.next(ROOT, Counter::Placement)?;
         txn.put_bytes(keys::disk_chunk(DiskId(shard.disk), ChunkId(body.chunk)), Vec::new());
@@ -287,7 +284,7 @@ pub(super) fn start_move(txn: &mut Txn<'_>, body: &StartMove) -> Applied {
         sealed_len: transcode.map_or(0, |(_, len)| len),
     });
     let entry = settle(txn, ChunkId(body.chunk), row)?;
-    Ok(Outcome { number: id, chunks: vec![entry], ..Outcome::default() })
+    Ok(MoveStarted { id, chunks: vec![entry] })
 }
 
 /// Checks a transcode and returns the new redundancy and shard length. The writer must have released the chunk, and
@@ -299,26 +296,26 @@ fn check_transcode(
 ) -> Result<(RedundancyRow, u64), Stop> {
     let policies = row.redundancy.policy().zip(target_redundancy.policy());
     let Some((now, then)) = policies.filter(|_| row.released && row.sealed_len > 0) else {
-        return refuse(refusal::CHUNK, "not to be laid out anew, or not released");
+        return refuse(Refusal::Chunk, "not to be laid out anew, or not released");
     };
     if !shards.iter().map(|shard| shard.index as usize).eq(0..then.shards()) {
-        return refuse(refusal::MALFORMED, "all shards of the new layout are needed, in order");
+        return refuse(Refusal::Malformed, "all shards of the new layout are needed, in order");
     }
     let logical = row.sealed_len.saturating_mul(now.needed() as u64);
     Ok((RedundancyRow::from(then), then.shard_len(logical, row.cell_size)))
 }
 
-pub(super) fn finish_move(txn: &mut Txn<'_>, body: &FinishMove) -> Applied {
+pub(super) fn finish_move(txn: &mut Txn<'_>, body: &FinishMove) -> Applied<ChunkEntry> {
     let chunk = ChunkId(body.chunk);
     let mut row = chunk_row(txn, body.chunk)?;
     let any = txn.injected(InjectedBug::MoveNotPending);
     let Some(pending) = row.pending_move.take_if(|pending| pending.id == body.id || any) else {
-        return refuse(refusal::CHUNK, "that move is not pending");
+        return refuse(Refusal::Chunk, "that move is not pending");
     };
     for shard in pending.shards.iter().filter(|_| body.commit) {
         // Committing would delete the source of a copy that is gone.
         if !in_use(txn, shard.disk)? {
-            return refuse(refusal::CHUNK, "a disk of that move was lost meanwhile");
+            return refuse(Refusal::Chunk, "a disk of that move was lost meanwhile");
         }
     }
     let gone: Vec<ShardRow> = if let Some(target_redundancy) = pending.target_redundancy.filter(|_| body.commit) {
@@ -340,15 +337,14 @@ pub(super) fn finish_move(txn: &mut Txn<'_>, body: &FinishMove) -> Applied {
     for shard in gone {
         forget_shard(txn, chunk, &row.shards, shard)?;
     }
-    let entry = settle(txn, chunk, row)?;
-    Ok(Outcome { chunks: vec![entry], ..Outcome::default() })
+    settle(txn, chunk, row)
 }
 
 pub(super) fn deleted(txn: &mut Txn<'_>, body: &Deleted) -> Applied {
     for placement in &body.placements {
         txn.delete(keys::delete(DiskId(body.disk), PlacementId(*placement)));
     }
-    Ok(Outcome::default())
+    Ok(())
 }
 
 /// Marks shards whose bytes are damaged or gone: they stay until they are replaced, since what is
@@ -361,14 +357,14 @@ pub(super) fn mark_bad(txn: &mut Txn<'_>, body: &DiskShards) -> Applied {
         shard.bad = true;
         settle(txn, ChunkId(name.chunk), row)?;
     }
-    Ok(Outcome::default())
+    Ok(())
 }
 
 /// Queues the deletion of shards that a disk holds and no chunk names. Numbers that were never
 /// given out are left alone: they belong to a state that is not this one.
 pub(super) fn drop_unknown(txn: &mut Txn<'_>, body: &DiskShards) -> Applied {
     if !in_use(txn, body.disk)? {
-        return refuse(refusal::DISK, "the disk is not in use");
+        return refuse(Refusal::Disk, "the disk is not in use");
     }
     for name in &body.shards {
         if given_out(txn, name)? && !is_named(txn, body.disk, name)? {
@@ -376,7 +372,7 @@ pub(super) fn drop_unknown(txn: &mut Txn<'_>, body: &DiskShards) -> Applied {
             txn.put(keys::delete(DiskId(body.disk), PlacementId(name.placement)), &row);
         }
     }
-    Ok(Outcome::default())
+    Ok(())
 }
 
 /// Whether chunk and placement are numbers this cluster has given out.

@@ -1,19 +1,13 @@
 //! What every function of apply takes and returns.
 
-use proto::meta::Outcome;
+use proto::refusal::Refusal;
 use types::ids::{Partition, SessionId};
 
 use crate::store::StoreFault;
 
-/// Why a command is refused, with a readable reason.
-pub(crate) struct Refused {
-    pub code: u32,
-    pub text: String,
-}
-
 /// A refusal, or a damaged store (which stops the replica).
 pub(crate) enum Stop {
-    Refused(Refused),
+    Refused { refusal: Refusal, text: String },
     Fault(StoreFault),
 }
 
@@ -23,10 +17,18 @@ impl From<StoreFault> for Stop {
     }
 }
 
-pub(crate) type Applied = Result<Outcome, Stop>;
+/// For a refusal whose values say everything.
+impl From<Refusal> for Stop {
+    fn from(refusal: Refusal) -> Stop {
+        Stop::Refused { refusal, text: String::new() }
+    }
+}
 
-pub(crate) fn refuse<T>(code: u32, text: impl Into<String>) -> Result<T, Stop> {
-    Err(Stop::Refused(Refused { code, text: text.into() }))
+/// The result of a command: a row, or a type of [`proto::outcome`].
+pub(crate) type Applied<T = ()> = Result<T, Stop>;
+
+pub(crate) fn refuse<T>(refusal: Refusal, text: impl Into<String>) -> Result<T, Stop> {
+    Err(Stop::Refused { refusal, text: text.into() })
 }
 
 /// What apply knows beside the state: where and when the command was proposed.

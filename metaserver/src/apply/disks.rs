@@ -4,7 +4,9 @@ use proto::class::SetClass;
 use proto::keys::{self, Counter};
 use proto::level;
 use proto::members::{DrainDisks, RaiseLevel, RemoveDisk, SetRedundancy};
-use proto::meta::{DropShards, Outcome, RegisterSession, refusal};
+use proto::meta::{DropShards, RegisterSession};
+use proto::outcome::{Counted, Registered};
+use proto::refusal::Refusal;
 use proto::rows::{ChunkRow, ChunkState, ClassRow, ClusterRow, DiskRow, DiskState, SessionRow};
 use types::ids::{ChunkId, DiskId, Partition, SessionId};
 
@@ -15,89 +17,89 @@ const ROOT: Partition = Partition(0);
 
 pub(super) fn init_cluster(txn: &mut Txn<'_>, row: &ClusterRow) -> Applied {
     match txn.get::<ClusterRow>(&keys::cluster())? {
-        Some(old) if old.cluster == row.cluster => return Ok(Outcome::default()),
-        Some(_) => return refuse(refusal::EXISTS, "the cluster is initialised under another id"),
+        Some(old) if old.cluster == row.cluster => return Ok(()),
+        Some(_) => return refuse(Refusal::Exists, "the cluster is initialised under another id"),
         None => {}
     }
     if row.partitions == 0 || row.partitions > 65_536 || row.redundancy.policy().is_none() || row.chunk_capacity == 0 {
-        return refuse(refusal::MALFORMED, "cluster parameters out of bounds");
+        return refuse(Refusal::Malformed, "cluster parameters out of bounds");
     }
     txn.put(keys::cluster(), row);
-    Ok(Outcome::default())
+    Ok(())
 }
 
 /// Raises the feature level by one.
 pub(super) fn raise_level(txn: &mut Txn<'_>, env: &Env, body: &RaiseLevel) -> Applied {
     let Some(row) = txn.get::<ClusterRow>(&keys::cluster())? else {
-        return refuse(refusal::NOT_INITIALISED, "the cluster is not initialised yet");
+        return refuse(Refusal::NotInitialised, "the cluster is not initialised yet");
     };
     if body.level == row.feature_level {
-        return Ok(Outcome::default());
+        return Ok(());
     }
     if body.level != row.feature_level + 1 {
-        return refuse(refusal::MALFORMED, format!("the feature level is {}; it rises by one", row.feature_level));
+        return refuse(Refusal::Malformed, format!("the feature level is {}; it rises by one", row.feature_level));
     }
     let raised_ms = if body.level >= level::UPLOADS_EXPIRE { env.now_ms } else { 0 };
     txn.put(keys::cluster(), &ClusterRow { feature_level: body.level, raised_ms, ..row });
-    Ok(Outcome::default())
+    Ok(())
 }
 
 pub(super) fn set_class(txn: &mut Txn<'_>, mut cluster: ClusterRow, body: &SetClass) -> Applied {
     let is_class = (1..proto::class::NAMES.len()).contains(&(body.class as usize));
     if !is_class || body.redundancy.is_some_and(|row| row.policy().is_none()) {
-        return refuse(refusal::MALFORMED, "no such class or redundancy");
+        return refuse(Refusal::Malformed, "no such class or redundancy");
     }
     cluster.classes.retain(|row| row.class != body.class);
     cluster.classes.extend(body.redundancy.map(|redundancy| ClassRow { class: body.class, redundancy }));
     txn.put(keys::cluster(), &cluster);
-    Ok(Outcome::default())
+    Ok(())
 }
 
 /// Changes the redundancy of new data. Stored data with less is transcoded in the background.
 pub(super) fn set_redundancy(txn: &mut Txn<'_>, body: &SetRedundancy) -> Applied {
     if body.redundancy.policy().is_none() {
-        return refuse(refusal::MALFORMED, "no such redundancy");
+        return refuse(Refusal::Malformed, "no such redundancy");
     }
     let Some(row) = txn.get::<ClusterRow>(&keys::cluster())? else {
-        return refuse(refusal::NOT_INITIALISED, "the cluster is not initialised yet");
+        return refuse(Refusal::NotInitialised, "the cluster is not initialised yet");
     };
     txn.put(keys::cluster(), &ClusterRow { redundancy: body.redundancy, ..row });
-    Ok(Outcome::default())
+    Ok(())
 }
 
-pub(super) fn register_session(txn: &mut Txn<'_>, body: &RegisterSession) -> Applied {
+pub(super) fn register_session(txn: &mut Txn<'_>, body: &RegisterSession) -> Applied<Registered> {
     // A retry finds the session that its nonce made: the nonce's row is the outcome of sequence 0.
     let nonce_key = keys::outcome(ROOT, SessionId(0), body.nonce);
     if let Some(row) = txn.get::<proto::rows::CounterRow>(&nonce_key)? {
-        return Ok(Outcome { number: row.last, ..Outcome::default() });
+        return Ok(Registered { id: row.last });
     }
     let number = txn.next(ROOT, Counter::Session)?;
     txn.put(keys::session(ROOT, SessionId(number)), &SessionRow { name: body.name.clone(), floor: 0, ended: false });
     txn.put(nonce_key, &proto::rows::CounterRow { last: number });
-    Ok(Outcome { number, ..Outcome::default() })
+    Ok(Registered { id: number })
 }
 
 /// Adds a disk. The same store again only updates where it is reached. Another store at the same node and path may
 /// mean that the old content is gone, or that it is not mounted: the leader finds out what needs it. Before
 /// [`level::KEEPS_REPLACED`] the old disk was lost at once.
-pub(super) fn register_disk(txn: &mut Txn<'_>, env: &Env, row: &DiskRow) -> Applied {
+pub(super) fn register_disk(txn: &mut Txn<'_>, env: &Env, row: &DiskRow) -> Applied<Registered> {
     let mut lost = Vec::new();
     for (key, value) in txn.scan_prefix(&[keys::table::DISK], usize::MAX)? {
         let old = DiskRow::from_bytes(&value)?;
         let number = keys::last_u64(&key).unwrap_or(0);
         if old.store == row.store {
             if old.removed {
-                return refuse(refusal::DISK, "this disk was removed; wipe the directory to join anew");
+                return refuse(Refusal::Disk, "this disk was removed; wipe the directory to join anew");
             }
             if old.state() == DiskState::Lost {
-                return refuse(refusal::DISK, "this store was declared lost; wipe the directory to join anew");
+                return refuse(Refusal::Disk, "this store was declared lost; wipe the directory to join anew");
             }
             // The registering process cannot change what the cluster decided about the disk.
             let new = DiskRow { state: old.state, draining: old.draining, removed: old.removed, ..row.clone() };
             if old != new {
                 txn.put(key, &new);
             }
-            return Ok(Outcome { number, ..Outcome::default() });
+            return Ok(Registered { id: number });
         }
         let is_lost = env.level < level::KEEPS_REPLACED;
         if is_lost && old.node == row.node && old.path == row.path && old.state() == DiskState::In {
@@ -110,7 +112,7 @@ pub(super) fn register_disk(txn: &mut Txn<'_>, env: &Env, row: &DiskRow) -> Appl
     let number = txn.next(ROOT, Counter::Disk)?;
     let new = DiskRow { state: DiskState::In.into(), draining: false, removed: false, ..row.clone() };
     txn.put(keys::disk(DiskId(number)), &new);
-    Ok(Outcome { number, ..Outcome::default() })
+    Ok(Registered { id: number })
 }
 
 /// Starts or cancels the drain of disks, all of them or none.
@@ -118,17 +120,17 @@ pub(super) fn drain(txn: &mut Txn<'_>, body: &DrainDisks) -> Applied {
     for disk in &body.disks {
         let key = keys::disk(DiskId(*disk));
         let row = txn.get::<DiskRow>(&key)?.filter(|row| row.state() == DiskState::In);
-        let Some(row) = row else { return refuse(refusal::NO_DISK, format!("there is no disk {disk} in use")) };
+        let Some(row) = row else { return refuse(Refusal::NoDisk, format!("there is no disk {disk} in use")) };
         txn.put(key, &DiskRow { draining: body.draining, ..row });
     }
-    Ok(Outcome::default())
+    Ok(())
 }
 
 /// Takes a disk out of the pool. Refused while a shard there is needed, unless it is lost.
 pub(super) fn remove(txn: &mut Txn<'_>, env: &Env, body: &RemoveDisk) -> Applied {
     let key = keys::disk(DiskId(body.disk));
     let Some(row) = txn.get::<DiskRow>(&key)? else {
-        return refuse(refusal::NO_DISK, format!("there is no disk {}", body.disk));
+        return refuse(Refusal::NoDisk, format!("there is no disk {}", body.disk));
     };
     if row.state() == DiskState::In && !body.lost {
         let mut needed = 0;
@@ -139,14 +141,14 @@ pub(super) fn remove(txn: &mut Txn<'_>, env: &Env, body: &RemoveDisk) -> Applied
         }
         if needed > 0 {
             let what = if row.draining { "is not drained yet" } else { "is in use; drain it first" };
-            return refuse(refusal::DISK, format!("disk {} {what}: it holds {needed} shards", body.disk));
+            return refuse(Refusal::Disk, format!("disk {} {what}: it holds {needed} shards", body.disk));
         }
     }
     lose_disk(txn, env, body.disk)?;
     if let Some(row) = txn.get::<DiskRow>(&key)? {
         txn.put(key, &DiskRow { removed: true, draining: false, ..row });
     }
-    Ok(Outcome::default())
+    Ok(())
 }
 
 /// Whether a chunk has data on a disk or is about to. An open chunk counts: it may hold bytes that are not committed
@@ -161,26 +163,25 @@ pub(crate) fn is_needed(row: &ChunkRow, disk: u64) -> bool {
 /// commands.
 pub(super) fn lose_disk(txn: &mut Txn<'_>, env: &Env, disk: u64) -> Applied {
     let key = keys::disk(DiskId(disk));
-    let Some(mut row) = txn.get::<DiskRow>(&key)? else { return refuse(refusal::DISK, "no such disk") };
+    let Some(mut row) = txn.get::<DiskRow>(&key)? else { return refuse(Refusal::Disk, "no such disk") };
     if row.state() == DiskState::Lost {
-        return Ok(Outcome::default());
+        return Ok(());
     }
     row.set_state(DiskState::Lost);
     txn.put(key, &row);
     if env.level < level::PAGES {
         drop_some(txn, disk, usize::MAX)?;
     }
-    Ok(Outcome::default())
+    Ok(())
 }
 
 /// The next page of what a lost disk held.
-pub(super) fn drop_shards(txn: &mut Txn<'_>, body: &DropShards) -> Applied {
+pub(super) fn drop_shards(txn: &mut Txn<'_>, body: &DropShards) -> Applied<Counted> {
     let row = txn.get::<DiskRow>(&keys::disk(DiskId(body.disk)))?;
     if row.is_none_or(|row| row.state() != DiskState::Lost) {
-        return refuse(refusal::DISK, "the disk is not lost");
+        return refuse(Refusal::Disk, "the disk is not lost");
     }
-    let number = drop_some(txn, body.disk, body.most as usize)?;
-    Ok(Outcome { number, ..Outcome::default() })
+    Ok(Counted { count: drop_some(txn, body.disk, body.most as usize)? })
 }
 
 /// Returns how many rows there were.

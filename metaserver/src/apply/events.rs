@@ -2,11 +2,11 @@
 
 use proto::bucket::SettingKind;
 use proto::event::{AcknowledgeEvents, EventKind, EventOrigin, EventQueueRow, EventRow, Notifications};
-use proto::keys;
-use proto::level;
-use proto::meta::{Body, Command, CompleteUpload, DeleteObject, Outcome, PutObject};
+use proto::meta::{Body, Command, CompleteUpload, DeleteObject, PutObject};
+use proto::outcome::{ObjectDeleted, Outcome};
 use proto::rows::ObjectRow;
 use proto::version::{UpdateObject, VersionRef};
+use proto::{keys, level};
 
 use super::context::{Applied, Env};
 use super::txn::Txn;
@@ -98,7 +98,7 @@ pub(super) fn acknowledge(txn: &mut Txn<'_>, body: &AcknowledgeEvents) -> Applie
         }
         txn.put(keys::event_queue(&body.target), &queue);
     }
-    Ok(Outcome::default())
+    Ok(())
 }
 
 fn event_of<'a>(command: &'a Command, outcome: &Outcome) -> Option<ObjectEvent<'a>> {
@@ -123,7 +123,7 @@ fn event_of<'a>(command: &'a Command, outcome: &Outcome) -> Option<ObjectEvent<'
         Body::DeleteObject(body) if body.version.is_none() && outcome.object.is_some() => {
             written(EventKind::DeleteMarker, body.bucket, &body.key)
         }
-        Body::DeleteObject(body) if outcome.existed => {
+        Body::DeleteObject(body) if outcome.read::<ObjectDeleted>().existed => {
             Some(ObjectEvent { kind: EventKind::Delete, bucket: body.bucket, key: &body.key, version: body.version() })
         }
         Body::UpdateObject(UpdateObject { target, update }) => match &update.tags {

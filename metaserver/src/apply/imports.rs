@@ -4,8 +4,8 @@
 //! bucket was following its source.
 
 use proto::bucket::SettingKind;
-use proto::meta::refusal;
 use proto::migration::{IMPORTED_BELOW, Imported, is_imported};
+use proto::refusal::Refusal;
 use proto::rows::{BucketKind, BucketRow, ObjectRow, Versioning};
 use proto::version::NULL;
 use proto::{keys, level};
@@ -29,7 +29,7 @@ pub(super) fn insert(
     let (bucket, env, Imported { number, modified_ms, is_null }) = (rows.bucket, rows.env, imported);
     let lacks_versions = (row.delete_marker || !is_null) && bucket.versioning() == Versioning::Unversioned;
     if bucket.kind() == BucketKind::Tree || lacks_versions || !is_imported(number) {
-        return refuse(refusal::BUCKET_STATE, "The bucket cannot hold this version.");
+        return refuse(Refusal::BucketState, "The bucket cannot hold this version.");
     }
     // It keeps its age, so lifecycle rules go on where they were.
     let clock_ms = env.clock_ms.saturating_sub(env.now_ms.saturating_sub(modified_ms));
@@ -43,7 +43,7 @@ pub(super) fn insert(
         Some(earlier) if is_null && (1..=number).contains(&earlier.row.version) => {
             versions::remove(rows, key, &earlier, false)?
         }
-        _ => return refuse(refusal::PRECONDITION, "the version exists, or was replaced or deleted here"),
+        _ => return refuse(Refusal::Precondition, "the version exists, or was replaced or deleted here"),
     }
     if env.level >= level::SAFE_IMPORTS {
         raise_unversioned(rows, key)?;

@@ -6,7 +6,7 @@
 use crypto::data_key::KEY_LEN;
 use proto::encryption::{ChangeKmsKey, DEFAULT_KEY, KmsAction, KmsKeyRow, is_key_name};
 use proto::keys;
-use proto::meta::{Outcome, refusal};
+use proto::refusal::Refusal;
 use proto::rows::BucketRow;
 use types::ids::Partition;
 
@@ -19,18 +19,18 @@ const VERSIONS_MAX: usize = 1000;
 pub(super) fn change(txn: &mut Txn<'_>, env: &Env, body: &ChangeKmsKey) -> Applied {
     let (name, action) = (body.name.as_str(), body.action());
     if !is_key_name(name) {
-        return refuse(refusal::MALFORMED, "a key's name has 1 to 128 letters, digits or -_.");
+        return refuse(Refusal::Malformed, "a key's name has 1 to 128 letters, digits or -_.");
     }
     let mut row = match (txn.get(&keys::kms_key(name))?, action) {
         (_, KmsAction::Disable | KmsAction::Delete) if name == DEFAULT_KEY => {
-            return refuse(refusal::KMS_KEY_STATE, "the default key can be neither disabled nor deleted");
+            return refuse(Refusal::KmsKeyState, "the default key can be neither disabled nor deleted");
         }
-        (Some(_), KmsAction::Create) => return refuse(refusal::EXISTS, format!("key {name} exists already")),
+        (Some(_), KmsAction::Create) => return refuse(Refusal::Exists, format!("key {name} exists already")),
         (Some(row), _) => row,
         (None, KmsAction::Create) => {
             KmsKeyRow { name: name.to_owned(), created_ms: env.now_ms, root: body.root.clone(), ..KmsKeyRow::default() }
         }
-        (None, _) => return refuse(refusal::NO_KMS_KEY, format!("there is no key {name}")),
+        (None, _) => return refuse(Refusal::NoKmsKey, format!("there is no key {name}")),
     };
     match action {
         KmsAction::Create | KmsAction::Rotate => add_version(&mut row, &body.seed)?,
@@ -40,15 +40,15 @@ pub(super) fn change(txn: &mut Txn<'_>, env: &Env, body: &ChangeKmsKey) -> Appli
         KmsAction::Delete => return delete(txn, name),
     }
     txn.put(keys::kms_key(name), &row);
-    Ok(Outcome::default())
+    Ok(())
 }
 
 fn add_version(row: &mut KmsKeyRow, seed: &[u8]) -> Result<(), Stop> {
     if seed.len() != KEY_LEN {
-        return refuse(refusal::MALFORMED, "seed length");
+        return refuse(Refusal::Malformed, "seed length");
     }
     if row.seeds.len() >= VERSIONS_MAX {
-        return refuse(refusal::KMS_KEY_STATE, format!("a key has at most {VERSIONS_MAX} versions"));
+        return refuse(Refusal::KmsKeyState, format!("a key has at most {VERSIONS_MAX} versions"));
     }
     row.seeds.push(seed.to_vec());
     Ok(())
@@ -59,12 +59,12 @@ fn delete(txn: &mut Txn<'_>, name: &str) -> Applied {
         let bucket = key.last_chunk().copied().map_or(0, u64::from_be_bytes);
         if let Some(bucket) = locked_bucket(txn, bucket)? {
             let why = format!("key {name} encrypts bucket {bucket}, which has object lock; it can only be disabled");
-            return refuse(refusal::KMS_KEY_STATE, why);
+            return refuse(Refusal::KmsKeyState, why);
         }
         txn.delete(key);
     }
     txn.delete(keys::kms_key(name));
-    Ok(Outcome::default())
+    Ok(())
 }
 
 /// The bucket's name, if it exists and has object lock. A bucket in the trash holds no locked version.

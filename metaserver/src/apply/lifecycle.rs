@@ -6,7 +6,8 @@ use proto::class;
 use proto::event::EventKind;
 use proto::keys::{self, table};
 use proto::lifecycle::{Due, KEPT_VERSIONS_MAX, Lifecycle, LifecycleScanRow, LifecycleTime, RunLifecycle};
-use proto::meta::{Outcome, refusal};
+use proto::outcome::Counted;
+use proto::refusal::Refusal;
 use proto::rows::{ClusterRow, ObjectRow};
 use proto::version::Transition;
 
@@ -54,17 +55,17 @@ impl ActiveRules {
     }
 }
 
-/// Returns in `number` for how many rows something was done.
-pub(super) fn run(txn: &mut Txn<'_>, env: &Env, body: &RunLifecycle) -> Applied {
+/// Returns for how many rows something was done.
+pub(super) fn run(txn: &mut Txn<'_>, env: &Env, body: &RunLifecycle) -> Applied<Counted> {
     let bucket = bucket_row(txn, env, body.bucket)?;
     if bucket.generation != body.generation {
-        return refuse(refusal::REPLACED, "the settings have changed");
+        return refuse(Refusal::Replaced, "the settings have changed");
     }
     txn.put(keys::lifecycle_scan(bucket.id), &body.scan);
     let rules = rules_now(txn, env, bucket.id, body.day_ms)?;
     BucketRows::change(txn, env, &bucket, |rows| {
-        let number = body.rows.iter().map(|place| act(rows, &rules, place).map(u64::from)).sum::<Result<_, _>>()?;
-        Ok(Outcome { number, ..Outcome::default() })
+        let count = body.rows.iter().map(|place| act(rows, &rules, place).map(u64::from)).sum::<Result<_, _>>()?;
+        Ok(Counted { count })
     })
 }
 
@@ -73,7 +74,7 @@ pub(super) fn transition(txn: &mut Txn<'_>, env: &Env, body: &Transition) -> App
     let version = objects::unchanged(txn, &body.target)?;
     let due = rules_now(txn, env, bucket.id, body.day_ms)?.due(txn, &body.target.key, &version.row)?;
     if due != Some(Due::Transition(body.class)) || body.bodies.len() != version.row.body.blobs.len() {
-        return refuse(refusal::REPLACED, "the transition is no longer due");
+        return refuse(Refusal::Replaced, "the transition is no longer due");
     }
     let mut moved = version.row.body.clone();
     for (part, copy) in moved.blobs.iter_mut().zip(&body.bodies).filter(|(_, copy)| copy.size > 0) {
@@ -84,7 +85,7 @@ pub(super) fn transition(txn: &mut Txn<'_>, env: &Env, body: &Transition) -> App
             version.row.body = moved;
             version.row.meta.storage_class = class::NAMES[body.class as usize].into();
         });
-        Ok(Outcome::default())
+        Ok(())
     })
 }
 
@@ -97,7 +98,7 @@ fn rules_now(txn: &Txn<'_>, env: &Env, bucket: u64, day_ms: u64) -> Result<Activ
 fn act(rows: &mut BucketRows<'_, '_>, rules: &ActiveRules, place: &[u8]) -> Result<bool, Stop> {
     let is_own = keys::CONTENT_TABLES.iter().any(|table| place.starts_with(&keys::content(*table, rules.bucket, "")));
     let Some(key) = keys::object_key_of(place).filter(|_| is_own) else {
-        return refuse(refusal::MALFORMED, "not a row of this bucket");
+        return refuse(Refusal::Malformed, "not a row of this bucket");
     };
     if place[0] == table::UPLOAD {
         let is_due = rows.txn.get(place)?.is_some_and(|upload| rules.lifecycle.aborts(&upload, &rules.time));

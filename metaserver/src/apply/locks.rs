@@ -3,7 +3,7 @@
 use proto::bucket::{SettingKind, UsageRow};
 use proto::keys;
 use proto::lock::{DefaultRetention, LockRow};
-use proto::meta::refusal;
+use proto::refusal::Refusal;
 use proto::rows::{BucketRow, MetaRow};
 use proto::version::ObjectUpdate;
 
@@ -40,7 +40,7 @@ pub(super) fn updated(
     update: &ObjectUpdate,
 ) -> Result<Option<LockRow>, Stop> {
     if update.encryption.is_some() && old.is_some_and(|lock| lock.protects(env.clock_ms, false)) {
-        return refuse(refusal::LOCKED, "the key of a locked version cannot be changed");
+        return refuse(Refusal::Locked, "the key of a locked version cannot be changed");
     }
     if update.retention.is_none() && update.legal_hold.is_none() {
         return Ok(old);
@@ -51,7 +51,7 @@ pub(super) fn updated(
     if let Some(wanted) = update.retention {
         match lock.retention.changed(wanted, env.now_ms, env.clock_ms, update.bypass_governance) {
             Some(retention) => lock.retention = retention,
-            None => return refuse(refusal::LOCKED, "the retention cannot be weakened"),
+            None => return refuse(Refusal::Locked, "the retention cannot be weakened"),
         }
     }
     Ok(Some(lock))
@@ -61,11 +61,11 @@ pub(super) fn updated(
 pub(super) fn require_none(txn: &Txn<'_>, env: &Env, bucket: u64) -> Result<(), Stop> {
     let totals: UsageRow = txn.get(&keys::usage(bucket))?.unwrap_or_default();
     if totals.holds > 0 || env.clock_ms < totals.locked_until_clock_ms {
-        return refuse(refusal::TRASH, "the bucket holds versions under object lock");
+        return refuse(Refusal::Trash, "the bucket holds versions under object lock");
     }
     Ok(())
 }
 
 fn require_enabled(bucket: &BucketRow) -> Result<(), Stop> {
-    if bucket.has_lock { Ok(()) } else { refuse(refusal::MALFORMED, "Bucket is missing Object Lock Configuration") }
+    if bucket.has_lock { Ok(()) } else { refuse(Refusal::Malformed, "Bucket is missing Object Lock Configuration") }
 }

@@ -33,7 +33,9 @@ pub(crate) mod volumes;
 use bytes::Bytes;
 use platform::injected::InjectedBug;
 use proto::keys;
-use proto::meta::{Body, Command, Outcome, refusal};
+use proto::meta::{Body, Command};
+use proto::outcome::Outcome;
+use proto::refusal::Refusal;
 use proto::rows::{ClockRow, ClusterRow, OutcomeRow, SessionRow};
 use proto::volume::{CreateVolume, Encryption};
 use types::checksum::crc64;
@@ -67,7 +69,7 @@ pub fn apply(txn: &mut Txn<'_>, command: &Command) -> Result<Outcome, StoreFault
     match outcome {
         Ok(outcome) => Ok(outcome),
         Err(Stop::Fault(fault)) => Err(fault),
-        Err(Stop::Refused(refused)) => Ok(Outcome { refusal: refused.code, text: refused.text, ..Outcome::default() }),
+        Err(Stop::Refused { refusal, text }) => Ok(Outcome::refused(refusal, text)),
     }
 }
 
@@ -79,28 +81,28 @@ fn store_clock(txn: &mut Txn<'_>, clock_ms: u64) -> Result<(), StoreFault> {
     Ok(())
 }
 
-fn once(txn: &mut Txn<'_>, env: &Env, command: &Command) -> Applied {
+fn once(txn: &mut Txn<'_>, env: &Env, command: &Command) -> Applied<Outcome> {
     // Sessions live in partition 0 while one Raft group hosts all partitions.
     let session_key = keys::session(Partition(0), env.session);
     let mut session: SessionRow = match txn.get(&session_key)? {
         Some(session) => session,
-        None => return refuse(refusal::NO_SESSION, format!("session {} is unknown", env.session)),
+        None => return refuse(Refusal::NoSession, format!("session {} is unknown", env.session)),
     };
     if session.ended && !txn.injected(InjectedBug::CommitOfEndedSession) {
-        return refuse(refusal::NO_SESSION, format!("session {} has ended", env.session));
+        return refuse(Refusal::NoSession, format!("session {} has ended", env.session));
     }
     if command.sequence <= session.floor {
-        return refuse(refusal::BELOW_FLOOR, "the outcome was acknowledged already");
+        return refuse(Refusal::BelowFloor, "the outcome was acknowledged already");
     }
     if command.sequence > session.floor + OUTSTANDING_MAX {
-        return refuse(refusal::TOO_MANY_OUTSTANDING, "more than 1024 commands outstanding");
+        return refuse(Refusal::TooManyOutstanding, "more than 1024 commands outstanding");
     }
     let body_hash = body_hash(command);
     let outcome_key = keys::outcome(Partition(0), env.session, command.sequence);
     if let Some(first) = txn.get::<OutcomeRow>(&outcome_key)?.filter(|_| !txn.injected(InjectedBug::RetryAppliedTwice))
     {
         if first.body_hash != body_hash {
-            return refuse(refusal::OTHER_BODY, "this sequence number was used for another command");
+            return refuse(Refusal::OtherBody, "this sequence number was used for another command");
         }
         return Ok(Outcome::from_bytes(&first.outcome)?);
     }
@@ -113,7 +115,7 @@ fn once(txn: &mut Txn<'_>, env: &Env, command: &Command) -> Applied {
     }
     let outcome = match txn.all_or_nothing(|txn| run(txn, env, command)) {
         Ok(outcome) => outcome,
-        Err(Stop::Refused(refused)) => Outcome { refusal: refused.code, text: refused.text, ..Outcome::default() },
+        Err(Stop::Refused { refusal, text }) => Outcome::refused(refusal, text),
         Err(fault) => return Err(fault),
     };
     let row = OutcomeRow { body_hash, outcome: Bytes::from(proto::encode(&outcome)) };
@@ -140,103 +142,103 @@ fn body_hash(command: &Command) -> u64 {
     crc64(&proto::encode(&bare))
 }
 
-fn run(txn: &mut Txn<'_>, env: &Env, command: &Command) -> Applied {
-    let Some(body) = &command.body else { return refuse(refusal::MALFORMED, "command without a body") };
+fn run(txn: &mut Txn<'_>, env: &Env, command: &Command) -> Applied<Outcome> {
+    let Some(body) = &command.body else { return refuse(Refusal::Malformed, "command without a body") };
     if let Body::InitCluster(row) = body {
-        return disks::init_cluster(txn, row);
+        return disks::init_cluster(txn, row).map(Outcome::from);
     }
     let Some(cluster) = txn.get::<ClusterRow>(&keys::cluster())? else {
-        return refuse(refusal::NOT_INITIALISED, "the cluster is not initialised yet");
+        return refuse(Refusal::NotInitialised, "the cluster is not initialised yet");
     };
     if u32::from(env.partition.0) >= cluster.partitions {
-        return refuse(refusal::MALFORMED, "no such partition");
+        return refuse(Refusal::Malformed, "no such partition");
     }
     let env = &Env { level: cluster.feature_level, ..*env };
     // Older replicas do not know the field.
     if env.level >= proto::level::S3_SETTINGS && !accounts::are_current(txn, command.generations.as_ref())? {
-        return refuse(refusal::OLD_GENERATION, "the bucket's settings or the account have changed");
+        return refuse(Refusal::OldGeneration, "the bucket's settings or the account have changed");
     }
     let outcome = dispatch(txn, env, cluster, body)?;
     events::record(txn, env, command, &outcome)?;
     Ok(outcome)
 }
 
-fn dispatch(txn: &mut Txn<'_>, env: &Env, cluster: ClusterRow, body: &Body) -> Applied {
-    match body {
-        Body::InitCluster(_) => refuse(refusal::MALFORMED, "unreachable"),
-        Body::RegisterSession(body) => disks::register_session(txn, body),
-        Body::EndSession(body) => chunks::end_session(txn, env, body),
-        Body::RegisterDisk(row) => disks::register_disk(txn, env, row),
-        Body::LoseDisk(body) => disks::lose_disk(txn, env, body.disk),
-        Body::GrantChunks(body) => chunks::grant(txn, env, body),
-        Body::RaiseEpoch(body) => chunks::raise_epoch(txn, body),
-        Body::SealChunk(body) => chunks::seal(txn, env, body),
-        Body::StartMove(body) => chunks::start_move(txn, body),
-        Body::FinishMove(body) => chunks::finish_move(txn, body),
-        Body::Deleted(body) => chunks::deleted(txn, body),
-        Body::MarkBad(body) => chunks::mark_bad(txn, body),
-        Body::DropUnknown(body) => chunks::drop_unknown(txn, body),
-        Body::DrainDisks(body) => disks::drain(txn, body),
-        Body::RemoveDisk(body) => disks::remove(txn, env, body),
-        Body::SetRedundancy(body) => disks::set_redundancy(txn, body),
-        Body::RaiseLevel(body) => disks::raise_level(txn, env, body),
-        Body::DropShards(body) => disks::drop_shards(txn, body),
-        Body::ReleaseChunks(body) => chunks::release(txn, body),
-        Body::CreateBucket(body) => buckets::create(txn, env, body),
-        Body::DeleteBucket(body) => buckets::delete(txn, env, body),
-        Body::PutObject(body) => objects::put(txn, env, body),
-        Body::DeleteObject(body) => objects::delete(txn, env, body),
-        Body::CreateUpload(body) => uploads::create(txn, env, body),
-        Body::PutPart(body) => uploads::put_part(txn, env, body),
-        Body::CompleteUpload(body) => uploads::complete(txn, env, body),
-        Body::AbortUpload(body) => uploads::abort(txn, env, body),
-        Body::ExpireUpload(body) => uploads::expire(txn, env, body),
-        Body::MoveExtents(body) => references::move_extents(txn, env, body),
-        Body::PutAccessKey(body) => buckets::put_access_key(txn, env, body),
-        Body::ChangeAccount(body) => accounts::change(txn, body),
-        Body::RevokeSession(body) => accounts::revoke_session(txn, env, body),
-        Body::NoteKeyUse(body) => accounts::note_key_use(txn, env, body),
-        Body::DeleteAccessKey(body) => buckets::delete_access_key(txn, body),
-        Body::ConfigureBucket(body) => buckets::configure(txn, env, body),
-        Body::CopyObject(body) => objects::copy(txn, env, body),
-        Body::UpdateObject(body) => objects::update(txn, env, body),
-        Body::CountUsage(body) => usage::count(txn, env, body),
-        Body::SetQuota(body) => usage::set_quota(txn, env, body),
-        Body::SetClass(body) => disks::set_class(txn, cluster, body),
-        Body::RunLifecycle(body) => lifecycle::run(txn, env, body),
-        Body::Transition(body) => lifecycle::transition(txn, env, body),
-        Body::AcknowledgeEvents(body) => events::acknowledge(txn, body),
-        Body::StoreClock(_) => Ok(Outcome::default()),
-        Body::TrashBucket(body) => trash::put_in(txn, env, body),
-        Body::RestoreBucket(body) => trash::restore(txn, env, body),
-        Body::PurgeBucket(body) => trash::purge(txn, env, body),
-        Body::PurgePage(body) => trash::purge_page(txn, env, body),
-        Body::TrashVolume(body) => trashed_volumes::put_in(txn, env, body),
-        Body::RestoreVolume(body) => trashed_volumes::restore(txn, env, body),
-        Body::GiveUpVolume(body) => trashed_volumes::give_up(txn, env, body),
-        Body::ChangeKmsKey(body) => kms::change(txn, env, body),
-        Body::CreateVolume(body) => volumes::create(txn, env, body),
-        Body::DeleteVolume(body) => volumes::delete(txn, env, body),
-        Body::PurgeVolume(body) => volumes::purge(txn, env, body),
-        Body::ResizeVolume(body) => volumes::resize(txn, env, body),
-        Body::AttachVolume(body) => volumes::attach(txn, env, body),
-        Body::DetachVolume(body) => volumes::detach(txn, env, body),
-        Body::TakeChunks(body) => volumes::take_chunks(txn, env, body),
-        Body::Checkpoint(body) => volumes::checkpoint(txn, env, body),
-        Body::WantSnapshot(body) => snapshots::want(txn, env, body),
-        Body::TakeSnapshot(body) => snapshots::take(txn, env, body),
-        Body::DeleteSnapshot(body) => snapshots::delete(txn, env, body),
-        Body::CloneVolume(body) => snapshots::clone(txn, env, body),
-        Body::RollBack(body) => snapshots::roll_back(txn, env, body),
-        Body::SetQos(body) => volumes::set_qos(txn, env, body),
-        Body::RenameVolume(body) => volumes::rename(txn, env, body),
-        Body::WantSize(body) => volumes::want_size(txn, env, body),
-        Body::FlattenVolume(body) => snapshots::flatten(txn, env, body),
-        Body::SweepVolume(body) => snapshots::sweep(txn, env, body),
-        Body::ChangeTree(body) => trees::change(txn, env, body),
-        Body::ManageTree(body) => trees::manage(txn, env, body),
-        Body::MaintainTree(body) => trees::maintain(txn, env, body),
-    }
+fn dispatch(txn: &mut Txn<'_>, env: &Env, cluster: ClusterRow, body: &Body) -> Applied<Outcome> {
+    Ok(match body {
+        Body::InitCluster(_) => return refuse(Refusal::Malformed, "unreachable"),
+        Body::RegisterSession(body) => disks::register_session(txn, body)?.into(),
+        Body::EndSession(body) => chunks::end_session(txn, env, body)?.into(),
+        Body::RegisterDisk(row) => disks::register_disk(txn, env, row)?.into(),
+        Body::LoseDisk(body) => disks::lose_disk(txn, env, body.disk)?.into(),
+        Body::GrantChunks(body) => chunks::grant(txn, env, body)?.into(),
+        Body::RaiseEpoch(body) => chunks::raise_epoch(txn, body)?,
+        Body::SealChunk(body) => chunks::seal(txn, env, body)?.into(),
+        Body::StartMove(body) => chunks::start_move(txn, body)?.into(),
+        Body::FinishMove(body) => chunks::finish_move(txn, body)?.into(),
+        Body::Deleted(body) => chunks::deleted(txn, body)?.into(),
+        Body::MarkBad(body) => chunks::mark_bad(txn, body)?.into(),
+        Body::DropUnknown(body) => chunks::drop_unknown(txn, body)?.into(),
+        Body::DrainDisks(body) => disks::drain(txn, body)?.into(),
+        Body::RemoveDisk(body) => disks::remove(txn, env, body)?.into(),
+        Body::SetRedundancy(body) => disks::set_redundancy(txn, body)?.into(),
+        Body::RaiseLevel(body) => disks::raise_level(txn, env, body)?.into(),
+        Body::DropShards(body) => disks::drop_shards(txn, body)?.into(),
+        Body::ReleaseChunks(body) => chunks::release(txn, body)?.into(),
+        Body::CreateBucket(body) => buckets::create(txn, env, body)?,
+        Body::DeleteBucket(body) => buckets::delete(txn, env, body)?.into(),
+        Body::PutObject(body) => objects::put(txn, env, body)?.into(),
+        Body::DeleteObject(body) => objects::delete(txn, env, body)?.into(),
+        Body::CreateUpload(body) => uploads::create(txn, env, body)?.into(),
+        Body::PutPart(body) => uploads::put_part(txn, env, body)?.into(),
+        Body::CompleteUpload(body) => uploads::complete(txn, env, body)?.into(),
+        Body::AbortUpload(body) => uploads::abort(txn, env, body)?.into(),
+        Body::ExpireUpload(body) => uploads::expire(txn, env, body)?.into(),
+        Body::MoveExtents(body) => references::move_extents(txn, env, body)?.into(),
+        Body::PutAccessKey(body) => buckets::put_access_key(txn, env, body)?.into(),
+        Body::ChangeAccount(body) => accounts::change(txn, body)?.into(),
+        Body::RevokeSession(body) => accounts::revoke_session(txn, env, body)?.into(),
+        Body::NoteKeyUse(body) => accounts::note_key_use(txn, env, body)?.into(),
+        Body::DeleteAccessKey(body) => buckets::delete_access_key(txn, body)?.into(),
+        Body::ConfigureBucket(body) => buckets::configure(txn, env, body)?.into(),
+        Body::CopyObject(body) => objects::copy(txn, env, body)?.into(),
+        Body::UpdateObject(body) => objects::update(txn, env, body)?.into(),
+        Body::CountUsage(body) => usage::count(txn, env, body)?.into(),
+        Body::SetQuota(body) => usage::set_quota(txn, env, body)?.into(),
+        Body::SetClass(body) => disks::set_class(txn, cluster, body)?.into(),
+        Body::RunLifecycle(body) => lifecycle::run(txn, env, body)?.into(),
+        Body::Transition(body) => lifecycle::transition(txn, env, body)?.into(),
+        Body::AcknowledgeEvents(body) => events::acknowledge(txn, body)?.into(),
+        Body::StoreClock(_) => Outcome::default(),
+        Body::TrashBucket(body) => trash::put_in(txn, env, body)?.into(),
+        Body::RestoreBucket(body) => trash::restore(txn, env, body)?.into(),
+        Body::PurgeBucket(body) => trash::purge(txn, env, body)?.into(),
+        Body::PurgePage(body) => trash::purge_page(txn, env, body)?.into(),
+        Body::TrashVolume(body) => trashed_volumes::put_in(txn, env, body)?.into(),
+        Body::RestoreVolume(body) => trashed_volumes::restore(txn, env, body)?.into(),
+        Body::GiveUpVolume(body) => trashed_volumes::give_up(txn, env, body)?.into(),
+        Body::ChangeKmsKey(body) => kms::change(txn, env, body)?.into(),
+        Body::CreateVolume(body) => volumes::create(txn, env, body)?.into(),
+        Body::DeleteVolume(body) => volumes::delete(txn, env, body)?.into(),
+        Body::PurgeVolume(body) => volumes::purge(txn, env, body)?.into(),
+        Body::ResizeVolume(body) => volumes::resize(txn, env, body)?.into(),
+        Body::AttachVolume(body) => volumes::attach(txn, env, body)?,
+        Body::DetachVolume(body) => volumes::detach(txn, env, body)?.into(),
+        Body::TakeChunks(body) => volumes::take_chunks(txn, env, body)?.into(),
+        Body::Checkpoint(body) => volumes::checkpoint(txn, env, body)?.into(),
+        Body::WantSnapshot(body) => snapshots::want(txn, env, body)?.into(),
+        Body::TakeSnapshot(body) => snapshots::take(txn, env, body)?.into(),
+        Body::DeleteSnapshot(body) => snapshots::delete(txn, env, body)?.into(),
+        Body::CloneVolume(body) => snapshots::clone(txn, env, body)?.into(),
+        Body::RollBack(body) => snapshots::roll_back(txn, env, body)?.into(),
+        Body::SetQos(body) => volumes::set_qos(txn, env, body)?.into(),
+        Body::RenameVolume(body) => volumes::rename(txn, env, body)?.into(),
+        Body::WantSize(body) => volumes::want_size(txn, env, body)?.into(),
+        Body::FlattenVolume(body) => snapshots::flatten(txn, env, body)?.into(),
+        Body::SweepVolume(body) => snapshots::sweep(txn, env, body)?.into(),
+        Body::ChangeTree(body) => trees::change(txn, env, body)?.into(),
+        Body::ManageTree(body) => trees::manage(txn, env, body)?.into(),
+        Body::MaintainTree(body) => trees::maintain(txn, env, body)?.into(),
+    })
 }
 
 /// For an injected bug: whether the conditions of a command hold in a state that may be older than
@@ -252,9 +254,7 @@ pub fn too_early(txn: &Txn<'_>, command: &Command) -> Result<Option<Outcome>, St
     };
     let old = txn.get(&keys::object(Partition(command.partition as u16), bucket, key))?;
     match objects::check(txn, conditions, old.as_ref()) {
-        Err(Stop::Refused(refused)) => {
-            Ok(Some(Outcome { refusal: refused.code, text: refused.text, ..Outcome::default() }))
-        }
+        Err(Stop::Refused { refusal, text }) => Ok(Some(Outcome::refused(refusal, text))),
         _ => Ok(None),
     }
 }

@@ -2,7 +2,9 @@
 
 use platform::injected::InjectedBug;
 use proto::keys;
-use proto::meta::{Conditions, DeleteObject, Outcome, PutObject, refusal};
+use proto::meta::{Conditions, DeleteObject, PutObject};
+use proto::outcome::ObjectDeleted;
+use proto::refusal::Refusal;
 use proto::rows::{BodyRow, BucketKind, BucketRow, MetaRow, ObjectRow, Versioning};
 use proto::version::{CopyObject, NULL, ObjectUpdate, SHARED_BLOBS_MAX, UpdateObject, VersionRef};
 use types::names::KEY_LEN_MAX;
@@ -19,24 +21,24 @@ pub(super) fn check(txn: &Txn<'_>, conditions: &Conditions, old: Option<&ObjectR
         return Ok(());
     }
     if conditions.absent && old.is_some() {
-        return refuse(refusal::PRECONDITION, "the key exists");
+        return refuse(Refusal::Precondition, "the key exists");
     }
     if !conditions.not_etag.is_empty() && old.is_some_and(|old| old.meta.etag == conditions.not_etag) {
-        return refuse(refusal::PRECONDITION, "the ETag is the one that it must not be");
+        return refuse(Refusal::Precondition, "the ETag is the one that it must not be");
     }
     if let Some(old) = old
         && (conditions.size.is_some_and(|size| size != old.size)
             || conditions.modified_s.is_some_and(|second| second != old.modified_ms / 1000))
     {
-        return refuse(refusal::PRECONDITION, "the size or the time differs");
+        return refuse(Refusal::Precondition, "the size or the time differs");
     }
     if conditions.etag.is_empty() {
         return Ok(());
     }
     match old {
-        None => refuse(refusal::NO_KEY, "no such key"),
+        None => refuse(Refusal::NoKey, "no such key"),
         Some(old) if conditions.etag == "*" || conditions.etag == old.meta.etag => Ok(()),
-        Some(_) => refuse(refusal::PRECONDITION, "the ETag differs"),
+        Some(_) => refuse(Refusal::Precondition, "the ETag differs"),
     }
 }
 
@@ -52,7 +54,7 @@ pub(super) fn current(txn: &mut Txn<'_>, env: &Env, bucket: u64, key: &str) -> R
 pub(super) fn unchanged(txn: &Txn<'_>, seen: &VersionRef) -> Result<StoredVersion, Stop> {
     match versions::find(txn, seen.bucket, &seen.key, seen.version)? {
         Some(version) if seen.matches(&version.row) => Ok(version),
-        _ => refuse(refusal::REPLACED, "the object has changed"),
+        _ => refuse(Refusal::Replaced, "the object has changed"),
     }
 }
 
@@ -79,13 +81,13 @@ pub(super) fn replace(
 }
 
 /// The outcome is stored for retries, so it leaves out up to 10,000 blobs and checksums.
-pub(super) fn brief_outcome(mut row: ObjectRow) -> Outcome {
+pub(super) fn brief_outcome(mut row: ObjectRow) -> ObjectRow {
     row.body = BodyRow::default();
     row.parts.iter_mut().for_each(|part| part.checksum.clear());
-    Outcome { object: Some(row), ..Outcome::default() }
+    row
 }
 
-pub(super) fn put(txn: &mut Txn<'_>, env: &Env, body: &PutObject) -> Applied {
+pub(super) fn put(txn: &mut Txn<'_>, env: &Env, body: &PutObject) -> Applied<ObjectRow> {
     let (bucket, old) = destination(txn, env, body.bucket, &body.key, &body.conditions)?;
     let row = ObjectRow {
         size: body.body.plain_len(),
@@ -93,19 +95,18 @@ pub(super) fn put(txn: &mut Txn<'_>, env: &Env, body: &PutObject) -> Applied {
         body: references::take(txn, env, &body.body)?,
         ..ObjectRow::default()
     };
-    let row = BucketRows::change(txn, env, &bucket, |rows| replace(rows, &body.key, row, old, &body.conditions))?;
-    Ok(Outcome { object: Some(row), ..Outcome::default() })
+    BucketRows::change(txn, env, &bucket, |rows| replace(rows, &body.key, row, old, &body.conditions))
 }
 
-pub(super) fn copy(txn: &mut Txn<'_>, env: &Env, body: &CopyObject) -> Applied {
+pub(super) fn copy(txn: &mut Txn<'_>, env: &Env, body: &CopyObject) -> Applied<ObjectRow> {
     let (bucket, old) = destination(txn, env, body.bucket, &body.key, &body.conditions)?;
     bucket_row(txn, env, body.source.bucket)?;
     let source = unchanged(txn, &body.source)?.row;
     if bucket.kind() == BucketKind::Tree || source.body.blobs.len() > SHARED_BLOBS_MAX {
-        return refuse(refusal::MALFORMED, "these blobs cannot be shared");
+        return refuse(Refusal::Malformed, "these blobs cannot be shared");
     }
     if source.meta.storage_class != body.meta.storage_class {
-        return refuse(refusal::REPLACED, "the source is in another class");
+        return refuse(Refusal::Replaced, "the source is in another class");
     }
     // The new row is counted before the old one is released: they are the same when an object is copied onto itself.
     references::share(txn, env, &source.body)?;
@@ -120,35 +121,34 @@ pub(super) fn update(txn: &mut Txn<'_>, env: &Env, body: &UpdateObject) -> Appli
     let bucket = bucket_row(txn, env, target.bucket)?;
     if bucket.kind() == BucketKind::Tree {
         let Some(file) = current(txn, env, bucket.id, &target.key)?.filter(|file| target.matches(file)) else {
-            return refuse(refusal::REPLACED, "the object has changed");
+            return refuse(Refusal::Replaced, "the object has changed");
         };
         let meta = updated(env, &bucket, file.meta, update)?;
         trees::run(txn, env, bucket.id, |tree| tree::objects::relabel(tree, &target.key, meta))?;
-        return Ok(Outcome::default());
+        return Ok(());
     }
     let version = unchanged(txn, target)?;
     let meta = updated(env, &bucket, version.row.meta.clone(), update)?;
     BucketRows::change(txn, env, &bucket, |rows| {
         rows.rewrite(version, |version| version.row.meta = meta);
-        Ok(Outcome::default())
+        Ok(())
     })
 }
 
-/// The outcome's object is the delete marker that was added or removed.
-pub(super) fn delete(txn: &mut Txn<'_>, env: &Env, body: &DeleteObject) -> Applied {
+pub(super) fn delete(txn: &mut Txn<'_>, env: &Env, body: &DeleteObject) -> Applied<ObjectDeleted> {
     let bucket = bucket_row(txn, env, body.bucket)?;
     if let Some(imported) = body.conditions.imported {
         let meta = MetaRow { owner: bucket.owner.clone(), ..MetaRow::default() };
         let marker = ObjectRow { delete_marker: true, meta, ..ObjectRow::default() };
-        return BucketRows::change(txn, env, &bucket, |rows| imports::insert(rows, &body.key, marker, imported))
-            .map(brief_outcome);
+        let marker = BucketRows::change(txn, env, &bucket, |rows| imports::insert(rows, &body.key, marker, imported))?;
+        return Ok(ObjectDeleted { existed: false, marker: Some(brief_outcome(marker)) });
     }
     imports::note_delete(txn, env, &bucket, &body.key, body.version)?;
     if bucket.kind() == BucketKind::Tree && body.version() == NULL {
         let old = current(txn, env, bucket.id, &body.key)?;
         check(txn, &body.conditions, old.as_ref())?;
         trees::run(txn, env, bucket.id, |tree| tree::objects::delete(tree, &body.key))?;
-        return Ok(Outcome { existed: old.is_some(), ..Outcome::default() });
+        return Ok(ObjectDeleted { existed: old.is_some(), marker: None });
     }
     let old = match body.version {
         Some(id) => versions::find(txn, bucket.id, &body.key, id)?,
@@ -156,11 +156,11 @@ pub(super) fn delete(txn: &mut Txn<'_>, env: &Env, body: &DeleteObject) -> Appli
     };
     let may_be_hidden = old.is_none() && body.version.is_none() && bucket.versioning() != Versioning::Unversioned;
     if may_be_hidden && !body.conditions.etag.is_empty() && versions::marker(txn, bucket.id, &body.key)?.is_some() {
-        return refuse(refusal::PRECONDITION, "the latest version is a delete marker");
+        return refuse(Refusal::Precondition, "the latest version is a delete marker");
     }
     check(txn, &body.conditions, old.as_ref().map(|old| &old.row))?;
     let existed = old.is_some();
-    let object = BucketRows::change(txn, env, &bucket, |rows| match (body.version, old) {
+    let marker = BucketRows::change(txn, env, &bucket, |rows| match (body.version, old) {
         (None, old) => versions::hide(rows, &body.key, old),
         (Some(_), None) => Ok(None),
         (Some(_), Some(old)) => {
@@ -168,7 +168,7 @@ pub(super) fn delete(txn: &mut Txn<'_>, env: &Env, body: &DeleteObject) -> Appli
             Ok(Some(old.row).filter(|row| row.delete_marker))
         }
     })?;
-    Ok(Outcome { existed, object, ..Outcome::default() })
+    Ok(ObjectDeleted { existed, marker })
 }
 
 /// Checks the key and the conditions of a write; returns the bucket and the object that it replaces.
@@ -181,7 +181,7 @@ fn destination(
 ) -> Result<(BucketRow, Option<ObjectRow>), Stop> {
     let row = bucket_row(txn, env, bucket)?;
     if key.is_empty() || key.len() > KEY_LEN_MAX {
-        return refuse(refusal::MALFORMED, "key length");
+        return refuse(Refusal::Malformed, "key length");
     }
     let old = current(txn, env, bucket, key)?;
     check(txn, conditions, old.as_ref())?;

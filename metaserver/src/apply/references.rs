@@ -2,7 +2,9 @@
 
 use platform::injected::InjectedBug;
 use proto::keys::{self, Counter};
-use proto::meta::{MoveExtents, NewBody, Outcome, refusal};
+use proto::meta::{MoveExtents, NewBody};
+use proto::outcome::Counted;
+use proto::refusal::Refusal;
 use proto::rows::{BlobRef, BlobRow, BodyRow, ChunkState, ExtentRow};
 use types::ids::{BlobId, ChunkId};
 
@@ -20,7 +22,7 @@ const EXTENTS_MAX: usize = 100_000;
 pub(super) fn take(txn: &mut Txn<'_>, env: &Env, new: &NewBody) -> Result<BodyRow, Stop> {
     if new.extents.is_empty() {
         if new.inline.len() as u64 != new.size || new.inline.len() > INLINE_MAX {
-            return refuse(refusal::MALFORMED, "inline bytes and size disagree");
+            return refuse(Refusal::Malformed, "inline bytes and size disagree");
         }
         if new.inline.is_empty() {
             return Ok(BodyRow::default());
@@ -45,7 +47,7 @@ pub(super) fn create_blob(txn: &mut Txn<'_>, env: &Env, new: &NewBody) -> Result
 pub(super) fn share(txn: &mut Txn<'_>, env: &Env, body: &BodyRow) -> Result<(), Stop> {
     for part in &body.blobs {
         let key = keys::blob(env.partition, BlobId(part.blob));
-        let Some(row) = txn.get::<BlobRow>(&key)? else { return refuse(refusal::CHUNK, "a blob is missing") };
+        let Some(row) = txn.get::<BlobRow>(&key)? else { return refuse(Refusal::Chunk, "a blob is missing") };
         txn.put(key, &BlobRow { shares: row.shares + 1, ..row });
     }
     Ok(())
@@ -55,7 +57,7 @@ pub(super) fn share(txn: &mut Txn<'_>, env: &Env, body: &BodyRow) -> Result<(), 
 /// progress find the bytes again.
 pub(super) fn relocate(txn: &mut Txn<'_>, env: &Env, part: &BlobRef, copy: &NewBody) -> Result<BlobId, Stop> {
     if copy.size != part.len {
-        return refuse(refusal::MALFORMED, "the copy has another length");
+        return refuse(Refusal::Malformed, "the copy has another length");
     }
     let blob = BlobId(part.blob);
     release_blob(txn, env, blob)?;
@@ -68,7 +70,7 @@ pub(super) fn relocate(txn: &mut Txn<'_>, env: &Env, part: &BlobRef, copy: &NewB
 
 fn fill_blob(txn: &mut Txn<'_>, env: &Env, blob: BlobId, new: &NewBody) -> Result<(), Stop> {
     if !new.inline.is_empty() || new.extents.len() > EXTENTS_MAX {
-        return refuse(refusal::MALFORMED, "both inline bytes and extents, or too many");
+        return refuse(Refusal::Malformed, "both inline bytes and extents, or too many");
     }
     if !txn.injected(InjectedBug::CommitOfEndedSession) {
         live_session(txn, env.session)?;
@@ -76,12 +78,12 @@ fn fill_blob(txn: &mut Txn<'_>, env: &Env, blob: BlobId, new: &NewBody) -> Resul
     let mut at = 0;
     for extent in &new.extents {
         if extent.logical != at || extent.len == 0 {
-            return refuse(refusal::MALFORMED, "extents have gaps");
+            return refuse(Refusal::Malformed, "extents have gaps");
         }
         at += extent.len;
     }
     if at != new.size {
-        return refuse(refusal::MALFORMED, "extents and size disagree");
+        return refuse(Refusal::Malformed, "extents and size disagree");
     }
     for extent in &new.extents {
         refer(txn, env, blob, extent)?;
@@ -95,7 +97,7 @@ fn fill_blob(txn: &mut Txn<'_>, env: &Env, blob: BlobId, new: &NewBody) -> Resul
 fn refer(txn: &mut Txn<'_>, env: &Env, blob: BlobId, extent: &ExtentRow) -> Result<(), Stop> {
     let chunk = ChunkId(extent.chunk);
     if chunk.partition() != env.partition {
-        return refuse(refusal::CHUNK, "chunk of another partition");
+        return refuse(Refusal::Chunk, "chunk of another partition");
     }
     if txn.injected(InjectedBug::CommitOfEndedSession) && txn.get_bytes(&keys::chunk(chunk))?.is_none() {
         txn.put_bytes(keys::reference(chunk, extent.offset, blob), Vec::new());
@@ -107,7 +109,7 @@ fn refer(txn: &mut Txn<'_>, env: &Env, blob: BlobId, extent: &ExtentRow) -> Resu
     let sealed_below = row.state() == ChunkState::Sealed && end > row.sealed_len.saturating_mul(needed);
     let released = row.released && !txn.injected(InjectedBug::CommitOfEndedSession);
     if row.session != env.session.0 || released || row.state() == ChunkState::Deleting || sealed_below {
-        return refuse(refusal::CHUNK, format!("chunk {chunk} cannot be referred to by this session at {end}"));
+        return refuse(Refusal::Chunk, format!("chunk {chunk} cannot be referred to by this session at {end}"));
     }
     row.committed_len = row.committed_len.max(end);
     row.live_bytes += extent.len;
@@ -129,10 +131,10 @@ fn unrefer(txn: &mut Txn<'_>, blob: BlobId, extent: &ExtentRow) -> Result<(), St
 /// Compaction: points blobs at copies of their bytes. Each move is a compare-and-set on the blob's
 /// extent: what was deleted or moved meanwhile is skipped, its copy is dead. Returns how many were
 /// moved.
-pub(super) fn move_extents(txn: &mut Txn<'_>, env: &Env, body: &MoveExtents) -> Applied {
+pub(super) fn move_extents(txn: &mut Txn<'_>, env: &Env, body: &MoveExtents) -> Applied<Counted> {
     live_session(txn, env.session)?;
     if ChunkId(body.chunk).partition() != env.partition || body.moves.len() > EXTENTS_MAX {
-        return refuse(refusal::CHUNK, "chunk of another partition, or too many extents");
+        return refuse(Refusal::Chunk, "chunk of another partition, or too many extents");
     }
     let mut moved = 0;
     for one in &body.moves {
@@ -140,12 +142,12 @@ pub(super) fn move_extents(txn: &mut Txn<'_>, env: &Env, body: &MoveExtents) -> 
         let mut at = one.old.logical;
         for extent in &one.new {
             if extent.logical != at || extent.len == 0 || extent.chunk == body.chunk {
-                return refuse(refusal::MALFORMED, "extents have gaps, or stay where they are");
+                return refuse(Refusal::Malformed, "extents have gaps, or stay where they are");
             }
             at += extent.len;
         }
         if at != one.old.logical.saturating_add(one.old.len) || one.old.chunk != body.chunk {
-            return refuse(refusal::MALFORMED, "extents do not stand for the old one");
+            return refuse(Refusal::Malformed, "extents do not stand for the old one");
         }
         let Some(mut row) = txn.get::<BlobRow>(&key)? else { continue };
         let Some(place) = row.extents.iter().position(|extent| *extent == one.old) else { continue };
@@ -160,7 +162,7 @@ pub(super) fn move_extents(txn: &mut Txn<'_>, env: &Env, body: &MoveExtents) -> 
         unrefer(txn, blob, &one.old)?;
         moved += 1;
     }
-    Ok(Outcome { number: moved, ..Outcome::default() })
+    Ok(Counted { count: moved })
 }
 
 /// Gives a body's bytes back; chunks nothing refers to any more are marked for deletion. Returns how many

@@ -5,7 +5,7 @@ use proto::event::Notifications;
 use proto::keys;
 use proto::lifecycle::{Lifecycle, LifecycleScanRow};
 use proto::lock::DefaultRetention;
-use proto::meta::refusal;
+use proto::refusal::Refusal;
 use proto::rows::{BucketKind, BucketRow, Versioning};
 
 use super::context::{Stop, refuse};
@@ -33,14 +33,14 @@ pub(super) fn change(
     bucket.generation += 1;
     if versioning != Versioning::Unversioned {
         if bucket.kind() == BucketKind::Tree {
-            return refuse(refusal::BUCKET_STATE, "A tree bucket has snapshots in place of versions.");
+            return refuse(Refusal::BucketState, "A tree bucket has snapshots in place of versions.");
         }
         bucket.set_versioning(versioning);
     }
     entries.iter().try_for_each(|entry| store(txn, bucket, entry))?;
     if bucket.has_lock && bucket.versioning() != Versioning::Enabled {
         return refuse(
-            refusal::BUCKET_STATE,
+            Refusal::BucketState,
             "Versioning must be 'Enabled' on a bucket with an Object Lock configuration.",
         );
     }
@@ -59,7 +59,7 @@ pub(super) fn erase(txn: &mut Txn<'_>, bucket: u64) -> Result<(), StoreFault> {
 
 /// Values that apply reads are decoded here: one that failed to decode later would stop every replica.
 fn store(txn: &mut Txn<'_>, bucket: &mut BucketRow, entry: &SettingEntry) -> Result<(), Stop> {
-    let malformed = || refuse(refusal::MALFORMED, "unknown, malformed or oversized setting");
+    let malformed = || refuse(Refusal::Malformed, "unknown, malformed or oversized setting");
     let Ok(kind) = SettingKind::try_from(entry.kind) else { return malformed() };
     match (kind, &entry.value) {
         (_, Some(value)) if value.len() > VALUE_MAX => return malformed(),
@@ -73,7 +73,7 @@ fn store(txn: &mut Txn<'_>, bucket: &mut BucketRow, entry: &SettingEntry) -> Res
         (SettingKind::Lifecycle, Some(value)) => {
             let Ok(Lifecycle { rules, .. }) = proto::decode(value) else { return malformed() };
             if bucket.kind() == BucketKind::Tree && rules.iter().any(|rule| !rule.current.is_empty()) {
-                return refuse(refusal::BUCKET_STATE, "Lifecycle rules of a tree bucket can only abort uploads.");
+                return refuse(Refusal::BucketState, "Lifecycle rules of a tree bucket can only abort uploads.");
             }
             // Tools that store the same rules every hour must not restart the day that rules with a date wait for.
             if txn.get_bytes(&keys::setting(bucket.id, kind as u8))?.is_none_or(|old| old != *value) {

@@ -8,7 +8,8 @@
 
 use proto::keys::{self, Counter};
 use proto::level;
-use proto::meta::{Outcome, refusal};
+use proto::outcome::PageDone;
+use proto::refusal::Refusal;
 use proto::rows::{ChunkState, ExtentRow};
 use proto::volume::{
     Base, Checkpoint, CloneVolume, DeleteSnapshot, FlattenVolume, RollBack, SnapshotRow, SweepRow, SweepVolume,
@@ -20,7 +21,7 @@ use types::volume::{SIZE_MAX, VolumeName};
 use super::chunks::chunk_row;
 use super::context::{Applied, Env, Stop, refuse};
 use super::txn::{Row, Txn};
-use super::volumes::{done, give_back, named, owned, save, tick};
+use super::volumes::{give_back, named, owned, save, tick};
 use crate::store::StoreFault;
 
 /// Snapshots of a volume at most: each checkpoint looks at all of them.
@@ -49,54 +50,50 @@ pub(crate) fn page_after(txn: &Txn<'_>, volume: u64, after: u64) -> Result<Vec<S
 fn of_name(txn: &Txn<'_>, row: &VolumeRow, name: &str) -> Result<SnapshotRow, Stop> {
     match of(txn, row.id)?.into_iter().find(|snapshot| !snapshot.hidden && snapshot.name == name) {
         Some(snapshot) => Ok(snapshot),
-        None => refuse(refusal::NO_VOLUME, format!("there is no snapshot {}@{name}", row.name)),
+        None => refuse(Refusal::NoVolume, format!("there is no snapshot {}@{name}", row.name)),
     }
 }
 
 /// Whether a volume can have one more snapshot, of this name.
 fn check_new(txn: &Txn<'_>, row: &VolumeRow, name: &str) -> Result<Vec<SnapshotRow>, Stop> {
     if let Err(error) = VolumeName::new(name) {
-        return refuse(refusal::MALFORMED, error.to_string().replacen("volume name", "snapshot name", 1));
+        return refuse(Refusal::Malformed, error.to_string().replacen("volume name", "snapshot name", 1));
     }
     let all = of(txn, row.id)?;
     if all.iter().any(|snapshot| !snapshot.hidden && snapshot.name == name) {
-        return refuse(refusal::EXISTS, format!("there is a snapshot {}@{name}", row.name));
+        return refuse(Refusal::Exists, format!("there is a snapshot {}@{name}", row.name));
     }
     if all.len() >= SNAPSHOTS_MAX {
-        return refuse(refusal::MALFORMED, format!("a volume has at most {SNAPSHOTS_MAX} snapshots"));
+        return refuse(Refusal::Malformed, format!("a volume has at most {SNAPSHOTS_MAX} snapshots"));
     }
     Ok(all)
 }
 
-fn told(row: VolumeRow, snapshot: SnapshotRow) -> Applied {
-    Ok(Outcome { number: snapshot.number, volume: Some(row), snapshot: Some(snapshot), ..Outcome::default() })
-}
-
-pub(super) fn want(txn: &mut Txn<'_>, env: &Env, body: &WantSnapshot) -> Applied {
+pub(super) fn want(txn: &mut Txn<'_>, env: &Env, body: &WantSnapshot) -> Applied<VolumeRow> {
     let mut row = named(txn, env, &body.name)?;
     row.wanted.retain(|name| *name != body.snapshot);
     if !body.withdraw {
         check_new(txn, &row, &body.snapshot)?;
         if row.wanted.len() >= WANTED_MAX {
-            return refuse(refusal::VOLUME_BUSY, "its owner is asked for too many snapshots already");
+            return refuse(Refusal::VolumeBusy, "its owner is asked for too many snapshots already");
         }
         row.wanted.push(body.snapshot.clone());
     }
     save(txn, env, &mut row);
-    done(row)
+    Ok(row)
 }
 
-pub(super) fn take(txn: &mut Txn<'_>, env: &Env, body: &TakeSnapshot) -> Applied {
+pub(super) fn take(txn: &mut Txn<'_>, env: &Env, body: &TakeSnapshot) -> Applied<(VolumeRow, SnapshotRow)> {
     let mut row = named(txn, env, &body.name)?;
     if body.epoch > 0 {
         row = owned(txn, env, row.id, body.epoch)?;
     } else if row.session != 0 || row.epoch > 0 && !row.clean {
-        return refuse(refusal::VOLUME_BUSY, format!("only {} knows what volume {} holds", row.owner, row.name));
+        return refuse(Refusal::VolumeBusy, format!("only {} knows what volume {} holds", row.owner, row.name));
     }
     let sequence = if body.epoch > 0 { body.sequence } else { row.sequence };
     let all = check_new(txn, &row, &body.snapshot)?;
     if sequence < row.sequence || all.iter().any(|snapshot| snapshot.sequence > sequence) {
-        return refuse(refusal::MALFORMED, "a snapshot of a moment that is past");
+        return refuse(Refusal::Malformed, "a snapshot of a moment that is past");
     }
     row.snapshots_made += 1;
     row.wanted.retain(|name| *name != body.snapshot);
@@ -122,7 +119,7 @@ pub(super) fn take(txn: &mut Txn<'_>, env: &Env, body: &TakeSnapshot) -> Applied
     };
     txn.put(keys::snapshot(row.id, snapshot.number), &snapshot);
     save(txn, env, &mut row);
-    told(row, snapshot)
+    Ok((row, snapshot))
 }
 
 /// A volume's stored index and the bytes it maps; for a clone without an index yet, those of its base.
@@ -147,7 +144,7 @@ pub(super) fn checkpointed(
     let mut all = of(txn, row.id)?;
     for snapshot in all.iter_mut().filter(|snapshot| !snapshot.ready) {
         if snapshot.sequence < body.sequence {
-            return refuse(refusal::MALFORMED, format!("the index of {}@{} comes first", row.name, snapshot.name));
+            return refuse(Refusal::Malformed, format!("the index of {}@{} comes first", row.name, snapshot.name));
         }
         if snapshot.sequence == body.sequence {
             snapshot.ready = true;
@@ -180,7 +177,7 @@ pub(super) fn drop_chunk(
             txn.put(key, &VolumeChunkRow { dropped: now.max(1), ..taken });
             Ok(())
         }
-        Some(taken) if taken.dropped > 0 => refuse(refusal::CHUNK, format!("chunk {chunk} was dropped already")),
+        Some(taken) if taken.dropped > 0 => refuse(Refusal::Chunk, format!("chunk {chunk} was dropped already")),
         _ => give_back(txn, volume, chunk),
     }
 }
@@ -189,7 +186,7 @@ fn has_to_sweep(txn: &mut Txn<'_>, partition: Partition, volume: u64) {
     txn.put(keys::sweep(partition, volume), &SweepRow { after: 0 });
 }
 
-pub(super) fn delete(txn: &mut Txn<'_>, env: &Env, body: &DeleteSnapshot) -> Applied {
+pub(super) fn delete(txn: &mut Txn<'_>, env: &Env, body: &DeleteSnapshot) -> Applied<(VolumeRow, SnapshotRow)> {
     let mut row = named(txn, env, &body.name)?;
     let mut snapshot = of_name(txn, &row, &body.snapshot)?;
     let key = keys::snapshot(row.id, snapshot.number);
@@ -203,28 +200,28 @@ pub(super) fn delete(txn: &mut Txn<'_>, env: &Env, body: &DeleteSnapshot) -> App
         row.is_untidy |= env.level >= level::IDLE_MAINTENANCE;
     }
     save(txn, env, &mut row);
-    told(row, snapshot)
+    Ok((row, snapshot))
 }
 
-pub(super) fn clone(txn: &mut Txn<'_>, env: &Env, body: &CloneVolume) -> Applied {
+pub(super) fn clone(txn: &mut Txn<'_>, env: &Env, body: &CloneVolume) -> Applied<VolumeRow> {
     let parent = named(txn, env, &body.from)?;
     let mut snapshot = of_name(txn, &parent, &body.snapshot)?;
     if let Err(error) = VolumeName::new(&body.name) {
-        return refuse(refusal::MALFORMED, error.to_string());
+        return refuse(Refusal::Malformed, error.to_string());
     }
     let size = if body.size == 0 { snapshot.size } else { body.size };
     if size < snapshot.size || size > SIZE_MAX {
         return refuse(
-            refusal::MALFORMED,
+            Refusal::Malformed,
             format!("the snapshot has {} bytes, and a volume {SIZE_MAX}", snapshot.size),
         );
     }
     let redundancy = body.redundancy.unwrap_or(parent.redundancy);
     if redundancy.policy().is_none() {
-        return refuse(refusal::MALFORMED, "that redundancy is unknown here");
+        return refuse(Refusal::Malformed, "that redundancy is unknown here");
     }
     if txn.get_bytes(&keys::volume(&body.name))?.is_some() {
-        return refuse(refusal::EXISTS, format!("there is a volume {}", body.name));
+        return refuse(Refusal::Exists, format!("there is a volume {}", body.name));
     }
     snapshot.clones += 1;
     txn.put(keys::snapshot(parent.id, snapshot.number), &snapshot);
@@ -243,17 +240,17 @@ pub(super) fn clone(txn: &mut Txn<'_>, env: &Env, body: &CloneVolume) -> Applied
     };
     txn.put_bytes(keys::volume_number(env.partition, id), row.name.clone().into_bytes());
     save(txn, env, &mut row);
-    done(row)
+    Ok(row)
 }
 
-pub(super) fn flatten(txn: &mut Txn<'_>, env: &Env, body: &FlattenVolume) -> Applied {
+pub(super) fn flatten(txn: &mut Txn<'_>, env: &Env, body: &FlattenVolume) -> Applied<VolumeRow> {
     let mut row = named(txn, env, &body.name)?;
     if row.base.is_none() {
-        return refuse(refusal::MALFORMED, format!("volume {} reads nothing of another one", row.name));
+        return refuse(Refusal::Malformed, format!("volume {} reads nothing of another one", row.name));
     }
     row.is_flattening = !body.stop && !row.is_alone;
     save(txn, env, &mut row);
-    done(row)
+    Ok(row)
 }
 
 /// After snapshots were deleted: releases a clone's base if they were the last to need it.
@@ -284,14 +281,14 @@ pub(super) fn let_go(txn: &mut Txn<'_>, row: &mut VolumeRow) -> Result<(), Stop>
     Ok(())
 }
 
-pub(super) fn roll_back(txn: &mut Txn<'_>, env: &Env, body: &RollBack) -> Applied {
+pub(super) fn roll_back(txn: &mut Txn<'_>, env: &Env, body: &RollBack) -> Applied<(VolumeRow, SnapshotRow)> {
     let mut row = owned(txn, env, body.volume, body.epoch)?;
     let snapshot = of_name(txn, &row, &body.snapshot)?;
     if of(txn, row.id)?.iter().any(|snapshot| !snapshot.ready) || body.sequence < row.sequence {
-        return refuse(refusal::VOLUME_BUSY, "the indexes of its snapshots are kept first");
+        return refuse(Refusal::VolumeBusy, "the indexes of its snapshots are kept first");
     }
     if body.from_order < row.from_order {
-        return refuse(refusal::MALFORMED, "an older place in the journal");
+        return refuse(Refusal::Malformed, "an older place in the journal");
     }
     // What the snapshot needs, the volume needs again.
     for (key, value) in txn.scan_prefix(&keys::volume_chunks(row.id), usize::MAX)? {
@@ -308,23 +305,22 @@ pub(super) fn roll_back(txn: &mut Txn<'_>, env: &Env, body: &RollBack) -> Applie
     row.sequence = body.sequence;
     row.from_order = body.from_order;
     save(txn, env, &mut row);
-    told(row, snapshot)
+    Ok((row, snapshot))
 }
 
-/// Returns in `existed` whether there is more to look through.
-pub(super) fn sweep(txn: &mut Txn<'_>, env: &Env, body: &SweepVolume) -> Applied {
+/// Frees a page of the chunks that neither the volume nor a snapshot needs.
+pub(super) fn sweep(txn: &mut Txn<'_>, env: &Env, body: &SweepVolume) -> Applied<PageDone> {
     let key = keys::sweep(env.partition, body.volume);
     let deleted: Option<VolumeRow> = txn.get(&keys::deleted_volume(env.partition, body.volume))?;
     let cursor = match txn.get::<SweepRow>(&key)? {
         Some(cursor) => cursor,
         None if deleted.as_ref().is_some_and(|row| !row.parked) => SweepRow { after: 0 },
-        None => return refuse(refusal::NO_VOLUME, "that volume is not swept"),
+        None => return refuse(Refusal::NoVolume, "that volume is not swept"),
     };
-    let more = |existed| Ok(Outcome { number: body.volume, existed, ..Outcome::default() });
     let mut snapshots = of(txn, body.volume)?;
     if deleted.is_some() && drop_snapshots(txn, body.volume, &snapshots) {
         txn.put(key, &cursor);
-        return more(true);
+        return Ok(PageDone { id: body.volume, has_more: true });
     }
     snapshots.retain(|snapshot| deleted.is_none() || snapshot.hidden);
     let from = keys::volume_chunk(body.volume, ChunkId(cursor.after.saturating_add(1)));
@@ -340,7 +336,7 @@ pub(super) fn sweep(txn: &mut Txn<'_>, env: &Env, body: &SweepVolume) -> Applied
     }
     if rows.len() == PAGE {
         txn.put(key, &SweepRow { after });
-        return more(true);
+        return Ok(PageDone { id: body.volume, has_more: true });
     }
     txn.delete(key);
     if let Some(mut row) = deleted {
@@ -355,7 +351,7 @@ pub(super) fn sweep(txn: &mut Txn<'_>, env: &Env, body: &SweepVolume) -> Applied
     } else {
         let_go_if_alone(txn, env, body.volume, &snapshots)?;
     }
-    more(false)
+    Ok(PageDone { id: body.volume, has_more: false })
 }
 
 /// Deletes a page of a deleted volume's snapshots; those that clones need only lose their names. Returns whether there

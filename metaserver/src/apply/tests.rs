@@ -4,9 +4,11 @@ use proto::chunk::ShardName;
 use proto::keys;
 use proto::meta::{
     Body, Command, CompleteUpload, Conditions, CreateBucket, CreateUpload, DeleteObject, Deleted, DiskShards,
-    ExtentMove, FinishMove, GrantChunks, LoseDisk, MoveExtents, NamedPart, NewBody, Outcome, PlannedChunk, PutObject,
-    PutPart, RegisterSession, SealChunk, StartMove, refusal,
+    ExtentMove, FinishMove, GrantChunks, LoseDisk, MoveExtents, NamedPart, NewBody, PlannedChunk, PutObject, PutPart,
+    RegisterSession, SealChunk, StartMove,
 };
+use proto::outcome::{Counted, MoveStarted, Outcome, Registered, UploadCreated};
+use proto::refusal::Refusal;
 use proto::rows::{ChunkRow, ClusterRow, DeleteRow, DiskRow, ExtentRow, MetaRow, ObjectRow, RedundancyRow, ShardRow};
 use types::ids::{ChunkId, DiskId, Partition, PlacementId};
 use types::redundancy::Redundancy;
@@ -41,9 +43,10 @@ impl World {
         }));
         for disk in 1..=3 {
             let row = DiskRow { store: disk, node: format!("n{disk}"), path: "/d".into(), ..DiskRow::default() };
-            assert_eq!(world.bare(Body::RegisterDisk(row)).number, disk);
+            assert_eq!(world.bare(Body::RegisterDisk(row)).read::<Registered>().id, disk);
         }
-        world.session = world.bare(Body::RegisterSession(RegisterSession { name: "t".into(), nonce: 7 })).number;
+        world.session =
+            world.bare(Body::RegisterSession(RegisterSession { name: "t".into(), nonce: 7 })).read::<Registered>().id;
         world
     }
 
@@ -81,7 +84,9 @@ impl World {
                 ..CreateBucket::default()
             }),
         )
-        .number
+        .bucket
+        .expect("a bucket")
+        .id
     }
 
     fn chunk(&mut self) -> u64 {
@@ -129,7 +134,7 @@ fn retried_command_returns_the_first_outcome_and_happens_once() {
         ..Command::default()
     };
     let retried = world.run(&again);
-    assert_eq!((retried.refusal, retried.number), (refusal::NONE, first));
+    assert_eq!((retried.refusal(), retried.bucket.map(|row| row.id)), (None, Some(first)));
     let other = Command {
         body: Some(Body::CreateBucket(CreateBucket {
             name: "other".into(),
@@ -139,12 +144,12 @@ fn retried_command_returns_the_first_outcome_and_happens_once() {
         })),
         ..again.clone()
     };
-    assert_eq!(world.run(&other).refusal, refusal::OTHER_BODY);
+    assert_eq!(world.run(&other).refusal(), Some(Refusal::OtherBody));
     let next = Command { sequence: world.sequence + 1, floor: world.sequence, ..other };
-    assert_eq!(world.run(&next).refusal, refusal::NONE);
-    assert_eq!(world.run(&again).refusal, refusal::BELOW_FLOOR);
+    assert_eq!(world.run(&next).refusal(), None);
+    assert_eq!(world.run(&again).refusal(), Some(Refusal::BelowFloor));
     let stranger = Command { session: 99, ..again };
-    assert_eq!(world.run(&stranger).refusal, refusal::NO_SESSION);
+    assert_eq!(world.run(&stranger).refusal(), Some(Refusal::NoSession));
 }
 
 #[test]
@@ -155,8 +160,8 @@ fn only_the_first_of_two_creators_wins() {
         conditions: Conditions { absent: true, ..Conditions::default() },
         ..put(bucket, key, NewBody::default())
     };
-    assert_eq!(world.command(1, Body::PutObject(absent("k"))).refusal, refusal::NONE);
-    assert_eq!(world.command(1, Body::PutObject(absent("k"))).refusal, refusal::PRECONDITION);
+    assert_eq!(world.command(1, Body::PutObject(absent("k"))).refusal(), None);
+    assert_eq!(world.command(1, Body::PutObject(absent("k"))).refusal(), Some(Refusal::Precondition));
 }
 
 #[test]
@@ -164,17 +169,20 @@ fn chunk_is_condemned_only_when_released_sealed_and_unreferenced() {
     let mut world = World::new();
     let bucket = world.bucket();
     let chunk = world.chunk();
-    assert_eq!(world.command(1, Body::PutObject(put(bucket, "k", extents(chunk, 0, 100)))).refusal, refusal::NONE);
+    assert_eq!(world.command(1, Body::PutObject(put(bucket, "k", extents(chunk, 0, 100)))).refusal(), None);
     let keep: Vec<u64> = world.row(chunk).expect("chunk").shards.iter().map(|shard| shard.placement).collect();
     let seal = |len, release| Body::SealChunk(SealChunk { chunk, epoch: 1, len, keep: keep.clone(), release });
-    assert_eq!(world.bare(seal(50, false)).refusal, refusal::CHUNK, "below a committed extent");
-    assert_eq!(world.bare(seal(100, false)).refusal, refusal::NONE);
+    assert_eq!(world.bare(seal(50, false)).refusal(), Some(Refusal::Chunk), "below a committed extent");
+    assert_eq!(world.bare(seal(100, false)).refusal(), None);
     let delete = DeleteObject { bucket, key: "k".into(), conditions: Conditions::default(), ..DeleteObject::default() };
     world.command(1, Body::DeleteObject(delete));
     assert!(world.row(chunk).is_some(), "its session may still commit");
     world.bare(seal(100, true));
     assert!(world.row(chunk).is_none());
-    assert_eq!(world.command(1, Body::PutObject(put(bucket, "k", extents(chunk, 0, 10)))).refusal, refusal::CHUNK);
+    assert_eq!(
+        world.command(1, Body::PutObject(put(bucket, "k", extents(chunk, 0, 10)))).refusal(),
+        Some(Refusal::Chunk)
+    );
 }
 
 #[test]
@@ -183,7 +191,7 @@ fn refused_part_leaves_the_earlier_part_whole() {
     let bucket = world.bucket();
     let chunk = world.chunk();
     let create = CreateUpload { bucket, key: "k".into(), meta: MetaRow::default(), checksum_kind: String::new() };
-    let upload = world.command(1, Body::CreateUpload(create)).number;
+    let upload = world.command(1, Body::CreateUpload(create)).read::<UploadCreated>().id;
     let part = |body| {
         Body::PutPart(PutPart {
             bucket,
@@ -195,8 +203,8 @@ fn refused_part_leaves_the_earlier_part_whole() {
             body,
         })
     };
-    assert_eq!(world.command(1, part(extents(chunk, 0, 100))).refusal, refusal::NONE);
-    assert_eq!(world.command(1, part(extents(chunk + 1, 0, 100))).refusal, refusal::CHUNK);
+    assert_eq!(world.command(1, part(extents(chunk, 0, 100))).refusal(), None);
+    assert_eq!(world.command(1, part(extents(chunk + 1, 0, 100))).refusal(), Some(Refusal::Chunk));
     assert_eq!(world.row(chunk).map(|row| row.live_bytes), Some(100));
     let complete = CompleteUpload {
         bucket,
@@ -216,10 +224,10 @@ impl World {
     fn sealed_chunk(&mut self) -> u64 {
         let bucket = self.bucket();
         let chunk = self.chunk();
-        assert_eq!(self.command(1, Body::PutObject(put(bucket, "k", extents(chunk, 0, 100)))).refusal, refusal::NONE);
+        assert_eq!(self.command(1, Body::PutObject(put(bucket, "k", extents(chunk, 0, 100)))).refusal(), None);
         let keep = self.row(chunk).expect("chunk").shards.iter().map(|shard| shard.placement).collect();
         let seal = SealChunk { chunk, epoch: 1, len: 100, keep, release: true };
-        assert_eq!(self.bare(Body::SealChunk(seal)).refusal, refusal::NONE);
+        assert_eq!(self.bare(Body::SealChunk(seal)).refusal(), None);
         chunk
     }
 
@@ -250,7 +258,7 @@ fn bad_shard_stays_and_is_listed_until_a_move_replaces_it() {
     assert_eq!(world.row(chunk).expect("chunk").shards.len(), 2, "what is left of it may be needed");
     let target = ShardRow { index: bad.index, disk: 3, ..ShardRow::default() };
     let started = world.bare(Body::StartMove(StartMove { chunk, shards: vec![target], target_redundancy: None }));
-    world.bare(Body::FinishMove(FinishMove { chunk, id: started.number, commit: true }));
+    world.bare(Body::FinishMove(FinishMove { chunk, id: started.read::<MoveStarted>().id, commit: true }));
     let row = world.row(chunk).expect("chunk");
     assert!(row.shards.iter().all(|shard| !shard.bad && shard.placement != bad.placement));
     assert!(!world.is_listed_as_missing(chunk));
@@ -266,18 +274,18 @@ fn at_most_one_move_is_pending_and_its_commit_checks_that_it_still_is() {
         Body::StartMove(StartMove { chunk, shards: vec![target], target_redundancy: None })
     };
     let first = world.bare(start(3));
-    assert_eq!(first.refusal, refusal::NONE);
+    assert_eq!(first.refusal(), None);
     assert!(world.is_listed_as_missing(chunk), "a move that nobody works on must be found");
-    assert_eq!(world.bare(start(3)).refusal, refusal::CHUNK);
+    assert_eq!(world.bare(start(3)).refusal(), Some(Refusal::Chunk));
     let finish = |id, commit| Body::FinishMove(FinishMove { chunk, id, commit });
-    assert_eq!(world.bare(finish(first.number, false)).refusal, refusal::NONE);
+    assert_eq!(world.bare(finish(first.read::<MoveStarted>().id, false)).refusal(), None);
     assert_eq!(world.deletes(), 1, "the aborted move's placement");
     let before = world.row(chunk);
-    assert_eq!(world.bare(finish(first.number, true)).refusal, refusal::CHUNK);
+    assert_eq!(world.bare(finish(first.read::<MoveStarted>().id, true)).refusal(), Some(Refusal::Chunk));
     assert_eq!(world.row(chunk), before);
     let second = world.bare(start(3));
-    assert_eq!(world.bare(finish(first.number, true)).refusal, refusal::CHUNK);
-    assert_eq!(world.bare(finish(second.number, true)).refusal, refusal::NONE);
+    assert_eq!(world.bare(finish(first.read::<MoveStarted>().id, true)).refusal(), Some(Refusal::Chunk));
+    assert_eq!(world.bare(finish(second.read::<MoveStarted>().id, true)).refusal(), None);
     assert!(!world.is_listed_as_missing(chunk));
 }
 
@@ -311,7 +319,7 @@ fn extents_are_moved_by_compare_and_set_and_the_empty_chunk_goes() {
     let (old, new) = (world.chunk(), world.chunk());
     for (number, key) in ["dead", "kept", "deleted meanwhile"].into_iter().enumerate() {
         let body = extents(old, number as u64 * 100, 100);
-        assert_eq!(world.command(1, Body::PutObject(put(bucket, key, body))).refusal, refusal::NONE);
+        assert_eq!(world.command(1, Body::PutObject(put(bucket, key, body))).refusal(), None);
     }
     let keep = world.row(old).expect("chunk").shards.iter().map(|shard| shard.placement).collect();
     world.bare(Body::SealChunk(SealChunk { chunk: old, epoch: 1, len: 300, keep, release: true }));
@@ -336,11 +344,11 @@ fn extents_are_moved_by_compare_and_set_and_the_empty_chunk_goes() {
     world.command(1, delete("deleted meanwhile"));
     let moves = vec![moved(0, 0, 0), moved(1, 100, 100), moved(2, 200, 200)];
     let outcome = world.command(1, Body::MoveExtents(MoveExtents { chunk: old, moves: moves.clone() }));
-    assert_eq!((outcome.refusal, outcome.number), (refusal::NONE, 1));
+    assert_eq!((outcome.refusal(), outcome.read::<Counted>().count), (None, 1));
     assert!(world.row(old).is_none(), "nothing is left in it");
     assert_eq!(world.row(new).map(|row| row.live_bytes), Some(100));
     let again = world.command(1, Body::MoveExtents(MoveExtents { chunk: old, moves }));
-    assert_eq!((again.refusal, again.number), (refusal::NONE, 0));
+    assert_eq!((again.refusal(), again.read::<Counted>().count), (None, 0));
     assert_eq!(world.row(new).map(|row| row.live_bytes), Some(100));
     // The object's blob names its new place, and frees it when it is deleted.
     world.command(1, delete("kept"));
@@ -357,15 +365,16 @@ fn extents_are_not_moved_into_a_chunk_of_another_session_or_with_gaps() {
     let row = ExtentRow { logical: 0, chunk: old, offset: 0, len: 100 };
     let run = |world: &mut World, new: Vec<ExtentRow>| {
         let moves = vec![ExtentMove { blob: 1, old: row, new }];
-        world.command(1, Body::MoveExtents(MoveExtents { chunk: old, moves })).refusal
+        world.command(1, Body::MoveExtents(MoveExtents { chunk: old, moves })).refusal()
     };
     let place = |logical, len| ExtentRow { logical, chunk: new, offset: 0, len };
-    assert_eq!(run(&mut world, vec![place(0, 50), place(60, 50)]), refusal::MALFORMED);
-    assert_eq!(run(&mut world, vec![place(0, 99)]), refusal::MALFORMED);
-    assert_eq!(run(&mut world, Vec::new()), refusal::MALFORMED);
-    world.session = world.bare(Body::RegisterSession(RegisterSession { name: "other".into(), nonce: 8 })).number;
+    assert_eq!(run(&mut world, vec![place(0, 50), place(60, 50)]), Some(Refusal::Malformed));
+    assert_eq!(run(&mut world, vec![place(0, 99)]), Some(Refusal::Malformed));
+    assert_eq!(run(&mut world, Vec::new()), Some(Refusal::Malformed));
+    world.session =
+        world.bare(Body::RegisterSession(RegisterSession { name: "other".into(), nonce: 8 })).read::<Registered>().id;
     world.sequence = 0;
-    assert_eq!(run(&mut world, vec![place(0, 100)]), refusal::CHUNK);
+    assert_eq!(run(&mut world, vec![place(0, 100)]), Some(Refusal::Chunk));
     assert_eq!(world.row(old).map(|row| row.live_bytes), Some(100));
 }
 
@@ -374,32 +383,32 @@ fn one_move_is_pending_at_most_and_its_commit_asks_whether_it_still_is() {
     let mut world = World::new();
     let bucket = world.bucket();
     let chunk = world.chunk();
-    assert_eq!(world.command(1, Body::PutObject(put(bucket, "k", extents(chunk, 0, 100)))).refusal, refusal::NONE);
+    assert_eq!(world.command(1, Body::PutObject(put(bucket, "k", extents(chunk, 0, 100)))).refusal(), None);
     let first = world.row(chunk).expect("chunk").shards[0];
     let seal = SealChunk { chunk, epoch: 1, len: 100, keep: vec![first.placement], release: false };
-    assert_eq!(world.bare(Body::SealChunk(seal)).refusal, refusal::NONE);
+    assert_eq!(world.bare(Body::SealChunk(seal)).refusal(), None);
     let start = || {
         let shards = vec![ShardRow { index: 1, disk: 3, ..ShardRow::default() }];
         world.bare(Body::StartMove(StartMove { chunk, shards, target_redundancy: None }))
     };
-    let finish = |id, commit| world.bare(Body::FinishMove(FinishMove { chunk, id, commit })).refusal;
+    let finish = |id, commit| world.bare(Body::FinishMove(FinishMove { chunk, id, commit })).refusal();
     let shards = || world.row(chunk).expect("chunk").shards;
 
     let aborted = start();
-    assert_eq!(aborted.refusal, refusal::NONE);
-    assert_eq!(start().refusal, refusal::CHUNK, "a second move beside the first");
-    assert_eq!(finish(aborted.number + 1, true), refusal::CHUNK, "a move that never was");
-    assert_eq!(finish(aborted.number, false), refusal::NONE);
+    assert_eq!(aborted.refusal(), None);
+    assert_eq!(start().refusal(), Some(Refusal::Chunk), "a second move beside the first");
+    assert_eq!(finish(aborted.read::<MoveStarted>().id + 1, true), Some(Refusal::Chunk), "a move that never was");
+    assert_eq!(finish(aborted.read::<MoveStarted>().id, false), None);
     let pending = aborted.chunks[0].row.pending_move.as_ref().expect("the move");
     let delete = keys::delete(DiskId(3), PlacementId(pending.shards[0].placement));
     let queued: Option<DeleteRow> = Txn::new(&world.store).get(&delete).expect("store is sound");
     assert!(queued.is_some(), "an aborted move's own placements are deleted");
-    assert_eq!(finish(aborted.number, true), refusal::CHUNK, "committed after its abort");
+    assert_eq!(finish(aborted.read::<MoveStarted>().id, true), Some(Refusal::Chunk), "committed after its abort");
     assert_eq!(shards(), [first]);
 
     let committed = start();
-    assert_eq!(finish(committed.number, true), refusal::NONE);
-    assert_eq!(finish(committed.number, true), refusal::CHUNK, "committed twice");
+    assert_eq!(finish(committed.read::<MoveStarted>().id, true), None);
+    assert_eq!(finish(committed.read::<MoveStarted>().id, true), Some(Refusal::Chunk), "committed twice");
     assert_eq!(shards().iter().map(|shard| shard.disk).collect::<Vec<_>>(), [first.disk, 3]);
 
     // A disk that is lost takes the move to it along.
@@ -408,7 +417,7 @@ fn one_move_is_pending_at_most_and_its_commit_asks_whether_it_still_is() {
     let elsewhere = vec![ShardRow { index: 1, disk: 2, ..ShardRow::default() }];
     let lost = world.bare(Body::StartMove(StartMove { chunk, shards: elsewhere, target_redundancy: None }));
     world.lose(2);
-    assert_eq!(finish(lost.number, true), refusal::CHUNK, "its disk was lost meanwhile");
+    assert_eq!(finish(lost.read::<MoveStarted>().id, true), Some(Refusal::Chunk), "its disk was lost meanwhile");
     assert_eq!(shards(), [first]);
 }
 

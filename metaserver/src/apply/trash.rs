@@ -7,7 +7,8 @@
 
 use bytes::Bytes;
 use proto::keys;
-use proto::meta::{Outcome, refusal};
+use proto::outcome::PageDone;
+use proto::refusal::Refusal;
 use proto::rows::{BucketRow, ObjectRow, PartRow, TrashRow, Versioning};
 use proto::trash::{PurgeBucket, PurgePage, RestoreBucket, TrashBucket};
 use types::ids::BlobId;
@@ -28,14 +29,14 @@ const PAGE_WORK: usize = 1024;
 fn trash_row(txn: &Txn<'_>, env: &Env, bucket: u64) -> Result<TrashRow, Stop> {
     match txn.get(&keys::trash(env.partition, bucket))? {
         Some(row) => Ok(row),
-        None => refuse(refusal::NO_BUCKET, "no such bucket in the trash"),
+        None => refuse(Refusal::NoBucket, "no such bucket in the trash"),
     }
 }
 
-pub(super) fn put_in(txn: &mut Txn<'_>, env: &Env, body: &TrashBucket) -> Applied {
+pub(super) fn put_in(txn: &mut Txn<'_>, env: &Env, body: &TrashBucket) -> Applied<TrashRow> {
     let bucket = buckets::named(txn, env, &body.name)?;
     if body.keep_ms > KEEP_MS_MAX {
-        return refuse(refusal::MALFORMED, "a bucket is kept for a hundred years at most");
+        return refuse(Refusal::Malformed, "a bucket is kept for a hundred years at most");
     }
     locks::require_none(txn, env, bucket.id)?;
     buckets::forget(txn, env, &bucket);
@@ -48,7 +49,7 @@ pub(super) fn put_in(txn: &mut Txn<'_>, env: &Env, body: &TrashBucket) -> Applie
         bucket,
     };
     txn.put(keys::trash(env.partition, row.bucket.id), &row);
-    Ok(Outcome { number: row.bucket.id, trashed: Some(row), ..Outcome::default() })
+    Ok(row)
 }
 
 /// Moves a bucket to the trash for immediate purging: it cannot be restored.
@@ -60,17 +61,17 @@ pub(super) fn give_up(txn: &mut Txn<'_>, env: &Env, bucket: BucketRow) {
     txn.put(key, &row);
 }
 
-pub(super) fn restore(txn: &mut Txn<'_>, env: &Env, body: &RestoreBucket) -> Applied {
+pub(super) fn restore(txn: &mut Txn<'_>, env: &Env, body: &RestoreBucket) -> Applied<BucketRow> {
     let row = trash_row(txn, env, body.bucket)?;
     if row.purging {
-        return refuse(refusal::TRASH, "the bucket is being purged, a part of it is gone");
+        return refuse(Refusal::Trash, "the bucket is being purged, a part of it is gone");
     }
     let name = if body.name.is_empty() { row.bucket.name.clone() } else { body.name.clone() };
     if let Err(error) = BucketName::new(&name) {
-        return refuse(refusal::MALFORMED, error.to_string());
+        return refuse(Refusal::Malformed, error.to_string());
     }
     if txn.get::<BucketRow>(&keys::bucket(&name))?.is_some() {
-        return refuse(refusal::BUCKET_EXISTS, format!("there is a bucket {name}"));
+        return refuse(Refusal::BucketExists, format!("there is a bucket {name}"));
     }
     let mut bucket = BucketRow { name, ..row.bucket };
     if !body.settings.is_empty() {
@@ -78,19 +79,19 @@ pub(super) fn restore(txn: &mut Txn<'_>, env: &Env, body: &RestoreBucket) -> App
     }
     buckets::remember(txn, env, &bucket);
     txn.delete(keys::trash(env.partition, bucket.id));
-    Ok(Outcome { number: bucket.id, bucket: Some(bucket), ..Outcome::default() })
+    Ok(bucket)
 }
 
-pub(super) fn purge(txn: &mut Txn<'_>, env: &Env, body: &PurgeBucket) -> Applied {
+pub(super) fn purge(txn: &mut Txn<'_>, env: &Env, body: &PurgeBucket) -> Applied<TrashRow> {
     let row = TrashRow { purging: true, ..trash_row(txn, env, body.bucket)? };
     txn.put(keys::trash(env.partition, body.bucket), &row);
-    Ok(Outcome { number: body.bucket, trashed: Some(row), ..Outcome::default() })
+    Ok(row)
 }
 
-pub(super) fn purge_page(txn: &mut Txn<'_>, env: &Env, body: &PurgePage) -> Applied {
+pub(super) fn purge_page(txn: &mut Txn<'_>, env: &Env, body: &PurgePage) -> Applied<PageDone> {
     let mut row = trash_row(txn, env, body.bucket)?;
     if !row.is_due(env.now_ms, env.clock_ms) {
-        return refuse(refusal::TRASH, "the bucket is to be kept");
+        return refuse(Refusal::Trash, "the bucket is to be kept");
     }
     row.purging = true;
     let mut page = Page { work: 0, upto: std::mem::take(&mut row.purged_upto) };
@@ -109,7 +110,7 @@ pub(super) fn purge_page(txn: &mut Txn<'_>, env: &Env, body: &PurgePage) -> Appl
         row.purged_upto = page.upto;
         txn.put(key, &row);
     }
-    Ok(Outcome { number: body.bucket, existed: !is_gone, ..Outcome::default() })
+    Ok(PageDone { id: body.bucket, has_more: !is_gone })
 }
 
 /// Progress of a page. Tables go in key order, so one key marks the position and earlier rows are not scanned

@@ -6,25 +6,26 @@
 //! most one of three places: there, in the trash, or being deleted.
 
 use proto::keys;
-use proto::meta::{Outcome, refusal};
+use proto::refusal::Refusal;
 use proto::trash::{GiveUpVolume, RestoreVolume, TrashVolume, TrashedVolumeRow};
+use proto::volume::VolumeRow;
 use types::volume::VolumeName;
 
 use super::context::{Applied, Env, Stop, refuse};
 use super::trash::KEEP_MS_MAX;
 use super::txn::Txn;
-use super::volumes::{begin_to_delete, done, forget, free_to_delete, save};
+use super::volumes::{begin_to_delete, forget, free_to_delete, save};
 
 fn trashed(txn: &Txn<'_>, env: &Env, volume: u64) -> Result<TrashedVolumeRow, Stop> {
     match txn.get(&keys::trashed_volume(env.partition, volume))? {
         Some(row) => Ok(row),
-        None => refuse(refusal::NO_VOLUME, "no such volume in the trash"),
+        None => refuse(Refusal::NoVolume, "no such volume in the trash"),
     }
 }
 
-pub(super) fn put_in(txn: &mut Txn<'_>, env: &Env, body: &TrashVolume) -> Applied {
+pub(super) fn put_in(txn: &mut Txn<'_>, env: &Env, body: &TrashVolume) -> Applied<TrashedVolumeRow> {
     if body.keep_ms > KEEP_MS_MAX {
-        return refuse(refusal::MALFORMED, "a volume is kept for a hundred years at most");
+        return refuse(Refusal::Malformed, "a volume is kept for a hundred years at most");
     }
     let mut volume = free_to_delete(txn, env, &body.name)?;
     forget(txn, env, &volume);
@@ -38,31 +39,31 @@ pub(super) fn put_in(txn: &mut Txn<'_>, env: &Env, body: &TrashVolume) -> Applie
         keep_until_clock_ms: env.clock_after(body.keep_ms),
     };
     txn.put(keys::trashed_volume(env.partition, row.volume.id), &row);
-    Ok(Outcome { number: row.volume.id, trashed_volume: Some(row), ..Outcome::default() })
+    Ok(row)
 }
 
-pub(super) fn restore(txn: &mut Txn<'_>, env: &Env, body: &RestoreVolume) -> Applied {
+pub(super) fn restore(txn: &mut Txn<'_>, env: &Env, body: &RestoreVolume) -> Applied<VolumeRow> {
     let mut volume = trashed(txn, env, body.volume)?.volume;
     if !body.name.is_empty() {
         volume.name.clone_from(&body.name);
     }
     if let Err(error) = VolumeName::new(&volume.name) {
-        return refuse(refusal::MALFORMED, error.to_string());
+        return refuse(Refusal::Malformed, error.to_string());
     }
     if txn.get_bytes(&keys::volume(&volume.name))?.is_some() {
-        return refuse(refusal::EXISTS, format!("there is a volume {}", volume.name));
+        return refuse(Refusal::Exists, format!("there is a volume {}", volume.name));
     }
     txn.delete(keys::trashed_volume(env.partition, volume.id));
     txn.put_bytes(keys::volume_number(env.partition, volume.id), volume.name.clone().into_bytes());
     save(txn, env, &mut volume);
-    done(volume)
+    Ok(volume)
 }
 
-pub(super) fn give_up(txn: &mut Txn<'_>, env: &Env, body: &GiveUpVolume) -> Applied {
+pub(super) fn give_up(txn: &mut Txn<'_>, env: &Env, body: &GiveUpVolume) -> Applied<VolumeRow> {
     let row = trashed(txn, env, body.volume)?;
     if body.only_if_due && !row.is_due(env.now_ms, env.clock_ms) {
-        return refuse(refusal::TRASH, "the volume is to be kept");
+        return refuse(Refusal::Trash, "the volume is to be kept");
     }
     txn.delete(keys::trashed_volume(env.partition, body.volume));
-    done(begin_to_delete(txn, env, row.volume))
+    Ok(begin_to_delete(txn, env, row.volume))
 }

@@ -1,9 +1,11 @@
 //! Tree buckets: runs the operations of the crate `tree` on the transaction.
 
 use proto::keys;
-use proto::meta::{NewBody, Outcome, refusal};
+use proto::meta::NewBody;
+use proto::outcome::Progress;
+use proto::refusal::Refusal;
 use proto::rows::{BlobRow, BodyRow, ExtentRow};
-use proto::tree::change::{ChangeTree, MaintainTree, ManageTree};
+use proto::tree::change::{ChangeTree, Changed, MaintainTree, ManageTree};
 use proto::tree::rows::Piece;
 use tree::operations;
 use tree::rows::{KeyValue, Rows, TreeError};
@@ -11,7 +13,7 @@ use tree::store::Tree;
 use types::ids::{BlobId, SessionId};
 
 use super::chunks::live_session;
-use super::context::{Applied, Env, Refused, Stop, refuse};
+use super::context::{Applied, Env, Stop, refuse};
 use super::references;
 use super::txn::Txn;
 use crate::store::{StateStore, StoreFault};
@@ -46,27 +48,25 @@ pub(super) fn run<T>(
     operation: impl FnOnce(&mut Tree<'_>) -> tree::rows::Result<T>,
 ) -> Result<T, Stop> {
     if keys::partition_of(bucket) != env.partition || !exists(txn, bucket)? {
-        return refuse(refusal::NO_BUCKET, "no such tree bucket");
+        return refuse(Refusal::NoBucket, "no such tree bucket");
     }
     Ok(Tree::run(&mut TreeRows { txn, env, bucket }, env.now_ms, operation)?)
 }
 
-pub(super) fn change(txn: &mut Txn<'_>, env: &Env, body: &ChangeTree) -> Applied {
-    let Some(change) = &body.change else { return refuse(refusal::MALFORMED, "unknown operation") };
-    let changed = run(txn, env, body.bucket, |tree| operations::change(tree, env.session.0, &body.caller, change))?;
-    Ok(Outcome { changed: Some(changed), ..Outcome::default() })
+pub(super) fn change(txn: &mut Txn<'_>, env: &Env, body: &ChangeTree) -> Applied<Changed> {
+    let Some(change) = &body.change else { return refuse(Refusal::Malformed, "unknown operation") };
+    run(txn, env, body.bucket, |tree| operations::change(tree, env.session.0, &body.caller, change))
 }
 
 pub(super) fn manage(txn: &mut Txn<'_>, env: &Env, body: &ManageTree) -> Applied {
-    let Some(action) = &body.action else { return refuse(refusal::MALFORMED, "unknown operation") };
-    run(txn, env, body.bucket, |tree| operations::manage(tree, action))?;
-    Ok(Outcome::default())
+    let Some(action) = &body.action else { return refuse(Refusal::Malformed, "unknown operation") };
+    run(txn, env, body.bucket, |tree| operations::manage(tree, action))
 }
 
-/// Returns in `existed` whether there was any work.
-pub(super) fn maintain(txn: &mut Txn<'_>, env: &Env, body: &MaintainTree) -> Applied {
-    let existed = run(txn, env, body.bucket, |tree| operations::maintain(tree, MAINTENANCE_PAGE))?;
-    Ok(Outcome { existed, ..Outcome::default() })
+/// Does a page of work. There may be more for as long as there was any.
+pub(super) fn maintain(txn: &mut Txn<'_>, env: &Env, body: &MaintainTree) -> Applied<Progress> {
+    let has_more = run(txn, env, body.bucket, |tree| operations::maintain(tree, MAINTENANCE_PAGE))?;
+    Ok(Progress { has_more })
 }
 
 /// Turns an object's body into the pieces of a file. Inline bytes move from their blob into the piece.
@@ -154,7 +154,7 @@ impl From<StoreFault> for TreeError {
 impl From<Stop> for TreeError {
     fn from(stop: Stop) -> TreeError {
         match stop {
-            Stop::Refused(Refused { code, text }) => TreeError::Refused { code, text },
+            Stop::Refused { refusal, text } => TreeError::Refused { refusal, text },
             Stop::Fault(fault) => fault.into(),
         }
     }
@@ -164,8 +164,8 @@ impl From<TreeError> for Stop {
     fn from(error: TreeError) -> Stop {
         match error {
             // Outcomes are part of the replicated state, so the wording of errors stays out of them.
-            TreeError::Errno(errno) => Stop::Refused(Refused { code: errno.refusal(), text: String::new() }),
-            TreeError::Refused { code, text } => Stop::Refused(Refused { code, text }),
+            TreeError::Errno(errno) => Refusal::Tree(errno).into(),
+            TreeError::Refused { refusal, text } => Stop::Refused { refusal, text },
             TreeError::Damaged(text) => Stop::Fault(StoreFault(text)),
         }
     }

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 
 use proto::keys::{self, Counter};
 use proto::level;
-use proto::meta::{AbortUpload, CompleteUpload, CreateUpload, ExpireUpload, Outcome, PutPart, refusal};
+use proto::meta::{AbortUpload, CompleteUpload, CreateUpload, ExpireUpload, PutPart};
+use proto::outcome::UploadCreated;
+use proto::refusal::Refusal;
 use proto::rows::{BodyRow, BucketRow, MetaRow, ObjectRow, PartBound, PartRow, UploadRow};
 use types::names::KEY_LEN_MAX;
 
@@ -24,14 +26,14 @@ const PART_NUMBER_MAX: u32 = 10_000;
 fn upload_row(txn: &Txn<'_>, env: &Env, bucket: u64, key: &str, upload: u64) -> Result<(BucketRow, UploadRow), Stop> {
     match txn.get(&keys::upload(env.partition, bucket, key, upload))? {
         Some(row) => bucket_row(txn, env, bucket).map(|bucket| (bucket, row)),
-        None => refuse(refusal::NO_UPLOAD, "no such upload"),
+        None => refuse(Refusal::NoUpload, "no such upload"),
     }
 }
 
-pub(super) fn create(txn: &mut Txn<'_>, env: &Env, body: &CreateUpload) -> Applied {
+pub(super) fn create(txn: &mut Txn<'_>, env: &Env, body: &CreateUpload) -> Applied<UploadCreated> {
     let bucket = bucket_row(txn, env, body.bucket)?;
     if body.key.is_empty() || body.key.len() > KEY_LEN_MAX {
-        return refuse(refusal::MALFORMED, "key length");
+        return refuse(Refusal::Malformed, "key length");
     }
     if trees::exists(txn, body.bucket)? {
         tree::objects::check_key(&body.key)?;
@@ -45,13 +47,13 @@ pub(super) fn create(txn: &mut Txn<'_>, env: &Env, body: &CreateUpload) -> Appli
         checksum_kind: body.checksum_kind.clone(),
     };
     txn.put(keys::upload(env.partition, body.bucket, &body.key, upload), &row);
-    Ok(Outcome { number: upload, upload: Some(row), ..Outcome::default() })
+    Ok(UploadCreated { id: upload, row: Some(row) })
 }
 
-pub(super) fn put_part(txn: &mut Txn<'_>, env: &Env, body: &PutPart) -> Applied {
+pub(super) fn put_part(txn: &mut Txn<'_>, env: &Env, body: &PutPart) -> Applied<PartRow> {
     let (bucket, _) = upload_row(txn, env, body.bucket, &body.key, body.upload)?;
     if body.number == 0 || body.number > PART_NUMBER_MAX {
-        return refuse(refusal::MALFORMED, "part number");
+        return refuse(Refusal::Malformed, "part number");
     }
     let key = keys::part(env.partition, body.upload, body.number);
     let upload_key = keys::upload(env.partition, body.bucket, &body.key, body.upload);
@@ -69,12 +71,10 @@ pub(super) fn put_part(txn: &mut Txn<'_>, env: &Env, body: &PutPart) -> Applied 
         rows.insert_part(&upload_key, key, &row);
         Ok(())
     })?;
-    let mut told = row;
-    told.body = BodyRow::default();
-    Ok(Outcome { part: Some(told), ..Outcome::default() })
+    Ok(PartRow { body: BodyRow::default(), ..row })
 }
 
-pub(super) fn complete(txn: &mut Txn<'_>, env: &Env, body: &CompleteUpload) -> Applied {
+pub(super) fn complete(txn: &mut Txn<'_>, env: &Env, body: &CompleteUpload) -> Applied<ObjectRow> {
     let (bucket, upload) = upload_row(txn, env, body.bucket, &body.key, body.upload)?;
     let mut stored = BTreeMap::new();
     for (key, value) in txn.scan_prefix(&keys::parts(env.partition, body.upload), usize::MAX)? {
@@ -106,26 +106,26 @@ fn check_parts(
     let mut parts = Vec::new();
     let mut before = 0;
     if body.parts.is_empty() {
-        return refuse(refusal::MALFORMED, "no parts");
+        return refuse(Refusal::Malformed, "no parts");
     }
     let kept = body.meta.checksums.first().map(|sum| &sum.name).filter(|_| env.level >= level::PART_CHECKSUMS);
     for (at, named) in body.parts.iter().enumerate() {
         if named.number <= before {
-            return refuse(refusal::PART_ORDER, "parts are not in ascending order");
+            return refuse(Refusal::PartOrder, "parts are not in ascending order");
         }
         before = named.number;
         let Some((_, part)) = stored.get(&named.number) else {
-            return refuse(refusal::INVALID_PART, named.number.to_string());
+            return Err(Refusal::InvalidPart { number: named.number }.into());
         };
         let differs = named
             .checksums
             .iter()
             .any(|sum| part.checksums.iter().any(|stored| stored.name == sum.name && stored.value != sum.value));
         if part.etag != named.etag || differs {
-            return refuse(refusal::INVALID_PART, named.number.to_string());
+            return Err(Refusal::InvalidPart { number: named.number }.into());
         }
         if part.size < PART_MIN && at + 1 < body.parts.len() {
-            return refuse(refusal::PART_TOO_SMALL, format!("{} {}", named.number, part.size));
+            return Err(Refusal::PartTooSmall { number: named.number, size: part.size }.into());
         }
 
         let checksum = part.checksums.iter().find(|sum| Some(&sum.name) == kept).map(|sum| sum.value.clone());
@@ -138,7 +138,7 @@ pub(super) fn abort(txn: &mut Txn<'_>, env: &Env, body: &AbortUpload) -> Applied
     let (bucket, _) = upload_row(txn, env, body.bucket, &body.key, body.upload)?;
     let upload_key = keys::upload(env.partition, body.bucket, &body.key, body.upload);
     BucketRows::change(txn, env, &bucket, |rows| destroy(rows, &upload_key))?;
-    Ok(Outcome::default())
+    Ok(())
 }
 
 /// Removes an upload with all its parts.
@@ -159,7 +159,7 @@ pub(super) fn expire(txn: &mut Txn<'_>, env: &Env, body: &ExpireUpload) -> Appli
         last_ms = last_ms.max(PartRow::from_bytes(&value)?.modified_ms);
     }
     if last_ms >= body.before_ms {
-        return refuse(refusal::NO_UPLOAD, "the upload is still in use");
+        return refuse(Refusal::NoUpload, "the upload is still in use");
     }
     abort(txn, env, &AbortUpload { bucket: body.bucket, key: body.key.clone(), upload: body.upload })
 }

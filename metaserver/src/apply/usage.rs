@@ -2,7 +2,8 @@
 
 use proto::bucket::{BucketUsage, CountUsage, Quota, SetQuota, Usage, UsageRow};
 use proto::keys::{self, table};
-use proto::meta::{Outcome, refusal};
+use proto::outcome::Progress;
+use proto::refusal::Refusal;
 use proto::rows::{BucketKind, BucketRow, ObjectRow, PartRow, TrashRow};
 
 use super::bucket_rows::{BucketRows, StoredVersion};
@@ -29,7 +30,7 @@ pub(crate) fn of_buckets(txn: &Txn<'_>) -> Result<Vec<BucketUsage>, StoreFault> 
 pub(super) fn set_quota(txn: &mut Txn<'_>, env: &Env, body: &SetQuota) -> Applied {
     if body.bucket != 0 {
         if bucket_row(txn, env, body.bucket)?.kind() == BucketKind::Tree {
-            return refuse(refusal::BUCKET_STATE, "a tree bucket has quotas on its directories: bixi fs quota");
+            return refuse(Refusal::BucketState, "a tree bucket has quotas on its directories: bixi fs quota");
         }
         let row = txn.get(&keys::usage(body.bucket))?.unwrap_or_default();
         txn.put(keys::usage(body.bucket), &UsageRow { quota: body.quota, ..row });
@@ -41,10 +42,10 @@ pub(super) fn set_quota(txn: &mut Txn<'_>, env: &Env, body: &SetQuota) -> Applie
         let usage = owned.map(|entry| entry.row.usage).fold(Usage::default(), Usage::plus);
         txn.put(keys::account_usage(&body.account), &UsageRow { usage, quota: body.quota, ..UsageRow::default() });
     }
-    Ok(Outcome::default())
+    Ok(())
 }
 
-pub(super) fn count(txn: &mut Txn<'_>, env: &Env, body: &CountUsage) -> Applied {
+pub(super) fn count(txn: &mut Txn<'_>, env: &Env, body: &CountUsage) -> Applied<Progress> {
     let bucket = match txn.get::<TrashRow>(&keys::trash(env.partition, body.bucket))? {
         Some(trashed) => trashed.bucket,
         None => bucket_row(txn, env, body.bucket)?,
@@ -54,7 +55,7 @@ pub(super) fn count(txn: &mut Txn<'_>, env: &Env, body: &CountUsage) -> Applied 
             let (found, next) = count_page(rows.txn, body.bucket, &from)?;
             rows.note_counted(found, next);
         }
-        Ok(Outcome { existed: rows.uncounted_from().is_some(), ..Outcome::default() })
+        Ok(Progress { has_more: rows.uncounted_from().is_some() })
     })
 }
 

@@ -6,7 +6,8 @@
 
 use proto::keys::{self, Counter};
 use proto::level;
-use proto::meta::{Outcome, refusal};
+use proto::outcome::{Outcome, PageDone};
+use proto::refusal::Refusal;
 use proto::rows::{ChunkState, ExtentRow, SessionRow};
 use proto::volume::{
     AttachVolume, Checkpoint, CreateVolume, DeleteVolume, DetachVolume, PurgeVolume, RenameVolume, ResizeVolume,
@@ -29,9 +30,9 @@ const ROOT_MAX: usize = 4096;
 /// The volume of a name, which must be in the command's partition.
 pub(super) fn named(txn: &Txn<'_>, env: &Env, name: &str) -> Result<VolumeRow, Stop> {
     match txn.get::<VolumeRow>(&keys::volume(name))? {
-        None => refuse(refusal::NO_VOLUME, format!("there is no volume {name}")),
+        None => refuse(Refusal::NoVolume, format!("there is no volume {name}")),
         Some(row) if (row.id >> 48) as u16 != env.partition.0 => {
-            refuse(refusal::MALFORMED, "volume of another partition")
+            refuse(Refusal::Malformed, "volume of another partition")
         }
         Some(row) => Ok(row),
     }
@@ -42,17 +43,13 @@ pub(super) fn owned(txn: &Txn<'_>, env: &Env, volume: u64, epoch: u64) -> Result
     live_session(txn, env.session)?;
     let name = txn.get_bytes(&keys::volume_number(env.partition, volume))?;
     let Some(name) = name.and_then(|name| String::from_utf8(name).ok()) else {
-        return refuse(refusal::NO_VOLUME, "there is no such volume");
+        return refuse(Refusal::NoVolume, "there is no such volume");
     };
     let row = named(txn, env, &name)?;
     if row.epoch != epoch || row.session != env.session.0 {
-        return refuse(refusal::VOLUME_FENCED, format!("volume {name} belongs to {} now", row.owner));
+        return refuse(Refusal::VolumeFenced, format!("volume {name} belongs to {} now", row.owner));
     }
     Ok(row)
-}
-
-pub(super) fn done(row: VolumeRow) -> Applied {
-    Ok(Outcome { number: row.epoch, volume: Some(row), ..Outcome::default() })
 }
 
 /// Writes a volume's row, of a new revision.
@@ -67,15 +64,15 @@ pub(super) fn tick(env: &Env, row: &mut VolumeRow) -> u64 {
     row.ticks
 }
 
-pub(super) fn create(txn: &mut Txn<'_>, env: &Env, body: &CreateVolume) -> Applied {
+pub(super) fn create(txn: &mut Txn<'_>, env: &Env, body: &CreateVolume) -> Applied<VolumeRow> {
     if let Err(error) = VolumeName::new(&body.name) {
-        return refuse(refusal::MALFORMED, error.to_string());
+        return refuse(Refusal::Malformed, error.to_string());
     }
     if body.size == 0 || body.size > SIZE_MAX || body.redundancy.policy().is_none() {
-        return refuse(refusal::MALFORMED, format!("a volume has 1 to {SIZE_MAX} bytes"));
+        return refuse(Refusal::Malformed, format!("a volume has 1 to {SIZE_MAX} bytes"));
     }
     if txn.get_bytes(&keys::volume(&body.name))?.is_some() {
-        return refuse(refusal::EXISTS, format!("there is a volume {}", body.name));
+        return refuse(Refusal::Exists, format!("there is a volume {}", body.name));
     }
     let id = (u64::from(env.partition.0) << 48) | txn.next(env.partition, Counter::Volume)?;
     let row = VolumeRow {
@@ -89,7 +86,7 @@ pub(super) fn create(txn: &mut Txn<'_>, env: &Env, body: &CreateVolume) -> Appli
     };
     txn.put(keys::volume(&row.name), &row);
     txn.put_bytes(keys::volume_number(env.partition, id), row.name.clone().into_bytes());
-    done(row)
+    Ok(row)
 }
 
 fn is_held(txn: &Txn<'_>, row: &VolumeRow) -> Result<bool, StoreFault> {
@@ -120,11 +117,11 @@ pub(crate) fn told(txn: &Txn<'_>, row: VolumeRow) -> Result<VolumeRow, StoreFaul
 pub(super) fn free_to_delete(txn: &Txn<'_>, env: &Env, name: &str) -> Result<VolumeRow, Stop> {
     let row = named(txn, env, name)?;
     if is_attached(txn, &row)? {
-        return refuse(refusal::VOLUME_BUSY, format!("volume {} is attached by {}", row.name, row.owner));
+        return refuse(Refusal::VolumeBusy, format!("volume {} is attached by {}", row.name, row.owner));
     }
     if snapshots::of(txn, row.id)?.iter().any(|snapshot| !snapshot.ready && snapshot.clones > 0) {
         let text = format!("a clone needs a snapshot of {} whose index is not kept yet: attach it once", row.name);
-        return refuse(refusal::VOLUME_BUSY, text);
+        return refuse(Refusal::VolumeBusy, text);
     }
     Ok(without_maintainer(row))
 }
@@ -144,43 +141,43 @@ pub(super) fn begin_to_delete(txn: &mut Txn<'_>, env: &Env, row: VolumeRow) -> V
     row
 }
 
-pub(super) fn delete(txn: &mut Txn<'_>, env: &Env, body: &DeleteVolume) -> Applied {
+pub(super) fn delete(txn: &mut Txn<'_>, env: &Env, body: &DeleteVolume) -> Applied<VolumeRow> {
     let row = free_to_delete(txn, env, &body.name)?;
     forget(txn, env, &row);
-    done(begin_to_delete(txn, env, row))
+    Ok(begin_to_delete(txn, env, row))
 }
 
-pub(super) fn rename(txn: &mut Txn<'_>, env: &Env, body: &RenameVolume) -> Applied {
+pub(super) fn rename(txn: &mut Txn<'_>, env: &Env, body: &RenameVolume) -> Applied<VolumeRow> {
     let mut row = named(txn, env, &body.name)?;
     if let Err(error) = VolumeName::new(&body.to) {
-        return refuse(refusal::MALFORMED, error.to_string());
+        return refuse(Refusal::Malformed, error.to_string());
     }
     if is_attached(txn, &row)? {
-        return refuse(refusal::VOLUME_BUSY, format!("volume {} is attached by {}", row.name, row.owner));
+        return refuse(Refusal::VolumeBusy, format!("volume {} is attached by {}", row.name, row.owner));
     }
     if txn.get_bytes(&keys::volume(&body.to))?.is_some() {
-        return refuse(refusal::EXISTS, format!("there is a volume {}", body.to));
+        return refuse(Refusal::Exists, format!("there is a volume {}", body.to));
     }
     txn.delete(keys::volume(&row.name));
     row = without_maintainer(row);
     row.name = body.to.clone();
     txn.put_bytes(keys::volume_number(env.partition, row.id), row.name.clone().into_bytes());
     save(txn, env, &mut row);
-    done(row)
+    Ok(row)
 }
 
-pub(super) fn set_qos(txn: &mut Txn<'_>, env: &Env, body: &SetQos) -> Applied {
+pub(super) fn set_qos(txn: &mut Txn<'_>, env: &Env, body: &SetQos) -> Applied<VolumeRow> {
     let mut row = named(txn, env, &body.name)?;
     row.qos = body.qos;
     save(txn, env, &mut row);
-    done(row)
+    Ok(row)
 }
 
-/// Returns in `existed` whether something is left.
-pub(super) fn purge(txn: &mut Txn<'_>, env: &Env, body: &PurgeVolume) -> Applied {
+/// Frees a page of the chunks of a deleted volume.
+pub(super) fn purge(txn: &mut Txn<'_>, env: &Env, body: &PurgeVolume) -> Applied<PageDone> {
     let key = keys::deleted_volume(env.partition, body.volume);
     if txn.get_bytes(&key)?.is_none() {
-        return refuse(refusal::NO_VOLUME, "that volume is not being deleted");
+        return refuse(Refusal::NoVolume, "that volume is not being deleted");
     }
     let rows = txn.scan_prefix(&keys::volume_chunks(body.volume), PAGE)?;
     for (key, _) in &rows {
@@ -188,51 +185,51 @@ pub(super) fn purge(txn: &mut Txn<'_>, env: &Env, body: &PurgeVolume) -> Applied
             give_back(txn, body.volume, ChunkId(chunk))?;
         }
     }
-    let is_left = rows.len() == PAGE;
-    if !is_left {
+    let has_more = rows.len() == PAGE;
+    if !has_more {
         txn.delete(key);
     }
-    Ok(Outcome { number: body.volume, existed: is_left, ..Outcome::default() })
+    Ok(PageDone { id: body.volume, has_more })
 }
 
-pub(super) fn resize(txn: &mut Txn<'_>, env: &Env, body: &ResizeVolume) -> Applied {
+pub(super) fn resize(txn: &mut Txn<'_>, env: &Env, body: &ResizeVolume) -> Applied<VolumeRow> {
     let mut row = named(txn, env, &body.name)?;
     let is_owner = row.epoch == body.epoch && row.session == env.session.0 && row.session != 0;
     if body.size == 0 || body.size > SIZE_MAX {
-        return refuse(refusal::MALFORMED, format!("a volume has 1 to {SIZE_MAX} bytes"));
+        return refuse(Refusal::Malformed, format!("a volume has 1 to {SIZE_MAX} bytes"));
     }
     if body.size < row.size && !is_owner {
-        return refuse(refusal::VOLUME_BUSY, "only who has a volume attached can shrink it");
+        return refuse(Refusal::VolumeBusy, "only who has a volume attached can shrink it");
     }
     row.size = body.size;
     if is_owner {
         row.wanted_size = None;
     }
     save(txn, env, &mut row);
-    done(row)
+    Ok(row)
 }
 
-pub(super) fn want_size(txn: &mut Txn<'_>, env: &Env, body: &WantSize) -> Applied {
+pub(super) fn want_size(txn: &mut Txn<'_>, env: &Env, body: &WantSize) -> Applied<VolumeRow> {
     let mut row = named(txn, env, &body.name)?;
     if body.epoch > 0 {
         row = owned(txn, env, row.id, body.epoch)?;
         let asked = row.wanted_size.map(|wanted| wanted.size);
         if asked.is_none() || body.wanted.is_some_and(|wanted| Some(wanted.size) != asked) {
-            return refuse(refusal::VOLUME_BUSY, "nobody asks for that size any more");
+            return refuse(Refusal::VolumeBusy, "nobody asks for that size any more");
         }
     } else if row.session == 0 && body.wanted.is_some() {
-        return refuse(refusal::VOLUME_BUSY, format!("nobody has volume {} attached", row.name));
+        return refuse(Refusal::VolumeBusy, format!("nobody has volume {} attached", row.name));
     }
     row.wanted_size = body.wanted;
     save(txn, env, &mut row);
-    done(row)
+    Ok(row)
 }
 
-pub(super) fn attach(txn: &mut Txn<'_>, env: &Env, body: &AttachVolume) -> Applied {
+pub(super) fn attach(txn: &mut Txn<'_>, env: &Env, body: &AttachVolume) -> Applied<Outcome> {
     live_session(txn, env.session)?;
     let mut row = named(txn, env, &body.name)?;
     if env.level >= level::SAME_VOLUME && body.only_volume > 0 && row.id != body.only_volume {
-        return refuse(refusal::VOLUME_FENCED, format!("volume {} is another one now", row.name));
+        return refuse(Refusal::VolumeFenced, format!("volume {} is another one now", row.name));
     }
     let is_free = match body.for_maintenance {
         // An owner that vanished without detaching may come back and must find the volume unchanged.
@@ -244,10 +241,12 @@ pub(super) fn attach(txn: &mut Txn<'_>, env: &Env, body: &AttachVolume) -> Appli
     };
     if !is_free {
         let text = format!("volume {} is attached by {}", row.name, row.owner);
-        return Ok(Outcome { refusal: refusal::VOLUME_BUSY, text, volume: Some(row), ..Outcome::default() });
+        let mut outcome = Outcome::refused(Refusal::VolumeBusy, text);
+        outcome.volume = Some(row);
+        return Ok(outcome);
     }
     if env.level >= level::SNAPSHOTS && body.only_epoch > 0 && row.epoch != body.only_epoch {
-        return refuse(refusal::VOLUME_FENCED, format!("volume {} was attached by {} since", row.name, row.owner));
+        return refuse(Refusal::VolumeFenced, format!("volume {} was attached by {} since", row.name, row.owner));
     }
     row.epoch += 1;
     row.session = env.session.0;
@@ -259,10 +258,10 @@ pub(super) fn attach(txn: &mut Txn<'_>, env: &Env, body: &AttachVolume) -> Appli
     // That request was meant for the previous owner and may be stale.
     row.wanted_size = None;
     save(txn, env, &mut row);
-    done(row)
+    Ok(row.into())
 }
 
-pub(super) fn detach(txn: &mut Txn<'_>, env: &Env, body: &DetachVolume) -> Applied {
+pub(super) fn detach(txn: &mut Txn<'_>, env: &Env, body: &DetachVolume) -> Applied<VolumeRow> {
     let mut row = owned(txn, env, body.volume, body.epoch)?;
     for chunk in body.unused.iter().take(PAGE) {
         // No snapshot needs an empty one.
@@ -277,13 +276,13 @@ pub(super) fn detach(txn: &mut Txn<'_>, env: &Env, body: &DetachVolume) -> Appli
     row.wanted.clear();
     row.wanted_size = None;
     save(txn, env, &mut row);
-    done(row)
+    Ok(row)
 }
 
-pub(super) fn take_chunks(txn: &mut Txn<'_>, env: &Env, body: &TakeChunks) -> Applied {
+pub(super) fn take_chunks(txn: &mut Txn<'_>, env: &Env, body: &TakeChunks) -> Applied<VolumeRow> {
     let mut row = owned(txn, env, body.volume, body.epoch)?;
     if body.chunks.is_empty() || body.chunks.len() > PAGE {
-        return refuse(refusal::MALFORMED, "1 to 256 chunks are taken at once");
+        return refuse(Refusal::Malformed, "1 to 256 chunks are taken at once");
     }
     let born = tick(env, &mut row);
     for chunk in &body.chunks {
@@ -292,7 +291,7 @@ pub(super) fn take_chunks(txn: &mut Txn<'_>, env: &Env, body: &TakeChunks) -> Ap
         let key = keys::volume_chunk(row.id, id);
         let is_free = chunk.session == env.session.0 && !chunk.released && chunk.live_bytes == 0;
         if !is_free || chunk.state() != ChunkState::Open || txn.get_bytes(&key)?.is_some() {
-            return refuse(refusal::CHUNK, format!("chunk {id} is not this session's, or in use"));
+            return refuse(Refusal::Chunk, format!("chunk {id} is not this session's, or in use"));
         }
         // Only the owner knows which bytes are live; for the metadata the whole chunk is.
         chunk.live_bytes = chunk.capacity;
@@ -302,14 +301,14 @@ pub(super) fn take_chunks(txn: &mut Txn<'_>, env: &Env, body: &TakeChunks) -> Ap
         row.next_order += 1;
     }
     save(txn, env, &mut row);
-    done(row)
+    Ok(row)
 }
 
 /// A chunk is needed no more. It goes when it is sealed and its writer has released it.
 pub(super) fn give_back(txn: &mut Txn<'_>, volume: u64, id: ChunkId) -> Result<(), Stop> {
     let key = keys::volume_chunk(volume, id);
     let Some(taken) = txn.get::<VolumeChunkRow>(&key)? else {
-        return refuse(refusal::CHUNK, format!("chunk {id} is not in the volume's journal"));
+        return refuse(Refusal::Chunk, format!("chunk {id} is not in the volume's journal"));
     };
     txn.delete(key);
     let mut row = chunk_row(txn, id.0)?;
@@ -318,14 +317,14 @@ pub(super) fn give_back(txn: &mut Txn<'_>, volume: u64, id: ChunkId) -> Result<(
     Ok(())
 }
 
-pub(super) fn checkpoint(txn: &mut Txn<'_>, env: &Env, body: &Checkpoint) -> Applied {
+pub(super) fn checkpoint(txn: &mut Txn<'_>, env: &Env, body: &Checkpoint) -> Applied<VolumeRow> {
     let mut row = owned(txn, env, body.volume, body.epoch)?;
     if body.sequence < row.sequence
         || body.from_order < row.from_order
         || body.root.len() > ROOT_MAX
         || body.drop.len() > PAGE
     {
-        return refuse(refusal::MALFORMED, "an older index, too many pieces, or too many chunks at once");
+        return refuse(Refusal::Malformed, "an older index, too many pieces, or too many chunks at once");
     }
     for piece in &body.root {
         let ExtentRow { chunk, offset, len, .. } = *piece;
@@ -335,7 +334,7 @@ pub(super) fn checkpoint(txn: &mut Txn<'_>, env: &Env, body: &Checkpoint) -> App
                 .is_some_and(|row| row.dropped == 0)
             && offset.saturating_add(len) <= chunk_row(txn, chunk)?.capacity;
         if !is_kept {
-            return refuse(refusal::CHUNK, "the index lies in a chunk that is not the volume's");
+            return refuse(Refusal::Chunk, "the index lies in a chunk that is not the volume's");
         }
     }
     let now = tick(env, &mut row);
@@ -356,7 +355,7 @@ pub(super) fn checkpoint(txn: &mut Txn<'_>, env: &Env, body: &Checkpoint) -> App
         snapshots::let_go(txn, &mut row)?;
     }
     save(txn, env, &mut row);
-    done(row)
+    Ok(row)
 }
 
 /// The chunks of a volume behind `after`, a page of them.

@@ -5,8 +5,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use platform::injected::InjectedBug;
+use prost_old::Message as _;
 use proto::keys;
-use proto::meta::{Command, Outcome};
+use proto::meta::Command;
+use proto::outcome::Outcome;
 use raft::eraftpb::EntryType;
 use raft::prelude::{Entry, Message};
 use raft::{SnapshotStatus, StateRole};
@@ -17,7 +19,6 @@ use super::replica::{Core, Input, PendingReply, ReadWaiter, Replica, ReplicaErro
 use crate::apply::apply;
 use crate::apply::txn::Txn;
 use crate::store::StoreFault;
-use prost_old::Message as _;
 
 /// A log write that takes this long makes its replica step down.
 const STUCK: Duration = Duration::from_secs(1);

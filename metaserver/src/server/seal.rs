@@ -13,7 +13,8 @@ use platform::clock::Instant;
 use platform::injected::InjectedBug;
 use proto::chunk::{Fence, Seal, ShardName, ShardState};
 use proto::level;
-use proto::meta::{Body, ChunkEntry, Outcome, RaiseEpoch, SealChunk, refusal};
+use proto::meta::{Body, ChunkEntry, RaiseEpoch, SealChunk};
+use proto::refusal::Refusal;
 use proto::rows::{ChunkRow, ChunkState, DiskRow, DiskState, ShardRow};
 use proto::service::{Answer, Request, class, code};
 use types::ids::ChunkId;
@@ -134,14 +135,14 @@ impl Sealer {
 
     async fn seal_now(&self, chunk: u64, release: bool) -> Result<ChunkEntry, MetaServerError> {
         for _ in 0..4 {
-            let raised = self.context.propose_own(Body::RaiseEpoch(RaiseEpoch { chunk })).await?;
-            let row = match raised.chunks.into_iter().next() {
+            let mut raised = self.context.propose_own(Body::RaiseEpoch(RaiseEpoch { chunk })).await?;
+            let row = match raised.chunks.pop() {
                 Some(entry) => entry.row,
                 None => {
                     return Err(MetaServerError::new(
                         class::GIVE_UP,
                         code::OTHER,
-                        format!("chunk {}: {}", ChunkId(chunk), raised.text),
+                        format!("chunk {}: {}", ChunkId(chunk), raised.text()),
                     ));
                 }
             };
@@ -188,9 +189,9 @@ impl Sealer {
                 return Err(MetaServerError::new(class::RETRY, code::OTHER, text));
             };
             let seal = SealChunk { chunk, epoch: row.epoch, len: decision.len, keep: decision.keep, release };
-            let outcome = self.context.propose_own(Body::SealChunk(seal)).await?;
-            match (outcome.refusal, outcome.chunks.into_iter().next()) {
-                (refusal::NONE, Some(entry)) => {
+            let mut outcome = self.context.propose_own(Body::SealChunk(seal)).await?;
+            match (outcome.refusal(), outcome.chunks.pop()) {
+                (None, Some(entry)) => {
                     self.context.platform.cover("seal is committed");
                     if !missing_indexes(&entry.row).is_empty() {
                         // The queue leaves open chunks out. Repair dropped and damaged shards without waiting for its next rebuild.
@@ -199,8 +200,8 @@ impl Sealer {
                     self.notify_shards(&entry, row.epoch, &disks);
                     return Ok(entry);
                 }
-                (refusal::EPOCH, _) => continue,
-                _ => return Err(MetaServerError::new(class::RETRY, code::OTHER, outcome.text)),
+                (Some(Refusal::Epoch), _) => continue,
+                _ => return Err(MetaServerError::new(class::RETRY, code::OTHER, outcome.text())),
             }
         }
         Err(MetaServerError::new(class::RETRY, code::OTHER, "the chunk's epoch keeps rising"))
@@ -224,9 +225,8 @@ impl Sealer {
             return Ok(ChunkEntry { chunk, row });
         }
         let seal = SealChunk { chunk, epoch: row.epoch, len: row.sealed_len, keep: Vec::new(), release };
-        let outcome = self.context.propose_own(Body::SealChunk(seal)).await?;
-        let Outcome { chunks, text, .. } = *outcome;
-        chunks.into_iter().next().ok_or_else(|| MetaServerError::new(class::GIVE_UP, code::OTHER, text))
+        let mut outcome = self.context.propose_own(Body::SealChunk(seal)).await?;
+        outcome.chunks.pop().ok_or_else(|| MetaServerError::new(class::GIVE_UP, code::OTHER, outcome.text()))
     }
 
     async fn fence_all(&self, chunk: u64, row: &ChunkRow, disks: &BTreeMap<u64, DiskRow>) -> Vec<FenceReply> {

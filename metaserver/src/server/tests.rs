@@ -12,6 +12,7 @@ use proto::chunk::{HeldShard, InventoryPage, ScrubState, ShardName, ShardState};
 use proto::meta::{
     Body, Command, Conditions, CreateBucket, GrantChunks, NewBody, PlannedChunk, PutObject, RegisterSession,
 };
+use proto::outcome::Outcome;
 use proto::plans::{CheckDisk, DiskReport, Heartbeat, difference};
 use proto::rows::{ChunkRow, ClusterRow, DiskRow, ExtentRow, MetaRow, RedundancyRow, ShardRow};
 use proto::service::{Answer, Done, Request, class, code};
@@ -160,7 +161,7 @@ impl World {
         let session = RegisterSession { name: "t".into(), nonce: 5 };
         self.server.context().propose_own(Body::RegisterSession(session)).await.expect("session");
         let bucket = CreateBucket { name: "bucket".into(), owner: "u".into(), kind: 0, ..CreateBucket::default() };
-        let bucket = self.command(1, Body::CreateBucket(bucket)).await.number;
+        let bucket = self.command(1, Body::CreateBucket(bucket)).await.bucket.expect("a bucket").id;
         let chunks = vec![PlannedChunk { disks: vec![1, 2] }];
         let grant = GrantChunks {
             session: 1,
@@ -187,10 +188,10 @@ impl World {
         self.server.parts.sealer.seal_chunk(self.chunk, true).await.expect("seal");
     }
 
-    async fn command(&self, sequence: u64, body: Body) -> proto::meta::Outcome {
+    async fn command(&self, sequence: u64, body: Body) -> Outcome {
         let command = Command { session: 1, sequence, body: Some(body), ..Command::default() };
         let outcome = self.server.context().propose(command).await.expect("command");
-        assert_eq!(outcome.refusal, 0, "{}", outcome.text);
+        assert_eq!(outcome.refusal(), None, "{}", outcome.text());
         *outcome
     }
 

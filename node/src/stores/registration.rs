@@ -8,8 +8,10 @@ use client::meta::{MetaClient, MetaError};
 use platform::Platform;
 use platform::disk::Disk;
 use proto::meta::Body;
+use proto::outcome::Registered;
 use proto::plans::DiskReport;
 use proto::query::{Ask, AskAll};
+use proto::refusal::Refusal;
 use proto::rows::DiskRow;
 use types::ids::StoreId;
 
@@ -115,9 +117,8 @@ impl RegisteredDisks {
             (store, meta.bare_command(Body::RegisterDisk(row)).await)
         });
         let answers = futures_util::future::join_all(asks).await;
-        let is_refused = |answer: &Result<_, MetaError>| {
-            matches!(answer, Err(MetaError::Refused { code: proto::meta::refusal::DISK, .. }))
-        };
+        let is_refused =
+            |answer: &Result<_, MetaError>| matches!(answer, Err(MetaError::Refused { refusal: Refusal::Disk, .. }));
         // A disk that was removed while offline needs its number, so that a heartbeat reply can retire it.
         let known = if answers.iter().any(|(_, answer)| is_refused(answer)) {
             meta.query(Ask::Disks(AskAll {})).await?.disks
@@ -129,8 +130,8 @@ impl RegisteredDisks {
             let mut members = self.0.borrow_mut();
             let Some(member) = members.iter_mut().find(|member| member.row.store == store) else { continue };
             match registered {
-                Ok(outcome) => (member.disk, member.stale) = (outcome.number, false),
-                Err(MetaError::Refused { code: proto::meta::refusal::DISK, text, .. }) => {
+                Ok(outcome) => (member.disk, member.stale) = (outcome.read::<Registered>().id, false),
+                Err(MetaError::Refused { refusal: Refusal::Disk, text }) => {
                     tracing::error!(
                         dir = %member.row.path, %text,
                         "this disk is not taken, the others keep serving; if all are refused, join again with \

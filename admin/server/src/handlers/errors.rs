@@ -4,14 +4,14 @@ use admin_api::error::ApiError;
 use client::meta::MetaError;
 use client::object::api::ObjectError;
 use client::volume::VolumeError;
-use proto::meta::refusal;
+use proto::refusal::Refusal;
 use proto::service::code;
 use s3_gateway::errors::S3Error;
 
 pub(super) fn meta_error(error: MetaError) -> ApiError {
     match error {
-        MetaError::Refused { code: refusal::NO_DISK, text, .. } => ApiError::not_found(text),
-        MetaError::Refused { code: refusal::DISK, text, .. } => ApiError::conflict(text),
+        MetaError::Refused { refusal: Refusal::NoDisk, text } => ApiError::not_found(text),
+        MetaError::Refused { refusal: Refusal::Disk, text } => ApiError::conflict(text),
         MetaError::Failed(failure) if failure.code == code::CONFLICT => ApiError::conflict(failure.text),
         error => ApiError::unavailable(error.to_string()),
     }

@@ -6,7 +6,7 @@ use admin_api::kms::{ChangeKmsKey, KmsKey, KmsKeyAction, KmsKeyList, ListKmsKeys
 use admin_api::routes::Handle;
 use client::meta::MetaError;
 use proto::encryption::KmsAction;
-use proto::meta::refusal;
+use proto::refusal::Refusal;
 use s3_gateway::encryption::key_id;
 
 use super::AdminCall;
@@ -36,9 +36,9 @@ impl Handle<ChangeKmsKey> for AdminCall {
             KmsKeyAction::Delete => KmsAction::Delete,
         };
         self.objects().kms().change(&name, action).await.map_err(|error| match error {
-            MetaError::Refused { code: refusal::MALFORMED, text, .. } => ApiError::invalid(text),
-            MetaError::Refused { code: refusal::NO_KMS_KEY, text, .. } => ApiError::not_found(text),
-            MetaError::Refused { code: refusal::EXISTS | refusal::KMS_KEY_STATE, text, .. } => ApiError::conflict(text),
+            MetaError::Refused { refusal: Refusal::Malformed, text } => ApiError::invalid(text),
+            MetaError::Refused { refusal: Refusal::NoKmsKey, text } => ApiError::not_found(text),
+            MetaError::Refused { refusal: Refusal::Exists | Refusal::KmsKeyState, text } => ApiError::conflict(text),
             other => meta_error(other),
         })?;
         Ok(NoContent)

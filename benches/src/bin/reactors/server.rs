@@ -25,6 +25,7 @@ use platform::reactor::remote::Remote;
 use platform::stop::Stop;
 use platform::tls::ServerTls;
 use proto::meta::Body;
+use proto::outcome::Registered;
 use proto::plans::DiskReport;
 use proto::rows::{ClusterRow, DiskRow};
 use rpc::peers::Peers;
@@ -156,7 +157,7 @@ async fn start_store(meta: &MetaClient, reactor: &Reactor, service: &ChunkServic
     });
     open.await.expect("the reactor runs");
     let row = DiskRow { store: id.0, domain: id.to_string(), address: STORES.to_owned(), ..DiskRow::default() };
-    meta.bare_command(Body::RegisterDisk(row)).await.expect("a new disk").number
+    meta.bare_command(Body::RegisterDisk(row)).await.expect("a new disk").read::<Registered>().id
 }
 
 /// `disks` are in the order of their stores' ids.

@@ -2,7 +2,8 @@
 
 use prost::Enumeration;
 
-use crate::meta::refusal;
+/// An errno travels as this plus its number, above the codes of other refusals.
+const CODE_BASE: u32 = 1000;
 
 /// A POSIX error.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Enumeration, thiserror::Error)]
@@ -86,12 +87,12 @@ pub enum Errno {
 
 impl Errno {
     /// The code under which it travels in an outcome or a view.
-    pub fn refusal(self) -> u32 {
-        refusal::ERRNO + self as u32
+    pub(crate) fn code(self) -> u32 {
+        CODE_BASE + self as u32
     }
 
-    /// The reverse of [`Errno::refusal`]; `None` for refusals of another kind.
-    pub fn of_refusal(code: u32) -> Option<Errno> {
-        Errno::try_from(i32::try_from(code.checked_sub(refusal::ERRNO)?).ok()?).ok()
+    /// The reverse of [`Errno::code`]; `None` for refusals of another kind.
+    pub(crate) fn of_code(code: u32) -> Option<Errno> {
+        Errno::try_from(i32::try_from(code.checked_sub(CODE_BASE)?).ok()?).ok()
     }
 }

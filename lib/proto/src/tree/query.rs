@@ -4,6 +4,7 @@ use prost::bytes::Bytes;
 use prost::{Message, Oneof};
 
 use super::change::{Caller, Dentry, SetLock};
+use super::errno::Errno;
 use super::rows::{Attributes, Directory, Lock, Piece, Schedule, SnapshotRow, Usage};
 use crate::rows::ExtentRow;
 
@@ -119,7 +120,7 @@ pub struct AskCheck {
 /// The answer; only the fields of the question are filled.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct TreeView {
-    /// 0, or see `Errno::refusal`.
+    /// See [`TreeView::errno`].
     #[prost(uint32, tag = "1")]
     pub refusal: u32,
     /// Of the inode that was asked about.
@@ -155,6 +156,17 @@ pub struct TreeView {
     /// Absent until the check has ended.
     #[prost(message, optional, tag = "14")]
     pub check: Option<CheckReport>,
+}
+
+impl TreeView {
+    pub fn failed(errno: Errno) -> TreeView {
+        TreeView { refusal: errno.code(), ..TreeView::default() }
+    }
+
+    /// Why the question has no answer; EIO for a reason that this release does not know.
+    pub fn errno(&self) -> Option<Errno> {
+        (self.refusal != 0).then(|| Errno::of_code(self.refusal).unwrap_or(Errno::Io))
+    }
 }
 
 /// An entry of a directory.

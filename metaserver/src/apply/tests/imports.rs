@@ -14,7 +14,7 @@ impl World {
         let bucket = self.bucket();
         self.command(1, Body::PutObject(put(bucket, "k", NewBody::default())));
         let enable = ConfigureBucket { bucket, settings: Vec::new(), versioning: Versioning::Enabled.into() };
-        assert_eq!(self.command(1, Body::ConfigureBucket(enable)).refusal, refusal::NONE);
+        assert_eq!(self.command(1, Body::ConfigureBucket(enable)).refusal(), None);
         bucket
     }
 
@@ -23,7 +23,7 @@ impl World {
         let conditions =
             Conditions { imported: Some(Imported { number, ..Imported::default() }), ..Conditions::default() };
         let import = PutObject { conditions, ..put(bucket, "k", NewBody::default()) };
-        assert_eq!(self.command(1, Body::PutObject(import)).refusal, refusal::NONE);
+        assert_eq!(self.command(1, Body::PutObject(import)).refusal(), None);
         let txn = Txn::new(&self.store);
         let current = versions::current(&txn, bucket, "k").expect("store is sound");
         let older = versions::older(&txn, bucket, "k", u64::MAX, 9).expect("store is sound");

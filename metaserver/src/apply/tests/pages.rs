@@ -4,14 +4,16 @@ use bytes::Bytes;
 use proto::level;
 use proto::members::RaiseLevel;
 use proto::meta::{DropShards, EndSession, ExpireUpload, ReleaseChunks};
+use proto::outcome::{Counted, MoveStarted, UploadCreated};
+use proto::refusal::Refusal;
 
 use super::*;
 
 impl World {
     /// Loses a disk with all that it held.
     pub(super) fn lose(&self, disk: u64) {
-        assert_eq!(self.bare(Body::LoseDisk(LoseDisk { disk })).refusal, refusal::NONE);
-        while self.drop_shards(disk, 10).number > 0 {}
+        assert_eq!(self.bare(Body::LoseDisk(LoseDisk { disk })).refusal(), None);
+        while self.drop_shards(disk, 10).read::<Counted>().count > 0 {}
     }
 
     pub(super) fn drop_shards(&self, disk: u64, most: u32) -> Outcome {
@@ -33,7 +35,7 @@ impl World {
             self.command(1, Body::PutObject(put(bucket, &number.to_string(), extents(chunk, 0, 100))));
             let keep = self.row(chunk).expect("chunk").shards.iter().map(|shard| shard.placement).collect();
             let seal = SealChunk { chunk, epoch: 1, len: 100, keep, release: false };
-            assert_eq!(self.bare(Body::SealChunk(seal)).refusal, refusal::NONE);
+            assert_eq!(self.bare(Body::SealChunk(seal)).refusal(), None);
             sealed.push(chunk);
         }
         sealed
@@ -44,7 +46,7 @@ impl World {
 fn chunks_drop_a_lost_disk_by_pages_and_nothing_is_moved_there_meanwhile() {
     let mut world = World::new();
     let chunks = world.sealed_chunks(7);
-    assert_eq!(world.drop_shards(2, 3).refusal, refusal::DISK, "it is in use");
+    assert_eq!(world.drop_shards(2, 3).refusal(), Some(Refusal::Disk), "it is in use");
     let with = |world: &World, disk: u64| {
         let has =
             |chunk: &&u64| world.row(**chunk).is_some_and(|row| row.shards.iter().any(|shard| shard.disk == disk));
@@ -52,18 +54,25 @@ fn chunks_drop_a_lost_disk_by_pages_and_nothing_is_moved_there_meanwhile() {
     };
     let shards = vec![ShardRow { index: 1, disk: 3, ..ShardRow::default() }];
     let chunk = chunks[6];
-    let moving = world.bare(Body::StartMove(StartMove { chunk, shards, target_redundancy: None })).number;
+    let moving =
+        world.bare(Body::StartMove(StartMove { chunk, shards, target_redundancy: None })).read::<MoveStarted>().id;
     world.bare(Body::LoseDisk(LoseDisk { disk: 3 }));
-    let finish = |commit| world.bare(Body::FinishMove(FinishMove { chunk, id: moving, commit })).refusal;
-    assert_eq!(finish(true), refusal::CHUNK, "what it was copied from would go");
-    assert_eq!((world.drop_shards(3, 3).number, world.drop_shards(3, 3).number), (1, 0));
-    assert_eq!(finish(false), refusal::CHUNK, "the loss has ended the move");
+    let finish = |commit| world.bare(Body::FinishMove(FinishMove { chunk, id: moving, commit })).refusal();
+    assert_eq!(finish(true), Some(Refusal::Chunk), "what it was copied from would go");
+    assert_eq!(
+        (world.drop_shards(3, 3).read::<Counted>().count, world.drop_shards(3, 3).read::<Counted>().count),
+        (1, 0)
+    );
+    assert_eq!(finish(false), Some(Refusal::Chunk), "the loss has ended the move");
 
     world.bare(Body::LoseDisk(LoseDisk { disk: 2 }));
     assert_eq!(with(&world, 2), 7);
-    assert_eq!(world.drop_shards(2, 3).number, 3);
+    assert_eq!(world.drop_shards(2, 3).read::<Counted>().count, 3);
     assert_eq!(with(&world, 2), 4);
-    assert_eq!((world.drop_shards(2, 4).number, world.drop_shards(2, 4).number), (4, 0));
+    assert_eq!(
+        (world.drop_shards(2, 4).read::<Counted>().count, world.drop_shards(2, 4).read::<Counted>().count),
+        (4, 0)
+    );
     assert_eq!((with(&world, 2), with(&world, 1)), (0, 7));
 
     // Older replicas know no pages.
@@ -95,16 +104,16 @@ fn an_upload_expires_unless_something_of_it_is_younger() {
     let mut world = World::new();
     let bucket = world.bucket();
     let create = CreateUpload { bucket, key: "up".into(), ..CreateUpload::default() };
-    let upload = world.command(1, Body::CreateUpload(create)).number;
+    let upload = world.command(1, Body::CreateUpload(create)).read::<UploadCreated>().id;
     let body = NewBody { inline: Bytes::from_static(b"tiny"), size: 4, ..NewBody::default() };
     let part = PutPart { bucket, key: "up".into(), upload, number: 1, etag: "e".into(), body, ..PutPart::default() };
-    assert_eq!(world.command(1, Body::PutPart(part)).refusal, refusal::NONE);
+    assert_eq!(world.command(1, Body::PutPart(part)).refusal(), None);
     // World's commands are made at 9.
     let expire = |before_ms| {
         let body = Body::ExpireUpload(ExpireUpload { bucket, key: "up".into(), upload, before_ms });
-        world.run(&Command { partition: 1, now_ms: 99, body: Some(body), ..Command::default() }).refusal
+        world.run(&Command { partition: 1, now_ms: 99, body: Some(body), ..Command::default() }).refusal()
     };
-    assert_eq!((expire(9), expire(10), expire(10)), (refusal::NO_UPLOAD, refusal::NONE, refusal::NO_UPLOAD));
+    assert_eq!((expire(9), expire(10), expire(10)), (Some(Refusal::NoUpload), None, Some(Refusal::NoUpload)));
     assert!(Txn::new(&world.store).scan_prefix(&[keys::table::PART], 1).expect("store is sound").is_empty());
 }
 

@@ -1,5 +1,8 @@
 //! Chunks of copies that become stripes.
 
+use proto::outcome::MoveStarted;
+use proto::refusal::Refusal;
+
 use super::*;
 
 const STRIPES: Redundancy = Redundancy::Erasure { data: 2, parity: 1 };
@@ -19,7 +22,7 @@ impl World {
         };
         let chunk = self.command(1, Body::GrantChunks(grant)).chunks[0].chunk;
         let object = Body::PutObject(put(bucket, "key", extents(chunk, 5000, 5000)));
-        assert_eq!(self.command(1, object).refusal, refusal::NONE);
+        assert_eq!(self.command(1, object).refusal(), None);
         let keep = self.row(chunk).expect("chunk").shards.iter().map(|shard| shard.placement).collect();
         self.bare(Body::SealChunk(SealChunk { chunk, epoch: 1, len: 10_000, keep, release: false }));
         (chunk, bucket)
@@ -33,7 +36,7 @@ impl World {
 
     fn release(&mut self, chunk: u64) {
         let seal = SealChunk { chunk, epoch: 1, len: 10_000, keep: Vec::new(), release: true };
-        assert_eq!(self.bare(Body::SealChunk(seal)).refusal, refusal::NONE);
+        assert_eq!(self.bare(Body::SealChunk(seal)).refusal(), None);
     }
 }
 
@@ -41,17 +44,17 @@ impl World {
 fn transcode_exchanges_layout_and_shards_at_once_and_extents_stay() {
     let mut world = World::new();
     let (chunk, bucket) = world.copies_to_be_striped();
-    assert_eq!(world.start_transcode(chunk, &[0, 1, 2]).refusal, refusal::CHUNK, "its writer still has it");
+    assert_eq!(world.start_transcode(chunk, &[0, 1, 2]).refusal(), Some(Refusal::Chunk), "its writer still has it");
     world.release(chunk);
-    assert_eq!(world.start_transcode(chunk, &[0, 1]).refusal, refusal::MALFORMED, "all shards are needed");
-    assert_eq!(world.start_transcode(chunk, &[0, 2, 1]).refusal, refusal::MALFORMED);
+    assert_eq!(world.start_transcode(chunk, &[0, 1]).refusal(), Some(Refusal::Malformed), "all shards are needed");
+    assert_eq!(world.start_transcode(chunk, &[0, 2, 1]).refusal(), Some(Refusal::Malformed));
     let started = world.start_transcode(chunk, &[0, 1, 2]);
-    assert_eq!(started.refusal, refusal::NONE);
+    assert_eq!(started.refusal(), None);
     let before = world.row(chunk).expect("chunk");
     assert_eq!(before.redundancy.policy(), Some(Redundancy::Copies(2)), "not before the commit");
     let pending = before.pending_move.expect("a move");
     assert_eq!((pending.shards.len(), pending.sealed_len), (3, 8192), "two stripes of two cells");
-    world.bare(Body::FinishMove(FinishMove { chunk, id: started.number, commit: true }));
+    world.bare(Body::FinishMove(FinishMove { chunk, id: started.read::<MoveStarted>().id, commit: true }));
     let after = world.row(chunk).expect("chunk");
     assert_eq!((after.redundancy.policy(), after.sealed_len), (Some(STRIPES), 8192));
     assert_eq!((after.shards, after.target_redundancy, after.pending_move), (pending.shards, None, None));
@@ -70,8 +73,8 @@ fn transcode_that_is_given_up_leaves_the_copies() {
     let (chunk, _) = world.copies_to_be_striped();
     world.release(chunk);
     let started = world.start_transcode(chunk, &[0, 1, 2]);
-    let abort = FinishMove { chunk, id: started.number, commit: false };
-    assert_eq!(world.bare(Body::FinishMove(abort)).refusal, refusal::NONE);
+    let abort = FinishMove { chunk, id: started.read::<MoveStarted>().id, commit: false };
+    assert_eq!(world.bare(Body::FinishMove(abort)).refusal(), None);
     let row = world.row(chunk).expect("chunk");
     assert_eq!((row.redundancy.policy(), row.sealed_len), (Some(Redundancy::Copies(2)), 10_000));
     assert_eq!((row.shards.len(), row.target_redundancy.is_some(), world.deletes()), (2, true, 3));

@@ -2,6 +2,8 @@
 
 use bytes::Bytes;
 use proto::meta::{AbortUpload, DeleteBucket};
+use proto::outcome::{ObjectDeleted, PageDone, UploadCreated};
+use proto::refusal::Refusal;
 use proto::rows::{BucketRow, TrashRow};
 use proto::trash::{PurgeBucket, PurgePage, RestoreBucket, TrashBucket};
 
@@ -18,8 +20,8 @@ impl World {
         self.command(1, Body::RestoreBucket(RestoreBucket { bucket, name: name.into(), settings: Vec::new() }))
     }
 
-    fn purge(&mut self, bucket: u64) -> u32 {
-        self.command(1, Body::PurgeBucket(PurgeBucket { bucket })).refusal
+    fn purge(&mut self, bucket: u64) -> Option<Refusal> {
+        self.command(1, Body::PurgeBucket(PurgeBucket { bucket })).refusal()
     }
 
     /// A page, as the leader asks for it at that time.
@@ -31,8 +33,8 @@ impl World {
     fn upload(&mut self, bucket: u64, key: &str) -> u64 {
         let create = CreateUpload { bucket, key: key.into(), meta: MetaRow::default(), checksum_kind: String::new() };
         let outcome = self.command(1, Body::CreateUpload(create));
-        assert_eq!(outcome.refusal, refusal::NONE);
-        outcome.number
+        assert_eq!(outcome.refusal(), None);
+        outcome.read::<UploadCreated>().id
     }
 
     fn count(&self, table: u8) -> usize {
@@ -71,7 +73,7 @@ fn bucket_goes_to_the_trash_whole_and_nobody_reaches_it_there() {
             .map(|table| world.count(table))
     };
     let before = rows(&world);
-    assert_eq!(world.trash("none").refusal, refusal::NO_BUCKET);
+    assert_eq!(world.trash("none").refusal(), Some(Refusal::NoBucket));
     let trashed = world.trash("bucket");
     let row = TrashRow {
         bucket: BucketRow {
@@ -89,7 +91,8 @@ fn bucket_goes_to_the_trash_whole_and_nobody_reaches_it_there() {
         purged_upto: Bytes::new(),
         ..TrashRow::default()
     };
-    assert_eq!((trashed.refusal, trashed.number, trashed.trashed), (refusal::NONE, bucket, Some(row)));
+    assert_eq!(row.bucket.id, bucket);
+    assert_eq!(trashed, Outcome::from(row));
     assert_eq!(rows(&world), before);
     // What was under way is refused as if the bucket had never been.
     for body in [
@@ -108,14 +111,14 @@ fn bucket_goes_to_the_trash_whole_and_nobody_reaches_it_there() {
         Body::DeleteBucket(DeleteBucket { name: "bucket".into() }),
         Body::TrashBucket(TrashBucket { name: "bucket".into(), keep_ms: 1 }),
     ] {
-        assert_eq!(world.command(1, body.clone()).refusal, refusal::NO_BUCKET, "{body:?}");
+        assert_eq!(world.command(1, body.clone()).refusal(), Some(Refusal::NoBucket), "{body:?}");
     }
     assert_eq!(rows(&world), before);
     assert_eq!(world.live_bytes(chunk), Some(150));
     // Its name is free at once.
     let anew = world.bucket();
     assert_ne!(anew, bucket);
-    assert_eq!(world.command(1, Body::PutObject(put(anew, "k", tiny()))).refusal, refusal::NONE);
+    assert_eq!(world.command(1, Body::PutObject(put(anew, "k", tiny()))).refusal(), None);
 }
 
 #[test]
@@ -128,10 +131,10 @@ fn restored_bucket_is_as_it_was_under_its_own_or_another_name() {
     world.trash("bucket");
     let anew = world.bucket();
     let taken = world.restore(bucket, "");
-    assert_eq!(taken.refusal, refusal::BUCKET_EXISTS);
-    assert!(taken.text.contains("bucket"), "{}", taken.text);
-    assert_eq!(world.restore(bucket, "No Name").refusal, refusal::MALFORMED);
-    assert_eq!(world.restore(anew, "other").refusal, refusal::NO_BUCKET, "it is not in the trash");
+    assert_eq!(taken.refusal(), Some(Refusal::BucketExists));
+    assert!(taken.text().contains("bucket"), "{}", taken.text());
+    assert_eq!(world.restore(bucket, "No Name").refusal(), Some(Refusal::Malformed));
+    assert_eq!(world.restore(anew, "other").refusal(), Some(Refusal::NoBucket), "it is not in the trash");
     let restored = world.restore(bucket, "other");
     let row = BucketRow {
         id: bucket,
@@ -142,18 +145,18 @@ fn restored_bucket_is_as_it_was_under_its_own_or_another_name() {
         versioning: 0,
         ..BucketRow::default()
     };
-    assert_eq!((restored.refusal, restored.bucket), (refusal::NONE, Some(row)));
-    assert_eq!(world.restore(bucket, "more").refusal, refusal::NO_BUCKET, "it is out already");
+    assert_eq!((restored.refusal(), restored.bucket), (None, Some(row)));
+    assert_eq!(world.restore(bucket, "more").refusal(), Some(Refusal::NoBucket), "it is out already");
     assert_eq!(world.count(keys::table::TRASH), 0);
     let completed = world.command(1, complete(bucket, upload));
     assert_eq!(completed.object.map(|object| object.size), Some(50));
     assert_eq!(world.live_bytes(chunk), Some(150));
-    assert_eq!(world.command(1, Body::DeleteBucket(DeleteBucket { name: "bucket".into() })).refusal, refusal::NONE);
+    assert_eq!(world.command(1, Body::DeleteBucket(DeleteBucket { name: "bucket".into() })).refusal(), None);
     // There and back again.
-    assert_eq!(world.trash("other").refusal, refusal::NONE);
-    assert_eq!(world.restore(bucket, "bucket").refusal, refusal::NONE);
+    assert_eq!(world.trash("other").refusal(), None);
+    assert_eq!(world.restore(bucket, "bucket").refusal(), None);
     let delete = DeleteObject { bucket, key: "k".into(), conditions: Conditions::default(), ..DeleteObject::default() };
-    assert!(world.command(1, Body::DeleteObject(delete)).existed);
+    assert!(world.command(1, Body::DeleteObject(delete)).read::<ObjectDeleted>().existed);
 }
 
 #[test]
@@ -161,20 +164,20 @@ fn page_is_purged_only_if_the_bucket_was_given_up_or_its_time_is_over() {
     let mut world = World::new();
     let bucket = world.bucket();
     world.command(1, Body::PutObject(put(bucket, "k", tiny())));
-    assert_eq!(world.page(bucket, u64::MAX).refusal, refusal::NO_BUCKET, "it is not in the trash");
-    assert_eq!(world.purge(bucket), refusal::NO_BUCKET);
+    assert_eq!(world.page(bucket, u64::MAX).refusal(), Some(Refusal::NoBucket), "it is not in the trash");
+    assert_eq!(world.purge(bucket), Some(Refusal::NoBucket));
     world.trash("bucket");
-    assert_eq!(world.page(bucket, 8 + KEEP_MS).refusal, refusal::TRASH);
+    assert_eq!(world.page(bucket, 8 + KEEP_MS).refusal(), Some(Refusal::Trash));
     assert_eq!(world.count(keys::table::OBJECT), 1);
     let last = world.page(bucket, 9 + KEEP_MS);
-    assert_eq!((last.refusal, last.existed), (refusal::NONE, false));
+    assert_eq!((last.refusal(), last.read::<PageDone>().has_more), (None, false));
     assert_eq!((world.count(keys::table::OBJECT), world.count(keys::table::TRASH)), (0, 0));
     let other = world.bucket();
     world.command(1, Body::PutObject(put(other, "k", tiny())));
     world.trash("bucket");
-    assert_eq!(world.purge(other), refusal::NONE);
-    assert_eq!(world.restore(other, "").refusal, refusal::TRASH, "it was given up");
-    assert_eq!(world.page(other, 10).refusal, refusal::NONE);
+    assert_eq!(world.purge(other), None);
+    assert_eq!(world.restore(other, "").refusal(), Some(Refusal::Trash), "it was given up");
+    assert_eq!(world.page(other, 10).refusal(), None);
     assert_eq!(world.count(keys::table::TRASH), 0);
 }
 
@@ -184,30 +187,30 @@ fn purge_goes_page_by_page_and_gives_all_references_back_and_none_of_others() {
     let (bucket, chunk) = (world.bucket(), world.chunk());
     for number in 0..700 {
         let body = put(bucket, &format!("k{number:03}"), extents(chunk, number * 10, 10));
-        assert_eq!(world.command(1, Body::PutObject(body)).refusal, refusal::NONE);
+        assert_eq!(world.command(1, Body::PutObject(body)).refusal(), None);
     }
     let (empty, upload) = (world.upload(bucket, "empty"), world.upload(bucket, "up"));
     assert_ne!(empty, upload);
     for number in 1..=150 {
-        assert_eq!(world.command(1, part(bucket, upload, number, tiny())).refusal, refusal::NONE);
+        assert_eq!(world.command(1, part(bucket, upload, number, tiny())).refusal(), None);
     }
-    assert_eq!(world.trash("bucket").refusal, refusal::NONE);
+    assert_eq!(world.trash("bucket").refusal(), None);
     let other = world.bucket();
     world.command(1, Body::PutObject(put(other, "k000", extents(chunk, 8000, 10))));
     let other_upload = world.upload(other, "up");
     world.command(1, part(other, other_upload, 1, tiny()));
     world.purge(bucket);
     let (mut pages, mut left) = (0, world.count(keys::table::OBJECT));
-    while world.page(bucket, 9).existed {
+    while world.page(bucket, 9).read::<PageDone>().has_more {
         pages += 1;
         let now = world.count(keys::table::OBJECT);
         assert!(now <= left && left - now <= 128, "{left} objects, then {now}");
         assert_eq!(world.live_bytes(chunk), Some(now as u64 * 10), "space comes back with each page");
-        assert_eq!(world.restore(bucket, "").refusal, refusal::TRASH, "a part is gone");
+        assert_eq!(world.restore(bucket, "").refusal(), Some(Refusal::Trash), "a part is gone");
         left = now;
     }
     assert!(pages >= 5, "{pages}");
-    assert_eq!(world.page(bucket, 9).refusal, refusal::NO_BUCKET, "it is gone");
+    assert_eq!(world.page(bucket, 9).refusal(), Some(Refusal::NoBucket), "it is gone");
     let count = |table| world.count(table);
     assert_eq!((count(keys::table::OBJECT), count(keys::table::UPLOAD), count(keys::table::PART)), (1, 1, 1));
     assert_eq!((count(keys::table::BLOB), count(keys::table::REFERENCE), count(keys::table::TRASH)), (2, 1, 0));
@@ -216,6 +219,6 @@ fn purge_goes_page_by_page_and_gives_all_references_back_and_none_of_others() {
     world.bare(Body::SealChunk(SealChunk { chunk, epoch: 1, len: 8010, keep, release: true }));
     world.trash("bucket");
     world.purge(other);
-    assert!(!world.page(other, 9).existed);
+    assert!(!world.page(other, 9).read::<PageDone>().has_more);
     assert!(world.row(chunk).is_none(), "nothing refers to the chunk any more");
 }

@@ -3,6 +3,8 @@
 use bytes::Bytes;
 use proto::level;
 use proto::meta::DeleteBucket;
+use proto::outcome::{PageDone, UploadCreated};
+use proto::refusal::Refusal;
 use proto::rows::Pair;
 use proto::trash::{PurgePage, RestoreBucket};
 
@@ -17,15 +19,15 @@ impl World {
     fn bucket_with_upload(&mut self, body: NewBody) -> (u64, u64) {
         let bucket = self.bucket();
         let create = CreateUpload { bucket, key: "up".into(), ..CreateUpload::default() };
-        let upload = self.command(1, Body::CreateUpload(create)).number;
+        let upload = self.command(1, Body::CreateUpload(create)).read::<UploadCreated>().id;
         let (key, etag, checksums) = ("up".to_owned(), "e".to_owned(), checksum("AAAAAA=="));
         let part = PutPart { bucket, key, upload, number: 7, etag, checksums, body };
-        assert_eq!(self.command(1, Body::PutPart(part)).refusal, refusal::NONE);
+        assert_eq!(self.command(1, Body::PutPart(part)).refusal(), None);
         (bucket, upload)
     }
 
-    fn delete_bucket(&mut self) -> u32 {
-        self.command(1, Body::DeleteBucket(DeleteBucket { name: "bucket".into() })).refusal
+    fn delete_bucket(&mut self) -> Option<Refusal> {
+        self.command(1, Body::DeleteBucket(DeleteBucket { name: "bucket".into() })).refusal()
     }
 
     fn completed(&mut self, (bucket, upload): (u64, u64)) -> ObjectRow {
@@ -45,18 +47,18 @@ fn unfinished_uploads_go_with_their_bucket_and_what_they_hold_comes_back() {
     let chunk = world.chunk();
     let (bucket, _) = world.bucket_with_upload(extents(chunk, 0, 50));
     world.command(1, Body::PutObject(put(bucket, "k", NewBody::default())));
-    assert_eq!(world.delete_bucket(), refusal::BUCKET_NOT_EMPTY, "it holds an object");
+    assert_eq!(world.delete_bucket(), Some(Refusal::BucketNotEmpty), "it holds an object");
     let delete = DeleteObject { bucket, key: "k".into(), conditions: Conditions::default(), ..DeleteObject::default() };
     world.command(1, Body::DeleteObject(delete));
-    assert_eq!(world.delete_bucket(), refusal::NONE);
-    assert_eq!(world.delete_bucket(), refusal::NO_BUCKET);
+    assert_eq!(world.delete_bucket(), None);
+    assert_eq!(world.delete_bucket(), Some(Refusal::NoBucket));
     assert_ne!(world.bucket(), bucket, "its name is free at once");
     let restore = Body::RestoreBucket(RestoreBucket { bucket, name: "other".into(), settings: Vec::new() });
-    assert_eq!(world.command(1, restore).refusal, refusal::TRASH, "S3 knows no way back");
+    assert_eq!(world.command(1, restore).refusal(), Some(Refusal::Trash), "S3 knows no way back");
     assert_eq!(world.row(chunk).map(|row| row.live_bytes), Some(50));
     let page =
         Command { partition: 1, now_ms: 9, body: Some(Body::PurgePage(PurgePage { bucket })), ..Command::default() };
-    assert!(!world.run(&page).existed, "one page is enough");
+    assert!(!world.run(&page).read::<PageDone>().has_more, "one page is enough");
     assert_eq!(world.row(chunk).map(|row| row.live_bytes), Some(0));
 }
 
@@ -72,7 +74,7 @@ fn objects_keep_the_checksums_of_their_parts() {
 fn a_cluster_of_the_level_before_does_as_its_older_programs_do() {
     let mut world = World::of_level(level::UPLOADS_GO_ALONG - 1);
     let upload = world.bucket_with_upload(NewBody::default());
-    assert_eq!(world.delete_bucket(), refusal::BUCKET_NOT_EMPTY);
+    assert_eq!(world.delete_bucket(), Some(Refusal::BucketNotEmpty));
     assert_eq!(world.completed(upload).parts[0].checksum, "");
 }
 
@@ -84,10 +86,10 @@ fn write_can_ask_for_another_etag_than_one() {
         let meta = MetaRow { etag: etag.into(), ..MetaRow::default() };
         let conditions = Conditions { not_etag: not_etag.into(), ..Conditions::default() };
         let put = PutObject { meta, conditions, ..put(bucket, "k", NewBody::default()) };
-        world.command(1, Body::PutObject(put)).refusal
+        world.command(1, Body::PutObject(put)).refusal()
     };
-    assert_eq!(write("one", "one"), refusal::NONE, "there is no object yet");
-    assert_eq!(write("two", "one"), refusal::PRECONDITION);
-    assert_eq!(write("two", "other"), refusal::NONE);
-    assert_eq!(write("three", "one"), refusal::NONE);
+    assert_eq!(write("one", "one"), None, "there is no object yet");
+    assert_eq!(write("two", "one"), Some(Refusal::Precondition));
+    assert_eq!(write("two", "other"), None);
+    assert_eq!(write("three", "one"), None);
 }

@@ -1,5 +1,7 @@
 //! Promises of apply about volumes: one owner, chunks that stay while they are needed.
 
+use proto::outcome::{PageDone, Registered};
+use proto::refusal::Refusal;
 use proto::trash::{GiveUpVolume, RestoreVolume, TrashVolume};
 use proto::volume::{
     AttachVolume, Checkpoint, CloneVolume, CreateVolume, DeleteSnapshot, DeleteVolume, DetachVolume, Encryption,
@@ -25,17 +27,24 @@ impl World {
         self.command(1, Body::TakeChunks(TakeChunks { volume: volume.id, epoch, chunks: vec![chunk] }))
     }
 
-    fn checkpoint(&mut self, volume: &VolumeRow, epoch: u64, root: u64, sequence: u64, drop: &[u64]) -> u32 {
+    fn checkpoint(
+        &mut self,
+        volume: &VolumeRow,
+        epoch: u64,
+        root: u64,
+        sequence: u64,
+        drop: &[u64],
+    ) -> Option<Refusal> {
         let root = vec![ExtentRow { logical: 0, chunk: root, offset: 0, len: 10 }];
         let body =
             Checkpoint { volume: volume.id, epoch, root, sequence, drop: drop.to_vec(), ..Checkpoint::default() };
-        self.command(1, Body::Checkpoint(body)).refusal
+        self.command(1, Body::Checkpoint(body)).refusal()
     }
 
     /// Another process; answers the session that was there before.
     fn stranger(&mut self, nonce: u64) -> (u64, u64) {
         let body = RegisterSession { name: "s".into(), nonce };
-        let session = self.bare(Body::RegisterSession(body)).number;
+        let session = self.bare(Body::RegisterSession(body)).read::<Registered>().id;
         let before = (self.session, self.sequence);
         (self.session, self.sequence) = (session, 0);
         before
@@ -45,7 +54,7 @@ impl World {
         let row = self.row(chunk).expect("chunk");
         let keep = row.shards.iter().map(|shard| shard.placement).collect();
         let body = SealChunk { chunk, epoch: row.epoch, len: 100, keep, release: true };
-        assert_eq!(self.bare(Body::SealChunk(body)).refusal, refusal::NONE);
+        assert_eq!(self.bare(Body::SealChunk(body)).refusal(), None);
     }
 }
 
@@ -62,43 +71,43 @@ fn names_sizes_and_policies_are_looked_at() {
         create("a", (64 << 40) + 1, good),
         create("a", 1, RedundancyRow::default()),
     ] {
-        assert_eq!(world.command(1, body).refusal, refusal::MALFORMED);
+        assert_eq!(world.command(1, body).refusal(), Some(Refusal::Malformed));
     }
-    assert_eq!(world.command(1, create("a", 64 << 40, good)).refusal, refusal::NONE);
-    assert_eq!(world.command(2, create("a", 1, good)).refusal, refusal::EXISTS);
+    assert_eq!(world.command(1, create("a", 64 << 40, good)).refusal(), None);
+    assert_eq!(world.command(2, create("a", 1, good)).refusal(), Some(Refusal::Exists));
     let resize = |name: &str, size| Body::ResizeVolume(ResizeVolume { name: name.into(), size, epoch: 0 });
-    assert_eq!(world.command(1, resize("a", 1 << 40)).refusal, refusal::VOLUME_BUSY, "who has it looks first");
-    assert_eq!(world.command(1, resize("b", 1 << 40)).refusal, refusal::NO_VOLUME);
+    assert_eq!(world.command(1, resize("a", 1 << 40)).refusal(), Some(Refusal::VolumeBusy), "who has it looks first");
+    assert_eq!(world.command(1, resize("b", 1 << 40)).refusal(), Some(Refusal::NoVolume));
 }
 
 #[test]
 fn what_an_older_owner_asks_for_is_refused() {
     let mut world = World::new();
     let volume = world.volume("v");
-    let epoch = world.attach("v", false).number;
+    let epoch = world.attach("v", false).volume.expect("attached").epoch;
     let chunk = world.chunk();
-    assert_eq!(world.take(&volume, epoch, chunk).refusal, refusal::NONE);
+    assert_eq!(world.take(&volume, epoch, chunk).refusal(), None);
     let old = world.chunk();
 
     let first = world.stranger(8);
-    assert_eq!(world.attach("v", false).refusal, refusal::VOLUME_BUSY);
-    let risen = world.attach("v", true).number;
+    assert_eq!(world.attach("v", false).refusal(), Some(Refusal::VolumeBusy));
+    let risen = world.attach("v", true).volume.expect("attached").epoch;
     assert_eq!(risen, epoch + 1);
-    assert_eq!(world.take(&volume, risen, chunk).refusal, refusal::CHUNK, "it was granted to another session");
+    assert_eq!(world.take(&volume, risen, chunk).refusal(), Some(Refusal::Chunk), "it was granted to another session");
     let second = (world.session, world.sequence);
 
     (world.session, world.sequence) = first;
-    assert_eq!(world.take(&volume, epoch, old).refusal, refusal::VOLUME_FENCED);
-    assert_eq!(world.take(&volume, risen, old).refusal, refusal::VOLUME_FENCED, "an epoch alone is not enough");
-    assert_eq!(world.checkpoint(&volume, epoch, chunk, 1, &[]), refusal::VOLUME_FENCED);
+    assert_eq!(world.take(&volume, epoch, old).refusal(), Some(Refusal::VolumeFenced));
+    assert_eq!(world.take(&volume, risen, old).refusal(), Some(Refusal::VolumeFenced), "an epoch alone is not enough");
+    assert_eq!(world.checkpoint(&volume, epoch, chunk, 1, &[]), Some(Refusal::VolumeFenced));
     let detach = Body::DetachVolume(DetachVolume { volume: volume.id, epoch, ..DetachVolume::default() });
-    assert_eq!(world.command(1, detach).refusal, refusal::VOLUME_FENCED);
+    assert_eq!(world.command(1, detach).refusal(), Some(Refusal::VolumeFenced));
 
     (world.session, world.sequence) = second;
-    assert_eq!(world.checkpoint(&volume, risen, chunk, 5, &[]), refusal::NONE);
-    assert_eq!(world.checkpoint(&volume, risen, chunk, 4, &[]), refusal::MALFORMED, "an older index");
-    assert_eq!(world.checkpoint(&volume, risen, old, 6, &[]), refusal::CHUNK, "not the volume's");
-    assert_eq!(world.checkpoint(&volume, risen, chunk, 6, &[chunk]), refusal::CHUNK, "the index lies there");
+    assert_eq!(world.checkpoint(&volume, risen, chunk, 5, &[]), None);
+    assert_eq!(world.checkpoint(&volume, risen, chunk, 4, &[]), Some(Refusal::Malformed), "an older index");
+    assert_eq!(world.checkpoint(&volume, risen, old, 6, &[]), Some(Refusal::Chunk), "not the volume's");
+    assert_eq!(world.checkpoint(&volume, risen, chunk, 6, &[chunk]), Some(Refusal::Chunk), "the index lies there");
 }
 
 #[test]
@@ -111,11 +120,11 @@ fn maintenance_owner_takes_only_detached_volumes_and_yields_to_any_attach() {
         world.command(1, Body::AttachVolume(body))
     };
     world.attach("v", false);
-    assert_eq!(maintain(&mut world).refusal, refusal::VOLUME_BUSY, "not even the process that serves it");
+    assert_eq!(maintain(&mut world).refusal(), Some(Refusal::VolumeBusy), "not even the process that serves it");
     world.end_session(&[]);
     world.stranger(8);
-    assert_eq!(maintain(&mut world).refusal, refusal::VOLUME_BUSY, "who had it may come back");
-    let epoch = world.attach("v", false).number;
+    assert_eq!(maintain(&mut world).refusal(), Some(Refusal::VolumeBusy), "who had it may come back");
+    let epoch = world.attach("v", false).volume.expect("attached").epoch;
     let ahead = world.chunk();
     world.take(&volume, epoch, ahead);
     let detach =
@@ -128,12 +137,12 @@ fn maintenance_owner_takes_only_detached_volumes_and_yields_to_any_attach() {
     let maintained = maintain(&mut world).volume.expect("volume");
     assert!(maintained.is_maintained && maintained.owner == "o", "people ask who served it");
     let maintainer = world.stranger(9);
-    assert_eq!(maintain(&mut world).refusal, refusal::VOLUME_BUSY, "one at a time");
+    assert_eq!(maintain(&mut world).refusal(), Some(Refusal::VolumeBusy), "one at a time");
     let taken = world.attach("v", false).volume.expect("without force");
     assert!(!taken.is_maintained && taken.epoch == maintained.epoch + 1);
     let client = (world.session, world.sequence);
     (world.session, world.sequence) = maintainer;
-    assert_eq!(world.checkpoint(&volume, maintained.epoch, 1, 1, &[]), refusal::VOLUME_FENCED);
+    assert_eq!(world.checkpoint(&volume, maintained.epoch, 1, 1, &[]), Some(Refusal::VolumeFenced));
     (world.session, world.sequence) = client;
     let detach = DetachVolume { volume: volume.id, epoch: taken.epoch, ..DetachVolume::default() };
     assert!(!world.command(1, Body::DetachVolume(detach)).volume.expect("volume").is_untidy);
@@ -144,7 +153,7 @@ fn maintenance_owner_takes_only_detached_volumes_and_yields_to_any_attach() {
     let renamed = world.command(1, to).volume.expect("renamed");
     assert!(!renamed.is_maintained && renamed.session == 0);
     let body = AttachVolume { name: "w".into(), for_maintenance: true, ..AttachVolume::default() };
-    assert_eq!(world.command(1, Body::AttachVolume(body)).refusal, refusal::NONE);
+    assert_eq!(world.command(1, Body::AttachVolume(body)).refusal(), None);
     let trash = TrashVolume { name: "w".into(), keep_ms: 1000 };
     let row = world.command(1, Body::TrashVolume(trash)).trashed_volume.expect("in the trash");
     assert!(row.volume.session == 0 && !row.volume.is_maintained);
@@ -154,11 +163,11 @@ fn maintenance_owner_takes_only_detached_volumes_and_yields_to_any_attach() {
 fn chunks_stay_when_the_owner_ends_and_go_when_they_are_dropped() {
     let mut world = World::new();
     let volume = world.volume("v");
-    let epoch = world.attach("v", false).number;
+    let epoch = world.attach("v", false).volume.expect("attached").epoch;
     let (one, two) = (world.chunk(), world.chunk());
     world.take(&volume, epoch, one);
     assert_eq!(world.take(&volume, epoch, two).volume.map(|row| row.next_order), Some(2));
-    assert_eq!(world.take(&volume, epoch, two).refusal, refusal::CHUNK, "taken once");
+    assert_eq!(world.take(&volume, epoch, two).refusal(), Some(Refusal::Chunk), "taken once");
     world.end_session(&[one, two]);
     for chunk in [one, two] {
         world.sealed(chunk);
@@ -171,24 +180,24 @@ fn chunks_stay_when_the_owner_ends_and_go_when_they_are_dropped() {
     };
     assert!(told(&world), "who had it is gone");
     world.stranger(8);
-    let epoch = world.attach("v", false).number;
+    let epoch = world.attach("v", false).volume.expect("attached").epoch;
     assert!(!told(&world));
-    assert_eq!(world.checkpoint(&volume, epoch, two, 1, &[one]), refusal::NONE);
+    assert_eq!(world.checkpoint(&volume, epoch, two, 1, &[one]), None);
     assert_eq!((world.row(one), world.row(two).is_some()), (None, true));
-    assert_eq!(world.checkpoint(&volume, epoch, two, 2, &[one]), refusal::CHUNK, "it was dropped");
+    assert_eq!(world.checkpoint(&volume, epoch, two, 2, &[one]), Some(Refusal::Chunk), "it was dropped");
     let delete = |name: &str| Body::DeleteVolume(DeleteVolume { name: name.into() });
-    assert_eq!(world.command(1, delete("v")).refusal, refusal::VOLUME_BUSY);
+    assert_eq!(world.command(1, delete("v")).refusal(), Some(Refusal::VolumeBusy));
     world.command(1, Body::DetachVolume(DetachVolume { volume: volume.id, epoch, ..DetachVolume::default() }));
-    assert_eq!(world.command(1, delete("v")).refusal, refusal::NONE);
-    assert_eq!(world.attach("v", true).refusal, refusal::NO_VOLUME);
+    assert_eq!(world.command(1, delete("v")).refusal(), None);
+    assert_eq!(world.attach("v", true).refusal(), Some(Refusal::NoVolume));
     let purge = Command {
         partition: 1,
         body: Some(Body::PurgeVolume(PurgeVolume { volume: volume.id })),
         ..Command::default()
     };
-    assert!(!world.run(&purge).existed, "nothing is left");
+    assert!(!world.run(&purge).read::<PageDone>().has_more, "nothing is left");
     assert_eq!(world.row(two), None);
-    assert_eq!(world.run(&purge).refusal, refusal::NO_VOLUME);
+    assert_eq!(world.run(&purge).refusal(), Some(Refusal::NoVolume));
 }
 
 /// A volume that is attached, with chunks.
@@ -202,19 +211,19 @@ impl Journal {
     fn new() -> Journal {
         let mut world = World::new();
         let volume = world.volume("v");
-        let epoch = world.attach("v", false).number;
+        let epoch = world.attach("v", false).volume.expect("attached").epoch;
         Journal { world, volume, epoch }
     }
 
     /// A chunk of the journal, full.
     fn chunk(&mut self) -> u64 {
         let chunk = self.world.chunk();
-        assert_eq!(self.world.take(&self.volume, self.epoch, chunk).refusal, refusal::NONE);
+        assert_eq!(self.world.take(&self.volume, self.epoch, chunk).refusal(), None);
         self.world.sealed(chunk);
         chunk
     }
 
-    fn checkpoint(&mut self, root: u64, sequence: u64, drop: &[u64]) -> u32 {
+    fn checkpoint(&mut self, root: u64, sequence: u64, drop: &[u64]) -> Option<Refusal> {
         self.world.checkpoint(&self.volume, self.epoch, root, sequence, drop)
     }
 
@@ -223,15 +232,15 @@ impl Journal {
         self.world.command(1, Body::TakeSnapshot(body))
     }
 
-    fn forget(&mut self, name: &str) -> u32 {
+    fn forget(&mut self, name: &str) -> Option<Refusal> {
         let body = DeleteSnapshot { name: "v".into(), snapshot: name.into() };
-        self.world.command(1, Body::DeleteSnapshot(body)).refusal
+        self.world.command(1, Body::DeleteSnapshot(body)).refusal()
     }
 
     fn sweep(&self, volume: u64) {
         let body = Body::SweepVolume(SweepVolume { volume });
         let command = Command { partition: 1, body: Some(body), ..Command::default() };
-        while self.world.run(&command).existed {}
+        while self.world.run(&command).read::<PageDone>().has_more {}
     }
 
     fn there(&self, chunks: &[u64]) -> Vec<bool> {
@@ -244,7 +253,7 @@ impl Journal {
 
     fn detach(&mut self, sequence: u64) {
         let body = DetachVolume { volume: self.volume.id, epoch: self.epoch, sequence, ..DetachVolume::default() };
-        assert_eq!(self.world.command(1, Body::DetachVolume(body)).refusal, refusal::NONE);
+        assert_eq!(self.world.command(1, Body::DetachVolume(body)).refusal(), None);
     }
 }
 
@@ -253,23 +262,23 @@ fn chunks_stay_while_a_snapshot_may_need_them() {
     let mut journal = Journal::new();
     let (before, index) = (journal.chunk(), journal.chunk());
     assert!(!journal.snapshot("one", 5).snapshot.expect("taken").ready);
-    assert_eq!(journal.snapshot("one", 6).refusal, refusal::EXISTS);
-    assert_eq!(journal.snapshot("a/b", 6).refusal, refusal::MALFORMED);
-    assert_eq!(journal.checkpoint(index, 6, &[]), refusal::MALFORMED, "the snapshot's index comes first");
+    assert_eq!(journal.snapshot("one", 6).refusal(), Some(Refusal::Exists));
+    assert_eq!(journal.snapshot("a/b", 6).refusal(), Some(Refusal::Malformed));
+    assert_eq!(journal.checkpoint(index, 6, &[]), Some(Refusal::Malformed), "the snapshot's index comes first");
     // Its index may go to a chunk that is taken later.
     let late = journal.chunk();
-    assert_eq!(journal.checkpoint(late, 5, &[]), refusal::NONE);
+    assert_eq!(journal.checkpoint(late, 5, &[]), None);
     let after = journal.chunk();
-    assert_eq!(journal.checkpoint(after, 9, &[before, index, late]), refusal::NONE);
+    assert_eq!(journal.checkpoint(after, 9, &[before, index, late]), None);
     let root = journal.chunk();
-    assert_eq!(journal.checkpoint(root, 10, &[after]), refusal::NONE);
+    assert_eq!(journal.checkpoint(root, 10, &[after]), None);
     assert_eq!(journal.there(&[before, index, late, after, root]), [true, true, true, false, true]);
-    assert_eq!(journal.checkpoint(root, 11, &[before]), refusal::CHUNK, "dropped already");
-    assert_eq!(journal.forget("two"), refusal::NO_VOLUME);
-    assert_eq!(journal.forget("one"), refusal::NONE);
+    assert_eq!(journal.checkpoint(root, 11, &[before]), Some(Refusal::Chunk), "dropped already");
+    assert_eq!(journal.forget("two"), Some(Refusal::NoVolume));
+    assert_eq!(journal.forget("one"), None);
     journal.sweep(journal.volume.id);
     assert_eq!(journal.there(&[before, index, late, root]), [false, false, false, true]);
-    assert_eq!(journal.snapshot("one", 4).refusal, refusal::MALFORMED, "a moment that is past");
+    assert_eq!(journal.snapshot("one", 4).refusal(), Some(Refusal::Malformed), "a moment that is past");
     assert!(journal.snapshot("one", 10).snapshot.expect("taken").ready, "the row's index is of that moment");
 }
 
@@ -283,8 +292,12 @@ fn clone_keeps_what_it_was_made_of_when_snapshot_and_volume_are_deleted() {
         let from = CloneVolume { from: "v".into(), snapshot: "s".into(), name: name.into(), size, redundancy: None };
         Body::CloneVolume(from)
     };
-    assert_eq!(journal.world.command(1, clone("c", 1)).refusal, refusal::MALFORMED, "smaller than the snapshot");
-    assert_eq!(journal.world.command(1, clone("v", 0)).refusal, refusal::EXISTS);
+    assert_eq!(
+        journal.world.command(1, clone("c", 1)).refusal(),
+        Some(Refusal::Malformed),
+        "smaller than the snapshot"
+    );
+    assert_eq!(journal.world.command(1, clone("v", 0)).refusal(), Some(Refusal::Exists));
     let made = journal.world.command(1, clone("c", 0)).volume.expect("cloned");
     assert_eq!((made.size, made.base.as_ref().map(|base| base.name.as_str())), (1 << 30, Some("v@s")));
     // A snapshot of an unwritten clone reads as the clone's base.
@@ -292,19 +305,19 @@ fn clone_keeps_what_it_was_made_of_when_snapshot_and_volume_are_deleted() {
     let taken = journal.world.command(1, Body::TakeSnapshot(body)).snapshot.expect("taken");
     assert!(taken.ready && taken.root[0].chunk == root, "{taken:?}");
     let body = DeleteSnapshot { name: "c".into(), snapshot: "t".into() };
-    assert_eq!(journal.world.command(1, Body::DeleteSnapshot(body)).refusal, refusal::NONE);
+    assert_eq!(journal.world.command(1, Body::DeleteSnapshot(body)).refusal(), None);
     let other = journal.chunk();
     journal.checkpoint(other, 8, &[data, root]);
-    assert_eq!(journal.forget("s"), refusal::NONE);
+    assert_eq!(journal.forget("s"), None);
     journal.sweep(journal.volume.id);
     assert_eq!(journal.there(&[data, root, other]), [true, true, true], "the clone needs them");
-    assert_eq!(journal.forget("s"), refusal::NO_VOLUME, "its name is free");
+    assert_eq!(journal.forget("s"), Some(Refusal::NoVolume), "its name is free");
     journal.detach(8);
     journal.world.command(1, Body::DeleteVolume(DeleteVolume { name: "v".into() }));
     journal.sweep(journal.volume.id);
     assert_eq!(journal.there(&[data, root, other]), [true, true, false]);
     // Once its own index is whole, the clone lets go.
-    let epoch = journal.world.attach("c", false).number;
+    let epoch = journal.world.attach("c", false).volume.expect("attached").epoch;
     let own = journal.world.chunk();
     journal.world.take(&made, epoch, own);
     let extent = |chunk| vec![ExtentRow { logical: 0, chunk, offset: 0, len: 10 }];
@@ -325,7 +338,7 @@ fn clone_that_was_cleared_does_not_read_as_what_it_was_made_of() {
     let body = CloneVolume { from: "v".into(), snapshot: "s".into(), name: "c".into(), size: 0, redundancy: None };
     let made = journal.world.command(1, Body::CloneVolume(body)).volume.expect("cloned");
     assert!(made.base_to_read().is_some());
-    let epoch = journal.world.attach("c", false).number;
+    let epoch = journal.world.attach("c", false).volume.expect("attached").epoch;
     let taken = |name: &str, sequence| {
         Body::TakeSnapshot(TakeSnapshot { name: "c".into(), snapshot: name.into(), epoch, sequence })
     };
@@ -351,13 +364,13 @@ fn volume_is_rolled_back_to_what_its_chunks_still_hold() {
         let body = RollBack { volume, epoch, snapshot: snapshot.into(), sequence: 9, from_order: 0 };
         journal.world.command(1, Body::RollBack(body))
     };
-    assert_eq!(back(&mut journal, "t").refusal, refusal::NO_VOLUME);
+    assert_eq!(back(&mut journal, "t").refusal(), Some(Refusal::NoVolume));
     let row = back(&mut journal, "s").volume.expect("rolled back");
     assert_eq!((row.root[0].chunk, row.sequence), (root, 9));
-    assert_eq!(journal.forget("s"), refusal::NONE);
+    assert_eq!(journal.forget("s"), None);
     journal.sweep(journal.volume.id);
     assert_eq!(journal.there(&[data, root, later]), [true, true, true], "the volume needs them again");
-    assert_eq!(journal.checkpoint(data, 10, &[later, root]), refusal::NONE);
+    assert_eq!(journal.checkpoint(data, 10, &[later, root]), None);
     assert_eq!(journal.there(&[data, root, later]), [true, false, false]);
 }
 
@@ -370,7 +383,7 @@ fn snapshots_without_an_owner_and_wishes_to_one() {
         let body = TakeSnapshot { name: "v".into(), snapshot: snapshot.into(), epoch: 0, sequence: 0 };
         journal.world.command(1, Body::TakeSnapshot(body))
     };
-    assert_eq!(take(&mut journal, "s").refusal, refusal::VOLUME_BUSY, "its owner knows more");
+    assert_eq!(take(&mut journal, "s").refusal(), Some(Refusal::VolumeBusy), "its owner knows more");
     let want = |journal: &mut Journal, snapshot: &str, withdraw| {
         let body = WantSnapshot { name: "v".into(), snapshot: snapshot.into(), withdraw };
         journal.world.command(1, Body::WantSnapshot(body)).volume.map(|row| row.wanted)
@@ -381,24 +394,24 @@ fn snapshots_without_an_owner_and_wishes_to_one() {
     assert_eq!(journal.snapshot("w", 7).volume.expect("taken").wanted, Vec::<String>::new());
     assert_eq!(want(&mut journal, "w", false), None, "it is there");
     journal.detach(7);
-    assert_eq!(take(&mut journal, "s").refusal, refusal::VOLUME_BUSY, "records were left");
-    journal.epoch = journal.world.attach("v", false).number;
-    assert_eq!(journal.checkpoint(root, 7, &[]), refusal::NONE);
+    assert_eq!(take(&mut journal, "s").refusal(), Some(Refusal::VolumeBusy), "records were left");
+    journal.epoch = journal.world.attach("v", false).volume.expect("attached").epoch;
+    assert_eq!(journal.checkpoint(root, 7, &[]), None);
     journal.detach(7);
     assert!(take(&mut journal, "s").snapshot.expect("taken").ready);
     let rename = RenameVolume { name: "v".into(), to: "u".into() };
-    assert_eq!(journal.world.command(1, Body::RenameVolume(rename)).refusal, refusal::NONE);
-    assert_eq!(journal.world.attach("v", false).refusal, refusal::NO_VOLUME);
-    assert_eq!(journal.world.attach("u", false).refusal, refusal::NONE);
+    assert_eq!(journal.world.command(1, Body::RenameVolume(rename)).refusal(), None);
+    assert_eq!(journal.world.attach("v", false).refusal(), Some(Refusal::NoVolume));
+    assert_eq!(journal.world.attach("u", false).refusal(), None);
     let mut again = |only_epoch, only_volume| {
         let (name, owner) = ("u".into(), "o".into());
         let again = AttachVolume { name, owner, take_over: true, only_epoch, only_volume, for_maintenance: false };
         journal.world.command(1, Body::AttachVolume(again))
     };
     let had = again(0, 0).volume.expect("attached");
-    assert_eq!(again(1, had.id).refusal, refusal::VOLUME_FENCED, "somebody had it since");
-    assert_eq!(again(had.epoch, had.id + 1).refusal, refusal::VOLUME_FENCED, "another volume has that name now");
-    assert_eq!(again(had.epoch, had.id).refusal, refusal::NONE);
+    assert_eq!(again(1, had.id).refusal(), Some(Refusal::VolumeFenced), "somebody had it since");
+    assert_eq!(again(had.epoch, had.id + 1).refusal(), Some(Refusal::VolumeFenced), "another volume has that name now");
+    assert_eq!(again(had.epoch, had.id).refusal(), None);
 }
 
 #[test]
@@ -410,7 +423,7 @@ fn key_of_a_volume_goes_with_it_and_stays_with_its_clones() {
     let made = world.command(1, Body::CreateVolume(body)).volume.expect("made");
     assert_eq!(made.encryption, encryption);
     let body = TakeSnapshot { name: "v".into(), snapshot: "s".into(), epoch: 0, sequence: 0 };
-    assert_eq!(world.command(1, Body::TakeSnapshot(body)).refusal, refusal::NONE);
+    assert_eq!(world.command(1, Body::TakeSnapshot(body)).refusal(), None);
     let body = CloneVolume { from: "v".into(), snapshot: "s".into(), name: "c".into(), size: 0, redundancy: None };
     assert_eq!(world.command(1, Body::CloneVolume(body)).volume.expect("cloned").encryption, encryption);
     let kept = world.command(1, Body::TrashVolume(TrashVolume { name: "v".into(), keep_ms: KEEP_MS }));
@@ -432,11 +445,15 @@ fn encrypted_volume_that_is_asked_for_twice_is_made_once() {
     let asked =
         |encryption| Body::CreateVolume(CreateVolume { name: "v".into(), size: 1 << 30, redundancy, encryption });
     let made = world.command(1, asked(drawn(1, 1)));
-    assert_eq!(made.refusal, refusal::NONE);
+    assert_eq!(made.refusal(), None);
     world.sequence -= 1;
     assert_eq!(world.command(1, asked(drawn(1, 9))), made, "with the key that was drawn first");
     world.sequence -= 1;
-    assert_eq!(world.command(1, asked(drawn(2, 1))).refusal, refusal::OTHER_BODY, "another cipher is another command");
+    assert_eq!(
+        world.command(1, asked(drawn(2, 1))).refusal(),
+        Some(Refusal::OtherBody),
+        "another cipher is another command"
+    );
 }
 
 const KEEP_MS: u64 = 1000;
@@ -464,7 +481,7 @@ fn volume_goes_to_the_trash_whole_and_comes_back_as_it_was() {
     let (data, root) = (journal.chunk(), journal.chunk());
     journal.checkpoint(root, 5, &[]);
     journal.snapshot("s", 5);
-    assert_eq!(journal.discard("v").refusal, refusal::VOLUME_BUSY, "it is attached");
+    assert_eq!(journal.discard("v").refusal(), Some(Refusal::VolumeBusy), "it is attached");
     journal.detach(5);
     let was = journal.world.attach("v", false).volume.expect("attached");
     journal.epoch = was.epoch;
@@ -476,24 +493,24 @@ fn volume_goes_to_the_trash_whole_and_comes_back_as_it_was() {
     journal.world.sequence -= 1;
     assert_eq!(journal.discard("v"), trashed, "asked again, it is the same one");
     // It is unreachable by name, number and epoch.
-    assert_eq!(journal.discard("v").refusal, refusal::NO_VOLUME);
-    assert_eq!(journal.world.attach("v", true).refusal, refusal::NO_VOLUME);
-    assert_eq!(journal.checkpoint(root, 6, &[data]), refusal::NO_VOLUME);
-    assert_eq!(journal.snapshot("t", 6).refusal, refusal::NO_VOLUME);
-    assert_eq!(journal.forget("s"), refusal::NO_VOLUME);
+    assert_eq!(journal.discard("v").refusal(), Some(Refusal::NoVolume));
+    assert_eq!(journal.world.attach("v", true).refusal(), Some(Refusal::NoVolume));
+    assert_eq!(journal.checkpoint(root, 6, &[data]), Some(Refusal::NoVolume));
+    assert_eq!(journal.snapshot("t", 6).refusal(), Some(Refusal::NoVolume));
+    assert_eq!(journal.forget("s"), Some(Refusal::NoVolume));
     let fresh = journal.world.chunk();
-    assert_eq!(journal.world.take(&volume, epoch, fresh).refusal, refusal::NO_VOLUME);
+    assert_eq!(journal.world.take(&volume, epoch, fresh).refusal(), Some(Refusal::NoVolume));
     // Its name is free, and a new volume takes it.
     let other = journal.world.volume("v");
     assert_ne!(other.id, volume.id);
-    assert_eq!(journal.restore("").refusal, refusal::EXISTS);
-    assert_eq!(journal.restore("a/b").refusal, refusal::MALFORMED);
+    assert_eq!(journal.restore("").refusal(), Some(Refusal::Exists));
+    assert_eq!(journal.restore("a/b").refusal(), Some(Refusal::Malformed));
     let back = journal.restore("w").volume.expect("restored");
     assert_eq!((back.id, back.name.as_str(), back.root[0].chunk), (volume.id, "w", root));
-    assert_eq!(journal.restore("x").refusal, refusal::NO_VOLUME, "it is there already");
+    assert_eq!(journal.restore("x").refusal(), Some(Refusal::NoVolume), "it is there already");
     assert_eq!(journal.there(&[data, root]), [true, true]);
     assert_eq!(journal.snapshots(volume.id).len(), 1);
-    assert_eq!(journal.world.attach("w", false).number, epoch + 1, "its epochs go on");
+    assert_eq!(journal.world.attach("w", false).volume.expect("attached").epoch, epoch + 1, "its epochs go on");
 }
 
 #[test]
@@ -510,11 +527,11 @@ fn volume_in_the_trash_is_given_up_when_its_time_is_over_and_its_clones_stay() {
     journal.discard("v");
     let sweep = Body::SweepVolume(SweepVolume { volume: journal.volume.id });
     let sweep = Command { partition: 1, body: Some(sweep), ..Command::default() };
-    assert_eq!(journal.world.run(&sweep).refusal, refusal::NO_VOLUME, "nothing of it is given back");
-    assert_eq!(journal.give_up(9 + KEEP_MS - 1).refusal, refusal::TRASH, "it is to be kept");
+    assert_eq!(journal.world.run(&sweep).refusal(), Some(Refusal::NoVolume), "nothing of it is given back");
+    assert_eq!(journal.give_up(9 + KEEP_MS - 1).refusal(), Some(Refusal::Trash), "it is to be kept");
     assert!(journal.give_up(9 + KEEP_MS).volume.expect("given up").deleting);
-    assert_eq!(journal.give_up(9 + KEEP_MS).refusal, refusal::NO_VOLUME, "once");
-    assert_eq!(journal.restore("").refusal, refusal::NO_VOLUME);
+    assert_eq!(journal.give_up(9 + KEEP_MS).refusal(), Some(Refusal::NoVolume), "once");
+    assert_eq!(journal.restore("").refusal(), Some(Refusal::NoVolume));
     journal.sweep(journal.volume.id);
     assert_eq!(journal.there(&[data, root, later]), [true, true, false], "the clone needs the others");
     assert!(journal.snapshots(journal.volume.id)[0].hidden);
@@ -532,15 +549,15 @@ fn owner_is_asked_to_make_a_volume_smaller_and_no_later_one() {
         journal.world.command(1, Body::ResizeVolume(ResizeVolume { name: "v".into(), size, epoch }))
     };
     let epoch = journal.epoch;
-    assert_eq!(ask(&mut journal, Some(wanted), epoch).refusal, refusal::VOLUME_BUSY, "nobody has asked");
+    assert_eq!(ask(&mut journal, Some(wanted), epoch).refusal(), Some(Refusal::VolumeBusy), "nobody has asked");
     assert_eq!(ask(&mut journal, Some(wanted), 0).volume.expect("asked").wanted_size, Some(wanted));
     let other = WantedSize { size: 5, is_begun: true, ..wanted };
-    assert_eq!(ask(&mut journal, Some(other), epoch).refusal, refusal::VOLUME_BUSY, "not for that");
+    assert_eq!(ask(&mut journal, Some(other), epoch).refusal(), Some(Refusal::VolumeBusy), "not for that");
     let begun = WantedSize { is_begun: true, ..wanted };
     assert_eq!(ask(&mut journal, Some(begun), epoch).volume.expect("answered").wanted_size, Some(begun));
     let larger = resize(&mut journal, 2 << 30, 0).volume.expect("larger");
     assert_eq!(larger.wanted_size, Some(begun), "anybody may make it larger meanwhile");
-    assert_eq!(resize(&mut journal, 1 << 20, epoch + 1).refusal, refusal::VOLUME_BUSY, "not the owner's epoch");
+    assert_eq!(resize(&mut journal, 1 << 20, epoch + 1).refusal(), Some(Refusal::VolumeBusy), "not the owner's epoch");
     let smaller = resize(&mut journal, 1 << 20, epoch).volume.expect("smaller");
     assert_eq!((smaller.size, smaller.wanted_size), (1 << 20, None));
     ask(&mut journal, Some(wanted), 0);
@@ -549,7 +566,7 @@ fn owner_is_asked_to_make_a_volume_smaller_and_no_later_one() {
     journal.epoch = next.epoch;
     ask(&mut journal, Some(wanted), 0);
     journal.detach(0);
-    assert_eq!(ask(&mut journal, Some(wanted), 0).refusal, refusal::VOLUME_BUSY, "nobody has it");
+    assert_eq!(ask(&mut journal, Some(wanted), 0).refusal(), Some(Refusal::VolumeBusy), "nobody has it");
     assert_eq!(ask(&mut journal, None, 0).volume.expect("withdrawn").wanted_size, None);
 }
 
@@ -562,10 +579,10 @@ fn flat_clone_lets_go_of_its_base_when_no_older_snapshot_of_it_is_left() {
     let flatten = |journal: &mut Journal, name: &str, stop| {
         journal.world.command(1, Body::FlattenVolume(FlattenVolume { name: name.into(), stop }))
     };
-    assert_eq!(flatten(&mut journal, "v", false).refusal, refusal::MALFORMED, "it is no clone");
+    assert_eq!(flatten(&mut journal, "v", false).refusal(), Some(Refusal::Malformed), "it is no clone");
     let body = CloneVolume { from: "v".into(), snapshot: "s".into(), name: "c".into(), size: 0, redundancy: None };
     let clone = journal.world.command(1, Body::CloneVolume(body)).volume.expect("cloned");
-    let epoch = journal.world.attach("c", false).number;
+    let epoch = journal.world.attach("c", false).volume.expect("attached").epoch;
     let own = journal.world.chunk();
     journal.world.take(&clone, epoch, own);
     let snapshot = |journal: &mut Journal, name: &str, sequence| {
@@ -589,11 +606,11 @@ fn flat_clone_lets_go_of_its_base_when_no_older_snapshot_of_it_is_left() {
     let base = journal.snapshots(journal.volume.id);
     assert_eq!(base[0].clones, 1);
     let body = DeleteSnapshot { name: "c".into(), snapshot: "before".into() };
-    assert_eq!(journal.world.command(1, Body::DeleteSnapshot(body)).refusal, refusal::NONE);
+    assert_eq!(journal.world.command(1, Body::DeleteSnapshot(body)).refusal(), None);
     journal.sweep(clone.id);
     let row = journal.world.attach("c", true).volume.expect("attached");
     assert_eq!((row.base, row.is_alone), (None, false));
     assert_eq!(journal.snapshots(journal.volume.id)[0].clones, 0);
-    assert_eq!(journal.forget("s"), refusal::NONE);
+    assert_eq!(journal.forget("s"), None);
     assert_eq!(journal.snapshots(journal.volume.id), []);
 }

@@ -3,7 +3,8 @@
 //! It proposes one page after another and pauses between them, leaving most of the leader's time to clients. Progress
 //! is in the state, so the next leader continues from there. `apply` decides whether a page may be removed.
 
-use proto::meta::{Body, refusal};
+use proto::meta::Body;
+use proto::outcome::PageDone;
 use proto::rows::TrashRow;
 use proto::trash::PurgePage;
 
@@ -30,12 +31,12 @@ impl Periodic for BucketPurge {
             let began = clock.now();
             let bucket = row.bucket.id;
             let outcome = context.propose_in(bucket, Body::PurgePage(PurgePage { bucket })).await?;
-            if outcome.refusal != refusal::NONE {
+            if outcome.refusal().is_some() {
                 // This replica's state was stale; the next round sees the current one.
-                tracing::debug!(bucket, text = %outcome.text, "a page was not purged");
+                tracing::debug!(bucket, text = %outcome.text(), "a page was not purged");
                 return Ok(());
             }
-            if !outcome.existed {
+            if !outcome.read::<PageDone>().has_more {
                 self.purged += 1;
                 context.platform.cover("bucket is purged");
                 tracing::info!(bucket, name = %row.bucket.name, "a bucket in the trash is purged");

@@ -12,6 +12,7 @@ use std::time::Duration;
 use platform::clock::Instant;
 use proto::chunk::ShardName;
 use proto::meta::{Body, DiskShards, DropShards, LoseDisk};
+use proto::outcome::Counted;
 use proto::rows::{ChunkRow, ChunkState, DiskRow, DiskState};
 use proto::{keys, level};
 use types::ids::{ChunkId, DiskId};
@@ -108,7 +109,7 @@ impl DiskFailure {
                 continue;
             }
             let body = DropShards { disk: *disk, most: CHUNKS_PER_COMMAND as u32 };
-            while context.propose_own(Body::DropShards(body)).await?.number > 0 {
+            while context.propose_own(Body::DropShards(body)).await?.read::<Counted>().count > 0 {
                 context.platform.cover("shards of a lost disk are dropped");
             }
             self.emptied_disks.insert(*disk);

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use proto::keys::{self, table};
 use proto::lifecycle::{Due, LifecycleScanRow, LifecycleTime, RunLifecycle};
 use proto::meta::Body;
+use proto::outcome::Counted;
 use proto::rows::{ObjectRow, UploadRow};
 use proto::version::{Transition, VersionRef};
 
@@ -78,7 +79,7 @@ impl LifecycleScan {
         }
         let has_more = !scan.position.is_empty();
         let command = RunLifecycle { bucket, generation: row.generation, day_ms, rows: page.rows, scan };
-        self.actions += context.propose_in(bucket, Body::RunLifecycle(command)).await?.number;
+        self.actions += context.propose_in(bucket, Body::RunLifecycle(command)).await?.read::<Counted>().count;
         self.transitions.extend(page.transitions);
         yield_to_clients(context, began).await;
         Ok(has_more)

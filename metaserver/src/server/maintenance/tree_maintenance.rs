@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use proto::keys;
 use proto::meta::{Body, Command};
+use proto::outcome::Progress;
 use proto::tree::change::MaintainTree;
 
 use super::periodic::{Periodic, RunsOn};
@@ -60,6 +61,6 @@ impl TreeMaintenance {
             .await?;
         self.page_count += 1;
         clock.sleep(clock.now().saturating_since(began)).await;
-        Ok(outcome.existed)
+        Ok(outcome.read::<Progress>().has_more)
     }
 }

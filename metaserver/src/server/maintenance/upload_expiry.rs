@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use proto::meta::{Body, Command, ExpireUpload, refusal};
+use proto::meta::{Body, Command, ExpireUpload};
 use proto::rows::{PartRow, UploadRow};
 use proto::{keys, level};
 use types::ids::Partition;
@@ -61,7 +61,7 @@ impl Periodic for UploadExpiry {
                 let (bucket, key) = (body.bucket, body.key.clone());
                 let body = Some(Body::ExpireUpload(body));
                 let command = Command { partition: partition.0.into(), body, ..Command::default() };
-                if context.propose(command).await?.refusal == refusal::NONE {
+                if context.propose(command).await?.refusal().is_none() {
                     self.removed += 1;
                     tracing::info!(bucket, key, "an inactive upload is removed with its parts");
                 }

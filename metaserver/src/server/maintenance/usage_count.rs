@@ -3,6 +3,7 @@
 use proto::bucket::CountUsage;
 use proto::level;
 use proto::meta::Body;
+use proto::outcome::Progress;
 use proto::rows::BucketKind;
 
 use super::periodic::{Periodic, RunsOn, yield_to_clients};
@@ -33,7 +34,8 @@ impl Periodic for UsageCount {
             let (bucket, mut has_more) = (entry.bucket.id, true);
             while has_more {
                 let began = context.platform.clock().now();
-                has_more = context.propose_in(bucket, Body::CountUsage(CountUsage { bucket })).await?.existed;
+                let outcome = context.propose_in(bucket, Body::CountUsage(CountUsage { bucket })).await?;
+                has_more = outcome.read::<Progress>().has_more;
                 yield_to_clients(context, began).await;
             }
         }

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use proto::meta::{Body, Command, refusal};
+use proto::meta::{Body, Command};
+use proto::outcome::PageDone;
 use proto::trash::GiveUpVolume;
 use proto::volume::{PurgeVolume, SweepVolume, VolumeRow};
 use proto::{keys, level};
@@ -45,7 +46,7 @@ async fn expire_trashed(context: &Context) -> Result<(), MetaServerError> {
         let body = Body::GiveUpVolume(GiveUpVolume { volume, only_if_due: true });
         let command = Command { partition: (volume >> 48) as u32, body: Some(body), ..Command::default() };
         let outcome = context.propose(command).await?;
-        if outcome.refusal == refusal::NONE {
+        if outcome.refusal().is_none() {
             tracing::info!(volume, name, "the time of a volume in the trash is over");
             context.platform.cover("volume in the trash is given up");
         }
@@ -78,7 +79,7 @@ async fn sweep(context: &Context) -> Result<usize, MetaServerError> {
             };
             let command = Command { partition: (volume >> 48) as u32, body: Some(body), ..Command::default() };
             let outcome = context.propose(command).await?;
-            if outcome.refusal != refusal::NONE || !outcome.existed {
+            if outcome.refusal().is_some() || !outcome.read::<PageDone>().has_more {
                 tracing::info!(volume, "what a deleted volume or snapshot held is given back");
                 break;
             }

@@ -8,7 +8,8 @@ use platform::injected::InjectedBug;
 use proto::class::SetClass;
 use proto::level;
 use proto::members::SetRedundancy;
-use proto::meta::{Body, Command, Outcome, refusal};
+use proto::meta::{Body, Command};
+use proto::outcome::{Outcome, Registered};
 use proto::service::{class, code};
 
 use super::kms::Kms;
@@ -73,15 +74,15 @@ impl Commands {
         if outcome.volume.is_some() || outcome.trashed_volume.is_some() {
             self.volume_watch.notify();
         }
-        if registers_disk && outcome.refusal == refusal::NONE {
-            inventory.note_restart(outcome.number);
+        if registers_disk && outcome.refusal().is_none() {
+            inventory.note_restart(outcome.read::<Registered>().id);
         }
         if registers_session {
             // Its first heartbeat comes a little later; until then the registration counts as one.
             let now = context.platform.clock().now();
             let mut liveness = context.liveness.borrow_mut();
             liveness.begin(context.replica.term(), now);
-            liveness.record_session(outcome.number, now);
+            liveness.record_session(outcome.read::<Registered>().id, now);
         }
         Ok(outcome)
     }

@@ -1,8 +1,10 @@
 //! Grants of new chunks to a writer.
 
 use proto::level;
-use proto::meta::{Body, Command, GrantChunks, Outcome, refusal};
+use proto::meta::{Body, Command, GrantChunks};
+use proto::outcome::Outcome;
 use proto::plans::GrantRequest;
+use proto::refusal::Refusal;
 use proto::service::{class, code};
 
 use crate::server::allocator::Allocator;
@@ -43,7 +45,7 @@ pub(super) async fn grant(
         ..Command::default()
     };
     let outcome = context.propose(command).await?;
-    if outcome.refusal == refusal::OTHER_BODY {
+    if outcome.refusal() == Some(Refusal::OtherBody) {
         // A retry was planned on other disks, so the outcome of the first attempt cannot be returned.
         return Err(MetaServerError::new(
             class::REFETCH,
@@ -51,7 +53,7 @@ pub(super) async fn grant(
             "grant was planned twice; ask with a new sequence",
         ));
     }
-    if outcome.refusal == refusal::DISK {
+    if outcome.refusal() == Some(Refusal::Disk) {
         return Err(MetaServerError::new(
             class::REFETCH,
             code::OTHER,

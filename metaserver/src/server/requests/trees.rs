@@ -20,7 +20,7 @@ pub(super) fn answer(context: &Context, ask: &AskTree) -> Result<View, MetaServe
         operations::answer(tree, &ask.caller, ask.question.as_ref().ok_or(Errno::Unsupported)?)
     });
     let answer = match answer {
-        Err(TreeError::Errno(errno)) => TreeView { refusal: errno.refusal(), ..TreeView::default() },
+        Err(TreeError::Errno(errno)) => TreeView::failed(errno),
         answer => answer?,
     };
     let extents = answer.map.iter().flat_map(|map| &map.spans).flat_map(|span| &span.extents);

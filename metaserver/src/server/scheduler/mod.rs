@@ -14,7 +14,8 @@ use std::rc::Rc;
 
 use platform::clock::Instant;
 use proto::members::{PlanView, why};
-use proto::meta::{Body, FinishMove, StartMove, refusal};
+use proto::meta::{Body, FinishMove, StartMove};
+use proto::outcome::MoveStarted;
 use proto::plans::{Job, LeaseJobRequest};
 
 use self::drains::Drains;
@@ -112,7 +113,7 @@ impl Scheduler {
         let pinned = self.plan.pin(planned.clone());
         let outcome = self.context.propose_own(Body::StartMove(start)).await?;
         drop(pinned);
-        if outcome.refusal != refusal::NONE {
+        if outcome.refusal().is_some() {
             // The state has changed since the job was planned.
             self.repairs.requeue(planned.chunk)?;
             return Ok(Job::default());
@@ -120,8 +121,9 @@ impl Scheduler {
         let since = self.context.platform.clock().now();
         tracing::info!(chunk = planned.chunk, why = planned.why, executor = %ask.executor, "move leased");
         let lease = Lease { chunk: planned.chunk, since, why: planned.why, executor: ask.executor };
-        self.leased.borrow_mut().insert(outcome.number, lease);
-        Ok(Job { chunk: outcome.chunks.into_iter().next(), live: Vec::new() })
+        let MoveStarted { id, chunks } = outcome.read();
+        self.leased.borrow_mut().insert(id, lease);
+        Ok(Job { chunk: chunks.into_iter().next(), live: Vec::new() })
     }
 
     async fn finish(&self, done: FinishMove) -> Result<(), MetaServerError> {
@@ -135,7 +137,7 @@ impl Scheduler {
         }
         let (why, began) = self.leased.borrow_mut().remove(&done.id).map_or((0, now), |lease| (lease.why, lease.since));
         let outcome = self.context.propose_own(Body::FinishMove(done)).await?;
-        if outcome.refusal == refusal::NONE && done.commit {
+        if outcome.refusal().is_none() && done.commit {
             match why {
                 why::DRAIN => self.drains.finished(bytes, began, now),
                 why::REPAIR => self.repairs.finished(done.chunk, bytes, began, now),

@@ -113,7 +113,7 @@ fn disk_that_answers_is_kept_while_a_commit_may_name_what_only_it_has() {
         world.wait(2).await;
         world.heard_disk(3).await;
         world.server.parts.sealer.seal_chunk(open.chunk, true).await.expect("release");
-        assert_eq!(world.asked(8, remove()).await, Ok(0));
+        assert_eq!(world.asked(8, remove()).await, Ok(None));
         assert!(!world.is_in(3));
     });
 }
@@ -123,7 +123,7 @@ fn open_chunk_on_lost_disks_is_sealed_empty_unless_an_object_names_it() {
     story(|world| async move {
         for level in 2..=proto::level::EMPTY_SEALS {
             let raise = Body::RaiseLevel(proto::members::RaiseLevel { level });
-            assert_eq!(world.server.context().propose_own(raise).await.expect("raised").refusal, 0);
+            assert_eq!(world.server.context().propose_own(raise).await.expect("raised").refusal(), None);
         }
         world.silent_disk(3).await;
         // Its store answers no fence either.
@@ -139,7 +139,7 @@ fn open_chunk_on_lost_disks_is_sealed_empty_unless_an_object_names_it() {
         let granted = world.command(4, Body::GrantChunks(grant)).await.chunks;
         let (unused, named) = (granted[0].chunk, granted[1].chunk);
         let create = CreateBucket { name: "other".into(), owner: "u".into(), ..CreateBucket::default() };
-        let bucket = world.command(5, Body::CreateBucket(create)).await.number;
+        let bucket = world.command(5, Body::CreateBucket(create)).await.bucket.expect("a bucket").id;
         let body = NewBody {
             size: 9,
             extents: vec![ExtentRow { logical: 0, chunk: named, offset: 0, len: 9 }],

@@ -1,16 +1,16 @@
 //! A disk is drained: what the leader plans, leases and reports.
 
 use proto::members::{AskSafety, DrainDisks, RemoveDisk, why};
-use proto::meta::{Body, Command, FinishMove, GrantChunks, PlannedChunk, refusal};
+use proto::meta::{Body, Command, FinishMove, GrantChunks, PlannedChunk};
 use proto::plans::{DiskReport, Heartbeat, LeaseJobRequest};
+use proto::refusal::Refusal;
 use proto::rows::DiskRow;
 use proto::service::{class, code};
 
 use super::{Fake, World, story};
 use crate::server::placement::liveness::Liveness;
-use crate::server::requests::heartbeat;
 use crate::server::requests::preconditions::can_drain;
-use crate::server::requests::removal;
+use crate::server::requests::{heartbeat, removal};
 
 impl World {
     /// Registers a disk that sends no heartbeats, on a node with the same number.
@@ -59,10 +59,10 @@ impl World {
         });
     }
 
-    pub(super) async fn asked(&self, sequence: u64, body: Body) -> Result<u32, u32> {
+    pub(super) async fn asked(&self, sequence: u64, body: Body) -> Result<Option<Refusal>, u32> {
         let command = Command { session: 1, sequence, body: Some(body), ..Command::default() };
         let outcome = self.server.requests.commands.propose(command.into()).await;
-        outcome.map(|outcome| outcome.refusal).map_err(|error| error.failure().code)
+        outcome.map(|outcome| outcome.refusal()).map_err(|error| error.failure().code)
     }
 
     async fn lease(&self, done: Option<FinishMove>) -> proto::plans::Job {
@@ -91,7 +91,7 @@ fn move_of_an_executor_that_died_is_soon_carried_out_by_another() {
     story(|world| async move {
         world.third_disk().await;
         let drain = Body::DrainDisks(DrainDisks { disks: vec![1], draining: true });
-        assert_eq!(world.asked(4, drain).await, Ok(0));
+        assert_eq!(world.asked(4, drain).await, Ok(None));
         let (first, _) = world.lease_soon("n2").await;
         assert_eq!(world.lease_by("n3", None).await.chunk, None, "it is under way");
         // n2 was started again, or did not get the answer; a failed move backs off for some seconds.
@@ -127,7 +127,7 @@ fn repair_begins_at_once_when_a_disk_is_given_up() {
             }
         });
         world.fakes.borrow_mut().remove(&1);
-        assert_eq!(world.asked(4, Body::RemoveDisk(RemoveDisk { disk: 1, lost: true })).await, Ok(0));
+        assert_eq!(world.asked(4, Body::RemoveDisk(RemoveDisk { disk: 1, lost: true })).await, Ok(None));
         world.wait(15).await;
         let after = leased.get().expect("a repair");
         assert!(after < std::time::Duration::from_secs(4), "after {after:?}");
@@ -159,7 +159,7 @@ fn executor_is_given_what_is_built_beside_it() {
             }
             world.server.parts.sealer.seal_chunk(chunk.chunk, false).await.map(|_| ()).map_err(|_| ()).expect("sealed");
         }
-        assert_eq!(world.asked(24, Body::RemoveDisk(RemoveDisk { disk: 1, lost: true })).await, Ok(0));
+        assert_eq!(world.asked(24, Body::RemoveDisk(RemoveDisk { disk: 1, lost: true })).await, Ok(None));
         assert_eq!(world.lease_by("n1", None).await.chunk, None, "none of its disks is in use");
         for disk in [5, 3, 4] {
             let job = world.lease_by(&format!("n{disk}"), None).await.chunk.expect("a job");
@@ -177,7 +177,7 @@ fn plan_shows_the_same_targets_while_a_move_is_starting() {
         }
         world.wait(1).await;
         let drain = Body::DrainDisks(DrainDisks { disks: vec![1], draining: true });
-        assert_eq!(world.asked(4, drain).await, Ok(0));
+        assert_eq!(world.asked(4, drain).await, Ok(None));
         let reported = || {
             let plan = world.server.parts.scheduler.plan().expect("plan");
             plan.moves.into_iter().find(|one| one.chunk == world.chunk).map(|one| one.targets)
@@ -227,9 +227,9 @@ fn status_of_a_drained_disk_is_not_stale() {
             target_redundancy: None,
             ..GrantChunks::default()
         };
-        assert_eq!(world.asked(4, Body::GrantChunks(grant)).await, Ok(refusal::NONE));
+        assert_eq!(world.asked(4, Body::GrantChunks(grant)).await, Ok(None));
         let drain = Body::DrainDisks(DrainDisks { disks: vec![3], draining: true });
-        assert_eq!(world.asked(5, drain).await, Ok(refusal::NONE));
+        assert_eq!(world.asked(5, drain).await, Ok(None));
         assert_eq!(shards_on(3), 1, "the cached status is dropped");
     });
 }
@@ -280,13 +280,13 @@ fn new_leader_does_not_say_which_disks_are_enough_before_it_has_heard_them() {
             .map_err(|error| error.failure().class);
         assert_eq!(reported.map(|_| ()), Err(class::RETRY));
         world.wait(2).await;
-        assert_eq!(world.asked(5, drain()).await, Ok(0));
+        assert_eq!(world.asked(5, drain()).await, Ok(None));
         // A disk that is still silent after a while is not waited for.
         world.silent_disk(4).await;
         *world.server.context().liveness.borrow_mut() = Liveness::default();
         world.wait(4).await;
         let drain = Body::DrainDisks(DrainDisks { disks: vec![1, 4], draining: false });
-        assert_eq!(world.asked(6, drain).await, Ok(0));
+        assert_eq!(world.asked(6, drain).await, Ok(None));
     });
 }
 
@@ -319,7 +319,7 @@ fn drained_disk_is_emptied_as_it_was_planned_and_then_removed() {
         let drain = |disks: &[u64]| Body::DrainDisks(DrainDisks { disks: disks.to_vec(), draining: true });
         assert_eq!(world.asked(4, drain(&[1, 2])).await, Err(code::CONFLICT), "two copies need two domains");
         assert_eq!(world.server.parts.scheduler.plan().expect("plan").moves, []);
-        assert_eq!(world.asked(5, drain(&[1])).await, Ok(0));
+        assert_eq!(world.asked(5, drain(&[1])).await, Ok(None));
         let plan = world.server.parts.scheduler.plan().expect("plan");
         let planned = &plan.moves[0];
         assert_eq!((plan.moves.len(), planned.why, planned.chunk), (1, why::DRAIN, world.chunk));
@@ -330,7 +330,7 @@ fn drained_disk_is_emptied_as_it_was_planned_and_then_removed() {
         assert_eq!(pending.shards.iter().map(|shard| shard.disk).collect::<Vec<u64>>(), planned.targets);
         world.hold(3, pending.shards[0].placement, world.chunk, 100);
         assert!(world.server.parts.scheduler.plan().expect("plan").moves[0].under_way);
-        assert_ne!(world.asked(6, Body::RemoveDisk(RemoveDisk { disk: 1, lost: false })).await, Ok(0));
+        assert_ne!(world.asked(6, Body::RemoveDisk(RemoveDisk { disk: 1, lost: false })).await, Ok(None));
         let done = FinishMove { chunk: world.chunk, id: pending.id, commit: true };
         assert_eq!(world.lease(Some(done)).await.chunk, None);
         assert_eq!(world.server.parts.scheduler.plan().expect("plan").moves, []);
@@ -346,7 +346,7 @@ fn drained_disk_is_emptied_as_it_was_planned_and_then_removed() {
         assert!(safety(vec![2]).await.expect("answer").safe, "the other copy is left");
         assert!(!safety(vec![2, 3]).await.expect("answer").safe);
         assert_eq!(safety(vec![9]).await.expect("answer").unknown, "disk 9");
-        assert_eq!(world.asked(7, Body::RemoveDisk(RemoveDisk { disk: 1, lost: false })).await, Ok(0));
+        assert_eq!(world.asked(7, Body::RemoveDisk(RemoveDisk { disk: 1, lost: false })).await, Ok(None));
         let report = DiskReport { disk: 1, total_bytes: 1, available_bytes: 1, failed: false, level: 0, filesystem: 0 };
         let ack = heartbeat::receive(world.server.context(), Heartbeat { sessions: vec![], disks: vec![report] })
             .await

@@ -47,7 +47,7 @@ fn bucket_that_was_given_up_is_purged_at_once() {
             world.command(4, Body::TrashBucket(TrashBucket { name: "bucket".into(), keep_ms: 7 * DAY_MS })).await;
         world.wait(5).await;
         assert_eq!(world.rows(table::TRASH), 1);
-        world.command(5, Body::PurgeBucket(PurgeBucket { bucket: outcome.number })).await;
+        world.command(5, Body::PurgeBucket(PurgeBucket { bucket: outcome.trashed.expect("trashed").bucket.id })).await;
         world.wait(5).await;
         assert_eq!((world.rows(table::TRASH), world.rows(table::OBJECT), world.rows(table::REFERENCE)), (0, 0, 0));
     });

@@ -1,15 +1,15 @@
 //! Inactive uploads expire, here after ten minutes.
 
-use proto::keys;
+use proto::keys::{self, partition_of};
 use proto::level;
 use proto::meta::{Body, CreateBucket, CreateUpload, NewBody, PutPart};
+use proto::outcome::UploadCreated;
 use proto::rows::{ClusterRow, PartRow, UploadRow};
 
 use super::{World, story};
 use crate::apply::txn::Txn;
 use crate::server::maintenance::upload_expiry::old_uploads;
 use crate::server::requests::uploads::unfinished_uploads;
-use proto::keys::partition_of;
 
 impl World {
     async fn part(&self, sequence: u64, bucket: u64, upload: u64) {
@@ -47,9 +47,9 @@ impl World {
 fn an_upload_goes_when_its_last_part_is_old_and_not_soon_after_an_upgrade() {
     story(async |world: World| {
         let bucket = CreateBucket { name: "other".into(), owner: "u".into(), kind: 0, ..CreateBucket::default() };
-        let bucket = world.command(10, Body::CreateBucket(bucket)).await.number;
+        let bucket = world.command(10, Body::CreateBucket(bucket)).await.bucket.expect("a bucket").id;
         let create = CreateUpload { bucket, key: "up".into(), ..CreateUpload::default() };
-        let upload = world.command(11, Body::CreateUpload(create)).await.number;
+        let upload = world.command(11, Body::CreateUpload(create)).await.read::<UploadCreated>().id;
         world.wait(400).await;
         world.part(12, bucket, upload).await;
         world.wait(500).await;
@@ -74,7 +74,7 @@ fn many_uploads_are_counted_up_to_a_bound_and_all_of_them_go() {
         let mut buckets = Vec::new();
         for (sequence, name) in [(10, "many"), (11, "few")] {
             let create = CreateBucket { name: name.into(), owner: "u".into(), kind: 0, ..CreateBucket::default() };
-            buckets.push(world.command(sequence, Body::CreateBucket(create)).await.number);
+            buckets.push(world.command(sequence, Body::CreateBucket(create)).await.bucket.expect("a bucket").id);
         }
         world.put_uploads(buckets[0], 1_000..7_000);
         world.put_uploads(buckets[1], 7_000..7_002);

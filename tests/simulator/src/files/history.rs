@@ -4,7 +4,8 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 
 use client::meta::MetaClient;
-use proto::meta::{Command, Outcome};
+use proto::meta::Command;
+use proto::outcome::Outcome;
 
 use super::log_checker::LogChecker;
 use crate::plain_tree::PlainTree;

@@ -7,7 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use client::file::remote::Result;
-use proto::meta::{Body, Command, Outcome, refusal};
+use proto::meta::{Body, Command};
+use proto::outcome::Outcome;
+use proto::refusal::Refusal;
 use proto::tree::change::{Action, Change, ChangeTree, ManageTree};
 use proto::tree::errno::Errno;
 use proto::tree::rows::Attributes;
@@ -67,7 +69,7 @@ impl LogChecker {
         }
         self.last_index = index;
         match &command.body {
-            Some(Body::EndSession(end)) if outcome.refusal == refusal::NONE => {
+            Some(Body::EndSession(end)) if outcome.refusal().is_none() => {
                 self.ended_sessions.insert(end.session);
                 self.edit(|model| model.end_session(end.session));
                 Ok(())
@@ -81,17 +83,17 @@ impl LogChecker {
 
     fn check(&mut self, command: &Command, body: &Body, outcome: &Outcome) -> Verdict {
         if self.ended_sessions.contains(&command.session) {
-            return compare("the refusal", outcome.refusal, refusal::NO_SESSION);
+            return compare("the refusal", outcome.refusal(), Some(Refusal::NoSession));
         }
         // Neither depends on the tree, and neither changes it.
-        if matches!(outcome.refusal, refusal::BELOW_FLOOR | refusal::CHUNK) {
+        if matches!(outcome.refusal(), Some(Refusal::BelowFloor | Refusal::Chunk)) {
             return Ok(());
         }
         if let Some(first) = self.first_outcomes.insert((command.session, command.sequence), outcome.clone()) {
-            return compare("as a retry", (outcome.refusal, outcome.changed), (first.refusal, first.changed));
+            return compare("as a retry", (outcome.refusal(), outcome.changed), (first.refusal(), first.changed));
         }
         // An orphan may have been purged.
-        if outcome.refusal == Errno::Stale.refusal()
+        if outcome.refusal() == Some(Refusal::Tree(Errno::Stale))
             && inodes_of(body).iter().any(|inode| self.model().is_orphan(*inode))
         {
             return self.decide(body, Err(Errno::Stale));
@@ -103,7 +105,7 @@ impl LogChecker {
             }
             Body::ManageTree(ManageTree { action: Some(Action::SetQuota(set)), .. }) => {
                 self.edit(|model| model.inode(set.inode).quota = set.quota);
-                compare("the refusal", outcome.refusal, refusal::NONE)
+                compare("the refusal", outcome.refusal(), None)
             }
             _ => unreachable!("no other command names inodes"),
         }
@@ -111,9 +113,10 @@ impl LogChecker {
 
     fn change(&mut self, session: u64, change: &Change, outcome: &Outcome) -> std::result::Result<Result<u64>, String> {
         let (model, attributes) = (self.model(), outcome.changed.unwrap_or_default().attributes);
-        let found = match outcome.refusal {
-            refusal::NONE => Ok(attributes.inode),
-            code => Err(Errno::of_refusal(code).unwrap_or(Errno::Io)),
+        let found = match outcome.refusal() {
+            None => Ok(attributes.inode),
+            Some(Refusal::Tree(errno)) => Err(errno),
+            Some(_) => Err(Errno::Io),
         };
         // Other directories use up numbers too, so any that is higher than all before it will do.
         let fresh = attributes.inode.max(model.inodes.keys().next_back().map_or(0, |last| last + 1));

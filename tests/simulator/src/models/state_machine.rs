@@ -6,7 +6,8 @@ use metaserver::apply::apply;
 use metaserver::apply::txn::Txn;
 use metaserver::store::StateStore;
 use metaserver::store::memory::MemoryStore;
-use proto::meta::{Body, Command, CreateBucket, GrantChunks, Outcome, PlannedChunk, RegisterSession, refusal};
+use proto::meta::{Body, Command, CreateBucket, GrantChunks, PlannedChunk, RegisterSession};
+use proto::outcome::{Outcome, Registered};
 use proto::rows::{BucketKind, ClusterRow, DiskRow, RedundancyRow};
 use types::redundancy::Redundancy;
 
@@ -61,14 +62,15 @@ impl StateMachine {
     /// Begins a session.
     pub fn register(&mut self) -> u64 {
         let nonce = self.sequences.len() as u64 + 1;
-        let session = self.bare(Body::RegisterSession(RegisterSession { name: format!("m{nonce}"), nonce })).number;
+        let body = Body::RegisterSession(RegisterSession { name: format!("m{nonce}"), nonce });
+        let session = self.bare(body).read::<Registered>().id;
         self.sequences.insert(session, 0);
         session
     }
 
     pub fn create_bucket(&mut self, name: &str, kind: BucketKind) -> u64 {
         let create = CreateBucket { name: name.into(), owner: OWNER.into(), kind: kind.into(), ..Default::default() };
-        self.write(Body::CreateBucket(create)).number
+        self.write(Body::CreateBucket(create)).bucket.expect("a bucket").id
     }
 
     /// Applies a command without a session. It must be accepted.
@@ -98,6 +100,6 @@ impl StateMachine {
 }
 
 fn accepted(outcome: Outcome) -> Outcome {
-    assert_eq!(outcome.refusal, refusal::NONE, "refused: {}", outcome.text);
+    assert_eq!(outcome.refusal(), None, "refused: {}", outcome.text());
     outcome
 }

@@ -7,14 +7,16 @@ use std::time::Duration;
 use ::client::background;
 use ::client::chunk::shards::Shards;
 use ::client::disks::DiskMap;
-use ::client::meta::{MetaClient, MetaError};
 use chunkserver::service::{ChunkService, not_served};
 use chunkserver::store::Store;
 use chunkserver::store::config::StoreConfig;
+use client::meta::{MetaClient, MetaError};
 use platform::Platform;
 use platform::disk::DiskError;
-use proto::meta::{Body, refusal};
+use proto::meta::Body;
+use proto::outcome::Registered;
 use proto::plans::DiskReport;
+use proto::refusal::Refusal;
 use proto::rows::DiskRow;
 use types::ids::StoreId;
 
@@ -122,9 +124,9 @@ async fn register(cluster: &Cluster, meta: &MetaClient, node: Node, store: Store
     };
     loop {
         match meta.bare_command(Body::RegisterDisk(row.clone())).await {
-            Ok(outcome) => return Some(outcome.number),
-            Err(MetaError::Refused { code: refusal::DISK, .. }) => return None,
-            Err(MetaError::Refused { code: refusal::NOT_INITIALISED, .. } | MetaError::Unavailable(_)) => {}
+            Ok(outcome) => return Some(outcome.read::<Registered>().id),
+            Err(MetaError::Refused { refusal: Refusal::Disk, .. }) => return None,
+            Err(MetaError::Refused { refusal: Refusal::NotInitialised, .. } | MetaError::Unavailable(_)) => {}
             Err(error) => cluster.violated(Checker::Answers, format!("{} cannot register: {error}", node.name())),
         }
         meta.platform().clock().sleep(Duration::from_millis(100)).await;

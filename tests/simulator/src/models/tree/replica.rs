@@ -2,7 +2,9 @@
 
 use bytes::Bytes;
 use metaserver::apply::trees;
-use proto::meta::{Body, NewBody, Outcome, refusal};
+use proto::meta::{Body, NewBody};
+use proto::outcome::{Outcome, Progress};
+use proto::refusal::Refusal;
 use proto::rows::{BucketKind, ExtentRow};
 use proto::tree::change::{Action, Caller, Change, ChangeTree, MaintainTree, ManageTree};
 use proto::tree::errno::Errno;
@@ -44,7 +46,8 @@ impl Replica {
     pub fn maintain(&mut self) -> bool {
         self.command(self.machine.writer, Body::MaintainTree(MaintainTree { bucket: self.bucket }))
             .expect("maintenance")
-            .existed
+            .read::<Progress>()
+            .has_more
     }
 
     /// Stores bytes inline or in a few extents.
@@ -91,9 +94,10 @@ impl Replica {
 
     fn command(&mut self, session: u64, body: Body) -> Result<Outcome, Errno> {
         let outcome = self.machine.command(session, body);
-        match outcome.refusal {
-            refusal::NONE => Ok(outcome),
-            code => Err(Errno::of_refusal(code).unwrap_or_else(|| panic!("refused: {}", outcome.text))),
+        match outcome.refusal() {
+            None => Ok(outcome),
+            Some(Refusal::Tree(errno)) => Err(errno),
+            Some(_) => panic!("refused: {}", outcome.text()),
         }
     }
 }

@@ -6,7 +6,9 @@ use metaserver::store::StateStore;
 use proto::bucket::{ConfigureBucket, Quota, SettingKind, Usage, UsageRow};
 use proto::keys;
 use proto::lifecycle::{Lifecycle, RunLifecycle};
-use proto::meta::{Body, CompleteUpload, DeleteObject, Outcome, PutPart, refusal};
+use proto::meta::{Body, CompleteUpload, DeleteObject, PutPart};
+use proto::outcome::{Counted, ObjectDeleted, Outcome, Progress, UploadCreated};
+use proto::refusal::Refusal;
 use proto::rows::{PartRow, Versioning};
 use proto::version::{CopyObject, UpdateObject};
 
@@ -44,7 +46,7 @@ impl PlainAccount {
     /// Follows a command that was applied to `store`. It takes from there and from `outcome` only what apply is free to
     /// choose: the numbers of versions, blobs and uploads, and where a page of the count ends.
     pub fn apply(&mut self, id: u64, body: &Body, outcome: &Outcome, store: &StateStore) -> Verdict {
-        let bucket = self.buckets.get(&id).ok_or(refusal::NO_BUCKET)?.clone();
+        let bucket = self.buckets.get(&id).ok_or(Refusal::NoBucket)?.clone();
         let (before, is_counted) = (bucket.usage(), bucket.uncounted_from.is_none());
         let mut change = PlainChange { now: self.now, account: self, bucket, outcome, store };
         change.run(body)?;
@@ -54,7 +56,7 @@ impl PlainAccount {
         let is_over_total = is_counted && exceeds(self.quota, total, total.plus(after).minus(before));
         self.note(is_over_own, "bucket quota");
         self.note(is_over_total && !is_over_own, "account quota");
-        require(!is_over_own && !is_over_total, refusal::QUOTA)?;
+        require(!is_over_own && !is_over_total, Refusal::Quota)?;
         self.note(!is_counted && before != after && !matches!(body, Body::CountUsage(_)), "write behind the count");
         let ends = bucket.all_versions().map(|(_, version)| version.lock.until.true_ms);
         bucket.longest_retention_ms = ends.fold(bucket.longest_retention_ms, u64::max);
@@ -79,18 +81,18 @@ impl PlainChange<'_> {
             (Body::SetQuota(set), _) if set.bucket == 0 => self.account.quota = set.quota,
             (Body::CountUsage(_), _) => {
                 let upto = rows::get::<UsageRow>(self.store, &keys::usage(self.bucket.id)).counted_upto;
-                self.bucket.uncounted_from = self.outcome.existed.then(|| upto.to_vec());
+                self.bucket.uncounted_from = self.outcome.read::<Progress>().has_more.then(|| upto.to_vec());
             }
             (_, None) => self.run_outside_trash(body)?,
-            (Body::RestoreBucket(_), Some(0)) => return Err(refusal::TRASH),
+            (Body::RestoreBucket(_), Some(0)) => return Err(Refusal::Trash),
             (Body::RestoreBucket(_), _) => self.bucket.kept_until_ms = None,
             (Body::PurgeBucket(_), _) => self.bucket.kept_until_ms = Some(0),
             (Body::PurgePage(_), Some(until_ms)) => {
                 self.account
                     .note((self.now.true_ms + 1..self.now.wall_ms).contains(&until_ms), "trash outlasts a jump");
-                require(until_ms <= self.now.true_ms, refusal::TRASH)?;
+                require(until_ms <= self.now.true_ms, Refusal::Trash)?;
             }
-            _ => return Err(refusal::NO_BUCKET),
+            _ => return Err(Refusal::NoBucket),
         }
         Ok(())
     }
@@ -107,7 +109,8 @@ impl PlainChange<'_> {
             Body::UpdateObject(update) => self.update(update)?,
             Body::CreateUpload(create) => {
                 let (key, head) = (create.key.clone(), self.bucket.head(&create.meta, self.now)?);
-                self.bucket.uploads.insert(self.outcome.number, PlainUpload { key, head, parts: BTreeMap::new() });
+                let UploadCreated { id, .. } = self.outcome.read();
+                self.bucket.uploads.insert(id, PlainUpload { key, head, parts: BTreeMap::new() });
             }
             Body::PutPart(put) => self.put_part(put)?,
             Body::CompleteUpload(complete) => self.complete(complete)?,
@@ -133,7 +136,7 @@ impl PlainChange<'_> {
 
     fn copy(&mut self, copy: &CopyObject) -> Verdict {
         let from = self.account.buckets.get(&copy.source.bucket).filter(|bucket| bucket.kept_until_ms.is_none());
-        let from = from.ok_or(refusal::NO_BUCKET)?;
+        let from = from.ok_or(Refusal::NoBucket)?;
         let source = from.position(&copy.source).map(|index| from.versions[&copy.source.key][index].clone());
         self.account.note(source.is_err(), "stale copy");
         let (PlainVersion { size, blobs, .. }, head) = (source?, self.bucket.head(&copy.meta, self.now)?);
@@ -160,14 +163,14 @@ impl PlainChange<'_> {
         } else {
             self.bucket.hide(&delete.key, self.new_number(), now);
         }
-        assert_eq!(self.outcome.existed, existed, "{delete:?} gave {:?}", self.outcome.text);
+        assert_eq!(self.outcome.read::<ObjectDeleted>().existed, existed, "{delete:?} gave {:?}", self.outcome.text());
         Ok(())
     }
 
     fn update(&mut self, command: &UpdateObject) -> Verdict {
         let (index, update) = (self.bucket.position(&command.target)?, &command.update);
         let is_about_lock = update.retention.is_some() || update.legal_hold.is_some();
-        require(!is_about_lock || self.bucket.default_retention.is_some(), refusal::MALFORMED)?;
+        require(!is_about_lock || self.bucket.default_retention.is_some(), Refusal::Malformed)?;
         let version = &mut self.bucket.list(&command.target.key)[index];
         version.is_tagged = update.tags.as_ref().map_or(version.is_tagged, |set| !set.tags.is_empty());
         version.lock.is_held = update.legal_hold.unwrap_or(version.lock.is_held);
@@ -180,17 +183,20 @@ impl PlainChange<'_> {
     fn put_part(&mut self, put: &PutPart) -> Verdict {
         let row: PartRow = rows::get(self.store, &keys::part(keys::partition_of(put.bucket), put.upload, put.number));
         let part = PlainVersion { size: put.body.size, blobs: rows::blobs(&row.body), ..PlainVersion::default() };
-        self.bucket.uploads.get_mut(&put.upload).ok_or(refusal::NO_UPLOAD)?.parts.insert(put.number, part);
+        self.bucket.uploads.get_mut(&put.upload).ok_or(Refusal::NoUpload)?.parts.insert(put.number, part);
         Ok(())
     }
 
     fn complete(&mut self, complete: &CompleteUpload) -> Verdict {
         let PlainUpload { key, mut head, parts } =
-            self.bucket.uploads.remove(&complete.upload).ok_or(refusal::NO_UPLOAD)?;
-        let last = complete.parts.last().ok_or(refusal::MALFORMED)?;
+            self.bucket.uploads.remove(&complete.upload).ok_or(Refusal::NoUpload)?;
+        let last = complete.parts.last().ok_or(Refusal::Malformed)?;
         for named in &complete.parts {
             let part = &parts[&named.number];
-            require(named == last || part.size >= PART_MIN, refusal::PART_TOO_SMALL)?;
+            require(
+                named == last || part.size >= PART_MIN,
+                Refusal::PartTooSmall { number: named.number, size: part.size },
+            )?;
             head.size += part.size;
             head.blobs.extend(&part.blobs);
         }
@@ -212,14 +218,14 @@ impl PlainChange<'_> {
                 bucket.default_retention = Some(proto::decode(entry.value()).expect("a drawn retention"));
             }
         }
-        require(bucket.default_retention.is_none() || bucket.versioning == Versioning::Enabled, refusal::BUCKET_STATE)
+        require(bucket.default_retention.is_none() || bucket.versioning == Versioning::Enabled, Refusal::BucketState)
     }
 
     fn run_lifecycle(&mut self, run: &RunLifecycle) -> Verdict {
         self.account.note(run.generation != self.bucket.generation, "scan by old rules");
-        require(run.generation == self.bucket.generation, refusal::REPLACED)?;
+        require(run.generation == self.bucket.generation, Refusal::Replaced)?;
         let done = run.rows.iter().filter(|place| self.expire(place, run) || self.abort(place, run)).count();
-        assert_eq!(self.outcome.number, done as u64, "rows that were due by {:?}", self.bucket.rules);
+        assert_eq!(self.outcome.read::<Counted>().count, done as u64, "rows that were due by {:?}", self.bucket.rules);
         Ok(())
     }
 
@@ -251,10 +257,10 @@ impl PlainChange<'_> {
     fn trash(&mut self, keep_ms: u64) -> Verdict {
         let is_locked = self.bucket.all_versions().any(|(_, version)| version.lock.forbids_removal(self.now, false));
         self.account.note(is_locked, "lock stops trash");
-        require(!is_locked, refusal::TRASH)?;
+        require(!is_locked, Refusal::Trash)?;
         // Apply may go on refusing until a retention that was bypassed would have ended.
         let may_refuse = self.now.true_ms < self.bucket.longest_retention_ms;
-        require(!may_refuse || self.outcome.refusal != refusal::TRASH, refusal::TRASH)?;
+        require(!may_refuse || self.outcome.refusal() != Some(Refusal::Trash), Refusal::Trash)?;
         self.bucket.kept_until_ms = Some(self.now.true_ms + keep_ms);
         Ok(())
     }

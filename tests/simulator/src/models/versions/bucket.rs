@@ -6,12 +6,11 @@ use proto::bucket::{Quota, Usage};
 use proto::keys;
 use proto::lifecycle::{LifecycleAction, LifecycleRule, RunLifecycle};
 use proto::lock::{DAY_MS, DefaultRetention, LockMode, Retention};
-use proto::meta::refusal;
+use proto::refusal::Refusal;
 use proto::rows::{MetaRow, Versioning};
 use proto::version::{NULL, VersionRef};
 
-/// The error is a refusal's code.
-pub(super) type Verdict<T = ()> = Result<T, u32>;
+pub(super) type Verdict<T = ()> = Result<T, Refusal>;
 
 /// A moment by a wall clock, which may be years off, and in truth.
 #[derive(Clone, Copy, Default, PartialEq, Debug)]
@@ -71,8 +70,8 @@ pub(super) struct PlainBucket {
     pub kept_until_ms: Option<u64>,
 }
 
-pub(super) fn require(holds: bool, code: u32) -> Verdict {
-    if holds { Ok(()) } else { Err(code) }
+pub(super) fn require(holds: bool, refusal: Refusal) -> Verdict {
+    if holds { Ok(()) } else { Err(refusal) }
 }
 
 impl Moment {
@@ -92,7 +91,7 @@ impl PlainLock {
     pub fn retain(&mut self, wanted: Retention, now: Moment, bypass: bool) -> Verdict {
         let mut true_ms = if wanted.mode() == LockMode::Unset { 0 } else { now.true_ms + wanted.lasts_ms };
         if self.is_retained(now, bypass) {
-            require(wanted.mode() == self.mode && wanted.until_ms >= self.until.wall_ms, refusal::LOCKED)?;
+            require(wanted.mode() == self.mode && wanted.until_ms >= self.until.wall_ms, Refusal::Locked)?;
             true_ms = true_ms.max(self.until.true_ms);
         }
         (self.mode, self.until) = (wanted.mode(), Moment { wall_ms: wanted.until_ms, true_ms });
@@ -130,7 +129,7 @@ impl PlainBucket {
     pub fn position(&self, seen: &VersionRef) -> Verdict<usize> {
         let mut list = self.versions.get(&seen.key).into_iter().flatten();
         list.position(|version| !version.is_marker && self.reference(&seen.key, version) == *seen)
-            .ok_or(refusal::REPLACED)
+            .ok_or(Refusal::Replaced)
     }
 
     pub fn list(&mut self, key: &str) -> &mut Vec<PlainVersion> {
@@ -161,7 +160,7 @@ impl PlainBucket {
     pub fn head(&self, meta: &MetaRow, now: Moment) -> Verdict<PlainVersion> {
         let mut head = PlainVersion { is_tagged: !meta.tags.is_empty(), written: now, ..PlainVersion::default() };
         if let Some(lock) = meta.lock {
-            require(self.default_retention.is_some(), refusal::MALFORMED)?;
+            require(self.default_retention.is_some(), Refusal::Malformed)?;
             head.lock.is_held = lock.legal_hold();
             head.lock.retain(lock.retention, now, false)?;
         }
@@ -194,7 +193,7 @@ impl PlainBucket {
 
     pub fn remove(&mut self, key: &str, index: usize, now: Moment, bypass: bool) -> Verdict {
         let list = self.list(key);
-        require(!list[index].lock.forbids_removal(now, bypass), refusal::LOCKED)?;
+        require(!list[index].lock.forbids_removal(now, bypass), Refusal::Locked)?;
         list.remove(index);
         if let Some(latest) = list.first_mut() {
             latest.replaced_ms = 0;

@@ -17,7 +17,8 @@ use proto::keys::{self, table};
 use proto::level;
 use proto::lock::DAY_MS;
 use proto::members::RaiseLevel;
-use proto::meta::{Body, PutObject, refusal};
+use proto::meta::{Body, PutObject};
+use proto::outcome::PageDone;
 use proto::rows::BucketKind;
 use proto::trash::{PurgeBucket, PurgePage, TrashBucket};
 use proto::version::UpdateObject;
@@ -130,9 +131,9 @@ impl Model {
     fn send(&mut self, bucket: u64, body: &Body) {
         let mut outcome = self.machine.command(self.machine.writer, body.clone());
         let verdict = self.plain.apply(bucket, body, &outcome, &self.machine.store);
-        assert_eq!(outcome.refusal, verdict.err().unwrap_or(refusal::NONE), "{body:?} gave {:?}", outcome.text);
+        assert_eq!(outcome.refusal(), verdict.err(), "{body:?} gave {:?}", outcome.text());
         if verdict.is_ok() && matches!(body, Body::PurgePage(_)) {
-            while outcome.existed {
+            while outcome.read::<PageDone>().has_more {
                 outcome = self.machine.write(body.clone());
             }
             self.plain.buckets.remove(&bucket);

@@ -1,0 +1,135 @@
+//! What a command returns: one message on the wire, and a type for each kind of result.
+//!
+//! A function of apply returns a row or one of the structs below, which converts to an [`Outcome`]. The sender takes the
+//! row from its field, or the struct by [`Outcome::read`]. Outcomes are stored for retries and their hashes compared
+//! between replicas, so a conversion may never change, even in a field that no sender reads.
+
+use prost::Message;
+
+use crate::meta::ChunkEntry;
+use crate::refusal::Refusal;
+use crate::rows::{BucketRow, ObjectRow, PartRow, TrashRow, UploadRow};
+use crate::trash::TrashedVolumeRow;
+use crate::tree::change::Changed;
+use crate::volume::{SnapshotRow, VolumeRow};
+
+/// The result of any command. Rows are as the command has left them.
+#[derive(Clone, PartialEq, Message)]
+pub struct Outcome {
+    #[prost(uint32, tag = "1")]
+    refusal: u32,
+    #[prost(string, tag = "2")]
+    text: String,
+    #[prost(uint64, tag = "3")]
+    number: u64,
+    #[prost(message, optional, tag = "4")]
+    pub object: Option<ObjectRow>,
+    #[prost(message, repeated, tag = "5")]
+    pub chunks: Vec<ChunkEntry>,
+    #[prost(message, optional, tag = "6")]
+    pub bucket: Option<BucketRow>,
+    #[prost(message, optional, tag = "7")]
+    pub part: Option<PartRow>,
+    #[prost(message, optional, tag = "8")]
+    upload: Option<UploadRow>,
+    #[prost(bool, tag = "9")]
+    flag: bool,
+    #[prost(message, optional, tag = "20")]
+    pub trashed: Option<TrashRow>,
+    #[prost(message, optional, tag = "21")]
+    pub trashed_volume: Option<TrashedVolumeRow>,
+    #[prost(message, optional, tag = "30")]
+    pub volume: Option<VolumeRow>,
+    #[prost(message, optional, tag = "31")]
+    pub snapshot: Option<SnapshotRow>,
+    /// Of an operation on a tree.
+    #[prost(message, optional, tag = "40")]
+    pub changed: Option<Changed>,
+}
+
+impl Outcome {
+    pub fn refused(refusal: Refusal, text: impl Into<String>) -> Outcome {
+        let (refusal, text) = refusal.encode(text.into());
+        Outcome { refusal, text, ..Outcome::default() }
+    }
+
+    /// `None` if the command was carried out.
+    pub fn refusal(&self) -> Option<Refusal> {
+        Refusal::decode(self.refusal, &self.text)
+    }
+
+    /// The details of a refusal, for an error message.
+    pub fn text(&self) -> &str {
+        &self.text
+    }
+
+    /// The result that the command's function in apply has returned. After a refusal its fields have their defaults.
+    pub fn read<T: for<'a> From<&'a Outcome>>(&self) -> T {
+        T::from(self)
+    }
+}
+
+/// Defines structs whose fields travel in the named fields of [`Outcome`].
+macro_rules! results {
+    ($($(#[$doc:meta])* $name:ident { $($field:ident: $kind:ty => $wire:ident),* })*) => {$(
+        $(#[$doc])*
+        #[derive(Clone, PartialEq, Debug)]
+        pub struct $name {
+            $(pub $field: $kind,)*
+        }
+
+        impl From<$name> for Outcome {
+            fn from(result: $name) -> Outcome {
+                Outcome { $($wire: result.$field,)* ..Outcome::default() }
+            }
+        }
+
+        impl From<&Outcome> for $name {
+            fn from(outcome: &Outcome) -> $name {
+                $name { $($field: Clone::clone(&outcome.$wire),)* }
+            }
+        }
+    )*};
+}
+
+results! {
+    /// The number of a session or a disk.
+    Registered { id: u64 => number }
+    /// How many rows a command has acted on.
+    Counted { count: u64 => number }
+    /// A page of a deleted bucket or volume is freed.
+    PageDone { id: u64 => number, has_more: bool => flag }
+    /// Whether a command of background work should be sent again.
+    Progress { has_more: bool => flag }
+    EpochRaised { epoch: u64 => number, chunks: Vec<ChunkEntry> => chunks }
+    MoveStarted { id: u64 => number, chunks: Vec<ChunkEntry> => chunks }
+    UploadCreated { id: u64 => number, row: Option<UploadRow> => upload }
+    /// `marker` is the delete marker that was added or removed.
+    ObjectDeleted { existed: bool => flag, marker: Option<ObjectRow> => object }
+}
+
+/// Lets a row be the whole result of a command, with the fields of [`Outcome`] that it fills.
+macro_rules! rows {
+    ($($row:tt: $kind:ty => { $($wire:ident: $value:expr),* })*) => {$(
+        impl From<$kind> for Outcome {
+            fn from($row: $kind) -> Outcome {
+                Outcome { $($wire: $value,)* ..Outcome::default() }
+            }
+        }
+    )*};
+}
+
+rows! {
+    (): () => {}
+    entry: ChunkEntry => { chunks: vec![entry] }
+    granted: Vec<ChunkEntry> => { chunks: granted }
+    row: ObjectRow => { object: Some(row) }
+    row: PartRow => { part: Some(row) }
+    row: BucketRow => { number: row.id, bucket: Some(row) }
+    row: TrashRow => { number: row.bucket.id, trashed: Some(row) }
+    row: VolumeRow => { number: row.epoch, volume: Some(row) }
+    row: TrashedVolumeRow => { number: row.volume.id, trashed_volume: Some(row) }
+    (volume, snapshot): (VolumeRow, SnapshotRow)
+        => { number: snapshot.number, volume: Some(volume), snapshot: Some(snapshot) }
+    changed: Changed => { changed: Some(changed) }
+}
