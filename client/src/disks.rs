@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
 use platform::clock::Instant;
-use proto::query::{Ask, AskAll};
+use proto::operations::Ask;
+use proto::query::AskAll;
 use types::ids::StoreId;
 
 use crate::meta::{MetaClient, MetaError};

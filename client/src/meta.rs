@@ -12,12 +12,13 @@ use platform::Platform;
 use platform::clock::Instant;
 use proto::account::Generations;
 use proto::event::EventOrigin;
-use proto::meta::{Body, ChunkEntry, Command, FinishMove, RegisterSession};
+use proto::meta::{ChunkEntry, FinishMove, RegisterSession};
+use proto::operations::{Ask, Body, Command, Query};
 use proto::outcome::{Outcome, Registered};
 use proto::plans::{
     CheckDisk, DiskChecked, DiskReport, GrantRequest, Heartbeat, HeartbeatAck, Job, LeaseJobRequest, SealRequest,
 };
-use proto::query::{Ask, Query, View};
+use proto::query::View;
 use proto::refusal::Refusal;
 use proto::rows::RedundancyRow;
 use proto::service::{Answer, Failure, Request, class, code};

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use platform::worker::{Next, Worker};
-use proto::query::{Ask, AskAll};
+use proto::operations::Ask;
+use proto::query::AskAll;
 use types::redundancy::Redundancy;
 
 use crate::meta::MetaClient;

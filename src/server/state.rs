@@ -60,7 +60,7 @@ mod tests {
     use std::time::Duration;
 
     use proto::level;
-    use proto::meta::{Body, Command};
+    use proto::operations::{Body, Command};
     use proto::rows::{ClusterRow, RedundancyRow};
     use rpc::peers::Peers;
     use types::ids::ClusterId;

@@ -4,7 +4,8 @@
 
 use bytes::Bytes;
 use platform::buffer::Buffer;
-use proto::meta::{Body, ChunkEntry, ExtentMove, MoveExtents};
+use proto::meta::{ChunkEntry, ExtentMove, MoveExtents};
+use proto::operations::Body;
 use proto::outcome::Counted;
 use proto::plans::LiveExtent;
 use proto::rows::{ChunkRow, ExtentRow};

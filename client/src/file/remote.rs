@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
-use proto::meta::{Body, ChunkEntry};
-use proto::query::Ask;
+use proto::meta::ChunkEntry;
+use proto::operations::{Ask, Body};
 use proto::refusal::Refusal;
 use proto::service::code;
 use proto::tree::change::{

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use proto::query::{Ask, AskAll};
+use proto::operations::Ask;
+use proto::query::AskAll;
 use proto::rows::DiskState;
 use proto::tree::rows::Directory;
 use types::redundancy::Redundancy;

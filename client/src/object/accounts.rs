@@ -3,8 +3,8 @@
 use async_recursion::async_recursion as boxed;
 use proto::account::{AccountPage, AskAccount, ChangeAccount, ConsoleSession, IamKeyRow, NoteKeyUse};
 use proto::level;
-use proto::meta::Body;
-use proto::query::{Ask, AskAccessKey, View};
+use proto::operations::{Ask, Body};
+use proto::query::{AskAccessKey, View};
 use proto::refusal::Refusal;
 use types::ids::Partition;
 

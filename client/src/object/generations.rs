@@ -4,9 +4,9 @@
 //! the metaserver tells and does nothing; the request is judged again, and goes on only if it is still allowed.
 
 use async_recursion::async_recursion as boxed;
-use proto::meta::Body;
+use proto::operations::{Ask, Body};
 use proto::outcome::Outcome;
-use proto::query::{Ask, AskAll, View};
+use proto::query::{AskAll, View};
 use proto::refusal::Refusal;
 
 use super::api::{BucketInfo, ObjectError};

@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 
 use async_recursion::async_recursion as boxed;
-use proto::meta::{AbortUpload, Body as CommandBody, CompleteUpload, CreateUpload, NamedPart, PutPart};
+use proto::meta::{AbortUpload, CompleteUpload, CreateUpload, NamedPart, PutPart};
+use proto::operations::{Ask, Body as CommandBody};
 use proto::outcome::UploadCreated;
-use proto::query::{Ask, AskParts, AskUploads, ListedPart, ListedUpload};
+use proto::query::{AskParts, AskUploads, ListedPart, ListedUpload};
 use types::names::ObjectKey;
 
 use super::api::{

@@ -5,9 +5,9 @@ use std::time::Duration;
 use async_recursion::async_recursion as boxed;
 use proto::bucket::SettingEntry;
 use proto::level;
-use proto::meta::Body as CommandBody;
+use proto::operations::{Ask, Body as CommandBody};
 use proto::outcome::Outcome;
-use proto::query::{Ask, AskAll};
+use proto::query::AskAll;
 use proto::trash::{AskTrashedSettings, PurgeBucket, RestoreBucket, TrashBucket, TrashEntry};
 use types::names::BucketName;
 

@@ -2,10 +2,11 @@
 
 use async_recursion::async_recursion as boxed;
 use proto::level;
-use proto::meta::{Body as CommandBody, DeleteObject};
+use proto::meta::DeleteObject;
 use proto::migration::is_imported;
+use proto::operations::{Ask, Body as CommandBody};
 use proto::outcome::ObjectDeleted;
-use proto::query::{Ask, AskVersions};
+use proto::query::AskVersions;
 use proto::rows::{BucketKind, Versioning};
 use proto::version::{CopyObject, NULL, ObjectUpdate, SHARED_BLOBS_MAX, UpdateObject};
 use types::names::ObjectKey;

@@ -3,8 +3,8 @@
 use async_recursion::async_recursion as boxed;
 use crypto::suite::Suite;
 use proto::level;
-use proto::meta::Body;
-use proto::query::{Ask, AskAll, AskBucket};
+use proto::operations::{Ask, Body};
+use proto::query::{AskAll, AskBucket};
 use proto::rows::RedundancyRow;
 use proto::volume::{
     AskSnapshots, AskVolumeChunks, CloneVolume, CreateVolume, DeleteSnapshot, DeleteVolume, Encryption, FlattenVolume,

@@ -7,7 +7,8 @@
 //! Data moves as in [`super::compaction`], which afterwards reclaims the old places. Data that a snapshot or a clone's
 //! base may share stays where it is, because it would be stored twice.
 
-use proto::query::{Ask, AskAll, DiskEntry};
+use proto::operations::Ask;
+use proto::query::{AskAll, DiskEntry};
 
 use super::convert::{meta_error, read_error};
 use super::device::Volume;

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use crypto::suite::BLOCK;
 use platform::buffer::Buffer;
 use proto::journal::{ENTRY_LEN, Entry, EntryKind, HEAD_LEN, Head, data_sum, encode_head, record_kind};
-use proto::meta::Body;
+use proto::operations::Body;
 use proto::volume::{TakeChunks, VolumeRow};
 use types::extent::Extent;
 use types::ids::Partition;

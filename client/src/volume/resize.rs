@@ -14,8 +14,7 @@ use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
 use crypto::suite::BLOCK;
-use proto::meta::Body;
-use proto::query::Ask;
+use proto::operations::{Ask, Body};
 use proto::volume::{AskWatch, ResizeVolume, VolumeRow, WantSize, WantedSize};
 use types::volume::SIZE_MAX;
 

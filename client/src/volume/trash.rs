@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
 use proto::level;
-use proto::meta::Body;
-use proto::query::{Ask, AskAll};
+use proto::operations::{Ask, Body};
+use proto::query::AskAll;
 use proto::trash::{GiveUpVolume, RestoreVolume, TrashVolume, TrashedVolumeRow};
 use proto::volume::VolumeRow;
 

@@ -5,7 +5,7 @@ use std::rc::{Rc, Weak};
 use std::time::Duration;
 
 use platform::worker::{Next, Worker};
-use proto::query::Ask;
+use proto::operations::Ask;
 use proto::volume::{AskWatch, VolumeRow};
 
 use super::admin::want_snapshot;

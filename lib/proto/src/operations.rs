@@ -1,13 +1,16 @@
-//! One row for each command and each query of the metadata: its feature level, the roles that may send it, and whether
-//! it may use the reserved space of the metadata's disk. An operation without a row does not compile.
+//! One row for each command and each query of the metadata: its message and field number, its feature level, the roles
+//! that may send it, and whether it may use the reserved space of the metadata's disk.
 
-use crate::bucket::{SettingEntry, SettingKind};
+use prost::{Message, Oneof};
+
+use crate::bucket::{self, SettingEntry, SettingKind};
 use crate::level::{self, FIRST};
-use crate::meta::{Body, CreateBucket};
-use crate::query::Ask;
+use crate::query::{self, AskAll, health};
 use crate::roles::Roles;
-use crate::rows::BucketKind;
-use crate::tree::change::{Action, Change};
+use crate::rows::{self, BucketKind};
+use crate::tree::change::{self, Action, Change};
+use crate::tree::query::{AskCheck, AskTree};
+use crate::{account, class, encryption, event, lifecycle, members, meta, trash, version, volume};
 
 /// What holds for a command or a query.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -37,17 +40,36 @@ const CLIENTS: Roles = AND_HOSTS.and(Roles::MOUNT);
 const GROWS: bool = true;
 const ALWAYS: bool = false;
 
-macro_rules! rules {
-    ($kind:ident: $($name:ident $(($body:ident))? => $level:expr, $callers:expr, $grows:expr;)*) => {
+/// Defines an enum from its rows, and the message that carries one of them in the field named after `in`. A row whose rule
+/// depends on its message names that with `as`.
+macro_rules! operations {
+    (
+        $(#[$doc:meta])* pub struct $envelope:ident { $($fields:tt)* }
+        pub enum $kind:ident in $field:ident {
+            $($name:ident($message:ty) = $tag:tt $(as $body:ident)? => $level:expr, $callers:expr, $grows:expr;)*
+        }
+    ) => {
+        $(#[$doc])*
+        #[derive(Clone, PartialEq, Message)]
+        pub struct $envelope {
+            $($fields)*
+            /// `None` if the operation is of a newer release.
+            #[prost(oneof($kind), tags($($tag),*))]
+            pub $field: Option<$kind>,
+        }
+
+        #[derive(Clone, PartialEq, Oneof)]
+        pub enum $kind {
+            $(#[prost(message, tag = $tag)] $name($message),)*
+        }
+
         impl $kind {
-            /// What holds for it.
             pub fn rule(&self) -> Rule {
                 match self {
                     $($kind::$name($($body,)? ..) => Rule { level: $level, callers: $callers, grows: $grows },)*
                 }
             }
 
-            /// What it is called.
             pub fn name(&self) -> &'static str {
                 match self {
                     $($kind::$name(_) => stringify!($name),)*
@@ -57,133 +79,179 @@ macro_rules! rules {
     };
 }
 
-rules! { Body:
-    // The cluster, its processes and disks.
-    InitCluster     => FIRST, MEMBERS, ALWAYS;
-    RegisterSession => FIRST, CLIENTS, ALWAYS;
-    EndSession      => FIRST, LEADER, ALWAYS;
-    RegisterDisk    => FIRST, MEMBERS, ALWAYS;
-    LoseDisk        => FIRST, LEADER, ALWAYS;
-    DrainDisks      => FIRST, MEMBERS, ALWAYS;
-    RemoveDisk      => FIRST, MEMBERS, ALWAYS;
-    SetRedundancy   => level::TRANSCODE, MEMBERS, ALWAYS;
-    RaiseLevel      => FIRST, MEMBERS, ALWAYS;
-    DropShards      => level::PAGES, LEADER, ALWAYS;
-    ReleaseChunks   => level::PAGES, LEADER, ALWAYS;
-    // Chunks.
-    GrantChunks     => FIRST, LEADER, ALWAYS;
-    RaiseEpoch      => FIRST, LEADER, ALWAYS;
-    SealChunk       => FIRST, LEADER, ALWAYS;
-    StartMove       => FIRST, LEADER, ALWAYS;
-    FinishMove      => FIRST, LEADER, ALWAYS;
-    Deleted         => FIRST, LEADER, ALWAYS;
-    MarkBad         => FIRST, LEADER, ALWAYS;
-    DropUnknown     => FIRST, LEADER, ALWAYS;
-    MoveExtents     => FIRST, MEMBERS, ALWAYS;
-    // Buckets and objects.
-    CreateBucket(body) => level_of_bucket(body), MEMBERS, GROWS;
-    DeleteBucket    => FIRST, MEMBERS, ALWAYS;
-    PutObject(body) => body.meta.level().max(body.conditions.level()), MEMBERS, GROWS;
-    DeleteObject(body) => if body.version.is_some() { level::S3_SETTINGS } else { body.conditions.level() }, MEMBERS, ALWAYS;
-    CreateUpload(body) => body.meta.level(), MEMBERS, GROWS;
-    PutPart         => FIRST, MEMBERS, GROWS;
-    CompleteUpload(body) => body.meta.level().max(body.conditions.level()), MEMBERS, ALWAYS;
-    AbortUpload     => FIRST, MEMBERS, ALWAYS;
-    ExpireUpload    => level::UPLOADS_EXPIRE, LEADER, ALWAYS;
-    PutAccessKey    => FIRST, GATEWAY, GROWS;
-    ChangeAccount   => level::S3_SETTINGS, GATEWAY, ALWAYS;
-    NoteKeyUse      => level::S3_SETTINGS, GATEWAY, ALWAYS;
-    RevokeSession   => level::REVOKED_SESSIONS, GATEWAY, ALWAYS;
-    DeleteAccessKey => FIRST, GATEWAY, ALWAYS;
-    // Settings, versions and lifecycle. Lifecycle rules and released locks free space, so a full disk takes them.
-    ConfigureBucket(body) => level_of_settings(&body.settings), GATEWAY, ALWAYS;
-    CopyObject      => level::S3_SETTINGS, GATEWAY, GROWS;
-    UpdateObject    => level::S3_SETTINGS, GATEWAY, ALWAYS;
-    Transition      => level::S3_SETTINGS, GATEWAY, GROWS;
-    SetQuota        => level::S3_SETTINGS, GATEWAY, ALWAYS;
-    SetClass        => level::S3_SETTINGS, GATEWAY, ALWAYS;
-    AcknowledgeEvents => level::S3_SETTINGS, GATEWAY, ALWAYS;
-    CountUsage      => level::S3_SETTINGS, LEADER, ALWAYS;
-    RunLifecycle    => level::S3_SETTINGS, LEADER, ALWAYS;
-    StoreClock      => level::S3_SETTINGS, LEADER, ALWAYS;
-    // The trash.
-    TrashBucket     => level::TRANSCODE, MEMBERS, ALWAYS;
-    RestoreBucket(body) => if body.settings.is_empty() { FIRST } else { level::RESTORED_SETTINGS }, MEMBERS, ALWAYS;
-    PurgeBucket     => FIRST, MEMBERS, ALWAYS;
-    PurgePage       => FIRST, LEADER, ALWAYS;
-    TrashVolume     => level::VOLUME_TRASH, MEMBERS, ALWAYS;
-    RestoreVolume   => level::VOLUME_TRASH, MEMBERS, ALWAYS;
-    GiveUpVolume    => level::VOLUME_TRASH, MEMBERS, ALWAYS;
-    // Keys of encrypted objects.
-    ChangeKmsKey    => level::S3_SETTINGS, GATEWAY, ALWAYS;
-    // Volumes.
-    CreateVolume    => level::VOLUMES, MEMBERS, ALWAYS;
-    DeleteVolume    => FIRST, MEMBERS, ALWAYS;
-    PurgeVolume     => FIRST, LEADER, ALWAYS;
-    ResizeVolume    => FIRST, AND_HOSTS, ALWAYS;
-    AttachVolume    => FIRST, AND_HOSTS, ALWAYS;
-    DetachVolume    => FIRST, AND_HOSTS, ALWAYS;
-    TakeChunks      => FIRST, AND_HOSTS, ALWAYS;
-    Checkpoint      => FIRST, AND_HOSTS, ALWAYS;
-    WantSnapshot    => level::SNAPSHOTS, MEMBERS, ALWAYS;
-    TakeSnapshot    => level::SNAPSHOTS, AND_HOSTS, ALWAYS;
-    DeleteSnapshot  => level::SNAPSHOTS, MEMBERS, ALWAYS;
-    CloneVolume     => level::SNAPSHOTS, MEMBERS, ALWAYS;
-    RollBack        => level::SNAPSHOTS, AND_HOSTS, ALWAYS;
-    SetQos          => level::SNAPSHOTS, MEMBERS, ALWAYS;
-    RenameVolume    => level::SNAPSHOTS, MEMBERS, ALWAYS;
-    SweepVolume     => FIRST, LEADER, ALWAYS;
-    WantSize        => level::VOLUME_TRASH, AND_HOSTS, ALWAYS;
-    FlattenVolume   => level::FLATTEN, AND_HOSTS, ALWAYS;
-    // Trees.
-    ChangeTree(body) => level::TREES, MOUNTS, body.change.as_ref().is_some_and(Change::grows);
-    ManageTree(body) => body.action.as_ref().map_or(level::TREES, Action::level), MOUNTS, ALWAYS;
-    MaintainTree    => level::TREES, LEADER, ALWAYS;
+operations! {
+    /// A command for the log. (session, sequence) make it exactly-once; session 0 is the leader
+    /// itself, whose commands are idempotent by their conditions.
+    pub struct Command {
+        /// SessionId, 0 for the leader's own.
+        #[prost(uint64, tag = "1")]
+        pub session: u64,
+        /// Rises by 1 per command of a session.
+        #[prost(uint64, tag = "2")]
+        pub sequence: u64,
+        /// The client has received all outcomes up to this sequence number; their rows are deleted.
+        #[prost(uint64, tag = "3")]
+        pub floor: u64,
+        /// The partition it touches.
+        #[prost(uint32, tag = "4")]
+        pub partition: u32,
+        /// Wall clock of the proposer, milliseconds since 1970: the source of all timestamps.
+        #[prost(uint64, tag = "5")]
+        pub now_ms: u64,
+        /// For the events that it causes; only if the bucket has notifications.
+        #[prost(message, optional, boxed, tag = "8")]
+        pub origin: Option<Box<event::EventOrigin>>,
+        /// The leader's reading of the cluster clock, by which periods begin and end; 0 below feature level 11.
+        #[prost(uint64, tag = "9")]
+        pub clock_ms: u64,
+        /// What the gateway has authorized it by.
+        #[prost(message, optional, tag = "6")]
+        pub generations: Option<account::Generations>,
+    }
+
+    pub enum Body in body {
+        // The cluster, its processes and disks.
+        InitCluster(rows::ClusterRow) = 10 => FIRST, MEMBERS, ALWAYS;
+        RegisterSession(meta::RegisterSession) = 11 => FIRST, CLIENTS, ALWAYS;
+        EndSession(meta::EndSession) = 12 => FIRST, LEADER, ALWAYS;
+        RegisterDisk(rows::DiskRow) = 13 => FIRST, MEMBERS, ALWAYS;
+        LoseDisk(meta::LoseDisk) = 14 => FIRST, LEADER, ALWAYS;
+        DrainDisks(members::DrainDisks) = 23 => FIRST, MEMBERS, ALWAYS;
+        RemoveDisk(members::RemoveDisk) = 24 => FIRST, MEMBERS, ALWAYS;
+        SetRedundancy(members::SetRedundancy) = 25 => level::TRANSCODE, MEMBERS, ALWAYS;
+        RaiseLevel(members::RaiseLevel) = 26 => FIRST, MEMBERS, ALWAYS;
+        DropShards(meta::DropShards) = 27 => level::PAGES, LEADER, ALWAYS;
+        ReleaseChunks(meta::ReleaseChunks) = 28 => level::PAGES, LEADER, ALWAYS;
+        // Chunks.
+        GrantChunks(meta::GrantChunks) = 15 => FIRST, LEADER, ALWAYS;
+        RaiseEpoch(meta::RaiseEpoch) = 16 => FIRST, LEADER, ALWAYS;
+        SealChunk(meta::SealChunk) = 17 => FIRST, LEADER, ALWAYS;
+        StartMove(meta::StartMove) = 18 => FIRST, LEADER, ALWAYS;
+        FinishMove(meta::FinishMove) = 19 => FIRST, LEADER, ALWAYS;
+        Deleted(meta::Deleted) = 20 => FIRST, LEADER, ALWAYS;
+        MarkBad(meta::DiskShards) = 21 => FIRST, LEADER, ALWAYS;
+        DropUnknown(meta::DiskShards) = 22 => FIRST, LEADER, ALWAYS;
+        MoveExtents(meta::MoveExtents) = 38 => FIRST, MEMBERS, ALWAYS;
+        // Buckets and objects.
+        CreateBucket(meta::CreateBucket) = 30 as body => level_of_bucket(body), MEMBERS, GROWS;
+        DeleteBucket(meta::DeleteBucket) = 31 => FIRST, MEMBERS, ALWAYS;
+        PutObject(meta::PutObject) = 32 as body => body.meta.level().max(body.conditions.level()), MEMBERS, GROWS;
+        DeleteObject(meta::DeleteObject) = 33 as body
+            => if body.version.is_some() { level::S3_SETTINGS } else { body.conditions.level() }, MEMBERS, ALWAYS;
+        CreateUpload(meta::CreateUpload) = 34 as body => body.meta.level(), MEMBERS, GROWS;
+        PutPart(meta::PutPart) = 35 => FIRST, MEMBERS, GROWS;
+        CompleteUpload(meta::CompleteUpload) = 36 as body
+            => body.meta.level().max(body.conditions.level()), MEMBERS, ALWAYS;
+        AbortUpload(meta::AbortUpload) = 37 => FIRST, MEMBERS, ALWAYS;
+        ExpireUpload(meta::ExpireUpload) = 39 => level::UPLOADS_EXPIRE, LEADER, ALWAYS;
+        PutAccessKey(meta::PutAccessKey) = 40 => FIRST, GATEWAY, GROWS;
+        ChangeAccount(account::ChangeAccount) = 100 => level::S3_SETTINGS, GATEWAY, ALWAYS;
+        NoteKeyUse(account::NoteKeyUse) = 101 => level::S3_SETTINGS, GATEWAY, ALWAYS;
+        RevokeSession(account::ConsoleSession) = 102 => level::REVOKED_SESSIONS, GATEWAY, ALWAYS;
+        DeleteAccessKey(meta::DeleteAccessKey) = 41 => FIRST, GATEWAY, ALWAYS;
+        // Settings, versions and lifecycle. Lifecycle rules and released locks free space, so a full disk takes them.
+        ConfigureBucket(bucket::ConfigureBucket) = 90 as body => level_of_settings(&body.settings), GATEWAY, ALWAYS;
+        CopyObject(version::CopyObject) = 93 => level::S3_SETTINGS, GATEWAY, GROWS;
+        UpdateObject(version::UpdateObject) = 94 => level::S3_SETTINGS, GATEWAY, ALWAYS;
+        Transition(version::Transition) = 96 => level::S3_SETTINGS, GATEWAY, GROWS;
+        SetQuota(bucket::SetQuota) = 92 => level::S3_SETTINGS, GATEWAY, ALWAYS;
+        SetClass(class::SetClass) = 97 => level::S3_SETTINGS, GATEWAY, ALWAYS;
+        AcknowledgeEvents(event::AcknowledgeEvents) = 99 => level::S3_SETTINGS, GATEWAY, ALWAYS;
+        CountUsage(bucket::CountUsage) = 91 => level::S3_SETTINGS, LEADER, ALWAYS;
+        RunLifecycle(lifecycle::RunLifecycle) = 95 => level::S3_SETTINGS, LEADER, ALWAYS;
+        StoreClock(lifecycle::StoreClock) = 98 => level::S3_SETTINGS, LEADER, ALWAYS;
+        // The trash.
+        TrashBucket(trash::TrashBucket) = 50 => level::TRANSCODE, MEMBERS, ALWAYS;
+        RestoreBucket(trash::RestoreBucket) = 51 as body
+            => if body.settings.is_empty() { FIRST } else { level::RESTORED_SETTINGS }, MEMBERS, ALWAYS;
+        PurgeBucket(trash::PurgeBucket) = 52 => FIRST, MEMBERS, ALWAYS;
+        PurgePage(trash::PurgePage) = 53 => FIRST, LEADER, ALWAYS;
+        TrashVolume(trash::TrashVolume) = 54 => level::VOLUME_TRASH, MEMBERS, ALWAYS;
+        RestoreVolume(trash::RestoreVolume) = 55 => level::VOLUME_TRASH, MEMBERS, ALWAYS;
+        GiveUpVolume(trash::GiveUpVolume) = 56 => level::VOLUME_TRASH, MEMBERS, ALWAYS;
+        // Keys of encrypted objects.
+        ChangeKmsKey(encryption::ChangeKmsKey) = 110 => level::S3_SETTINGS, GATEWAY, ALWAYS;
+        // Volumes.
+        CreateVolume(volume::CreateVolume) = 60 => level::VOLUMES, MEMBERS, ALWAYS;
+        DeleteVolume(volume::DeleteVolume) = 61 => FIRST, MEMBERS, ALWAYS;
+        PurgeVolume(volume::PurgeVolume) = 62 => FIRST, LEADER, ALWAYS;
+        ResizeVolume(volume::ResizeVolume) = 63 => FIRST, AND_HOSTS, ALWAYS;
+        AttachVolume(volume::AttachVolume) = 64 => FIRST, AND_HOSTS, ALWAYS;
+        DetachVolume(volume::DetachVolume) = 65 => FIRST, AND_HOSTS, ALWAYS;
+        TakeChunks(volume::TakeChunks) = 66 => FIRST, AND_HOSTS, ALWAYS;
+        Checkpoint(volume::Checkpoint) = 67 => FIRST, AND_HOSTS, ALWAYS;
+        WantSnapshot(volume::WantSnapshot) = 68 => level::SNAPSHOTS, MEMBERS, ALWAYS;
+        TakeSnapshot(volume::TakeSnapshot) = 69 => level::SNAPSHOTS, AND_HOSTS, ALWAYS;
+        DeleteSnapshot(volume::DeleteSnapshot) = 70 => level::SNAPSHOTS, MEMBERS, ALWAYS;
+        CloneVolume(volume::CloneVolume) = 71 => level::SNAPSHOTS, MEMBERS, ALWAYS;
+        RollBack(volume::RollBack) = 72 => level::SNAPSHOTS, AND_HOSTS, ALWAYS;
+        SetQos(volume::SetQos) = 73 => level::SNAPSHOTS, MEMBERS, ALWAYS;
+        RenameVolume(volume::RenameVolume) = 74 => level::SNAPSHOTS, MEMBERS, ALWAYS;
+        SweepVolume(volume::SweepVolume) = 75 => FIRST, LEADER, ALWAYS;
+        WantSize(volume::WantSize) = 76 => level::VOLUME_TRASH, AND_HOSTS, ALWAYS;
+        FlattenVolume(volume::FlattenVolume) = 77 => level::FLATTEN, AND_HOSTS, ALWAYS;
+        // Trees.
+        ChangeTree(change::ChangeTree) = 80 as body
+            => level::TREES, MOUNTS, body.change.as_ref().is_some_and(Change::grows);
+        ManageTree(change::ManageTree) = 81 as body
+            => body.action.as_ref().map_or(level::TREES, Action::level), MOUNTS, ALWAYS;
+        MaintainTree(change::MaintainTree) = 82 => level::TREES, LEADER, ALWAYS;
+    }
 }
 
-rules! { Ask:
-    Bucket            => FIRST, MEMBERS, ALWAYS;
-    Buckets           => FIRST, MEMBERS, ALWAYS;
-    Object            => FIRST, MEMBERS, ALWAYS;
-    Objects           => FIRST, MEMBERS, ALWAYS;
-    Uploads           => FIRST, MEMBERS, ALWAYS;
-    UnfinishedUploads => FIRST, MEMBERS, ALWAYS;
-    Parts             => FIRST, MEMBERS, ALWAYS;
-    Blob              => FIRST, MEMBERS, ALWAYS;
-    Versions          => level::S3_SETTINGS, MEMBERS, ALWAYS;
-    Usage             => level::S3_SETTINGS, MEMBERS, ALWAYS;
-    Events            => level::S3_SETTINGS, GATEWAY, ALWAYS;
-    Transitions       => level::S3_SETTINGS, GATEWAY, ALWAYS;
-    CheckObjects      => level::S3_SETTINGS, MEMBERS, ALWAYS;
-    // The answers hold sealed secrets.
-    AccessKey         => FIRST, GATEWAY, ALWAYS;
-    Account           => level::S3_SETTINGS, GATEWAY, ALWAYS;
-    IamKey            => level::S3_SETTINGS, GATEWAY, ALWAYS;
-    RevokedSession    => level::REVOKED_SESSIONS, GATEWAY, ALWAYS;
-    AccessKeys        => FIRST, GATEWAY, ALWAYS;
-    Chunks            => FIRST, CLIENTS, ALWAYS;
-    Disks             => FIRST, CLIENTS, ALWAYS;
-    Cluster           => FIRST, CLIENTS, ALWAYS;
-    Status            => FIRST, MEMBERS, ALWAYS;
-    Health            => FIRST, GATEWAY, ALWAYS;
-    Report(body)      => FIRST, if body.server.is_some() { Roles::ALL } else { CLIENTS }, ALWAYS;
-    Safety            => FIRST, MEMBERS, ALWAYS;
-    Plan              => FIRST, MEMBERS, ALWAYS;
-    Trash             => FIRST, MEMBERS, ALWAYS;
-    TrashedSettings   => level::RESTORED_SETTINGS, MEMBERS, ALWAYS;
-    TrashedVolumes    => FIRST, MEMBERS, ALWAYS;
-    KmsKeys           => level::S3_SETTINGS, GATEWAY, ALWAYS;
-    WrapKey           => level::S3_SETTINGS, GATEWAY, ALWAYS;
-    UnwrapKey         => level::S3_SETTINGS, GATEWAY, ALWAYS;
-    Volumes           => FIRST, AND_HOSTS, ALWAYS;
-    Volume            => FIRST, AND_HOSTS, ALWAYS;
-    VolumeChunks      => FIRST, AND_HOSTS, ALWAYS;
-    Snapshots         => FIRST, AND_HOSTS, ALWAYS;
-    WatchVolume       => FIRST, AND_HOSTS, ALWAYS;
-    Tree              => level::TREES, MOUNTS, ALWAYS;
+operations! {
+    /// A linearizable read. [`crate::ask`] says what each one answers.
+    pub struct Query {
+        /// What the gateway has authorized it by.
+        #[prost(message, optional, tag = "59")]
+        pub generations: Option<account::Generations>,
+    }
+
+    pub enum Ask in ask {
+        Bucket(query::AskBucket) = 1 => FIRST, MEMBERS, ALWAYS;
+        Buckets(AskAll) = 2 => FIRST, MEMBERS, ALWAYS;
+        Object(query::AskObject) = 3 => FIRST, MEMBERS, ALWAYS;
+        Objects(query::AskObjects) = 4 => FIRST, MEMBERS, ALWAYS;
+        Uploads(query::AskUploads) = 5 => FIRST, MEMBERS, ALWAYS;
+        UnfinishedUploads(AskAll) = 22 => FIRST, MEMBERS, ALWAYS;
+        Parts(query::AskParts) = 6 => FIRST, MEMBERS, ALWAYS;
+        Blob(query::AskBlob) = 13 => FIRST, MEMBERS, ALWAYS;
+        Versions(query::AskVersions) = 50 => level::S3_SETTINGS, MEMBERS, ALWAYS;
+        Usage(AskAll) = 51 => level::S3_SETTINGS, MEMBERS, ALWAYS;
+        Events(event::AskEvents) = 49 => level::S3_SETTINGS, GATEWAY, ALWAYS;
+        Transitions(AskAll) = 52 => level::S3_SETTINGS, GATEWAY, ALWAYS;
+        CheckObjects(AskCheck) = 53 => level::S3_SETTINGS, MEMBERS, ALWAYS;
+        // The answers hold sealed secrets.
+        AccessKey(query::AskAccessKey) = 7 => FIRST, GATEWAY, ALWAYS;
+        Account(account::AskAccount) = 55 => level::S3_SETTINGS, GATEWAY, ALWAYS;
+        IamKey(query::AskAccessKey) = 56 => level::S3_SETTINGS, GATEWAY, ALWAYS;
+        RevokedSession(account::ConsoleSession) = 57 => level::REVOKED_SESSIONS, GATEWAY, ALWAYS;
+        AccessKeys(AskAll) = 8 => FIRST, GATEWAY, ALWAYS;
+        Chunks(query::AskChunks) = 9 => FIRST, CLIENTS, ALWAYS;
+        Disks(AskAll) = 10 => FIRST, CLIENTS, ALWAYS;
+        Cluster(AskAll) = 12 => FIRST, CLIENTS, ALWAYS;
+        Status(AskAll) = 11 => FIRST, MEMBERS, ALWAYS;
+        Health(health::AskHealth) = 70 => FIRST, GATEWAY, ALWAYS;
+        Report(Box<health::ProcessReport>) = 71 as body
+            => FIRST, if body.server.is_some() { Roles::ALL } else { CLIENTS }, ALWAYS;
+        Safety(members::AskSafety) = 14 => FIRST, MEMBERS, ALWAYS;
+        Plan(AskAll) = 15 => FIRST, MEMBERS, ALWAYS;
+        Trash(AskAll) = 20 => FIRST, MEMBERS, ALWAYS;
+        TrashedSettings(trash::AskTrashedSettings) = 58 => level::RESTORED_SETTINGS, MEMBERS, ALWAYS;
+        TrashedVolumes(AskAll) = 21 => FIRST, MEMBERS, ALWAYS;
+        KmsKeys(AskAll) = 60 => level::S3_SETTINGS, GATEWAY, ALWAYS;
+        WrapKey(Box<encryption::AskDataKey>) = 61 => level::S3_SETTINGS, GATEWAY, ALWAYS;
+        UnwrapKey(Box<encryption::AskDataKey>) = 62 => level::S3_SETTINGS, GATEWAY, ALWAYS;
+        Volumes(AskAll) = 30 => FIRST, AND_HOSTS, ALWAYS;
+        Volume(query::AskBucket) = 31 => FIRST, AND_HOSTS, ALWAYS;
+        VolumeChunks(volume::AskVolumeChunks) = 32 => FIRST, AND_HOSTS, ALWAYS;
+        Snapshots(volume::AskSnapshots) = 33 => FIRST, AND_HOSTS, ALWAYS;
+        WatchVolume(volume::AskWatch) = 34 => FIRST, AND_HOSTS, ALWAYS;
+        Tree(Box<AskTree>) = 40 => level::TREES, MOUNTS, ALWAYS;
+    }
 }
 
-fn level_of_bucket(body: &CreateBucket) -> u64 {
+fn level_of_bucket(body: &meta::CreateBucket) -> u64 {
     match body.kind() {
         _ if !body.settings.is_empty() => level_of_settings(&body.settings),
         BucketKind::Tree => level::TREES,

@@ -2,110 +2,14 @@
 
 pub mod health;
 
-use prost::{Message, Oneof};
+use prost::Message;
 
-use crate::account;
 use crate::chunk::ScrubState;
-use crate::encryption::{AskDataKey, DataKeyView, KmsKeyRow};
-use crate::members;
+use crate::encryption::{DataKeyView, KmsKeyRow};
 use crate::meta::ChunkEntry;
 use crate::rows::{AccessKeyRow, BlobRow, BucketRow, ClusterRow, DiskRow, DiskState, ObjectRow, PartRow, UploadRow};
-use crate::tree::query::{AskCheck, AskTree, CheckReport, TreeView};
-use crate::{bucket, event, trash, version, volume};
-
-/// A linearizable read.
-#[derive(Clone, PartialEq, Message)]
-pub struct Query {
-    #[prost(
-        oneof = "Ask",
-        tags = "1,2,3,4,5,6,7,8,9,10,11,12,13,14,15,20,21,22,30,31,32,33,34,40,49,50,51,52,53,55,56,57,58,60,61,62,70,71"
-    )]
-    pub ask: Option<Ask>,
-    /// What the gateway has authorized it by.
-    #[prost(message, optional, tag = "59")]
-    pub generations: Option<account::Generations>,
-}
-
-/// What is asked of the state.
-#[derive(Clone, PartialEq, Oneof)]
-pub enum Ask {
-    #[prost(message, tag = "1")]
-    Bucket(AskBucket),
-    #[prost(message, tag = "2")]
-    Buckets(AskAll),
-    #[prost(message, tag = "3")]
-    Object(AskObject),
-    #[prost(message, tag = "4")]
-    Objects(AskObjects),
-    #[prost(message, tag = "5")]
-    Uploads(AskUploads),
-    #[prost(message, tag = "6")]
-    Parts(AskParts),
-    #[prost(message, tag = "7")]
-    AccessKey(AskAccessKey),
-    #[prost(message, tag = "8")]
-    AccessKeys(AskAll),
-    #[prost(message, tag = "55")]
-    Account(account::AskAccount),
-    #[prost(message, tag = "56")]
-    IamKey(AskAccessKey),
-    #[prost(message, tag = "57")]
-    RevokedSession(account::ConsoleSession),
-    #[prost(message, tag = "58")]
-    TrashedSettings(crate::trash::AskTrashedSettings),
-    #[prost(message, tag = "9")]
-    Chunks(AskChunks),
-    #[prost(message, tag = "10")]
-    Disks(AskAll),
-    #[prost(message, tag = "11")]
-    Status(AskAll),
-    #[prost(message, tag = "12")]
-    Cluster(AskAll),
-    #[prost(message, tag = "13")]
-    Blob(AskBlob),
-    #[prost(message, tag = "14")]
-    Safety(members::AskSafety),
-    #[prost(message, tag = "15")]
-    Plan(AskAll),
-    #[prost(message, tag = "20")]
-    Trash(AskAll),
-    #[prost(message, tag = "21")]
-    TrashedVolumes(AskAll),
-    #[prost(message, tag = "22")]
-    UnfinishedUploads(AskAll),
-    #[prost(message, tag = "30")]
-    Volumes(AskAll),
-    #[prost(message, tag = "31")]
-    Volume(AskBucket),
-    #[prost(message, tag = "32")]
-    VolumeChunks(volume::AskVolumeChunks),
-    #[prost(message, tag = "33")]
-    Snapshots(volume::AskSnapshots),
-    #[prost(message, tag = "34")]
-    WatchVolume(volume::AskWatch),
-    #[prost(message, tag = "40")]
-    Tree(Box<AskTree>),
-    #[prost(message, tag = "49")]
-    Events(event::AskEvents),
-    #[prost(message, tag = "50")]
-    Versions(AskVersions),
-    #[prost(message, tag = "51")]
-    Usage(AskAll),
-    #[prost(message, tag = "52")]
-    Transitions(AskAll),
-    #[prost(message, tag = "60")]
-    KmsKeys(AskAll),
-    #[prost(message, tag = "61")]
-    WrapKey(Box<AskDataKey>),
-    #[prost(message, tag = "62")]
-    UnwrapKey(Box<AskDataKey>),
-    #[prost(message, tag = "53")]
-    CheckObjects(AskCheck),
-    #[prost(message, tag = "70")]
-    Health(health::AskHealth),
-    #[prost(message, tag = "71")]
-    Report(Box<health::ProcessReport>),
-}
+use crate::tree::query::{CheckReport, TreeView};
+use crate::{account, bucket, event, members, trash, version, volume};
 
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct AskAll {}

@@ -151,8 +151,8 @@ impl Request {
 mod tests {
     use super::{ClusterId, Request, Roles};
     use crate::chunk::Fence;
-    use crate::meta::{Body, Command};
-    use crate::query::Ask;
+    use crate::operations::Ask;
+    use crate::operations::{Body, Command};
 
     #[test]
     fn roles_are_read_from_the_uris_of_the_same_cluster_only() {
@@ -177,7 +177,7 @@ mod tests {
     #[test]
     fn a_host_of_volumes_reads_no_keys_and_changes_nothing_but_volumes() {
         let all = crate::query::AskAll {};
-        let query = |ask| Request::Query(crate::query::Query { ask: Some(ask), generations: None }).callers();
+        let query = |ask| Request::Query(crate::operations::Query { ask: Some(ask), generations: None }).callers();
         assert!(!query(Ask::AccessKeys(all)).meets(Roles::VOLUME.and(Roles::CHUNK).and(Roles::META)));
         assert!(!query(Ask::Buckets(all)).meets(Roles::VOLUME) && query(Ask::Disks(all)).meets(Roles::VOLUME));
         let propose = |body| Request::Propose(Box::new(Command { body: Some(body), ..Command::default() })).callers();

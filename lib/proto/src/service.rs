@@ -5,7 +5,7 @@ use prost::bytes::Bytes;
 use prost::{Message, Oneof};
 
 use crate::outcome::Outcome;
-use crate::{chunk, members, meta, plans, query, volume};
+use crate::{chunk, members, operations, plans, query, volume};
 
 // Large kinds are boxed: a request is moved from future to future on its way.
 /// What is asked.
@@ -31,10 +31,10 @@ pub enum Request {
     AddDisk(chunk::AddDisk),
     /// To the metaserver's leader: a command for the log.
     #[prost(message, tag = "20")]
-    Propose(Box<meta::Command>),
+    Propose(Box<operations::Command>),
     /// To the leader: a linearizable read.
     #[prost(message, tag = "21")]
-    Query(query::Query),
+    Query(operations::Query),
     /// To the leader: a heartbeat of disks and sessions.
     #[prost(message, tag = "22")]
     Heartbeat(plans::Heartbeat),

@@ -30,6 +30,7 @@ fn messages_below(path: &Path) -> Vec<String> {
     let lines_of = |item: &str| {
         let message = item.split([' ', '\n']).next().unwrap_or_default();
         let mut fields: Vec<Field> = item.split("#[prost(").skip(1).filter_map(Field::parse).collect();
+        fields.extend(item.lines().filter_map(Field::parse_operation));
         fields.sort_by_key(|field| field.number);
         fields.iter().map(|Field { number, name, kind }| format!("{message} {number} {name}: {kind}\n")).collect()
     };
@@ -56,6 +57,14 @@ impl Field {
         let label = options.iter().find(|option| ["repeated", "optional", "required"].contains(option));
         let kind = label.map_or(kind.to_owned(), |label| format!("{label} {kind}"));
         Some(Field { number: number.trim_matches('"').parse().ok()?, name: name.to_owned(), kind })
+    }
+
+    /// Reads a row of the tables in operations.rs: `Name(message) = number ...`.
+    fn parse_operation(line: &str) -> Option<Field> {
+        let (variant, rest) = line.trim().split_once(") = ")?;
+        let (name, message) = variant.split_once('(')?;
+        let number = rest.split(' ').next()?.parse().ok()?;
+        Some(Field { number, name: name.to_owned(), kind: innermost(message).to_owned() })
     }
 }
 

@@ -3,7 +3,8 @@
 
 use proto::chunk::{Append, ShardName};
 use proto::members::{DrainDisks, RemoveDisk};
-use proto::meta::{Body, Command, Conditions, NewBody, PutObject};
+use proto::meta::{Conditions, NewBody, PutObject};
+use proto::operations::{Body, Command};
 use proto::rows::{
     AccessKeyRow, BlobRef, BlobRow, BodyRow, BucketRow, ChunkRow, ClusterRow, CounterRow, DeleteRow, DiskRow,
     ExtentRow, MetaRow, MoveRow, ObjectRow, OutcomeRow, Pair, PartBound, PartRow, RedundancyRow, SessionRow, ShardRow,

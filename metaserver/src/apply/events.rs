@@ -2,7 +2,8 @@
 
 use proto::bucket::SettingKind;
 use proto::event::{AcknowledgeEvents, EventKind, EventOrigin, EventQueueRow, EventRow, Notifications};
-use proto::meta::{Body, Command, CompleteUpload, DeleteObject, PutObject};
+use proto::meta::{CompleteUpload, DeleteObject, PutObject};
+use proto::operations::{Body, Command};
 use proto::outcome::{ObjectDeleted, Outcome};
 use proto::rows::ObjectRow;
 use proto::version::{UpdateObject, VersionRef};

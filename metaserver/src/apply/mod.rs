@@ -33,7 +33,7 @@ pub(crate) mod volumes;
 use bytes::Bytes;
 use platform::injected::InjectedBug;
 use proto::keys;
-use proto::meta::{Body, Command};
+use proto::operations::{Body, Command};
 use proto::outcome::Outcome;
 use proto::refusal::Refusal;
 use proto::rows::{ClockRow, ClusterRow, OutcomeRow, SessionRow};

@@ -3,10 +3,11 @@
 use proto::chunk::ShardName;
 use proto::keys;
 use proto::meta::{
-    Body, Command, CompleteUpload, Conditions, CreateBucket, CreateUpload, DeleteObject, Deleted, DiskShards,
-    ExtentMove, FinishMove, GrantChunks, LoseDisk, MoveExtents, NamedPart, NewBody, PlannedChunk, PutObject, PutPart,
-    RegisterSession, SealChunk, StartMove,
+    CompleteUpload, Conditions, CreateBucket, CreateUpload, DeleteObject, Deleted, DiskShards, ExtentMove, FinishMove,
+    GrantChunks, LoseDisk, MoveExtents, NamedPart, NewBody, PlannedChunk, PutObject, PutPart, RegisterSession,
+    SealChunk, StartMove,
 };
+use proto::operations::{Body, Command};
 use proto::outcome::{Counted, MoveStarted, Outcome, Registered, UploadCreated};
 use proto::refusal::Refusal;
 use proto::rows::{ChunkRow, ClusterRow, DeleteRow, DiskRow, ExtentRow, MetaRow, ObjectRow, RedundancyRow, ShardRow};

@@ -7,7 +7,7 @@ use std::time::Duration;
 use platform::injected::InjectedBug;
 use prost_old::Message as _;
 use proto::keys;
-use proto::meta::Command;
+use proto::operations::Command;
 use proto::outcome::Outcome;
 use raft::eraftpb::EntryType;
 use raft::prelude::{Entry, Message};

@@ -12,7 +12,7 @@ use platform::Platform;
 use platform::clock::Instant;
 use platform::disk::Disk;
 use platform::injected::{InjectedBug, InjectedBugs};
-use proto::meta::Command;
+use proto::operations::Command;
 use proto::outcome::Outcome;
 use proto::plans::{LogEnd, LogEndRequest};
 use proto::vote_state::VoteState;

@@ -10,7 +10,7 @@ use platform::Platform;
 use platform::clock::Instant;
 use platform::injected::InjectedBug;
 use proto::keys;
-use proto::meta::{Body, Command};
+use proto::operations::{Body, Command};
 use proto::outcome::Outcome;
 use proto::plans::{MetaState, MetaStateRequest};
 use proto::rows::{ChunkRow, ClockRow, ClusterRow, DiskRow, TrashRow};

@@ -9,9 +9,8 @@ use std::time::Duration;
 use platform::injected::InjectedBugs;
 use platform::sim::{SimOptions, Simulation};
 use proto::chunk::{HeldShard, InventoryPage, ScrubState, ShardName, ShardState};
-use proto::meta::{
-    Body, Command, Conditions, CreateBucket, GrantChunks, NewBody, PlannedChunk, PutObject, RegisterSession,
-};
+use proto::meta::{Conditions, CreateBucket, GrantChunks, NewBody, PlannedChunk, PutObject, RegisterSession};
+use proto::operations::{Body, Command};
 use proto::outcome::Outcome;
 use proto::plans::{CheckDisk, DiskReport, Heartbeat, difference};
 use proto::rows::{ChunkRow, ClusterRow, DiskRow, ExtentRow, MetaRow, RedundancyRow, ShardRow};

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use platform::Platform;
 use proto::level;
-use proto::meta::Body;
+use proto::operations::Body;
 use proto::rows::{ClusterRow, RedundancyRow};
 use types::ids::ClusterId;
 use types::redundancy::Redundancy;

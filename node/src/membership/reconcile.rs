@@ -7,7 +7,8 @@ use std::time::Duration;
 use client::meta::MetaClient;
 use platform::clock::Instant;
 use platform::worker::{Next, Worker};
-use proto::query::{Ask, AskAll, DiskEntry};
+use proto::operations::Ask;
+use proto::query::{AskAll, DiskEntry};
 use proto::rows::DiskState;
 use rpc::peers::split_address;
 

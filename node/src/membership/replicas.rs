@@ -15,7 +15,8 @@ use client::meta::{MetaClient, MetaError};
 use metaserver::server::MetaServer;
 use metaserver::server::keyring::Keyring;
 use platform::Platform;
-use proto::query::{Ask, AskAll};
+use proto::operations::Ask;
+use proto::query::AskAll;
 use proto::rows::DiskState;
 use rpc::peers::{Peers, split_address};
 

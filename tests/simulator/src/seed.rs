@@ -6,19 +6,18 @@ use std::time::Duration;
 
 use platform::injected::InjectedBug;
 use platform::sim::Simulation;
-use proto::meta::Body;
-use proto::query::{Ask, AskAll};
+use proto::operations::{Ask, Body};
+use proto::query::AskAll;
 
 use crate::checkers::{Checker, Violation};
 use crate::cluster::Cluster;
 use crate::faults::Faults;
 use crate::layers::Layers;
 use crate::linear::{self, Verdict};
-use crate::moves;
 use crate::nodes::client::{heartbeat, layers};
 use crate::shape::{CHUNKS, METAS, Node, Shape};
 use crate::workload::bucket_name;
-use crate::{files, settle, situations, versions, volumes};
+use crate::{files, moves, settle, situations, versions, volumes};
 
 /// Virtual time after which a seed is given up.
 const LIMIT: Duration = Duration::from_secs(900);

@@ -11,22 +11,19 @@ use metaserver::server::MetaServer;
 use platform::clock::Clock;
 use proto::keys;
 use proto::members::RemoveDisk;
-use proto::meta::Body;
-use proto::query::{Ask as Query, AskAll, DiskEntry};
+use proto::operations::{Ask, Body};
+use proto::query::{AskAll, DiskEntry};
 use proto::rows::{ChunkRow, ChunkState, DiskState};
 use types::ids::Partition;
 use types::redundancy::Redundancy;
 
 use crate::checkers::Checker;
 use crate::cluster::Cluster;
-use crate::files;
 use crate::history::Ask;
-use crate::inspect;
 use crate::layers::Layers;
 use crate::shape::METAS;
-use crate::versions;
-use crate::volumes;
 use crate::workload::{Actor, bucket_name};
+use crate::{files, inspect, versions, volumes};
 
 /// Every operation that was under way when the faults stopped must have ended by then.
 const DRAIN: Duration = Duration::from_secs(120);
@@ -160,7 +157,7 @@ async fn become_whole(cluster: &Cluster, clock: &Clock) {
 /// Acts as the operator: removes a silent disk when another one answers at its path. The cluster does that itself only
 /// if no chunk needs the disk, because it may just be unmounted.
 async fn give_up_exchanged(cluster: &Cluster, layers: &Layers) {
-    let known = match layers.meta.query(Query::Disks(AskAll {})).await {
+    let known = match layers.meta.query(Ask::Disks(AskAll {})).await {
         Ok(view) => view.disks,
         Err(error) => {
             return cluster.violated(Checker::Service, format!("disks are not listed without faults: {error}"));

@@ -3,7 +3,7 @@
 use admin_api::classes::{Class, ClassList, ListClasses, SetClass};
 use admin_api::error::{ApiError, ApiResult};
 use admin_api::routes::Handle;
-use proto::meta::Body;
+use proto::operations::Body;
 use proto::rows::ClusterRow;
 use proto::{class, level};
 use types::ids::Partition;

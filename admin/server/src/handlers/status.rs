@@ -9,7 +9,8 @@ use admin_api::status::{
 };
 use crypto::hash::hex_encode;
 use platform::tls::ServerTls;
-use proto::query::{Ask, AskAll, StatusView};
+use proto::operations::Ask;
+use proto::query::{AskAll, StatusView};
 
 use super::AdminCall;
 use super::errors::unavailable;

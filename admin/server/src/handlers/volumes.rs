@@ -13,7 +13,8 @@ use admin_api::volumes::{
 use client::meta::MetaClient;
 use client::volume::{self, CHUNK_LEN as VOLUME_CHUNK};
 use crypto::suite::Suite;
-use proto::query::{Ask, AskAll, AskChunks};
+use proto::operations::Ask;
+use proto::query::{AskAll, AskChunks};
 use proto::roles::Roles;
 use proto::rows::{ChunkState, DiskState};
 use proto::volume::{Qos, SnapshotRow, VolumeChunk, VolumeRow};

@@ -31,8 +31,9 @@ use client::meta::{MetaClient, MetaError};
 use platform::clock::Instant;
 use platform::disk::Disk;
 use platform::worker::{Next, Worker};
+use proto::operations::Ask;
 use proto::query::health::AskHealth;
-use proto::query::{Ask, AskAll, View};
+use proto::query::{AskAll, View};
 use proto::service::code;
 use tokio::sync::{Mutex, OnceCell};
 

@@ -11,7 +11,7 @@ use platform::clock::Instant;
 use platform::hardware::{self, Drive};
 use platform::tls::MutualTls;
 use platform::worker::{Next, Worker};
-use proto::query::Ask;
+use proto::operations::Ask;
 use proto::query::health::{ProcessReport, RequestCounts, ServerReport, StoreReport};
 use s3_gateway::gateway::Gateway;
 use types::ids::StoreId;

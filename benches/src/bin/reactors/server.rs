@@ -24,7 +24,7 @@ use platform::reactor::Reactor;
 use platform::reactor::remote::Remote;
 use platform::stop::Stop;
 use platform::tls::ServerTls;
-use proto::meta::Body;
+use proto::operations::Body;
 use proto::outcome::Registered;
 use proto::plans::DiskReport;
 use proto::rows::{ClusterRow, DiskRow};

@@ -2,7 +2,8 @@
 
 use proto::level;
 use proto::members::{DrainDisks, RemoveDisk};
-use proto::meta::{Body, Conditions, DeleteObject, FinishMove, GrantChunks, PlannedChunk, SealChunk, StartMove};
+use proto::meta::{Conditions, DeleteObject, FinishMove, GrantChunks, PlannedChunk, SealChunk, StartMove};
+use proto::operations::Body;
 use proto::outcome::{Counted, MoveStarted, Registered};
 use proto::refusal::Refusal;
 use proto::rows::{DiskRow, DiskState, ShardRow};

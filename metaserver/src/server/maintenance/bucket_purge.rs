@@ -3,7 +3,7 @@
 //! It proposes one page after another and pauses between them, leaving most of the leader's time to clients. Progress
 //! is in the state, so the next leader continues from there. `apply` decides whether a page may be removed.
 
-use proto::meta::Body;
+use proto::operations::Body;
 use proto::outcome::PageDone;
 use proto::rows::TrashRow;
 use proto::trash::PurgePage;

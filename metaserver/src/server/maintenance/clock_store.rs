@@ -1,7 +1,7 @@
 //! Keeps the cluster clock running, and stores it while no other command does.
 
 use proto::lifecycle::StoreClock;
-use proto::meta::Body;
+use proto::operations::Body;
 
 use super::periodic::{Periodic, RunsOn};
 use crate::server::context::Context;

@@ -11,7 +11,8 @@ use std::time::Duration;
 
 use platform::clock::Instant;
 use proto::chunk::ShardName;
-use proto::meta::{Body, DiskShards, DropShards, LoseDisk};
+use proto::meta::{DiskShards, DropShards, LoseDisk};
+use proto::operations::Body;
 use proto::outcome::Counted;
 use proto::rows::{ChunkRow, ChunkState, DiskRow, DiskState};
 use proto::{keys, level};

@@ -9,7 +9,7 @@ use std::rc::Rc;
 use bytes::Bytes;
 use proto::keys::{self, table};
 use proto::lifecycle::{Due, LifecycleScanRow, LifecycleTime, RunLifecycle};
-use proto::meta::Body;
+use proto::operations::Body;
 use proto::outcome::Counted;
 use proto::rows::{ObjectRow, UploadRow};
 use proto::version::{Transition, VersionRef};

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use proto::meta::{Body, EndSession, ReleaseChunks};
+use proto::meta::{EndSession, ReleaseChunks};
+use proto::operations::Body;
 use proto::rows::SessionRow;
 use proto::{keys, level};
 use types::ids::{Partition, SessionId};

@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use proto::keys;
-use proto::meta::{Body, Command};
+use proto::operations::{Body, Command};
 use proto::outcome::Progress;
 use proto::tree::change::MaintainTree;
 

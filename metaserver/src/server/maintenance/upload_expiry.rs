@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use proto::meta::{Body, Command, ExpireUpload};
+use proto::meta::ExpireUpload;
+use proto::operations::{Body, Command};
 use proto::rows::{PartRow, UploadRow};
 use proto::{keys, level};
 use types::ids::Partition;

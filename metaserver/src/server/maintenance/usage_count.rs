@@ -2,7 +2,7 @@
 
 use proto::bucket::CountUsage;
 use proto::level;
-use proto::meta::Body;
+use proto::operations::Body;
 use proto::outcome::Progress;
 use proto::rows::BucketKind;
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use proto::meta::{Body, Command};
+use proto::operations::{Body, Command};
 use proto::outcome::PageDone;
 use proto::trash::GiveUpVolume;
 use proto::volume::{PurgeVolume, SweepVolume, VolumeRow};

@@ -8,7 +8,7 @@ use platform::injected::InjectedBug;
 use proto::class::SetClass;
 use proto::level;
 use proto::members::SetRedundancy;
-use proto::meta::{Body, Command};
+use proto::operations::{Body, Command};
 use proto::outcome::{Outcome, Registered};
 use proto::service::{class, code};
 

@@ -1,7 +1,8 @@
 //! Grants of new chunks to a writer.
 
 use proto::level;
-use proto::meta::{Body, Command, GrantChunks};
+use proto::meta::GrantChunks;
+use proto::operations::{Body, Command};
 use proto::outcome::Outcome;
 use proto::plans::GrantRequest;
 use proto::refusal::Refusal;

@@ -12,7 +12,7 @@ use crypto::secret::Secret;
 use crypto::suite::gcm::GcmSuite;
 use proto::encryption::{AskDataKey, ChangeKmsKey, DEFAULT_KEY, DataKeyView, KmsAction, KmsKeyRow, KmsStatus};
 use proto::keys;
-use proto::meta::Body;
+use proto::operations::Body;
 use proto::service::{class, code};
 
 use crate::apply::txn::{Row, Txn};

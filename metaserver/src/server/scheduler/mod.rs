@@ -14,7 +14,8 @@ use std::rc::Rc;
 
 use platform::clock::Instant;
 use proto::members::{PlanView, why};
-use proto::meta::{Body, FinishMove, StartMove};
+use proto::meta::{FinishMove, StartMove};
+use proto::operations::Body;
 use proto::outcome::MoveStarted;
 use proto::plans::{Job, LeaseJobRequest};
 

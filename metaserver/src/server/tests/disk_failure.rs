@@ -1,7 +1,8 @@
 //! Disks that fall silent: which of them are declared lost.
 
 use proto::members::RemoveDisk;
-use proto::meta::{Body, CreateBucket, GrantChunks, LoseDisk, NewBody, PlannedChunk, PutObject};
+use proto::meta::{CreateBucket, GrantChunks, LoseDisk, NewBody, PlannedChunk, PutObject};
+use proto::operations::Body;
 use proto::rows::{DiskState, ExtentRow, RedundancyRow};
 use proto::service::code;
 use types::redundancy::Redundancy;

@@ -1,7 +1,8 @@
 //! A disk is drained: what the leader plans, leases and reports.
 
 use proto::members::{AskSafety, DrainDisks, RemoveDisk, why};
-use proto::meta::{Body, Command, FinishMove, GrantChunks, PlannedChunk};
+use proto::meta::{FinishMove, GrantChunks, PlannedChunk};
+use proto::operations::{Body, Command};
 use proto::plans::{DiskReport, Heartbeat, LeaseJobRequest};
 use proto::refusal::Refusal;
 use proto::rows::DiskRow;

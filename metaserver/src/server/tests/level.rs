@@ -2,7 +2,7 @@
 
 use proto::level;
 use proto::members::{RaiseLevel, SetRedundancy};
-use proto::meta::Body;
+use proto::operations::Body;
 use proto::plans::{DiskReport, Heartbeat};
 use proto::rows::RedundancyRow;
 use proto::service::code;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use platform::Platform;
 use platform::sim::{SimOptions, Simulation};
 use proto::members::RemoveDisk;
-use proto::meta::Body;
+use proto::operations::Body;
 use proto::rows::DiskRow;
 use proto::service::{class, code};
 use rpc::call::Reply;

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use proto::members::DrainDisks;
-use proto::meta::{Body, RegisterSession};
+use proto::meta::RegisterSession;
+use proto::operations::Body;
 use proto::rows::DiskRow;
 use types::ids::DiskId;
 

@@ -1,7 +1,8 @@
 //! The leader empties the trash.
 
 use proto::keys::table;
-use proto::query::{Ask, AskAll, AskBucket, AskObject, Query, View};
+use proto::operations::{Ask, Query};
+use proto::query::{AskAll, AskBucket, AskObject, View};
 use proto::trash::{PurgeBucket, TrashBucket};
 
 use super::*;

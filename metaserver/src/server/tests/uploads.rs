@@ -2,7 +2,8 @@
 
 use proto::keys::{self, partition_of};
 use proto::level;
-use proto::meta::{Body, CreateBucket, CreateUpload, NewBody, PutPart};
+use proto::meta::{CreateBucket, CreateUpload, NewBody, PutPart};
+use proto::operations::Body;
 use proto::outcome::UploadCreated;
 use proto::rows::{ClusterRow, PartRow, UploadRow};
 

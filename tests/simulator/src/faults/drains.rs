@@ -4,7 +4,7 @@
 use std::rc::Rc;
 
 use proto::members::DrainDisks;
-use proto::meta::Body;
+use proto::operations::Body;
 use proto::rows::DiskState;
 use types::ids::Partition;
 

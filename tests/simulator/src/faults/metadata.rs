@@ -10,7 +10,8 @@ use futures_util::future::{Either, select};
 use metaserver::server::MetaServer;
 use platform::fault::DiskFault;
 use platform::sim::DiskImage;
-use proto::query::{Ask, AskAll};
+use proto::operations::Ask;
+use proto::query::AskAll;
 use proto::vote_state::VoteState;
 
 use super::Faults;

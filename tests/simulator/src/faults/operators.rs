@@ -6,7 +6,7 @@ use std::rc::Rc;
 use client::meta::MetaError;
 use proto::level;
 use proto::members::{RaiseLevel, SetRedundancy};
-use proto::meta::Body;
+use proto::operations::Body;
 use proto::rows::{DiskState, RedundancyRow};
 use proto::service::code;
 use types::ids::Partition;

@@ -4,7 +4,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 
 use client::meta::MetaClient;
-use proto::meta::Command;
+use proto::operations::Command;
 use proto::outcome::Outcome;
 
 use super::log_checker::LogChecker;

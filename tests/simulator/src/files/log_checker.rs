@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use client::file::remote::Result;
-use proto::meta::{Body, Command};
+use proto::operations::{Body, Command};
 use proto::outcome::Outcome;
 use proto::refusal::Refusal;
 use proto::tree::change::{Action, Change, ChangeTree, ManageTree};

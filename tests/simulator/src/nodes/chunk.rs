@@ -13,7 +13,7 @@ use chunkserver::store::config::StoreConfig;
 use client::meta::{MetaClient, MetaError};
 use platform::Platform;
 use platform::disk::DiskError;
-use proto::meta::Body;
+use proto::operations::Body;
 use proto::outcome::Registered;
 use proto::plans::DiskReport;
 use proto::refusal::Refusal;

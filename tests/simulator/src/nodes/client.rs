@@ -9,10 +9,11 @@ use ::client::chunk::shards::Shards;
 use ::client::chunk::writer::ChunkWriter;
 use ::client::disks::DiskMap;
 use ::client::meta::MetaClient;
-use ::client::object::{ObjectConfig, Objects};
-use ::client::volume::{VolumeContext, start_detach_retries, start_idle_maintenance};
+use client::object::{ObjectConfig, Objects};
+use client::volume::{VolumeContext, start_detach_retries, start_idle_maintenance};
 use platform::Platform;
-use proto::query::{Ask, AskAll};
+use proto::operations::Ask;
+use proto::query::AskAll;
 use proto::rows::ClusterRow;
 use rpc::peers::Peers;
 

@@ -1,15 +1,14 @@
 //! The driver's part: it makes the bucket before the faults, and checks and empties it after them.
 
-use client::object::Objects;
 use client::object::api::{BucketInfo, ObjectError};
-use client::object::version_id;
 use client::object::versions::{Deletion, VersionSummary};
+use client::object::{Objects, version_id};
 use proto::bucket::{SettingEntry, SettingKind, Usage};
 use proto::class::SetClass;
 use proto::lifecycle::{Lifecycle, LifecycleAction, LifecycleRule};
 use proto::lock::DefaultRetention;
-use proto::meta::Body;
-use proto::query::{Ask, AskAll};
+use proto::operations::{Ask, Body};
+use proto::query::AskAll;
 use proto::rows::Versioning;
 use proto::version::ObjectUpdate;
 use types::ids::Partition;

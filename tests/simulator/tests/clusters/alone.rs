@@ -17,7 +17,8 @@ use platform::fault::DiskFault;
 use platform::injected::InjectedBugs;
 use platform::sim::{SimOptions, Simulation};
 use proto::level;
-use proto::meta::{Body, Command, RegisterSession};
+use proto::meta::RegisterSession;
+use proto::operations::{Body, Command};
 use simulator::shape::Shape;
 use types::ids::StoreId;
 

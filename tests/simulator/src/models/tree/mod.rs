@@ -12,7 +12,8 @@ mod replica;
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::FutureExt;
-use proto::meta::{Body, EndSession};
+use proto::meta::EndSession;
+use proto::operations::Body;
 use proto::tree::change::{Action, Caller, Change, Report, Rewrite, Run, SnapshotName, Write};
 use proto::tree::errno::Errno;
 use proto::tree::query::{AskInode, AskMap, AskOrphans, Question, TreeStatus};

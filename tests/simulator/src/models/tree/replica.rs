@@ -2,7 +2,8 @@
 
 use bytes::Bytes;
 use metaserver::apply::trees;
-use proto::meta::{Body, NewBody};
+use proto::meta::NewBody;
+use proto::operations::Body;
 use proto::outcome::{Outcome, Progress};
 use proto::refusal::Refusal;
 use proto::rows::{BucketKind, ExtentRow};

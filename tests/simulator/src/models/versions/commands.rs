@@ -5,9 +5,8 @@
 use proto::bucket::{ConfigureBucket, CountUsage, Quota, SetQuota, SettingEntry, SettingKind};
 use proto::lifecycle::{Lifecycle, LifecycleAction, LifecycleRule, LifecycleScanRow, RunLifecycle};
 use proto::lock::{DAY_MS, DefaultRetention, LockMode, LockRow, Period, Retention};
-use proto::meta::{
-    AbortUpload, Body, CompleteUpload, CreateUpload, DeleteObject, NamedPart, NewBody, PutObject, PutPart,
-};
+use proto::meta::{AbortUpload, CompleteUpload, CreateUpload, DeleteObject, NamedPart, NewBody, PutObject, PutPart};
+use proto::operations::Body;
 use proto::rows::{ExtentRow, MetaRow, Pair, Versioning};
 use proto::trash::{PurgeBucket, PurgePage, RestoreBucket, TrashBucket};
 use proto::version::{CopyObject, ObjectUpdate, TagSet, UpdateObject, VersionRef};
