@@ -34,7 +34,7 @@ use node::{NodeError, certificates as tls};
 use platform::Platform;
 use platform::disk::Disk;
 use platform::stop::Stop;
-use proto::level;
+use proto::{ask, level};
 use rpc::peers::Peers;
 use s3_client::connection::Connection;
 use serde::{Deserialize, Serialize};
@@ -437,8 +437,8 @@ async fn serve_gateways(
     let (meta, clock) = (meta.clone(), platform.clock().clone());
     platform.tasks().spawn(async move {
         loop {
-            let heard = meta.query(proto::operations::Ask::Disks(proto::query::AskAll {})).await;
-            let alive = heard.map_or(0, |view| view.disks.iter().filter(|disk| disk.alive).count());
+            let heard = meta.query(ask::Disks).await;
+            let alive = heard.map_or(0, |disks| disks.iter().filter(|disk| disk.alive).count());
             if alive >= stored.shards().min(stored.needed() + stored.parity()) {
                 ready.set(true);
                 return;

@@ -7,8 +7,7 @@ use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
 use platform::clock::Instant;
-use proto::operations::Ask;
-use proto::query::AskAll;
+use proto::ask;
 use types::ids::StoreId;
 
 use crate::meta::{MetaClient, MetaError};
@@ -89,10 +88,9 @@ impl DiskMap {
         if self.0.fetched.get().0 > 0 && now.saturating_since(self.0.fetched.get()) < REFRESH {
             return Ok(());
         }
-        let view = self.0.meta.query(Ask::Disks(AskAll {})).await?;
+        let disks = self.0.meta.query(ask::Disks).await?;
         self.0.fetched.set(self.0.meta.platform().clock().now());
-        let places = view
-            .disks
+        let places = disks
             .into_iter()
             .map(|entry| (entry.disk, DiskAddress { address: entry.row.address, store: StoreId(entry.row.store) }));
         *self.0.places.borrow_mut() = places.collect();

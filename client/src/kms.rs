@@ -7,9 +7,9 @@ use crypto::data_key::{DataKey, KEY_LEN};
 use crypto::secret::Secret;
 use crypto::suite::gcm::GcmSuite;
 use futures_util::future::LocalBoxFuture;
-use proto::encryption::{AskDataKey, ChangeKmsKey, KmsAction, KmsKeyRow, KmsStatus};
-use proto::operations::{Ask, Body};
-use proto::query::AskAll;
+use proto::ask::{self, TypedQuery};
+use proto::encryption::{AskDataKey, ChangeKmsKey, DataKeyView, KmsAction, KmsKeyRow, KmsStatus};
+use proto::operations::Body;
 use proto::refusal::Refusal;
 use thiserror::Error;
 use types::ids::Partition;
@@ -67,7 +67,7 @@ impl ClusterKms {
     /// No leader in time.
     #[boxed(?Send)]
     pub async fn list(&self) -> Result<Vec<KmsKeyRow>, MetaError> {
-        Ok(self.0.query(Ask::KmsKeys(AskAll {})).await?.kms_keys)
+        self.0.query(ask::KmsKeys).await
     }
 
     /// Creates, changes or deletes a key.
@@ -84,9 +84,9 @@ impl ClusterKms {
         self.0.command(Partition(0), Body::ChangeKmsKey(change)).await.map(drop)
     }
 
-    async fn ask(&self, ask: Ask) -> Result<Vec<u8>, KmsError> {
-        let view = self.0.query(ask).await.map_err(|error| KmsError::Unavailable(error.to_string()))?;
-        let answer = view.data_key.unwrap_or_default();
+    async fn ask(&self, query: impl TypedQuery<Answer = Option<Box<DataKeyView>>>) -> Result<Vec<u8>, KmsError> {
+        let answer = self.0.query(query).await.map_err(|error| KmsError::Unavailable(error.to_string()))?;
+        let answer = answer.unwrap_or_default();
         match answer.status() {
             KmsStatus::Done => Ok(answer.key),
             KmsStatus::NotFound => Err(KmsError::NotFound),
@@ -108,11 +108,11 @@ impl KeyService for ClusterKms {
     }
 
     fn wrap<'a>(&'a self, by: &'a KeyUse<'a>, key: &'a DataKey) -> KmsFuture<'a, Vec<u8>> {
-        Box::pin(self.ask(Ask::WrapKey(request(by, key.suite, key.secret.expose()))))
+        Box::pin(self.ask(ask::WrapKey(request(by, key.suite, key.secret.expose()))))
     }
 
     fn unwrap<'a>(&'a self, by: &'a KeyUse<'a>, suite: GcmSuite, wrapped: &'a [u8]) -> KmsFuture<'a, DataKey> {
-        let answer = self.ask(Ask::UnwrapKey(request(by, suite, wrapped)));
+        let answer = self.ask(ask::UnwrapKey(request(by, suite, wrapped)));
         Box::pin(async move { Ok(DataKey { suite, secret: Secret::new(answer.await?) }) })
     }
 }

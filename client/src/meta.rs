@@ -11,6 +11,7 @@ use crypto::secret::Secret;
 use platform::Platform;
 use platform::clock::Instant;
 use proto::account::Generations;
+use proto::ask::{self, TypedQuery, View};
 use proto::event::EventOrigin;
 use proto::meta::{ChunkEntry, FinishMove, RegisterSession};
 use proto::operations::{Ask, Body, Command, Query};
@@ -18,7 +19,6 @@ use proto::outcome::{Outcome, Registered};
 use proto::plans::{
     CheckDisk, DiskChecked, DiskReport, GrantRequest, Heartbeat, HeartbeatAck, Job, LeaseJobRequest, SealRequest,
 };
-use proto::query::View;
 use proto::refusal::Refusal;
 use proto::rows::RedundancyRow;
 use proto::service::{Answer, Failure, Request, class, code};
@@ -374,18 +374,27 @@ impl MetaClient {
     ///
     /// # Errors
     /// No leader in time.
+    pub async fn query<Q: TypedQuery>(&self, query: Q) -> Result<Q::Answer, MetaError> {
+        Ok(Q::answer(*self.view(query.into()).await?))
+    }
+
+    /// [`MetaClient::query`] with the answer as it was sent.
     #[boxed(?Send)]
-    pub async fn query(&self, ask: Ask) -> Result<Box<View>, MetaError> {
-        self.query_within(ask, PATIENCE).await
+    pub(crate) async fn view(&self, ask: Ask) -> Result<Box<View>, MetaError> {
+        self.send_query(Query { ask: Some(ask), generations: None }, PATIENCE).await
     }
 
     /// [`MetaClient::query`] for as long as the caller wants to wait.
-    pub(crate) async fn query_within(&self, ask: Ask, patience: Duration) -> Result<Box<View>, MetaError> {
-        self.send_query(Query { ask: Some(ask), generations: None }, patience).await
+    pub(crate) async fn query_within<Q: TypedQuery>(
+        &self,
+        query: Q,
+        patience: Duration,
+    ) -> Result<Q::Answer, MetaError> {
+        Ok(Q::answer(*self.send_query(Query { ask: Some(query.into()), generations: None }, patience).await?))
     }
 
-    /// [`MetaClient::query`], answered only if `generations` are current.
-    pub(crate) async fn query_at(&self, ask: Ask, generations: Generations) -> Result<Box<View>, MetaError> {
+    /// [`MetaClient::view`], answered only if `generations` are current.
+    pub(crate) async fn view_at(&self, ask: Ask, generations: Generations) -> Result<Box<View>, MetaError> {
         self.send_query(Query { ask: Some(ask), generations: Some(generations) }, PATIENCE).await
     }
 

@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use platform::worker::{Next, Worker};
-use proto::operations::Ask;
-use proto::query::AskAll;
+use proto::ask;
 use types::redundancy::Redundancy;
 
 use crate::meta::MetaClient;
@@ -36,8 +35,8 @@ impl Worker for Poller {
 
     async fn step(&mut self) -> Next {
         if std::mem::replace(&mut self.is_started, true)
-            && let Ok(view) = self.meta.query(Ask::Cluster(AskAll {})).await
-            && let Some(policy) = view.cluster.and_then(|row| row.redundancy.policy())
+            && let Ok(cluster) = self.meta.query(ask::Cluster).await
+            && let Some(policy) = cluster.and_then(|row| row.redundancy.policy())
         {
             self.last = Some(policy);
             (self.apply)(policy);

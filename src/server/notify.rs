@@ -8,8 +8,9 @@ use std::time::Duration;
 
 use client::meta::MetaClient;
 use platform::worker::{Next, Worker};
+use proto::ask;
 use proto::event::{AcknowledgeEvents, AskEvents, EventQueueRow, EventRow};
-use proto::operations::{Ask, Body};
+use proto::operations::Body;
 use s3_client::egress::{Egress, Url};
 use s3_gateway::config::{Config, NotifyFormat, NotifyTarget};
 use s3_gateway::event_message;
@@ -137,7 +138,7 @@ impl Worker for Delivery {
 impl Delivery {
     /// Returns how many events were delivered.
     async fn round(&mut self) -> Result<usize, String> {
-        let view = self.meta.query(Ask::Events(self.ask.clone())).await.map_err(|error| error.to_string())?;
+        let view = self.meta.query(ask::Events(self.ask.clone())).await.map_err(|error| error.to_string())?;
         self.queue = view.event_queue.unwrap_or_default();
         let clock = self.meta.platform().clock();
         let (deadline, mut delivered, mut result) = (clock.now() + BATCH_TIME, 0, Ok(()));

@@ -11,8 +11,8 @@ use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use platform::buffer::Buffer;
+use proto::ask;
 use proto::meta::ChunkEntry;
-use proto::operations::Ask;
 use proto::query::{AskBlob, AskChunks};
 use proto::rows::{BlobRow, ChunkRow, ChunkState, ShardRow};
 use thiserror::Error;
@@ -122,7 +122,7 @@ impl ChunkReader {
     /// # Errors
     /// No leader in time.
     pub async fn blob(&self, partition: Partition, blob: u64) -> Result<Option<BlobRow>, ReadError> {
-        let ask = Ask::Blob(AskBlob { partition: u32::from(partition.0), blob });
+        let ask = ask::Blob(AskBlob { partition: u32::from(partition.0), blob });
         let view = self.0.meta.query(ask).await?;
         self.learn(view.chunks);
         Ok(view.blobs.into_iter().next())
@@ -204,8 +204,8 @@ impl ChunkReader {
         if !fresh && let Some(row) = self.0.layouts.borrow_mut().get(chunk.0) {
             return Ok(row);
         }
-        let view = Box::pin(self.0.meta.query(Ask::Chunks(AskChunks { chunks: vec![chunk.0] }))).await?;
-        let Some(entry) = view.chunks.into_iter().next() else { return Err(ReadError::Gone(chunk)) };
+        let chunks = Box::pin(self.0.meta.query(ask::Chunks(AskChunks { chunks: vec![chunk.0] }))).await?;
+        let Some(entry) = chunks.into_iter().next() else { return Err(ReadError::Gone(chunk)) };
         let row = Rc::new(entry.row.clone());
         self.learn(vec![entry]);
         Ok(row)

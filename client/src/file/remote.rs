@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
+use proto::ask;
 use proto::meta::ChunkEntry;
-use proto::operations::{Ask, Body};
+use proto::operations::Body;
 use proto::refusal::Refusal;
 use proto::service::code;
 use proto::tree::change::{
@@ -158,7 +159,7 @@ impl TreeClient {
     /// The answer, and the layouts of the chunks it names.
     #[boxed(?Send)]
     pub(super) async fn ask_as(&self, caller: &Caller, question: Question) -> Result<(TreeView, Vec<ChunkEntry>)> {
-        let ask = Ask::Tree(Box::new(AskTree {
+        let ask = ask::Tree(Box::new(AskTree {
             bucket: self.bucket,
             caller: caller.clone(),
             sees_hidden_snapshots: self.sees_hidden_snapshots,

@@ -2,8 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use proto::operations::Ask;
-use proto::query::AskAll;
+use proto::ask;
 use proto::rows::DiskState;
 use proto::tree::rows::Directory;
 use types::redundancy::Redundancy;
@@ -39,7 +38,7 @@ impl Space {
 
 /// Bytes of files that the pool has room for. Directories on one file system count once.
 pub(super) async fn pool_free_bytes(tree: &TreeClient, policy: Redundancy) -> Result<u64> {
-    let disks = tree.meta().query_within(Ask::Disks(AskAll {}), tree.timeout()).await.map_err(classify)?.disks;
+    let disks = tree.meta().query_within(ask::Disks, tree.timeout()).await.map_err(classify)?;
     let usable = disks.iter().filter(|disk| disk.alive && disk.row.state() == DiskState::In && !disk.row.draining);
     let filesystems: BTreeMap<_, _> = usable
         .map(|disk| ((disk.filesystem, if disk.filesystem == 0 { disk.disk } else { 0 }), disk.available_bytes))

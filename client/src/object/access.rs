@@ -7,9 +7,10 @@ use bytes::Bytes;
 use crypto::hash::hmac_sha256;
 use crypto::keys::{make_access_key, make_secret_key};
 use crypto::secret::Secret;
+use proto::ask;
 use proto::meta::{DeleteAccessKey, PutAccessKey};
-use proto::operations::{Ask, Body as CommandBody};
-use proto::query::{AskAccessKey, AskAll};
+use proto::operations::Body as CommandBody;
+use proto::query::AskAccessKey;
 use proto::refusal::Refusal;
 use proto::rows::AccessKeyRow;
 use types::ids::Partition;
@@ -61,9 +62,9 @@ impl Objects {
             return Ok(Some(key));
         }
         let stamp = self.0.keys.stamp();
-        let ask = Ask::AccessKey(AskAccessKey { access_key: access_key.to_owned() });
-        let view = self.0.meta.query(ask).await?;
-        let Some(found) = view.access_keys.into_iter().next() else {
+        let ask = ask::AccessKey(AskAccessKey { access_key: access_key.to_owned() });
+        let access_keys = self.0.meta.query(ask).await?;
+        let Some(found) = access_keys.into_iter().next() else {
             self.0.keys.forget(access_key);
             return Ok(None);
         };
@@ -152,8 +153,8 @@ impl Objects {
     /// `Unavailable`, `Damaged`.
     #[boxed(?Send)]
     pub async fn list_access_keys(&self) -> Result<Vec<AccessKey>, ObjectError> {
-        let view = self.0.meta.query(Ask::AccessKeys(AskAll {})).await?;
-        view.access_keys.iter().map(|found| unseal(self, &found.access_key, &found.row)).collect()
+        let access_keys = self.0.meta.query(ask::AccessKeys).await?;
+        access_keys.iter().map(|found| unseal(self, &found.access_key, &found.row)).collect()
     }
 
     /// Removes a key; other gateways accept it for a few seconds more.

@@ -2,9 +2,10 @@
 
 use async_recursion::async_recursion as boxed;
 use proto::account::{AccountPage, AskAccount, ChangeAccount, ConsoleSession, IamKeyRow, NoteKeyUse};
+use proto::ask::{self, TypedQuery};
 use proto::level;
-use proto::operations::{Ask, Body};
-use proto::query::{AskAccessKey, View};
+use proto::operations::Body;
+use proto::query::AskAccessKey;
 use proto::refusal::Refusal;
 use types::ids::Partition;
 
@@ -33,8 +34,8 @@ impl Objects {
         let mut whole = AccountPage::default();
         loop {
             let after = whole.entities.last().map(|entity| entity.name.clone()).unwrap_or_default();
-            let view = self.query_accounts(Ask::Account(AskAccount { account, known_generation, after })).await?;
-            let page = view.account.unwrap_or_default();
+            let account = self.query_accounts(ask::Account(AskAccount { account, known_generation, after })).await?;
+            let page = account.unwrap_or_default();
             if !whole.entities.is_empty() && page.row != whole.row {
                 whole.entities.clear();
                 continue;
@@ -53,7 +54,7 @@ impl Objects {
     /// `Unavailable`.
     #[boxed(?Send)]
     pub async fn iam_key(&self, access_key: &str) -> Result<Option<IamKeyRow>, ObjectError> {
-        Ok(self.query_accounts(Ask::IamKey(AskAccessKey { access_key: access_key.to_owned() })).await?.iam_key)
+        self.query_accounts(ask::IamKey(AskAccessKey { access_key: access_key.to_owned() })).await
     }
 
     /// Stores a change of an account.
@@ -112,12 +113,15 @@ impl Objects {
     /// `Unavailable`.
     #[boxed(?Send)]
     pub async fn is_revoked(&self, session: ConsoleSession) -> Result<bool, ObjectError> {
-        Ok(self.has_level(level::REVOKED_SESSIONS).await?
-            && self.0.meta.query(Ask::RevokedSession(session)).await?.is_revoked)
+        Ok(self.has_level(level::REVOKED_SESSIONS).await? && self.0.meta.query(ask::RevokedSession(session)).await?)
     }
 
     /// Below the feature level there are no such rows, and the leader may not know the query.
-    async fn query_accounts(&self, ask: Ask) -> Result<Box<View>, ObjectError> {
-        Ok(if self.has_level(level::S3_SETTINGS).await? { self.0.meta.query(ask).await? } else { Box::default() })
+    async fn query_accounts<Q: TypedQuery<Answer: Default>>(&self, query: Q) -> Result<Q::Answer, ObjectError> {
+        Ok(if self.has_level(level::S3_SETTINGS).await? {
+            self.0.meta.query(query).await?
+        } else {
+            Q::Answer::default()
+        })
     }
 }

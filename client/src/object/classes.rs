@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
 use platform::worker::{Next, Worker};
-use proto::class;
 use proto::meta::NewBody;
-use proto::operations::{Ask, Body as CommandBody};
-use proto::query::{AskAll, AskObject};
+use proto::operations::Body as CommandBody;
+use proto::query::AskObject;
 use proto::rows::{BlobRow, ClusterRow};
 use proto::version::Transition;
+use proto::{ask, class};
 use types::ids::Partition;
 use types::redundancy::ChunkPolicy;
 
@@ -87,7 +87,7 @@ impl TransitionWorker {
         if cluster.classes.is_empty() {
             return Ok(0);
         }
-        let due = self.objects.0.meta.query(Ask::Transitions(AskAll {})).await?.transitions;
+        let due = self.objects.0.meta.query(ask::Transitions).await?;
         for transition in &due {
             match self.carry_out(&cluster, transition.clone()).await {
                 Ok(()) => self.moved += 1,
@@ -104,7 +104,7 @@ impl TransitionWorker {
         let (context, target) = (&self.objects.0, &transition.target);
         let class = *class::NAMES.get(transition.class as usize).ok_or(ObjectError::Replaced)?;
         let ask = AskObject { bucket: target.bucket, key: target.key.clone(), version: Some(target.version) };
-        let view = context.meta.query(Ask::Object(ask)).await?;
+        let view = context.meta.query(ask::Object(ask)).await?;
         let row = view
             .object
             .filter(|row| target.matches(row) && row.meta.storage_class != class)

@@ -4,9 +4,9 @@
 //! the metaserver tells and does nothing; the request is judged again, and goes on only if it is still allowed.
 
 use async_recursion::async_recursion as boxed;
+use proto::ask::{self, View};
 use proto::operations::{Ask, Body};
 use proto::outcome::Outcome;
-use proto::query::{AskAll, View};
 use proto::refusal::Refusal;
 
 use super::api::{BucketInfo, ObjectError};
@@ -23,13 +23,13 @@ impl Objects {
     /// `Denied`, `NoSuchBucket`.
     #[boxed(?Send)]
     pub async fn confirm(&self, bucket: &BucketInfo) -> Result<(), ObjectError> {
-        self.authorized_query(bucket, Ask::Cluster(AskAll {})).await.map(drop)
+        self.authorized_query(bucket, ask::Cluster.into()).await.map(drop)
     }
 
     pub(super) async fn authorized_query(&self, bucket: &BucketInfo, ask: Ask) -> Result<Box<View>, ObjectError> {
-        let Some(authorizer) = &bucket.authorization.0 else { return Ok(self.0.meta.query(ask).await?) };
+        let Some(authorizer) = &bucket.authorization.0 else { return Ok(self.0.meta.view(ask).await?) };
         for _ in 0..ATTEMPTS_MAX {
-            let view = self.0.meta.query_at(ask.clone(), authorizer.generations()).await?;
+            let view = self.0.meta.view_at(ask.clone(), authorizer.generations()).await?;
             if !view.old_generation {
                 return Ok(view);
             }

@@ -27,12 +27,13 @@ use std::ops::Range;
 use std::rc::Rc;
 
 use async_recursion::async_recursion as boxed;
+use proto::ask::{self, TypedQuery};
 use proto::bucket::{ConfigureBucket, SettingEntry};
 use proto::level;
 use proto::meta::{CreateBucket, DeleteBucket, PutObject};
-use proto::operations::{Ask, Body as CommandBody};
+use proto::operations::Body as CommandBody;
 use proto::outcome::Outcome;
-use proto::query::{AskAll, AskBucket, AskObject, View};
+use proto::query::{AskBucket, AskObject};
 use proto::rows::{BucketKind, ClusterRow, ObjectRow, Versioning};
 use proto::version::VersionRef;
 use types::checksum::crc32;
@@ -306,7 +307,7 @@ impl Objects {
             return Ok(bucket);
         }
         let stamp = self.0.buckets.stamp();
-        let view = self.0.meta.query(Ask::Bucket(AskBucket { name: name.as_str().to_owned() })).await?;
+        let view = self.0.meta.query(ask::Bucket(AskBucket { name: name.as_str().to_owned() })).await?;
         let Some(row) = view.bucket else {
             self.forget_bucket(name.as_str());
             return Err(ObjectError::NoSuchBucket);
@@ -353,13 +354,13 @@ impl Objects {
     }
 
     /// A query about a bucket. Evicts the bucket from the cache if it no longer exists.
-    async fn query_in(&self, bucket: &BucketInfo, ask: Ask) -> Result<Box<View>, ObjectError> {
-        let view = self.authorized_query(bucket, ask).await?;
+    async fn query_in<Q: TypedQuery>(&self, bucket: &BucketInfo, query: Q) -> Result<Q::Answer, ObjectError> {
+        let view = self.authorized_query(bucket, query.into()).await?;
         if view.no_bucket {
             self.forget_bucket(&bucket.name);
             return Err(ObjectError::NoSuchBucket);
         }
-        Ok(view)
+        Ok(Q::answer(*view))
     }
 
     /// All buckets, or those of one owner, by name.
@@ -368,9 +369,9 @@ impl Objects {
     /// `Unavailable`.
     #[boxed(?Send)]
     pub async fn list_buckets(&self, owner: Option<&str>) -> Result<Vec<BucketInfo>, ObjectError> {
-        let view = self.0.meta.query(Ask::Buckets(AskAll {})).await?;
+        let buckets = self.0.meta.query(ask::Buckets).await?;
         let wanted = |row: &proto::rows::BucketRow| owner.is_none_or(|owner| row.owner == owner);
-        Ok(view.buckets.into_iter().filter(wanted).map(convert::bucket).collect())
+        Ok(buckets.into_iter().filter(wanted).map(convert::bucket).collect())
     }
 
     /// Space used by unfinished uploads, for each bucket that has some; optionally only one owner's buckets.
@@ -380,7 +381,7 @@ impl Objects {
     #[boxed(?Send)]
     pub async fn unfinished_uploads(&self, owner: Option<&str>) -> Result<Vec<Unfinished>, ObjectError> {
         let buckets = self.list_buckets(owner).await?;
-        let sums = self.0.meta.query(Ask::UnfinishedUploads(AskAll {})).await?.unfinished_uploads;
+        let sums = self.0.meta.query(ask::UnfinishedUploads).await?;
         let named = sums.into_iter().filter_map(|sum| {
             let bucket = buckets.iter().find(|bucket| bucket.id == sum.bucket)?.name.clone();
             Some(Unfinished { bucket, uploads: sum.uploads, bytes: sum.bytes, has_more: sum.has_more })
@@ -411,7 +412,7 @@ impl Objects {
         key: &ObjectKey,
         version: Option<u64>,
     ) -> Result<ObjectInfo, ObjectError> {
-        let ask = Ask::Object(AskObject { bucket: bucket.id, key: key.as_str().to_owned(), version });
+        let ask = ask::Object(AskObject { bucket: bucket.id, key: key.as_str().to_owned(), version });
         let view = self.query_in(bucket, ask).await?;
         if view.object.as_ref().is_none_or(|row| row.delete_marker) {
             bucket.authorization.admit(None)?;
@@ -493,7 +494,7 @@ impl Objects {
     /// `Unavailable`.
     #[boxed(?Send)]
     pub async fn cluster(&self) -> Result<ClusterRow, ObjectError> {
-        Ok(self.0.meta.query(Ask::Cluster(AskAll {})).await?.cluster.unwrap_or_default())
+        Ok(self.0.meta.query(ask::Cluster).await?.unwrap_or_default())
     }
 
     pub async fn has_level(&self, level: u64) -> Result<bool, ObjectError> {
@@ -520,7 +521,7 @@ impl Objects {
     /// `NoSuchBucket`, `Unavailable`.
     #[boxed(?Send)]
     pub async fn list(&self, bucket: &BucketInfo, query: &ListQuery) -> Result<ListPage, ObjectError> {
-        let ask = Ask::Objects(convert::listing(bucket, query));
+        let ask = ask::Objects(convert::listing(bucket, query));
         let mut view = self.query_in(bucket, ask).await?;
         // Files that a mount wrote belong to the bucket's owner.
         for file in view.listed.iter_mut().filter(|listed| listed.owner.is_empty() && bucket.kind == BucketKind::Tree) {

@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 
 use async_recursion::async_recursion as boxed;
+use proto::ask;
 use proto::meta::{AbortUpload, CompleteUpload, CreateUpload, NamedPart, PutPart};
-use proto::operations::{Ask, Body as CommandBody};
+use proto::operations::Body as CommandBody;
 use proto::outcome::UploadCreated;
 use proto::query::{AskParts, AskUploads, ListedPart, ListedUpload};
 use types::names::ObjectKey;
@@ -104,7 +105,7 @@ impl Objects {
         max: usize,
     ) -> Result<PartsPage, ObjectError> {
         let number = upload_number(upload_id).ok_or(ObjectError::NoSuchUpload)?;
-        let ask = Ask::Parts(AskParts {
+        let ask = ask::Parts(AskParts {
             bucket: bucket.id,
             key: key.as_str().to_owned(),
             upload: number,
@@ -178,7 +179,7 @@ impl Objects {
         after: (&str, &str),
         max: usize,
     ) -> Result<UploadsPage, ObjectError> {
-        let ask = Ask::Uploads(AskUploads {
+        let ask = ask::Uploads(AskUploads {
             bucket: bucket.id,
             prefix: prefix.to_owned(),
             delimiter: delimiter.to_owned(),

@@ -4,11 +4,10 @@ use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
 use proto::bucket::SettingEntry;
-use proto::level;
-use proto::operations::{Ask, Body as CommandBody};
+use proto::operations::Body as CommandBody;
 use proto::outcome::Outcome;
-use proto::query::AskAll;
 use proto::trash::{AskTrashedSettings, PurgeBucket, RestoreBucket, TrashBucket, TrashEntry};
+use proto::{ask, level};
 use types::names::BucketName;
 
 use super::api::{BucketInfo, ObjectError, TrashedBucket};
@@ -56,8 +55,8 @@ impl Objects {
     /// `Unavailable`.
     #[boxed(?Send)]
     pub async fn list_trash(&self) -> Result<Vec<TrashedBucket>, ObjectError> {
-        let view = self.0.meta.query(Ask::Trash(AskAll {})).await?;
-        Ok(view.trash.into_iter().map(trashed).collect())
+        let trash = self.0.meta.query(ask::Trash).await?;
+        Ok(trash.into_iter().map(trashed).collect())
     }
 
     /// Takes a bucket out of the trash, under the name it had or another one.
@@ -79,8 +78,8 @@ impl Objects {
         if !self.has_level(level::RESTORED_SETTINGS).await? {
             return Ok(None);
         }
-        let view = self.0.meta.query(Ask::TrashedSettings(AskTrashedSettings { bucket: id })).await?;
-        Ok(Some(BucketSettings::new(view.settings)))
+        let settings = self.0.meta.query(ask::TrashedSettings(AskTrashedSettings { bucket: id })).await?;
+        Ok(Some(BucketSettings::new(settings)))
     }
 
     /// As [`Objects::restore_bucket`], and replaces settings in the same step.

@@ -1,14 +1,14 @@
 //! Operations on versions: list, delete, update, and copy by reference.
 
 use async_recursion::async_recursion as boxed;
-use proto::level;
 use proto::meta::DeleteObject;
 use proto::migration::is_imported;
-use proto::operations::{Ask, Body as CommandBody};
+use proto::operations::Body as CommandBody;
 use proto::outcome::ObjectDeleted;
 use proto::query::AskVersions;
 use proto::rows::{BucketKind, Versioning};
 use proto::version::{CopyObject, NULL, ObjectUpdate, SHARED_BLOBS_MAX, UpdateObject};
+use proto::{ask, level};
 use types::names::ObjectKey;
 
 use super::api::{BucketInfo, ListQuery, ObjectError, ObjectInfo, ObjectMeta, ObjectSummary, WriteConditions};
@@ -183,7 +183,7 @@ impl Objects {
             below,
             after_null: version_marker == Some(NULL_ID),
         };
-        let view = *self.query_in(bucket, Ask::Versions(ask)).await?;
+        let view = self.query_in(bucket, ask::Versions(ask)).await?;
         let last = view.versions.last().filter(|last| last.object.key == view.next_after).map_or(0, |last| last.number);
         let versions = view.versions.into_iter().filter(|row| is_wanted(row.number)).map(|row| VersionSummary {
             version: version_id::format(bucket, if row.is_null { NULL } else { row.number }),

@@ -2,14 +2,14 @@
 
 use async_recursion::async_recursion as boxed;
 use crypto::suite::Suite;
-use proto::level;
-use proto::operations::{Ask, Body};
-use proto::query::{AskAll, AskBucket};
+use proto::operations::Body;
+use proto::query::AskBucket;
 use proto::rows::RedundancyRow;
 use proto::volume::{
     AskSnapshots, AskVolumeChunks, CloneVolume, CreateVolume, DeleteSnapshot, DeleteVolume, Encryption, FlattenVolume,
     Qos, RenameVolume, ResizeVolume, SetQos, SnapshotRow, VolumeChunk, VolumeRow, WantSnapshot,
 };
+use proto::{ask, level};
 use types::ids::Partition;
 use types::redundancy::Redundancy;
 
@@ -20,7 +20,7 @@ use crate::meta::MetaClient;
 
 /// The cluster's feature level.
 pub(super) async fn level_of(meta: &MetaClient) -> Result<u64, VolumeError> {
-    let cluster = meta.query(Ask::Cluster(AskAll {})).await.map_err(meta_error)?.cluster;
+    let cluster = meta.query(ask::Cluster).await.map_err(meta_error)?;
     Ok(cluster.map_or(0, |row| row.feature_level))
 }
 
@@ -56,7 +56,7 @@ pub async fn create(
 /// No leader in time.
 #[boxed(?Send)]
 pub async fn list(meta: &MetaClient) -> Result<Vec<VolumeRow>, VolumeError> {
-    Ok(meta.query(Ask::Volumes(AskAll {})).await.map_err(meta_error)?.volumes)
+    meta.query(ask::Volumes).await.map_err(meta_error)
 }
 
 /// Looks up a volume by name.
@@ -64,8 +64,8 @@ pub async fn list(meta: &MetaClient) -> Result<Vec<VolumeRow>, VolumeError> {
 /// # Errors No such volume, no leader in time.
 #[boxed(?Send)]
 pub async fn named(meta: &MetaClient, name: &str) -> Result<VolumeRow, VolumeError> {
-    let view = meta.query(Ask::Volume(AskBucket { name: name.into() })).await.map_err(meta_error)?;
-    view.volumes.into_iter().next().ok_or_else(|| VolumeError::no_volume(name))
+    let volumes = meta.query(ask::Volume(AskBucket { name: name.into() })).await.map_err(meta_error)?;
+    volumes.into_iter().next().ok_or_else(|| VolumeError::no_volume(name))
 }
 
 /// Permanently deletes a detached volume; its space is reclaimed in the background.
@@ -175,7 +175,7 @@ pub(super) async fn want_snapshot(
 pub async fn snapshots(meta: &MetaClient, volume: u64) -> Result<Vec<SnapshotRow>, VolumeError> {
     let (mut all, mut after): (Vec<SnapshotRow>, u64) = (Vec::new(), 0);
     loop {
-        let page = meta.query(Ask::Snapshots(AskSnapshots { volume, after })).await.map_err(meta_error)?.snapshots;
+        let page = meta.query(ask::Snapshots(AskSnapshots { volume, after })).await.map_err(meta_error)?;
         let Some(last) = page.last() else { return Ok(all) };
         after = last.number;
         all.extend(page);
@@ -199,7 +199,7 @@ pub(super) async fn snapshot_numbered(
     number: u64,
 ) -> Result<Option<SnapshotRow>, VolumeError> {
     let ask = AskSnapshots { volume, after: number.saturating_sub(1) };
-    let page = meta.query(Ask::Snapshots(ask)).await.map_err(meta_error)?.snapshots;
+    let page = meta.query(ask::Snapshots(ask)).await.map_err(meta_error)?;
     Ok(page.into_iter().next().filter(|snapshot| snapshot.number == number))
 }
 
@@ -211,8 +211,7 @@ pub(super) async fn snapshot_numbered(
 pub async fn chunks(meta: &MetaClient, volume: u64) -> Result<Vec<VolumeChunk>, VolumeError> {
     let (mut all, mut after) = (Vec::new(), 0);
     loop {
-        let page =
-            meta.query(Ask::VolumeChunks(AskVolumeChunks { volume, after })).await.map_err(meta_error)?.volume_chunks;
+        let page = meta.query(ask::VolumeChunks(AskVolumeChunks { volume, after })).await.map_err(meta_error)?;
         let Some(last) = page.last() else { break };
         after = last.chunk;
         all.extend(page);

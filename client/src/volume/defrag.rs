@@ -7,8 +7,8 @@
 //! Data moves as in [`super::compaction`], which afterwards reclaims the old places. Data that a snapshot or a clone's
 //! base may share stays where it is, because it would be stored twice.
 
-use proto::operations::Ask;
-use proto::query::{AskAll, DiskEntry};
+use proto::ask;
+use proto::query::DiskEntry;
 
 use super::convert::{meta_error, read_error};
 use super::device::Volume;
@@ -127,7 +127,7 @@ impl Volume {
 
     /// Whether every disk has room for a round, and is either not nearly full or has room for the whole volume.
     async fn has_room(&self) -> Result<bool, VolumeError> {
-        let disks = self.0.meta.query(Ask::Disks(AskAll {})).await.map_err(meta_error)?.disks;
+        let disks = self.0.meta.query(ask::Disks).await.map_err(meta_error)?;
         let for_volume = self.0.map.index.borrow().used().saturating_mul(ROOM_FACTOR);
         let for_round = self.0.config.due_bytes.saturating_mul(ROOM_FACTOR);
         let needed = |disk: &DiskEntry| (disk.total_bytes / FREE_SHARE).min(for_volume).max(for_round);

@@ -12,9 +12,10 @@ use async_recursion::async_recursion as boxed;
 use futures_util::future::try_join_all;
 use platform::clock::Instant;
 use platform::injected::InjectedBug;
+use proto::ask;
 use proto::journal::record_kind;
 use proto::meta::ChunkEntry;
-use proto::operations::{Ask, Body};
+use proto::operations::Body;
 use proto::query::AskChunks;
 use proto::refusal::Refusal;
 use proto::rows::ChunkState;
@@ -232,8 +233,8 @@ async fn become_owner(
 async fn seal_all(meta: &MetaClient, wanted: &[u64]) -> Result<Vec<ChunkEntry>, VolumeError> {
     let mut all = Vec::new();
     for some in wanted.chunks(SEALS_AT_ONCE) {
-        let view = meta.query(Ask::Chunks(AskChunks { chunks: some.to_vec() })).await.map_err(meta_error)?;
-        all.extend(try_join_all(view.chunks.into_iter().map(|entry| seal(meta, entry))).await?);
+        let chunks = meta.query(ask::Chunks(AskChunks { chunks: some.to_vec() })).await.map_err(meta_error)?;
+        all.extend(try_join_all(chunks.into_iter().map(|entry| seal(meta, entry))).await?);
     }
     Ok(all)
 }

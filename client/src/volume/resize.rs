@@ -14,7 +14,8 @@ use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
 use crypto::suite::BLOCK;
-use proto::operations::{Ask, Body};
+use proto::ask;
+use proto::operations::Body;
 use proto::volume::{AskWatch, ResizeVolume, VolumeRow, WantSize, WantedSize};
 use types::volume::SIZE_MAX;
 
@@ -242,7 +243,7 @@ async fn ask_owner(
             };
         }
         let ask = AskWatch { name: row.name.clone(), revision: seen.revision };
-        let view = meta.query(Ask::WatchVolume(ask)).await.map_err(meta_error)?;
-        seen = view.volumes.into_iter().next().ok_or_else(|| VolumeError::no_volume(&row.name))?;
+        let volumes = meta.query(ask::WatchVolume(ask)).await.map_err(meta_error)?;
+        seen = volumes.into_iter().next().ok_or_else(|| VolumeError::no_volume(&row.name))?;
     }
 }

@@ -9,7 +9,8 @@ use std::time::Duration;
 use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
 use platform::buffer::Buffer;
-use proto::operations::{Ask, Body};
+use proto::ask;
+use proto::operations::Body;
 use proto::rows::ExtentRow;
 use proto::volume::{AskWatch, IndexRoot, RollBack, SnapshotRow, TakeSnapshot, VolumeRow};
 use types::ids::ChunkId;
@@ -177,8 +178,8 @@ async fn ask_owner(meta: &MetaClient, row: &VolumeRow, snapshot: &str) -> Result
             continue;
         }
         let ask = AskWatch { name: row.name.clone(), revision: seen.revision };
-        let view = meta.query(Ask::WatchVolume(ask)).await.map_err(meta_error)?;
-        seen = view.volumes.into_iter().next().ok_or_else(|| VolumeError::no_volume(&row.name))?;
+        let volumes = meta.query(ask::WatchVolume(ask)).await.map_err(meta_error)?;
+        seen = volumes.into_iter().next().ok_or_else(|| VolumeError::no_volume(&row.name))?;
     }
     want_snapshot(meta, row.id, &row.name, snapshot, true).await?;
     snapshot_named(meta, &seen, snapshot).await

@@ -4,11 +4,10 @@
 use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
-use proto::level;
-use proto::operations::{Ask, Body};
-use proto::query::AskAll;
+use proto::operations::Body;
 use proto::trash::{GiveUpVolume, RestoreVolume, TrashVolume, TrashedVolumeRow};
 use proto::volume::VolumeRow;
+use proto::{ask, level};
 
 use super::admin::{level_of, named};
 use super::convert::meta_error;
@@ -45,7 +44,7 @@ pub async fn discard(meta: &MetaClient, name: &str, keep: Duration) -> Result<Tr
 /// No leader in time.
 #[boxed(?Send)]
 pub async fn discarded(meta: &MetaClient) -> Result<Vec<TrashedVolumeRow>, VolumeError> {
-    Ok(meta.query(Ask::TrashedVolumes(AskAll {})).await.map_err(meta_error)?.trashed_volumes)
+    meta.query(ask::TrashedVolumes).await.map_err(meta_error)
 }
 
 /// Takes a volume out of the trash, as it was, under the name it had or another one.

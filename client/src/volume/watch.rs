@@ -5,7 +5,7 @@ use std::rc::{Rc, Weak};
 use std::time::Duration;
 
 use platform::worker::{Next, Worker};
-use proto::operations::Ask;
+use proto::ask;
 use proto::volume::{AskWatch, VolumeRow};
 
 use super::admin::want_snapshot;
@@ -42,9 +42,9 @@ impl Worker for RowWatcher {
         let (meta, revision) = (volume.0.meta.clone(), volume.0.revision.get());
         // The long poll must not keep the volume alive.
         drop(volume);
-        let seen = meta.query(Ask::WatchVolume(AskWatch { name: self.name.clone(), revision })).await;
+        let seen = meta.query(ask::WatchVolume(AskWatch { name: self.name.clone(), revision })).await;
         let Some(volume) = self.volume.upgrade().map(Volume) else { return Next::Done };
-        match seen.map(|view| view.volumes.into_iter().next()).map_err(meta_error) {
+        match seen.map(|volumes| volumes.into_iter().next()).map_err(meta_error) {
             Ok(Some(row)) => volume.apply_row(&row).await,
             Ok(None) => volume.end(format!("there is no volume {} any more", self.name)),
             // The volume keeps serving with the last known row.

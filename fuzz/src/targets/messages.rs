@@ -1,10 +1,10 @@
 //! Protobuf messages: any bytes are refused or read; what is read has one stable encoding.
 
+use proto::ask::View;
 use proto::checkpoint::{Checkpoint, ShardEntry, SlotEntry};
 use proto::operations::{Command, Query};
 use proto::outcome::Outcome;
 use proto::plans::{Heartbeat, HeartbeatAck, Job, MetaState};
-use proto::query::View;
 use proto::rows::{
     AccessKeyRow, BlobRow, BucketRow, ChunkRow, ClusterRow, CounterRow, DeleteRow, DiskRow, ObjectRow, OutcomeRow,
     PartRow, SessionRow, UploadRow,

@@ -4,6 +4,7 @@
 //! for foreign bytes and never panic.
 
 pub mod account;
+pub mod ask;
 pub mod bucket;
 pub mod checkpoint;
 pub mod chunk;

@@ -1,15 +1,12 @@
-//! Queries of the metaserver and their answers.
+//! Messages of queries and of their answers, where no subject has a file of its own. [`crate::ask`] pairs them.
 
 pub mod health;
 
 use prost::Message;
 
 use crate::chunk::ScrubState;
-use crate::encryption::{DataKeyView, KmsKeyRow};
-use crate::meta::ChunkEntry;
-use crate::rows::{AccessKeyRow, BlobRow, BucketRow, ClusterRow, DiskRow, DiskState, ObjectRow, PartRow, UploadRow};
-use crate::tree::query::{CheckReport, TreeView};
-use crate::{account, bucket, event, members, trash, version, volume};
+use crate::members;
+use crate::rows::{AccessKeyRow, DiskRow, DiskState, PartRow, UploadRow};
 
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct AskAll {}
@@ -94,102 +91,6 @@ pub struct AskBlob {
     pub partition: u32,
     #[prost(uint64, tag = "2")]
     pub blob: u64,
-}
-
-/// The answer to a [`Query`]; only the fields of the question are filled.
-#[derive(Clone, PartialEq, Message)]
-pub struct View {
-    #[prost(message, optional, tag = "1")]
-    pub bucket: Option<BucketRow>,
-    #[prost(message, repeated, tag = "2")]
-    pub buckets: Vec<BucketRow>,
-    #[prost(message, optional, tag = "3")]
-    pub object: Option<ObjectRow>,
-    /// The blobs of the object, in the order of its body.
-    #[prost(message, repeated, tag = "4")]
-    pub blobs: Vec<BlobRow>,
-    /// The chunks those name, each once.
-    #[prost(message, repeated, tag = "5")]
-    pub chunks: Vec<ChunkEntry>,
-    #[prost(message, repeated, tag = "6")]
-    pub listed: Vec<ListedObject>,
-    #[prost(string, repeated, tag = "7")]
-    pub prefixes: Vec<String>,
-    #[prost(bool, tag = "8")]
-    pub truncated: bool,
-    #[prost(string, tag = "9")]
-    pub next_after: String,
-    #[prost(message, repeated, tag = "10")]
-    pub uploads: Vec<ListedUpload>,
-    #[prost(message, repeated, tag = "11")]
-    pub parts: Vec<ListedPart>,
-    #[prost(message, repeated, tag = "12")]
-    pub access_keys: Vec<ListedAccessKey>,
-    #[prost(message, optional, tag = "60")]
-    pub account: Option<account::AccountPage>,
-    #[prost(message, optional, tag = "61")]
-    pub iam_key: Option<account::IamKeyRow>,
-    #[prost(message, repeated, tag = "13")]
-    pub disks: Vec<DiskEntry>,
-    #[prost(message, optional, tag = "14")]
-    pub status: Option<StatusView>,
-    #[prost(message, optional, tag = "15")]
-    pub cluster: Option<ClusterRow>,
-    #[prost(message, optional, tag = "16")]
-    pub safety: Option<members::Safety>,
-    #[prost(message, optional, tag = "17")]
-    pub plan: Option<members::PlanView>,
-    /// Buckets in the trash.
-    #[prost(message, repeated, tag = "20")]
-    pub trash: Vec<trash::TrashEntry>,
-    /// There is no bucket of the number that was asked for.
-    #[prost(bool, tag = "21")]
-    pub no_bucket: bool,
-    /// The query named an old generation, and was not answered.
-    #[prost(bool, tag = "62")]
-    pub old_generation: bool,
-    /// The console session has been ended.
-    #[prost(bool, tag = "63")]
-    pub is_revoked: bool,
-    /// Volumes in the trash.
-    #[prost(message, repeated, tag = "22")]
-    pub trashed_volumes: Vec<trash::TrashedVolumeRow>,
-    #[prost(message, repeated, tag = "23")]
-    pub unfinished_uploads: Vec<UnfinishedUploads>,
-    #[prost(message, repeated, tag = "30")]
-    pub volumes: Vec<volume::VolumeRow>,
-    #[prost(message, repeated, tag = "31")]
-    pub volume_chunks: Vec<volume::VolumeChunk>,
-    #[prost(message, repeated, tag = "32")]
-    pub snapshots: Vec<volume::SnapshotRow>,
-    /// The answer of a tree. With `object`: the first pieces of that file, in place of `blobs`.
-    #[prost(message, optional, boxed, tag = "40")]
-    pub tree: Option<Box<TreeView>>,
-    /// Of `bucket`.
-    #[prost(message, repeated, tag = "50")]
-    pub settings: Vec<bucket::SettingEntry>,
-    #[prost(message, repeated, tag = "51")]
-    pub versions: Vec<ListedVersion>,
-    #[prost(message, repeated, tag = "52")]
-    pub usage: Vec<bucket::BucketUsage>,
-    #[prost(message, repeated, tag = "53")]
-    pub account_quotas: Vec<bucket::AccountQuota>,
-    /// Due transitions, without bodies, for the asker to carry out.
-    #[prost(message, repeated, tag = "54")]
-    pub transitions: Vec<version::Transition>,
-    #[prost(message, repeated, tag = "70")]
-    pub kms_keys: Vec<KmsKeyRow>,
-    #[prost(message, optional, boxed, tag = "71")]
-    pub data_key: Option<Box<DataKeyView>>,
-    /// Of reference counts and usage; absent until the check has ended.
-    #[prost(message, optional, tag = "55")]
-    pub check: Option<CheckReport>,
-    #[prost(message, repeated, tag = "58")]
-    pub events: Vec<event::EventRow>,
-    #[prost(message, optional, tag = "59")]
-    pub event_queue: Option<event::EventQueueRow>,
-    #[prost(message, optional, boxed, tag = "80")]
-    pub health: Option<Box<health::HealthView>>,
 }
 
 /// The space used by the unfinished uploads of a bucket.

@@ -5,7 +5,7 @@ use prost::bytes::Bytes;
 use prost::{Message, Oneof};
 
 use crate::outcome::Outcome;
-use crate::{chunk, members, operations, plans, query, volume};
+use crate::{ask, chunk, members, operations, plans, volume};
 
 // Large kinds are boxed: a request is moved from future to future on its way.
 /// What is asked.
@@ -133,7 +133,7 @@ pub enum Answer {
     #[prost(message, tag = "20")]
     Outcome(Box<Outcome>),
     #[prost(message, tag = "21")]
-    View(Box<query::View>),
+    View(Box<ask::View>),
     #[prost(message, tag = "22")]
     HeartbeatAck(plans::HeartbeatAck),
     #[prost(message, tag = "23")]

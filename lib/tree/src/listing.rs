@@ -4,7 +4,8 @@
 
 use std::collections::VecDeque;
 
-use proto::query::{AskObjects, ListedObject, View};
+use proto::ask::ObjectListing;
+use proto::query::{AskObjects, ListedObject};
 use proto::tree::rows::DentryRow;
 use types::names::KEY_LEN_MAX;
 
@@ -18,16 +19,16 @@ const PAGE_MAX: usize = 1000;
 const SCAN: usize = 128;
 
 /// A page of keys and common prefixes.
-pub fn list(tree: &Tree<'_>, ask: &AskObjects) -> Result<View> {
-    let mut page = Page { ask, view: View::default() };
+pub fn list(tree: &Tree<'_>, ask: &AskObjects) -> Result<ObjectListing> {
+    let mut page = Page { ask, listing: ObjectListing::default() };
     let path = &ask.prefix[..ask.prefix.rfind('/').map_or(0, |slash| slash + 1)];
     let is_listed = ask.max > 0 && objects::is_in_place(tree, path)?;
-    let Some(top) = objects::resolve(tree, path)?.filter(|_| is_listed) else { return Ok(page.view) };
+    let Some(top) = objects::resolve(tree, path)?.filter(|_| is_listed) else { return Ok(page.listing) };
     if !path.is_empty() && path == ask.prefix && !top.has_entries() && top.at() != SNAP_DIRECTORY {
         page.add(path, &top);
     }
     let mut stack = Vec::from_iter(Cursor::open(tree, ask, path, &top)?);
-    while !page.view.truncated
+    while !page.listing.truncated
         && let Some(cursor) = stack.last_mut()
     {
         let Some((name, dentry)) = cursor.next(tree)? else {
@@ -53,31 +54,31 @@ pub fn list(tree: &Tree<'_>, ask: &AskObjects) -> Result<View> {
             }
         }
     }
-    Ok(page.view)
+    Ok(page.listing)
 }
 
 struct Page<'a> {
     ask: &'a AskObjects,
-    view: View,
+    listing: ObjectListing,
 }
 
 impl Page<'_> {
     /// Adds a key or its common prefix, if it comes after the marker and there is room.
     fn add(&mut self, key: &str, inode: &Inode) {
-        let (view, common) = (&mut self.view, self.ask.common_prefix(key));
+        let (listing, common) = (&mut self.listing, self.ask.common_prefix(key));
         if key <= self.ask.after.as_str() || common == Some(&self.ask.after) {
             return;
         }
-        if view.listed.len() + view.prefixes.len() == (self.ask.max as usize).min(PAGE_MAX) {
-            view.truncated = true;
+        if listing.listed.len() + listing.prefixes.len() == (self.ask.max as usize).min(PAGE_MAX) {
+            listing.truncated = true;
             return;
         }
-        common.unwrap_or(key).clone_into(&mut view.next_after);
+        common.unwrap_or(key).clone_into(&mut listing.next_after);
         if let Some(common) = common {
-            return view.prefixes.push(common.to_owned());
+            return listing.prefixes.push(common.to_owned());
         }
         let row = objects::summary(inode);
-        view.listed.push(ListedObject {
+        listing.listed.push(ListedObject {
             key: key.to_owned(),
             size: row.size,
             modified_ms: row.modified_ms,

@@ -115,6 +115,11 @@ impl<'a> Txn<'a> {
         done
     }
 
+    /// All rows of a small table.
+    pub(crate) fn table<R: Row>(&self, table: u8) -> Result<Vec<R>, StoreFault> {
+        self.scan_prefix(&[table], usize::MAX)?.iter().map(|(_, value)| R::from_bytes(value)).collect()
+    }
+
     /// All rows with a prefix, at most `max`, own changes included.
     ///
     /// # Errors

@@ -104,13 +104,12 @@ fn without_maintainer(row: VolumeRow) -> VolumeRow {
     if row.is_maintained { VolumeRow { session: 0, is_maintained: false, clean: false, ..row } } else { row }
 }
 
-/// The volume's row as queries return it.
-///
-/// # Errors
-/// The store is damaged.
-pub(crate) fn told(txn: &Txn<'_>, row: VolumeRow) -> Result<VolumeRow, StoreFault> {
-    let is_abandoned = row.session != 0 && !is_held(txn, &row)?;
-    Ok(VolumeRow { is_abandoned, ..row })
+/// Rows of volumes as queries return them.
+pub(crate) fn view(txn: &Txn<'_>, mut rows: Vec<VolumeRow>) -> Result<Vec<VolumeRow>, StoreFault> {
+    for row in &mut rows {
+        row.is_abandoned = row.session != 0 && !is_held(txn, row)?;
+    }
+    Ok(rows)
 }
 
 /// The volume of a name, if nothing stands against its deletion.

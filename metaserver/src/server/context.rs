@@ -199,14 +199,12 @@ impl Context {
 
     /// The buckets in the trash, by number.
     pub(crate) fn trashed_buckets(&self) -> Result<Vec<TrashRow>, StoreFault> {
-        let rows = Txn::new(self.replica.store()).scan_prefix(&[keys::table::TRASH], usize::MAX)?;
-        rows.iter().map(|(_, value)| TrashRow::from_bytes(value)).collect()
+        Txn::new(self.replica.store()).table(keys::table::TRASH)
     }
 
     /// The volumes in the trash, by number.
     pub(crate) fn trashed_volumes(&self) -> Result<Vec<TrashedVolumeRow>, StoreFault> {
-        let rows = Txn::new(self.replica.store()).scan_prefix(&[keys::table::TRASHED_VOLUME], usize::MAX)?;
-        rows.iter().map(|(_, value)| TrashedVolumeRow::from_bytes(value)).collect()
+        Txn::new(self.replica.store()).table(keys::table::TRASHED_VOLUME)
     }
 
     /// This replica's Raft position, state hash and known feature level.

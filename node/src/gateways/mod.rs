@@ -23,10 +23,8 @@ use platform::net::Listener;
 use platform::reactor::remote::Remote;
 use platform::stop::Stop;
 use platform::tls::ServerTls;
-use proto::level;
-use proto::operations::Ask;
-use proto::query::AskAll;
 use proto::rows::ClusterRow;
+use proto::{ask, level};
 use s3_gateway::gateway::Gateway;
 use types::redundancy::Redundancy;
 
@@ -71,8 +69,8 @@ impl ChunkLayer {
 /// # Errors
 /// No leader in time.
 pub async fn cluster(meta: &MetaClient) -> Result<(ClusterRow, Redundancy), NodeError> {
-    let view = meta.query(Ask::Cluster(AskAll {})).await.map_err(|error| NodeError::new(error.to_string()))?;
-    let row = view.cluster.ok_or_else(|| NodeError::new("the cluster is not initialised"))?;
+    let cluster = meta.query(ask::Cluster).await.map_err(|error| NodeError::new(error.to_string()))?;
+    let row = cluster.ok_or_else(|| NodeError::new("the cluster is not initialised"))?;
     if row.feature_level > level::CURRENT {
         return Err(NodeError::conflict(format!(
             "the cluster is at feature level {}, and this version of bixi knows levels up to {}; start a newer one",

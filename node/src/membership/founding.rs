@@ -9,12 +9,10 @@ use bytes::Bytes;
 use client::meta::MetaClient;
 use platform::Platform;
 use proto::chunk::ListShards;
-use proto::level;
-use proto::operations::Ask;
-use proto::query::AskAll;
 use proto::roles::Roles;
 use proto::rows::{DiskRow, DiskState};
 use proto::service::Request;
+use proto::{ask, level};
 use rpc::call::CallError;
 use rpc::peers::Peers;
 use types::ids::StoreId;
@@ -195,7 +193,7 @@ pub async fn node_file(
 /// # Errors
 /// Another machine serves disks under the node's name.
 pub async fn check_name_unique(meta: &MetaClient, own: &NodeFile) -> Result<(), NodeError> {
-    let disks = meta.query(Ask::Disks(AskAll {})).await.map_err(|error| NodeError::new(error.to_string()))?.disks;
+    let disks = meta.query(ask::Disks).await.map_err(|error| NodeError::new(error.to_string()))?;
     let is_other = |row: &DiskRow| row.node == own.name && row.state() == DiskState::In && row.address != own.internal;
     let peers = meta.peers();
     let asked = disks.into_iter().map(|entry| entry.row).filter(is_other).map(|row| async move {

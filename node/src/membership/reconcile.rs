@@ -7,8 +7,8 @@ use std::time::Duration;
 use client::meta::MetaClient;
 use platform::clock::Instant;
 use platform::worker::{Next, Worker};
-use proto::operations::Ask;
-use proto::query::{AskAll, DiskEntry};
+use proto::ask;
+use proto::query::DiskEntry;
 use proto::rows::DiskState;
 use rpc::peers::split_address;
 
@@ -142,9 +142,8 @@ impl ReplicaMembership {
     }
 
     async fn disks(&self) -> Result<Disks, NodeError> {
-        let view = self.meta.query(Ask::Disks(AskAll {})).await.map_err(|error| NodeError::new(error.to_string()))?;
-        let (used, unused): (Vec<_>, Vec<_>) =
-            view.disks.into_iter().partition(|disk| disk.row.state() == DiskState::In);
+        let disks = self.meta.query(ask::Disks).await.map_err(|error| NodeError::new(error.to_string()))?;
+        let (used, unused): (Vec<_>, Vec<_>) = disks.into_iter().partition(|disk| disk.row.state() == DiskState::In);
         let (mut nodes, mut staying): (BTreeMap<String, Node>, BTreeSet<u64>) = Default::default();
         let number = |disk: &DiskEntry| split_address(&disk.row.replica).1;
         let mut gone: BTreeSet<u64> = unused.iter().map(number).collect();

@@ -15,8 +15,7 @@ use client::meta::{MetaClient, MetaError};
 use metaserver::server::MetaServer;
 use metaserver::server::keyring::Keyring;
 use platform::Platform;
-use proto::operations::Ask;
-use proto::query::AskAll;
+use proto::ask;
 use proto::rows::DiskState;
 use rpc::peers::{Peers, split_address};
 
@@ -229,11 +228,10 @@ impl Replicas {
             let leaving = group.keys().find(|id| !runs(id)).or_else(|| group.keys().last());
             return Ok(leaving.map_or(ReplicaAction::Nothing, |id| ReplicaAction::Leave(*id)));
         }
-        let disks =
-            self.0.meta.query(Ask::Disks(AskAll {})).await.map_err(|error| NodeError::new(error.to_string()))?;
+        let disks = self.0.meta.query(ask::Disks).await.map_err(|error| NodeError::new(error.to_string()))?;
         let row = |data_dir: &DataDir| {
             let store = data_dir.identity.as_ref().map(|own| own.store.0);
-            disks.disks.iter().map(|disk| &disk.row).find(|row| Some(row.store) == store)
+            disks.iter().map(|disk| &disk.row).find(|row| Some(row.store) == store)
         };
         let stays =
             |data_dir: &&DataDir| row(data_dir).is_some_and(|row| row.state() == DiskState::In && !row.draining);
@@ -244,8 +242,7 @@ impl Replicas {
         let holders = |of: &dyn Fn(&&DataDir) -> bool| -> Vec<u64> {
             data_dirs.iter().filter(|data_dir| of(data_dir)).map(raft_id).filter(|id| group.contains_key(id)).collect()
         };
-        let is_removed =
-            |address: &String| disks.disks.iter().any(|disk| disk.row.removed && disk.row.replica == *address);
+        let is_removed = |address: &String| disks.iter().any(|disk| disk.row.removed && disk.row.replica == *address);
         let has_free = data_dirs.iter().filter(stays).any(|data_dir| raft_id(data_dir) == 0);
         if !self.0.naming.is_cluster_node() && !has_free && !holders(&leaves).is_empty() {
             // The replica of a removed directory cannot be replaced, and counting it would cost the majority.
@@ -320,7 +317,7 @@ impl Replicas {
 
     /// Members whose directories were removed.
     async fn gone(&self) -> Result<Vec<u64>, MetaError> {
-        let disks = self.0.meta.query(Ask::Disks(AskAll {})).await?.disks;
+        let disks = self.0.meta.query(ask::Disks).await?;
         let removed: BTreeSet<String> =
             disks.into_iter().filter(|entry| entry.row.removed).map(|entry| entry.row.replica).collect();
         let Some(server) = self.servers().into_iter().find(|server| server.replica().stopped().is_none()) else {

@@ -20,9 +20,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use platform::clock::Instant;
+use proto::ask;
 use proto::members::{ExchangeAuthority, exchange};
-use proto::operations::Ask;
-use proto::query::AskAll;
 use proto::roles::Roles;
 use proto::rows::{DiskRow, DiskState};
 use proto::service::{Answer, Failure, Request, class, code};
@@ -134,13 +133,13 @@ impl NodeService {
 
     /// Where the nodes of the cluster are reached, in order.
     async fn nodes(&self) -> Result<BTreeSet<String>, NodeError> {
-        let disks = self.meta.query(Ask::Disks(AskAll {})).await.map_err(|error| NodeError::new(error.to_string()))?;
+        let disks = self.meta.query(ask::Disks).await.map_err(|error| NodeError::new(error.to_string()))?;
         let in_use = |row: &DiskRow| row.state() == DiskState::In;
         let present: BTreeSet<String> =
-            disks.disks.iter().filter(|disk| in_use(&disk.row)).map(|disk| disk.row.node.clone()).collect();
+            disks.iter().filter(|disk| in_use(&disk.row)).map(|disk| disk.row.node.clone()).collect();
         // A node that has been down until all its disks count as lost may still return, so it must take part.
         let counts = |row: &DiskRow| in_use(row) || !row.removed && !present.contains(&row.node);
-        let stores = disks.disks.into_iter().filter(|disk| counts(&disk.row)).map(|disk| disk.row.address);
+        let stores = disks.into_iter().filter(|disk| counts(&disk.row)).map(|disk| disk.row.address);
         let replicas = self.group().await?.into_values().map(|address| split_address(&address).0.to_owned());
         Ok(stores.chain(replicas).chain([self.file.internal.clone()]).collect())
     }

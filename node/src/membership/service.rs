@@ -24,9 +24,8 @@ use metaserver::server::keyring::Keyring;
 use platform::Platform;
 use platform::tls::MutualTls;
 use platform::worker::{Next, Worker};
+use proto::ask;
 use proto::members::{JoinNode, NodeJoined};
-use proto::operations::Ask;
-use proto::query::AskAll;
 use proto::roles::{Roles, member_name};
 use proto::rows::DiskState;
 use proto::service::{Answer, Failure, Request, class, code};
@@ -272,7 +271,7 @@ impl NodeService {
         }
         let file = NodeFile { name: ask.name.clone(), ..self.file.clone() };
         file.check().map_err(|error| refused(code::BAD_REQUEST, error.text))?;
-        let disks = self.meta.query(Ask::Disks(AskAll {})).await.map_err(|error| other(&error))?.disks;
+        let disks = self.meta.query(ask::Disks).await.map_err(|error| other(&error))?;
         let is_taken = disks.iter().any(|disk| disk.row.node == ask.name && disk.row.state() == DiskState::In);
         if (is_taken || ask.name == self.file.name) && !ask.renews {
             return Err(refused(code::CONFLICT, format!("there is a node {} already; give --name", ask.name)));
@@ -352,8 +351,8 @@ impl NodeService {
         if authority.is_some() && !lacks_root {
             return Ok(());
         }
-        let disks = self.meta.query(Ask::Disks(AskAll {})).await.map_err(|error| NodeError::new(error.to_string()))?;
-        let mut nodes: Vec<String> = disks.disks.into_iter().map(|disk| disk.row.address).collect();
+        let disks = self.meta.query(ask::Disks).await.map_err(|error| NodeError::new(error.to_string()))?;
+        let mut nodes: Vec<String> = disks.into_iter().map(|disk| disk.row.address).collect();
         nodes.sort_unstable();
         nodes.dedup();
         let mut last = NodeError::new("no other node is known");

@@ -7,10 +7,10 @@ use chunkserver::service::ChunkService;
 use client::meta::{MetaClient, MetaError};
 use platform::Platform;
 use platform::disk::Disk;
-use proto::operations::{Ask, Body};
+use proto::ask;
+use proto::operations::Body;
 use proto::outcome::Registered;
 use proto::plans::DiskReport;
-use proto::query::AskAll;
 use proto::refusal::Refusal;
 use proto::rows::DiskRow;
 use types::ids::StoreId;
@@ -121,7 +121,7 @@ impl RegisteredDisks {
             |answer: &Result<_, MetaError>| matches!(answer, Err(MetaError::Refused { refusal: Refusal::Disk, .. }));
         // A disk that was removed while offline needs its number, so that a heartbeat reply can retire it.
         let known = if answers.iter().any(|(_, answer)| is_refused(answer)) {
-            meta.query(Ask::Disks(AskAll {})).await?.disks
+            meta.query(ask::Disks).await?
         } else {
             Vec::new()
         };

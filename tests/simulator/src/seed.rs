@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use platform::injected::InjectedBug;
 use platform::sim::Simulation;
-use proto::operations::{Ask, Body};
-use proto::query::AskAll;
+use proto::ask;
+use proto::operations::Body;
 
 use crate::checkers::{Checker, Violation};
 use crate::cluster::Cluster;
@@ -244,8 +244,8 @@ pub async fn found(cluster: &Rc<Cluster>) -> Option<Layers> {
     }
     platform.tasks().spawn(heartbeat(layers.meta.clone())).detach();
     for _ in 0..100 {
-        let view = layers.meta.query(Ask::Disks(AskAll {})).await.unwrap_or_default();
-        if view.disks.iter().filter(|disk| disk.alive).count() == CHUNKS {
+        let disks = layers.meta.query(ask::Disks).await.unwrap_or_default();
+        if disks.iter().filter(|disk| disk.alive).count() == CHUNKS {
             return match layers.objects.create_bucket(&bucket_name(), "owner").await {
                 Ok(_) => Some(layers),
                 Err(error) => {

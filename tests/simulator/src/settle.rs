@@ -9,11 +9,11 @@ use client::object::api::{ObjectError, WriteConditions};
 use erasure::Coder;
 use metaserver::server::MetaServer;
 use platform::clock::Clock;
-use proto::keys;
 use proto::members::RemoveDisk;
-use proto::operations::{Ask, Body};
-use proto::query::{AskAll, DiskEntry};
+use proto::operations::Body;
+use proto::query::DiskEntry;
 use proto::rows::{ChunkRow, ChunkState, DiskState};
+use proto::{ask, keys};
 use types::ids::Partition;
 use types::redundancy::Redundancy;
 
@@ -157,8 +157,8 @@ async fn become_whole(cluster: &Cluster, clock: &Clock) {
 /// Acts as the operator: removes a silent disk when another one answers at its path. The cluster does that itself only
 /// if no chunk needs the disk, because it may just be unmounted.
 async fn give_up_exchanged(cluster: &Cluster, layers: &Layers) {
-    let known = match layers.meta.query(Ask::Disks(AskAll {})).await {
-        Ok(view) => view.disks,
+    let known = match layers.meta.query(ask::Disks).await {
+        Ok(disks) => disks,
         Err(error) => {
             return cluster.violated(Checker::Service, format!("disks are not listed without faults: {error}"));
         }

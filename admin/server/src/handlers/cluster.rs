@@ -13,13 +13,13 @@ use admin_api::outcome::Disposition;
 use admin_api::routes::Handle;
 use client::meta::{MetaClient, MetaError};
 use node::membership::discovery::ask_group;
-use proto::level;
 use proto::members::{AskSafety, RaiseLevel, RemoveDisk, why};
-use proto::operations::{Ask, Body};
+use proto::operations::Body;
 use proto::plans::LogEnd;
-use proto::query::{AskAll, DiskEntry};
+use proto::query::DiskEntry;
 use proto::rows::{DiskState, RedundancyRow};
 use proto::service::code;
+use proto::{ask, level};
 use rpc::peers::split_address;
 use types::ids::{ChunkId, Partition};
 use types::redundancy::{BadRedundancy, Redundancy};
@@ -35,7 +35,7 @@ const SILENCE: Duration = Duration::from_secs(5);
 
 impl Handle<GetPlan> for AdminCall {
     async fn handle(&self, _: GetPlan) -> ApiResult<Plan> {
-        let plan = self.meta().query(Ask::Plan(AskAll {})).await.map_err(meta_error)?.plan.unwrap_or_default();
+        let plan = self.meta().query(ask::Plan).await.map_err(meta_error)?.unwrap_or_default();
         let moves = plan.moves.into_iter().map(|planned| PlannedMove {
             why: reason_of(planned.why),
             chunk: ChunkId(planned.chunk).to_string(),
@@ -64,8 +64,8 @@ impl Handle<GetPlan> for AdminCall {
 
 impl Handle<CheckRemoval> for AdminCall {
     async fn handle(&self, CheckRemoval { disks, nodes }: CheckRemoval) -> ApiResult<RemovalImpact> {
-        let view = self.meta().query(Ask::Safety(AskSafety { disks, nodes })).await.map_err(meta_error)?;
-        let safety = view.safety.unwrap_or_default();
+        let safety = self.meta().query(ask::Safety(AskSafety { disks, nodes })).await.map_err(meta_error)?;
+        let safety = safety.unwrap_or_default();
         if !safety.unknown.is_empty() {
             return Err(ApiError::not_found(format!("there is no {}", safety.unknown)));
         }
@@ -114,7 +114,7 @@ impl Handle<SetRedundancy> for AdminCall {
 impl Handle<Finalize> for AdminCall {
     async fn handle(&self, _: Finalize) -> ApiResult<Finalized> {
         let meta = self.meta();
-        let cluster = meta.query(Ask::Cluster(AskAll {})).await.map_err(meta_error)?.cluster;
+        let cluster = meta.query(ask::Cluster).await.map_err(meta_error)?;
         let before = cluster.ok_or_else(|| ApiError::unavailable("the cluster is not initialised"))?.feature_level;
         for next in before + 1..=level::CURRENT {
             let body = Body::RaiseLevel(RaiseLevel { level: next });
@@ -127,7 +127,7 @@ impl Handle<Finalize> for AdminCall {
 impl Handle<RemoveNode> for AdminCall {
     async fn handle(&self, RemoveNode { node, lost }: RemoveNode) -> ApiResult<RemovedNode> {
         let meta = self.meta();
-        let all = meta.query(Ask::Disks(AskAll {})).await.map_err(meta_error)?.disks;
+        let all = meta.query(ask::Disks).await.map_err(meta_error)?;
         let own: Vec<&DiskEntry> = all.iter().filter(|entry| entry.row.node == node).collect();
         if own.is_empty() {
             return Err(ApiError::not_found(format!("there is no node {node}")));

@@ -10,12 +10,12 @@ use admin_api::error::{ApiError, ApiResult};
 use admin_api::outcome::Disposition;
 use admin_api::routes::Handle;
 use bytes::Bytes;
-use proto::members;
-use proto::operations::{Ask, Body};
+use proto::operations::Body;
 use proto::plans::difference;
-use proto::query::{AskAll, DiskEntry};
+use proto::query::DiskEntry;
 use proto::rows::DiskState;
 use proto::service::{Answer, Request, code};
+use proto::{ask, members};
 use rpc::call::CallError;
 use types::ids::{ChunkId, Partition, PlacementId, StoreId};
 
@@ -28,7 +28,7 @@ const ADD_TIMEOUT: Duration = Duration::from_secs(50);
 impl Handle<AddDisk> for AdminCall {
     async fn handle(&self, AddDisk { path, node }: AddDisk) -> ApiResult<AddedDisk> {
         let meta = self.meta();
-        let mut all = meta.query(Ask::Disks(AskAll {})).await.map_err(meta_error)?.disks;
+        let mut all = meta.query(ask::Disks).await.map_err(meta_error)?;
         // A node whose disks were all removed is contacted at its last address.
         let has_disks = all.iter().any(|entry| !entry.row.removed && entry.row.node == node);
         all.retain(|entry| !entry.row.removed || !node.is_empty() && !has_disks);
@@ -75,7 +75,7 @@ impl Handle<DrainDisks> for AdminCall {
         }
         let meta = self.meta();
         if !node.is_empty() {
-            let mut all = meta.query(Ask::Disks(AskAll {})).await.map_err(meta_error)?.disks;
+            let mut all = meta.query(ask::Disks).await.map_err(meta_error)?;
             all.retain(|entry| !entry.row.removed);
             let own = all.iter().filter(|entry| entry.row.node == node && entry.row.state() == DiskState::In);
             disks.extend(own.map(|entry| entry.disk));

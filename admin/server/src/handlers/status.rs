@@ -9,8 +9,8 @@ use admin_api::status::{
 };
 use crypto::hash::hex_encode;
 use platform::tls::ServerTls;
-use proto::operations::Ask;
-use proto::query::{AskAll, StatusView};
+use proto::ask;
+use proto::query::StatusView;
 
 use super::AdminCall;
 use super::errors::unavailable;
@@ -20,9 +20,9 @@ use crate::monitor::survival;
 impl Handle<GetStatus> for AdminCall {
     async fn handle(&self, _: GetStatus) -> ApiResult<Status> {
         let (meta, s3) = (self.meta(), &self.parts.gateway.config);
-        let view = meta.query(Ask::Status(AskAll {})).await.map_err(unavailable)?.status.unwrap_or_default();
-        let entries = meta.query(Ask::Disks(AskAll {})).await.map_err(unavailable)?.disks;
-        let cluster = meta.query(Ask::Cluster(AskAll {})).await.map_err(unavailable)?.cluster.unwrap_or_default();
+        let view = meta.query(ask::Status).await.map_err(unavailable)?.unwrap_or_default();
+        let entries = meta.query(ask::Disks).await.map_err(unavailable)?;
+        let cluster = meta.query(ask::Cluster).await.map_err(unavailable)?.unwrap_or_default();
         let (total_bytes, available_bytes) = survival::space(&entries);
         let (data, metadata) = survival::spreads(&entries, view.voters.len() as u64);
         let policy = cluster.redundancy.policy();

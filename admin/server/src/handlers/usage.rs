@@ -6,9 +6,9 @@ use admin_api::error::{ApiError, ApiResult};
 use admin_api::routes::Handle;
 use admin_api::usage::{AccountUsage, BucketUsage, CheckObjects, GetUsage, ObjectCheck, SetQuota, Totals, UsageReport};
 use client::object::api::ObjectError;
+use proto::ask::{self, UsageView};
 use proto::bucket::{self, Quota, Usage};
-use proto::operations::{Ask, Body};
-use proto::query::{AskAll, View};
+use proto::operations::Body;
 use proto::rows::BucketKind;
 use proto::tree::query::{AskCheck, CheckReport};
 use proto::{keys, level};
@@ -30,7 +30,7 @@ impl Handle<CheckObjects> for AdminCall {
         if self.objects().cluster().await.map_err(object_error)?.feature_level < level::S3_SETTINGS {
             return Err(ApiError::not_found("the cluster's feature level counts neither references nor usage"));
         }
-        let report = self.meta().query(Ask::CheckObjects(AskCheck { id })).await.map_err(meta_error)?.check;
+        let report = self.meta().query(ask::CheckObjects(AskCheck { id })).await.map_err(meta_error)?;
         let done = report.is_some();
         let CheckReport { problem_count, problems, .. } = report.unwrap_or_default();
         Ok(ObjectCheck { done, problem_count, problems })
@@ -63,23 +63,23 @@ impl Handle<SetQuota> for AdminCall {
 impl AdminCall {
     /// Of all accounts.
     pub(super) async fn usage_report(&self) -> ApiResult<UsageReport> {
-        Ok(report(&*self.usage().await?))
+        Ok(report(&self.usage().await?))
     }
 
-    async fn usage(&self) -> ApiResult<Box<View>> {
+    async fn usage(&self) -> ApiResult<UsageView> {
         self.objects().needs_level(level::S3_SETTINGS, "usage").await.map_err(object_error)?;
-        self.meta().query(Ask::Usage(AskAll {})).await.map_err(meta_error)
+        self.meta().query(ask::Usage).await.map_err(meta_error)
     }
 
     /// An account exists if it has a bucket, a quota or a key.
-    async fn account_usage(&self, view: &View, name: &str) -> ApiResult<(Usage, Quota)> {
+    async fn account_usage(&self, view: &UsageView, name: &str) -> ApiResult<(Usage, Quota)> {
         let has_key = self.objects().list_access_keys().await.map_err(object_error)?.iter().any(|key| key.user == name);
         let found = by_account(view).remove(name).or(has_key.then(Default::default));
         found.ok_or_else(|| ApiError::not_found(format!("there is no account {name}")))
     }
 }
 
-fn by_account(view: &View) -> BTreeMap<&str, (Usage, Quota)> {
+fn by_account(view: &UsageView) -> BTreeMap<&str, (Usage, Quota)> {
     let limited = view.account_quotas.iter().map(|entry| (entry.account.as_str(), (Usage::default(), entry.quota)));
     let mut accounts: BTreeMap<_, _> = limited.collect();
     for entry in view.usage.iter().filter(|entry| entry.bucket.kind() == BucketKind::Flat) {
@@ -89,7 +89,7 @@ fn by_account(view: &View) -> BTreeMap<&str, (Usage, Quota)> {
     accounts
 }
 
-fn report(view: &View) -> UsageReport {
+fn report(view: &UsageView) -> UsageReport {
     let buckets = view.usage.iter().map(|entry| BucketUsage {
         bucket: entry.bucket.name.clone(),
         account: entry.bucket.owner.clone(),

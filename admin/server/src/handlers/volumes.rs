@@ -13,8 +13,8 @@ use admin_api::volumes::{
 use client::meta::MetaClient;
 use client::volume::{self, CHUNK_LEN as VOLUME_CHUNK};
 use crypto::suite::Suite;
-use proto::operations::Ask;
-use proto::query::{AskAll, AskChunks};
+use proto::ask;
+use proto::query::AskChunks;
 use proto::roles::Roles;
 use proto::rows::{ChunkState, DiskState};
 use proto::volume::{Qos, SnapshotRow, VolumeChunk, VolumeRow};
@@ -80,8 +80,8 @@ impl Handle<GetVolume> for AdminCall {
 impl Handle<CreateVolume> for AdminCall {
     async fn handle(&self, request: CreateVolume) -> ApiResult<Volume> {
         let meta = self.meta();
-        let view = meta.query(Ask::Cluster(AskAll {})).await.map_err(unavailable)?;
-        let cluster = view.cluster.ok_or_else(|| ApiError::unavailable("the cluster is not initialised"))?;
+        let cluster = meta.query(ask::Cluster).await.map_err(unavailable)?;
+        let cluster = cluster.ok_or_else(|| ApiError::unavailable("the cluster is not initialised"))?;
         let policy = if request.redundancy.is_empty() {
             cluster.redundancy.policy().ok_or_else(|| ApiError::conflict("the cluster's redundancy is unknown here"))?
         } else {
@@ -201,8 +201,8 @@ fn policy_of(text: &str) -> ApiResult<Redundancy> {
 
 /// Refuses a redundancy that would not survive one disk failure with the present number of disks.
 async fn can_hold(meta: &MetaClient, policy: Redundancy) -> ApiResult<Redundancy> {
-    let view = meta.query(Ask::Disks(AskAll {})).await.map_err(unavailable)?;
-    let disks = view.disks.iter().filter(|disk| !disk.row.removed && disk.row.state() == DiskState::In).count();
+    let disks = meta.query(ask::Disks).await.map_err(unavailable)?;
+    let disks = disks.iter().filter(|disk| !disk.row.removed && disk.row.state() == DiskState::In).count();
     if policy.parity() == 0 || policy.losses_on(disks) > 0 {
         return Ok(policy);
     }
@@ -243,8 +243,8 @@ pub(super) async fn space_usage(
     let (mut usage, mut is_first_open) = (SpaceUsage::default(), true);
     for some in chunks.chunks(CHUNKS_AT_ONCE) {
         let asked = some.iter().map(|chunk| chunk.chunk).collect();
-        let view = meta.query(Ask::Chunks(AskChunks { chunks: asked })).await;
-        for entry in view.map_err(unavailable)?.chunks {
+        let entries = meta.query(ask::Chunks(AskChunks { chunks: asked })).await;
+        for entry in entries.map_err(unavailable)? {
             let Some(policy) = entry.row.redundancy.policy() else { continue };
             let needed = policy.needed() as u64;
             let is_open = entry.row.state() == ChunkState::Open;

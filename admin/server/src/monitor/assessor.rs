@@ -7,7 +7,7 @@ use admin_api::history::{Event, EventPage, History, UsualLatency};
 use admin_api::machines::Machine;
 use admin_api::overview::{Finding, Level, Overview, SlowestDisk, Verdict};
 use i18n::{Sentence, sentence};
-use proto::query::View;
+use proto::ask::ClusterView;
 use serde::{Deserialize, Serialize};
 
 use super::capacity::{self, CapacityHistory};
@@ -77,7 +77,7 @@ impl Assessor {
     }
 
     /// Takes the leader's answer, unless that leader has not heard from all disks yet.
-    pub fn observe(&mut self, now_ms: u64, view: View) {
+    pub fn observe(&mut self, now_ms: u64, view: ClusterView) {
         let survey = Survey::new(view, |address| self.memory.inventory.machine_at(address));
         if !survey.health.is_settling {
             self.findings = self.memory.observe(now_ms, &survey);

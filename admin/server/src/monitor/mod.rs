@@ -31,9 +31,8 @@ use client::meta::{MetaClient, MetaError};
 use platform::clock::Instant;
 use platform::disk::Disk;
 use platform::worker::{Next, Worker};
-use proto::operations::Ask;
+use proto::ask::{self, ClusterView};
 use proto::query::health::AskHealth;
-use proto::query::{AskAll, View};
 use proto::service::code;
 use tokio::sync::{Mutex, OnceCell};
 
@@ -112,15 +111,16 @@ impl Monitor {
         }
     }
 
-    async fn query(&self, ask: AskHealth) -> Result<View, MetaError> {
-        match self.meta.query(Ask::Health(ask)).await {
+    async fn query(&self, ask: AskHealth) -> Result<ClusterView, MetaError> {
+        match self.meta.query(ask::Health(ask)).await {
             // The leader runs an older program.
-            Err(MetaError::Failed(failure)) if failure.code == code::BAD_REQUEST => Ok(View {
-                status: self.meta.query(Ask::Status(AskAll {})).await?.status,
-                disks: self.meta.query(Ask::Disks(AskAll {})).await?.disks,
-                ..*self.meta.query(Ask::Cluster(AskAll {})).await?
+            Err(MetaError::Failed(failure)) if failure.code == code::BAD_REQUEST => Ok(ClusterView {
+                status: self.meta.query(ask::Status).await?,
+                disks: self.meta.query(ask::Disks).await?,
+                cluster: self.meta.query(ask::Cluster).await?,
+                health: None,
             }),
-            answer => Ok(*answer?),
+            answer => answer,
         }
     }
 }

@@ -11,7 +11,7 @@ use platform::clock::Instant;
 use platform::hardware::{self, Drive};
 use platform::tls::MutualTls;
 use platform::worker::{Next, Worker};
-use proto::operations::Ask;
+use proto::ask;
 use proto::query::health::{ProcessReport, RequestCounts, ServerReport, StoreReport};
 use s3_gateway::gateway::Gateway;
 use types::ids::StoreId;
@@ -122,7 +122,7 @@ impl Worker for Reporter {
         let requests = RequestCounts::of([meters.s3.histogram(), volumes, meters.files.histogram()]);
         let report = ProcessReport { process: self.process, requests, server: self.server_report().await };
         let sent_ms = clock.unix_ms();
-        let answer = self.meta.query(Ask::Report(Box::new(report))).await.ok().and_then(|view| view.health);
+        let answer = self.meta.query(ask::Report(Box::new(report))).await.ok().flatten();
         self.clock_ahead_ms = answer.map(|leader| clock_ahead_ms(sent_ms, leader.now_ms, clock.unix_ms()));
         Next::After(PERIOD)
     }

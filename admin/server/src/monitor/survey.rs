@@ -2,8 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use proto::ask::ClusterView;
 use proto::query::health::{HealthView, ReplicaProgress, ServerReport, StoreReport};
-use proto::query::{DiskEntry, StatusView, View};
+use proto::query::{DiskEntry, StatusView};
 use rpc::peers::split_address;
 use types::redundancy::Redundancy;
 
@@ -38,7 +39,7 @@ pub struct Voter {
 
 impl Survey {
     /// `known_at` names the machine that was last seen at an address.
-    pub fn new(view: View, known_at: impl Fn(&str) -> Option<String>) -> Survey {
+    pub fn new(view: ClusterView, known_at: impl Fn(&str) -> Option<String>) -> Survey {
         let health = *view.health.unwrap_or_default();
         let stores = health.servers.iter().flat_map(|server| &server.stores);
         let mut survey = Survey {

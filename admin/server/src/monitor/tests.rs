@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use admin_api::overview::{Level, Overview};
 use node::directories::document;
+use proto::ask::ClusterView;
 use proto::query::health::{Exposure, HealthView, ReplicaProgress, RequestCounts, ServerReport, StoreReport};
-use proto::query::{DiskEntry, StatusView, View};
+use proto::query::{DiskEntry, StatusView};
 use proto::rows::{ClusterRow, DiskRow};
 use types::latency::Histogram;
 use types::redundancy::Redundancy;
@@ -59,8 +60,7 @@ impl Cluster {
         self.now_ms += ms;
         let cluster = Some(ClusterRow { redundancy: Redundancy::Copies(3).into(), ..ClusterRow::default() });
         let (status, health) = (Some(self.status.clone()), Some(Box::new(self.health.clone())));
-        self.assessor
-            .observe(self.now_ms, View { cluster, status, health, disks: self.disks.clone(), ..View::default() });
+        self.assessor.observe(self.now_ms, ClusterView { cluster, status, health, disks: self.disks.clone() });
         let overview = self.assessor.overview(self.now_ms);
         let json = serde_json::to_string(&(&overview, self.assessor.machines(self.now_ms))).unwrap();
         assert!(!json.contains('?') && !json.contains(r#""text":"""#), "a value or a sentence is missing: {json}");

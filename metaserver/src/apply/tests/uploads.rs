@@ -35,8 +35,8 @@ impl World {
         let parts = vec![NamedPart { number: 7, etag: "e".into(), checksums: Vec::new() }];
         let conditions = Conditions::default();
         let complete = CompleteUpload { bucket, key: "up".into(), upload, parts, meta, conditions };
-        let told = self.command(1, Body::CompleteUpload(complete)).object.expect("an object");
-        assert_eq!(told.parts[0].checksum, "", "an outcome that is kept for retries is small");
+        let object = self.command(1, Body::CompleteUpload(complete)).object.expect("an object");
+        assert_eq!(object.parts[0].checksum, "", "an outcome that is kept for retries is small");
         Txn::new(&self.store).get(&keys::object(Partition(1), bucket, "up")).expect("store is sound").expect("object")
     }
 }

@@ -173,15 +173,15 @@ fn chunks_stay_when_the_owner_ends_and_go_when_they_are_dropped() {
         world.sealed(chunk);
         assert!(world.row(chunk).is_some_and(|row| row.live_bytes == row.capacity), "nobody gives it back");
     }
-    let told = |world: &World| {
+    let is_abandoned = |world: &World| {
         let txn = Txn::new(&world.store);
         let row = txn.get(&keys::volume("v")).expect("store is sound").expect("volume");
-        crate::apply::volumes::told(&txn, row).expect("store is sound").is_abandoned
+        crate::apply::volumes::view(&txn, vec![row]).expect("store is sound")[0].is_abandoned
     };
-    assert!(told(&world), "who had it is gone");
+    assert!(is_abandoned(&world), "who had it is gone");
     world.stranger(8);
     let epoch = world.attach("v", false).volume.expect("attached").epoch;
-    assert!(!told(&world));
+    assert!(!is_abandoned(&world));
     assert_eq!(world.checkpoint(&volume, epoch, two, 1, &[one]), None);
     assert_eq!((world.row(one), world.row(two).is_some()), (None, true));
     assert_eq!(world.checkpoint(&volume, epoch, two, 2, &[one]), Some(Refusal::Chunk), "it was dropped");

@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use platform::clock::Instant;
+use proto::ask::EventPage;
 use proto::event::{AskEvents, EventQueueRow, EventRow};
 use proto::keys;
-use proto::query::View;
 
 use crate::apply::txn::Txn;
 use crate::store::StoreFault;
@@ -22,17 +22,17 @@ const PAGE_MAX: usize = 256;
 pub(super) struct EventLeases(RefCell<BTreeMap<String, (u64, Instant)>>);
 
 impl EventLeases {
-    pub(super) fn answer(&self, txn: &Txn<'_>, ask: &AskEvents, now: Instant) -> Result<View, StoreFault> {
+    pub(super) fn answer(&self, txn: &Txn<'_>, ask: &AskEvents, now: Instant) -> Result<EventPage, StoreFault> {
         let queue: EventQueueRow = txn.get(&keys::event_queue(&ask.target))?.unwrap_or_default();
-        let mut view = View { event_queue: Some(queue), ..View::default() };
+        let mut page = EventPage { event_queue: Some(queue), ..EventPage::default() };
         let mut leases = self.0.borrow_mut();
         let lease = leases.entry(ask.target.clone()).or_insert((ask.consumer, now));
         if lease.0 == ask.consumer || now.saturating_since(lease.1) > LEASE {
             *lease = (ask.consumer, now);
             for sequence in (queue.first..queue.next).take(PAGE_MAX) {
-                view.events.extend(txn.get::<EventRow>(&keys::event(&ask.target, sequence))?);
+                page.events.extend(txn.get::<EventRow>(&keys::event(&ask.target, sequence))?);
             }
         }
-        Ok(view)
+        Ok(page)
     }
 }

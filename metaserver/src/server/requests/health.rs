@@ -6,10 +6,11 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use platform::clock::Instant;
+use proto::ask::ClusterView;
 use proto::query::health::{
     AskHealth, HealthView, KeyUse, ProcessReport, ReplicaProgress, RequestCounts, ServerReport,
 };
-use proto::query::{DiskEntry, StatusView, View};
+use proto::query::{DiskEntry, StatusView};
 use proto::rows::DiskState;
 use types::latency::{Histogram, LastMinute};
 use types::redundancy::Redundancy;
@@ -78,7 +79,7 @@ impl HealthBoard {
         Box::new(HealthView { now_ms: context.platform.clock().unix_ms(), ..HealthView::default() })
     }
 
-    pub(super) fn answer(&mut self, parts: &Parts, ask: &AskHealth) -> Result<View, MetaServerError> {
+    pub(super) fn answer(&mut self, parts: &Parts, ask: &AskHealth) -> Result<ClusterView, MetaServerError> {
         let context = &parts.context;
         let (now, now_ms) = (self.advance(context), context.platform.clock().unix_ms());
         context.liveness.borrow_mut().begin(self.term, now);
@@ -101,7 +102,7 @@ impl HealthBoard {
             lacks_disks: shortage.is_some_and(|shortage| !shortage.is_full),
         };
         let status = Some(self.status(parts, &disks, ask)?);
-        Ok(View { status, disks, cluster: Some(cluster), health: Some(Box::new(health)), ..View::default() })
+        Ok(ClusterView { status, disks, cluster: Some(cluster), health: Some(Box::new(health)) })
     }
 
     /// Forgets what is old and marks the log's progress. Returns the time.

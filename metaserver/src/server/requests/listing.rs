@@ -1,24 +1,25 @@
 //! Listings: range scans that roll keys up to common prefixes by jumping over them.
 
+use proto::ask::{ObjectListing, PartListing, UploadListing};
 use proto::keys;
-use proto::query::{AskObjects, AskUploads, ListedObject, ListedUpload, View, common_prefix};
-use proto::rows::UploadRow;
+use proto::query::{AskObjects, AskParts, AskUploads, ListedObject, ListedPart, ListedUpload, common_prefix};
+use proto::rows::{BodyRow, PartRow, UploadRow};
 use types::ids::Partition;
 
-use crate::apply::txn::Row;
+use crate::apply::txn::{Row, Txn};
 use crate::store::{StateStore, StoreFault};
 
 /// The most rows of one page.
 const PAGE_MAX: usize = 1000;
 
 /// A page of objects.
-pub(super) fn objects(store: &StateStore, ask: &AskObjects) -> Result<View, StoreFault> {
+pub(super) fn objects(store: &StateStore, ask: &AskObjects) -> Result<ObjectListing, StoreFault> {
     let partition = Partition((ask.bucket >> 48) as u16);
     let base = keys::object(partition, ask.bucket, "");
     let max = (ask.max as usize).min(PAGE_MAX);
-    let mut view = View::default();
+    let mut page = ObjectListing::default();
     if max == 0 {
-        return Ok(view);
+        return Ok(page);
     }
     let end = keys::after_prefix(&keys::object(partition, ask.bucket, &ask.prefix));
     let mut start = keys::object(partition, ask.bucket, &ask.prefix);
@@ -28,7 +29,7 @@ pub(super) fn objects(store: &StateStore, ask: &AskObjects) -> Result<View, Stor
             // The marker is itself a common prefix: everything below it was already listed.
             Some(rolled) => match keys::after_prefix(&keys::object(partition, ask.bucket, rolled)) {
                 Some(next) => next,
-                None => return Ok(view),
+                None => return Ok(page),
             },
             None => {
                 let mut next = keys::object(partition, ask.bucket, &ask.after);
@@ -37,7 +38,7 @@ pub(super) fn objects(store: &StateStore, ask: &AskObjects) -> Result<View, Stor
             }
         };
     } else if !ask.after.is_empty() && ask.after > ask.prefix {
-        return Ok(view);
+        return Ok(page);
     }
     loop {
         let mut jump = None;
@@ -48,18 +49,18 @@ pub(super) fn objects(store: &StateStore, ask: &AskObjects) -> Result<View, Stor
                 fault = Some(StoreFault("object key is not UTF-8".into()));
                 return false;
             };
-            if view.listed.len() + view.prefixes.len() == max {
+            if page.listed.len() + page.prefixes.len() == max {
                 full = true;
                 return false;
             }
             if let Some(prefix) = common_prefix(name, &ask.prefix, &ask.delimiter) {
-                view.prefixes.push(prefix.to_owned());
-                view.next_after = prefix.to_owned();
+                page.prefixes.push(prefix.to_owned());
+                page.next_after = prefix.to_owned();
                 jump = keys::after_prefix(&keys::object(partition, ask.bucket, prefix));
                 return false;
             }
             match listed(name, value) {
-                Ok(row) => view.listed.push(row),
+                Ok(row) => page.listed.push(row),
                 Err(error) => {
                     fault = Some(error);
                     return false;
@@ -71,19 +72,19 @@ pub(super) fn objects(store: &StateStore, ask: &AskObjects) -> Result<View, Stor
             return Err(fault);
         }
         if full {
-            view.truncated = true;
+            page.truncated = true;
         }
         match jump {
             Some(next) if !full => start = next,
             _ => break,
         }
     }
-    if view.truncated {
-        let last_key = view.listed.last().map(|row| row.key.as_str()).unwrap_or_default();
-        let last_prefix = view.prefixes.last().map(String::as_str).unwrap_or_default();
-        view.next_after = last_key.max(last_prefix).to_owned();
+    if page.truncated {
+        let last_key = page.listed.last().map(|row| row.key.as_str()).unwrap_or_default();
+        let last_prefix = page.prefixes.last().map(String::as_str).unwrap_or_default();
+        page.next_after = last_key.max(last_prefix).to_owned();
     }
-    Ok(view)
+    Ok(page)
 }
 
 pub(super) fn listed(key: &str, row: &[u8]) -> Result<ListedObject, StoreFault> {
@@ -91,15 +92,15 @@ pub(super) fn listed(key: &str, row: &[u8]) -> Result<ListedObject, StoreFault> 
 }
 
 /// A page of unfinished uploads, by key, then upload.
-pub(super) fn uploads(store: &StateStore, ask: &AskUploads) -> Result<View, StoreFault> {
+pub(super) fn uploads(store: &StateStore, ask: &AskUploads) -> Result<UploadListing, StoreFault> {
     let partition = Partition((ask.bucket >> 48) as u16);
     let max = (ask.max as usize).min(PAGE_MAX);
     let base = keys::uploads(partition, ask.bucket);
     let end = keys::after_prefix(&base);
-    let mut view = View::default();
+    let mut page = UploadListing::default();
     let mut fault = None;
     if max == 0 {
-        return Ok(view);
+        return Ok(page);
     }
     // Uploads are few: filtered while they are scanned.
     store.scan(&base, end.as_deref(), &mut |key, value| {
@@ -125,22 +126,43 @@ pub(super) fn uploads(store: &StateStore, ask: &AskUploads) -> Result<View, Stor
         }
         let prefix = common_prefix(&row.key, &ask.prefix, &ask.delimiter);
         if let Some(prefix) = prefix
-            && (view.prefixes.last().is_some_and(|last| last == prefix) || prefix == ask.after_key)
+            && (page.prefixes.last().is_some_and(|last| last == prefix) || prefix == ask.after_key)
         {
             return true;
         }
-        if view.uploads.len() + view.prefixes.len() == max {
-            view.truncated = true;
+        if page.uploads.len() + page.prefixes.len() == max {
+            page.truncated = true;
             return false;
         }
         match prefix {
-            Some(prefix) => view.prefixes.push(prefix.to_owned()),
-            None => view.uploads.push(ListedUpload { upload, row }),
+            Some(prefix) => page.prefixes.push(prefix.to_owned()),
+            None => page.uploads.push(ListedUpload { upload, row }),
         }
         true
     })?;
     match fault {
         Some(fault) => Err(fault),
-        None => Ok(view),
+        None => Ok(page),
     }
+}
+
+/// An upload and a page of its parts, without their bodies.
+pub(super) fn parts(txn: &Txn<'_>, ask: &AskParts) -> Result<PartListing, StoreFault> {
+    let (partition, mut page) = (keys::partition_of(ask.bucket), PartListing::default());
+    let Some(row) = txn.get(&keys::upload(partition, ask.bucket, &ask.key, ask.upload))? else { return Ok(page) };
+    page.uploads.push(ListedUpload { upload: ask.upload, row });
+    let max = (ask.max as usize).min(10_000);
+    for (key, value) in txn.scan_prefix(&keys::parts(partition, ask.upload), usize::MAX)? {
+        let number = keys::part_of(&key).unwrap_or(0);
+        if number <= ask.after {
+            continue;
+        }
+        if page.parts.len() == max {
+            page.truncated = true;
+            break;
+        }
+        let row = PartRow { body: BodyRow::default(), ..PartRow::from_bytes(&value)? };
+        page.parts.push(ListedPart { number, row });
+    }
+    Ok(page)
 }

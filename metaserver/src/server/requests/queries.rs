@@ -5,14 +5,14 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use platform::injected::InjectedBug;
-use proto::keys;
+use proto::ask::{self, BlobView, BucketView, ObjectView, TreeAnswer, TypedQuery, View};
+use proto::keys::{self, table};
 use proto::meta::ChunkEntry;
 use proto::operations::{Ask, Query};
-use proto::query::{ListedAccessKey, ListedPart, View};
-use proto::rows::{AccessKeyRow, BlobRef, BlobRow, BodyRow, BucketRow, PartRow, TrashRow, UploadRow};
+use proto::query::{AskAccessKey, AskObject, ListedAccessKey};
+use proto::rows::{AccessKeyRow, BlobRow, TrashRow};
 use proto::service::{class, code};
 use proto::tree::query::{Question, TreeView};
-use proto::volume::VolumeRow;
 use types::ids::{BlobId, ChunkId, Partition};
 
 use super::checks::Checks;
@@ -31,6 +31,7 @@ use crate::apply::{accounts, settings, snapshots, volumes};
 use crate::server::context::bucket_exists;
 use crate::server::error::MetaServerError;
 use crate::server::parts::Parts;
+use crate::store::StoreFault;
 
 pub(crate) struct Queries {
     parts: Rc<Parts>,
@@ -56,150 +57,98 @@ impl Queries {
     }
 
     pub(crate) async fn query(&self, query: Query) -> Result<View, MetaServerError> {
-        let Parts { context, scheduler, inventory, .. } = &*self.parts;
+        let context = &self.parts.context;
         // A report reads no state, so it spares an established leader the round trip.
         if !(matches!(query.ask, Some(Ask::Report(_))) && context.replica.has_read()) {
             context.replica.read_barrier().await?;
         }
-        let store = context.replica.store();
-        let txn = Txn::new(store);
-        let mut view = View::default();
+        let txn = Txn::new(context.replica.store());
         if !accounts::are_current(&txn, query.generations.as_ref())? {
-            view.old_generation = true;
-            return Ok(view);
+            return Ok(View::of_old_generation());
         }
-        if let Some(bucket) = query.ask.as_ref().and_then(bucket_of)
+        let Some(ask) = query.ask else {
+            return Err(MetaServerError::new(class::GIVE_UP, code::BAD_REQUEST, "query is unknown to this version"));
+        };
+        if let Some(bucket) = bucket_of(&ask)
             && !bucket_exists(&txn, bucket)?
         {
-            view.no_bucket = true;
-            return Ok(view);
+            return Ok(View::of_missing_bucket());
         }
-        match query.ask {
-            None => {
-                return Err(MetaServerError::new(
-                    class::GIVE_UP,
-                    code::BAD_REQUEST,
-                    "query is unknown to this version",
-                ));
-            }
-            Some(Ask::Bucket(ask)) => {
-                view.bucket = txn.get(&keys::bucket(&ask.name))?;
-                view.settings =
-                    view.bucket.as_ref().map(|row| settings::all(&txn, row)).transpose()?.unwrap_or_default();
-            }
-            Some(Ask::Versions(ask)) => view = versions::list(&txn, &ask)?,
-            Some(Ask::CheckObjects(ask)) => view.check = self.checks.poll(context, (None, ask.id))?,
-            Some(Ask::Events(ask)) => view = self.event_leases.answer(&txn, &ask, context.platform.clock().now())?,
-            Some(Ask::Usage(_)) => view = usage::all(context)?,
-            Some(Ask::Transitions(_)) => view.transitions = self.parts.transitions.take(),
-            Some(Ask::Volume(ask)) => {
-                let row = txn.get(&keys::volume(&ask.name))?;
-                view.volumes = row.map(|row| volumes::told(&txn, row)).transpose()?.into_iter().collect();
-            }
-            Some(Ask::Volumes(_)) => {
-                for (_, value) in txn.scan_prefix(&[keys::table::VOLUME], usize::MAX)? {
-                    view.volumes.push(volumes::told(&txn, VolumeRow::from_bytes(&value)?)?);
-                }
-            }
-            Some(Ask::WatchVolume(ask)) => view.volumes = self.volume_watch.wait(context, &ask).await?,
-            Some(Ask::Snapshots(ask)) => view.snapshots = snapshots::page_after(&txn, ask.volume, ask.after)?,
-            Some(Ask::VolumeChunks(ask)) => view.volume_chunks = volumes::chunks_after(&txn, ask.volume, ask.after)?,
-            Some(Ask::Buckets(_)) => {
-                for (_, value) in txn.scan_prefix(&[keys::table::BUCKET], usize::MAX)? {
-                    view.buckets.push(BucketRow::from_bytes(&value)?);
-                }
-            }
-            Some(Ask::Tree(ask)) if let Some(Question::Check(check)) = ask.question => {
-                let check = self.checks.poll(context, (Some(ask.bucket), check.id))?;
-                view.tree = Some(Box::new(TreeView { check, ..TreeView::default() }));
-            }
-            Some(Ask::Tree(ask)) => view = trees::answer(context, &ask)?,
-            Some(Ask::Object(ask)) if is_tree(&txn, ask.bucket)? => view = trees::object(context, &ask)?,
-            Some(Ask::Objects(ask)) if is_tree(&txn, ask.bucket)? => view = trees::objects(context, &ask)?,
-            Some(Ask::Object(ask)) => {
-                let partition = Partition((ask.bucket >> 48) as u16);
-                let row = versions::lookup(&txn, &ask)?;
-                if let Some(row) = &row {
-                    add_body(&txn, partition, &row.body, &mut view)?;
-                }
-                view.object = row;
-            }
-            Some(Ask::Objects(ask)) => {
-                view = listing::objects(store, &ask)?;
+        self.dispatch(&txn, ask).await
+    }
+
+    async fn dispatch(&self, txn: &Txn<'_>, ask: Ask) -> Result<View, MetaServerError> {
+        let Parts { context, scheduler, inventory, .. } = &*self.parts;
+        let store = context.replica.store();
+        Ok(match ask {
+            Ask::Bucket(ask) => ask::Bucket::view(bucket(txn, &ask.name)?),
+            Ask::Buckets(_) => ask::Buckets::view(txn.table(table::BUCKET)?),
+            Ask::Object(ask) if is_tree(txn, ask.bucket)? => ask::Object::view(trees::object(context, &ask)?),
+            Ask::Object(ask) => ask::Object::view(object(txn, &ask)?),
+            Ask::Objects(ask) if is_tree(txn, ask.bucket)? => ask::Objects::view(trees::objects(context, &ask)?),
+            Ask::Objects(ask) => {
+                let mut page = listing::objects(store, &ask)?;
                 if context.platform.injected(InjectedBug::ListingSkipsKey) && !ask.after.is_empty() {
-                    view.listed.drain(..view.listed.len().min(1));
+                    page.listed.drain(..page.listed.len().min(1));
                 }
+                ask::Objects::view(page)
             }
-            Some(Ask::Uploads(ask)) => view = listing::uploads(store, &ask)?,
-            Some(Ask::Parts(ask)) => {
-                let partition = Partition((ask.bucket >> 48) as u16);
-                let row: Option<UploadRow> = txn.get(&keys::upload(partition, ask.bucket, &ask.key, ask.upload))?;
-                let Some(row) = row else { return Ok(view) };
-                view.uploads.push(proto::query::ListedUpload { upload: ask.upload, row });
-                let max = (ask.max as usize).min(10_000);
-                for (key, value) in txn.scan_prefix(&keys::parts(partition, ask.upload), usize::MAX)? {
-                    let number = keys::part_of(&key).unwrap_or(0);
-                    if number <= ask.after {
-                        continue;
-                    }
-                    if view.parts.len() == max {
-                        view.truncated = true;
-                        break;
-                    }
-                    let mut row = PartRow::from_bytes(&value)?;
-                    row.body = BodyRow::default();
-                    view.parts.push(ListedPart { number, row });
-                }
+            Ask::Versions(ask) => ask::Versions::view(versions::list(txn, &ask)?),
+            Ask::Uploads(ask) => ask::Uploads::view(listing::uploads(store, &ask)?),
+            Ask::UnfinishedUploads(_) => ask::UnfinishedUploads::view(unfinished_uploads(context).await?),
+            Ask::Parts(ask) => ask::Parts::view(listing::parts(txn, &ask)?),
+            Ask::Blob(ask) => {
+                let row = txn.get(&keys::blob(Partition(ask.partition as u16), BlobId(ask.blob)))?;
+                ask::Blob::view(with_chunks(txn, Vec::from_iter(row))?)
             }
-            Some(Ask::AccessKey(ask)) => {
-                if let Some(row) = txn.get::<AccessKeyRow>(&keys::access_key(&ask.access_key))? {
-                    view.access_keys.push(ListedAccessKey { access_key: ask.access_key, row });
-                }
+            Ask::Usage(_) => ask::Usage::view(usage::all(context)?),
+            Ask::Events(ask) => {
+                ask::Events::view(self.event_leases.answer(txn, &ask, context.platform.clock().now())?)
             }
-            Some(Ask::Account(ask)) => view.account = Some(accounts::page(&txn, &ask)?),
-            Some(Ask::IamKey(ask)) => view.iam_key = txn.get(&keys::iam_key(&ask.access_key))?,
-            Some(Ask::RevokedSession(ask)) => {
-                view.is_revoked = txn.get_bytes(&keys::revoked_session(ask.expires_ms, ask.nonce))?.is_some();
+            Ask::Transitions(_) => ask::Transitions::view(self.parts.transitions.take()),
+            Ask::CheckObjects(ask) => ask::CheckObjects::view(self.checks.poll(context, (None, ask.id))?),
+            Ask::AccessKey(AskAccessKey { access_key }) => {
+                let row = txn.get(&keys::access_key(&access_key))?;
+                ask::AccessKey::view(Vec::from_iter(row.map(|row| ListedAccessKey { access_key, row })))
             }
-            Some(Ask::TrashedSettings(ask)) => {
+            Ask::AccessKeys(_) => ask::AccessKeys::view(access_keys(txn)?),
+            Ask::Account(ask) => ask::Account::view(Some(accounts::page(txn, &ask)?)),
+            Ask::IamKey(ask) => ask::IamKey::view(txn.get(&keys::iam_key(&ask.access_key))?),
+            Ask::RevokedSession(ask) => {
+                ask::RevokedSession::view(txn.get_bytes(&keys::revoked_session(ask.expires_ms, ask.nonce))?.is_some())
+            }
+            Ask::Chunks(ask) => ask::Chunks::view(chunks(txn, ask.chunks)?),
+            Ask::Disks(_) => ask::Disks::view(disk_entries(context, inventory)?),
+            Ask::Cluster(_) => ask::Cluster::view(txn.get(&keys::cluster())?),
+            Ask::Status(_) => ask::Status::view(Some(self.status.get(&self.parts)?)),
+            Ask::Health(ask) => ask::Health::view(self.health.borrow_mut().answer(&self.parts, &ask)?),
+            Ask::Report(report) => ask::Report::view(Some(self.health.borrow_mut().receive(context, *report))),
+            Ask::Safety(ask) => ask::Safety::view(Some(safety(context, inventory, ask).await?)),
+            Ask::Plan(_) => ask::Plan::view(Some(scheduler.plan()?)),
+            Ask::Trash(_) => ask::Trash::view(list_trash(context)?),
+            Ask::TrashedSettings(ask) => {
                 let row: Option<TrashRow> = txn.get(&keys::trash(keys::partition_of(ask.bucket), ask.bucket))?;
-                view.settings = row.map(|row| settings::all(&txn, &row.bucket)).transpose()?.unwrap_or_default();
+                let settings = row.map(|row| settings::all(txn, &row.bucket)).transpose()?;
+                ask::TrashedSettings::view(settings.unwrap_or_default())
             }
-            Some(Ask::AccessKeys(_)) => {
-                for (key, value) in txn.scan_prefix(&[keys::table::ACCESS_KEY], usize::MAX)? {
-                    let access_key = String::from_utf8_lossy(&key[1..]).into_owned();
-                    view.access_keys.push(ListedAccessKey { access_key, row: AccessKeyRow::from_bytes(&value)? });
-                }
+            Ask::TrashedVolumes(_) => ask::TrashedVolumes::view(context.trashed_volumes()?),
+            Ask::KmsKeys(_) => ask::KmsKeys::view(self.kms.list(usize::MAX)?),
+            Ask::WrapKey(ask) => ask::WrapKey::view(Some(Box::new(Box::pin(self.kms.wrap(&ask)).await?))),
+            Ask::UnwrapKey(ask) => ask::UnwrapKey::view(Some(Box::new(self.kms.unwrap(&ask)?))),
+            Ask::Volumes(_) => ask::Volumes::view(volumes::view(txn, txn.table(table::VOLUME)?)?),
+            Ask::Volume(ask) => {
+                ask::Volume::view(volumes::view(txn, Vec::from_iter(txn.get(&keys::volume(&ask.name))?))?)
             }
-            Some(Ask::Chunks(ask)) => {
-                for chunk in ask.chunks {
-                    if let Some(row) = txn.get(&keys::chunk(ChunkId(chunk)))? {
-                        view.chunks.push(ChunkEntry { chunk, row });
-                    }
-                }
+            Ask::WatchVolume(ask) => ask::WatchVolume::view(self.volume_watch.wait(context, &ask).await?),
+            Ask::VolumeChunks(ask) => ask::VolumeChunks::view(volumes::chunks_after(txn, ask.volume, ask.after)?),
+            Ask::Snapshots(ask) => ask::Snapshots::view(snapshots::page_after(txn, ask.volume, ask.after)?),
+            Ask::Tree(ask) if let Some(Question::Check(check)) = ask.question => {
+                let check = self.checks.poll(context, (Some(ask.bucket), check.id))?;
+                let tree = Some(Box::new(TreeView { check, ..TreeView::default() }));
+                ask::Tree::view(TreeAnswer { tree, chunks: Vec::new() })
             }
-            Some(Ask::Blob(ask)) => {
-                let partition = Partition(ask.partition as u16);
-                let body = BodyRow { blobs: vec![BlobRef { blob: ask.blob, ..BlobRef::default() }] };
-                if txn.get_bytes(&keys::blob(partition, BlobId(ask.blob)))?.is_some() {
-                    add_body(&txn, partition, &body, &mut view)?;
-                }
-            }
-            Some(Ask::KmsKeys(_)) => view.kms_keys = self.kms.list(usize::MAX)?,
-            Some(Ask::WrapKey(ask)) => view.data_key = Some(Box::new(Box::pin(self.kms.wrap(&ask)).await?)),
-            Some(Ask::UnwrapKey(ask)) => view.data_key = Some(Box::new(self.kms.unwrap(&ask)?)),
-            Some(Ask::Disks(_)) => view.disks = disk_entries(context, inventory)?,
-            Some(Ask::Status(_)) => view.status = Some(self.status.get(&self.parts)?),
-            Some(Ask::Report(report)) => view.health = Some(self.health.borrow_mut().receive(context, *report)),
-            Some(Ask::Health(ask)) => view = self.health.borrow_mut().answer(&self.parts, &ask)?,
-            Some(Ask::Safety(ask)) => view.safety = Some(safety(context, inventory, ask).await?),
-            Some(Ask::Plan(_)) => view.plan = Some(scheduler.plan()?),
-            Some(Ask::Trash(_)) => view.trash = list_trash(context)?,
-            Some(Ask::TrashedVolumes(_)) => view.trashed_volumes = context.trashed_volumes()?,
-            Some(Ask::UnfinishedUploads(_)) => view.unfinished_uploads = unfinished_uploads(context).await?,
-            Some(Ask::Cluster(_)) => view.cluster = txn.get(&keys::cluster())?,
-        }
-        Ok(view)
+            Ask::Tree(ask) => ask::Tree::view(trees::answer(context, &ask)?),
+        })
     }
 }
 
@@ -217,19 +166,40 @@ fn bucket_of(ask: &Ask) -> Option<u64> {
     }
 }
 
-fn add_body(txn: &Txn<'_>, partition: Partition, body: &BodyRow, view: &mut View) -> Result<(), MetaServerError> {
-    let mut seen = BTreeSet::new();
-    for part in &body.blobs {
-        let row: Option<BlobRow> = txn.get(&keys::blob(partition, BlobId(part.blob)))?;
-        let row = row.unwrap_or_default();
-        for extent in &row.extents {
-            if seen.insert(extent.chunk)
-                && let Some(row) = txn.get(&keys::chunk(ChunkId(extent.chunk)))?
-            {
-                view.chunks.push(ChunkEntry { chunk: extent.chunk, row });
-            }
-        }
-        view.blobs.push(row);
+fn bucket(txn: &Txn<'_>, name: &str) -> Result<BucketView, StoreFault> {
+    let Some(row) = txn.get(&keys::bucket(name))? else { return Ok(BucketView::default()) };
+    Ok(BucketView { settings: settings::all(txn, &row)?, bucket: Some(row) })
+}
+
+fn object(txn: &Txn<'_>, ask: &AskObject) -> Result<ObjectView, StoreFault> {
+    let (object, mut blobs) = (versions::lookup(txn, ask)?, Vec::new());
+    for part in object.iter().flat_map(|row| &row.body.blobs) {
+        blobs.push(txn.get(&keys::blob(keys::partition_of(ask.bucket), BlobId(part.blob)))?.unwrap_or_default());
     }
-    Ok(())
+    let BlobView { blobs, chunks } = with_chunks(txn, blobs)?;
+    Ok(ObjectView { object, blobs, chunks, tree: None })
+}
+
+fn with_chunks(txn: &Txn<'_>, blobs: Vec<BlobRow>) -> Result<BlobView, StoreFault> {
+    let mut seen = BTreeSet::new();
+    let named = blobs.iter().flat_map(|blob| &blob.extents).map(|extent| extent.chunk);
+    Ok(BlobView { chunks: chunks(txn, named.filter(|chunk| seen.insert(*chunk)))?, blobs })
+}
+
+/// Those of the chunks that exist.
+fn chunks(txn: &Txn<'_>, wanted: impl IntoIterator<Item = u64>) -> Result<Vec<ChunkEntry>, StoreFault> {
+    let mut found = Vec::new();
+    for chunk in wanted {
+        found.extend(txn.get(&keys::chunk(ChunkId(chunk)))?.map(|row| ChunkEntry { chunk, row }));
+    }
+    Ok(found)
+}
+
+fn access_keys(txn: &Txn<'_>) -> Result<Vec<ListedAccessKey>, StoreFault> {
+    let mut found = Vec::new();
+    for (key, value) in txn.scan_prefix(&[table::ACCESS_KEY], usize::MAX)? {
+        let access_key = String::from_utf8_lossy(&key[1..]).into_owned();
+        found.push(ListedAccessKey { access_key, row: AccessKeyRow::from_bytes(&value)? });
+    }
+    Ok(found)
 }

@@ -1,8 +1,8 @@
 //! The usage of all buckets, and the quotas of accounts.
 
+use proto::ask::UsageView;
 use proto::bucket::{AccountQuota, Usage, UsageRow};
 use proto::keys::table;
-use proto::query::View;
 use proto::rows::BucketKind;
 
 use crate::apply::txn::{Row, Txn};
@@ -10,9 +10,9 @@ use crate::apply::usage;
 use crate::server::context::Context;
 use crate::store::StoreFault;
 
-pub(super) fn all(context: &Context) -> Result<View, StoreFault> {
+pub(super) fn all(context: &Context) -> Result<UsageView, StoreFault> {
     let txn = Txn::new(context.replica.store());
-    let mut view = View { usage: usage::of_buckets(&txn)?, ..View::default() };
+    let mut view = UsageView { usage: usage::of_buckets(&txn)?, ..UsageView::default() };
     for entry in view.usage.iter_mut().filter(|entry| entry.bucket.kind() == BucketKind::Tree) {
         // A tree knows its totals until its purge begins.
         if let Ok(status) = context.read_tree(entry.bucket.id, |tree| tree::operations::status(tree)) {

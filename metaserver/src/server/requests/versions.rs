@@ -1,7 +1,8 @@
 //! Queries for versions: one by its id, and listings, which merge the tables of current and of old versions.
 
+use proto::ask::VersionListing;
 use proto::keys::{self, table};
-use proto::query::{AskObject, AskObjects, AskVersions, ListedObject, ListedVersion, View};
+use proto::query::{AskObject, AskObjects, AskVersions, ListedObject, ListedVersion};
 use proto::rows::{ObjectRow, Versioning};
 use proto::version::NULL;
 
@@ -32,9 +33,10 @@ pub(super) fn lookup(txn: &Txn<'_>, ask: &AskObject) -> Result<Option<ObjectRow>
 }
 
 /// A page of versions.
-pub(crate) fn list(txn: &Txn<'_>, ask: &AskVersions) -> Result<View, StoreFault> {
+pub(crate) fn list(txn: &Txn<'_>, ask: &AskVersions) -> Result<VersionListing, StoreFault> {
     let AskObjects { bucket, prefix, after, max, .. } = &ask.objects;
-    let mut page = VersionPage { txn, bucket: *bucket, room: (*max as usize).min(PAGE_MAX), view: View::default() };
+    let mut page =
+        VersionPage { txn, bucket: *bucket, room: (*max as usize).min(PAGE_MAX), listing: VersionListing::default() };
     let is_inside = !after.is_empty() && after.starts_with(prefix);
     let rolled = ask.objects.common_prefix(after).filter(|_| is_inside);
     if is_inside && rolled.is_none() {
@@ -46,7 +48,7 @@ pub(crate) fn list(txn: &Txn<'_>, ask: &AskVersions) -> Result<View, StoreFault>
     for cursor in &mut cursors {
         cursor.seek(txn, after, rolled.filter(|rolled| rolled == after))?;
     }
-    while !page.view.truncated
+    while !page.listing.truncated
         && let Some(key) = cursors.iter().filter_map(|cursor| cursor.key.clone()).min()
     {
         let rolled = ask.objects.common_prefix(&key);
@@ -59,7 +61,7 @@ pub(crate) fn list(txn: &Txn<'_>, ask: &AskVersions) -> Result<View, StoreFault>
             cursor.seek(txn, &key, rolled)?;
         }
     }
-    Ok(page.view)
+    Ok(page.listing)
 }
 
 /// Walks the distinct keys of one table.
@@ -86,13 +88,13 @@ struct VersionPage<'a> {
     txn: &'a Txn<'a>,
     bucket: u64,
     room: usize,
-    view: View,
+    listing: VersionListing,
 }
 
 impl VersionPage<'_> {
     fn add_prefix(&mut self, prefix: &str) {
         if self.admit(prefix) {
-            self.view.prefixes.push(prefix.to_owned());
+            self.listing.prefixes.push(prefix.to_owned());
         }
     }
 
@@ -101,7 +103,7 @@ impl VersionPage<'_> {
         let current = versions::current(self.txn, self.bucket, key)?.filter(|current| current.row.version < below);
         for version in current.into_iter().chain(versions::older(self.txn, self.bucket, key, below, self.room + 1)?) {
             if self.admit(key) {
-                self.view.versions.push(listed(key, version.row));
+                self.listing.versions.push(listed(key, version.row));
             }
         }
         Ok(())
@@ -109,12 +111,12 @@ impl VersionPage<'_> {
 
     /// Takes room for one row, or marks the page as truncated.
     fn admit(&mut self, name: &str) -> bool {
-        self.view.truncated = self.room == 0;
+        self.listing.truncated = self.room == 0;
         if self.room > 0 {
             self.room -= 1;
-            name.clone_into(&mut self.view.next_after);
+            name.clone_into(&mut self.listing.next_after);
         }
-        !self.view.truncated
+        !self.listing.truncated
     }
 }
 

@@ -1,8 +1,9 @@
 //! The leader empties the trash.
 
+use proto::ask::{self, TypedQuery, View};
 use proto::keys::table;
 use proto::operations::{Ask, Query};
-use proto::query::{AskAll, AskBucket, AskObject, View};
+use proto::query::{AskBucket, AskObject};
 use proto::trash::{PurgeBucket, TrashBucket};
 
 use super::*;
@@ -11,7 +12,11 @@ use crate::apply::txn::Txn;
 const DAY_MS: u64 = 86_400_000;
 
 impl World {
-    async fn ask(&self, ask: Ask) -> View {
+    async fn ask<Q: TypedQuery>(&self, query: Q) -> Q::Answer {
+        Q::answer(self.view(query.into()).await)
+    }
+
+    async fn view(&self, ask: Ask) -> View {
         self.server.requests.queries.query(Query { ask: Some(ask), generations: None }).await.expect("query")
     }
 
@@ -23,13 +28,16 @@ impl World {
 #[test]
 fn bucket_is_kept_until_its_time_is_over_and_then_purged_with_its_chunk() {
     story(|world| async move {
-        let bucket = world.ask(Ask::Bucket(AskBucket { name: "bucket".into() })).await.bucket.expect("bucket").id;
-        let object = || Ask::Object(AskObject { bucket, key: "k".into(), ..AskObject::default() });
+        let bucket = world.ask(ask::Bucket(AskBucket { name: "bucket".into() })).await.bucket.expect("bucket").id;
+        let object = || ask::Object(AskObject { bucket, key: "k".into(), ..AskObject::default() });
         assert!(world.ask(object()).await.object.is_some());
         world.command(4, Body::TrashBucket(TrashBucket { name: "bucket".into(), keep_ms: 60_000 })).await;
-        let view = world.ask(object()).await;
-        assert!(view.no_bucket && view.object.is_none(), "a number that was looked up before is of no use");
-        let trash = world.ask(Ask::Trash(AskAll {})).await.trash;
+        let view = world.view(object().into()).await;
+        assert!(
+            view.no_bucket && ask::Object::answer(view).object.is_none(),
+            "a number that was looked up before is of no use"
+        );
+        let trash = world.ask(ask::Trash).await;
         assert_eq!((trash.len(), trash[0].objects, trash[0].bytes, trash[0].more), (1, 1, 100, false));
         world.wait(50).await;
         assert_eq!((world.rows(table::TRASH), world.rows(table::OBJECT)), (1, 1));

@@ -10,8 +10,7 @@ use futures_util::future::{Either, select};
 use metaserver::server::MetaServer;
 use platform::fault::DiskFault;
 use platform::sim::DiskImage;
-use proto::operations::Ask;
-use proto::query::AskAll;
+use proto::ask;
 use proto::vote_state::VoteState;
 
 use super::Faults;
@@ -220,7 +219,7 @@ impl Faults {
     /// Whether the replica votes and holds all that was committed when this was asked.
     async fn is_whole(&self, index: usize) -> bool {
         // Once the leader has answered, it has applied everything committed before.
-        if self.meta.query(Ask::Cluster(AskAll {})).await.is_err() {
+        if self.meta.query(ask::Cluster).await.is_err() {
             return false;
         }
         let metas = self.cluster.metas();

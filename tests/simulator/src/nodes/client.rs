@@ -12,8 +12,7 @@ use ::client::meta::MetaClient;
 use client::object::{ObjectConfig, Objects};
 use client::volume::{VolumeContext, start_detach_retries, start_idle_maintenance};
 use platform::Platform;
-use proto::operations::Ask;
-use proto::query::AskAll;
+use proto::ask;
 use proto::rows::ClusterRow;
 use rpc::peers::Peers;
 
@@ -75,7 +74,7 @@ pub async fn work_in_server(cluster: Rc<Cluster>, peers: Peers, node: Node) {
 
 async fn cluster_row(meta: &MetaClient) -> ClusterRow {
     loop {
-        match meta.query(Ask::Cluster(AskAll {})).await.map(|view| view.cluster) {
+        match meta.query(ask::Cluster).await {
             Ok(Some(row)) => return row,
             Ok(None) => {}
             Err(error) => tracing::debug!(%error, "cluster is not known yet"),

@@ -3,12 +3,12 @@
 use client::object::api::{BucketInfo, ObjectError};
 use client::object::versions::{Deletion, VersionSummary};
 use client::object::{Objects, version_id};
+use proto::ask;
 use proto::bucket::{SettingEntry, SettingKind, Usage};
 use proto::class::SetClass;
 use proto::lifecycle::{Lifecycle, LifecycleAction, LifecycleRule};
 use proto::lock::DefaultRetention;
-use proto::operations::{Ask, Body};
-use proto::query::AskAll;
+use proto::operations::Body;
 use proto::rows::Versioning;
 use proto::version::ObjectUpdate;
 use types::ids::Partition;
@@ -99,7 +99,7 @@ async fn give_up(objects: &Objects, bucket: &BucketInfo, row: &VersionSummary) -
 }
 
 async fn check_empty(cluster: &Cluster, layers: &Layers, bucket: u64) -> Result<()> {
-    let all = layers.meta.query(Ask::Usage(AskAll {})).await?.usage;
+    let all = layers.meta.query(ask::Usage).await?.usage;
     let counted = all.iter().find(|entry| entry.bucket.id == bucket).map(|entry| (entry.row.usage, entry.row.holds));
     if counted != Some((Usage::default(), 0)) {
         cluster.violated(Checker::Versions, format!("an empty bucket counts {counted:?}"));

@@ -1,0 +1,268 @@
+//! A type for each query of the metadata, and the type of its answer.
+//!
+//! `meta.query(ask::Disks)` returns the disks and nothing else. On the wire every answer is a [`View`] in which only the
+//! fields of its query are set.
+
+use prost::Message;
+
+use crate::account::{AccountPage, AskAccount, ConsoleSession, IamKeyRow};
+use crate::bucket::{AccountQuota, BucketUsage, SettingEntry};
+use crate::encryption::{AskDataKey, DataKeyView, KmsKeyRow};
+use crate::event::{AskEvents, EventQueueRow, EventRow};
+use crate::members::{self, AskSafety, PlanView};
+use crate::meta::ChunkEntry;
+use crate::operations::Ask;
+use crate::query::health::{AskHealth, HealthView, ProcessReport};
+use crate::query::{
+    self, AskAccessKey, AskAll, AskBlob, AskBucket, AskChunks, AskObject, AskObjects, AskParts, AskUploads,
+    AskVersions, DiskEntry, ListedAccessKey, ListedObject, ListedPart, ListedUpload, ListedVersion, StatusView,
+};
+use crate::rows::{BlobRow, BucketRow, ClusterRow, ObjectRow};
+use crate::trash::{AskTrashedSettings, TrashEntry, TrashedVolumeRow};
+use crate::tree::query::{AskCheck, AskTree, CheckReport, TreeView};
+use crate::version::Transition;
+use crate::volume::{AskSnapshots, AskVolumeChunks, AskWatch, SnapshotRow, VolumeChunk, VolumeRow};
+
+/// A query that knows the type of its answer.
+pub trait TypedQuery: Into<Ask> {
+    type Answer;
+    /// The leader's side: the answer as it is sent.
+    fn view(answer: Self::Answer) -> View;
+    /// The client's side: the answer in what was received.
+    fn answer(view: View) -> Self::Answer;
+}
+
+/// Defines the type of a query, named like its variant of [`Ask`].
+macro_rules! query {
+    ($name:ident) => {
+        pub struct $name;
+
+        impl From<$name> for Ask {
+            fn from(_: $name) -> Ask {
+                Ask::$name(AskAll {})
+            }
+        }
+    };
+    ($name:ident($message:ty)) => {
+        pub struct $name(pub $message);
+
+        impl From<$name> for Ask {
+            fn from(query: $name) -> Ask {
+                Ask::$name(query.0)
+            }
+        }
+    };
+}
+
+/// Queries whose answer is one field of the view.
+macro_rules! single_answers {
+    ($($name:ident $(($message:ty))? -> $field:ident: $kind:ty;)*) => {$(
+        query!($name $(($message))?);
+
+        impl TypedQuery for $name {
+            type Answer = $kind;
+
+            fn view($field: $kind) -> View {
+                View { $field, ..View::default() }
+            }
+
+            fn answer(view: View) -> $kind {
+                view.$field
+            }
+        }
+    )*};
+}
+
+/// Queries whose answer is a struct of several fields of the view.
+macro_rules! struct_answers {
+    ($($(#[$doc:meta])* $name:ident $(($message:ty))? -> $answer:ident { $($field:ident: $kind:ty),* $(,)? })*) => {$(
+        query!($name $(($message))?);
+
+        $(#[$doc])*
+        #[derive(Default, Debug)]
+        pub struct $answer {
+            $(pub $field: $kind,)*
+        }
+
+        impl TypedQuery for $name {
+            type Answer = $answer;
+
+            fn view(answer: $answer) -> View {
+                View { $($field: answer.$field,)* ..View::default() }
+            }
+
+            fn answer(view: View) -> $answer {
+                $answer { $($field: view.$field,)* }
+            }
+        }
+    )*};
+}
+
+single_answers! {
+    Buckets -> buckets: Vec<BucketRow>;
+    UnfinishedUploads -> unfinished_uploads: Vec<query::UnfinishedUploads>;
+    // Those that are due, without bodies, for the caller to carry out.
+    Transitions -> transitions: Vec<Transition>;
+    // `None` until the check has ended.
+    CheckObjects(AskCheck) -> check: Option<CheckReport>;
+    AccessKey(AskAccessKey) -> access_keys: Vec<ListedAccessKey>;
+    AccessKeys -> access_keys: Vec<ListedAccessKey>;
+    Account(AskAccount) -> account: Option<AccountPage>;
+    IamKey(AskAccessKey) -> iam_key: Option<IamKeyRow>;
+    RevokedSession(ConsoleSession) -> is_revoked: bool;
+    Chunks(AskChunks) -> chunks: Vec<ChunkEntry>;
+    Disks -> disks: Vec<DiskEntry>;
+    Cluster -> cluster: Option<ClusterRow>;
+    Status -> status: Option<StatusView>;
+    Report(Box<ProcessReport>) -> health: Option<Box<HealthView>>;
+    Safety(AskSafety) -> safety: Option<members::Safety>;
+    Plan -> plan: Option<PlanView>;
+    Trash -> trash: Vec<TrashEntry>;
+    TrashedSettings(AskTrashedSettings) -> settings: Vec<SettingEntry>;
+    TrashedVolumes -> trashed_volumes: Vec<TrashedVolumeRow>;
+    KmsKeys -> kms_keys: Vec<KmsKeyRow>;
+    WrapKey(Box<AskDataKey>) -> data_key: Option<Box<DataKeyView>>;
+    UnwrapKey(Box<AskDataKey>) -> data_key: Option<Box<DataKeyView>>;
+    Volumes -> volumes: Vec<VolumeRow>;
+    Volume(AskBucket) -> volumes: Vec<VolumeRow>;
+    WatchVolume(AskWatch) -> volumes: Vec<VolumeRow>;
+    VolumeChunks(AskVolumeChunks) -> volume_chunks: Vec<VolumeChunk>;
+    Snapshots(AskSnapshots) -> snapshots: Vec<SnapshotRow>;
+}
+
+struct_answers! {
+    Bucket(AskBucket) -> BucketView { bucket: Option<BucketRow>, settings: Vec<SettingEntry> }
+    /// An object, its blobs in the order of its body, and the chunks that those name, each once. A file of a tree has
+    /// its first pieces in `tree` in place of `blobs`.
+    Object(AskObject) -> ObjectView {
+        object: Option<ObjectRow>,
+        blobs: Vec<BlobRow>,
+        chunks: Vec<ChunkEntry>,
+        tree: Option<Box<TreeView>>,
+    }
+    /// The blob, unless it is gone, and the chunks that it names.
+    Blob(AskBlob) -> BlobView { blobs: Vec<BlobRow>, chunks: Vec<ChunkEntry> }
+    /// The answer of a tree, and the chunks that it names.
+    Tree(Box<AskTree>) -> TreeAnswer { tree: Option<Box<TreeView>>, chunks: Vec<ChunkEntry> }
+    Objects(AskObjects) -> ObjectListing {
+        listed: Vec<ListedObject>,
+        prefixes: Vec<String>,
+        truncated: bool,
+        next_after: String,
+    }
+    Versions(AskVersions) -> VersionListing {
+        versions: Vec<ListedVersion>,
+        prefixes: Vec<String>,
+        truncated: bool,
+        next_after: String,
+    }
+    Uploads(AskUploads) -> UploadListing { uploads: Vec<ListedUpload>, prefixes: Vec<String>, truncated: bool }
+    /// The upload, if it exists, and a page of its parts.
+    Parts(AskParts) -> PartListing { uploads: Vec<ListedUpload>, parts: Vec<ListedPart>, truncated: bool }
+    Usage -> UsageView { usage: Vec<BucketUsage>, account_quotas: Vec<AccountQuota> }
+    Events(AskEvents) -> EventPage { events: Vec<EventRow>, event_queue: Option<EventQueueRow> }
+    /// All that a monitor judges.
+    Health(AskHealth) -> ClusterView {
+        cluster: Option<ClusterRow>,
+        status: Option<StatusView>,
+        disks: Vec<DiskEntry>,
+        health: Option<Box<HealthView>>,
+    }
+}
+
+/// The answer to any query, as it is sent.
+#[derive(Clone, PartialEq, Message)]
+pub struct View {
+    #[prost(message, optional, tag = "1")]
+    bucket: Option<BucketRow>,
+    #[prost(message, repeated, tag = "2")]
+    buckets: Vec<BucketRow>,
+    #[prost(message, optional, tag = "3")]
+    object: Option<ObjectRow>,
+    #[prost(message, repeated, tag = "4")]
+    blobs: Vec<BlobRow>,
+    #[prost(message, repeated, tag = "5")]
+    chunks: Vec<ChunkEntry>,
+    #[prost(message, repeated, tag = "6")]
+    listed: Vec<ListedObject>,
+    #[prost(string, repeated, tag = "7")]
+    prefixes: Vec<String>,
+    #[prost(bool, tag = "8")]
+    truncated: bool,
+    #[prost(string, tag = "9")]
+    next_after: String,
+    #[prost(message, repeated, tag = "10")]
+    uploads: Vec<ListedUpload>,
+    #[prost(message, repeated, tag = "11")]
+    parts: Vec<ListedPart>,
+    #[prost(message, repeated, tag = "12")]
+    access_keys: Vec<ListedAccessKey>,
+    #[prost(message, optional, tag = "60")]
+    account: Option<AccountPage>,
+    #[prost(message, optional, tag = "61")]
+    iam_key: Option<IamKeyRow>,
+    #[prost(message, repeated, tag = "13")]
+    disks: Vec<DiskEntry>,
+    #[prost(message, optional, tag = "14")]
+    status: Option<StatusView>,
+    #[prost(message, optional, tag = "15")]
+    cluster: Option<ClusterRow>,
+    #[prost(message, optional, tag = "16")]
+    safety: Option<members::Safety>,
+    #[prost(message, optional, tag = "17")]
+    plan: Option<PlanView>,
+    #[prost(message, repeated, tag = "20")]
+    trash: Vec<TrashEntry>,
+    /// There is no bucket of the number that was asked for.
+    #[prost(bool, tag = "21")]
+    pub no_bucket: bool,
+    /// The query named an old generation, and was not answered.
+    #[prost(bool, tag = "62")]
+    pub old_generation: bool,
+    #[prost(bool, tag = "63")]
+    is_revoked: bool,
+    #[prost(message, repeated, tag = "22")]
+    trashed_volumes: Vec<TrashedVolumeRow>,
+    #[prost(message, repeated, tag = "23")]
+    unfinished_uploads: Vec<query::UnfinishedUploads>,
+    #[prost(message, repeated, tag = "30")]
+    volumes: Vec<VolumeRow>,
+    #[prost(message, repeated, tag = "31")]
+    volume_chunks: Vec<VolumeChunk>,
+    #[prost(message, repeated, tag = "32")]
+    snapshots: Vec<SnapshotRow>,
+    #[prost(message, optional, boxed, tag = "40")]
+    tree: Option<Box<TreeView>>,
+    #[prost(message, repeated, tag = "50")]
+    settings: Vec<SettingEntry>,
+    #[prost(message, repeated, tag = "51")]
+    versions: Vec<ListedVersion>,
+    #[prost(message, repeated, tag = "52")]
+    usage: Vec<BucketUsage>,
+    #[prost(message, repeated, tag = "53")]
+    account_quotas: Vec<AccountQuota>,
+    #[prost(message, repeated, tag = "54")]
+    transitions: Vec<Transition>,
+    #[prost(message, repeated, tag = "70")]
+    kms_keys: Vec<KmsKeyRow>,
+    #[prost(message, optional, boxed, tag = "71")]
+    data_key: Option<Box<DataKeyView>>,
+    #[prost(message, optional, tag = "55")]
+    check: Option<CheckReport>,
+    #[prost(message, repeated, tag = "58")]
+    events: Vec<EventRow>,
+    #[prost(message, optional, tag = "59")]
+    event_queue: Option<EventQueueRow>,
+    #[prost(message, optional, boxed, tag = "80")]
+    health: Option<Box<HealthView>>,
+}
+
+impl View {
+    pub fn of_missing_bucket() -> View {
+        View { no_bucket: true, ..View::default() }
+    }
+
+    pub fn of_old_generation() -> View {
+        View { old_generation: true, ..View::default() }
+    }
+}
