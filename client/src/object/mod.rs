@@ -120,7 +120,7 @@ fn info_of(bucket: &BucketInfo, key: &str, row: ObjectRow, body: Body) -> Object
         size: row.size,
         modified_ms: row.modified_ms,
         version: version_id::format(bucket, row.id()),
-        is_latest: row.replaced_clock_ms == 0,
+        is_latest: row.is_latest(),
         reference: VersionRef::of(bucket.id, key, &row),
         meta: convert::object_meta(row.meta),
         parts: row.parts.into_iter().map(convert::object_part).collect(),

@@ -78,7 +78,7 @@ impl Volume {
             return Ok(());
         }
         let all = chunks(&self.0.meta, self.0.id).await?;
-        let is_there = |chunk: u64| all.iter().any(|one| one.chunk == chunk && one.row.dropped == 0);
+        let is_there = |chunk: u64| all.iter().any(|one| one.chunk == chunk && !one.row.is_dropped());
         self.0.orders.borrow_mut().retain(|chunk, _| !unsure.contains(chunk) || is_there(*chunk));
         self.0.checkpointer.clear_unsure_drops();
         Ok(())

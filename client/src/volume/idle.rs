@@ -71,7 +71,7 @@ impl IdleMaintenance {
         };
         // A maintenance owner, possibly this process, may have stopped without detaching.
         let is_left = |row: &VolumeRow| row.is_abandoned || row.session == self.context.meta.session();
-        let is_free = |row: &VolumeRow| row.session == 0 || row.is_maintained && is_left(row);
+        let is_free = |row: &VolumeRow| !row.has_owner() || row.is_maintained && is_left(row);
         rows.retain(|row| (row.is_untidy || row.is_flattening) && is_free(row));
         let patience = self.config.idle * POSTPONED;
         self.postponed.retain(|_, (_, since)| clock.now().saturating_since(*since) < patience);

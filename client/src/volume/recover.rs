@@ -130,7 +130,7 @@ async fn recover(
     }
     let mut all = chunks(meta, row.id).await?;
     // Only snapshots need those.
-    all.retain(|chunk| chunk.row.dropped == 0);
+    all.retain(|chunk| !chunk.row.is_dropped());
     orders.borrow_mut().extend(all.iter().map(|chunk| (chunk.chunk, chunk.row.order)));
     let later: Vec<u64> =
         all.iter().filter(|chunk| chunk.row.order >= row.from_order).map(|chunk| chunk.chunk).collect();
@@ -158,14 +158,14 @@ async fn recover(
     // name too, which may have died before waiting out its own predecessor, and for one that attached between our
     // lookup and our attach. No wait is needed with `since`, where the caller itself was the previous owner, or for a
     // maintenance owner, which serves no reads and only takes detached volumes.
-    let was_read = before.session != 0 && !before.is_maintained || row.epoch != before.epoch + 1;
+    let was_read = before.has_owner() && !before.is_maintained || row.epoch != before.epoch + 1;
     let was_other = was_read && options.since.is_none() && !options.for_maintenance;
     let waited = clock.now().saturating_since(sealed_at);
     if was_other && waited < LEASE_OVER {
         clock.sleep(LEASE_OVER - waited).await;
     }
     let journal = Journal::new(context, &row, Rc::clone(&orders), Rc::clone(&stop_reason), config.chunk_len);
-    let found = RecoveredState { since, index, sequence, order, was_interrupted: before.session != 0, cipher };
+    let found = RecoveredState { since, index, sequence, order, was_interrupted: before.has_owner(), cipher };
     let volume = Volume::new(meta.clone(), reader.clone(), journal, &row, orders, stop_reason, found, config);
     tracing::info!(volume = name, epoch = row.epoch, chunks = all.len(), sequence, "volume is attached");
     if !options.for_maintenance {

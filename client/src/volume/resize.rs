@@ -197,7 +197,7 @@ pub async fn resize(context: &VolumeContext, name: &str, size: u64, discard: boo
     if size >= row.size || size == 0 {
         return grow(meta, name, size).await;
     }
-    if row.session != 0
+    if row.has_owner()
         && let Some(row) = ask_owner(meta, &row, size, discard).await?
     {
         return Ok(row);

@@ -129,14 +129,14 @@ impl Volume {
 pub async fn take_snapshot(context: &VolumeContext, name: &str, snapshot: &str) -> Result<SnapshotRow, VolumeError> {
     let meta = &context.meta;
     let mut row = named(meta, name).await?;
-    if row.session != 0 {
+    if row.has_owner() {
         if let Some(taken) = ask_owner(meta, &row, snapshot).await? {
             return Ok(taken);
         }
         // After a clean detach no attach is needed, which could collide with a client that reconnects.
         row = named(meta, name).await?;
     }
-    if row.session == 0 && (row.clean || row.epoch == 0) {
+    if !row.has_owner() && (row.clean || row.epoch == 0) {
         let body = TakeSnapshot { name: name.into(), snapshot: snapshot.into(), epoch: 0, sequence: 0 };
         match meta.command(partition_of(row.id), Body::TakeSnapshot(body)).await.map_err(meta_error) {
             Ok(outcome) => {
@@ -164,7 +164,7 @@ async fn ask_owner(meta: &MetaClient, row: &VolumeRow, snapshot: &str) -> Result
     let deadline = clock.now() + OWNER_PATIENCE;
     let mut seen = want_snapshot(meta, row.id, &row.name, snapshot, false).await?;
     let mut asked_epoch = seen.epoch;
-    while clock.now() < deadline && seen.session != 0 {
+    while clock.now() < deadline && seen.has_owner() {
         if !seen.wanted.iter().any(|name| name == snapshot) {
             if let Some(taken) = snapshot_named(meta, &seen, snapshot).await? {
                 return Ok(Some(taken));

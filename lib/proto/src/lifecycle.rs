@@ -155,7 +155,7 @@ impl Lifecycle {
     /// What is due for a version that has `newer` noncurrent versions above it. For a delete marker that is the latest
     /// version, the answer holds only if the key has no other.
     pub fn due(&self, key: &str, row: &ObjectRow, newer: u32, time: &LifecycleTime) -> Option<Due> {
-        let is_latest = row.replaced_clock_ms == 0;
+        let is_latest = row.is_latest();
         let rules = self.rules.iter().filter(|rule| rule.matches(key, row.size, |tag| row.meta.tags.contains(tag)));
         let of_rule = |rule: &LifecycleRule| {
             if is_latest && row.delete_marker && rule.removes_markers {

@@ -95,6 +95,11 @@ pub struct Transition {
 }
 
 impl ObjectRow {
+    /// Whether no newer version or delete marker has replaced it.
+    pub fn is_latest(&self) -> bool {
+        self.replaced_clock_ms == 0
+    }
+
     /// What names this version in commands and queries.
     pub fn id(&self) -> u64 {
         if self.is_suspended { NULL } else { self.version }

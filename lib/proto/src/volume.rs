@@ -136,6 +136,11 @@ pub struct Encryption {
 }
 
 impl VolumeRow {
+    /// Whether a session has attached it and not detached. That session may have ended, or only do maintenance.
+    pub fn has_owner(&self) -> bool {
+        self.session != 0
+    }
+
     /// The base snapshot whose index serves a clone that has none of its own yet. An empty root alone does not show
     /// that: a volume that was cleared entirely has one too, but has written records.
     pub fn base_to_read(&self) -> Option<&Base> {
@@ -214,9 +219,10 @@ pub struct SnapshotRow {
 }
 
 impl SnapshotRow {
-    /// Whether a chunk that was taken and dropped (0: it was not) at these ticks may be needed.
-    pub fn needs(&self, born: u64, dropped: u64) -> bool {
-        (!self.ready || born < self.ready_tick) && (dropped == 0 || dropped > self.frozen_tick)
+    /// Whether it may need a chunk, going by when that was taken and dropped.
+    pub fn needs(&self, chunk: &VolumeChunkRow) -> bool {
+        let was_taken = !self.ready || chunk.born < self.ready_tick;
+        was_taken && (!chunk.is_dropped() || chunk.dropped > self.frozen_tick)
     }
 }
 
@@ -243,6 +249,13 @@ pub struct VolumeChunkRow {
     /// The tick when the volume's own index ceased to need it; it is kept for snapshots. 0: it has not.
     #[prost(uint64, tag = "4")]
     pub dropped: u64,
+}
+
+impl VolumeChunkRow {
+    /// Whether the volume's own index needs it no more, so that it stays only for snapshots.
+    pub fn is_dropped(&self) -> bool {
+        self.dropped != 0
+    }
 }
 
 /// A chunk with its number, in an answer.

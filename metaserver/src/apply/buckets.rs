@@ -75,7 +75,7 @@ pub(super) fn configure(txn: &mut Txn<'_>, env: &Env, body: &ConfigureBucket) ->
 pub(super) fn named(txn: &Txn<'_>, env: &Env, name: &str) -> Result<BucketRow, Stop> {
     match txn.get::<BucketRow>(&keys::bucket(name))? {
         None => refuse(Refusal::NoBucket, "no such bucket"),
-        Some(row) if (row.id >> 48) as u16 != env.partition.0 => {
+        Some(row) if keys::partition_of(row.id) != env.partition => {
             refuse(Refusal::Malformed, "bucket of another partition")
         }
         Some(row) => Ok(row),

@@ -81,7 +81,7 @@ pub(super) fn note_expiry(rows: &mut BucketRows<'_, '_>, key: &str, version: &St
     if rows.env.level < level::SAFE_IMPORTS {
         return Ok(());
     }
-    let removed = if version.row.replaced_clock_ms == 0 { WHOLE_KEY } else { version.row.id() };
+    let removed = if version.row.is_latest() { WHOLE_KEY } else { version.row.id() };
     note_delete(rows.txn, rows.env, rows.bucket, key, (!version.is_current()).then_some(removed))
 }
 

@@ -8,7 +8,6 @@ use proto::encryption::{ChangeKmsKey, DEFAULT_KEY, KmsAction, KmsKeyRow, is_key_
 use proto::keys;
 use proto::refusal::Refusal;
 use proto::rows::BucketRow;
-use types::ids::Partition;
 
 use super::context::{Applied, Env, Stop, refuse};
 use super::txn::Txn;
@@ -69,7 +68,7 @@ fn delete(txn: &mut Txn<'_>, name: &str) -> Applied {
 
 /// The bucket's name, if it exists and has object lock. A bucket in the trash holds no locked version.
 fn locked_bucket(txn: &Txn<'_>, bucket: u64) -> Result<Option<String>, Stop> {
-    let partition = Partition((bucket >> 48) as u16);
+    let partition = keys::partition_of(bucket);
     let Some(name) = txn.get_bytes(&keys::bucket_number(partition, bucket))? else { return Ok(None) };
     let row: Option<BucketRow> = txn.get(&keys::bucket(&String::from_utf8_lossy(&name)))?;
     Ok(row.filter(|row| row.id == bucket && row.has_lock).map(|row| row.name))

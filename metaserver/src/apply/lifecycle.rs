@@ -37,14 +37,14 @@ impl ActiveRules {
     pub fn due(&self, txn: &Txn<'_>, key: &str, row: &ObjectRow) -> Result<Option<Due>, StoreFault> {
         let with_newer = |newer| self.lifecycle.due(key, row, newer, &self.time);
         let Some(at_most) = with_newer(KEPT_VERSIONS_MAX) else { return Ok(None) };
-        if row.delete_marker && row.replaced_clock_ms == 0 {
+        if row.delete_marker && row.is_latest() {
             return Ok(versions::older(txn, self.bucket, key, row.version, 1)?.is_empty().then_some(at_most));
         }
         if with_newer(0) == Some(at_most) {
             return Ok(Some(at_most));
         }
         let newest = versions::older(txn, self.bucket, key, u64::MAX, self.lifecycle.kept_versions() as usize + 1)?;
-        let newer = newest.iter().filter(|other| other.row.version > row.version && other.row.replaced_clock_ms > 0);
+        let newer = newest.iter().filter(|other| other.row.version > row.version && !other.row.is_latest());
         Ok(with_newer(newer.count() as u32))
     }
 

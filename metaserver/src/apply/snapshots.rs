@@ -87,7 +87,7 @@ pub(super) fn take(txn: &mut Txn<'_>, env: &Env, body: &TakeSnapshot) -> Applied
     let mut row = named(txn, env, &body.name)?;
     if body.epoch > 0 {
         row = owned(txn, env, row.id, body.epoch)?;
-    } else if row.session != 0 || row.epoch > 0 && !row.clean {
+    } else if row.has_owner() || row.epoch > 0 && !row.clean {
         return refuse(Refusal::VolumeBusy, format!("only {} knows what volume {} holds", row.owner, row.name));
     }
     let sequence = if body.epoch > 0 { body.sequence } else { row.sequence };
@@ -173,11 +173,11 @@ pub(super) fn drop_chunk(
     let is_empty = row.state() != ChunkState::Open && row.sealed_len == 0;
     let snapshots = if is_empty && env.level >= level::IDLE_MAINTENANCE { &[] } else { snapshots };
     match txn.get::<VolumeChunkRow>(&key)? {
-        Some(taken) if taken.dropped == 0 && snapshots.iter().any(|snapshot| snapshot.needs(taken.born, 0)) => {
+        Some(taken) if !taken.is_dropped() && snapshots.iter().any(|snapshot| snapshot.needs(&taken)) => {
             txn.put(key, &VolumeChunkRow { dropped: now.max(1), ..taken });
             Ok(())
         }
-        Some(taken) if taken.dropped > 0 => refuse(Refusal::Chunk, format!("chunk {chunk} was dropped already")),
+        Some(taken) if taken.is_dropped() => refuse(Refusal::Chunk, format!("chunk {chunk} was dropped already")),
         _ => give_back(txn, volume, chunk),
     }
 }
@@ -274,7 +274,7 @@ pub(super) fn let_go(txn: &mut Txn<'_>, row: &mut VolumeRow) -> Result<(), Stop>
     snapshot.clones = snapshot.clones.saturating_sub(1);
     if snapshot.hidden && snapshot.clones == 0 {
         txn.delete(key);
-        has_to_sweep(txn, Partition((base.volume >> 48) as u16), base.volume);
+        has_to_sweep(txn, keys::partition_of(base.volume), base.volume);
     } else {
         txn.put(key, &snapshot);
     }
@@ -293,7 +293,7 @@ pub(super) fn roll_back(txn: &mut Txn<'_>, env: &Env, body: &RollBack) -> Applie
     // What the snapshot needs, the volume needs again.
     for (key, value) in txn.scan_prefix(&keys::volume_chunks(row.id), usize::MAX)? {
         let taken = VolumeChunkRow::from_bytes(&value)?;
-        if taken.dropped > 0 && snapshot.needs(taken.born, taken.dropped) {
+        if taken.is_dropped() && snapshot.needs(&taken) {
             txn.put(key, &VolumeChunkRow { dropped: 0, ..taken });
         }
     }
@@ -329,8 +329,8 @@ pub(super) fn sweep(txn: &mut Txn<'_>, env: &Env, body: &SweepVolume) -> Applied
     for (chunk_key, value) in &rows {
         let taken = VolumeChunkRow::from_bytes(value)?;
         after = keys::last_u64(chunk_key).unwrap_or(after);
-        let is_needed = snapshots.iter().any(|snapshot| snapshot.needs(taken.born, taken.dropped));
-        if !is_needed && (taken.dropped > 0 || deleted.is_some()) {
+        let is_needed = snapshots.iter().any(|snapshot| snapshot.needs(&taken));
+        if !is_needed && (taken.is_dropped() || deleted.is_some()) {
             give_back(txn, body.volume, ChunkId(after))?;
         }
     }

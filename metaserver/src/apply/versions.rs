@@ -140,7 +140,7 @@ pub(super) fn remove(
 ) -> Result<(), Stop> {
     rows.destroy(version, bypass_governance)?;
     // The scan begins at the removed version, behind the tombstones of newer ones.
-    if version.row.replaced_clock_ms == 0
+    if version.row.is_latest()
         && let Some(before) = older(rows.txn, rows.bucket.id, key, version.row.version, 1)?.pop()
     {
         let current_place = keys::object(rows.env.partition, rows.bucket.id, key);

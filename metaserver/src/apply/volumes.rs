@@ -31,7 +31,7 @@ const ROOT_MAX: usize = 4096;
 pub(super) fn named(txn: &Txn<'_>, env: &Env, name: &str) -> Result<VolumeRow, Stop> {
     match txn.get::<VolumeRow>(&keys::volume(name))? {
         None => refuse(Refusal::NoVolume, format!("there is no volume {name}")),
-        Some(row) if (row.id >> 48) as u16 != env.partition.0 => {
+        Some(row) if keys::partition_of(row.id) != env.partition => {
             refuse(Refusal::Malformed, "volume of another partition")
         }
         Some(row) => Ok(row),
@@ -91,7 +91,7 @@ pub(super) fn create(txn: &mut Txn<'_>, env: &Env, body: &CreateVolume) -> Appli
 
 fn is_held(txn: &Txn<'_>, row: &VolumeRow) -> Result<bool, StoreFault> {
     let session = txn.get::<SessionRow>(&keys::session(Partition(0), SessionId(row.session)))?;
-    Ok(row.session != 0 && session.is_some_and(|session| !session.ended))
+    Ok(row.has_owner() && session.is_some_and(|session| !session.ended))
 }
 
 /// Whether a live session serves the volume.
@@ -107,7 +107,7 @@ fn without_maintainer(row: VolumeRow) -> VolumeRow {
 /// Rows of volumes as queries return them.
 pub(crate) fn view(txn: &Txn<'_>, mut rows: Vec<VolumeRow>) -> Result<Vec<VolumeRow>, StoreFault> {
     for row in &mut rows {
-        row.is_abandoned = row.session != 0 && !is_held(txn, row)?;
+        row.is_abandoned = row.has_owner() && !is_held(txn, row)?;
     }
     Ok(rows)
 }
@@ -193,7 +193,7 @@ pub(super) fn purge(txn: &mut Txn<'_>, env: &Env, body: &PurgeVolume) -> Applied
 
 pub(super) fn resize(txn: &mut Txn<'_>, env: &Env, body: &ResizeVolume) -> Applied<VolumeRow> {
     let mut row = named(txn, env, &body.name)?;
-    let is_owner = row.epoch == body.epoch && row.session == env.session.0 && row.session != 0;
+    let is_owner = row.epoch == body.epoch && row.session == env.session.0 && row.has_owner();
     if body.size == 0 || body.size > SIZE_MAX {
         return refuse(Refusal::Malformed, format!("a volume has 1 to {SIZE_MAX} bytes"));
     }
@@ -216,7 +216,7 @@ pub(super) fn want_size(txn: &mut Txn<'_>, env: &Env, body: &WantSize) -> Applie
         if asked.is_none() || body.wanted.is_some_and(|wanted| Some(wanted.size) != asked) {
             return refuse(Refusal::VolumeBusy, "nobody asks for that size any more");
         }
-    } else if row.session == 0 && body.wanted.is_some() {
+    } else if !row.has_owner() && body.wanted.is_some() {
         return refuse(Refusal::VolumeBusy, format!("nobody has volume {} attached", row.name));
     }
     row.wanted_size = body.wanted;
@@ -234,7 +234,7 @@ pub(super) fn attach(txn: &mut Txn<'_>, env: &Env, body: &AttachVolume) -> Appli
         // An owner that vanished without detaching may come back and must find the volume unchanged.
         true => {
             let is_left = row.session == env.session.0 || !is_held(txn, &row)?;
-            row.session == 0 || row.is_maintained && is_left
+            !row.has_owner() || row.is_maintained && is_left
         }
         false => body.take_over || row.session == env.session.0 || !is_attached(txn, &row)?,
     };
@@ -330,7 +330,7 @@ pub(super) fn checkpoint(txn: &mut Txn<'_>, env: &Env, body: &Checkpoint) -> App
         let is_kept = !body.drop.contains(&chunk)
             && txn
                 .get::<VolumeChunkRow>(&keys::volume_chunk(row.id, ChunkId(chunk)))?
-                .is_some_and(|row| row.dropped == 0)
+                .is_some_and(|row| !row.is_dropped())
             && offset.saturating_add(len) <= chunk_row(txn, chunk)?.capacity;
         if !is_kept {
             return refuse(Refusal::Chunk, "the index lies in a chunk that is not the volume's");

@@ -104,7 +104,7 @@ impl Context {
         Ok(Txn::new(self.replica.store()).get::<ClockRow>(&keys::clock())?.map(|row| row.clock_ms))
     }
 
-    /// Proposes a command of the leader itself in the partition of a bucket.
+    /// Proposes a command of the leader itself in the partition of a bucket or volume.
     pub(crate) async fn propose_in(&self, bucket: u64, body: Body) -> Result<Box<Outcome>, MetaServerError> {
         self.propose(Command { partition: keys::partition_of(bucket).0.into(), body: Some(body), ..Command::default() })
             .await

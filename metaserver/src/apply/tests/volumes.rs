@@ -151,12 +151,12 @@ fn maintenance_owner_takes_only_detached_volumes_and_yields_to_any_attach() {
     maintain(&mut world);
     let to = Body::RenameVolume(RenameVolume { name: "v".into(), to: "w".into() });
     let renamed = world.command(1, to).volume.expect("renamed");
-    assert!(!renamed.is_maintained && renamed.session == 0);
+    assert!(!renamed.is_maintained && !renamed.has_owner());
     let body = AttachVolume { name: "w".into(), for_maintenance: true, ..AttachVolume::default() };
     assert_eq!(world.command(1, Body::AttachVolume(body)).refusal(), None);
     let trash = TrashVolume { name: "w".into(), keep_ms: 1000 };
     let row = world.command(1, Body::TrashVolume(trash)).trashed_volume.expect("in the trash");
-    assert!(row.volume.session == 0 && !row.volume.is_maintained);
+    assert!(!row.volume.has_owner() && !row.volume.is_maintained);
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use proto::operations::{Body, Command};
+use proto::operations::Body;
 use proto::outcome::PageDone;
 use proto::trash::GiveUpVolume;
 use proto::volume::{PurgeVolume, SweepVolume, VolumeRow};
@@ -44,8 +44,7 @@ async fn expire_trashed(context: &Context) -> Result<(), MetaServerError> {
     for row in context.trashed_volumes()?.into_iter().filter(|row| row.is_due(now_ms, clock_ms)) {
         let (volume, name) = (row.volume.id, row.volume.name);
         let body = Body::GiveUpVolume(GiveUpVolume { volume, only_if_due: true });
-        let command = Command { partition: (volume >> 48) as u32, body: Some(body), ..Command::default() };
-        let outcome = context.propose(command).await?;
+        let outcome = context.propose_in(volume, body).await?;
         if outcome.refusal().is_none() {
             tracing::info!(volume, name, "the time of a volume in the trash is over");
             context.platform.cover("volume in the trash is given up");
@@ -77,8 +76,7 @@ async fn sweep(context: &Context) -> Result<usize, MetaServerError> {
             } else {
                 Body::PurgeVolume(PurgeVolume { volume })
             };
-            let command = Command { partition: (volume >> 48) as u32, body: Some(body), ..Command::default() };
-            let outcome = context.propose(command).await?;
+            let outcome = context.propose_in(volume, body).await?;
             if outcome.refusal().is_some() || !outcome.read::<PageDone>().has_more {
                 tracing::info!(volume, "what a deleted volume or snapshot held is given back");
                 break;

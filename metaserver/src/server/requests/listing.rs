@@ -4,7 +4,6 @@ use proto::ask::{ObjectListing, PartListing, UploadListing};
 use proto::keys;
 use proto::query::{AskObjects, AskParts, AskUploads, ListedObject, ListedPart, ListedUpload, common_prefix};
 use proto::rows::{BodyRow, PartRow, UploadRow};
-use types::ids::Partition;
 
 use crate::apply::txn::{Row, Txn};
 use crate::store::{StateStore, StoreFault};
@@ -14,7 +13,7 @@ const PAGE_MAX: usize = 1000;
 
 /// A page of objects.
 pub(super) fn objects(store: &StateStore, ask: &AskObjects) -> Result<ObjectListing, StoreFault> {
-    let partition = Partition((ask.bucket >> 48) as u16);
+    let partition = keys::partition_of(ask.bucket);
     let base = keys::object(partition, ask.bucket, "");
     let max = (ask.max as usize).min(PAGE_MAX);
     let mut page = ObjectListing::default();
@@ -93,7 +92,7 @@ pub(super) fn listed(key: &str, row: &[u8]) -> Result<ListedObject, StoreFault> 
 
 /// A page of unfinished uploads, by key, then upload.
 pub(super) fn uploads(store: &StateStore, ask: &AskUploads) -> Result<UploadListing, StoreFault> {
-    let partition = Partition((ask.bucket >> 48) as u16);
+    let partition = keys::partition_of(ask.bucket);
     let max = (ask.max as usize).min(PAGE_MAX);
     let base = keys::uploads(partition, ask.bucket);
     let end = keys::after_prefix(&base);

@@ -124,7 +124,7 @@ fn listed(key: &str, row: ObjectRow) -> ListedVersion {
     ListedVersion {
         number: row.version,
         is_null: row.id() == NULL,
-        is_latest: row.replaced_clock_ms == 0,
+        is_latest: row.is_latest(),
         delete_marker: row.delete_marker,
         object: ListedObject {
             key: key.to_owned(),

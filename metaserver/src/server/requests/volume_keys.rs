@@ -14,7 +14,6 @@ use crypto::suite::Suite;
 use proto::service::{class, code};
 use proto::volume::{CreateVolume, Encryption, VolumeKey, VolumeRow};
 use proto::{keys, level};
-use types::ids::Partition;
 
 use crate::apply::txn::{Row, Txn};
 use crate::server::context::Context;
@@ -86,7 +85,7 @@ impl VolumeKeys {
         self.context.replica.read_barrier().await?;
         let txn = Txn::new(self.context.replica.store());
         let gone = || conflict("that volume is not there, or is not encrypted".into());
-        let name = txn.get_bytes(&keys::volume_number(Partition((volume >> 48) as u16), volume))?;
+        let name = txn.get_bytes(&keys::volume_number(keys::partition_of(volume), volume))?;
         let name = name.and_then(|name| String::from_utf8(name).ok()).ok_or_else(gone)?;
         let row: VolumeRow = txn.get(&keys::volume(&name))?.ok_or_else(gone)?;
         let Encryption { suite: number, number: of, root: wanted, wrapped } = row.encryption.ok_or_else(gone)?;

@@ -19,7 +19,7 @@ const WATCH: Duration = Duration::from_millis(800);
 pub(super) fn allow_takeover_if_silent(context: &Context, body: &mut AttachVolume) -> Result<(), MetaServerError> {
     let now = context.platform.clock().now();
     let row: Option<VolumeRow> = Txn::new(context.replica.store()).get(&keys::volume(&body.name))?;
-    if let Some(row) = row.filter(|row| row.session != 0) {
+    if let Some(row) = row.filter(VolumeRow::has_owner) {
         let silence = context.liveness.borrow().session_silence(row.session, now);
         body.take_over |= silence.is_some_and(|silence| silence > SILENT);
     }
