@@ -10,8 +10,8 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
-use proto::identity::Identity;
-use proto::record::{BLOCK, RecordHeader, RecordKind, record_len};
+use proto::disk::identity::Identity;
+use proto::disk::record::{BLOCK, RecordHeader, RecordKind, record_len};
 use serde_json::json;
 
 use crate::failure::Failure;

@@ -12,7 +12,7 @@ use std::rc::Rc;
 use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
 use platform::injected::InjectedBug;
-use proto::record::{RecordHeader, RecordKind};
+use proto::disk::record::{RecordHeader, RecordKind};
 use types::ids::{PlacementId, RequestId};
 
 use super::shard::{PendingDeletion, Shard};

@@ -7,9 +7,9 @@ use std::path::Path;
 
 use platform::Platform;
 use platform::fault::DiskFault;
-use proto::checkpoint::Checkpoint;
 use proto::chunk::Inventory;
-use proto::record::{BLOCK, HEADER_LEN, RecordHeader, RecordKind, blocks, payload_start};
+use proto::disk::checkpoint::Checkpoint;
+use proto::disk::record::{BLOCK, HEADER_LEN, RecordHeader, RecordKind, blocks, payload_start};
 use types::ids::{Epoch, PlacementId, RequestId, StoreId};
 
 use super::config::StoreConfig;

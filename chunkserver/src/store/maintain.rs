@@ -7,8 +7,8 @@ use async_recursion::async_recursion as boxed;
 use platform::disk::{DiskError, Space};
 use platform::injected::InjectedBug;
 use platform::worker::{Next, Worker};
-use proto::checkpoint::{Checkpoint, ShardEntry, SlotEntry};
 use proto::chunk::ShardName;
+use proto::disk::checkpoint::{Checkpoint, ShardEntry, SlotEntry};
 
 use super::prewrite::SlotPrewriter;
 use super::shard::Shard;

@@ -1,6 +1,6 @@
 //! A store: the shards of one disk, in one data file of recycled slots.
 //!
-//! Files in the directory: `data` (slots), `checkpoint` (see `proto::checkpoint`). Slot `n` begins at byte `n *
+//! Files in the directory: `data` (slots), `checkpoint` (see `proto::disk::checkpoint`). Slot `n` begins at byte `n *
 //! slot_size`; the file's first 4 KiB are never used. A crash at any moment leaves records that were flushed, and
 //! perhaps torn ones after them, which recovery cuts.
 
@@ -31,7 +31,7 @@ use platform::clock::Instant;
 use platform::disk::{Disk, DiskError, File, Space};
 use platform::meter::Meter;
 use proto::chunk::ScrubState;
-use proto::record::BLOCK;
+use proto::disk::record::BLOCK;
 use thiserror::Error;
 use tokio::sync::Notify;
 use types::ids::{Epoch, PlacementId, StoreId};
@@ -151,7 +151,7 @@ pub(crate) struct OpenStore {
     id: StoreId,
     config: StoreConfig,
     state: RefCell<ShardTable>,
-    /// See [`proto::checkpoint::Checkpoint::orphans_ms`].
+    /// See [`proto::disk::checkpoint::Checkpoint::orphans_ms`].
     orphans_ms: u64,
     /// Woken when any shard's durable or accepted length, or epoch, changed.
     changed: Notify,

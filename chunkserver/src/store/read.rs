@@ -7,7 +7,7 @@ use bytes::Bytes;
 use futures_util::stream::{self, StreamExt};
 use platform::buffer::Buffer;
 use platform::injected::InjectedBug;
-use proto::record::{BLOCK, RecordHeader, RecordKind, is_inline, payload_start, verify_blocks};
+use proto::disk::record::{BLOCK, RecordHeader, RecordKind, is_inline, payload_start, verify_blocks};
 
 use super::shard::{RecordRef, ShardKey};
 use super::{Store, StoreError};

@@ -11,9 +11,9 @@ use platform::Platform;
 use platform::buffer::Buffer;
 use platform::disk::{Disk, DiskError, File, Open, Space};
 use platform::injected::InjectedBug;
-use proto::checkpoint::{Checkpoint, ShardEntry};
 use proto::chunk::ScrubState;
-use proto::record::{BLOCK, RecordHeader};
+use proto::disk::checkpoint::{Checkpoint, ShardEntry};
+use proto::disk::record::{BLOCK, RecordHeader};
 use tokio::sync::Notify;
 use types::ids::{ChunkId, Epoch, PlacementId, ShardIndex, StoreId};
 

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use proto::chunk::ShardState;
-use proto::record::{BLOCK, RecordKind, record_len};
+use proto::disk::record::{BLOCK, RecordKind, record_len};
 use types::ids::{ChunkId, Epoch, PlacementId, ShardIndex};
 
 /// Identifies a shard.

@@ -7,7 +7,7 @@
 use std::cell::{Cell, RefCell};
 
 use lru::LruCache;
-use proto::record::table_len;
+use proto::disk::record::table_len;
 
 use super::shard::{RecordRef, ShardKey};
 

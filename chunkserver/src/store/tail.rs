@@ -7,7 +7,7 @@
 use futures_util::{StreamExt, stream};
 use platform::buffer::Buffer;
 use platform::disk::DiskError;
-use proto::record::{BLOCK, RecordHeader, RecordKind, is_inline, payload_start, record_len, verify_blocks};
+use proto::disk::record::{BLOCK, RecordHeader, RecordKind, is_inline, payload_start, record_len, verify_blocks};
 
 use super::recovery::Recovery;
 use super::shard::{RecordRef, Shard};

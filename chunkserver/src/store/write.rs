@@ -13,7 +13,7 @@ use platform::clock::Instant;
 use platform::disk::DiskError;
 use platform::injected::InjectedBug;
 use proto::chunk::ShardState;
-use proto::record::{BLOCK, PAYLOAD_MAX, RecordHeader, RecordKind, is_inline, record_len};
+use proto::disk::record::{BLOCK, PAYLOAD_MAX, RecordHeader, RecordKind, is_inline, record_len};
 use types::checksum::crc64;
 use types::ids::{Epoch, PlacementId, RequestId, StoreId};
 

@@ -5,7 +5,7 @@
 use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
 use platform::buffer::Buffer;
-use proto::journal::record_kind;
+use proto::disk::journal::record_kind;
 use proto::operations::Body;
 use proto::rows::ExtentRow;
 use proto::volume::{Checkpoint, DetachVolume, PageRow};

@@ -13,7 +13,7 @@
 //! Chunks that a snapshot may need stay until it is deleted. They are still compacted, at lower priority: otherwise a
 //! volume with a rolling nightly snapshot would keep every chunk that has one live byte.
 
-use proto::journal::{EntryKind, record_kind};
+use proto::disk::journal::{EntryKind, record_kind};
 use types::ids::ChunkId;
 
 use super::admin::snapshots;

@@ -2,7 +2,7 @@
 
 use std::ops::Add;
 
-use proto::journal::record_kind;
+use proto::disk::journal::record_kind;
 
 /// Requests and bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]

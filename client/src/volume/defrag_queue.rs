@@ -5,7 +5,7 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 
-use proto::journal::{Entry, EntryKind};
+use proto::disk::journal::{Entry, EntryKind};
 
 use super::index::{Index, PAGE_SPAN};
 

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use platform::Platform;
 use platform::clock::Instant;
 use platform::injected::InjectedBug;
-use proto::journal::{Entry, EntryKind};
+use proto::disk::journal::{Entry, EntryKind};
 
 use super::checkpointer::Checkpointer;
 use super::cipher::Cipher;

@@ -25,7 +25,7 @@ use std::rc::Rc;
 use bytes::Bytes;
 use crypto::suite::BLOCK;
 use platform::buffer::Buffer;
-use proto::journal::{Entry, EntryKind};
+use proto::disk::journal::{Entry, EntryKind};
 
 use super::cipher::{Cipher, blocks};
 use super::device::{CLEAR_MAX, CLEARS_MAX, Volume};

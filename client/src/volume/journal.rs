@@ -7,7 +7,7 @@ use std::rc::Rc;
 use bytes::Bytes;
 use crypto::suite::BLOCK;
 use platform::buffer::Buffer;
-use proto::journal::{ENTRY_LEN, Entry, EntryKind, HEAD_LEN, Head, data_sum, encode_head, record_kind};
+use proto::disk::journal::{ENTRY_LEN, Entry, EntryKind, HEAD_LEN, Head, data_sum, encode_head, record_kind};
 use proto::operations::Body;
 use proto::volume::{TakeChunks, VolumeRow};
 use types::extent::Extent;

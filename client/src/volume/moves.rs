@@ -4,7 +4,7 @@ use bytes::Bytes;
 use platform::buffer::Buffer;
 use platform::injected::InjectedBug;
 use platform::tasks::TaskHandle;
-use proto::journal::{ENTRIES_MAX, ENTRY_LEN, Entry, EntryKind, HEAD_LEN, record_kind};
+use proto::disk::journal::{ENTRIES_MAX, ENTRY_LEN, Entry, EntryKind, HEAD_LEN, record_kind};
 
 use super::device::Volume;
 use super::error::VolumeError;

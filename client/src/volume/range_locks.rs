@@ -12,7 +12,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use crypto::suite::BLOCK;
-use proto::journal::Entry;
+use proto::disk::journal::Entry;
 use tokio::sync::Notify;
 
 use super::unresolved::{UnresolvedWrite, forget, note, run_of};

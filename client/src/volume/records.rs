@@ -5,7 +5,7 @@
 //! There it can make a record that the seal truncated look complete, which the data checksum detects.
 
 use bytes::Bytes;
-use proto::journal::{ENTRY_LEN, Entry, HEAD_LEN, Head, data_sum, decode_head, peek_head, record_kind};
+use proto::disk::journal::{ENTRY_LEN, Entry, HEAD_LEN, Head, data_sum, decode_head, peek_head, record_kind};
 use types::ids::ChunkId;
 
 use super::convert::read_error;

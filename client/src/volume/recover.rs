@@ -13,7 +13,7 @@ use futures_util::future::try_join_all;
 use platform::clock::Instant;
 use platform::injected::InjectedBug;
 use proto::ask;
-use proto::journal::record_kind;
+use proto::disk::journal::record_kind;
 use proto::meta::ChunkEntry;
 use proto::operations::Body;
 use proto::query::AskChunks;

@@ -3,7 +3,7 @@
 //! [`super::encrypted`] resolves them before it rewrites a block that they touch.
 
 use bytes::Bytes;
-use proto::journal::{Entry, EntryKind};
+use proto::disk::journal::{Entry, EntryKind};
 
 /// A range of a failed change, which may or may not be in the journal.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -78,7 +78,7 @@ pub(super) fn run_of(unresolved: &[UnresolvedWrite], write: &UnresolvedWrite) ->
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use proto::journal::{Entry, EntryKind};
+    use proto::disk::journal::{Entry, EntryKind};
 
     use super::{Resolution, UnresolvedWrite, forget, note, run_of};
 

@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use platform::clock::Instant;
-use proto::journal::{ENTRIES_MAX, Entry};
+use proto::disk::journal::{ENTRIES_MAX, Entry};
 use tokio::sync::{Notify, oneshot};
 
 use super::error::VolumeError;

@@ -7,7 +7,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use platform::injected::InjectedBug;
-use proto::journal::{Entry, EntryKind, record_kind};
+use proto::disk::journal::{Entry, EntryKind, record_kind};
 
 use super::device::Volume;
 use super::error::VolumeError;

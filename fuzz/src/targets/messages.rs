@@ -1,7 +1,7 @@
 //! Protobuf messages: any bytes are refused or read; what is read has one stable encoding.
 
 use proto::ask::View;
-use proto::checkpoint::{Checkpoint, ShardEntry, SlotEntry};
+use proto::disk::checkpoint::{Checkpoint, ShardEntry, SlotEntry};
 use proto::operations::{Command, Query};
 use proto::outcome::Outcome;
 use proto::plans::{Heartbeat, HeartbeatAck, Job, MetaState};

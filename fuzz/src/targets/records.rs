@@ -4,12 +4,12 @@
 //! Checksums refuse nearly all damage, so each target also forges: it damages fields and then puts
 //! right checksums on, to reach the checks behind them.
 
-use proto::checkpoint::Checkpoint;
+use proto::disk::checkpoint::Checkpoint;
+use proto::disk::identity::Identity;
+use proto::disk::log_record::{self, LogKind, LogRecord};
+use proto::disk::record::{self, BLOCK, HEADER_LEN, RecordHeader, RecordKind, blocks, payload_start, record_len};
 use proto::frame::{self, FrameHeader, FrameKind};
-use proto::identity::Identity;
 use proto::keys;
-use proto::log_record::{self, LogKind, LogRecord};
-use proto::record::{self, BLOCK, HEADER_LEN, RecordHeader, RecordKind, blocks, payload_start, record_len};
 use types::checksum::{crc32, crc64};
 use types::ids::{BlobId, ChunkId, ClusterId, Epoch, Partition, PlacementId, RequestId, ShardIndex, StoreId};
 

@@ -2,13 +2,13 @@
 //! field, as they were worked out from the tables, apart from the code under test. A test that
 //! fails here says that a stored or sent format has changed.
 
-use proto::checkpoint::{Checkpoint, ShardEntry, SlotEntry};
 use proto::chunk::ShardName;
+use proto::disk::checkpoint::{Checkpoint, ShardEntry, SlotEntry};
+use proto::disk::identity::Identity;
+use proto::disk::log_record::{LogKind, LogRecord};
+use proto::disk::record::{BLOCK, RecordHeader, RecordKind};
 use proto::frame::{FrameHeader, FrameKind, payload_checksum};
-use proto::identity::Identity;
 use proto::keys::{self, Counter};
-use proto::log_record::{LogKind, LogRecord};
-use proto::record::{BLOCK, RecordHeader, RecordKind};
 use types::ids::{
     BlobId, ChunkId, ClusterId, DiskId, Epoch, Partition, PlacementId, RequestId, SessionId, ShardIndex, StoreId,
 };

@@ -1,4 +1,4 @@
-//! The Raft log on disk: segment files of records (`proto::log_record`), the only write-ahead log.
+//! The Raft log on disk: segment files of records (`proto::disk::log_record`), the only write-ahead log.
 //!
 //! Each write begins on a fresh 4 KiB block, so no flushed block is ever rewritten. Every segment begins with a hard
 //! state. On opening, a bad record whose sequence is at or below a later record's durable mark is rot: the replica must
@@ -18,7 +18,7 @@ use platform::buffer::{BLOCK, Buffer};
 use platform::disk::{Disk, DiskError, File, Open};
 use platform::injected::{InjectedBug, InjectedBugs};
 use platform::worker::{Next, Worker};
-use proto::log_record::{LogKind, LogRecord, record_len};
+use proto::disk::log_record::{LogKind, LogRecord, record_len};
 use thiserror::Error;
 use types::ids::StoreId;
 

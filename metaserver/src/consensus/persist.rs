@@ -10,8 +10,8 @@ use bytes::Bytes;
 use futures_util::future::join;
 use platform::injected::InjectedBug;
 use platform::worker::{Next, Worker};
+use proto::disk::vote_state::{Phase, VoteState};
 use proto::service::Request;
-use proto::vote_state::{Phase, VoteState};
 use raft::prelude::{Message, MessageType};
 use types::ids::StoreId;
 
@@ -20,7 +20,7 @@ use super::replica::{Core, Input, Replica, ToPersist};
 use super::snapshot::OFFER_MAX;
 use super::transport;
 
-/// The name of the vote state file (`proto::vote_state`).
+/// The name of the vote state file (`proto::disk::vote_state`).
 pub(super) const VOTE_STATE: &str = "ballot";
 /// Bytes of entries that are kept for slow followers after a flush.
 const KEEP_BYTES: usize = 8 << 20;

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use platform::Platform;
 use platform::disk::{Disk, DiskError};
-use proto::identity::Identity;
+use proto::disk::identity::Identity;
 use proto::level;
 use serde::{Deserialize, Serialize};
 use types::ids::{ClusterId, StoreId};

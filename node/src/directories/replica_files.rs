@@ -12,7 +12,7 @@ use crate::NodeError;
 /// A disk error.
 pub async fn without_replica(mut data_dir: DataDir) -> Result<DataDir, NodeError> {
     let Some(own) = data_dir.identity.clone() else { return Ok(data_dir) };
-    identity::write_identity(&mut data_dir, proto::identity::Identity { raft_id: 0, ..own }).await?;
+    identity::write_identity(&mut data_dir, proto::disk::identity::Identity { raft_id: 0, ..own }).await?;
     Ok(data_dir)
 }
 

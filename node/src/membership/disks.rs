@@ -13,7 +13,7 @@ use client::meta::MetaClient;
 use platform::Platform;
 use platform::disk::Disk;
 use proto::chunk::{AddDisk, DiskAdded};
-use proto::identity::Identity;
+use proto::disk::identity::Identity;
 use proto::plans::DiskReport;
 use proto::service::{Answer, Failure, Request, class, code};
 use rpc::call::{Handler, Reply};

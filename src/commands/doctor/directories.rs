@@ -14,7 +14,7 @@ use node::directories::added::{self, DirectoryList};
 use node::directories::identity::{IDENTITY, IDENTITY_FILES, MEMBERS, is_of_a_store};
 use node::directories::naming::{NODE_FILE, NodeFile};
 use node::directories::{document, root_key};
-use proto::identity::Identity;
+use proto::disk::identity::Identity;
 use proto::level;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize, Serialize};

@@ -7,7 +7,7 @@ use std::path::Path;
 use platform::buffer::BLOCK;
 use platform::disk::Open;
 use platform::fault::DiskFault;
-use proto::log_record::{HEADER_LEN, LogRecord};
+use proto::disk::log_record::{HEADER_LEN, LogRecord};
 
 use super::tests::{config, story};
 use super::{LogEntry, LogError, LogWriter, Tail, Vote};

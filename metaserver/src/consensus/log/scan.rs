@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 
 use platform::buffer::BLOCK;
 use platform::disk::{Disk, Open};
-use proto::log_record::{HEADER_LEN, LogKind, LogRecord, resembles, span};
+use proto::disk::log_record::{HEADER_LEN, LogKind, LogRecord, resembles, span};
 use types::ids::StoreId;
 
 use super::{LogEntry, LogError, Recovered, Tail, Vote, name};

@@ -87,7 +87,7 @@ pub(super) fn objects(store: &StateStore, ask: &AskObjects) -> Result<ObjectList
 }
 
 pub(super) fn listed(key: &str, row: &[u8]) -> Result<ListedObject, StoreFault> {
-    proto::glance::listed_object(key, row).ok_or_else(|| StoreFault("an object's row cannot be read".into()))
+    proto::listing_fields::listed_object(key, row).ok_or_else(|| StoreFault("an object's row cannot be read".into()))
 }
 
 /// A page of unfinished uploads, by key, then upload.

@@ -35,9 +35,9 @@ fn counted(context: &Context, row: TrashRow) -> Result<TrashEntry, StoreFault> {
             return false;
         }
         match super::listing::listed("", value) {
-            Ok(glance) => {
+            Ok(object) => {
                 objects += 1;
-                bytes += glance.size;
+                bytes += object.size;
                 true
             }
             Err(error) => {

@@ -17,7 +17,7 @@ use node::directories::document;
 use node::directories::identity::IDENTITY;
 use node::directories::naming::{NODE_FILE, NodeFile};
 use platform::Platform;
-use proto::identity::Identity;
+use proto::disk::identity::Identity;
 use serde_json::json;
 
 use self::health::HealthGate;

@@ -11,7 +11,7 @@ use metaserver::server::MetaServer;
 use platform::fault::DiskFault;
 use platform::sim::DiskImage;
 use proto::ask;
-use proto::vote_state::VoteState;
+use proto::disk::vote_state::VoteState;
 
 use super::Faults;
 use super::damage::Damage;

@@ -10,14 +10,13 @@ use std::time::Duration;
 use chunkserver::store::Store;
 use platform::fault::DiskFault;
 use platform::sim::DiskImage;
-use proto::record::{BLOCK, record_len};
+use proto::disk::record::{BLOCK, record_len};
 use types::ids::PlacementId;
 
 use super::{CALM, Faults};
-use crate::inspect;
-use crate::moves;
 use crate::nodes::chunk;
 use crate::shape::{CHUNKS, Node};
+use crate::{inspect, moves};
 
 /// An offset beyond every file. It reads as zeros, like a block whose write was lost.
 const NOWHERE: u64 = 1 << 40;

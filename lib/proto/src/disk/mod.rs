@@ -1,0 +1,8 @@
+//! Fixed layouts of what lies on disks: the files of a chunkserver, the Raft log, and the journal of a volume.
+
+pub mod checkpoint;
+pub mod identity;
+pub mod journal;
+pub mod log_record;
+pub mod record;
+pub mod vote_state;
