@@ -11,12 +11,12 @@ use super::error::VolumeError;
 use crate::meta::MetaClient;
 
 /// A volume's cipher, with its key.
-pub(super) type Cipher = Rc<dyn BlockSuite>;
+pub(crate) type Cipher = Rc<dyn BlockSuite>;
 
 /// The cipher of a volume; `None` if it is not encrypted. The leader unwraps the key.
 ///
 /// # Errors The root key is missing or wrong, the cipher is unknown, no leader in time.
-pub(super) async fn cipher_of(meta: &MetaClient, row: &VolumeRow) -> Result<Option<Cipher>, VolumeError> {
+pub(crate) async fn cipher_of(meta: &MetaClient, row: &VolumeRow) -> Result<Option<Cipher>, VolumeError> {
     let Some(encryption) = &row.encryption else { return Ok(None) };
     let unknown = || VolumeError::Refused(format!("the cipher of volume {} is unknown to this version", row.name));
     let suite = Suite::of_number(encryption.suite).ok_or_else(unknown)?;
@@ -37,7 +37,7 @@ pub(super) async fn cipher_of(meta: &MetaClient, row: &VolumeRow) -> Result<Opti
 }
 
 /// Widens `start..end` to whole cipher blocks.
-pub(super) fn blocks(start: u64, end: u64) -> (u64, u64) {
+pub(crate) fn blocks(start: u64, end: u64) -> (u64, u64) {
     (start / BLOCK * BLOCK, end.next_multiple_of(BLOCK))
 }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 pub const CHUNK_LEN: u64 = 63 << 20;
 
 /// The most chunks that one checkpoint drops.
-pub(super) const DROP_MAX: usize = 256;
+pub(crate) const DROP_MAX: usize = 256;
 
 /// Maintenance settings. Servers use the defaults.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

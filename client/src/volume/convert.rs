@@ -8,7 +8,7 @@ use crate::chunk::writer::WriteError;
 use crate::meta::MetaError;
 
 /// Maps a metaserver error to what the caller of a volume operation does next.
-pub(super) fn meta_error(error: MetaError) -> VolumeError {
+pub(crate) fn meta_error(error: MetaError) -> VolumeError {
     match error {
         MetaError::Refused { refusal: Refusal::NoVolume, text } => VolumeError::NotFound(text),
         MetaError::Refused { refusal: Refusal::VolumeBusy | Refusal::Exists, text } => VolumeError::Busy(text),
@@ -19,7 +19,7 @@ pub(super) fn meta_error(error: MetaError) -> VolumeError {
     }
 }
 
-pub(super) fn read_error(error: ReadError) -> VolumeError {
+pub(crate) fn read_error(error: ReadError) -> VolumeError {
     VolumeError::Unavailable(error.to_string())
 }
 
@@ -34,7 +34,7 @@ impl From<WriteError> for VolumeError {
 }
 
 /// Sets the stop reason if `error` means that this process has lost ownership.
-pub(super) fn note_fenced(stop_reason: &StopReason, error: &MetaError) {
+pub(crate) fn note_fenced(stop_reason: &StopReason, error: &MetaError) {
     let why = match error {
         MetaError::SessionEnded => VolumeError::Fenced("the session has ended".into()),
         MetaError::Refused { refusal: Refusal::VolumeFenced | Refusal::NoVolume, text } => {

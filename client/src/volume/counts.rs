@@ -24,7 +24,7 @@ pub struct Counts {
 }
 
 impl Counts {
-    pub(super) fn append(&mut self, kind: u8, len: u64) {
+    pub(crate) fn append(&mut self, kind: u8, len: u64) {
         match kind {
             record_kind::MOVED => self.moved_bytes += len,
             record_kind::INDEX => self.index_bytes += len,

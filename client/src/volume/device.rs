@@ -12,35 +12,35 @@ use platform::clock::Instant;
 use platform::injected::InjectedBug;
 use proto::disk::journal::{Entry, EntryKind};
 
-use super::checkpointer::Checkpointer;
 use super::cipher::Cipher;
-use super::compaction_policy::CompactionPolicy;
 use super::config::MaintenanceConfig;
 use super::counts::Counts;
-use super::defrag_queue::DefragQueue;
 use super::error::{StopReason, VolumeError};
 use super::ids::Ownership;
+use super::index::mapped::Mapped;
 use super::index::{Index, MappedRange};
-use super::journal::{ChunkOrders, Journal};
-use super::mapped::Mapped;
-use super::qos::Limiter;
-use super::range_locks::{RangeGuard, RangeLocks};
-use super::size_guard::SizeGuard;
-use super::write_queue::{Wait, WriteQueue, all};
+use super::planning::checkpointer::Checkpointer;
+use super::planning::compaction_policy::CompactionPolicy;
+use super::planning::defrag_queue::DefragQueue;
+use super::write_path::journal::{ChunkOrders, Journal};
+use super::write_path::qos::Limiter;
+use super::write_path::range_locks::{RangeGuard, RangeLocks};
+use super::write_path::size_guard::SizeGuard;
+use super::write_path::write_queue::{Wait, WriteQueue, all};
 use crate::chunk::reader::ChunkReader;
 use crate::meta::MetaClient;
 
 /// Read lease: for this long after sending a record that its shards accepted, an owner serves reads without confirming
 /// its ownership.
-pub(super) const LEASE: Duration = Duration::from_secs(1);
+pub(crate) const LEASE: Duration = Duration::from_secs(1);
 /// How long a new owner waits after sealing: the lease plus a margin for clock drift.
-pub(super) const LEASE_OVER: Duration = Duration::from_millis(1250);
+pub(crate) const LEASE_OVER: Duration = Duration::from_millis(1250);
 /// Bytes that one entry clears at most.
-pub(super) const CLEAR_MAX: u64 = 1 << 30;
+pub(crate) const CLEAR_MAX: u64 = 1 << 30;
 /// The most entries that one clear has queued at once.
-pub(super) const CLEARS_MAX: usize = 64;
+pub(crate) const CLEARS_MAX: usize = 64;
 
-pub(super) struct VolumeState {
+pub(crate) struct VolumeState {
     pub platform: Platform,
     pub config: MaintenanceConfig,
     pub meta: MetaClient,
@@ -70,7 +70,7 @@ pub(super) struct VolumeState {
 
 /// Progress of flattening a clone.
 #[derive(Default)]
-pub(super) struct Flattening {
+pub(crate) struct Flattening {
     /// The row asks for it.
     pub is_wanted: Cell<bool>,
     /// Index pages below this one reference only the volume's own chunks.
@@ -78,7 +78,7 @@ pub(super) struct Flattening {
 }
 
 /// What recovery found.
-pub(super) struct RecoveredState {
+pub(crate) struct RecoveredState {
     /// When the attach command was sent: the start of the first read lease.
     pub since: Instant,
     pub index: Index,
@@ -92,11 +92,11 @@ pub(super) struct RecoveredState {
 
 /// A volume that this process owns. Cheap to clone.
 #[derive(Clone)]
-pub struct Volume(pub(super) Rc<VolumeState>);
+pub struct Volume(pub(crate) Rc<VolumeState>);
 
 impl Volume {
     #[expect(clippy::too_many_arguments, reason = "its parts, made one after the other by take-over alone")]
-    pub(super) fn new(
+    pub(crate) fn new(
         meta: MetaClient,
         reader: ChunkReader,
         journal: Journal,
@@ -140,7 +140,7 @@ impl Volume {
     }
 
     /// Upgrades a worker's reference; `None` once the volume is dropped or this process is no longer its owner.
-    pub(super) fn if_owned(state: &Weak<VolumeState>) -> Option<Volume> {
+    pub(crate) fn if_owned(state: &Weak<VolumeState>) -> Option<Volume> {
         state.upgrade().map(Volume).filter(|volume| volume.ended().is_none())
     }
 
@@ -201,7 +201,7 @@ impl Volume {
     }
 
     /// Queues bytes as they are to be stored.
-    pub(super) async fn put(
+    pub(crate) async fn put(
         &self,
         start: u64,
         data: &Bytes,
@@ -230,7 +230,7 @@ impl Volume {
     }
 
     /// [`Volume::clear`] without the bounds check.
-    pub(super) async fn clear_range(&self, start: u64, len: u64) -> Result<(), VolumeError> {
+    pub(crate) async fn clear_range(&self, start: u64, len: u64) -> Result<(), VolumeError> {
         if let Some(cipher) = &self.0.map.cipher {
             return Box::pin(self.clear_encrypted(cipher, start, len)).await;
         }
@@ -304,7 +304,7 @@ impl Volume {
 
     /// Confirms ownership if the lease has expired, by appending an empty record: a new owner would have sealed the
     /// chunk, and the append would fail.
-    pub(super) async fn confirm(&self) -> Result<(), VolumeError> {
+    pub(crate) async fn confirm(&self) -> Result<(), VolumeError> {
         let is_fresh = || self.0.platform.clock().now().saturating_since(self.0.queue.confirmed()) < LEASE;
         if is_fresh() || self.0.platform.injected(InjectedBug::VolumeReadUnconfirmed) {
             return Ok(());
@@ -313,7 +313,7 @@ impl Volume {
     }
 
     /// Waits for all earlier changes by appending an empty record after them.
-    pub(super) async fn barrier(&self) -> Result<(), VolumeError> {
+    pub(crate) async fn barrier(&self) -> Result<(), VolumeError> {
         let entry = Entry { kind: EntryKind::Clear, start: 0, len: 0 };
         let wait = self.enter(entry, Bytes::new(), None).await?;
         all(vec![wait]).await

@@ -30,9 +30,9 @@ use proto::disk::journal::{Entry, EntryKind};
 use super::cipher::{Cipher, blocks};
 use super::device::{CLEAR_MAX, CLEARS_MAX, Volume};
 use super::error::VolumeError;
-use super::range_locks::RangeGuard;
-use super::unresolved::{Resolution, UnresolvedWrite};
-use super::write_queue::all;
+use super::write_path::range_locks::RangeGuard;
+use super::write_path::unresolved::{Resolution, UnresolvedWrite};
+use super::write_path::write_queue::all;
 
 impl Volume {
     /// Locks a range, after resolving every failed change that touches one of `edges`.
@@ -92,7 +92,7 @@ impl Volume {
     }
 
     /// Encrypts and writes.
-    pub(super) async fn write_encrypted(&self, cipher: &Cipher, start: u64, data: &Bytes) -> Result<(), VolumeError> {
+    pub(crate) async fn write_encrypted(&self, cipher: &Cipher, start: u64, data: &Bytes) -> Result<(), VolumeError> {
         if data.is_empty() {
             return Ok(());
         }
@@ -128,7 +128,7 @@ impl Volume {
     }
 
     /// Makes a range of an encrypted volume read as zeroes: whole blocks are cleared, edges written again.
-    pub(super) async fn clear_encrypted(&self, cipher: &Cipher, start: u64, len: u64) -> Result<(), VolumeError> {
+    pub(crate) async fn clear_encrypted(&self, cipher: &Cipher, start: u64, len: u64) -> Result<(), VolumeError> {
         if len == 0 {
             return Ok(());
         }

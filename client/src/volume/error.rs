@@ -60,4 +60,4 @@ impl VolumeError {
 }
 
 /// Why this process stopped being the owner; `None` while it still is.
-pub(super) type StopReason = Rc<RefCell<Option<VolumeError>>>;
+pub(crate) type StopReason = Rc<RefCell<Option<VolumeError>>>;

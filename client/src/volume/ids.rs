@@ -22,6 +22,6 @@ pub struct SnapshotId {
 }
 
 /// The partition of a volume's chunks and commands.
-pub(super) fn partition_of(volume: u64) -> Partition {
+pub(crate) fn partition_of(volume: u64) -> Partition {
     Partition((volume >> 48) as u16)
 }

@@ -13,20 +13,20 @@ pub struct Owned(RefCell<BTreeMap<u64, Weak<RefCell<Option<VolumeError>>>>>);
 
 impl Owned {
     /// Records that this reactor owns a volume, until the stop reason is set or dropped.
-    pub(super) fn note(&self, volume: u64, stop_reason: &StopReason) {
+    pub(crate) fn note(&self, volume: u64, stop_reason: &StopReason) {
         let mut all = self.0.borrow_mut();
         all.retain(|_, stop_reason| stop_reason.strong_count() > 0);
         all.insert(volume, Rc::downgrade(stop_reason));
     }
 
     /// Whether this reactor has a volume attached.
-    pub(super) fn has(&self, volume: u64) -> bool {
+    pub(crate) fn has(&self, volume: u64) -> bool {
         let stop_reason = self.0.borrow().get(&volume).and_then(Weak::upgrade);
         stop_reason.is_some_and(|stop_reason| stop_reason.borrow().is_none())
     }
 
     /// Whether this reactor still has a handle to the volume, even one that was fenced.
-    pub(super) fn is_held(&self, volume: u64) -> bool {
+    pub(crate) fn is_held(&self, volume: u64) -> bool {
         self.0.borrow().get(&volume).is_some_and(|stop_reason| stop_reason.strong_count() > 0)
     }
 }

@@ -44,7 +44,7 @@ impl Volume {
         self.0.size_guard.size.get().min(self.0.size_guard.limit.get())
     }
 
-    pub(super) fn check(&self, start: u64, len: u64) -> Result<(), VolumeError> {
+    pub(crate) fn check(&self, start: u64, len: u64) -> Result<(), VolumeError> {
         if let Some(stop_reason) = self.ended() {
             return Err(stop_reason);
         }
@@ -53,7 +53,7 @@ impl Volume {
     }
 
     /// [`Volume::check`] for a change, which must hold the returned guard until it completes.
-    pub(super) fn admit(&self, start: u64, len: u64) -> Result<Rc<()>, VolumeError> {
+    pub(crate) fn admit(&self, start: u64, len: u64) -> Result<Rc<()>, VolumeError> {
         self.check(start, len)?;
         Ok(Rc::clone(&self.0.size_guard.admitted.borrow()))
     }
@@ -146,7 +146,7 @@ impl Volume {
     }
 
     /// Serves another process's request to shrink: marks it as started, resizes, and reports a failure through the row.
-    pub(super) async fn serve_shrink_request(&self, wanted: WantedSize) {
+    pub(crate) async fn serve_shrink_request(&self, wanted: WantedSize) {
         let begun = WantedSize { is_begun: true, ..wanted };
         let sent = want_size(&self.0.meta, self.0.id, &self.0.name, Some(begun), self.0.epoch).await;
         if let Err(error) = sent {

@@ -12,17 +12,17 @@ use proto::disk::journal::{Entry, EntryKind, record_kind};
 use super::device::Volume;
 use super::error::VolumeError;
 use super::index::Index;
-use super::journal::Record;
-use super::mapped::PagePin;
-use super::range_locks::RangeGuard;
-use super::write_queue::{CompletedRecord, QueuedChange, TOGETHER_MAX, Wait};
+use super::index::mapped::PagePin;
+use super::write_path::journal::Record;
+use super::write_path::range_locks::RangeGuard;
+use super::write_path::write_queue::{CompletedRecord, QueuedChange, TOGETHER_MAX, Wait};
 
 /// Smaller changes are refused in an index page that is already too fragmented.
 const TINY_WRITE: u32 = 512;
 
 impl Volume {
     /// Queues a change. The returned receiver gets the result when its record completes.
-    pub(super) async fn enter(
+    pub(crate) async fn enter(
         &self,
         entry: Entry,
         data: Bytes,
@@ -36,7 +36,7 @@ impl Volume {
     }
 
     /// Queues up to [`TOGETHER_MAX`] small changes that must share one record.
-    pub(super) async fn enter_together(
+    pub(crate) async fn enter_together(
         &self,
         changes: Vec<(Entry, Bytes)>,
         lock: &Rc<RangeGuard>,
@@ -141,7 +141,7 @@ impl Volume {
     }
 
     /// Chunks of a lower order hold no record that is not in the index yet.
-    pub(super) fn replay_order(&self) -> u64 {
+    pub(crate) fn replay_order(&self) -> u64 {
         if self.0.platform.injected(InjectedBug::VolumeTrimmedEarly) {
             return self.0.orders.borrow().values().max().map_or(0, |order| order + 1);
         }
@@ -155,7 +155,7 @@ impl Volume {
 }
 
 /// Applies a record, whose data starts at `offset` of `chunk`, to the index.
-pub(super) fn apply_record(index: &mut Index, entries: &[Entry], moved_from: u64, chunk: u64, offset: u64) {
+pub(crate) fn apply_record(index: &mut Index, entries: &[Entry], moved_from: u64, chunk: u64, offset: u64) {
     let mut at = offset;
     for entry in entries {
         let (start, len) = (entry.start, u64::from(entry.len));

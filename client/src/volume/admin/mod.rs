@@ -1,0 +1,223 @@
+//! Volume operations that touch only metadata: create, list, grow, clone, rename, delete.
+
+pub(super) mod trash;
+
+use async_recursion::async_recursion as boxed;
+use crypto::suite::Suite;
+use proto::operations::Body;
+use proto::query::AskBucket;
+use proto::rows::RedundancyRow;
+use proto::volume::{
+    AskSnapshots, AskVolumeChunks, CloneVolume, CreateVolume, DeleteSnapshot, DeleteVolume, Encryption, FlattenVolume,
+    Qos, RenameVolume, ResizeVolume, SetQos, SnapshotRow, VolumeChunk, VolumeRow, WantSnapshot,
+};
+use proto::{ask, level};
+use types::ids::Partition;
+use types::redundancy::Redundancy;
+
+use super::convert::meta_error;
+use super::error::VolumeError;
+use super::ids::partition_of;
+use crate::meta::MetaClient;
+
+/// The cluster's feature level.
+pub(crate) async fn level_of(meta: &MetaClient) -> Result<u64, VolumeError> {
+    let cluster = meta.query(ask::Cluster).await.map_err(meta_error)?;
+    Ok(cluster.map_or(0, |row| row.feature_level))
+}
+
+/// Makes a volume that reads as zeroes, encrypted by a key of its own if a cipher is given.
+///
+/// # Errors The name is taken or invalid, the size is invalid; the cluster has no root key or is of an older feature
+/// level.
+#[boxed(?Send)]
+pub async fn create(
+    meta: &MetaClient,
+    name: &str,
+    size: u64,
+    redundancy: Redundancy,
+    partition: Partition,
+    cipher: Option<Suite>,
+) -> Result<VolumeRow, VolumeError> {
+    if cipher.is_some() {
+        // A leader of an older version would make one that is not encrypted.
+        if level_of(meta).await? < level::ENCRYPTION {
+            let text = "the cluster is of a feature level without encryption: bixi cluster finalize";
+            return Err(VolumeError::Refused(text.into()));
+        }
+    }
+    let encryption = cipher.map(|suite| Encryption { suite: suite.number(), ..Encryption::default() });
+    let body = CreateVolume { name: name.into(), size, redundancy: RedundancyRow::from(redundancy), encryption };
+    let outcome = meta.command(partition, Body::CreateVolume(body)).await.map_err(meta_error)?;
+    outcome.volume.ok_or_else(|| VolumeError::Damaged("a volume was made, but the reply has no row".into()))
+}
+
+/// All volumes, by name.
+///
+/// # Errors
+/// No leader in time.
+#[boxed(?Send)]
+pub async fn list(meta: &MetaClient) -> Result<Vec<VolumeRow>, VolumeError> {
+    meta.query(ask::Volumes).await.map_err(meta_error)
+}
+
+/// Looks up a volume by name.
+///
+/// # Errors No such volume, no leader in time.
+#[boxed(?Send)]
+pub async fn named(meta: &MetaClient, name: &str) -> Result<VolumeRow, VolumeError> {
+    let volumes = meta.query(ask::Volume(AskBucket { name: name.into() })).await.map_err(meta_error)?;
+    volumes.into_iter().next().ok_or_else(|| VolumeError::no_volume(name))
+}
+
+/// Permanently deletes a detached volume; its space is reclaimed in the background.
+///
+/// # Errors It is attached, no such volume.
+#[boxed(?Send)]
+pub async fn delete(meta: &MetaClient, name: &str) -> Result<(), VolumeError> {
+    let row = named(meta, name).await?;
+    let body = Body::DeleteVolume(DeleteVolume { name: name.into() });
+    meta.command(partition_of(row.id), body).await.map_err(meta_error)?;
+    Ok(())
+}
+
+/// Makes a volume larger. Its owner sees the new size a moment later.
+///
+/// # Errors It would be smaller, no such volume.
+pub(crate) async fn grow(meta: &MetaClient, name: &str, size: u64) -> Result<VolumeRow, VolumeError> {
+    let row = named(meta, name).await?;
+    let body = Body::ResizeVolume(ResizeVolume { name: name.into(), size, epoch: 0 });
+    let outcome = meta.command(partition_of(row.id), body).await.map_err(meta_error)?;
+    outcome.volume.ok_or_else(|| VolumeError::Damaged("a volume was resized, but the reply has no row".into()))
+}
+
+/// Makes a volume that reads as a snapshot does. Size 0: the snapshot's; no redundancy: the volume's.
+///
+/// # Errors The name is taken, there is no such snapshot, the size is below the snapshot's.
+#[boxed(?Send)]
+pub async fn clone(
+    meta: &MetaClient,
+    from: &str,
+    snapshot: &str,
+    name: &str,
+    size: u64,
+    redundancy: Option<Redundancy>,
+) -> Result<VolumeRow, VolumeError> {
+    let parent = named(meta, from).await?;
+    let redundancy = redundancy.map(RedundancyRow::from);
+    let body = CloneVolume { from: from.into(), snapshot: snapshot.into(), name: name.into(), size, redundancy };
+    let outcome = meta.command(partition_of(parent.id), Body::CloneVolume(body)).await.map_err(meta_error)?;
+    outcome.volume.ok_or_else(|| VolumeError::Damaged("a volume was cloned, but the reply has no row".into()))
+}
+
+/// Requests that a clone be flattened, or with `stop` cancels that. The owner then copies the data that the clone
+/// shares with its base snapshot, which makes the clone independent.
+///
+/// # Errors
+/// No such volume, or it is not a clone.
+#[boxed(?Send)]
+pub async fn flatten(meta: &MetaClient, name: &str, stop: bool) -> Result<VolumeRow, VolumeError> {
+    let row = named(meta, name).await?;
+    let body = Body::FlattenVolume(FlattenVolume { name: name.into(), stop });
+    let outcome = meta.command(partition_of(row.id), body).await.map_err(meta_error)?;
+    outcome.volume.ok_or_else(|| VolumeError::Damaged("a clone is flattened, but the reply has no row".into()))
+}
+
+/// Renames a detached volume.
+///
+/// # Errors It is attached, the name is taken or invalid.
+#[boxed(?Send)]
+pub async fn rename(meta: &MetaClient, name: &str, to: &str) -> Result<(), VolumeError> {
+    let row = named(meta, name).await?;
+    let body = Body::RenameVolume(RenameVolume { name: name.into(), to: to.into() });
+    meta.command(partition_of(row.id), body).await.map_err(meta_error)?;
+    Ok(())
+}
+
+/// Sets a volume's rate limits; its owner applies them a moment later.
+///
+/// # Errors No such volume or snapshot.
+#[boxed(?Send)]
+pub async fn set_qos(meta: &MetaClient, name: &str, qos: Option<Qos>) -> Result<VolumeRow, VolumeError> {
+    let row = named(meta, name).await?;
+    let body = Body::SetQos(SetQos { name: name.into(), qos });
+    let outcome = meta.command(partition_of(row.id), body).await.map_err(meta_error)?;
+    outcome.volume.ok_or_else(|| VolumeError::Damaged("limits were set, but the reply has no row".into()))
+}
+
+/// Deletes a snapshot; space that only it held is reclaimed in the background.
+///
+/// # Errors No such volume or snapshot.
+#[boxed(?Send)]
+pub async fn delete_snapshot(meta: &MetaClient, name: &str, snapshot: &str) -> Result<(), VolumeError> {
+    let row = named(meta, name).await?;
+    let body = Body::DeleteSnapshot(DeleteSnapshot { name: name.into(), snapshot: snapshot.into() });
+    meta.command(partition_of(row.id), body).await.map_err(meta_error)?;
+    Ok(())
+}
+
+/// Asks the owner of a volume for a snapshot, or withdraws that. Returns the volume's row.
+pub(crate) async fn want_snapshot(
+    meta: &MetaClient,
+    volume: u64,
+    name: &str,
+    snapshot: &str,
+    withdraw: bool,
+) -> Result<VolumeRow, VolumeError> {
+    let body = Body::WantSnapshot(WantSnapshot { name: name.into(), snapshot: snapshot.into(), withdraw });
+    let outcome = meta.command(partition_of(volume), body).await.map_err(meta_error)?;
+    outcome.volume.ok_or_else(|| VolumeError::Damaged("a snapshot is wanted, but the reply has no row".into()))
+}
+
+/// The snapshots of a volume, by number; also hidden ones, which only clones need.
+///
+/// # Errors
+/// No leader in time.
+#[boxed(?Send)]
+pub async fn snapshots(meta: &MetaClient, volume: u64) -> Result<Vec<SnapshotRow>, VolumeError> {
+    let (mut all, mut after): (Vec<SnapshotRow>, u64) = (Vec::new(), 0);
+    loop {
+        let page = meta.query(ask::Snapshots(AskSnapshots { volume, after })).await.map_err(meta_error)?;
+        let Some(last) = page.last() else { return Ok(all) };
+        after = last.number;
+        all.extend(page);
+    }
+}
+
+/// Looks up a snapshot by name.
+pub(crate) async fn snapshot_named(
+    meta: &MetaClient,
+    volume: &VolumeRow,
+    name: &str,
+) -> Result<Option<SnapshotRow>, VolumeError> {
+    let all = snapshots(meta, volume.id).await?;
+    Ok(all.into_iter().find(|snapshot| !snapshot.hidden && snapshot.name == name))
+}
+
+/// Looks up a snapshot by number.
+pub(crate) async fn snapshot_numbered(
+    meta: &MetaClient,
+    volume: u64,
+    number: u64,
+) -> Result<Option<SnapshotRow>, VolumeError> {
+    let ask = AskSnapshots { volume, after: number.saturating_sub(1) };
+    let page = meta.query(ask::Snapshots(ask)).await.map_err(meta_error)?;
+    Ok(page.into_iter().next().filter(|snapshot| snapshot.number == number))
+}
+
+/// The chunks of a volume's journal, in its order.
+///
+/// # Errors
+/// No leader in time.
+#[boxed(?Send)]
+pub async fn chunks(meta: &MetaClient, volume: u64) -> Result<Vec<VolumeChunk>, VolumeError> {
+    let (mut all, mut after) = (Vec::new(), 0);
+    loop {
+        let page = meta.query(ask::VolumeChunks(AskVolumeChunks { volume, after })).await.map_err(meta_error)?;
+        let Some(last) = page.last() else { break };
+        after = last.chunk;
+        all.extend(page);
+    }
+    all.sort_by_key(|chunk| chunk.row.order);
+    Ok(all)
+}

@@ -1,0 +1,69 @@
+//! Volumes in the trash: moved there whole, restored or purged. They cannot be attached, and take space until their
+//! retention ends.
+
+use std::time::Duration;
+
+use async_recursion::async_recursion as boxed;
+use proto::operations::Body;
+use proto::trash::{GiveUpVolume, RestoreVolume, TrashVolume, TrashedVolumeRow};
+use proto::volume::VolumeRow;
+use proto::{ask, level};
+
+use super::{level_of, named};
+use crate::meta::MetaClient;
+use crate::volume::convert::meta_error;
+use crate::volume::error::VolumeError;
+use crate::volume::ids::partition_of;
+
+/// Whether the cluster has a trash for volumes: those of earlier feature levels have none.
+///
+/// # Errors
+/// No leader in time.
+#[boxed(?Send)]
+pub async fn has_trash(meta: &MetaClient) -> Result<bool, VolumeError> {
+    Ok(level_of(meta).await? >= level::VOLUME_TRASH)
+}
+
+/// Moves a detached volume to the trash, to be kept for that long. Its name is free at once.
+///
+/// # Errors It is attached, no such volume, the cluster has no trash for volumes.
+#[boxed(?Send)]
+pub async fn discard(meta: &MetaClient, name: &str, keep: Duration) -> Result<TrashedVolumeRow, VolumeError> {
+    let row = named(meta, name).await?;
+    let keep_ms = u64::try_from(keep.as_millis()).unwrap_or(u64::MAX);
+    let body = Body::TrashVolume(TrashVolume { name: name.into(), keep_ms });
+    let outcome = meta.command(partition_of(row.id), body).await.map_err(meta_error)?;
+    outcome
+        .trashed_volume
+        .ok_or_else(|| VolumeError::Damaged("a volume is in the trash, but the reply has no row".into()))
+}
+
+/// The volumes in the trash, by number.
+///
+/// # Errors
+/// No leader in time.
+#[boxed(?Send)]
+pub async fn discarded(meta: &MetaClient) -> Result<Vec<TrashedVolumeRow>, VolumeError> {
+    meta.query(ask::TrashedVolumes).await.map_err(meta_error)
+}
+
+/// Takes a volume out of the trash, as it was, under the name it had or another one.
+///
+/// # Errors It is not in the trash, the name is taken or invalid.
+#[boxed(?Send)]
+pub async fn restore(meta: &MetaClient, volume: u64, name: Option<&str>) -> Result<VolumeRow, VolumeError> {
+    let body = Body::RestoreVolume(RestoreVolume { volume, name: name.unwrap_or_default().into() });
+    let outcome = meta.command(partition_of(volume), body).await.map_err(meta_error)?;
+    outcome.volume.ok_or_else(|| VolumeError::Damaged("a volume was restored, but the reply has no row".into()))
+}
+
+/// Permanently deletes a volume in the trash; its space is reclaimed in the background.
+///
+/// # Errors
+/// It is not in the trash.
+#[boxed(?Send)]
+pub async fn purge(meta: &MetaClient, volume: u64) -> Result<(), VolumeError> {
+    let body = Body::GiveUpVolume(GiveUpVolume { volume, only_if_due: false });
+    meta.command(partition_of(volume), body).await.map_err(meta_error)?;
+    Ok(())
+}

@@ -1,0 +1,103 @@
+//! Periodic maintenance of an attached volume: checkpoints, defragmentation, compaction and flattening.
+
+pub(super) mod checkpoint;
+pub(super) mod compaction;
+pub(super) mod defrag;
+pub(super) mod flatten;
+pub(super) mod moves;
+pub(super) mod restripe;
+
+use std::rc::{Rc, Weak};
+
+use platform::worker::{Next, Worker};
+
+use self::defrag::Round;
+use super::device::{Volume, VolumeState};
+
+/// Steps without defragmentation after it has failed or found no room.
+const DEFRAG_PAUSE: u32 = 30;
+
+/// Runs until this process loses the volume or drops its last handle.
+pub(crate) struct Maintenance {
+    volume: Weak<VolumeState>,
+    name: String,
+    is_started: bool,
+    /// Journal bytes since this worker's last checkpoint.
+    unsaved_bytes: u64,
+    /// Steps until defragmentation is tried again.
+    defrag_pause: u32,
+}
+
+impl Maintenance {
+    pub(crate) fn new(volume: &Volume) -> Maintenance {
+        Maintenance {
+            volume: Rc::downgrade(&volume.0),
+            name: volume.0.name.clone(),
+            is_started: false,
+            unsaved_bytes: 0,
+            defrag_pause: 0,
+        }
+    }
+
+    /// Runs a round of defragmentation if one is due. Returns whether another should follow.
+    async fn defragment(&mut self, volume: &Volume) -> bool {
+        if self.defrag_pause > 0 {
+            self.defrag_pause -= 1;
+            return false;
+        }
+        match volume.defragment().await {
+            Ok(Round::More) => return true,
+            Ok(Round::Done) => return false,
+            Ok(Round::NoRoom) => tracing::debug!(volume = %self.name, "disks are too full to defragment the volume"),
+            Err(error) => tracing::debug!(volume = %self.name, %error, "volume is not defragmented"),
+        }
+        self.defrag_pause = DEFRAG_PAUSE;
+        false
+    }
+
+    fn is_checkpoint_due(&self, volume: &VolumeState) -> bool {
+        let is_idle = volume.platform.clock().now().saturating_since(volume.queue.changed()) >= volume.config.idle;
+        let index = volume.map.index.borrow();
+        let has_work = !index.is_stored() || volume.checkpointer.drops_more();
+        self.unsaved_bytes >= volume.config.due_bytes || is_idle && has_work || index.first_frozen().is_some()
+    }
+}
+
+impl Worker for Maintenance {
+    fn name(&self) -> String {
+        "volume-maintenance".into()
+    }
+
+    fn state(&self) -> String {
+        format!("{}: {} journal bytes since the last checkpoint", self.name, self.unsaved_bytes)
+    }
+
+    async fn step(&mut self) -> Next {
+        let Some(volume) = Volume::if_owned(&self.volume) else { return Next::Done };
+        if !std::mem::replace(&mut self.is_started, true) {
+            return Next::After(volume.0.config.period);
+        }
+        self.unsaved_bytes += volume.0.journal.take_appended();
+        if self.is_checkpoint_due(&volume.0) {
+            match volume.checkpoint().await {
+                Ok(()) => self.unsaved_bytes = 0,
+                Err(_) if volume.ended().is_some() => return Next::Done,
+                Err(error) => tracing::warn!(volume = %self.name, %error, "index is not saved yet"),
+            }
+        }
+        // Compaction waits for the end of the pass: it would copy data that is about to be moved anyway.
+        let is_defragmenting = self.defragment(&volume).await;
+        if !is_defragmenting
+            && let Err(error) = volume.compact().await
+            && volume.ended().is_none()
+        {
+            tracing::warn!(volume = %self.name, %error, "journal is not compacted");
+        }
+        if let Err(error) = volume.flatten().await
+            && volume.ended().is_none()
+        {
+            tracing::warn!(volume = %self.name, %error, "clone is not flattened");
+        }
+        Next::After(volume.0.config.period)
+    }
+}

@@ -1,0 +1,332 @@
+//! Take-over: how a process becomes the owner of a volume.
+//!
+//! First the epoch rises in Raft, which rejects an older owner's commands. Then every open chunk of the journal is
+//! sealed, which rejects its appends. Then the index is loaded and the later records are replayed in order. A record
+//! that was appended twice (its first chunk failed) has the same sequence number and bytes in both places.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use async_recursion::async_recursion as boxed;
+use futures_util::future::try_join_all;
+use platform::clock::Instant;
+use platform::injected::InjectedBug;
+use proto::ask;
+use proto::disk::journal::record_kind;
+use proto::meta::ChunkEntry;
+use proto::operations::Body;
+use proto::query::AskChunks;
+use proto::refusal::Refusal;
+use proto::rows::ChunkState;
+use proto::volume::{AttachVolume, PageRow, SnapshotRow, VolumeRow};
+use types::ids::ChunkId;
+
+use super::watch::RowWatcher;
+use crate::chunk::reader::{ChunkReader, SealedChunk};
+use crate::meta::{MetaClient, MetaError};
+use crate::volume::admin::{chunks, named, snapshot_numbered, snapshots};
+use crate::volume::cipher::{Cipher, cipher_of};
+use crate::volume::config::MaintenanceConfig;
+use crate::volume::context::VolumeContext;
+use crate::volume::convert::meta_error;
+use crate::volume::device::{LEASE_OVER, RecoveredState, Volume};
+use crate::volume::error::{StopReason, VolumeError};
+use crate::volume::ids::{Ownership, partition_of};
+use crate::volume::index::{Index, Moment};
+use crate::volume::maintenance::Maintenance;
+use crate::volume::snapshots::{read_root, ready};
+use crate::volume::write_path::journal::{ChunkOrders, Journal};
+use crate::volume::write_path::records::{Records, StoredRecord};
+use crate::volume::writes::apply_record;
+
+/// How long sealing an older owner's chunks is retried.
+const SEAL_PATIENCE: Duration = Duration::from_secs(60);
+/// How long a silent owner is waited for before the volume is busy.
+const OWNER_PATIENCE: Duration = Duration::from_secs(4);
+/// Pages read at once.
+const PAGES_AT_ONCE: usize = 32;
+/// Chunks sealed at once: a shard that does not answer costs the same time for all of them.
+const SEALS_AT_ONCE: usize = 128;
+
+/// How to attach a volume.
+#[derive(Clone, Copy, Debug)]
+pub struct AttachOptions {
+    /// Take over even from a live owner.
+    pub force: bool,
+    /// Attach only if there has been no other owner since this one.
+    pub since: Option<Ownership>,
+    /// Attach only for maintenance, and only if the volume is detached. Any client may take it over.
+    pub for_maintenance: bool,
+    /// Maintenance settings.
+    pub config: MaintenanceConfig,
+}
+
+impl Volume {
+    /// Takes a volume over; with `force` even from a live owner. With `since` only if there has been no other owner
+    /// since that one and the name still refers to the same volume.
+    ///
+    /// # Errors No such volume, its owner is alive, its chunks cannot be sealed or read.
+    #[boxed(?Send)]
+    pub async fn attach(
+        context: &VolumeContext,
+        name: &str,
+
+        force: bool,
+        since: Option<Ownership>,
+    ) -> Result<Volume, VolumeError> {
+        let options = AttachOptions { force, since, for_maintenance: false, config: MaintenanceConfig::default() };
+        Volume::attach_as(context, name, options).await
+    }
+
+    /// Attaches an unused volume for one short operation. Call it on the volume's reactor, or under another owner name.
+    ///
+    /// # Errors `Busy` if another owner has it attached, or this reactor.
+    pub(crate) async fn attach_idle(context: &VolumeContext, name: &str) -> Result<Volume, VolumeError> {
+        let meta = &context.meta;
+        if meta.owned().has(named(meta, name).await?.id) {
+            return Err(VolumeError::Busy(format!("volume {name} is attached here")));
+        }
+        Volume::attach(context, name, false, None).await
+    }
+
+    /// Takes a volume over, see [`Volume::attach`].
+    ///
+    /// # Errors No such volume, its owner is alive, its chunks cannot be sealed or read.
+    pub async fn attach_as(context: &VolumeContext, name: &str, options: AttachOptions) -> Result<Volume, VolumeError> {
+        let meta = &context.meta;
+        let taken = become_owner(context, name, &options).await?;
+        let (id, epoch) = (taken.0.id, taken.0.epoch);
+        match Box::pin(recover(context, options, taken)).await {
+            Err(VolumeError::Damaged(text)) => {
+                // A newer owner may have dropped the chunks being read, which is not damage.
+                let now = named(meta, name).await?;
+                if (now.id, now.epoch) == (id, epoch) {
+                    return Err(VolumeError::Damaged(text));
+                }
+                meta.platform().cover("volume is taken over while it is attached");
+                Err(VolumeError::Fenced(format!("volume {name} was attached by {} meanwhile", now.owner)))
+            }
+            other => other,
+        }
+    }
+}
+
+/// Recovers the volume's state and starts serving it. `taken` is the result of `become_owner`.
+async fn recover(
+    context: &VolumeContext,
+    options: AttachOptions,
+    taken: (VolumeRow, VolumeRow, Instant, Option<Cipher>),
+) -> Result<Volume, VolumeError> {
+    let VolumeContext { meta, reader, .. } = context;
+    let config = options.config;
+    let (row, before, since, cipher) = taken;
+    let name = &row.name;
+    let clock = meta.platform().clock().clone();
+    let orders: ChunkOrders = Rc::default();
+    let stop_reason: StopReason = Rc::default();
+    if !row.is_maintained {
+        meta.owned().note(row.id, &stop_reason);
+    }
+    let mut all = chunks(meta, row.id).await?;
+    // Only snapshots need those.
+    all.retain(|chunk| !chunk.row.is_dropped());
+    orders.borrow_mut().extend(all.iter().map(|chunk| (chunk.chunk, chunk.row.order)));
+    let later: Vec<u64> =
+        all.iter().filter(|chunk| chunk.row.order >= row.from_order).map(|chunk| chunk.chunk).collect();
+    let sealed = seal_all(meta, &later).await?;
+    let sealed_at = clock.now();
+    let ends: BTreeMap<u64, SealedChunk> =
+        sealed.iter().map(|entry| (entry.chunk, SealedChunk::of(&entry.row))).collect();
+    reader.learn(sealed);
+    meta.platform().cover("volume journal is sealed");
+    let mut index = match row.base_to_read() {
+        Some(base) => {
+            let gone = || VolumeError::Damaged(format!("{}, of which it was cloned, is gone", base.name));
+            let snapshot = snapshot_numbered(meta, base.volume, base.snapshot).await?.ok_or_else(gone)?;
+            let snapshot = ready(context, base.volume, snapshot).await?;
+            read_root(reader, &snapshot.root).await?
+        }
+        None => read_root(reader, &row.root).await?,
+    };
+    let unsaved: Vec<SnapshotRow> =
+        snapshots(meta, row.id).await?.into_iter().filter(|snapshot| !snapshot.ready).collect();
+    let sequence = replay(reader, &row, &later, &ends, &mut index, &unsaved).await?;
+    // New records go only to chunks that this owner registers.
+    let order = row.next_order;
+    // The previous owner may serve reads until its lease expires, so wait for that. This holds for an owner of the same
+    // name too, which may have died before waiting out its own predecessor, and for one that attached between our
+    // lookup and our attach. No wait is needed with `since`, where the caller itself was the previous owner, or for a
+    // maintenance owner, which serves no reads and only takes detached volumes.
+    let was_read = before.has_owner() && !before.is_maintained || row.epoch != before.epoch + 1;
+    let was_other = was_read && options.since.is_none() && !options.for_maintenance;
+    let waited = clock.now().saturating_since(sealed_at);
+    if was_other && waited < LEASE_OVER {
+        clock.sleep(LEASE_OVER - waited).await;
+    }
+    let journal = Journal::new(context, &row, Rc::clone(&orders), Rc::clone(&stop_reason), config.chunk_len);
+    let found = RecoveredState { since, index, sequence, order, was_interrupted: before.has_owner(), cipher };
+    let volume = Volume::new(meta.clone(), reader.clone(), journal, &row, orders, stop_reason, found, config);
+    tracing::info!(volume = name, epoch = row.epoch, chunks = all.len(), sequence, "volume is attached");
+    if !options.for_maintenance {
+        meta.platform().spawn_worker(Maintenance::new(&volume)).detach();
+    }
+    meta.platform().spawn_worker(RowWatcher::new(&volume)).detach();
+    Ok(volume)
+}
+
+/// Returns the volume's row after and before the attach, when the command was sent, and the cipher. The key is fetched
+/// first, so that a process without it never fences the current owner.
+async fn become_owner(
+    context: &VolumeContext,
+    name: &str,
+    options: &AttachOptions,
+) -> Result<(VolumeRow, VolumeRow, Instant, Option<Cipher>), VolumeError> {
+    let (meta, owner) = (&context.meta, context.owner.as_str());
+    let AttachOptions { force, since, for_maintenance, .. } = *options;
+    let clock = meta.platform().clock();
+    let deadline = if for_maintenance { clock.now() } else { clock.now() + OWNER_PATIENCE };
+    loop {
+        let before = named(meta, name).await?;
+        if let Some(since) = since
+            && since != (Ownership { volume: before.id, epoch: before.epoch })
+        {
+            let is_same = before.id == since.volume;
+            let by =
+                if is_same { format!("was attached by {} since", before.owner) } else { "is another one now".into() };
+            return Err(VolumeError::Fenced(format!("volume {name} {by}")));
+        }
+        let cipher = cipher_of(meta, &before).await?;
+        let take_over = force || before.owner == owner;
+        let asked = clock.now();
+        let (only_epoch, only_volume) = since.map_or((0, 0), |since| (since.epoch, since.volume));
+        let body = AttachVolume {
+            name: name.into(),
+            owner: owner.into(),
+            take_over,
+            only_epoch,
+            only_volume,
+            for_maintenance,
+        };
+        match meta.command(partition_of(before.id), Body::AttachVolume(body)).await {
+            Ok(outcome) => {
+                let row = outcome.volume.ok_or_else(|| VolumeError::Damaged("attached to nothing".into()))?;
+                // The name may refer to another volume by now.
+                let is_same = row.encryption == before.encryption;
+                let cipher = if is_same { cipher } else { cipher_of(meta, &row).await? };
+                return Ok((row, before, asked, cipher));
+            }
+            // Its owner may be dead: the leader knows after some seconds.
+            Err(MetaError::Refused { refusal: Refusal::VolumeBusy | Refusal::OtherBody, text }) => {
+                if clock.now() >= deadline {
+                    return Err(VolumeError::Busy(text));
+                }
+                clock.sleep(Duration::from_millis(250)).await;
+            }
+            Err(MetaError::SessionEnded) if clock.now() < deadline => {}
+            Err(error) => return Err(meta_error(error)),
+        }
+    }
+}
+
+/// Seals the open chunks and returns the rows of all.
+async fn seal_all(meta: &MetaClient, wanted: &[u64]) -> Result<Vec<ChunkEntry>, VolumeError> {
+    let mut all = Vec::new();
+    for some in wanted.chunks(SEALS_AT_ONCE) {
+        let chunks = meta.query(ask::Chunks(AskChunks { chunks: some.to_vec() })).await.map_err(meta_error)?;
+        all.extend(try_join_all(chunks.into_iter().map(|entry| seal(meta, entry))).await?);
+    }
+    Ok(all)
+}
+
+async fn seal(meta: &MetaClient, entry: ChunkEntry) -> Result<ChunkEntry, VolumeError> {
+    if entry.row.state() != ChunkState::Open && entry.row.released {
+        return Ok(entry);
+    }
+    let clock = meta.platform().clock();
+    let deadline = clock.now() + SEAL_PATIENCE;
+    loop {
+        match meta.seal(entry.chunk, true).await {
+            Ok(sealed) => return Ok(sealed),
+            Err(error) if clock.now() >= deadline => {
+                let chunk = ChunkId(entry.chunk);
+                return Err(VolumeError::Unavailable(format!(
+                    "chunk {chunk} of the journal cannot be sealed: {error}"
+                )));
+            }
+            Err(_) => clock.sleep(Duration::from_millis(100)).await,
+        }
+    }
+}
+
+/// Replays the records that are newer than the index, freezing it at the moments of snapshots. Returns the last
+/// sequence number.
+async fn replay(
+    reader: &ChunkReader,
+    row: &VolumeRow,
+    wanted: &[u64],
+    sealed: &BTreeMap<u64, SealedChunk>,
+    index: &mut Index,
+    snapshots: &[SnapshotRow],
+) -> Result<u64, VolumeError> {
+    let mut records: BTreeMap<u64, (u64, StoredRecord)> = BTreeMap::new();
+    for chunk in wanted {
+        let Some(sealed) = sealed.get(chunk).copied() else { continue };
+        let mut stored = Records::new(reader, *chunk, sealed, row.id);
+        while let Some(record) = stored.next().await? {
+            if sealed.stripe > 1 && record.head.kind == record_kind::MOVED && record.head.sequence == 0 {
+                // This chunk holds only moved data.
+                break;
+            }
+            if record.head.kind != record_kind::INDEX && record.head.sequence > row.sequence {
+                records.insert(record.head.sequence, (*chunk, record));
+            }
+        }
+    }
+    let mut absent: BTreeMap<u64, PageRow> = BTreeMap::new();
+    for (_, record) in records.values() {
+        for entry in &record.entries {
+            absent.extend(index.absent(entry.start, entry.len.into()).into_iter().map(|row| (row.page, row)));
+        }
+    }
+    let absent: Vec<PageRow> = absent.into_values().collect();
+    for some in absent.chunks(PAGES_AT_ONCE) {
+        let pages = try_join_all(some.iter().map(|row| async move {
+            let bytes = reader.read_once(ChunkId(row.chunk), row.offset.into(), row.len.max(1).into()).await;
+            let bytes = bytes.map_err(|error| VolumeError::Unavailable(error.to_string()))?;
+            proto::decode(&bytes).map_err(|error| VolumeError::Damaged(error.to_string()))
+        }));
+        for (row, page) in some.iter().zip(pages.await?) {
+            index.install(row, &page).map_err(|error| VolumeError::Damaged(error.to_string()))?;
+        }
+    }
+    let mut sequence = row.sequence;
+    let mut moments: Vec<u64> = snapshots.iter().map(|snapshot| snapshot.sequence).collect();
+    moments.dedup();
+    let mut moments = moments.into_iter().peekable();
+    let freeze = |index: &mut Index, sequence| index.freeze(Moment { sequence, from_order: row.from_order });
+    let mut records: Vec<(u64, (u64, StoredRecord))> = records.into_iter().collect();
+    if reader.platform().injected(InjectedBug::VolumeReplayDisorder) {
+        records.sort_by_key(|(number, (chunk, _))| {
+            (std::cmp::Reverse(wanted.iter().position(|one| one == chunk)), *number)
+        });
+    }
+    for (number, (chunk, record)) in records {
+        if reader.platform().injected(InjectedBug::VolumeFreezeLate) {
+            apply_record(index, &record.entries, record.head.moved_from, chunk, record.data_at);
+            sequence = number;
+            continue;
+        }
+        while let Some(moment) = moments.next_if(|moment| *moment < number) {
+            freeze(index, moment);
+            reader.platform().cover("volume replay goes on behind a snapshot");
+        }
+        apply_record(index, &record.entries, record.head.moved_from, chunk, record.data_at);
+        sequence = number;
+    }
+    for moment in moments {
+        freeze(index, moment);
+        sequence = sequence.max(moment);
+    }
+    Ok(sequence)
+}

@@ -1,0 +1,95 @@
+//! The owner watches the volume's row for resizes, new limits, requested snapshots and take-overs. The leader holds the
+//! query until the row changes (long polling), so changes arrive at once.
+
+use std::rc::{Rc, Weak};
+use std::time::Duration;
+
+use platform::worker::{Next, Worker};
+use proto::ask;
+use proto::volume::{AskWatch, VolumeRow};
+
+use crate::volume::admin::want_snapshot;
+use crate::volume::convert::meta_error;
+use crate::volume::device::{Volume, VolumeState};
+use crate::volume::error::VolumeError;
+
+/// Pause after a failed query.
+const PERIOD: Duration = Duration::from_secs(1);
+
+/// Runs until this process loses the volume or drops its last handle.
+pub(crate) struct RowWatcher {
+    volume: Weak<VolumeState>,
+    name: String,
+}
+
+impl RowWatcher {
+    pub(crate) fn new(volume: &Volume) -> RowWatcher {
+        RowWatcher { volume: Rc::downgrade(&volume.0), name: volume.0.name.clone() }
+    }
+}
+
+impl Worker for RowWatcher {
+    fn name(&self) -> String {
+        "volume-watch".into()
+    }
+
+    fn state(&self) -> String {
+        format!("{}: at revision {}", self.name, self.volume.upgrade().map_or(0, |volume| volume.revision.get()))
+    }
+
+    async fn step(&mut self) -> Next {
+        let Some(volume) = Volume::if_owned(&self.volume) else { return Next::Done };
+        let (meta, revision) = (volume.0.meta.clone(), volume.0.revision.get());
+        // The long poll must not keep the volume alive.
+        drop(volume);
+        let seen = meta.query(ask::WatchVolume(AskWatch { name: self.name.clone(), revision })).await;
+        let Some(volume) = self.volume.upgrade().map(Volume) else { return Next::Done };
+        match seen.map(|volumes| volumes.into_iter().next()).map_err(meta_error) {
+            Ok(Some(row)) => volume.apply_row(&row).await,
+            Ok(None) => volume.end(format!("there is no volume {} any more", self.name)),
+            // The volume keeps serving with the last known row.
+            Err(error) => {
+                tracing::debug!(volume = %self.name, %error, "the volume's row is not known");
+                return Next::After(PERIOD);
+            }
+        }
+        Next::Now
+    }
+}
+
+impl Volume {
+    async fn apply_row(&self, row: &VolumeRow) {
+        if row.id != self.0.id || row.epoch != self.0.epoch || !row.has_owner() {
+            return self.end(format!("volume {} belongs to {} now", row.name, row.owner));
+        }
+        self.0.size_guard.apply_row(row);
+        if self.0.limiter.borrow_mut().set(row.qos.unwrap_or_default()) {
+            self.0.limits_changed.notify_waiters();
+        }
+        self.0.revision.set(row.revision);
+        self.0.flattening.is_wanted.set(row.is_flattening);
+        if let Some(wanted) = row.wanted_size.filter(|wanted| !wanted.is_begun) {
+            self.serve_shrink_request(wanted).await;
+        }
+        for name in &row.wanted {
+            match self.take_snapshot(name).await {
+                Ok(_) => {}
+                Err(VolumeError::Unavailable(why)) => {
+                    tracing::warn!(volume = %self.0.name, snapshot = %name, why, "snapshot is not taken yet");
+                }
+                Err(error) => {
+                    tracing::warn!(volume = %self.0.name, snapshot = %name, %error, "snapshot is not taken");
+                    // Withdraw the request: the requester then sees that it ended without a snapshot.
+                    if let Err(error) = want_snapshot(&self.0.meta, self.0.id, &self.0.name, name, true).await {
+                        tracing::debug!(%error, "snapshot request could not be withdrawn");
+                    }
+                }
+            }
+        }
+    }
+
+    /// Marks this process as fenced.
+    pub(crate) fn end(&self, why: String) {
+        Rc::clone(&self.0.stop_reason).borrow_mut().get_or_insert(VolumeError::Fenced(why));
+    }
+}

@@ -1,0 +1,257 @@
+//! The journal of a volume: records, appended to chunks that are registered in the volume's row first.
+
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+
+use bytes::Bytes;
+use crypto::suite::BLOCK;
+use platform::buffer::Buffer;
+use proto::disk::journal::{ENTRY_LEN, Entry, EntryKind, HEAD_LEN, Head, data_sum, encode_head, record_kind};
+use proto::operations::Body;
+use proto::volume::{TakeChunks, VolumeRow};
+use types::extent::Extent;
+use types::ids::Partition;
+use types::redundancy::{ChunkPolicy, Redundancy};
+
+use crate::chunk::writer::{ChunkWriter, Pin as ChunkPin, RegistrationHook, WriteError};
+use crate::volume::context::VolumeContext;
+use crate::volume::convert::note_fenced;
+use crate::volume::counts::Counts;
+use crate::volume::error::StopReason;
+use crate::volume::ids::partition_of;
+
+/// Bytes of data of one record at most.
+const RECORD_MAX: usize = 512 << 10;
+/// The most bytes of moved records in one append, unless a single stripe is larger.
+const MOVED_MAX: u64 = 1 << 20;
+
+/// Maps each chunk to its order: its position in the journal.
+pub(crate) type ChunkOrders = Rc<RefCell<BTreeMap<u64, u64>>>;
+
+pub(crate) struct Journal {
+    writer: ChunkWriter,
+    partition: Partition,
+    chunk_policy: ChunkPolicy,
+    volume: u64,
+    epoch: u64,
+    record_max: usize,
+    /// Bytes appended since the last [`Journal::take_appended`].
+    appended: Cell<u64>,
+    /// Chunks that this owner has filled with moved data only.
+    moved: RefCell<BTreeSet<u64>>,
+    pub counts: Cell<Counts>,
+}
+
+impl Journal {
+    pub(crate) fn new(
+        context: &VolumeContext,
+        row: &VolumeRow,
+        orders: ChunkOrders,
+        stop_reason: StopReason,
+        chunk_len: u64,
+    ) -> Journal {
+        let VolumeContext { meta, shards, reader, .. } = context;
+        let (volume, epoch, partition) = (row.id, row.epoch, partition_of(row.id));
+        let (taker, learner) = (meta.clone(), reader.clone());
+        let register: RegistrationHook = Box::new(move |granted| {
+            let (meta, reader) = (taker.clone(), learner.clone());
+            let (orders, stop_reason) = (Rc::clone(&orders), Rc::clone(&stop_reason));
+            Box::pin(async move {
+                let chunks: Vec<u64> = granted.iter().map(|entry| entry.chunk).collect();
+                let count = chunks.len() as u64;
+                let body = Body::TakeChunks(TakeChunks { volume, epoch, chunks: chunks.clone() });
+                match meta.command(partition, body).await {
+                    Ok(outcome) => {
+                        let next = outcome.volume.map_or(count, |row| row.next_order);
+                        let first = next.saturating_sub(count);
+                        orders.borrow_mut().extend(chunks.into_iter().zip(first..));
+                        // Cache the layouts, so that reads need no metaserver query.
+                        reader.learn(granted);
+                        Ok(())
+                    }
+                    Err(error) => {
+                        note_fenced(&stop_reason, &error);
+                        Err(error)
+                    }
+                }
+            })
+        });
+        let policy = row.redundancy.policy().unwrap_or(Redundancy::Copies(1));
+        // Records of encrypted volumes hold whole blocks.
+        let record_max = RECORD_MAX.min((chunk_len / 2) as usize) / BLOCK as usize * BLOCK as usize;
+        let writer = ChunkWriter::with_registration(meta.clone(), shards.clone(), register, chunk_len);
+        Journal {
+            writer,
+            partition,
+            chunk_policy: policy.small(),
+            volume,
+            epoch,
+            record_max,
+            appended: Cell::new(0),
+            moved: RefCell::default(),
+            counts: Cell::default(),
+        }
+    }
+
+    /// Whether full chunks become stripes.
+    pub(crate) fn is_striped(&self) -> bool {
+        self.chunk_policy.target_redundancy.is_some()
+    }
+
+    /// Bytes of data of one record at most.
+    pub(crate) fn record_max(&self) -> usize {
+        self.record_max
+    }
+
+    /// Appends a record; durable when this returns. Returns where its data begins: chunk and offset.
+    pub(crate) async fn append(&self, record: Record) -> Result<(u64, u64), WriteError> {
+        let mut bytes = Buffer::with_capacity(record.len());
+        let start = self.encode(&record, &mut bytes);
+        let len = bytes.len() as u64;
+        let frees = record.entries.iter().all(|entry| entry.kind == EntryKind::Clear);
+        let (Extent { chunk, offset, .. }, _open) = if frees {
+            self.writer.append_from_reserve(self.partition, self.chunk_policy, bytes.freeze()).await?
+        } else {
+            self.writer.append(self.partition, self.chunk_policy, bytes.freeze()).await?
+        };
+        self.appended.set(self.appended.get() + len);
+        self.count(|counts| counts.append(record.kind, len));
+        Ok((chunk.0, offset + start))
+    }
+
+    /// Encodes a record at the end of `bytes`; returns the offset of its data.
+    pub(crate) fn encode(&self, record: &Record, bytes: &mut Buffer) -> u64 {
+        let head_at = bytes.len();
+        let start = head_at + HEAD_LEN + record.entries.len() * ENTRY_LEN;
+        bytes.resize(start);
+        for piece in &record.data {
+            bytes.extend_from_slice(piece);
+        }
+        let head = Head {
+            kind: record.kind,
+            volume: self.volume,
+            epoch: self.epoch,
+            sequence: record.sequence,
+            entries: record.entries.len() as u16,
+            data_len: (bytes.len() - start) as u32,
+            moved_from: record.moved_from,
+            data_sum: data_sum(&bytes[start..]),
+        };
+        bytes[head_at..start].copy_from_slice(&encode_head(&head, &record.entries));
+        start as u64
+    }
+
+    /// Chooses how moved data is appended: directly as stripes if that is the volume's target redundancy, unless no
+    /// such chunk is available or chunks are too small. It never shares a chunk with changes that will be striped,
+    /// because replay recognises a striped chunk of moved data by its first record and skips it.
+    ///
+    /// # Errors
+    /// No chunk can be had.
+    pub(crate) async fn moving(&self) -> Result<MoveLayout, WriteError> {
+        if let Some(policy) = self.chunk_policy.target_redundancy {
+            match self.writer.shape_from_reserve(self.partition, policy.into()).await {
+                Ok((stripe, capacity)) if stripe <= capacity / 2 => {
+                    let unit = (MOVED_MAX.min(capacity / 2) / stripe).max(1) * stripe;
+                    return Ok(MoveLayout { chunk_policy: policy.into(), stripe, room: unit - HEAD_LEN as u64 });
+                }
+                Ok(_) => {}
+                Err(error) => tracing::debug!(%error, "no chunk of stripes can be had, bytes are moved to copies"),
+            }
+        }
+        let chunk_policy = ChunkPolicy::from(self.chunk_policy.policy);
+        let (stripe, capacity) = self.writer.shape_from_reserve(self.partition, chunk_policy).await?;
+        Ok(MoveLayout { chunk_policy, stripe, room: MOVED_MAX.min(capacity / 2) })
+    }
+
+    /// Appends records of moved data; durable when this returns. Returns their chunk, their offset and a pin that keeps
+    /// the chunk open.
+    pub(crate) async fn append_moved(
+        &self,
+        layout: MoveLayout,
+        mut bytes: Buffer,
+    ) -> Result<(u64, u64, ChunkPin), WriteError> {
+        if layout.stripe > 1 {
+            // Pad to a whole stripe. An all-zero head marks the end of the stripe's records.
+            bytes.resize((bytes.len() + HEAD_LEN).next_multiple_of(layout.stripe as usize));
+        }
+        let len = bytes.len() as u64;
+        let appended = self.writer.append_from_reserve(self.partition, layout.chunk_policy, bytes.freeze()).await?;
+        let (Extent { chunk, offset, .. }, open) = appended;
+        if layout.chunk_policy != self.chunk_policy {
+            self.moved.borrow_mut().insert(chunk.0);
+        }
+        self.count(|counts| counts.append(record_kind::MOVED, len));
+        Ok((chunk.0, offset, open))
+    }
+
+    /// Returns a predicate on (chunk, order): the chunk takes no more appends, and a replay that starts at `from_order`
+    /// does not need it.
+    pub(crate) fn is_past(&self, from_order: u64) -> impl Fn(u64, u64) -> bool {
+        let (open, moved) = (self.writer.open_chunks(), self.moved.borrow());
+        move |chunk, order| !open.contains(&chunk) && (order < from_order || moved.contains(&chunk))
+    }
+
+    /// Bytes used in each open chunk.
+    pub(crate) fn filled(&self) -> BTreeMap<u64, u64> {
+        self.writer.filled()
+    }
+
+    /// Releases and returns the chunks that were registered but never written. Nothing may be appended afterwards.
+    pub(crate) fn release_unused(&self) -> Vec<u64> {
+        self.writer.release_unused()
+    }
+
+    /// Whether this owner filled a chunk with moved bytes alone: as stripes, where the volume has any.
+    pub(crate) fn is_moved(&self, chunk: u64) -> bool {
+        self.moved.borrow().contains(&chunk)
+    }
+
+    /// The open chunks for client changes: current, granted ahead, or with appends in flight.
+    pub(crate) fn open_for_changes(&self) -> Vec<u64> {
+        self.writer.open_chunks_of(self.chunk_policy)
+    }
+
+    pub(crate) fn count(&self, add: impl FnOnce(&mut Counts)) {
+        let mut counts = self.counts.get();
+        add(&mut counts);
+        self.counts.set(counts);
+    }
+
+    /// Bytes appended since the last [`Journal::take_appended`]. They add to what recovery must replay.
+    pub(crate) fn appended(&self) -> u64 {
+        self.appended.get()
+    }
+
+    /// Returns [`Journal::appended`] and resets it.
+    pub(crate) fn take_appended(&self) -> u64 {
+        self.appended.take()
+    }
+}
+
+/// How moved bytes are appended.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct MoveLayout {
+    chunk_policy: ChunkPolicy,
+    /// An append is a multiple of so many bytes.
+    stripe: u64,
+    /// Bytes of the records of one append at most.
+    pub room: u64,
+}
+
+/// What is appended.
+pub(crate) struct Record {
+    pub kind: u8,
+    /// 0 for records that are never replayed: pages of the index and moved bytes.
+    pub sequence: u64,
+    pub moved_from: u64,
+    pub entries: Vec<Entry>,
+    pub data: Vec<Bytes>,
+}
+
+impl Record {
+    /// Bytes of the whole.
+    fn len(&self) -> usize {
+        HEAD_LEN + self.entries.len() * ENTRY_LEN + self.data.iter().map(Bytes::len).sum::<usize>()
+    }
+}

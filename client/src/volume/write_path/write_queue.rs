@@ -1,0 +1,229 @@
+//! The write queue: groups changes into records and hands completed records back in order. No IO, no clock.
+
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, VecDeque};
+use std::rc::Rc;
+
+use bytes::Bytes;
+use platform::clock::Instant;
+use proto::disk::journal::{ENTRIES_MAX, Entry};
+use tokio::sync::{Notify, oneshot};
+
+use super::range_locks::RangeGuard;
+use crate::volume::error::VolumeError;
+use crate::volume::index::mapped::PagePin;
+
+/// Records in flight at once.
+const DEPTH: usize = 4;
+/// With so many bytes waiting, the next record begins although others are in flight.
+const MERGE: usize = 128 << 10;
+/// The most bytes queued for a record; further writes wait.
+const WAITING_MAX: usize = 16 << 20;
+/// The most changes in an atomic group, which shares one record.
+pub(crate) const TOGETHER_MAX: usize = 3;
+
+/// Receives the result of a change.
+pub(crate) type Wait = oneshot::Receiver<Result<(), VolumeError>>;
+
+/// A change that waits for its record.
+pub(crate) struct QueuedChange {
+    pub entry: Entry,
+    pub data: Bytes,
+    done: oneshot::Sender<Result<(), VolumeError>>,
+    /// The next change goes into the same record, which makes the two atomic.
+    pub with_next: bool,
+    /// This field and the next are dropped when the change is applied or has failed.
+    _pin: PagePin,
+    _lock: Option<Rc<RangeGuard>>,
+}
+
+/// A record whose append has succeeded or failed.
+pub(crate) struct CompletedRecord {
+    pub sequence: u64,
+    pub changes: Vec<QueuedChange>,
+    /// When the append started; the shards accepted it at some later time.
+    pub begun: Instant,
+    /// The chunk and offset of its data.
+    pub result: Result<(u64, u64), VolumeError>,
+}
+
+impl CompletedRecord {
+    /// Answers the clients of its changes.
+    pub(crate) fn answer(self) {
+        let result = self.result.map(|_| ());
+        for change in self.changes {
+            // The client may have stopped waiting.
+            let _ = change.done.send(result.clone());
+        }
+    }
+}
+
+/// The changes of a volume between their arrival and their acknowledgement.
+pub(crate) struct WriteQueue {
+    waiting: RefCell<VecDeque<QueuedChange>>,
+    waiting_bytes: Cell<usize>,
+    room: Notify,
+    /// Records in flight.
+    running: Cell<usize>,
+    /// A task is about to begin records.
+    is_scheduled: Cell<bool>,
+    /// The sequence number given out last.
+    sequence: Cell<u64>,
+    /// Records that wait for earlier ones, by sequence number.
+    completed: RefCell<BTreeMap<u64, CompletedRecord>>,
+    applied: Cell<u64>,
+    applied_order: Cell<u64>,
+    failed: Cell<u64>,
+    confirmed: Cell<Instant>,
+    changed: Cell<Instant>,
+}
+
+impl WriteQueue {
+    /// An empty queue that continues after record `sequence`, in chunks from `order` on.
+    pub(crate) fn new(sequence: u64, order: u64, confirmed: Instant, now: Instant) -> WriteQueue {
+        WriteQueue {
+            waiting: RefCell::default(),
+            waiting_bytes: Cell::new(0),
+            room: Notify::new(),
+            running: Cell::new(0),
+            is_scheduled: Cell::new(false),
+            sequence: Cell::new(sequence),
+            completed: RefCell::default(),
+            applied: Cell::new(sequence),
+            applied_order: Cell::new(order),
+            failed: Cell::new(0),
+            confirmed: Cell::new(confirmed),
+            changed: Cell::new(now),
+        }
+    }
+
+    /// The last record that is in the index or has failed.
+    pub(crate) fn applied(&self) -> u64 {
+        self.applied.get()
+    }
+
+    /// The place in the journal of the chunk that holds the last record in the index.
+    pub(crate) fn applied_order(&self) -> u64 {
+        self.applied_order.get()
+    }
+
+    /// The last record that failed. A replay may still find it.
+    pub(crate) fn failed(&self) -> u64 {
+        self.failed.get()
+    }
+
+    /// Start of the read lease: when the latest acknowledged record was sent. The time of the replies would be unsafe,
+    /// since they may have been queued while this process was paused and another took over.
+    pub(crate) fn confirmed(&self) -> Instant {
+        self.confirmed.get()
+    }
+
+    /// When the volume was last changed, or else attached.
+    pub(crate) fn changed(&self) -> Instant {
+        self.changed.get()
+    }
+
+    pub(crate) async fn wait_for_room(&self) {
+        while self.waiting_bytes.get() > WAITING_MAX {
+            self.room.notified().await;
+        }
+    }
+
+    pub(crate) fn push(
+        &self,
+        entry: Entry,
+        data: Bytes,
+        pin: PagePin,
+        lock: Option<Rc<RangeGuard>>,
+        with_next: bool,
+    ) -> Wait {
+        let (done, wait) = oneshot::channel();
+        self.waiting_bytes.set(self.waiting_bytes.get() + data.len());
+        self.waiting.borrow_mut().push_back(QueuedChange { entry, data, done, with_next, _pin: pin, _lock: lock });
+        wait
+    }
+
+    /// Whether enough is waiting to begin a record beside those in flight.
+    pub(crate) fn has_batch(&self) -> bool {
+        self.waiting_bytes.get() >= MERGE
+    }
+
+    /// Returns whether the caller must start a task that begins records. That task calls [`WriteQueue::unschedule`].
+    pub(crate) fn schedule(&self) -> bool {
+        self.running.get() == 0 && !self.is_scheduled.replace(true)
+    }
+
+    pub(crate) fn unschedule(&self) {
+        self.is_scheduled.set(false);
+    }
+
+    /// The sequence number and changes of a record to begin: at once if none is in flight, else when enough waits.
+    pub(crate) fn next_record(&self, record_max: usize) -> Option<(u64, Vec<QueuedChange>)> {
+        let running = self.running.get();
+        let begins = running == 0 || running < DEPTH && self.has_batch();
+        if !begins || self.waiting.borrow().is_empty() {
+            return None;
+        }
+        self.sequence.set(self.sequence.get() + 1);
+        self.running.set(running + 1);
+        Some((self.sequence.get(), self.next_changes(record_max)))
+    }
+
+    fn next_changes(&self, record_max: usize) -> Vec<QueuedChange> {
+        let mut queue = self.waiting.borrow_mut();
+        let (mut changes, mut bytes) = (Vec::<QueuedChange>::new(), 0);
+        while let Some(next) = queue.front() {
+            let is_over = bytes + next.data.len() > record_max;
+            let is_full = is_over || changes.len() > ENTRIES_MAX - TOGETHER_MAX;
+            if is_full && changes.last().is_some_and(|before| !before.with_next) {
+                break;
+            }
+            bytes += next.data.len();
+            changes.extend(queue.pop_front());
+        }
+        self.waiting_bytes.set(self.waiting_bytes.get() - bytes);
+        self.room.notify_waiters();
+        changes
+    }
+
+    pub(crate) fn complete(&self, record: CompletedRecord) {
+        self.running.set(self.running.get() - 1);
+        self.completed.borrow_mut().insert(record.sequence, record);
+    }
+
+    /// The next record in order, if it has completed. The caller applies it before its next await.
+    pub(crate) fn next_completed(&self) -> Option<CompletedRecord> {
+        let record = self.completed.borrow_mut().remove(&(self.applied.get() + 1))?;
+        self.applied.set(record.sequence);
+        if record.result.is_err() {
+            self.failed.set(record.sequence);
+        }
+        Some(record)
+    }
+
+    /// Notes that a record, stored in the chunk of this order, is in the index.
+    pub(crate) fn note_applied(&self, record: &CompletedRecord, order: Option<u64>, now: Instant) {
+        self.confirmed.set(self.confirmed.get().max(record.begun));
+        if let Some(order) = order {
+            self.applied_order.set(order);
+        }
+        if record.changes.iter().any(|change| change.entry.len > 0) {
+            self.changed.set(now);
+        }
+    }
+
+    /// The chunks of the completed records that wait for earlier ones.
+    pub(crate) fn unapplied_chunks(&self) -> Vec<u64> {
+        self.completed.borrow().values().filter_map(|record| Some(record.result.as_ref().ok()?.0)).collect()
+    }
+}
+
+/// Waits for all changes and returns the first error.
+pub(crate) async fn all(waits: Vec<Wait>) -> Result<(), VolumeError> {
+    let mut outcome = Ok(());
+    for wait in waits {
+        let one = wait.await.unwrap_or_else(|_| Err(VolumeError::Unavailable("the process is stopping".into())));
+        outcome = outcome.and(one);
+    }
+    outcome
+}
