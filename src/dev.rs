@@ -397,7 +397,7 @@ async fn serve_gateways(
     platform.spawn_worker(Heartbeat::without_disks(meta.clone()));
     let layer = ChunkLayer::new(meta, config.cache_bytes);
     let objects = gateways::objects(meta, &layer, &row, stored, replicas);
-    let root = objects.root_key().await.map_err(|error| NodeError::new(error.to_string()))?;
+    let root = objects.accounts().root_key().await.map_err(|error| NodeError::new(error.to_string()))?;
     let text = format!("access_key={}\nsecret_key={}\n", root.access_key, root.secret_key.expose());
     data_dir
         .disk

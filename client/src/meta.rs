@@ -11,7 +11,7 @@ use crypto::secret::Secret;
 use platform::Platform;
 use platform::clock::Instant;
 use proto::account::Generations;
-use proto::ask::{self, TypedQuery, View};
+use proto::ask::{TypedQuery, View};
 use proto::event::EventOrigin;
 use proto::meta::{ChunkEntry, FinishMove, RegisterSession};
 use proto::operations::{Ask, Body, Command, Query};
@@ -30,7 +30,7 @@ use types::ids::{Partition, RequestId, StoreId};
 use types::redundancy::ChunkPolicy;
 
 use crate::disks::Avoid;
-use crate::volume::owned::Owned;
+use crate::owned::Owned;
 
 /// How long an operation tries before it gives up.
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -158,7 +158,7 @@ impl MetaClient {
     }
 
     /// The volumes that the process has attached.
-    pub fn owned(&self) -> &Owned {
+    pub(crate) fn owned(&self) -> &Owned {
         &self.0.owned
     }
 

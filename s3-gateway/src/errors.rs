@@ -6,7 +6,7 @@
 use std::borrow::Cow;
 
 use admin_api::error::ApiError;
-use client::object::api::ObjectError;
+use client::error::ObjectError;
 use s3_client::xml::read::Malformed;
 use types::names::NameError;
 
@@ -292,7 +292,7 @@ impl From<NameError> for S3Error {
 #[cfg(test)]
 mod tests {
     use super::{Code, S3Error};
-    use client::object::api::ObjectError;
+    use client::error::ObjectError;
 
     #[test]
     fn overload_is_503_and_conditions_are_412() {

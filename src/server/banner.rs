@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use client::object::api::AccessKey;
+use client::accounts::keys::AccessKey;
 use node::NodeError;
 use node::certificates::identity_files;
 use node::directories::identity::DataDir;

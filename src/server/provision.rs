@@ -8,8 +8,9 @@ use std::io::Read;
 use std::ops::RangeInclusive;
 use std::path::Path;
 
+use client::accounts::keys::AccessKey;
+use client::error::ObjectError;
 use client::object::Objects;
-use client::object::api::{AccessKey, ObjectError};
 use crypto::hash::constant_time_eq;
 use crypto::secret::Secret;
 use node::NodeError;
@@ -50,7 +51,7 @@ impl Provision {
     /// The root user's key. A cluster without one gets the given key, or else a random one.
     pub async fn root_key(&self, objects: &Objects) -> Result<AccessKey, NodeError> {
         let given = self.root.as_ref().map(|root| (root.access_key.as_str(), root.secret_key.expose().as_str()));
-        let root = objects.root_key_or(given).await.map_err(|error| NodeError::new(error.to_string()))?;
+        let root = objects.accounts().root_key_or(given).await.map_err(|error| NodeError::new(error.to_string()))?;
         let differs = |(access_key, secret_key): (&str, &str)| {
             access_key != root.access_key
                 || !constant_time_eq(secret_key.as_bytes(), root.secret_key.expose().as_bytes())

@@ -8,11 +8,11 @@ use bytes::Bytes;
 use platform::Platform;
 use tokio::sync::Semaphore;
 
-use super::content;
 use super::fragments::Fragments;
-use super::remote::{Result, TreeClient};
 use super::stalls::Stalls;
-use crate::object::Objects;
+use crate::blob::Blobs;
+use crate::blob::file_content;
+use crate::trees::{Result, TreeClient};
 
 /// Written bytes that a mount holds until they are committed.
 pub(super) const DIRTY_BYTES_MAX: usize = 64 << 20;
@@ -21,7 +21,7 @@ const UPLOADS_MAX: usize = 2;
 
 pub(super) struct Context {
     pub tree: TreeClient,
-    pub objects: Objects,
+    pub blobs: Blobs,
     /// One permit for each dirty byte.
     pub dirty_budget: Arc<Semaphore>,
     pub uploads: Semaphore,
@@ -37,11 +37,11 @@ pub(super) struct Context {
 }
 
 impl Context {
-    pub fn new(tree: TreeClient, objects: Objects, stalls: Option<Stalls>) -> Context {
+    pub fn new(tree: TreeClient, blobs: Blobs, stalls: Option<Stalls>) -> Context {
         Context {
             write_verifier: Cell::new(tree.meta().platform().random().next_u64()),
             tree,
-            objects,
+            blobs,
             dirty_budget: Arc::new(Semaphore::new(DIRTY_BYTES_MAX)),
             uploads: Semaphore::new(UPLOADS_MAX),
             free_bytes: Cell::new(0),
@@ -57,7 +57,7 @@ impl Context {
 
     /// Reads committed bytes.
     pub async fn read(&self, inode: u64, range: Range<u64>) -> Result<Bytes> {
-        let content = content::read(&self.tree, self.objects.reader(), inode, range.clone()).await?;
+        let content = file_content::read(&self.tree, self.blobs.reader(), inode, range.clone()).await?;
         self.fragments.borrow_mut().note_read(inode, range.start, content.piece_count);
         Ok(content.bytes)
     }

@@ -8,10 +8,10 @@ use platform::worker::{Next, Worker};
 use proto::tree::change::{Change, Rewrite};
 use proto::tree::errno::Errno;
 
-use super::content;
 use super::context::Context;
 use super::fragments::{PIECES, WINDOW};
-use super::remote::Result;
+use crate::blob::file_content;
+use crate::trees::Result;
 
 const IDLE: Duration = Duration::from_secs(1);
 /// Pause nine times as long as a window took (10 % duty cycle).
@@ -31,7 +31,7 @@ impl Defragmenter {
 
     async fn window(&mut self, inode: u64, start: u64) -> Result<()> {
         let (map, _) =
-            content::map(&self.context.tree, self.context.objects.reader(), inode, start..start + WINDOW).await?;
+            file_content::map(&self.context.tree, self.context.blobs.reader(), inode, start..start + WINDOW).await?;
         // Holes stay holes.
         let stretches = map.spans.chunk_by(|one, next| one.piece.start + one.piece.len == next.piece.start);
         for spans in stretches.filter(|spans| spans.len() >= PIECES) {
@@ -43,11 +43,11 @@ impl Defragmenter {
     }
 
     async fn rewrite(&self, inode: u64, range: Range<u64>) -> Result<()> {
-        let Context { tree, objects, .. } = &*self.context;
+        let Context { tree, blobs, .. } = &*self.context;
         let (session, offset) = (tree.session().await?, range.start);
-        let (map, _) = content::map(tree, objects.reader(), inode, range).await?;
-        let bytes = content::fetch(objects.reader(), offset, &map).await.map_err(|_| Errno::Io)?;
-        let (body, _pins) = objects.store_run(tree.partition(), offset, &[bytes]).await.map_err(|_| Errno::Io)?;
+        let (map, _) = file_content::map(tree, blobs.reader(), inode, range).await?;
+        let bytes = file_content::fetch(blobs.reader(), offset, &map).await.map_err(|_| Errno::Io)?;
+        let (body, _pins) = blobs.store_run(tree.partition(), offset, &[bytes]).await.map_err(|_| Errno::Io)?;
         tree.change_in(session, Change::Rewrite(Rewrite { inode, offset, body, fingerprint: map.fingerprint })).await?;
         Ok(())
     }

@@ -15,12 +15,12 @@ use tokio::sync::OwnedSemaphorePermit;
 use tree::content::{FILE_SIZE_MAX, end_of};
 use tree::mode;
 
-use super::content;
 use super::context::Context;
 use super::dirty::Position;
 use super::open_files::{OpenFile, OpenFiles};
 use super::read_ahead::{ReadAhead, Streak};
-use super::remote::{Result, SendError};
+use crate::blob::file_content;
+use crate::trees::{Result, SendError};
 
 /// The most bytes of one read or write.
 pub const IO_LEN_MAX: usize = 16 << 20;
@@ -308,9 +308,9 @@ impl Handle {
     }
 
     async fn map(&self, offset: u64, len: u64) -> Result<(proto::tree::query::FileMap, u64)> {
-        content::map(
+        file_content::map(
             &self.context.tree,
-            self.context.objects.reader(),
+            self.context.blobs.reader(),
             self.inode(),
             offset..offset.saturating_add(len),
         )

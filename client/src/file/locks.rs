@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use proto::tree::change::{Change, SetLock};
 use proto::tree::rows::{Lock, LockKind};
 
-use super::remote::{Result, SendError, TreeClient};
+use crate::trees::{Result, SendError, TreeClient};
 
 /// The kernel's id of a lock owner, and whether its locks are those of `flock`.
 pub(super) type Owner = (u64, bool);

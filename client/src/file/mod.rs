@@ -4,7 +4,6 @@
 //! writes for at most half a second, and blocks read ahead for as long as the file's version stays the same.
 //! What an operation means is decided by the crate `tree`, in the metaserver.
 
-pub(crate) mod content;
 mod context;
 mod defragment;
 pub mod dirty;
@@ -14,7 +13,6 @@ mod locks;
 pub mod mount;
 mod open_files;
 mod read_ahead;
-pub mod remote;
 mod reporter;
 pub mod restore;
 pub mod space;

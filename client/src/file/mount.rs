@@ -21,11 +21,11 @@ use super::defragment::Defragmenter;
 use super::handle::Handle;
 use super::open_files::OpenFiles;
 use super::read_ahead::ReadAhead;
-use super::remote::{Result, TreeClient};
 use super::reporter::Reporter;
 use super::space::{self, Space};
 use super::stalls::Stalls;
-use crate::object::Objects;
+use crate::blob::Blobs;
+use crate::trees::{Result, TreeClient};
 
 /// A mount of a tree. It is known to the tree by its session, so a process has at most one for each bucket.
 pub struct Mount {
@@ -39,15 +39,15 @@ pub struct Mount {
 impl Mount {
     /// Registers the mount. The caller keeps the session alive with heartbeats.
     #[boxed(?Send)]
-    pub async fn start(tree: TreeClient, objects: Objects) -> Result<Mount> {
-        Mount::register(Context::new(tree, objects, None)).await
+    pub async fn start(tree: TreeClient, blobs: Blobs) -> Result<Mount> {
+        Mount::register(Context::new(tree, blobs, None)).await
     }
 
     /// The same for a gateway whose clients send their writes elsewhere when it stalls: a stall abandons the writes under way.
     /// The caller commits each write before it answers, and runs it in [`Stalls::unless_stalled`].
     #[boxed(?Send)]
-    pub async fn start_with_stalls(tree: TreeClient, objects: Objects, stalls: Stalls) -> Result<Mount> {
-        Mount::register(Context::new(tree, objects, Some(stalls))).await
+    pub async fn start_with_stalls(tree: TreeClient, blobs: Blobs, stalls: Stalls) -> Result<Mount> {
+        Mount::register(Context::new(tree, blobs, Some(stalls))).await
     }
 
     async fn register(context: Context) -> Result<Mount> {
@@ -117,7 +117,7 @@ impl Mount {
     #[boxed(?Send)]
     pub async fn space(&self, inode: u64) -> Result<Space> {
         let view = self.tree().ask(Question::Open(AskInode { inode })).await?;
-        let free_bytes = space::pool_free_bytes(self.tree(), self.context.objects.policy()).await?;
+        let free_bytes = space::pool_free_bytes(self.tree(), self.context.blobs.config().policy).await?;
         Ok(Space::of(view.directory.unwrap_or_default(), free_bytes.min(view.quota_left.unwrap_or(u64::MAX))))
     }
 

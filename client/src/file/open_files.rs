@@ -9,8 +9,8 @@ use proto::tree::rows::{Attributes, MountRow};
 
 use super::context::Context;
 use super::locks::LockOwners;
-use super::remote::Result;
 use super::write_behind::WriteBehind;
+use crate::trees::Result;
 
 /// What the handles of one file share.
 pub(super) struct OpenFile {

@@ -12,10 +12,10 @@ use futures_util::future::Shared;
 use platform::clock::Instant;
 use platform::tasks::TaskHandle;
 
-use super::content;
 use super::context::Context;
-use super::remote::Result;
 use super::write_behind::Committed;
+use crate::blob::file_content;
+use crate::trees::Result;
 
 const BLOCK: u64 = 1 << 20;
 /// Blocks of a mount, and in front of one reader.
@@ -81,7 +81,7 @@ impl ReadAhead {
                 break;
             }
         }
-        Ok(content::joined(parts))
+        Ok(file_content::joined(parts))
     }
 
     /// Drops the blocks that readers have left behind.

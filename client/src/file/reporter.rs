@@ -13,8 +13,8 @@ use proto::tree::rows::MountRow;
 use super::context::Context;
 use super::open_files::OpenFiles;
 use super::read_ahead::ReadAhead;
-use super::remote::Result;
 use super::space;
+use crate::trees::Result;
 
 const PERIOD: Duration = Duration::from_millis(500);
 /// Orphans are reported this many polls late, so that an open still succeeds if the name went just after its lookup.
@@ -56,7 +56,7 @@ impl Reporter {
             self.reported = (session, row);
         }
         if self.round_count.is_multiple_of(SPACE_ROUNDS) {
-            context.free_bytes.set(space::pool_free_bytes(tree, context.objects.policy()).await?);
+            context.free_bytes.set(space::pool_free_bytes(tree, context.blobs.config().policy).await?);
         }
         self.round_count += 1;
         Ok(())

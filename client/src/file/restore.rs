@@ -16,7 +16,7 @@ use tree::mode;
 
 use super::dirty::Position;
 use super::mount::Mount;
-use super::remote::Result;
+use crate::trees::Result;
 
 /// Entries of a directory that are copied at once.
 const PAGE_ENTRIES: u32 = 32;

@@ -7,7 +7,7 @@ use proto::rows::DiskState;
 use proto::tree::rows::Directory;
 use types::redundancy::Redundancy;
 
-use super::remote::{Result, TreeClient, classify};
+use crate::trees::{Result, TreeClient, classify};
 
 /// What `df -i` shows as free without a quota.
 const INODES_FREE: u64 = 1 << 31;

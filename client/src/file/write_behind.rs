@@ -19,10 +19,10 @@ use tokio::sync::{Notify, OwnedSemaphorePermit};
 
 use super::context::{Context, DIRTY_BYTES_MAX};
 use super::dirty::{Dirty, DirtyRun, Position};
-use super::remote::{Result, SendError};
 use super::stalls::{StallCount, Stalls};
 use crate::chunk::writer::Pin;
-use crate::object::api::ObjectError;
+use crate::error::ObjectError;
+use crate::trees::{Result, SendError};
 
 /// A batch is sent when it has this many bytes or runs, or is this old.
 const BATCH_BYTES: usize = 8 << 20;
@@ -274,7 +274,7 @@ impl WriteBehind {
         let stored = try_join_all(runs.iter().map(async |run| {
             let offset = if let Position::At(offset) = run.position { Some(offset) } else { None };
             let start = offset.unwrap_or(self.committed().size);
-            let (body, pins) = context.objects.store_run(context.tree.partition(), start, &run.parts).await?;
+            let (body, pins) = context.blobs.store_run(context.tree.partition(), start, &run.parts).await?;
             Ok::<_, ObjectError>((Run { offset, body }, pins))
         }));
         Ok(stored.await?.into_iter().unzip())

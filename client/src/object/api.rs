@@ -1,4 +1,4 @@
-//! Arguments, results and errors of the object layer. Pure data; [`super::Objects`] does the work.
+//! Arguments and results of the object layer. Pure data; [`super::Objects`] does the work.
 
 use std::collections::BTreeMap;
 
@@ -6,105 +6,9 @@ use bytes::Bytes;
 use proto::lock::LockRow;
 use proto::rows::Versioning;
 use proto::version::VersionRef;
-use thiserror::Error;
 
 use super::authorizer::Authorization;
 use super::settings::BucketSettings;
-
-/// What a caller can do about a failed object operation. Gateways map it in one table.
-#[derive(Debug, Error)]
-pub enum ObjectError {
-    /// No such bucket.
-    #[error("bucket does not exist")]
-    NoSuchBucket,
-    /// The bucket exists and belongs to another user.
-    #[error("bucket belongs to another user")]
-    BucketAlreadyExists,
-    /// The bucket exists and belongs to the caller.
-    #[error("bucket already belongs to you")]
-    BucketAlreadyOwnedByYou,
-    /// A bucket with objects cannot be deleted.
-    #[error("bucket is not empty")]
-    BucketNotEmpty,
-    /// The bucket's state in the trash does not allow the operation, or the cluster's feature level is too low for it.
-    #[error("{0}")]
-    Trash(String),
-    /// No such key.
-    #[error("key does not exist")]
-    NoSuchKey,
-    /// No such multipart upload.
-    #[error("upload does not exist")]
-    NoSuchUpload,
-    /// Complete names a part that was never uploaded or has another ETag or checksum.
-    #[error("part {number} is missing or differs")]
-    InvalidPart {
-        /// The part's number.
-        number: u32,
-    },
-    /// Complete lists parts out of ascending order.
-    #[error("parts are not in ascending order")]
-    InvalidPartOrder,
-    /// A part other than the last is below 5 MiB.
-    #[error("part {number} of {size} bytes is smaller than 5 MiB")]
-    EntityTooSmall {
-        /// The part's number.
-        number: u32,
-        /// Its bytes.
-        size: u64,
-    },
-    /// A condition (If-Match, If-None-Match) did not hold when the command was applied.
-    #[error("precondition failed")]
-    PreconditionFailed,
-    /// No such access key or user.
-    #[error("no such key or user")]
-    NoSuchAccessKey,
-    /// The request is not allowed, or no longer.
-    #[error("access denied")]
-    Denied,
-    /// Overload or a memory budget: retry later.
-    #[error("overloaded, retry later: {0}")]
-    SlowDown(String),
-    /// No quorum, no leader, too few disks: retry later.
-    #[error("unavailable: {0}")]
-    Unavailable(String),
-    /// Space is used up.
-    #[error("no space left: {0}")]
-    NoSpace(String),
-    /// More shards are lost or damaged than the redundancy covers.
-    #[error("data damaged: {0}")]
-    Damaged(String),
-    /// A request that can never succeed.
-    #[error("invalid: {0}")]
-    Invalid(String),
-    /// In a tree bucket: the key is no possible path, or a file or directory is in its way.
-    #[error("the key does not fit into the tree: {0}")]
-    PathConflict(String),
-    /// The quota of what is named here is used up.
-    #[error("the quota of {0} is used up")]
-    QuotaExceeded(String),
-    /// The key has no such version.
-    #[error("version does not exist")]
-    NoSuchVersion,
-    /// The version that was found is a delete marker.
-    #[error("the version is a delete marker")]
-    DeleteMarker {
-        /// The marker's version id.
-        version: String,
-        /// Milliseconds since 1970.
-        modified_ms: u64,
-        /// It was asked for by its id.
-        is_named: bool,
-    },
-    /// Object lock protects the version.
-    #[error("the version is locked")]
-    Locked,
-    /// The bucket's kind, versioning or object lock does not allow it.
-    #[error("{0}")]
-    BucketState(String),
-    /// The object has changed since it was read: read it again.
-    #[error("the object has changed")]
-    Replaced,
-}
 
 /// A bucket.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -214,7 +118,7 @@ pub struct ObjectInfo {
     /// The parts it was completed from, in order; empty otherwise.
     pub parts: Vec<ObjectPart>,
     /// Where the bytes are.
-    pub(super) body: super::body::Body,
+    pub(super) body: crate::blob::body::Body,
     /// The unwrapped key of an encrypted object, which the caller sets before it reads the bytes.
     pub data_key: Option<crypto::data_key::DataKey>,
 }
@@ -355,19 +259,4 @@ pub struct PartsPage {
     pub parts: Vec<PartInfo>,
     /// More pages follow.
     pub truncated: bool,
-}
-
-/// An access key; the secret only where a caller must verify or show it.
-#[derive(Clone)]
-pub struct AccessKey {
-    /// The public half.
-    pub access_key: String,
-    /// The secret half.
-    pub secret_key: crypto::secret::Secret<String>,
-    /// The user it belongs to.
-    pub user: String,
-    /// The root user may do everything.
-    pub is_root: bool,
-    /// Milliseconds since 1970.
-    pub created_ms: u64,
 }

@@ -7,7 +7,8 @@ use futures_util::future::LocalBoxFuture;
 use proto::account::Generations;
 use proto::event::EventOrigin;
 
-use super::api::{ObjectError, ObjectMeta};
+use super::api::ObjectMeta;
+use crate::error::ObjectError;
 
 /// Judges one request.
 pub trait Authorizer {

@@ -1,10 +1,10 @@
 //! Storage classes: writing in a class's redundancy, and the worker that copies bytes for lifecycle transitions.
 
-use std::rc::Rc;
 use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
 use platform::worker::{Next, Worker};
+use proto::keys::partition_of;
 use proto::meta::NewBody;
 use proto::operations::Body as CommandBody;
 use proto::query::AskObject;
@@ -14,12 +14,13 @@ use proto::{ask, class};
 use types::ids::Partition;
 use types::redundancy::ChunkPolicy;
 
-use super::api::{BucketInfo, ObjectError};
-use super::body::Body;
-use super::reader::ObjectReader;
-use super::writer::ObjectWriter;
-use super::{Objects, partition_of};
+use super::Objects;
+use super::api::BucketInfo;
+use crate::blob::body::Body;
+use crate::blob::reader::BlobReader;
+use crate::blob::writer::BlobWriter;
 use crate::chunk::writer::Pin;
+use crate::error::ObjectError;
 
 /// How often an idle worker asks the leader for transitions.
 const POLL: Duration = Duration::from_secs(3);
@@ -30,9 +31,9 @@ impl Objects {
     /// # Errors
     /// `Unavailable`.
     #[boxed(?Send)]
-    pub async fn class_writer(&self, bucket: &BucketInfo, class: &str) -> Result<ObjectWriter, ObjectError> {
+    pub async fn class_writer(&self, bucket: &BucketInfo, class: &str) -> Result<BlobWriter, ObjectError> {
         if class.is_empty() {
-            return Ok(self.writer(bucket, None));
+            return Ok(self.writer(bucket));
         }
         Ok(self.writer_in(partition_of(bucket.id), &self.cluster().await?, class))
     }
@@ -42,11 +43,11 @@ impl Objects {
         self.0.meta.platform().spawn_worker(TransitionWorker { objects: self.clone(), moved: 0 }).detach();
     }
 
-    fn writer_in(&self, partition: Partition, cluster: &ClusterRow, name: &str) -> ObjectWriter {
-        let mut writer = ObjectWriter::new(Rc::clone(&self.0), partition);
+    fn writer_in(&self, partition: Partition, cluster: &ClusterRow, name: &str) -> BlobWriter {
+        let mut writer = BlobWriter::new(self.blobs(), partition);
         if let Some((class, redundancy)) = class::redundancy(cluster, name) {
             // Inline bytes are only as safe as the cluster's own redundancy.
-            if redundancy.parity() > self.policy().parity() {
+            if redundancy.parity() > self.blobs().config().policy.parity() {
                 writer.inline_max = 0;
             }
             writer.policy = ChunkPolicy { class, ..redundancy.into() };
@@ -109,7 +110,7 @@ impl TransitionWorker {
             .object
             .filter(|row| target.matches(row) && row.meta.storage_class != class)
             .ok_or(ObjectError::Replaced)?;
-        context.reader.learn(view.chunks);
+        context.blobs.reader().learn(view.chunks);
         // The new chunks must not be released before the command is applied.
         let (partition, mut pins) = (partition_of(target.bucket), Vec::new());
         for (part, blob) in row.body.blobs.iter().zip(&view.blobs) {
@@ -127,15 +128,9 @@ impl TransitionWorker {
         &self,
         number: u64,
         blob: &BlobRow,
-        mut writer: ObjectWriter,
+        mut writer: BlobWriter,
     ) -> Result<(NewBody, Vec<Pin>), ObjectError> {
-        let context = &self.objects.0;
-        let mut reader = ObjectReader::new(
-            context.meta.clone(),
-            context.reader.clone(),
-            &Body::of_extents(number, blob),
-            0..u64::MAX,
-        );
+        let mut reader = BlobReader::new(self.objects.blobs(), &Body::of_extents(number, blob), 0..u64::MAX);
         writer.inline_max = 0;
         while let Some(bytes) = reader.next().await? {
             writer.write(bytes).await?;

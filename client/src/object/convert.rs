@@ -4,16 +4,9 @@ use std::collections::BTreeMap;
 
 use proto::meta::Conditions;
 use proto::query::{AskObjects, ListedObject, ListedPart, ListedUpload};
-use proto::refusal::Refusal;
 use proto::rows::{BucketRow, MetaRow, Pair, PartBound};
-use proto::tree::errno::Errno;
 
-use super::api::{
-    BucketInfo, ListQuery, ObjectError, ObjectMeta, ObjectPart, ObjectSummary, PartInfo, UploadInfo, WriteConditions,
-};
-use crate::chunk::reader::ReadError;
-use crate::chunk::writer::WriteError;
-use crate::meta::MetaError;
+use super::api::{BucketInfo, ListQuery, ObjectMeta, ObjectPart, ObjectSummary, PartInfo, UploadInfo, WriteConditions};
 
 pub(super) fn pairs(map: &BTreeMap<String, String>) -> Vec<Pair> {
     map.iter().map(|(name, value)| Pair { name: name.clone(), value: value.clone() }).collect()
@@ -135,79 +128,5 @@ pub(super) fn part(listed: ListedPart) -> PartInfo {
         etag: listed.row.etag,
         modified_ms: listed.row.modified_ms,
         checksums: map(listed.row.checksums),
-    }
-}
-
-impl From<MetaError> for ObjectError {
-    fn from(error: MetaError) -> ObjectError {
-        match error {
-            MetaError::Unavailable(text) => ObjectError::Unavailable(text),
-            MetaError::SessionEnded => ObjectError::Unavailable("the session has ended, retry".into()),
-            MetaError::Failed(failure) if failure.code == proto::service::code::FULL => {
-                ObjectError::NoSpace(failure.text)
-            }
-            MetaError::Failed(failure) if failure.code == proto::service::code::BUSY => {
-                ObjectError::SlowDown(failure.text)
-            }
-            // The cluster's feature level is too low for the operation.
-            MetaError::Failed(failure) if failure.code == proto::service::code::CONFLICT => {
-                ObjectError::Trash(failure.text)
-            }
-            MetaError::Failed(failure) => ObjectError::Unavailable(failure.text),
-            MetaError::Refused { refusal, text } => refused(refusal, text),
-        }
-    }
-}
-
-fn refused(refusal: Refusal, text: String) -> ObjectError {
-    match refusal {
-        Refusal::NoBucket => ObjectError::NoSuchBucket,
-        Refusal::BucketExists => ObjectError::BucketAlreadyExists,
-        Refusal::BucketYours => ObjectError::BucketAlreadyOwnedByYou,
-        Refusal::BucketNotEmpty => ObjectError::BucketNotEmpty,
-        Refusal::NoKey => ObjectError::NoSuchKey,
-        Refusal::NoUpload => ObjectError::NoSuchUpload,
-        Refusal::InvalidPart { number } => ObjectError::InvalidPart { number },
-        Refusal::PartOrder => ObjectError::InvalidPartOrder,
-        Refusal::PartTooSmall { number, size } => ObjectError::EntityTooSmall { number, size },
-        Refusal::Precondition => ObjectError::PreconditionFailed,
-        Refusal::Locked => ObjectError::Locked,
-        Refusal::Quota => ObjectError::QuotaExceeded(text),
-        Refusal::BucketState => ObjectError::BucketState(text),
-        Refusal::Replaced => ObjectError::Replaced,
-        Refusal::Trash => ObjectError::Trash(text),
-        Refusal::NoAccessKey => ObjectError::NoSuchAccessKey,
-        Refusal::Chunk | Refusal::NotInitialised | Refusal::Disk | Refusal::Epoch => ObjectError::Unavailable(text),
-        Refusal::Tree(Errno::Quota) => ObjectError::QuotaExceeded("a directory above this key".into()),
-        Refusal::Tree(Errno::NoSpace) => ObjectError::NoSpace("the tree is full".into()),
-        Refusal::Tree(Errno::Io) => ObjectError::Damaged("rows of the tree are missing".into()),
-        Refusal::Tree(Errno::Range) => {
-            ObjectError::Invalid("names of metadata have at most 250 bytes in a tree bucket".into())
-        }
-        Refusal::Tree(Errno::Invalid) => {
-            ObjectError::PathConflict("a part of it is empty, . or .., or holds NUL".into())
-        }
-        Refusal::Tree(errno) => ObjectError::PathConflict(errno.to_string()),
-        _ => ObjectError::Invalid(text),
-    }
-}
-
-impl From<WriteError> for ObjectError {
-    fn from(error: WriteError) -> ObjectError {
-        match error {
-            WriteError::Unavailable(text) => ObjectError::Unavailable(text),
-            WriteError::NoSpace(text) => ObjectError::NoSpace(text),
-            WriteError::SessionEnded => ObjectError::Unavailable("the session has ended, retry".into()),
-        }
-    }
-}
-
-impl From<ReadError> for ObjectError {
-    fn from(error: ReadError) -> ObjectError {
-        match error {
-            ReadError::Gone(_) => ObjectError::NoSuchKey,
-            ReadError::TooFewShards(text) => ObjectError::Unavailable(text),
-            ReadError::Meta(error) => error.into(),
-        }
     }
 }

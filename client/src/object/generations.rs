@@ -5,12 +5,14 @@
 
 use async_recursion::async_recursion as boxed;
 use proto::ask::{self, View};
+use proto::keys::partition_of;
 use proto::operations::{Ask, Body};
 use proto::outcome::Outcome;
 use proto::refusal::Refusal;
 
-use super::api::{BucketInfo, ObjectError};
-use super::{Objects, partition_of};
+use super::Objects;
+use super::api::BucketInfo;
+use crate::error::ObjectError;
 use crate::meta::MetaError;
 
 /// How often one query or command is judged again before its client is asked to retry.

@@ -3,25 +3,17 @@
 //! Every PUT takes two steps: append to chunks, then one command. Nothing is visible before that command; dropping a
 //! writer leaves bytes that are reclaimed later. Conditions are decided where the command is applied.
 
-mod access;
-pub mod accounts;
 pub mod api;
 pub mod authorizer;
-pub mod body;
-mod cipher;
 mod classes;
 mod convert;
 mod generations;
-mod lookups;
 mod multipart;
-pub mod reader;
 pub mod settings;
 mod trash;
 pub mod version_id;
 pub mod versions;
-pub mod writer;
 
-use std::cell::Cell;
 use std::num::NonZeroUsize;
 use std::ops::Range;
 use std::rc::Rc;
@@ -29,6 +21,7 @@ use std::rc::Rc;
 use async_recursion::async_recursion as boxed;
 use proto::ask::{self, TypedQuery};
 use proto::bucket::{ConfigureBucket, SettingEntry};
+use proto::keys::partition_of;
 use proto::level;
 use proto::meta::{CreateBucket, DeleteBucket, PutObject};
 use proto::operations::Body as CommandBody;
@@ -39,61 +32,32 @@ use proto::version::VersionRef;
 use types::checksum::crc32;
 use types::ids::Partition;
 use types::names::{BucketName, ObjectKey};
-use types::redundancy::Redundancy;
 
-use self::api::{
-    AccessKey, BucketInfo, ListPage, ListQuery, ObjectError, ObjectInfo, ObjectMeta, Unfinished, WriteConditions,
-};
-use self::body::Body;
-use self::lookups::{ChangeCount, LookupCache};
-use self::reader::ObjectReader;
+use self::api::{BucketInfo, ListPage, ListQuery, ObjectInfo, ObjectMeta, Unfinished, WriteConditions};
 use self::settings::BucketSettings;
-use self::writer::ObjectWriter;
-use crate::chunk::packer::Packer;
+use crate::accounts::Accounts;
+use crate::blob::body::Body;
+use crate::blob::reader::BlobReader;
+use crate::blob::writer::BlobWriter;
+use crate::blob::{BlobConfig, Blobs};
 use crate::chunk::reader::ChunkReader;
 use crate::chunk::writer::ChunkWriter;
+use crate::error::ObjectError;
 use crate::kms::ClusterKms;
+use crate::level::KnownLevel;
+use crate::lookups::{ChangeCount, LookupCache};
 use crate::meta::MetaClient;
-use crate::redundancy;
 
 /// How long a bucket lookup is cached. Commands check the bucket again when they are applied.
 const BUCKET_CACHED: std::time::Duration = std::time::Duration::from_secs(2);
-/// Capacities of the bucket cache and the access key cache.
 const BUCKETS_MAX: NonZeroUsize = NonZeroUsize::new(1000).unwrap();
-const KEYS_MAX: NonZeroUsize = NonZeroUsize::new(10_000).unwrap();
-
-/// Settings of the object layer.
-#[derive(Clone, Copy, Debug)]
-pub struct ObjectConfig {
-    /// Redundancy of large data; small data gets enough copies to survive as many losses.
-    pub policy: Redundancy,
-    /// Bodies up to this many bytes are stored inline in the command; 0 = none.
-    pub inline_max: usize,
-    /// Logical bytes of one append of large data.
-    pub append_unit: usize,
-}
-
-impl ObjectConfig {
-    /// Defaults for a policy, with `metadata_copies` replicas of the metadata: bodies are inlined
-    /// only if the metadata has at least as many copies as they ask for.
-    pub fn new(policy: Redundancy, metadata_copies: usize) -> ObjectConfig {
-        let inline = metadata_copies >= policy.small().policy.shards();
-        ObjectConfig { policy, inline_max: if inline { 8 << 10 } else { 0 }, append_unit: 1 << 20 }
-    }
-}
 
 struct ObjectContext {
     meta: MetaClient,
-    writer: ChunkWriter,
-    packer: Packer,
-    reader: ChunkReader,
-    policy: Cell<Redundancy>,
-    inline_max: usize,
-    append_unit: usize,
+    blobs: Blobs,
+    accounts: Accounts,
     partitions: u32,
-    /// The highest feature level that the cluster was seen at.
-    level: Cell<u64>,
-    keys: LookupCache<AccessKey>,
+    level: Rc<KnownLevel>,
     buckets: LookupCache<BucketInfo>,
     changes: ChangeCount,
 }
@@ -101,11 +65,6 @@ struct ObjectContext {
 /// The object layer of one reactor. Cheap to clone, not `Send`.
 #[derive(Clone)]
 pub struct Objects(Rc<ObjectContext>);
-
-/// A bucket's id encodes its partition.
-fn partition_of(bucket: u64) -> Partition {
-    Partition((bucket >> 48) as u16)
-}
 
 /// The object in the outcome of a write.
 fn committed(bucket: &BucketInfo, key: &ObjectKey, row: Option<ObjectRow>) -> Result<ObjectInfo, ObjectError> {
@@ -136,17 +95,16 @@ impl Objects {
         writer: ChunkWriter,
         reader: ChunkReader,
         cluster: &ClusterRow,
-        config: ObjectConfig,
+        config: BlobConfig,
     ) -> Objects {
         Objects::build(meta, writer, reader, cluster, config, ChangeCount::default())
     }
 
     /// Makes the object layer of another reactor of this process, from that reactor's chunk layer.
     pub fn for_other_reactor(&self) -> impl FnOnce(MetaClient, ChunkWriter, ChunkReader) -> Objects + Send + use<> {
-        let ObjectContext { inline_max, append_unit, partitions, .. } = *self.0;
-        let cluster = ClusterRow { partitions, feature_level: self.0.level.get(), ..ClusterRow::default() };
-        let (config, changes) =
-            (ObjectConfig { policy: self.policy(), inline_max, append_unit }, self.0.changes.clone());
+        let (partitions, feature_level) = (self.0.partitions, self.0.level.seen());
+        let cluster = ClusterRow { partitions, feature_level, ..ClusterRow::default() };
+        let (config, changes) = (self.0.blobs.config(), self.0.changes.clone());
         move |meta, writer, reader| Objects::build(meta, writer, reader, &cluster, config, changes)
     }
 
@@ -155,48 +113,34 @@ impl Objects {
         writer: ChunkWriter,
         reader: ChunkReader,
         cluster: &ClusterRow,
-        config: ObjectConfig,
+        config: BlobConfig,
         changes: ChangeCount,
     ) -> Objects {
-        let clock = meta.platform().clock().clone();
+        let level = Rc::new(KnownLevel::new(&meta, cluster.feature_level));
         Objects(Rc::new(ObjectContext {
-            meta,
-            packer: Packer::new(writer.clone()),
-            writer,
-            reader,
-            policy: Cell::new(config.policy),
-            inline_max: config.inline_max,
-            append_unit: config.append_unit,
+            blobs: Blobs::new(meta.clone(), writer, reader, config),
+            accounts: Accounts::new(&meta, &level, &changes),
+            buckets: LookupCache::new(BUCKETS_MAX, BUCKET_CACHED, meta.platform().clock(), &changes),
             partitions: cluster.partitions.max(1),
-            level: Cell::new(cluster.feature_level),
-            keys: LookupCache::new(KEYS_MAX, access::CACHED, &clock, &changes),
-            buckets: LookupCache::new(BUCKETS_MAX, BUCKET_CACHED, &clock, &changes),
+            meta,
+            level,
             changes,
         }))
     }
 
-    /// The redundancy of what is written now.
-    pub fn policy(&self) -> Redundancy {
-        self.0.policy.get()
+    /// The layer beneath, which mounts share.
+    pub fn blobs(&self) -> &Blobs {
+        &self.0.blobs
     }
 
-    /// Starts a worker that applies changes of the cluster's redundancy to new writes.
-    pub fn follow_policy(&self) {
-        let this = self.clone();
-        redundancy::follow(&self.0.meta, "object-redundancy", move |policy| {
-            this.0.policy.set(policy);
-            this.0.writer.keep_only(policy);
-        });
+    /// The keys and accounts that own buckets.
+    pub fn accounts(&self) -> &Accounts {
+        &self.0.accounts
     }
 
     /// The cluster's own key service.
     pub fn kms(&self) -> ClusterKms {
         ClusterKms(self.0.meta.clone())
-    }
-
-    /// The chunk reader beneath, for counters.
-    pub fn reader(&self) -> &ChunkReader {
-        &self.0.reader
     }
 
     /// Makes a bucket.
@@ -332,11 +276,6 @@ impl Objects {
         self.0.buckets.forget(name);
     }
 
-    /// Rises whenever a reactor of this process changes a bucket, key or account.
-    pub fn change_count(&self) -> u64 {
-        self.0.changes.get()
-    }
-
     /// Makes the next lookup on every reactor ask the leader.
     fn bucket_changed(&self, name: &str) {
         self.forget_bucket(name);
@@ -423,7 +362,7 @@ impl Objects {
             let version = version_id::format(bucket, row.id());
             return Err(ObjectError::DeleteMarker { version, modified_ms: row.modified_ms, is_named });
         }
-        self.0.reader.learn(view.chunks);
+        self.0.blobs.reader().learn(view.chunks);
         let body = match view.tree {
             Some(file) => Body::of_file(bucket.id, *file),
             None => Body::of(&row, &view.blobs),
@@ -436,28 +375,13 @@ impl Objects {
     }
 
     /// Starts reading `range` (bytes, end exclusive, inside the object) of an object.
-    pub fn open(&self, object: &ObjectInfo, range: Range<u64>) -> ObjectReader {
-        ObjectReader::of_object(self.0.meta.clone(), self.0.reader.clone(), object, range)
+    pub fn open(&self, object: &ObjectInfo, range: Range<u64>) -> BlobReader {
+        BlobReader::of_plaintext(&self.0.blobs, &object.body, object.data_key.as_ref(), range)
     }
 
-    /// Stores bytes that will be at `offset` of a file. Only the beginning of a file may travel inside its command.
-    pub(crate) async fn store_run(
-        &self,
-        partition: Partition,
-        offset: u64,
-        parts: &[bytes::Bytes],
-    ) -> Result<(proto::meta::NewBody, Vec<crate::chunk::writer::Pin>), ObjectError> {
-        let mut writer = ObjectWriter::new(Rc::clone(&self.0), partition);
-        writer.inline_max = (writer.inline_max as u64).saturating_sub(offset) as usize;
-        for part in parts {
-            writer.write(part.clone()).await?;
-        }
-        writer.finish().await
-    }
-
-    /// Starts a PUT. `size` is the exact number of bytes that will come, if known.
-    pub fn writer(&self, bucket: &BucketInfo, _size: Option<u64>) -> ObjectWriter {
-        ObjectWriter::new(Rc::clone(&self.0), partition_of(bucket.id))
+    /// Starts a PUT.
+    pub fn writer(&self, bucket: &BucketInfo) -> BlobWriter {
+        BlobWriter::new(&self.0.blobs, partition_of(bucket.id))
     }
 
     /// Commits what was written as the object `key`: durable and visible when this returns.
@@ -470,7 +394,7 @@ impl Objects {
         &self,
         bucket: &BucketInfo,
         key: &ObjectKey,
-        body: ObjectWriter,
+        body: BlobWriter,
         meta: ObjectMeta,
         conditions: &WriteConditions,
     ) -> Result<ObjectInfo, ObjectError> {
@@ -498,10 +422,7 @@ impl Objects {
     }
 
     pub async fn has_level(&self, level: u64) -> Result<bool, ObjectError> {
-        if self.0.level.get() < level {
-            self.0.level.set(self.cluster().await?.feature_level);
-        }
-        Ok(self.0.level.get() >= level)
+        self.0.level.has(level).await
     }
 
     /// Fails unless the cluster has a feature level. An older leader would accept fields that it does not know.
@@ -509,10 +430,7 @@ impl Objects {
     /// # Errors
     /// `Trash`, naming `what` and the remedy.
     pub async fn needs_level(&self, level: u64, what: &str) -> Result<(), ObjectError> {
-        if self.has_level(level).await? {
-            return Ok(());
-        }
-        Err(ObjectError::Trash(format!("the cluster's feature level knows no {what} yet: bixi cluster finalize")))
+        self.0.level.require(level, what).await
     }
 
     /// A page of a listing.

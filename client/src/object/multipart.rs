@@ -11,12 +11,12 @@ use proto::query::{AskParts, AskUploads, ListedPart, ListedUpload};
 use types::names::ObjectKey;
 
 use super::api::{
-    BucketInfo, CompletePart, ObjectError, ObjectInfo, ObjectMeta, PartInfo, PartsPage, UploadInfo, UploadsPage,
-    WriteConditions,
+    BucketInfo, CompletePart, ObjectInfo, ObjectMeta, PartInfo, PartsPage, UploadInfo, UploadsPage, WriteConditions,
 };
 use super::convert::{conditions, meta_row, pairs, part, upload, upload_number};
-use super::writer::ObjectWriter;
 use super::{Objects, committed};
+use crate::blob::writer::BlobWriter;
+use crate::error::ObjectError;
 
 impl Objects {
     /// Opens an upload. `checksum_kind` and `meta.checksum_type` are what the client announced
@@ -70,7 +70,7 @@ impl Objects {
         key: &ObjectKey,
         upload_id: &str,
         number: u32,
-        body: ObjectWriter,
+        body: BlobWriter,
         etag: String,
         checksums: BTreeMap<String, String>,
     ) -> Result<PartInfo, ObjectError> {

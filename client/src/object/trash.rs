@@ -4,15 +4,17 @@ use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
 use proto::bucket::SettingEntry;
+use proto::keys::partition_of;
 use proto::operations::Body as CommandBody;
 use proto::outcome::Outcome;
 use proto::trash::{AskTrashedSettings, PurgeBucket, RestoreBucket, TrashBucket, TrashEntry};
 use proto::{ask, level};
 use types::names::BucketName;
 
-use super::api::{BucketInfo, ObjectError, TrashedBucket};
+use super::api::{BucketInfo, TrashedBucket};
 use super::settings::BucketSettings;
-use super::{Objects, convert, partition_of};
+use super::{Objects, convert};
+use crate::error::ObjectError;
 
 fn trashed(entry: TrashEntry) -> TrashedBucket {
     TrashedBucket {

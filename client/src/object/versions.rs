@@ -1,6 +1,7 @@
 //! Operations on versions: list, delete, update, and copy by reference.
 
 use async_recursion::async_recursion as boxed;
+use proto::keys::partition_of;
 use proto::meta::DeleteObject;
 use proto::migration::is_imported;
 use proto::operations::Body as CommandBody;
@@ -11,9 +12,10 @@ use proto::version::{CopyObject, NULL, ObjectUpdate, SHARED_BLOBS_MAX, UpdateObj
 use proto::{ask, level};
 use types::names::ObjectKey;
 
-use super::api::{BucketInfo, ListQuery, ObjectError, ObjectInfo, ObjectMeta, ObjectSummary, WriteConditions};
+use super::api::{BucketInfo, ListQuery, ObjectInfo, ObjectMeta, ObjectSummary, WriteConditions};
 use super::version_id::{self, NULL_ID};
-use super::{Objects, committed, convert, partition_of};
+use super::{Objects, committed, convert};
+use crate::error::ObjectError;
 
 /// What a delete asks for.
 #[derive(Clone, Debug, Default)]

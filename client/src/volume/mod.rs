@@ -11,7 +11,6 @@
 //! - [`snapshots`] freezes the index at a moment and reads it later.
 //! - [`maintenance`] writes checkpoints, compacts, defragments and flattens, when [`planning`] finds that due.
 //! - [`ownership`] attaches and detaches; [`admin`] and [`resize`] are an operator's commands.
-//! - [`owned`] knows which volumes this process has attached.
 //!
 //! Invariants: everything acknowledged is durable, so a flush has nothing to do; a volume has one owner,
 //! and an older one's appends are refused by sealed chunks, its chunks and checkpoints by its epoch.
@@ -28,7 +27,6 @@ mod error;
 mod ids;
 pub mod index;
 mod maintenance;
-pub(crate) mod owned;
 mod ownership;
 mod planning;
 mod resize;
@@ -46,7 +44,6 @@ pub use error::VolumeError;
 pub use ids::{Ownership, SnapshotId};
 pub use index::MappedRange;
 pub use index::mapped::Change;
-pub use owned::Owned;
 pub use ownership::idle::start_idle_maintenance;
 pub use ownership::leaked::start_detach_retries;
 pub use ownership::recover::AttachOptions;

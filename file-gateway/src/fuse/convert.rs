@@ -2,7 +2,7 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use client::file::remote::Result;
+use client::trees::Result;
 use fuser::{FileAttr, FileType, INodeNo, Owner, TimeOrNow};
 use proto::tree::change::{Allocate, Caller, NewTime, RenameMode};
 use proto::tree::errno::Errno;

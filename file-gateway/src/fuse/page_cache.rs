@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::num::NonZeroUsize;
 
 use client::file::handle::Handle;
-use client::file::remote::Result;
+use client::trees::Result;
 use fuser::{INodeNo, Notifier};
 use lru::LruCache;
 use platform::Platform;

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use client::file::dirty::Position;
 use client::file::handle::Handle;
 use client::file::mount::Mount;
-use client::file::remote::Result;
+use client::trees::Result;
 use fuser::{FileHandle, FopenFlags, Notifier};
 use platform::Platform;
 use proto::tree::change::{Allocate, Caller, Create, SetAttributes};

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use client::file::handle::Handle;
 use client::file::mount::Mount;
-use client::file::remote::Result;
+use client::trees::Result;
 use lru::LruCache;
 use platform::clock::Instant;
 

@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
+use client::error::ObjectError;
 use client::file::mount::Mount;
-use client::file::remote::{FOR_EVER, Result, TreeClient};
 use client::file::stalls::Stalls;
 use client::meta::MetaClient;
 use client::object::Objects;
-use client::object::api::ObjectError;
+use client::trees::{FOR_EVER, Result, TreeClient};
 use platform::clock::Instant;
 use platform::worker::{Next, Worker};
 use proto::rows::BucketKind;
@@ -68,7 +68,8 @@ impl Exports {
         if let Some(export) = self.touch(bucket) {
             return Ok(export);
         }
-        let mount = Mount::start_with_stalls(self.tree(bucket), self.objects.clone(), self.stalls.clone()).await?;
+        let mount =
+            Mount::start_with_stalls(self.tree(bucket), self.objects.blobs().clone(), self.stalls.clone()).await?;
         let export = Rc::new(Export::new(mount));
         self.active.borrow_mut().insert(bucket, (Rc::clone(&export), self.now()));
         Ok(export)

@@ -3,7 +3,8 @@
 use std::pin::pin;
 use std::task::{Context, Poll, Waker};
 
-use client::object::api::{AccessKey, ObjectError};
+use client::accounts::keys::AccessKey;
+use client::error::ObjectError;
 use crypto::secret::Secret;
 use http::request::Parts;
 use s3_client::dates;

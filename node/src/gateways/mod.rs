@@ -10,13 +10,14 @@ use block_gateway::nbd;
 use block_gateway::registries::Registries;
 use block_gateway::registry::Registry;
 use client::background;
+use client::blob::BlobConfig;
 use client::chunk::cache::Cache;
 use client::chunk::reader::ChunkReader;
 use client::chunk::shards::Shards;
 use client::chunk::writer::ChunkWriter;
 use client::disks::DiskMap;
 use client::meta::MetaClient;
-use client::object::{ObjectConfig, Objects};
+use client::object::Objects;
 use client::volume::{MaintenanceConfig, VolumeContext, start_detach_retries, start_idle_maintenance};
 use platform::Platform;
 use platform::net::Listener;
@@ -91,7 +92,7 @@ pub fn objects(
     policy: Redundancy,
     replicas: usize,
 ) -> Objects {
-    let config = ObjectConfig::new(policy, replicas);
+    let config = BlobConfig::new(policy, replicas);
     Objects::new(meta.clone(), chunks.writer.clone(), chunks.reader.clone(), row, config)
 }
 

@@ -126,7 +126,7 @@ impl ClientStack {
             meta.peers().register_local(&address, handler.at_home(platform));
             let chunks = ChunkLayer::with_cache(&meta, cache);
             let objects = make_objects(meta.clone(), chunks.writer.clone(), chunks.reader.clone());
-            objects.follow_policy();
+            objects.blobs().follow_policy();
             platform.spawn_worker(SessionKeeper { meta: meta.clone(), first });
             platform.spawn_worker(MemoryRelease::new(&chunks.reader));
             std::future::ready(Remote::new(platform, ClientStack { meta, chunks, objects }))

@@ -4,9 +4,9 @@
 //! and run one at a time.
 
 use client::file::mount::Mount;
-use client::file::remote::TreeClient;
 use client::meta::MetaClient;
 use client::object::Objects;
+use client::trees::TreeClient;
 use proto::tree::change::Dentry;
 use proto::tree::errno::Errno;
 use proto::tree::rows::Attributes;
@@ -39,7 +39,7 @@ impl TreeRestorer {
         };
         meta.set_addresses(tree.meta().addresses());
         let tree = TreeClient::new(meta.clone(), tree.bucket(), TIMEOUT).with_hidden_snapshots();
-        let mount = Mount::start(tree, objects.clone()).await?;
+        let mount = Mount::start(tree, objects.blobs().clone()).await?;
         client::file::restore::restore(&mount, source, to).await.and(mount.stop().await)
     }
 }
@@ -49,6 +49,6 @@ async fn open_session(server: &MetaClient, replicas: usize) -> Result<(MetaClien
     let meta = MetaClient::new(server.peers().clone(), &format!("{}:restore", server.name()), server.addresses());
     meta.platform().spawn_worker(Heartbeat::without_disks(meta.clone()));
     let objects = gateways::objects(&meta, &ChunkLayer::new(&meta, 0), &cluster, policy, replicas);
-    objects.follow_policy();
+    objects.blobs().follow_policy();
     Ok((meta, objects))
 }

@@ -84,7 +84,7 @@ async fn store(gateway: &Rc<Gateway>, stream: &LogStream, lines: Bytes) -> S3Res
     let key = ObjectKey::new(&key_of(gateway, stream))?;
     let mut meta = ObjectMeta { etag: hex_encode(&md5(&lines)), owner: stream.owner.clone(), ..ObjectMeta::default() };
     meta.content.insert("content-type".into(), "text/plain".into());
-    let mut writer = objects.writer(&bucket, None);
+    let mut writer = objects.writer(&bucket);
     let call = Call::internal(gateway, &bucket, key.as_str(), http::HeaderMap::new());
     encryption::begin_object(&call, &bucket, &mut meta, &mut writer).await?;
     writer.write(lines).await?;

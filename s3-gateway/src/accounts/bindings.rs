@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use client::object::api::ObjectError;
+use client::error::ObjectError;
 use policy::binding::{Binding, Bindings, NEVER_HELD};
 use policy::principal::{AccountId, STS};
 use policy::rewrite;

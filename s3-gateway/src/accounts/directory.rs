@@ -9,9 +9,9 @@ use std::num::NonZeroUsize;
 use std::rc::Rc;
 use std::time::Duration;
 
+use client::accounts::AccountChange;
+use client::error::ObjectError;
 use client::object::Objects;
-use client::object::accounts::AccountChange;
-use client::object::api::ObjectError;
 use crypto::hash::base64_decode;
 use crypto::secret::Secret;
 use lru::LruCache;
@@ -108,21 +108,22 @@ impl Directory {
             && noted.is_none_or(|at| self.clock.now().saturating_since(at) > USE_INTERVAL)
         {
             *noted = Some(self.clock.now());
-            self.objects.note_key_use(&identity.access_key, service);
+            self.objects.accounts().note_key_use(&identity.access_key, service);
         }
     }
 
     /// Whether an account of this name has a key, or has had IAM entities.
     pub async fn has_account(&self, name: &str) -> Lookup<bool> {
-        Ok(self.objects.list_access_keys().await?.iter().any(|key| key.user == name)
+        Ok(self.objects.accounts().list_access_keys().await?.iter().any(|key| key.user == name)
             || !name.is_empty() && self.current_account(AccountId::of(name)).await?.row.name == name)
     }
 
     /// An account with every change that has been acknowledged.
     pub async fn current_account(&self, id: AccountId) -> Lookup<Rc<Account>> {
         let cached = self.accounts.borrow_mut().get(&id).map(|cached| cached.account.clone());
-        let change_count = self.objects.change_count();
-        let page = self.objects.account(id.0, cached.as_ref().map_or(0, |account| account.row.generation)).await?;
+        let change_count = self.objects.accounts().change_count();
+        let page =
+            self.objects.accounts().account(id.0, cached.as_ref().map_or(0, |account| account.row.generation)).await?;
         let damaged = |error| ObjectError::Damaged(format!("an IAM entity of account {id} cannot be read: {error}"));
         let account = match cached.filter(|account| account.row == page.row) {
             Some(account) => account,
@@ -135,8 +136,8 @@ impl Directory {
     /// Stores an edited copy of `old`.
     pub async fn store(&self, old: &Account, mut new: Account) -> Lookup<AccountChange> {
         // Its own change raises the count, so the next lookup also sees what other reactors have changed meanwhile.
-        let change_count = self.objects.change_count();
-        let outcome = self.objects.change_account(new.change_from(old)).await?;
+        let change_count = self.objects.accounts().change_count();
+        let outcome = self.objects.accounts().change_account(new.change_from(old)).await?;
         if outcome == AccountChange::Done {
             new.row.generation += 1;
             self.remember(Rc::new(new), change_count);
@@ -155,7 +156,7 @@ impl Directory {
     async fn find<T>(&self, id: AccountId, look: impl Fn(&Account) -> Option<T>) -> Lookup<Option<T>> {
         let cached = self.accounts.borrow_mut().get(&id).cloned();
         let recent = cached.filter(|cached| {
-            cached.change_count == self.objects.change_count()
+            cached.change_count == self.objects.accounts().change_count()
                 && self.clock.now().saturating_since(cached.read_at) < CACHED
         });
         match recent.and_then(|cached| look(&cached.account)) {
@@ -174,10 +175,10 @@ impl Directory {
             }
             self.iam_keys.borrow_mut().pop(access_key);
         }
-        if let Some(key) = self.objects.access_key(access_key).await? {
+        if let Some(key) = self.objects.accounts().access_key(access_key).await? {
             return Ok(Some(key.into()));
         }
-        let Some(row) = self.objects.iam_key(access_key).await? else { return Ok(None) };
+        let Some(row) = self.objects.accounts().iam_key(access_key).await? else { return Ok(None) };
         self.iam_keys.borrow_mut().put(access_key.to_owned(), (AccountId(row.account), None));
         self.find(AccountId(row.account), look).await
     }
@@ -185,7 +186,7 @@ impl Directory {
     fn of_iam_key(&self, account: &Account, access_key: &str) -> Option<Credential> {
         let holder = account.holder(access_key)?;
         let key = holder.keys.get(access_key).filter(|key| key.is_active)?;
-        let secret = self.objects.open_secret(access_key, &base64_decode(&key.sealed_secret)?)?;
+        let secret = self.objects.accounts().open_secret(access_key, &base64_decode(&key.sealed_secret)?)?;
         let mut identity = Identity { access_key: access_key.to_owned(), ..account.identity_of(holder) };
         identity.policies.session.extend(key.policy.iter().map(|document| document.policy(PolicyKind::Identity)));
         Some(Credential { identity, secret })

@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use client::object::api::AccessKey;
+use client::accounts::keys::AccessKey;
 use crypto::secret::Secret;
 use policy::decision::CallerPolicies;
 use policy::principal::{AccountId, Caller};

@@ -45,12 +45,12 @@ impl Token {
     pub fn seal(&self, objects: &Objects, access_key: &str, len_min: usize) -> String {
         let mut json = serde_json::to_vec(self).expect("a token is JSON");
         json.resize(json.len().max(len_min * 3 / 4), b' ');
-        base64_encode(&objects.seal_secret(&binding(access_key), &json))
+        base64_encode(&objects.accounts().seal_secret(&binding(access_key), &json))
     }
 
     /// `None` unless this cluster issued the text together with this access key.
     pub fn open(objects: &Objects, access_key: &str, text: &str) -> Option<Token> {
-        serde_json::from_str(objects.open_secret(&binding(access_key), &base64_decode(text)?)?.expose()).ok()
+        serde_json::from_str(objects.accounts().open_secret(&binding(access_key), &base64_decode(text)?)?.expose()).ok()
     }
 }
 

@@ -20,7 +20,8 @@ mod version2;
 
 use std::fmt::Write as _;
 
-use client::object::api::{AccessKey, ObjectError};
+use client::accounts::keys::AccessKey;
+use client::error::ObjectError;
 use crypto::hash::{constant_time_eq, hex_decode, hex_encode, hmac_sha256, sha256};
 use crypto::secret::Secret;
 use http::request::Parts;

@@ -3,7 +3,7 @@
 use std::pin::pin;
 use std::task::{Context, Poll, Waker};
 
-use client::object::api::AccessKey;
+use client::accounts::keys::AccessKey;
 use crypto::secret::Secret;
 use http::request::Parts;
 use proptest::prelude::{any, proptest};

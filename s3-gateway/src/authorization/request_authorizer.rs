@@ -6,7 +6,8 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 
-use client::object::api::{BucketInfo, ObjectError, ObjectMeta};
+use client::error::ObjectError;
+use client::object::api::{BucketInfo, ObjectMeta};
 use client::object::authorizer::{Authorization, Authorizer};
 use client::object::version_id;
 use futures_util::future::LocalBoxFuture;

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use client::object::writer::ObjectWriter;
+use client::blob::writer::BlobWriter;
 use crypto::hash::{base64_decode, base64_encode, hex_encode};
 use http::HeaderMap;
 
@@ -51,7 +51,7 @@ pub fn expected(headers: &HeaderMap) -> S3Result<Expected> {
 pub async fn into_writer(
     gateway: &Gateway,
     payload: &mut Payload,
-    writer: &mut ObjectWriter,
+    writer: &mut BlobWriter,
     expected: &Expected,
     store: Option<ChecksumKind>,
     mut default: DefaultChecksum,
@@ -98,7 +98,7 @@ impl Receiver {
     }
 
     /// Takes a piece.
-    pub async fn push(&mut self, piece: Bytes, writer: &mut ObjectWriter) -> S3Result<()> {
+    pub async fn push(&mut self, piece: Bytes, writer: &mut BlobWriter) -> S3Result<()> {
         self.len += piece.len() as u64;
         self.default.update(&piece);
         self.pipeline.update(&piece).await?;

@@ -4,8 +4,9 @@
 
 use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
+use client::error::ObjectError;
 use client::kms::{KeyUse, KmsError};
-use client::object::api::{BucketInfo, ObjectError, ObjectMeta};
+use client::object::api::{BucketInfo, ObjectMeta};
 use crypto::data_key::{DataKey, WrappingKey};
 use crypto::suite::gcm::GcmSuite;
 use proto::encryption::{DEFAULT_KEY, ObjectEncryption, SseKind, SseMethod};

@@ -7,8 +7,8 @@ pub mod envelope;
 pub mod key_id;
 pub mod request;
 
+use client::blob::writer::BlobWriter;
 use client::object::api::{BucketInfo, ObjectInfo, ObjectMeta, UploadInfo};
-use client::object::writer::ObjectWriter;
 use crypto::data_key::DataKey;
 use http::HeaderMap;
 use proto::bucket::SettingKind;
@@ -63,7 +63,7 @@ pub async fn begin_object(
     call: &Call,
     bucket: &BucketInfo,
     meta: &mut ObjectMeta,
-    writer: &mut ObjectWriter,
+    writer: &mut BlobWriter,
 ) -> S3Result<()> {
     if let Some(key) = new_key(call, bucket, meta).await? {
         writer.encrypt(&key, 0);
@@ -89,7 +89,7 @@ pub async fn begin_part(
     bucket: &BucketInfo,
     upload: &UploadInfo,
     number: u32,
-    writer: &mut ObjectWriter,
+    writer: &mut BlobWriter,
 ) -> S3Result<()> {
     match upload_key(call, bucket, upload).await? {
         Some(key) => writer.encrypt(&key, number),

@@ -7,7 +7,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
-use client::object::reader::ObjectReader;
+use client::blob::reader::BlobReader;
 use futures_util::stream::{self, Stream};
 use http::{HeaderMap, HeaderValue, StatusCode};
 use http_body::{Body, Frame, SizeHint};
@@ -119,7 +119,7 @@ impl Reply {
 
 impl ObjectStream {
     /// `first` has been read already; `left` counts it and all that follow.
-    pub fn new(first: Bytes, reader: ObjectReader, left: u64, reservation: MemoryReservation) -> ObjectStream {
+    pub fn new(first: Bytes, reader: BlobReader, left: u64, reservation: MemoryReservation) -> ObjectStream {
         let rest = stream::unfold(Some(reader), |reader| async move {
             let mut reader = reader?;
             match reader.next().await {

@@ -61,7 +61,7 @@ pub fn list(call: &mut IamCall<'_>) -> S3Result<()> {
 /// Reads what [`last_used`] needs, which is not part of the account.
 pub async fn last_use(request: &QueryRequest<'_>) -> S3Result<Option<IamKeyRow>> {
     let Some(id) = request.parameters.text("AccessKeyId", 128)? else { return Ok(None) };
-    Ok(request.gateway.objects.iam_key(id).await?)
+    Ok(request.gateway.objects.accounts().iam_key(id).await?)
 }
 
 pub fn last_used(call: &mut IamCall<'_>) -> S3Result<()> {
@@ -85,7 +85,7 @@ fn add(call: &mut IamCall<'_>, id: &str, secret: &str, policy: Option<Document>)
     if call.account.holder(id).is_some() {
         return Err(taken());
     }
-    let sealed_secret = base64_encode(&call.request.gateway.objects.seal_secret(id, secret.as_bytes()));
+    let sealed_secret = base64_encode(&call.request.gateway.objects.accounts().seal_secret(id, secret.as_bytes()));
     let key = Key { sealed_secret, is_active: true, created_ms: call.request.now_ms, policy };
     call.set(|user| drop(user.keys.insert(id.to_owned(), key)))
 }

@@ -27,7 +27,7 @@ mod sts;
 
 use std::rc::Rc;
 
-use client::object::accounts::AccountChange;
+use client::accounts::AccountChange;
 use crypto::hash::{hex_encode, sha256};
 use http::request::Parts;
 use http::{Method, StatusCode};

@@ -45,7 +45,7 @@ pub async fn run(request: &QueryRequest<'_>) -> S3Result<Writer> {
         "ProvidedContexts",
         "ProviderId",
     ])?;
-    request.gateway.objects.needs_accounts().await?;
+    request.gateway.objects.accounts().needs_accounts().await?;
     match parameters.action() {
         UNSIGNED_ACTION => assume_with_web_identity(request, &mut out).await?,
         "GetSessionToken" => own_session(request, duration_s(request, 12 * HOUR_S, 36 * HOUR_S)?, &mut out).await?,

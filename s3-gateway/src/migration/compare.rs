@@ -4,9 +4,9 @@
 use std::collections::BTreeMap;
 
 use admin_api::migration::{Comparison, Expiry, ObjectCount};
-use client::object::Objects;
-use client::object::api::{BucketInfo, ListQuery, ObjectError, ObjectSummary};
-use client::object::version_id;
+use client::error::ObjectError;
+use client::object::api::{BucketInfo, ListQuery, ObjectSummary};
+use client::object::{Objects, version_id};
 use proto::migration::is_imported;
 use types::names::ObjectKey;
 

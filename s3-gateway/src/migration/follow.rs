@@ -4,7 +4,8 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
-use client::object::api::{BucketInfo, ObjectError, ObjectMeta};
+use client::error::ObjectError;
+use client::object::api::{BucketInfo, ObjectMeta};
 use futures_util::stream;
 use proto::bucket::SettingKind;
 use types::names::{BucketName, ObjectKey};

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use client::object::api::{BucketInfo, ListPage, ListQuery, ObjectError, ObjectSummary};
+use client::error::ObjectError;
+use client::object::api::{BucketInfo, ListPage, ListQuery, ObjectSummary};
 use types::names::ObjectKey;
 
 use super::pages::ObjectPages;

@@ -9,7 +9,8 @@ use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 
-use client::object::api::{BucketInfo, CompletePart, ObjectError, ObjectInfo, ObjectSummary, WriteConditions};
+use client::error::ObjectError;
+use client::object::api::{BucketInfo, CompletePart, ObjectInfo, ObjectSummary, WriteConditions};
 use client::object::versions::Deletion;
 use crypto::hash::{Md5, base64_encode, hex_encode};
 use http::HeaderMap;

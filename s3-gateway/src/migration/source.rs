@@ -95,7 +95,8 @@ impl Source {
             }
             _ => return Err(S3Error::new(Code::InvalidArgument, "The source must be an http or https URL.")),
         };
-        let secret_key = gateway.objects.open_secret(SEALED_FOR, &row.sealed_secret).ok_or(Code::InternalError)?;
+        let secret_key =
+            gateway.objects.accounts().open_secret(SEALED_FOR, &row.sealed_secret).ok_or(Code::InternalError)?;
         let credentials = Credentials { access_key: row.access_key.clone(), secret_key };
         let endpoint = Endpoint { addr: address.into(), tls };
         Ok(Source {

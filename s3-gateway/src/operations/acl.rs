@@ -1,6 +1,7 @@
 //! ACLs of buckets and objects, and the owner of a new object.
 
-use client::object::api::{BucketInfo, ObjectError, ObjectMeta};
+use client::error::ObjectError;
+use client::object::api::{BucketInfo, ObjectMeta};
 use policy::acl::{Acl, Grantee, ObjectOwnership};
 use proto::bucket::{SettingEntry, SettingKind};
 use proto::version::ObjectUpdate;

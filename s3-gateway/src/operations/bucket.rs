@@ -1,6 +1,7 @@
 //! Buckets: list, create, head, delete, location.
 
-use client::object::api::{BucketInfo, ObjectError};
+use client::error::ObjectError;
+use client::object::api::BucketInfo;
 use http::StatusCode;
 use proto::bucket::SettingEntry;
 use proto::lock::DefaultRetention;

@@ -6,7 +6,8 @@
 
 use std::collections::BTreeMap;
 
-use client::object::api::{BucketInfo, CompletePart, ObjectError, ObjectInfo, PartInfo, UploadInfo};
+use client::error::ObjectError;
+use client::object::api::{BucketInfo, CompletePart, ObjectInfo, PartInfo, UploadInfo};
 use crypto::hash::{base64_decode, base64_encode, hex_decode, hex_encode};
 use s3_client::xml::read::{self, Element, Limits};
 use s3_client::xml::write::Writer;

@@ -7,8 +7,9 @@ use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
-use client::object::api::{BucketInfo, ObjectError, ObjectInfo, ObjectMeta};
-use client::object::writer::ObjectWriter;
+use client::blob::writer::BlobWriter;
+use client::error::ObjectError;
+use client::object::api::{BucketInfo, ObjectInfo, ObjectMeta};
 use proto::rows::{BucketKind, Versioning};
 use s3_client::uri;
 use s3_client::xml::write::Writer;
@@ -297,7 +298,7 @@ async fn stream(
     call: &Call,
     info: &ObjectInfo,
     range: Range<u64>,
-    writer: &mut ObjectWriter,
+    writer: &mut BlobWriter,
     kind: Option<ChecksumKind>,
     mut default: DefaultChecksum,
 ) -> S3Result<Received> {

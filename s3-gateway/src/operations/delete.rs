@@ -1,6 +1,7 @@
 //! DeleteObject and DeleteObjects.
 
-use client::object::api::{BucketInfo, ObjectError, WriteConditions};
+use client::error::ObjectError;
+use client::object::api::{BucketInfo, WriteConditions};
 use client::object::versions::Deletion;
 use futures_util::StreamExt;
 use http::StatusCode;

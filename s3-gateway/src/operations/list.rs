@@ -3,7 +3,8 @@
 //! Keys come in byte order. A continuation token is the last name of the page before, in base64;
 //! it is checked, not trusted: any name is a fine place to go on from.
 
-use client::object::api::{BucketInfo, ListPage, ListQuery, ObjectError, ObjectSummary};
+use client::error::ObjectError;
+use client::object::api::{BucketInfo, ListPage, ListQuery, ObjectSummary};
 use crypto::hash::{base64_decode, base64_encode};
 use s3_client::uri::{self, Query};
 use s3_client::xml::write::Writer;

@@ -3,7 +3,7 @@
 //! Their clients sign for another service or for no region. A signature error would send their users looking for a
 //! wrong key, so most are refused before they are authenticated.
 
-use client::object::api::ObjectError;
+use client::error::ObjectError;
 use http::Method;
 use http::request::Parts;
 use telemetry::audit::note::AuditNote;

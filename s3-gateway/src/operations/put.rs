@@ -1,16 +1,16 @@
 //! PutObject: stream, check, commit.
 
-use client::object::api::{BucketInfo, ObjectError, WriteConditions};
+use client::error::ObjectError;
+use client::object::api::{BucketInfo, WriteConditions};
 use types::names::ObjectKey;
 
 use super::write;
 use crate::body::default_checksum::DefaultChecksum;
 use crate::body::{checksum, receive};
-use crate::encryption;
 use crate::errors::{Code, S3Error, S3Result};
 use crate::gateway::Call;
-use crate::headers;
 use crate::http::reply::Reply;
+use crate::{encryption, headers};
 
 /// `PUT /BUCKET/KEY`.
 pub async fn object(call: &mut Call) -> S3Result<Reply> {

@@ -1,6 +1,7 @@
 //! A bucket's versioning, and the version that a request names.
 
-use client::object::api::{BucketInfo, ObjectError, ObjectInfo};
+use client::error::ObjectError;
+use client::object::api::{BucketInfo, ObjectInfo};
 use client::object::version_id::{self, NULL_ID};
 use http::HeaderMap;
 use proto::rows::Versioning;

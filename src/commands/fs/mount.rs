@@ -10,7 +10,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use clap::Args;
-use client::file::remote::FOR_EVER;
+use client::trees::FOR_EVER;
 use file_gateway::fuse::session::{Options, Session};
 use futures_util::future::select;
 use platform::Platform;

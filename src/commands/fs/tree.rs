@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use admin_api::trees::GetTree;
 use client::file::mount::Mount;
-use client::file::remote::TreeClient;
+use client::trees::TreeClient;
 use node::gateways::{self, ChunkLayer};
 use platform::Platform;
 use proto::tree::errno::Errno;
@@ -46,8 +46,8 @@ impl Tree {
         let (cluster, policy) = gateways::cluster(meta).await?;
         let objects =
             gateways::objects(meta, &ChunkLayer::new(meta, CACHE_BYTES), &cluster, policy, self.metadata_copies);
-        objects.follow_policy();
-        Mount::start(self.client.clone(), objects).await.map_err(failure("cannot register the mount"))
+        objects.blobs().follow_policy();
+        Mount::start(self.client.clone(), objects.blobs().clone()).await.map_err(failure("cannot register the mount"))
     }
 }
 

@@ -5,7 +5,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use client::object::api::{ObjectError, WriteConditions};
+use client::error::ObjectError;
+use client::object::api::WriteConditions;
 use erasure::Coder;
 use metaserver::server::MetaServer;
 use platform::clock::Clock;

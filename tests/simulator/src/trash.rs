@@ -7,8 +7,9 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use client::error::ObjectError;
 use client::object::Objects;
-use client::object::api::{BucketInfo, CompletePart, ObjectError, ObjectMeta, WriteConditions};
+use client::object::api::{BucketInfo, CompletePart, ObjectMeta, WriteConditions};
 use platform::Platform;
 use types::names::{BucketName, ObjectKey};
 
@@ -125,7 +126,7 @@ impl Trasher {
 
     async fn put(&self, bucket: &BucketInfo, number: u64) -> Result<Put, ObjectError> {
         let put = self.new_value(object_key(number));
-        let mut writer = self.objects.writer(bucket, Some(put.size));
+        let mut writer = self.objects.writer(bucket);
         writer.write(content(put.value, put.size as usize)).await?;
         let meta = ObjectMeta { etag: etag(put.value), ..ObjectMeta::default() };
         self.objects.put(bucket, &put.key, writer, meta, &WriteConditions::default()).await?;
@@ -140,7 +141,7 @@ impl Trasher {
     async fn begin_upload(&self, bucket: &BucketInfo) -> Result<(ObjectKey, String, Put), ObjectError> {
         let put = self.new_value(object_key(99));
         let upload = self.objects.create_upload(bucket, &put.key, ObjectMeta::default(), "").await?;
-        let mut writer = self.objects.writer(bucket, Some(put.size));
+        let mut writer = self.objects.writer(bucket);
         writer.write(content(put.value, put.size as usize)).await?;
         let id = upload.upload_id;
         self.objects.put_part(bucket, &put.key, &id, 1, writer, "part".into(), Default::default()).await?;

@@ -5,10 +5,11 @@
 
 use std::rc::Rc;
 
+use client::blob::writer::BlobWriter;
+use client::error::ObjectError;
 use client::object::Objects;
-use client::object::api::{BucketInfo, CompletePart, ListQuery, ObjectError, ObjectMeta, WriteConditions};
+use client::object::api::{BucketInfo, CompletePart, ListQuery, ObjectMeta, WriteConditions};
 use client::object::versions::Deletion;
-use client::object::writer::ObjectWriter;
 use platform::Platform;
 use platform::clock::Instant;
 use types::names::{BucketName, ObjectKey};
@@ -140,7 +141,7 @@ impl Actor {
         }
     }
 
-    async fn fill(&self, writer: &mut ObjectWriter, value: u64, from: u64, to: u64) -> Result<(), ObjectError> {
+    async fn fill(&self, writer: &mut BlobWriter, value: u64, from: u64, to: u64) -> Result<(), ObjectError> {
         let mut bytes = content(value, to as usize).slice(from as usize..);
         while !bytes.is_empty() {
             let len = (self.cluster.draw.between(1 << 10, 512 << 10) as usize).min(bytes.len());
@@ -159,7 +160,7 @@ impl Actor {
     ) -> Result<(), ObjectError> {
         let size = self.size();
         let value = self.cluster.history.new_value(size);
-        let mut writer = self.objects.writer(bucket, Some(size));
+        let mut writer = self.objects.writer(bucket);
         self.fill(&mut writer, value, 0, size).await?;
         let meta = ObjectMeta { etag: etag(value), ..ObjectMeta::default() };
         let handle = self.cluster.history.start(self.worker, key, ask(value), self.now());
@@ -316,11 +317,11 @@ impl Actor {
             let part_etag = format!("part-{value}-{number}");
             if draw.chance(0.2) {
                 // Replaced by the one below.
-                let mut writer = self.objects.writer(bucket, None);
+                let mut writer = self.objects.writer(bucket);
                 self.fill(&mut writer, value, 0, last.min(50_000)).await?;
                 self.objects.put_part(bucket, &name, id, number, writer, "old".into(), Default::default()).await?;
             }
-            let mut writer = self.objects.writer(bucket, Some(to - from));
+            let mut writer = self.objects.writer(bucket);
             self.fill(&mut writer, value, from, to).await?;
             self.objects.put_part(bucket, &name, id, number, writer, part_etag.clone(), Default::default()).await?;
             parts.push(CompletePart { number, etag: part_etag, checksums: Default::default() });

@@ -6,7 +6,8 @@ use admin_api::buckets::{RenamedPolicies, RestoreBucket, RestoredBucket};
 use admin_api::error::{ApiError, ApiResult};
 use admin_api::outcome::{Disposition, Outcome, RestorePreview};
 use admin_api::routes::Handle;
-use client::object::api::{BucketInfo, ObjectError};
+use client::error::ObjectError;
+use client::object::api::BucketInfo;
 use policy::principal::AccountId;
 use proto::bucket::{SettingEntry, SettingKind};
 use s3_gateway::rename::Rename;
@@ -87,7 +88,7 @@ impl AdminCall {
 
     /// Looks in every account that has a key or a bucket, one at a time.
     async fn policies_naming(&self, rename: Rename<'_>, owner: &str) -> Result<Vec<String>, ObjectError> {
-        let with_keys = self.objects().list_access_keys().await?.into_iter().map(|key| key.user);
+        let with_keys = self.objects().accounts().list_access_keys().await?.into_iter().map(|key| key.user);
         let with_buckets = self.objects().list_buckets(None).await?.into_iter().map(|bucket| bucket.owner);
         let mut found = Vec::new();
         for name in with_keys.chain(with_buckets).chain([owner.to_owned()]).collect::<BTreeSet<_>>() {

@@ -7,7 +7,8 @@ use admin_api::buckets::{
 use admin_api::error::{ApiError, ApiResult};
 use admin_api::outcome::{Disposition, Outcome};
 use admin_api::routes::Handle;
-use client::object::api::{ObjectError, TrashedBucket};
+use client::error::ObjectError;
+use client::object::api::TrashedBucket;
 use s3_client::dates;
 use types::names::BucketName;
 

@@ -1,8 +1,8 @@
 //! Maps the errors of the client library to errors of the admin API.
 
 use admin_api::error::ApiError;
+use client::error::ObjectError;
 use client::meta::MetaError;
-use client::object::api::ObjectError;
 use client::volume::VolumeError;
 use proto::refusal::Refusal;
 use proto::service::code;

@@ -4,7 +4,7 @@ use admin_api::body::NoContent;
 use admin_api::error::{ApiError, ApiResult};
 use admin_api::keys::{CreateKey, CreatedKey, DeleteKey, Key, KeyList, ListKeys};
 use admin_api::routes::Handle;
-use client::object::api::ObjectError;
+use client::error::ObjectError;
 use policy::principal::AccountId;
 
 use super::AdminCall;
@@ -14,7 +14,7 @@ const USER_LEN_MAX: usize = 64;
 
 impl Handle<ListKeys> for AdminCall {
     async fn handle(&self, _: ListKeys) -> ApiResult<KeyList> {
-        let keys = self.objects().list_access_keys().await.map_err(object_error)?;
+        let keys = self.objects().accounts().list_access_keys().await.map_err(object_error)?;
         let keys = keys.into_iter().map(|key| Key {
             user: key.user,
             access_key: key.access_key,
@@ -32,7 +32,7 @@ impl Handle<CreateKey> for AdminCall {
             let why = "a user's name has 1 to 64 of a-z, A-Z, 0-9, '.', '_', '@' and '-'";
             return Err(ApiError::new(400, "InvalidUser", why));
         }
-        let keys = self.objects().list_access_keys().await.map_err(object_error)?;
+        let keys = self.objects().accounts().list_access_keys().await.map_err(object_error)?;
         if let Some(twin) = keys.iter().find(|key| key.user != user && AccountId::of(&key.user) == AccountId::of(&user))
         {
             return Err(ApiError::new(
@@ -41,21 +41,21 @@ impl Handle<CreateKey> for AdminCall {
                 format!("this name has the account id of {}; take another", twin.user),
             ));
         }
-        let key = self.objects().create_access_key(&user).await.map_err(object_error)?;
+        let key = self.objects().accounts().create_access_key(&user).await.map_err(object_error)?;
         Ok(CreatedKey { user: key.user, access_key: key.access_key, secret_key: key.secret_key.expose().clone() })
     }
 }
 
 impl Handle<DeleteKey> for AdminCall {
     async fn handle(&self, DeleteKey { access_key }: DeleteKey) -> ApiResult<NoContent> {
-        let keys = self.objects().list_access_keys().await.map_err(object_error)?;
+        let keys = self.objects().accounts().list_access_keys().await.map_err(object_error)?;
         let Some(key) = keys.iter().find(|key| key.access_key == access_key) else {
             return Err(object_error(ObjectError::NoSuchAccessKey));
         };
         if key.is_root && keys.iter().filter(|key| key.is_root).count() == 1 {
             return Err(ApiError::new(409, "LastRootKey", "this is the only root key; make another one first"));
         }
-        self.objects().delete_access_key(&access_key).await.map_err(object_error)?;
+        self.objects().accounts().delete_access_key(&access_key).await.map_err(object_error)?;
         Ok(NoContent)
     }
 }

@@ -34,7 +34,7 @@ impl Handle<MigrateBucket> for AdminCall {
                 bucket.name
             )));
         }
-        let sealed_secret = objects.seal_secret(SEALED_FOR, secret_key.as_bytes()).into();
+        let sealed_secret = objects.accounts().seal_secret(SEALED_FOR, secret_key.as_bytes()).into();
         let since_ms = followed(&bucket).map_or(self.now_ms(), |earlier| earlier.since_ms);
         let row = SourceRow { url, region, access_key, sealed_secret, ca_pem, since_ms, bucket: bucket.name.clone() };
         let source = Source::new(gateway, &bucket.name, &row)?.patient();

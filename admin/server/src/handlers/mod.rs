@@ -83,7 +83,7 @@ impl AdminParts {
     /// Serves the admin API in a task.
     pub fn spawn(self, listener: Listener, connections_max: usize) {
         let (platform, objects) = (self.gateway.platform.clone(), self.gateway.objects.clone());
-        objects.follow_policy();
+        objects.blobs().follow_policy();
         objects.run_transitions();
         let gateway = self.gateway.clone();
         self.spawn_reporter(listener.local_addr());

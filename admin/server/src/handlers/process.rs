@@ -53,7 +53,7 @@ impl Handle<GetMetrics> for AdminCall {
         let (reactors, stores, volumes) = join3(self.reactor_reports(), stores, volumes).await;
         let mut page = Page(self.parts.gateway.metrics.get().render());
         process::write_work(&mut page, self.meta(), &reactors);
-        process::write_reader(&mut page, self.objects().reader(), &reactors);
+        process::write_reader(&mut page, self.objects().blobs().reader(), &reactors);
         process::write_stores(&mut page, &stores);
         process::write_volumes(&mut page, &volumes);
         process::write_traces(&mut page, self.parts.gateway.config.traces.as_ref());
@@ -79,7 +79,7 @@ impl AdminCall {
             ReactorReport { queued, ..last.get(&index).cloned().unwrap_or_default() }
         });
         let queued = platform.reactor().queue_len() as u64;
-        let own = ReactorReport { queued, ..ReactorReport::of(self.meta(), self.objects().reader()) };
+        let own = ReactorReport { queued, ..ReactorReport::of(self.meta(), self.objects().blobs().reader()) };
         std::iter::once(own).chain(join_all(others).await).collect()
     }
 }

@@ -9,7 +9,8 @@ use admin_api::rights::{
 };
 use admin_api::routes::Handle;
 use admin_api::usage::Totals;
-use client::object::api::{BucketInfo, ObjectError};
+use client::error::ObjectError;
+use client::object::api::BucketInfo;
 use futures_util::{StreamExt, stream};
 use i18n::sentence;
 use policy::principal::{AccountId, Caller};
@@ -66,7 +67,7 @@ impl Handle<ListAccess> for AdminCall {
                 let may = |bucket: &&BucketInfo| identity.as_ref().is_some_and(|user| self.may(user, bucket, action));
                 buckets.iter().filter(may).map(|bucket| bucket.name.clone()).collect()
             });
-            let stored = self.objects().iam_key(&entry.key.access_key).await.map_err(object_error)?;
+            let stored = self.objects().accounts().iam_key(&entry.key.access_key).await.map_err(object_error)?;
             let reported_ms = assessor.borrow().key_used_ms(&entry.key.access_key);
             let last_used_ms = stored.map(|row| row.used_ms).filter(|used_ms| *used_ms > 0).or(reported_ms);
             keys.push(KeyAccess { reads, writes, last_used_ms, ..entry });

@@ -39,7 +39,7 @@ impl Handle<GetStatus> for AdminCall {
             s3_region: Some(s3.region.clone()),
             s3_tls: s3.tls.is_some(),
             s3_certificate_sha256: s3.tls.as_ref().and_then(ServerTls::fingerprint).map(|hash| hex_encode(&hash)),
-            redundancy: policy.unwrap_or_else(|| self.objects().policy()).to_string(),
+            redundancy: policy.unwrap_or_else(|| self.objects().blobs().config().policy).to_string(),
             upgrade: FeatureLevels { level: cluster.feature_level, known: proto::level::CURRENT },
             meta: metadata_status(&view),
             chunks: Some(ChunkCounts {

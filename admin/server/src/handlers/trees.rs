@@ -9,8 +9,8 @@ use admin_api::trees::{
     CheckTree, CreateTree, GetTree, IssueMountCredentials, ListTrees, MountCredentials, RestoreTreePath, SetTreeQuota,
     TakeTreeSnapshot, Tree, TreeCheck, TreeList, TreeSnapshot, TreeTotals,
 };
-use client::file::remote::TreeClient;
-use client::object::api::ObjectError;
+use client::error::ObjectError;
+use client::trees::TreeClient;
 use proto::rows::BucketKind;
 use proto::tree::change::{Action, Dentry, SetQuota};
 use proto::tree::errno::Errno;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use admin_api::error::{ApiError, ApiResult};
 use admin_api::routes::Handle;
 use admin_api::usage::{AccountUsage, BucketUsage, CheckObjects, GetUsage, ObjectCheck, SetQuota, Totals, UsageReport};
-use client::object::api::ObjectError;
+use client::error::ObjectError;
 use proto::ask::{self, UsageView};
 use proto::bucket::{self, Quota, Usage};
 use proto::operations::Body;
@@ -73,7 +73,14 @@ impl AdminCall {
 
     /// An account exists if it has a bucket, a quota or a key.
     async fn account_usage(&self, view: &UsageView, name: &str) -> ApiResult<(Usage, Quota)> {
-        let has_key = self.objects().list_access_keys().await.map_err(object_error)?.iter().any(|key| key.user == name);
+        let has_key = self
+            .objects()
+            .accounts()
+            .list_access_keys()
+            .await
+            .map_err(object_error)?
+            .iter()
+            .any(|key| key.user == name);
         let found = by_account(view).remove(name).or(has_key.then(Default::default));
         found.ok_or_else(|| ApiError::not_found(format!("there is no account {name}")))
     }

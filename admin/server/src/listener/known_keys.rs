@@ -9,7 +9,8 @@ use std::num::NonZeroUsize;
 use std::rc::Rc;
 use std::time::Duration;
 
-use client::object::api::{AccessKey, ObjectError};
+use client::accounts::keys::AccessKey;
+use client::error::ObjectError;
 use http::request::Parts;
 use lru::LruCache;
 use s3_gateway::accounts::sender::Credential;
@@ -66,7 +67,7 @@ impl KnownKeys {
     }
 
     async fn look_up(&self, id: &str) -> Result<Option<AccessKey>, ObjectError> {
-        let found = self.gateway.objects.access_key(id).await?;
+        let found = self.gateway.objects.accounts().access_key(id).await?;
         match &found {
             Some(key) => self.seen.borrow_mut().put(id.to_owned(), key.clone()),
             None => self.seen.borrow_mut().pop(id),
@@ -76,7 +77,7 @@ impl KnownKeys {
 
     async fn learn_administrators(self: Rc<KnownKeys>) {
         let roles = self.gateway.config.audit.roles.as_ref();
-        for key in self.gateway.objects.list_access_keys().await.unwrap_or_default() {
+        for key in self.gateway.objects.accounts().list_access_keys().await.unwrap_or_default() {
             if roles.map_or(key.is_root, |roles| roles.of(&key.access_key).is_some()) {
                 // After a failure, the key is learned at its first use.
                 let _ = self.look_up(&key.access_key).await;

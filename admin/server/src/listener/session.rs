@@ -80,7 +80,7 @@ impl Sessions {
             nonce,
             token: token(&credential, nonce),
         };
-        let sealed = objects.seal_secret(SEAL_CONTEXT, admin_api::body::to_json(&ticket).as_bytes());
+        let sealed = objects.accounts().seal_secret(SEAL_CONTEXT, admin_api::body::to_json(&ticket).as_bytes());
         (
             Session { credential, id: ticket.id(), token: ticket.token },
             set_cookie(parts, &base64_encode(&sealed), lifetime_s),
@@ -130,14 +130,14 @@ impl Sessions {
     }
 
     async fn has_ended(&self, parts: &Parts, ticket: &Ticket) -> S3Result<bool> {
-        let lookup = self.gateway.objects.is_revoked(ticket.id());
+        let lookup = self.gateway.objects.accounts().is_revoked(ticket.id());
         Ok(self.keys.or_remembered(parts, Some(false), lookup).await?)
     }
 
     fn valid_ticket(&self, parts: &Parts) -> Option<Ticket> {
         let prefix = format!("{}=", cookie_name(parts));
         let sealed = header(parts, "cookie").split(';').find_map(|cookie| cookie.trim().strip_prefix(&prefix))?;
-        let text = self.gateway.objects.open_secret(SEAL_CONTEXT, &base64_decode(sealed)?)?;
+        let text = self.gateway.objects.accounts().open_secret(SEAL_CONTEXT, &base64_decode(sealed)?)?;
         let ticket: Ticket = serde_json::from_str(text.expose()).ok()?;
         let is_current = self.gateway.platform.clock().unix_ms() < ticket.expires_ms;
         (is_current && !self.signed_out.borrow().contains(&ticket.token)).then_some(ticket)
@@ -147,7 +147,7 @@ impl Sessions {
 /// Stores the end of a session; tries until that succeeds or the session has expired.
 async fn revoke(gateway: Rc<Gateway>, session: ConsoleSession, stored: oneshot::Sender<()>) {
     let clock = gateway.platform.clock();
-    while gateway.objects.revoke_session(session).await.is_err() && clock.unix_ms() < session.expires_ms {
+    while gateway.objects.accounts().revoke_session(session).await.is_err() && clock.unix_ms() < session.expires_ms {
         clock.sleep(SIGN_OUT_WAIT).await;
     }
     // The response may have left already.

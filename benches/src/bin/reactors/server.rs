@@ -8,13 +8,14 @@ use std::time::Duration;
 use chunkserver::service::{ChunkService, not_served};
 use chunkserver::store::Store;
 use chunkserver::store::config::StoreConfig;
+use client::blob::BlobConfig;
 use client::chunk::cache::Cache;
 use client::chunk::reader::ChunkReader;
 use client::chunk::shards::Shards;
 use client::chunk::writer::ChunkWriter;
 use client::disks::DiskMap;
 use client::meta::MetaClient;
-use client::object::{ObjectConfig, Objects};
+use client::object::Objects;
 use metaserver::consensus::replica::ReplicaConfig;
 use metaserver::server::MetaServer;
 use metaserver::store::StateStore;
@@ -179,8 +180,8 @@ async fn start_gateway(peers: Peers, service: ChunkService, cache: Cache) -> Rem
     let shards = Shards::new(peers, DiskMap::new(meta.clone()));
     let writer = ChunkWriter::new(meta.clone(), shards.clone());
     let reader = ChunkReader::with_cache(meta.clone(), shards, writer.clone(), cache);
-    let objects = Objects::new(meta, writer, reader, &cluster_row(), ObjectConfig::new(POLICY, 3));
-    let root = objects.root_key().await.expect("a key");
+    let objects = Objects::new(meta, writer, reader, &cluster_row(), BlobConfig::new(POLICY, 3));
+    let root = objects.accounts().root_key().await.expect("a key");
     // Only the first reactor finds the name free.
     _ = objects.create_bucket(&BucketName::new(BUCKET).expect("a valid name"), &root.user).await;
 

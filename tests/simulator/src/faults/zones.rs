@@ -6,7 +6,8 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use client::object::api::{ObjectError, WriteConditions};
+use client::error::ObjectError;
+use client::object::api::WriteConditions;
 
 use super::{CALM, Faults};
 use crate::checkers::Checker;

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use client::file::dirty::Position;
 use client::file::handle::{Handle, IO_LEN_MAX};
 use client::file::mount::Mount;
-use client::file::remote::{FOR_EVER, Result, TreeClient};
+use client::trees::{FOR_EVER, Result, TreeClient};
 use futures_util::future::{join_all, join3};
 use proto::tree::change::{Action, Caller, Change, RenameMode, SnapshotName};
 use proto::tree::errno::Errno;
@@ -58,7 +58,7 @@ struct OpenFile {
 impl<'a> FileActor<'a> {
     pub async fn start(cluster: &'a Cluster, layers: &Layers) -> Result<FileActor<'a>> {
         let tree = TreeClient::new(layers.meta.clone(), cluster.files.bucket.get(), FOR_EVER);
-        Ok(FileActor { cluster, mount: Mount::start(tree, layers.objects.clone()).await? })
+        Ok(FileActor { cluster, mount: Mount::start(tree, layers.objects.blobs().clone()).await? })
     }
 
     pub fn report(&self, violation: Option<String>) {

@@ -3,7 +3,7 @@
 use std::error::Error;
 use std::time::Duration;
 
-use client::file::remote::Result;
+use client::trees::Result;
 use proto::rows::BucketKind;
 use proto::tree::change::{Action, Caller, Create, Dentry, SnapshotName};
 use tree::inode::ROOT;

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use client::file::remote::Result;
+use client::trees::Result;
 use proto::operations::{Body, Command};
 use proto::outcome::Outcome;
 use proto::refusal::Refusal;

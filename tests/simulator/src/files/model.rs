@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use client::file::remote::Result;
+use client::trees::Result;
 use proto::tree::change::{Change, Create, Dentry, Link, Rename, RenameMode};
 use proto::tree::errno::Errno;
 use proto::tree::rows::{Lock, LockKind, Quota, Usage};

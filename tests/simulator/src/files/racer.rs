@@ -9,7 +9,7 @@ use bytes::Bytes;
 use client::file::dirty::Position;
 use client::file::handle::Handle;
 use client::file::mount::Mount;
-use client::file::remote::Result;
+use client::trees::Result;
 use proto::tree::change::{
     Action, Caller, Create, Dentry, Link, Remove, Rename, RenameMode, SetAttributes, SetLock, SetQuota,
 };

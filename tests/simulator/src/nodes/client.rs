@@ -9,7 +9,8 @@ use ::client::chunk::shards::Shards;
 use ::client::chunk::writer::ChunkWriter;
 use ::client::disks::DiskMap;
 use ::client::meta::MetaClient;
-use client::object::{ObjectConfig, Objects};
+use client::blob::BlobConfig;
+use client::object::Objects;
 use client::volume::{VolumeContext, start_detach_retries, start_idle_maintenance};
 use platform::Platform;
 use proto::ask;
@@ -35,7 +36,7 @@ pub fn layers(cluster: &Cluster, platform: &Platform, name: &str, row: &ClusterR
 
 fn layers_over(cluster: &Cluster, peers: Peers, name: &str, row: &ClusterRow, cache: Cache) -> Layers {
     let shape = &cluster.shape;
-    let config = ObjectConfig { policy: shape.policy, inline_max: shape.inline_max, append_unit: shape.append_unit };
+    let config = BlobConfig { policy: shape.policy, inline_max: shape.inline_max, append_unit: shape.append_unit };
     build(peers, name, cache, |meta, writer, reader| Objects::new(meta, writer, reader, row, config))
 }
 

@@ -3,10 +3,10 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use client::object::Objects;
-use client::object::api::{BucketInfo, ListQuery, ObjectError, ObjectInfo, ObjectMeta, WriteConditions};
-use client::object::version_id;
+use client::error::ObjectError;
+use client::object::api::{BucketInfo, ListQuery, ObjectInfo, ObjectMeta, WriteConditions};
 use client::object::versions::{Deletion, VersionSummary};
+use client::object::{Objects, version_id};
 use platform::clock::{Clock, Instant};
 use proto::lock::{LockMode, LockRow, Retention};
 use proto::version::ObjectUpdate;
@@ -117,7 +117,7 @@ impl<'a> VersionActor<'a> {
     async fn put(&self, key: &'static str) -> Result<()> {
         let size = *self.cluster.draw.pick(&[0, 100, 9_000, 20_000]);
         let value = self.cluster.history.new_value(size);
-        let mut writer = self.objects.writer(&self.bucket, Some(size));
+        let mut writer = self.objects.writer(&self.bucket);
         writer.write(content(value, size as usize)).await?;
         let (name, conditions) = (object_key(key), WriteConditions::default());
         self.commit(key, value, async |meta| self.objects.put(&self.bucket, &name, writer, meta, &conditions).await)

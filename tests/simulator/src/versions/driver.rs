@@ -1,6 +1,7 @@
 //! The driver's part: it makes the bucket before the faults, and checks and empties it after them.
 
-use client::object::api::{BucketInfo, ObjectError};
+use client::error::ObjectError;
+use client::object::api::BucketInfo;
 use client::object::versions::{Deletion, VersionSummary};
 use client::object::{Objects, version_id};
 use proto::ask;

@@ -6,9 +6,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use client::file::dirty::Position;
 use client::file::mount::Mount;
-use client::file::remote::{FOR_EVER, TreeClient};
 use client::file::stalls::Stalls;
 use client::object::Objects;
+use client::trees::{FOR_EVER, TreeClient};
 use platform::sim::Simulation;
 use proto::rows::BucketKind;
 use proto::tree::change::{Action, Caller, Create, Dentry, Rename, SetQuota};
@@ -54,7 +54,8 @@ fn stall_abandons_the_batch_under_way_and_fails_no_later_write() {
         let (tree, objects) = new_tree(&cluster).await;
         let clock = cluster.simulation.platform().clock().clone();
         // Without its worker, any sleep is a stall.
-        let mount = Mount::start_with_stalls(tree, objects, Stalls::new(clock.clone())).await.expect("a mount");
+        let mount =
+            Mount::start_with_stalls(tree, objects.blobs().clone(), Stalls::new(clock.clone())).await.expect("a mount");
         let create = Create { at: Dentry::new(ROOT, "file"), mode: tree::mode::FILE, ..Create::default() };
         let (handle, _) = mount.create_and_open(&Caller::default(), create).await.expect("a file");
         clock.sleep(Duration::from_secs(2)).await;
@@ -71,7 +72,7 @@ fn stall_abandons_the_batch_under_way_and_fails_no_later_write() {
 
 pub(crate) async fn mount(cluster: &Rc<Cluster>) -> Mount {
     let (tree, objects) = new_tree(cluster).await;
-    Mount::start(tree, objects).await.expect("a mount")
+    Mount::start(tree, objects.blobs().clone()).await.expect("a mount")
 }
 
 async fn new_tree(cluster: &Rc<Cluster>) -> (TreeClient, Objects) {

@@ -1,10 +1,11 @@
-//! Streams a range of an object, with read-ahead.
+//! Streams a range of a body, with read-ahead.
 
 use std::collections::VecDeque;
 use std::ops::Range;
 
 use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
+use crypto::data_key::DataKey;
 use platform::buffer::Buffer;
 use platform::tasks::TaskHandle;
 use proto::rows::BlobRow;
@@ -12,12 +13,13 @@ use rpc::request::carried;
 use types::extent::Extent;
 use types::ids::ChunkId;
 
-use super::api::{ObjectError, ObjectInfo};
 use super::body::{Body, BodySegment};
 use super::cipher::Decryptor;
+use super::{Blobs, file_content};
 use crate::chunk::reader::{ChunkReader, READ_MAX, ReadError};
-use crate::file::remote::TreeClient;
+use crate::error::ObjectError;
 use crate::meta::MetaClient;
+use crate::trees::TreeClient;
 
 /// Pieces read ahead.
 const AHEAD: usize = 3;
@@ -32,8 +34,8 @@ enum Prefetch {
     Reading(TaskHandle<Result<Bytes, ReadError>>),
 }
 
-/// A stream of an object's verified bytes. Dropping it stops the read-ahead.
-pub struct ObjectReader {
+/// A stream of verified bytes. Dropping it stops the read-ahead.
+pub struct BlobReader {
     meta: MetaClient,
     reader: ChunkReader,
     /// What is still to be asked for, in order.
@@ -42,25 +44,20 @@ pub struct ObjectReader {
     decryptor: Option<Box<Decryptor>>,
 }
 
-impl ObjectReader {
-    /// Reads a range of an object's plaintext.
-    pub(super) fn of_object(
-        meta: MetaClient,
-        reader: ChunkReader,
-        object: &ObjectInfo,
-        range: Range<u64>,
-    ) -> ObjectReader {
-        if object.body.encrypted.is_empty() {
-            return ObjectReader::new(meta, reader, &object.body, range);
+impl BlobReader {
+    /// Reads a range of the plaintext. An encrypted body needs its `key`.
+    pub(crate) fn of_plaintext(blobs: &Blobs, body: &Body, key: Option<&DataKey>, range: Range<u64>) -> BlobReader {
+        if body.encrypted.is_empty() {
+            return BlobReader::new(blobs, body, range);
         }
-        let (decryptor, stored) = Decryptor::new(object.data_key.clone(), &object.body.encrypted, range);
-        let mut reader = ObjectReader::new(meta, reader, &object.body, stored);
+        let (decryptor, stored) = Decryptor::new(key.cloned(), &body.encrypted, range);
+        let mut reader = BlobReader::new(blobs, body, stored);
         reader.decryptor = Some(Box::new(decryptor));
         reader
     }
 
     /// Reads a range of the bytes as they are stored.
-    pub(super) fn new(meta: MetaClient, reader: ChunkReader, body: &Body, range: Range<u64>) -> ObjectReader {
+    pub(crate) fn new(blobs: &Blobs, body: &Body, range: Range<u64>) -> BlobReader {
         let mut wanted = VecDeque::new();
         for piece in &body.segments {
             let (start, end) = piece.range();
@@ -90,7 +87,8 @@ impl ObjectReader {
                 }
             }
         }
-        ObjectReader { meta, reader, wanted, prefetched: VecDeque::new(), decryptor: None }
+        let (meta, reader) = (blobs.0.meta.clone(), blobs.0.reader.clone());
+        BlobReader { meta, reader, wanted, prefetched: VecDeque::new(), decryptor: None }
     }
 
     /// The next segment. Holes and unmapped ranges can be of any length, so they are cut only here.
@@ -204,14 +202,14 @@ fn parts_of(row: &BlobRow, start: u64, end: u64) -> Vec<Extent> {
 }
 
 async fn read_file(tree: TreeClient, reader: ChunkReader, inode: u64, range: Range<u64>) -> Result<Bytes, ReadError> {
-    match crate::file::content::read(&tree, &reader, inode, range.clone()).await {
+    match file_content::read(&tree, &reader, inode, range.clone()).await {
         Ok(content) if content.bytes.len() as u64 == range.end - range.start => Ok(content.bytes),
         Ok(_) => Err(ReadError::TooFewShards("the file was truncated while it was read".into())),
         Err(errno) => Err(ReadError::TooFewShards(errno.to_string())),
     }
 }
 
-impl Drop for ObjectReader {
+impl Drop for BlobReader {
     fn drop(&mut self) {
         for prefetched in &self.prefetched {
             if let Prefetch::Reading(task) = prefetched {

@@ -12,8 +12,8 @@ use proto::tree::errno::Errno;
 use proto::tree::query::{AskMap, FileMap, Question};
 use types::ids::ChunkId;
 
-use super::remote::{Result, TreeClient};
 use crate::chunk::reader::{ChunkReader, READ_MAX, ReadError};
+use crate::trees::{Result, TreeClient};
 
 /// Chunk reads of one range under way at once.
 const PARALLEL_READS: usize = 16;
@@ -59,7 +59,7 @@ pub(crate) async fn read(
 }
 
 /// The map of a range, and the size of the file.
-pub(super) async fn map(
+pub(crate) async fn map(
     tree: &TreeClient,
     reader: &ChunkReader,
     inode: u64,
@@ -72,7 +72,7 @@ pub(super) async fn map(
 }
 
 /// The bytes of a map that begins at `start`.
-pub(super) async fn fetch(reader: &ChunkReader, start: u64, map: &FileMap) -> std::result::Result<Bytes, ReadError> {
+pub(crate) async fn fetch(reader: &ChunkReader, start: u64, map: &FileMap) -> std::result::Result<Bytes, ReadError> {
     let reads = plan_reads(map);
     let read = async |extent: ExtentRow| reader.read_once(ChunkId(extent.chunk), extent.offset, extent.len).await;
     if let [only] = reads[..]
@@ -91,7 +91,7 @@ pub(super) async fn fetch(reader: &ChunkReader, start: u64, map: &FileMap) -> st
     Ok(out.into())
 }
 
-pub(super) fn joined(mut parts: Vec<Bytes>) -> Bytes {
+pub(crate) fn joined(mut parts: Vec<Bytes>) -> Bytes {
     if parts.len() == 1 { parts.remove(0) } else { parts.concat().into() }
 }
 

@@ -1,7 +1,5 @@
 //! Access keys. Secrets are stored encrypted in the metadata, under a key derived from the cluster secret.
 
-use std::time::Duration;
-
 use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
 use crypto::hash::hmac_sha256;
@@ -15,29 +13,41 @@ use proto::refusal::Refusal;
 use proto::rows::AccessKeyRow;
 use types::ids::Partition;
 
-use super::Objects;
-use super::api::{AccessKey, ObjectError};
+use super::Accounts;
+use crate::error::ObjectError;
 use crate::meta::MetaError;
 
-/// How long a key that was looked up is cached.
-pub(super) const CACHED: Duration = Duration::from_secs(5);
-
-fn sealing_key(objects: &Objects) -> [u8; 32] {
-    hmac_sha256(&objects.0.meta.peers().secret(), &[b"bixi access keys v1"])
+/// An access key; the secret only where a caller must verify or show it.
+#[derive(Clone)]
+pub struct AccessKey {
+    /// The public half.
+    pub access_key: String,
+    /// The secret half.
+    pub secret_key: Secret<String>,
+    /// The user it belongs to.
+    pub user: String,
+    /// The root user may do everything.
+    pub is_root: bool,
+    /// Milliseconds since 1970.
+    pub created_ms: u64,
 }
 
-fn unseal(objects: &Objects, access_key: &str, row: &AccessKeyRow) -> Result<AccessKey, ObjectError> {
+fn sealing_key(accounts: &Accounts) -> [u8; 32] {
+    hmac_sha256(&accounts.0.meta.peers().secret(), &[b"bixi access keys v1"])
+}
+
+fn unseal(accounts: &Accounts, access_key: &str, row: &AccessKeyRow) -> Result<AccessKey, ObjectError> {
     let damaged = || ObjectError::Damaged(format!("secret of {access_key} cannot be opened"));
     Ok(AccessKey {
         access_key: access_key.to_owned(),
-        secret_key: objects.open_secret(access_key, &row.sealed_secret).ok_or_else(damaged)?,
+        secret_key: accounts.open_secret(access_key, &row.sealed_secret).ok_or_else(damaged)?,
         user: row.user.clone(),
         is_root: row.is_root,
         created_ms: row.created_ms,
     })
 }
 
-impl Objects {
+impl Accounts {
     /// Encrypts a secret so that every gateway of the cluster can open it, given the same `context`.
     pub fn seal_secret(&self, context: &str, secret: &[u8]) -> Vec<u8> {
         let mut nonce = [0; 12];
@@ -45,7 +55,7 @@ impl Objects {
         [&nonce[..], &crypto::seal::seal(&sealing_key(self), nonce, context.as_bytes(), secret)].concat()
     }
 
-    /// Opens what [`Objects::seal_secret`] made of a text.
+    /// Opens what [`Accounts::seal_secret`] made of a text.
     pub fn open_secret(&self, context: &str, sealed: &[u8]) -> Option<Secret<String>> {
         let (nonce, sealed) = sealed.split_first_chunk::<12>()?;
         let opened = crypto::seal::open(&sealing_key(self), *nonce, context.as_bytes(), sealed).ok()?;

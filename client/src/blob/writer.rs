@@ -1,4 +1,4 @@
-//! Streams the body of an object or part into chunks.
+//! Streams a blob into chunks.
 //!
 //! Bytes are buffered into units and appended, a few appends at once; each yields an extent. Very small bodies are
 //! stored inline in the command. A tail shorter than a stripe goes to shared chunks of copies.
@@ -18,10 +18,10 @@ use types::extent::Extent;
 use types::ids::Partition;
 use types::redundancy::{ChunkPolicy, Redundancy};
 
-use super::ObjectContext;
-use super::api::ObjectError;
 use super::cipher::Encryptor;
+use super::{BlobContext, Blobs};
 use crate::chunk::writer::{APPEND_MAX, Pin, WriteError};
+use crate::error::ObjectError;
 
 /// Appends of one body in flight at once.
 const APPENDS_MAX: usize = 4;
@@ -30,15 +30,15 @@ const PACK_MAX: usize = 256 << 10;
 
 type Stored = Result<(Extent, Pin), WriteError>;
 
-/// Writes the body of an object or part; call `write` with the bytes in order. If it is dropped, nothing becomes
+/// Writes a blob; call `write` with the bytes in order. If it is dropped, nothing becomes
 /// visible and the bytes are reclaimed later.
-pub struct ObjectWriter {
-    objects: Rc<ObjectContext>,
+pub struct BlobWriter {
+    context: Rc<BlobContext>,
     partition: Partition,
     /// Fixed before the first byte.
-    pub(super) policy: ChunkPolicy,
+    pub(crate) policy: ChunkPolicy,
     /// A body up to this many bytes travels inside its command.
-    pub(super) inline_max: usize,
+    pub(crate) inline_max: usize,
     pending: VecDeque<Bytes>,
     pending_len: usize,
     written: u64,
@@ -49,14 +49,14 @@ pub struct ObjectWriter {
     encryptor: Option<Box<Encryptor>>,
 }
 
-impl ObjectWriter {
-    pub(super) fn new(objects: Rc<ObjectContext>, partition: Partition) -> ObjectWriter {
-        let policy = objects.policy.get().into();
-        ObjectWriter {
-            inline_max: objects.inline_max,
-            objects,
+impl BlobWriter {
+    pub(crate) fn new(blobs: &Blobs, partition: Partition) -> BlobWriter {
+        let config = blobs.config();
+        BlobWriter {
+            inline_max: config.inline_max,
+            context: Rc::clone(&blobs.0),
             partition,
-            policy,
+            policy: config.policy.into(),
             pending: VecDeque::new(),
             pending_len: 0,
             written: 0,
@@ -72,7 +72,7 @@ impl ObjectWriter {
     pub fn encrypt(&mut self, key: &DataKey, part: u32) {
         assert_eq!(self.written, 0, "a body is encrypted from its first byte");
         let mut salt = [0; SALT_LEN];
-        self.objects.meta.platform().random().fill(&mut salt);
+        self.context.meta.platform().random().fill(&mut salt);
         self.encryptor = Some(Box::new(Encryptor::new(key, salt, part)));
     }
 
@@ -110,8 +110,8 @@ impl ObjectWriter {
     /// Bytes of one append: as much as fits, in whole stripes.
     async fn unit_len(&self) -> Result<usize, ObjectError> {
         let policy = self.policy;
-        let stripe = self.objects.writer.stripe_len(self.partition, policy).await?;
-        let unit = self.objects.append_unit.min(APPEND_MAX * policy.policy.needed());
+        let stripe = self.context.writer.stripe_len(self.partition, policy).await?;
+        let unit = self.context.config.get().append_unit.min(APPEND_MAX * policy.policy.needed());
         Ok((unit / stripe).max(1) * stripe)
     }
 
@@ -141,9 +141,9 @@ impl ObjectWriter {
 
     async fn append(&mut self, payload: Bytes) -> Result<(), ObjectError> {
         let logical = self.written - self.pending_len as u64 - payload.len() as u64;
-        let (writer, partition, policy) = (self.objects.writer.clone(), self.partition, self.policy);
+        let (writer, partition, policy) = (self.context.writer.clone(), self.partition, self.policy);
         let work = async move { writer.append(partition, policy, payload).await };
-        let task = self.objects.meta.platform().tasks().spawn(carried(work));
+        let task = self.context.meta.platform().tasks().spawn(carried(work));
         self.running.push_back((logical, task));
         while self.running.len() >= APPENDS_MAX {
             self.reap().await?;
@@ -166,7 +166,7 @@ impl ObjectWriter {
 
     /// Everything is stored when this returns: a body for the command, and the pins that must
     /// live until it is applied.
-    pub(super) async fn finish(mut self) -> Result<(NewBody, Vec<Pin>), ObjectError> {
+    pub(crate) async fn finish(mut self) -> Result<(NewBody, Vec<Pin>), ObjectError> {
         let (last_segment, encryption) = self.encryptor.take().and_then(|encryptor| encryptor.finish()).unzip();
         if let Some(segment) = last_segment {
             self.write(segment).await?;
@@ -179,7 +179,7 @@ impl ObjectWriter {
         }
         let policy = self.policy;
         if let Redundancy::Erasure { .. } = policy.policy {
-            let stripe = self.objects.writer.stripe_len(self.partition, policy).await?;
+            let stripe = self.context.writer.stripe_len(self.partition, policy).await?;
             let whole = self.pending_len / stripe * stripe;
             if whole > 0 {
                 let payload = self.take(whole);
@@ -192,15 +192,13 @@ impl ObjectWriter {
             let payload = self.take(len);
             let small = ChunkPolicy { class: policy.class, ..policy.policy.small() };
             let (extent, pin) = if len <= PACK_MAX {
-                self.objects.packer.append(self.partition, small, payload).await?
+                self.context.packer.append(self.partition, small, payload).await?
             } else {
-                {
-                    // Runs as a task: a cancelled append would leave a hole in the chunk that stalls later appends.
-                    let (writer, partition) = (self.objects.writer.clone(), self.partition);
-                    let work = async move { writer.append(partition, small, payload).await };
-                    let task = self.objects.meta.platform().tasks().spawn(carried(work));
-                    task.await.map_err(|_| ObjectError::Unavailable("the process is stopping".into()))??
-                }
+                // Runs as a task: a cancelled append would leave a hole in the chunk that stalls later appends.
+                let (writer, partition) = (self.context.writer.clone(), self.partition);
+                let work = async move { writer.append(partition, small, payload).await };
+                let task = self.context.meta.platform().tasks().spawn(carried(work));
+                task.await.map_err(|_| ObjectError::Unavailable("the process is stopping".into()))??
             };
             self.keep(logical, extent, pin);
         }

@@ -5,24 +5,33 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::{Rc, Weak};
 
-use super::error::{StopReason, VolumeError};
-
 /// The volumes of a reactor, by number.
 #[derive(Default)]
-pub struct Owned(RefCell<BTreeMap<u64, Weak<RefCell<Option<VolumeError>>>>>);
+pub(crate) struct Owned(RefCell<BTreeMap<u64, Weak<dyn StopReason>>>);
+
+/// Why an owner has stopped, whatever the volume layer's type for that is.
+trait StopReason {
+    fn is_set(&self) -> bool;
+}
+
+impl<E> StopReason for RefCell<Option<E>> {
+    fn is_set(&self) -> bool {
+        self.borrow().is_some()
+    }
+}
 
 impl Owned {
     /// Records that this reactor owns a volume, until the stop reason is set or dropped.
-    pub(crate) fn note(&self, volume: u64, stop_reason: &StopReason) {
+    pub(crate) fn note<E: 'static>(&self, volume: u64, stop_reason: &Rc<RefCell<Option<E>>>) {
         let mut all = self.0.borrow_mut();
         all.retain(|_, stop_reason| stop_reason.strong_count() > 0);
-        all.insert(volume, Rc::downgrade(stop_reason));
+        all.insert(volume, Rc::<RefCell<Option<E>>>::downgrade(stop_reason));
     }
 
     /// Whether this reactor has a volume attached.
     pub(crate) fn has(&self, volume: u64) -> bool {
         let stop_reason = self.0.borrow().get(&volume).and_then(Weak::upgrade);
-        stop_reason.is_some_and(|stop_reason| stop_reason.borrow().is_none())
+        stop_reason.is_some_and(|stop_reason| !stop_reason.is_set())
     }
 
     /// Whether this reactor still has a handle to the volume, even one that was fenced.
@@ -33,17 +42,19 @@ impl Owned {
 
 #[cfg(test)]
 mod tests {
+    use std::cell::RefCell;
     use std::rc::Rc;
 
-    use super::{Owned, StopReason, VolumeError};
+    use super::Owned;
 
     #[test]
     fn volume_is_owned_until_it_is_fenced_or_dropped() {
-        let (owned, first, second) = (Owned::default(), StopReason::default(), StopReason::default());
+        let (owned, first, second) =
+            (Owned::default(), Rc::new(RefCell::new(None::<&str>)), Rc::new(RefCell::new(None::<&str>)));
         owned.note(1, &first);
         owned.note(2, &second);
         assert!(owned.has(1) && owned.has(2) && !owned.has(3));
-        *first.borrow_mut() = Some(VolumeError::Fenced("by another".into()));
+        *first.borrow_mut() = Some("fenced");
         drop(second);
         assert!(!owned.has(1) && !owned.has(2));
         assert!(owned.is_held(1) && !owned.is_held(2) && !owned.is_held(3));

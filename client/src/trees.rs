@@ -30,7 +30,7 @@ const SNAPSHOT_POLL: Duration = Duration::from_millis(50);
 
 /// Why a command has no outcome.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum SendError {
+pub(crate) enum SendError {
     /// The tree refused it.
     Refused(Errno),
     /// Its session or its chunks were gone before it arrived: it may be made again.
@@ -134,7 +134,7 @@ impl TreeClient {
     }
 
     /// Whether any name of an inode is below the directory.
-    pub(super) async fn is_below(&self, inode: u64, directory: u64) -> Result<bool> {
+    pub(crate) async fn is_below(&self, inode: u64, directory: u64) -> Result<bool> {
         let (mut above, mut pending) = (BTreeSet::new(), vec![inode]);
         while let Some(inode) = pending.pop() {
             let parents = self.ask(Question::Parents(AskInode { inode })).await?.parents;
@@ -143,22 +143,22 @@ impl TreeClient {
         Ok(above.contains(&directory))
     }
 
-    pub(super) fn timeout(&self) -> Duration {
+    pub(crate) fn timeout(&self) -> Duration {
         self.timeout
     }
 
     /// The same tree, for work that no application waits for.
-    pub(super) fn without_timeout(&self) -> TreeClient {
+    pub(crate) fn without_timeout(&self) -> TreeClient {
         TreeClient { timeout: FOR_EVER, ..self.clone() }
     }
 
-    pub(super) fn partition(&self) -> Partition {
+    pub(crate) fn partition(&self) -> Partition {
         proto::keys::partition_of(self.bucket)
     }
 
     /// The answer, and the layouts of the chunks it names.
     #[boxed(?Send)]
-    pub(super) async fn ask_as(&self, caller: &Caller, question: Question) -> Result<(TreeView, Vec<ChunkEntry>)> {
+    pub(crate) async fn ask_as(&self, caller: &Caller, question: Question) -> Result<(TreeView, Vec<ChunkEntry>)> {
         let ask = ask::Tree(Box::new(AskTree {
             bucket: self.bucket,
             caller: caller.clone(),
@@ -171,12 +171,12 @@ impl TreeClient {
     }
 
     /// Carries out a change that names no stored bytes, in whichever session the process has.
-    pub(super) async fn change(&self, caller: &Caller, change: Change) -> Result<Changed> {
+    pub(crate) async fn change(&self, caller: &Caller, change: Change) -> Result<Changed> {
         self.change_fenced(None, caller, change).await
     }
 
     /// The same, but it fails with EIO if it relies on a lock whose session has ended.
-    pub(super) async fn change_fenced(
+    pub(crate) async fn change_fenced(
         &self,
         lock_session: Option<u64>,
         caller: &Caller,
@@ -186,12 +186,12 @@ impl TreeClient {
     }
 
     /// Carries out a change only if `session` is still alive.
-    pub(super) async fn change_in(&self, session: u64, change: Change) -> std::result::Result<Changed, SendError> {
+    pub(crate) async fn change_in(&self, session: u64, change: Change) -> std::result::Result<Changed, SendError> {
         self.change_in_as(session, &Caller::default(), change).await
     }
 
     /// The same, on behalf of a user.
-    pub(super) async fn change_in_as(
+    pub(crate) async fn change_in_as(
         &self,
         session: u64,
         caller: &Caller,
@@ -201,7 +201,7 @@ impl TreeClient {
     }
 
     /// The process's session, registering one if it has none.
-    pub(super) async fn session(&self) -> Result<u64> {
+    pub(crate) async fn session(&self) -> Result<u64> {
         let clock = self.meta.platform().clock();
         let deadline = clock.now() + self.timeout;
         loop {
@@ -239,7 +239,7 @@ impl TreeClient {
     }
 }
 
-pub(super) fn classify(error: MetaError) -> SendError {
+pub(crate) fn classify(error: MetaError) -> SendError {
     match error {
         MetaError::Refused { refusal: Refusal::Tree(errno), .. } => SendError::Refused(errno),
         MetaError::Refused { refusal: Refusal::NoBucket, .. } => SendError::Refused(Errno::Stale),

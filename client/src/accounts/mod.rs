@@ -1,4 +1,10 @@
-//! Reads and changes the rows of accounts. What their entities mean is the gateway's business.
+//! Accounts, their access keys, and console sessions. What the entities of an account mean is the gateway's business.
+
+pub mod keys;
+
+use std::num::NonZeroUsize;
+use std::rc::Rc;
+use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
 use proto::account::{AccountPage, AskAccount, ChangeAccount, ConsoleSession, IamKeyRow, NoteKeyUse};
@@ -9,9 +15,15 @@ use proto::query::AskAccessKey;
 use proto::refusal::Refusal;
 use types::ids::Partition;
 
-use super::Objects;
-use super::api::ObjectError;
-use crate::meta::MetaError;
+use self::keys::AccessKey;
+use crate::error::ObjectError;
+use crate::level::KnownLevel;
+use crate::lookups::{ChangeCount, LookupCache};
+use crate::meta::{MetaClient, MetaError};
+
+/// How long an access key that was looked up is cached, and how many are.
+const KEY_CACHED: Duration = Duration::from_secs(5);
+const KEYS_MAX: NonZeroUsize = NonZeroUsize::new(10_000).unwrap();
 
 /// What became of a change of an account.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,7 +36,33 @@ pub enum AccountChange {
     KeyTaken,
 }
 
-impl Objects {
+/// The accounts and keys of the cluster, for one reactor. Cheap to clone, not `Send`.
+#[derive(Clone)]
+pub struct Accounts(Rc<AccountContext>);
+
+struct AccountContext {
+    meta: MetaClient,
+    level: Rc<KnownLevel>,
+    keys: LookupCache<AccessKey>,
+    changes: ChangeCount,
+}
+
+impl Accounts {
+    pub(crate) fn new(meta: &MetaClient, level: &Rc<KnownLevel>, changes: &ChangeCount) -> Accounts {
+        let keys = LookupCache::new(KEYS_MAX, KEY_CACHED, meta.platform().clock(), changes);
+        Accounts(Rc::new(AccountContext {
+            meta: meta.clone(),
+            level: Rc::clone(level),
+            keys,
+            changes: changes.clone(),
+        }))
+    }
+
+    /// Rises whenever a reactor of this process changes a bucket, key or account.
+    pub fn change_count(&self) -> u64 {
+        self.0.changes.get()
+    }
+
     /// An account with all its entities as of one generation; without them if that is `known_generation`.
     ///
     /// # Errors
@@ -80,7 +118,7 @@ impl Objects {
     /// The feature level is too low.
     #[boxed(?Send)]
     pub async fn needs_accounts(&self) -> Result<(), ObjectError> {
-        self.needs_level(level::S3_SETTINGS, "IAM").await
+        self.0.level.require(level::S3_SETTINGS, "IAM").await
     }
 
     /// Records in the background that an IAM access key was used.
@@ -101,7 +139,7 @@ impl Objects {
     /// `Unavailable`.
     #[boxed(?Send)]
     pub async fn revoke_session(&self, session: ConsoleSession) -> Result<(), ObjectError> {
-        if self.has_level(level::REVOKED_SESSIONS).await? {
+        if self.0.level.has(level::REVOKED_SESSIONS).await? {
             self.0.meta.command(Partition(0), Body::RevokeSession(session)).await?;
         }
         Ok(())
@@ -113,12 +151,12 @@ impl Objects {
     /// `Unavailable`.
     #[boxed(?Send)]
     pub async fn is_revoked(&self, session: ConsoleSession) -> Result<bool, ObjectError> {
-        Ok(self.has_level(level::REVOKED_SESSIONS).await? && self.0.meta.query(ask::RevokedSession(session)).await?)
+        Ok(self.0.level.has(level::REVOKED_SESSIONS).await? && self.0.meta.query(ask::RevokedSession(session)).await?)
     }
 
     /// Below the feature level there are no such rows, and the leader may not know the query.
     async fn query_accounts<Q: TypedQuery<Answer: Default>>(&self, query: Q) -> Result<Q::Answer, ObjectError> {
-        Ok(if self.has_level(level::S3_SETTINGS).await? {
+        Ok(if self.0.level.has(level::S3_SETTINGS).await? {
             self.0.meta.query(query).await?
         } else {
             Q::Answer::default()

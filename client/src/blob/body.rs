@@ -47,7 +47,7 @@ impl BodySegment {
 
 /// Inline bytes and extents in order.
 #[derive(Clone, Debug, Default)]
-pub struct Body {
+pub(crate) struct Body {
     pub(super) segments: Vec<BodySegment>,
     /// One for each blob of an encrypted object, whose `segments` count stored bytes.
     pub(super) encrypted: Vec<BlobEncryption>,
@@ -55,7 +55,7 @@ pub struct Body {
 
 impl Body {
     /// The body of a file in a tree bucket. `None` if the answer has no map.
-    pub(super) fn of_file(bucket: u64, file: TreeView) -> Option<Body> {
+    pub(crate) fn of_file(bucket: u64, file: TreeView) -> Option<Body> {
         let (map, mut segments, mut at) = (file.map?, Vec::new(), 0);
         for Span { piece, extents } in map.spans {
             segments.push(BodySegment::Zeros(at..piece.start));
@@ -78,7 +78,7 @@ impl Body {
     }
 
     /// The extents of one blob.
-    pub(super) fn of_extents(blob: u64, row: &BlobRow) -> Body {
+    pub(crate) fn of_extents(blob: u64, row: &BlobRow) -> Body {
         let extents = row.extents.iter().map(|row| Extent {
             logical: row.logical,
             chunk: ChunkId(row.chunk),
@@ -92,7 +92,7 @@ impl Body {
     }
 
     /// Joins an object's blobs. `None` if row and blobs do not fit together.
-    pub(super) fn of(row: &ObjectRow, blobs: &[BlobRow]) -> Option<Body> {
+    pub(crate) fn of(row: &ObjectRow, blobs: &[BlobRow]) -> Option<Body> {
         if row.body.blobs.len() != blobs.len() {
             return None;
         }

@@ -12,28 +12,28 @@ use platform::shared::Shared;
 
 /// Counts the changes that the reactors of a process have made to buckets, keys and accounts.
 #[derive(Clone, Default)]
-pub struct ChangeCount(Shared<u64>);
+pub(crate) struct ChangeCount(Shared<u64>);
 
 impl ChangeCount {
-    pub(super) fn get(&self) -> u64 {
+    pub(crate) fn get(&self) -> u64 {
         self.0.get()
     }
 
     /// Outdates all entries. Call it after a command, whatever its outcome, and before the client is answered.
-    pub(super) fn raise(&self) {
+    pub(crate) fn raise(&self) {
         *self.0.lock() += 1;
     }
 }
 
 /// Taken before a lookup asks the leader, so that a change during the query outdates its answer.
 #[derive(Clone, Copy)]
-pub(super) struct LookupStamp {
+pub(crate) struct LookupStamp {
     at: Instant,
     changes: u64,
 }
 
 /// Values by name.
-pub(super) struct LookupCache<T> {
+pub(crate) struct LookupCache<T> {
     entries: RefCell<LruCache<String, (LookupStamp, T)>>,
     lifetime: Duration,
     clock: Clock,
