@@ -80,9 +80,6 @@ impl DiskMap {
     }
 
     /// Fetches the map.
-    ///
-    /// # Errors
-    /// No leader in time.
     pub async fn refresh(&self) -> Result<(), MetaError> {
         let now = self.0.meta.platform().clock().now();
         if self.0.fetched.get().0 > 0 && now.saturating_since(self.0.fetched.get()) < REFRESH {

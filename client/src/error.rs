@@ -8,10 +8,9 @@ use crate::chunk::reader::ReadError;
 use crate::chunk::writer::WriteError;
 use crate::meta::MetaError;
 
-/// What a caller can do about a failed object operation. Gateways map it in one table.
+/// What a caller can do about a failed object operation. Gateways map it in one table. Any operation may be `Unavailable`.
 #[derive(Debug, Error)]
 pub enum ObjectError {
-    /// No such bucket.
     #[error("bucket does not exist")]
     NoSuchBucket,
     /// The bucket exists and belongs to another user.
@@ -26,29 +25,19 @@ pub enum ObjectError {
     /// The bucket's state in the trash does not allow the operation, or the cluster's feature level is too low for it.
     #[error("{0}")]
     Trash(String),
-    /// No such key.
     #[error("key does not exist")]
     NoSuchKey,
-    /// No such multipart upload.
     #[error("upload does not exist")]
     NoSuchUpload,
     /// Complete names a part that was never uploaded or has another ETag or checksum.
     #[error("part {number} is missing or differs")]
-    InvalidPart {
-        /// The part's number.
-        number: u32,
-    },
+    InvalidPart { number: u32 },
     /// Complete lists parts out of ascending order.
     #[error("parts are not in ascending order")]
     InvalidPartOrder,
     /// A part other than the last is below 5 MiB.
     #[error("part {number} of {size} bytes is smaller than 5 MiB")]
-    EntityTooSmall {
-        /// The part's number.
-        number: u32,
-        /// Its bytes.
-        size: u64,
-    },
+    EntityTooSmall { number: u32, size: u64 },
     /// A condition (If-Match, If-None-Match) did not hold when the command was applied.
     #[error("precondition failed")]
     PreconditionFailed,
@@ -64,7 +53,6 @@ pub enum ObjectError {
     /// No quorum, no leader, too few disks: retry later.
     #[error("unavailable: {0}")]
     Unavailable(String),
-    /// Space is used up.
     #[error("no space left: {0}")]
     NoSpace(String),
     /// More shards are lost or damaged than the redundancy covers.

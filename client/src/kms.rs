@@ -51,7 +51,6 @@ pub type KmsFuture<'a, T> = LocalBoxFuture<'a, Result<T, KmsError>>;
 pub trait KeyService {
     /// Creates a key unless it exists.
     fn create<'a>(&'a self, name: &'a str) -> KmsFuture<'a, ()>;
-    /// Wraps a data key.
     fn wrap<'a>(&'a self, by: &'a KeyUse<'a>, key: &'a DataKey) -> KmsFuture<'a, Vec<u8>>;
     /// Unwraps a data key of `suite`, also if the wrapping key has been rotated since.
     fn unwrap<'a>(&'a self, by: &'a KeyUse<'a>, suite: GcmSuite, wrapped: &'a [u8]) -> KmsFuture<'a, DataKey>;
@@ -62,9 +61,6 @@ pub struct ClusterKms(pub(crate) MetaClient);
 
 impl ClusterKms {
     /// All keys, by name.
-    ///
-    /// # Errors
-    /// No leader in time.
     #[boxed(?Send)]
     pub async fn list(&self) -> Result<Vec<KmsKeyRow>, MetaError> {
         self.0.query(ask::KmsKeys).await

@@ -77,7 +77,7 @@ struct MetaClientState {
     owned: Owned,
 }
 
-/// One process's client of the metaserver. Cheap to clone.
+/// One process's client of the metaserver. Cheap to clone. Any call fails with `Unavailable` if no leader answers in time.
 #[derive(Clone)]
 pub struct MetaClient(Rc<MetaClientState>);
 
@@ -162,7 +162,6 @@ impl MetaClient {
         &self.0.owned
     }
 
-    /// The underlying platform.
     pub fn platform(&self) -> &Platform {
         self.0.peers.platform()
     }
@@ -172,7 +171,6 @@ impl MetaClient {
         &self.0.peers
     }
 
-    /// The name of the process.
     pub fn name(&self) -> &str {
         &self.0.name
     }
@@ -240,9 +238,6 @@ impl MetaClient {
     }
 
     /// Registers this process start; needed before commands. Idempotent.
-    ///
-    /// # Errors
-    /// No leader in time.
     #[boxed(?Send)]
     pub async fn register(&self) -> Result<u64, MetaError> {
         loop {
@@ -371,9 +366,6 @@ impl MetaClient {
     }
 
     /// A linearizable read.
-    ///
-    /// # Errors
-    /// No leader in time.
     pub async fn query<Q: TypedQuery>(&self, query: Q) -> Result<Q::Answer, MetaError> {
         Ok(Q::answer(*self.view(query.into()).await?))
     }
@@ -467,9 +459,6 @@ impl MetaClient {
 
     /// Reports that this process and its disks are alive, and forgets the session if it has ended. The reply lists the
     /// disks that were removed from the pool.
-    ///
-    /// # Errors
-    /// No leader in time.
     #[boxed(?Send)]
     pub async fn heartbeat(&self, disks: Vec<DiskReport>) -> Result<HeartbeatAck, MetaError> {
         let session = self.session();
@@ -488,9 +477,6 @@ impl MetaClient {
     }
 
     /// Reports the last job (a move, or the chunk that was compacted) and asks for another.
-    ///
-    /// # Errors
-    /// No leader in time.
     pub async fn lease_job(&self, done: Option<FinishMove>, compacted: Option<u64>) -> Result<Box<Job>, MetaError> {
         let compacted = compacted.unwrap_or(0);
         let ask = Request::LeaseJob(LeaseJobRequest { executor: self.0.name.clone(), done, compacted });

@@ -31,7 +31,6 @@ const SNAPSHOT_POLL: Duration = Duration::from_millis(50);
 /// Why a command has no outcome.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum SendError {
-    /// The tree refused it.
     Refused(Errno),
     /// Its session or its chunks were gone before it arrived: it may be made again.
     NotApplied,
@@ -69,12 +68,10 @@ impl TreeClient {
         TreeClient { sees_hidden_snapshots: true, ..self }
     }
 
-    /// The bucket's number.
     pub fn bucket(&self) -> u64 {
         self.bucket
     }
 
-    /// The metadata client beneath.
     pub fn meta(&self) -> &MetaClient {
         &self.meta
     }

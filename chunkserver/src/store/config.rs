@@ -2,7 +2,6 @@
 
 use platform::disk::reserve::reserve_on;
 
-/// Tunable settings of a store.
 #[derive(Clone, Copy, Debug)]
 pub struct StoreConfig {
     /// Bytes of a slot of the data file; fixed when the store is made.

@@ -8,7 +8,6 @@ use tokio::sync::oneshot;
 
 type Outcome = Result<(), Rc<DiskError>>;
 
-/// Shares flushes of one file.
 #[derive(Default)]
 pub(super) struct Flusher {
     waiting: RefCell<Vec<oneshot::Sender<Outcome>>>,

@@ -32,7 +32,6 @@ impl Store {
         InventoryPage { shards, upto, damaged, scrub: self.0.scrub.get() }
     }
 
-    /// How far the scrub is.
     pub fn scrub_state(&self) -> ScrubState {
         self.0.scrub.get()
     }

@@ -20,7 +20,6 @@ pub(super) const CHECKPOINT: &str = "checkpoint";
 const SPACE_LOW: u64 = 256 << 20;
 /// Bytes that the growing reserve leaves on the file system.
 pub(super) const LEFT_TO_OTHERS: u64 = 16 << 20;
-/// Pause between two rounds.
 const PERIOD: Duration = Duration::from_millis(250);
 /// Rounds for which slots must stay free before they are punched. A workload that alternates writing and deleting thus
 /// keeps its slots, which are fast to overwrite.

@@ -88,10 +88,8 @@ pub enum StoreError {
     /// The disk has failed before and takes nothing any more: go elsewhere.
     #[error("the disk has failed")]
     Failed,
-    /// Malformed.
     #[error("bad request: {0}")]
     BadRequest(&'static str),
-    /// The disk failed.
     #[error("disk: {0}")]
     Disk(#[from] Rc<DiskError>),
 }
@@ -181,7 +179,6 @@ impl Store {
         self.0.id
     }
 
-    /// The store's directory.
     pub fn disk(&self) -> &Disk {
         &self.0.disk
     }
@@ -226,7 +223,6 @@ impl Store {
         &self.0.platform
     }
 
-    /// Number of shards held.
     pub fn shard_count(&self) -> usize {
         self.0.state.borrow().shards.len()
     }

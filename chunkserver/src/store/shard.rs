@@ -6,12 +6,9 @@ use proto::chunk::ShardState;
 use proto::disk::record::{BLOCK, RecordKind, record_len};
 use types::ids::{ChunkId, Epoch, PlacementId, ShardIndex};
 
-/// Identifies a shard.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ShardKey {
-    /// The chunk.
     pub chunk: ChunkId,
-    /// The placement.
     pub placement: PlacementId,
     /// Which shard of the chunk.
     pub index: ShardIndex,
@@ -77,7 +74,6 @@ pub struct RecordPlace {
     pub sequence: u64,
 }
 
-/// A shard.
 #[derive(Debug)]
 pub struct Shard {
     pub chunk: ChunkId,
@@ -127,7 +123,6 @@ const RECENT_MAX: usize = 64;
 const WINDOW: u64 = 32 << 20;
 
 impl Shard {
-    /// An empty shard.
     pub fn new(chunk: ChunkId, placement: PlacementId, index: ShardIndex, epoch: Epoch) -> Shard {
         Shard {
             chunk,

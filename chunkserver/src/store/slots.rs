@@ -30,7 +30,6 @@ pub struct Slots {
 pub enum Written {
     /// All of it.
     Whole,
-    /// A part.
     Part,
     /// Nothing: it was never written, or its space was given back.
     Nothing,

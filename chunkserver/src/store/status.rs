@@ -17,7 +17,6 @@ const CURRENT_FOR: Duration = Duration::from_secs(2);
 /// A store at one moment. The meters are live.
 #[derive(Clone)]
 pub struct StoreStatus {
-    /// The store's id.
     pub id: StoreId,
     /// Its directory.
     pub path: PathBuf,
@@ -31,7 +30,6 @@ pub struct StoreStatus {
     pub damaged_shards: u64,
     /// See [`Store::free_bytes`].
     pub free_bytes: u64,
-    /// The progress of the scrub.
     pub scrub: ScrubState,
     /// See [`Store::reads`].
     pub reads: Meter,

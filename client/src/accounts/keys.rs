@@ -24,7 +24,6 @@ pub struct AccessKey {
     pub access_key: String,
     /// The secret half.
     pub secret_key: Secret<String>,
-    /// The user it belongs to.
     pub user: String,
     /// The root user may do everything.
     pub is_root: bool,
@@ -99,18 +98,12 @@ impl Accounts {
     }
 
     /// The root key: made once, then always the same.
-    ///
-    /// # Errors
-    /// `Unavailable`.
     #[boxed(?Send)]
     pub async fn root_key(&self) -> Result<AccessKey, ObjectError> {
         self.root_key_or(None).await
     }
 
     /// The root key. If there is none yet, it is made of the `given` access key and secret, or else at random.
-    ///
-    /// # Errors
-    /// `Unavailable`.
     #[boxed(?Send)]
     pub async fn root_key_or(&self, given: Option<(&str, &str)>) -> Result<AccessKey, ObjectError> {
         for _ in 0..2 {

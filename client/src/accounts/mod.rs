@@ -64,9 +64,6 @@ impl Accounts {
     }
 
     /// An account with all its entities as of one generation; without them if that is `known_generation`.
-    ///
-    /// # Errors
-    /// `Unavailable`.
     #[boxed(?Send)]
     pub async fn account(&self, account: u64, known_generation: u64) -> Result<AccountPage, ObjectError> {
         let mut whole = AccountPage::default();
@@ -87,9 +84,6 @@ impl Accounts {
     }
 
     /// Finds the account of an IAM access key.
-    ///
-    /// # Errors
-    /// `Unavailable`.
     #[boxed(?Send)]
     pub async fn iam_key(&self, access_key: &str) -> Result<Option<IamKeyRow>, ObjectError> {
         self.query_accounts(ask::IamKey(AskAccessKey { access_key: access_key.to_owned() })).await
@@ -134,9 +128,6 @@ impl Accounts {
     }
 
     /// Ends a console session for every gateway. Below its feature level nothing is stored.
-    ///
-    /// # Errors
-    /// `Unavailable`.
     #[boxed(?Send)]
     pub async fn revoke_session(&self, session: ConsoleSession) -> Result<(), ObjectError> {
         if self.0.level.has(level::REVOKED_SESSIONS).await? {
@@ -146,9 +137,6 @@ impl Accounts {
     }
 
     /// Whether a console session has been ended.
-    ///
-    /// # Errors
-    /// `Unavailable`.
     #[boxed(?Send)]
     pub async fn is_revoked(&self, session: ConsoleSession) -> Result<bool, ObjectError> {
         Ok(self.0.level.has(level::REVOKED_SESSIONS).await? && self.0.meta.query(ask::RevokedSession(session)).await?)

@@ -17,14 +17,12 @@ pub(super) enum BodySegment {
     Inline {
         /// First byte inside the object.
         logical: u64,
-        /// The bytes.
         bytes: Bytes,
     },
     /// The bytes are in a chunk.
     Extent {
         /// Their location when the blob was looked up.
         extent: Extent,
-        /// The blob.
         blob: u64,
         /// The blob's first byte inside the object.
         base: u64,

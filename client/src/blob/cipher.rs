@@ -13,7 +13,6 @@ use proto::encryption::BlobEncryption;
 
 const SEGMENT: u64 = SEGMENT_LEN as u64;
 
-/// Encrypts one blob.
 pub(super) struct Encryptor {
     cipher: BlobCipher,
     /// Its `plain_len` counts what is encrypted so far.

@@ -76,7 +76,6 @@ impl Blobs {
         });
     }
 
-    /// The chunk reader beneath.
     pub fn reader(&self) -> &ChunkReader {
         &self.0.reader
     }

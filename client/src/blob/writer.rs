@@ -102,7 +102,6 @@ impl BlobWriter {
         Ok(())
     }
 
-    /// Bytes taken so far.
     pub fn written(&self) -> u64 {
         self.written
     }

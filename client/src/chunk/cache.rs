@@ -20,7 +20,6 @@ struct CacheState {
 pub struct Cache(Shared<CacheState>);
 
 impl Cache {
-    /// Holds at most `bytes_max` bytes.
     pub fn new(bytes_max: usize) -> Cache {
         Cache(Shared::new(CacheState { pieces: LruCache::unbounded(), bytes: 0, bytes_max, hits: 0, misses: 0 }))
     }
@@ -37,7 +36,6 @@ impl Cache {
         Some(bytes.clone())
     }
 
-    /// Keeps a piece.
     pub fn put(&self, chunk: u64, offset: u64, bytes: Bytes) {
         let state = &mut *self.0.lock();
         let key = (chunk, offset, bytes.len() as u64);

@@ -44,15 +44,11 @@ pub struct Packer {
 }
 
 impl Packer {
-    /// Appends go through `writer`.
     pub fn new(writer: ChunkWriter) -> Packer {
         Packer { writer, queues: Rc::new(RefCell::new(BTreeMap::new())) }
     }
 
     /// Stores `data` (1 byte to [`APPEND_MAX`]) in a chunk of copies.
-    ///
-    /// # Errors
-    /// See [`WriteError`].
     #[boxed(?Send)]
     pub async fn append(&self, partition: Partition, chunk_policy: ChunkPolicy, data: Bytes) -> AppendResult {
         assert!(!data.is_empty() && data.len() <= APPEND_MAX, "packed payload out of bounds");

@@ -85,7 +85,6 @@ impl Parity {
         made.clone()
     }
 
-    /// The coder of a policy.
     pub fn coder(&self, data: u8, parity: u8) -> Coder {
         self.coders(data, parity).0
     }

@@ -37,7 +37,6 @@ const HEDGE_MAX: Duration = Duration::from_millis(500);
 const ATTEMPTS: usize = 4;
 /// Bytes of a copy that are read from the same shard.
 const RANGE_LEN: u64 = 1 << 20;
-/// Layouts remembered.
 const LAYOUTS_MAX: NonZeroUsize = NonZeroUsize::new(4096).unwrap();
 
 /// Why bytes could not be read.
@@ -49,7 +48,6 @@ pub enum ReadError {
     /// Too few shards answered with good bytes.
     #[error("{0}")]
     TooFewShards(String),
-    /// The metaserver.
     #[error(transparent)]
     Meta(#[from] MetaError),
 }
@@ -112,15 +110,11 @@ impl ChunkReader {
         }))
     }
 
-    /// The underlying platform.
     pub fn platform(&self) -> &platform::Platform {
         self.0.meta.platform()
     }
 
     /// Where a blob's bytes are stored now; `None` if it is gone.
-    ///
-    /// # Errors
-    /// No leader in time.
     pub async fn blob(&self, partition: Partition, blob: u64) -> Result<Option<BlobRow>, ReadError> {
         let ask = ask::Blob(AskBlob { partition: u32::from(partition.0), blob });
         let view = self.0.meta.query(ask).await?;
@@ -160,15 +154,11 @@ impl ChunkReader {
         (self.0.reconstructed.get(), self.0.hedged.get())
     }
 
-    /// Its cache.
     pub fn cache(&self) -> &Cache {
         &self.0.cache
     }
 
     /// Reads `len` (at most [`READ_MAX`]) logical bytes at `offset` of a chunk, verified.
-    ///
-    /// # Errors
-    /// See [`ReadError`].
     #[boxed(?Send)]
     pub async fn read(&self, chunk: ChunkId, offset: u64, len: u64) -> Result<Bytes, ReadError> {
         if let Some(bytes) = self.0.cache.get(chunk.0, offset, len) {
@@ -180,9 +170,6 @@ impl ChunkReader {
     }
 
     /// Like [`ChunkReader::read`], but bypasses the cache: for data that this process will not read again.
-    ///
-    /// # Errors
-    /// See [`ReadError`].
     pub async fn read_once(&self, chunk: ChunkId, offset: u64, len: u64) -> Result<Bytes, ReadError> {
         assert!(len > 0 && len <= READ_MAX, "read out of bounds");
         let mut last = String::new();

@@ -23,12 +23,10 @@ const AT_ONCE: usize = 8;
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(2);
 
-/// The outcome of one attempt.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Attempt {
     /// Done, or no longer needed.
     Done,
-    /// Try again.
     Retry,
 }
 

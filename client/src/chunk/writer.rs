@@ -81,7 +81,6 @@ impl From<MetaError> for WriteError {
     }
 }
 
-/// Why an append failed.
 struct AppendFailure {
     why: String,
     /// Another process sealed the chunk, so there is no reason to expect the next chunk to fail.
@@ -232,7 +231,6 @@ impl ChunkWriter {
         }))
     }
 
-    /// The underlying platform.
     pub fn platform(&self) -> &platform::Platform {
         self.0.meta.platform()
     }
@@ -408,7 +406,6 @@ impl ChunkWriter {
         self.0.parity.columns(self.platform(), policy, cell, data)
     }
 
-    /// The parity coder.
     pub fn parity(&self) -> &Parity {
         &self.0.parity
     }

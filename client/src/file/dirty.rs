@@ -4,10 +4,8 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-/// Where a write goes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Position {
-    /// To this offset.
     At(u64),
     /// To wherever the end of the file is when the write is committed, in one piece.
     End,

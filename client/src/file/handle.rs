@@ -69,7 +69,6 @@ impl Handle {
         self.id
     }
 
-    /// The file's number.
     pub fn inode(&self) -> u64 {
         self.file.inode
     }
@@ -145,7 +144,6 @@ impl Handle {
         Ok(())
     }
 
-    /// `SEEK_DATA`.
     #[boxed(?Send)]
     pub async fn seek_data(&self, offset: u64) -> Result<u64> {
         self.file.writes.drain().await?;
@@ -160,7 +158,6 @@ impl Handle {
         }
     }
 
-    /// `SEEK_HOLE`.
     #[boxed(?Send)]
     pub async fn seek_hole(&self, offset: u64) -> Result<u64> {
         self.file.writes.drain().await?;

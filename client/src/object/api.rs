@@ -10,24 +10,19 @@ use proto::version::VersionRef;
 use super::authorizer::Authorization;
 use super::settings::BucketSettings;
 
-/// A bucket.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct BucketInfo {
-    /// Its name.
     pub name: String,
     /// Stable number, never reused.
     pub id: u64,
     /// Flat, or a file system.
     pub kind: proto::rows::BucketKind,
-    /// The user it belongs to.
     pub owner: String,
     /// Milliseconds since 1970.
     pub created_ms: u64,
     /// Rises with every change of its settings.
     pub generation: u64,
-    /// Whether it keeps versions.
     pub versioning: Versioning,
-    /// Object lock is enabled.
     pub has_lock: bool,
     /// Its settings. Only a lookup by name fills them.
     pub settings: BucketSettings,
@@ -38,9 +33,7 @@ pub struct BucketInfo {
 /// Space used by the unfinished uploads of a bucket.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Unfinished {
-    /// The bucket's name.
     pub bucket: String,
-    /// How many there are.
     pub uploads: u64,
     /// Bytes of their parts.
     pub bytes: u64,
@@ -48,7 +41,6 @@ pub struct Unfinished {
     pub has_more: bool,
 }
 
-/// A bucket in the trash.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TrashedBucket {
     /// The bucket, with the name it had.
@@ -61,7 +53,6 @@ pub struct TrashedBucket {
     pub is_purging: bool,
     /// Objects that were counted in it.
     pub objects: u64,
-    /// Their bytes.
     pub bytes: u64,
     /// There are more objects than were counted.
     pub has_more: bool,
@@ -84,9 +75,7 @@ pub struct ObjectMeta {
     pub checksum_type: String,
     /// Empty means `STANDARD`.
     pub storage_class: String,
-    /// The owning user.
     pub owner: String,
-    /// Its tags.
     pub tags: BTreeMap<String, String>,
     /// Its access control list, encoded by the gateway; empty = private.
     pub acl: Bytes,
@@ -99,9 +88,7 @@ pub struct ObjectMeta {
 /// An object as it is stored.
 #[derive(Clone, Debug)]
 pub struct ObjectInfo {
-    /// Its key.
     pub key: String,
-    /// Bytes.
     pub size: u64,
     /// Milliseconds since 1970.
     pub modified_ms: u64,
@@ -113,7 +100,6 @@ pub struct ObjectInfo {
     pub is_latest: bool,
     /// Names exactly this version in commands.
     pub(super) reference: VersionRef,
-    /// Metadata.
     pub meta: ObjectMeta,
     /// The parts it was completed from, in order; empty otherwise.
     pub parts: Vec<ObjectPart>,
@@ -123,12 +109,10 @@ pub struct ObjectInfo {
     pub data_key: Option<crypto::data_key::DataKey>,
 }
 
-/// A part of an object.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ObjectPart {
     /// The number it was uploaded with, 1..=10000.
     pub number: u32,
-    /// Bytes.
     pub size: u64,
     /// Base64, of the same kind as the object's; empty if there is none.
     pub checksum: String,
@@ -137,15 +121,12 @@ pub struct ObjectPart {
 /// One row of a listing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ObjectSummary {
-    /// Its key.
     pub key: String,
-    /// Bytes.
     pub size: u64,
     /// Milliseconds since 1970.
     pub modified_ms: u64,
     /// Without quotes.
     pub etag: String,
-    /// The owner.
     pub owner: String,
     /// Empty means `STANDARD`.
     pub storage_class: String,
@@ -155,10 +136,8 @@ pub struct ObjectSummary {
     pub checksum_type: String,
 }
 
-/// What a listing asks for.
 #[derive(Clone, Debug, Default)]
 pub struct ListQuery {
-    /// Only keys with this prefix.
     pub prefix: String,
     /// Roll keys up to the first occurrence after the prefix; empty for none.
     pub delimiter: String,
@@ -168,7 +147,6 @@ pub struct ListQuery {
     pub max_keys: usize,
 }
 
-/// A page of a listing.
 #[derive(Clone, Debug, Default)]
 pub struct ListPage {
     /// In byte order.
@@ -201,7 +179,6 @@ pub struct WriteConditions {
 /// An unfinished multipart upload.
 #[derive(Clone, Debug)]
 pub struct UploadInfo {
-    /// Its key.
     pub key: String,
     /// Opaque, URL-safe.
     pub upload_id: String,
@@ -213,12 +190,10 @@ pub struct UploadInfo {
     pub checksum_kind: String,
 }
 
-/// An uploaded part.
 #[derive(Clone, Debug)]
 pub struct PartInfo {
     /// 1..=10000.
     pub number: u32,
-    /// Bytes.
     pub size: u64,
     /// MD5, hex.
     pub etag: String,
@@ -250,10 +225,8 @@ pub struct UploadsPage {
     pub truncated: bool,
 }
 
-/// A page of parts.
 #[derive(Clone, Debug, Default)]
 pub struct PartsPage {
-    /// The upload itself.
     pub upload: Option<UploadInfo>,
     /// In order of number.
     pub parts: Vec<PartInfo>,

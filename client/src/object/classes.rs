@@ -27,9 +27,6 @@ const POLL: Duration = Duration::from_secs(3);
 
 impl Objects {
     /// Starts a PUT in a storage class; the empty name is `STANDARD`.
-    ///
-    /// # Errors
-    /// `Unavailable`.
     #[boxed(?Send)]
     pub async fn class_writer(&self, bucket: &BucketInfo, class: &str) -> Result<BlobWriter, ObjectError> {
         if class.is_empty() {

@@ -303,9 +303,6 @@ impl Objects {
     }
 
     /// All buckets, or those of one owner, by name.
-    ///
-    /// # Errors
-    /// `Unavailable`.
     #[boxed(?Send)]
     pub async fn list_buckets(&self, owner: Option<&str>) -> Result<Vec<BucketInfo>, ObjectError> {
         let buckets = self.0.meta.query(ask::Buckets).await?;
@@ -413,9 +410,6 @@ impl Objects {
     }
 
     /// The cluster's row.
-    ///
-    /// # Errors
-    /// `Unavailable`.
     #[boxed(?Send)]
     pub async fn cluster(&self) -> Result<ClusterRow, ObjectError> {
         Ok(self.0.meta.query(ask::Cluster).await?.unwrap_or_default())

@@ -167,9 +167,6 @@ impl Objects {
     }
 
     /// Unfinished uploads that follow `after` = (key marker, upload id marker).
-    ///
-    /// # Errors
-    /// `Unavailable`.
     #[boxed(?Send)]
     pub async fn list_uploads(
         &self,

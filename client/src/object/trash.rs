@@ -52,9 +52,6 @@ impl Objects {
     }
 
     /// What is in the trash, by number.
-    ///
-    /// # Errors
-    /// `Unavailable`.
     #[boxed(?Send)]
     pub async fn list_trash(&self) -> Result<Vec<TrashedBucket>, ObjectError> {
         let trash = self.0.meta.query(ask::Trash).await?;
@@ -72,9 +69,6 @@ impl Objects {
     }
 
     /// The settings of a bucket in the trash; `None` if the cluster's feature level cannot tell them.
-    ///
-    /// # Errors
-    /// `Unavailable`.
     #[boxed(?Send)]
     pub async fn trashed_settings(&self, id: u64) -> Result<Option<BucketSettings>, ObjectError> {
         if !self.has_level(level::RESTORED_SETTINGS).await? {

@@ -17,7 +17,6 @@ use super::version_id::{self, NULL_ID};
 use super::{Objects, committed, convert};
 use crate::error::ObjectError;
 
-/// What a delete asks for.
 #[derive(Clone, Debug, Default)]
 pub struct Deletion {
     /// Removes this version for good. Without one, a bucket with versions gets a delete marker.
@@ -28,10 +27,8 @@ pub struct Deletion {
     pub bypass_governance: bool,
 }
 
-/// What a delete did.
 #[derive(Clone, Debug)]
 pub struct Deleted {
-    /// The object or version existed.
     pub existed: bool,
     /// The id of the delete marker that was added or removed.
     pub marker: Option<String>,
@@ -42,15 +39,12 @@ pub struct Deleted {
 pub struct VersionSummary {
     /// What a plain listing shows.
     pub object: ObjectSummary,
-    /// Its version id.
     pub version: String,
     /// No newer version exists.
     pub is_latest: bool,
-    /// It is a delete marker.
     pub delete_marker: bool,
 }
 
-/// A page of versions.
 #[derive(Clone, Debug, Default)]
 pub struct VersionsPage {
     /// By key, newest first.
@@ -103,9 +97,6 @@ impl Objects {
     }
 
     /// Whether an object of `class` in `bucket` can share the stored bytes of `source`.
-    ///
-    /// # Errors
-    /// `Unavailable`.
     #[boxed(?Send)]
     pub async fn can_share(&self, source: &ObjectInfo, bucket: &BucketInfo, class: &str) -> Result<bool, ObjectError> {
         // The files of a tree name no blob here.

@@ -7,11 +7,8 @@ use crate::meta::MetaClient;
 /// A process's access to metadata and chunks, and its name as an owner.
 #[derive(Clone)]
 pub struct VolumeContext {
-    /// The metaserver client.
     pub meta: MetaClient,
-    /// Calls to shards.
     pub shards: Shards,
-    /// Reads chunks.
     pub reader: ChunkReader,
     /// Names this process in the rows of its volumes. A volume that is attached under the same name is taken over
     /// without force, because its owner was this process before a restart.

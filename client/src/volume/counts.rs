@@ -9,17 +9,14 @@ use proto::disk::journal::record_kind;
 pub struct Counts {
     /// Reads that clients asked for.
     pub reads: u64,
-    /// Bytes of these.
     pub read_bytes: u64,
     /// Writes that clients asked for.
     pub writes: u64,
-    /// Bytes of these.
     pub written_bytes: u64,
     /// Bytes of records with clients' changes that went into the journal, once, however many copies there are.
     pub change_bytes: u64,
     /// Bytes of records that were moved out of chunks with little in use.
     pub moved_bytes: u64,
-    /// Bytes of the index.
     pub index_bytes: u64,
 }
 

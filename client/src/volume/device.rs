@@ -68,7 +68,6 @@ pub(crate) struct VolumeState {
     pub range_locks: Rc<RangeLocks>,
 }
 
-/// Progress of flattening a clone.
 #[derive(Default)]
 pub(crate) struct Flattening {
     /// The row asks for it.
@@ -77,7 +76,6 @@ pub(crate) struct Flattening {
     pub upto: Cell<u64>,
 }
 
-/// What recovery found.
 pub(crate) struct RecoveredState {
     /// When the attach command was sent: the start of the first read lease.
     pub since: Instant,
@@ -144,7 +142,6 @@ impl Volume {
         state.upgrade().map(Volume).filter(|volume| volume.ended().is_none())
     }
 
-    /// Its name.
     pub fn name(&self) -> &str {
         &self.0.name
     }
@@ -219,9 +216,6 @@ impl Volume {
     }
 
     /// Makes a range read as zeroes and gives its space back; durable when this returns.
-    ///
-    /// # Errors
-    /// See [`VolumeError`].
     #[boxed(?Send)]
     pub async fn clear(&self, start: u64, len: u64) -> Result<(), VolumeError> {
         let _admitted = self.admit(start, len)?;
@@ -270,9 +264,6 @@ impl Volume {
     }
 
     /// Reads.
-    ///
-    /// # Errors
-    /// See [`VolumeError`].
     #[boxed(?Send)]
     pub async fn read(&self, start: u64, len: u64) -> Result<Bytes, VolumeError> {
         let _timer = self.0.platform.meters().volume_reads.start(self.0.platform.clock());
@@ -291,9 +282,6 @@ impl Volume {
 
     /// Which parts of the range are allocated and which read as zeroes. Examines at most `pages` index pages
     /// ([`index::PAGE_SPAN`](super::index::PAGE_SPAN)), so the result may cover only a prefix of the range.
-    ///
-    /// # Errors
-    /// See [`VolumeError`].
     #[boxed(?Send)]
     pub async fn status(&self, start: u64, len: u64, pages: usize) -> Result<Vec<MappedRange>, VolumeError> {
         self.check(start, len)?;

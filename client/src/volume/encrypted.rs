@@ -91,7 +91,6 @@ impl Volume {
         all(waits).await
     }
 
-    /// Encrypts and writes.
     pub(crate) async fn write_encrypted(&self, cipher: &Cipher, start: u64, data: &Bytes) -> Result<(), VolumeError> {
         if data.is_empty() {
             return Ok(());

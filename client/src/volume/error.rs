@@ -22,17 +22,14 @@ pub enum VolumeError {
     Stored {
         /// How many.
         stored: u64,
-        /// The size that was wanted.
         size: u64,
     },
     /// The range extends beyond the end.
     #[error("bytes {start} to {end} of a volume of {size}")]
     OutOfRange {
-        /// First byte.
         start: u64,
         /// One past the last byte.
         end: u64,
-        /// Size of the volume.
         size: u64,
     },
     /// A snapshot is read, not written.

@@ -6,7 +6,6 @@ use types::ids::Partition;
 /// epochs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Ownership {
-    /// The volume's number.
     pub volume: u64,
     /// Rises with every owner.
     pub epoch: u64,
@@ -15,7 +14,6 @@ pub struct Ownership {
 /// Identifies a snapshot permanently, unlike names, which can be reused.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Hash)]
 pub struct SnapshotId {
-    /// The volume's number.
     pub volume: u64,
     /// Rises with every snapshot of the volume.
     pub number: u64,

@@ -39,7 +39,6 @@ const PATIENCE: Duration = Duration::from_secs(120);
 const LOOK: u64 = 32 * PAGE_SPAN;
 
 impl Volume {
-    /// Bytes.
     pub fn size(&self) -> u64 {
         self.0.size_guard.size.get().min(self.0.size_guard.limit.get())
     }

@@ -28,7 +28,6 @@ pub enum SettingKind {
     PolicyBindings = 12,
 }
 
-/// A setting and its value.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct SettingEntry {
     #[prost(enumeration = "SettingKind", tag = "1")]

@@ -5,10 +5,8 @@ use prost::Message;
 /// Names a shard exactly; every request to a chunkserver carries it.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct ShardName {
-    /// PlacementId.
     #[prost(uint64, tag = "1")]
     pub placement: u64,
-    /// ChunkId.
     #[prost(uint64, tag = "2")]
     pub chunk: u64,
     /// Index in the chunk.
@@ -19,7 +17,6 @@ pub struct ShardName {
 /// Appends the payload at exactly `offset` of the shard. Acked when written and flushed.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct Append {
-    /// The shard.
     #[prost(message, required, tag = "1")]
     pub shard: ShardName,
     /// Must equal the stored epoch.
@@ -39,7 +36,6 @@ pub struct Append {
 /// Raises the epoch, durably, then answers the length. Creates the shard, empty, if it is absent.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct Fence {
-    /// The shard.
     #[prost(message, required, tag = "1")]
     pub shard: ShardName,
     /// The new epoch.
@@ -50,10 +46,8 @@ pub struct Fence {
 /// Fixes the length for ever (it was decided in Raft).
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct Seal {
-    /// The shard.
     #[prost(message, required, tag = "1")]
     pub shard: ShardName,
-    /// The epoch of the seal.
     #[prost(uint64, tag = "2")]
     pub epoch: u64,
     /// Shard bytes.
@@ -64,7 +58,6 @@ pub struct Seal {
 /// Reads `len` bytes at `offset` of the shard; they come as payload, verified.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct Read {
-    /// The shard.
     #[prost(message, required, tag = "1")]
     pub shard: ShardName,
     /// Shard bytes.
@@ -81,7 +74,6 @@ pub struct Read {
 /// Deletes shards; the metaserver has decided so.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Delete {
-    /// PlacementIds.
     #[prost(uint64, repeated, tag = "1")]
     pub placements: Vec<u64>,
 }
@@ -98,7 +90,6 @@ pub struct ShardState {
     /// It cut a tail at a restart, or the fence created it: the length is "at least".
     #[prost(bool, tag = "3")]
     pub cut: bool,
-    /// Sealed.
     #[prost(bool, tag = "4")]
     pub sealed: bool,
     /// The length comes from recovery and no append has confirmed it since: it lacks any writes that the disk lost.
@@ -117,10 +108,8 @@ pub struct ListShards {
 /// A page of shards, by placement.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct ShardList {
-    /// The shards.
     #[prost(message, repeated, tag = "1")]
     pub shards: Vec<ShardName>,
-    /// There is more.
     #[prost(bool, tag = "2")]
     pub more: bool,
 }
@@ -163,7 +152,6 @@ pub struct InventoryPage {
     pub scrub: ScrubState,
 }
 
-/// Progress of the scrub.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct ScrubState {
     /// Time for all of it, seconds; 0 = it does not run.
@@ -194,7 +182,6 @@ pub struct AddDisk {
 /// Answer to [`AddDisk`].
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct DiskAdded {
-    /// DiskId.
     #[prost(uint64, tag = "1")]
     pub disk: u64,
 }

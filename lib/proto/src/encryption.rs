@@ -10,7 +10,6 @@ pub fn is_key_name(name: &str) -> bool {
     (1..=128).contains(&name.len()) && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte))
 }
 
-/// The kinds of server-side encryption.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Enumeration)]
 #[repr(i32)]
 pub enum SseKind {
@@ -51,7 +50,6 @@ pub struct ObjectEncryption {
     pub wrapped: Vec<u8>,
 }
 
-/// A bucket's encryption setting.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct BucketEncryption {
     /// For writes that ask for none.
@@ -68,7 +66,6 @@ pub struct BucketEncryption {
 /// What it takes, beside the data key, to decrypt a blob.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct BlobEncryption {
-    /// Bytes of plaintext.
     #[prost(uint64, tag = "1")]
     pub plain_len: u64,
     /// The part number it was uploaded with; 0 for a whole object.
@@ -82,7 +79,6 @@ pub struct BlobEncryption {
     pub salt_low: u64,
 }
 
-/// A KMS key.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct KmsKeyRow {
     #[prost(string, tag = "1")]
@@ -113,7 +109,6 @@ pub enum KmsAction {
     Use = 5,
 }
 
-/// Changes a KMS key.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct ChangeKmsKey {
     #[prost(string, tag = "1")]
@@ -135,10 +130,8 @@ pub struct ChangeKmsKey {
 #[derive(Clone, PartialEq, Eq, Message)]
 #[prost(skip_debug)]
 pub struct AskDataKey {
-    /// The KMS key.
     #[prost(string, tag = "1")]
     pub name: String,
-    /// The object's bucket.
     #[prost(uint64, tag = "2")]
     pub bucket: u64,
     /// What the wrapped key is bound to.

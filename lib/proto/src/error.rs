@@ -7,44 +7,23 @@ use thiserror::Error;
 pub enum CodecError {
     /// Fewer bytes than the structure needs.
     #[error("{what}: {have} bytes, needs {need}")]
-    Short {
-        /// The structure.
-        what: &'static str,
-        /// Bytes given.
-        have: usize,
-        /// Bytes needed.
-        need: usize,
-    },
+    Short { what: &'static str, have: usize, need: usize },
     /// Another magic number.
     #[error("{what}: wrong magic")]
-    Magic {
-        /// The structure.
-        what: &'static str,
-    },
+    Magic { what: &'static str },
     /// A version this build does not read.
     #[error("{what}: version {version} is not supported")]
     Version {
-        /// The structure.
         what: &'static str,
         /// What the bytes say.
         version: u64,
     },
     /// A checksum that does not fit.
     #[error("{what}: checksum mismatch")]
-    Checksum {
-        /// The structure.
-        what: &'static str,
-    },
+    Checksum { what: &'static str },
     /// A field outside its bounds.
     #[error("{what}: {field} is {value}, out of bounds")]
-    Bounds {
-        /// The structure.
-        what: &'static str,
-        /// The field.
-        field: &'static str,
-        /// Its value.
-        value: u64,
-    },
+    Bounds { what: &'static str, field: &'static str, value: u64 },
     /// Not a protobuf message.
     #[error("{what}: {text}")]
     Message {

@@ -4,7 +4,6 @@ use prost::{Enumeration, Message};
 
 use crate::rows::{BucketRow, Pair};
 
-/// What happened to an object.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Enumeration)]
 pub enum EventKind {
     Put = 0,

@@ -26,29 +26,23 @@ use crate::{MESSAGE_LEN_MAX, PAYLOAD_LEN_MAX};
 
 /// Bytes of a frame before its message.
 pub const HEADER_LEN: usize = 80;
-/// The protocol version spoken here.
 pub const PROTOCOL_VERSION: u8 = 1;
 
 const MAGIC: u32 = u32::from_le_bytes(*b"BXF1");
 const WHAT: &str = "frame";
 
-/// What a frame is.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum FrameKind {
-    /// Asks.
     Request,
-    /// Answers.
     Answer,
     /// Opens a connection (proof of the cluster secret).
     Hello,
 }
 
-/// The header of a frame.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct FrameHeader {
     /// Lowest and highest protocol version of the sender.
     pub versions: (u8, u8),
-    /// What it is.
     pub kind: FrameKind,
     /// The sender's cluster.
     pub cluster: ClusterId,
@@ -60,9 +54,7 @@ pub struct FrameHeader {
     pub request: RequestId,
     /// Milliseconds left; 0 = none.
     pub deadline_ms: u32,
-    /// Bytes of message.
     pub message_len: u32,
-    /// Bytes of payload.
     pub payload_len: u32,
     /// CRC-64/NVME of the payload.
     pub payload_crc: u64,

@@ -218,7 +218,6 @@ pub fn disk_chunk(disk: DiskId, chunk: ChunkId) -> Vec<u8> {
     Key::table(table::DISK_CHUNK).u64(disk.0).u64(chunk.0).0
 }
 
-/// All chunks of a disk.
 pub fn disk_chunks(disk: DiskId) -> Vec<u8> {
     Key::table(table::DISK_CHUNK).u64(disk.0).0
 }
@@ -247,7 +246,6 @@ pub fn volume_chunk(volume: u64, chunk: ChunkId) -> Vec<u8> {
     Key::table(table::VOLUME_CHUNK).u64(volume).u64(chunk.0).0
 }
 
-/// All chunks of a volume.
 pub fn volume_chunks(volume: u64) -> Vec<u8> {
     Key::table(table::VOLUME_CHUNK).u64(volume).0
 }

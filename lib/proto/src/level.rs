@@ -20,7 +20,6 @@
 //! | 12 | an open chunk that nothing refers to is sealed empty when too many of its shards are lost |
 //! | 13 | an import never goes over a client's write, delete or expiry; trees can hide `.snap`; writes clear set-id bits; principals are bound to ids; a restore rewrites settings; console sessions are revoked; events have metadata |
 
-/// The first level there was.
 pub const FIRST: u64 = 1;
 /// The level of this version.
 pub const CURRENT: u64 = 13;

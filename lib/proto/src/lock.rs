@@ -4,7 +4,6 @@
 
 use prost::{Enumeration, Message};
 
-/// A day in milliseconds.
 pub const DAY_MS: u64 = 86_400_000;
 
 /// Who may weaken a retention.

@@ -208,7 +208,6 @@ pub struct PlannedMove {
     pub under_way: bool,
 }
 
-/// Sum of planned moves.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct PlanTotal {
     /// See [`why`].

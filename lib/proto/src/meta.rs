@@ -116,7 +116,6 @@ pub struct StartMove {
     pub target_redundancy: Option<RedundancyRow>,
 }
 
-/// Commits or aborts a move.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct FinishMove {
     #[prost(uint64, tag = "1")]
@@ -148,7 +147,6 @@ pub struct DiskShards {
     pub shards: Vec<ShardName>,
 }
 
-/// Makes a bucket.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct CreateBucket {
     #[prost(string, tag = "1")]
@@ -230,7 +228,6 @@ pub struct PutObject {
     pub conditions: Conditions,
 }
 
-/// Deletes an object.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct DeleteObject {
     #[prost(uint64, tag = "1")]
@@ -247,7 +244,6 @@ pub struct DeleteObject {
     pub bypass_governance: bool,
 }
 
-/// Opens a multipart upload.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct CreateUpload {
     #[prost(uint64, tag = "1")]
@@ -355,7 +351,6 @@ pub struct ExtentMove {
     pub new: Vec<ExtentRow>,
 }
 
-/// Stores an access key.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct PutAccessKey {
     #[prost(string, tag = "1")]
@@ -367,14 +362,12 @@ pub struct PutAccessKey {
     pub only_first_root: bool,
 }
 
-/// Removes an access key.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct DeleteAccessKey {
     #[prost(string, tag = "1")]
     pub access_key: String,
 }
 
-/// A chunk with its number.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct ChunkEntry {
     #[prost(uint64, tag = "1")]

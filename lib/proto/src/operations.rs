@@ -92,7 +92,6 @@ operations! {
         /// The client has received all outcomes up to this sequence number; their rows are deleted.
         #[prost(uint64, tag = "3")]
         pub floor: u64,
-        /// The partition it touches.
         #[prost(uint32, tag = "4")]
         pub partition: u32,
         /// Wall clock of the proposer, milliseconds since 1970: the source of all timestamps.

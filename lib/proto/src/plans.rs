@@ -9,15 +9,12 @@ use crate::rows::{ExtentRow, RedundancyRow};
 /// The heartbeat of a process's disks and sessions.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Heartbeat {
-    /// Sessions of this process.
     #[prost(uint64, repeated, tag = "1")]
     pub sessions: Vec<u64>,
-    /// Disks of this process.
     #[prost(message, repeated, tag = "2")]
     pub disks: Vec<DiskReport>,
 }
 
-/// What a disk reports.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct DiskReport {
     #[prost(uint64, tag = "1")]
@@ -37,7 +34,6 @@ pub struct DiskReport {
     pub filesystem: u64,
 }
 
-/// Answer to a heartbeat.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct HeartbeatAck {
     /// Sessions of the heartbeat that have ended.
@@ -270,13 +266,10 @@ pub struct LogEnd {
     /// Random number of its process start.
     #[prost(uint64, tag = "2")]
     pub start: u64,
-    /// Its current term.
     #[prost(uint64, tag = "3")]
     pub term: u64,
-    /// Term of its last entry.
     #[prost(uint64, tag = "4")]
     pub last_term: u64,
-    /// Index of its last entry.
     #[prost(uint64, tag = "5")]
     pub last_index: u64,
     /// Highest index that it has applied.

@@ -28,13 +28,11 @@ pub struct ExtentRow {
     /// First byte inside the blob.
     #[prost(uint64, tag = "1")]
     pub logical: u64,
-    /// The chunk.
     #[prost(uint64, tag = "2")]
     pub chunk: u64,
     /// First byte inside the chunk.
     #[prost(uint64, tag = "3")]
     pub offset: u64,
-    /// Bytes.
     #[prost(uint64, tag = "4")]
     pub len: u64,
 }
@@ -45,10 +43,8 @@ pub struct ShardRow {
     /// Index in the chunk.
     #[prost(uint32, tag = "1")]
     pub index: u32,
-    /// PlacementId.
     #[prost(uint64, tag = "2")]
     pub placement: u64,
-    /// DiskId.
     #[prost(uint64, tag = "3")]
     pub disk: u64,
     /// Some of its bytes are damaged or missing: it is read last, and replaced.
@@ -84,10 +80,8 @@ pub enum ChunkState {
     Deleting = 2,
 }
 
-/// A chunk.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct ChunkRow {
-    /// Policy.
     #[prost(message, required, tag = "1")]
     pub redundancy: RedundancyRow,
     /// Bytes of a cell (erasure only).
@@ -111,7 +105,6 @@ pub struct ChunkRow {
     /// The session released it or ended.
     #[prost(bool, tag = "8")]
     pub released: bool,
-    /// Present shards.
     #[prost(message, repeated, tag = "9")]
     pub shards: Vec<ShardRow>,
     /// End of the highest committed extent, logical bytes.
@@ -143,7 +136,6 @@ pub enum DiskState {
     Lost = 1,
 }
 
-/// A disk of the pool.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct DiskRow {
     /// Random name of the store on it.
@@ -184,7 +176,6 @@ pub struct SessionRow {
     /// Commands at or below are acknowledged by the client.
     #[prost(uint64, tag = "2")]
     pub floor: u64,
-    /// It ended.
     #[prost(bool, tag = "3")]
     pub ended: bool,
 }
@@ -219,16 +210,12 @@ pub enum Versioning {
     Suspended = 2,
 }
 
-/// A bucket.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct BucketRow {
-    /// Stable number.
     #[prost(uint64, tag = "1")]
     pub id: u64,
-    /// Name.
     #[prost(string, tag = "2")]
     pub name: String,
-    /// User.
     #[prost(string, tag = "3")]
     pub owner: String,
     /// Milliseconds since 1970.
@@ -271,13 +258,10 @@ pub struct TrashRow {
     pub keep_until_clock_ms: u64,
 }
 
-/// A pair of strings.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Pair {
-    /// Name.
     #[prost(string, tag = "1")]
     pub name: String,
-    /// Value.
     #[prost(string, tag = "2")]
     pub value: String,
 }
@@ -303,7 +287,6 @@ pub struct MetaRow {
     /// Empty = STANDARD.
     #[prost(string, tag = "6")]
     pub storage_class: String,
-    /// User.
     #[prost(string, tag = "7")]
     pub owner: String,
     /// An encoded ObjectEncryption; empty if the bytes are not encrypted.
@@ -334,10 +317,8 @@ pub struct BodyRow {
 /// A blob as part of a body.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct BlobRef {
-    /// BlobId.
     #[prost(uint64, tag = "1")]
     pub blob: u64,
-    /// Bytes.
     #[prost(uint64, tag = "2")]
     pub len: u64,
     /// Set if the bytes are encrypted; `len` then includes their tags.
@@ -365,7 +346,6 @@ pub struct PartBound {
     /// 1..=10000.
     #[prost(uint32, tag = "1")]
     pub number: u32,
-    /// Bytes.
     #[prost(uint64, tag = "2")]
     pub size: u64,
     /// Its checksum of the object's kind, in base64; empty = none.
@@ -376,7 +356,6 @@ pub struct PartBound {
 /// An object version.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct ObjectRow {
-    /// Bytes.
     #[prost(uint64, tag = "1")]
     pub size: u64,
     /// Milliseconds since 1970.
@@ -394,7 +373,6 @@ pub struct ObjectRow {
     /// Part boundaries.
     #[prost(message, repeated, tag = "6")]
     pub parts: Vec<PartBound>,
-    /// It is a delete marker.
     #[prost(bool, tag = "7")]
     pub delete_marker: bool,
     /// It was written while versioning was suspended, so it is a null version despite its number.
@@ -411,7 +389,6 @@ pub struct ObjectRow {
 /// An unfinished multipart upload.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct UploadRow {
-    /// The key.
     #[prost(string, tag = "1")]
     pub key: String,
     /// Milliseconds since 1970.
@@ -428,10 +405,8 @@ pub struct UploadRow {
     pub clock_ms: u64,
 }
 
-/// An uploaded part.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct PartRow {
-    /// Bytes.
     #[prost(uint64, tag = "1")]
     pub size: u64,
     /// MD5 hex.
@@ -451,13 +426,11 @@ pub struct PartRow {
 /// An access key. The secret is sealed with a key derived from the cluster secret.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct AccessKeyRow {
-    /// User.
     #[prost(string, tag = "1")]
     pub user: String,
     /// nonce (12 bytes) and AES-256-GCM ciphertext.
     #[prost(bytes = "bytes", tag = "2")]
     pub sealed_secret: Bytes,
-    /// The root user.
     #[prost(bool, tag = "3")]
     pub is_root: bool,
     /// Milliseconds since 1970.
@@ -468,15 +441,12 @@ pub struct AccessKeyRow {
 /// A placement whose shard is to be deleted from its disk.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct DeleteRow {
-    /// DiskId.
     #[prost(uint64, tag = "1")]
     pub disk: u64,
-    /// ChunkId.
     #[prost(uint64, tag = "2")]
     pub chunk: u64,
 }
 
-/// A counter.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct CounterRow {
     /// The last number given out.
@@ -487,7 +457,6 @@ pub struct CounterRow {
 /// What the cluster is; written by its first command.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct ClusterRow {
-    /// ClusterId.
     #[prost(uint64, tag = "1")]
     pub cluster: u64,
     /// Decides which commands and fields may be written.
@@ -502,7 +471,6 @@ pub struct ClusterRow {
     /// Logical bytes of a chunk.
     #[prost(uint64, tag = "5")]
     pub chunk_capacity: u64,
-    /// Bytes of a cell.
     #[prost(uint64, tag = "6")]
     pub cell_size: u64,
     /// When the feature level rose last, milliseconds since 1970; 0 = not since level 9.
@@ -516,7 +484,6 @@ pub struct ClusterRow {
 /// The redundancy of a storage class.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct ClassRow {
-    /// Its number.
     #[prost(uint32, tag = "1")]
     pub class: u32,
     #[prost(message, required, tag = "2")]

@@ -8,7 +8,6 @@ use crate::outcome::Outcome;
 use crate::{ask, chunk, members, operations, plans, volume};
 
 // Large kinds are boxed: a request is moved from future to future on its way.
-/// What is asked.
 #[derive(Clone, PartialEq, Oneof)]
 pub enum Request {
     /// To a chunkserver.
@@ -112,7 +111,6 @@ impl Request {
 }
 
 // Large kinds are boxed, as above.
-/// What is answered.
 #[derive(Clone, PartialEq, Oneof)]
 pub enum Answer {
     #[prost(message, tag = "1")]
@@ -179,7 +177,6 @@ pub mod code {
     pub const NOT_LEADER: u32 = 1;
     /// Append under an older epoch than stored, or a newer one.
     pub const FENCED: u32 = 2;
-    /// The shard is sealed.
     pub const SEALED: u32 = 3;
     /// Offset is not the shard's length.
     pub const WRONG_OFFSET: u32 = 4;
@@ -189,7 +186,6 @@ pub mod code {
     pub const ROT: u32 = 6;
     /// The disk failed.
     pub const DISK: u32 = 7;
-    /// No space.
     pub const FULL: u32 = 8;
     /// Queues or memory budget exhausted.
     pub const BUSY: u32 = 9;
@@ -199,7 +195,6 @@ pub mod code {
     pub const NO_SESSION: u32 = 11;
     /// Sent to the wrong cluster or store.
     pub const WRONG_TARGET: u32 = 12;
-    /// Malformed request.
     pub const BAD_REQUEST: u32 = 13;
     /// The caller's certificate does not hold a role that may ask this.
     pub const NOT_PERMITTED: u32 = 14;
@@ -207,7 +202,6 @@ pub mod code {
     pub const CONFLICT: u32 = 15;
 }
 
-/// A refusal.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Failure {
     /// See [`class`].
@@ -216,7 +210,6 @@ pub struct Failure {
     /// See [`code`].
     #[prost(uint32, tag = "2")]
     pub code: u32,
-    /// A readable reason.
     #[prost(string, tag = "3")]
     pub text: String,
     /// Leader hint: raft id; wrong offset or fenced: the stored number.
@@ -242,7 +235,6 @@ pub struct RequestMessage {
 /// An answer on the wire.
 #[derive(Clone, PartialEq, Message)]
 pub struct AnswerMessage {
-    /// What is answered.
     #[prost(oneof = "Answer", tags = "1,2,3,4,5,6,7,20,21,22,23,24,25,26,27,28,29")]
     pub body: Option<Answer>,
 }

@@ -19,7 +19,6 @@ pub struct TrashBucket {
 /// Takes a bucket out of the trash, as it was.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct RestoreBucket {
-    /// Its number.
     #[prost(uint64, tag = "1")]
     pub bucket: u64,
     /// The name it gets; empty = the one it had.
@@ -33,7 +32,6 @@ pub struct RestoreBucket {
 /// Asks for the settings of a bucket in the trash.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct AskTrashedSettings {
-    /// Its number.
     #[prost(uint64, tag = "1")]
     pub bucket: u64,
 }
@@ -41,7 +39,6 @@ pub struct AskTrashedSettings {
 /// Purges a bucket in the trash before its retention ends.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct PurgeBucket {
-    /// Its number.
     #[prost(uint64, tag = "1")]
     pub bucket: u64,
 }
@@ -50,7 +47,6 @@ pub struct PurgeBucket {
 /// bucket.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct PurgePage {
-    /// Its number.
     #[prost(uint64, tag = "1")]
     pub bucket: u64,
 }
@@ -100,7 +96,6 @@ pub struct TrashVolume {
 /// Takes a volume out of the trash, as it was.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct RestoreVolume {
-    /// Its number.
     #[prost(uint64, tag = "1")]
     pub volume: u64,
     /// The name it gets; empty = the one it had.
@@ -111,7 +106,6 @@ pub struct RestoreVolume {
 /// Purges a volume in the trash: it is deleted for good.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct GiveUpVolume {
-    /// Its number.
     #[prost(uint64, tag = "1")]
     pub volume: u64,
     /// Only if its retention has ended.

@@ -8,7 +8,6 @@ use prost::Message;
 
 use crate::rows::{ExtentRow, RedundancyRow};
 
-/// A volume.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct VolumeRow {
     /// Number; its top bits are the partition, as a bucket's.
@@ -16,7 +15,6 @@ pub struct VolumeRow {
     pub id: u64,
     #[prost(string, tag = "2")]
     pub name: String,
-    /// Bytes.
     #[prost(uint64, tag = "3")]
     pub size: u64,
     /// The target redundancy of its sealed chunks.
@@ -104,7 +102,6 @@ pub struct VolumeRow {
 /// A smaller size that the owner is asked for, and what it answers.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct WantedSize {
-    /// Bytes.
     #[prost(uint64, tag = "1")]
     pub size: u64,
     /// Data beyond the new size may be discarded.
@@ -153,7 +150,6 @@ impl VolumeRow {
 pub struct Base {
     #[prost(uint64, tag = "1")]
     pub volume: u64,
-    /// The snapshot's number.
     #[prost(uint64, tag = "2")]
     pub snapshot: u64,
     /// `VOLUME@SNAPSHOT` as it was, for display.
@@ -558,7 +554,6 @@ pub struct IndexPage {
     /// First bytes, counted from the page's first.
     #[prost(uint32, repeated, tag = "1")]
     pub starts: Vec<u32>,
-    /// Bytes.
     #[prost(uint32, repeated, tag = "2")]
     pub lens: Vec<u32>,
     #[prost(uint64, repeated, tag = "3")]
@@ -598,7 +593,6 @@ pub struct LiveRow {
     pub bytes: u64,
 }
 
-/// The root of an index.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct IndexRoot {
     #[prost(message, repeated, tag = "1")]

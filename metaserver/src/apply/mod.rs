@@ -243,9 +243,6 @@ fn dispatch(txn: &mut Txn<'_>, env: &Env, cluster: ClusterRow, body: &Body) -> A
 
 /// For an injected bug: whether the conditions of a command hold in a state that may be older than
 /// the one in which it is applied. Returns the refusal if they do not.
-///
-/// # Errors
-/// The store is damaged.
 pub fn too_early(txn: &Txn<'_>, command: &Command) -> Result<Option<Outcome>, StoreFault> {
     let (bucket, key, conditions) = match &command.body {
         Some(Body::PutObject(body)) => (body.bucket, &body.key, &body.conditions),

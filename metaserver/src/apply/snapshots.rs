@@ -38,9 +38,6 @@ pub(super) fn of(txn: &Txn<'_>, volume: u64) -> Result<Vec<SnapshotRow>, StoreFa
 }
 
 /// A page of a volume's snapshots behind a number.
-///
-/// # Errors
-/// The store is damaged.
 pub(crate) fn page_after(txn: &Txn<'_>, volume: u64, after: u64) -> Result<Vec<SnapshotRow>, StoreFault> {
     let from = keys::snapshot(volume, after.saturating_add(1));
     let rows = txn.scan_prefix_from(&keys::snapshots(volume), &from, PAGE)?;

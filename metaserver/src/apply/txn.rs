@@ -23,10 +23,9 @@ impl<M: Encodable> Row for M {}
 /// A row's value in a transaction; none: the row is deleted.
 type Change = Option<Vec<u8>>;
 
-/// Key and value.
 type KeyValue = (Vec<u8>, Vec<u8>);
 
-/// Changes on top of a store.
+/// Changes on top of a store. A read fails only if the store is damaged.
 pub struct Txn<'a> {
     store: &'a StateStore,
     changes: BTreeMap<Vec<u8>, Change>,
@@ -36,7 +35,6 @@ pub struct Txn<'a> {
 }
 
 impl<'a> Txn<'a> {
-    /// A transaction without changes.
     pub fn new(store: &'a StateStore) -> Txn<'a> {
         Txn { store, changes: BTreeMap::new(), undo: None, injected: InjectedBugs::default() }
     }
@@ -51,10 +49,6 @@ impl<'a> Txn<'a> {
         self.injected.has(bug)
     }
 
-    /// A row.
-    ///
-    /// # Errors
-    /// The store is damaged.
     pub fn get<R: Row>(&self, key: &[u8]) -> Result<Option<R>, StoreFault> {
         match self.get_bytes(key)? {
             Some(bytes) => R::from_bytes(&bytes).map(Some),
@@ -62,10 +56,6 @@ impl<'a> Txn<'a> {
         }
     }
 
-    /// A row's bytes.
-    ///
-    /// # Errors
-    /// The store is damaged.
     pub fn get_bytes(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StoreFault> {
         match self.changes.get(key) {
             Some(change) => Ok(change.clone()),
@@ -73,17 +63,14 @@ impl<'a> Txn<'a> {
         }
     }
 
-    /// Writes a row.
     pub fn put<R: Row>(&mut self, key: Vec<u8>, row: &R) {
         self.change(key, Some(proto::encode(row)));
     }
 
-    /// Writes bytes.
     pub fn put_bytes(&mut self, key: Vec<u8>, bytes: Vec<u8>) {
         self.change(key, Some(bytes));
     }
 
-    /// Deletes a row.
     pub fn delete(&mut self, key: Vec<u8>) {
         self.change(key, None);
     }
@@ -121,17 +108,11 @@ impl<'a> Txn<'a> {
     }
 
     /// All rows with a prefix, at most `max`, own changes included.
-    ///
-    /// # Errors
-    /// The store is damaged.
     pub fn scan_prefix(&self, prefix: &[u8], max: usize) -> Result<Vec<KeyValue>, StoreFault> {
         self.scan_prefix_from(prefix, prefix, max)
     }
 
     /// Rows with a prefix whose keys are not below `from`, at most `max`, own changes included.
-    ///
-    /// # Errors
-    /// The store is damaged.
     pub fn scan_prefix_from(&self, prefix: &[u8], from: &[u8], max: usize) -> Result<Vec<KeyValue>, StoreFault> {
         let end = keys::after_prefix(prefix);
         let start = prefix.max(from);
@@ -157,9 +138,6 @@ impl<'a> Txn<'a> {
     }
 
     /// The next number of a counter of a partition; numbers start at 1 and are never reused.
-    ///
-    /// # Errors
-    /// The store is damaged.
     pub fn next(&mut self, partition: Partition, which: Counter) -> Result<u64, StoreFault> {
         let key = keys::counter(partition, which);
         let last = self.get::<proto::rows::CounterRow>(&key)?.map_or(0, |row| row.last);
@@ -167,7 +145,6 @@ impl<'a> Txn<'a> {
         Ok(last + 1)
     }
 
-    /// The changes as a batch.
     pub fn into_batch(self) -> Batch {
         self.changes.into_iter().collect()
     }

@@ -19,7 +19,6 @@ use super::{locks, references, trees};
 
 /// The smallest part that is not the last, bytes.
 const PART_MIN: u64 = 5 << 20;
-/// The highest part number.
 const PART_NUMBER_MAX: u32 = 10_000;
 
 /// The upload, which may lie in a bucket that is in the trash: then it is refused like the bucket.

@@ -358,9 +358,6 @@ pub(super) fn checkpoint(txn: &mut Txn<'_>, env: &Env, body: &Checkpoint) -> App
 }
 
 /// The chunks of a volume behind `after`, a page of them.
-///
-/// # Errors
-/// The store is damaged.
 pub(crate) fn chunks_after(
     txn: &Txn<'_>,
     volume: u64,

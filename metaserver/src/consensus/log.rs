@@ -45,7 +45,6 @@ pub enum LogError {
         /// The store named in the record.
         found: StoreId,
     },
-    /// The disk failed.
     #[error("raft log: {0}")]
     Disk(#[from] DiskError),
 }
@@ -53,9 +52,7 @@ pub enum LogError {
 /// An entry as the log keeps it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogEntry {
-    /// Raft index.
     pub index: u64,
-    /// Raft term.
     pub term: u64,
     /// Raft's entry type as a number.
     pub kind: u64,
@@ -66,7 +63,6 @@ pub struct LogEntry {
 /// Raft's hard state, and the snapshot that the entries follow.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Vote {
-    /// Current term.
     pub term: u64,
     /// The replica voted for in this term, 0 = none.
     pub vote: u64,
@@ -107,9 +103,7 @@ pub struct LogConfig {
     pub store: StoreId,
     /// Segments below it are of an earlier incarnation.
     pub first_segment: u64,
-    /// Bytes of a segment.
     pub segment_size: u64,
-    /// Bugs that the simulator injects.
     pub injected: InjectedBugs,
 }
 

@@ -36,12 +36,10 @@ const ANSWER_MAX: Duration = Duration::from_secs(1);
 /// A member that sent nothing for this long counts as not answering.
 const SILENT: Duration = Duration::from_secs(2);
 
-/// Settings of a replica.
 #[derive(Clone)]
 pub struct ReplicaConfig {
     /// Its Raft id: random, never reused, not 0.
     pub raft_id: u64,
-    /// Its own address.
     pub address: String,
     /// The voters a new cluster begins with (id to address); empty for a replica that joins.
     pub founders: BTreeMap<u64, String>,
@@ -63,11 +61,9 @@ pub struct ReplicaConfig {
     pub store: StoreId,
     /// The highest feature level that the program knows.
     pub level: u64,
-    /// Length of a tick.
     pub tick: Duration,
     /// Ticks without a leader before an election, at least; up to 60 % more at random.
     pub election_ticks: usize,
-    /// Bytes of a log segment.
     pub segment_size: u64,
     /// The state is flushed and the log trimmed after this many applied entries.
     pub flush_entries: u64,
@@ -93,18 +89,14 @@ pub enum ReplicaError {
     /// The leadership moved before the outcome was known; it may still happen.
     #[error("leadership moved before the outcome was known")]
     Dropped,
-    /// The replica has stopped.
     #[error("replica has stopped: {0}")]
     Stopped(String),
 }
 
-/// Why a replica cannot start.
 #[derive(Debug, Error)]
 pub enum StartError {
-    /// Its log.
     #[error(transparent)]
     Log(#[from] LogError),
-    /// Its state.
     #[error(transparent)]
     AppliedState(#[from] StoreFault),
     /// Raft refuses what was found.
@@ -294,9 +286,6 @@ impl Replica {
 
     /// Waits until everything committed before this call is applied here, and this replica was
     /// the leader after the call: then a read of the state is linearizable.
-    ///
-    /// # Errors
-    /// See [`ReplicaError`].
     #[boxed(?Send)]
     pub async fn read_barrier(&self) -> Result<(), ReplicaError> {
         self.check()?;
@@ -361,7 +350,6 @@ impl Replica {
         Some(snapshots)
     }
 
-    /// The state store.
     pub fn store(&self) -> &StateStore {
         &self.0.store
     }
@@ -376,12 +364,10 @@ impl Replica {
         self.0.leader.get()
     }
 
-    /// The leader's address, if known.
     pub fn leader_address(&self) -> Option<String> {
         self.0.core.borrow().members.get(&self.0.leader.get()).cloned()
     }
 
-    /// The current term.
     pub fn term(&self) -> u64 {
         self.0.term.get()
     }
@@ -437,12 +423,10 @@ impl Replica {
         }
     }
 
-    /// Its own address.
     pub fn address(&self) -> &str {
         &self.0.config.address
     }
 
-    /// This replica's Raft id.
     pub fn raft_id(&self) -> u64 {
         self.0.config.raft_id
     }

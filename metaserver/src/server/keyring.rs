@@ -15,7 +15,6 @@ impl Keyring {
         Keyring(Rc::new(RefCell::new(root)))
     }
 
-    /// The key.
     pub fn root(&self) -> Option<RootKey> {
         self.0.borrow().clone()
     }

@@ -54,9 +54,6 @@ pub struct MetaServer {
 
 impl MetaServer {
     /// Starts a replica and its service.
-    ///
-    /// # Errors
-    /// See [`StartError`].
     #[expect(clippy::too_many_arguments, reason = "its parts, put together in one place of each program")]
     #[boxed(?Send)]
     pub async fn start(
@@ -76,7 +73,6 @@ impl MetaServer {
         Ok(MetaServer { requests: Rc::new(Requests::new(&parts, keyring)), parts })
     }
 
-    /// The underlying Raft replica.
     pub fn replica(&self) -> &Replica {
         &self.parts.context.replica
     }

@@ -89,7 +89,6 @@ fn wanted(policy: Redundancy) -> Requirements<'static> {
     Requirements { policy, avoid: &[], slow: &[], space_min: topology::SPACE_MIN }
 }
 
-/// The planner of background work.
 pub struct Planner(Pool);
 
 impl Planner {

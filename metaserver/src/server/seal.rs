@@ -32,9 +32,7 @@ pub(crate) const RETRY_PAUSE_MAX: Duration = Duration::from_secs(30);
 /// What a fenced shard answered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FenceReply {
-    /// The shard's placement.
     pub placement: u64,
-    /// Its length, bytes.
     pub len: u64,
     /// The shard lost its tail at a restart, or was unknown. The length is only a lower bound.
     pub cut: bool,

@@ -122,7 +122,6 @@ fn file_name(path: &str) -> &str {
     path.rsplit('/').next().unwrap_or(path)
 }
 
-/// What a flipped bit did.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum FlipEffect {
     Noticed,

@@ -24,7 +24,6 @@ use tokio::sync::oneshot;
 use self::memory::MemoryStore;
 use self::row_hash::{OWN_ROWS, RowHash};
 
-/// The smallest memtable.
 pub const MEMTABLE_BYTES_MIN: usize = 16 << 20;
 
 /// The state can no longer be read or written: the replica stops rather than guess.
@@ -104,7 +103,6 @@ pub trait DiskStore {
 /// The state of one replica. Cheap to clone.
 #[derive(Clone)]
 pub enum StateStore {
-    /// On disk.
     Disk(Rc<dyn DiskStore>),
     /// In the simulator.
     Memory(MemoryStore),
@@ -112,9 +110,6 @@ pub enum StateStore {
 
 impl StateStore {
     /// The value of a key.
-    ///
-    /// # Errors
-    /// The store is damaged.
     pub fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StoreFault> {
         match self {
             StateStore::Disk(store) => store.get(key),
@@ -123,9 +118,6 @@ impl StateStore {
     }
 
     /// Visits keys in `start..end` (`None` = to the end) in byte order until `visit` returns `false`.
-    ///
-    /// # Errors
-    /// The store is damaged.
     pub fn scan(&self, start: &[u8], end: Option<&[u8]>, visit: &mut Visit<'_>) -> Result<(), StoreFault> {
         match self {
             StateStore::Disk(store) => store.scan(start, end, visit),

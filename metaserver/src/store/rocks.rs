@@ -27,7 +27,6 @@ use super::hot::{self, HotRows};
 use super::manifest;
 use super::{Batch, DiskStore, FrozenJob, FrozenState, MEMTABLE_BYTES_MIN, StoreFault, Visit};
 
-/// Bytes of block cache.
 const CACHE_BYTES: usize = 16 << 20;
 /// Size at which RocksDB rotates its info log, in bytes.
 const LOG_BYTES: usize = 8 << 20;

@@ -20,7 +20,6 @@ use super::error::VolumeError;
 use super::ids::partition_of;
 use crate::meta::MetaClient;
 
-/// The cluster's feature level.
 pub(crate) async fn level_of(meta: &MetaClient) -> Result<u64, VolumeError> {
     let cluster = meta.query(ask::Cluster).await.map_err(meta_error)?;
     Ok(cluster.map_or(0, |row| row.feature_level))
@@ -53,9 +52,6 @@ pub async fn create(
 }
 
 /// All volumes, by name.
-///
-/// # Errors
-/// No leader in time.
 #[boxed(?Send)]
 pub async fn list(meta: &MetaClient) -> Result<Vec<VolumeRow>, VolumeError> {
     meta.query(ask::Volumes).await.map_err(meta_error)
@@ -170,9 +166,6 @@ pub(crate) async fn want_snapshot(
 }
 
 /// The snapshots of a volume, by number; also hidden ones, which only clones need.
-///
-/// # Errors
-/// No leader in time.
 #[boxed(?Send)]
 pub async fn snapshots(meta: &MetaClient, volume: u64) -> Result<Vec<SnapshotRow>, VolumeError> {
     let (mut all, mut after): (Vec<SnapshotRow>, u64) = (Vec::new(), 0);
@@ -206,9 +199,6 @@ pub(crate) async fn snapshot_numbered(
 }
 
 /// The chunks of a volume's journal, in its order.
-///
-/// # Errors
-/// No leader in time.
 #[boxed(?Send)]
 pub async fn chunks(meta: &MetaClient, volume: u64) -> Result<Vec<VolumeChunk>, VolumeError> {
     let (mut all, mut after) = (Vec::new(), 0);

@@ -16,9 +16,6 @@ use crate::volume::error::VolumeError;
 use crate::volume::ids::partition_of;
 
 /// Whether the cluster has a trash for volumes: those of earlier feature levels have none.
-///
-/// # Errors
-/// No leader in time.
 #[boxed(?Send)]
 pub async fn has_trash(meta: &MetaClient) -> Result<bool, VolumeError> {
     Ok(level_of(meta).await? >= level::VOLUME_TRASH)
@@ -39,9 +36,6 @@ pub async fn discard(meta: &MetaClient, name: &str, keep: Duration) -> Result<Tr
 }
 
 /// The volumes in the trash, by number.
-///
-/// # Errors
-/// No leader in time.
 #[boxed(?Send)]
 pub async fn discarded(meta: &MetaClient) -> Result<Vec<TrashedVolumeRow>, VolumeError> {
     meta.query(ask::TrashedVolumes).await.map_err(meta_error)

@@ -35,7 +35,6 @@ impl Mapped {
         Mapped { reader, index: RefCell::new(index), extents_max, cipher }
     }
 
-    /// Reads a range.
     pub(crate) async fn read(&self, start: u64, len: u64) -> Result<Bytes, VolumeError> {
         if self.cipher.is_none() {
             return self.read_stored(start, len).await;
@@ -214,9 +213,7 @@ impl<M: Deref<Target = Mapped>> Drop for Pin<M> {
 /// A range of a volume that is the same as before, or not.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Change {
-    /// First byte.
     pub start: u64,
-    /// Bytes.
     pub len: u64,
     /// It may hold other bytes.
     pub is_changed: bool,

@@ -38,7 +38,6 @@ const PAGE_ORIGINS_MAX: usize = 12_000;
 pub struct MappedRange {
     /// First byte of the volume.
     pub start: u64,
-    /// Bytes.
     pub len: u64,
     /// Chunk and logical offset there; none: zeroes.
     pub at: Option<(u64, u64)>,
@@ -102,7 +101,6 @@ struct Page {
     used: Cell<bool>,
 }
 
-/// See the module.
 #[derive(Default)]
 pub struct Index {
     pages: BTreeMap<u64, Page>,
@@ -137,7 +135,6 @@ struct Frozen {
 /// A point in a volume's history, just after a record.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Moment {
-    /// The record's sequence number.
     pub sequence: u64,
     /// Chunks of a lower order hold no later record.
     pub from_order: u64,
@@ -330,7 +327,6 @@ impl Index {
         }
     }
 
-    /// Numbers of all pages.
     pub fn page_numbers(&self) -> impl Iterator<Item = u64> {
         self.pages.keys().copied()
     }
@@ -537,7 +533,6 @@ impl Index {
         self.mapped_in(chunk) + self.page_bytes.get(&chunk).copied().unwrap_or(0)
     }
 
-    /// Whether everything is stored.
     pub fn is_stored(&self) -> bool {
         self.dirty.is_empty() && self.frozen.is_empty()
     }

@@ -28,7 +28,6 @@ const ROOM_FACTOR: u64 = 8;
 /// A detached volume is defragmented if one in this many pages needs it, since that reads its whole index.
 const DETACHED_SHARE: usize = 64;
 
-/// The outcome of a round.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Round {
     /// Nothing is left, or clients are writing.

@@ -44,12 +44,10 @@ use crate::volume::writes::apply_record;
 const SEAL_PATIENCE: Duration = Duration::from_secs(60);
 /// How long a silent owner is waited for before the volume is busy.
 const OWNER_PATIENCE: Duration = Duration::from_secs(4);
-/// Pages read at once.
 const PAGES_AT_ONCE: usize = 32;
 /// Chunks sealed at once: a shard that does not answer costs the same time for all of them.
 const SEALS_AT_ONCE: usize = 128;
 
-/// How to attach a volume.
 #[derive(Clone, Copy, Debug)]
 pub struct AttachOptions {
     /// Take over even from a live owner.
@@ -58,7 +56,6 @@ pub struct AttachOptions {
     pub since: Option<Ownership>,
     /// Attach only for maintenance, and only if the volume is detached. Any client may take it over.
     pub for_maintenance: bool,
-    /// Maintenance settings.
     pub config: MaintenanceConfig,
 }
 

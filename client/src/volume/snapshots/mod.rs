@@ -93,9 +93,6 @@ impl Volume {
 
     /// Which parts of a range may have changed since a snapshot of this volume. Like [`Volume::status`], the result may
     /// cover only a prefix.
-    ///
-    /// # Errors
-    /// See [`VolumeError`].
     #[boxed(?Send)]
     pub async fn changed_since(
         &self,
@@ -260,7 +257,6 @@ impl Snapshot {
         Ok(Snapshot(Rc::new(OpenSnapshot { volume: volume.id, row, map })))
     }
 
-    /// Bytes.
     pub fn size(&self) -> u64 {
         self.0.row.size
     }
@@ -281,9 +277,6 @@ impl Snapshot {
     }
 
     /// See [`Volume::status`].
-    ///
-    /// # Errors
-    /// See [`VolumeError`].
     #[boxed(?Send)]
     pub async fn status(&self, start: u64, len: u64, pages: usize) -> Result<Vec<MappedRange>, VolumeError> {
         self.check(start, len)?;
@@ -291,9 +284,6 @@ impl Snapshot {
     }
 
     /// What has changed since an earlier snapshot of the same volume: see [`Volume::changed_since`].
-    ///
-    /// # Errors
-    /// See [`VolumeError`].
     #[boxed(?Send)]
     pub async fn changed_since(
         &self,
@@ -353,7 +343,6 @@ pub(crate) async fn ready(
     Ok(row)
 }
 
-/// Reads an index's root.
 pub(crate) async fn read_root(reader: &ChunkReader, root: &[ExtentRow]) -> Result<Index, VolumeError> {
     let mut bytes = Buffer::with_capacity(root.iter().map(|piece| piece.len as usize).sum());
     for piece in root {

@@ -23,7 +23,6 @@ fn take(paid_ns: u64, now_ns: u64, amount: u64, rate: u64, burst_ns: u64) -> (u6
 }
 
 impl Limiter {
-    /// With these limits.
     pub(crate) fn of(qos: Qos) -> Limiter {
         Limiter { qos, ..Limiter::default() }
     }

@@ -20,7 +20,6 @@ pub(crate) struct UnresolvedWrite {
 pub(crate) enum Resolution {
     /// Rewrite the old data.
     AsBefore,
-    /// Clear it.
     Clear,
     /// An edge block of a clear: write this ciphertext, as the clear intended.
     Edge(Bytes),

@@ -11,7 +11,6 @@ use crate::error::{CodecError, u32_at, u64_at};
 const MAGIC: u32 = u32::from_le_bytes(*b"BXC1");
 const WHAT: &str = "checkpoint";
 
-/// A slot of a shard.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct SlotEntry {
     /// Position in the data file, counted in slots.
@@ -80,7 +79,6 @@ pub struct Checkpoint {
 }
 
 impl Checkpoint {
-    /// The file's bytes.
     pub fn encode_file(&self) -> Vec<u8> {
         let body = self.encode_to_vec();
         let mut out = Vec::with_capacity(16 + body.len());

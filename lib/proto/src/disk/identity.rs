@@ -26,7 +26,6 @@ const WHAT: &str = "identity file";
 /// A store's identity. No `Debug`: it carries the cluster secret.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Identity {
-    /// The cluster it belongs to.
     pub cluster: ClusterId,
     /// Its own random name.
     pub store: StoreId,
@@ -47,7 +46,6 @@ fn version(feature_level: u64) -> u32 {
 }
 
 impl Identity {
-    /// The file's bytes.
     pub fn encode(&self) -> Vec<u8> {
         let mut out = vec![0; LEN];
         out[0..4].copy_from_slice(&MAGIC.to_le_bytes());

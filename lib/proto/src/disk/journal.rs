@@ -21,11 +21,9 @@ use types::checksum::{crc32, crc64};
 
 use crate::error::{CodecError, u16_at, u32_at, u64_at};
 
-/// First bytes of a record.
 pub const MAGIC: u32 = u32::from_le_bytes(*b"BXVJ");
 const WHAT: &str = "journal record";
 const SUM_AT: usize = 48;
-/// Bytes of a record's head.
 pub const HEAD_LEN: usize = 56;
 /// Bytes of an entry behind the head.
 pub const ENTRY_LEN: usize = 16;
@@ -47,13 +45,11 @@ pub enum EntryKind {
 pub struct Entry {
     /// What becomes of it.
     pub kind: EntryKind,
-    /// First byte.
     pub start: u64,
     /// Bytes; for a write those that follow, for a clear at most 2^32 - 1.
     pub len: u32,
 }
 
-/// Kinds of records.
 pub mod record_kind {
     /// Changes by clients.
     pub const CHANGES: u8 = 1;
@@ -64,12 +60,10 @@ pub mod record_kind {
     pub const INDEX: u8 = 3;
 }
 
-/// The head of a record.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Head {
     /// See [`record_kind`].
     pub kind: u8,
-    /// The volume.
     pub volume: u64,
     /// The owner's epoch.
     pub epoch: u64,
@@ -92,7 +86,6 @@ pub fn data_sum(data: &[u8]) -> u32 {
 }
 
 impl Head {
-    /// Bytes of the whole record.
     pub fn record_len(&self) -> u64 {
         HEAD_LEN as u64 + u64::from(self.entries) * ENTRY_LEN as u64 + u64::from(self.data_len)
     }

@@ -33,10 +33,8 @@ pub const DATA_MAX: usize = 8 << 20;
 const MAGIC: u32 = u32::from_le_bytes(*b"BXL1");
 const WHAT: &str = "log record";
 
-/// What a record holds.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum LogKind {
-    /// A Raft entry.
     Entry,
     /// Term, vote and commit.
     HardState,
@@ -44,10 +42,8 @@ pub enum LogKind {
     Cut,
 }
 
-/// A decoded record.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct LogRecord {
-    /// What it holds.
     pub kind: LogKind,
     /// The replica's store.
     pub store: StoreId,
@@ -55,15 +51,12 @@ pub struct LogRecord {
     pub segment: u64,
     /// Entry index, commit index, or first void index.
     pub index: u64,
-    /// Term.
     pub term: u64,
     /// Vote (hard state) or entry type.
     pub extra: u64,
     /// Sequence of the last record known flushed when this was written.
     pub durable_sequence: u64,
-    /// Sequence of this record.
     pub sequence: u64,
-    /// The entry's bytes.
     pub data: Vec<u8>,
 }
 

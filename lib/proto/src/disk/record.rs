@@ -43,7 +43,6 @@ const FLAG_INLINE: u32 = 1;
 const FLAG_CUT: u32 = 2;
 const WHAT: &str = "shard record";
 
-/// What a record does.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum RecordKind {
     /// Carries bytes of the shard.
@@ -59,11 +58,9 @@ pub enum RecordKind {
 /// The decoded header of a record.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct RecordHeader {
-    /// What it does.
     pub kind: RecordKind,
     /// Which shard of the chunk.
     pub shard: ShardIndex,
-    /// The chunk.
     pub chunk: ChunkId,
     /// The shard's home.
     pub placement: PlacementId,
@@ -71,7 +68,6 @@ pub struct RecordHeader {
     pub epoch: Epoch,
     /// Data: first shard byte. Fence and seal: the length.
     pub offset: u64,
-    /// Bytes of payload.
     pub payload_len: u32,
     /// The shard had cut a tail before this record was written.
     pub cut: bool,

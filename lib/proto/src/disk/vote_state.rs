@@ -38,7 +38,6 @@ pub enum Phase {
 /// What the replica may have forgotten.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Recovery {
-    /// Nothing.
     None,
     /// A torn tail: only writes that a disk which honours flushes never acknowledged.
     Torn,
@@ -61,7 +60,6 @@ pub struct VoteState {
     pub first_segment: u64,
     /// In whose place it joins.
     pub replaces: u64,
-    /// The current term.
     pub term: u64,
     /// The replica it voted for in that term, 0 = none.
     pub vote: u64,
@@ -70,7 +68,6 @@ pub struct VoteState {
 }
 
 impl VoteState {
-    /// The file's bytes.
     pub fn encode(&self) -> Vec<u8> {
         let mut out = vec![0; LEN];
         out[0..4].copy_from_slice(&MAGIC.to_le_bytes());

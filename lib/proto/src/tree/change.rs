@@ -132,7 +132,6 @@ pub struct Remove {
 /// What a rename does if the new name exists.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Enumeration)]
 pub enum RenameMode {
-    /// Replaces it.
     Replace = 0,
     /// Fails.
     NoReplace = 1,
@@ -140,7 +139,6 @@ pub enum RenameMode {
     Exchange = 2,
 }
 
-/// Moves a name.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Rename {
     #[prost(message, required, tag = "1")]
@@ -152,7 +150,6 @@ pub struct Rename {
     pub mode: i32,
 }
 
-/// A timestamp to set.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct NewTime {
     /// Absent = the leader's present time.
@@ -331,7 +328,6 @@ pub struct SetQuota {
     pub quota: Quota,
 }
 
-/// Names a snapshot.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct SnapshotName {
     #[prost(string, tag = "1")]

@@ -5,7 +5,6 @@ use prost::Enumeration;
 /// An errno travels as this plus its number, above the codes of other refusals.
 const CODE_BASE: u32 = 1000;
 
-/// A POSIX error.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Enumeration, thiserror::Error)]
 pub enum Errno {
     /// EPERM

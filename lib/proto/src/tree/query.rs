@@ -56,7 +56,6 @@ pub enum Question {
     Check(AskCheck),
 }
 
-/// Names an inode.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct AskInode {
     #[prost(uint64, tag = "1")]
@@ -88,7 +87,6 @@ pub struct AskMap {
     pub len: u64,
 }
 
-/// An extended attribute.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct AskXattr {
     #[prost(uint64, tag = "1")]
@@ -136,7 +134,6 @@ pub struct TreeView {
     pub quota_left: Option<u64>,
     #[prost(message, repeated, tag = "6")]
     pub entries: Vec<Entry>,
-    /// More entries follow.
     #[prost(bool, tag = "7")]
     pub has_more: bool,
     #[prost(message, optional, tag = "8")]
@@ -169,7 +166,6 @@ impl TreeView {
     }
 }
 
-/// An entry of a directory.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Entry {
     #[prost(bytes = "bytes", tag = "1")]

@@ -56,7 +56,6 @@ pub struct Schedule {
     pub keep: u32,
 }
 
-/// A timestamp.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Message)]
 pub struct Time {
     /// Since 1970; may be negative.
@@ -218,7 +217,6 @@ pub struct Piece {
     pub inline: Bytes,
 }
 
-/// An extended attribute.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct XattrRow {
     #[prost(bytes = "bytes", tag = "1")]
@@ -266,7 +264,6 @@ pub struct Lock {
     pub pid: u32,
 }
 
-/// All locks of a file.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct LocksRow {
     #[prost(message, repeated, tag = "1")]

@@ -13,7 +13,6 @@ use crate::server::times::ServerTimes;
 /// The most chunks that one command of a worker changes.
 pub(super) const CHUNKS_PER_COMMAND: usize = 500;
 
-/// Where a worker's rounds run.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum RunsOn {
     EveryReplica,

@@ -73,7 +73,6 @@ impl Periodic for StateHashCheck {
 enum Verdict {
     /// Not all voters have answered.
     Open,
-    /// All hashes are equal.
     Equal,
     /// More than half of the voters agree on a different hash.
     Outvoted,

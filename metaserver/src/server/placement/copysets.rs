@@ -43,7 +43,6 @@ pub struct Pick {
     pub weight: u64,
     /// Tie-break.
     pub draw: u64,
-    /// The disk.
     pub disk: u64,
 }
 
@@ -100,7 +99,6 @@ impl Copysets {
         Some(Copysets { shards, most, members, rounds, groups_of, places })
     }
 
-    /// How many groups there are.
     pub fn count(&self) -> usize {
         self.members.len() / self.shards
     }

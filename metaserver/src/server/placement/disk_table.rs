@@ -76,7 +76,6 @@ impl Domains {
         self.disks.binary_search(&disk).ok()
     }
 
-    /// How many disks there are.
     pub(crate) fn disks_count(&self) -> usize {
         self.disks.len()
     }

@@ -27,7 +27,6 @@ pub(crate) struct Requirements<'a> {
     pub policy: Redundancy,
     /// Disks on which a write failed a moment ago.
     pub avoid: &'a [u64],
-    /// Disks that are slow.
     pub slow: &'a [u64],
     /// Bytes that must be left on a disk.
     pub space_min: u64,

@@ -20,7 +20,6 @@ pub const SPACE_MIN: u64 = 32 << 20;
 /// A disk that may take a shard.
 #[derive(Clone, Debug)]
 pub struct Candidate {
-    /// The disk.
     pub disk: u64,
     /// Its failure domain, a path.
     pub domain: String,
