@@ -8,7 +8,6 @@ use proto::encryption::BlobEncryption;
 use proto::rows::{BlobRow, ObjectRow};
 use proto::tree::query::{Span, TreeView};
 use types::extent::Extent;
-use types::ids::ChunkId;
 
 /// A run of an object's bytes.
 #[derive(Clone, Debug)]
@@ -58,7 +57,7 @@ impl Body {
         for Span { piece, extents } in map.spans {
             segments.push(BodySegment::Zeros(at..piece.start));
             segments.extend(extents.into_iter().map(|row| BodySegment::Extent {
-                extent: Extent { logical: row.logical, chunk: ChunkId(row.chunk), offset: row.offset, len: row.len },
+                extent: row.extent(),
                 blob: piece.blob,
                 base: piece.start - piece.blob_offset,
             }));
@@ -77,16 +76,8 @@ impl Body {
 
     /// The extents of one blob.
     pub(crate) fn of_extents(blob: u64, row: &BlobRow) -> Body {
-        let extents = row.extents.iter().map(|row| Extent {
-            logical: row.logical,
-            chunk: ChunkId(row.chunk),
-            offset: row.offset,
-            len: row.len,
-        });
-        Body {
-            segments: extents.map(|extent| BodySegment::Extent { extent, blob, base: 0 }).collect(),
-            encrypted: Vec::new(),
-        }
+        let segments = row.extents.iter().map(|row| BodySegment::Extent { extent: row.extent(), blob, base: 0 });
+        Body { segments: segments.collect(), encrypted: Vec::new() }
     }
 
     /// Joins an object's blobs. `None` if row and blobs do not fit together.
@@ -103,12 +94,7 @@ impl Body {
                 at += blob.inline.len() as u64;
             }
             for extent in &blob.extents {
-                let extent = Extent {
-                    logical: start + extent.logical,
-                    chunk: ChunkId(extent.chunk),
-                    offset: extent.offset,
-                    len: extent.len,
-                };
+                let extent = Extent { logical: start + extent.logical, ..extent.extent() };
                 at += extent.len;
                 segments.push(BodySegment::Extent { extent, blob: part.blob, base: start });
             }

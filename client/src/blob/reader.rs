@@ -11,7 +11,6 @@ use platform::tasks::TaskHandle;
 use proto::rows::BlobRow;
 use rpc::request::carried;
 use types::extent::Extent;
-use types::ids::ChunkId;
 
 use super::body::{Body, BodySegment};
 use super::cipher::Decryptor;
@@ -192,13 +191,7 @@ async fn read_piece(reader: ChunkReader, extent: Extent, blob: u64, inside: u64)
 
 /// The extents of a blob that hold `start..end` of it.
 fn parts_of(row: &BlobRow, start: u64, end: u64) -> Vec<Extent> {
-    let whole = row.extents.iter().map(|extent| Extent {
-        logical: extent.logical,
-        chunk: ChunkId(extent.chunk),
-        offset: extent.offset,
-        len: extent.len,
-    });
-    whole.filter_map(|extent| extent.slice(start, end)).collect()
+    row.extents.iter().filter_map(|row| row.extent().slice(start, end)).collect()
 }
 
 async fn read_file(tree: TreeClient, reader: ChunkReader, inode: u64, range: Range<u64>) -> Result<Bytes, ReadError> {

@@ -204,15 +204,7 @@ impl BlobWriter {
         while !self.running.is_empty() {
             self.reap().await?;
         }
-        let extents = join_neighbours(self.extents.values())
-            .into_iter()
-            .map(|extent| ExtentRow {
-                logical: extent.logical,
-                chunk: extent.chunk.0,
-                offset: extent.offset,
-                len: extent.len,
-            })
-            .collect();
+        let extents = join_neighbours(self.extents.values()).into_iter().map(ExtentRow::from).collect();
         Ok((NewBody { inline: Bytes::new(), extents, size: self.written, encryption }, self.pins))
     }
 }

@@ -1,7 +1,5 @@
 //! Identifiers of ownerships and snapshots, which stay valid when names are reused.
 
-use types::ids::Partition;
-
 /// Identifies one ownership of a volume. It holds the id because names are reused and each volume counts its own
 /// epochs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -17,9 +15,4 @@ pub struct SnapshotId {
     pub volume: u64,
     /// Rises with every snapshot of the volume.
     pub number: u64,
-}
-
-/// The partition of a volume's chunks and commands.
-pub(crate) fn partition_of(volume: u64) -> Partition {
-    Partition((volume >> 48) as u16)
 }

@@ -15,6 +15,7 @@ use std::time::Duration;
 use async_recursion::async_recursion as boxed;
 use crypto::suite::BLOCK;
 use proto::ask;
+use proto::keys::partition_of;
 use proto::operations::Body;
 use proto::volume::{AskWatch, ResizeVolume, VolumeRow, WantSize, WantedSize};
 use types::volume::SIZE_MAX;
@@ -24,7 +25,6 @@ use super::context::VolumeContext;
 use super::convert::{meta_error, note_fenced};
 use super::device::Volume;
 use super::error::VolumeError;
-use super::ids::partition_of;
 use super::index::PAGE_SPAN;
 use crate::meta::{MetaClient, MetaError};
 

@@ -3,9 +3,10 @@
 
 use prost::bytes::Bytes;
 use prost::{Enumeration, Message};
+use types::extent::Extent;
+use types::ids::ChunkId;
 
 use crate::encryption::BlobEncryption;
-
 use crate::lock::LockRow;
 
 /// Redundancy as stored: parity 0 and `copies` > 0, or data and parity.
@@ -523,7 +524,17 @@ impl RedundancyRow {
     }
 }
 
+impl From<Extent> for ExtentRow {
+    fn from(Extent { logical, chunk, offset, len }: Extent) -> ExtentRow {
+        ExtentRow { logical, chunk: chunk.0, offset, len }
+    }
+}
+
 impl ExtentRow {
+    pub fn extent(&self) -> Extent {
+        Extent { logical: self.logical, chunk: ChunkId(self.chunk), offset: self.offset, len: self.len }
+    }
+
     /// The part inside a range of logical offsets; `None` if there is none.
     pub fn slice(&self, range: std::ops::Range<u64>) -> Option<ExtentRow> {
         let (start, end) = (self.logical.max(range.start), (self.logical + self.len).min(range.end));

@@ -91,20 +91,24 @@ impl World {
     }
 
     fn chunk(&mut self) -> u64 {
-        let grant = GrantChunks {
-            session: self.session,
-            redundancy: RedundancyRow::from(Redundancy::Copies(2)),
-            cell_size: 4096,
-            capacity: 1 << 20,
-            chunks: vec![PlannedChunk { disks: vec![1, 2] }],
-            target_redundancy: None,
-            ..GrantChunks::default()
-        };
+        let grant = grant_of(self.session, &[1, 2]);
         self.command(1, Body::GrantChunks(grant)).chunks[0].chunk
     }
 
     fn row(&self, chunk: u64) -> Option<ChunkRow> {
         Txn::new(&self.store).get(&keys::chunk(ChunkId(chunk))).expect("store is sound")
+    }
+}
+
+/// A grant of one chunk with a copy on each of the disks.
+fn grant_of(session: u64, disks: &[u64]) -> GrantChunks {
+    GrantChunks {
+        session,
+        redundancy: Redundancy::Copies(disks.len() as u8).into(),
+        cell_size: 4096,
+        capacity: 1 << 20,
+        chunks: vec![PlannedChunk { disks: disks.to_vec() }],
+        ..GrantChunks::default()
     }
 }
 

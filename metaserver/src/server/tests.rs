@@ -89,6 +89,18 @@ struct World {
     chunk: u64,
 }
 
+/// A grant of one chunk with a copy on each of the disks.
+fn grant_of(session: u64, disks: &[u64]) -> GrantChunks {
+    GrantChunks {
+        session,
+        redundancy: Redundancy::Copies(disks.len() as u8).into(),
+        cell_size: 4096,
+        capacity: 1 << 20,
+        chunks: vec![PlannedChunk { disks: disks.to_vec() }],
+        ..GrantChunks::default()
+    }
+}
+
 impl World {
     async fn new(simulation: &Simulation) -> World {
         let platform = simulation.node("m");
@@ -161,16 +173,7 @@ impl World {
         self.server.context().propose_own(Body::RegisterSession(session)).await.expect("session");
         let bucket = CreateBucket { name: "bucket".into(), owner: "u".into(), kind: 0, ..CreateBucket::default() };
         let bucket = self.command(1, Body::CreateBucket(bucket)).await.bucket.expect("a bucket").id;
-        let chunks = vec![PlannedChunk { disks: vec![1, 2] }];
-        let grant = GrantChunks {
-            session: 1,
-            redundancy,
-            cell_size: 4096,
-            capacity: 1 << 20,
-            chunks,
-            target_redundancy: None,
-            ..GrantChunks::default()
-        };
+        let grant = GrantChunks { redundancy, ..grant_of(1, &[1, 2]) };
         self.chunk = self.command(2, Body::GrantChunks(grant)).await.chunks[0].chunk;
         for shard in self.row().shards {
             self.hold(shard.disk, shard.placement, self.chunk, 100);

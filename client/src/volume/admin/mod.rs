@@ -4,6 +4,7 @@ pub(super) mod trash;
 
 use async_recursion::async_recursion as boxed;
 use crypto::suite::Suite;
+use proto::keys::partition_of;
 use proto::operations::Body;
 use proto::query::AskBucket;
 use proto::rows::RedundancyRow;
@@ -17,7 +18,6 @@ use types::redundancy::Redundancy;
 
 use super::convert::meta_error;
 use super::error::VolumeError;
-use super::ids::partition_of;
 use crate::meta::MetaClient;
 
 pub(crate) async fn level_of(meta: &MetaClient) -> Result<u64, VolumeError> {

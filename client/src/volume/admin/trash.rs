@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
+use proto::keys::partition_of;
 use proto::operations::Body;
 use proto::trash::{GiveUpVolume, RestoreVolume, TrashVolume, TrashedVolumeRow};
 use proto::volume::VolumeRow;
@@ -13,7 +14,6 @@ use super::{level_of, named};
 use crate::meta::MetaClient;
 use crate::volume::convert::meta_error;
 use crate::volume::error::VolumeError;
-use crate::volume::ids::partition_of;
 
 /// Whether the cluster has a trash for volumes: those of earlier feature levels have none.
 #[boxed(?Send)]

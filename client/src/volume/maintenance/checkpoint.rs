@@ -6,6 +6,7 @@ use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
 use platform::buffer::Buffer;
 use proto::disk::journal::record_kind;
+use proto::keys::partition_of;
 use proto::operations::Body;
 use proto::rows::ExtentRow;
 use proto::volume::{Checkpoint, DetachVolume, PageRow};
@@ -15,7 +16,6 @@ use crate::volume::config::DROP_MAX;
 use crate::volume::convert::{meta_error, note_fenced};
 use crate::volume::device::Volume;
 use crate::volume::error::VolumeError;
-use crate::volume::ids::partition_of;
 use crate::volume::index::Moment;
 use crate::volume::write_path::journal::Record;
 

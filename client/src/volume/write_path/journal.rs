@@ -8,6 +8,7 @@ use bytes::Bytes;
 use crypto::suite::BLOCK;
 use platform::buffer::Buffer;
 use proto::disk::journal::{ENTRY_LEN, Entry, EntryKind, HEAD_LEN, Head, data_sum, encode_head, record_kind};
+use proto::keys::partition_of;
 use proto::operations::Body;
 use proto::volume::{TakeChunks, VolumeRow};
 use types::extent::Extent;
@@ -19,7 +20,6 @@ use crate::volume::context::VolumeContext;
 use crate::volume::convert::note_fenced;
 use crate::volume::counts::Counts;
 use crate::volume::error::StopReason;
-use crate::volume::ids::partition_of;
 
 /// Bytes of data of one record at most.
 const RECORD_MAX: usize = 512 << 10;

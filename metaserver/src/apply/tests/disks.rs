@@ -2,14 +2,14 @@
 
 use proto::level;
 use proto::members::{DrainDisks, RemoveDisk};
-use proto::meta::{Conditions, DeleteObject, FinishMove, GrantChunks, PlannedChunk, SealChunk, StartMove};
+use proto::meta::{Conditions, DeleteObject, FinishMove, SealChunk, StartMove};
 use proto::operations::Body;
 use proto::outcome::{Counted, MoveStarted, Registered};
 use proto::refusal::Refusal;
 use proto::rows::{DiskRow, DiskState, ShardRow};
 use types::ids::DiskId;
 
-use super::{Txn, World, keys};
+use super::{Txn, World, grant_of, keys};
 
 impl World {
     fn disk(&self, disk: u64) -> DiskRow {
@@ -94,15 +94,7 @@ fn drained_disk_takes_no_shards_until_it_is_taken_back() {
     assert!(!world.disk(3).draining, "all of them or none");
     assert_eq!(world.drain(&[3], true), None);
     assert_eq!(world.move_shard(chunk, 1, 3), Some(Refusal::Disk));
-    let grant = GrantChunks {
-        session: world.session,
-        redundancy: world.row(chunk).expect("chunk").redundancy,
-        cell_size: 4096,
-        capacity: 1 << 20,
-        chunks: vec![PlannedChunk { disks: vec![1, 3] }],
-        target_redundancy: None,
-        ..GrantChunks::default()
-    };
+    let grant = grant_of(world.session, &[1, 3]);
     let granted = world.command(1, Body::GrantChunks(grant));
     assert_eq!(granted.refusal(), Some(Refusal::Disk), "the leader had chosen it before");
     assert_eq!(world.drain(&[3], false), None);

@@ -11,15 +11,7 @@ impl World {
     /// A sealed chunk of copies with 10,000 bytes that is to become stripes, and its blob's bucket.
     fn copies_to_be_striped(&mut self) -> (u64, u64) {
         let bucket = self.bucket();
-        let grant = GrantChunks {
-            session: self.session,
-            redundancy: RedundancyRow::from(Redundancy::Copies(2)),
-            cell_size: 4096,
-            capacity: 1 << 20,
-            chunks: vec![PlannedChunk { disks: vec![1, 2] }],
-            target_redundancy: Some(RedundancyRow::from(STRIPES)),
-            ..GrantChunks::default()
-        };
+        let grant = GrantChunks { target_redundancy: Some(STRIPES.into()), ..grant_of(self.session, &[1, 2]) };
         let chunk = self.command(1, Body::GrantChunks(grant)).chunks[0].chunk;
         let object = Body::PutObject(put(bucket, "key", extents(chunk, 5000, 5000)));
         assert_eq!(self.command(1, object).refusal(), None);

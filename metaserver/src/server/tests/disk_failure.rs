@@ -7,22 +7,13 @@ use proto::rows::{DiskState, ExtentRow, RedundancyRow};
 use proto::service::code;
 use types::redundancy::Redundancy;
 
-use super::{World, story};
+use super::{World, grant_of, story};
 use crate::server::placement::liveness::Liveness;
 
 impl World {
     async fn sealed_on(&self, sequence: u64, disks: &[u64]) -> u64 {
         let redundancy = RedundancyRow::from(Redundancy::Copies(2));
-        let chunks = vec![PlannedChunk { disks: disks.to_vec() }];
-        let grant = GrantChunks {
-            session: 1,
-            redundancy,
-            cell_size: 4096,
-            capacity: 1 << 20,
-            chunks,
-            target_redundancy: None,
-            ..GrantChunks::default()
-        };
+        let grant = GrantChunks { redundancy, ..grant_of(1, disks) };
         let granted = self.command(sequence, Body::GrantChunks(grant)).await.chunks.remove(0);
         for shard in &granted.row.shards {
             self.hold(shard.disk, shard.placement, granted.chunk, 100);
@@ -91,17 +82,7 @@ fn disk_that_answers_is_kept_while_a_commit_may_name_what_only_it_has() {
     story(|world| async move {
         world.heard_disk(3).await;
         world.wait(1).await;
-        let redundancy = RedundancyRow::from(Redundancy::Copies(1));
-        let chunks = vec![PlannedChunk { disks: vec![3] }];
-        let grant = GrantChunks {
-            session: 1,
-            redundancy,
-            cell_size: 4096,
-            capacity: 1 << 20,
-            chunks,
-            target_redundancy: None,
-            ..GrantChunks::default()
-        };
+        let grant = grant_of(1, &[3]);
         let open = world.command(4, Body::GrantChunks(grant)).await.chunks.remove(0);
         // Stored, and no object names it yet.
         world.hold(3, open.row.shards[0].placement, open.chunk, 100);

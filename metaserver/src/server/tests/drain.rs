@@ -1,14 +1,14 @@
 //! A disk is drained: what the leader plans, leases and reports.
 
 use proto::members::{AskSafety, DrainDisks, RemoveDisk, why};
-use proto::meta::{FinishMove, GrantChunks, PlannedChunk};
+use proto::meta::{FinishMove, GrantChunks};
 use proto::operations::{Body, Command};
 use proto::plans::{DiskReport, Heartbeat, LeaseJobRequest};
 use proto::refusal::Refusal;
 use proto::rows::DiskRow;
 use proto::service::{class, code};
 
-use super::{Fake, World, story};
+use super::{Fake, World, grant_of, story};
 use crate::server::placement::liveness::Liveness;
 use crate::server::requests::preconditions::can_drain;
 use crate::server::requests::{heartbeat, removal};
@@ -144,16 +144,7 @@ fn executor_is_given_what_is_built_beside_it() {
         world.wait(1).await;
         let redundancy = world.row().redundancy;
         for sequence in 4..24 {
-            let chunks = vec![PlannedChunk { disks: vec![1, 2] }];
-            let grant = GrantChunks {
-                session: 1,
-                redundancy,
-                cell_size: 4096,
-                capacity: 1 << 20,
-                chunks,
-                target_redundancy: None,
-                ..GrantChunks::default()
-            };
+            let grant = GrantChunks { redundancy, ..grant_of(1, &[1, 2]) };
             let chunk = world.command(sequence, Body::GrantChunks(grant)).await.chunks[0].clone();
             for shard in &chunk.row.shards {
                 world.hold(shard.disk, shard.placement, chunk.chunk, 100);
@@ -218,16 +209,7 @@ fn status_of_a_drained_disk_is_not_stale() {
         };
         assert_eq!(shards_on(3), 0);
         let redundancy = world.row().redundancy;
-        let chunks = vec![PlannedChunk { disks: vec![1, 3] }];
-        let grant = GrantChunks {
-            session: 1,
-            redundancy,
-            cell_size: 4096,
-            capacity: 1 << 20,
-            chunks,
-            target_redundancy: None,
-            ..GrantChunks::default()
-        };
+        let grant = GrantChunks { redundancy, ..grant_of(1, &[1, 3]) };
         assert_eq!(world.asked(4, Body::GrantChunks(grant)).await, Ok(None));
         let drain = Body::DrainDisks(DrainDisks { disks: vec![3], draining: true });
         assert_eq!(world.asked(5, drain).await, Ok(None));
@@ -241,16 +223,7 @@ fn seal_that_leaves_nothing_to_spare_waits_for_the_other_shards_a_while() {
         let redundancy = world.row().redundancy;
         let mut open = Vec::new();
         for sequence in [4, 5] {
-            let chunks = vec![PlannedChunk { disks: vec![1, 2] }];
-            let grant = GrantChunks {
-                session: 1,
-                redundancy,
-                cell_size: 4096,
-                capacity: 1 << 20,
-                chunks,
-                target_redundancy: None,
-                ..GrantChunks::default()
-            };
+            let grant = GrantChunks { redundancy, ..grant_of(1, &[1, 2]) };
             open.push(world.command(sequence, Body::GrantChunks(grant)).await.chunks[0].chunk);
         }
         let shards = |entry: proto::meta::ChunkEntry| entry.row.shards.len();
