@@ -80,6 +80,11 @@ impl Reply {
         Reply::empty(StatusCode::OK)
     }
 
+    /// 204.
+    pub fn no_content() -> Reply {
+        Reply::empty(StatusCode::NO_CONTENT)
+    }
+
     /// 200 with a document.
     pub fn xml(document: String) -> Reply {
         let mut reply = Reply::ok();

@@ -18,7 +18,7 @@ use crate::errors::{Code, S3Result};
 use crate::gateway::Call;
 use crate::http::reply::{Reply, ReplyBody};
 use crate::operations::copy;
-use crate::operations::route::Operation;
+use crate::operations::operation::Operation;
 
 /// Beginnings of the names of the response headers that are passed on, besides the descriptive ones.
 const PASSED_ON: [&str; 5] = ["content-", "etag", "last-modified", "accept-ranges", "x-amz-mp-parts-count"];

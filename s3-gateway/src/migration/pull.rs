@@ -34,7 +34,7 @@ use crate::gateway::{Call, Gateway};
 use crate::headers;
 use crate::http::reply::{Reply, ReplyBody};
 use crate::operations::complete::{self, KeptEtag};
-use crate::operations::tagging::{self, Tags};
+use crate::operations::tags::{self, Tags};
 use crate::operations::{multipart, parts, put};
 
 /// Beginnings of the names of the headers that describe an object.
@@ -81,7 +81,7 @@ pub(super) async fn tags(source: &Source, key: &str, query: &[(&str, &str)], hea
         return Ok(Tags::new());
     }
     let document = source.document(key, &[query, &[("tagging", "")]].concat()).await?;
-    document.required("TagSet")?.children.iter().map(tagging::pair).collect()
+    document.required("TagSet")?.children.iter().map(tags::pair).collect()
 }
 
 /// Whether an imported version is the copy of this one. An ETag that is no MD5 is not always kept.
@@ -318,7 +318,7 @@ impl Pull<'_> {
             headers::set(&mut out, "x-amz-storage-class", class);
         }
         let tags = tags(self.source, &self.version.object.key, &self.query(), head).await?;
-        headers::set(&mut out, "x-amz-tagging", &tagging::header(&tags));
+        headers::set(&mut out, "x-amz-tagging", &tags::header(&tags));
         Ok(out)
     }
 

@@ -2,15 +2,17 @@
 
 use client::error::ObjectError;
 use client::object::api::BucketInfo;
-use http::StatusCode;
-use proto::bucket::SettingEntry;
+use policy::acl::{Acl, ObjectOwnership};
+use proto::bucket::{SettingEntry, SettingKind};
 use proto::lock::DefaultRetention;
 use proto::rows::BucketKind;
 use s3_client::xml::read::{self, Limits};
 use s3_client::xml::write::Writer;
 use types::names::BucketName;
 
-use super::{object_lock, ownership, tagging};
+use super::settings::{object_lock, ownership, tagging};
+use super::{acl, acl_request};
+use crate::authorization::controls::NO_OWNERSHIP_CONTROLS;
 use crate::authorization::request_authorizer;
 use crate::authorization::required::{RequiredPermissions, Right};
 use crate::body::receive;
@@ -72,12 +74,12 @@ pub async fn create(call: &mut Call) -> S3Result<Reply> {
     let gateway = call.gateway.clone();
     let configured = read_configuration(&document, &gateway.config, call.need_mut());
     request_authorizer::check_in_account(call, name.as_str()).await?;
-    let mut settings = [configured?, ownership::requested(call).await?].concat();
+    let mut settings = [configured?, requested_ownership(call).await?].concat();
     let wants_lock = headers::flag(&call.parts.headers, "x-amz-bucket-object-lock-enabled")?;
-    settings.extend(wants_lock.then(|| object_lock::setting(&DefaultRetention::default())));
+    settings.extend(wants_lock.then(|| object_lock::entry(&DefaultRetention::default())));
     // An existing bucket does not get the settings, so claiming success would mislead.
     let may_exist = settings.is_empty();
-    settings.extend(ownership::by_default(call));
+    settings.extend(default_ownership(call));
     let created = Reply::ok().with("location", &format!("/{name}"));
     match call
         .gateway
@@ -113,7 +115,7 @@ fn read_configuration(document: &[u8], config: &Config, need: &mut RequiredPermi
             "Tags" if element.children.is_empty() => {}
             "Tags" => {
                 need.rights.push(Right::new("s3:TagResource"));
-                settings.push(tagging::bucket_setting(element)?);
+                settings.push(tagging::entry(element)?);
             }
             other => {
                 let text = format!("{other} of a CreateBucketConfiguration is not implemented");
@@ -134,7 +136,7 @@ pub async fn head(call: &Call) -> S3Result<Reply> {
 pub async fn delete(call: &Call) -> S3Result<Reply> {
     let _: BucketInfo = call.fresh_bucket().await?;
     call.gateway.objects.delete_bucket(&call.bucket_name()?).await?;
-    Ok(Reply::empty(StatusCode::NO_CONTENT))
+    Ok(Reply::no_content())
 }
 
 /// `GET /BUCKET?location`: empty means us-east-1.
@@ -147,4 +149,31 @@ pub async fn location(call: &Call) -> S3Result<Reply> {
         document.raw_text(region);
     }
     Ok(Reply::xml(document.finish("LocationConstraint")))
+}
+
+/// The ownership and the ACL that a CreateBucket asks for.
+async fn requested_ownership(call: &Call) -> S3Result<Vec<SettingEntry>> {
+    let (given, owner) = (&call.parts.headers, &call.caller.identity.user);
+    let named = headers::parsed(given, "x-amz-object-ownership", ownership::parse)?;
+    let is_enforced = named.unwrap_or(call.gateway.config.object_ownership) == ObjectOwnership::BucketOwnerEnforced;
+    let mut settings = Vec::from_iter(named.filter(|_| !is_enforced).map(|named| ownership::entry(named.name())));
+    if let Some(acl) = acl_request::from_headers(given, owner, owner)?.filter(|acl| *acl != Acl::private(owner)) {
+        if is_enforced {
+            return Err(Code::InvalidBucketAclWithObjectOwnership.into());
+        }
+        acl::check_grantees(call, &acl, owner).await?;
+        settings.push(SettingEntry::new(SettingKind::Acl, acl.encode(owner)));
+    }
+    Ok(settings)
+}
+
+/// The gateway's default, for a CreateBucket that names no ownership.
+fn default_ownership(call: &Call) -> Option<SettingEntry> {
+    match call.gateway.config.object_ownership {
+        _ if call.parts.headers.contains_key("x-amz-object-ownership") => None,
+        ObjectOwnership::BucketOwnerEnforced => None,
+        // The buckets that old clients know had no ownership controls.
+        ObjectOwnership::ObjectWriter => Some(ownership::entry(NO_OWNERSHIP_CONTROLS)),
+        preferred => Some(ownership::entry(preferred.name())),
+    }
 }

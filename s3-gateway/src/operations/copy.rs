@@ -15,7 +15,7 @@ use s3_client::uri;
 use s3_client::xml::write::Writer;
 use types::names::{BucketName, ObjectKey};
 
-use super::route::Operation;
+use super::operation::Operation;
 use super::{permissions, versioning, write};
 use crate::access_log::record::LoggedObject;
 use crate::authorization::required::RequiredPermissions;

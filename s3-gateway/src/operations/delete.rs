@@ -4,14 +4,13 @@ use client::error::ObjectError;
 use client::object::api::{BucketInfo, WriteConditions};
 use client::object::versions::Deletion;
 use futures_util::StreamExt;
-use http::StatusCode;
 use s3_client::dates;
 use s3_client::xml::read::{self, Element, Limits};
 use s3_client::xml::write::Writer;
 use telemetry::audit::note::AuditNote;
 use types::names::ObjectKey;
 
-use super::route::Operation;
+use super::operation::Operation;
 use super::{object_lock, permissions, versioning};
 use crate::access_log::record::{LoggedDeletion, LoggedObject};
 use crate::authorization::request_authorizer;
@@ -35,7 +34,7 @@ pub async fn one(call: &Call) -> S3Result<Reply> {
     let key = call.key()?.as_str().to_owned();
     let bucket = call.bucket().await?;
     let wanted = Wanted { key, version: call.target.query.get("versionId").map(str::to_owned), conditions };
-    let reply = Reply::empty(StatusCode::NO_CONTENT);
+    let reply = Reply::no_content();
     Ok(match (delete(call, &bucket, &wanted).await?, wanted.version) {
         (Some(marker), _) => reply.with("x-amz-delete-marker", "true").with("x-amz-version-id", &marker),
         (None, Some(version)) => reply.with("x-amz-version-id", &version),

@@ -8,8 +8,9 @@ use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use s3_client::dates;
 use s3_client::uri::Query;
 
-use super::route::Operation;
-use super::{lifecycle, object_lock, permissions, versioning};
+use super::operation::Operation;
+use super::settings::lifecycle;
+use super::{object_lock, permissions, versioning};
 use crate::authorization::request_authorizer;
 use crate::conditions::{self, Verdict};
 use crate::errors::{Code, S3Error, S3Result, invalid_argument};

@@ -5,7 +5,7 @@ use policy::acl::ObjectOwnership;
 use types::names::BucketName;
 
 use super::acl_request;
-use super::route::Operation;
+use super::operation::Operation;
 use crate::authorization::controls;
 use crate::gateway::Gateway;
 use crate::target::RequestTarget;

@@ -3,6 +3,7 @@
 //! Invariant: [`handle`] is the only way in; it authenticates before it looks for an operation, and whatever happens
 //! the client gets S3's kind of response.
 
+pub mod operation;
 mod other_apis;
 pub mod permissions;
 pub mod route;
@@ -10,21 +11,16 @@ pub mod route;
 pub mod acl;
 pub mod acl_request;
 mod ignored_acls;
-pub mod ownership;
-pub mod policy;
 
 pub mod bucket;
 pub mod list;
 pub mod settings;
 
-pub mod cors;
-pub mod encryption;
-pub mod lifecycle;
-pub mod lifecycle_rules;
-pub mod logging;
-pub mod notification;
+pub mod lock;
 pub mod object_lock;
+pub mod rewrap;
 pub mod tagging;
+pub mod tags;
 pub mod versioning;
 
 pub mod attributes;
@@ -47,7 +43,8 @@ use telemetry::audit::note::AuditNote;
 use telemetry::audit::trail::PendingRecord;
 use types::ids::RequestId;
 
-use self::route::Operation;
+use self::operation::Operation;
+use self::settings::cors;
 use crate::access_log::record::AccessRecord;
 use crate::authentication::Authenticated;
 use crate::errors::{Code, S3Error, S3Result};
@@ -321,17 +318,17 @@ fn run(operation: Operation, call: &mut Call) -> LocalBoxFuture<'_, S3Result<Rep
         Operation::HeadBucket => Box::pin(bucket::head(call)),
         Operation::DeleteBucket => Box::pin(bucket::delete(call)),
         Operation::GetBucketLocation => Box::pin(bucket::location(call)),
-        Operation::ReadSetting(setting) => Box::pin(settings::read(call, setting)),
-        Operation::PutSetting(setting) => Box::pin(settings::put(call, setting)),
-        Operation::RemoveSetting(setting) => Box::pin(settings::remove(call, setting)),
-        Operation::GetObjectTagging => Box::pin(tagging::get_object(call)),
-        Operation::PutObjectTagging => Box::pin(tagging::put_object(call)),
-        Operation::DeleteObjectTagging => Box::pin(tagging::delete_object(call)),
+        Operation::ReadSetting(setting) | Operation::PutSetting(setting) | Operation::RemoveSetting(setting) => {
+            Box::pin(settings::run(call, setting))
+        }
+        Operation::GetObjectTagging => Box::pin(tagging::get(call)),
+        Operation::PutObjectTagging => Box::pin(tagging::put(call)),
+        Operation::DeleteObjectTagging => Box::pin(tagging::delete(call)),
         Operation::GetObjectRetention => Box::pin(object_lock::get_retention(call)),
         Operation::PutObjectRetention => Box::pin(object_lock::put_retention(call)),
         Operation::GetObjectLegalHold => Box::pin(object_lock::get_legal_hold(call)),
         Operation::PutObjectLegalHold => Box::pin(object_lock::put_legal_hold(call)),
-        Operation::UpdateObjectEncryption => Box::pin(encryption::update_object(call)),
+        Operation::UpdateObjectEncryption => Box::pin(rewrap::object(call)),
         Operation::GetAcl => Box::pin(acl::get(call)),
         Operation::PutAcl => Box::pin(acl::put(call)),
         Operation::ListObjects => Box::pin(list::v1(call)),

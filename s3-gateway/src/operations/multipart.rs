@@ -1,9 +1,9 @@
 //! Multipart uploads: create, list, abort.
 
-use http::StatusCode;
 use s3_client::xml::write::Writer;
 
-use super::{lifecycle, write};
+use super::settings::lifecycle;
+use super::write;
 use crate::body::checksum::{self, COMPOSITE, ChecksumKind, FULL_OBJECT};
 use crate::errors::{Code, S3Error, S3Result, invalid_argument};
 use crate::gateway::Call;
@@ -72,7 +72,7 @@ pub async fn abort(call: &Call) -> S3Result<Reply> {
     let bucket = call.bucket().await?;
     let upload_id = call.target.query.get("uploadId").unwrap_or("");
     call.gateway.objects.abort_upload(&bucket, &call.key()?, upload_id).await?;
-    Ok(Reply::empty(StatusCode::NO_CONTENT))
+    Ok(Reply::no_content())
 }
 
 /// `GET /BUCKET?uploads`.

@@ -1,68 +1,24 @@
-//! Object lock: a bucket's default, retentions and holds, as documents and as headers. The metaserver enforces them.
+//! Retentions and holds of objects, as documents and as headers. The metaserver enforces them.
 
 use client::object::api::BucketInfo;
 use http::HeaderMap;
-use proto::bucket::{SettingEntry, SettingKind};
-use proto::lock::{DefaultRetention, LockMode, LockRow, Period, Retention};
-use proto::rows::Versioning;
+use proto::lock::{LockRow, Period, Retention};
 use proto::version::ObjectUpdate;
 use s3_client::dates;
-use s3_client::xml::read::{Element, Limits};
+use s3_client::xml::read::Element;
 use s3_client::xml::schema::require;
 use s3_client::xml::write::Writer;
 
+use super::lock::{
+    DOCUMENT, EVENT_DAYS, EVENT_HOLD, EVENT_YEARS, LEGAL_HOLD, MODE, UNTIL, mode_name, period, read_mode, read_period,
+    read_switch, switch_name, write_period,
+};
 use super::versioning;
 use crate::authorization::required::RequestedLock;
 use crate::errors::{Code, S3Error, S3Result, invalid_argument};
 use crate::gateway::Call;
 use crate::headers;
 use crate::http::reply::Reply;
-
-const DOCUMENT: Limits = Limits { bytes: 16 << 10, elements: 32 };
-const CONFIGURATION: &str = "ObjectLockConfiguration";
-const MODE: &str = "x-amz-object-lock-mode";
-const UNTIL: &str = "x-amz-object-lock-retain-until-date";
-const LEGAL_HOLD: &str = "x-amz-object-lock-legal-hold";
-const EVENT_HOLD: &str = "x-amz-object-lock-event-hold";
-const EVENT_DAYS: &str = "x-amz-object-lock-event-hold-duration-days";
-const EVENT_YEARS: &str = "x-amz-object-lock-event-hold-duration-years";
-
-/// `GET /BUCKET?object-lock`.
-pub fn get_configuration(bucket: &BucketInfo) -> S3Result<Reply> {
-    let stored = bucket.settings.get(SettingKind::ObjectLock).ok_or(Code::ObjectLockConfigurationNotFoundError)?;
-    let default: DefaultRetention = proto::decode(stored).map_err(|_| Code::InternalError)?;
-    let mut document = Writer::with_root(CONFIGURATION, 256);
-    document.text("ObjectLockEnabled", "Enabled");
-    if default.mode() != LockMode::Unset {
-        document.open("Rule").open("DefaultRetention").text("Mode", mode_name(default.mode()));
-        if let Some(period) = default.period {
-            write_period(&mut document, period);
-        }
-        if let Some(period) = default.event_hold {
-            write_period(document.open("DefaultEventHold"), period).close("DefaultEventHold");
-        }
-        document.close("DefaultRetention").close("Rule");
-    }
-    Ok(Reply::xml(document.finish(CONFIGURATION)))
-}
-
-/// `PUT /BUCKET?object-lock`.
-pub async fn put_configuration(call: &mut Call, bucket: &BucketInfo) -> S3Result<Reply> {
-    if call.fresh_bucket().await?.versioning != Versioning::Enabled {
-        let why = "Versioning must be 'Enabled' on the bucket to apply a Object Lock configuration";
-        return Err(S3Error::new(Code::InvalidBucketState, why));
-    }
-    let root = call.document(CONFIGURATION, &DOCUMENT).await?;
-    require(root.allow(&["ObjectLockEnabled", "Rule"], &[])?.required("ObjectLockEnabled")?.text.trim() == "Enabled")?;
-    let default = root.child("Rule").map(read_default).transpose()?.unwrap_or_default();
-    call.gateway.objects.configure(bucket, vec![setting(&default)]).await?;
-    Ok(Reply::ok())
-}
-
-/// The setting that enables object lock.
-pub fn setting(default: &DefaultRetention) -> SettingEntry {
-    SettingEntry::new(SettingKind::ObjectLock, proto::encode(default))
-}
 
 /// `GET /BUCKET/KEY?retention`.
 pub async fn get_retention(call: &Call) -> S3Result<Reply> {
@@ -226,49 +182,4 @@ async fn stored_lock(call: &Call) -> S3Result<LockRow> {
 
 fn now_ms(call: &Call) -> u64 {
     call.gateway.platform.clock().unix_ms()
-}
-
-fn read_default(rule: &Element) -> S3Result<DefaultRetention> {
-    let element = rule.required("DefaultRetention")?.allow(&["Mode", "Days", "Years", "DefaultEventHold"], &[])?;
-    let default = DefaultRetention {
-        mode: element.read("Mode", read_mode)?.ok_or(Code::MalformedXML)?.into(),
-        period: read_period(element)?,
-        event_hold: element.child("DefaultEventHold").map(read_period).transpose()?.flatten(),
-    };
-    require(default.period.or(default.event_hold).is_some())?;
-    Ok(default)
-}
-
-fn read_period(element: &Element) -> S3Result<Option<Period>> {
-    period(element.value("Days")?, element.value("Years")?)
-}
-
-fn period(days: Option<i64>, years: Option<i64>) -> S3Result<Option<Period>> {
-    match (days, years) {
-        (None, None) => Ok(None),
-        (Some(_), Some(_)) => Err(Code::MalformedXML.into()),
-        (Some(days @ 1..=36_500), None) => Ok(Some(Period { days: days as u32, years: 0 })),
-        (None, Some(years @ 1..=100)) => Ok(Some(Period { days: 0, years: years as u32 })),
-        _ => Err(Code::InvalidRetentionPeriod.into()),
-    }
-}
-
-fn write_period(document: &mut Writer, Period { days, years }: Period) -> &mut Writer {
-    document.number(if years > 0 { "Years" } else { "Days" }, days.max(years).into())
-}
-
-fn mode_name(mode: LockMode) -> &'static str {
-    if mode == LockMode::Governance { "GOVERNANCE" } else { "COMPLIANCE" }
-}
-
-fn read_mode(text: &str) -> Option<LockMode> {
-    [LockMode::Governance, LockMode::Compliance].into_iter().find(|mode| mode_name(*mode) == text)
-}
-
-fn switch_name(is_on: bool) -> &'static str {
-    if is_on { "ON" } else { "OFF" }
-}
-
-fn read_switch(text: &str) -> Option<bool> {
-    [true, false].into_iter().find(|is_on| switch_name(*is_on) == text)
 }

@@ -2,7 +2,7 @@
 
 use s3_client::xml::write::Writer;
 
-use super::lifecycle;
+use super::settings::lifecycle;
 use crate::body::checksum::ChecksumKind;
 use crate::body::default_checksum::DefaultChecksum;
 use crate::body::receive;

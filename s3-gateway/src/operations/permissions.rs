@@ -1,11 +1,11 @@
-//! The table of the rights that each operation needs. An operation or a setting without a row does not compile.
+//! The table of the rights that each operation needs. An operation without a row does not compile. The action of a
+//! bucket setting comes from its row in `operations/settings`.
 
 use http::HeaderMap;
 use policy::acl::Permission::{Read, ReadAcp, Write, WriteAcp};
 
-use super::route::Operation;
-use super::settings::Setting;
-use super::{acl_request, object_lock, tagging};
+use super::operation::Operation;
+use super::{acl_request, object_lock, tags};
 use crate::authorization::required::{LIST, RequiredPermissions, Right};
 use crate::headers;
 use crate::target::RequestTarget;
@@ -78,10 +78,9 @@ fn right(operation: Operation, key: Option<&str>, version: Option<&str>) -> Opti
         Operation::HeadBucket | Operation::ListObjects | Operation::ListObjectsV2 => LIST,
         Operation::ListObjectVersions => Right::new("s3:ListBucketVersions").or_acl(Read),
         Operation::ListMultipartUploads => Right::new("s3:ListBucketMultipartUploads").or_acl(Read),
-        Operation::ReadSetting(setting) => Right::new(setting_actions(setting).0),
-        Operation::RemoveSetting(Setting::Policy) => Right::new("s3:DeleteBucketPolicy"),
-        Operation::RemoveSetting(Setting::Website) => Right::new("s3:DeleteBucketWebsite"),
-        Operation::PutSetting(setting) | Operation::RemoveSetting(setting) => Right::new(setting_actions(setting).1),
+        Operation::ReadSetting(setting) | Operation::PutSetting(setting) | Operation::RemoveSetting(setting) => {
+            Right::new(setting.action)
+        }
         Operation::GetAcl if key.is_none() => Right::new("s3:GetBucketAcl").or_acl(ReadAcp),
         Operation::PutAcl if key.is_none() => Right::new("s3:PutBucketAcl").or_acl(WriteAcp),
         Operation::GetAcl => stored("s3:GetObjectAcl", "s3:GetObjectVersionAcl").or_acl(ReadAcp),
@@ -112,41 +111,17 @@ fn right(operation: Operation, key: Option<&str>, version: Option<&str>) -> Opti
     })
 }
 
-/// The actions that read and change a setting.
-fn setting_actions(setting: Setting) -> (&'static str, &'static str) {
-    match setting {
-        Setting::Accelerate => ("s3:GetAccelerateConfiguration", "s3:PutAccelerateConfiguration"),
-        Setting::Acl => ("s3:GetBucketAcl", "s3:PutBucketAcl"),
-        Setting::Cors => ("s3:GetBucketCORS", "s3:PutBucketCORS"),
-        Setting::Encryption => ("s3:GetEncryptionConfiguration", "s3:PutEncryptionConfiguration"),
-        Setting::Lifecycle => ("s3:GetLifecycleConfiguration", "s3:PutLifecycleConfiguration"),
-        Setting::Logging => ("s3:GetBucketLogging", "s3:PutBucketLogging"),
-        Setting::Notification => ("s3:GetBucketNotification", "s3:PutBucketNotification"),
-        Setting::ObjectLock => ("s3:GetBucketObjectLockConfiguration", "s3:PutBucketObjectLockConfiguration"),
-        Setting::OwnershipControls => ("s3:GetBucketOwnershipControls", "s3:PutBucketOwnershipControls"),
-        Setting::Policy => ("s3:GetBucketPolicy", "s3:PutBucketPolicy"),
-        Setting::PolicyStatus => ("s3:GetBucketPolicyStatus", "s3:PutBucketPolicy"),
-        Setting::PublicAccessBlock => ("s3:GetBucketPublicAccessBlock", "s3:PutBucketPublicAccessBlock"),
-        Setting::Replication => ("s3:GetReplicationConfiguration", "s3:PutReplicationConfiguration"),
-        Setting::RequestPayment => ("s3:GetBucketRequestPayment", "s3:PutBucketRequestPayment"),
-        Setting::Tagging => ("s3:GetBucketTagging", "s3:PutBucketTagging"),
-        Setting::Versioning => ("s3:GetBucketVersioning", "s3:PutBucketVersioning"),
-        Setting::Website => ("s3:GetBucketWebsite", "s3:PutBucketWebsite"),
-    }
-}
-
 fn add_for_new_bucket(need: &mut RequiredPermissions, headers: &HeaderMap) {
     need.sole_grantee = acl_request::sole_grantee(headers);
-    let locks = headers::flag(headers, "x-amz-bucket-object-lock-enabled").unwrap_or(true);
-    let asked = [
-        (acl_request::grants_to_others(headers), Setting::Acl),
-        (headers.contains_key("x-amz-object-ownership"), Setting::OwnershipControls),
-        (locks, Setting::ObjectLock),
-        (locks, Setting::Versioning),
-    ];
-    need.rights.extend(
-        asked.iter().filter(|(is_asked, _)| *is_asked).map(|(_, setting)| Right::new(setting_actions(*setting).1)),
-    );
+    if acl_request::grants_to_others(headers) {
+        need.rights.push(Right::new("s3:PutBucketAcl"));
+    }
+    if headers.contains_key("x-amz-object-ownership") {
+        need.rights.push(Right::new("s3:PutBucketOwnershipControls"));
+    }
+    if headers::flag(headers, "x-amz-bucket-object-lock-enabled").unwrap_or(true) {
+        need.rights.extend([Right::new("s3:PutBucketObjectLockConfiguration"), Right::new("s3:PutBucketVersioning")]);
+    }
 }
 
 /// Headers that are malformed state nothing here; the handler refuses them.
@@ -156,7 +131,7 @@ fn add_for_new_object(need: &mut RequiredPermissions, operation: Operation, head
         need.rights.push(Right::new("s3:PutObjectAcl").or_acl(Write));
         need.sole_grantee = acl_request::sole_grantee(headers);
     }
-    let tags = tagging::requested(headers).unwrap_or_default();
+    let tags = tags::requested(headers).unwrap_or_default();
     if !tags.is_empty() && (operation != Operation::CopyObject || text("x-amz-tagging-directive") == Some("REPLACE")) {
         need.rights.push(TAG_NEW);
         need.state_tags(&tags);

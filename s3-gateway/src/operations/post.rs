@@ -12,8 +12,8 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
 use s3_client::uri;
 use s3_client::xml::write::Writer;
 
-use super::route::Operation;
-use super::{Progress, ignored_acls, permissions, put, tagging, write};
+use super::operation::Operation;
+use super::{Progress, ignored_acls, permissions, put, tags, write};
 use crate::authentication::policy_document::PolicyDocument;
 use crate::body::form::{self, Fields, FormReader};
 use crate::body::payload::{BODY_MAX, Payload, decoded_len};
@@ -180,7 +180,7 @@ fn as_headers(fields: &Fields) -> S3Result<HeaderMap> {
         let header = match name {
             "acl" => "x-amz-acl",
             "tagging" => {
-                headers::set(&mut headers, "x-amz-tagging", &tagging::header_of_form(value)?);
+                headers::set(&mut headers, "x-amz-tagging", &tags::header_of_form(value)?);
                 continue;
             }
             name if CONTENT.contains(&name) => name,
@@ -217,7 +217,7 @@ fn answer(call: &Call, fields: &Fields, host: &str, etag: &str) -> Reply {
             document.text("Location", &location).text("Bucket", bucket).text("Key", key).etag("ETag", etag);
             Reply { status: StatusCode::CREATED, ..Reply::xml(document.finish("PostResponse")) }
         }
-        _ => Reply::empty(StatusCode::NO_CONTENT),
+        _ => Reply::no_content(),
     };
     reply.with("location", &location).with("etag", &quoted)
 }

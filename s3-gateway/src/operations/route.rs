@@ -3,116 +3,12 @@
 //! Invariant: an unimplemented subresource returns NotImplemented; it is never taken for the plain operation (a `PUT
 //! ?tagging` must not become a PutObject), not even one that S3 adds later.
 
-use std::borrow::Cow;
-
 use http::{HeaderMap, Method};
 
+use super::operation::Operation;
 use super::settings::Setting;
 use crate::errors::{Code, S3Error, S3Result};
 use crate::target::RequestTarget;
-
-/// Everything the gateway can do.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[allow(missing_docs)]
-pub enum Operation {
-    ListBuckets,
-    CreateBucket,
-    HeadBucket,
-    DeleteBucket,
-    GetBucketLocation,
-    ReadSetting(Setting),
-    PutSetting(Setting),
-    RemoveSetting(Setting),
-    GetObjectTagging,
-    PutObjectTagging,
-    DeleteObjectTagging,
-    GetObjectRetention,
-    PutObjectRetention,
-    GetObjectLegalHold,
-    PutObjectLegalHold,
-    UpdateObjectEncryption,
-    GetAcl,
-    PutAcl,
-    ListObjects,
-    ListObjectsV2,
-    ListObjectVersions,
-    ListMultipartUploads,
-    DeleteObjects,
-    GetObject,
-    HeadObject,
-    PutObject,
-    CopyObject,
-    DeleteObject,
-    GetObjectAttributes,
-    CreateMultipartUpload,
-    UploadPart,
-    UploadPartCopy,
-    ListParts,
-    CompleteMultipartUpload,
-    AbortMultipartUpload,
-}
-
-impl Operation {
-    /// Its name in S3's API, for the audit log.
-    pub fn api_name(self, target: &RequestTarget) -> Cow<'static, str> {
-        let level = if target.key.is_some() { "Object" } else { "Bucket" };
-        match self {
-            Operation::ReadSetting(setting) => format!("Get{}", setting.api_name()).into(),
-            Operation::PutSetting(setting) => format!("Put{}", setting.api_name()).into(),
-            Operation::RemoveSetting(Setting::Lifecycle) => "DeleteBucketLifecycle".into(),
-            Operation::RemoveSetting(setting) => format!("Delete{}", setting.api_name()).into(),
-            Operation::GetAcl => format!("Get{level}Acl").into(),
-            Operation::PutAcl => format!("Put{level}Acl").into(),
-            Operation::GetObjectTagging => "GetObjectTagging".into(),
-            Operation::DeleteObjectTagging => "DeleteObjectTagging".into(),
-            Operation::GetObjectRetention => "GetObjectRetention".into(),
-            Operation::GetObjectLegalHold => "GetObjectLegalHold".into(),
-            _ => self.name().into(),
-        }
-    }
-
-    /// Its label in metrics, which several operations may share.
-    pub fn name(self) -> &'static str {
-        match self {
-            Operation::ListBuckets => "ListBuckets",
-            Operation::CreateBucket => "CreateBucket",
-            Operation::HeadBucket => "HeadBucket",
-            Operation::DeleteBucket => "DeleteBucket",
-            Operation::GetBucketLocation => "GetBucketLocation",
-            Operation::ReadSetting(_)
-            | Operation::GetObjectTagging
-            | Operation::GetObjectRetention
-            | Operation::GetObjectLegalHold => "ReadSetting",
-            Operation::RemoveSetting(_) | Operation::DeleteObjectTagging => "RemoveSetting",
-            Operation::PutSetting(Setting::ObjectLock) => "PutObjectLock",
-            Operation::PutSetting(Setting::OwnershipControls) => "PutBucketOwnershipControls",
-            Operation::PutSetting(_) => "PutSetting",
-            Operation::PutObjectTagging => "PutObjectTagging",
-            Operation::PutObjectRetention => "PutObjectRetention",
-            Operation::PutObjectLegalHold => "PutObjectLegalHold",
-            Operation::UpdateObjectEncryption => "UpdateObjectEncryption",
-            Operation::GetAcl => "GetAcl",
-            Operation::PutAcl => "PutAcl",
-            Operation::ListObjects => "ListObjects",
-            Operation::ListObjectsV2 => "ListObjectsV2",
-            Operation::ListObjectVersions => "ListObjectVersions",
-            Operation::ListMultipartUploads => "ListMultipartUploads",
-            Operation::DeleteObjects => "DeleteObjects",
-            Operation::GetObject => "GetObject",
-            Operation::HeadObject => "HeadObject",
-            Operation::PutObject => "PutObject",
-            Operation::CopyObject => "CopyObject",
-            Operation::DeleteObject => "DeleteObject",
-            Operation::GetObjectAttributes => "GetObjectAttributes",
-            Operation::CreateMultipartUpload => "CreateMultipartUpload",
-            Operation::UploadPart => "UploadPart",
-            Operation::UploadPartCopy => "UploadPartCopy",
-            Operation::ListParts => "ListParts",
-            Operation::CompleteMultipartUpload => "CompleteMultipartUpload",
-            Operation::AbortMultipartUpload => "AbortMultipartUpload",
-        }
-    }
-}
 
 /// Subresources of buckets and objects that S3 has and this gateway does not serve in any way.
 const UNIMPLEMENTED: [&str; 22] = [
@@ -157,15 +53,20 @@ pub fn route(method: &Method, target: &RequestTarget, headers: &HeaderMap) -> S3
 
 fn bucket(method: &Method, target: &RequestTarget) -> S3Result<Operation> {
     let query = &target.query;
-    if let Some(setting) = Setting::of(query) {
-        return match (method, setting) {
-            (&Method::GET, Setting::Acl) => Ok(Operation::GetAcl),
-            (&Method::PUT, Setting::Acl) => Ok(Operation::PutAcl),
-            (&Method::PUT, setting) => Ok(Operation::PutSetting(setting)),
-            (&Method::GET, setting) => Ok(Operation::ReadSetting(setting)),
-            (&Method::DELETE, setting) if setting.is_removable() => Ok(Operation::RemoveSetting(setting)),
-            _ => Err(not_implemented(setting.name())),
+    if query.has("acl") {
+        return match *method {
+            Method::GET => Ok(Operation::GetAcl),
+            Method::PUT => Ok(Operation::PutAcl),
+            _ => Err(not_implemented("acl")),
         };
+    }
+    if let Some(setting) = Setting::of(query) {
+        let operation = setting.operation(method).ok_or_else(|| not_implemented(setting.query))?;
+        return Ok(match *method {
+            Method::GET => Operation::ReadSetting(operation),
+            Method::PUT => Operation::PutSetting(operation),
+            _ => Operation::RemoveSetting(operation),
+        });
     }
     refuse_unimplemented(method, target)?;
     match *method {
@@ -258,7 +159,7 @@ fn not_allowed(allow: &str) -> S3Error {
 mod tests {
     use super::{Operation, route};
     use crate::errors::Code;
-    use crate::operations::settings::Setting;
+    use crate::operations::operation::SettingOperation;
     use crate::target::RequestTarget;
     use http::HeaderMap;
 
@@ -271,14 +172,15 @@ mod tests {
 
     #[test]
     fn operations_are_found() {
+        let put = |api_name, action| Operation::PutSetting(SettingOperation { api_name, action });
         for (method, uri, operation) in [
             ("GET", "/", Operation::ListBuckets),
             ("PUT", "/b", Operation::CreateBucket),
             ("GET", "/b?list-type=2&prefix=x", Operation::ListObjectsV2),
             ("GET", "/b?marker=x", Operation::ListObjects),
             ("POST", "/b?delete", Operation::DeleteObjects),
-            ("PUT", "/b?object-lock", Operation::PutSetting(Setting::ObjectLock)),
-            ("PUT", "/b?ownershipControls", Operation::PutSetting(Setting::OwnershipControls)),
+            ("PUT", "/b?object-lock", put("PutObjectLockConfiguration", "s3:PutBucketObjectLockConfiguration")),
+            ("PUT", "/b?ownershipControls", put("PutBucketOwnershipControls", "s3:PutBucketOwnershipControls")),
             ("PUT", "/b/k?retention", Operation::PutObjectRetention),
             ("PUT", "/b/k?legal-hold", Operation::PutObjectLegalHold),
             ("PUT", "/b/k?x-id=PutObject", Operation::PutObject),

@@ -1,43 +1,29 @@
-//! Tags of objects, versions and buckets.
-
-use std::collections::BTreeMap;
+//! Tags of objects and versions.
 
 use client::object::api::BucketInfo;
-use http::{HeaderMap, StatusCode};
-use proto::bucket::{SettingEntry, SettingKind};
+use http::StatusCode;
 use proto::rows::Pair;
 use proto::version::{ObjectUpdate, TagSet};
-use s3_client::uri::{self, Query};
-use s3_client::xml::read::{self, Element, Limits};
-use s3_client::xml::write::Writer;
 
+use super::tags::{self, DOCUMENT, OBJECT_TAGS_MAX, Tags};
 use super::versioning;
-use crate::errors::{Code, S3Error, S3Result, invalid_argument};
+use crate::errors::S3Result;
 use crate::gateway::Call;
 use crate::http::reply::Reply;
 
-/// Values by key.
-pub type Tags = BTreeMap<String, String>;
-
-const OBJECT_TAGS_MAX: usize = 10;
-const BUCKET_TAGS_MAX: usize = 50;
-/// In UTF-16 units, as S3 counts them.
-const KEY_LEN_MAX: usize = 128;
-const VALUE_LEN_MAX: usize = 256;
-const DOCUMENT: Limits = Limits { bytes: 256 << 10, elements: 4096 };
-const HEADER: &str = "x-amz-tagging";
-
 /// `GET /BUCKET/KEY?tagging`.
-pub async fn get_object(call: &Call) -> S3Result<Reply> {
+pub async fn get(call: &Call) -> S3Result<Reply> {
     let bucket = call.bucket().await?;
     let object = versioning::target(call, &bucket).await?;
-    Ok(versioning::with_id(Reply::xml(document(&object.meta.tags)), &bucket, &object))
+    Ok(versioning::with_id(Reply::xml(tags::document(&object.meta.tags)), &bucket, &object))
 }
 
 /// `PUT /BUCKET/KEY?tagging`.
-pub async fn put_object(call: &mut Call) -> S3Result<Reply> {
-    let tags =
-        call.document("Tagging", &DOCUMENT).await.and_then(|root| of_set(root.required("TagSet")?, OBJECT_TAGS_MAX));
+pub async fn put(call: &mut Call) -> S3Result<Reply> {
+    let tags = call
+        .document("Tagging", &DOCUMENT)
+        .await
+        .and_then(|root| tags::of_set(root.required("TagSet")?, OBJECT_TAGS_MAX));
     if let Ok(tags) = &tags {
         call.need_mut().state_tags(tags);
     }
@@ -45,7 +31,7 @@ pub async fn put_object(call: &mut Call) -> S3Result<Reply> {
 }
 
 /// `DELETE /BUCKET/KEY?tagging`.
-pub async fn delete_object(call: &Call) -> S3Result<Reply> {
+pub async fn delete(call: &Call) -> S3Result<Reply> {
     let bucket = call.bucket().await?;
     let object = versioning::target(call, &bucket).await?;
     let reply = if object.meta.tags.is_empty() {
@@ -56,99 +42,7 @@ pub async fn delete_object(call: &Call) -> S3Result<Reply> {
     Ok(Reply { status: StatusCode::NO_CONTENT, ..reply })
 }
 
-/// `PUT /BUCKET?tagging`.
-pub async fn put_bucket(call: &mut Call, bucket: &BucketInfo) -> S3Result<Reply> {
-    let setting = bucket_setting(call.document("Tagging", &DOCUMENT).await?.required("TagSet")?)?;
-    call.gateway.objects.configure(bucket, vec![setting]).await?;
-    Ok(Reply::empty(StatusCode::NO_CONTENT))
-}
-
-/// A bucket's tags as they are stored: the document that GetBucketTagging returns.
-pub fn bucket_setting(set: &Element) -> S3Result<SettingEntry> {
-    let tags = of_set(set, BUCKET_TAGS_MAX)?;
-    Ok(if tags.is_empty() {
-        SettingEntry::removed(SettingKind::Tagging)
-    } else {
-        SettingEntry::new(SettingKind::Tagging, document(&tags))
-    })
-}
-
-/// The tags that a write asks for.
-pub fn requested(headers: &HeaderMap) -> S3Result<Tags> {
-    let Some(value) = headers.get(HEADER) else { return Ok(Tags::new()) };
-    let text = String::from_utf8_lossy(value.as_bytes());
-    let why = "The header 'x-amz-tagging' must hold URL-encoded UTF-8 query parameters without duplicate names.";
-    let query = Query::parse(&text).ok_or_else(|| invalid_argument(HEADER, &text, why))?;
-    if query.pairs().iter().take(OBJECT_TAGS_MAX).any(|(key, _)| query.count(key) > 1) {
-        return Err(invalid_argument(HEADER, &text, why));
-    }
-    checked(query.pairs().to_vec(), OBJECT_TAGS_MAX)
-}
-
-/// Turns the document in a form's `tagging` field into the value of the header.
-pub fn header_of_form(field: &str) -> S3Result<String> {
-    if field.is_empty() {
-        return Ok(String::new());
-    }
-    let root = read::parse(field.as_bytes(), &DOCUMENT).map_err(|_| Code::MalformedXML)?;
-    let tags = of_set(root.required("TagSet")?, OBJECT_TAGS_MAX)?;
-    Ok(header(&tags))
-}
-
-/// Tags as the value of `x-amz-tagging`.
-pub fn header(tags: &Tags) -> String {
-    tags.iter().map(|(key, value)| format!("{}={}", uri::encode(key), uri::encode(value))).collect::<Vec<_>>().join("&")
-}
-
-/// The key and value of a `Tag` element.
-pub fn pair(tag: &Element) -> S3Result<(String, String)> {
-    tag.allow(&["Key", "Value"], &[])?;
-    Ok((tag.required("Key")?.text.clone(), tag.child_text("Value").unwrap_or("").to_owned()))
-}
-
 async fn replace(call: &Call, bucket: &BucketInfo, tags: Tags) -> S3Result<Reply> {
     let tags = tags.into_iter().map(|(name, value)| Pair { name, value }).collect();
     versioning::update(call, bucket, ObjectUpdate { tags: Some(TagSet { tags }), ..ObjectUpdate::default() }).await
-}
-
-fn of_set(set: &Element, max: usize) -> S3Result<Tags> {
-    checked(set.allow(&[], &["Tag"])?.children.iter().map(pair).collect::<S3Result<_>>()?, max)
-}
-
-fn checked(pairs: Vec<(String, String)>, max: usize) -> S3Result<Tags> {
-    if pairs.len() > max {
-        return Err(S3Error::new(Code::InvalidTag, format!("There cannot be more than {max} tags.")));
-    }
-    let mut tags = Tags::new();
-    for (key, value) in pairs {
-        let invalid = |why| S3Error::new(Code::InvalidTag, why).field("TagKey", &key);
-        if key.is_empty() || !is_valid(&key, KEY_LEN_MAX) {
-            return Err(invalid("The TagKey you have provided is invalid"));
-        } else if key.starts_with("aws:") {
-            return Err(invalid("Your TagKey cannot be prefixed with aws:"));
-        } else if !is_valid(&value, VALUE_LEN_MAX) {
-            return Err(invalid("The TagValue you have provided is invalid").field("TagValue", value));
-        } else if tags.contains_key(&key) {
-            return Err(invalid("Cannot provide multiple Tags with the same key"));
-        }
-        tags.insert(key, value);
-    }
-    Ok(tags)
-}
-
-/// Text of any script is allowed; of ASCII's punctuation only what S3 lists.
-fn is_valid(text: &str, len_max: usize) -> bool {
-    let is_allowed =
-        |letter: char| !letter.is_control() && (!letter.is_ascii_punctuation() || "+-=._:/@".contains(letter));
-    text.encode_utf16().count() <= len_max && text.chars().all(is_allowed)
-}
-
-fn document(tags: &Tags) -> String {
-    let mut document = Writer::with_root("Tagging", 256);
-    document.open("TagSet");
-    for (key, value) in tags {
-        document.open("Tag").text("Key", key).text("Value", value).close("Tag");
-    }
-    document.close("TagSet");
-    document.finish("Tagging")
 }

@@ -1,4 +1,4 @@
-//! A bucket's versioning, and the version that a request names.
+//! The version that a request names.
 
 use client::error::ObjectError;
 use client::object::api::{BucketInfo, ObjectInfo};
@@ -6,8 +6,6 @@ use client::object::version_id::{self, NULL_ID};
 use http::HeaderMap;
 use proto::rows::Versioning;
 use proto::version::ObjectUpdate;
-use s3_client::xml::read::Limits;
-use s3_client::xml::write::Writer;
 
 use crate::errors::{Code, S3Error, S3Result, invalid_argument};
 use crate::gateway::Call;
@@ -16,40 +14,6 @@ use crate::http::reply::Reply;
 
 /// How often a request reads an object again that keeps being replaced under it.
 pub const ATTEMPTS_MAX: usize = 8;
-const ROOT: &str = "VersioningConfiguration";
-const DOCUMENT: Limits = Limits { bytes: 16 << 10, elements: 16 };
-const STATES: [(&str, Versioning); 2] = [("Enabled", Versioning::Enabled), ("Suspended", Versioning::Suspended)];
-
-/// `GET /BUCKET?versioning`.
-pub fn get(bucket: &BucketInfo) -> Reply {
-    let mut document = Writer::with_root(ROOT, 64);
-    document.optional("Status", STATES.iter().find(|(_, state)| *state == bucket.versioning).map(|(name, _)| *name));
-    Reply::xml(document.finish(ROOT))
-}
-
-/// `PUT /BUCKET?versioning`.
-pub async fn put(call: &mut Call, bucket: &BucketInfo) -> S3Result<Reply> {
-    let root = call.document(ROOT, &DOCUMENT).await?;
-    root.allow(&["Status", "MfaDelete", "MFADelete"], &[])?;
-    for mfa in root.children.iter().filter(|child| child.name != "Status") {
-        match mfa.text.trim() {
-            "Disabled" | "" => {}
-            "Enabled" => {
-                return Err(S3Error::new(Code::NotImplemented, "MFA delete is not implemented; use object lock."));
-            }
-            _ => return Err(Code::MalformedXML.into()),
-        }
-    }
-    let state = root.read("Status", |text| STATES.into_iter().find(|(name, _)| *name == text))?;
-    let (_, versioning) = state.ok_or(Code::IllegalVersioningConfigurationException)?;
-    // Apply refuses this too. Terraform's provider knows the case by AWS's wording, and only then goes on destroying.
-    if versioning != Versioning::Enabled && call.fresh_bucket().await?.has_lock {
-        let why = "An Object Lock configuration is present on this bucket, so the versioning state cannot be changed.";
-        return Err(S3Error::new(Code::InvalidBucketState, why));
-    }
-    call.gateway.objects.set_versioning(bucket, versioning).await?;
-    Ok(Reply::ok())
-}
 
 /// The version that an id names. An id that the bucket never gave out is not found if it is well-formed, else invalid.
 pub fn version(bucket: &BucketInfo, id: Option<&str>) -> S3Result<Option<u64>> {

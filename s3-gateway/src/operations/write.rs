@@ -5,18 +5,18 @@ use client::object::api::{BucketInfo, ObjectInfo, ObjectMeta};
 use client::object::version_id::NULL_ID;
 use proto::class;
 
-use super::{acl, lifecycle, object_lock, tagging};
-use crate::encryption;
+use super::settings::lifecycle;
+use super::{acl, object_lock, tags};
 use crate::errors::{Code, S3Error, S3Result};
 use crate::gateway::Call;
-use crate::headers;
 use crate::http::reply::Reply;
+use crate::{encryption, headers};
 
 /// Everything that a write stores besides its bytes and their checksums.
 pub async fn requested_meta(call: &Call, bucket: &BucketInfo) -> S3Result<ObjectMeta> {
     let mut meta = headers::object_meta(&call.parts.headers, &bucket.owner)?;
     acl::for_new_object(call, bucket, &mut meta).await?;
-    meta.tags = tagging::requested(&call.parts.headers)?;
+    meta.tags = tags::requested(&call.parts.headers)?;
     meta.lock = object_lock::requested(call).await?;
     // An archive class exists only where an operator has made one.
     let is_archive = class::number(&meta.storage_class).is_some_and(class::is_archive);

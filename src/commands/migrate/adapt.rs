@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use proto::class;
 use proto::event::EVENT_NAMES;
 use s3_client::xml::read::Element;
-use s3_gateway::operations::{lifecycle_rules, tagging};
+use s3_gateway::operations::settings::{lifecycle_rules, tagging};
 
 /// The children that each element may have. An element without a row holds only text.
 const KNOWN: [(&str, &str); 31] = [
@@ -87,9 +87,9 @@ pub fn adapt(setting: &str, mut root: Element, left: &mut Vec<String>) -> Option
             "lifecycle" => lifecycle_rule(rule, left),
             "notification" => notification_rule(rule, left),
             "cors" => cors_rule(rule, left),
-            "tagging" => accepted(
-                tagging::bucket_setting(&parent("TagSet", vec![rule.clone()])).err().map(|error| error.message.into()),
-            ),
+            "tagging" => {
+                accepted(tagging::entry(&parent("TagSet", vec![rule.clone()])).err().map(|error| error.message.into()))
+            }
             "encryption" => Ok(encryption_rule(rule, left)),
             _ => Ok(true),
         };

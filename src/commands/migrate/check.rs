@@ -4,12 +4,13 @@ use admin_api::migration::Compatibility;
 use bytes::Bytes;
 use s3_client::client::Call;
 use s3_client::xml::read::Element;
+use s3_gateway::operations::settings::{MigrationStage, migrated};
 use serde::Serialize;
 use serde_json::json;
 use types::names::BucketName;
 
 use super::old_store::status;
-use super::settings::{self, BEFORE_OBJECTS};
+use super::settings;
 use super::{Migration, adapt};
 use crate::clients::s3::S3;
 use crate::failure::Failure;
@@ -66,7 +67,7 @@ impl Check<'_> {
             let what = "it holds objects here already; they stay, and the settings that come apply to them too";
             self.differ(format!("{bucket}: {what}"), None);
         }
-        for name in BEFORE_OBJECTS.into_iter().chain(["lifecycle", "logging"]) {
+        for name in migrated(MigrationStage::is_copied) {
             if name == "policy" {
                 let mut settings = self.migration.settings(bucket);
                 if settings.wanted_policy().await.waiting.is_some() {

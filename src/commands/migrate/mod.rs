@@ -26,6 +26,7 @@ use crypto::secret::Secret;
 use platform::{Platform, text_file};
 use s3_client::client::Call;
 use s3_client::signer::Credentials;
+use s3_gateway::operations::settings::{MigrationStage, migrated};
 use serde_json::Value;
 
 use self::archive::Archive;
@@ -195,7 +196,7 @@ impl Migration {
             Err(failure) if !failure.message.contains("BucketAlreadyOwnedByYou") => return Err(failure),
             _ => {}
         }
-        for name in settings::BEFORE_OBJECTS {
+        for name in migrated(|stage| matches!(stage, MigrationStage::BeforeObjects { .. })) {
             if name == "policy" {
                 self.begin_policy(bucket).await;
             } else {

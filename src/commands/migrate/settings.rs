@@ -4,6 +4,7 @@ use admin_api::migration::Expiry;
 use bytes::Bytes;
 use s3_client::client::Call;
 use s3_client::xml::read::Element;
+use s3_gateway::operations::settings::{MigrationStage, migrated};
 
 use super::adapt;
 use super::archive::Archive;
@@ -11,12 +12,6 @@ use super::old_store::{self, OldStore};
 use super::translate::Findings;
 use crate::clients::s3::{S3, S3Response};
 use crate::failure::Failure;
-
-/// The settings that clients need from the start, in the order in which they depend on each other.
-pub const BEFORE_OBJECTS: [&str; 8] =
-    ["versioning", "object-lock", "encryption", "policy", "publicAccessBlock", "tagging", "cors", "notification"];
-/// The settings that this store does not have.
-const NEVER_BROUGHT: [&str; 2] = ["replication", "website"];
 
 /// One bucket in both stores.
 pub struct BucketSettings<'a> {
@@ -96,7 +91,7 @@ impl BucketSettings<'_> {
 
     /// Warns of what the old store has and no run brings. A store may refuse these questions.
     pub async fn name_the_rest(&mut self) {
-        for name in NEVER_BROUGHT {
+        for name in migrated(|stage| stage == MigrationStage::Unsupported) {
             if let Ok(Some(_)) = self.old.setting(self.bucket, name).await {
                 self.warn(format!("its {name} configuration is not brought: Bixi has no such feature"));
             }
@@ -136,7 +131,7 @@ impl BucketSettings<'_> {
 
 /// What the enabled rules of a lifecycle configuration may remove. Filters by tag and size count as always true.
 pub fn expiries(lifecycle: &Element) -> Vec<Expiry> {
-    let rules = s3_gateway::operations::lifecycle_rules::read(lifecycle.clone()).map(|read| read.rules);
+    let rules = s3_gateway::operations::settings::lifecycle_rules::read(lifecycle.clone()).map(|read| read.rules);
     let mut found = Vec::new();
     for rule in rules.unwrap_or_default() {
         for (actions, noncurrent) in [(&rule.current, false), (&rule.noncurrent, true)] {

@@ -1,16 +1,13 @@
-//! The encryption setting of a bucket, and UpdateObjectEncryption.
+//! A bucket's default encryption, and whether it blocks SSE-C.
 
-use client::object::api::{BucketInfo, ObjectInfo};
+use client::object::api::BucketInfo;
 use proto::bucket::{SettingEntry, SettingKind};
 use proto::encryption::{BucketEncryption, SseKind, SseMethod};
-use proto::version::ObjectUpdate;
 use s3_client::xml::read::{Element, Limits};
 use s3_client::xml::write::Writer;
 
-use super::versioning;
-use crate::encryption::envelope::{self, Envelope};
 use crate::encryption::{self, key_id, request};
-use crate::errors::{Code, S3Error, S3Result, invalid_argument};
+use crate::errors::{Code, S3Result, invalid_argument};
 use crate::gateway::Call;
 use crate::http::reply::Reply;
 
@@ -22,7 +19,7 @@ const BUCKET_KEY: &str = "BucketKeyEnabled";
 const KEY_ID: &str = "KMSMasterKeyID";
 
 /// `GET /BUCKET?encryption`.
-pub fn get(bucket: &BucketInfo) -> S3Result<Reply> {
+pub async fn get(_: &Call, bucket: &BucketInfo) -> S3Result<Reply> {
     let setting = encryption::bucket_setting(bucket)?;
     let setting = setting.ok_or(Code::ServerSideEncryptionConfigurationNotFoundError)?;
     let mut document = Writer::with_root(CONFIGURATION, 512);
@@ -47,21 +44,6 @@ pub async fn put(call: &mut Call, bucket: &BucketInfo) -> S3Result<Reply> {
     let entry = SettingEntry::new(SettingKind::Encryption, proto::encode(&setting));
     call.gateway.objects.configure(bucket, vec![entry]).await?;
     Ok(Reply::ok())
-}
-
-/// `PUT /BUCKET/KEY?encryption`: wraps the data key of a version with another KMS key.
-pub async fn update_object(call: &mut Call) -> S3Result<Reply> {
-    let bucket = call.bucket().await?;
-    let method = read_update(&call.document("ObjectEncryption", &DOCUMENT).await?)?;
-    let envelope = Envelope::of_target(call, &bucket);
-    let rewrap = async |object: &ObjectInfo| {
-        let unsupported = || S3Error::new(Code::InvalidRequest, "Only objects with SSE-S3 or SSE-KMS can be updated.");
-        let old = envelope::stored(&object.meta)?.filter(|old| old.method.kind() != SseKind::Customer);
-        let method = SseMethod { context: old.ok_or_else(unsupported)?.method.context, ..method.clone() };
-        let key = envelope.unwrap(&object.meta).await?.ok_or_else(unsupported)?;
-        Ok(ObjectUpdate { encryption: Some(envelope.wrap(method, &key).await?), ..ObjectUpdate::default() })
-    };
-    versioning::update_with(call, &bucket, rewrap).await
 }
 
 fn read_setting(root: &Element) -> S3Result<BucketEncryption> {
@@ -89,20 +71,5 @@ fn read_blocked(types: &Element) -> S3Result<bool> {
         ("EncryptionType", "SSE-C") => Ok(true),
         ("EncryptionType", "NONE") => Ok(blocks),
         _ => Err(Code::MalformedXML.into()),
-    })
-}
-
-fn read_update(root: &Element) -> S3Result<SseMethod> {
-    let invalid = |why: &'static str| S3Error::new(Code::InvalidRequest, why);
-    let kms = root.child("SSE-KMS").ok_or_else(|| invalid("The new encryption type must be SSE-KMS."))?;
-    let arn = kms.child_text("KMSKeyArn").map(str::trim).filter(|id| id.starts_with("arn:") && id.contains(":key/"));
-    Ok(SseMethod {
-        kind: SseKind::Kms.into(),
-        key_id: key_id::checked("KMSKeyArn", arn.ok_or_else(|| invalid("KMSKeyArn must be the ARN of a KMS key."))?)?,
-        context: String::new(),
-        bucket_key: kms
-            .value(BUCKET_KEY)
-            .map_err(|_| invalid("BucketKeyEnabled must be true or false."))?
-            .unwrap_or(false),
     })
 }

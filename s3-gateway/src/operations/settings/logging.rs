@@ -16,9 +16,9 @@ const ROOT: &str = "BucketLoggingStatus";
 const PREFIX_LEN_MAX: usize = KEY_LEN_MAX / 2;
 
 /// `GET /BUCKET?logging`.
-pub fn get(bucket: &BucketInfo) -> Reply {
+pub async fn get(_: &Call, bucket: &BucketInfo) -> S3Result<Reply> {
     let stored = bucket.settings.get(SettingKind::Logging).map(|bytes| String::from_utf8_lossy(bytes).into_owned());
-    Reply::xml(stored.unwrap_or_else(|| Writer::with_root(ROOT, 0).finish(ROOT)))
+    Ok(Reply::xml(stored.unwrap_or_else(|| Writer::with_root(ROOT, 0).finish(ROOT))))
 }
 
 /// `PUT /BUCKET?logging`. An empty status switches logging off.

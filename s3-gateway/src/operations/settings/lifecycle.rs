@@ -19,7 +19,7 @@ const DOCUMENT: Limits = Limits { bytes: 2 << 20, elements: 100_000 };
 const MINIMUM_SIZE: &str = "x-amz-transition-default-minimum-object-size";
 
 /// `GET /BUCKET?lifecycle`.
-pub fn get(bucket: &BucketInfo) -> S3Result<Reply> {
+pub async fn get(_: &Call, bucket: &BucketInfo) -> S3Result<Reply> {
     let lifecycle = stored(bucket).ok_or(Code::NoSuchLifecycleConfiguration)?;
     Ok(Reply::xml(lifecycle.document.clone()).with(MINIMUM_SIZE, minimum_size_name(lifecycle.archives_small)))
 }

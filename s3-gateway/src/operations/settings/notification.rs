@@ -21,10 +21,10 @@ const IMPOSSIBLE: [&str; 5] =
     ["ObjectRestore", "Replication", "ReducedRedundancyLostObject", "IntelligentTiering", "ObjectAnnotation"];
 
 /// `GET /BUCKET?notification`.
-pub fn get(bucket: &BucketInfo) -> Reply {
+pub async fn get(_: &Call, bucket: &BucketInfo) -> S3Result<Reply> {
     let stored =
         bucket.settings.get(SettingKind::Notification).and_then(|bytes| proto::decode::<Notifications>(bytes).ok());
-    Reply::xml(stored.map_or_else(|| Writer::with_root(ROOT, 0).finish(ROOT), |stored| stored.document))
+    Ok(Reply::xml(stored.map_or_else(|| Writer::with_root(ROOT, 0).finish(ROOT), |stored| stored.document)))
 }
 
 /// `PUT /BUCKET?notification`. An empty configuration switches notifications off.

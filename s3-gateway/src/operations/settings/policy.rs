@@ -1,15 +1,12 @@
-//! A bucket's policy, and its public access block.
+//! A bucket's policy.
 
 use bytes::Bytes;
 use client::object::api::BucketInfo;
-use http::StatusCode;
 use policy::binding::{Binding, Bindings};
-use policy::decision::PublicAccessBlock;
 use policy::policy::Policy;
 use policy::principal::AccountId;
 use proto::bucket::{SettingEntry, SettingKind};
 use proto::level;
-use s3_client::xml::read::Limits;
 use s3_client::xml::write::Writer;
 
 use crate::accounts::bindings::NamedAccounts;
@@ -20,8 +17,6 @@ use crate::gateway::Call;
 use crate::http::reply::Reply;
 
 const LEN_MAX: usize = 20 << 10;
-const BLOCK: &str = "PublicAccessBlockConfiguration";
-const SWITCHES: [&str; 4] = ["BlockPublicAcls", "IgnorePublicAcls", "BlockPublicPolicy", "RestrictPublicBuckets"];
 
 /// `GET /BUCKET?policy`: the text as it was stored, unless a principal has been renamed or deleted since.
 pub async fn get(call: &Call, bucket: &BucketInfo) -> S3Result<Reply> {
@@ -32,14 +27,14 @@ pub async fn get(call: &Call, bucket: &BucketInfo) -> S3Result<Reply> {
 }
 
 /// `GET /BUCKET?policyStatus`.
-pub fn status(bucket: &BucketInfo) -> S3Result<Reply> {
+pub async fn status(_: &Call, bucket: &BucketInfo) -> S3Result<Reply> {
     let mut document = Writer::with_root("PolicyStatus", 0);
     document.boolean("IsPublic", controls::policy(bucket).ok_or(Code::NoSuchBucketPolicy)?.is_public());
     Ok(Reply::xml(document.finish("PolicyStatus")))
 }
 
 /// `PUT /BUCKET?policy`.
-pub async fn put(call: &mut Call) -> S3Result<Reply> {
+pub async fn put(call: &mut Call, _: &BucketInfo) -> S3Result<Reply> {
     let text = read_text(call).await?;
     let bucket = call.fresh_bucket().await?;
     let policy =
@@ -51,12 +46,15 @@ pub async fn put(call: &mut Call) -> S3Result<Reply> {
     check_principals(&bindings, AccountId::of(&bucket.owner))?;
     let stored_bindings = serde_json::to_vec(&bindings).expect("bindings are JSON");
     store(call, &bucket, Some(text.into()), (!bindings.is_empty()).then(|| stored_bindings.into())).await?;
-    Ok(Reply::empty(StatusCode::NO_CONTENT))
+    Ok(Reply::no_content())
 }
 
 /// `DELETE /BUCKET?policy`.
-pub async fn remove(call: &Call, bucket: &BucketInfo) -> S3Result<()> {
-    if bucket.settings.get(SettingKind::Policy).is_some() { store(call, bucket, None, None).await } else { Ok(()) }
+pub async fn delete(call: &Call, bucket: &BucketInfo) -> S3Result<Reply> {
+    if bucket.settings.get(SettingKind::Policy).is_some() {
+        store(call, bucket, None, None).await?;
+    }
+    Ok(Reply::no_content())
 }
 
 /// A policy and its bindings change together.
@@ -66,35 +64,6 @@ async fn store(call: &Call, bucket: &BucketInfo, text: Option<Bytes>, bindings: 
         settings.push(SettingEntry { kind: SettingKind::PolicyBindings.into(), value: bindings });
     }
     Ok(call.gateway.objects.configure(bucket, settings).await?)
-}
-
-/// `GET /BUCKET?publicAccessBlock`.
-pub fn get_block(bucket: &BucketInfo) -> S3Result<Reply> {
-    let mut block = controls::public_block(bucket).ok_or(Code::NoSuchPublicAccessBlockConfiguration)?;
-    let mut document = Writer::with_root(BLOCK, 256);
-    for (name, is_on) in switches(&mut block) {
-        document.boolean(name, *is_on);
-    }
-    Ok(Reply::xml(document.finish(BLOCK)))
-}
-
-/// `PUT /BUCKET?publicAccessBlock`.
-pub async fn put_block(call: &mut Call, bucket: &BucketInfo) -> S3Result<Reply> {
-    let root = call.document(BLOCK, &Limits { bytes: 16 << 10, elements: 16 }).await?;
-    root.allow(&SWITCHES, &[])?;
-    let mut block = PublicAccessBlock::default();
-    for (name, is_on) in switches(&mut block) {
-        *is_on = root.value(name)?.unwrap_or(false);
-    }
-    let stored = serde_json::to_vec(&block).expect("switches are JSON");
-    call.gateway.objects.configure(bucket, vec![SettingEntry::new(SettingKind::PublicAccessBlock, stored)]).await?;
-    Ok(Reply::ok())
-}
-
-fn switches(block: &mut PublicAccessBlock) -> impl Iterator<Item = (&'static str, &mut bool)> {
-    let PublicAccessBlock { block_public_acls, ignore_public_acls, block_public_policy, restrict_public_buckets } =
-        block;
-    SWITCHES.into_iter().zip([block_public_acls, ignore_public_acls, block_public_policy, restrict_public_buckets])
 }
 
 async fn read_text(call: &mut Call) -> S3Result<String> {

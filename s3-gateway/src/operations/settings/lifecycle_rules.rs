@@ -10,8 +10,8 @@ use s3_client::dates;
 use s3_client::xml::read::Element;
 use s3_client::xml::schema::require;
 
-use super::tagging;
 use crate::errors::{Code, S3Error, S3Result, invalid_argument};
+use crate::operations::tags;
 
 const RULES_MAX: usize = 1000;
 const ID_LEN_MAX: usize = 255;
@@ -87,7 +87,7 @@ fn read_filter(element: &Element) -> S3Result<LifecycleRule> {
             .allow(&["Prefix", "ObjectSizeGreaterThan", "ObjectSizeLessThan"], &["Tag"])?;
     }
     require(terms.child("Prefix").is_none_or(|prefix| prefix.children.is_empty()))?;
-    let tags = terms.all("Tag").map(tagging::pair).collect::<S3Result<tagging::Tags>>()?;
+    let tags = terms.all("Tag").map(tags::pair).collect::<S3Result<tags::Tags>>()?;
     if tags.len() < terms.all("Tag").count() {
         return Err(contradiction("Duplicate Tag Keys are not allowed."));
     }

@@ -1,0 +1,58 @@
+//! Settings that S3 has and Bixi does not. Reading says truthfully that there is none, and storing is refused unless it
+//! asks for what applies anyway.
+
+use client::object::api::BucketInfo;
+use s3_client::xml::read::Limits;
+use s3_client::xml::write::Writer;
+
+use crate::errors::{Code, S3Error, S3Result};
+use crate::gateway::Call;
+use crate::http::reply::Reply;
+
+const ACCELERATE: &str = "AccelerateConfiguration";
+const PAYMENT: &str = "RequestPaymentConfiguration";
+
+/// Returns the error with which S3 says that a bucket has no such setting.
+pub async fn get(_: &Call, _: &BucketInfo, code: Code) -> S3Result<Reply> {
+    Err(code.into())
+}
+
+/// Refuses to store the setting with this subresource.
+pub async fn put(_: &Call, _: &BucketInfo, query: &str) -> S3Result<Reply> {
+    Err(S3Error::new(Code::NotImplemented, format!("{query:?} is not implemented")))
+}
+
+/// There is nothing to remove.
+pub async fn delete(_: &Call, _: &BucketInfo) -> S3Result<Reply> {
+    Ok(Reply::no_content())
+}
+
+/// `GET /BUCKET?accelerate`.
+pub async fn get_accelerate(_: &Call, _: &BucketInfo) -> S3Result<Reply> {
+    Ok(Reply::xml(Writer::with_root(ACCELERATE, 0).finish(ACCELERATE)))
+}
+
+/// `PUT /BUCKET?accelerate`.
+pub async fn put_accelerate(call: &mut Call, _: &BucketInfo) -> S3Result<Reply> {
+    accept_only(call, ACCELERATE, "Status", "Suspended").await
+}
+
+/// `GET /BUCKET?requestPayment`.
+pub async fn get_payment(_: &Call, _: &BucketInfo) -> S3Result<Reply> {
+    let mut document = Writer::with_root(PAYMENT, 0);
+    document.text("Payer", "BucketOwner");
+    Ok(Reply::xml(document.finish(PAYMENT)))
+}
+
+/// `PUT /BUCKET?requestPayment`.
+pub async fn put_payment(call: &mut Call, _: &BucketInfo) -> S3Result<Reply> {
+    accept_only(call, PAYMENT, "Payer", "BucketOwner").await
+}
+
+/// Accepts the one value of a setting that applies to every bucket.
+async fn accept_only(call: &mut Call, root: &str, name: &str, value: &str) -> S3Result<Reply> {
+    if call.document(root, &Limits { bytes: 4096, elements: 8 }).await?.required(name)?.text.trim() != value {
+        return Err(S3Error::new(Code::NotImplemented, format!("Only {name} {value} is implemented")));
+    }
+    Ok(Reply::ok())
+}

@@ -1,0 +1,204 @@
+//! The settings of a bucket: one table, which routing, permissions, the audit log and migration read, and a file for
+//! each setting. A new setting is a row here and a file beside this one.
+//!
+//! A bucket's ACL is no row: the same operations serve buckets and objects.
+
+pub mod cors;
+mod encryption;
+pub mod lifecycle;
+pub mod lifecycle_rules;
+mod logging;
+mod notification;
+pub mod object_lock;
+pub mod ownership;
+mod policy;
+mod public_access_block;
+pub mod tagging;
+mod versioning;
+
+mod absent;
+mod stored;
+
+use client::object::api::BucketInfo;
+use futures_util::future::LocalBoxFuture;
+use http::Method;
+use proto::bucket::SettingKind as Kind;
+use s3_client::uri::Query;
+
+use super::operation::SettingOperation;
+use crate::errors::{Code, S3Result};
+use crate::gateway::Call;
+use crate::http::reply::Reply;
+
+/// A row of the table.
+pub struct Setting {
+    /// Its subresource: `cors` in `/BUCKET?cors`.
+    pub query: &'static str,
+    /// What `bixi migrate` does with it.
+    pub migration: MigrationStage,
+    endpoints: &'static [Endpoint],
+}
+
+/// What becomes of a setting when its bucket is copied from another store.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum MigrationStage {
+    /// Clients need it from the start. A setting may depend on those of earlier steps.
+    BeforeObjects { step: u8 },
+    /// It would act on a half-copied bucket.
+    AfterObjects,
+    /// The operator is warned if the old store has it.
+    Unsupported,
+    /// It is neither read nor mentioned.
+    Ignored,
+}
+
+/// One method of a setting.
+struct Endpoint {
+    method: Method,
+    operation: SettingOperation,
+    handler: for<'a> fn(&'a mut Call, &'a BucketInfo) -> LocalBoxFuture<'a, S3Result<Reply>>,
+}
+
+/// A row is a subresource, and for each method the operation's name in S3's API, the action that a policy must allow,
+/// and the handler. A handler gets the call, the opened bucket, and the arguments that the row gives it.
+macro_rules! settings {
+    ($($query:literal, migration: $migration:ident $({ step: $step:literal })? => {
+        $($method:ident $name:ident needs $action:literal => $file:ident::$handler:ident $(($($argument:expr),*))?,)*
+    })*) => {
+        /// Of several settings in one query, the first in this order counts.
+        pub static SETTINGS: &[Setting] = &[$(Setting {
+            query: $query,
+            migration: MigrationStage::$migration $({ step: $step })?,
+            endpoints: &[$(Endpoint {
+                method: Method::$method,
+                operation: SettingOperation { api_name: stringify!($name), action: $action },
+                handler: |call, bucket| Box::pin($file::$handler(call, bucket $($(, $argument)*)?)),
+            }),*],
+        }),*];
+    };
+}
+
+settings! {
+    "accelerate", migration: Ignored => {
+        GET GetBucketAccelerateConfiguration needs "s3:GetAccelerateConfiguration" => absent::get_accelerate,
+        PUT PutBucketAccelerateConfiguration needs "s3:PutAccelerateConfiguration" => absent::put_accelerate,
+    }
+    "cors", migration: BeforeObjects { step: 7 } => {
+        GET GetBucketCors needs "s3:GetBucketCORS" => stored::get(Kind::Cors, Code::NoSuchCORSConfiguration),
+        PUT PutBucketCors needs "s3:PutBucketCORS" => cors::put,
+        DELETE DeleteBucketCors needs "s3:PutBucketCORS" => stored::delete(Kind::Cors),
+    }
+    "encryption", migration: BeforeObjects { step: 3 } => {
+        GET GetBucketEncryption needs "s3:GetEncryptionConfiguration" => encryption::get,
+        PUT PutBucketEncryption needs "s3:PutEncryptionConfiguration" => encryption::put,
+        DELETE DeleteBucketEncryption needs "s3:PutEncryptionConfiguration" => stored::delete(Kind::Encryption),
+    }
+    "lifecycle", migration: AfterObjects => {
+        GET GetBucketLifecycleConfiguration needs "s3:GetLifecycleConfiguration" => lifecycle::get,
+        PUT PutBucketLifecycleConfiguration needs "s3:PutLifecycleConfiguration" => lifecycle::put,
+        DELETE DeleteBucketLifecycle needs "s3:PutLifecycleConfiguration" => stored::delete(Kind::Lifecycle),
+    }
+    "logging", migration: AfterObjects => {
+        GET GetBucketLogging needs "s3:GetBucketLogging" => logging::get,
+        PUT PutBucketLogging needs "s3:PutBucketLogging" => logging::put,
+    }
+    "notification", migration: BeforeObjects { step: 8 } => {
+        GET GetBucketNotificationConfiguration needs "s3:GetBucketNotification" => notification::get,
+        PUT PutBucketNotificationConfiguration needs "s3:PutBucketNotification" => notification::put,
+    }
+    "object-lock", migration: BeforeObjects { step: 2 } => {
+        GET GetObjectLockConfiguration needs "s3:GetBucketObjectLockConfiguration" => object_lock::get,
+        PUT PutObjectLockConfiguration needs "s3:PutBucketObjectLockConfiguration" => object_lock::put,
+    }
+    "ownershipControls", migration: Ignored => {
+        GET GetBucketOwnershipControls needs "s3:GetBucketOwnershipControls" => ownership::get,
+        PUT PutBucketOwnershipControls needs "s3:PutBucketOwnershipControls" => ownership::put,
+        DELETE DeleteBucketOwnershipControls needs "s3:PutBucketOwnershipControls" => ownership::delete,
+    }
+    "policy", migration: BeforeObjects { step: 4 } => {
+        GET GetBucketPolicy needs "s3:GetBucketPolicy" => policy::get,
+        PUT PutBucketPolicy needs "s3:PutBucketPolicy" => policy::put,
+        DELETE DeleteBucketPolicy needs "s3:DeleteBucketPolicy" => policy::delete,
+    }
+    "policyStatus", migration: Ignored => {
+        GET GetBucketPolicyStatus needs "s3:GetBucketPolicyStatus" => policy::status,
+        PUT PutBucketPolicyStatus needs "s3:PutBucketPolicy" => absent::put("policyStatus"),
+    }
+    "publicAccessBlock", migration: BeforeObjects { step: 5 } => {
+        GET GetPublicAccessBlock needs "s3:GetBucketPublicAccessBlock" => public_access_block::get,
+        PUT PutPublicAccessBlock needs "s3:PutBucketPublicAccessBlock" => public_access_block::put,
+        DELETE DeletePublicAccessBlock needs "s3:PutBucketPublicAccessBlock" => stored::delete(Kind::PublicAccessBlock),
+    }
+    "replication", migration: Unsupported => {
+        GET GetBucketReplication needs "s3:GetReplicationConfiguration"
+            => absent::get(Code::ReplicationConfigurationNotFoundError),
+        PUT PutBucketReplication needs "s3:PutReplicationConfiguration" => absent::put("replication"),
+        DELETE DeleteBucketReplication needs "s3:PutReplicationConfiguration" => absent::delete,
+    }
+    "requestPayment", migration: Ignored => {
+        GET GetBucketRequestPayment needs "s3:GetBucketRequestPayment" => absent::get_payment,
+        PUT PutBucketRequestPayment needs "s3:PutBucketRequestPayment" => absent::put_payment,
+    }
+    "tagging", migration: BeforeObjects { step: 6 } => {
+        GET GetBucketTagging needs "s3:GetBucketTagging" => stored::get(Kind::Tagging, Code::NoSuchTagSet),
+        PUT PutBucketTagging needs "s3:PutBucketTagging" => tagging::put,
+        DELETE DeleteBucketTagging needs "s3:PutBucketTagging" => stored::delete(Kind::Tagging),
+    }
+    "versioning", migration: BeforeObjects { step: 1 } => {
+        GET GetBucketVersioning needs "s3:GetBucketVersioning" => versioning::get,
+        PUT PutBucketVersioning needs "s3:PutBucketVersioning" => versioning::put,
+    }
+    "website", migration: Unsupported => {
+        GET GetBucketWebsite needs "s3:GetBucketWebsite" => absent::get(Code::NoSuchWebsiteConfiguration),
+        PUT PutBucketWebsite needs "s3:PutBucketWebsite" => absent::put("website"),
+        DELETE DeleteBucketWebsite needs "s3:DeleteBucketWebsite" => absent::delete,
+    }
+}
+
+impl Setting {
+    /// The setting that a query names.
+    pub fn of(query: &Query) -> Option<&'static Setting> {
+        SETTINGS.iter().find(|setting| query.has(setting.query))
+    }
+
+    /// What a request with this method does to it, if S3 has such an operation.
+    pub fn operation(&self, method: &Method) -> Option<SettingOperation> {
+        self.endpoints.iter().find(|endpoint| endpoint.method == method).map(|endpoint| endpoint.operation)
+    }
+}
+
+impl MigrationStage {
+    /// Whether the setting is copied at some point.
+    pub fn is_copied(self) -> bool {
+        matches!(self, MigrationStage::BeforeObjects { .. } | MigrationStage::AfterObjects)
+    }
+}
+
+/// The subresources of the settings whose migration `is_wanted`, in the order of their steps.
+pub fn migrated(is_wanted: impl Fn(MigrationStage) -> bool) -> Vec<&'static str> {
+    let mut settings: Vec<&Setting> = SETTINGS.iter().filter(|setting| is_wanted(setting.migration)).collect();
+    settings.sort_by_key(|setting| setting.migration);
+    settings.into_iter().map(|setting| setting.query).collect()
+}
+
+/// Opens the bucket, which authorizes the request, and runs the handler.
+pub async fn run(call: &mut Call, operation: SettingOperation) -> S3Result<Reply> {
+    let mut endpoints = SETTINGS.iter().flat_map(|setting| setting.endpoints);
+    let endpoint = endpoints.find(|endpoint| endpoint.operation == operation).expect("routing took it from the table");
+    // GET and DELETE may answer from the bucket alone, so it must not come from the cache.
+    let bucket = if endpoint.method == Method::PUT { call.bucket().await? } else { call.fresh_bucket().await? };
+    (endpoint.handler)(call, &bucket).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{MigrationStage, migrated};
+
+    #[test]
+    fn settings_are_migrated_after_those_they_depend_on() {
+        assert_eq!(
+            migrated(MigrationStage::is_copied).join(" "),
+            "versioning object-lock encryption policy publicAccessBlock tagging cors notification lifecycle logging"
+        );
+    }
+}

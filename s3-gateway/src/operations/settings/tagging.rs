@@ -1,0 +1,30 @@
+//! A bucket's tags.
+
+use client::object::api::BucketInfo;
+use proto::bucket::{SettingEntry, SettingKind};
+use s3_client::xml::read::Element;
+
+use crate::errors::S3Result;
+use crate::gateway::Call;
+use crate::http::reply::Reply;
+
+use crate::operations::tags;
+
+const BUCKET_TAGS_MAX: usize = 50;
+
+/// `PUT /BUCKET?tagging`.
+pub async fn put(call: &mut Call, bucket: &BucketInfo) -> S3Result<Reply> {
+    let setting = entry(call.document("Tagging", &tags::DOCUMENT).await?.required("TagSet")?)?;
+    call.gateway.objects.configure(bucket, vec![setting]).await?;
+    Ok(Reply::no_content())
+}
+
+/// A bucket's tags as they are stored: the document that GetBucketTagging returns.
+pub fn entry(set: &Element) -> S3Result<SettingEntry> {
+    let tags = tags::of_set(set, BUCKET_TAGS_MAX)?;
+    Ok(if tags.is_empty() {
+        SettingEntry::removed(SettingKind::Tagging)
+    } else {
+        SettingEntry::new(SettingKind::Tagging, tags::document(&tags))
+    })
+}
