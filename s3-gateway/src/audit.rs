@@ -12,7 +12,7 @@ use crate::accounts::peer::Peer;
 use crate::accounts::sender::Identity;
 use crate::config::Config;
 use crate::errors::{Code, S3Error, S3Result};
-use crate::target::RequestTarget;
+use crate::protocol::target::RequestTarget;
 
 /// The IAM and STS parameters that are recorded.
 const IAM_PARAMETERS: [&str; 13] = [

@@ -1,9 +1,10 @@
 //! The one table from what went wrong to what S3 says about it: code, status, message.
 //!
-//! Leaves to others: turning an error into a document (`http/reply.rs`). Invariant: nothing here
+//! Leaves to others: turning an error into a document (`protocol/reply.rs`). Invariant: nothing here
 //! ever says 200, and no text carries a secret.
 
 use std::borrow::Cow;
+use std::fmt::Write as _;
 
 use admin_api::error::ApiError;
 use client::error::ObjectError;
@@ -287,6 +288,25 @@ impl From<NameError> for S3Error {
                 .field("MaxSizeAllowed", types::names::KEY_LEN_MAX.to_string()),
         }
     }
+}
+
+/// The error for a wrong signature. It includes the expected string to sign, which helps client authors.
+pub fn signature_mismatch(access_key: &str, to_sign: String, given: &str, canonical: &[u8]) -> S3Error {
+    let spelled = |bytes: &[u8]| {
+        let mut text = String::with_capacity(bytes.len() * 3);
+        for byte in bytes {
+            let _ = write!(text, "{byte:02x} ");
+        }
+        text.truncate(text.trim_end().len());
+        text
+    };
+    S3Error::from(Code::SignatureDoesNotMatch)
+        .field("AWSAccessKeyId", access_key)
+        .field("StringToSignBytes", spelled(to_sign.as_bytes()))
+        .field("StringToSign", to_sign)
+        .field("SignatureProvided", given)
+        .field("CanonicalRequest", String::from_utf8_lossy(canonical).into_owned())
+        .field("CanonicalRequestBytes", spelled(canonical))
 }
 
 #[cfg(test)]

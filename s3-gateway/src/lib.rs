@@ -1,8 +1,18 @@
 //! S3 in front of the object layer: Signature Version 4, documents, conditions, streaming bodies.
 //!
+//! A folder is a stage, and imports only what stands below it:
+//!
 //! ```text
-//! connection -> request id -> target -> authentication::Authenticated -> operation -> client::object
-//!                                                          \-> errors.rs -> AWS's documents
+//! server          connections; takes a request through signature, route, read-through and handler
+//! migration       copies a bucket from another store, and reads through to it meanwhile
+//! operations      the handlers: bucket, object, multipart, settings
+//! iam             the IAM and STS APIs
+//! authorization   what each operation requires, and whether the sender has it
+//! gateway.rs      what all requests share, with access_log and metrics.rs
+//! authentication  signatures
+//! accounts        keys, sessions and their policies; audit.rs names them in the audit log
+//! body            request bodies: aws-chunked, forms, hashes
+//! protocol        S3's names, headers and replies, with errors.rs and config.rs
 //! ```
 //!
 //! What it leaves to others: storing (`client`), sockets, TLS and clocks (`platform`). It keeps no
@@ -12,29 +22,24 @@
 //! every announced length, signature and checksum was right; memory of a request is bounded
 //! whatever its size; a header that asks for a guarantee is honoured or refused, never ignored.
 
-pub mod config;
-pub mod gateway;
+pub mod server;
 
-pub mod accounts;
-pub mod authentication;
-pub mod authorization;
-pub mod body;
-pub mod iam;
+pub mod migration;
 pub mod operations;
 
-pub mod conditions;
-pub mod encryption;
-pub mod headers;
-pub mod range;
-pub mod target;
-
-pub mod errors;
-
-pub mod http;
+pub mod authorization;
+pub mod iam;
 
 pub mod access_log;
-pub mod audit;
-pub mod event_message;
+pub mod gateway;
 pub mod metrics;
-pub mod migration;
-pub mod rename;
+
+pub mod accounts;
+pub mod audit;
+pub mod authentication;
+
+pub mod body;
+
+pub mod config;
+pub mod errors;
+pub mod protocol;

@@ -13,7 +13,7 @@ use proto::event::{AcknowledgeEvents, AskEvents, EventQueueRow, EventRow};
 use proto::operations::Body;
 use s3_client::egress::{Egress, Url};
 use s3_gateway::config::{Config, NotifyFormat, NotifyTarget};
-use s3_gateway::event_message;
+use s3_gateway::protocol::event_message;
 use types::ids::Partition;
 
 use crate::failure::Failure;

@@ -185,7 +185,8 @@ def test_each_cell_of_the_matrix_has_the_right_answer(callers, sent, needed, gra
 
 def test_every_action_of_the_operation_table_has_a_row():
     source = pathlib.Path(__file__).parents[2] / "s3-gateway/src"
-    tables = (source / "operations/permissions.rs").read_text() + (source / "operations/settings/mod.rs").read_text()
+    tables = (source / "authorization/permissions.rs").read_text() + (source / "operations/settings/mod.rs").read_text()
     covered = {action for _, needed, _ in ROWS for action in needed.split()}
-    # test_iam.py has the two that are about no bucket.
-    assert set(re.findall(r'"s3:([A-Z]\w+)"', tables)) - covered == {"CreateBucket", "ListAllMyBuckets"}
+    # test_iam.py has those that are about no existing bucket.
+    elsewhere = {"CreateBucket", "ListAllMyBuckets", "TagResource"}
+    assert set(re.findall(r'"s3:([A-Z]\w+)"', tables)) - covered == elsewhere

@@ -92,6 +92,13 @@ def test_a_groups_managed_policy_follows_its_default_version(root):
     refused("AccessDenied", bucket.names)
 
 
+def test_tags_of_a_new_bucket_need_a_right_of_their_own(root):
+    request = {"Bucket": unique("tagged"), "CreateBucketConfiguration": {"Tags": TAGS}}
+    refused("AccessDenied", root.new_user(statement("s3:CreateBucket")).s3.create_bucket, **request)
+    root.new_user(statement(["s3:CreateBucket", "s3:TagResource"])).s3.create_bucket(**request)
+    assert root.s3.get_bucket_tagging(Bucket=request["Bucket"])["TagSet"] == TAGS
+
+
 def test_a_user_manages_only_its_own_keys(root):
     user = root.new_user(statement("iam:*AccessKey*", "arn:aws:iam::*:user/${aws:username}"))
     refused("AccessDenied", user.iam.create_access_key, UserName=root.new_user().name)

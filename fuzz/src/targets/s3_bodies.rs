@@ -5,7 +5,7 @@ use crypto::hash::sha256;
 use crypto::secret::Secret;
 use s3_client::xml::read::{Element, Limits, parse};
 use s3_client::xml::write::Writer;
-use s3_gateway::authentication::chunk_signature::{ChunkSigning, SignedHead};
+use s3_gateway::body::chunk_signature::{ChunkSigning, SignedHead};
 use s3_gateway::body::chunked::Decoder;
 
 use crate::input::Input;

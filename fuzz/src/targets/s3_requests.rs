@@ -11,8 +11,8 @@ use s3_client::dates;
 use s3_client::signer::{Credentials, Signer, UNSIGNED_PAYLOAD, Unsigned, joined};
 use s3_client::uri::{Query, decode, encode, encode_path};
 use s3_gateway::authentication::Verifier;
-use s3_gateway::range::{Wanted, copy_source, wanted};
-use s3_gateway::target::RequestTarget;
+use s3_gateway::protocol::range::{Wanted, copy_source, wanted};
+use s3_gateway::protocol::target::RequestTarget;
 
 use crate::input::Input;
 

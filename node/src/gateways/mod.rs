@@ -178,13 +178,13 @@ pub async fn spawn_s3(
             telemetry::trace::export::start(platform, endpoint, config.trace_one_in, config.outbound_tls.clone());
     }
     let gateway = Rc::new(Gateway::new(platform, objects.clone(), config, stop.clone()));
-    s3_gateway::access_log::writer::spawn(&gateway);
+    s3_gateway::server::log_writer::spawn(&gateway);
     let mut other_gateways = Vec::new();
     for stack in others {
         let make = gateway.for_other_reactor();
         let start = async |stack: ClientStack| {
             let gateway = Rc::new(make(stack.meta.platform(), stack.objects));
-            s3_gateway::access_log::writer::spawn(&gateway);
+            s3_gateway::server::log_writer::spawn(&gateway);
             Remote::new(stack.meta.platform(), gateway)
         };
         other_gateways.push(stack.call(platform, start).await?);
@@ -192,7 +192,7 @@ pub async fn spawn_s3(
     let served = gateway.clone();
     platform.tasks().spawn(async move {
         // Only a bug breaks a listener. Without it the process would look healthy and serve nothing.
-        if let Err(error) = s3_gateway::http::accept::serve_s3(served, other_gateways, listener).await {
+        if let Err(error) = s3_gateway::server::accept::serve_s3(served, other_gateways, listener).await {
             panic!("S3 is not served any more: {error}: {:?}", std::error::Error::source(&error));
         }
     });

@@ -2,19 +2,20 @@
 
 use std::time::Duration;
 
+use client::object::Objects;
 use http::HeaderMap;
 use http::request::Parts;
+use platform::clock::Clock;
 use proto::bucket::SettingKind;
 use proto::lock::DAY_MS;
 use s3_client::{dates, uri};
 use types::ids::RequestId;
 
-use super::buffer::LogStream;
+use super::buffer::{LogBuffer, LogStream};
 use super::destination::LogDestination;
 use crate::accounts::peer::Peer;
 use crate::errors::Code;
-use crate::gateway::Gateway;
-use crate::target::RequestTarget;
+use crate::protocol::target::RequestTarget;
 
 /// Query parameters with which a reader of the log could repeat the request or decrypt its object.
 const SECRETS: [&str; 3] = ["signature", "security-token", "customer-key"];
@@ -58,6 +59,16 @@ pub struct LoggedDeletion {
     pub error: Option<Code>,
 }
 
+/// What is known only once the response is out.
+pub struct LoggedResponse<'a> {
+    pub request: RequestId,
+    /// The text of `x-amz-id-2`.
+    pub host_id: &'a str,
+    pub status: u16,
+    pub sent_bytes: u64,
+    pub took: Duration,
+}
+
 /// The fields in which the lines of one request differ.
 #[derive(Clone, Copy)]
 struct LineFields<'a> {
@@ -73,17 +84,17 @@ struct LineFields<'a> {
 
 impl AccessRecord {
     /// `None` if the bucket is known to have no logging, so that such requests copy nothing.
-    pub fn begin(gateway: &Gateway, parts: &Parts, target: &RequestTarget) -> Option<Box<AccessRecord>> {
-        let has_no_logging = gateway.objects.is_cached_without(target.bucket.as_deref()?, SettingKind::Logging);
-        (!has_no_logging).then(|| AccessRecord::new(gateway, parts, target))
+    pub fn begin(objects: &Objects, clock: &Clock, parts: &Parts, target: &RequestTarget) -> Option<Box<AccessRecord>> {
+        let has_no_logging = objects.is_cached_without(target.bucket.as_deref()?, SettingKind::Logging);
+        (!has_no_logging).then(|| AccessRecord::new(clock, parts, target))
     }
 
     /// Of a request that has just been received.
-    pub fn new(gateway: &Gateway, parts: &Parts, target: &RequestTarget) -> Box<AccessRecord> {
+    pub fn new(clock: &Clock, parts: &Parts, target: &RequestTarget) -> Box<AccessRecord> {
         Box::new(AccessRecord {
             parts: parts.clone(),
             target: target.clone(),
-            received_ms: gateway.platform.clock().unix_ms(),
+            received_ms: clock.unix_ms(),
             requester: None,
             error: None,
             response: HeaderMap::new(),
@@ -97,8 +108,9 @@ impl AccessRecord {
         })
     }
 
-    /// Adds its lines to the gateway's buffer, for the buckets that have logging.
-    pub fn finish(&self, gateway: &Gateway, request: RequestId, status: u16, sent_bytes: u64, took: Duration) {
+    /// Adds its lines to `buffer`, for the buckets that have logging.
+    pub fn finish(&self, objects: &Objects, buffer: &mut LogBuffer, response: &LoggedResponse<'_>) {
+        let LoggedResponse { status, sent_bytes, .. } = *response;
         let (operation, request_line) = (format!("REST.{}", self.operation()), self.request_line());
         let own = LineFields {
             object: &self.object,
@@ -120,15 +132,15 @@ impl AccessRecord {
             ..further
         });
         for line in [own].into_iter().chain(source).chain(deletions) {
-            if let Some(stream) = self.stream(gateway, &line.object.bucket) {
-                let text = self.format(gateway, &stream, &line, request, took);
-                gateway.access_log.borrow_mut().push(stream, &text);
+            if let Some(stream) = self.stream(objects, &line.object.bucket) {
+                let text = self.format(&stream, &line, response);
+                buffer.push(stream, &text);
             }
         }
     }
 
-    fn stream(&self, gateway: &Gateway, bucket: &str) -> Option<LogStream> {
-        gateway.objects.peek_bucket(bucket, |bucket| {
+    fn stream(&self, objects: &Objects, bucket: &str) -> Option<LogStream> {
+        objects.peek_bucket(bucket, |bucket| {
             Some(LogStream {
                 destination: LogDestination::of(bucket)?.clone(),
                 source: bucket.name.clone(),
@@ -138,14 +150,8 @@ impl AccessRecord {
         })?
     }
 
-    fn format(
-        &self,
-        gateway: &Gateway,
-        stream: &LogStream,
-        line: &LineFields<'_>,
-        request: RequestId,
-        took: Duration,
-    ) -> String {
+    fn format(&self, stream: &LogStream, line: &LineFields<'_>, response: &LoggedResponse<'_>) -> String {
+        let LoggedResponse { request, host_id, took, .. } = *response;
         let peer = Peer::of(&self.parts);
         let (signature, authentication) = self.signature().unzip();
         let fields = [
@@ -162,7 +168,7 @@ impl AccessRecord {
             quoted(self.header("referer")),
             quoted(self.header("user-agent")),
             word(line.object.version.as_deref()),
-            format!("{} {} - {}", gateway.host_id, word(signature), word(authentication)),
+            format!("{host_id} {} - {}", word(signature), word(authentication)),
             word(self.header("host")),
             word(peer.tls_version.map(|version| format!("TLSv{version}")).as_deref()),
         ];

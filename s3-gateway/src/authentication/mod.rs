@@ -4,21 +4,18 @@
 //! request --parse--> Authorization --lookup--> secret --canonical + keys--> signature equal? --> Authenticated
 //! ```
 //!
-//! Leaves to others: what the identity may access (`rights/`), and the bytes of the body, which are checked as they
+//! Leaves to others: what the identity may access (`authorization/`), and the bytes of the body, which are checked as they
 //! stream (`body/`), before anything is committed.
 //!
 //! Invariants: identity and signature come from the same place (header or query, never both); an `x-amz-*` header that
 //! arrived unsigned is refused; comparison takes constant time; nothing here prints a secret.
 
 pub mod canonical;
-pub mod chunk_signature;
 mod form;
 pub mod keys;
 pub mod policy_document;
 pub mod signature;
 mod version2;
-
-use std::fmt::Write as _;
 
 use client::accounts::keys::AccessKey;
 use client::error::ObjectError;
@@ -30,14 +27,15 @@ use s3_client::signer::UNSIGNED_PAYLOAD;
 use telemetry::audit::note::AuditNote;
 
 use self::canonical::Spelling;
-use self::chunk_signature::{ChunkSigning, SignedHead};
 use self::keys::SigningKeys;
 use self::signature::{ALGORITHM, Authorization, Endpoint, SignatureLocation};
 use crate::accounts::directory::{Directory, unknown_key};
 use crate::accounts::sender::{Credential, Identity};
+use crate::body::chunk_signature::{ChunkSigning, SignedHead};
+use crate::body::payload::SignedPayload;
 use crate::config::Config;
-use crate::errors::{Code, S3Error, S3Result, invalid_argument};
-use crate::target::RequestTarget;
+use crate::errors::{Code, S3Error, S3Result, invalid_argument, signature_mismatch};
+use crate::protocol::target::RequestTarget;
 
 /// How a request was signed, in the words of S3's condition keys.
 #[derive(Clone, Copy, Debug)]
@@ -56,22 +54,6 @@ impl Mechanism {
     }
 }
 
-/// How the signature covers the body.
-pub enum Payload {
-    /// The signature says nothing about it.
-    Unsigned,
-    /// Its SHA-256 must be this, in hex as the client wrote it. A presigned request may carry a value that is not a
-    /// valid hash.
-    Exact(String),
-    /// aws-chunked.
-    Chunked {
-        /// Each chunk is signed; `None` for unsigned chunks with a trailer.
-        signing: Option<ChunkSigning>,
-        /// Trailing headers follow the last chunk.
-        trailer: bool,
-    },
-}
-
 /// A request whose signature was verified, or that has none and is anonymous. Only this module makes one.
 pub struct Authenticated {
     /// The sender.
@@ -79,7 +61,7 @@ pub struct Authenticated {
     /// `20260131/us-east-1/s3/aws4_request`.
     pub scope: String,
     /// What the signature says about the body.
-    pub payload: Payload,
+    pub payload: SignedPayload,
     /// None if the request is anonymous.
     pub mechanism: Option<Mechanism>,
     /// Private, so that other modules cannot construct this type.
@@ -107,7 +89,7 @@ impl Authenticated {
 
     fn anonymous() -> Authenticated {
         let (identity, scope) = Default::default();
-        Authenticated { identity, scope, payload: Payload::Unsigned, mechanism: None, proof: Proof }
+        Authenticated { identity, scope, payload: SignedPayload::Unsigned, mechanism: None, proof: Proof }
     }
 
     fn signed(credential: Credential, mechanism: Mechanism) -> Authenticated {
@@ -261,13 +243,13 @@ fn read_checked(parts: &Parts, endpoint: Endpoint<'_>, now_ms: u64) -> S3Result<
 }
 
 /// What the headers say about a body that no signature covers.
-fn unsigned_payload(parts: &Parts) -> S3Result<Payload> {
-    let chunked = Payload::Chunked { signing: None, trailer: true };
+fn unsigned_payload(parts: &Parts) -> S3Result<SignedPayload> {
+    let chunked = SignedPayload::Chunked { signing: None, trailer: true };
     match parts.headers.get("x-amz-content-sha256").map(|value| value.to_str().unwrap_or("")) {
         Some("STREAMING-UNSIGNED-PAYLOAD-TRAILER") => Ok(chunked),
         None if parts.headers.contains_key("x-amz-trailer") => Ok(chunked),
-        None | Some(UNSIGNED_PAYLOAD) => Ok(Payload::Unsigned),
-        Some(hash) if is_sha256(hash) => Ok(Payload::Exact(hash.to_owned())),
+        None | Some(UNSIGNED_PAYLOAD) => Ok(SignedPayload::Unsigned),
+        Some(hash) if is_sha256(hash) => Ok(SignedPayload::Exact(hash.to_owned())),
         Some(_) => Err(Code::AccessDenied.into()),
     }
 }
@@ -309,26 +291,7 @@ fn verify(parts: &Parts, authorization: &Authorization, signing_key: &[u8]) -> S
         }
     }
     let (canonical, to_sign) = first.unwrap_or_default();
-    Err(mismatch(&authorization.access_key, to_sign, &authorization.signature, &canonical))
-}
-
-/// The error for a wrong signature. It includes the expected string to sign, which helps client authors.
-fn mismatch(access_key: &str, to_sign: String, given: &str, canonical: &[u8]) -> S3Error {
-    let spelled = |bytes: &[u8]| {
-        let mut text = String::with_capacity(bytes.len() * 3);
-        for byte in bytes {
-            let _ = write!(text, "{byte:02x} ");
-        }
-        text.truncate(text.trim_end().len());
-        text
-    };
-    S3Error::from(Code::SignatureDoesNotMatch)
-        .field("AWSAccessKeyId", access_key)
-        .field("StringToSignBytes", spelled(to_sign.as_bytes()))
-        .field("StringToSign", to_sign)
-        .field("SignatureProvided", given)
-        .field("CanonicalRequest", String::from_utf8_lossy(canonical).into_owned())
-        .field("CanonicalRequestBytes", spelled(canonical))
+    Err(signature_mismatch(&authorization.access_key, to_sign, &authorization.signature, &canonical))
 }
 
 fn string_to_sign(authorization: &Authorization, canonical: &[u8]) -> String {
@@ -337,23 +300,23 @@ fn string_to_sign(authorization: &Authorization, canonical: &[u8]) -> String {
 }
 
 /// What the signed `x-amz-content-sha256` promises about the body, and one that was added to a presigned request.
-fn payload(authorization: &Authorization, key: Secret<[u8; 32]>, head: SignedHead) -> S3Result<Payload> {
+fn payload(authorization: &Authorization, key: Secret<[u8; 32]>, head: SignedHead) -> S3Result<SignedPayload> {
     let is_new = |added: &&str| *added != authorization.payload_hash && *added != UNSIGNED_PAYLOAD;
     if let Some(added) = authorization.added_hash.as_deref().filter(is_new) {
         if authorization.payload_hash != UNSIGNED_PAYLOAD {
             return Err(no_such_body(added));
         }
-        return Ok(Payload::Exact(added.to_owned()));
+        return Ok(SignedPayload::Exact(added.to_owned()));
     }
-    let signed = |trailer| Payload::Chunked { signing: Some(ChunkSigning::new(key, head)), trailer };
+    let signed = |trailer| SignedPayload::Chunked { signing: Some(ChunkSigning::new(key, head)), trailer };
     match authorization.payload_hash.as_str() {
-        UNSIGNED_PAYLOAD => Ok(Payload::Unsigned),
+        UNSIGNED_PAYLOAD => Ok(SignedPayload::Unsigned),
         "STREAMING-AWS4-HMAC-SHA256-PAYLOAD" => Ok(signed(false)),
         "STREAMING-AWS4-HMAC-SHA256-PAYLOAD-TRAILER" => Ok(signed(true)),
-        "STREAMING-UNSIGNED-PAYLOAD-TRAILER" => Ok(Payload::Chunked { signing: None, trailer: true }),
+        "STREAMING-UNSIGNED-PAYLOAD-TRAILER" => Ok(SignedPayload::Chunked { signing: None, trailer: true }),
         // A mismatch is detected only when the body is read.
         text if authorization.carrier == SignatureLocation::Query || is_sha256(text) => {
-            Ok(Payload::Exact(text.to_owned()))
+            Ok(SignedPayload::Exact(text.to_owned()))
         }
         text => Err(bad_payload_hash(text)),
     }

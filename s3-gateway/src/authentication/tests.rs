@@ -10,7 +10,8 @@ use proptest::prelude::{any, proptest};
 use s3_client::signer::{Credentials, Signer, UNSIGNED_PAYLOAD, Unsigned};
 use s3_client::uri;
 
-use super::{Authenticated, Payload, Verifier};
+use super::{Authenticated, Verifier};
+use crate::body::payload::SignedPayload;
 use crate::errors::{Code, S3Result};
 
 const ACCESS: &str = "AKIAIOSFODNN7EXAMPLE";
@@ -99,7 +100,7 @@ fn aws_example_get_object_is_accepted() {
     );
     let caller = check(&parts).unwrap_or_else(|error| panic!("{error:?}"));
     assert_eq!(caller.identity.user, "alice");
-    assert!(matches!(caller.payload, Payload::Exact(_)));
+    assert!(matches!(caller.payload, SignedPayload::Exact(_)));
 }
 
 #[test]
@@ -270,12 +271,12 @@ fn a_hash_added_to_a_presigned_request_only_asks_for_more() {
     let target = presigned("/b/k", 60);
     let with =
         |hash: &str| check(&request("GET", &target, &[("host", "localhost:9000"), ("x-amz-content-sha256", hash)]));
-    assert!(with(EMPTY).is_ok_and(|caller| matches!(caller.payload, Payload::Exact(_))));
-    assert!(with(UNSIGNED_PAYLOAD).is_ok_and(|caller| matches!(caller.payload, Payload::Unsigned)));
+    assert!(with(EMPTY).is_ok_and(|caller| matches!(caller.payload, SignedPayload::Exact(_))));
+    assert!(with(UNSIGNED_PAYLOAD).is_ok_and(|caller| matches!(caller.payload, SignedPayload::Unsigned)));
     // No body matches these. That shows only when the body is read, and a GET has none.
     for wrong in ["invalid-sha256", "STREAMING-UNSIGNED-PAYLOAD-TRAILER", ""] {
         assert!(
-            with(wrong).is_ok_and(|caller| matches!(caller.payload, Payload::Exact(hash) if hash == wrong)),
+            with(wrong).is_ok_and(|caller| matches!(caller.payload, SignedPayload::Exact(hash) if hash == wrong)),
             "{wrong}"
         );
     }

@@ -12,7 +12,7 @@ use s3_client::uri::Query;
 
 use crate::accounts::sender::Credential;
 use crate::errors::{Code, S3Error, S3Result};
-use crate::target::RequestTarget;
+use crate::protocol::target::RequestTarget;
 
 /// The parameters that are signed as part of the resource, besides `response-*`.
 const SUBRESOURCES: &str = "accelerate acl analytics cors delete inventory lifecycle location logging metrics \

@@ -3,12 +3,12 @@
 use std::sync::LazyLock;
 
 use client::object::api::{BucketInfo, ObjectMeta};
-use policy::acl::Permission;
 use policy::decision::{CallerPolicies, Decision};
 use policy::principal::{AccountId, Caller};
 
+use super::permissions;
 use super::policy_context::PolicyContext;
-use super::required::{RequiredPermissions, Right};
+use super::required::RequiredPermissions;
 use crate::accounts::context::GlobalContext;
 use crate::accounts::peer::Peer;
 use crate::accounts::sender::Identity;
@@ -81,7 +81,8 @@ impl Question<'_> {
         } else {
             need.key = Some(key.unwrap_or("*").to_owned());
         }
-        PolicyContext { global, mechanism: None, bucket, need: &need, object }.decide(&right(action), owner)
+        PolicyContext { global, mechanism: None, bucket, need: &need, object }
+            .decide(&permissions::of_action(action), owner)
     }
 }
 
@@ -92,22 +93,5 @@ fn usual_peer(config: &Config) -> Peer {
         address: None,
         is_secure: config.tls.is_some() || is_public_secure && !config.trusted_proxies.is_empty(),
         tls_version: config.tls.as_ref().map(|_| "1.3"),
-    }
-}
-
-/// The ACL permissions are those of `operations/permissions.rs`.
-fn right(action: &'static str) -> Right {
-    let (of_bucket, of_object) = (Right::new(action), Right::stored(action));
-    match action.trim_start_matches("s3:") {
-        "ListBucket" | "ListBucketVersions" | "ListBucketMultipartUploads" => of_bucket.or_acl(Permission::Read),
-        "PutObject" | "DeleteObject" | "AbortMultipartUpload" | "ListMultipartUploadParts" => {
-            of_bucket.or_acl(Permission::Write)
-        }
-        "GetBucketAcl" => of_bucket.or_acl(Permission::ReadAcp),
-        "PutBucketAcl" => of_bucket.or_acl(Permission::WriteAcp),
-        "GetObject" | "GetObjectVersion" => of_object.or_acl(Permission::Read),
-        "GetObjectAcl" | "GetObjectVersionAcl" => of_object.or_acl(Permission::ReadAcp),
-        "PutObjectAcl" | "PutObjectVersionAcl" => of_object.or_acl(Permission::WriteAcp),
-        _ => of_bucket,
     }
 }

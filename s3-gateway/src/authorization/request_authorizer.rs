@@ -23,11 +23,12 @@ use super::required::{LIST, RequiredPermissions};
 use crate::accounts::context::GlobalContext;
 use crate::accounts::peer::Peer;
 use crate::accounts::sender::Identity;
-use crate::authentication::Mechanism;
+use crate::authentication::{Authenticated, Mechanism};
 use crate::errors::{Code, S3Result};
-use crate::gateway::{Call, Gateway};
+use crate::gateway::Gateway;
 
-struct RequestAuthorizer {
+/// Decides a request, and again whenever the metaserver finds that the decision rests on old policies.
+pub struct RequestAuthorizer {
     gateway: Rc<Gateway>,
     parts: Rc<Parts>,
     mechanism: Option<Mechanism>,
@@ -40,62 +41,69 @@ struct RequestAuthorizer {
     admitted: RefCell<Option<ObjectMeta>>,
 }
 
-/// The bucket, if the sender has the rights that it needs there.
-pub async fn open(call: &Call, bucket: BucketInfo, need: Rc<RequiredPermissions>) -> S3Result<BucketInfo> {
-    let grant = Rc::new(RequestAuthorizer::new(call, bucket, need));
-    if !grant.allows(&grant.need, None) {
-        Box::pin(grant.reconsider()).await?;
-    }
-    Ok(grant.bucket())
-}
-
-/// As [`open`], with the bucket's settings and the sender's rights as they are now.
-pub async fn open_current(call: &Call, bucket: BucketInfo, need: Rc<RequiredPermissions>) -> S3Result<BucketInfo> {
-    let grant = Rc::new(RequestAuthorizer::new(call, bucket, need));
-    grant.reconsider().await?;
-    Ok(grant.bucket())
-}
-
-/// Checks a request that is about no existing bucket: it lists buckets, or creates the one with this name.
-pub async fn check_in_account(call: &Call, name: &str) -> S3Result<()> {
-    let identity = call.gateway.directory.refresh(&call.caller.identity).await?.ok_or(Code::InvalidAccessKeyId)?;
-    let bucket = BucketInfo { name: name.to_owned(), owner: identity.user.clone(), ..BucketInfo::default() };
-    let grant = RequestAuthorizer {
-        identity: RefCell::new(identity),
-        ..RequestAuthorizer::new(call, bucket, call.need.clone())
-    };
-    if grant.allows(&call.need, None) { Ok(()) } else { Err(Code::AccessDenied.into()) }
-}
-
-/// Whether a request that has read an object has a further right to it.
-pub fn also_allows(call: &Call, bucket: &BucketInfo, need: &RequiredPermissions, object: &ObjectMeta) -> bool {
-    RequestAuthorizer::new(call, bucket.clone(), call.need.clone()).allows(need, Some(object))
-}
-
 impl RequestAuthorizer {
-    fn new(call: &Call, bucket: BucketInfo, need: Rc<RequiredPermissions>) -> RequestAuthorizer {
-        let mut identity = call.caller.identity.clone();
+    /// For a request that has `need` in `bucket`.
+    pub fn new(
+        gateway: &Rc<Gateway>,
+        parts: &Rc<Parts>,
+        caller: &Authenticated,
+        bucket: BucketInfo,
+        need: Rc<RequiredPermissions>,
+    ) -> RequestAuthorizer {
+        let mut identity = caller.identity.clone();
         if identity.is_root {
             // The cluster's root acts as the root of whichever account it operates.
             identity.caller = Caller::Root(AccountId::of(&bucket.owner));
         }
         RequestAuthorizer {
-            gateway: call.gateway.clone(),
-            parts: call.parts.clone(),
-            mechanism: call.caller.mechanism,
+            gateway: gateway.clone(),
+            parts: parts.clone(),
+            mechanism: caller.mechanism,
             need,
-            now_ms: call.gateway.platform.clock().unix_ms(),
+            now_ms: gateway.platform.clock().unix_ms(),
             identity: RefCell::new(identity),
             bucket: RefCell::new(bucket),
             admitted: RefCell::new(None),
         }
     }
 
+    /// The bucket, if the sender has the rights that it needs there.
+    pub async fn open(self) -> S3Result<BucketInfo> {
+        let authorizer = Rc::new(self);
+        if !authorizer.allows(&authorizer.need, None) {
+            Box::pin(authorizer.reconsider()).await?;
+        }
+        Ok(authorizer.bucket())
+    }
+
+    /// As [`Self::open`], with the bucket's settings and the sender's rights as they are now.
+    pub async fn open_current(self) -> S3Result<BucketInfo> {
+        let authorizer = Rc::new(self);
+        authorizer.reconsider().await?;
+        Ok(authorizer.bucket())
+    }
+
+    /// Decides as if the sender's account had a bucket `name` without settings.
+    pub async fn check_in_account(
+        gateway: &Rc<Gateway>,
+        parts: &Rc<Parts>,
+        caller: &Authenticated,
+        name: &str,
+        need: &Rc<RequiredPermissions>,
+    ) -> S3Result<()> {
+        let identity = gateway.directory.refresh(&caller.identity).await?.ok_or(Code::InvalidAccessKeyId)?;
+        let bucket = BucketInfo { name: name.to_owned(), owner: identity.user.clone(), ..BucketInfo::default() };
+        let authorizer = RequestAuthorizer::new(gateway, parts, caller, bucket, need.clone());
+        authorizer.identity.replace(identity);
+        if authorizer.allows(need, None) { Ok(()) } else { Err(Code::AccessDenied.into()) }
+    }
+
     fn bucket(self: &Rc<RequestAuthorizer>) -> BucketInfo {
         BucketInfo { authorization: Authorization(Some(self.clone())), ..self.bucket.borrow().clone() }
     }
 
-    fn allows(&self, need: &RequiredPermissions, object: Option<&ObjectMeta>) -> bool {
+    /// Decides by the policies that it holds.
+    pub fn allows(&self, need: &RequiredPermissions, object: Option<&ObjectMeta>) -> bool {
         let (identity, bucket) = (&*self.identity.borrow(), &*self.bucket.borrow());
         let global = GlobalContext::new(identity, &self.parts, &self.gateway.config.region, self.now_ms);
         PolicyContext { global, mechanism: self.mechanism, bucket, need, object }.allow()

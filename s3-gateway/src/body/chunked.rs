@@ -17,7 +17,7 @@
 use bytes::{Buf, Bytes};
 use crypto::hash::Sha256;
 
-use crate::authentication::chunk_signature::ChunkSigning;
+use super::chunk_signature::ChunkSigning;
 use crate::errors::{Code, S3Error, S3Result};
 
 /// The longest chunk header, in bytes.
@@ -232,7 +232,7 @@ fn malformed(why: &'static str) -> S3Error {
 #[cfg(test)]
 mod tests {
     use super::Decoder;
-    use crate::authentication::chunk_signature::{ChunkSigning, SignedHead};
+    use crate::body::chunk_signature::{ChunkSigning, SignedHead};
     use crate::errors::Code;
     use bytes::Bytes;
     use crypto::secret::Secret;

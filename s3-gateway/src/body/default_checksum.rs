@@ -8,7 +8,7 @@ use client::object::api::PartInfo;
 use crypto::hash::{base64_decode, base64_encode};
 use types::checksum::{CrcKind, combine, crc64_after};
 
-use super::checksum::ChecksumKind;
+use crate::protocol::checksum::ChecksumKind;
 
 /// Its name among the checksums of a part. That is no kind's name, so no response shows it, and it can stand beside a
 /// checksum that came with the part.

@@ -18,8 +18,8 @@ use platform::tasks::TaskHandle;
 use tokio::sync::{mpsc, oneshot};
 use types::checksum::Crc;
 
-use super::checksum::ChecksumKind;
 use crate::errors::{Code, S3Result};
+use crate::protocol::checksum::ChecksumKind;
 
 /// Batches of one body that may wait for their hashes.
 const LAG_BATCHES: usize = 8;
@@ -277,7 +277,7 @@ async fn hash_batches(
 #[cfg(test)]
 mod tests {
     use super::{HashPipeline, Hashes, JOB_LEN, Md5Queue};
-    use crate::body::checksum::ChecksumKind;
+    use crate::protocol::checksum::ChecksumKind;
     use bytes::Bytes;
     use crypto::hash::{md5, sha256};
 

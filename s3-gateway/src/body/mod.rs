@@ -8,10 +8,11 @@
 //! Invariants: memory is bounded whatever the size; nothing is committed before length, signature and every checksum
 //! that was announced have been verified.
 
-pub mod checksum;
+pub mod chunk_signature;
 pub mod chunked;
 pub mod default_checksum;
 pub mod form;
 pub mod hashing;
 pub mod payload;
 pub mod receive;
+pub mod request_body;

@@ -12,16 +12,32 @@ use http::HeaderMap;
 use http_body_util::BodyExt;
 use platform::Platform;
 
+use super::chunk_signature::ChunkSigning;
 use super::chunked::Decoder;
-use crate::authentication;
+use super::request_body::RequestBody;
 use crate::errors::{Code, S3Error, S3Result, header_not_implemented};
-use crate::http::request_body::RequestBody;
 
 /// The largest body of one request, in bytes.
 pub const BODY_MAX: u64 = 5 << 30;
 
 /// Pieces that are shorter than this on average are joined, in bytes.
 const PIECE_MIN: usize = 4 << 10;
+
+/// How the signature covers the body.
+pub enum SignedPayload {
+    /// The signature says nothing about it.
+    Unsigned,
+    /// Its SHA-256 must be this, in hex as the client wrote it. A presigned request may carry a value that is not a
+    /// valid hash.
+    Exact(String),
+    /// aws-chunked.
+    Chunked {
+        /// Each chunk is signed; `None` for unsigned chunks with a trailer.
+        signing: Option<ChunkSigning>,
+        /// Trailing headers follow the last chunk.
+        trailer: bool,
+    },
+}
 
 /// A body being read.
 pub struct Payload {
@@ -40,7 +56,7 @@ pub struct Payload {
 }
 
 /// How long the decoded body is, from its headers. `Ok(None)`: no length was given at all.
-pub fn decoded_len(headers: &HeaderMap, payload: &authentication::Payload) -> S3Result<Option<u64>> {
+pub fn decoded_len(headers: &HeaderMap, payload: &SignedPayload) -> S3Result<Option<u64>> {
     let number = |name: &'static str| match headers.get(name) {
         None => Ok(None),
         Some(value) => {
@@ -50,7 +66,7 @@ pub fn decoded_len(headers: &HeaderMap, payload: &authentication::Payload) -> S3
             if digits { text.parse::<u64>().map(Some).map_err(|_| bad()) } else { Err(bad()) }
         }
     };
-    if matches!(payload, authentication::Payload::Chunked { .. }) {
+    if matches!(payload, SignedPayload::Chunked { .. }) {
         let len = number("x-amz-decoded-content-length").ok().flatten();
         return len.map(Some).ok_or_else(|| Code::MissingContentLength.into());
     }
@@ -73,7 +89,7 @@ impl Payload {
         platform: &Platform,
         incoming: RequestBody,
         headers: &HeaderMap,
-        payload: authentication::Payload,
+        payload: SignedPayload,
         len: u64,
         idle: Duration,
     ) -> S3Result<Payload> {
@@ -86,9 +102,9 @@ impl Payload {
             value.to_str().unwrap_or("").split(',').any(|coding| coding.trim().eq_ignore_ascii_case("aws-chunked"))
         });
         let (decoder, signed_sha256) = match payload {
-            authentication::Payload::Unsigned => (None, None),
-            authentication::Payload::Exact(sha256) => (None, Some(sha256)),
-            authentication::Payload::Chunked { signing, trailer } => (Some(Decoder::new(signing, trailer)), None),
+            SignedPayload::Unsigned => (None, None),
+            SignedPayload::Exact(sha256) => (None, Some(sha256)),
+            SignedPayload::Chunked { signing, trailer } => (Some(Decoder::new(signing, trailer)), None),
         };
         if decoder.is_none() && aws_chunked && headers.contains_key("x-amz-decoded-content-length") {
             return Err(header_not_implemented("Content-Encoding"));

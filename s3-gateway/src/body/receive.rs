@@ -9,13 +9,13 @@ use bytes::Bytes;
 use client::blob::writer::BlobWriter;
 use crypto::hash::{base64_decode, base64_encode, hex_encode};
 use http::HeaderMap;
+use platform::Platform;
 
-use super::checksum::{self, ChecksumKind, DeclaredChecksum};
 use super::default_checksum::DefaultChecksum;
-use super::hashing::{Digests, HashPipeline, Hashes};
+use super::hashing::{Digests, HashPipeline, Hashes, Md5Queue};
 use super::payload::Payload;
 use crate::errors::{Code, S3Error, S3Result};
-use crate::gateway::Gateway;
+use crate::protocol::checksum::{self, ChecksumKind, DeclaredChecksum};
 
 /// The hashes of a verified body.
 #[derive(Debug)]
@@ -49,7 +49,8 @@ pub fn expected(headers: &HeaderMap) -> S3Result<Expected> {
 
 /// Streams the payload into the writer. `store` is a kind to compute even if none was announced.
 pub async fn into_writer(
-    gateway: &Gateway,
+    platform: &Platform,
+    md5_queue: &Md5Queue,
     payload: &mut Payload,
     writer: &mut BlobWriter,
     expected: &Expected,
@@ -58,7 +59,7 @@ pub async fn into_writer(
 ) -> S3Result<Received> {
     let kind = expected.announced.kind.or(store);
     let hashes = Hashes::new(true, payload.signed_sha256().is_some(), kind);
-    let mut pipeline = HashPipeline::new(&gateway.platform, &gateway.md5_queue, hashes, kind);
+    let mut pipeline = HashPipeline::new(platform, md5_queue, hashes, kind);
     while let Some(piece) = payload.next().await? {
         default.update(&piece);
         pipeline.update(&piece).await?;
@@ -86,9 +87,9 @@ pub struct Receiver {
 
 impl Receiver {
     /// A receiver at the start of a body.
-    pub fn new(gateway: &Gateway, expected: Expected) -> Receiver {
+    pub fn new(platform: &Platform, md5_queue: &Md5Queue, expected: Expected) -> Receiver {
         let kind = expected.announced.kind;
-        let pipeline = HashPipeline::new(&gateway.platform, &gateway.md5_queue, Hashes::new(true, false, kind), kind);
+        let pipeline = HashPipeline::new(platform, md5_queue, Hashes::new(true, false, kind), kind);
         Receiver { pipeline, default: DefaultChecksum::of_object(kind), expected, len: 0 }
     }
 

@@ -43,12 +43,12 @@ use self::request::QueryRequest;
 use crate::accounts::bindings;
 use crate::accounts::sender::Identity;
 use crate::authentication;
-use crate::body::payload::{Payload, decoded_len};
+use crate::body::payload::{Payload, SignedPayload, decoded_len};
+use crate::body::request_body::RequestBody;
 use crate::errors::{Code, S3Error, S3Result};
 use crate::gateway::Gateway;
-use crate::http::reply::Reply;
-use crate::http::request_body::RequestBody;
-use crate::target::RequestTarget;
+use crate::protocol::reply::Reply;
+use crate::protocol::target::RequestTarget;
 
 /// The longest policy, percent-encoded, and a little more.
 const BODY_LEN_MAX: usize = 512 << 10;
@@ -103,7 +103,7 @@ pub async fn handle(gateway: &Rc<Gateway>, parts: &Parts, body: RequestBody, id:
 /// Reads the parameters and checks the signature, which always covers the body.
 async fn read<'a>(gateway: &'a Rc<Gateway>, parts: &'a Parts, body: RequestBody) -> S3Result<QueryRequest<'a>> {
     let (clock, patience) = (gateway.platform.clock(), gateway.config.body_timeout());
-    let len = decoded_len(&parts.headers, &authentication::Payload::Unsigned)?.unwrap_or(0);
+    let len = decoded_len(&parts.headers, &SignedPayload::Unsigned)?.unwrap_or(0);
     let _reservation = gateway.reserve_incoming(len)?;
     let reading = Payload::form(&gateway.platform, body, len, patience).collect(BODY_LEN_MAX, Code::ValidationError);
     let (body, _) = clock.timeout(patience, reading).await.map_err(|_| Code::RequestTimeout)??;

@@ -14,7 +14,7 @@ use super::pages::ObjectPages;
 use super::pull::{self, Pulled};
 use super::source::Source;
 use crate::errors::S3Result;
-use crate::operations::list::PAGE_MAX;
+use crate::operations::bucket::list::PAGE_MAX;
 
 /// Uses ListObjects, so that it does not share a fault of the listing that the copy went by. `recheck` copies a key that
 /// seems to differ and tells what became of its latest version; `go_on` can end the comparison early.

@@ -13,12 +13,11 @@ use types::names::{BucketName, ObjectKey};
 use super::pull::{self, DESCRIPTIVE, Pull};
 use super::source::{Source, failed};
 use super::walk;
-use crate::authorization::request_authorizer;
 use crate::errors::{Code, S3Result};
-use crate::gateway::Call;
-use crate::http::reply::{Reply, ReplyBody};
-use crate::operations::copy;
-use crate::operations::operation::Operation;
+use crate::operations::call::Call;
+use crate::operations::object::copy;
+use crate::protocol::operation::Operation;
+use crate::protocol::reply::{Reply, ReplyBody};
 
 /// Beginnings of the names of the response headers that are passed on, besides the descriptive ones.
 const PASSED_ON: [&str; 5] = ["content-", "etag", "last-modified", "accept-ranges", "x-amz-mp-parts-count"];
@@ -106,8 +105,7 @@ impl<'a> MissingKey<'a> {
             _ => return Err(failed(response.status)),
         }
         let tags = pull::tags(&source, key, &[], &response.headers).await?;
-        if !request_authorizer::also_allows(
-            call,
+        if !call.also_allows(
             &bucket,
             &call.need,
             &ObjectMeta { tags, owner: bucket.owner.clone(), ..ObjectMeta::default() },

@@ -13,7 +13,7 @@ use s3_client::connection::ClientResponse;
 use super::source::{Source, failed};
 use crate::body::payload::BODY_MAX;
 use crate::errors::S3Result;
-use crate::operations::complete::{PART_LEN_MIN, PARTS_MAX, whole_etag};
+use crate::operations::multipart::complete::{PART_LEN_MIN, PARTS_MAX, whole_etag};
 
 const MIB: u64 = 1 << 20;
 /// The part sizes of common clients in MiB, the most common first.

@@ -9,8 +9,8 @@ use s3_client::xml::read::Element;
 use s3_client::{dates, uri};
 
 use super::source::{Source, failed};
-use crate::conditions::bare_tag;
 use crate::errors::S3Result;
+use crate::protocol::conditions::bare_tag;
 
 /// A version or a delete marker as it is listed.
 pub(super) struct ListedVersion {

@@ -28,14 +28,16 @@ use super::layout::{self, Layout};
 use super::source::{Source, failed};
 use super::walk::SourceVersion;
 use crate::body::payload::BODY_MAX;
-use crate::conditions::bare_tag;
 use crate::errors::{Code, S3Error, S3Result};
-use crate::gateway::{Call, Gateway};
-use crate::headers;
-use crate::http::reply::{Reply, ReplyBody};
-use crate::operations::complete::{self, KeptEtag};
-use crate::operations::tags::{self, Tags};
-use crate::operations::{multipart, parts, put};
+use crate::gateway::Gateway;
+use crate::operations::call::Call;
+use crate::operations::multipart::complete::{self, KeptEtag};
+use crate::operations::multipart::{self, parts};
+use crate::operations::object::put;
+use crate::protocol::conditions::bare_tag;
+use crate::protocol::headers;
+use crate::protocol::reply::{Reply, ReplyBody};
+use crate::protocol::tags::{self, Tags};
 
 /// Beginnings of the names of the headers that describe an object.
 pub(super) const DESCRIPTIVE: [&str; 7] = [

@@ -10,7 +10,7 @@ use client::error::ObjectError;
 use client::object::api::BucketInfo;
 use policy::principal::AccountId;
 use proto::bucket::{SettingEntry, SettingKind};
-use s3_gateway::rename::Rename;
+use s3_gateway::operations::bucket::rename::Rename;
 use types::names::BucketName;
 
 use super::AdminCall;

@@ -7,7 +7,7 @@ use admin_api::routes::Handle;
 use client::meta::MetaError;
 use proto::encryption::KmsAction;
 use proto::refusal::Refusal;
-use s3_gateway::encryption::key_id;
+use s3_gateway::operations::encryption::key_id;
 
 use super::AdminCall;
 use super::errors::meta_error;

@@ -13,11 +13,12 @@ use http::Request;
 use http::request::Parts;
 use http_body_util::{BodyExt, Limited};
 use s3_gateway::accounts::sender::Identity;
-use s3_gateway::authentication::{Payload, Verifier};
+use s3_gateway::authentication::Verifier;
+use s3_gateway::body::payload::SignedPayload;
+use s3_gateway::body::request_body::RequestBody;
 use s3_gateway::errors::{Code, S3Error};
 use s3_gateway::gateway::Gateway;
-use s3_gateway::http::request_body::RequestBody;
-use s3_gateway::http::watch::Watch;
+use s3_gateway::server::watch::Watch;
 use telemetry::audit::note::AuditNote;
 use types::ids::RequestId;
 
@@ -61,7 +62,7 @@ impl AdminApi {
             self.audited(parts, id, async |parts| self.protected(parts, incoming).await).await
         };
         let mut response = result.unwrap_or_else(|error| response::error(error, id));
-        s3_gateway::headers::set(response.headers_mut(), "x-amz-request-id", &id.to_string());
+        s3_gateway::protocol::headers::set(response.headers_mut(), "x-amz-request-id", &id.to_string());
         response.headers_mut().insert("date", self.gateway.date_header());
         watch.permit.waits(self.gateway.platform.clock().now());
         response
@@ -136,7 +137,7 @@ impl AdminApi {
     }
 
     /// The sender and, unless it has a session, what its signature says about the body.
-    async fn authenticate(&self, parts: &Parts) -> ApiResult<(Identity, Option<Payload>)> {
+    async fn authenticate(&self, parts: &Parts) -> ApiResult<(Identity, Option<SignedPayload>)> {
         if session::has_token(parts) {
             return Ok((self.console.sessions.check(parts).await?.credential.identity, None));
         }
@@ -153,11 +154,11 @@ impl AdminApi {
     }
 }
 
-fn check_body(body: &[u8], signed: &Payload) -> ApiResult<()> {
+fn check_body(body: &[u8], signed: &SignedPayload) -> ApiResult<()> {
     match signed {
-        Payload::Exact(hash) if hash.eq_ignore_ascii_case(&hex_encode(&sha256(body))) => Ok(()),
-        Payload::Exact(_) => Err(S3Error::from(Code::XAmzContentSHA256Mismatch).into()),
-        Payload::Unsigned | Payload::Chunked { .. } => {
+        SignedPayload::Exact(hash) if hash.eq_ignore_ascii_case(&hex_encode(&sha256(body))) => Ok(()),
+        SignedPayload::Exact(_) => Err(S3Error::from(Code::XAmzContentSHA256Mismatch).into()),
+        SignedPayload::Unsigned | SignedPayload::Chunked { .. } => {
             Err(ApiError::invalid("the admin API wants x-amz-content-sha256 to be the SHA-256 of the body"))
         }
     }

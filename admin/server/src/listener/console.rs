@@ -13,7 +13,7 @@ use s3_client::uri;
 use s3_gateway::accounts::sender::Credential;
 use s3_gateway::authentication::Verifier;
 use s3_gateway::gateway::Gateway;
-use s3_gateway::headers;
+use s3_gateway::protocol::headers;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use telemetry::audit::note::AuditNote;

@@ -28,6 +28,6 @@ pub(super) fn respond(files: Files, parts: &Parts) -> Option<AdminResponse> {
     let headers = response.headers_mut();
     headers.insert("content-security-policy", HeaderValue::from_static(POLICY));
     headers.insert("cache-control", HeaderValue::from_static("no-cache"));
-    s3_gateway::headers::set(headers, "etag", &etag);
+    s3_gateway::protocol::headers::set(headers, "etag", &etag);
     Some(response)
 }

@@ -12,9 +12,9 @@ use http::{HeaderValue, Method, Request};
 use http_body_util::Either;
 use s3_client::uri;
 use s3_gateway::authentication::SessionKey;
+use s3_gateway::body::request_body::RequestBody;
 use s3_gateway::gateway::Gateway;
-use s3_gateway::http::request_body::RequestBody;
-use s3_gateway::http::watch::Watch;
+use s3_gateway::server::watch::Watch;
 
 use super::response::{self, AdminResponse};
 use super::session::Sessions;
@@ -47,13 +47,13 @@ pub async fn admit(sessions: &Sessions, parts: &Parts) -> ApiResult<Parts> {
 pub async fn send(gateway: &Rc<Gateway>, watch: &Rc<Watch>, request: Request<RequestBody>) -> AdminResponse {
     let path = uri::decode_text_path(request.uri().path()).unwrap_or_default();
     let disposition = format!("attachment; filename*=UTF-8''{}", uri::encode(path.rsplit('/').next().unwrap_or("")));
-    let mut response = s3_gateway::http::server::answer(gateway.clone(), watch.clone(), request).await;
+    let mut response = s3_gateway::server::connection::answer(gateway.clone(), watch.clone(), request).await;
     let headers = response.headers_mut();
     response::protect(headers);
     // The saved file has the stored bytes, not what the browser would decompress.
     headers.remove("content-encoding");
     headers.remove("content-disposition");
     headers.insert("content-type", HeaderValue::from_static("application/octet-stream"));
-    s3_gateway::headers::set(headers, "content-disposition", &disposition);
+    s3_gateway::protocol::headers::set(headers, "content-disposition", &disposition);
     response.map(Either::Right)
 }

@@ -37,9 +37,9 @@ use platform::clock::Instant;
 use platform::connection_limiter::{ConnectionLimiter, Permit};
 use platform::net::{Listener, NetError, Stream};
 use s3_gateway::accounts::peer::Peer;
+use s3_gateway::body::request_body::RequestBody;
 use s3_gateway::gateway::Gateway;
-use s3_gateway::http::request_body::RequestBody;
-use s3_gateway::http::watch::{Watch, WatchedStream};
+use s3_gateway::server::watch::{Watch, WatchedStream};
 
 use self::api::AdminApi;
 

@@ -5,7 +5,7 @@ use admin_api::error::{ApiError, ErrorDetail, ErrorResponse};
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Response, StatusCode};
 use http_body_util::{Either, Full};
-use s3_gateway::http::reply::OutgoingBody;
+use s3_gateway::server::outgoing::OutgoingBody;
 use types::ids::RequestId;
 
 /// A whole document, or the streamed response of the S3 gateway.

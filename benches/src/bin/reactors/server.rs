@@ -200,6 +200,6 @@ async fn listen(platform: &Platform, objects: &Objects, tls: Option<ServerTls>) 
         Rc::new(Gateway::new(platform, objects.clone(), Config { tls, ..Config::default() }, Stop::default()));
     let listener = platform.net().listen("127.0.0.1:0").await.expect("a free port");
     let address = listener.local_addr();
-    platform.tasks().spawn(s3_gateway::http::accept::serve_s3(gateway, Vec::new(), listener));
+    platform.tasks().spawn(s3_gateway::server::accept::serve_s3(gateway, Vec::new(), listener));
     address
 }

@@ -6,8 +6,8 @@ use s3_client::xml::read::Limits;
 use s3_client::xml::write::Writer;
 
 use crate::errors::{Code, S3Error, S3Result};
-use crate::gateway::Call;
-use crate::http::reply::Reply;
+use crate::operations::call::Call;
+use crate::protocol::reply::Reply;
 
 const ACCELERATE: &str = "AccelerateConfiguration";
 const PAYMENT: &str = "RequestPaymentConfiguration";

@@ -13,10 +13,11 @@ use s3_client::xml::schema::require;
 use types::names::BucketName;
 
 use crate::errors::{Code, S3Error, S3Result};
-use crate::gateway::{Call, Gateway};
-use crate::headers;
-use crate::http::reply::Reply;
-use crate::target::RequestTarget;
+use crate::gateway::Gateway;
+use crate::operations::call::Call;
+use crate::protocol::headers;
+use crate::protocol::reply::Reply;
+use crate::protocol::target::RequestTarget;
 
 const DOCUMENT: Limits = Limits { bytes: 64 << 10, elements: 4096 };
 /// Escaping can make the stored document longer than the one that was sent.

@@ -6,10 +6,10 @@ use proto::encryption::{BucketEncryption, SseKind, SseMethod};
 use s3_client::xml::read::{Element, Limits};
 use s3_client::xml::write::Writer;
 
-use crate::encryption::{self, key_id, request};
 use crate::errors::{Code, S3Result, invalid_argument};
-use crate::gateway::Call;
-use crate::http::reply::Reply;
+use crate::operations::call::Call;
+use crate::operations::encryption::{self, key_id, request};
+use crate::protocol::reply::Reply;
 
 const DOCUMENT: Limits = Limits { bytes: 16 << 10, elements: 32 };
 const CONFIGURATION: &str = "ServerSideEncryptionConfiguration";

@@ -11,9 +11,9 @@ use s3_client::{dates, uri};
 
 use super::lifecycle_rules;
 use crate::errors::{Code, S3Error, S3Result};
-use crate::gateway::Call;
-use crate::headers;
-use crate::http::reply::Reply;
+use crate::operations::call::Call;
+use crate::protocol::headers;
+use crate::protocol::reply::Reply;
 
 const DOCUMENT: Limits = Limits { bytes: 2 << 20, elements: 100_000 };
 const MINIMUM_SIZE: &str = "x-amz-transition-default-minimum-object-size";

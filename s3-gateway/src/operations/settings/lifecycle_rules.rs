@@ -11,7 +11,7 @@ use s3_client::xml::read::Element;
 use s3_client::xml::schema::require;
 
 use crate::errors::{Code, S3Error, S3Result, invalid_argument};
-use crate::operations::tags;
+use crate::protocol::tags;
 
 const RULES_MAX: usize = 1000;
 const ID_LEN_MAX: usize = 255;

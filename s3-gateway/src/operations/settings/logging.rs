@@ -6,10 +6,10 @@ use s3_client::xml::write::Writer;
 use types::names::{BucketName, KEY_LEN_MAX};
 
 use crate::access_log::destination::{DOCUMENT, LogDestination};
-use crate::authorization::required::{RequiredPermissions, Right};
+use crate::authorization::permissions;
 use crate::errors::{Code, S3Error, S3Result, invalid_argument};
-use crate::gateway::Call;
-use crate::http::reply::Reply;
+use crate::operations::call::Call;
+use crate::protocol::reply::Reply;
 
 const ROOT: &str = "BucketLoggingStatus";
 /// Leaves room for the rest of a log object's key.
@@ -47,11 +47,7 @@ async fn check(
         ));
     }
     let invalid = || S3Error::from(Code::InvalidTargetBucketForLogging).field("TargetBucket", bucket);
-    let need = RequiredPermissions {
-        rights: vec![Right::new("s3:PutObject")],
-        key: Some(prefix.clone()),
-        ..RequiredPermissions::default()
-    };
+    let need = permissions::to_write_logs(prefix);
     match call.open_bucket(&BucketName::new(bucket).map_err(|_| invalid())?, Some(&source.owner), need).await {
         Err(error) if matches!(error.code, Code::NoSuchBucket | Code::AccessDenied) => Err(invalid()),
         opened => opened.map(drop),

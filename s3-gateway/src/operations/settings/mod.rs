@@ -25,10 +25,10 @@ use http::Method;
 use proto::bucket::SettingKind as Kind;
 use s3_client::uri::Query;
 
-use super::operation::SettingOperation;
+use super::call::Call;
 use crate::errors::{Code, S3Result};
-use crate::gateway::Call;
-use crate::http::reply::Reply;
+use crate::protocol::operation::SettingOperation;
+use crate::protocol::reply::Reply;
 
 /// A row of the table.
 pub struct Setting {

@@ -9,8 +9,8 @@ use s3_client::xml::schema::require;
 use s3_client::xml::write::Writer;
 
 use crate::errors::{Code, S3Error, S3Result, invalid_argument};
-use crate::gateway::Call;
-use crate::http::reply::Reply;
+use crate::operations::call::Call;
+use crate::protocol::reply::Reply;
 
 const ROOT: &str = "NotificationConfiguration";
 const DOCUMENT: Limits = Limits { bytes: 256 << 10, elements: 4096 };

@@ -9,10 +9,9 @@ use s3_client::xml::schema::require;
 use s3_client::xml::write::Writer;
 
 use crate::errors::{Code, S3Error, S3Result};
-use crate::gateway::Call;
-use crate::http::reply::Reply;
-
-use crate::operations::lock::{DOCUMENT, mode_name, read_mode, read_period, write_period};
+use crate::operations::call::Call;
+use crate::protocol::lock::{DOCUMENT, mode_name, read_mode, read_period, write_period};
+use crate::protocol::reply::Reply;
 
 const CONFIGURATION: &str = "ObjectLockConfiguration";
 

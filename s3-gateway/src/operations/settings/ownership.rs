@@ -9,8 +9,8 @@ use s3_client::xml::write::Writer;
 
 use crate::authorization::controls::{self, NO_OWNERSHIP_CONTROLS};
 use crate::errors::{Code, S3Result};
-use crate::gateway::Call;
-use crate::http::reply::Reply;
+use crate::operations::call::Call;
+use crate::protocol::reply::Reply;
 
 const ROOT: &str = "OwnershipControls";
 const DOCUMENT: Limits = Limits { bytes: 16 << 10, elements: 16 };

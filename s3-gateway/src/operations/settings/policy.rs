@@ -13,8 +13,8 @@ use crate::accounts::bindings::NamedAccounts;
 use crate::authorization::controls;
 use crate::body::receive;
 use crate::errors::{Code, S3Error, S3Result};
-use crate::gateway::Call;
-use crate::http::reply::Reply;
+use crate::operations::call::Call;
+use crate::protocol::reply::Reply;
 
 const LEN_MAX: usize = 20 << 10;
 

@@ -8,8 +8,8 @@ use s3_client::xml::write::Writer;
 
 use crate::authorization::controls;
 use crate::errors::{Code, S3Result};
-use crate::gateway::Call;
-use crate::http::reply::Reply;
+use crate::operations::call::Call;
+use crate::protocol::reply::Reply;
 
 const ROOT: &str = "PublicAccessBlockConfiguration";
 const SWITCHES: [&str; 4] = ["BlockPublicAcls", "IgnorePublicAcls", "BlockPublicPolicy", "RestrictPublicBuckets"];

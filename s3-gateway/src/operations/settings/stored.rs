@@ -4,8 +4,8 @@ use client::object::api::BucketInfo;
 use proto::bucket::{SettingEntry, SettingKind};
 
 use crate::errors::{Code, S3Result};
-use crate::gateway::Call;
-use crate::http::reply::Reply;
+use crate::operations::call::Call;
+use crate::protocol::reply::Reply;
 
 /// Returns a setting that is stored as its document, or else the error `absent`.
 pub async fn get(_: &Call, bucket: &BucketInfo, kind: SettingKind, absent: Code) -> S3Result<Reply> {

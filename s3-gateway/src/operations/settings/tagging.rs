@@ -5,10 +5,9 @@ use proto::bucket::{SettingEntry, SettingKind};
 use s3_client::xml::read::Element;
 
 use crate::errors::S3Result;
-use crate::gateway::Call;
-use crate::http::reply::Reply;
-
-use crate::operations::tags;
+use crate::operations::call::Call;
+use crate::protocol::reply::Reply;
+use crate::protocol::tags;
 
 const BUCKET_TAGS_MAX: usize = 50;
 

@@ -1,0 +1,111 @@
+//! CreateBucket, with the settings that its headers and its document ask for.
+
+use client::error::ObjectError;
+use policy::acl::{Acl, ObjectOwnership};
+use proto::bucket::{SettingEntry, SettingKind};
+use proto::lock::DefaultRetention;
+use proto::rows::BucketKind;
+use s3_client::xml::read::{self, Limits};
+use types::names::BucketName;
+
+use crate::authorization::controls::NO_OWNERSHIP_CONTROLS;
+use crate::authorization::permissions;
+use crate::authorization::required::RequiredPermissions;
+use crate::body::receive;
+use crate::config::Config;
+use crate::errors::{Code, S3Error, S3Result};
+use crate::operations::call::Call;
+use crate::operations::object::acl;
+use crate::operations::settings::{object_lock, ownership, tagging};
+use crate::protocol::reply::Reply;
+use crate::protocol::{acl_request, headers};
+
+/// Bounds of a CreateBucketConfiguration.
+const CONFIGURATION: Limits = Limits { bytes: 64 << 10, elements: 512 };
+
+/// `PUT /BUCKET`. Creating one's own bucket again succeeds, as in us-east-1.
+pub async fn bucket(call: &mut Call) -> S3Result<Reply> {
+    let name = BucketName::new(call.target.bucket.as_deref().unwrap_or(""))?;
+    let payload = call.payload_or_empty()?;
+    let document = receive::document(payload, &call.parts.headers, CONFIGURATION.bytes, false).await?;
+    let gateway = call.gateway.clone();
+    let configured = read_configuration(&document, &gateway.config, call.need_mut());
+    call.authorize_in_account(name.as_str()).await?;
+    let mut settings = [configured?, requested_ownership(call).await?].concat();
+    let wants_lock = headers::flag(&call.parts.headers, "x-amz-bucket-object-lock-enabled")?;
+    settings.extend(wants_lock.then(|| object_lock::entry(&DefaultRetention::default())));
+    // An existing bucket does not get the settings, so claiming success would mislead.
+    let may_exist = settings.is_empty();
+    settings.extend(default_ownership(call));
+    let created = Reply::ok().with("location", &format!("/{name}"));
+    match call
+        .gateway
+        .objects
+        .create_configured_bucket(&name, &call.caller.identity.user, BucketKind::Flat, settings)
+        .await
+    {
+        Ok(_) => Ok(created),
+        Err(ObjectError::BucketAlreadyOwnedByYou) if may_exist => Ok(created),
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// The settings in a CreateBucketConfiguration. Only this gateway's region is accepted as the location.
+fn read_configuration(document: &[u8], config: &Config, need: &mut RequiredPermissions) -> S3Result<Vec<SettingEntry>> {
+    let mut settings = Vec::new();
+    if document.iter().all(u8::is_ascii_whitespace) {
+        return Ok(settings);
+    }
+    let root = read::parse(document, &CONFIGURATION).map_err(|_| S3Error::from(Code::MalformedXML))?;
+    if root.name != "CreateBucketConfiguration" {
+        return Err(Code::MalformedXML.into());
+    }
+    for element in &root.children {
+        match element.name.as_str() {
+            "LocationConstraint" => {
+                let location = element.text.trim();
+                need.state("s3:LocationConstraint", location);
+                if !location.is_empty() && location != config.region && !config.accept_any_region {
+                    return Err(S3Error::from(Code::InvalidLocationConstraint).field("LocationConstraint", location));
+                }
+            }
+            "Tags" if element.children.is_empty() => {}
+            "Tags" => {
+                need.rights.push(permissions::TAG_NEW_BUCKET);
+                settings.push(tagging::entry(element)?);
+            }
+            other => {
+                let text = format!("{other} of a CreateBucketConfiguration is not implemented");
+                return Err(S3Error::new(Code::NotImplemented, text));
+            }
+        }
+    }
+    Ok(settings)
+}
+
+/// The ownership and the ACL that a CreateBucket asks for.
+async fn requested_ownership(call: &Call) -> S3Result<Vec<SettingEntry>> {
+    let (given, owner) = (&call.parts.headers, &call.caller.identity.user);
+    let named = headers::parsed(given, "x-amz-object-ownership", ownership::parse)?;
+    let is_enforced = named.unwrap_or(call.gateway.config.object_ownership) == ObjectOwnership::BucketOwnerEnforced;
+    let mut settings = Vec::from_iter(named.filter(|_| !is_enforced).map(|named| ownership::entry(named.name())));
+    if let Some(acl) = acl_request::from_headers(given, owner, owner)?.filter(|acl| *acl != Acl::private(owner)) {
+        if is_enforced {
+            return Err(Code::InvalidBucketAclWithObjectOwnership.into());
+        }
+        acl::check_grantees(call, &acl, owner).await?;
+        settings.push(SettingEntry::new(SettingKind::Acl, acl.encode(owner)));
+    }
+    Ok(settings)
+}
+
+/// The gateway's default, for a CreateBucket that names no ownership.
+fn default_ownership(call: &Call) -> Option<SettingEntry> {
+    match call.gateway.config.object_ownership {
+        _ if call.parts.headers.contains_key("x-amz-object-ownership") => None,
+        ObjectOwnership::BucketOwnerEnforced => None,
+        // The buckets that old clients know had no ownership controls.
+        ObjectOwnership::ObjectWriter => Some(ownership::entry(NO_OWNERSHIP_CONTROLS)),
+        preferred => Some(ownership::entry(preferred.name())),
+    }
+}

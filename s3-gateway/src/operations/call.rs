@@ -1,0 +1,192 @@
+//! One request as its handler sees it.
+//!
+//! Invariant: a [`Call`] is only made from an [`Authenticated`], and it hands out a bucket only after authorization.
+
+use std::rc::Rc;
+
+use client::object::api::{BucketInfo, ObjectMeta, WriteConditions};
+use http::request::Parts;
+use policy::principal::AccountId;
+use rpc::budget::Share;
+use s3_client::xml::read::{self, Element, Limits};
+use types::names::{BucketName, ObjectKey};
+
+use crate::access_log::record::LoggedDeletion;
+use crate::accounts::peer::Peer;
+use crate::authentication::Authenticated;
+use crate::authorization::request_authorizer::RequestAuthorizer;
+use crate::authorization::required::RequiredPermissions;
+use crate::body::payload::{self, Payload, SignedPayload};
+use crate::body::request_body::RequestBody;
+use crate::errors::{Code, S3Error, S3Result};
+use crate::gateway::Gateway;
+use crate::protocol::target::RequestTarget;
+
+/// An authenticated request on its way through.
+pub struct Call {
+    /// The gateway it came to.
+    pub gateway: Rc<Gateway>,
+    /// Head of the request.
+    pub parts: Rc<Parts>,
+    /// What it points at.
+    pub target: RequestTarget,
+    /// The sender.
+    pub caller: Authenticated,
+    /// The rights that it needs on its target.
+    pub need: Rc<RequiredPermissions>,
+    /// Its body until a handler takes it.
+    pub incoming: Option<RequestBody>,
+    /// Memory set aside for the body.
+    pub reservation: Option<Share>,
+    /// What a DeleteObjects has done, for the access log.
+    pub deletions: Vec<LoggedDeletion>,
+}
+
+impl Call {
+    /// A request whose body is not attached yet.
+    pub fn new(
+        gateway: &Rc<Gateway>,
+        parts: Parts,
+        target: RequestTarget,
+        caller: Authenticated,
+        need: RequiredPermissions,
+    ) -> Call {
+        let (gateway, parts, need) = (gateway.clone(), Rc::new(parts), Rc::new(need));
+        Call { gateway, parts, target, caller, need, incoming: None, reservation: None, deletions: Vec::new() }
+    }
+
+    /// What it needs, for a handler that finds condition keys in the body before it opens the bucket.
+    pub fn need_mut(&mut self) -> &mut RequiredPermissions {
+        Rc::make_mut(&mut self.need)
+    }
+
+    /// A write that the store makes for a bucket's owner. It needs no rights, and follows the bucket's defaults.
+    pub(crate) fn internal(gateway: &Rc<Gateway>, bucket: &BucketInfo, key: &str, headers: http::HeaderMap) -> Call {
+        let (mut parts, mut target) = (http::Request::new(()).into_parts().0, RequestTarget::default());
+        (parts.method, parts.headers) = (http::Method::PUT, headers);
+        (target.bucket, target.key) = (Some(bucket.name.clone()), Some(key.to_owned()));
+        Call::new(gateway, parts, target, Authenticated::internal(&bucket.owner), RequiredPermissions::default())
+    }
+
+    /// The conditions of a write. Only the migration's own calls can make it an import.
+    pub fn write_conditions(&self) -> S3Result<WriteConditions> {
+        Ok(WriteConditions {
+            imported: self.parts.extensions.get().copied(),
+            ..crate::protocol::headers::write_conditions(&self.parts.headers)?
+        })
+    }
+
+    /// Where the request comes from.
+    pub fn peer(&self) -> Peer {
+        Peer::of(&self.parts)
+    }
+
+    /// A header as text; one that is not text counts as bad.
+    pub fn header(&self, name: &'static str) -> S3Result<Option<&str>> {
+        crate::protocol::headers::text(&self.parts.headers, name)
+    }
+
+    /// The bucket's name, if it is valid.
+    pub fn bucket_name(&self) -> S3Result<BucketName> {
+        // A bucket with an invalid name cannot exist; only CreateBucket explains the rule.
+        BucketName::new(self.target.bucket.as_deref().unwrap_or("")).map_err(|_| Code::NoSuchBucket.into())
+    }
+
+    /// The key.
+    pub fn key(&self) -> S3Result<ObjectKey> {
+        Ok(ObjectKey::new(self.target.key.as_deref().unwrap_or(""))?)
+    }
+
+    /// The bucket, if the caller has the rights that the operation needs and the expected owner is right.
+    pub async fn bucket(&self) -> S3Result<BucketInfo> {
+        self.authorize(self.own_bucket().await?, self.need.clone()).await
+    }
+
+    /// The same with its settings and the caller's rights as they are now, for answers that need no other query.
+    pub async fn fresh_bucket(&self) -> S3Result<BucketInfo> {
+        match self.authorize_current(self.own_bucket().await?, self.need.clone()).await {
+            // The cached bucket is gone, and another may have its name.
+            Err(error) if error.code == Code::NoSuchBucket => {
+                self.authorize_current(self.own_bucket().await?, self.need.clone()).await
+            }
+            bucket => bucket,
+        }
+    }
+
+    /// Any bucket (of a copy's source, say), under the same rules.
+    pub async fn open_bucket(
+        &self,
+        name: &BucketName,
+        expected_owner: Option<&str>,
+        need: RequiredPermissions,
+    ) -> S3Result<BucketInfo> {
+        self.authorize(self.find_bucket(name, expected_owner).await?, Rc::new(need)).await
+    }
+
+    /// `bucket`, if the caller has these rights there. Cached policies may allow it.
+    pub async fn authorize(&self, bucket: BucketInfo, need: Rc<RequiredPermissions>) -> S3Result<BucketInfo> {
+        self.authorizer(bucket, need).open().await
+    }
+
+    /// The same by the bucket's settings and the caller's rights as they are now.
+    pub async fn authorize_current(&self, bucket: BucketInfo, need: Rc<RequiredPermissions>) -> S3Result<BucketInfo> {
+        self.authorizer(bucket, need).open_current().await
+    }
+
+    /// Checks a request that is about no existing bucket: it lists buckets, or creates the one with this name.
+    pub async fn authorize_in_account(&self, name: &str) -> S3Result<()> {
+        RequestAuthorizer::check_in_account(&self.gateway, &self.parts, &self.caller, name, &self.need).await
+    }
+
+    /// Whether a request that has read an object has a further right to it.
+    pub fn also_allows(&self, bucket: &BucketInfo, need: &RequiredPermissions, object: &ObjectMeta) -> bool {
+        self.authorizer(bucket.clone(), self.need.clone()).allows(need, Some(object))
+    }
+
+    fn authorizer(&self, bucket: BucketInfo, need: Rc<RequiredPermissions>) -> RequestAuthorizer {
+        RequestAuthorizer::new(&self.gateway, &self.parts, &self.caller, bucket, need)
+    }
+
+    async fn own_bucket(&self) -> S3Result<BucketInfo> {
+        self.find_bucket(&self.bucket_name()?, self.header("x-amz-expected-bucket-owner")?).await
+    }
+
+    /// The owner may be expected by its account's name or id.
+    async fn find_bucket(&self, name: &BucketName, expected_owner: Option<&str>) -> S3Result<BucketInfo> {
+        let bucket = self.gateway.objects.bucket(name).await?;
+        let is_owner =
+            |owner: &str| owner == bucket.owner || AccountId::parse(owner) == Some(AccountId::of(&bucket.owner));
+        if expected_owner.is_none_or(is_owner) { Ok(bucket) } else { Err(Code::AccessDenied.into()) }
+    }
+
+    /// Takes the body as a document with this root element.
+    pub async fn document(&mut self, root: &str, limits: &Limits) -> S3Result<Element> {
+        let payload = self.payload_or_empty()?;
+        let bytes = crate::body::receive::document(payload, &self.parts.headers, limits.bytes, false).await?;
+        read::parse(&bytes, limits).ok().filter(|found| found.name == root).ok_or_else(|| Code::MalformedXML.into())
+    }
+
+    /// Takes the body; its length must be known. Memory is set aside for it.
+    pub fn payload(&mut self) -> S3Result<Payload> {
+        let signed = std::mem::replace(&mut self.caller.payload, SignedPayload::Unsigned);
+        let len = payload::decoded_len(&self.parts.headers, &signed)?.ok_or(Code::MissingContentLength)?;
+        self.take_payload(signed, len)
+    }
+
+    /// Takes the body of a request that may do without one.
+    pub fn payload_or_empty(&mut self) -> S3Result<Payload> {
+        let signed = std::mem::replace(&mut self.caller.payload, SignedPayload::Unsigned);
+        let len = payload::decoded_len(&self.parts.headers, &signed)?.unwrap_or(0);
+        self.take_payload(signed, len)
+    }
+
+    fn take_payload(&mut self, signed: SignedPayload, len: u64) -> S3Result<Payload> {
+        let incoming = self.incoming.take().ok_or_else(|| S3Error::from(Code::InternalError))?;
+        let idle = self.gateway.config.body_timeout();
+        let payload = Payload::new(&self.gateway.platform, incoming, &self.parts.headers, signed, len, idle)?;
+        self.reservation = Some(self.gateway.reserve_incoming(len)?);
+        let received = &mut self.gateway.metrics.lock().received_bytes;
+        *received = received.saturating_add(len);
+        Ok(payload)
+    }
+}

@@ -1,0 +1,16 @@
+//! Operations on one object or version.
+
+pub mod attributes;
+pub mod copy;
+pub mod delete;
+pub mod get;
+pub mod post;
+pub mod put;
+
+pub mod acl;
+pub mod object_lock;
+pub mod rewrap;
+pub mod tagging;
+
+pub mod versioning;
+pub mod write;

@@ -1,0 +1,38 @@
+//! What PutObject, PostObject, CopyObject and multipart uploads share: the metadata that a request asks for, and the
+//! headers that describe what was stored.
+
+use client::object::api::{BucketInfo, ObjectInfo, ObjectMeta};
+use client::object::version_id::NULL_ID;
+use proto::class;
+
+use super::{acl, object_lock};
+use crate::errors::{Code, S3Error, S3Result};
+use crate::operations::call::Call;
+use crate::operations::encryption;
+use crate::operations::settings::lifecycle;
+use crate::protocol::reply::Reply;
+use crate::protocol::{headers, tags};
+
+/// Everything that a write stores besides its bytes and their checksums.
+pub async fn requested_meta(call: &Call, bucket: &BucketInfo) -> S3Result<ObjectMeta> {
+    let mut meta = headers::object_meta(&call.parts.headers, &bucket.owner)?;
+    acl::for_new_object(call, bucket, &mut meta).await?;
+    meta.tags = tags::requested(&call.parts.headers)?;
+    meta.lock = object_lock::requested(call).await?;
+    // An archive class exists only where an operator has made one.
+    let is_archive = class::number(&meta.storage_class).is_some_and(class::is_archive);
+    if is_archive && class::redundancy(&call.gateway.objects.cluster().await?, &meta.storage_class).is_none() {
+        return Err(S3Error::from(Code::InvalidStorageClass).field("StorageClassRequested", meta.storage_class));
+    }
+    Ok(meta)
+}
+
+/// Adds the headers of a new object.
+pub fn created(mut reply: Reply, call: &Call, bucket: &BucketInfo, object: &ObjectInfo) -> Reply {
+    if object.version != NULL_ID {
+        headers::set(&mut reply.headers, "x-amz-version-id", &object.version);
+    }
+    encryption::describe(&mut reply.headers, call, &object.meta);
+    lifecycle::expiration_header(&mut reply.headers, bucket, object);
+    reply
+}

@@ -1,0 +1,130 @@
+//! An ACL in S3's three spellings: a canned name, grant headers, and a document. Pure.
+
+use http::HeaderMap;
+use policy::acl::{Acl, GRANTS_MAX, Grantee, Permission};
+use s3_client::xml::read::{self, Element, Limits};
+use s3_client::xml::write::Writer;
+
+use super::headers;
+use crate::errors::{Code, S3Error, S3Result, invalid_argument};
+
+/// Bounds of a document.
+pub const DOCUMENT: Limits = Limits { bytes: 64 << 10, elements: 1_024 };
+const ROOT: &str = "AccessControlPolicy";
+
+const PERMISSIONS: [(Permission, &str, &str); 5] = [
+    (Permission::Read, "READ", "x-amz-grant-read"),
+    (Permission::Write, "WRITE", "x-amz-grant-write"),
+    (Permission::ReadAcp, "READ_ACP", "x-amz-grant-read-acp"),
+    (Permission::WriteAcp, "WRITE_ACP", "x-amz-grant-write-acp"),
+    (Permission::FullControl, "FULL_CONTROL", "x-amz-grant-full-control"),
+];
+
+const GROUPS: [(Grantee, &str); 3] = [
+    (Grantee::AllUsers, "http://acs.amazonaws.com/groups/global/AllUsers"),
+    (Grantee::AuthenticatedUsers, "http://acs.amazonaws.com/groups/global/AuthenticatedUsers"),
+    (Grantee::LogDelivery, "http://acs.amazonaws.com/groups/s3/LogDelivery"),
+];
+
+/// Whether the headers may grant something to anybody but the owners. Many clients send `private` with every write.
+pub fn grants_to_others(headers: &HeaderMap) -> bool {
+    headers.iter().any(|(name, value)| match name.as_str() {
+        "x-amz-acl" => !matches!(value.as_bytes(), b"" | b"private" | b"bucket-owner-full-control"),
+        name => name.starts_with("x-amz-grant-"),
+    })
+}
+
+/// The account that gets full control, if the headers grant that and nothing else.
+pub fn sole_grantee(headers: &HeaderMap) -> Option<String> {
+    let grants = from_headers(headers, "", "").ok().flatten().filter(|_| !headers.contains_key("x-amz-acl"))?.0;
+    match <[_; 1]>::try_from(grants) {
+        Ok([(Grantee::Account(name), Permission::FullControl)]) => Some(name),
+        _ => None,
+    }
+}
+
+/// Removes the canned ACL and the grants.
+pub fn remove_headers(headers: &mut HeaderMap) {
+    for name in PERMISSIONS.iter().map(|(.., name)| *name).chain(["x-amz-acl"]) {
+        headers.remove(name);
+    }
+}
+
+/// The ACL that the headers ask for, if any.
+pub fn from_headers(given: &HeaderMap, owner: &str, bucket_owner: &str) -> S3Result<Option<Acl>> {
+    let mut grants = Vec::new();
+    for (permission, _, name) in PERMISSIONS {
+        // Conditions see only a header's first line.
+        if given.get_all(name).iter().nth(1).is_some() {
+            return Err(invalid_argument(name, "", "This header must not be repeated"));
+        }
+        for item in headers::text(given, name)?.into_iter().flat_map(|list| list.split(',')) {
+            let (kind, value) = item.split_once('=').unwrap_or((item, ""));
+            grants.push((grantee(kind.trim(), value.trim().trim_matches('"'))?, permission));
+        }
+    }
+    match (headers::text(given, "x-amz-acl")?.filter(|name| !name.is_empty()), grants.is_empty()) {
+        (None, true) => Ok(None),
+        (None, false) => bounded(grants).map(Some),
+        (Some(name), true) => Ok(Some(Acl::canned(name, owner, bucket_owner).ok_or(Code::InvalidArgument)?)),
+        (Some(_), false) => {
+            Err(S3Error::new(Code::InvalidRequest, "Specifying both Canned ACLs and Header Grants is not allowed"))
+        }
+    }
+}
+
+/// The ACL in a document, which cannot change the owner.
+pub fn from_document(document: &[u8], owner: &str) -> S3Result<Acl> {
+    let root = read::parse(document, &DOCUMENT).ok().filter(|root| root.name == ROOT).ok_or(Code::MalformedACLError)?;
+    let grants = root.child("AccessControlList").ok_or(Code::MalformedACLError)?;
+    let acl = bounded(grants.children.iter().map(grant).collect::<S3Result<_>>()?)?;
+    match root.child("Owner").and_then(|named| named.child_text("ID")) {
+        Some(id) if id != owner => Err(invalid_argument("CanonicalUser/ID", id, "Invalid id")),
+        _ => Ok(acl),
+    }
+}
+
+/// The document that shows an ACL.
+pub fn document(acl: &Acl, owner: &str) -> String {
+    let opening = |kind| format!("Grantee xmlns:xsi=\"http://www.w3.org/2001/XMLSchema-instance\" xsi:type=\"{kind}\"");
+    let mut out = Writer::with_root(ROOT, 512);
+    out.owner("Owner", owner).open("AccessControlList");
+    for (grantee, permission) in &acl.0 {
+        out.open("Grant");
+        match grantee {
+            Grantee::Account(name) => out.open(&opening("CanonicalUser")).text("ID", name).text("DisplayName", name),
+            group => {
+                out.open(&opening("Group")).optional("URI", GROUPS.iter().find(|row| row.0 == *group).map(|row| row.1))
+            }
+        };
+        let name = PERMISSIONS.iter().find(|row| row.0 == *permission).map(|row| row.1);
+        out.close("Grantee").optional("Permission", name).close("Grant");
+    }
+    out.close("AccessControlList");
+    out.finish(ROOT)
+}
+
+fn grant(element: &Element) -> S3Result<(Grantee, Permission)> {
+    let permission = PERMISSIONS.iter().find(|row| element.child_text("Permission") == Some(row.1));
+    let field = |name| element.child("Grantee")?.child(name).filter(|field| !field.text.is_empty());
+    let named = ["ID", "URI", "EmailAddress"].into_iter().find_map(field);
+    let (named, permission) = named.zip(permission).ok_or(Code::MalformedACLError)?;
+    Ok((grantee(&named.name, named.text.trim())?, permission.0))
+}
+
+/// An account has an e-mail address only if that is its name.
+fn grantee(kind: &str, value: &str) -> S3Result<Grantee> {
+    match kind.to_ascii_lowercase().as_str() {
+        "emailaddress" if !value.contains('@') => Err(Code::UnresolvableGrantByEmailAddress.into()),
+        "id" | "emailaddress" => Ok(Grantee::Account(value.to_owned())),
+        "uri" => {
+            let group = GROUPS.into_iter().find(|(_, uri)| *uri == value);
+            group.map(|(group, _)| group).ok_or_else(|| invalid_argument("uri", value, "Invalid group uri"))
+        }
+        _ => Err(invalid_argument(kind, value, "Argument format not recognized")),
+    }
+}
+
+fn bounded(grants: Vec<(Grantee, Permission)>) -> S3Result<Acl> {
+    if grants.len() <= GRANTS_MAX { Ok(Acl(grants)) } else { Err(Code::MalformedACLError.into()) }
+}

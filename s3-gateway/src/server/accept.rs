@@ -1,0 +1,103 @@
+//! Accepts the connections of S3 clients and spreads them over the reactors. A connection stays where it is put.
+
+use std::rc::Rc;
+use std::sync::Arc;
+
+use async_recursion::async_recursion as boxed;
+use platform::connection_limiter::Permit;
+use platform::net::{Listener, NetError, Stream};
+use platform::reactor::remote::Remote;
+use platform::stop::Working;
+
+use super::connection::serve_connection;
+use super::watch::Watch;
+use crate::gateway::Gateway;
+
+/// This many connections stay on the first reactor, where a request reaches the metadata without waking a thread.
+const KEPT_CONNECTIONS: usize = 2;
+
+/// What a connection holds for as long as it is open.
+struct Admission {
+    permit: Permit,
+    working: Working,
+    /// Its reactor's load is the number of clones of this.
+    load: Arc<()>,
+}
+
+/// Serves S3 until shutdown, here and on the `others`. Clients that are connected by then get one more request.
+///
+/// # Errors
+/// The listener is broken.
+#[boxed(?Send)]
+pub async fn serve_s3(
+    gateway: Rc<Gateway>,
+    others: Vec<Remote<Rc<Gateway>>>,
+    listener: Listener,
+) -> Result<(), NetError> {
+    let loads: Vec<Arc<()>> = (0..=others.len()).map(|_| Arc::default()).collect();
+    loop {
+        let stream = tokio::select! {
+            biased;
+            stream = listener.accept() => stream?,
+            () = gateway.stop.begun() => return Ok(()),
+        };
+        stream.allow_pauses();
+        let Some(permit) = gateway.limiter.enter(gateway.platform.clock().now()) else {
+            tracing::debug!(peer = stream.peer_addr(), "a client was turned away: all connections are busy");
+            continue;
+        };
+        let counts: Vec<usize> = loads.iter().map(|load| Arc::strong_count(load) - 1).collect();
+        let index = if stream.can_detach() { choose(&counts) } else { 0 };
+        let admission = Admission { permit, working: gateway.stop.work(), load: loads[index].clone() };
+        if index == 0 {
+            spawn(gateway.clone(), stream, admission);
+            continue;
+        }
+        let detached = stream.detach();
+        others[index - 1].send(move |gateway| match detached.and_then(|stream| stream.attach()) {
+            Ok(stream) => spawn(gateway, stream, admission),
+            Err(error) => tracing::warn!(%error, "a connection could not move to its reactor"),
+        });
+    }
+}
+
+/// The reactor for a new connection, given how many each has.
+fn choose(counts: &[usize]) -> usize {
+    if counts[0] < KEPT_CONNECTIONS {
+        return 0;
+    }
+    platform::reactor::serving(counts.len()).min_by_key(|index| counts[*index]).unwrap_or(0)
+}
+
+fn spawn(gateway: Rc<Gateway>, stream: Stream, Admission { permit, working, load }: Admission) {
+    let (tasks, watch) =
+        (gateway.platform.tasks().clone(), Rc::new(Watch::new(gateway.platform.clock().now(), permit)));
+    tasks.spawn(async move {
+        gateway.metrics.lock().connections += 1;
+        serve_connection(&gateway, stream, watch).await;
+        gateway.metrics.lock().connections -= 1;
+        drop((working, load));
+    });
+}
+
+#[cfg(test)]
+mod tests {
+    use super::choose;
+
+    fn spread(reactors: usize, connections: usize) -> Vec<usize> {
+        let mut counts = vec![0; reactors];
+        for _ in 0..connections {
+            let index = choose(&counts);
+            counts[index] += 1;
+        }
+        counts
+    }
+
+    #[test]
+    fn few_connections_stay_with_the_metadata_and_many_are_spread_evenly() {
+        assert_eq!(spread(1, 9), [9]);
+        assert_eq!(spread(3, 2), [2, 0, 0]);
+        assert_eq!(spread(2, 16), [8, 8]);
+        assert_eq!(spread(4, 17), [2, 5, 5, 5]);
+    }
+}

@@ -1,0 +1,23 @@
+//! The listener, and the way of a request through the stages below.
+//!
+//! ```text
+//! accept -> connection -> request -> route -> dispatch -> a handler
+//!                            \--> form (POST Object), iam, other_apis
+//! ```
+
+pub mod accept;
+pub mod connection;
+pub mod outgoing;
+pub mod watch;
+
+mod dispatch;
+mod form;
+mod progress;
+mod request;
+mod route;
+
+mod delayed;
+mod ignored_acls;
+mod other_apis;
+
+pub mod log_writer;

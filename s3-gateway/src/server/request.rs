@@ -1,0 +1,193 @@
+//! The stages of one request, in their order: signature, route, required permissions, migration's read-through, handler.
+//!
+//! Invariant: [`handle`] is the only way in; it authenticates before it looks for an operation, and whatever happens
+//! the client gets S3's kind of response.
+
+use std::rc::Rc;
+
+use http::{Method, Request, StatusCode};
+use telemetry::audit::note::AuditNote;
+use types::ids::RequestId;
+
+use super::progress::Progress;
+use super::{delayed, dispatch, form, ignored_acls, other_apis, route};
+use crate::access_log::record::AccessRecord;
+use crate::authorization::permissions;
+use crate::body::request_body::RequestBody;
+use crate::errors::{Code, S3Result};
+use crate::gateway::Gateway;
+use crate::iam;
+use crate::migration::follow;
+use crate::operations::call::Call;
+use crate::operations::object::copy;
+use crate::operations::settings::cors;
+use crate::protocol::headers;
+use crate::protocol::operation::Operation;
+use crate::protocol::reply::Reply;
+use crate::protocol::target::RequestTarget;
+
+/// What became of a request.
+pub struct Outcome {
+    /// The response.
+    pub reply: Reply,
+    /// The operation's name, for counts and logs.
+    pub operation: &'static str,
+    /// The key it was signed with, once that was verified.
+    pub access_key: Option<String>,
+    /// An unread body that the client is sending.
+    pub unread: Option<RequestBody>,
+    /// The client expects `100 Continue` and got none. Its body may still arrive, so the connection cannot be reused.
+    pub is_unasked: bool,
+    /// For the bucket's access log.
+    pub record: Option<Box<AccessRecord>>,
+}
+
+/// Handles any request.
+pub async fn handle(gateway: &Rc<Gateway>, mut request: Request<RequestBody>, request_id: RequestId) -> Outcome {
+    let pending = crate::audit::begin(&gateway.config, &mut request, request_id, gateway.platform.clock());
+    let (parts, incoming) = request.into_parts();
+    // A client that waits for 100 Continue sends nothing once it has its response.
+    let sends_anyway = !parts.headers.contains_key(http::header::EXPECT);
+    let is_head = parts.method == Method::HEAD;
+    let mut progress = Progress {
+        operation: "Unknown",
+        resource: parts.uri.path().to_owned(),
+        access_key: None,
+        incoming: Some(incoming),
+        cors: None,
+        audit: AuditNote::of(&parts),
+        record: None,
+    };
+    let (pending, mut result) = match pending {
+        Ok(pending) => (pending, try_handle(gateway, parts, &mut progress, request_id).await),
+        Err(error) => (None, Err(error)),
+    };
+    if let Some(pending) = pending {
+        Box::pin(progress.finish_audit(pending, &mut result)).await;
+    }
+    let Progress { operation, resource, access_key, incoming, cors, mut record, .. } = progress;
+    if let Some(record) = &mut record {
+        match &result {
+            Ok(reply) => record.response = reply.headers.clone(),
+            Err(error) => record.error = Some(error.code.name()),
+        }
+    }
+    let mut reply = match result {
+        Ok(reply) => reply,
+        Err(error) => {
+            tracing::debug!(request = %request_id, operation, code = error.code.name(), "refused");
+            let reply = Reply::error(&error, &resource, request_id, &gateway.host_id);
+            // Some clients discover a bucket's region with an unsigned HEAD.
+            if is_head && reply.status == StatusCode::FORBIDDEN {
+                reply.with("x-amz-bucket-region", &gateway.config.region)
+            } else {
+                reply
+            }
+        }
+    };
+    if let Some(headers) = cors {
+        reply.headers.extend(headers);
+    }
+    let is_unasked = !sends_anyway && incoming.is_some();
+    let unread = incoming.filter(|body| sends_anyway && !hyper::body::Body::is_end_stream(body));
+    Outcome { reply, operation, access_key, unread, is_unasked, record }
+}
+
+/// Unsigned health checks for load balancers and container engines. MinIO's paths are included because many
+/// configurations use them. A signed request to such a path addresses the bucket of that name.
+const HEALTH: [(&str, bool); 6] = [
+    ("/health/live", false),
+    ("/health/ready", true),
+    ("/minio/health/live", false),
+    ("/minio/health/ready", true),
+    ("/minio/health/cluster", true),
+    ("/minio/health/cluster/read", true),
+];
+
+/// Responds to a health check: 200, or 503 if the process is not ready.
+fn health(gateway: &Gateway, parts: &http::request::Parts) -> Option<Reply> {
+    let is_unsigned = !parts.headers.contains_key(http::header::AUTHORIZATION) && parts.uri.query().is_none();
+    let asked = HEALTH.iter().find(|(path, _)| *path == parts.uri.path());
+    let (_, wants_ready) = asked.filter(|_| is_unsigned && matches!(parts.method, Method::GET | Method::HEAD))?;
+    let is_well = !wants_ready || gateway.is_ready.get();
+    Some(Reply::empty(if is_well { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE }))
+}
+
+async fn try_handle(
+    gateway: &Rc<Gateway>,
+    mut parts: http::request::Parts,
+    progress: &mut Progress,
+    request_id: RequestId,
+) -> S3Result<Reply> {
+    if let Some(reply) = health(gateway, &parts) {
+        progress.operation = "Health";
+        return Ok(reply);
+    }
+    let target = RequestTarget::read(&parts, &gateway.config.domains)?;
+    crate::audit::note_target(&progress.audit, &parts, &target);
+    progress.record = AccessRecord::begin(&gateway.objects, gateway.platform.clock(), &parts, &target);
+    if parts.method == Method::OPTIONS {
+        progress.name("Preflight", "Preflight");
+        return Box::pin(cors::preflight(gateway, &parts, &target)).await;
+    }
+    if parts.headers.contains_key(http::header::ORIGIN) {
+        progress.cors = Box::pin(cors::response_headers(gateway, &parts, &target)).await;
+    }
+    other_apis::refuse(gateway, &parts, &target).await?;
+    let now_ms = gateway.platform.clock().unix_ms();
+    if let Some(boundary) = form::boundary(&parts, &target) {
+        progress.name("PostObject", "PostObject");
+        progress.resource = target.resource();
+        // A form carries its credentials in the body, so it authenticates itself.
+        return Box::pin(form::post(gateway, parts, target, progress, &boundary)).await;
+    }
+    if iam::is_request(&parts, &target) {
+        let body = progress.incoming.take().ok_or(Code::InternalError)?;
+        let (reply, access_key) = Box::pin(iam::handle(gateway, &parts, body, request_id)).await;
+        (progress.operation, progress.access_key) = ("IamOrSts", access_key);
+        return Ok(reply);
+    }
+    let caller = gateway.verifier.authenticate_s3(&parts, &target, now_ms, &gateway.directory).await;
+    let caller = caller.inspect_err(|_| progress.resource = target.resource())?;
+    progress.identify(&caller);
+    if let Some(reply) = other_apis::refuse_s3_control(&parts, &progress.audit, request_id) {
+        return Ok(reply);
+    }
+    let taken = headers::take_from_query(&mut parts.headers, &target.query);
+    let operation = taken.and_then(|()| route::route(&parts.method, &target, &parts.headers));
+    // What is no operation cannot have been granted to the public.
+    let operation =
+        operation.map_err(|error| if caller.mechanism.is_some() { error } else { Code::AccessDenied.into() });
+    let operation = operation.inspect_err(|_| progress.resource = target.resource())?;
+    progress.name(operation.name(), &operation.api_name(&target));
+    headers::refuse_unimplemented(&parts.headers).inspect_err(|_| progress.resource = target.resource())?;
+    ignored_acls::drop_headers(gateway, operation, &target, &mut parts.headers).await;
+    let need = permissions::of_request(operation, &target, &parts.headers, now_ms);
+    let mut call = Call::new(gateway, parts, target, caller, need);
+    if matches!(operation, Operation::CopyObject | Operation::UploadPartCopy) {
+        progress.note_copy_source(&call);
+        Box::pin(copy::state_source(&mut call)).await;
+    }
+    if let Some(reply) = follow::prepare(operation, &call).await? {
+        return Ok(reply);
+    }
+    if matches!(operation, Operation::CopyObject | Operation::UploadPartCopy) {
+        let patience = copy::patience(&call).await;
+        return Ok(delayed::reply(
+            gateway.platform.clock(),
+            patience,
+            Box::pin(dispatch::run_to_reply(operation, call, request_id)),
+        )
+        .await);
+    }
+    call.incoming = progress.incoming.take();
+    let result = dispatch::run(operation, &mut call).await;
+    progress.incoming = call.incoming.take();
+    if let Some(record) = &mut progress.record {
+        record.deletions = std::mem::take(&mut call.deletions);
+    }
+    result.map_err(|error| {
+        progress.resource = call.target.resource();
+        dispatch::with_names(error, &call.target)
+    })
+}
