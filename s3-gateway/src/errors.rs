@@ -15,7 +15,6 @@ macro_rules! codes {
     ($($name:ident $(as $text:literal)? $status:literal $message:literal;)*) => {
         /// S3's error codes, as far as the gateway uses them.
         #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-        #[allow(missing_docs)]
         pub enum Code { $($name,)* }
 
         impl Code {

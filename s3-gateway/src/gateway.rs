@@ -66,7 +66,7 @@ pub struct Gateway {
     request_prefix: u64,
     request_count: Cell<u64>,
     body_memory: Budget,
-    date: RefCell<(u64, HeaderValue)>,
+    date: RefCell<(Option<u64>, HeaderValue)>,
 }
 
 impl Gateway {
@@ -93,8 +93,7 @@ impl Gateway {
             host_id: crypto::hash::base64_encode(&random[8..]),
             request_prefix: platform.random().next_u64(),
             request_count: Cell::new(0),
-
-            date: RefCell::new((u64::MAX, HeaderValue::from_static(""))),
+            date: RefCell::new((None, HeaderValue::from_static(""))),
         }
     }
 
@@ -125,12 +124,12 @@ impl Gateway {
     /// The `Date` header of now, formatted once a second.
     pub fn date_header(&self) -> HeaderValue {
         let now_ms = self.platform.clock().unix_ms();
-        let mut date = self.date.borrow_mut();
-        if date.0 != now_ms / 1_000 {
-            let text = dates::http_date(now_ms);
-            *date = (now_ms / 1_000, HeaderValue::from_str(&text).unwrap_or(HeaderValue::from_static("")));
+        let (formatted_s, header) = &mut *self.date.borrow_mut();
+        if *formatted_s != Some(now_ms / 1_000) {
+            *formatted_s = Some(now_ms / 1_000);
+            *header = HeaderValue::from_str(&dates::http_date(now_ms)).unwrap_or(HeaderValue::from_static(""));
         }
-        date.1.clone()
+        header.clone()
     }
 
     /// Sets memory aside for a body of `len` bytes on its way in, until the guard is dropped.

@@ -59,7 +59,7 @@ impl Verifier {
                 .field("SignatureProvided", signature));
         }
         let mechanism = Mechanism { version: ALGORITHM, location: "POST", signed_ms };
-        Ok(Authenticated { scope: scope.text, ..Authenticated::signed(credential, mechanism) })
+        Ok(Authenticated::signed(credential, mechanism))
     }
 }
 

@@ -58,8 +58,6 @@ impl Mechanism {
 pub struct Authenticated {
     /// The sender.
     pub identity: Identity,
-    /// `20260131/us-east-1/s3/aws4_request`.
-    pub scope: String,
     /// What the signature says about the body.
     pub payload: SignedPayload,
     /// None if the request is anonymous.
@@ -88,8 +86,7 @@ impl Authenticated {
     }
 
     fn anonymous() -> Authenticated {
-        let (identity, scope) = Default::default();
-        Authenticated { identity, scope, payload: SignedPayload::Unsigned, mechanism: None, proof: Proof }
+        Authenticated { identity: Identity::default(), payload: SignedPayload::Unsigned, mechanism: None, proof: Proof }
     }
 
     fn signed(credential: Credential, mechanism: Mechanism) -> Authenticated {
@@ -224,7 +221,7 @@ impl Verifier {
             SignatureLocation::Query => "REST-QUERY-STRING",
         };
         let mechanism = Mechanism { version: ALGORITHM, location, signed_ms: Some(authorization.signed_ms) };
-        Ok(Authenticated { scope: authorization.scope, payload, ..Authenticated::signed(credential, mechanism) })
+        Ok(Authenticated { payload, ..Authenticated::signed(credential, mechanism) })
     }
 }
 

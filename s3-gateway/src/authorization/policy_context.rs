@@ -82,10 +82,9 @@ impl PolicyContext<'_> {
         if let Some(key) = &self.need.key {
             return Some(RequiredPermissions { key: Some(snapshot_path::live_path(key)?), ..self.need.clone() });
         }
-        let index = self.need.stated.iter().position(|(key, _)| key.name == "s3:prefix")?;
-        let prefix = snapshot_path::live_path(&self.need.stated[index].1)?;
         let mut live = self.need.clone();
-        live.stated[index].1 = prefix;
+        let (_, prefix) = live.stated.iter_mut().find(|(key, _)| key.name == "s3:prefix")?;
+        *prefix = snapshot_path::live_path(prefix)?;
         Some(live)
     }
 

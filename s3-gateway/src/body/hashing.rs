@@ -55,9 +55,20 @@ pub struct Digests {
     pub checksum: Option<(ChecksumKind, Vec<u8>)>,
 }
 
+/// The hashes to compute: `md5` for an ETag, `sha256` for a signed payload, and a checksum of this `kind`.
+pub struct WantedHashes {
+    pub md5: bool,
+    pub sha256: bool,
+    pub kind: Option<ChecksumKind>,
+}
+
 impl Hashes {
-    /// `md5` is needed for an ETag, `sha256` only for a signed payload.
-    pub fn new(md5: bool, sha256: bool, kind: Option<ChecksumKind>) -> Hashes {
+    /// For bytes that no signature covers.
+    pub fn for_etag(kind: Option<ChecksumKind>) -> Hashes {
+        Hashes::new(WantedHashes { md5: true, sha256: false, kind })
+    }
+
+    pub fn new(WantedHashes { md5, sha256, kind }: WantedHashes) -> Hashes {
         let others = OtherHashes {
             sha256: (sha256 || kind == Some(ChecksumKind::Sha256)).then(Sha256::new),
             sha1: (kind == Some(ChecksumKind::Sha1)).then(Sha1::new),
@@ -276,7 +287,7 @@ async fn hash_batches(
 
 #[cfg(test)]
 mod tests {
-    use super::{HashPipeline, Hashes, JOB_LEN, Md5Queue};
+    use super::{HashPipeline, Hashes, JOB_LEN, Md5Queue, WantedHashes};
     use crate::protocol::checksum::ChecksumKind;
     use bytes::Bytes;
     use crypto::hash::{md5, sha256};
@@ -287,7 +298,7 @@ mod tests {
             let data: Vec<u8> = (0..len).map(|index| (index * 7 % 251) as u8).collect();
             let copy = Bytes::from(data.clone());
             let digests = platform::run(|platform| async move {
-                let hashes = Hashes::new(true, true, Some(ChecksumKind::Crc32));
+                let hashes = Hashes::new(WantedHashes { md5: true, sha256: true, kind: Some(ChecksumKind::Crc32) });
                 let queue = Md5Queue::default();
                 let mut pipeline = HashPipeline::new(&platform, &queue, hashes, Some(ChecksumKind::Crc32));
                 for start in (0..copy.len()).step_by(50_000) {
@@ -315,7 +326,7 @@ mod tests {
                 .into_iter()
                 .enumerate()
                 .map(|(number, body)| {
-                    let mut pipeline = HashPipeline::new(&platform, &queue, Hashes::new(true, false, None), None);
+                    let mut pipeline = HashPipeline::new(&platform, &queue, Hashes::for_etag(None), None);
                     platform.tasks().spawn(async move {
                         for start in (0..body.len()).step_by(65_536) {
                             pipeline.update(&body.slice(start..body.len().min(start + 65_536))).await.unwrap();

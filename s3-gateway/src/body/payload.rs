@@ -109,17 +109,7 @@ impl Payload {
         if decoder.is_none() && aws_chunked && headers.contains_key("x-amz-decoded-content-length") {
             return Err(header_not_implemented("Content-Encoding"));
         }
-        Ok(Payload {
-            platform: platform.clone(),
-            incoming,
-            decoder,
-            ready: VecDeque::new(),
-            left: len,
-            len,
-            idle,
-            trailers: Vec::new(),
-            signed_sha256,
-        })
+        Ok(Payload { decoder, signed_sha256, ..Payload::form(platform, incoming, len, idle) })
     }
 
     /// The body of a form, of which only the length is declared.
@@ -135,11 +125,6 @@ impl Payload {
             trailers: Vec::new(),
             signed_sha256: None,
         }
-    }
-
-    /// Decoded bytes in all.
-    pub fn whole_len(&self) -> u64 {
-        self.len
     }
 
     /// The SHA-256 the whole body must have, if it was signed, as it was sent.

@@ -7,12 +7,13 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use client::blob::writer::BlobWriter;
+use client::object::api::ObjectMeta;
 use crypto::hash::{base64_decode, base64_encode, hex_encode};
 use http::HeaderMap;
 use platform::Platform;
 
 use super::default_checksum::DefaultChecksum;
-use super::hashing::{Digests, HashPipeline, Hashes, Md5Queue};
+use super::hashing::{Digests, HashPipeline, Hashes, Md5Queue, WantedHashes};
 use super::payload::Payload;
 use crate::errors::{Code, S3Error, S3Result};
 use crate::protocol::checksum::{self, ChecksumKind, DeclaredChecksum};
@@ -24,6 +25,16 @@ pub struct Received {
     pub etag: String,
     /// Kind to base64 value.
     pub checksums: BTreeMap<String, String>,
+}
+
+impl Received {
+    /// Makes them the ETag and the checksums of a whole object.
+    pub fn store_in(self, meta: &mut ObjectMeta) {
+        (meta.etag, meta.checksums) = (self.etag, self.checksums);
+        if !meta.checksums.is_empty() {
+            meta.checksum_type = checksum::FULL_OBJECT.to_owned();
+        }
+    }
 }
 
 /// What a request says its body must be.
@@ -58,7 +69,7 @@ pub async fn into_writer(
     mut default: DefaultChecksum,
 ) -> S3Result<Received> {
     let kind = expected.announced.kind.or(store);
-    let hashes = Hashes::new(true, payload.signed_sha256().is_some(), kind);
+    let hashes = Hashes::new(WantedHashes { md5: true, sha256: payload.signed_sha256().is_some(), kind });
     let mut pipeline = HashPipeline::new(platform, md5_queue, hashes, kind);
     while let Some(piece) = payload.next().await? {
         default.update(&piece);
@@ -89,7 +100,7 @@ impl Receiver {
     /// A receiver at the start of a body.
     pub fn new(platform: &Platform, md5_queue: &Md5Queue, expected: Expected) -> Receiver {
         let kind = expected.announced.kind;
-        let pipeline = HashPipeline::new(platform, md5_queue, Hashes::new(true, false, kind), kind);
+        let pipeline = HashPipeline::new(platform, md5_queue, Hashes::for_etag(kind), kind);
         Receiver { pipeline, default: DefaultChecksum::of_object(kind), expected, len: 0 }
     }
 
@@ -115,24 +126,23 @@ impl Receiver {
     }
 }
 
-/// Reads a small document whole and checks it like any other body. `digest_required` for requests
-/// that S3 takes only with a Content-MD5 or checksum.
-pub async fn document(
-    payload: Payload,
-    headers: &HeaderMap,
-    len_max: usize,
-    digest_required: bool,
-) -> S3Result<Vec<u8>> {
+/// Refuses a request without Content-MD5 or checksum, for the operations of which S3 demands one.
+pub fn require_digest(headers: &HeaderMap) -> S3Result<()> {
     let expected = expected(headers)?;
-    if digest_required && expected.md5.is_none() && expected.announced.kind.is_none() {
-        return Err(S3Error::new(
-            Code::InvalidRequest,
-            "Missing required header for this request: Content-MD5 OR x-amz-checksum-*",
-        ));
+    if expected.md5.is_none() && expected.announced.kind.is_none() {
+        let why = "Missing required header for this request: Content-MD5 OR x-amz-checksum-*";
+        return Err(S3Error::new(Code::InvalidRequest, why));
     }
+    Ok(())
+}
+
+/// Reads a small document whole and checks it like any other body.
+pub async fn document(payload: Payload, headers: &HeaderMap, len_max: usize) -> S3Result<Vec<u8>> {
+    let expected = expected(headers)?;
     let (bytes, payload) = payload.collect(len_max, Code::MalformedXML).await?;
     let kind = expected.announced.kind;
-    let mut hashes = Hashes::new(expected.md5.is_some(), payload.signed_sha256().is_some(), kind);
+    let mut hashes =
+        Hashes::new(WantedHashes { md5: expected.md5.is_some(), sha256: payload.signed_sha256().is_some(), kind });
     hashes.update(&bytes);
     check(&payload, &expected, &hashes.finish(kind), base64_encode)?;
     Ok(bytes)

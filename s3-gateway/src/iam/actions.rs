@@ -125,10 +125,8 @@ pub fn names() -> impl Iterator<Item = String> {
 impl Action {
     pub fn run(&self, call: &mut IamCall<'_>) -> S3Result<()> {
         if call.request.identity.is_derived() {
-            return Err(S3Error::new(
-                Code::AccessDenied,
-                "IAM cannot be called with a user's temporary or restricted key",
-            ));
+            let why = "IAM cannot be called with a user's temporary or restricted key";
+            return Err(S3Error::new(Code::AccessDenied, why));
         }
         let (named_arn, subject) = self.subject(call)?;
         call.subject = subject.clone().unwrap_or_default();

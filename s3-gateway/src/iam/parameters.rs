@@ -43,10 +43,8 @@ pub fn check_tags(tags: &[(&str, &str)]) -> S3Result<()> {
     }
     let distinct: BTreeSet<_> = tags.iter().map(|(key, _)| key.to_ascii_lowercase()).collect();
     if distinct.len() < tags.len() || distinct.iter().any(|key| key.starts_with("aws:")) {
-        return Err(S3Error::new(
-            Code::InvalidInput,
-            "Tag keys must differ by more than case, and not begin with aws:",
-        ));
+        let why = "Tag keys must differ by more than case, and not begin with aws:";
+        return Err(S3Error::new(Code::InvalidInput, why));
     }
     Ok(())
 }

@@ -73,10 +73,8 @@ async fn names_no_role(request: &QueryRequest<'_>) -> S3Result<bool> {
 async fn own_session(request: &QueryRequest<'_>, duration_s: u64, out: &mut Writer) -> S3Result<()> {
     let identity = &request.identity;
     if identity.token.is_some() || identity.is_derived() {
-        return Err(S3Error::new(
-            Code::AccessDenied,
-            "A temporary or restricted key cannot start a session of its own",
-        ));
+        let why = "A temporary or restricted key cannot start a session of its own";
+        return Err(S3Error::new(Code::AccessDenied, why));
     }
     request.parameters.refuse(&["Tags"])?;
     let account = request.gateway.directory.current_account(AccountId::of(&identity.user)).await?;
@@ -178,10 +176,8 @@ fn duration_s(request: &QueryRequest<'_>, default_s: u64, max_s: u64) -> S3Resul
 fn new_token(request: &QueryRequest<'_>, account: &Account, subject: Subject, duration_s: u64) -> S3Result<Token> {
     let arns = request.parameters.fields("PolicyArns", "arn");
     if arns.len() > POLICY_ARNS_MAX || arns.iter().any(|arn| account.with_arn(Kind::Policy, arn).is_none()) {
-        return Err(S3Error::new(
-            Code::MalformedPolicyDocument,
-            "PolicyArns must name at most 10 policies of the account",
-        ));
+        let why = "PolicyArns must name at most 10 policies of the account";
+        return Err(S3Error::new(Code::MalformedPolicyDocument, why));
     }
     Ok(Token {
         secret: request.new_secret(),

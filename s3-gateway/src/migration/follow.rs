@@ -10,7 +10,7 @@ use futures_util::stream;
 use proto::bucket::SettingKind;
 use types::names::{BucketName, ObjectKey};
 
-use super::pull::{self, DESCRIPTIVE, Pull};
+use super::pull::{self, Pull};
 use super::source::{Source, failed};
 use super::walk;
 use crate::errors::{Code, S3Result};
@@ -112,7 +112,7 @@ impl<'a> MissingKey<'a> {
         ) {
             return Err(Code::AccessDenied.into());
         }
-        let is_passed = |name: &str| DESCRIPTIVE.iter().chain(&PASSED_ON).any(|beginning| name.starts_with(beginning));
+        let is_passed = |name: &str| pull::is_descriptive(name) || PASSED_ON.iter().any(|head| name.starts_with(head));
         let mut reply = Reply::empty(response.status);
         reply.headers.extend(
             response
@@ -122,10 +122,11 @@ impl<'a> MissingKey<'a> {
                 .map(|(name, value)| (name.clone(), value.clone())),
         );
         // A body that breaks off is shorter than its Content-Length, which the client notices.
-        reply.body =
-            ReplyBody::Delayed(Box::pin(stream::unfold((source, response, connection), |mut open| async move {
-                Some((open.0.next(&mut open.1).await.ok()??, open))
-            })));
+        let pieces = stream::unfold((source, response, connection), |(source, mut response, connection)| async move {
+            let piece = source.next(&mut response).await.ok()??;
+            Some((piece, (source, response, connection)))
+        });
+        reply.body = ReplyBody::Delayed(Box::pin(pieces));
         Ok(Some(reply))
     }
 }

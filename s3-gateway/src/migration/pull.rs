@@ -39,16 +39,6 @@ use crate::protocol::headers;
 use crate::protocol::reply::{Reply, ReplyBody};
 use crate::protocol::tags::{self, Tags};
 
-/// Beginnings of the names of the headers that describe an object.
-pub(super) const DESCRIPTIVE: [&str; 7] = [
-    "content-type",
-    "content-disposition",
-    "content-encoding",
-    "content-language",
-    "cache-control",
-    "expires",
-    "x-amz-meta-",
-];
 const ENCRYPTION: &str = "x-amz-server-side-encryption";
 const RETAIN_UNTIL: &str = "x-amz-object-lock-retain-until-date";
 /// The pauses before an object or a part that broke off is fetched again.
@@ -306,7 +296,7 @@ impl Pull<'_> {
         } else {
             "x-amz-object-lock-legal-hold"
         };
-        let is_kept = |name: &str| DESCRIPTIVE.iter().chain([&lock]).any(|beginning| name.starts_with(beginning));
+        let is_kept = |name: &str| is_descriptive(name) || name.starts_with(lock);
         let mut out: HeaderMap = head
             .iter()
             .filter(|(name, _)| is_kept(name.as_str()))
@@ -343,4 +333,9 @@ fn mismatch() -> S3Error {
 fn upload_id(created: Reply) -> Option<String> {
     let ReplyBody::Whole(body) = created.body else { return None };
     read::parse(&body, &Limits { bytes: body.len(), elements: 8 }).ok()?.child_text("UploadId").map(uri::encode)
+}
+
+/// Whether a header describes an object.
+pub(super) fn is_descriptive(name: &str) -> bool {
+    name.starts_with("x-amz-meta-") || headers::STORED.iter().any(|beginning| name.starts_with(beginning))
 }

@@ -17,6 +17,7 @@ use crate::authentication::Authenticated;
 use crate::authorization::request_authorizer::RequestAuthorizer;
 use crate::authorization::required::RequiredPermissions;
 use crate::body::payload::{self, Payload, SignedPayload};
+use crate::body::receive;
 use crate::body::request_body::RequestBody;
 use crate::errors::{Code, S3Error, S3Result};
 use crate::gateway::Gateway;
@@ -161,8 +162,7 @@ impl Call {
 
     /// Takes the body as a document with this root element.
     pub async fn document(&mut self, root: &str, limits: &Limits) -> S3Result<Element> {
-        let payload = self.payload_or_empty()?;
-        let bytes = crate::body::receive::document(payload, &self.parts.headers, limits.bytes, false).await?;
+        let bytes = self.small_body(limits.bytes).await?;
         read::parse(&bytes, limits).ok().filter(|found| found.name == root).ok_or_else(|| Code::MalformedXML.into())
     }
 
@@ -173,11 +173,11 @@ impl Call {
         self.take_payload(signed, len)
     }
 
-    /// Takes the body of a request that may do without one.
-    pub fn payload_or_empty(&mut self) -> S3Result<Payload> {
+    /// Takes the whole body, which may be absent, and verifies it.
+    pub async fn small_body(&mut self, len_max: usize) -> S3Result<Vec<u8>> {
         let signed = std::mem::replace(&mut self.caller.payload, SignedPayload::Unsigned);
         let len = payload::decoded_len(&self.parts.headers, &signed)?.unwrap_or(0);
-        self.take_payload(signed, len)
+        receive::document(self.take_payload(signed, len)?, &self.parts.headers, len_max).await
     }
 
     fn take_payload(&mut self, signed: SignedPayload, len: u64) -> S3Result<Payload> {

@@ -93,11 +93,11 @@ pub fn document(acl: &Acl, owner: &str) -> String {
         out.open("Grant");
         match grantee {
             Grantee::Account(name) => out.open(&opening("CanonicalUser")).text("ID", name).text("DisplayName", name),
-            group => {
-                out.open(&opening("Group")).optional("URI", GROUPS.iter().find(|row| row.0 == *group).map(|row| row.1))
-            }
+            group => out
+                .open(&opening("Group"))
+                .optional("URI", GROUPS.iter().find(|(known, _)| known == group).map(|(_, uri)| *uri)),
         };
-        let name = PERMISSIONS.iter().find(|row| row.0 == *permission).map(|row| row.1);
+        let name = PERMISSIONS.iter().find(|(known, ..)| known == permission).map(|(_, name, _)| *name);
         out.close("Grantee").optional("Permission", name).close("Grant");
     }
     out.close("AccessControlList");
@@ -105,11 +105,11 @@ pub fn document(acl: &Acl, owner: &str) -> String {
 }
 
 fn grant(element: &Element) -> S3Result<(Grantee, Permission)> {
-    let permission = PERMISSIONS.iter().find(|row| element.child_text("Permission") == Some(row.1));
+    let permission = PERMISSIONS.iter().find(|(_, name, _)| element.child_text("Permission") == Some(*name));
     let field = |name| element.child("Grantee")?.child(name).filter(|field| !field.text.is_empty());
     let named = ["ID", "URI", "EmailAddress"].into_iter().find_map(field);
-    let (named, permission) = named.zip(permission).ok_or(Code::MalformedACLError)?;
-    Ok((grantee(&named.name, named.text.trim())?, permission.0))
+    let (named, (permission, ..)) = named.zip(permission).ok_or(Code::MalformedACLError)?;
+    Ok((grantee(&named.name, named.text.trim())?, *permission))
 }
 
 /// An account has an e-mail address only if that is its name.

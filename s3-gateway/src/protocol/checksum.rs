@@ -120,10 +120,8 @@ pub fn announced(headers: &HeaderMap) -> S3Result<DeclaredChecksum> {
         name.starts_with("x-amz-checksum-") && !NO_CHECKSUMS.contains(name) && ChecksumKind::by_header(name).is_none()
     };
     if headers.keys().map(http::HeaderName::as_str).any(|name| is_unknown(&name)) {
-        return Err(S3Error::new(
-            Code::InvalidRequest,
-            "The algorithm type you specified in x-amz-checksum- header is invalid.",
-        ));
+        let why = "The algorithm type you specified in x-amz-checksum- header is invalid.";
+        return Err(S3Error::new(Code::InvalidRequest, why));
     }
     for kind in KINDS {
         for value in headers.get_all(kind.header()) {
@@ -139,10 +137,8 @@ pub fn announced(headers: &HeaderMap) -> S3Result<DeclaredChecksum> {
         let names = value.to_str().unwrap_or("").trim_end_matches(',');
         for name in names.split(',').map(str::trim).filter(|_| !names.is_empty()) {
             let Some(kind) = ChecksumKind::by_header(name) else {
-                return Err(S3Error::new(
-                    Code::InvalidRequest,
-                    "The value specified in the x-amz-trailer header is not supported",
-                ));
+                let why = "The value specified in the x-amz-trailer header is not supported";
+                return Err(S3Error::new(Code::InvalidRequest, why));
             };
             if found.kind.replace(kind).is_some() {
                 let are_several = names.contains(',');
@@ -156,10 +152,8 @@ pub fn announced(headers: &HeaderMap) -> S3Result<DeclaredChecksum> {
         match found.kind {
             Some(known) if known == kind => {}
             Some(_) => {
-                return Err(S3Error::new(
-                    Code::InvalidRequest,
-                    "Value for x-amz-sdk-checksum-algorithm header is invalid.",
-                ));
+                let why = "Value for x-amz-sdk-checksum-algorithm header is invalid.";
+                return Err(S3Error::new(Code::InvalidRequest, why));
             }
             None => {
                 return Err(S3Error::new(

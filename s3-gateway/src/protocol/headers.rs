@@ -22,7 +22,7 @@ pub const USER_METADATA_MAX: usize = 2_048;
 const CONTENT_HEADERS_MAX: usize = 8_192;
 
 /// Standard headers that are stored with an object.
-const STORED: [&str; 6] =
+pub const STORED: [&str; 6] =
     ["content-type", "cache-control", "content-disposition", "content-encoding", "content-language", "expires"];
 
 /// Prefixes of headers that request unimplemented features.
@@ -255,13 +255,14 @@ pub fn source_conditions(headers: &HeaderMap) -> S3Result<ReadConditions> {
 }
 
 fn conditions_named(headers: &HeaderMap, names: [&'static str; 4]) -> S3Result<ReadConditions> {
+    let [matches, none_match, modified_since, unmodified_since] = names;
     // A date that cannot be read is no condition (RFC 9110 section 13.1.3).
     let time = |name| Ok::<_, S3Error>(text(headers, name)?.and_then(dates::parse_http_date));
     Ok(ReadConditions {
-        matches: text(headers, names[0])?.map(str::to_owned),
-        none_match: text(headers, names[1])?.map(str::to_owned),
-        modified_since: time(names[2])?,
-        unmodified_since: time(names[3])?,
+        matches: text(headers, matches)?.map(str::to_owned),
+        none_match: text(headers, none_match)?.map(str::to_owned),
+        modified_since: time(modified_since)?,
+        unmodified_since: time(unmodified_since)?,
     })
 }
 

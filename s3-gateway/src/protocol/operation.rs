@@ -1,20 +1,37 @@
 //! S3's operations, and their names in the audit log and in metrics.
 
-use std::borrow::Cow;
-
 use super::target::RequestTarget;
 
-/// Everything the gateway can do.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Operation {
+/// Declares the operations whose names are their own, beside those on settings.
+macro_rules! operations {
+    ($($name:ident,)*) => {
+        #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+        pub enum Operation {
+            $($name,)*
+            ReadSetting(SettingOperation),
+            PutSetting(SettingOperation),
+            RemoveSetting(SettingOperation),
+        }
+
+        impl Operation {
+            fn own_name(self) -> &'static str {
+                match self {
+                    $(Operation::$name => stringify!($name),)*
+                    Operation::ReadSetting(row) | Operation::PutSetting(row) | Operation::RemoveSetting(row) => {
+                        row.api_name
+                    }
+                }
+            }
+        }
+    };
+}
+
+operations! {
     ListBuckets,
     CreateBucket,
     HeadBucket,
     DeleteBucket,
     GetBucketLocation,
-    ReadSetting(SettingOperation),
-    PutSetting(SettingOperation),
-    RemoveSetting(SettingOperation),
     GetObjectTagging,
     PutObjectTagging,
     DeleteObjectTagging,
@@ -55,30 +72,19 @@ pub struct SettingOperation {
 
 impl Operation {
     /// Its name in S3's API, for the audit log.
-    pub fn api_name(self, target: &RequestTarget) -> Cow<'static, str> {
-        let level = if target.key.is_some() { "Object" } else { "Bucket" };
+    pub fn api_name(self, target: &RequestTarget) -> &'static str {
         match self {
-            Operation::ReadSetting(setting) | Operation::PutSetting(setting) | Operation::RemoveSetting(setting) => {
-                setting.api_name.into()
-            }
-            Operation::GetAcl => format!("Get{level}Acl").into(),
-            Operation::PutAcl => format!("Put{level}Acl").into(),
-            Operation::GetObjectTagging => "GetObjectTagging".into(),
-            Operation::DeleteObjectTagging => "DeleteObjectTagging".into(),
-            Operation::GetObjectRetention => "GetObjectRetention".into(),
-            Operation::GetObjectLegalHold => "GetObjectLegalHold".into(),
-            _ => self.name().into(),
+            Operation::GetAcl if target.key.is_some() => "GetObjectAcl",
+            Operation::PutAcl if target.key.is_some() => "PutObjectAcl",
+            Operation::GetAcl => "GetBucketAcl",
+            Operation::PutAcl => "PutBucketAcl",
+            _ => self.own_name(),
         }
     }
 
     /// Its label in metrics, which several operations may share.
     pub fn name(self) -> &'static str {
         match self {
-            Operation::ListBuckets => "ListBuckets",
-            Operation::CreateBucket => "CreateBucket",
-            Operation::HeadBucket => "HeadBucket",
-            Operation::DeleteBucket => "DeleteBucket",
-            Operation::GetBucketLocation => "GetBucketLocation",
             Operation::ReadSetting(_)
             | Operation::GetObjectTagging
             | Operation::GetObjectRetention
@@ -89,29 +95,7 @@ impl Operation {
                 "PutBucketOwnershipControls" => setting.api_name,
                 _ => "PutSetting",
             },
-            Operation::PutObjectTagging => "PutObjectTagging",
-            Operation::PutObjectRetention => "PutObjectRetention",
-            Operation::PutObjectLegalHold => "PutObjectLegalHold",
-            Operation::UpdateObjectEncryption => "UpdateObjectEncryption",
-            Operation::GetAcl => "GetAcl",
-            Operation::PutAcl => "PutAcl",
-            Operation::ListObjects => "ListObjects",
-            Operation::ListObjectsV2 => "ListObjectsV2",
-            Operation::ListObjectVersions => "ListObjectVersions",
-            Operation::ListMultipartUploads => "ListMultipartUploads",
-            Operation::DeleteObjects => "DeleteObjects",
-            Operation::GetObject => "GetObject",
-            Operation::HeadObject => "HeadObject",
-            Operation::PutObject => "PutObject",
-            Operation::CopyObject => "CopyObject",
-            Operation::DeleteObject => "DeleteObject",
-            Operation::GetObjectAttributes => "GetObjectAttributes",
-            Operation::CreateMultipartUpload => "CreateMultipartUpload",
-            Operation::UploadPart => "UploadPart",
-            Operation::UploadPartCopy => "UploadPartCopy",
-            Operation::ListParts => "ListParts",
-            Operation::CompleteMultipartUpload => "CompleteMultipartUpload",
-            Operation::AbortMultipartUpload => "AbortMultipartUpload",
+            _ => self.own_name(),
         }
     }
 }

@@ -23,16 +23,6 @@ use crate::protocol::reply::Reply;
 use crate::protocol::target::RequestTarget;
 use crate::protocol::{headers, tags};
 
-/// Fields that become headers of a PUT, beside those that begin with `x-amz-`.
-const CONTENT: [&str; 7] = [
-    "content-type",
-    "content-disposition",
-    "content-encoding",
-    "content-language",
-    "cache-control",
-    "expires",
-    "content-md5",
-];
 /// Fields that begin with `x-amz-` and are the signature's.
 const SIGNATURE: [&str; 4] = ["x-amz-algorithm", "x-amz-credential", "x-amz-date", "x-amz-signature"];
 
@@ -123,7 +113,7 @@ fn as_headers(fields: &Fields) -> S3Result<HeaderMap> {
                 headers::set(&mut headers, "x-amz-tagging", &tags::header_of_form(value)?);
                 continue;
             }
-            name if CONTENT.contains(&name) => name,
+            name if headers::STORED.contains(&name) || name == "content-md5" => name,
             name if name.starts_with("x-amz-") && !SIGNATURE.contains(&name) => name,
             _ => continue,
         };

@@ -95,20 +95,18 @@ pub async fn handle(gateway: &Rc<Gateway>, mut request: Request<RequestBody>, re
 
 /// Unsigned health checks for load balancers and container engines. MinIO's paths are included because many
 /// configurations use them. A signed request to such a path addresses the bucket of that name.
-const HEALTH: [(&str, bool); 6] = [
-    ("/health/live", false),
-    ("/health/ready", true),
-    ("/minio/health/live", false),
-    ("/minio/health/ready", true),
-    ("/minio/health/cluster", true),
-    ("/minio/health/cluster/read", true),
-];
+const LIVE_PATHS: [&str; 2] = ["/health/live", "/minio/health/live"];
+const READY_PATHS: [&str; 4] =
+    ["/health/ready", "/minio/health/ready", "/minio/health/cluster", "/minio/health/cluster/read"];
 
 /// Responds to a health check: 200, or 503 if the process is not ready.
 fn health(gateway: &Gateway, parts: &http::request::Parts) -> Option<Reply> {
     let is_unsigned = !parts.headers.contains_key(http::header::AUTHORIZATION) && parts.uri.query().is_none();
-    let asked = HEALTH.iter().find(|(path, _)| *path == parts.uri.path());
-    let (_, wants_ready) = asked.filter(|_| is_unsigned && matches!(parts.method, Method::GET | Method::HEAD))?;
+    let wants_ready = READY_PATHS.contains(&parts.uri.path());
+    let is_check = wants_ready || LIVE_PATHS.contains(&parts.uri.path());
+    if !(is_check && is_unsigned && matches!(parts.method, Method::GET | Method::HEAD)) {
+        return None;
+    }
     let is_well = !wants_ready || gateway.is_ready.get();
     Some(Reply::empty(if is_well { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE }))
 }
@@ -159,7 +157,7 @@ async fn try_handle(
     let operation =
         operation.map_err(|error| if caller.mechanism.is_some() { error } else { Code::AccessDenied.into() });
     let operation = operation.inspect_err(|_| progress.resource = target.resource())?;
-    progress.name(operation.name(), &operation.api_name(&target));
+    progress.name(operation.name(), operation.api_name(&target));
     headers::refuse_unimplemented(&parts.headers).inspect_err(|_| progress.resource = target.resource())?;
     ignored_acls::drop_headers(gateway, operation, &target, &mut parts.headers).await;
     let need = permissions::of_request(operation, &target, &parts.headers, now_ms);

@@ -11,7 +11,6 @@ use types::names::BucketName;
 use crate::authorization::controls::NO_OWNERSHIP_CONTROLS;
 use crate::authorization::permissions;
 use crate::authorization::required::RequiredPermissions;
-use crate::body::receive;
 use crate::config::Config;
 use crate::errors::{Code, S3Error, S3Result};
 use crate::operations::call::Call;
@@ -26,8 +25,7 @@ const CONFIGURATION: Limits = Limits { bytes: 64 << 10, elements: 512 };
 /// `PUT /BUCKET`. Creating one's own bucket again succeeds, as in us-east-1.
 pub async fn bucket(call: &mut Call) -> S3Result<Reply> {
     let name = BucketName::new(call.target.bucket.as_deref().unwrap_or(""))?;
-    let payload = call.payload_or_empty()?;
-    let document = receive::document(payload, &call.parts.headers, CONFIGURATION.bytes, false).await?;
+    let document = call.small_body(CONFIGURATION.bytes).await?;
     let gateway = call.gateway.clone();
     let configured = read_configuration(&document, &gateway.config, call.need_mut());
     call.authorize_in_account(name.as_str()).await?;

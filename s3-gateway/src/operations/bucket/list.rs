@@ -55,6 +55,14 @@ impl Encoding {
         };
     }
 
+    /// Writes the `CommonPrefixes` of a listing.
+    pub fn prefixes(self, document: &mut Writer, prefixes: &[String]) {
+        for prefix in prefixes {
+            self.name(document.open("CommonPrefixes"), "Prefix", prefix);
+            document.close("CommonPrefixes");
+        }
+    }
+
     /// Says in the document that names are encoded.
     pub fn note(self, document: &mut Writer) {
         if self == Encoding::Url {
@@ -73,11 +81,8 @@ pub fn number_parameter(query: &Query, name: &str) -> S3Result<Option<usize>> {
         .parse()
         .map_err(|_| invalid_argument(name, text, format!("Provided {name} not an integer or within integer range")))?;
     if !(0..=i64::from(i32::MAX)).contains(&number) {
-        return Err(invalid_argument(
-            name,
-            text,
-            format!("Argument {name} must be an integer between 0 and 2147483647"),
-        ));
+        let why = format!("Argument {name} must be an integer between 0 and 2147483647");
+        return Err(invalid_argument(name, text, why));
     }
     Ok(usize::try_from(number).ok())
 }
@@ -153,14 +158,6 @@ impl Listing {
             document.close("Contents");
         }
     }
-
-    fn prefixes(&self, document: &mut Writer, prefixes: &[String]) {
-        for prefix in prefixes {
-            document.open("CommonPrefixes");
-            self.encoding.name(document, "Prefix", prefix);
-            document.close("CommonPrefixes");
-        }
-    }
 }
 
 /// Writes the object fields that all listings share.
@@ -190,7 +187,7 @@ pub async fn v1(call: &Call, merge: impl MergePage) -> S3Result<Reply> {
         listing.encoding.name(&mut document, "NextMarker", &page.next_after);
     }
     listing.contents(&mut document, &page, true);
-    listing.prefixes(&mut document, &page.common_prefixes);
+    listing.encoding.prefixes(&mut document, &page.common_prefixes);
     Ok(Reply::xml(document.finish("ListBucketResult")))
 }
 
@@ -218,7 +215,7 @@ pub async fn v2(call: &Call, merge: impl MergePage) -> S3Result<Reply> {
         listing.encoding.name(&mut document, "StartAfter", start_after);
     }
     listing.contents(&mut document, &page, query.get("fetch-owner") == Some("true"));
-    listing.prefixes(&mut document, &page.common_prefixes);
+    listing.encoding.prefixes(&mut document, &page.common_prefixes);
     Ok(Reply::xml(document.finish("ListBucketResult")))
 }
 
@@ -232,10 +229,8 @@ pub async fn versions(call: &Call) -> S3Result<Reply> {
     // Some clients begin with markers that are empty.
     let id_marker = query.get("version-id-marker").filter(|marker| !marker.is_empty());
     if id_marker.is_some() && key_marker.is_empty() {
-        return Err(S3Error::new(
-            Code::InvalidArgument,
-            "A version-id marker cannot be specified without a key marker.",
-        ));
+        let why = "A version-id marker cannot be specified without a key marker.";
+        return Err(S3Error::new(Code::InvalidArgument, why));
     }
     let page = match call.gateway.objects.list_versions(&listing.bucket, &listing.query(key_marker), id_marker).await {
         Err(ObjectError::NoSuchVersion) => {
@@ -263,6 +258,6 @@ pub async fn versions(call: &Call) -> S3Result<Reply> {
         }
         document.owner("Owner", object_owner(&listing.bucket, &row.object.owner)).close(element);
     }
-    listing.prefixes(&mut document, &page.common_prefixes);
+    listing.encoding.prefixes(&mut document, &page.common_prefixes);
     Ok(Reply::xml(document.finish("ListVersionsResult")))
 }

@@ -13,7 +13,7 @@ use s3_client::xml::read::{self, Element, Limits};
 use s3_client::xml::write::Writer;
 use types::names::ObjectKey;
 
-use crate::body::hashing::Hashes;
+use crate::body::hashing::{Hashes, WantedHashes};
 use crate::body::{default_checksum, receive};
 use crate::errors::{Code, S3Error, S3Result};
 use crate::operations::bucket::list::PAGE_MAX;
@@ -42,7 +42,7 @@ pub async fn complete(call: &mut Call) -> S3Result<Reply> {
     let bucket = call.bucket().await?;
     let payload = call.payload()?;
     // Checksum headers of this request speak of the object, not of the document.
-    let document = receive::document(payload, &without_checksums(&call.parts.headers), DOCUMENT.bytes, false).await?;
+    let document = receive::document(payload, &without_checksums(&call.parts.headers), DOCUMENT.bytes).await?;
     finish(call, bucket, read_document(&document)?).await
 }
 
@@ -255,7 +255,7 @@ fn whole_checksum(upload: &UploadInfo, chosen: &[&PartInfo]) -> S3Result<BTreeMa
             base64_encode(&whole.ok_or(Code::InternalError)?)
         }
         _ => {
-            let mut hashes = Hashes::new(false, false, Some(kind));
+            let mut hashes = Hashes::new(WantedHashes { md5: false, sha256: false, kind: Some(kind) });
             for value in &raw {
                 hashes.update(value);
             }
@@ -275,10 +275,8 @@ fn check_announced(call: &Call, whole: &BTreeMap<String, String>, whole_type: &s
     for kind in KINDS {
         let Some(given) = call.header(kind.header())? else { continue };
         let Some(known) = whole.get(kind.name()) else {
-            return Err(S3Error::new(
-                Code::InvalidRequest,
-                "The checksum type of this request is not the one the upload was created with.",
-            ));
+            let why = "The checksum type of this request is not the one the upload was created with.";
+            return Err(S3Error::new(Code::InvalidRequest, why));
         };
         // A composite may be given without its count of parts.
         let bare = known.split_once('-').map_or(known.as_str(), |(value, _)| value);

@@ -122,11 +122,7 @@ pub async fn list_uploads(call: &Call) -> S3Result<Reply> {
         }
         document.close("Upload");
     }
-    for prefix in &page.common_prefixes {
-        document.open("CommonPrefixes");
-        encoding.name(&mut document, "Prefix", prefix);
-        document.close("CommonPrefixes");
-    }
+    encoding.prefixes(&mut document, &page.common_prefixes);
     Ok(Reply::xml(document.finish("ListMultipartUploadsResult")))
 }
 

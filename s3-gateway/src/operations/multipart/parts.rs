@@ -5,6 +5,7 @@ use s3_client::xml::write::Writer;
 use crate::body::default_checksum::DefaultChecksum;
 use crate::body::receive;
 use crate::errors::{Code, S3Error, S3Result};
+use crate::gateway::Gateway;
 use crate::operations::bucket::list::{Encoding, PAGE_MAX, number_parameter};
 use crate::operations::call::Call;
 use crate::operations::encryption;
@@ -36,21 +37,13 @@ pub async fn upload(call: &mut Call) -> S3Result<Reply> {
             ),
         ));
     }
-    let gateway = call.gateway.clone();
     let mut writer = call.gateway.objects.class_writer(&bucket, &upload.meta.storage_class).await?;
     encryption::begin_part(call, &bucket, &upload, number, &mut writer).await?;
     let mut payload = call.payload()?;
     let default = DefaultChecksum::of_part(upload_kind);
-    let received = receive::into_writer(
-        &gateway.platform,
-        &gateway.md5_queue,
-        &mut payload,
-        &mut writer,
-        &expected,
-        upload_kind,
-        default,
-    )
-    .await?;
+    let Gateway { platform, md5_queue, .. } = &*call.gateway;
+    let received =
+        receive::into_writer(platform, md5_queue, &mut payload, &mut writer, &expected, upload_kind, default).await?;
     let objects = &call.gateway.objects;
     let part = objects.put_part(&bucket, &key, &upload_id, number, writer, received.etag, received.checksums).await?;
     let mut reply = Reply::ok().with("etag", &format!("\"{}\"", part.etag));

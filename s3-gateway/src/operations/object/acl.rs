@@ -8,7 +8,6 @@ use proto::version::ObjectUpdate;
 
 use super::versioning;
 use crate::authorization::controls;
-use crate::body::receive;
 use crate::errors::{Code, S3Error, S3Result, invalid_argument};
 use crate::operations::call::Call;
 use crate::protocol::acl_request;
@@ -35,8 +34,7 @@ pub async fn get(call: &Call) -> S3Result<Reply> {
 /// `PUT /BUCKET[/KEY]?acl`. Where ACLs are disabled the private one is still accepted: s3cmd sets it when it copies.
 pub async fn put(call: &mut Call) -> S3Result<Reply> {
     call.bucket().await?;
-    let payload = call.payload_or_empty()?;
-    let document = receive::document(payload, &call.parts.headers, acl_request::DOCUMENT.bytes, false).await?;
+    let document = call.small_body(acl_request::DOCUMENT.bytes).await?;
     let (bucket, objects) = (call.fresh_bucket().await?, &call.gateway.objects);
     if call.target.key.is_none() {
         if let Some(acl) = replacement(call, &bucket, &bucket.owner, &document).await? {

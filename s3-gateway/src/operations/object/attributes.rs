@@ -1,6 +1,5 @@
 //! GetObjectAttributes.
 
-use http::StatusCode;
 use s3_client::dates;
 use s3_client::xml::write::Writer;
 
@@ -59,7 +58,6 @@ pub async fn get(call: &Call) -> S3Result<Reply> {
         document.number("ObjectSize", info.size);
     }
     let mut reply = Reply::xml(document.finish("GetObjectAttributesResponse"));
-    reply.status = StatusCode::OK;
     headers::set(&mut reply.headers, "last-modified", &dates::http_date(info.modified_ms));
     Ok(versioning::with_id(reply, &bucket, &info))
 }
@@ -75,10 +73,8 @@ fn wanted(call: &Call) -> S3Result<Vec<String>> {
         }
     }
     if wanted.is_empty() {
-        return Err(S3Error::new(
-            Code::InvalidRequest,
-            "Missing required header for this request: x-amz-object-attributes",
-        ));
+        let why = "Missing required header for this request: x-amz-object-attributes";
+        return Err(S3Error::new(Code::InvalidRequest, why));
     }
     Ok(wanted)
 }

@@ -52,16 +52,15 @@ pub async fn object(call: &mut Call) -> S3Result<Reply> {
         let keeps_digests = info.parts.is_empty() && wanted_kind.or(stored_kind) == stored_kind;
         let can_share = may_share && keeps_digests && objects.can_share(info, &bucket, &meta.storage_class).await?;
         let made = if can_share && encryption::share_key(call, &bucket, info, &mut meta).await? {
-            set_digests(&mut meta, Received { etag: info.meta.etag.clone(), checksums: info.meta.checksums.clone() });
+            Received { etag: info.meta.etag.clone(), checksums: info.meta.checksums.clone() }.store_in(&mut meta);
             objects.put_shared(&bucket, &key, info, meta, &conditions).await
         } else {
             let mut writer = objects.class_writer(&bucket, &meta.storage_class).await?;
             encryption::begin_object(call, &bucket, &mut meta, &mut writer).await?;
             let kind = wanted_kind.or(stored_kind);
-            set_digests(
-                &mut meta,
-                stream(call, info, 0..info.size, &mut writer, kind, DefaultChecksum::of_object(kind)).await?,
-            );
+            stream(call, info, 0..info.size, &mut writer, kind, DefaultChecksum::of_object(kind))
+                .await?
+                .store_in(&mut meta);
             objects.put(&bucket, &key, writer, meta, &conditions).await
         };
         match made {
@@ -142,13 +141,6 @@ async fn copied_meta(call: &Call, bucket: &BucketInfo, source: &ObjectInfo) -> S
         meta.tags = source.meta.tags.clone();
     }
     Ok(meta)
-}
-
-fn set_digests(meta: &mut ObjectMeta, digests: Received) {
-    (meta.etag, meta.checksums) = (digests.etag, digests.checksums);
-    if !meta.checksums.is_empty() {
-        meta.checksum_type = checksum::FULL_OBJECT.to_owned();
-    }
 }
 
 fn result(made: &ObjectInfo) -> Reply {
@@ -305,8 +297,7 @@ async fn stream(
 ) -> S3Result<Received> {
     let mut left = range.end - range.start;
     let mut reader = call.gateway.objects.open(info, range);
-    let mut pipeline =
-        HashPipeline::new(&call.gateway.platform, &call.gateway.md5_queue, Hashes::new(true, false, kind), kind);
+    let mut pipeline = HashPipeline::new(&call.gateway.platform, &call.gateway.md5_queue, Hashes::for_etag(kind), kind);
     while left > 0 {
         let short = || S3Error::new(Code::InternalError, "The source is shorter than its size");
         let piece: Bytes = reader.next().await?.ok_or_else(short)?;

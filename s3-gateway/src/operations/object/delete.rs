@@ -53,7 +53,8 @@ struct Wanted {
 pub async fn many(call: &mut Call) -> S3Result<Reply> {
     let bucket = call.fresh_bucket().await?;
     let payload = call.payload()?;
-    let document = receive::document(payload, &call.parts.headers, DOCUMENT.bytes, true).await?;
+    receive::require_digest(&call.parts.headers)?;
+    let document = receive::document(payload, &call.parts.headers, DOCUMENT.bytes).await?;
     let (quiet, wanted) = read_document(&document)?;
     let (shared, bucket) = (&*call, &bucket);
     let results: Vec<(Wanted, S3Result<Option<String>>)> = futures_util::stream::iter(wanted)

@@ -138,10 +138,8 @@ pub fn part_checksum(info: &ObjectInfo, value: &str) -> BTreeMap<String, String>
 fn piece(call: &Call, info: &ObjectInfo) -> S3Result<SelectedRange> {
     let (range_header, if_range) = (call.header("range")?, call.header("if-range")?);
     if call.target.query.get("partNumber").is_some() && range_header.is_some() {
-        return Err(S3Error::new(
-            Code::InvalidRequest,
-            "Cannot specify both Range header and partNumber query parameter",
-        ));
+        let why = "Cannot specify both Range header and partNumber query parameter";
+        return Err(S3Error::new(Code::InvalidRequest, why));
     }
     if let Some(number) = part_number(&call.target.query)? {
         return part(info, number);

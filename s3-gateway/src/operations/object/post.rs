@@ -14,8 +14,8 @@ use crate::body::receive;
 use crate::errors::{Code, S3Error, S3Result};
 use crate::operations::call::Call;
 use crate::operations::encryption;
+use crate::protocol::headers;
 use crate::protocol::reply::Reply;
-use crate::protocol::{checksum, headers};
 
 /// The file on its way.
 pub struct Upload {
@@ -77,11 +77,7 @@ async fn store(
             .field("MinSizeAllowed", least.to_string()));
     }
     let received = receiver.finish().await?;
-    meta.etag = received.etag;
-    meta.checksums = received.checksums;
-    if !meta.checksums.is_empty() {
-        meta.checksum_type = checksum::FULL_OBJECT.to_owned();
-    }
+    received.store_in(&mut meta);
     match call.gateway.objects.put(&bucket, &key, writer, meta, &conditions).await {
         Ok(info) => Ok((bucket, info)),
         Err(error) => Err(put::refusal(call, error, &bucket, &key, &conditions).await),

@@ -8,10 +8,11 @@ use super::write;
 use crate::body::default_checksum::DefaultChecksum;
 use crate::body::receive;
 use crate::errors::{Code, S3Error, S3Result};
+use crate::gateway::Gateway;
 use crate::operations::call::Call;
 use crate::operations::encryption;
+use crate::protocol::headers;
 use crate::protocol::reply::Reply;
-use crate::protocol::{checksum, headers};
 
 /// `PUT /BUCKET/KEY`.
 pub async fn object(call: &mut Call) -> S3Result<Reply> {
@@ -20,26 +21,14 @@ pub async fn object(call: &mut Call) -> S3Result<Reply> {
     let key = call.key()?;
     let bucket = call.bucket().await?;
     let mut meta = write::requested_meta(call, &bucket).await?;
-    let gateway = call.gateway.clone();
     let mut writer = call.gateway.objects.class_writer(&bucket, &meta.storage_class).await?;
     encryption::begin_object(call, &bucket, &mut meta, &mut writer).await?;
     let mut payload = call.payload()?;
     let default = DefaultChecksum::of_object(expected.announced.kind);
-    let received = receive::into_writer(
-        &gateway.platform,
-        &gateway.md5_queue,
-        &mut payload,
-        &mut writer,
-        &expected,
-        None,
-        default,
-    )
-    .await?;
-    meta.etag = received.etag;
-    meta.checksums = received.checksums;
-    if !meta.checksums.is_empty() {
-        meta.checksum_type = checksum::FULL_OBJECT.to_owned();
-    }
+    let Gateway { platform, md5_queue, .. } = &*call.gateway;
+    let received =
+        receive::into_writer(platform, md5_queue, &mut payload, &mut writer, &expected, None, default).await?;
+    received.store_in(&mut meta);
     let info = call.gateway.objects.put(&bucket, &key, writer, meta, &conditions).await;
     let info = match info {
         Ok(info) => info,

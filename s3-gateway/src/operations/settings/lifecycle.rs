@@ -29,10 +29,8 @@ pub async fn put(call: &mut Call, bucket: &BucketInfo) -> S3Result<Reply> {
     let named = call.header(MINIMUM_SIZE)?.unwrap_or(minimum_size_name(false));
     let archives_small = named == minimum_size_name(true);
     if named != minimum_size_name(archives_small) {
-        return Err(S3Error::new(
-            Code::InvalidRequest,
-            format!("Invalid TransitionDefaultMinimumObjectSize found: {named}"),
-        ));
+        let why = format!("Invalid TransitionDefaultMinimumObjectSize found: {named}");
+        return Err(S3Error::new(Code::InvalidRequest, why));
     }
     let root = call.document("LifecycleConfiguration", &DOCUMENT).await?;
     let lifecycle = Lifecycle { archives_small, ..lifecycle_rules::read(root)? };

@@ -30,11 +30,8 @@ pub fn read(mut root: Element) -> S3Result<Lifecycle> {
             return Err(invalid_argument("ID", &rule.id, "ID length should not exceed allowed limit of 255"));
         }
         if !ids.insert(rule.id.clone()) {
-            return Err(invalid_argument(
-                "ID",
-                &rule.id,
-                "Rule ID must be unique. Found same ID for more than one rule",
-            ));
+            let why = "Rule ID must be unique. Found same ID for more than one rule";
+            return Err(invalid_argument("ID", &rule.id, why));
         }
         match element.required("Status")?.text.trim() {
             "Enabled" => rules.push(rule),
@@ -120,19 +117,13 @@ fn read_action(element: &Element, days_name: &str) -> S3Result<LifecycleAction> 
     let days = count(element, days_name, if class.is_some() { 0 } else { 1 })?;
     let date_ms = element.read("Date", dates::parse_rfc3339)?;
     if date_ms.is_some_and(|date_ms| date_ms % DAY_MS != 0) {
-        return Err(invalid_argument(
-            "Date",
-            element.child_text("Date").unwrap_or(""),
-            "'Date' must be at midnight GMT",
-        ));
+        let why = "'Date' must be at midnight GMT";
+        return Err(invalid_argument("Date", element.child_text("Date").unwrap_or(""), why));
     }
     let newer_versions = count(element, KEPT, 1)?.unwrap_or(0);
     if newer_versions > KEPT_VERSIONS_MAX {
-        return Err(invalid_argument(
-            KEPT,
-            &newer_versions.to_string(),
-            "At most 100 noncurrent versions can be kept.",
-        ));
+        let why = "At most 100 noncurrent versions can be kept.";
+        return Err(invalid_argument(KEPT, &newer_versions.to_string(), why));
     }
     // MinIO's rules may keep a number of versions without naming days.
     require(days.is_some() != date_ms.is_some() || newer_versions > 0)?;

@@ -40,11 +40,8 @@ async fn check(
     LogDestination { bucket, prefix, .. }: &LogDestination,
 ) -> S3Result<()> {
     if prefix.len() > PREFIX_LEN_MAX {
-        return Err(invalid_argument(
-            "TargetPrefix",
-            prefix,
-            format!("The prefix has more than {PREFIX_LEN_MAX} bytes."),
-        ));
+        let why = format!("The prefix has more than {PREFIX_LEN_MAX} bytes.");
+        return Err(invalid_argument("TargetPrefix", prefix, why));
     }
     let invalid = || S3Error::from(Code::InvalidTargetBucketForLogging).field("TargetBucket", bucket);
     let need = permissions::to_write_logs(prefix);

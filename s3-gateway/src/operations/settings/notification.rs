@@ -80,11 +80,8 @@ fn read_rule(element: &Element) -> S3Result<NotificationRule> {
             "prefix" if rule.prefix.is_empty() => &mut rule.prefix,
             "suffix" if rule.suffix.is_empty() => &mut rule.suffix,
             _ => {
-                return Err(invalid_argument(
-                    "FilterRule.Name",
-                    name,
-                    "A filter has at most one prefix and one suffix.",
-                ));
+                let why = "A filter has at most one prefix and one suffix.";
+                return Err(invalid_argument("FilterRule.Name", name, why));
             }
         };
         // S3 wants them URL-encoded, like the keys in events.

@@ -11,7 +11,6 @@ use s3_client::xml::write::Writer;
 
 use crate::accounts::bindings::NamedAccounts;
 use crate::authorization::controls;
-use crate::body::receive;
 use crate::errors::{Code, S3Error, S3Result};
 use crate::operations::call::Call;
 use crate::protocol::reply::Reply;
@@ -67,8 +66,7 @@ async fn store(call: &Call, bucket: &BucketInfo, text: Option<Bytes>, bindings: 
 }
 
 async fn read_text(call: &mut Call) -> S3Result<String> {
-    let payload = call.payload_or_empty()?;
-    match receive::document(payload, &call.parts.headers, LEN_MAX, false).await {
+    match call.small_body(LEN_MAX).await {
         Err(error) if error.code == Code::MalformedXML => Err(S3Error::new(
             Code::MalformedPolicy,
             format!("The policy exceeds the maximum allowed size of {LEN_MAX} bytes"),
