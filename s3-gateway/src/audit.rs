@@ -14,7 +14,6 @@ use crate::config::Config;
 use crate::errors::{Code, S3Error, S3Result};
 use crate::protocol::target::RequestTarget;
 
-/// The IAM and STS parameters that are recorded.
 const IAM_PARAMETERS: [&str; 13] = [
     "UserName",
     "GroupName",
@@ -46,7 +45,6 @@ pub fn begin<B>(
     pending.map_err(|error| S3Error::new(Code::ServiceUnavailable, error.to_string()))
 }
 
-/// Records the authenticated sender.
 pub fn note_sender(note: &AuditNote, identity: &Identity) {
     note.edit(|record| {
         if !identity.access_key.is_empty() {

@@ -15,7 +15,6 @@ use serde::Deserialize;
 use telemetry::audit::config::AuditConfig;
 use telemetry::trace::span::TraceSink;
 
-/// Settings of the S3 gateway.
 #[derive(Clone, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Config {
@@ -90,10 +89,8 @@ pub struct Config {
 /// The ciphers of objects, by their names in the configuration.
 #[derive(Clone, Copy, Deserialize)]
 pub enum Cipher {
-    /// AES-256-GCM.
     #[serde(rename = "aes-256-gcm")]
     Aes256Gcm,
-    /// SM4-GCM.
     #[serde(rename = "sm4-gcm")]
     Sm4Gcm,
 }
@@ -184,17 +181,14 @@ impl Config {
         self.domains.retain(|domain| !domain.is_empty());
     }
 
-    /// Time for a head.
     pub fn header_timeout(&self) -> Duration {
         Duration::from_secs(self.header_timeout_s)
     }
 
-    /// Time between requests.
     pub fn idle_timeout(&self) -> Duration {
         Duration::from_secs(self.idle_timeout_s)
     }
 
-    /// Time a body may stand still.
     pub fn body_timeout(&self) -> Duration {
         Duration::from_secs(self.body_timeout_s)
     }

@@ -18,7 +18,6 @@ macro_rules! codes {
         pub enum Code { $($name,)* }
 
         impl Code {
-            /// The code's text.
             pub fn name(self) -> &'static str {
                 match self { $(Code::$name => [$($text,)? stringify!($name)][0],)* }
             }
@@ -26,7 +25,6 @@ macro_rules! codes {
             pub fn status(self) -> u16 {
                 match self { $(Code::$name => $status,)* }
             }
-            /// The default message.
             pub fn message(self) -> &'static str {
                 match self { $(Code::$name => $message,)* }
             }
@@ -142,12 +140,9 @@ codes! {
     ValidationError 400 "The request is too long.";
 }
 
-/// An error response.
 #[derive(Debug)]
 pub struct S3Error {
-    /// What happened.
     pub code: Code,
-    /// The human-readable message.
     pub message: Cow<'static, str>,
     /// Elements of the error document beyond the usual ones.
     pub fields: Vec<(&'static str, String)>,
@@ -155,23 +150,19 @@ pub struct S3Error {
     pub headers: Vec<(&'static str, String)>,
 }
 
-/// What a handler gives.
 pub type S3Result<T> = Result<T, S3Error>;
 
 impl S3Error {
-    /// The code with a text of its own.
     pub fn new(code: Code, message: impl Into<Cow<'static, str>>) -> S3Error {
         S3Error { code, message: message.into(), fields: Vec::new(), headers: Vec::new() }
     }
 
-    /// Adds an element to the document.
     #[must_use]
     pub fn field(mut self, name: &'static str, value: impl Into<String>) -> S3Error {
         self.fields.push((name, value.into()));
         self
     }
 
-    /// Adds a header to the response.
     #[must_use]
     pub fn header(mut self, name: &'static str, value: impl Into<String>) -> S3Error {
         self.headers.push((name, value.into()));
@@ -197,7 +188,6 @@ impl From<Code> for S3Error {
     }
 }
 
-/// The error for an invalid query parameter or header.
 pub fn invalid_argument(name: &str, value: &str, message: impl Into<Cow<'static, str>>) -> S3Error {
     S3Error::new(Code::InvalidArgument, message).field("ArgumentName", name).field("ArgumentValue", value)
 }

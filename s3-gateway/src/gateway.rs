@@ -33,31 +33,22 @@ const BUDGET_DEFAULT: u64 = 256 << 20;
 
 /// The gateway of one reactor. [`Gateway::for_other_reactor`] names what the gateways of a process share.
 pub struct Gateway {
-    /// Clock, tasks, network and disks.
     pub platform: Platform,
-    /// The object layer.
     pub objects: Objects,
     /// Wraps the data keys of SSE-S3 and SSE-KMS objects.
     pub key_service: Box<dyn KeyService>,
-    /// Its settings.
     pub config: Config,
-    /// Checks signatures.
     pub verifier: Verifier,
     /// Accounts, keys and sessions.
     pub directory: Directory,
-    /// The keys of identity providers.
     pub issuers: Issuers,
     /// Held while an account is changed, so that this gateway's requests do not make each other retry.
     pub iam_changes: Arc<tokio::sync::Mutex<()>>,
     /// Batches MD5 across the bodies in flight.
     pub md5_queue: Md5Queue,
-    /// Its metrics.
     pub metrics: Shared<Metrics>,
-    /// Lines of access logs that are not written yet.
     pub access_log: RefCell<LogBuffer>,
-    /// Its connections.
     pub limiter: ConnectionLimiter,
-    /// The shutdown signal.
     pub stop: Stop,
     /// The readiness that health checks report.
     pub is_ready: Shared<bool>,
@@ -70,7 +61,6 @@ pub struct Gateway {
 }
 
 impl Gateway {
-    /// A gateway in front of `objects`.
     pub fn new(platform: &Platform, objects: Objects, config: Config, stop: Stop) -> Gateway {
         let mut random = [0; 32];
         platform.random().fill(&mut random);

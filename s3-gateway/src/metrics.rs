@@ -7,13 +7,11 @@ use std::fmt::Write;
 const BOUNDS_US: [u64; 12] =
     [100, 250, 500, 1_000, 2_500, 5_000, 10_000, 50_000, 100_000, 500_000, 1_000_000, 10_000_000];
 
-/// Counters since the start.
 #[derive(Clone, Default)]
 pub struct Metrics {
     requests: BTreeMap<(&'static str, u16), u64>,
     latency: [u64; BOUNDS_US.len() + 1],
     latency_sum_us: u64,
-    /// Connections open now.
     pub connections: u64,
     /// Requests in flight now.
     pub in_flight: u64,
@@ -24,7 +22,6 @@ pub struct Metrics {
 }
 
 impl Metrics {
-    /// A request has ended.
     pub fn count(&mut self, operation: &'static str, status: u16, took_us: u64) {
         *self.requests.entry((operation, status)).or_default() += 1;
         let bucket = BOUNDS_US.iter().position(|bound| took_us <= *bound).unwrap_or(BOUNDS_US.len());
@@ -32,7 +29,6 @@ impl Metrics {
         self.latency_sum_us = self.latency_sum_us.saturating_add(took_us);
     }
 
-    /// Everything in Prometheus' text format.
     pub fn render(&self) -> String {
         let mut out = String::new();
         out.push_str("# HELP bixi_s3_requests_total S3 requests by operation and HTTP status.\n");

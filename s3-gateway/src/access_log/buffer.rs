@@ -12,15 +12,12 @@ const BYTES_MAX: usize = 32 << 20;
 pub struct LogStream {
     /// The name of the bucket that the requests went to.
     pub source: String,
-    /// Its owner.
     pub owner: String,
-    /// Where the object goes.
     pub destination: LogDestination,
     /// Days since 1970: an object holds the requests of one day only.
     pub day: u64,
 }
 
-/// Lines by stream.
 #[derive(Default)]
 pub struct LogBuffer {
     streams: BTreeMap<LogStream, String>,
@@ -30,7 +27,6 @@ pub struct LogBuffer {
 }
 
 impl LogBuffer {
-    /// Adds whole lines.
     pub fn push(&mut self, stream: LogStream, lines: &str) {
         if self.bytes + lines.len() > BYTES_MAX {
             self.dropped += lines.lines().count() as u64;
@@ -45,7 +41,6 @@ impl LogBuffer {
         self.bytes > BYTES_MAX / 8
     }
 
-    /// Empties it.
     pub fn take(&mut self) -> BTreeMap<LogStream, String> {
         self.bytes = 0;
         std::mem::take(&mut self.streams)

@@ -10,10 +10,8 @@ use crate::errors::{Code, S3Error, S3Result};
 /// Bounds of a BucketLoggingStatus.
 pub const DOCUMENT: Limits = Limits { bytes: 64 << 10, elements: 1024 };
 
-/// What a BucketLoggingStatus asks for.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LogDestination {
-    /// The name of the bucket that gets the logs.
     pub bucket: String,
     /// The beginning of their keys.
     pub prefix: String,

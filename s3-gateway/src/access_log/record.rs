@@ -31,9 +31,7 @@ pub struct AccessRecord {
     pub requester: Option<String>,
     /// S3's error code, if it failed.
     pub error: Option<&'static str>,
-    /// The headers of its response.
     pub response: HeaderMap,
-    /// What it is aimed at.
     pub object: LoggedObject,
     /// Of a copy, which also gets a line in the log of its source.
     pub copy_source: Option<LoggedObject>,
@@ -41,19 +39,15 @@ pub struct AccessRecord {
     pub deletions: Vec<LoggedDeletion>,
 }
 
-/// The bucket, key and version in a line.
 pub struct LoggedObject {
-    /// The bucket whose log gets the line.
     pub bucket: String,
     /// None for the bucket itself.
     pub key: Option<String>,
-    /// The version id that the request names.
     pub version: Option<String>,
 }
 
 /// One key of a DeleteObjects.
 pub struct LoggedDeletion {
-    /// What was to be deleted.
     pub object: LoggedObject,
     /// Why it was not.
     pub error: Option<Code>,
@@ -89,7 +83,6 @@ impl AccessRecord {
         (!has_no_logging).then(|| AccessRecord::new(clock, parts, target))
     }
 
-    /// Of a request that has just been received.
     pub fn new(clock: &Clock, parts: &Parts, target: &RequestTarget) -> Box<AccessRecord> {
         Box::new(AccessRecord {
             parts: parts.clone(),

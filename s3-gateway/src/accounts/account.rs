@@ -12,10 +12,8 @@ use proto::account::{AccountPage, AccountRow, ChangeAccount, EntityEntry};
 use super::entity::{Entity, Kind};
 use super::sender::Identity;
 
-/// An account.
 #[derive(Clone)]
 pub struct Account {
-    /// Its number.
     pub id: AccountId,
     /// Its name and generation. The name is empty until the first entity is stored.
     pub row: AccountRow,
@@ -41,12 +39,10 @@ impl Account {
         format!("arn:aws:iam::{}:{}{path}{name}", self.id, kind.word())
     }
 
-    /// An entity by its name.
     pub fn named(&self, kind: Kind, name: &str) -> Option<&Rc<Entity>> {
         self.by_name.get(&kind.row_name(name))
     }
 
-    /// An entity by its unique id.
     pub fn with_id(&self, id: &str) -> Option<&Rc<Entity>> {
         self.by_id.get(id)
     }
@@ -72,7 +68,6 @@ impl Account {
         [Kind::User, Kind::Group, Kind::Role].into_iter().flat_map(|kind| self.all(kind))
     }
 
-    /// The built-in policies.
     pub fn builtin(&self) -> &[Rc<Entity>] {
         &self.builtin
     }
@@ -86,7 +81,6 @@ impl Account {
         self.by_id.insert(entity.id.clone(), entity);
     }
 
-    /// Removes the entity with this id.
     pub fn remove(&mut self, id: &str) {
         let Some(entity) = self.by_id.remove(id) else { return };
         self.by_name.remove(&entity.row_name());

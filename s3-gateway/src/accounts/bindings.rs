@@ -37,7 +37,6 @@ impl NamedAccounts {
         Ok(NamedAccounts(accounts))
     }
 
-    /// Only this account.
     pub fn only(account: &Rc<Account>) -> NamedAccounts {
         NamedAccounts(BTreeMap::from([(account.id, account.clone())]))
     }

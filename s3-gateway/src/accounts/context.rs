@@ -11,16 +11,11 @@ use s3_client::dates;
 use super::peer::Peer;
 use super::sender::Identity;
 
-/// The `aws:` keys of one request.
 #[derive(Clone, Copy)]
 pub struct GlobalContext<'a> {
-    /// The sender.
     pub identity: &'a Identity,
-    /// Its connection.
     pub peer: Peer,
-    /// The request's headers.
     pub headers: &'a HeaderMap,
-    /// The gateway's region.
     pub region: &'a str,
     /// Milliseconds since 1970.
     pub now_ms: u64,
@@ -33,12 +28,10 @@ impl Context for GlobalContext<'_> {
 }
 
 impl<'a> GlobalContext<'a> {
-    /// Of a request that `identity` has sent.
     pub fn new(identity: &'a Identity, parts: &'a Parts, region: &'a str, now_ms: u64) -> GlobalContext<'a> {
         GlobalContext { identity, peer: Peer::of(parts), headers: &parts.headers, region, now_ms }
     }
 
-    /// A header's value.
     pub fn header(&self, name: &str) -> Option<Cow<'_, str>> {
         self.headers.get(name).map(|value| String::from_utf8_lossy(value.as_bytes()))
     }

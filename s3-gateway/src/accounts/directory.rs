@@ -57,7 +57,6 @@ pub struct Directory {
 }
 
 impl Directory {
-    /// With empty caches.
     pub fn new(objects: &Objects, clock: &Clock) -> Directory {
         Directory {
             objects: objects.clone(),

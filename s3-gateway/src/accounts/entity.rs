@@ -52,7 +52,6 @@ impl Kind {
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Entity {
-    /// What it is.
     pub kind: Kind,
     /// As its creator spelt it.
     pub name: String,
@@ -66,17 +65,13 @@ pub struct Entity {
     pub created_ms: u64,
     /// Of a role or policy.
     pub description: Option<String>,
-    /// Keys to values.
     pub tags: BTreeMap<String, String>,
-    /// Inline policies by name.
     pub inline: BTreeMap<String, Document>,
     /// ARNs of attached managed policies.
     pub attached: BTreeSet<String>,
-    /// The ARN of the permissions boundary.
     pub boundary: Option<String>,
     /// Ids of a user's groups.
     pub groups: BTreeSet<String>,
-    /// Access keys by id.
     pub keys: BTreeMap<String, Key>,
     /// Who may assume a role.
     pub trust: Document,
@@ -105,7 +100,6 @@ pub struct Entity {
     pub thumbprints: Vec<String>,
 }
 
-/// An access key.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Key {
     /// Sealed under the cluster secret, in base64.
@@ -118,10 +112,8 @@ pub struct Key {
     pub policy: Option<Document>,
 }
 
-/// A version of a managed policy.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Version {
-    /// Its text.
     pub document: Document,
     /// Milliseconds since 1970.
     pub created_ms: u64,
@@ -142,7 +134,6 @@ impl Document {
         Document { text: text.to_owned(), parsed: OnceCell::new() }
     }
 
-    /// The text.
     pub fn text(&self) -> &str {
         &self.text
     }

@@ -51,20 +51,17 @@ impl Slot {
     }
 }
 
-/// The cache.
 pub struct Issuers {
     egress: Egress,
     clock: Clock,
     slots: RefCell<LruCache<String, Rc<Slot>>>,
 }
 
-/// Decodes the base64 of JSON web tokens and keys.
 pub fn base64url(text: &str) -> Option<Vec<u8>> {
     URL_SAFE_NO_PAD.decode(text.trim_end_matches('=')).ok()
 }
 
 impl Issuers {
-    /// Empty.
     pub fn new(egress: Egress, clock: &Clock) -> Issuers {
         Issuers { egress, clock: clock.clone(), slots: RefCell::new(LruCache::new(ISSUERS_MAX)) }
     }

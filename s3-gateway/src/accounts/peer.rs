@@ -14,20 +14,17 @@ use policy::network::Network;
 pub struct Peer {
     /// None on a local socket, and where a proxy gave no valid address.
     pub address: Option<IpAddr>,
-    /// Whether the client used TLS.
     pub is_secure: bool,
     /// `1.2` or `1.3`; none without TLS, and behind a proxy.
     pub tls_version: Option<&'static str>,
 }
 
 impl Peer {
-    /// The other end of a connection.
     pub fn of_stream(stream: &Stream) -> Peer {
         let tls_version = stream.tls_version();
         Peer { address: parse_address(&stream.peer_addr()), is_secure: tls_version.is_some(), tls_version }
     }
 
-    /// The client of a request.
     pub fn of(parts: &Parts) -> Peer {
         parts.extensions.get().copied().unwrap_or_default()
     }

@@ -15,7 +15,6 @@ use super::token::Token;
 pub struct Identity {
     /// The name of its account, which is the account's canonical ID.
     pub user: String,
-    /// The key that signed.
     pub access_key: String,
     /// It is the cluster's root, which operates all accounts.
     pub is_root: bool,
@@ -35,7 +34,6 @@ pub struct Identity {
 pub struct Credential {
     /// Whom a right signature proves.
     pub identity: Identity,
-    /// The secret access key.
     pub secret: Secret<String>,
 }
 

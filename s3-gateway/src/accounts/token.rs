@@ -7,16 +7,13 @@ use serde::{Deserialize, Serialize};
 
 use super::entity::Document;
 
-/// What a session is.
 #[derive(Serialize, Deserialize)]
 pub struct Token {
-    /// The secret access key.
     pub secret: String,
     /// The id of the account that it acts for.
     pub account: u64,
     /// Whose rights it has at most.
     pub subject: Subject,
-    /// The inline session policy.
     pub policy: Option<Document>,
     /// ARNs of managed session policies.
     pub policy_arns: Vec<String>,

@@ -11,7 +11,6 @@ use s3_client::uri;
 
 use super::signature::{Authorization, SignatureLocation};
 
-/// How path and query are spelt.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Spelling {
     /// Decoded, then encoded by the rule.

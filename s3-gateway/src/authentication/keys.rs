@@ -21,7 +21,6 @@ struct Entry {
     key: Secret<[u8; 32]>,
 }
 
-/// The cache.
 pub struct SigningKeys {
     entries: RefCell<LruCache<String, Entry>>,
 }

@@ -56,9 +56,7 @@ impl Mechanism {
 
 /// A request whose signature was verified, or that has none and is anonymous. Only this module makes one.
 pub struct Authenticated {
-    /// The sender.
     pub identity: Identity,
-    /// What the signature says about the body.
     pub payload: SignedPayload,
     /// None if the request is anonymous.
     pub mechanism: Option<Mechanism>,
@@ -113,7 +111,6 @@ impl Verifier {
         }
     }
 
-    /// As a gateway's settings ask.
     pub fn of_gateway(config: &Config) -> Verifier {
         Verifier {
             takes_version_2: config.signature_v2,

@@ -22,7 +22,6 @@ enum Condition {
     Length(u64, u64),
 }
 
-/// A parsed policy, not checked yet.
 #[derive(Debug)]
 pub struct PolicyDocument {
     ends_ms: u64,

@@ -18,7 +18,6 @@ const EXPIRES_MAX_S: i64 = 604_800;
 const QUERY_NAMES: [&str; 6] =
     ["X-Amz-Algorithm", "X-Amz-Credential", "X-Amz-Signature", "X-Amz-Date", "X-Amz-SignedHeaders", "X-Amz-Expires"];
 
-/// Where the authorization was found.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum SignatureLocation {
     /// The `Authorization` header.
@@ -30,9 +29,7 @@ pub enum SignatureLocation {
 /// The unverified signature parameters of a request.
 #[derive(Clone, Debug)]
 pub struct Authorization {
-    /// Header or query.
     pub carrier: SignatureLocation,
-    /// The access key id.
     pub access_key: String,
     /// `20260131`, of the scope.
     pub date: String,
@@ -72,7 +69,6 @@ pub enum Endpoint<'a> {
 /// The only header that a presigned request may add unsigned, because it only adds a check.
 const PAYLOAD_HASH: &str = "x-amz-content-sha256";
 
-/// Reads the authorization of a request.
 pub fn read(parts: &Parts, endpoint: Endpoint<'_>) -> S3Result<Authorization> {
     let query = Query::parse(parts.uri.query().unwrap_or("")).ok_or(Code::InvalidURI)?;
     for name in ["host", "authorization", "x-amz-date", "x-amz-content-sha256"] {
@@ -94,7 +90,6 @@ pub fn read(parts: &Parts, endpoint: Endpoint<'_>) -> S3Result<Authorization> {
     }
 }
 
-/// Whether a request carries no credentials at all.
 pub(super) fn is_anonymous(parts: &Parts, query: &Query) -> bool {
     !parts.headers.contains_key(http::header::AUTHORIZATION) && !is_presigned(query) && !query.has("AWSAccessKeyId")
 }
@@ -292,7 +287,6 @@ fn from_query(query: &Query, headers: &HeaderMap, endpoint: Endpoint<'_>) -> S3R
     })
 }
 
-/// The parts of `KEY/20260131/us-east-1/s3/aws4_request`.
 pub(super) struct Scope {
     pub access_key: String,
     pub date: String,

@@ -38,7 +38,6 @@ pub(super) fn is_link(parts: &Parts, query: &Query) -> bool {
 }
 
 impl Link<'_> {
-    /// Reads a link that has not expired.
     pub fn read(query: &Query, now_ms: u64) -> S3Result<Link<'_>> {
         let denied = |why: String| S3Error::new(Code::AccessDenied, why);
         let once = |name| query.get(name).filter(|_| query.count(name) == 1);

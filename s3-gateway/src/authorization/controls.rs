@@ -47,7 +47,6 @@ pub fn object_owner<'a>(bucket: &'a BucketInfo, stored: &'a str) -> &'a str {
     if has_acls(bucket) && !stored.is_empty() { stored } else { &bucket.owner }
 }
 
-/// The public access block.
 pub fn public_block(bucket: &BucketInfo) -> Option<PublicAccessBlock> {
     let strictest = PublicAccessBlock {
         block_public_acls: true,

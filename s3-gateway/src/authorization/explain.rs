@@ -18,9 +18,7 @@ use crate::gateway::Gateway;
 /// A request that is only imagined.
 #[derive(Clone, Copy)]
 pub struct Question<'a> {
-    /// Its sender.
     pub identity: &'a Identity,
-    /// The bucket with its settings.
     pub bucket: &'a BucketInfo,
     /// From [`action_named`].
     pub action: &'static str,
@@ -39,7 +37,6 @@ pub fn action_named(name: &str) -> Option<&'static str> {
 }
 
 impl Question<'_> {
-    /// Whether the gateway would allow it.
     pub fn is_allowed(&self, gateway: &Gateway) -> bool {
         self.decide(gateway) == Decision::Allowed
     }

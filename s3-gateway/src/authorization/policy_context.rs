@@ -31,11 +31,8 @@ const OF_CREATION: [&str; 7] = [
 pub struct PolicyContext<'a> {
     /// The sender and its connection.
     pub global: GlobalContext<'a>,
-    /// How it signed.
     pub mechanism: Option<Mechanism>,
-    /// The bucket with its settings.
     pub bucket: &'a BucketInfo,
-    /// What the request needs.
     pub need: &'a RequiredPermissions,
     /// The stored object, once it has been read.
     pub object: Option<&'a ObjectMeta>,

@@ -42,7 +42,6 @@ pub struct RequestAuthorizer {
 }
 
 impl RequestAuthorizer {
-    /// For a request that has `need` in `bucket`.
     pub fn new(
         gateway: &Rc<Gateway>,
         parts: &Rc<Parts>,
@@ -102,7 +101,6 @@ impl RequestAuthorizer {
         BucketInfo { authorization: Authorization(Some(self.clone())), ..self.bucket.borrow().clone() }
     }
 
-    /// Decides by the policies that it holds.
     pub fn allows(&self, need: &RequiredPermissions, object: Option<&ObjectMeta>) -> bool {
         let (identity, bucket) = (&*self.identity.borrow(), &*self.bucket.borrow());
         let global = GlobalContext::new(identity, &self.parts, &self.gateway.config.region, self.now_ms);

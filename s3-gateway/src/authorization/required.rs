@@ -41,14 +41,12 @@ impl Right {
 /// Listing a bucket, and learning that a key is missing from it.
 pub const LIST: Right = Right::new("s3:ListBucket").or_acl(Permission::Read);
 
-/// The rights that are needed on one resource.
 #[derive(Clone, Debug, Default)]
 pub struct RequiredPermissions {
     /// All of them are needed.
     pub rights: Vec<Right>,
     /// None for the bucket itself.
     pub key: Option<String>,
-    /// The version id that the request names.
     pub version: Option<String>,
     /// Condition keys whose values the operation takes from its parameters or its body.
     pub stated: Vec<(ConditionKey, String)>,
@@ -74,7 +72,6 @@ impl RequiredPermissions {
         self.stated.push((ConditionKey::new(key), value.into()));
     }
 
-    /// States the tags that the request stores.
     pub fn state_tags(&mut self, tags: &BTreeMap<String, String>) {
         for (key, value) in tags {
             self.state(&format!("s3:RequestObjectTag/{key}"), value);
@@ -113,7 +110,6 @@ impl RequiredPermissions {
 pub struct RequestedLock<'a> {
     /// `GOVERNANCE` or `COMPLIANCE`.
     pub mode: Option<&'a str>,
-    /// The date on which the retention ends.
     pub until: Option<&'a str>,
     /// `ON` or `OFF`.
     pub legal_hold: Option<&'a str>,

@@ -12,22 +12,18 @@ const CHUNK: &str = "AWS4-HMAC-SHA256-PAYLOAD";
 const TRAILER: &str = "AWS4-HMAC-SHA256-TRAILER";
 const EMPTY_SHA256: &str = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
 
-/// The head of a request whose signature was right.
 #[derive(Default)]
 pub struct SignedHead {
-    /// The key that signed.
     pub access_key: String,
     /// `20130524T000000Z`.
     pub amz_date: String,
     /// `20130524/us-east-1/s3/aws4_request`.
     pub scope: String,
-    /// The canonical request.
     pub canonical: Vec<u8>,
     /// Its signature, in hex.
     pub signature: String,
 }
 
-/// The state of the chain.
 pub struct ChunkSigning {
     key: Secret<[u8; 32]>,
     head: SignedHead,

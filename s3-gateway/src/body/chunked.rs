@@ -42,7 +42,6 @@ enum DecoderState {
     Done,
 }
 
-/// The decoder of one body.
 pub struct Decoder {
     state: DecoderState,
     line: Vec<u8>,
@@ -120,7 +119,6 @@ impl Decoder {
         Ok(())
     }
 
-    /// Ends the body; returns its trailing headers.
     pub fn finish(mut self) -> S3Result<Vec<(String, String)>> {
         match self.state {
             DecoderState::Done => Ok(self.trailers),

@@ -32,7 +32,6 @@ impl DefaultChecksum {
         DefaultChecksum { name: chosen.is_none().then_some(OF_PART), crc: 0 }
     }
 
-    /// Adds bytes.
     pub fn update(&mut self, bytes: &[u8]) {
         if self.name.is_some() {
             self.crc = crc64_after(self.crc, bytes);

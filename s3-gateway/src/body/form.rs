@@ -25,7 +25,6 @@ pub struct Fields {
 }
 
 impl Fields {
-    /// A field's value.
     pub fn get(&self, name: &str) -> Option<&str> {
         self.values.get(name).map(String::as_str)
     }
@@ -54,7 +53,6 @@ enum FormState {
     Done,
 }
 
-/// A streaming parser of a form.
 pub struct FormReader {
     /// `\r\n--BOUNDARY`.
     delimiter: Vec<u8>,
@@ -87,7 +85,6 @@ pub fn boundary(content_type: &str) -> Option<String> {
 }
 
 impl FormReader {
-    /// For a form with this boundary.
     pub fn new(boundary: &str) -> FormReader {
         // The first delimiter may be the very beginning; this stands for the line before it.
         let buffer = BytesMut::from(&b"\r\n"[..]);

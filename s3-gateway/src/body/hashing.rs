@@ -30,7 +30,6 @@ pub const JOB_LEN: usize = 256 << 10;
 /// Bodies up to this many bytes are hashed in place.
 const IN_PLACE_MAX: usize = 128 << 10;
 
-/// The running hashes of one body.
 pub struct Hashes {
     md5: Option<md5_lanes::Stream>,
     others: OtherHashes,
@@ -44,7 +43,6 @@ struct OtherHashes {
     crc: Option<Crc>,
 }
 
-/// The finished hashes.
 #[derive(Default, Debug)]
 pub struct Digests {
     /// For ETag and Content-MD5.
@@ -77,7 +75,6 @@ impl Hashes {
         Hashes { md5: md5.then(md5_lanes::Stream::default), others }
     }
 
-    /// Adds bytes.
     pub fn update(&mut self, bytes: &[u8]) {
         if let Some(md5) = &mut self.md5 {
             md5.update(bytes);
@@ -210,7 +207,6 @@ struct HashingTask {
 }
 
 impl HashPipeline {
-    /// For a stream that needs `hashes`.
     pub fn new(platform: &Platform, queue: &Md5Queue, hashes: Hashes, kind: Option<ChecksumKind>) -> HashPipeline {
         let (platform, queue) = (platform.clone(), queue.clone());
         HashPipeline { platform, queue, kind, hashes: Some(hashes), task: None, batch: Vec::new(), batch_len: 0 }
@@ -223,7 +219,6 @@ impl HashPipeline {
         if self.batch_len >= JOB_LEN { self.send_batch().await } else { Ok(()) }
     }
 
-    /// Ends the stream.
     pub async fn finish(mut self) -> S3Result<Digests> {
         if self.batch_len > IN_PLACE_MAX {
             self.send_batch().await?;

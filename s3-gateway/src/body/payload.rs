@@ -39,7 +39,6 @@ pub enum SignedPayload {
     },
 }
 
-/// A body being read.
 pub struct Payload {
     platform: Platform,
     incoming: RequestBody,
@@ -137,7 +136,6 @@ impl Payload {
         &self.trailers
     }
 
-    /// The next decoded piece.
     pub async fn next(&mut self) -> S3Result<Option<Bytes>> {
         loop {
             if let Some(piece) = self.ready.pop_front() {

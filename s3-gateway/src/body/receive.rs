@@ -18,7 +18,6 @@ use super::payload::Payload;
 use crate::errors::{Code, S3Error, S3Result};
 use crate::protocol::checksum::{self, ChecksumKind, DeclaredChecksum};
 
-/// The hashes of a verified body.
 #[derive(Debug)]
 pub struct Received {
     /// Its MD5 in hex: the ETag.
@@ -40,13 +39,11 @@ impl Received {
 /// What a request says its body must be.
 #[derive(Clone, Debug, Default)]
 pub struct Expected {
-    /// `Content-MD5`.
     pub md5: Option<Vec<u8>>,
     /// `x-amz-checksum-*`.
     pub announced: DeclaredChecksum,
 }
 
-/// Reads `Content-MD5` and the checksum headers.
 pub fn expected(headers: &HeaderMap) -> S3Result<Expected> {
     let md5 = match headers.get("content-md5") {
         None => None,
@@ -97,19 +94,16 @@ pub struct Receiver {
 }
 
 impl Receiver {
-    /// A receiver at the start of a body.
     pub fn new(platform: &Platform, md5_queue: &Md5Queue, expected: Expected) -> Receiver {
         let kind = expected.announced.kind;
         let pipeline = HashPipeline::new(platform, md5_queue, Hashes::for_etag(kind), kind);
         Receiver { pipeline, default: DefaultChecksum::of_object(kind), expected, len: 0 }
     }
 
-    /// Bytes so far.
     pub fn received_len(&self) -> u64 {
         self.len
     }
 
-    /// Takes a piece.
     pub async fn push(&mut self, piece: Bytes, writer: &mut BlobWriter) -> S3Result<()> {
         self.len += piece.len() as u64;
         self.default.update(&piece);

@@ -26,7 +26,6 @@ pub struct RequestBody {
 pub struct BodyWatch(Rc<Cell<bool>>);
 
 impl RequestBody {
-    /// Wraps the body of `request`.
     pub fn watch(request: Request<Incoming>) -> (Request<RequestBody>, BodyWatch) {
         let request = request.map(RequestBody::from);
         let watch = BodyWatch(Rc::clone(&request.body().is_abandoned));

@@ -115,7 +115,6 @@ pub fn find(name: &str) -> S3Result<Action> {
     found.ok_or_else(|| S3Error::new(Code::InvalidAction, format!("Could not find operation {name}")))
 }
 
-/// The names of all actions.
 pub fn names() -> impl Iterator<Item = String> {
     ACTIONS
         .iter()

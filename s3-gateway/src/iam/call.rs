@@ -106,7 +106,6 @@ impl<'a> IamCall<'a> {
         enforce(decide(&request, &identity.policies, &ResourcePolicies::default()), &request)
     }
 
-    /// Changes the subject.
     pub fn edit(&mut self, change: impl FnOnce(&mut Entity) -> S3Result<()>) -> S3Result<()> {
         self.check_changeable()?;
         let mut entity = Entity::clone(&self.subject);
@@ -116,7 +115,6 @@ impl<'a> IamCall<'a> {
         Ok(())
     }
 
-    /// Changes the subject in a way that cannot fail.
     pub fn set(&mut self, change: impl FnOnce(&mut Entity)) -> S3Result<()> {
         self.edit(|entity| {
             change(entity);
@@ -146,7 +144,6 @@ impl<'a> IamCall<'a> {
         Ok(items.into_iter().take(count).map(|(_, item)| item).collect())
     }
 
-    /// Writes one page of a list.
     pub fn list<T>(
         &mut self,
         name: &str,
@@ -158,7 +155,6 @@ impl<'a> IamCall<'a> {
         Ok(())
     }
 
-    /// Writes one page of a list of entities.
     pub fn list_entities(&mut self, name: &str, entities: Vec<Rc<Entity>>) -> S3Result<()> {
         let account = self.account.clone();
         self.list(name, keyed(entities), |out, entity| render::summary(out, &account, &entity))

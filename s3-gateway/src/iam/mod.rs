@@ -64,7 +64,6 @@ pub fn action_names() -> Vec<String> {
     actions::names().map(|name| format!("iam:{name}")).chain(of_sts).collect()
 }
 
-/// Whether a request is for IAM or STS.
 pub fn is_request(parts: &Parts, target: &RequestTarget) -> bool {
     let is_form = |value: &http::HeaderValue| value.as_bytes().starts_with(b"application/x-www-form-urlencoded");
     target.bucket.is_none()

@@ -27,12 +27,10 @@ const LENGTHS_MAX: [(&str, usize); 6] = [
 
 pub struct Parameters(BTreeMap<String, String>);
 
-/// The error for a parameter that breaks a rule.
 pub fn invalid(name: &str, rule: &str) -> S3Error {
     S3Error::new(Code::ValidationError, format!("The specified value for {name} is invalid. It must {rule}."))
 }
 
-/// Checks the tags of an entity or a session.
 pub fn check_tags(tags: &[(&str, &str)]) -> S3Result<()> {
     let fits = |text: &str, len: RangeInclusive<usize>| {
         len.contains(&text.chars().count())

@@ -11,7 +11,6 @@ use crate::errors::{Code, S3Error, S3Result};
 const CLIENTS_MAX: usize = 100;
 const THUMBPRINTS_MAX: usize = 5;
 
-/// The name of the provider with this URL.
 pub fn name_of(url: &str) -> &str {
     url.split_once("://").map_or(url, |(_, name)| name)
 }

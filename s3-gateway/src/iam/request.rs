@@ -79,7 +79,6 @@ impl Context for QueryContext<'_> {
     }
 }
 
-/// Turns a denial into its error.
 pub fn enforce(decision: Decision, request: &Request<'_>) -> S3Result<()> {
     if decision == Decision::Allowed {
         Ok(())

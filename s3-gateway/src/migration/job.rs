@@ -27,7 +27,6 @@ const KEYS_AT_ONCE: usize = 12;
 const UNWATCHED_MAX: Duration = Duration::from_secs(30);
 const ERRORS_MAX: usize = 100;
 
-/// What a job is to do.
 pub struct JobRequest {
     /// The bucket here.
     pub bucket: BucketInfo,

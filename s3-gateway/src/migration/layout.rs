@@ -19,7 +19,6 @@ const MIB: u64 = 1 << 20;
 /// The part sizes of common clients in MiB, the most common first.
 const USUAL_MIB: [u64; 9] = [8, 5, 16, 15, 10, 64, 32, 100, 128];
 
-/// How an object is cut.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Layout {
     /// Never empty.

@@ -27,7 +27,6 @@ pub(super) struct VersionMarker {
     pub id: String,
 }
 
-/// A page of ListObjectVersions.
 pub(super) struct VersionPage {
     pub rows: Vec<ListedVersion>,
     /// None after the last page.
@@ -150,7 +149,6 @@ impl<'a> ObjectPages<'a> {
     }
 }
 
-/// The document of a page.
 struct Listing {
     root: Element,
     is_encoded: bool,

@@ -47,7 +47,6 @@ const PAUSES: [Duration; 2] = [Duration::from_millis(200), Duration::from_secs(2
 /// A response whose body is not read yet.
 type Download = (ClientResponse, Connection);
 
-/// What became of a version.
 #[derive(Clone, Copy)]
 pub(super) enum Pulled {
     Copied,

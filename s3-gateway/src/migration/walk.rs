@@ -14,7 +14,6 @@ use crate::errors::S3Result;
 /// How many of the last rows a store may repeat at the beginning of the next page.
 const REPEATED_MAX: usize = 1000;
 
-/// A version or a delete marker in the source.
 pub(super) struct SourceVersion {
     pub object: ObjectSummary,
     /// None for a key's only object, if that has no id: a store without versions may refuse `versionId`.

@@ -23,15 +23,10 @@ use crate::errors::{Code, S3Error, S3Result};
 use crate::gateway::Gateway;
 use crate::protocol::target::RequestTarget;
 
-/// An authenticated request on its way through.
 pub struct Call {
-    /// The gateway it came to.
     pub gateway: Rc<Gateway>,
-    /// Head of the request.
     pub parts: Rc<Parts>,
-    /// What it points at.
     pub target: RequestTarget,
-    /// The sender.
     pub caller: Authenticated,
     /// The rights that it needs on its target.
     pub need: Rc<RequiredPermissions>,
@@ -77,7 +72,6 @@ impl Call {
         })
     }
 
-    /// Where the request comes from.
     pub fn peer(&self) -> Peer {
         Peer::of(&self.parts)
     }
@@ -93,7 +87,6 @@ impl Call {
         BucketName::new(self.target.bucket.as_deref().unwrap_or("")).map_err(|_| Code::NoSuchBucket.into())
     }
 
-    /// The key.
     pub fn key(&self) -> S3Result<ObjectKey> {
         Ok(ObjectKey::new(self.target.key.as_deref().unwrap_or(""))?)
     }

@@ -8,7 +8,6 @@ use s3_client::xml::write::Writer;
 use super::headers;
 use crate::errors::{Code, S3Error, S3Result, invalid_argument};
 
-/// Bounds of a document.
 pub const DOCUMENT: Limits = Limits { bytes: 64 << 10, elements: 1_024 };
 const ROOT: &str = "AccessControlPolicy";
 
@@ -43,7 +42,6 @@ pub fn sole_grantee(headers: &HeaderMap) -> Option<String> {
     }
 }
 
-/// Removes the canned ACL and the grants.
 pub fn remove_headers(headers: &mut HeaderMap) {
     for name in PERMISSIONS.iter().map(|(.., name)| *name).chain(["x-amz-acl"]) {
         headers.remove(name);
@@ -84,7 +82,6 @@ pub fn from_document(document: &[u8], owner: &str) -> S3Result<Acl> {
     }
 }
 
-/// The document that shows an ACL.
 pub fn document(acl: &Acl, owner: &str) -> String {
     let opening = |kind| format!("Grantee xmlns:xsi=\"http://www.w3.org/2001/XMLSchema-instance\" xsi:type=\"{kind}\"");
     let mut out = Writer::with_root(ROOT, 512);

@@ -5,7 +5,6 @@ use types::checksum::CrcKind;
 
 use crate::errors::{Code, S3Error, S3Result};
 
-/// A kind of checksum.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum ChecksumKind {
     /// IEEE 802.3.
@@ -14,9 +13,7 @@ pub enum ChecksumKind {
     Crc32c,
     /// NVMe's 64 bits.
     Crc64Nvme,
-    /// SHA-1.
     Sha1,
-    /// SHA-256.
     Sha256,
 }
 
@@ -41,7 +38,6 @@ impl ChecksumKind {
         }
     }
 
-    /// The header it travels in.
     pub fn header(self) -> &'static str {
         match self {
             ChecksumKind::Crc32 => "x-amz-checksum-crc32",
@@ -52,7 +48,6 @@ impl ChecksumKind {
         }
     }
 
-    /// The element it travels in.
     pub fn element(self) -> &'static str {
         match self {
             ChecksumKind::Crc32 => "ChecksumCRC32",
@@ -83,12 +78,10 @@ impl ChecksumKind {
         }
     }
 
-    /// By its name, in any case.
     pub fn by_name(name: &str) -> Option<ChecksumKind> {
         KINDS.into_iter().find(|kind| kind.name().eq_ignore_ascii_case(name))
     }
 
-    /// By its header, in any case.
     pub fn by_header(header: &str) -> Option<ChecksumKind> {
         KINDS.into_iter().find(|kind| kind.header().eq_ignore_ascii_case(header))
     }
@@ -97,7 +90,6 @@ impl ChecksumKind {
 /// What a request announces about its body's checksum.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DeclaredChecksum {
-    /// The kind, if there is one.
     pub kind: Option<ChecksumKind>,
     /// Its raw value, if it came in a header.
     pub value: Option<Vec<u8>>,

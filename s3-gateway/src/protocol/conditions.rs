@@ -5,12 +5,9 @@
 
 use s3_client::dates;
 
-/// The preconditions of a read.
 #[derive(Clone, Debug, Default)]
 pub struct ReadConditions {
-    /// `If-Match`.
     pub matches: Option<String>,
-    /// `If-None-Match`.
     pub none_match: Option<String>,
     /// `If-Modified-Since`, milliseconds since 1970.
     pub modified_since: Option<u64>,
@@ -18,7 +15,6 @@ pub struct ReadConditions {
     pub unmodified_since: Option<u64>,
 }
 
-/// What to answer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Verdict {
     /// Serve it.

@@ -42,7 +42,6 @@ const UNIMPLEMENTED: &[&str] = &[
 const WORD: &str = "=?UTF-8?B?";
 const WORD_END: &str = "?=";
 
-/// A header as text.
 pub fn text<'a>(headers: &'a HeaderMap, name: &'static str) -> S3Result<Option<&'a str>> {
     match headers.get(name).map(HeaderValue::to_str) {
         None => Ok(None),
@@ -243,7 +242,6 @@ pub fn read_conditions(headers: &HeaderMap) -> S3Result<ReadConditions> {
     conditions_named(headers, ["if-match", "if-none-match", "if-modified-since", "if-unmodified-since"])
 }
 
-/// The conditions on a copy's source.
 pub fn source_conditions(headers: &HeaderMap) -> S3Result<ReadConditions> {
     let names = [
         "x-amz-copy-source-if-match",

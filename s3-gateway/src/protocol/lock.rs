@@ -31,7 +31,6 @@ pub fn period(days: Option<i64>, years: Option<i64>) -> S3Result<Option<Period>>
     }
 }
 
-/// Writes `Days` or `Years`.
 pub fn write_period(document: &mut Writer, Period { days, years }: Period) -> &mut Writer {
     document.number(if years > 0 { "Years" } else { "Days" }, days.max(years).into())
 }

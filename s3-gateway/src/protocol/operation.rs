@@ -66,7 +66,6 @@ operations! {
 pub struct SettingOperation {
     /// `PutBucketCors`.
     pub api_name: &'static str,
-    /// The action that a policy must allow.
     pub action: &'static str,
 }
 

@@ -16,23 +16,16 @@ use crate::errors::S3Error;
 /// Objects up to this many bytes are sent in one write with their head.
 pub const WHOLE_MAX: u64 = 64 << 10;
 
-/// A response under construction.
 pub struct Reply {
-    /// Its status.
     pub status: StatusCode,
     /// Its headers, without those every response has.
     pub headers: HeaderMap,
-    /// Its body.
     pub body: ReplyBody,
 }
 
-/// A body on its way out.
 pub enum ReplyBody {
-    /// Nothing.
     Empty,
-    /// Whole.
     Whole(Bytes),
-    /// Piece by piece.
     Stream(ObjectStream),
     /// A document that is not known yet.
     Delayed(DelayedDocument),
@@ -55,7 +48,6 @@ pub struct ObjectStream {
 pub struct BodyAborted(pub(crate) String);
 
 impl Reply {
-    /// A status alone.
     pub fn empty(status: StatusCode) -> Reply {
         Reply { status, headers: HeaderMap::new(), body: ReplyBody::Empty }
     }
@@ -68,17 +60,14 @@ impl Reply {
         *pieces = Box::pin(record.finish_after(status, document));
     }
 
-    /// 200 without a body.
     pub fn ok() -> Reply {
         Reply::empty(StatusCode::OK)
     }
 
-    /// 204.
     pub fn no_content() -> Reply {
         Reply::empty(StatusCode::NO_CONTENT)
     }
 
-    /// 200 with a document.
     pub fn xml(document: String) -> Reply {
         let mut reply = Reply::ok();
         reply.headers.insert("content-type", HeaderValue::from_static("application/xml"));
@@ -86,14 +75,12 @@ impl Reply {
         reply
     }
 
-    /// Adds a header.
     #[must_use]
     pub fn with(mut self, name: &'static str, value: &str) -> Reply {
         super::headers::set(&mut self.headers, name, value);
         self
     }
 
-    /// The document of an error.
     pub fn error(error: &S3Error, resource: &str, request: RequestId, host_id: &str) -> Reply {
         let status = StatusCode::from_u16(error.code.status()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
         let mut reply = Reply::empty(status);

@@ -21,7 +21,6 @@ const KEY_LEN_MAX: usize = 128;
 const VALUE_LEN_MAX: usize = 256;
 const HEADER: &str = "x-amz-tagging";
 
-/// The tags that a write asks for.
 pub fn requested(headers: &HeaderMap) -> S3Result<Tags> {
     let Some(value) = headers.get(HEADER) else { return Ok(Tags::new()) };
     let text = String::from_utf8_lossy(value.as_bytes());
@@ -48,7 +47,6 @@ pub fn header(tags: &Tags) -> String {
     tags.iter().map(|(key, value)| format!("{}={}", uri::encode(key), uri::encode(value))).collect::<Vec<_>>().join("&")
 }
 
-/// The key and value of a `Tag` element.
 pub fn pair(tag: &Element) -> S3Result<(String, String)> {
     tag.allow(&["Key", "Value"], &[])?;
     Ok((tag.required("Key")?.text.clone(), tag.child_text("Value").unwrap_or("").to_owned()))
@@ -59,7 +57,6 @@ pub fn of_set(set: &Element, max: usize) -> S3Result<Tags> {
     checked(set.allow(&[], &["Tag"])?.children.iter().map(pair).collect::<S3Result<_>>()?, max)
 }
 
-/// The Tagging document that shows them.
 pub fn document(tags: &Tags) -> String {
     let mut document = Writer::with_root("Tagging", 256);
     document.open("TagSet");

@@ -9,14 +9,12 @@ use s3_client::uri::{self, Query};
 
 use crate::errors::{Code, S3Error, S3Result};
 
-/// What a request points at.
 #[derive(Clone, Debug, Default)]
 pub struct RequestTarget {
     /// None for the service itself.
     pub bucket: Option<String>,
     /// None for the bucket itself.
     pub key: Option<String>,
-    /// The decoded query.
     pub query: Query,
     /// The host names the bucket, not the path.
     is_in_host: bool,

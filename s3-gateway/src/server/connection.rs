@@ -131,7 +131,6 @@ async fn linger(gateway: &Gateway, mut stream: WatchedStream) {
     let _ = gateway.platform.clock().timeout(LINGER_TIMEOUT, rest).await;
 }
 
-/// One request in, one response out.
 pub async fn answer(gateway: Rc<Gateway>, watch: Rc<Watch>, request: Request<RequestBody>) -> Response<OutgoingBody> {
     let request_id = gateway.next_request_id();
     let mut tracked = Tracked::start(&gateway, &watch, request_id, &request);

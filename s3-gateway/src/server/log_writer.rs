@@ -19,10 +19,8 @@ use crate::gateway::Gateway;
 use crate::operations::call::Call;
 use crate::operations::encryption;
 
-/// How often the worker looks at the buffer.
 const POLL: Duration = Duration::from_millis(500);
 
-/// Starts the worker.
 pub fn spawn(gateway: &Rc<Gateway>) {
     let flushed = gateway.platform.clock().now();
     gateway.platform.spawn_worker(LogWriter { gateway: gateway.clone(), flushed }).detach();

@@ -15,7 +15,6 @@ use crate::protocol::reply::{BodyAborted, ReplyBody};
 
 /// The body handed to hyper, with the guard that tracks its request.
 pub struct OutgoingBody {
-    /// The body itself.
     pub body: ReplyBody,
     /// Marks the request as in flight until the last byte is out.
     pub tracked: Tracked,

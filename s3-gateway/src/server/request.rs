@@ -26,9 +26,7 @@ use crate::protocol::operation::Operation;
 use crate::protocol::reply::Reply;
 use crate::protocol::target::RequestTarget;
 
-/// What became of a request.
 pub struct Outcome {
-    /// The response.
     pub reply: Reply,
     /// The operation's name, for counts and logs.
     pub operation: &'static str,
@@ -42,7 +40,6 @@ pub struct Outcome {
     pub record: Option<Box<AccessRecord>>,
 }
 
-/// Handles any request.
 pub async fn handle(gateway: &Rc<Gateway>, mut request: Request<RequestBody>, request_id: RequestId) -> Outcome {
     let pending = crate::audit::begin(&gateway.config, &mut request, request_id, gateway.platform.clock());
     let (parts, incoming) = request.into_parts();

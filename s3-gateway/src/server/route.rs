@@ -39,7 +39,6 @@ const UNIMPLEMENTED: [&str; 22] = [
 /// The parameters that a mutating request may send without a value.
 const PLAIN: [&str; 5] = ["delete", "partNumber", "uploadId", "uploads", "versionId"];
 
-/// Finds the operation.
 pub fn route(method: &Method, target: &RequestTarget, headers: &HeaderMap) -> S3Result<Operation> {
     match (&target.bucket, &target.key) {
         (None, _) => match *method {

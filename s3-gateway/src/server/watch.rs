@@ -28,7 +28,6 @@ use crate::body::request_body::RequestBody;
 use crate::config::Config;
 use crate::gateway::Gateway;
 
-/// Where a connection stands.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Phase {
     Idle,
@@ -44,7 +43,6 @@ pub struct Watch {
     stalled: Cell<Option<Instant>>,
     /// It has stalled long enough to be evictable.
     is_paused: Cell<bool>,
-    /// Its permit from the connection limiter.
     pub permit: Permit,
 }
 
@@ -94,7 +92,6 @@ impl Watch {
     }
 }
 
-/// A stream that reports to its [`Watch`].
 pub struct WatchedStream {
     stream: Stream,
     watch: Rc<Watch>,
@@ -102,7 +99,6 @@ pub struct WatchedStream {
 }
 
 impl WatchedStream {
-    /// Watches `stream`.
     pub fn new(stream: Stream, watch: Rc<Watch>, gateway: Rc<Gateway>) -> WatchedStream {
         WatchedStream { stream, watch, gateway }
     }
@@ -180,7 +176,6 @@ pub struct Tracked {
     pub record: Option<Box<AccessRecord>>,
 }
 
-/// The result of a request, for metrics and logs.
 struct Outcome {
     operation: &'static str,
     status: u16,
@@ -207,12 +202,10 @@ impl Tracked {
         }
     }
 
-    /// Its id.
     pub fn request(&self) -> RequestId {
         self.request
     }
 
-    /// Records the result.
     pub fn outcome(&self, operation: &'static str, status: u16, access_key: Option<String>) {
         *self.outcome.borrow_mut() = Outcome { operation, status, access_key };
     }

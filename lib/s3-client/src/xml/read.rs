@@ -39,18 +39,15 @@ pub struct Element {
 }
 
 impl Element {
-    /// The first child of this name.
     pub fn child(&self, name: &str) -> Option<&Element> {
         self.children.iter().find(|child| child.name == name)
     }
 
-    /// The text of the first child of this name.
     pub fn child_text(&self, name: &str) -> Option<&str> {
         self.child(name).map(|child| child.text.as_str())
     }
 }
 
-/// Reads a whole document.
 pub fn parse(bytes: &[u8], limits: &Limits) -> Result<Element, Malformed> {
     if bytes.len() > limits.bytes {
         return Err(Malformed);

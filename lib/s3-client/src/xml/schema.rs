@@ -21,7 +21,6 @@ impl Element {
         Ok(self)
     }
 
-    /// The children of this name.
     pub fn all<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a Element> {
         self.children.iter().filter(move |child| child.name == name)
     }

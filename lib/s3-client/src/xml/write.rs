@@ -13,7 +13,6 @@ use crate::dates;
 /// How every document begins.
 pub const DECLARATION: &str = "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n";
 
-/// The namespace of S3's documents.
 pub const NAMESPACE: &str = "http://s3.amazonaws.com/doc/2006-03-01/";
 
 /// A document under construction. The methods that listings call for each key are inlined, so that element names are
@@ -66,7 +65,6 @@ impl Writer {
         self
     }
 
-    /// Closes an element.
     #[inline(always)]
     pub fn close(&mut self, name: &str) -> &mut Writer {
         self.out.push_str("</");

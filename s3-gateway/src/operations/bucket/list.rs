@@ -26,7 +26,6 @@ pub trait MergePage: AsyncFn(&Gateway, &BucketInfo, &ListQuery, ListPage) -> S3R
 
 impl<F: AsyncFn(&Gateway, &BucketInfo, &ListQuery, ListPage) -> S3Result<ListPage>> MergePage for F {}
 
-/// How names are written.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Encoding {
     /// As they are.
@@ -36,7 +35,6 @@ pub enum Encoding {
 }
 
 impl Encoding {
-    /// Reads `encoding-type`.
     pub fn read(query: &Query) -> S3Result<Encoding> {
         match query.get("encoding-type") {
             None | Some("") => Ok(Encoding::Plain),
@@ -47,7 +45,6 @@ impl Encoding {
         }
     }
 
-    /// Writes a name as this encoding does.
     pub fn name(self, document: &mut Writer, element: &str, name: &str) {
         match self {
             Encoding::Plain => document.text(element, name),
@@ -160,7 +157,6 @@ impl Listing {
     }
 }
 
-/// Writes the object fields that all listings share.
 fn describe(document: &mut Writer, object: &ObjectSummary) {
     document.time("LastModified", object.modified_ms).etag("ETag", &object.etag);
     for kind in &object.checksum_kinds {

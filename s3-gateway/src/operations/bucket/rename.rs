@@ -9,12 +9,9 @@ use crate::access_log::destination::DOCUMENT;
 use crate::accounts::account::Account;
 use crate::accounts::entity::{Document, Kind};
 
-/// A bucket's old and new name.
 #[derive(Clone, Copy)]
 pub struct Rename<'a> {
-    /// The name it had.
     pub old: &'a str,
-    /// The name it gets.
     pub new: &'a str,
 }
 

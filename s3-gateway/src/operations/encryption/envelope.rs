@@ -40,7 +40,6 @@ pub struct Envelope<'a> {
 }
 
 impl<'a> Envelope<'a> {
-    /// For the object that the request addresses.
     pub fn of_target(call: &'a Call, bucket: &BucketInfo) -> Envelope<'a> {
         Envelope { call, bucket: bucket.id, key: call.target.key.as_deref().unwrap_or(""), headers: &OWN }
     }

@@ -36,7 +36,6 @@ pub fn method(call: &Call, bucket: &BucketInfo) -> S3Result<Option<SseMethod>> {
     Ok(Some(method))
 }
 
-/// The bucket's encryption setting, if it has one.
 pub fn bucket_setting(bucket: &BucketInfo) -> S3Result<Option<BucketEncryption>> {
     let setting = bucket.settings.get(SettingKind::Encryption).map(|bytes| proto::decode(bytes));
     setting.transpose().map_err(|_| Code::InternalError.into())

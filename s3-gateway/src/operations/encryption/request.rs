@@ -17,9 +17,7 @@ pub(super) const KEY_ID: &str = "x-amz-server-side-encryption-aws-kms-key-id";
 pub(super) const CONTEXT: &str = "x-amz-server-side-encryption-context";
 pub(super) const BUCKET_KEY: &str = "x-amz-server-side-encryption-bucket-key-enabled";
 
-/// The algorithm of SSE-S3 and SSE-C.
 pub const AES256: &str = "AES256";
-/// The algorithm of SSE-KMS.
 pub const AWS_KMS: &str = "aws:kms";
 /// Bytes of an encryption context in base64; it is stored with the object.
 const CONTEXT_LEN_MAX: usize = 4096;
@@ -31,7 +29,6 @@ pub struct CustomerHeaders {
     pub(super) key_md5: &'static str,
 }
 
-/// For the object that a request addresses.
 pub const OWN: CustomerHeaders = CustomerHeaders {
     algorithm: "x-amz-server-side-encryption-customer-algorithm",
     key: "x-amz-server-side-encryption-customer-key",

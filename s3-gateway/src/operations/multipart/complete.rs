@@ -30,7 +30,6 @@ use crate::protocol::reply::Reply;
 pub(crate) const PARTS_MAX: usize = 10_000;
 /// The least any part but the last may have, in bytes.
 pub(crate) const PART_LEN_MIN: u64 = 5 << 20;
-/// Bounds of the document.
 const DOCUMENT: Limits = Limits { bytes: 8 << 20, elements: PARTS_MAX * 8 + 8 };
 
 /// In a migration's own request: the ETag that the object has in the other store, whose parts may be unknown.

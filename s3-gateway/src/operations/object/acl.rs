@@ -78,7 +78,6 @@ pub async fn for_new_object(call: &Call, bucket: &BucketInfo, meta: &mut ObjectM
     Ok(())
 }
 
-/// Checks that every account in an ACL exists.
 pub async fn check_grantees(call: &Call, acl: &Acl, owner: &str) -> S3Result<()> {
     for (grantee, _) in &acl.0 {
         if let Grantee::Account(name) = grantee

@@ -80,11 +80,9 @@ pub async fn patience(call: &Call) -> Duration {
     Duration::from_secs(if has_versions && !is_impatient { 30 } else { 1 })
 }
 
-/// What a copy reads.
 struct CopySource {
     bucket: BucketInfo,
     object: ObjectInfo,
-    /// The request names its version.
     is_version: bool,
 }
 
@@ -181,7 +179,6 @@ pub async fn part(call: &mut Call) -> S3Result<Reply> {
     Ok(source.named_in(reply))
 }
 
-/// Writes checksums as elements.
 pub fn checksums(document: &mut Writer, checksums: &std::collections::BTreeMap<String, String>) {
     for (kind, value) in checksums {
         if let Some(kind) = ChecksumKind::by_name(kind) {

@@ -165,7 +165,6 @@ fn piece(call: &Call, info: &ObjectInfo) -> S3Result<SelectedRange> {
     }
 }
 
-/// Reads `partNumber`.
 pub fn part_number(query: &Query) -> S3Result<Option<u32>> {
     let Some(text) = query.get("partNumber") else { return Ok(None) };
     match text.parse() {

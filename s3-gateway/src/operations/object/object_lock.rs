@@ -69,12 +69,10 @@ pub async fn put_legal_hold(call: &mut Call) -> S3Result<Reply> {
     versioning::update(call, &bucket, ObjectUpdate { legal_hold, ..ObjectUpdate::default() }).await
 }
 
-/// Whether the request asks to bypass governance retention.
 pub fn asks_to_bypass(call: &Call) -> S3Result<bool> {
     headers::flag(&call.parts.headers, "x-amz-bypass-governance-retention")
 }
 
-/// The lock that a write asks for.
 pub async fn requested(call: &Call) -> S3Result<Option<LockRow>> {
     let given = &call.parts.headers;
     if !given.keys().any(|name| name.as_str().starts_with("x-amz-object-lock-")) {
@@ -98,7 +96,6 @@ pub async fn requested(call: &Call) -> S3Result<Option<LockRow>> {
     Ok(Some(LockRow { retention, legal_hold }))
 }
 
-/// The headers of a GET or HEAD.
 pub fn response_headers(out: &mut HeaderMap, call: &Call, lock: &LockRow) {
     let retention = &lock.retention;
     if retention.is_set() {

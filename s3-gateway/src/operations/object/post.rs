@@ -17,7 +17,6 @@ use crate::operations::encryption;
 use crate::protocol::headers;
 use crate::protocol::reply::Reply;
 
-/// The file on its way.
 pub struct Upload {
     pub payload: Payload,
     pub reader: FormReader,

@@ -156,7 +156,6 @@ settings! {
 }
 
 impl Setting {
-    /// The setting that a query names.
     pub fn of(query: &Query) -> Option<&'static Setting> {
         SETTINGS.iter().find(|setting| query.has(setting.query))
     }
@@ -168,7 +167,6 @@ impl Setting {
 }
 
 impl MigrationStage {
-    /// Whether the setting is copied at some point.
     pub fn is_copied(self) -> bool {
         matches!(self, MigrationStage::BeforeObjects { .. } | MigrationStage::AfterObjects)
     }

@@ -48,7 +48,6 @@ pub async fn delete(call: &Call, bucket: &BucketInfo) -> S3Result<Reply> {
     Ok(Reply::no_content())
 }
 
-/// The ownership of this name.
 pub fn parse(name: &str) -> Option<ObjectOwnership> {
     ObjectOwnership::parse(name.as_bytes())
 }
