@@ -7,8 +7,8 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 
-use crate::sim::world::Process;
 use crate::tasks::AbortWhenDropped;
+use crate::world::Process;
 
 /// Threads of a platform's pool.
 pub(crate) const THREADS: usize = 2;

@@ -11,7 +11,7 @@ use std::sync::OnceLock;
 use std::task::Poll;
 use std::time::Duration;
 
-use crate::sim::world::Process;
+use crate::world::Process;
 
 /// The wall clock when a simulation starts: 2026-01-01.
 const SIMULATED_UNIX_MS: u64 = 1_767_225_600_000;

@@ -14,6 +14,7 @@ pub(crate) mod poison;
 pub mod real;
 pub mod reserve;
 pub mod shared;
+pub(crate) mod simulated;
 pub(crate) mod uring;
 
 use std::io;
@@ -23,11 +24,11 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
-
-use crate::buffer::{BLOCK, Buffer};
-use crate::sim::disk::{SimDisk, SimFile};
 use real::{RealDisk, RealFile};
 use reserve::Reserve;
+
+use self::simulated::{SimDisk, SimFile};
+use crate::buffer::{BLOCK, Buffer};
 
 /// The file that [`Disk::try_lock`] locks; never listed.
 pub(crate) const LOCK_NAME: &str = "lock";

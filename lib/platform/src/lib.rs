@@ -22,7 +22,9 @@ pub mod disk;
 pub mod fault;
 pub mod hardware;
 pub mod injected;
+mod join;
 pub mod local_socket;
+mod mailbox;
 pub mod meter;
 pub mod net;
 pub mod random;
@@ -36,6 +38,7 @@ pub mod tasks;
 pub mod text_file;
 pub mod tls;
 pub mod worker;
+mod world;
 
 use std::cell::OnceCell;
 use std::future::Future;
@@ -52,10 +55,10 @@ use injected::{InjectedBug, InjectedBugs};
 use meter::Meters;
 use net::Net;
 use random::Random;
-use sim::world::Process;
 use spans::CallSpans;
 use tasks::{TaskHandle, Tasks};
 use worker::{Worker, WorkerStatus, Workers};
+use world::Process;
 
 /// A handle on the machine (or on one process of a simulated cluster). Cheap to clone, bound to its thread.
 #[derive(Clone)]
@@ -149,7 +152,7 @@ impl Platform {
     pub fn open_disk(&self, path: &Path) -> Result<Disk, DiskError> {
         match &self.inner.machine {
             Machine::Real { engine, .. } => self.open_real_disk(path, *engine),
-            Machine::Simulated(process) => Ok(Disk::new(sim::disk::open(process, path, Default::default()))),
+            Machine::Simulated(process) => Ok(Disk::new(disk::simulated::open(process, path, Default::default()))),
         }
     }
 
@@ -195,7 +198,7 @@ impl Platform {
         }
     }
 
-    pub(crate) fn simulated(process: Rc<Process>, stall: Option<reactor::simulated::StalledUntil>) -> Platform {
+    pub(crate) fn simulated(process: Rc<Process>, stall: Option<world::stalls::StalledUntil>) -> Platform {
         let inner = PlatformParts {
             clock: Clock::simulated(process.clone()),
             random: Random::simulated(process.random.clone()),
@@ -226,8 +229,8 @@ pub fn run<F: Future>(make: impl FnOnce(Platform) -> F) -> F::Output {
 pub fn run_with<F: Future>(options: RunOptions, make: impl FnOnce(Platform) -> F) -> F::Output {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
-        .on_thread_park(reactor::mailbox::before_park)
-        .on_thread_unpark(reactor::mailbox::after_unpark)
+        .on_thread_park(mailbox::before_park)
+        .on_thread_unpark(mailbox::after_unpark)
         .build_local(tokio::runtime::LocalOptions::default())
         .expect("the operating system refuses a runtime");
     let clock = Clock::real();

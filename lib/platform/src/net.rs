@@ -7,9 +7,9 @@
 //! unit that is delivered, lost or repeated whole, so frames should be written by one (vectored) write each.
 
 pub mod detached;
+pub(crate) mod simulated;
 
-use std::io;
-use std::io::IoSlice;
+use std::io::{self, IoSlice};
 use std::net::SocketAddr;
 use std::os::fd::AsRawFd;
 use std::path::Path;
@@ -21,11 +21,11 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf};
 use tokio::net::{TcpListener, TcpSocket, TcpStream, UnixListener, UnixStream};
 
+use self::simulated::SimListener;
 use crate::Platform;
 use crate::local_socket::{self, LocalListener};
-use crate::sim::network::SimStream;
-use crate::sim::stream::{self, SimListener};
-use crate::sim::world::Process;
+use crate::world::Process;
+use crate::world::network::SimStream;
 
 /// How an address begins that is a socket file.
 const UNIX: &str = "unix:";
@@ -150,7 +150,7 @@ impl Net {
                 Ok(Listener { kind: ListenerKind::Tcp(listeners), local })
             }
             Kind::Simulated(process) => {
-                let (listener, local) = stream::listen(process, addr).await?;
+                let (listener, local) = simulated::listen(process, addr).await?;
                 Ok(Listener { kind: ListenerKind::Simulated(listener), local })
             }
         }
@@ -183,7 +183,7 @@ impl Net {
                 }
                 Err(failed(refused.unwrap_or_else(|| io::ErrorKind::NotFound.into())))
             }
-            Kind::Simulated(process) => Ok(stream::connect(process, addr).await?.into_stream()),
+            Kind::Simulated(process) => Ok(simulated::connect(process, addr).await?.into_stream()),
         }
     }
 }

@@ -9,9 +9,7 @@
 //! - the queue has no limit, so callers bound what they have in flight;
 //! - with one reactor, a call is a function call.
 
-pub(crate) mod mailbox;
 pub mod remote;
-pub(crate) mod simulated;
 
 use std::any::Any;
 use std::cell::{Cell, RefCell};
@@ -22,7 +20,7 @@ use std::sync::Arc;
 
 use tokio::sync::oneshot;
 
-use self::mailbox::{Mailbox, Receiver};
+use crate::mailbox::{Mailbox, Receiver};
 use crate::meter::Meters;
 use crate::{Machine, Platform, RunOptions};
 
@@ -168,7 +166,7 @@ async fn receive(platform: Platform, receiver: Receiver, _values: Rc<SharedValue
     let mut batch = Vec::new();
     while receiver.take(&mut batch).await {
         if let Machine::Simulated(process) = &platform.inner.machine {
-            simulated::delay(process, platform.tasks().stalled_until()).await;
+            crate::world::stalls::delay(process, platform.tasks().stalled_until()).await;
         }
         for message in batch.drain(..) {
             message(&platform);

@@ -14,17 +14,6 @@
 //! options and driver give the same [`Simulation::trace_hash`]; a crashed process does nothing any more, not
 //! even while its tasks are dropped; the driver's own platform never sees faults.
 
-mod coverage;
-mod device;
-pub(crate) mod disk;
-pub(crate) mod executor;
-pub(crate) mod network;
-mod options;
-pub(crate) mod stream;
-mod timers;
-mod trace;
-pub(crate) mod world;
-
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::path::Path;
@@ -34,12 +23,12 @@ use std::time::Duration;
 use crate::Platform;
 use crate::clock::Instant;
 use crate::fault::DiskFault;
-pub use crate::sim::device::DiskImage;
-use crate::sim::executor::PollOutcome;
-use crate::sim::network::nanoseconds;
-pub use crate::sim::options::SimOptions;
-use crate::sim::world::{DRIVER, Process, World};
-use crate::tasks::{Join, joined};
+use crate::join::{Join, joined};
+pub use crate::world::device::DiskImage;
+use crate::world::executor::PollOutcome;
+use crate::world::network::nanoseconds;
+pub use crate::world::options::SimOptions;
+use crate::world::{DRIVER, Process, World};
 
 /// Polls without any timer firing after which a run is taken for an endless loop.
 const IDLE_POLLS_MAX: u64 = 5_000_000;

@@ -3,21 +3,17 @@
 //! Futures need not be `Send`. Dropping a [`TaskHandle`] lets the task run on; a panic in a task is a broken
 //! invariant and is never swallowed: it aborts the process (real) or fails the run (simulated).
 
-pub(crate) mod join;
-
 use std::future::Future;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll};
 
-pub(crate) use join::{Join, joined};
-
-use crate::reactor::mailbox;
-use crate::reactor::simulated::{StalledUntil, stallable};
-use crate::sim::executor::TaskKey;
-use crate::sim::world::Process;
-use join::BoxedTask;
-pub use join::Cancelled;
+pub use crate::join::Cancelled;
+use crate::join::{BoxedTask, Join, joined};
+use crate::mailbox;
+use crate::world::Process;
+use crate::world::executor::TaskKey;
+use crate::world::stalls::{StalledUntil, stallable};
 
 /// Starts tasks.
 #[derive(Clone)]

@@ -7,7 +7,7 @@ use super::poison::Poison;
 use super::real::SharedRealDisk;
 use super::reserve::Reserve;
 use super::{Disk, DiskKind};
-use crate::{Machine, Platform, sim};
+use crate::{Machine, Platform};
 
 /// A disk on its way to another reactor. The handle that it becomes there shares the reserve and the mark of a failed
 /// flush with the original.
@@ -27,7 +27,7 @@ impl SharedDisk {
         let kind = match (self.kind, &platform.inner.machine) {
             (SharedKind::Real(disk), _) => disk.open(|| platform.ring()),
             (SharedKind::Simulated(path, poison), Machine::Simulated(process)) => {
-                sim::disk::open(process, &path, poison)
+                super::simulated::open(process, &path, poison)
             }
             (SharedKind::Simulated(..), Machine::Real { .. }) => unreachable!("a simulated disk stays in its process"),
         };

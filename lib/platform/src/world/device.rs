@@ -2,7 +2,7 @@
 //!
 //! Each file keeps its pages as they read now and, for pages with unflushed writes, what the device held
 //! before. A flush forgets the before-images; a power cut goes back to them and then applies a random subset
-//! of the sectors of the unflushed writes, in order. No time and no errors here: see `sim::disk`.
+//! of the sectors of the unflushed writes, in order. No time and no errors here: see `disk::simulated`.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;

@@ -14,13 +14,12 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use crate::buffer::{BLOCK, Buffer};
-use crate::disk::parts;
 use crate::disk::poison::Poison;
-use crate::disk::{DiskError, DiskKind, File, FileKind, Open, Space, check_name};
-use crate::sim::device::{Device, FileState};
-use crate::sim::network::nanoseconds;
-use crate::sim::trace::digest;
-use crate::sim::world::Process;
+use crate::disk::{DiskError, DiskKind, File, FileKind, Open, Space, check_name, parts};
+use crate::world::Process;
+use crate::world::device::{Device, FileState};
+use crate::world::network::nanoseconds;
+use crate::world::trace::digest;
 
 /// Upper bound on latency, like a kernel's command timeout (SCSI: 30 s).
 const LATENCY_MAX_NS: u64 = 8_000_000_000;

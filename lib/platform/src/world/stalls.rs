@@ -4,8 +4,8 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::task::Poll;
 
-use crate::sim::world::Process;
-use crate::tasks::join::BoxedTask;
+use super::Process;
+use crate::join::BoxedTask;
 
 /// While faults are on, one of this many batches of messages stalls its reactor.
 const STALL_ONE_IN: u64 = 1_000;
@@ -15,7 +15,7 @@ const STALL_MAX_NS: u64 = 6_000_000_000;
 pub(crate) type StalledUntil = Rc<Cell<u64>>;
 
 /// Delays a batch of messages by 1 µs to 1 ms.
-pub(super) async fn delay(process: &Rc<Process>, stall: Option<&StalledUntil>) {
+pub(crate) async fn delay(process: &Rc<Process>, stall: Option<&StalledUntil>) {
     let world = &process.world;
     if let Some(until) = stall
         && world.faulty(process.host)

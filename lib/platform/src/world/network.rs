@@ -15,9 +15,9 @@ use std::rc::{Rc, Weak};
 use std::task::Waker;
 use std::time::Duration;
 
-use crate::sim::timers::TimerKey;
-use crate::sim::trace::digest;
-use crate::sim::world::{DRIVER, HostId, Process, World};
+use super::timers::TimerKey;
+use super::trace::digest;
+use super::{DRIVER, HostId, Process, World};
 
 /// Unread bytes of a pipe at which its writer waits.
 pub(crate) const WINDOW: usize = 4 << 20;

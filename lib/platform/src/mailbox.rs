@@ -18,7 +18,7 @@ thread_local! {
 }
 
 #[derive(Default)]
-pub(super) struct Mailbox {
+pub(crate) struct Mailbox {
     queue: Mutex<MessageQueue>,
     /// A sender has left the waking to the running thread. Only a hint: parking decides under the lock.
     is_wake_due: AtomicBool,
@@ -33,10 +33,10 @@ struct MessageQueue {
 }
 
 /// The receiving end; closes the mailbox when it is dropped.
-pub(super) struct Receiver(Arc<Mailbox>);
+pub(crate) struct Receiver(Arc<Mailbox>);
 
 impl Mailbox {
-    pub(super) fn push(&self, message: Message) {
+    pub(crate) fn push(&self, message: Message) {
         let mut queue = self.lock();
         if queue.is_closed {
             return;
@@ -45,11 +45,11 @@ impl Mailbox {
         if queue.is_thread_running { self.is_wake_due.store(true, Ordering::Relaxed) } else { wake(queue) }
     }
 
-    pub(super) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.lock().messages.len()
     }
 
-    pub(super) fn close(&self) {
+    pub(crate) fn close(&self) {
         let mut queue = self.lock();
         queue.is_closed = true;
         // Dropped after the lock is released, because dropping a message may send another.
@@ -63,17 +63,17 @@ impl Mailbox {
 }
 
 impl Receiver {
-    pub(super) fn new(mailbox: Arc<Mailbox>) -> Receiver {
+    pub(crate) fn new(mailbox: Arc<Mailbox>) -> Receiver {
         Receiver(mailbox)
     }
 
     /// Lets this thread's runtime look for messages.
-    pub(super) fn attach_to_thread(&self) {
+    pub(crate) fn attach_to_thread(&self) {
         OF_THREAD.set(Some(self.0.clone()));
     }
 
     /// Waits for messages and moves all of them into the empty `batch`; false once the mailbox is closed.
-    pub(super) async fn take(&self, batch: &mut Vec<Message>) -> bool {
+    pub(crate) async fn take(&self, batch: &mut Vec<Message>) -> bool {
         std::future::poll_fn(|context| {
             let mut queue = self.0.lock();
             if queue.messages.is_empty() && !queue.is_closed {

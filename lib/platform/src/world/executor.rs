@@ -9,8 +9,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, Wake, Waker};
 
-use crate::sim::world::{Process, World};
-use crate::tasks::join::BoxedTask;
+use super::{Process, World};
+use crate::join::BoxedTask;
 
 /// Names one task for as long as it lives.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

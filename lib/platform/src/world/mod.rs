@@ -3,6 +3,14 @@
 //! A host has a name, disks and partitions; a process is one incarnation of it and owns tasks, streams and
 //! locks. Invariant: a dead process is never polled again and what it still holds does nothing.
 
+pub(crate) mod coverage;
+pub(crate) mod device;
+pub(crate) mod executor;
+pub(crate) mod network;
+pub(crate) mod options;
+pub(crate) mod stalls;
+pub(crate) mod timers;
+pub(crate) mod trace;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -11,15 +19,15 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll};
 
+use self::coverage::Coverage;
+use self::device::Device;
+use self::executor::{Executor, TaskKey};
+use self::network::Network;
+use self::options::SimOptions;
+use self::timers::{TimerKey, Timers};
+use self::trace::{Trace, digest};
 use crate::injected::InjectedBugs;
 use crate::random::{Generator, mix};
-use crate::sim::coverage::Coverage;
-use crate::sim::device::Device;
-use crate::sim::executor::{Executor, TaskKey};
-use crate::sim::network::Network;
-use crate::sim::options::SimOptions;
-use crate::sim::timers::{TimerKey, Timers};
-use crate::sim::trace::{Trace, digest};
 
 /// Index of a host in the order in which names were first used.
 pub(crate) type HostId = u32;

@@ -8,8 +8,8 @@ use std::task::{Context, Poll};
 use tokio::io::ReadBuf;
 
 use crate::net::{NetError, Stream, StreamKind};
-use crate::sim::network::{Accepting, SimStream, WINDOW, between, delay};
-use crate::sim::world::{HostId, Process};
+use crate::world::network::{Accepting, SimStream, WINDOW, between, delay};
+use crate::world::{HostId, Process};
 
 /// How long a connect waits in a partition, nanoseconds: at least and at most.
 const CONNECT_TIMEOUT_NS: (u64, u64) = (1_000_000_000, 3_000_000_000);
