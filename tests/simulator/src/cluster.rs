@@ -22,12 +22,12 @@ use types::ids::ClusterId;
 
 use crate::checkers::{Checker, Violation};
 use crate::draw::Draw;
-use crate::files::history::Files;
-use crate::history::History;
+use crate::history::files::Files;
+use crate::history::objects::History;
+use crate::history::versions::VersionHistory;
+use crate::history::volumes::Volumes;
 use crate::previous::{Previous, REVISION};
 use crate::shape::{CHUNKS, METAS, Node, Shape};
-use crate::versions::history::VersionHistory;
-use crate::volumes::history::Volumes;
 
 /// The cluster's id.
 pub const CLUSTER: ClusterId = ClusterId(0xb1c1);

@@ -4,7 +4,6 @@
 //! the promise is "up to `parity` shards of a chunk", and a chunk that is sealed while a node is away goes on with
 //! fewer shards. So a disk is lost only at a calm moment, when the metadata says that every chunk can spare it.
 
-pub mod damage;
 mod drains;
 mod full;
 mod leaders;
@@ -30,11 +29,10 @@ use proto::rows::ChunkState;
 use self::metadata::Copied;
 use crate::cluster::Cluster;
 use crate::draw::Draw;
-use crate::inspect;
-use crate::layers::Layers;
-use crate::moves;
 use crate::nodes::chunk;
 use crate::shape::{CHUNKS, METAS, Node};
+use crate::workloads::layers::Layers;
+use crate::{inspect, moves};
 
 /// How long other faults pause before and after the loss of a disk.
 const CALM: Duration = Duration::from_secs(5);

@@ -12,12 +12,13 @@ use proto::operations::Body;
 use crate::checkers::{Checker, Violation};
 use crate::cluster::Cluster;
 use crate::faults::Faults;
-use crate::layers::Layers;
-use crate::linear::{self, Verdict};
+use crate::history::linear::{self, Verdict};
 use crate::nodes::client::{heartbeat, layers};
 use crate::shape::{CHUNKS, METAS, Node, Shape};
-use crate::workload::bucket_name;
-use crate::{files, moves, settle, situations, versions, volumes};
+use crate::workloads::layers::Layers;
+use crate::workloads::objects::bucket_name;
+use crate::workloads::{files, versions, volumes};
+use crate::{moves, settle, situations};
 
 /// Virtual time after which a seed is given up.
 const LIMIT: Duration = Duration::from_secs(900);

@@ -20,11 +20,12 @@ use types::redundancy::Redundancy;
 
 use crate::checkers::Checker;
 use crate::cluster::Cluster;
-use crate::history::Ask;
-use crate::layers::Layers;
+use crate::history::objects::Ask;
+use crate::inspect;
 use crate::shape::METAS;
-use crate::workload::{Actor, bucket_name};
-use crate::{files, inspect, versions, volumes};
+use crate::workloads::layers::Layers;
+use crate::workloads::objects::{Actor, bucket_name};
+use crate::workloads::{files, versions, volumes};
 
 /// Every operation that was under way when the faults stopped must have ended by then.
 const DRAIN: Duration = Duration::from_secs(120);

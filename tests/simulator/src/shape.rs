@@ -9,11 +9,11 @@ use platform::sim::SimOptions;
 use proto::level;
 use types::redundancy::Redundancy;
 
+use crate::damage::{DAMAGES, Damage};
 use crate::draw::Draw;
-use crate::faults::damage::{DAMAGES, Damage};
 use crate::previous::REVISION;
 use crate::uncover::uncover;
-use crate::volumes::work::VolumeWork;
+use crate::volume_work::VolumeWork;
 
 /// Metaserver replicas.
 pub const METAS: usize = 3;
@@ -463,7 +463,7 @@ impl Shape {
     /// Adds the locked bucket, with short lifecycle days and wall clocks that jump by up to a year.
     pub fn have_versions(&mut self) {
         self.work.versions = true;
-        self.times.lifecycle_day = crate::versions::history::DAY;
+        self.times.lifecycle_day = crate::history::versions::DAY;
         self.rates.clock_jump = rate(&Draw::new(self.seed ^ 0x7665_7273), 0.8, 1, 4);
         self.clock_jump_max = Duration::from_secs(365 * 86_400);
         if !self.work.files {

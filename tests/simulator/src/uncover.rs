@@ -5,10 +5,10 @@ use std::time::Duration;
 use platform::injected::InjectedBug;
 use types::redundancy::Redundancy;
 
+use crate::damage::Damage;
 use crate::draw::Draw;
-use crate::faults::damage::Damage;
 use crate::shape::{Rates, Shape};
-use crate::volumes::work::VolumeWork;
+use crate::volume_work::VolumeWork;
 
 const fn often(seconds: u64) -> Option<Duration> {
     Some(Duration::from_secs(seconds))

@@ -14,7 +14,7 @@ use proto::ask;
 use proto::disk::vote_state::VoteState;
 
 use super::Faults;
-use super::damage::Damage;
+use crate::damage::Damage;
 use crate::nodes::meta::{DIR, VOTE_STATE};
 use crate::shape::{METAS, Node};
 

@@ -11,10 +11,10 @@ use client::object::api::WriteConditions;
 
 use super::{CALM, Faults};
 use crate::checkers::Checker;
-use crate::history::Ask;
+use crate::history::objects::Ask;
 use crate::nodes::chunk;
 use crate::shape::{CHUNKS, Node, ZONES};
-use crate::workload::{Actor, bucket_name};
+use crate::workloads::objects::{Actor, bucket_name};
 
 /// The deadline for reading an existing object.
 const READ: Duration = Duration::from_secs(5);

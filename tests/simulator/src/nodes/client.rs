@@ -19,12 +19,12 @@ use rpc::peers::Peers;
 
 use super::process;
 use crate::cluster::Cluster;
-use crate::journal::Journal;
-use crate::layers::Layers;
 use crate::shape::Node;
-use crate::trash::Trasher;
-use crate::volumes::VolumeActor;
-use crate::{files, versions, workload};
+use crate::workloads::journal::Journal;
+use crate::workloads::layers::Layers;
+use crate::workloads::trash::Trasher;
+use crate::workloads::volumes::VolumeActor;
+use crate::workloads::{files, objects, versions};
 
 /// The numbers of workers in server processes begin here, above those of the clients.
 const SERVER_WORKERS: u32 = 100;
@@ -70,7 +70,7 @@ pub async fn work_in_server(cluster: Rc<Cluster>, peers: Peers, node: Node) {
     }
     platform.tasks().spawn(heartbeat(layers.meta.clone())).detach();
     let number = SERVER_WORKERS + u32::from(matches!(node, Node::Chunk(_)));
-    workload::run(cluster, platform, layers.objects, number).await;
+    objects::run(cluster, platform, layers.objects, number).await;
 }
 
 async fn cluster_row(meta: &MetaClient) -> ClusterRow {
@@ -147,7 +147,7 @@ pub async fn run(cluster: Rc<Cluster>, platform: Platform, index: usize) {
         let number = (index * cluster.shape.work.workers + worker) as u32;
         let (stack, tasks) = on(index + worker);
         tasks
-            .spawn(workload::run(cluster.clone(), stack.meta.platform().clone(), stack.objects.clone(), number))
+            .spawn(objects::run(cluster.clone(), stack.meta.platform().clone(), stack.objects.clone(), number))
             .detach();
     }
 }

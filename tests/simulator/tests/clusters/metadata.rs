@@ -7,14 +7,13 @@ use client::object::api::WriteConditions;
 use platform::fault::DiskFault;
 use platform::sim::{DiskImage, SimOptions, Simulation};
 use proto::plans::LogEndRequest;
-
 use simulator::cluster::Cluster;
 use simulator::faults::metadata::PLACES;
-use simulator::history::Ask;
-use simulator::layers::Layers;
+use simulator::history::objects::Ask;
 use simulator::nodes::meta::{DIR, VOTE_STATE};
 use simulator::shape::{CHUNKS, METAS, Node, Rates, Shape};
-use simulator::workload::{Actor, bucket_name};
+use simulator::workloads::layers::Layers;
+use simulator::workloads::objects::{Actor, bucket_name};
 use simulator::{seed, settle};
 
 /// An initialised cluster without random faults, and a client.

@@ -6,7 +6,7 @@ use proto::query::AskObjects;
 
 use super::replica::Replica;
 use crate::draw::Draw;
-use crate::plain_tree::PlainTree;
+use crate::history::plain_tree::PlainTree;
 
 /// Checks all pages of a random listing. `top` is empty, or the path of a snapshot with its slash.
 pub(super) fn check(replica: &Replica, draw: &Draw, top: &str, plain: &PlainTree) {

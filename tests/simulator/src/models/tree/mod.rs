@@ -22,9 +22,9 @@ use tree::inode::ROOT;
 
 use self::replica::Replica;
 use crate::draw::Draw;
+use crate::history::plain_tree::{Label, Operation, PlainTree};
 use crate::inspect;
-use crate::plain_tree::{Label, Operation, PlainTree};
-use crate::real_tree::{RealTree, Request, difference};
+use crate::workloads::real_tree::{RealTree, Request, difference};
 
 const STEPS: u64 = 300;
 /// Offsets and lengths go up to this many bytes.

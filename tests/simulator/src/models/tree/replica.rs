@@ -16,7 +16,7 @@ use tree::store::Tree;
 
 use crate::draw::Draw;
 use crate::models::state_machine::StateMachine;
-use crate::real_tree::RealTree;
+use crate::workloads::real_tree::RealTree;
 
 pub(super) struct Replica {
     pub machine: StateMachine,

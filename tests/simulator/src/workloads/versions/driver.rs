@@ -16,11 +16,11 @@ use types::ids::Partition;
 use types::redundancy::Redundancy;
 
 use super::actor::{Result, VersionActor, bucket_name, object_key};
-use super::history::{DAY, EXPIRING, NONCURRENT_DAYS};
 use crate::checkers::Checker;
 use crate::cluster::Cluster;
+use crate::history::versions::{DAY, EXPIRING, NONCURRENT_DAYS};
 use crate::inspect;
-use crate::layers::Layers;
+use crate::workloads::layers::Layers;
 
 /// The number of `STANDARD_IA`.
 const COLD_CLASS: u32 = 2;

@@ -8,9 +8,9 @@ use futures_util::future::join_all;
 use platform::clock::Instant;
 
 use super::VolumeActor;
-use super::history::{AREA, AREAS, GRANULE, GRANULES, SIZE, Snap, bytes_of, place, values_of};
 use crate::checkers::Checker;
 use crate::cluster::Running;
+use crate::history::volumes::{AREA, AREAS, GRANULE, GRANULES, SIZE, Snap, bytes_of, place, values_of};
 
 /// Granules of one request at most.
 const REQUEST: u64 = 24;

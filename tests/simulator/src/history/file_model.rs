@@ -11,13 +11,13 @@ use proto::tree::rows::{Lock, LockKind, Quota, Usage};
 use tree::mode;
 
 /// Locks are kept byte by byte. This byte stands for all behind it too.
-pub(super) const LAST_LOCKED_BYTE: u64 = 3;
+pub(crate) const LAST_LOCKED_BYTE: u64 = 3;
 
 /// A directory and a name in it.
 type Name = (u64, Bytes);
 
 #[derive(Clone, Default)]
-pub(super) struct Model {
+pub(crate) struct Model {
     pub top: u64,
     pub names: BTreeMap<Name, u64>,
     /// Including those that have lost all names.
@@ -27,7 +27,7 @@ pub(super) struct Model {
 }
 
 #[derive(Clone, Default)]
-pub(super) struct PlainInode {
+pub(crate) struct PlainInode {
     pub is_directory: bool,
     pub size: u64,
     pub quota: Quota,

@@ -14,13 +14,13 @@ use proto::tree::change::{Action, Change, ChangeTree, ManageTree};
 use proto::tree::errno::Errno;
 use proto::tree::rows::Attributes;
 
-use super::model::Model;
+use super::file_model::Model;
 
 /// What is wrong, if anything.
 type Verdict = std::result::Result<(), String>;
 
 #[derive(Default)]
-pub(super) struct LogChecker {
+pub(crate) struct LogChecker {
     last_index: u64,
     /// Every state so far; none until the directory exists.
     states: Vec<Rc<Model>>,
@@ -151,7 +151,7 @@ impl LogChecker {
 }
 
 /// Whether type, link count and size are those of the model.
-pub(super) fn has_attributes(model: &Model, attributes: &Attributes) -> bool {
+pub(crate) fn has_attributes(model: &Model, attributes: &Attributes) -> bool {
     model.inodes.get(&attributes.inode).is_some_and(|inode| {
         inode.is_directory == tree::mode::is_directory(attributes.mode)
             && attributes.links == model.links(attributes.inode)

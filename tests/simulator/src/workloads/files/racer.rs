@@ -18,11 +18,11 @@ use proto::tree::query::{AskEntries, AskInode, Question, TreeView};
 use proto::tree::rows::{Lock, LockKind, Quota};
 use tree::mode;
 
-use super::log_checker::{LogChecker, has_attributes};
-use super::model::{LAST_LOCKED_BYTE, Model};
 use crate::checkers::Checker;
 use crate::cluster::Cluster;
 use crate::draw::Draw;
+use crate::history::file_log::{LogChecker, has_attributes};
+use crate::history::file_model::{LAST_LOCKED_BYTE, Model};
 
 const ROUND_NS: u64 = 400_000_000;
 const NAMES: [&str; 3] = ["a", "b", "c"];

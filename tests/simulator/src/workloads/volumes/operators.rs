@@ -5,9 +5,9 @@ use std::time::Duration;
 use client::volume::{self, Snapshot, VolumeError};
 
 use super::VolumeActor;
-use super::history::{GRANULE, GRANULES, SIZE, place};
 use crate::cluster::Running;
 use crate::draw::Draw;
+use crate::history::volumes::{GRANULE, GRANULES, SIZE, place};
 
 /// Snapshots of a volume, and clones, at most.
 const SNAPS_MAX: usize = 12;

@@ -14,8 +14,8 @@ use super::actor::FileActor;
 use super::racer::Racer;
 use crate::cluster::Cluster;
 use crate::inspect;
-use crate::layers::Layers;
-use crate::real_tree::RealTree;
+use crate::workloads::layers::Layers;
+use crate::workloads::real_tree::RealTree;
 
 const LOG: &str = "log";
 const SHARED: &str = "shared";

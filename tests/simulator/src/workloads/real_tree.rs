@@ -10,7 +10,7 @@ use proto::tree::rows::Attributes;
 use tree::mode;
 
 use crate::content::content;
-use crate::plain_tree::{Contents, Label, Operation, PlainTree, is_below, join};
+use crate::history::plain_tree::{Contents, Label, Operation, PlainTree, is_below, join};
 
 /// An operation with its paths resolved.
 pub(crate) enum Request {

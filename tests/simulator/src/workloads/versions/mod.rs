@@ -4,4 +4,3 @@
 
 pub mod actor;
 pub mod driver;
-pub mod history;

@@ -12,11 +12,11 @@ use proto::lock::{LockMode, LockRow, Retention};
 use proto::version::ObjectUpdate;
 use types::names::{BucketName, ObjectKey};
 
-use super::history::Version;
 use crate::checkers::Checker;
 use crate::cluster::{Cluster, Running};
 use crate::content::{content, difference, etag};
-use crate::layers::Layers;
+use crate::history::versions::Version;
+use crate::workloads::layers::Layers;
 
 const KEYS: [&str; 4] = ["expiring/a", "expiring/b", "kept/a", "kept/b"];
 /// The mean pause between two requests.

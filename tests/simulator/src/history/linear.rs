@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::history::{Ask, Operation, Response};
+use super::objects::{Ask, Operation, Response};
 
 /// The result of the search.
 #[derive(Clone, PartialEq, Eq, Debug)]

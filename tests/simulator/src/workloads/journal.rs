@@ -15,11 +15,11 @@ use types::extent::Extent;
 use types::ids::Partition;
 use types::redundancy::Redundancy;
 
+use super::layers::Layers;
+use super::objects::bucket_name;
 use crate::checkers::Checker;
 use crate::cluster::{Cluster, Running};
 use crate::content::{content, difference};
-use crate::layers::Layers;
-use crate::workload::bucket_name;
 
 /// Records remembered by a process.
 const RECORDS_MAX: usize = 120;

@@ -17,7 +17,7 @@ use types::names::{BucketName, ObjectKey};
 use crate::checkers::Checker;
 use crate::cluster::{BUCKET, Cluster, Running};
 use crate::content::{content, difference, etag, value_of};
-use crate::history::{Ask, Operation, Response};
+use crate::history::objects::{Ask, Operation, Response};
 
 /// How often a read restarts because its object was replaced in the middle.
 const REPLACED_MAX: usize = 5;

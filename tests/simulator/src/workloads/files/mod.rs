@@ -11,7 +11,4 @@
 
 pub mod actor;
 pub mod driver;
-pub mod history;
-mod log_checker;
-mod model;
 mod racer;

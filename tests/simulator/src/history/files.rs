@@ -7,25 +7,25 @@ use client::meta::MetaClient;
 use proto::operations::Command;
 use proto::outcome::Outcome;
 
-use super::log_checker::LogChecker;
-use crate::plain_tree::PlainTree;
+use super::file_log::LogChecker;
+use super::plain_tree::PlainTree;
 
 /// The expected state of the tree bucket.
 #[derive(Default)]
 pub struct Files {
-    pub(super) bucket: Cell<u64>,
-    pub(super) directories: [Directory; 3],
+    pub(crate) bucket: Cell<u64>,
+    pub(crate) directories: [Directory; 3],
     /// The directory in which all mounts race.
-    pub(super) shared: RefCell<LogChecker>,
+    pub(crate) shared: RefCell<LogChecker>,
     /// The inode to which all mounts append.
-    pub(super) log: Cell<u64>,
+    pub(crate) log: Cell<u64>,
     /// For each record, by its number, whether the append was acknowledged.
-    pub(super) records: RefCell<Vec<bool>>,
+    pub(crate) records: RefCell<Vec<bool>>,
 }
 
 /// A directory that one mount changes at a time.
 #[derive(Default)]
-pub(super) struct Directory {
+pub(crate) struct Directory {
     pub inode: Cell<u64>,
     /// The last state that is known to have been reached.
     pub plain: RefCell<PlainTree>,
@@ -39,7 +39,7 @@ pub(super) struct Directory {
 }
 
 /// A mount's turn in a directory. If it is dropped without [`DirectoryLease::end`], the process has died.
-pub(super) struct DirectoryLease<'a> {
+pub(crate) struct DirectoryLease<'a> {
     directory: &'a Directory,
     meta: Option<&'a MetaClient>,
 }
@@ -51,7 +51,7 @@ impl Files {
     }
 
     /// What is wrong with the final content of the log, which consists of big-endian record numbers.
-    pub(super) fn judge_log(&self, bytes: &[u8]) -> Option<String> {
+    pub(crate) fn judge_log(&self, bytes: &[u8]) -> Option<String> {
         let (records, (numbers, rest)) = (self.records.borrow(), bytes.as_chunks::<8>());
         let found: BTreeSet<usize> = numbers.iter().map(|number| u64::from_be_bytes(*number) as usize).collect();
         if !rest.is_empty() || found.len() != numbers.len() || found.last() >= Some(&records.len()) {

@@ -14,14 +14,14 @@ use proto::tree::errno::Errno;
 use proto::tree::query::{Question, TreeView};
 use proto::tree::rows::Attributes;
 
-use super::history::Directory;
 use super::racer::Racer;
 use crate::checkers::Checker;
 use crate::cluster::{Cluster, Running};
+use crate::history::files::Directory;
+use crate::history::plain_tree::{Label, Operation, PlainTree};
 use crate::inspect;
-use crate::layers::Layers;
-use crate::plain_tree::{Label, Operation, PlainTree};
-use crate::real_tree::{RealTree, Request, difference};
+use crate::workloads::layers::Layers;
+use crate::workloads::real_tree::{RealTree, Request, difference};
 
 /// Mean pause of each task of a mount.
 const THINK: Duration = Duration::from_millis(500);

@@ -10,11 +10,8 @@
 //! An owner that has lost a volume keeps sending requests for a moment, and their responses are checked too.
 
 pub mod finish;
-pub mod history;
 pub mod operators;
 pub mod owner;
-pub mod registers;
-pub mod work;
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -23,10 +20,10 @@ use client::volume::{VolumeContext, VolumeError};
 use platform::Platform;
 use platform::clock::Instant;
 
+use super::layers::Layers;
 use crate::checkers::Checker;
 use crate::cluster::Cluster;
 use crate::draw::Draw;
-use crate::layers::Layers;
 
 /// An owner or operator of volumes in one process.
 #[derive(Clone)]

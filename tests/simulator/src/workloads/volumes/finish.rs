@@ -9,10 +9,10 @@ use client::volume::{self, Volume, VolumeError};
 use proto::keys::table;
 
 use super::VolumeActor;
-use super::history::{AREA, AREAS, SIZE, place};
 use crate::cluster::Cluster;
+use crate::history::volumes::{AREA, AREAS, SIZE, place};
 use crate::inspect;
-use crate::layers::Layers;
+use crate::workloads::layers::Layers;
 
 /// Without faults, every operation must succeed within this time.
 const PATIENCE: Duration = Duration::from_secs(60);
