@@ -49,7 +49,8 @@ pub struct Storage {
     /// The service for other nodes; `None` for a standalone server.
     pub node_service: Option<NodeService>,
     registered_disks: RegisteredDisks,
-    replicas: Replicas,
+    /// The metadata replicas.
+    pub replicas: Replicas,
     directories: Directories,
     /// Runs until the leader has responded once.
     discovery: TaskHandle<()>,

@@ -3,6 +3,7 @@
 //! Injected bugs show that each can fail (docs/injected-bugs.md names the checker that found each bug), as do the unit
 //! tests of those that are plain functions.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 /// The checker that found a violation.
@@ -91,4 +92,31 @@ impl fmt::Display for Violation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "at {:.3}s, {:?}: {}", self.at, self.checker, self.what)
     }
+}
+
+/// The result of a seed.
+#[derive(Clone, Debug)]
+pub struct Report {
+    /// The seed.
+    pub seed: u64,
+    /// What the seed drew, in a line.
+    pub summary: String,
+    /// Promises that were broken; empty = passed.
+    pub violations: Vec<Violation>,
+    /// Virtual seconds.
+    pub virtual_seconds: f64,
+    /// Client operations.
+    pub operations: u64,
+    /// Injected faults.
+    pub faults: u64,
+    /// Keys whose history was too hard to judge.
+    pub undecided: u64,
+    /// A hash over everything that happened.
+    pub trace_hash: u64,
+    /// The last events of the machine, if they were asked for.
+    pub trace: Vec<String>,
+    /// Faults and what they led to, in words.
+    pub story: Vec<String>,
+    /// How often each situation was reached.
+    pub reached: BTreeMap<&'static str, u64>,
 }

@@ -20,6 +20,7 @@ pub mod draw;
 pub mod faults;
 pub mod history;
 pub mod inspect;
+pub mod membership;
 pub mod models;
 pub mod moves;
 pub mod mutants;

@@ -17,9 +17,10 @@ use platform::injected::InjectedBug;
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::FormatTime;
 
+use crate::checkers::Report;
 use crate::mutants;
 use crate::previous::REVISION;
-use crate::seed::{self, Options, Report};
+use crate::seed::{self, Options};
 
 /// Whole Bixi clusters under virtual time, with faults, from seeds.
 #[derive(Parser)]
@@ -58,6 +59,9 @@ struct Args {
     /// Give each process two or three reactors in every seed, not in half of them.
     #[arg(long)]
     reactors: bool,
+    /// Run whole nodes instead, which found and join a cluster, choose its voters and restart.
+    #[arg(long)]
+    nodes: bool,
     /// Run seeds of a model instead: `index`, a volume's index against a map; `tree`, a tree bucket against a
     /// plain tree; `versions`, flat buckets against plain lists of versions.
     #[arg(long, value_parser = ["index", "tree", "versions"])]
@@ -101,6 +105,7 @@ impl Args {
             files: self.files,
             versions: self.versions,
             reactors: self.reactors,
+            nodes: self.nodes,
         }
     }
 }
@@ -287,6 +292,7 @@ fn print_failure(report: &Report, args: &Args) {
         (args.files, " FILES=1"),
         (args.versions, " VERSIONS=1"),
         (args.reactors, " REACTORS=1"),
+        (args.nodes, " NODES=1"),
     ];
     let more: String = workloads.into_iter().filter_map(|(is_on, variable)| is_on.then_some(variable)).collect();
     let target = if REVISION.get().is_some() { "sim-mixed" } else { "sim" };

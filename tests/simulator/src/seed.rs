@@ -9,7 +9,7 @@ use platform::sim::Simulation;
 use proto::ask;
 use proto::operations::Body;
 
-use crate::checkers::{Checker, Violation};
+use crate::checkers::{Checker, Report, Violation};
 use crate::cluster::Cluster;
 use crate::faults::Faults;
 use crate::history::linear::{self, Verdict};
@@ -32,33 +32,6 @@ const OPERATIONS_PATIENCE: Duration = Duration::from_secs(60);
 /// Steps of the search for an order that explains a key's history.
 const STEPS_MAX: u64 = 300_000;
 
-/// The result of a seed.
-#[derive(Clone, Debug)]
-pub struct Report {
-    /// The seed.
-    pub seed: u64,
-    /// What the seed drew, in a line.
-    pub summary: String,
-    /// Promises that were broken; empty = passed.
-    pub violations: Vec<Violation>,
-    /// Virtual seconds.
-    pub virtual_seconds: f64,
-    /// Client operations.
-    pub operations: u64,
-    /// Injected faults.
-    pub faults: u64,
-    /// Keys whose history was too hard to judge.
-    pub undecided: u64,
-    /// A hash over everything that happened.
-    pub trace_hash: u64,
-    /// The last events of the machine, if they were asked for.
-    pub trace: Vec<String>,
-    /// Faults and what they led to, in words.
-    pub story: Vec<String>,
-    /// How often each situation was reached.
-    pub reached: BTreeMap<&'static str, u64>,
-}
-
 /// How to run seeds.
 #[derive(Clone, Debug, Default)]
 pub struct Options {
@@ -76,6 +49,8 @@ pub struct Options {
     pub versions: bool,
     /// Always give each process several reactors.
     pub reactors: bool,
+    /// Run whole nodes that found and join a cluster (`membership`) instead.
+    pub nodes: bool,
 }
 
 impl Options {
@@ -87,6 +62,9 @@ impl Options {
 
 /// Runs a seed.
 pub fn run(seed: u64, options: &Options) -> Report {
+    if options.nodes {
+        return crate::membership::run(seed, options.trace_events);
+    }
     let mut shape = Shape::draw_with(seed, &options.injected, options.profile, options.trace_events, options.volumes);
     if options.files {
         shape.have_files();

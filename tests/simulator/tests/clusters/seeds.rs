@@ -1,7 +1,8 @@
 //! Seeds, each a cluster with a load and faults of its own: what must pass, and what must be found.
 
 use platform::injected::InjectedBug;
-use simulator::seed::{Options, Report, run};
+use simulator::checkers::Report;
+use simulator::seed::{Options, run};
 
 /// Seeds that once found a bug.
 const OLD_SEEDS: &str = include_str!("../../seeds.txt");
@@ -51,6 +52,14 @@ fn processes_with_several_reactors_pass_while_reactors_stand_still() {
 }
 
 #[test]
+fn nodes_found_and_join_one_cluster_and_spread_its_voters_while_they_crash() {
+    let options = Options { nodes: true, ..Options::default() };
+    let reports: Vec<Report> = (0..6).map(|seed| passes(seed, &options)).collect();
+    assert!(reports.iter().all(|report| report.operations > 0 && report.faults > 0));
+    assert_eq!(reports[0].trace_hash, run(0, &options).trace_hash, "certificates follow from the seed too");
+}
+
+#[test]
 fn six_seeds_pass() {
     for seed in 100..106 {
         let report = passes(seed, &Options::default());
@@ -71,6 +80,7 @@ fn seeds_that_found_bugs_pass() {
                 files: has("--files"),
                 versions: has("--versions"),
                 reactors: has("--reactors"),
+                nodes: has("--nodes"),
                 ..Options::default()
             },
         );

@@ -1,0 +1,168 @@
+//! What runs on a machine: the operator's command that makes it a node, then the server, with a client inside.
+
+use std::error::Error;
+use std::rc::Rc;
+use std::time::Duration;
+
+use chunkserver::store::config::StoreConfig;
+use client::meta::MetaClient;
+use client::object::Objects;
+use client::object::api::{ObjectMeta, WriteConditions};
+use metaserver::server::times::ServerTimes;
+use node::NodeError;
+use node::gateways::{self, ChunkLayer, reactors};
+use node::membership::founding::{self, NodeOptions};
+use node::membership::supervisor::ReplicaSettings;
+use node::startup::local_node::{LocalNode, NodeConfig};
+use node::startup::storage::Storage;
+use node::stores::StoreSettings;
+use platform::Platform;
+use proto::ask;
+use proto::members::DrainDisks;
+use proto::operations::Body;
+use types::ids::Partition;
+use types::names::ObjectKey;
+
+use super::site::{Machine, Site};
+use crate::checkers::Checker;
+use crate::content::content;
+use crate::workloads::objects::bucket_name;
+
+/// The exit code of an error that may pass. The others ask for an operator.
+const TRANSIENT: u8 = 1;
+const PAUSE: Duration = Duration::from_millis(500);
+
+/// The machine's process, until it dies or gives up.
+pub async fn run(site: Rc<Site>, machine: Rc<Machine>, platform: Platform) {
+    let result = match machine.is_set_up.get() {
+        false => set_up(&site, &machine, &platform).await,
+        true => serve(&site, &machine, &platform).await,
+    };
+    match result {
+        Ok(()) => {}
+        Err(error) if error.exit == TRANSIENT => site.log(&format!("{} gives up: {error}", machine.name)),
+        Err(error) => site.violated(Checker::Service, format!("{} needs an operator: {error}", machine.name)),
+    }
+    machine.has_exited.set(true);
+}
+
+/// `bixi cluster init` or `join`. The operator repeats one that was cut short.
+async fn set_up(site: &Site, machine: &Machine, platform: &Platform) -> Result<(), NodeError> {
+    let (name, internal) = (Some(machine.name.clone()), format!("{}:7000", machine.name));
+    let options = NodeOptions { name, internal, ..NodeOptions::default() };
+    let result = if machine.is_founder {
+        founding::init(platform, &machine.dirs, options).await
+    } else {
+        while site.tokens.borrow().is_empty() {
+            platform.clock().sleep(PAUSE).await;
+        }
+        let token = site.draw.pick(&site.tokens.borrow()).clone();
+        founding::join(platform, &token, &machine.dirs, options).await
+    };
+    match result {
+        Ok(_) => site.log(&format!("{} is set up", machine.name)),
+        // The first attempt got far enough. If that is not so, the start fails or serves another cluster.
+        Err(error) if error.text.contains("already") => site.log(&format!("{}: {error}", machine.name)),
+        Err(error) => return Err(error),
+    }
+    machine.is_set_up.set(true);
+    Ok(())
+}
+
+/// `bixi server`, without the gateways.
+async fn serve(site: &Site, machine: &Rc<Machine>, platform: &Platform) -> Result<(), NodeError> {
+    let config = config(machine);
+    let (node, port) = LocalNode::open(platform, &config).await?;
+    if site.cluster.replace(Some(node.cluster.0)).is_some_and(|first| first != node.cluster.0) {
+        site.violated(Checker::Service, format!("{} serves another cluster", machine.name));
+    }
+    let others = reactors::start_others(platform, machine.reactors.try_into().map_err(NodeError::new)?)?;
+    let storage = Storage::start(platform, &config, &node, port, &others).await?;
+    let registered = storage.register(&config, &node).await?;
+    let service = storage.node_service.as_ref().ok_or_else(|| NodeError::conflict("it is no node of a cluster"))?;
+    let token = service.token(1).await?;
+    site.tokens.borrow_mut().push(token);
+    site.log(&format!("{} serves", machine.name));
+    machine.serving.replace(Some(storage.replicas.clone()));
+
+    let (meta, layer) = (&storage.meta, ChunkLayer::new(&storage.meta, 0));
+    layer.spawn_executor(meta);
+    let objects = gateways::objects(meta, &layer, &registered.cluster, registered.policy, registered.voters);
+    while !site.is_ending.get() {
+        // Faults explain any error here.
+        if let Err(error) = put(site, &objects).await {
+            tracing::debug!(%error, "an object was not stored");
+        }
+        if machine.is_drained
+            && let Err(error) = drain(meta, &machine.name).await
+        {
+            tracing::debug!(%error, "the node is not drained yet");
+        }
+        platform.clock().sleep(PAUSE).await;
+    }
+    let acknowledged = site.acknowledged.borrow().clone();
+    for number in acknowledged {
+        if let Err(error) = read(&objects, number).await {
+            site.violated(Checker::Bytes, format!("object {number} on {}: {error}", machine.name));
+        }
+    }
+    machine.has_read_all.set(true);
+    std::future::pending().await
+}
+
+/// Small sizes, so that a seed fills logs and takes snapshots.
+fn config(machine: &Rc<Machine>) -> NodeConfig {
+    let store =
+        StoreConfig { slot_size: 256 << 10, prewritten_slots: 2, reserve_bytes: 1 << 20, ..StoreConfig::default() };
+    let replicas = ReplicaSettings::new(machine.clone(), ServerTimes::default());
+    NodeConfig {
+        dirs: machine.dirs.clone(),
+        internal_addr: None,
+        contacts: Vec::new(),
+        root_key_file: None,
+        redundancy: None,
+        stores: StoreSettings { config: store, scrub: None },
+        replicas: ReplicaSettings { segment_size: 64 << 10, flush_entries: 100, keep_entries: 20, ..replicas },
+        call_bytes: 256 << 20,
+    }
+}
+
+/// Every other object is too large to travel inside the metadata.
+fn object(number: u64) -> Result<(ObjectKey, bytes::Bytes), Box<dyn Error>> {
+    let size = if number.is_multiple_of(2) { 100 } else { 20_000 };
+    Ok((ObjectKey::new(&number.to_string())?, content(number, size)))
+}
+
+async fn put(site: &Site, objects: &Objects) -> Result<(), Box<dyn Error>> {
+    let bucket = match objects.bucket(&bucket_name()).await {
+        Ok(bucket) => bucket,
+        Err(_) => objects.create_bucket(&bucket_name(), "owner").await?,
+    };
+    let number = site.operations.replace(site.operations.get() + 1);
+    let ((key, bytes), mut writer) = (object(number)?, objects.writer(&bucket));
+    writer.write(bytes).await?;
+    objects.put(&bucket, &key, writer, ObjectMeta::default(), &WriteConditions::default()).await?;
+    site.acknowledged.borrow_mut().push(number);
+    Ok(())
+}
+
+async fn read(objects: &Objects, number: u64) -> Result<(), Box<dyn Error>> {
+    let (key, written) = object(number)?;
+    let info = objects.head(&objects.bucket(&bucket_name()).await?, &key).await?;
+    let (mut reader, mut found) = (objects.open(&info, 0..info.size), Vec::new());
+    while let Some(piece) = reader.next().await? {
+        found.extend_from_slice(&piece);
+    }
+    if found == written { Ok(()) } else { Err("it has other bytes".into()) }
+}
+
+/// `bixi node drain`, which is refused until enough other disks have joined.
+async fn drain(meta: &MetaClient, node: &str) -> Result<(), Box<dyn Error>> {
+    let all = meta.query(ask::Disks).await?.into_iter();
+    let disks: Vec<u64> =
+        all.filter(|disk| disk.row.node == node && !disk.row.draining).map(|disk| disk.disk).collect();
+    if !disks.is_empty() {
+        meta.command(Partition(0), Body::DrainDisks(DrainDisks { disks, draining: true })).await?;
+    }
+    Ok(())
+}

@@ -1,0 +1,127 @@
+//! Seeds of whole nodes, started by the same code as `bixi server`: they found and join a cluster, choose its voters,
+//! and restart.
+//!
+//! Machines lose power at any moment, also in the middle of `cluster init` and `cluster join`, and are cut off from
+//! each other. One may be drained. In the end there must be one cluster, with three voters on three nodes that stay,
+//! and every node must read every acknowledged object.
+
+mod machine;
+mod site;
+
+use std::collections::BTreeSet;
+use std::rc::Rc;
+use std::time::Duration;
+
+use platform::sim::{SimOptions, Simulation};
+
+use self::site::{Machine, Site};
+use crate::checkers::{Checker, Report};
+
+/// Virtual time after which a seed is given up.
+const LIMIT: Duration = Duration::from_secs(900);
+/// How long faults last, and the mean time between two.
+const FAULTS: Duration = Duration::from_secs(60);
+const FAULT_MEAN: Duration = Duration::from_secs(6);
+/// How long the cluster may take to settle after them.
+const PATIENCE: Duration = Duration::from_secs(300);
+const POLL: Duration = Duration::from_millis(500);
+const VOTERS: usize = 3;
+
+/// Runs a seed.
+pub fn run(seed: u64, trace_events: usize) -> Report {
+    let simulation = Simulation::new(seed, SimOptions { trace_events, ..SimOptions::rough() });
+    let site = Rc::new(Site::draw(seed, simulation.clone()));
+    crate::clock::show(&simulation);
+    if let Err(error) = simulation.run(story(site.clone()), LIMIT) {
+        site.violated(Checker::Machine, error.to_string());
+    }
+    crate::clock::hide();
+    site.machines.iter().for_each(|machine| drop(machine.serving.take()));
+    site.report(seed)
+}
+
+async fn story(site: Rc<Site>) {
+    let driver = site.simulation.platform();
+    for machine in &site.machines {
+        driver.tasks().spawn(keep_running(site.clone(), machine.clone())).detach();
+    }
+    let end = driver.clock().now() + FAULTS;
+    while driver.clock().now() < end {
+        driver.clock().sleep(site.draw.wait(FAULT_MEAN)).await;
+        inject_fault(&site);
+    }
+    site.log("the faults stop");
+    site.simulation.set_faults(false);
+    site.simulation.heal_all();
+    let deadline = driver.clock().now() + PATIENCE;
+    while let Some(why) = unsettled(&site) {
+        if driver.clock().now() > deadline {
+            return site.violated(Checker::Voters, why);
+        }
+        driver.clock().sleep(POLL).await;
+    }
+    site.is_ending.set(true);
+    while !site.machines.iter().all(|machine| machine.has_read_all.get()) {
+        driver.clock().sleep(POLL).await;
+    }
+}
+
+/// Starts the machine's process whenever none runs, as systemd does.
+async fn keep_running(site: Rc<Site>, machine: Rc<Machine>) {
+    let clock = site.simulation.platform().clock().clone();
+    loop {
+        if machine.has_exited.replace(false) {
+            site.kill(&machine);
+        }
+        if !site.simulation.is_up(&machine.name) {
+            clock.sleep(site.draw.millis(10, 4000)).await;
+            let (platform, is_cut_short) = (site.simulation.node(&machine.name), site.draw.chance(0.3));
+            platform.tasks().spawn(machine::run(site.clone(), machine.clone(), platform.clone())).detach();
+            // Setting up and starting take milliseconds, which the other faults would rarely hit.
+            if is_cut_short && clock.now().0 < FAULTS.as_nanos() as u64 {
+                clock.sleep(site.draw.millis(0, 30)).await;
+                site.cut_power(&machine);
+            }
+        }
+        clock.sleep(Duration::from_millis(100)).await;
+    }
+}
+
+fn inject_fault(site: &Site) {
+    let (one, other) = (site.draw.pick(&site.machines), site.draw.pick(&site.machines));
+    match site.draw.below(10) {
+        0 => site.machines.iter().for_each(|machine| site.cut_power(machine)),
+        1..=3 => site.cut_power(one),
+        4..=5 => {
+            site.fault(format!("{} is killed", one.name));
+            site.kill(one);
+        }
+        6..=7 if one.name != other.name => {
+            site.fault(format!("{} is cut off from {}", one.name, other.name));
+            site.simulation.partition(&one.name, &other.name, site.draw.chance(0.7));
+        }
+        _ => site.simulation.heal_all(),
+    }
+}
+
+/// What is not yet as it must be in the end.
+fn unsettled(site: &Site) -> Option<String> {
+    let (mut holders, mut voters_seen) = (BTreeSet::new(), Vec::new());
+    for machine in &site.machines {
+        let Some(replicas) = machine.serving.borrow().clone() else {
+            return Some(format!("{} does not serve", machine.name));
+        };
+        match &replicas.servers()[..] {
+            [] => {}
+            [server] if !machine.is_drained => {
+                holders.insert(server.replica().raft_id());
+                voters_seen.push(server.replica().voters().into_iter().collect::<BTreeSet<u64>>());
+            }
+            servers => return Some(format!("{} runs {} replicas", machine.name, servers.len())),
+        }
+    }
+    if holders.len() != VOTERS || voters_seen.iter().any(|voters| *voters != holders) {
+        return Some(format!("the replicas {holders:x?} run, and know the voters {voters_seen:x?}"));
+    }
+    site.acknowledged.borrow().is_empty().then(|| "no object was ever stored".to_owned())
+}

@@ -1,0 +1,160 @@
+//! The machines of a seed: what outlives their processes, and what is recorded about them.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::rc::Rc;
+
+use futures_util::future::LocalBoxFuture;
+use metaserver::store::StateStore;
+use metaserver::store::memory::MemoryStore;
+use node::directories::identity::DataDir;
+use node::membership::replicas::Replicas;
+use node::membership::supervisor::{OpenedState, StateEngine};
+use platform::Platform;
+use platform::sim::Simulation;
+use types::ids::ClusterId;
+
+use crate::checkers::{Checker, Report, Violation};
+use crate::draw::Draw;
+
+/// One machine, which runs one node.
+#[derive(Default)]
+pub struct Machine {
+    /// Its host name and node name.
+    pub name: String,
+    pub dirs: Vec<PathBuf>,
+    pub reactors: usize,
+    /// It founds the cluster; the others join.
+    pub is_founder: bool,
+    /// The operator drains it.
+    pub is_drained: bool,
+    /// `cluster init` or `cluster join` has succeeded here.
+    pub is_set_up: Cell<bool>,
+    /// Its process has given up, and is to be started again.
+    pub has_exited: Cell<bool>,
+    pub has_read_all: Cell<bool>,
+    /// The replicas of its process, once that has registered.
+    pub serving: RefCell<Option<Replicas>>,
+    /// What stands in for RocksDB, by Raft id.
+    states: RefCell<BTreeMap<u64, MemoryStore>>,
+}
+
+impl StateEngine for Machine {
+    fn open<'a>(&'a self, _: &'a Platform, data_dir: &'a DataDir) -> LocalBoxFuture<'a, Result<OpenedState, String>> {
+        let raft_id = data_dir.identity.as_ref().map_or(0, |own| own.raft_id);
+        let store = StateStore::Memory(self.states.borrow_mut().entry(raft_id).or_default().clone());
+        Box::pin(async { Ok(OpenedState { store, damage: None }) })
+    }
+}
+
+/// All machines of a seed.
+pub struct Site {
+    pub simulation: Simulation,
+    pub draw: Draw,
+    pub machines: Vec<Rc<Machine>>,
+    /// The cluster that the first node served.
+    pub cluster: Cell<Option<ClusterId>>,
+    /// Join tokens, one from each start of a node.
+    pub tokens: RefCell<Vec<String>>,
+    /// How many objects were begun.
+    pub operations: Cell<u64>,
+    /// The numbers of the objects whose PUT was acknowledged.
+    pub acknowledged: RefCell<Vec<u64>>,
+    /// Nodes stop writing, and read.
+    pub is_ending: Cell<bool>,
+    faults: Cell<u64>,
+    violations: RefCell<Vec<Violation>>,
+    story: RefCell<Vec<String>>,
+}
+
+impl Site {
+    /// Three to five machines with one to three directories each. Of more than three, one may be drained.
+    pub fn draw(seed: u64, simulation: Simulation) -> Site {
+        let draw = Draw::new(seed);
+        let count = draw.between(3, 5);
+        let drained = (count > 3 && draw.chance(0.5)).then(|| draw.below(count));
+        let machines = (0..count).map(|index| {
+            Rc::new(Machine {
+                name: format!("n{}", index + 1),
+                dirs: (0..draw.between(1, 3)).map(|dir| format!("/disk{dir}").into()).collect(),
+                reactors: draw.between(1, 2) as usize,
+                is_founder: index == 0,
+                is_drained: drained == Some(index),
+                ..Machine::default()
+            })
+        });
+        Site {
+            simulation,
+            machines: machines.collect(),
+            draw,
+            cluster: Cell::default(),
+            tokens: RefCell::default(),
+            operations: Cell::default(),
+            acknowledged: RefCell::default(),
+            is_ending: Cell::default(),
+            faults: Cell::default(),
+            violations: RefCell::default(),
+            story: RefCell::default(),
+        }
+    }
+
+    /// kill -9: the machine keeps what was written, but RocksDB's memtables are gone.
+    pub fn kill(&self, machine: &Machine) {
+        machine.serving.take();
+        self.simulation.kill(&machine.name);
+        for state in machine.states.borrow().values() {
+            state.crash(|batches| self.draw.below(batches as u64 + 1) as usize);
+        }
+    }
+
+    /// Also loses what was not flushed.
+    pub fn cut_power(&self, machine: &Machine) {
+        self.fault(format!("{} loses power", machine.name));
+        self.kill(machine);
+        self.simulation.crash(&machine.name);
+    }
+
+    /// Records an injected fault.
+    pub fn fault(&self, what: String) {
+        self.faults.set(self.faults.get() + 1);
+        self.log(&what);
+    }
+
+    /// Records a broken promise.
+    pub fn violated(&self, checker: Checker, what: String) {
+        self.log(&format!("VIOLATION, {checker:?}: {what}"));
+        self.violations.borrow_mut().push(Violation { checker, at: self.seconds(), what });
+    }
+
+    /// Adds a line to the event log of the run.
+    pub fn log(&self, what: &str) {
+        tracing::info!("{what}");
+        self.story.borrow_mut().push(format!("{:10.3}s  {what}", self.seconds()));
+    }
+
+    fn seconds(&self) -> f64 {
+        self.simulation.now().0 as f64 / 1e9
+    }
+
+    /// The result of the run.
+    pub fn report(&self, seed: u64) -> Report {
+        let describe = |machine: &Rc<Machine>| {
+            let drained = if machine.is_drained { ", drained" } else { "" };
+            format!("{}: {} directories, {} reactors{drained}", machine.name, machine.dirs.len(), machine.reactors)
+        };
+        Report {
+            seed,
+            summary: self.machines.iter().map(describe).collect::<Vec<_>>().join("; "),
+            violations: self.violations.take(),
+            virtual_seconds: self.seconds(),
+            operations: self.operations.get(),
+            faults: self.faults.get(),
+            undecided: 0,
+            trace_hash: self.simulation.trace_hash(),
+            trace: self.simulation.trace(),
+            story: self.story.take(),
+            reached: self.simulation.coverage(),
+        }
+    }
+}
