@@ -228,6 +228,7 @@ impl Worker for ReplicaSupervisor {
             Ok(again) => {
                 tracing::warn!(name = shared.start.name, "a metaserver replica that had stopped runs again");
                 *shared.server.borrow_mut() = again;
+                shared.start.platform.cover("replica that stopped is started again");
             }
             Err(error) => tracing::warn!(%error, "a metaserver replica that has stopped does not start yet"),
         }
@@ -242,6 +243,7 @@ async fn start_once(start: &ReplicaSpec) -> Result<MetaServer, NodeError> {
     let path = data_dir.disk.path().to_owned();
     let failed = |error: &dyn std::fmt::Display| NodeError::new(format!("metaserver in {}: {error}", path.display()));
     let state = settings.engine.open(platform, data_dir).await.map_err(|error| failed(&error))?;
+    let founding = identity::is_founding(data_dir).await?;
     let config = ReplicaConfig {
         raft_id: identity.raft_id,
         address: address.clone(),
@@ -249,7 +251,7 @@ async fn start_once(start: &ReplicaSpec) -> Result<MetaServer, NodeError> {
         contacts: group.contacts.clone(),
         machines: group.machines.clone(),
         replaces: group.replaces,
-        founding: identity::is_founding(data_dir).await?,
+        founding,
         injected: InjectedBugs::default(),
         state_damaged: state.damage,
         store: identity.store,
@@ -266,7 +268,11 @@ async fn start_once(start: &ReplicaSpec) -> Result<MetaServer, NodeError> {
         MetaServer::start(platform, disk, state.store, peers, name.clone(), config, settings.times, keyring).await;
     settings.engine.started(&started);
     let server = started.map_err(|error| failed(&error))?;
-    identity::founding_is_over(data_dir).await?;
+    if founding && let Err(error) = identity::founding_is_over(data_dir).await {
+        // The next attempt must not find this one running in the same directory.
+        server.replica().retire("its directory cannot be written");
+        return Err(error);
+    }
     Ok(server)
 }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
+use node::membership::heartbeat::Heartbeat;
 use platform::injected::InjectedBug;
 use platform::sim::Simulation;
 use proto::ask;
@@ -13,7 +14,7 @@ use crate::checkers::{Checker, Report, Violation};
 use crate::cluster::Cluster;
 use crate::faults::Faults;
 use crate::history::linear::{self, Verdict};
-use crate::nodes::client::{heartbeat, layers};
+use crate::nodes::client::layers;
 use crate::shape::{CHUNKS, METAS, Node, Shape};
 use crate::workloads::layers::Layers;
 use crate::workloads::objects::bucket_name;
@@ -221,7 +222,7 @@ pub async fn found(cluster: &Rc<Cluster>) -> Option<Layers> {
         cluster.violated(Checker::Service, format!("cluster cannot be founded: {error}"));
         return None;
     }
-    platform.tasks().spawn(heartbeat(layers.meta.clone())).detach();
+    platform.spawn_worker(Heartbeat::without_disks(layers.meta.clone()));
     for _ in 0..100 {
         let disks = layers.meta.query(ask::Disks).await.unwrap_or_default();
         if disks.iter().filter(|disk| disk.alive).count() == CHUNKS {

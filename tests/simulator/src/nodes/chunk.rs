@@ -11,6 +11,7 @@ use chunkserver::service::{ChunkService, not_served};
 use chunkserver::store::Store;
 use chunkserver::store::config::StoreConfig;
 use client::meta::{MetaClient, MetaError};
+use node::membership::heartbeat::Heartbeat;
 use platform::Platform;
 use platform::disk::DiskError;
 use proto::operations::Body;
@@ -49,7 +50,9 @@ pub async fn run(cluster: Rc<Cluster>, platform: Platform, index: usize) {
     service.add(store.clone());
     let handler = service.handler(&platform, Rc::new(|_| Box::pin(std::future::ready(not_served()))));
     let peers = process::peers(&platform);
-    platform.tasks().spawn(super::listen(platform.clone(), node.address(), handler.clone())).detach();
+    let listener = platform.net().listen(&node.address()).await.expect("the node's last process has freed its port");
+    let config = node::port::internal(&peers, process::CALL_BYTES);
+    platform.tasks().spawn(rpc::server::serve(platform.clone(), listener, config, handler.clone())).detach();
     let meta = process::meta_client(&peers, &node.name());
     let Some(disk) = register(&cluster, &meta, node, store.id()).await else {
         // Declared lost: an operator replaces the disk, and the node joins again.
@@ -63,7 +66,7 @@ pub async fn run(cluster: Rc<Cluster>, platform: Platform, index: usize) {
         let peers = peers.share().on(last);
         let meta = process::meta_client(&peers, &node.name());
         background::start(&meta, Shards::new(peers.clone(), DiskMap::new(meta.clone())));
-        last.tasks().spawn(super::client::heartbeat(meta)).detach();
+        last.spawn_worker(Heartbeat::without_disks(meta));
         if index == 0 {
             last.tasks().spawn(super::client::work_in_server(cluster.clone(), peers, node)).detach();
         }

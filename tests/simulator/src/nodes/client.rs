@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use ::client::chunk::cache::Cache;
 use ::client::chunk::reader::ChunkReader;
-use ::client::chunk::shards::Shards;
 use ::client::chunk::writer::ChunkWriter;
-use ::client::disks::DiskMap;
 use ::client::meta::MetaClient;
 use client::blob::BlobConfig;
 use client::object::Objects;
 use client::volume::{VolumeContext, start_detach_retries, start_idle_maintenance};
+use node::gateways::ChunkLayer;
+use node::membership::heartbeat::Heartbeat;
 use platform::Platform;
 use proto::ask;
 use proto::rows::ClusterRow;
@@ -53,9 +53,7 @@ fn build(
     objects: impl FnOnce(MetaClient, ChunkWriter, ChunkReader) -> Objects,
 ) -> Layers {
     let meta = process::meta_client(&peers, name);
-    let shards = Shards::new(peers, DiskMap::new(meta.clone()));
-    let writer = ChunkWriter::new(meta.clone(), shards.clone());
-    let reader = ChunkReader::with_cache(meta.clone(), shards.clone(), writer.clone(), cache);
+    let ChunkLayer { shards, writer, reader } = ChunkLayer::with_cache(&meta, cache);
     let objects = objects(meta.clone(), writer.clone(), reader.clone());
     Layers { meta, shards, writer, reader, objects }
 }
@@ -68,7 +66,7 @@ pub async fn work_in_server(cluster: Rc<Cluster>, peers: Peers, node: Node) {
     while !cluster.has_clients.get() {
         platform.clock().sleep(Duration::from_millis(100)).await;
     }
-    platform.tasks().spawn(heartbeat(layers.meta.clone())).detach();
+    platform.spawn_worker(Heartbeat::without_disks(layers.meta.clone()));
     let number = SERVER_WORKERS + u32::from(matches!(node, Node::Chunk(_)));
     objects::run(cluster, platform, layers.objects, number).await;
 }
@@ -84,16 +82,6 @@ async fn cluster_row(meta: &MetaClient) -> ClusterRow {
     }
 }
 
-/// Sends a heartbeat every second to keep the session alive.
-pub async fn heartbeat(meta: MetaClient) {
-    loop {
-        if let Err(error) = meta.heartbeat(Vec::new()).await {
-            tracing::debug!(%error, "heartbeat failed");
-        }
-        meta.platform().clock().sleep(Duration::from_secs(1)).await;
-    }
-}
-
 /// A client's process, until it dies.
 pub async fn run(cluster: Rc<Cluster>, platform: Platform, index: usize) {
     let node = Node::Client(index);
@@ -102,7 +90,7 @@ pub async fn run(cluster: Rc<Cluster>, platform: Platform, index: usize) {
     let mut stacks = vec![layers.clone()];
     stacks.extend(process::reactors(&cluster, &platform)[1..].iter().map(|reactor| beside(&layers, reactor)));
     for stack in &stacks {
-        stack.meta.platform().tasks().spawn(heartbeat(stack.meta.clone())).detach();
+        stack.meta.platform().spawn_worker(Heartbeat::without_disks(stack.meta.clone()));
     }
     let on = |number: usize| (&stacks[number % stacks.len()], stacks[number % stacks.len()].meta.platform().tasks());
     if cluster.shape.work.journals > 0 {

@@ -1,27 +1,29 @@
-//! A metaserver replica.
+//! A metaserver replica, started and restarted by the same code as in `bixi dev`.
 
-use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::path::Path;
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 use std::time::Duration;
 
 use crypto::envelope::RootKey;
+use futures_util::future::LocalBoxFuture;
 use metaserver::consensus::log::LogError;
-use metaserver::consensus::replica::{ReplicaConfig, StartError};
+use metaserver::consensus::replica::StartError;
 use metaserver::server::MetaServer;
 use metaserver::server::keyring::Keyring;
 use metaserver::store::StateStore;
+use node::NodeError;
+use node::directories::identity::{self, DataDir};
+use node::membership::supervisor::{OpenedState, ReplicaSettings, StateEngine, SupervisedReplica};
+use node::startup::role::RoleProcess;
 use platform::Platform;
-use platform::injected::InjectedBugs;
-use proto::service::{class, code};
-use rpc::call::{Handler, Reply};
+use proto::disk::identity::Identity;
+use proto::level;
 use rpc::peers::Peers;
 use types::ids::StoreId;
 
-use super::process;
+use super::process::{self, CALL_BYTES};
 use crate::checkers::Checker;
-use crate::cluster::Cluster;
+use crate::cluster::{CLUSTER, Cluster, SECRET};
 use crate::shape::{METAS, Node};
 
 /// The directory of a replica.
@@ -29,76 +31,94 @@ pub const DIR: &str = "/meta";
 /// The file that holds the replica's identity and vote.
 pub const VOTE_STATE: &str = "ballot";
 
+const POLL: Duration = Duration::from_millis(500);
+
 fn raft_id(index: usize) -> u64 {
     index as u64 + 1
 }
 
 /// A replica's process, until it dies.
 pub async fn run(cluster: Rc<Cluster>, platform: Platform, index: usize) {
-    let node = Node::Meta(index);
-    let founders: BTreeMap<u64, String> =
-        (0..METAS).map(|index| (raft_id(index), Node::Meta(index).address())).collect();
-    let config = ReplicaConfig {
-        raft_id: raft_id(index),
-        address: node.address(),
-        founders,
-        machines: Vec::new(),
-        contacts: BTreeMap::new(),
-        replaces: 0,
-        founding: !cluster.has_started(index),
-        injected: InjectedBugs::default(),
-        state_damaged: None,
-        store: StoreId(0x3e7a_0000 + raft_id(index)),
-        level: cluster.level_of(node),
-        tick: Duration::from_millis(50),
-        election_ticks: 10,
-        segment_size: cluster.shape.segment_size,
-        flush_entries: cluster.shape.flush_entries,
-        keep_entries: cluster.shape.keep_entries,
-        hash_every: Duration::from_secs(30),
-    };
-    let peers = process::peers(&platform);
-    let serving: Rc<RefCell<Option<MetaServer>>> = Rc::default();
-    loop {
-        let Some(server) = start(&cluster, &platform, index, &peers, &config).await else { return };
-        check_applied_entries(&cluster, &server);
-        cluster.has_started_now(index);
-        cluster.serves_meta(index, server.clone());
-        if serving.replace(Some(server.clone())).is_none() {
-            let handler = handler(&serving);
-            if index == 0 && cluster.shape.reactors > 1 {
-                peers.register_local(&node.address(), handler.clone());
-                let other = platform.start_simulated_reactor();
-                other
-                    .tasks()
-                    .spawn(super::client::work_in_server(cluster.clone(), peers.share().on(&other), node))
-                    .detach();
-            }
-            platform.tasks().spawn(super::listen(platform.clone(), node.address(), handler)).detach();
+    let (node, peers) = (Node::Meta(index), process::peers(&platform));
+    let replica = loop {
+        match start(&cluster, &peers, index).await {
+            Ok(replica) => break replica,
+            Err(error) => tracing::warn!(node = node.name(), %error, "replica cannot start yet"),
         }
-        let why = loop {
-            platform.clock().sleep(Duration::from_millis(500)).await;
-            if server.level() > cluster.level_of(node) {
-                return super::exchange_program(&cluster, node);
-            }
-            if let Some(why) = server.replica().stopped() {
-                break why;
-            }
-        };
-        if !cluster.is_excused(index) {
+        platform.clock().sleep(POLL).await;
+    };
+    if index == 0 && cluster.shape.reactors > 1 {
+        let other = platform.start_simulated_reactor();
+        other.tasks().spawn(super::client::work_in_server(cluster.clone(), peers.share().on(&other), node)).detach();
+    }
+    loop {
+        platform.clock().sleep(POLL).await;
+        let server = replica.server();
+        if server.level() > cluster.level_of(node) {
+            return super::exchange_program(&cluster, node);
+        }
+        if let Some(why) = server.replica().stopped().filter(|_| !cluster.is_excused(index)) {
             return cluster.violated(Checker::Replicas, format!("replica {} stopped: {why}", node.name()));
         }
-        // Restart the replica, as the real program does.
-        platform.clock().sleep(Duration::from_secs(2)).await;
-        while !server.replica().let_go() {
-            platform.clock().sleep(Duration::from_secs(1)).await;
-        }
-        platform.cover("replica that stopped is started again");
     }
 }
 
-fn check_applied_entries(cluster: &Rc<Cluster>, server: &MetaServer) {
-    let cluster = Rc::downgrade(cluster);
+/// The identity is not on the disk, so that it survives the faults that empty the directory.
+async fn start(cluster: &Rc<Cluster>, peers: &Peers, index: usize) -> Result<SupervisedReplica, NodeError> {
+    let (node, platform, shape) = (Node::Meta(index), peers.platform(), &cluster.shape);
+    let disk = platform.open_disk(Path::new(DIR)).map_err(|error| NodeError::new(error.to_string()))?;
+    let own = identity::fresh(platform, CLUSTER, SECRET, level::CURRENT, true);
+    let own = Identity { raft_id: raft_id(index), store: StoreId(0x3e7a_0000 + raft_id(index)), ..own };
+    let data_dir = DataDir::new(disk, Some(own));
+    match cluster.has_started(index) {
+        true => identity::founding_is_over(&data_dir).await?,
+        false => identity::begin_founding(&data_dir).await?,
+    }
+    let settings = ReplicaSettings {
+        engine: Rc::new(CheckedState { cluster: Rc::downgrade(cluster), index }),
+        times: shape.times,
+        level: cluster.level_of(node),
+        segment_size: shape.segment_size,
+        flush_entries: shape.flush_entries,
+        keep_entries: shape.keep_entries,
+        hash_every: Duration::from_secs(30),
+    };
+    let founders = (0..METAS).map(|index| (raft_id(index), Node::Meta(index).address())).collect();
+    // All replicas have the same root key, as an operator would arrange.
+    let keyring = Keyring::new(Some(RootKey::draw(|bytes| bytes.fill(0x5a))));
+    let meta = process::meta_client(peers, &node.name());
+    let process = RoleProcess { meta, data_dir, address: node.address(), call_bytes: CALL_BYTES };
+    process.start_replica(founders, keyring, settings).await
+}
+
+/// The cluster's map for one replica. It shows each start of the replica to the checkers.
+struct CheckedState {
+    cluster: Weak<Cluster>,
+    index: usize,
+}
+
+impl StateEngine for CheckedState {
+    fn open<'a>(&'a self, _: &'a Platform, _: &'a DataDir) -> LocalBoxFuture<'a, Result<OpenedState, String>> {
+        let state = self.cluster.upgrade().map(|cluster| cluster.state(self.index)).ok_or("the seed is over");
+        Box::pin(async move { Ok(OpenedState { store: StateStore::Memory(state?), damage: None }) })
+    }
+
+    fn started(&self, result: &Result<MetaServer, StartError>) {
+        let (Some(cluster), node) = (self.cluster.upgrade(), Node::Meta(self.index)) else { return };
+        match result {
+            Ok(server) => {
+                check_applied_entries(self.cluster.clone(), server);
+                cluster.has_started_now(self.index);
+                cluster.serves_meta(self.index, server.clone());
+            }
+            Err(StartError::Log(LogError::Disk(_))) => {}
+            // Damage is no excuse, because the peers can rebuild the replica.
+            Err(error) => cluster.violated(Checker::Replicas, format!("{} cannot start: {error}", node.name())),
+        }
+    }
+}
+
+fn check_applied_entries(cluster: Weak<Cluster>, server: &MetaServer) {
     server.replica().observe_applied(Box::new(move |index, command, outcome| {
         if let Some(cluster) = cluster.upgrade()
             && let Some(what) = cluster.files.judge_entry(index, command, outcome)
@@ -106,53 +126,4 @@ fn check_applied_entries(cluster: &Rc<Cluster>, server: &MetaServer) {
             cluster.violated(Checker::Files, what);
         }
     }));
-}
-
-fn handler(serving: &Rc<RefCell<Option<MetaServer>>>) -> Handler {
-    let serving = Rc::clone(serving);
-    Rc::new(move |call| {
-        let server = serving.borrow().clone();
-        Box::pin(async move {
-            let reply = match server {
-                Some(server) => server.handle(call).await,
-                None => None,
-            };
-            reply.unwrap_or_else(|| Reply::failed(class::GIVE_UP, code::BAD_REQUEST, "not a metaserver's request"))
-        })
-    })
-}
-
-/// Starts the replica, retrying on disk errors. Any other error is a violation and gives `None`.
-async fn start(
-    cluster: &Rc<Cluster>,
-    platform: &Platform,
-    index: usize,
-    peers: &Peers,
-    config: &ReplicaConfig,
-) -> Option<MetaServer> {
-    let node = Node::Meta(index);
-    let violated = |text: String| {
-        cluster.violated(Checker::Replicas, text);
-        None
-    };
-    loop {
-        let disk = match platform.open_disk(Path::new(DIR)) {
-            Ok(disk) => disk,
-            Err(error) => return violated(format!("{}: {error}", node.name())),
-        };
-        let state = StateStore::Memory(cluster.state(index));
-        let times = cluster.shape.times;
-        let (peers, config) = (peers.clone(), config.clone());
-        // All replicas have the same root key, as an operator would arrange.
-        let keyring = Keyring::new(Some(RootKey::draw(|bytes| bytes.fill(0x5a))));
-        match MetaServer::start(platform.clone(), disk, state, peers, node.name(), config, times, keyring).await {
-            Ok(server) => return Some(server),
-            Err(StartError::Log(LogError::Disk(error))) => {
-                tracing::warn!(node = node.name(), %error, "replica cannot start yet");
-                platform.clock().sleep(Duration::from_millis(500)).await;
-            }
-            // Damage is no excuse, because the peers can rebuild the replica.
-            Err(error) => return violated(format!("{} cannot start: {error}", node.name())),
-        }
-    }
 }

@@ -1,4 +1,4 @@
-//! The processes of a cluster, assembled from the same parts as the real ones (`bixi`'s src/node).
+//! The processes of a cluster whose parts run apart, as in `bixi dev`. `membership` has whole nodes.
 
 pub mod chunk;
 pub mod client;
@@ -6,14 +6,10 @@ pub mod meta;
 pub mod process;
 
 use std::rc::Rc;
-use std::time::Duration;
 
 use platform::Platform;
-use rpc::budget::Budget;
-use rpc::call::Handler;
-use rpc::server::{LOOK_AGAIN, ServerConfig, serve};
 
-use crate::cluster::{CLUSTER, Cluster, SECRET};
+use crate::cluster::Cluster;
 use crate::shape::Node;
 
 /// Spawns the main task of a node's process.
@@ -36,26 +32,4 @@ fn exchange_program(cluster: &Rc<Cluster>, node: Node) {
         cluster.boot(node);
     };
     driver.tasks().spawn(exchange).detach();
-}
-
-/// Serves calls at `address` for ever.
-async fn listen(platform: Platform, address: String, handler: Handler) {
-    let listener = loop {
-        match platform.net().listen(&address).await {
-            Ok(listener) => break listener,
-            Err(error) => {
-                tracing::warn!(%error, "cannot listen yet");
-                platform.clock().sleep(Duration::from_millis(100)).await;
-            }
-        }
-    };
-    let config = ServerConfig {
-        cluster: CLUSTER,
-        secret: SECRET.to_vec(),
-        tls: None,
-        budget: Budget::new(256 << 20),
-        slow: Duration::from_secs(60),
-        look_again: LOOK_AGAIN,
-    };
-    serve(platform, listener, config, handler).await;
 }

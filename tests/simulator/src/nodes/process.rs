@@ -6,6 +6,9 @@ use rpc::peers::Peers;
 
 use crate::cluster::{CLUSTER, Cluster, SECRET, meta_addresses};
 
+/// Bytes of payloads that calls to a process may hold.
+pub(super) const CALL_BYTES: usize = 256 << 20;
+
 /// The calling side of a process.
 pub fn peers(platform: &Platform) -> Peers {
     Peers::new(platform.clone(), CLUSTER, SECRET.to_vec())

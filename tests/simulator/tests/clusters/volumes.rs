@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use client::volume::{self, AttachOptions, MaintenanceConfig, Snapshot, Volume, VolumeContext};
+use node::membership::heartbeat::Heartbeat;
 use platform::sim::Simulation;
 use simulator::cluster::Cluster;
-use simulator::nodes::client::{heartbeat, layers};
+use simulator::nodes::client::layers;
 use simulator::shape::{CHUNKS, METAS, Node, Shape};
 use types::ids::Partition;
 use types::redundancy::Redundancy;
@@ -25,7 +26,7 @@ fn with_two_reactors(story: impl AsyncFnOnce(VolumeContext, VolumeContext) + 'st
         // The reactors of a server have one name and a session each.
         let [one, other] = [0, 1].map(|_| {
             let own = layers(&cluster, meta.platform(), "server", &cluster.row(), 0);
-            meta.platform().tasks().spawn(heartbeat(own.meta.clone())).detach();
+            meta.platform().spawn_worker(Heartbeat::without_disks(own.meta.clone()));
             VolumeContext { meta: own.meta, shards: own.shards, reader: own.reader, owner: "server".to_owned() }
         });
         story(one, other).await;
