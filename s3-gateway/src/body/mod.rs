@@ -1,7 +1,7 @@
 //! Bodies on their way in: off the wire, out of their chunks, through the hashes, into a writer.
 //!
 //! ```text
-//! hyper -> payload (length, aws-chunked, signatures) -> receive -> ObjectWriter
+//! hyper -> payload (length, aws-chunked, signatures) -> receive -> BlobWriter
 //!                                                          \---> hashing (blocking pool if large)
 //! ```
 //!
