@@ -109,9 +109,6 @@ fn io(path: &Path) -> impl Fn(std::io::Error) -> NodeError + '_ {
 }
 
 /// Founds or reopens the cluster, starts its processes, and stops them on SIGINT or SIGTERM.
-///
-/// # Errors
-/// The message says what to do.
 pub fn run(args: DevArgs) -> Result<(), Failure> {
     platform::run(|platform| supervise(platform, args)).map_err(Failure::from)
 }
@@ -321,9 +318,6 @@ fn print_banner(data: &Path, gateway: &ProcessConfig) {
 }
 
 /// Runs one process until SIGINT or SIGTERM.
-///
-/// # Errors
-/// The message says what to do.
 pub fn run_node(spec: &Path) -> Result<(), Failure> {
     platform::run(|platform| process(platform, spec)).map_err(Failure::from)
 }

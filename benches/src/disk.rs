@@ -70,7 +70,6 @@ pub enum BenchDiskError {
     /// Not enough room for the scratch files: free some.
     #[error("{} has {} free, {} are needed", path.display(), format_size(*available), format_size(*needed))]
     NoRoom {
-        /// The directory.
         path: PathBuf,
         /// Bytes free.
         available: u64,
@@ -95,7 +94,6 @@ pub enum BenchDiskError {
     /// The scratch directory could not be removed, or the output not be written.
     #[error("cannot {what}")]
     Io {
-        /// What was tried.
         what: &'static str,
         #[source]
         source: std::io::Error,

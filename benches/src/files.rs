@@ -23,7 +23,6 @@ const SMALL_OPERATIONS: [(&str, Operation); 5] = [
     ("create+4k+fsync", |path| write_file(path, &[1; 4096], 1)),
 ];
 
-/// One figure.
 pub struct Rate {
     /// The system calls that were measured.
     pub operation: &'static str,

@@ -40,7 +40,6 @@ impl From<std::io::Error> for LeanHttpError {
 }
 
 impl LeanHttp {
-    /// Connects.
     pub async fn open(platform: &Platform, addr: &str) -> Result<LeanHttp, LeanHttpError> {
         let stream = platform.net().connect(addr).await.map_err(|error| LeanHttpError(error.to_string()))?;
         Ok(LeanHttp { stream, buffer: vec![0; BUFFER_LEN], filled: 0 })

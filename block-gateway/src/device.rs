@@ -68,7 +68,6 @@ pub trait Device {
     fn is_read_only(&self) -> bool {
         false
     }
-    /// Reads a range.
     fn read(&self, start: u64, len: u64) -> DeviceFuture<'_, Bytes>;
     /// Writes at any byte.
     fn write(&self, start: u64, data: Bytes) -> DeviceFuture<'_, ()>;

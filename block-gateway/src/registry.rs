@@ -81,7 +81,6 @@ enum Hold {
 }
 
 impl Lease {
-    /// The device.
     pub fn device(&self) -> Rc<dyn Device> {
         match &self.0 {
             Hold::Volume(held) => Rc::clone(&held.attachment) as Rc<dyn Device>,
@@ -317,7 +316,6 @@ impl Registry {
         held.map(|held| held.attachment.volume().filled()).unwrap_or_default()
     }
 
-    /// The metadata's client.
     pub fn meta(&self) -> &MetaClient {
         &self.0.context.volumes.meta
     }

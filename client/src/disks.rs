@@ -79,7 +79,6 @@ impl DiskMap {
         self.0.places.borrow().get(&disk).map(|place| (place.address.clone(), place.store))
     }
 
-    /// Fetches the map.
     pub async fn refresh(&self) -> Result<(), MetaError> {
         let now = self.0.meta.platform().clock().now();
         if self.0.fetched.get().0 > 0 && now.saturating_since(self.0.fetched.get()) < REFRESH {

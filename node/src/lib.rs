@@ -26,7 +26,6 @@ use std::fmt;
 pub struct NodeError {
     /// What failed, why, what to do.
     pub text: String,
-    /// The exit code.
     pub exit: u8,
 }
 

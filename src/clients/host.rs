@@ -73,7 +73,6 @@ pub async fn connect(platform: &Platform, admin: Admin, purpose: Purpose, owner:
     Ok(meta)
 }
 
-/// The host name.
 pub async fn name(platform: &Platform) -> String {
     let read = platform.blocking_pool().run(|| std::fs::read_to_string("/proc/sys/kernel/hostname")).await;
     read.map_or_else(|_| "host".to_owned(), |name| name.trim().to_owned())

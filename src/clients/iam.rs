@@ -23,7 +23,6 @@ impl Iam {
         Ok(Iam { s3: S3::find(platform, access).await?, account })
     }
 
-    /// Runs an action and returns its result element.
     pub async fn call(&self, action: &str, parameters: &[(&str, &str)]) -> Result<Element, Failure> {
         let account = self.account.as_deref().map(|name| ("BixiAccount", name));
         let pairs = parameters.iter().copied().chain(account).chain([("Action", action)]);

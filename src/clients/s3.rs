@@ -30,7 +30,6 @@ pub struct S3 {
     advice: Cell<&'static str>,
 }
 
-/// A whole response.
 pub struct S3Response {
     /// The ETag header, with its quotes.
     pub etag: Option<String>,

@@ -71,9 +71,6 @@ async fn cluster(platform: &Platform, config: &DevConfig) -> Result<ClusterId, N
 }
 
 /// `bixi cluster rotate-certificates`: exchanges the certificates of a cluster that may be running.
-///
-/// # Errors
-/// The message says what to do.
 pub async fn rotate(platform: &Platform, data: &Path, args: &RotateArgs) -> Result<(), Failure> {
     if data.join(NODE_FILE).exists() {
         let disk = directory(platform, data)?;

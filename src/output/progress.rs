@@ -87,7 +87,6 @@ impl Progress {
         }
     }
 
-    /// Files completed.
     pub fn files(&self) -> u64 {
         self.files.get()
     }

@@ -28,7 +28,6 @@ impl Screen {
         Screen { reader, has_colours: takes_escape_codes() && variable("NO_COLOR").is_none() }
     }
 
-    /// Renders a sentence.
     pub fn say(&self, sentence: &Sentence) -> String {
         Catalog::built_in().render(sentence, &self.reader)
     }

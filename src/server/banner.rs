@@ -36,7 +36,6 @@ pub async fn write_credentials(data_dirs: &[DataDir], root: &AccessKey) -> Resul
 
 /// The root user's key in the banner: the secret at the first start, later only its file.
 pub struct RootCredentials<'a> {
-    /// The key.
     pub root: &'a AccessKey,
     /// It was not shown yet.
     pub is_new: bool,

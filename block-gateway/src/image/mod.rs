@@ -119,7 +119,6 @@ pub enum ImageError {
     /// A valid image with an unsupported feature; `qemu-img convert` can remove it.
     #[error("the qcow2 image has {what}, which is not supported: qemu-img convert makes an image without")]
     Unsupported {
-        /// What it has.
         what: &'static str,
         /// The value of the header field.
         value: u64,

@@ -10,7 +10,6 @@ pub const OPTION: u64 = u64::from_be_bytes(*b"IHAVEOPT");
 /// First bytes of the answer to an option.
 pub const OPTION_REPLY: u64 = 0x0003_e889_0455_65a9;
 
-/// Flags of the handshake.
 pub mod handshake {
     pub const FIXED_NEWSTYLE: u16 = 1;
     pub const NO_ZEROES: u16 = 2;
@@ -67,7 +66,6 @@ pub mod export_flag {
     pub const BLOCK_STATUS_PAYLOAD: u16 = 1 << 12;
 }
 
-/// Commands.
 pub mod cmd {
     pub const READ: u16 = 0;
     pub const WRITE: u16 = 1;
@@ -79,7 +77,6 @@ pub mod cmd {
     pub const BLOCK_STATUS: u16 = 7;
 }
 
-/// Flags of commands.
 pub mod cmd_flag {
     pub const FUA: u16 = 1;
     pub const NO_HOLE: u16 = 2;
@@ -132,7 +129,6 @@ const DONE: u16 = 1;
 pub enum Headers {
     /// Simple replies, as in the original protocol.
     Simple,
-    /// Structured replies.
     Structured,
     /// 64-bit lengths.
     Extended,

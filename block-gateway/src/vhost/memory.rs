@@ -88,7 +88,6 @@ impl Memory {
         Ok(Memory { regions, mappings })
     }
 
-    /// The guest address of an address of the frontend's.
     pub fn guest_address(&self, frontend: u64) -> Option<u64> {
         self.mappings.iter().find_map(|mapping| {
             let offset = frontend.checked_sub(mapping.frontend)?;

@@ -86,7 +86,6 @@ enum Stop {
 }
 
 impl Ring {
-    /// A stopped ring.
     pub fn new(index: usize) -> Ring {
         let state = RingState {
             phase: Phase::Stopped,

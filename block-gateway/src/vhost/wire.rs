@@ -16,7 +16,6 @@ pub mod feature {
     pub const VERSION_1: u64 = 1 << 32;
 }
 
-/// Kinds of requests.
 pub mod kind {
     pub const IN: u32 = 0;
     pub const OUT: u32 = 1;

@@ -11,7 +11,6 @@ const PAGE_MAX: usize = 4000;
 const DAMAGED_MAX: usize = 500;
 
 impl Store {
-    /// Returns one page of the inventory.
     pub fn inventory(&self, ask: Inventory) -> InventoryPage {
         self.inventory_page(ask, PAGE_MAX)
     }

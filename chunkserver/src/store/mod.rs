@@ -48,10 +48,7 @@ use self::tables::TableCache;
 pub enum StoreError {
     /// Another epoch is stored: the right to write moved.
     #[error("epoch {stored} is stored")]
-    Fenced {
-        /// The shard's epoch.
-        stored: Epoch,
-    },
+    Fenced { stored: Epoch },
     /// Sealed: open another chunk.
     #[error("sealed at {len}")]
     Sealed {

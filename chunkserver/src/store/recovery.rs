@@ -50,9 +50,7 @@ struct Adopted {
 
 /// What the first block of a slot holds.
 enum FirstBlock {
-    /// A record.
     Of(Adopted),
-    /// Nothing.
     Free,
     /// An unidentifiable record: rot, or a torn write.
     Damaged(u64),

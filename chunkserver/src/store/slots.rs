@@ -28,7 +28,6 @@ pub struct Slots {
 /// How much of a slot takes space.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Written {
-    /// All of it.
     Whole,
     Part,
     /// Nothing: it was never written, or its space was given back.

@@ -18,7 +18,6 @@ const CURRENT_FOR: Duration = Duration::from_secs(2);
 #[derive(Clone)]
 pub struct StoreStatus {
     pub id: StoreId,
-    /// Its directory.
     pub path: PathBuf,
     /// See [`Store::space`].
     pub space: Space,

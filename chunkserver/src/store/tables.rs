@@ -49,7 +49,6 @@ impl TableCache {
         self.bytes.set(bytes);
     }
 
-    /// Whether the table of a record is cached.
     pub fn has(&self, target: ShardKey, record: RecordRef) -> bool {
         self.check(target, record, |_| ()).is_some()
     }

@@ -22,7 +22,6 @@ use crate::meta::MetaError;
 pub struct AccessKey {
     /// The public half.
     pub access_key: String,
-    /// The secret half.
     pub secret_key: Secret<String>,
     pub user: String,
     /// The root user may do everything.

@@ -28,7 +28,6 @@ const KEYS_MAX: NonZeroUsize = NonZeroUsize::new(10_000).unwrap();
 /// What became of a change of an account.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AccountChange {
-    /// It is stored.
     Done,
     /// Another change came first: read the account again.
     Stale,

@@ -74,7 +74,6 @@ impl Body {
         Some(Body { segments, encrypted: Vec::new() })
     }
 
-    /// The extents of one blob.
     pub(crate) fn of_extents(blob: u64, row: &BlobRow) -> Body {
         let segments = row.extents.iter().map(|row| BodySegment::Extent { extent: row.extent(), blob, base: 0 });
         Body { segments: segments.collect(), encrypted: Vec::new() }

@@ -242,7 +242,6 @@ impl ChunkWriter {
         open.keys().copied().collect()
     }
 
-    /// The open chunks with this policy.
     pub fn open_chunks_of(&self, chunk_policy: ChunkPolicy) -> Vec<u64> {
         let open = self.0.open.borrow();
         open.values()

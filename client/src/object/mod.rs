@@ -409,7 +409,6 @@ impl Objects {
         committed(bucket, key, outcome?.object)
     }
 
-    /// The cluster's row.
     #[boxed(?Send)]
     pub async fn cluster(&self) -> Result<ClusterRow, ObjectError> {
         Ok(self.0.meta.query(ask::Cluster).await?.unwrap_or_default())

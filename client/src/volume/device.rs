@@ -263,7 +263,6 @@ impl Volume {
         self.ended().map_or(Ok(()), Err)
     }
 
-    /// Reads.
     #[boxed(?Send)]
     pub async fn read(&self, start: u64, len: u64) -> Result<Bytes, VolumeError> {
         let _timer = self.0.platform.meters().volume_reads.start(self.0.platform.clock());

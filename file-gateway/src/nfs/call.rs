@@ -15,7 +15,6 @@ const AUTH_LEN_MAX: usize = 400;
 const MACHINE_NAME_LEN_MAX: usize = 255;
 const GROUPS_MAX: u32 = 16;
 
-/// A decoded call.
 #[derive(Debug)]
 pub struct Call {
     /// As the client states it.
@@ -34,10 +33,13 @@ pub enum Procedure {
     Mount(Bytes),
     /// DUMP.
     ListClients,
-    /// EXPORT.
     ListExports,
     /// A procedure of NFS, with the handle that is its first argument.
-    File { number: NFS_PROGRAM, handle: Bytes, request: Box<Request> },
+    File {
+        number: NFS_PROGRAM,
+        handle: Bytes,
+        request: Box<Request>,
+    },
 }
 
 /// Why a call does not reach a procedure.

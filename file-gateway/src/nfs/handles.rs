@@ -32,7 +32,6 @@ impl HandleKey {
         HandleKey(FrameMac::new(&hmac_sha256(cluster_secret, &[b"bixi nfs handle"])))
     }
 
-    /// The handle of a file.
     pub fn encode(&self, file: FileId) -> Vec<u8> {
         let mut handle = [&VERSION.to_be_bytes()[..], &file.bucket.to_be_bytes(), &file.inode.to_be_bytes()].concat();
         handle.extend(self.0.tag(&[&handle]));

@@ -67,7 +67,6 @@ fn lose_and_rebuild(input: &mut Input, coder: &Coder, shards: &[Vec<u8>], len: u
     }
 }
 
-/// CRCs.
 pub fn checksum(input: &mut Input) {
     let bytes = input.bytes(3000);
     let (first, second) = bytes.split_at(input.below(bytes.len() + 1));

@@ -15,7 +15,6 @@ use types::ids::{BlobId, ChunkId, ClusterId, Epoch, Partition, PlacementId, Requ
 
 use crate::input::Input;
 
-/// Shard records.
 pub fn record(input: &mut Input) {
     let store = StoreId(input.any());
     let payload_max = if input.once_in(8) { 40 * BLOCK } else { 2 * BLOCK };
@@ -161,7 +160,6 @@ fn forge_log_record(input: &mut Input, bytes: &mut [u8]) {
     bytes[72..80].copy_from_slice(&crc64(&bound).to_le_bytes());
 }
 
-/// Frames.
 pub fn frame(input: &mut Input) {
     let kinds = [FrameKind::Request, FrameKind::Answer, FrameKind::Hello];
     let (message, payload) = (input.bytes(200), input.bytes(200));
@@ -210,7 +208,6 @@ pub fn frame(input: &mut Input) {
     }
 }
 
-/// Identity files.
 pub fn identity(input: &mut Input) {
     let mut cluster_secret = [0; 32];
     cluster_secret.copy_from_slice(&input.exactly(32));

@@ -15,7 +15,6 @@ use crate::input::Input;
 /// Pages of a case.
 const PAGES: u64 = 4;
 
-/// Records.
 pub fn journal(input: &mut Input) {
     let entries: Vec<Entry> = (0..input.below(6)).map(|_| entry(input)).collect();
     let written = |entry: &&Entry| entry.kind == EntryKind::Write;

@@ -98,7 +98,6 @@ impl Stream {
 
 /// A message and the next pieces of it.
 pub struct Job<'a> {
-    /// The message.
     pub stream: &'a mut Stream,
     /// What is added, in order.
     pub pieces: &'a [&'a [u8]],

@@ -13,7 +13,6 @@ const EXP: [u8; 510] = exp_table();
 /// Logarithms to base 2; the entry of 0 is not used.
 const LOG: [u8; 256] = log_table();
 
-/// All products.
 pub static PRODUCTS: [[u8; 256]; 256] = product_table();
 
 /// Product of `a` and `b`.
@@ -45,7 +44,6 @@ pub const fn power(a: u8, exponent: usize) -> u8 {
 #[cfg_attr(not(target_arch = "x86_64"), allow(dead_code, reason = "only x86-64 uses every form"))]
 #[derive(Debug, Clone, Copy)]
 pub struct Factor {
-    /// The constant.
     pub value: u8,
     /// Products with 0..16, then products with 0, 16, .. 240.
     pub nibbles: [u8; 32],

@@ -100,7 +100,6 @@ impl Coder {
         self.inner.parity
     }
 
-    /// Count of all shards.
     pub fn shards(&self) -> usize {
         self.inner.data + self.inner.parity
     }

@@ -31,12 +31,10 @@ impl Matrix {
         Matrix { columns, cells }
     }
 
-    /// Count of columns.
     pub fn columns(&self) -> usize {
         self.columns
     }
 
-    /// Count of rows.
     pub fn rows(&self) -> usize {
         self.cells.len() / self.columns
     }

@@ -84,28 +84,18 @@ pub struct Space {
 pub enum DiskError {
     /// No such file.
     #[error("{} does not exist", path.display())]
-    NotFound {
-        /// The file.
-        path: PathBuf,
-    },
+    NotFound { path: PathBuf },
     /// A file of that name is there already.
     #[error("{} exists already", path.display())]
-    AlreadyExists {
-        /// The file.
-        path: PathBuf,
-    },
+    AlreadyExists { path: PathBuf },
     /// Another process (or another handle) has the directory: do not touch it.
     #[error("{} is locked by another process", path.display())]
-    Locked {
-        /// The directory.
-        path: PathBuf,
-    },
+    Locked { path: PathBuf },
     /// No space left: free some, or write elsewhere.
     #[error("no space left for {op} of {}", path.display())]
     Full {
         /// What was tried.
         op: &'static str,
-        /// The file.
         path: PathBuf,
     },
     /// An earlier flush failed, so the device's contents are unknown: write elsewhere, repair, replace the disk.
@@ -155,7 +145,6 @@ impl Disk {
         Disk { kind, reserve: Arc::default() }
     }
 
-    /// The directory.
     pub fn path(&self) -> &Path {
         inside!(DiskKind, self, disk => &disk.path)
     }
@@ -275,9 +264,6 @@ impl File {
 
     /// The ranges that take space, from first to last; everything between them reads as zeros. Where a file system
     /// cannot tell it is the whole file.
-    ///
-    /// # Errors
-    /// The disk.
     pub async fn written(&self) -> Result<Vec<Range<u64>>, DiskError> {
         inside!(FileKind, self, file => file.written().await)
     }

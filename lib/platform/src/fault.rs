@@ -18,7 +18,6 @@ pub enum DiskFault {
     SlowBy(u32),
     /// Flips one bit of what the device holds, once. `bit` is 0..8. Nothing if the file or the offset is absent.
     RotBit {
-        /// Name of the file.
         file: String,
         /// Offset of the byte in the file.
         offset: u64,
@@ -27,7 +26,6 @@ pub enum DiskFault {
     },
     /// Copies the 4 KiB block at `from` over the one at `to`, once, as if a write had gone astray.
     Misdirect {
-        /// Name of the file.
         file: String,
         /// Offset of the block that is copied.
         from: u64,

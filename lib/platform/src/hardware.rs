@@ -10,9 +10,7 @@ pub struct Drive {
     pub device: String,
     /// Its slot in the enclosure.
     pub bay: String,
-    /// Its serial number.
     pub serial: String,
-    /// Its model.
     pub model: String,
 }
 
@@ -22,7 +20,6 @@ pub fn drive_of(directory: &Path) -> Drive {
     describe(Path::new(&format!("/sys/dev/block/{}:{}", libc::major(number), libc::minor(number)))).unwrap_or_default()
 }
 
-/// The machine's host name.
 pub fn host_name() -> String {
     text(Path::new("/proc/sys/kernel/hostname"), 0).unwrap_or_default()
 }

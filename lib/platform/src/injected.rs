@@ -12,7 +12,6 @@ macro_rules! mistakes {
         }
 
         impl InjectedBug {
-            /// All of them.
             pub const ALL: &[InjectedBug] = &[$(InjectedBug::$variant,)+];
 
             /// Its name on the command line.

@@ -12,9 +12,7 @@ use crate::shared::Shared;
 pub struct Meters {
     /// S3 requests, without health checks.
     pub s3: Meter,
-    /// Reads of volumes.
     pub volume_reads: Meter,
-    /// Writes to volumes.
     pub volume_writes: Meter,
     /// FUSE and NFS requests.
     pub files: Meter,
@@ -52,7 +50,6 @@ impl Meter {
         self.0.lock().ended.clone()
     }
 
-    /// The sum of their durations.
     pub fn sum(&self) -> Duration {
         self.0.lock().sum
     }

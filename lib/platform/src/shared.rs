@@ -19,7 +19,6 @@ impl<T> Shared<T> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Replaces the value.
     pub fn set(&self, value: T) {
         *self.lock() = value;
     }

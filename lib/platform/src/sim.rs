@@ -45,24 +45,15 @@ pub enum SimError {
     },
     /// Nothing is ready and no timer runs, so the driver's future can never be done.
     #[error("deadlock: all tasks wait at {at:?}")]
-    Deadlock {
-        /// When.
-        at: Instant,
-    },
+    Deadlock { at: Instant },
     /// Tasks wake each other without waiting for anything.
     #[error("tasks spin without end at {at:?}")]
-    Livelock {
-        /// When.
-        at: Instant,
-    },
-    /// A task panicked.
+    Livelock { at: Instant },
     #[error("a task of {node} panicked at {at:?}: {message}")]
     Panicked {
         /// The process it belonged to.
         node: String,
-        /// The panic's message.
         message: String,
-        /// When.
         at: Instant,
     },
     /// A task of the driver's ended the driver's future.

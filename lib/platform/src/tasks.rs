@@ -15,7 +15,6 @@ use crate::world::Process;
 use crate::world::executor::TaskKey;
 use crate::world::stalls::{StalledUntil, stallable};
 
-/// Starts tasks.
 #[derive(Clone)]
 pub struct Tasks {
     kind: Kind,

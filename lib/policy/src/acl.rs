@@ -29,7 +29,6 @@ impl ObjectOwnership {
         }
     }
 
-    /// The one with this name.
     pub fn parse(name: &[u8]) -> Option<ObjectOwnership> {
         let all = [Self::BucketOwnerEnforced, Self::BucketOwnerPreferred, Self::ObjectWriter];
         all.into_iter().find(|ownership| ownership.name().as_bytes() == name)
@@ -112,7 +111,6 @@ impl Acl {
         self.0.iter().any(|(grantee, _)| grantee.is_public())
     }
 
-    /// Whether it names only this account.
     pub fn names_only(&self, account: &str) -> bool {
         self.0.iter().all(|(grantee, _)| matches!(grantee, Grantee::Account(name) if name == account))
     }

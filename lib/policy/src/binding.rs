@@ -25,7 +25,6 @@ pub enum Binding {
 /// What tells a user or role from others that have had its name.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Holder {
-    /// Its unique id.
     pub id: String,
     /// The generation of its account at which the previous holder gave up the name. [`NEVER_HELD`] if none is
     /// known; 0 if this one has had the name since before there were bindings.

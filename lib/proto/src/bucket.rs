@@ -135,7 +135,6 @@ pub struct BucketUsage {
     pub is_trashed: bool,
 }
 
-/// An account that has a quota.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct AccountQuota {
     #[prost(string, tag = "1")]

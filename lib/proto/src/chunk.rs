@@ -38,7 +38,6 @@ pub struct Append {
 pub struct Fence {
     #[prost(message, required, tag = "1")]
     pub shard: ShardName,
-    /// The new epoch.
     #[prost(uint64, tag = "2")]
     pub epoch: u64,
 }
@@ -84,7 +83,6 @@ pub struct ShardState {
     /// Durable length, bytes.
     #[prost(uint64, tag = "1")]
     pub len: u64,
-    /// Stored epoch.
     #[prost(uint64, tag = "2")]
     pub epoch: u64,
     /// It cut a tail at a restart, or the fence created it: the length is "at least".

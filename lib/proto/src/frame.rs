@@ -44,7 +44,6 @@ pub struct FrameHeader {
     /// Lowest and highest protocol version of the sender.
     pub versions: (u8, u8),
     pub kind: FrameKind,
-    /// The sender's cluster.
     pub cluster: ClusterId,
     /// The store it is meant for; 0 = the process.
     pub store: StoreId,

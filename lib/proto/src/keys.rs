@@ -192,7 +192,6 @@ pub fn open_chunk(session: SessionId, chunk: ChunkId) -> Vec<u8> {
     Key::table(table::OPEN_CHUNK).u64(session.0).u64(chunk.0).0
 }
 
-/// All open chunks of a session.
 pub fn open_chunks(session: SessionId) -> Vec<u8> {
     Key::table(table::OPEN_CHUNK).u64(session.0).0
 }
@@ -271,7 +270,6 @@ pub fn trashed_volume(partition: Partition, volume: u64) -> Vec<u8> {
     Key::table(table::TRASHED_VOLUME).u16(partition.0).u64(volume).0
 }
 
-/// A bucket in the trash.
 pub fn trash(partition: Partition, bucket: u64) -> Vec<u8> {
     Key::table(table::TRASH).u16(partition.0).u64(bucket).0
 }
@@ -285,7 +283,6 @@ pub fn old_version(bucket: u64, key: &str, version: u64) -> Vec<u8> {
     Key(old_versions(bucket, key)).u64(if version == 0 { 0 } else { !version }).0
 }
 
-/// All old versions of a key.
 pub fn old_versions(bucket: u64, key: &str) -> Vec<u8> {
     Key::of_bucket(table::OLD_VERSION, bucket).escaped(key.as_bytes()).0
 }
@@ -318,7 +315,6 @@ pub fn setting(bucket: u64, kind: u8) -> Vec<u8> {
     Key(settings(bucket)).bytes(&[kind]).0
 }
 
-/// All settings of a bucket.
 pub fn settings(bucket: u64) -> Vec<u8> {
     Key::of_bucket(table::SETTING, bucket).0
 }
@@ -340,7 +336,6 @@ pub fn tombstone(bucket: u64, key: &str, version: u64) -> Vec<u8> {
     Key(tombstones(bucket, key)).u64(version).0
 }
 
-/// All tombstones of a key.
 pub fn tombstones(bucket: u64, key: &str) -> Vec<u8> {
     Key::of_bucket(table::TOMBSTONE, bucket).escaped(key.as_bytes()).0
 }
@@ -362,7 +357,6 @@ pub fn upload(partition: Partition, bucket: u64, key: &str, upload: u64) -> Vec<
     Key::table(table::UPLOAD).u16(partition.0).u64(bucket).escaped(key.as_bytes()).u64(upload).0
 }
 
-/// All uploads of a bucket.
 pub fn uploads(partition: Partition, bucket: u64) -> Vec<u8> {
     Key::table(table::UPLOAD).u16(partition.0).u64(bucket).0
 }
@@ -377,7 +371,6 @@ pub fn part(partition: Partition, upload: u64, number: u32) -> Vec<u8> {
     Key::table(table::PART).u16(partition.0).u64(upload).u32(number).0
 }
 
-/// All parts of an upload.
 pub fn parts(partition: Partition, upload: u64) -> Vec<u8> {
     Key::table(table::PART).u16(partition.0).u64(upload).0
 }
@@ -396,7 +389,6 @@ pub fn reference(chunk: ChunkId, offset: u64, blob: BlobId) -> Vec<u8> {
     Key::table(table::REFERENCE).u64(chunk.0).u64(offset).u64(blob.0).0
 }
 
-/// All references to a chunk.
 pub fn references(chunk: ChunkId) -> Vec<u8> {
     Key::table(table::REFERENCE).u64(chunk.0).0
 }

@@ -86,7 +86,6 @@ pub struct GrantRequest {
     pub class: u32,
 }
 
-/// Chunks with their layouts.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct ChunkList {
     #[prost(message, repeated, tag = "1")]

@@ -59,7 +59,6 @@ pub struct MoveRow {
     /// Unique number of the move.
     #[prost(uint64, tag = "1")]
     pub id: u64,
-    /// The new shards.
     #[prost(message, repeated, tag = "2")]
     pub shards: Vec<ShardRow>,
     /// The chunk is transcoded: all its shards are replaced by these, of this policy.
@@ -276,7 +275,6 @@ pub struct MetaRow {
     /// Standard headers.
     #[prost(message, repeated, tag = "2")]
     pub content: Vec<Pair>,
-    /// User metadata.
     #[prost(message, repeated, tag = "3")]
     pub user: Vec<Pair>,
     /// Checksum kind and base64 value.
@@ -354,7 +352,6 @@ pub struct PartBound {
     pub checksum: String,
 }
 
-/// An object version.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct ObjectRow {
     #[prost(uint64, tag = "1")]
@@ -371,7 +368,6 @@ pub struct ObjectRow {
     /// Where the bytes are.
     #[prost(message, required, tag = "5")]
     pub body: BodyRow,
-    /// Part boundaries.
     #[prost(message, repeated, tag = "6")]
     pub parts: Vec<PartBound>,
     #[prost(bool, tag = "7")]

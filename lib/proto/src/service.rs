@@ -184,7 +184,6 @@ pub mod code {
     pub const NO_SHARD: u32 = 5;
     /// Bytes fail their checksum; not served.
     pub const ROT: u32 = 6;
-    /// The disk failed.
     pub const DISK: u32 = 7;
     pub const FULL: u32 = 8;
     /// Queues or memory budget exhausted.

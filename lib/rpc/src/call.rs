@@ -32,7 +32,6 @@ pub struct Call {
 /// An answer with its raw bytes.
 #[derive(Clone, Debug)]
 pub struct Reply {
-    /// What is answered.
     pub answer: Answer,
     /// Raw bytes beside it.
     pub payload: Bytes,
@@ -44,7 +43,6 @@ impl Reply {
         Reply { answer, payload: Bytes::new() }
     }
 
-    /// A refusal.
     pub fn failed(class: u32, code: u32, text: impl Into<String>) -> Reply {
         Reply::of(Answer::Failed(Failure::new(class, code, text)))
     }
@@ -113,13 +111,5 @@ impl CallError {
     /// Whether it is this refusal.
     pub fn is_code(&self, wanted: u32) -> bool {
         matches!(self, CallError::Refused(failure) if failure.code == wanted)
-    }
-
-    /// Whether the request was surely not carried out.
-    pub fn surely_not_done(&self) -> bool {
-        match self {
-            CallError::Refused(failure) => failure.class != class::RETRY || failure.code == code::BUSY,
-            CallError::Unreachable { .. } | CallError::TimedOut { .. } | CallError::Confused { .. } => false,
-        }
     }
 }

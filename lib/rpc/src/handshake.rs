@@ -26,7 +26,6 @@ pub(crate) struct Keys {
 /// A connection whose other end is known.
 pub(crate) struct Opened {
     pub stream: Stream,
-    /// The peer's roles.
     pub peer: Roles,
     /// Absent inside TLS.
     pub send: Option<FrameMac>,

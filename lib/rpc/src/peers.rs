@@ -61,7 +61,6 @@ struct PeersState {
     redirect: RefCell<Option<Rc<str>>>,
     links: RefCell<BTreeMap<String, Link>>,
     next_request: Cell<u64>,
-    slow: Cell<Duration>,
 }
 
 /// The calling side of a reactor. Cheap to clone.
@@ -105,7 +104,6 @@ impl Peers {
             redirect: RefCell::new(None),
             links: RefCell::new(BTreeMap::new()),
             next_request: Cell::new(first),
-            slow: Cell::new(SLOW),
         }))
     }
 
@@ -119,7 +117,6 @@ impl Peers {
         self.0.cluster.get()
     }
 
-    /// The cluster secret.
     pub fn secret(&self) -> Vec<u8> {
         self.0.secret.borrow().clone()
     }
@@ -160,10 +157,10 @@ impl Peers {
     }
 
     fn for_other_reactors(&self, handler: &Handler) -> Remote<Handler> {
-        let (clock, slow, handler) = (self.0.platform.clock().clone(), self.0.slow.get(), Rc::clone(handler));
+        let (clock, handler) = (self.0.platform.clock().clone(), Rc::clone(handler));
         let logged: Handler = Rc::new(move |call| {
             let (clock, handler) = (clock.clone(), Rc::clone(&handler));
-            Box::pin(async move { run(clock, slow, &handler, call).await })
+            Box::pin(async move { run(clock, SLOW, &handler, call).await })
         });
         Remote::new(&self.0.platform, logged)
     }
@@ -171,11 +168,6 @@ impl Peers {
     /// Sends every call to `address`, if one is given. The parts of a standalone server have no addresses of their own.
     pub fn redirect_all(&self, address: Option<String>) {
         self.0.redirect.replace(address.map(Rc::from));
-    }
-
-    /// Calls inside the process that take this long are logged; 1 s by default.
-    pub fn log_slower_than(&self, slow: Duration) {
-        self.0.slow.set(slow);
     }
 
     /// The id for a new call: of the request that the running task works for, else a fresh one.
@@ -251,9 +243,9 @@ impl Peers {
         if let Some(handler) = local {
             let deadline = self.0.platform.clock().now() + timeout;
             // Run as a task, so that a cancelled caller does not abort the handler halfway, just as with a remote call.
-            let (clock, slow) = (self.0.platform.clock().clone(), self.0.slow.get());
+            let clock = self.0.platform.clock().clone();
             let call = Call { store, request, deadline, body, payload };
-            let task = self.0.platform.tasks().spawn(async move { run(clock, slow, &handler, call).await });
+            let task = self.0.platform.tasks().spawn(async move { run(clock, SLOW, &handler, call).await });
             return task.await.map_err(|_| CallError::Unreachable {
                 address: address.to_owned(),
                 why: "the process is stopping".to_owned(),

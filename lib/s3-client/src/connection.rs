@@ -51,7 +51,6 @@ pub enum ClientError {
     TimedOut,
 }
 
-/// A body to send.
 pub enum RequestBody {
     /// Known whole (empty too).
     Whole(Bytes),
@@ -69,7 +68,6 @@ pub enum RequestBody {
 #[error("the body ended early")]
 pub struct EndedEarly;
 
-/// A connection.
 pub struct Connection {
     sender: SendRequest<RequestBody>,
     traffic: Traffic,
@@ -98,9 +96,7 @@ struct Counted {
 
 /// A response whose body is read by the caller.
 pub struct ClientResponse {
-    /// Its status.
     pub status: StatusCode,
-    /// Its headers.
     pub headers: HeaderMap,
     pub body: Incoming,
 }

@@ -38,7 +38,6 @@ pub enum EgressError {
     Failed(String),
 }
 
-/// A parsed URL.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Url {
     is_https: bool,

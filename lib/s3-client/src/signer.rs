@@ -16,9 +16,7 @@ pub const UNSIGNED_PAYLOAD: &str = "UNSIGNED-PAYLOAD";
 /// A key pair.
 #[derive(Clone)]
 pub struct Credentials {
-    /// The access key id.
     pub access_key: String,
-    /// The secret access key.
     pub secret_key: Secret<String>,
 }
 

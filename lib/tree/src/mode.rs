@@ -16,7 +16,6 @@ pub const SET_UID: u32 = 0o4000;
 pub const SET_GID: u32 = 0o2000;
 pub const STICKY: u32 = 0o1000;
 
-/// Whether it is the mode of a directory.
 pub fn is_directory(mode: u32) -> bool {
     mode & KIND == DIRECTORY
 }

@@ -33,7 +33,6 @@ pub trait Rows {
     fn scan(&self, prefix: &[u8], from: &[u8], max: usize) -> Result<Vec<KeyValue>>;
     /// Writes a row.
     fn put(&mut self, key: &[u8], value: Vec<u8>);
-    /// Deletes a row.
     fn delete(&mut self, key: &[u8]);
 
     /// The cluster's feature level, while a command is applied.
@@ -43,11 +42,9 @@ pub trait Rows {
 
     /// Makes a blob of extents that the caller has stored.
     fn create_blob(&mut self, body: &NewBody) -> Result<u64>;
-    /// The extents of a blob.
     fn extents(&self, blob: u64) -> Result<Vec<ExtentRow>>;
     /// Divides a blob into the bytes before a logical offset and the rest. Both halves keep their logical offsets.
     fn split_blob(&mut self, blob: u64, offset: u64) -> Result<(u64, u64)>;
-    /// Frees a blob.
     fn release_blob(&mut self, blob: u64) -> Result<()>;
 }
 

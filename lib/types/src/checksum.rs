@@ -16,7 +16,6 @@ pub enum CrcKind {
     Crc64Nvme,
 }
 
-/// A streaming CRC.
 pub struct Crc {
     kind: CrcKind,
     digest: Digest,

@@ -86,7 +86,6 @@ impl LastMinute {
         }
     }
 
-    /// Their sum.
     pub fn sum(&self, now_s: u64) -> Histogram {
         let recent = self.0.iter().filter(|(second, _)| second + 60 > now_s);
         recent.fold(Histogram::default(), |sum, (_, one)| sum.plus(one))

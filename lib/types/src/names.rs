@@ -63,7 +63,6 @@ impl BucketName {
         Ok(BucketName(name.to_owned()))
     }
 
-    /// The name.
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -92,7 +91,6 @@ impl ObjectKey {
         }
     }
 
-    /// The key.
     pub fn as_str(&self) -> &str {
         &self.0
     }

@@ -107,7 +107,6 @@ impl fmt::Display for Redundancy {
     }
 }
 
-/// An invalid redundancy.
 #[derive(Debug, Error, PartialEq, Eq)]
 #[error("redundancy {text:?} is not copies:N (1..=9) or ec:K+M (K, M >= 1, K+M <= 32)")]
 pub struct BadRedundancy {

@@ -5,7 +5,6 @@ use thiserror::Error;
 /// The largest volume, bytes: 64 TiB.
 pub const SIZE_MAX: u64 = 64 << 40;
 
-/// Not a volume's name.
 #[derive(Debug, Error, PartialEq, Eq)]
 #[error("volume name {name:?} is not valid: {why}")]
 pub struct VolumeNameError {
@@ -40,7 +39,6 @@ impl VolumeName {
         Ok(VolumeName(name.to_owned()))
     }
 
-    /// The name.
     pub fn as_str(&self) -> &str {
         &self.0
     }

@@ -30,7 +30,6 @@ pub enum LogError {
     /// A record that was flushed is damaged.
     #[error("raft log of {store} is rotten at record {sequence}: {later} vouches for it")]
     Rot {
-        /// The replica's store.
         store: StoreId,
         /// The missing record.
         sequence: u64,
@@ -56,7 +55,6 @@ pub struct LogEntry {
     pub term: u64,
     /// Raft's entry type as a number.
     pub kind: u64,
-    /// Encoded entry.
     pub data: Vec<u8>,
 }
 
@@ -171,9 +169,6 @@ fn number_of(name: &str) -> Option<u64> {
 
 impl LogWriter {
     /// Whether anything was ever written to a log in `disk`.
-    ///
-    /// # Errors
-    /// The disk failed.
     #[boxed(?Send)]
     pub async fn exists(disk: &Disk) -> Result<bool, LogError> {
         for name in disk.list().await? {
@@ -242,9 +237,6 @@ impl LogWriter {
     }
 
     /// One more than the highest segment number in `disk`.
-    ///
-    /// # Errors
-    /// The disk failed.
     #[boxed(?Send)]
     pub async fn next_segment(disk: &Disk) -> Result<u64, LogError> {
         let names = disk.list().await?;
@@ -262,9 +254,6 @@ impl LogWriter {
     }
 
     /// Removes the segments of earlier incarnations, below `first_segment`.
-    ///
-    /// # Errors
-    /// The disk failed.
     pub async fn remove_earlier_incarnations(&self, first_segment: u64) -> Result<(), LogError> {
         for name in self.disk.list().await? {
             if number_of(&name).is_some_and(|number| number < first_segment) {
@@ -345,9 +334,6 @@ impl LogWriter {
     }
 
     /// Removes segments whose entries are all at or below `index`; the state up to there is durable elsewhere.
-    ///
-    /// # Errors
-    /// The disk failed.
     pub async fn trim(&mut self, index: u64, platform: &Platform) -> Result<(), LogError> {
         if self.position == 0 {
             // The current segment has no hard state yet: the last one is in an older segment.

@@ -181,7 +181,6 @@ impl Replica {
         Ok(replica)
     }
 
-    /// Starts the tasks.
     fn begin(&self, alone: bool, ahead: Rc<PrewriteState>) -> Result<(), StartError> {
         let inner = &self.0;
         if alone && !self.is_recovering() {

@@ -257,7 +257,6 @@ pub(crate) fn bucket_exists(txn: &Txn<'_>, bucket: u64) -> Result<bool, StoreFau
     Ok(txn.get_bytes(&keys::bucket_number(keys::partition_of(bucket), bucket))?.is_some())
 }
 
-/// The partition and the bucket in the key of an upload.
 pub(crate) fn bucket_of_upload(key: &[u8]) -> Option<(Partition, u64)> {
     let partition = u16::from_be_bytes(key.get(1..3)?.try_into().ok()?);
     Some((Partition(partition), u64::from_be_bytes(key.get(3..11)?.try_into().ok()?)))

@@ -48,7 +48,6 @@ pub struct NodeCertificates {
     pub version: u32,
     /// The trusted authorities; two during a rotation.
     pub authorities: String,
-    /// This process's certificate.
     pub certificate: String,
     /// Its private key (PKCS 8).
     pub key: String,

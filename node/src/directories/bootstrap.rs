@@ -166,9 +166,6 @@ pub async fn found_or_join(
 
 /// Makes new directories a cluster. The first `replicas` of them get a metadata replica, which is reached at
 /// `address(index, raft_id)`. Returns those founders.
-///
-/// # Errors
-/// A disk error.
 pub async fn found(
     platform: &Platform,
     data_dirs: &mut [DataDir],

@@ -74,9 +74,6 @@ pub async fn read<T: DeserializeOwned>(disk: &Disk, name: &str) -> Result<Option
 }
 
 /// Replaces a file of a directory, durably and whole, readable by its owner alone.
-///
-/// # Errors
-/// A disk error.
 pub async fn write<T: Serialize>(disk: &Disk, name: &str, value: &T) -> Result<(), NodeError> {
     let failed =
         |error: &dyn std::fmt::Display| NodeError::new(format!("{}: {error}", disk.path().join(name).display()));

@@ -245,9 +245,6 @@ pub fn fresh(
 }
 
 /// Durably raises the feature level in the directory's identity.
-///
-/// # Errors
-/// A disk error.
 pub async fn raised(mut data_dir: DataDir, feature_level: u64) -> Result<DataDir, NodeError> {
     if let Some(own) = data_dir.identity.clone().filter(|own| own.feature_level < feature_level) {
         write_identity(&mut data_dir, Identity { feature_level, ..own }).await?;
@@ -256,9 +253,6 @@ pub async fn raised(mut data_dir: DataDir, feature_level: u64) -> Result<DataDir
 }
 
 /// Writes a directory's identity, durably.
-///
-/// # Errors
-/// A disk error.
 pub async fn write_identity(data_dir: &mut DataDir, identity: Identity) -> Result<(), NodeError> {
     data_dir.disk.write_file(IDENTITY, &identity.encode()).await.map_err(|error| failed(&data_dir.disk, &error))?;
     data_dir.identity = Some(identity);
@@ -266,9 +260,6 @@ pub async fn write_identity(data_dir: &mut DataDir, identity: Identity) -> Resul
 }
 
 /// Durably marks the directory's replica as never started.
-///
-/// # Errors
-/// A disk error.
 pub async fn begin_founding(data_dir: &DataDir) -> Result<(), NodeError> {
     data_dir
         .disk
@@ -278,18 +269,12 @@ pub async fn begin_founding(data_dir: &DataDir) -> Result<(), NodeError> {
 }
 
 /// Whether the replica in this directory is yet to be started for the first time.
-///
-/// # Errors
-/// A disk error.
 pub async fn is_founding(data_dir: &DataDir) -> Result<bool, NodeError> {
     let found = data_dir.disk.read_file(FOUNDING).await.map_err(|error| failed(&data_dir.disk, &error))?;
     Ok(found.is_some())
 }
 
 /// Removes the marker after the replica's first start.
-///
-/// # Errors
-/// A disk error.
 pub async fn founding_is_over(data_dir: &DataDir) -> Result<(), NodeError> {
     match data_dir.disk.remove(FOUNDING).await {
         Ok(()) | Err(DiskError::NotFound { .. }) => Ok(()),
@@ -298,9 +283,6 @@ pub async fn founding_is_over(data_dir: &DataDir) -> Result<(), NodeError> {
 }
 
 /// Writes a directory's `members`, durably: from then on it belongs to the cluster.
-///
-/// # Errors
-/// A disk error.
 pub async fn write_members(data_dir: &mut DataDir, members: &Members) -> Result<(), NodeError> {
     let text = document::encode(members).map_err(|error| NodeError::new(error.to_string()))?;
     data_dir.disk.write_file(MEMBERS, &text).await.map_err(|error| failed(&data_dir.disk, &error))?;

@@ -71,7 +71,6 @@ impl NodeFile {
 /// The names and addresses of a process's parts: in-process ones for a standalone server, network ones for a node.
 #[derive(Clone, Debug)]
 pub struct Naming {
-    /// The node's name.
     pub node: String,
     /// Where its stores are reached.
     pub stores: String,

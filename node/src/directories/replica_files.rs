@@ -7,9 +7,6 @@ use crate::NodeError;
 
 /// Durably removes the replica from the directory's identity. Its files may still be open, so they stay until
 /// [`clear`].
-///
-/// # Errors
-/// A disk error.
 pub async fn without_replica(mut data_dir: DataDir) -> Result<DataDir, NodeError> {
     let Some(own) = data_dir.identity.clone() else { return Ok(data_dir) };
     identity::write_identity(&mut data_dir, proto::disk::identity::Identity { raft_id: 0, ..own }).await?;
@@ -17,9 +14,6 @@ pub async fn without_replica(mut data_dir: DataDir) -> Result<DataDir, NodeError
 }
 
 /// Whether files of an earlier replica remain.
-///
-/// # Errors
-/// A disk error.
 pub async fn left_over(data_dir: &DataDir) -> Result<bool, NodeError> {
     let found = data_dir.disk.read_file("ballot").await;
     Ok(found.map_err(|error| NodeError::new(format!("{}: {error}", data_dir.disk.path().display())))?.is_some())

@@ -29,7 +29,6 @@ pub const FILE: &str = "root-key";
 /// The most bytes read from a key file; more than a valid one has.
 const FILE_MAX: u64 = 256;
 
-/// Draws a root key.
 fn drawn(platform: &Platform) -> RootKey {
     RootKey::draw(|bytes| platform.random().fill(bytes))
 }
@@ -46,9 +45,6 @@ async fn read(disk: &Disk) -> Result<Option<RootKey>, NodeError> {
 }
 
 /// Keeps a root key in a directory, durably.
-///
-/// # Errors
-/// A disk error.
 pub async fn write(disk: &Disk, root: &RootKey) -> Result<(), NodeError> {
     let place = disk.path().join(FILE);
     let written = disk.write_file(FILE, root.text().expose().as_bytes()).await;

@@ -37,11 +37,8 @@ use crate::resources::memory;
 /// The chunk layer of a process.
 #[derive(Clone)]
 pub struct ChunkLayer {
-    /// Calls to shards.
     pub shards: Shards,
-    /// Appends.
     pub writer: ChunkWriter,
-    /// Reads.
     pub reader: ChunkReader,
 }
 
@@ -84,7 +81,6 @@ pub async fn cluster(meta: &MetaClient) -> Result<(ClusterRow, Redundancy), Node
     Ok((row, policy))
 }
 
-/// The object layer.
 pub fn objects(
     meta: &MetaClient,
     chunks: &ChunkLayer,

@@ -60,11 +60,8 @@ impl std::str::FromStr for ReactorCount {
 /// What one reactor needs to read and write: its own session, open chunks and connections.
 #[derive(Clone)]
 pub struct ClientStack {
-    /// The metadata client.
     pub meta: MetaClient,
-    /// The chunk layer.
     pub chunks: ChunkLayer,
-    /// The object layer.
     pub objects: Objects,
 }
 

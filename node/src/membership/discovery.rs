@@ -38,7 +38,6 @@ pub async fn ask_group(meta: &MetaClient, known: &BTreeSet<String>) -> Result<Lo
 pub struct GroupDiscovery {
     /// The client to update.
     pub meta: MetaClient,
-    /// The local replicas.
     pub replicas: Replicas,
     /// Addresses of other nodes.
     pub machines: BTreeSet<String>,

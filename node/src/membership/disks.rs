@@ -33,11 +33,9 @@ use crate::stores::registration::{DiskLocation, RegisteredDisks};
 pub struct DirectoryContext {
     /// Clock, tasks, network and disks.
     pub platform: Platform,
-    /// Its stores.
     pub stores: Stores,
     /// The registration of its disks.
     pub registered_disks: RegisteredDisks,
-    /// The metadata client.
     pub meta: MetaClient,
     /// Its name and addresses.
     pub naming: Naming,

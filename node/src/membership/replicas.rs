@@ -88,7 +88,6 @@ impl Replicas {
         }))
     }
 
-    /// The running replicas.
     pub fn servers(&self) -> Vec<MetaServer> {
         self.0.running.borrow().iter().map(SupervisedReplica::server).collect()
     }
@@ -279,9 +278,6 @@ impl Replicas {
     }
 
     /// Starts an additional replica.
-    ///
-    /// # Errors
-    /// A disk error.
     pub async fn begin_in(&self, data_dir: &DataDir) -> Result<DataDir, NodeError> {
         if left_over(data_dir).await? {
             return Err(NodeError::new(format!("{} still holds an earlier replica", data_dir.disk.path().display())));
@@ -336,9 +332,6 @@ impl Replicas {
     }
 
     /// Starts a replica in a directory without one; it joins through `contacts`.
-    ///
-    /// # Errors
-    /// A disk error.
     pub async fn start_in(
         &self,
         data_dir: &DataDir,

@@ -46,7 +46,6 @@ const ABANDONED_AFTER: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Copy)]
 struct Rotation {
-    /// The new authority.
     authority: u64,
     heard: Instant,
     /// The last step was taken.

@@ -66,9 +66,6 @@ pub struct Token {
 
 impl Token {
     /// One line of text.
-    ///
-    /// # Errors
-    /// None in practice.
     pub fn text(&self) -> Result<String, NodeError> {
         let json = serde_json::to_vec(self).map_err(|error| NodeError::new(error.to_string()))?;
         Ok(format!("{TOKEN_PREFIX}{}", URL_SAFE_NO_PAD.encode(json)))
@@ -180,19 +177,14 @@ pub struct NodeService {
     pub platform: Platform,
     /// Its directories: each has its certificates and the cluster's authority.
     pub directories: Directories,
-    /// Its mutual TLS configuration.
     pub tls: MutualTls,
     /// Its `node.json`.
     pub file: NodeFile,
     /// The cluster and its secret.
     pub cluster: (ClusterId, [u8; 32]),
-    /// The metadata client.
     pub meta: MetaClient,
-    /// Its replicas.
     pub replicas: Replicas,
-    /// Its stores.
     pub stores: Handler,
-    /// The cluster's root key.
     pub root_key: RootKeySource,
     /// Its state in a rotation of the authority.
     pub exchange: RotationState,
@@ -208,9 +200,6 @@ pub struct RootKeySource {
 }
 
 /// The root key that came with a certificate, if one did.
-///
-/// # Errors
-/// It cannot be parsed.
 pub fn root_key_of(joined: &NodeJoined) -> Result<Option<RootKey>, NodeError> {
     if joined.root_key.is_empty() {
         return Ok(None);
@@ -220,9 +209,6 @@ pub fn root_key_of(joined: &NodeJoined) -> Result<Option<RootKey>, NodeError> {
 }
 
 /// The cluster's authority that came with a certificate; older nodes give none.
-///
-/// # Errors
-/// It cannot be parsed.
 pub fn authority_of(joined: &NodeJoined) -> Result<Option<Authority>, NodeError> {
     if joined.authority.is_empty() {
         return Ok(None);

@@ -62,7 +62,6 @@ pub trait StateEngine {
 
 /// The state that a replica starts on.
 pub struct OpenedState {
-    /// Its rows.
     pub store: StateStore,
     /// Why the state was unusable, if `store` is an empty one in its place.
     pub damage: Option<String>,
@@ -104,17 +103,14 @@ impl ReplicaSettings {
 
 /// What a replica is started with, each time.
 pub struct ReplicaSpec {
-    /// The process.
     pub platform: Platform,
     /// RPC to the other replicas.
     pub peers: Peers,
-    /// Its directory.
     pub data_dir: DataDir,
     /// Its display name.
     pub name: String,
     /// Where it is reached.
     pub address: String,
-    /// Its Raft group.
     pub group: Group,
     /// The root key, which unwraps the keys of volumes.
     pub keyring: Keyring,
@@ -159,7 +155,6 @@ impl SupervisedReplica {
         self.0.server.borrow().clone()
     }
 
-    /// Its directory.
     pub fn dir(&self) -> &Path {
         self.0.start.data_dir.disk.path()
     }
@@ -283,7 +278,6 @@ const LEVEL_PERIOD: Duration = Duration::from_secs(2);
 pub struct FeatureLevelSync {
     /// The replica's directory.
     pub data_dir: DataDir,
-    /// The replica.
     pub replica: SupervisedReplica,
 }
 

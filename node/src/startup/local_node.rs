@@ -28,7 +28,6 @@ const STANDALONE: (&str, &str) = ("server", "local-chunks");
 
 /// What a process with stores and replicas is started with.
 pub struct NodeConfig {
-    /// Its directories.
     pub dirs: Vec<PathBuf>,
     /// HOST:PORT for other nodes, if it is to be set or changed.
     pub internal_addr: Option<String>,
@@ -38,9 +37,7 @@ pub struct NodeConfig {
     pub root_key_file: Option<PathBuf>,
     /// The redundancy of a new cluster; an existing one must have it.
     pub redundancy: Option<Redundancy>,
-    /// The settings of its stores.
     pub stores: StoreSettings,
-    /// The settings of its replicas.
     pub replicas: ReplicaSettings,
     /// Bytes of payloads that calls of other processes may hold.
     pub call_bytes: usize,

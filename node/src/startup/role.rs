@@ -24,7 +24,6 @@ use crate::{NodeError, port};
 pub struct RoleProcess {
     /// Its metadata client, which also has its name and its means to call others.
     pub meta: MetaClient,
-    /// Its directory.
     pub data_dir: DataDir,
     /// HOST:PORT where the others reach it.
     pub address: String,

@@ -42,14 +42,11 @@ const COMPARE_POLL: Duration = Duration::from_millis(2);
 
 /// The running stores and metadata replicas of this process.
 pub struct Storage {
-    /// The metadata client.
     pub meta: MetaClient,
-    /// The stores.
     pub service: ChunkService,
     /// The service for other nodes; `None` for a standalone server.
     pub node_service: Option<NodeService>,
     registered_disks: RegisteredDisks,
-    /// The metadata replicas.
     pub replicas: Replicas,
     directories: Directories,
     /// Runs until the leader has responded once.

@@ -66,9 +66,6 @@ impl Stores {
     }
 
     /// Opens the store of a directory and serves it.
-    ///
-    /// # Errors
-    /// A disk error.
     pub async fn start(&self, data_dir: &DataDir) -> Result<StoreId, NodeError> {
         let Some(identity) = &data_dir.identity else { return Err(NodeError::new("directory without identity")) };
         let (id, disk, service) = (identity.store, data_dir.disk.share(), self.service.clone());

@@ -17,11 +17,9 @@ use types::ids::StoreId;
 
 /// A store and the number the metaserver knows its disk by (0 = not registered yet).
 pub struct LocalDisk {
-    /// The store.
     pub store: StoreId,
     /// Its directory, as reactor 0 has it.
     pub dir: Disk,
-    /// Its disk.
     pub disk: u64,
     row: DiskRow,
     /// The metaserver refused to register it.
@@ -34,7 +32,6 @@ pub struct LocalDisk {
 pub struct DiskLocation<'a> {
     /// Process name.
     pub node: &'a str,
-    /// Failure domain.
     pub domain: &'a str,
     /// Where the process is reached.
     pub address: &'a str,
@@ -47,7 +44,6 @@ pub struct DiskLocation<'a> {
 pub struct RegisteredDisks(Rc<RefCell<Vec<LocalDisk>>>);
 
 impl RegisteredDisks {
-    /// Adds a store.
     pub fn add(&self, store: StoreId, dir: &Disk, place: &DiskLocation<'_>) {
         let row = DiskRow {
             store: store.0,

@@ -53,7 +53,6 @@ impl Account {
         self.named(kind, name).into_iter().chain(self.builtin()).find(|entity| entity.kind == kind && entity.arn == arn)
     }
 
-    /// The entity that has an access key.
     pub fn holder(&self, access_key: &str) -> Option<&Rc<Entity>> {
         self.by_access_key.get(access_key)
     }
@@ -134,7 +133,6 @@ impl Account {
         Identity { user, caller, policies, entity: Some(entity.clone()), generation, ..Identity::default() }
     }
 
-    /// The identity of a session of a role.
     pub fn session_of(&self, role: &Rc<Entity>, session_name: &str) -> Identity {
         let arn = format!("arn:aws:sts::{}:assumed-role/{}/{session_name}", self.id, role.name);
         Identity {

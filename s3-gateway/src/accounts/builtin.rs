@@ -25,7 +25,6 @@ const POLICIES: [(&str, &[&str]); 12] = [
     ("writeonly", &["s3:PutObject"]),
 ];
 
-/// All of them.
 pub fn policies() -> Rc<[Rc<Entity>]> {
     POLICIES.iter().map(|(name, actions)| Rc::new(policy(name, actions))).collect()
 }

@@ -18,7 +18,6 @@ pub enum Kind {
     Group,
     /// Policies that are assumed for a while.
     Role,
-    /// A managed policy.
     Policy,
     /// An OpenID Connect provider, named by its URL without the scheme.
     Provider,

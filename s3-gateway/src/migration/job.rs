@@ -28,7 +28,6 @@ const UNWATCHED_MAX: Duration = Duration::from_secs(30);
 const ERRORS_MAX: usize = 100;
 
 pub struct JobRequest {
-    /// The bucket here.
     pub bucket: BucketInfo,
     /// The bucket there.
     pub source: Source,

@@ -219,7 +219,6 @@ fn print_usage(volume: Option<Volume>) -> Result<(), Failure> {
 
 /// A precondition that a dry run verifies.
 enum Check<'a> {
-    /// The volume exists.
     Volume(&'a str),
     /// The volume has this snapshot.
     Snapshot(&'a str, &'a str),

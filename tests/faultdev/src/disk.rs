@@ -34,7 +34,6 @@ pub struct Faults {
     pub failed: u64,
 }
 
-/// A disk.
 pub struct Disk {
     jobs: Mutex<Sender<Job>>,
     shared: Arc<Shared>,
@@ -65,7 +64,6 @@ impl Disk {
         Ok(Disk { jobs: Mutex::new(jobs), shared })
     }
 
-    /// Queues a job.
     pub fn give(&self, job: Job) {
         // The worker ends only with the process.
         let _ = self.jobs.lock().unwrap_or_else(PoisonError::into_inner).send(job);

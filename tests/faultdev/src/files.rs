@@ -16,7 +16,6 @@ const TTL: Duration = Duration::from_secs(3600);
 /// Inode number of the first disk.
 const FIRST: u64 = 2;
 
-/// The directory.
 pub struct Files {
     disks: Arc<Vec<Disk>>,
     len: u64,

@@ -52,7 +52,6 @@ pub enum Checker {
 }
 
 impl Checker {
-    /// All of them.
     pub const ALL: [Checker; 20] = [
         Checker::Histories,
         Checker::Bytes,
@@ -84,7 +83,6 @@ pub struct Violation {
     pub checker: Checker,
     /// Virtual seconds.
     pub at: f64,
-    /// What was found.
     pub what: String,
 }
 
@@ -97,17 +95,14 @@ impl fmt::Display for Violation {
 /// The result of a seed.
 #[derive(Clone, Debug)]
 pub struct Report {
-    /// The seed.
     pub seed: u64,
     /// What the seed drew, in a line.
     pub summary: String,
     /// Promises that were broken; empty = passed.
     pub violations: Vec<Violation>,
-    /// Virtual seconds.
     pub virtual_seconds: f64,
     /// Client operations.
     pub operations: u64,
-    /// Injected faults.
     pub faults: u64,
     /// Keys whose history was too hard to judge.
     pub undecided: u64,

@@ -29,7 +29,6 @@ use crate::history::volumes::Volumes;
 use crate::previous::{Previous, REVISION};
 use crate::shape::{CHUNKS, METAS, Node, Shape};
 
-/// The cluster's id.
 pub const CLUSTER: ClusterId = ClusterId(0xb1c1);
 /// The shared secret with which its processes authenticate.
 pub const SECRET: [u8; 32] = [0x5e; 32];
@@ -180,7 +179,6 @@ impl Cluster {
         }
     }
 
-    /// All nodes.
     pub fn nodes(&self) -> Vec<Node> {
         let metas = (0..METAS).map(Node::Meta);
         let chunks = (0..CHUNKS).map(Node::Chunk);
@@ -361,7 +359,6 @@ impl Cluster {
         self.alive.borrow().metas.clone()
     }
 
-    /// The running stores.
     pub fn stores(&self) -> Vec<Option<Store>> {
         self.alive.borrow().stores.clone()
     }
@@ -444,7 +441,6 @@ impl Cluster {
         self.situation("writer gets an out-of-space error");
     }
 
-    /// Whether this bug is injected.
     pub fn injected(&self, bug: InjectedBug) -> bool {
         self.shape.machine.injected.contains(&bug)
     }

@@ -41,7 +41,6 @@ pub fn etag(value: u64) -> String {
     format!("{value:032x}")
 }
 
-/// The value of an ETag.
 pub fn value_of(etag: &str) -> Option<u64> {
     u64::from_str_radix(etag, 16).ok()
 }

@@ -25,7 +25,6 @@ pub enum Damage {
     RottenState,
 }
 
-/// All of them.
 pub const DAMAGES: &[Damage] = &[
     Damage::RotInLog,
     Damage::RotAtEnd,

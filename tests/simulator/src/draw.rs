@@ -21,7 +21,6 @@ impl Draw {
         Draw { state: Cell::new(mix(seed ^ 0x5157_7f1d_9b1e_6c33)) }
     }
 
-    /// The next word.
     pub fn word(&self) -> u64 {
         let state = self.state.get().wrapping_add(0x9E37_79B9_7F4A_7C15);
         self.state.set(state);

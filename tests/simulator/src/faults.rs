@@ -69,7 +69,6 @@ enum TransientFault {
 }
 
 impl Faults {
-    /// Starts injecting.
     pub fn start(cluster: Rc<Cluster>, layers: &Layers) -> Rc<Faults> {
         let rates = cluster.shape.rates.clone();
         let faults = Rc::new(Faults {

@@ -18,7 +18,6 @@ use crate::cluster::Cluster;
 
 /// A running replica, or a state without one.
 pub trait Metadata {
-    /// Its rows.
     fn state(&self) -> &StateStore;
 }
 
@@ -34,7 +33,6 @@ impl Metadata for StateStore {
     }
 }
 
-/// All rows of a table.
 pub fn rows(meta: &impl Metadata, table: u8) -> Vec<(Vec<u8>, Vec<u8>)> {
     let mut rows = Vec::new();
     let prefix = [table];
@@ -52,9 +50,7 @@ fn decoded<R: prost_row::Row>(meta: &impl Metadata, table: u8) -> BTreeMap<u64, 
 
 /// Rows are messages; a row that cannot be read was never written by apply.
 mod prost_row {
-    /// A row.
     pub trait Row {
-        /// Reads it.
         fn read(bytes: &[u8]) -> Self;
     }
 

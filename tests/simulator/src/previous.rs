@@ -39,7 +39,6 @@ pub trait Previous {
     fn close(&self);
 }
 
-/// Another revision.
 #[derive(Clone, Copy)]
 pub struct Revision {
     /// The highest feature level that it knows.

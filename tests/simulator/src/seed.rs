@@ -36,7 +36,6 @@ const STEPS_MAX: u64 = 300_000;
 /// How to run seeds.
 #[derive(Clone, Debug, Default)]
 pub struct Options {
-    /// The bugs to inject.
     pub injected: Vec<InjectedBug>,
     /// Turns up the faults that expose this bug.
     pub profile: Option<InjectedBug>,
@@ -61,7 +60,6 @@ impl Options {
     }
 }
 
-/// Runs a seed.
 pub fn run(seed: u64, options: &Options) -> Report {
     if options.nodes {
         return crate::membership::run(seed, options.trace_events);

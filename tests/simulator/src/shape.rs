@@ -27,9 +27,7 @@ pub const ZONES: usize = METAS;
 pub enum Node {
     /// A metaserver replica.
     Meta(usize),
-    /// A chunkserver.
     Chunk(usize),
-    /// A client.
     Client(usize),
 }
 
@@ -82,7 +80,6 @@ pub struct Rates {
     pub old_disk: Option<Duration>,
     /// A zone of three is gone, for a while or for good. Nodes are in zones only where this happens.
     pub lose_zone: Option<Duration>,
-    /// A wall clock jumps.
     pub clock_jump: Option<Duration>,
     /// A chunk is sealed while its writer still appends, as in a takeover.
     pub seal: Option<Duration>,
@@ -98,7 +95,6 @@ pub struct Rates {
     pub rot: Option<Duration>,
     /// A record of an open chunk rots, or was never written.
     pub rot_open: Option<Duration>,
-    /// A disk is drained.
     pub drain: Option<Duration>,
     /// The upgrade of a cluster that began at the previous feature level is finalized.
     pub finalize: Option<Duration>,
@@ -152,7 +148,6 @@ pub struct Work {
 /// Everything a seed draws before it begins.
 #[derive(Clone, Debug)]
 pub struct Shape {
-    /// The seed.
     pub seed: u64,
     /// Redundancy of large data.
     pub policy: Redundancy,
@@ -188,9 +183,7 @@ pub struct Shape {
     pub times: ServerTimes,
     /// Length of the safety phase.
     pub safety: Duration,
-    /// The workload.
     pub work: Work,
-    /// The faults.
     pub rates: Rates,
     /// What may be damaged in a metaserver's directory.
     pub damages: Vec<Damage>,

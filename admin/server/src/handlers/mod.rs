@@ -57,7 +57,6 @@ pub struct AdminParts {
     pub s3: String,
     /// The S3 gateway.
     pub gateway: Rc<Gateway>,
-    /// The local stores.
     pub stores: ChunkService,
     /// The service for other nodes; `None` unless this process is a cluster node.
     pub node_service: Option<NodeService>,

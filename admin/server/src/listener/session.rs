@@ -41,7 +41,6 @@ pub struct Sessions {
     signed_out: RefCell<LruCache<String, ()>>,
 }
 
-/// A valid session.
 pub struct Session {
     /// Its key, with the rights that it has now.
     pub credential: Credential,

@@ -20,7 +20,6 @@ pub fn write(page: &mut Page, overview: &Overview, survey: &Survey) {
     }
 }
 
-/// The usage of buckets and accounts.
 pub fn write_usage(page: &mut Page, UsageReport { buckets, accounts, .. }: UsageReport) {
     type Of = fn(&Totals) -> u64;
     let rows: [(&str, &str, Of); 5] = [

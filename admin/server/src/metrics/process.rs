@@ -32,7 +32,6 @@ pub struct ReactorReport {
 }
 
 impl ReactorReport {
-    /// Of the reactor that runs this.
     pub fn of(meta: &MetaClient, reader: &ChunkReader) -> ReactorReport {
         ReactorReport {
             workers: meta.platform().workers(),
@@ -84,7 +83,6 @@ pub fn write_reader(page: &mut Page, reader: &ChunkReader, reactors: &[ReactorRe
     page.one("bixi_cache_misses_total", "Pieces read from disks.", misses);
 }
 
-/// Its stores.
 pub fn write_stores(page: &mut Page, stores: &[StoreStatus]) {
     let sums: [Row<StoreStatus>; 7] = [
         ("bixi_rot_found_total", "Reads of damaged bytes.", |store| store.rot_found),

@@ -10,7 +10,6 @@ use types::latency::BOUNDS_US;
 pub struct Labels(String);
 
 impl Labels {
-    /// One label.
     pub fn of(name: &str, value: impl Display) -> Labels {
         Labels::default().and(name, value)
     }

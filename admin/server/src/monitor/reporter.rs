@@ -30,7 +30,6 @@ pub struct ServerParts {
     pub address: String,
     /// Where its admin API listens.
     pub admin: String,
-    /// Its stores.
     pub stores: ChunkService,
     /// Its S3 gateway.
     pub gateway: Option<Rc<Gateway>>,
@@ -62,7 +61,6 @@ impl Reporter {
         }
     }
 
-    /// For a server.
     pub fn of_server(meta: &MetaClient, parts: ServerParts) -> Reporter {
         Reporter { server: Some(parts), ..Reporter::of_host(meta) }
     }

@@ -79,7 +79,6 @@ impl Survey {
         self.policy.unwrap_or(Redundancy::Copies(1))
     }
 
-    /// The disks that work.
     pub fn working(&self) -> impl Iterator<Item = &DiskEntry> {
         self.disks.iter().filter(|entry| entry.is_working())
     }
@@ -96,7 +95,6 @@ impl Survey {
         self.working().map(|entry| entry.row.node.as_str()).collect()
     }
 
-    /// The voters that answer.
     pub fn answering_voters(&self) -> impl Iterator<Item = &Voter> {
         self.voters.iter().filter(|voter| voter.progress.is_answering)
     }

@@ -14,7 +14,6 @@ use types::redundancy::Redundancy;
 pub struct Spread {
     /// File systems.
     pub disks: u64,
-    /// Machines.
     pub nodes: u64,
 }
 

@@ -43,7 +43,6 @@ const STORES: &str = "stores";
 const POLICY: Redundancy = Redundancy::Erasure { data: 4, parity: 2 };
 const CACHE_BYTES: usize = 256 << 20;
 
-/// The running server.
 pub struct Server {
     /// One for each reactor.
     pub endpoints: Vec<Remote<Endpoint>>,

@@ -27,7 +27,6 @@ const FRONTEND: u64 = 0x7f00_0000_0000;
 /// Where a test's own bytes begin.
 pub const DATA: u64 = 0x4_0000;
 
-/// A descriptor.
 #[derive(Clone, Copy, Debug)]
 pub struct GuestBuffer {
     pub address: u64,

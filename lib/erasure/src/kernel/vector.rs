@@ -13,7 +13,6 @@ pub trait Vector: Copy {
     /// A factor in registers.
     type Factor: Copy;
 
-    /// All zeroes.
     unsafe fn zero() -> Self;
     /// Loads `LEN` bytes.
     unsafe fn load(from: *const u8) -> Self;

@@ -8,7 +8,6 @@ use super::{Disk, DiskError, Open, Space};
 use crate::buffer::BLOCK;
 use crate::shared::Shared;
 
-/// The file.
 const NAME: &str = "reserve";
 /// The least released at once: the file system needs some of it for its own tables.
 const PIECE: u64 = 1 << 20;
@@ -40,9 +39,6 @@ impl Disk {
 
     /// Brings the reserve nearer to `wanted` bytes, by a step at a time, as long as others have `beyond` bytes left.
     /// The first call finds what an earlier process kept.
-    ///
-    /// # Errors
-    /// The disk.
     pub async fn fill_reserve(&self, wanted: u64, beyond: u64) -> Result<(), DiskError> {
         let _one = self.reserve.changing.lock().await;
         let len = self.reserve_len().await?;
@@ -60,9 +56,6 @@ impl Disk {
     }
 
     /// Gives up as much of the reserve as it takes to have `bytes` available, or all of it.
-    ///
-    /// # Errors
-    /// The disk.
     pub async fn make_room(&self, bytes: u64) -> Result<(), DiskError> {
         let lacking = bytes.saturating_sub(self.space()?.available);
         if lacking > 0 {

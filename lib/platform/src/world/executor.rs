@@ -72,12 +72,14 @@ impl Wake for TaskWake {
 
 /// What [`Executor::step`] did.
 pub(crate) enum PollOutcome {
-    /// Polled a task.
     Polled,
     /// Nothing was ready.
     Idle,
     /// The task panicked; it is gone.
-    Panicked { process: Rc<Process>, message: String },
+    Panicked {
+        process: Rc<Process>,
+        message: String,
+    },
 }
 
 impl Executor {

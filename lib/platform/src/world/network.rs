@@ -112,7 +112,6 @@ pub(crate) struct Waiter {
 }
 
 impl Waiter {
-    /// Registers the waker.
     pub(crate) fn wait(&mut self, world: &World, waker: &Waker) {
         match &mut self.waker {
             Some(old) => old.clone_from(waker),

@@ -10,7 +10,6 @@ use platform::reactor::{Reactor, ReactorEnded};
 use platform::tasks::yield_now;
 use tokio::sync::oneshot;
 
-/// All of it.
 pub async fn holds(platform: Platform) {
     platform.clock().sleep(Duration::from_millis(20)).await;
     let other = platform.start_reactor("other").unwrap();

@@ -7,7 +7,6 @@ use std::time::Duration;
 use platform::Platform;
 use platform::tasks::yield_now;
 
-/// All of it.
 pub async fn holds(platform: Platform) {
     time_passes(&platform).await;
     tasks_return_and_are_cancelled(&platform).await;

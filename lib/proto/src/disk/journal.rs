@@ -65,7 +65,6 @@ pub struct Head {
     /// See [`record_kind`].
     pub kind: u8,
     pub volume: u64,
-    /// The owner's epoch.
     pub epoch: u64,
     /// Rises by one with every record of a volume.
     pub sequence: u64,

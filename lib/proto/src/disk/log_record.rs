@@ -45,7 +45,6 @@ pub enum LogKind {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct LogRecord {
     pub kind: LogKind,
-    /// The replica's store.
     pub store: StoreId,
     /// Sequence number of the segment.
     pub segment: u64,

@@ -95,7 +95,6 @@ pub struct AskXattr {
     pub name: Bytes,
 }
 
-/// A page of orphans.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct AskOrphans {
     /// An orphan number.

@@ -181,7 +181,6 @@ pub struct InodeRow {
     /// The directory in whose usage it counts; 0 for the root and for orphans.
     #[prost(uint64, tag = "1")]
     pub parent: u64,
-    /// Its name there.
     #[prost(bytes = "bytes", tag = "2")]
     pub name: Bytes,
     /// Absent if the dentry holds it.

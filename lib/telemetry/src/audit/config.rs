@@ -62,7 +62,6 @@ impl AuditConfig {
 }
 
 impl Roles {
-    /// The role of a key.
     pub fn of(&self, access_key: &str) -> Option<Role> {
         self.all().into_iter().find(|(_, keys)| keys.iter().any(|key| key == access_key)).map(|(role, _)| role)
     }

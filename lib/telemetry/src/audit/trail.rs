@@ -72,7 +72,6 @@ impl Trail {
         Ok(Some(PendingRecord { trail: self.clone(), note }))
     }
 
-    /// Queues a record.
     pub fn push(&self, record: AuditRecord) {
         if self.is_enabled.load(Ordering::Relaxed) {
             self.queued.send_modify(|count| {

@@ -20,7 +20,6 @@ pub struct TraceSink {
     pub(super) dropped: Arc<AtomicU64>,
 }
 
-/// A traced request.
 pub struct RequestSpan {
     pub(super) trace: u128,
     pub(super) parent: Option<u64>,

@@ -79,7 +79,6 @@ impl CandidateDisks {
         self.replace_by(row, &[index], is_emptier)
     }
 
-    /// Whether there are copysets of a policy.
     pub(crate) fn has_copysets(&self, policy: Redundancy) -> bool {
         self.domains.copysets(policy).is_some()
     }

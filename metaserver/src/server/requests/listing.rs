@@ -11,7 +11,6 @@ use crate::store::{StateStore, StoreFault};
 /// The most rows of one page.
 const PAGE_MAX: usize = 1000;
 
-/// A page of objects.
 pub(super) fn objects(store: &StateStore, ask: &AskObjects) -> Result<ObjectListing, StoreFault> {
     let partition = keys::partition_of(ask.bucket);
     let base = keys::object(partition, ask.bucket, "");

@@ -50,7 +50,6 @@ pub(super) struct DiskStanding {
 }
 
 impl RemovalImpact {
-    /// Counts a chunk.
     pub(super) fn add(&mut self, chunk: u64, row: &ChunkRow, of: impl Fn(u64) -> DiskStanding) {
         // Until its writer has released it, a commit may name what is stored there already.
         let is_open = row.state() == ChunkState::Open;

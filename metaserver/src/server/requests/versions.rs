@@ -32,7 +32,6 @@ pub(super) fn lookup(txn: &Txn<'_>, ask: &AskObject) -> Result<Option<ObjectRow>
     Ok(found.map(|found| found.row))
 }
 
-/// A page of versions.
 pub(crate) fn list(txn: &Txn<'_>, ask: &AskVersions) -> Result<VersionListing, StoreFault> {
     let AskObjects { bucket, prefix, after, max, .. } = &ask.objects;
     let mut page =

@@ -35,7 +35,6 @@ pub const OWN: CustomerHeaders = CustomerHeaders {
     key_md5: "x-amz-server-side-encryption-customer-key-md5",
 };
 
-/// For the source of a copy.
 pub const COPY_SOURCE: CustomerHeaders = CustomerHeaders {
     algorithm: "x-amz-copy-source-server-side-encryption-customer-algorithm",
     key: "x-amz-copy-source-server-side-encryption-customer-key",

@@ -7,24 +7,19 @@ use platform::clock::Instant;
 /// What a client asked of one key. Values are unique numbers; 0 never is one.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Ask {
-    /// Write.
     Put {
-        /// The new value.
         value: u64,
     },
     /// Write if the key is absent.
     PutAbsent {
-        /// The new value.
         value: u64,
     },
     /// Write if the key has the expected value.
     PutMatch {
-        /// The new value.
         value: u64,
         /// The value it must have.
         expected: u64,
     },
-    /// Delete.
     Delete,
     /// Delete if the key has the expected value.
     DeleteMatch {
@@ -55,15 +50,12 @@ pub enum Response {
 pub struct Operation {
     /// Which client worker.
     pub worker: u32,
-    /// Which key.
     pub key: u32,
-    /// What was asked.
     pub ask: Ask,
     /// When it started.
     pub start: Instant,
     /// When the answer came; `None` = never, it may have happened or may still happen.
     pub end: Option<Instant>,
-    /// The answer.
     pub response: Option<Response>,
 }
 
@@ -123,7 +115,6 @@ impl History {
         self.operations.borrow().len()
     }
 
-    /// Whether there are none.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }

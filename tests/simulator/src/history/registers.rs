@@ -23,7 +23,6 @@ pub enum OpKind {
 /// One operation on one register.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Op {
-    /// What was done.
     pub what: OpKind,
     /// When it began.
     pub start: u64,

@@ -99,7 +99,6 @@ struct Read {
 /// A snapshot of a volume.
 #[derive(Clone, Debug)]
 pub struct Snap {
-    /// Its name.
     pub name: String,
     /// When it was asked for.
     pub start: u64,
@@ -111,14 +110,11 @@ pub struct Snap {
     pub may_be_deleted: bool,
 }
 
-/// A volume.
 #[derive(Clone, Debug)]
 pub struct VolumeHistory {
-    /// Its name.
     pub name: String,
     /// The volume and snapshot that it was cloned of.
     pub origin: Option<(usize, usize)>,
-    /// Its snapshots.
     pub snaps: Vec<Snap>,
     /// Its deletion was requested.
     pub may_be_deleted: bool,
@@ -136,7 +132,6 @@ pub struct Handle {
 /// The history of all volumes.
 #[derive(Default)]
 pub struct Volumes {
-    /// The volumes.
     pub histories: RefCell<Vec<VolumeHistory>>,
     values: Cell<u64>,
 }
@@ -148,7 +143,6 @@ impl Volumes {
         self.values.get()
     }
 
-    /// A new volume.
     pub fn add(&self, name: String, origin: Option<(usize, usize)>) {
         let volume_index =
             VolumeHistory { name, origin, snaps: vec![], may_be_deleted: false, writes: vec![], reads: vec![] };

@@ -27,7 +27,6 @@ const PATIENCE: Duration = Duration::from_secs(300);
 const POLL: Duration = Duration::from_millis(500);
 const VOTERS: usize = 3;
 
-/// Runs a seed.
 pub fn run(seed: u64, trace_events: usize) -> Report {
     let simulation = Simulation::new(seed, SimOptions { trace_events, ..SimOptions::rough() });
     let site = Rc::new(Site::draw(seed, simulation.clone()));

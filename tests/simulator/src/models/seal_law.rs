@@ -12,9 +12,7 @@ struct QuorumState {
     fresh: usize,
     /// Appended, not asked.
     appended: usize,
-    /// Answered "empty".
     answered_empty: usize,
-    /// Answered "has it".
     answered_full: usize,
     /// Answered "empty", and appended after that: possible without a fence only.
     appended_late: usize,

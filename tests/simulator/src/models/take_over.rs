@@ -17,7 +17,6 @@ enum Ack {
     AtOnce,
     /// An append accepted before the fence is acknowledged after it.
     ThoughFenced,
-    /// The fence drops it.
     FenceDrops,
 }
 

@@ -8,7 +8,6 @@ use types::redundancy::Redundancy;
 /// Zones, racks per zone, and hosts per rack. Disks are numbered from 1, rack by rack.
 #[derive(Clone, Copy, Debug)]
 pub struct Map {
-    /// Zones.
     pub zones: u64,
     /// Racks of a zone.
     pub racks: u64,
@@ -22,7 +21,6 @@ impl Map {
         self.zones * self.racks * self.hosts
     }
 
-    /// The rows of all disks.
     pub fn disks(&self) -> BTreeMap<u64, DiskRow> {
         let row = |disk: u64| DiskRow {
             store: disk,
@@ -45,7 +43,6 @@ impl Map {
         (disk - 1) / self.hosts
     }
 
-    /// The disks of a rack.
     pub fn disks_of_rack(&self, rack: u64) -> Vec<u64> {
         (rack * self.hosts + 1..=(rack + 1) * self.hosts).collect()
     }

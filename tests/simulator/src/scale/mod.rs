@@ -61,7 +61,6 @@ pub fn hear_all(leader: &mut Leader, heartbeats: &[Vec<u8>], now: Instant) {
 
 /// Full, sealed chunks of one policy: their rows as they are stored.
 pub struct Stored {
-    /// The policy of all.
     pub policy: Redundancy,
     rows: Vec<Box<[u8]>>,
 }

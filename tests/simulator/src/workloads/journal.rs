@@ -43,7 +43,6 @@ pub struct Journal {
 }
 
 impl Journal {
-    /// An empty journal.
     pub fn new(cluster: Rc<Cluster>, layers: Layers) -> Rc<Journal> {
         Rc::new(Journal { cluster, layers, records: RefCell::default() })
     }

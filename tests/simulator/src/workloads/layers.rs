@@ -9,14 +9,11 @@ use client::object::Objects;
 /// The layers of a process that stores objects.
 #[derive(Clone)]
 pub struct Layers {
-    /// The metadata client.
     pub meta: MetaClient,
     /// Calls to single shards.
     pub shards: Shards,
-    /// Appends to chunks.
     pub writer: ChunkWriter,
     /// Reads from chunks.
     pub reader: ChunkReader,
-    /// Objects.
     pub objects: Objects,
 }

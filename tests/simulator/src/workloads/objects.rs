@@ -24,7 +24,6 @@ const REPLACED_MAX: usize = 5;
 /// The smallest part that is not the last, bytes.
 const PART_MIN: u64 = 5 << 20;
 
-/// The bucket's name.
 pub fn bucket_name() -> BucketName {
     match BucketName::new(BUCKET) {
         Ok(name) => name,
@@ -35,7 +34,6 @@ pub fn bucket_name() -> BucketName {
 /// A client that runs operations and records them in the history.
 #[derive(Clone)]
 pub struct Actor {
-    /// The cluster.
     pub cluster: Rc<Cluster>,
     /// The machine it runs on.
     pub platform: Platform,

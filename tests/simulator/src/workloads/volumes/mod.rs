@@ -28,7 +28,6 @@ use crate::draw::Draw;
 /// An owner or operator of volumes in one process.
 #[derive(Clone)]
 pub struct VolumeActor {
-    /// The cluster.
     pub cluster: Rc<Cluster>,
     /// The machine it runs on.
     pub platform: Platform,
