@@ -26,6 +26,7 @@ pub mod outcome;
 pub mod plans;
 pub mod query;
 pub mod refusal;
+mod request_roles;
 pub mod roles;
 pub mod rows;
 pub mod service;

@@ -14,7 +14,7 @@ const PLACES: &[&str] = &[
     "lib/rpc/src/peers.rs",
     "chunkserver/src/service.rs",
     "client/src/chunk/cache.rs",
-    "client/src/object/lookups.rs",
+    "client/src/lookups.rs",
     "s3-gateway/src/body/hashing.rs",
     "s3-gateway/src/gateway.rs",
     "s3-gateway/src/accounts/directory.rs",

@@ -2,7 +2,7 @@
 //! it.
 //!
 //! Invariants: log and state hold only wrapped keys. A key is sent only to a caller whose certificate has the role of a
-//! gateway or a volume host (`lib/proto/src/roles.rs`). Without the root key that wrapped it, the request fails.
+//! gateway or a volume host (`lib/proto/src/request_roles.rs`). Without the root key that wrapped it, the request fails.
 
 use std::rc::Rc;
 
