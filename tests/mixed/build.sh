@@ -10,8 +10,8 @@ if ! git cat-file -e "$revision^{commit}" 2>/dev/null; then
   echo "the history here does not reach back to $revision" >&2
   exit 1
 fi
-# The unpacked sources depend on the revision, on the path of this checkout and on the renames.
-stamp="$revision $here $(cksum <tests/mixed/renames.sed)"
+# The unpacked sources depend on the revision, on the path of this checkout, on the renames and on this script.
+stamp="$revision $here $(cat tests/mixed/{renames.sed,build.sh} | cksum)"
 if [ "$(cat "$home/revision" 2>/dev/null)" != "$stamp" ]; then
   rm -rf "$home/before"
   mkdir -p "$home/before"
