@@ -111,6 +111,7 @@ pub const FAULTS: &[&str] = &[
     "writer gets an out-of-space error",
     "writes are lost",
     "writes go astray",
+    "writes of a metaserver fail",
     "zone is lost",
 ];
 

@@ -62,8 +62,11 @@ impl Faults {
         if !self.cluster.is_up(node) {
             return;
         }
-        self.cluster.fault("flushes of a metaserver fail", &format!("flushes of {} fail", node.name()));
         self.cluster.excuse(index);
+        if self.cluster.draw.chance(0.3) {
+            return self.meta_writes_fail(node);
+        }
+        self.cluster.fault("flushes of a metaserver fail", &format!("flushes of {} fail", node.name()));
         self.simulation().disk_fault(&node.name(), DIR, DiskFault::FlushFails);
         self.later(self.cluster.draw.millis(500, 8000), move |this| {
             // A calm period began by curing the disk and restarting the replica, and admits no further fault.
@@ -73,6 +76,15 @@ impl Faults {
             this.cluster.crash(node);
             this.simulation().disk_fault(&node.name(), DIR, DiskFault::Healthy);
             this.back_later(node, this.cluster.draw.millis(1, 2000));
+        });
+    }
+
+    /// Unlike a failed flush, a failed write leaves the disk usable, so the process starts its replica again by itself.
+    fn meta_writes_fail(self: &Rc<Faults>, node: Node) {
+        self.cluster.fault("writes of a metaserver fail", &format!("writes of {} fail", node.name()));
+        self.simulation().disk_fault(&node.name(), DIR, DiskFault::WriteFails);
+        self.later(self.cluster.draw.millis(500, 4000), move |this| {
+            this.simulation().disk_fault(&node.name(), DIR, DiskFault::Healthy);
         });
     }
 
