@@ -102,7 +102,6 @@ fn is_of_this_package(variable: &str) -> bool {
 /// The folder above this package's own. Asked of cargo when it runs: a target directory that several
 /// checkouts share may hold a program that another one compiled.
 fn workspace_root() -> PathBuf {
-    let package =
-        std::env::var_os("CARGO_MANIFEST_DIR").map_or_else(|| env!("CARGO_MANIFEST_DIR").into(), PathBuf::from);
+    let package = PathBuf::from(std::env::var_os("CARGO_MANIFEST_DIR").expect("run it as `cargo xtask`"));
     package.parent().map(Path::to_path_buf).unwrap_or(package)
 }

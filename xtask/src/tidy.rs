@@ -36,10 +36,8 @@ use std::path::Path;
 
 use workspace::Workspace;
 
-/// What one rule found.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Finding {
-    /// Whether it fails the check.
     is_error: bool,
     /// Path from the root of the workspace, with `:line` where that helps.
     place: String,

@@ -8,14 +8,13 @@ use std::path::Path;
 
 #[test]
 fn every_field_keeps_its_number_and_type() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let mut messages = messages_below(&root.join("src"));
+    let mut messages = messages_below(Path::new("src"));
     messages.sort();
-    let (found, path) = (messages.concat(), root.join("tests/fields.txt"));
+    let (found, path) = (messages.concat(), "tests/fields.txt");
     if std::env::var_os("UPDATE").is_some() {
-        std::fs::write(&path, &found).expect("write the list");
+        std::fs::write(path, &found).expect("write the list");
     }
-    let pinned = std::fs::read_to_string(&path).expect("read the list");
+    let pinned = std::fs::read_to_string(path).expect("read the list");
     let difference = found.lines().zip(pinned.lines()).find(|(found, pinned)| found != pinned);
     assert!(found == pinned, "the code and fields.txt differ at {difference:?}; UPDATE=1 writes the list");
 }

@@ -17,7 +17,6 @@ use super::workspace::{Member, Source, Workspace};
 /// A path from the root of the crate.
 type Module<'a> = Vec<&'a str>;
 
-/// For each module, the modules that it imports.
 type Imports<'a> = BTreeMap<Module<'a>, BTreeSet<Module<'a>>>;
 
 /// The modules of one crate that are files.

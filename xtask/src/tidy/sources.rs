@@ -37,6 +37,15 @@ fn check_tokens(source: &Source, findings: &mut Vec<Finding>) {
                 findings.push(Finding::error(place(), format!("`{}` is not finished code", words.concat())));
             }
         }
+        // Checkouts share what is compiled, so the checkout that compiled a test may be another one, or gone.
+        if begins(position, &["env", "!"])
+            && source.text.lines().nth(token.line - 1).is_some_and(|line| line.contains("MANIFEST_"))
+        {
+            findings.push(Finding::error(
+                place(),
+                "compiles in the checkout's path: tests run in their package, use a relative one",
+            ));
+        }
         if begins(position, &["select", "!", "{"]) && !matches(tokens, position + 3, "biased") {
             findings.push(Finding::error(place(), "`select!` without `biased;` is not deterministic"));
         }

@@ -70,7 +70,6 @@ pub fn paths(tokens: &[Token]) -> Vec<NamedPath> {
     found
 }
 
-/// Whether the token at `position` is `text`.
 pub fn matches(tokens: &[Token], position: usize, text: &str) -> bool {
     tokens.get(position).is_some_and(|token| token.text == text)
 }

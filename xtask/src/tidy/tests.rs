@@ -174,11 +174,12 @@ fn a_file_that_no_mod_line_reaches_is_dead() {
 }
 
 #[test]
-fn unfinished_code_and_unordered_selects_are_errors() {
+fn unfinished_code_compiled_in_paths_and_unordered_selects_are_errors() {
     let tree = Tree::new("unfinished");
     for (code, name) in [
         ("fn f() { todo!(\"later\") }", "`todo!`"),
         ("fn f() { unimplemented!() }", "`unimplemented!`"),
+        ("const P: &str = env!(\"CARGO_MANIFEST_DIR\");", "the checkout's path"),
         ("fn f() { dbg!(1); }", "`dbg!`"),
         ("#[ignore = \"slow\"]\nfn f() {}", "`#[ignore`"),
         ("fn f() { tokio::select! { _ = x => {} } }", "`select!` without"),

@@ -23,7 +23,6 @@ pub struct Workspace {
     pub pages: Vec<String>,
 }
 
-/// One package.
 #[derive(Debug)]
 pub struct Member {
     /// Folder from the root, `.` for the root package. Also the name by which layers know it.
@@ -47,7 +46,6 @@ pub struct Dependency {
     pub folder: Option<String>,
 }
 
-/// One `.rs` file.
 #[derive(Debug)]
 pub struct Source {
     /// From the root of the workspace, with `/`.
