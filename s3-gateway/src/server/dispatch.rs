@@ -73,20 +73,11 @@ pub(super) fn with_names(mut error: S3Error, target: &RequestTarget) -> S3Error 
     let (field, value) = match error.code {
         Code::NoSuchKey | Code::NoSuchVersion => ("Key", target.key.clone()),
         Code::NoSuchUpload | Code::InvalidPart => ("UploadId", target.query.get("uploadId").map(str::to_owned)),
-        Code::NoSuchBucket
-        | Code::BucketNotEmpty
-        | Code::BucketAlreadyExists
-        | Code::BucketAlreadyOwnedByYou
-        | Code::NoSuchBucketPolicy
-        | Code::NoSuchCORSConfiguration
-        | Code::NoSuchLifecycleConfiguration
-        | Code::NoSuchTagSet
-        | Code::NoSuchWebsiteConfiguration
-        | Code::ServerSideEncryptionConfigurationNotFoundError
-        | Code::ObjectLockConfigurationNotFoundError
-        | Code::OwnershipControlsNotFoundError
-        | Code::ReplicationConfigurationNotFoundError
-        | Code::NoSuchPublicAccessBlockConfiguration => ("BucketName", target.bucket.clone()),
+        Code::NoSuchBucket | Code::BucketNotEmpty | Code::BucketAlreadyExists | Code::BucketAlreadyOwnedByYou => {
+            ("BucketName", target.bucket.clone())
+        }
+        // A setting that the bucket does not have.
+        code if code.status() == 404 && target.key.is_none() => ("BucketName", target.bucket.clone()),
         _ => return error,
     };
     if let Some(value) = value

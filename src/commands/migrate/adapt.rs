@@ -7,61 +7,8 @@ use std::collections::BTreeSet;
 use proto::class;
 use proto::event::EVENT_NAMES;
 use s3_client::xml::read::Element;
-use s3_gateway::operations::settings::{lifecycle_rules, tagging};
+use s3_gateway::operations::settings::{SETTINGS, Setting, lifecycle_rules, tagging};
 
-/// The children that each element may have. An element without a row holds only text.
-const KNOWN: [(&str, &str); 31] = [
-    ("VersioningConfiguration", "Status"),
-    ("ObjectLockConfiguration", "ObjectLockEnabled Rule"),
-    ("ObjectLockConfiguration/Rule", "DefaultRetention"),
-    ("DefaultRetention", "Mode Days Years DefaultEventHold"),
-    ("DefaultEventHold", "Days Years"),
-    ("ServerSideEncryptionConfiguration", "Rule"),
-    (
-        "ServerSideEncryptionConfiguration/Rule",
-        "ApplyServerSideEncryptionByDefault BucketKeyEnabled BlockedEncryptionTypes",
-    ),
-    ("ApplyServerSideEncryptionByDefault", "SSEAlgorithm"),
-    ("BlockedEncryptionTypes", "EncryptionType"),
-    ("PublicAccessBlockConfiguration", "BlockPublicAcls IgnorePublicAcls BlockPublicPolicy RestrictPublicBuckets"),
-    ("Tagging", "TagSet"),
-    ("TagSet", "Tag"),
-    ("Tag", "Key Value"),
-    ("CORSConfiguration", "CORSRule"),
-    ("CORSRule", "ID AllowedOrigin AllowedMethod AllowedHeader ExposeHeader MaxAgeSeconds"),
-    ("NotificationConfiguration", "QueueConfiguration TopicConfiguration CloudFunctionConfiguration"),
-    ("QueueConfiguration", "Id Queue Event Filter"),
-    ("TopicConfiguration", "Id Topic Event Filter"),
-    ("CloudFunctionConfiguration", "Id CloudFunction Event Filter"),
-    ("LifecycleConfiguration", "Rule"),
-    (
-        "LifecycleConfiguration/Rule",
-        "ID Status Prefix Filter Expiration Transition NoncurrentVersionExpiration NoncurrentVersionTransition \
-         AbortIncompleteMultipartUpload",
-    ),
-    ("Expiration", "Days Date ExpiredObjectDeleteMarker"),
-    ("Transition", "Days Date StorageClass"),
-    ("NoncurrentVersionExpiration", "NoncurrentDays NewerNoncurrentVersions"),
-    ("NoncurrentVersionTransition", "NoncurrentDays NewerNoncurrentVersions StorageClass"),
-    ("AbortIncompleteMultipartUpload", "DaysAfterInitiation"),
-    ("BucketLoggingStatus", "LoggingEnabled"),
-    ("LoggingEnabled", "TargetBucket TargetPrefix TargetObjectKeyFormat"),
-    ("TargetObjectKeyFormat", "SimplePrefix PartitionedPrefix"),
-    ("PartitionedPrefix", "PartitionDateSource"),
-    ("SimplePrefix", ""),
-];
-/// The root element of each setting's document.
-const ROOTS: [(&str, &str); 9] = [
-    ("versioning", "VersioningConfiguration"),
-    ("object-lock", "ObjectLockConfiguration"),
-    ("encryption", "ServerSideEncryptionConfiguration"),
-    ("publicAccessBlock", "PublicAccessBlockConfiguration"),
-    ("tagging", "Tagging"),
-    ("cors", "CORSConfiguration"),
-    ("notification", "NotificationConfiguration"),
-    ("lifecycle", "LifecycleConfiguration"),
-    ("logging", "BucketLoggingStatus"),
-];
 /// Elements that mean something only in the old store.
 const MEANINGLESS: [&str; 2] = ["ExpiryUpdatedAt", "KMSMasterKeyID"];
 const CORS_METHODS: [&str; 5] = ["GET", "PUT", "POST", "DELETE", "HEAD"];
@@ -75,16 +22,17 @@ const RENAMED_EVENTS: [(&str, &str); 4] = [
 
 /// The document for this store, unless nothing remains. Adds to `left` a phrase for each thing that is left out.
 pub fn adapt(setting: &str, mut root: Element, left: &mut Vec<String>) -> Option<Element> {
-    ROOTS.iter().find(|(name, _)| *name == setting)?.1.clone_into(&mut root.name);
+    let row = SETTINGS.iter().find(|row| row.query == setting)?;
+    row.root_element()?.clone_into(&mut root.name);
     if setting == "lifecycle" {
-        root.children.iter_mut().for_each(|rule| drop_unknown_actions(rule, left));
+        root.children.iter_mut().for_each(|rule| drop_unknown_actions(row, rule, left));
     }
-    prune(&mut root, "", left);
+    prune(row, &mut root, left);
     let rules = rules_of(&mut root);
     rules.retain_mut(|rule| {
         let name = describe(rule);
         let kept = match setting {
-            "lifecycle" => lifecycle_rule(rule, left),
+            "lifecycle" => lifecycle_rule(row, rule, left),
             "notification" => notification_rule(rule, left),
             "cors" => cors_rule(rule, left),
             "tagging" => {
@@ -141,18 +89,13 @@ fn accepted(refusal: Option<String>) -> Kept {
     refusal.map_or(Ok(true), |why| Err(why.trim_end_matches('.').to_owned()))
 }
 
-fn known_children(parent: &str, name: &str) -> &'static str {
-    let path = format!("{parent}/{name}");
-    KNOWN.iter().find(|(known, _)| *known == name || *known == path).map_or("", |(_, children)| children)
-}
-
 /// Removes unknown elements, but not from filters.
-fn prune(element: &mut Element, parent: &str, left: &mut Vec<String>) {
-    let (known, name) = (known_children(parent, &element.name), element.name.clone());
+fn prune(setting: &Setting, element: &mut Element, left: &mut Vec<String>) {
+    let known = setting.children_of(&element.name);
     element.children.retain_mut(|child| {
-        let is_known = known.split(' ').any(|name| name == child.name);
+        let is_known = known.contains(&child.name.as_str());
         if is_known && child.name != "Filter" {
-            prune(child, &name, left);
+            prune(setting, child, left);
         } else if !is_known && !says_nothing(child) {
             left.push(describe(child));
         }
@@ -167,10 +110,10 @@ pub fn says_nothing(element: &Element) -> bool {
 }
 
 /// An unknown element of an action may be a condition, so the action cannot do without it.
-fn drop_unknown_actions(rule: &mut Element, left: &mut Vec<String>) {
+fn drop_unknown_actions(setting: &Setting, rule: &mut Element, left: &mut Vec<String>) {
     let name = describe(rule);
     rule.children.retain_mut(|action| {
-        let known = known_children("Rule", &action.name);
+        let known = setting.children_of(&action.name);
         for term in action.children.iter_mut().filter(|term| term.name == "MaxNoncurrentVersions") {
             "NewerNoncurrentVersions".clone_into(&mut term.name);
         }
@@ -178,7 +121,7 @@ fn drop_unknown_actions(rule: &mut Element, left: &mut Vec<String>) {
             "StorageClass" => class::number(term.text.trim()).is_none_or(|number| number == 0),
             // MinIO's; without it the action removes less.
             "ExpiredObjectAllVersions" => false,
-            other => !known.split(' ').any(|name| name == other) && !says_nothing(term),
+            other => !known.contains(&other) && !says_nothing(term),
         };
         let unknown = action.children.iter().find(is_unknown).filter(|_| !known.is_empty());
         left.extend(unknown.map(|term| format!("{} of {name} (it has {})", action.name, describe(term))));
@@ -186,7 +129,7 @@ fn drop_unknown_actions(rule: &mut Element, left: &mut Vec<String>) {
     });
 }
 
-fn lifecycle_rule(rule: &mut Element, left: &mut Vec<String>) -> Kept {
+fn lifecycle_rule(setting: &Setting, rule: &mut Element, left: &mut Vec<String>) -> Kept {
     let name = describe(rule);
     for child in &mut rule.children {
         let (keeps_some, has_age) =
@@ -208,7 +151,7 @@ fn lifecycle_rule(rule: &mut Element, left: &mut Vec<String>) -> Kept {
             child.children = vec![parent("And", std::mem::take(&mut child.children))];
         }
     }
-    rule.children.retain(|child| !child.children.is_empty() || known_children("Rule", &child.name).is_empty());
+    rule.children.retain(|child| !child.children.is_empty() || setting.children_of(&child.name).is_empty());
     accepted(
         lifecycle_rules::read(parent("LifecycleConfiguration", vec![rule.clone()]))
             .err()

@@ -27,24 +27,20 @@ pub async fn delete(_: &Call, _: &BucketInfo) -> S3Result<Reply> {
     Ok(Reply::no_content())
 }
 
-/// `GET /BUCKET?accelerate`.
 pub async fn get_accelerate(_: &Call, _: &BucketInfo) -> S3Result<Reply> {
     Ok(Reply::xml(Writer::with_root(ACCELERATE, 0).finish(ACCELERATE)))
 }
 
-/// `PUT /BUCKET?accelerate`.
 pub async fn put_accelerate(call: &mut Call, _: &BucketInfo) -> S3Result<Reply> {
     accept_only(call, ACCELERATE, "Status", "Suspended").await
 }
 
-/// `GET /BUCKET?requestPayment`.
 pub async fn get_payment(_: &Call, _: &BucketInfo) -> S3Result<Reply> {
     let mut document = Writer::with_root(PAYMENT, 0);
     document.text("Payer", "BucketOwner");
     Ok(Reply::xml(document.finish(PAYMENT)))
 }
 
-/// `PUT /BUCKET?requestPayment`.
 pub async fn put_payment(call: &mut Call, _: &BucketInfo) -> S3Result<Reply> {
     accept_only(call, PAYMENT, "Payer", "BucketOwner").await
 }

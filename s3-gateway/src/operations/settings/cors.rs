@@ -19,6 +19,10 @@ use crate::protocol::headers;
 use crate::protocol::reply::Reply;
 use crate::protocol::target::RequestTarget;
 
+pub const ELEMENTS: &[(&str, &str)] = &[
+    ("CORSConfiguration", "CORSRule"),
+    ("CORSRule", "ID AllowedOrigin AllowedMethod AllowedHeader ExposeHeader MaxAgeSeconds"),
+];
 const DOCUMENT: Limits = Limits { bytes: 64 << 10, elements: 4096 };
 /// Escaping can make the stored document longer than the one that was sent.
 const STORED: Limits = Limits { bytes: 8 * DOCUMENT.bytes, ..DOCUMENT };
@@ -44,7 +48,6 @@ struct CorsRule {
     allows_credentials: bool,
 }
 
-/// `PUT /BUCKET?cors`.
 pub async fn put(call: &mut Call, bucket: &BucketInfo) -> S3Result<Reply> {
     let root = call.document("CORSConfiguration", &DOCUMENT).await?;
     read_rules(&root)?;

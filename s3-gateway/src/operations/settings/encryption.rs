@@ -11,6 +11,12 @@ use crate::operations::call::Call;
 use crate::operations::encryption::{self, key_id, request};
 use crate::protocol::reply::Reply;
 
+pub const ELEMENTS: &[(&str, &str)] = &[
+    ("ServerSideEncryptionConfiguration", "Rule"),
+    ("Rule", "ApplyServerSideEncryptionByDefault BucketKeyEnabled BlockedEncryptionTypes"),
+    ("ApplyServerSideEncryptionByDefault", "SSEAlgorithm"),
+    ("BlockedEncryptionTypes", "EncryptionType"),
+];
 const DOCUMENT: Limits = Limits { bytes: 16 << 10, elements: 32 };
 const CONFIGURATION: &str = "ServerSideEncryptionConfiguration";
 const BY_DEFAULT: &str = "ApplyServerSideEncryptionByDefault";
@@ -18,7 +24,6 @@ const BLOCKED: &str = "BlockedEncryptionTypes";
 const BUCKET_KEY: &str = "BucketKeyEnabled";
 const KEY_ID: &str = "KMSMasterKeyID";
 
-/// `GET /BUCKET?encryption`.
 pub async fn get(_: &Call, bucket: &BucketInfo) -> S3Result<Reply> {
     let setting = encryption::bucket_setting(bucket)?;
     let setting = setting.ok_or(Code::ServerSideEncryptionConfigurationNotFoundError)?;

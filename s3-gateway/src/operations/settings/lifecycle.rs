@@ -15,16 +15,27 @@ use crate::operations::call::Call;
 use crate::protocol::headers;
 use crate::protocol::reply::Reply;
 
+pub const ELEMENTS: &[(&str, &str)] = &[
+    ("LifecycleConfiguration", "Rule"),
+    (
+        "Rule",
+        "ID Status Prefix Filter Expiration Transition NoncurrentVersionExpiration NoncurrentVersionTransition \
+         AbortIncompleteMultipartUpload",
+    ),
+    ("Expiration", "Days Date ExpiredObjectDeleteMarker"),
+    ("Transition", "Days Date StorageClass"),
+    ("NoncurrentVersionExpiration", "NoncurrentDays NewerNoncurrentVersions"),
+    ("NoncurrentVersionTransition", "NoncurrentDays NewerNoncurrentVersions StorageClass"),
+    ("AbortIncompleteMultipartUpload", "DaysAfterInitiation"),
+];
 const DOCUMENT: Limits = Limits { bytes: 2 << 20, elements: 100_000 };
 const MINIMUM_SIZE: &str = "x-amz-transition-default-minimum-object-size";
 
-/// `GET /BUCKET?lifecycle`.
 pub async fn get(_: &Call, bucket: &BucketInfo) -> S3Result<Reply> {
     let lifecycle = stored(bucket).ok_or(Code::NoSuchLifecycleConfiguration)?;
     Ok(Reply::xml(lifecycle.document.clone()).with(MINIMUM_SIZE, minimum_size_name(lifecycle.archives_small)))
 }
 
-/// `PUT /BUCKET?lifecycle`.
 pub async fn put(call: &mut Call, bucket: &BucketInfo) -> S3Result<Reply> {
     let named = call.header(MINIMUM_SIZE)?.unwrap_or(minimum_size_name(false));
     let archives_small = named == minimum_size_name(true);

@@ -11,11 +11,16 @@ use crate::errors::{Code, S3Error, S3Result, invalid_argument};
 use crate::operations::call::Call;
 use crate::protocol::reply::Reply;
 
+pub const ELEMENTS: &[(&str, &str)] = &[
+    ("BucketLoggingStatus", "LoggingEnabled"),
+    ("LoggingEnabled", "TargetBucket TargetPrefix TargetObjectKeyFormat"),
+    ("TargetObjectKeyFormat", "SimplePrefix PartitionedPrefix"),
+    ("PartitionedPrefix", "PartitionDateSource"),
+];
 const ROOT: &str = "BucketLoggingStatus";
 /// Leaves room for the rest of a log object's key.
 const PREFIX_LEN_MAX: usize = KEY_LEN_MAX / 2;
 
-/// `GET /BUCKET?logging`.
 pub async fn get(_: &Call, bucket: &BucketInfo) -> S3Result<Reply> {
     let stored = bucket.settings.get(SettingKind::Logging).map(|bytes| String::from_utf8_lossy(bytes).into_owned());
     Ok(Reply::xml(stored.unwrap_or_else(|| Writer::with_root(ROOT, 0).finish(ROOT))))

@@ -30,12 +30,13 @@ use crate::errors::{Code, S3Result};
 use crate::protocol::operation::SettingOperation;
 use crate::protocol::reply::Reply;
 
-/// A row of the table.
 pub struct Setting {
     /// Its subresource: `cors` in `/BUCKET?cors`.
     pub query: &'static str,
     /// What `bixi migrate` does with it.
     pub migration: MigrationStage,
+    /// The elements of its XML document that a migration keeps, the root first, each with the names of its children.
+    elements: &'static [(&'static str, &'static str)],
     endpoints: &'static [Endpoint],
 }
 
@@ -52,7 +53,6 @@ pub enum MigrationStage {
     Ignored,
 }
 
-/// One method of a setting.
 struct Endpoint {
     method: Method,
     operation: SettingOperation,
@@ -62,13 +62,14 @@ struct Endpoint {
 /// A row is a subresource, and for each method the operation's name in S3's API, the action that a policy must allow,
 /// and the handler. A handler gets the call, the opened bucket, and the arguments that the row gives it.
 macro_rules! settings {
-    ($($query:literal, migration: $migration:ident $({ step: $step:literal })? => {
+    ($($query:literal, migration: $migration:ident $({ step: $step:literal })? $(, elements: $elements:path)? => {
         $($method:ident $name:ident needs $action:literal => $file:ident::$handler:ident $(($($argument:expr),*))?,)*
     })*) => {
         /// Of several settings in one query, the first in this order counts.
         pub static SETTINGS: &[Setting] = &[$(Setting {
             query: $query,
             migration: MigrationStage::$migration $({ step: $step })?,
+            elements: [$($elements,)? &[]][0],
             endpoints: &[$(Endpoint {
                 method: Method::$method,
                 operation: SettingOperation { api_name: stringify!($name), action: $action },
@@ -83,30 +84,30 @@ settings! {
         GET GetBucketAccelerateConfiguration needs "s3:GetAccelerateConfiguration" => absent::get_accelerate,
         PUT PutBucketAccelerateConfiguration needs "s3:PutAccelerateConfiguration" => absent::put_accelerate,
     }
-    "cors", migration: BeforeObjects { step: 7 } => {
+    "cors", migration: BeforeObjects { step: 7 }, elements: cors::ELEMENTS => {
         GET GetBucketCors needs "s3:GetBucketCORS" => stored::get(Kind::Cors, Code::NoSuchCORSConfiguration),
         PUT PutBucketCors needs "s3:PutBucketCORS" => cors::put,
         DELETE DeleteBucketCors needs "s3:PutBucketCORS" => stored::delete(Kind::Cors),
     }
-    "encryption", migration: BeforeObjects { step: 3 } => {
+    "encryption", migration: BeforeObjects { step: 3 }, elements: encryption::ELEMENTS => {
         GET GetBucketEncryption needs "s3:GetEncryptionConfiguration" => encryption::get,
         PUT PutBucketEncryption needs "s3:PutEncryptionConfiguration" => encryption::put,
         DELETE DeleteBucketEncryption needs "s3:PutEncryptionConfiguration" => stored::delete(Kind::Encryption),
     }
-    "lifecycle", migration: AfterObjects => {
+    "lifecycle", migration: AfterObjects, elements: lifecycle::ELEMENTS => {
         GET GetBucketLifecycleConfiguration needs "s3:GetLifecycleConfiguration" => lifecycle::get,
         PUT PutBucketLifecycleConfiguration needs "s3:PutLifecycleConfiguration" => lifecycle::put,
         DELETE DeleteBucketLifecycle needs "s3:PutLifecycleConfiguration" => stored::delete(Kind::Lifecycle),
     }
-    "logging", migration: AfterObjects => {
+    "logging", migration: AfterObjects, elements: logging::ELEMENTS => {
         GET GetBucketLogging needs "s3:GetBucketLogging" => logging::get,
         PUT PutBucketLogging needs "s3:PutBucketLogging" => logging::put,
     }
-    "notification", migration: BeforeObjects { step: 8 } => {
+    "notification", migration: BeforeObjects { step: 8 }, elements: notification::ELEMENTS => {
         GET GetBucketNotificationConfiguration needs "s3:GetBucketNotification" => notification::get,
         PUT PutBucketNotificationConfiguration needs "s3:PutBucketNotification" => notification::put,
     }
-    "object-lock", migration: BeforeObjects { step: 2 } => {
+    "object-lock", migration: BeforeObjects { step: 2 }, elements: object_lock::ELEMENTS => {
         GET GetObjectLockConfiguration needs "s3:GetBucketObjectLockConfiguration" => object_lock::get,
         PUT PutObjectLockConfiguration needs "s3:PutBucketObjectLockConfiguration" => object_lock::put,
     }
@@ -124,7 +125,7 @@ settings! {
         GET GetBucketPolicyStatus needs "s3:GetBucketPolicyStatus" => policy::status,
         PUT PutBucketPolicyStatus needs "s3:PutBucketPolicy" => absent::put("policyStatus"),
     }
-    "publicAccessBlock", migration: BeforeObjects { step: 5 } => {
+    "publicAccessBlock", migration: BeforeObjects { step: 5 }, elements: public_access_block::ELEMENTS => {
         GET GetPublicAccessBlock needs "s3:GetBucketPublicAccessBlock" => public_access_block::get,
         PUT PutPublicAccessBlock needs "s3:PutBucketPublicAccessBlock" => public_access_block::put,
         DELETE DeletePublicAccessBlock needs "s3:PutBucketPublicAccessBlock" => stored::delete(Kind::PublicAccessBlock),
@@ -139,12 +140,12 @@ settings! {
         GET GetBucketRequestPayment needs "s3:GetBucketRequestPayment" => absent::get_payment,
         PUT PutBucketRequestPayment needs "s3:PutBucketRequestPayment" => absent::put_payment,
     }
-    "tagging", migration: BeforeObjects { step: 6 } => {
+    "tagging", migration: BeforeObjects { step: 6 }, elements: tagging::ELEMENTS => {
         GET GetBucketTagging needs "s3:GetBucketTagging" => stored::get(Kind::Tagging, Code::NoSuchTagSet),
         PUT PutBucketTagging needs "s3:PutBucketTagging" => tagging::put,
         DELETE DeleteBucketTagging needs "s3:PutBucketTagging" => stored::delete(Kind::Tagging),
     }
-    "versioning", migration: BeforeObjects { step: 1 } => {
+    "versioning", migration: BeforeObjects { step: 1 }, elements: versioning::ELEMENTS => {
         GET GetBucketVersioning needs "s3:GetBucketVersioning" => versioning::get,
         PUT PutBucketVersioning needs "s3:PutBucketVersioning" => versioning::put,
     }
@@ -158,6 +159,20 @@ settings! {
 impl Setting {
     pub fn of(query: &Query) -> Option<&'static Setting> {
         SETTINGS.iter().find(|setting| query.has(setting.query))
+    }
+
+    /// The name of its document's root, if a migration copies it as XML.
+    pub fn root_element(&self) -> Option<&'static str> {
+        self.elements.first().map(|(name, _)| *name)
+    }
+
+    /// The children that an element of its document may have; none if it holds only text.
+    pub fn children_of(&self, element: &str) -> Vec<&'static str> {
+        self.elements
+            .iter()
+            .filter(|(name, _)| *name == element)
+            .flat_map(|(_, children)| children.split(' '))
+            .collect()
     }
 
     /// What a request with this method does to it, if S3 has such an operation.

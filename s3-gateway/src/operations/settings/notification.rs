@@ -12,6 +12,12 @@ use crate::errors::{Code, S3Error, S3Result, invalid_argument};
 use crate::operations::call::Call;
 use crate::protocol::reply::Reply;
 
+pub const ELEMENTS: &[(&str, &str)] = &[
+    ("NotificationConfiguration", "QueueConfiguration TopicConfiguration CloudFunctionConfiguration"),
+    ("QueueConfiguration", "Id Queue Event Filter"),
+    ("TopicConfiguration", "Id Topic Event Filter"),
+    ("CloudFunctionConfiguration", "Id CloudFunction Event Filter"),
+];
 const ROOT: &str = "NotificationConfiguration";
 const DOCUMENT: Limits = Limits { bytes: 256 << 10, elements: 4096 };
 const RULES_MAX: usize = 100;
@@ -20,7 +26,6 @@ const ID_LEN_MAX: usize = 255;
 const IMPOSSIBLE: [&str; 5] =
     ["ObjectRestore", "Replication", "ReducedRedundancyLostObject", "IntelligentTiering", "ObjectAnnotation"];
 
-/// `GET /BUCKET?notification`.
 pub async fn get(_: &Call, bucket: &BucketInfo) -> S3Result<Reply> {
     let stored =
         bucket.settings.get(SettingKind::Notification).and_then(|bytes| proto::decode::<Notifications>(bytes).ok());

@@ -13,9 +13,14 @@ use crate::operations::call::Call;
 use crate::protocol::lock::{DOCUMENT, mode_name, read_mode, read_period, write_period};
 use crate::protocol::reply::Reply;
 
+pub const ELEMENTS: &[(&str, &str)] = &[
+    ("ObjectLockConfiguration", "ObjectLockEnabled Rule"),
+    ("Rule", "DefaultRetention"),
+    ("DefaultRetention", "Mode Days Years DefaultEventHold"),
+    ("DefaultEventHold", "Days Years"),
+];
 const CONFIGURATION: &str = "ObjectLockConfiguration";
 
-/// `GET /BUCKET?object-lock`.
 pub async fn get(_: &Call, bucket: &BucketInfo) -> S3Result<Reply> {
     let stored = bucket.settings.get(SettingKind::ObjectLock).ok_or(Code::ObjectLockConfigurationNotFoundError)?;
     let default: DefaultRetention = proto::decode(stored).map_err(|_| Code::InternalError)?;
@@ -34,7 +39,6 @@ pub async fn get(_: &Call, bucket: &BucketInfo) -> S3Result<Reply> {
     Ok(Reply::xml(document.finish(CONFIGURATION)))
 }
 
-/// `PUT /BUCKET?object-lock`.
 pub async fn put(call: &mut Call, bucket: &BucketInfo) -> S3Result<Reply> {
     if call.fresh_bucket().await?.versioning != Versioning::Enabled {
         let why = "Versioning must be 'Enabled' on the bucket to apply a Object Lock configuration";
@@ -47,7 +51,6 @@ pub async fn put(call: &mut Call, bucket: &BucketInfo) -> S3Result<Reply> {
     Ok(Reply::ok())
 }
 
-/// The setting that enables object lock.
 pub fn entry(default: &DefaultRetention) -> SettingEntry {
     SettingEntry::new(SettingKind::ObjectLock, proto::encode(default))
 }

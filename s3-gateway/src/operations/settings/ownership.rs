@@ -15,7 +15,6 @@ use crate::protocol::reply::Reply;
 const ROOT: &str = "OwnershipControls";
 const DOCUMENT: Limits = Limits { bytes: 16 << 10, elements: 16 };
 
-/// `GET /BUCKET?ownershipControls`.
 pub async fn get(_: &Call, bucket: &BucketInfo) -> S3Result<Reply> {
     let ownership = controls::ownership(bucket).ok_or(Code::OwnershipControlsNotFoundError)?;
     let mut document = Writer::with_root(ROOT, 0);
@@ -23,7 +22,6 @@ pub async fn get(_: &Call, bucket: &BucketInfo) -> S3Result<Reply> {
     Ok(Reply::xml(document.finish(ROOT)))
 }
 
-/// `PUT /BUCKET?ownershipControls`.
 pub async fn put(call: &mut Call, _: &BucketInfo) -> S3Result<Reply> {
     let root = call.document(ROOT, &DOCUMENT).await?;
     let wanted =

@@ -25,14 +25,12 @@ pub async fn get(call: &Call, bucket: &BucketInfo) -> S3Result<Reply> {
     Ok(Reply::xml(accounts.show(&String::from_utf8_lossy(text), &bindings)).with("content-type", "application/json"))
 }
 
-/// `GET /BUCKET?policyStatus`.
 pub async fn status(_: &Call, bucket: &BucketInfo) -> S3Result<Reply> {
     let mut document = Writer::with_root("PolicyStatus", 0);
     document.boolean("IsPublic", controls::policy(bucket).ok_or(Code::NoSuchBucketPolicy)?.is_public());
     Ok(Reply::xml(document.finish("PolicyStatus")))
 }
 
-/// `PUT /BUCKET?policy`.
 pub async fn put(call: &mut Call, _: &BucketInfo) -> S3Result<Reply> {
     let text = read_text(call).await?;
     let bucket = call.fresh_bucket().await?;
@@ -48,7 +46,6 @@ pub async fn put(call: &mut Call, _: &BucketInfo) -> S3Result<Reply> {
     Ok(Reply::no_content())
 }
 
-/// `DELETE /BUCKET?policy`.
 pub async fn delete(call: &Call, bucket: &BucketInfo) -> S3Result<Reply> {
     if bucket.settings.get(SettingKind::Policy).is_some() {
         store(call, bucket, None, None).await?;

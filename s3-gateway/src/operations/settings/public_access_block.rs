@@ -11,10 +11,11 @@ use crate::errors::{Code, S3Result};
 use crate::operations::call::Call;
 use crate::protocol::reply::Reply;
 
+pub const ELEMENTS: &[(&str, &str)] =
+    &[("PublicAccessBlockConfiguration", "BlockPublicAcls IgnorePublicAcls BlockPublicPolicy RestrictPublicBuckets")];
 const ROOT: &str = "PublicAccessBlockConfiguration";
 const SWITCHES: [&str; 4] = ["BlockPublicAcls", "IgnorePublicAcls", "BlockPublicPolicy", "RestrictPublicBuckets"];
 
-/// `GET /BUCKET?publicAccessBlock`.
 pub async fn get(_: &Call, bucket: &BucketInfo) -> S3Result<Reply> {
     let mut block = controls::public_block(bucket).ok_or(Code::NoSuchPublicAccessBlockConfiguration)?;
     let mut document = Writer::with_root(ROOT, 256);
@@ -24,7 +25,6 @@ pub async fn get(_: &Call, bucket: &BucketInfo) -> S3Result<Reply> {
     Ok(Reply::xml(document.finish(ROOT)))
 }
 
-/// `PUT /BUCKET?publicAccessBlock`.
 pub async fn put(call: &mut Call, bucket: &BucketInfo) -> S3Result<Reply> {
     let root = call.document(ROOT, &Limits { bytes: 16 << 10, elements: 16 }).await?;
     root.allow(&SWITCHES, &[])?;

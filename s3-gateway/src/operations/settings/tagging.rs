@@ -9,9 +9,9 @@ use crate::operations::call::Call;
 use crate::protocol::reply::Reply;
 use crate::protocol::tags;
 
+pub const ELEMENTS: &[(&str, &str)] = &[("Tagging", "TagSet"), ("TagSet", "Tag"), ("Tag", "Key Value")];
 const BUCKET_TAGS_MAX: usize = 50;
 
-/// `PUT /BUCKET?tagging`.
 pub async fn put(call: &mut Call, bucket: &BucketInfo) -> S3Result<Reply> {
     let setting = entry(call.document("Tagging", &tags::DOCUMENT).await?.required("TagSet")?)?;
     call.gateway.objects.configure(bucket, vec![setting]).await?;

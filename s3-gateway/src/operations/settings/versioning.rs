@@ -9,18 +9,17 @@ use crate::errors::{Code, S3Error, S3Result};
 use crate::operations::call::Call;
 use crate::protocol::reply::Reply;
 
+pub const ELEMENTS: &[(&str, &str)] = &[("VersioningConfiguration", "Status")];
 const ROOT: &str = "VersioningConfiguration";
 const DOCUMENT: Limits = Limits { bytes: 16 << 10, elements: 16 };
 const STATES: [(&str, Versioning); 2] = [("Enabled", Versioning::Enabled), ("Suspended", Versioning::Suspended)];
 
-/// `GET /BUCKET?versioning`.
 pub async fn get(_: &Call, bucket: &BucketInfo) -> S3Result<Reply> {
     let mut document = Writer::with_root(ROOT, 64);
     document.optional("Status", STATES.iter().find(|(_, state)| *state == bucket.versioning).map(|(name, _)| *name));
     Ok(Reply::xml(document.finish(ROOT)))
 }
 
-/// `PUT /BUCKET?versioning`.
 pub async fn put(call: &mut Call, bucket: &BucketInfo) -> S3Result<Reply> {
     let root = call.document(ROOT, &DOCUMENT).await?;
     root.allow(&["Status", "MfaDelete", "MFADelete"], &[])?;
