@@ -137,8 +137,11 @@ def test_the_tarball_runs_on_glibc_2_31(tmp_path):
 @pytest.mark.alone
 @pytest.mark.timeout(3600)
 def test_cargo_installs_from_a_clone(tmp_path):
-    """The root gets the packages that docs/install.md names, and this machine's Rust and downloaded crates."""
-    needed = re.search(r"apt install (.*libclang-dev.*)", (CHECKOUT / "docs/install.md").read_text())[1]
+    """The root gets the packages that docs/install.md names, and this machine's Rust and downloaded crates.
+
+    RocksDB and most crates are not optimised here: that needs no other package, and would take most of the time."""
+    manual = (CHECKOUT / "docs/install.md").read_text()
+    needed = re.search(r"apt install (.*libclang-dev.*)", manual)[1]
     root = fresh_root(tmp_path, "bookworm", needed.replace(" ", ","))
     subprocess.run(["git", "clone", "--quiet", CHECKOUT, root / "clone"], check=True)
     sources = subprocess.check_output(["cargo", "vendor", "--locked", "--respect-source-config", root / "vendor"], cwd=CHECKOUT)
@@ -146,8 +149,9 @@ def test_cargo_installs_from_a_clone(tmp_path):
     (root / "cargo/config.toml").write_bytes(sources.replace(bytes(root), b""))
     toolchain = subprocess.check_output(["rustc", "--print", "sysroot"], text=True).strip()
     subprocess.run(["cp", "-a", f"{toolchain}/bin", f"{toolchain}/lib", root / "usr/local"], check=True)
-    install = "cargo install --locked --git file:///clone --root /usr/local bixi; rm -r /clone /cargo /vendor"
-    shell(isolated(root), install + MAIN_JOB, ENVIRONMENT | {"CARGO_HOME": "/cargo"})
+    install = re.search(r"cargo install .*", manual)[0].replace("/path/to", "") + " --root /usr/local; rm -r /clone /cargo /vendor"
+    settings = {"CARGO_HOME": "/cargo", "CARGO_PROFILE_DIST_OPT_LEVEL": "0", "CARGO_PROFILE_DIST_LTO": "off"}
+    shell(isolated(root), install + MAIN_JOB, ENVIRONMENT | settings)
 
 
 def test_the_fstab_line_of_the_manual_waits_for_the_server_and_outlives_its_restart(tmp_path):
