@@ -43,7 +43,9 @@ use types::redundancy::Redundancy;
 
 use self::flags::DevArgs;
 use crate::failure::Failure;
+use crate::input::credentials;
 use crate::output;
+use crate::server::banner::write_credentials;
 use crate::server::flags::LifecycleArgs;
 
 pub mod certificates;
@@ -52,27 +54,20 @@ mod founding;
 
 use founding::{check_same, found};
 
-/// What one process is.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Role {
-    /// A metaserver replica.
     Meta,
-    /// A chunkserver.
     Chunk,
     /// The S3 gateway and the admin API.
     S3,
 }
 
-/// The description of one process.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ProcessConfig {
-    /// Its name.
     pub name: String,
-    /// What it is.
     pub role: Role,
-    /// Its directory.
     pub dir: PathBuf,
     /// Its RPC address; for the gateway, its S3 address.
     pub listen: String,
@@ -83,7 +78,6 @@ pub struct ProcessConfig {
     pub nbd: String,
     /// Raft id (hex) to address of the founding metaserver replicas.
     pub metas: BTreeMap<String, String>,
-    /// Redundancy of a new cluster.
     pub redundancy: String,
     /// Bytes of memory for hot data.
     pub cache_bytes: usize,
@@ -98,6 +92,13 @@ pub struct ProcessConfig {
 pub struct DevConfig {
     version: u32,
     processes: Vec<ProcessConfig>,
+}
+
+impl DevConfig {
+    fn gateway(&self) -> Result<&ProcessConfig, NodeError> {
+        let found = self.processes.iter().find(|process| process.role == Role::S3);
+        found.ok_or_else(|| NodeError::new("dev.json without an S3 process"))
+    }
 }
 
 const LOOPBACK: &str = "127.0.0.1";
@@ -136,11 +137,7 @@ async fn supervise(platform: Platform, args: DevArgs) -> Result<(), NodeError> {
     for process in &config.processes {
         children.0.push(spawn(&data, process)?);
     }
-    let gateway = config
-        .processes
-        .iter()
-        .find(|process| process.role == Role::S3)
-        .ok_or_else(|| NodeError::new("dev.json without an S3 process"))?;
+    let gateway = config.gateway()?;
     let ready = wait_ready(&platform, gateway, &mut children);
     // One future for the whole run: a signal that arrives between two waits would be lost.
     let mut stop = std::pin::pin!(platform::signal::wait_for_stop());
@@ -262,20 +259,9 @@ async fn wait_ready(platform: &Platform, gateway: &ProcessConfig, children: &mut
     Err(NodeError::new("the cluster did not become ready within 60 s; see the logs in the data directory"))
 }
 
-fn credentials(dir: &Path) -> Result<(String, String), NodeError> {
-    let path = dir.join("credentials");
-    let text = std::fs::read_to_string(&path).map_err(io(&path))?;
-    let field = |name: &str| text.lines().find_map(|line| line.strip_prefix(name)).unwrap_or_default().to_owned();
-    Ok((field("access_key="), field("secret_key=")))
-}
-
 fn describe(data: &Path, config: &DevConfig, children: &Children) -> Result<String, NodeError> {
-    let gateway = config
-        .processes
-        .iter()
-        .find(|process| process.role == Role::S3)
-        .ok_or_else(|| NodeError::new("no S3 process"))?;
-    let (access_key, secret_key) = credentials(&data.join("s3"))?;
+    let gateway = config.gateway()?;
+    let root = credentials::read(&data.join("s3/credentials")).map_err(|failure| NodeError::new(failure.message))?;
     let mut processes = Vec::new();
     for process in &config.processes {
         let pid = children.0.iter().find(|(name, _)| *name == process.name).map_or(0, |(_, child)| child.id());
@@ -291,8 +277,8 @@ fn describe(data: &Path, config: &DevConfig, children: &Children) -> Result<Stri
         "s3": gateway.listen,
         "admin": gateway.admin,
         "nbd": gateway.nbd,
-        "access_key": access_key,
-        "secret_key": secret_key,
+        "access_key": root.access_key,
+        "secret_key": root.secret_key.expose(),
         "processes": processes,
     });
     serde_json::to_string_pretty(&tree).map_err(|error| NodeError::new(error.to_string()))
@@ -392,12 +378,7 @@ async fn serve_gateways(
     let layer = ChunkLayer::new(meta, config.cache_bytes);
     let objects = gateways::objects(meta, &layer, &row, stored, replicas);
     let root = objects.accounts().root_key().await.map_err(|error| NodeError::new(error.to_string()))?;
-    let text = format!("access_key={}\nsecret_key={}\n", root.access_key, root.secret_key.expose());
-    data_dir
-        .disk
-        .write_file("credentials", text.as_bytes())
-        .await
-        .map_err(|error| NodeError::new(error.to_string()))?;
+    write_credentials(std::slice::from_ref(data_dir), &root).await?;
     let stack = ClientStack { meta: meta.clone(), chunks: layer, objects: objects.clone() };
     let registries = gateways::spawn_volumes(&stack, &[], "s3").await?;
     let mut gateway = s3_gateway::config::Config::default();

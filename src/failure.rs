@@ -18,7 +18,6 @@ const TIMED_OUT: i32 = 124;
 /// A command that did not do all it was asked to.
 #[derive(Debug)]
 pub struct Failure {
-    /// The exit code of the process.
     pub exit_code: i32,
     /// What failed, why, and what to do; empty if it was printed already.
     pub message: String,
@@ -44,7 +43,6 @@ impl Failure {
         Failure::new(FAILED, message)
     }
 
-    /// Invalid arguments.
     pub fn usage(message: impl Into<String>) -> Failure {
         Failure::new(USAGE, message)
     }
@@ -59,7 +57,6 @@ impl Failure {
         Failure::new(NOT_FOUND, message)
     }
 
-    /// The cluster does not serve.
     pub fn unavailable(message: impl Into<String>) -> Failure {
         Failure::new(UNREACHABLE, message)
     }
@@ -69,7 +66,6 @@ impl Failure {
         Failure::new(PARTIAL, message)
     }
 
-    /// Whether this is a [`Failure::not_found`].
     pub fn is_not_found(&self) -> bool {
         self.exit_code == NOT_FOUND
     }

@@ -4,7 +4,7 @@
 //! the parts go through memory. A directory that was wiped joins as a new store (and a new
 //! replica, if an old one is missing); nothing of the other directories changes.
 
-mod banner;
+pub mod banner;
 mod certificate;
 pub mod flags;
 pub mod nfs;

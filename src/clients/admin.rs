@@ -20,7 +20,6 @@ use crate::failure::Failure;
 use crate::flags::Access;
 use crate::input::credentials;
 
-/// A client of the admin API.
 pub struct Admin {
     client: Client,
 }
@@ -58,7 +57,6 @@ impl Admin {
         self.call(&GetVolume { name: name.to_owned() }).await
     }
 
-    /// Fails if a volume has this name.
     pub async fn has_no_volume(&self, name: &str) -> Result<(), Failure> {
         match self.volume(name).await {
             Ok(_) => Err(Failure::conflict(format!("there is a volume {name}"))),

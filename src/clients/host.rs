@@ -29,7 +29,6 @@ const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(15);
 /// The same for a standalone server. Each restart changes its port and authority, and the session must outlive that.
 const STANDALONE_HEARTBEAT_TIMEOUT: Duration = Duration::from_millis(1500);
 
-/// What the certificate allows.
 #[derive(Clone, Copy)]
 pub enum Purpose {
     /// Attaching volumes.

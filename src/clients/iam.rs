@@ -8,10 +8,9 @@ use serde_json::json;
 
 use super::s3::S3;
 use crate::failure::Failure;
-use crate::flags::{Access, ChangeArgs, Output};
-use crate::output::{print_json, print_line, print_would};
+use crate::flags::{Access, ChangeArgs};
+use crate::output::{end_dry_run, print_result};
 
-/// Calls IAM for one account.
 pub struct Iam {
     s3: S3,
     account: Option<String>,
@@ -77,14 +76,9 @@ pub fn unless_dry_run(change: &ChangeArgs, kind: &str, name: &str, state: &str) 
     if !change.dry_run {
         return Ok(());
     }
-    print_would(change.output, &format!("would be {state}: {kind} {name}"))?;
-    Err(Failure::would_change())
+    end_dry_run(change.output, &format!("would be {state}: {kind} {name}"))
 }
 
-/// Says that it has.
 pub fn print_done(change: &ChangeArgs, kind: &str, name: &str, state: &str) -> Result<(), Failure> {
-    match change.output {
-        Output::Json => print_json(&json!({"schema": 1, kind: name, "state": state})),
-        Output::Table => print_line(&format!("{state} {kind} {name}")),
-    }
+    print_result(change.output, &json!({"schema": 1, kind: name, "state": state}), &format!("{state} {kind} {name}"))
 }

@@ -23,7 +23,6 @@ use crate::input::credentials;
 /// Bounds of the documents a server answers with.
 const DOCUMENT: Limits = Limits { bytes: 64 << 20, elements: 1 << 20 };
 
-/// A client of one S3 store.
 pub struct S3 {
     pub client: Client,
     /// What to do if nothing answers at the endpoint. Empty once something has.
@@ -42,7 +41,6 @@ impl S3Response {
         self.headers.get(name).and_then(|value| value.to_str().ok())
     }
 
-    /// Parses the body as XML.
     pub fn document(&self) -> Result<Element, Failure> {
         read::parse(&self.body, &DOCUMENT).map_err(|_| Failure::failed("the server's document cannot be read"))
     }
@@ -118,7 +116,6 @@ impl S3 {
         self.call(call, body).await?.document()
     }
 
-    /// The next piece of a response.
     pub async fn next(&self, answer: &mut ClientResponse) -> Result<Option<Bytes>, Failure> {
         self.client.next(answer).await.map_err(|error| Failure::no_answer(&error, ""))
     }

@@ -8,7 +8,7 @@ use serde_json::json;
 use crate::clients::admin::Admin;
 use crate::failure::Failure;
 use crate::flags::{ChangeArgs, Output, ReadArgs};
-use crate::output::{print_bytes, print_json, print_line, print_would, table};
+use crate::output::{print_bytes, print_json, print_result, print_would, table};
 
 /// `bixi kms ...`.
 #[derive(Subcommand)]
@@ -73,10 +73,7 @@ async fn change(platform: &Platform, key: KmsKeyArgs, action: KmsKeyAction, stat
         return Err(Failure::would_change());
     }
     admin.call_for_bytes(&ChangeKmsKey { name: name.clone(), action }).await?;
-    match change.output {
-        Output::Json => print_json(&json!({"name": name, "state": state})),
-        Output::Table => print_line(&format!("{state} key {name}")),
-    }
+    print_result(change.output, &json!({"name": name, "state": state}), &format!("{state} key {name}"))
 }
 
 async fn list(platform: &Platform, args: &ReadArgs) -> Result<(), Failure> {

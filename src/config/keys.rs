@@ -8,9 +8,7 @@ use telemetry::audit::config::AuditConfig;
 
 use crate::output::log::LogFormat;
 
-/// The default of `--s3-addr`.
 pub const S3_ADDR: &str = "127.0.0.1:9000";
-/// The default of `--admin-addr`.
 pub const ADMIN_ADDR: &str = "127.0.0.1:9001";
 
 /// A configuration file. The fields of these structs are its keys.
@@ -49,7 +47,6 @@ pub struct ServerSection {
     pub threads: Option<node::gateways::reactors::ReactorCount>,
 }
 
-/// Something wrong with a value.
 pub struct Fault {
     /// The section, the key, and the index of a list's member.
     pub place: Vec<String>,

@@ -14,7 +14,6 @@ use platform::tls::ServerTls;
 use super::keys::{ADMIN_ADDR, Fault, FileConfig, S3_ADDR, ServerSection};
 use crate::failure::Failure;
 
-/// All that is wrong.
 pub fn faults(FileConfig { server, s3, audit }: &FileConfig) -> Vec<Fault> {
     let mut faults = of_dirs(server);
     faults.extend(of_addresses(server));

@@ -67,7 +67,6 @@ pub fn public_url(url: &str) -> Result<(), String> {
     require(Url::parse(url).is_ok() && has_only_host, url, "http://HOST[:PORT] or https://HOST[:PORT], without a path")
 }
 
-/// The URL of a collector.
 pub fn otlp_endpoint(url: &str) -> Result<(), String> {
     traces_url(url).map(drop).map_err(|error| error.to_string())
 }

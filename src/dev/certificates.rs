@@ -18,10 +18,8 @@ use types::ids::ClusterId;
 use super::flags::RotateArgs;
 use super::{DevConfig, ProcessConfig, Role, read_config};
 use crate::failure::Failure;
-use crate::flags::Output;
 use crate::output;
 
-/// The roles in a process's certificate.
 fn roles(process: &ProcessConfig) -> Roles {
     match process.role {
         Role::Meta => Roles::META,
@@ -84,11 +82,8 @@ pub async fn rotate(platform: &Platform, data: &Path, args: &RotateArgs) -> Resu
 /// Long enough forevery process to reload its file.
 const TAKEN_OVER: Duration = Duration::from_secs(2 * RELOAD_PERIOD.as_secs() + 2);
 
-fn print_result(args: &RotateArgs, count: usize, text: &str) -> Result<(), Failure> {
-    match args.change.output {
-        Output::Json => output::print_json(&json!({ "certificates": count })),
-        Output::Table => output::print_line(text),
-    }
+fn print_rotated(args: &RotateArgs, count: usize, text: &str) -> Result<(), Failure> {
+    output::print_result(args.change.output, &json!({ "certificates": count }), text)
 }
 
 /// Rotates the certificate of one cluster node, with the authority in its directory.
@@ -105,8 +100,7 @@ async fn exchange_of_node(
         ));
     }
     if args.change.dry_run {
-        output::print_would(args.change.output, &format!("would exchange the certificate of node {node}"))?;
-        return Err(Failure::would_change());
+        return output::end_dry_run(args.change.output, &format!("would exchange the certificate of node {node}"));
     }
     let missing = || NodeError::conflict(format!("{} has no {AUTHORITY_FILE} yet", data.display()));
     let authority: Authority = read(disk, AUTHORITY_FILE).await?.ok_or_else(missing)?;
@@ -116,7 +110,7 @@ async fn exchange_of_node(
     let trusted = trusted.unwrap_or_else(|| authority.certificate.clone());
     let made = authority.issue(platform, node, Roles::ALL, NODE_DAYS, &trusted)?;
     write(disk, FILE, &made).await?;
-    print_result(
+    print_rotated(
         args,
         1,
         &format!("exchanged the certificate of node {node}; its process takes it over within {RELOAD_PERIOD:?}"),
@@ -129,8 +123,7 @@ async fn exchange(platform: &Platform, data: &Path, args: &RotateArgs) -> Result
     let count = config.processes.len();
     if args.change.dry_run {
         let what = if args.authority { "the authority and " } else { "" };
-        output::print_would(args.change.output, &format!("would exchange {what}{count} certificates"))?;
-        return Err(Failure::would_change());
+        return output::end_dry_run(args.change.output, &format!("would exchange {what}{count} certificates"));
     }
     let missing = || NodeError::new(format!("{} has no {AUTHORITY_FILE}", data.display()));
     let mut authority: Authority = read(&root, AUTHORITY_FILE).await?.ok_or_else(missing)?;
@@ -163,7 +156,7 @@ async fn exchange(platform: &Platform, data: &Path, args: &RotateArgs) -> Result
             write(&disk, FILE, &held).await?;
         }
     }
-    print_result(
+    print_rotated(
         args,
         count,
         &format!("exchanged {count} certificates; running processes take them over within {RELOAD_PERIOD:?}"),

@@ -8,7 +8,6 @@ const FILE: &str = "/etc/default/bixi";
 /// The unit's default for `BIXI_DIRS`.
 const DIRS: &str = "/var/lib/bixi/data";
 
-/// The environment of the service.
 pub struct PackageSettings(pub BTreeMap<String, String>);
 
 impl PackageSettings {

@@ -36,21 +36,31 @@ pub fn print_json(value: &impl Serialize) -> Result<(), Failure> {
     print_line(&to_json(value))
 }
 
-/// Prints what a dry run would have done.
-pub fn print_would(output: Output, text: &str) -> Result<(), Failure> {
+/// Prints `value` for machines, or `text` for people.
+pub fn print_result(output: Output, value: &impl Serialize, text: &str) -> Result<(), Failure> {
     match output {
-        Output::Json => print_json(&json!({ "dry_run": true, "would_change": text })),
+        Output::Json => print_json(value),
         Output::Table => print_line(text),
     }
+}
+
+/// Prints what a dry run would have done.
+pub fn print_would(output: Output, text: &str) -> Result<(), Failure> {
+    print_result(output, &json!({ "dry_run": true, "would_change": text }), text)
+}
+
+/// Prints it, and fails with the exit code of a dry run that found something to change.
+pub fn end_dry_run<T>(output: Output, text: &str) -> Result<T, Failure> {
+    print_would(output, text)?;
+    Err(Failure::would_change())
 }
 
 /// Prints the result of a change, or ends a dry run with it.
 pub fn print_change(change: &ChangeArgs, text: &str, value: &impl Serialize) -> Result<(), Failure> {
     if change.dry_run {
-        print_would(change.output, &format!("would be set: {text}"))?;
-        return Err(Failure::would_change());
+        return end_dry_run(change.output, &format!("would be set: {text}"));
     }
-    if change.output == Output::Json { print_json(value) } else { print_line(text) }
+    print_result(change.output, value, text)
 }
 
 /// Lines up rows under a heading. Cells are made safe for terminals.
@@ -86,7 +96,6 @@ pub fn printable(text: &str) -> String {
     if text.chars().any(char::is_control) { text.escape_debug().to_string() } else { text.to_owned() }
 }
 
-/// Text as one word of a shell line.
 pub fn shell_word(text: &str) -> String {
     shlex::try_quote(&text.replace('\0', "")).unwrap_or_default().into_owned()
 }

@@ -91,12 +91,10 @@ impl Progress {
         self.files.get()
     }
 
-    /// Bytes copied.
     pub fn bytes(&self) -> u64 {
         self.bytes.get()
     }
 
-    /// Takes the bar away.
     pub fn finish(&self) {
         if let Some(bar) = &self.bar {
             bar.finish_and_clear();

@@ -41,7 +41,6 @@ pub struct RootCredentials<'a> {
     pub is_new: bool,
     /// The server drew the secret; one that an operator chose is never shown.
     pub may_show: bool,
-    /// Where it is kept.
     pub file: &'a Path,
 }
 

@@ -107,7 +107,6 @@ async fn read(platform: &Platform, cert: &Path, key: &Path) -> Result<Pem, NodeE
     platform.blocking_pool().run(move || Ok((named_file(&cert)?, named_file(&key)?))).await
 }
 
-/// A file that an operator names.
 fn named_file(path: &Path) -> Result<Vec<u8>, NodeError> {
     text_file::read_pem(path).map_err(|error| NodeError::new(format!("{}: {error}", path.display())))
 }

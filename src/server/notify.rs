@@ -51,7 +51,6 @@ impl NotifyTargets {
         checked.collect::<Result<_, _>>().map(NotifyTargets)
     }
 
-    /// Starts their workers.
     pub fn spawn(self, meta: &MetaClient, config: &Config) {
         let platform = meta.platform();
         for (target, sink) in self.0 {

@@ -24,15 +24,12 @@ use crate::failure::Failure;
 pub struct Settings {
     /// The arguments, completed from the file.
     pub args: ServerArgs,
-    /// The S3 gateway's settings.
     pub s3: s3_gateway::config::Config,
     /// What its stores and replicas are started with.
     pub node: NodeConfig,
-    /// `--trash-days`.
     pub trash_keep: Duration,
     /// The root user's key and `--bucket`.
     pub provision: Provision,
-    /// Where events go.
     pub notify: NotifyTargets,
     /// What is wrong and does not keep the server from starting. It is logged once there is a log.
     pub warnings: Vec<String>,
@@ -72,15 +69,10 @@ impl Settings {
 
 /// The ports for clients, bound but not served yet.
 pub struct Listeners {
-    /// `--s3-addr`.
     pub s3: Listener,
-    /// `--admin-addr`.
     pub admin: Listener,
-    /// `--nbd-addr`, if given.
     pub nbd: Option<Listener>,
-    /// `--nfs-addr`, if given.
     pub nfs: Option<Listener>,
-    /// The certificate for S3 and NBD.
     pub certificate: Certificate,
 }
 

@@ -15,7 +15,6 @@ use platform::Platform;
 /// Bytes that opening the state may take on the disk.
 const OPEN_BYTES: u64 = 8 << 20;
 
-/// The settings of a server's replicas.
 pub fn replica_settings(lifecycle_day_seconds: u64) -> ReplicaSettings {
     let times = ServerTimes { lifecycle_day: Duration::from_secs(lifecycle_day_seconds), ..ServerTimes::default() };
     ReplicaSettings::new(Rc::new(Rocks), times)

@@ -10,8 +10,7 @@ use crate::clients::s3::S3;
 use crate::commands::object::delete_page;
 use crate::commands::object::listing::Pages;
 use crate::failure::Failure;
-use crate::flags::Output;
-use crate::output::{print_json, print_line};
+use crate::output::print_result;
 
 pub async fn run(platform: Platform, args: BenchS3Args) -> Result<(), Failure> {
     let s3 = S3::find(&platform, &args.access).await?;
@@ -33,10 +32,7 @@ pub async fn run(platform: Platform, args: BenchS3Args) -> Result<(), Failure> {
     if let Err(failure) = cleaned {
         eprintln!("bixi: bucket {bucket} was not removed: {}", failure.message);
     }
-    match args.output {
-        Output::Json => print_json(&report),
-        Output::Table => print_line(&as_text(&report)),
-    }
+    print_result(args.output, &report, &as_text(&report))
 }
 
 /// Removes the bucket and all in it.

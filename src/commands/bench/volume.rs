@@ -112,7 +112,6 @@ fn amplification(before: &[f64; 4], after: &[f64; 4]) -> Value {
     })
 }
 
-/// The volume's space amplification.
 async fn space(admin: &Admin, name: &str) -> Result<Value, Failure> {
     let found = admin.volume(name).await?;
     let used = found.volume.used;

@@ -21,7 +21,7 @@ use crate::clients::admin::Admin;
 use crate::clients::s3::S3;
 use crate::failure::Failure;
 use crate::flags::{ChangeArgs, Output, ReadArgs};
-use crate::output::{print_bytes, print_json, print_line, print_would, table};
+use crate::output::{end_dry_run, print_bytes, print_json, print_result, table};
 
 /// How long the listing waits for the optional count of unfinished uploads.
 const OPTIONAL_TIMEOUT: Duration = Duration::from_secs(3);
@@ -63,18 +63,14 @@ async fn alter(platform: &Platform, name: &str, change: &ChangeArgs, method: &st
         if there == (method == "PUT") {
             return if there { Ok(()) } else { Err(Failure::not_found(format!("there is no bucket {name}"))) };
         }
-        print_would(change.output, &format!("would be {done}: {name}"))?;
-        return Err(Failure::would_change());
+        return end_dry_run(change.output, &format!("would be {done}: {name}"));
     }
     s3.call(&Call { method, path: name, query: &[], headers: &[] }, Bytes::new()).await?;
     print_done(change.output, name, done)
 }
 
 fn print_done(output: Output, name: &str, done: &str) -> Result<(), Failure> {
-    match output {
-        Output::Json => print_json(&json!({"bucket": name, "state": done})),
-        Output::Table => print_line(&format!("{done} bucket {name}")),
-    }
+    print_result(output, &json!({"bucket": name, "state": done}), &format!("{done} bucket {name}"))
 }
 
 async fn exists(s3: &S3, name: &str) -> Result<bool, Failure> {

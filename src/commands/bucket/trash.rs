@@ -14,7 +14,7 @@ use super::flags::TrashArgs;
 use crate::clients::admin::Admin;
 use crate::failure::Failure;
 use crate::flags::{ChangeArgs, Output, ReadArgs};
-use crate::output::{print_bytes, print_json, print_line, print_would, printable, table};
+use crate::output::{end_dry_run, print_bytes, print_json, print_result, printable, table};
 
 /// Moves a bucket with all it holds to the trash.
 pub async fn delete(platform: &Platform, name: &str, how: &TrashArgs, change: &ChangeArgs) -> Result<(), Failure> {
@@ -24,22 +24,24 @@ pub async fn delete(platform: &Platform, name: &str, how: &TrashArgs, change: &C
     let found = admin.preview(&request(true)).await?;
     if change.dry_run {
         let days = found.keep_seconds as f64 / 86_400.0;
-        print_would(change.output, &format!("would go to the trash with all it holds, for {days:.1} days: {name}"))?;
-        return Err(Failure::would_change());
+        return end_dry_run(
+            change.output,
+            &format!("would go to the trash with all it holds, for {days:.1} days: {name}"),
+        );
     }
     confirm(how.yes, "bucket", name, "go to the trash with all it holds")?;
     let done = admin.apply(&request(false)).await?;
-    match change.output {
-        Output::Json => print_json(&done.json),
-        Output::Table => print_line(&format!(
+    print_result(
+        change.output,
+        &done.json,
+        &format!(
             "bucket {name} is in the trash until {}; bixi bucket restore {} takes it out again",
             iso8601(done.kept_until_ms),
             done.id,
-        )),
-    }
+        ),
+    )
 }
 
-/// Lists what is in the trash.
 pub async fn list(platform: &Platform, args: &ReadArgs) -> Result<(), Failure> {
     let found = Admin::new(platform, &args.access)?.call(&ListBucketTrash).await?;
     match args.output {
@@ -83,16 +85,14 @@ pub async fn restore(
     if change.dry_run {
         let found = admin.preview(&request).await?;
         let notes = policy_notes(found.policies.as_ref(), &found.name);
-        print_would(change.output, &format!("would be restored: {} as {}{notes}", found.id, found.name))?;
-        return Err(Failure::would_change());
+        return end_dry_run(change.output, &format!("would be restored: {} as {}{notes}", found.id, found.name));
     }
     let done = admin.apply(&request).await?;
-    match change.output {
-        Output::Json => print_json(&done.json),
-        Output::Table => {
-            print_line(&format!("restored bucket {}{}", done.name, policy_notes(done.policies.as_ref(), &done.name)))
-        }
-    }
+    print_result(
+        change.output,
+        &done.json,
+        &format!("restored bucket {}{}", done.name, policy_notes(done.policies.as_ref(), &done.name)),
+    )
 }
 
 /// The lines that follow the first, if policies name the bucket's old name.
@@ -120,16 +120,19 @@ pub async fn purge(platform: &Platform, bucket: &str, yes: bool, change: &Change
     if change.dry_run {
         let objects = found.objects;
         let bytes = format_size(found.bytes);
-        print_would(change.output, &format!("would be purged: {id}, bucket {name}, {objects} objects, {bytes}"))?;
-        return Err(Failure::would_change());
+        return end_dry_run(
+            change.output,
+            &format!("would be purged: {id}, bucket {name}, {objects} objects, {bytes}"),
+        );
     }
     confirm(yes, "bucket", &name, "be removed for good")?;
     // By its id: another one of this name may come to the trash meanwhile.
     let done = admin.apply(&PurgeBucket { bucket: id, dry_run: false }).await?;
-    match change.output {
-        Output::Json => print_json(&done.json),
-        Output::Table => print_line(&format!("bucket {name} is being purged; its space comes back step by step")),
-    }
+    print_result(
+        change.output,
+        &done.json,
+        &format!("bucket {name} is being purged; its space comes back step by step"),
+    )
 }
 
 /// Has the user type the name of the bucket or volume (`kind`), unless `--yes` was given. Fails without a terminal.

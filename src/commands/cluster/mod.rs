@@ -21,7 +21,7 @@ use self::flags::{ClusterCommand, NodeDescription};
 use crate::clients::admin::Admin;
 use crate::failure::Failure;
 use crate::flags::{ChangeArgs, Output};
-use crate::output::{print_json, print_line, print_would};
+use crate::output::{end_dry_run, print_json, print_line, print_result};
 
 /// The longest token read from standard input, bytes.
 const TOKEN_MAX: u64 = 64 << 10;
@@ -30,7 +30,7 @@ pub async fn run(platform: Platform, command: ClusterCommand) -> Result<(), Fail
     match command {
         ClusterCommand::Init { dirs, node } => {
             let file = founding::init(&platform, &dirs, options(node)).await?;
-            print_result(&file, &dirs, "is the first of a cluster")?;
+            print_how_to_start(&file, &dirs, "is the first of a cluster")?;
             print_line("Then `bixi cluster token` prints what another machine needs for `bixi cluster join`.")
         }
         ClusterCommand::Token { days, access } => {
@@ -41,7 +41,7 @@ pub async fn run(platform: Platform, command: ClusterCommand) -> Result<(), Fail
         ClusterCommand::Join { token, dirs, node } => {
             let token = if token == "-" { read_token()? } else { token };
             let file = founding::join(&platform, &token, &dirs, options(node)).await?;
-            print_result(&file, &dirs, "belongs to the cluster")
+            print_how_to_start(&file, &dirs, "belongs to the cluster")
         }
         ClusterCommand::Remove { name, lost, yes: _, change } => remove(&platform, &name, lost, &change).await,
         ClusterCommand::SetRedundancy { policy, yes, change } => set_redundancy(&platform, &policy, yes, &change).await,
@@ -63,7 +63,7 @@ fn read_token() -> Result<String, Failure> {
     token.map_err(|error| Failure::failed(format!("standard input: {error}")))
 }
 
-fn print_result(file: &NodeFile, dirs: &[PathBuf], what: &str) -> Result<(), Failure> {
+fn print_how_to_start(file: &NodeFile, dirs: &[PathBuf], what: &str) -> Result<(), Failure> {
     let dirs: Vec<String> = dirs.iter().map(|dir| dir.display().to_string()).collect();
     print_line(&format!("Node {} {what}. Start it:\n\n  bixi server {}\n", file.name, dirs.join(" ")))
 }
@@ -77,19 +77,19 @@ async fn remove(platform: &Platform, name: &str, lost: bool, change: &ChangeArgs
             return Err(Failure::conflict(format!("disk {} of {name} is in use; drain the node first", row.disk)));
         }
         let answer = admin.call(&CheckRemoval { disks: Vec::new(), nodes: vec![name.to_owned()] }).await?;
-        print_would(change.output, &format!("would be removed: node {name}; {}", answer.reason))?;
-        return Err(Failure::would_change());
+        return end_dry_run(change.output, &format!("would be removed: node {name}; {}", answer.reason));
     }
     let done = admin.call(&RemoveNode { node: name.to_owned(), lost }).await?;
-    match change.output {
-        Output::Json => print_json(&done.json),
-        Output::Table => print_line(&format!(
+    print_result(
+        change.output,
+        &done.json,
+        &format!(
             "removed node {name}: disks {}, {} replicas of the metadata; stop its process. Its certificate lets it in \
              until bixi cluster rotate-certificates --authority",
             to_json(&done.disks),
             done.replicas
-        )),
-    }
+        ),
+    )
 }
 
 async fn set_redundancy(platform: &Platform, policy: &str, yes: bool, change: &ChangeArgs) -> Result<(), Failure> {
@@ -107,8 +107,7 @@ async fn set_redundancy(platform: &Platform, policy: &str, yes: bool, change: &C
         if now == policy {
             return Ok(());
         }
-        print_would(change.output, &format!("would be set: redundancy {policy} instead of {now}"))?;
-        return Err(Failure::would_change());
+        return end_dry_run(change.output, &format!("would be set: redundancy {policy} instead of {now}"));
     }
     let done = admin.call(&SetRedundancy { policy: policy.to_owned() }).await?;
     match change.output {
@@ -124,19 +123,19 @@ async fn exchange_authority(platform: &Platform, change: &ChangeArgs) -> Result<
     let admin = Admin::new(platform, &change.access)?;
     let done = admin.call(&RotateAuthority { dry_run: change.dry_run }).await?;
     if change.dry_run {
-        print_would(
+        return end_dry_run(
             change.output,
             &format!("would exchange the authority and the certificates of {} nodes", done.nodes),
-        )?;
-        return Err(Failure::would_change());
+        );
     }
-    match change.output {
-        Output::Json => print_json(&done.json),
-        Output::Table => print_line(&format!(
+    print_result(
+        change.output,
+        &done.json,
+        &format!(
             "exchanged the authority and the certificates of {} nodes; tokens issued before are no longer valid",
             done.nodes
-        )),
-    }
+        ),
+    )
 }
 
 async fn finalize(platform: &Platform, change: &ChangeArgs) -> Result<(), Failure> {
@@ -146,11 +145,10 @@ async fn finalize(platform: &Platform, change: &ChangeArgs) -> Result<(), Failur
         if now >= known {
             return Ok(());
         }
-        print_would(
+        return end_dry_run(
             change.output,
             &format!("would raise the feature level from {now} to {known}; older versions are shut out then"),
-        )?;
-        return Err(Failure::would_change());
+        );
     }
     let done = admin.call(&Finalize).await?;
     match change.output {

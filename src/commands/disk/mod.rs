@@ -20,7 +20,7 @@ use crate::clients::admin::{Admin, Reply};
 use crate::failure::Failure;
 use crate::flags::{ChangeArgs, Output, ReadArgs};
 use crate::output::screen::Screen;
-use crate::output::{print_bytes, print_json, print_line, print_would, table};
+use crate::output::{end_dry_run, print_bytes, print_json, print_line, print_result, print_would, table};
 
 /// The intervals between polls of a drain, and between progress lines.
 const POLL_PERIOD: Duration = Duration::from_secs(1);
@@ -40,7 +40,6 @@ pub async fn run(platform: Platform, command: DiskCommand) -> Result<(), Failure
     }
 }
 
-/// All disks of the pool.
 pub async fn all(admin: &Admin) -> Result<Vec<Disk>, Failure> {
     let status = admin.call(&GetStatus).await?;
     Ok(status.body.disks)
@@ -79,7 +78,6 @@ pub fn summary(status: &Status) -> Vec<Sentence> {
     sentences
 }
 
-/// One row for each disk.
 pub fn as_table(disks: &[Disk]) -> String {
     let row = |row: &Disk| {
         vec![
@@ -105,14 +103,10 @@ fn absolute(dir: &Path) -> Result<String, Failure> {
 async fn add(platform: &Platform, dir: &Path, node: &str, change: &ChangeArgs) -> Result<(), Failure> {
     let (admin, path) = (Admin::new(platform, &change.access)?, absolute(dir)?);
     if change.dry_run {
-        print_would(change.output, &format!("would be added: {path}"))?;
-        return Err(Failure::would_change());
+        return end_dry_run(change.output, &format!("would be added: {path}"));
     }
     let added = admin.call(&AddDisk { path: path.clone(), node: node.to_owned() }).await?;
-    match change.output {
-        Output::Json => print_json(&added.json),
-        Output::Table => print_line(&format!("added disk {}: {path}", added.disk)),
-    }
+    print_result(change.output, &added.json, &format!("added disk {}: {path}", added.disk))
 }
 
 async fn set_draining(platform: &Platform, disks: &[u64], draining: bool, change: &ChangeArgs) -> Result<(), Failure> {
@@ -184,8 +178,7 @@ async fn replace(platform: &Platform, disk: u64, dir: &Path, change: &ChangeArgs
     let is_lost = row.state == DiskCondition::Lost;
     let what = if is_lost { "removed" } else { "drained" };
     if change.dry_run {
-        print_would(change.output, &format!("would be added: {path}; disk {disk} would be {what}"))?;
-        return Err(Failure::would_change());
+        return end_dry_run(change.output, &format!("would be added: {path}; disk {disk} would be {what}"));
     }
     let added = admin.call(&AddDisk { path: path.clone(), node: row.node }).await?;
     if is_lost {
@@ -193,10 +186,11 @@ async fn replace(platform: &Platform, disk: u64, dir: &Path, change: &ChangeArgs
     } else {
         admin.call(&DrainDisks { disks: vec![disk], node: String::new(), draining: true }).await?;
     }
-    match change.output {
-        Output::Json => print_json(&json!({"disk": added.disk, "path": path, "replaces": disk, "old": what})),
-        Output::Table => print_line(&format!("added disk {}: {path}; disk {disk} is {what}", added.disk)),
-    }
+    print_result(
+        change.output,
+        &json!({"disk": added.disk, "path": path, "replaces": disk, "old": what}),
+        &format!("added disk {}: {path}; disk {disk} is {what}", added.disk),
+    )
 }
 
 async fn remove(platform: &Platform, disk: u64, lost: bool, change: &ChangeArgs) -> Result<(), Failure> {
@@ -211,8 +205,7 @@ async fn remove(platform: &Platform, disk: u64, lost: bool, change: &ChangeArgs)
         if row.state.is_served() && !safety.safe {
             return Err(Failure::conflict(format!("disk {disk} is needed: {}", safety.reason)));
         }
-        print_would(change.output, &format!("would be removed: disk {disk}, {shards} shards"))?;
-        return Err(Failure::would_change());
+        return end_dry_run(change.output, &format!("would be removed: disk {disk}, {shards} shards"));
     }
     let status = admin.call(&GetStatus).await?;
     let done = admin.call(&RemoveDisk { disk, lost }).await?;
@@ -220,14 +213,15 @@ async fn remove(platform: &Platform, disk: u64, lost: bool, change: &ChangeArgs)
     let own = rows.iter().find(|row| row.disk == disk);
     let is_there = |row: &&Disk| own.is_some_and(|own| row.node == own.node && row.path == own.path);
     let now_there = rows.iter().filter(|row| row.disk != disk && row.state != DiskCondition::Lost).find(is_there);
-    match change.output {
-        Output::Json => print_json(&done.json),
-        Output::Table => print_line(&match now_there {
+    print_result(
+        change.output,
+        &done.json,
+        &match now_there {
             Some(other) => format!("removed disk {disk}; its directory is that of disk {} now", other.disk),
             None if lost => format!("removed disk {disk}; what its directory holds is not used any more"),
             None => format!("removed disk {disk}; its directory is not needed any more{}", start_with(rows, own)),
-        }),
-    }
+        },
+    )
 }
 
 /// Names the directories for the node's next start. All of its original ones may have been removed, and a start with

@@ -18,7 +18,7 @@ use crate::clients::admin::Admin;
 use crate::failure::Failure;
 use crate::flags::{ChangeArgs, Output, ReadArgs};
 use crate::output::screen::Screen;
-use crate::output::{print_bytes, print_json, print_would, table};
+use crate::output::{end_dry_run, print_bytes, print_json, table};
 
 pub async fn run(platform: Platform, command: NodeCommand) -> Result<(), Failure> {
     match command {
@@ -119,11 +119,10 @@ async fn set_draining(
         };
         let what = if draining { "drained" } else { "taken back into use" };
         let bytes = format_size(node.shard_bytes);
-        print_would(
+        return end_dry_run(
             change.output,
             &format!("would be {what}: disks {}, {} shards, {bytes}", to_json(&node.disks), node.shards),
-        )?;
-        return Err(Failure::would_change());
+        );
     }
     let done = admin.call(&DrainDisks { disks: Vec::new(), node: name.to_owned(), draining }).await?;
     print_draining(&done, change.output)?;

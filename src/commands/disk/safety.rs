@@ -7,7 +7,7 @@ use platform::Platform;
 use crate::clients::admin::Admin;
 use crate::failure::Failure;
 use crate::flags::{Access, Output};
-use crate::output::{print_json, print_line};
+use crate::output::print_result;
 
 /// `bixi safe-to-remove`.
 #[derive(Args, Clone, Debug)]
@@ -27,10 +27,7 @@ pub async fn run(platform: Platform, args: SafeArgs) -> Result<(), Failure> {
     let (disks, nodes) = parsed(&args.what)?;
     let answer = Admin::new(&platform, &args.access)?.call(&CheckRemoval { disks, nodes }).await?;
     let (safe, reason) = (answer.safe, &answer.reason);
-    match args.output {
-        Output::Json => print_json(&answer.json)?,
-        Output::Table => print_line(&format!("{}: {reason}", if safe { "yes" } else { "no" }))?,
-    }
+    print_result(args.output, &answer.json, &format!("{}: {reason}", if safe { "yes" } else { "no" }))?;
     // The reason is already printed.
     if safe { Ok(()) } else { Err(Failure::failed("")) }
 }

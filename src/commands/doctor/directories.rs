@@ -31,7 +31,6 @@ const ENTRIES_MAX: usize = 10_000;
 /// How far a file's time may be ahead of the clock.
 const AHEAD_MAX_MS: u64 = 3_600_000;
 
-/// All directories of the server.
 #[derive(Serialize, Deserialize)]
 pub struct Directories {
     list: Vec<Directory>,

@@ -37,7 +37,6 @@ pub struct Facts {
 }
 
 impl Facts {
-    /// Looks at the machine.
     pub async fn gather(platform: &Platform, setup: &Setup) -> Result<Facts, Failure> {
         let (now_ms, redactor) = (platform.clock().unix_ms(), Redactor::new(setup));
         let log = Log::gather(setup, &redactor, now_ms)?;
@@ -74,7 +73,6 @@ impl Facts {
         found.sorted()
     }
 
-    /// Says what was examined.
     pub fn scope(&self) -> Sentence {
         let (dirs, lines) = (self.directories.count(), self.log.lines_read);
         sentence!("doctor.scope", host = self.machine.host, time = self.now_ms, dirs = dirs, lines = lines)

@@ -19,7 +19,6 @@ pub enum Severity {
 }
 
 impl Severity {
-    /// Its name, in its colour.
     pub fn label(self, screen: &Screen) -> String {
         let (level, code) = match self {
             Severity::Error => (Level::Trouble, "doctor.error"),
@@ -30,7 +29,6 @@ impl Severity {
     }
 }
 
-/// One thing that is wrong.
 #[derive(PartialEq, Serialize)]
 pub struct Finding {
     pub code: String,

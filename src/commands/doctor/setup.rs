@@ -17,7 +17,6 @@ use crate::input::package::PackageSettings;
 use crate::server::flags::ServerArgs;
 use crate::server::settings::{Settings, merged};
 
-/// The server that is examined.
 pub struct Setup {
     /// Its settings, with absolute paths.
     pub server: ServerArgs,
@@ -29,7 +28,6 @@ pub struct Setup {
     pub is_packaged: bool,
     /// The user that it runs as.
     pub uid: u32,
-    /// How to reach it.
     pub access: Access,
     pub log: Option<PathBuf>,
 }

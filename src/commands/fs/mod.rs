@@ -22,9 +22,8 @@ use self::flags::{FsCommand, SnapDirectory, SnapshotsArgs};
 use self::tree::{Tree, failure, split};
 use crate::failure::Failure;
 use crate::flags::{Access, ChangeArgs, Output};
-use crate::output::{print_bytes, print_json, print_line, print_would, table};
+use crate::output::{end_dry_run, print_bytes, print_json, print_line, print_result, table};
 
-/// The default of `--keep`.
 const KEEP: u32 = 24;
 /// The units of `--every`, in milliseconds.
 const UNITS: [(&str, u64); 4] = [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1000)];
@@ -147,8 +146,7 @@ fn describe_snap_directory(is_hidden: bool) -> &'static str {
 
 fn stop_if_dry_run(change: &ChangeArgs, action: &str) -> Result<(), Failure> {
     if change.dry_run {
-        print_would(change.output, &format!("would {action}"))?;
-        return Err(Failure::would_change());
+        return end_dry_run(change.output, &format!("would {action}"));
     }
     Ok(())
 }
@@ -192,8 +190,5 @@ fn print_snapshots(status: &TreeStatus, output: Output) -> Result<(), Failure> {
 }
 
 fn print_done(path: &str, done: &str, output: Output) -> Result<(), Failure> {
-    match output {
-        Output::Json => print_json(&json!({"path": path, "state": done})),
-        Output::Table => print_line(&format!("{done} {path}")),
-    }
+    print_result(output, &json!({"path": path, "state": done}), &format!("{done} {path}"))
 }

@@ -19,7 +19,6 @@ const CACHE_BYTES: usize = 32 << 20;
 
 /// A tree bucket, and a session in its cluster.
 pub struct Tree {
-    /// Commands and queries.
     pub client: TreeClient,
     metadata_copies: usize,
 }

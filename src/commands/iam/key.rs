@@ -8,7 +8,7 @@ use serde_json::json;
 use crate::clients::admin::Admin;
 use crate::failure::Failure;
 use crate::flags::{ChangeArgs, Output, ReadArgs};
-use crate::output::{print_bytes, print_json, print_line, print_would, table};
+use crate::output::{end_dry_run, print_bytes, print_json, print_result, table};
 
 /// `bixi key ...`.
 #[derive(Subcommand)]
@@ -38,8 +38,7 @@ pub async fn run(platform: Platform, command: KeyCommand) -> Result<(), Failure>
         KeyCommand::Create { user, change } => {
             let admin = Admin::new(&platform, &change.access)?;
             if change.dry_run {
-                print_would(change.output, &format!("would be created: a key for {user}"))?;
-                return Err(Failure::would_change());
+                return end_dry_run(change.output, &format!("would be created: a key for {user}"));
             }
             let made = admin.call(&CreateKey { user }).await?;
             match change.output {
@@ -69,14 +68,14 @@ pub async fn run(platform: Platform, command: KeyCommand) -> Result<(), Failure>
                 if !keys.iter().any(|key| key.access_key == access_key.as_str()) {
                     return Err(Failure::not_found(format!("there is no key {access_key}")));
                 }
-                print_would(change.output, &format!("would be deleted: {access_key}"))?;
-                return Err(Failure::would_change());
+                return end_dry_run(change.output, &format!("would be deleted: {access_key}"));
             }
             admin.call_for_bytes(&DeleteKey { access_key: s3_client::uri::encode(&access_key) }).await?;
-            match change.output {
-                Output::Json => print_json(&json!({"access_key": access_key, "state": "deleted"})),
-                Output::Table => print_line(&format!("deleted key {access_key}")),
-            }
+            print_result(
+                change.output,
+                &json!({"access_key": access_key, "state": "deleted"}),
+                &format!("deleted key {access_key}"),
+            )
         }
     }
 }

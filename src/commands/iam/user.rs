@@ -7,7 +7,7 @@ use super::flags::{InAccount, UserCommand};
 use crate::clients::iam::{Iam, field, print_done, unless_dry_run};
 use crate::failure::Failure;
 use crate::flags::{ChangeArgs, Output};
-use crate::output::{print_bytes, print_json, print_line, table};
+use crate::output::{print_bytes, print_json, print_result, table};
 
 /// What keeps a user from being deleted: the action that lists it, its identifying field, and the action that removes it.
 const BELONGINGS: [(&str, &str, &str); 4] = [
@@ -40,12 +40,11 @@ async fn create(iam: &Iam, name: &str, policy_names: &[String], change: &ChangeA
     }
     let key = iam.call("CreateAccessKey", &[user]).await?.children.pop().unwrap_or_default();
     let (id, secret) = (field(&key, "AccessKeyId"), field(&key, "SecretAccessKey"));
-    match change.output {
-        Output::Json => print_json(&json!({"schema": 1, "user": name, "access_key": id, "secret_key": secret})),
-        Output::Table => {
-            print_line(&format!("# user {name}; the secret is not shown again\naccess_key={id}\nsecret_key={secret}"))
-        }
-    }
+    print_result(
+        change.output,
+        &json!({"schema": 1, "user": name, "access_key": id, "secret_key": secret}),
+        &format!("# user {name}; the secret is not shown again\naccess_key={id}\nsecret_key={secret}"),
+    )
 }
 
 async fn list(iam: &Iam, output: Output) -> Result<(), Failure> {

@@ -23,7 +23,6 @@ const SAMPLE: &str = "100";
 const NO_ORIGIN: &str = "https://migration-check.invalid";
 pub const NO_REGION: &str = "migration-check";
 
-/// Something that would behave differently.
 #[derive(PartialEq, Eq, Serialize)]
 struct Difference {
     what: String,
@@ -31,7 +30,6 @@ struct Difference {
     setting: Option<String>,
 }
 
-/// The check of one migration.
 pub(super) struct Check<'a> {
     migration: &'a mut Migration,
     server: Compatibility,
@@ -41,7 +39,6 @@ pub(super) struct Check<'a> {
 }
 
 impl Check<'_> {
-    /// `elsewhere` signs for [`NO_REGION`].
     pub async fn run(
         migration: &mut Migration,
         buckets: &[String],

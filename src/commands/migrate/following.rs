@@ -8,7 +8,7 @@ use platform::Platform;
 use crate::clients::admin::Admin;
 use crate::failure::Failure;
 use crate::flags::{ChangeArgs, Output};
-use crate::output::{print_json, print_line, print_would, printable};
+use crate::output::{end_dry_run, print_json, print_line, printable};
 
 /// How long a command that is about something else waits for the list.
 const OPTIONAL_TIMEOUT: Duration = Duration::from_secs(3);
@@ -31,15 +31,13 @@ pub fn line(following: &[Following]) -> Option<String> {
     Some(printable(&format!("still following {store}: {}{more}; {next}", names.join(", "))))
 }
 
-/// Runs `bixi bucket unfollow`.
 pub async fn end(platform: &Platform, bucket: &str, change: &ChangeArgs) -> Result<(), Failure> {
     let request = Unfollow { bucket: bucket.into(), dry_run: change.dry_run };
     let done = Admin::new(platform, &change.access)?.call(&request).await?.body;
     let text = match done.url.as_deref().map(printable) {
         None => format!("{bucket} follows no other store"),
         Some(url) if change.dry_run => {
-            print_would(change.output, &format!("would stop following {url}: {bucket}"))?;
-            return Err(Failure::would_change());
+            return end_dry_run(change.output, &format!("would stop following {url}: {bucket}"));
         }
         Some(url) => format!("{bucket} no longer follows {url}; `bixi migrate` fetches what is not copied yet"),
     };

@@ -42,7 +42,7 @@ use crate::clients::s3::S3;
 use crate::clients::s3_endpoint;
 use crate::failure::Failure;
 use crate::output::progress::Progress;
-use crate::output::{print_would, printable};
+use crate::output::{end_dry_run, printable};
 
 /// The pause between two questions for progress doubles from the first to the second.
 const POLL: [Duration; 2] = [Duration::from_millis(25), Duration::from_millis(200)];
@@ -55,8 +55,7 @@ pub async fn run(platform: Platform, args: MigrateArgs) -> Result<(), Failure> {
         for bucket in &args.bucket {
             migration.old.call("HEAD", bucket, &[]).await?;
         }
-        print_would(args.change.output, &printable(&format!("would be migrated: {}", buckets.join(", "))))?;
-        return Err(Failure::would_change());
+        return end_dry_run(args.change.output, &printable(&format!("would be migrated: {}", buckets.join(", "))));
     }
     if let Some(archive) = &users {
         let iam = Iam::find(&platform, &args.change.access, None).await?;

@@ -14,7 +14,6 @@ use crate::failure::Failure;
 /// The pauses before a request is repeated, in milliseconds.
 const PAUSES_MS: [u64; 4] = [100, 400, 1500, 4000];
 
-/// The store that is left.
 pub struct OldStore {
     pub s3: S3,
     is_minio: Cell<bool>,
@@ -34,7 +33,6 @@ impl OldStore {
         self.is_minio.get()
     }
 
-    /// The names of all buckets.
     pub async fn buckets(&self) -> Result<Vec<String>, Failure> {
         let (mut names, mut token) = (Vec::new(), String::new());
         loop {
@@ -53,7 +51,6 @@ impl OldStore {
         }
     }
 
-    /// A bucket's policy, if it has one.
     pub async fn policy(&self, bucket: &str) -> Result<Option<Bytes>, Failure> {
         let response = present(self.call("GET", bucket, &[("policy", "")]).await)?;
         Ok(response.map(|response| response.body).filter(|body| !body.trim_ascii_start().starts_with(b"<")))

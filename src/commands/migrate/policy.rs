@@ -16,7 +16,6 @@ use super::untranslated::is_same;
 /// The id under which the server is asked for objects that were written here. No lifecycle rule has an empty one.
 pub const QUESTION: &str = "";
 
-/// What is to be stored of a policy.
 #[derive(Default)]
 pub struct WantedPolicy {
     /// Before the objects are copied.

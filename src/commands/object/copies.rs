@@ -12,20 +12,30 @@ use crate::clients::s3::S3;
 use crate::failure::Failure;
 use crate::output::printable;
 
-/// One thing to copy.
 pub enum Job {
     /// From a file, or from a source of unknown length such as a pipe.
-    Up { source: PathBuf, bucket: String, key: String },
-    /// From standard input.
-    UpInput { bucket: String, key: String },
-    /// To a file.
-    Down { bucket: String, key: String, target: PathBuf },
+    Up {
+        source: PathBuf,
+        bucket: String,
+        key: String,
+    },
+    UpInput {
+        bucket: String,
+        key: String,
+    },
+    Down {
+        bucket: String,
+        key: String,
+        target: PathBuf,
+    },
     /// From an object to another, `BUCKET/KEY` each.
-    Across { source: String, target: String },
+    Across {
+        source: String,
+        target: String,
+    },
 }
 
 impl Job {
-    /// What is copied where.
     pub fn name(&self) -> String {
         match self {
             Job::Up { source, bucket, key } => format!("{} -> s3://{bucket}/{key}", source.display()),
@@ -36,10 +46,8 @@ impl Job {
     }
 }
 
-/// The plan of a copy.
 #[derive(Default)]
 pub struct Copies {
-    /// What can be copied.
     pub jobs: Vec<Job>,
     /// Why the rest cannot, one by one.
     pub left_out: Vec<Failure>,

@@ -25,9 +25,8 @@ use crate::clients::s3::{S3, remote, remote_or_usage};
 use crate::failure::Failure;
 use crate::flags::{ChangeArgs, Output};
 use crate::output::progress::Progress;
-use crate::output::{print_json, print_line, print_would, printable};
+use crate::output::{end_dry_run, print_json, print_result, print_would, printable};
 
-/// Files in flight.
 const AT_ONCE: usize = 8;
 
 pub async fn run(platform: Platform, command: ObjectCommand) -> Result<(), Failure> {
@@ -116,8 +115,7 @@ async fn copy_to_output(
         return Err(Failure::usage("standard output takes one object; leave out --recursive, or name a directory"));
     }
     if change.dry_run {
-        print_would(change.output, &printable(&format!("would copy s3://{bucket}/{key} -> standard output")))?;
-        return Err(Failure::would_change());
+        return end_dry_run(change.output, &printable(&format!("would copy s3://{bucket}/{key} -> standard output")));
     }
     download::cat(&S3::find(platform, &change.access).await?, bucket, key).await
 }
@@ -156,10 +154,7 @@ async fn remove(platform: &Platform, target: &str, recursive: bool, change: &Cha
         refused.extend(delete_page(&s3, bucket, page).await?);
     }
     let removed = keys.len() - refused.len();
-    match change.output {
-        Output::Json => print_json(&json!({"schema": 1, "removed": removed}))?,
-        Output::Table => print_line(&format!("removed {removed} objects"))?,
-    }
+    print_result(change.output, &json!({"schema": 1, "removed": removed}), &format!("removed {removed} objects"))?;
     if refused.is_empty() {
         return Ok(());
     }

@@ -16,7 +16,6 @@ use crate::output::progress::Progress;
 const SINGLE_MAX: u64 = 5 << 30;
 /// The least bytes of a part; more if there would be more than 10,000.
 const PART_LEN: u64 = 512 << 20;
-/// Parts in flight.
 const AT_ONCE: usize = 4;
 /// Headers that a multipart copy must carry over, in addition to `x-amz-meta-*`.
 const KEPT: [&str; 6] =

@@ -29,12 +29,10 @@ const SINGLE_MAX: u64 = 32 << 20;
 const PART_LEN: u64 = 16 << 20;
 /// The largest part buffered from a source of unknown length; reached after a terabyte.
 const PART_MAX: u64 = 1 << 30;
-/// Parts in flight.
 const AT_ONCE: usize = 4;
 /// Bytes read from a file at a time.
 const PIECE_LEN: usize = 1 << 20;
 
-/// Uploads a file as `bucket/key`.
 pub async fn file(s3: &S3, path: &Path, bucket: &str, key: &str, progress: &Progress) -> Result<(), Failure> {
     let failed = |error: std::io::Error| Failure::failed(format!("cannot read {}: {error}", path.display()));
     let opening = path.to_owned();
@@ -57,7 +55,6 @@ pub async fn file(s3: &S3, path: &Path, bucket: &str, key: &str, progress: &Prog
     Ok(())
 }
 
-/// Uploads standard input as `bucket/key`.
 pub async fn standard_input(s3: &S3, bucket: &str, key: &str, progress: &Progress) -> Result<(), Failure> {
     let input = std::io::stdin().as_fd().try_clone_to_owned();
     let input = input.map_err(|error| Failure::caused("cannot read standard input", &error))?;

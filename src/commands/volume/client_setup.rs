@@ -4,7 +4,6 @@ use std::path::Path;
 
 use admin_api::volumes::{NbdEndpoint, Volume};
 
-/// Where a volume is served by NBD.
 pub(super) enum NbdAddress<'a> {
     /// A socket file of this host.
     Unix(&'a Path),
@@ -12,7 +11,6 @@ pub(super) enum NbdAddress<'a> {
     Tcp(&'a str, bool),
 }
 
-/// For a volume that is served by NBD.
 pub(super) fn nbd(name: &str, endpoint: &NbdAddress) -> Vec<String> {
     let (server, host, linux) = match endpoint {
         NbdAddress::Unix(socket) => {

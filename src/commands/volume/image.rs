@@ -30,7 +30,7 @@ use crate::commands::object::download::Partial;
 use crate::failure::Failure;
 use crate::flags::Output;
 use crate::output::progress::Progress;
-use crate::output::{print_json, print_line, print_would};
+use crate::output::{end_dry_run, print_json, print_line};
 
 /// Bytes of one request.
 const PART: u64 = 4 << 20;
@@ -42,7 +42,6 @@ const GRAIN: u64 = 64 << 10;
 const CLEANUP_PATIENCE: Duration = Duration::from_secs(20);
 const CLEANUP_PAUSE: Duration = Duration::from_millis(100);
 
-/// A range of a volume.
 #[derive(Clone, Copy)]
 struct MappedRange {
     start: u64,
@@ -388,8 +387,7 @@ pub async fn import(platform: &Platform, args: &ImportArgs) -> Result<(), Failur
         admin.has_no_volume(&args.name).await?
     }
     if args.change.dry_run {
-        print_would(args.change.output, &format!("would be imported: {what}"))?;
-        return Err(Failure::would_change());
+        return end_dry_run(args.change.output, &format!("would be imported: {what}"));
     }
     // Import under a temporary name, so that an interrupted import is never mistaken for the image.
     let name = if args.onto { args.name.clone() } else { unfinished(platform, &args.name) };

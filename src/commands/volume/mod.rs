@@ -22,9 +22,8 @@ use self::flags::VolumeCommand;
 use crate::clients::admin::Admin;
 use crate::failure::Failure;
 use crate::flags::{ChangeArgs, Output, ReadArgs};
-use crate::output::{print_bytes, print_json, print_line, print_would, table};
+use crate::output::{end_dry_run, print_bytes, print_json, print_line, table};
 
-/// Runs a command about volumes.
 pub async fn run(platform: Platform, command: VolumeCommand) -> Result<(), Failure> {
     match command {
         VolumeCommand::Create { name, size, redundancy, encrypt, from_snapshot, change } => {
@@ -122,7 +121,6 @@ pub(super) fn cipher(name: Option<&str>) -> Result<&'static str, Failure> {
     Ok(suite.name())
 }
 
-/// The halves of `VOLUME@SNAPSHOT`.
 pub(super) fn split_snapshot(name: &str) -> Result<(&str, &str), Failure> {
     name.split_once('@').ok_or_else(|| Failure::usage(format!("{name:?} is not VOLUME@SNAPSHOT")))
 }
@@ -163,8 +161,7 @@ async fn flatten(platform: &Platform, name: &str, stop: bool, change: &ChangeArg
     let admin = Admin::new(platform, &change.access)?;
     if change.dry_run {
         let what = if stop { "would be flattened no more" } else { "would be flattened" };
-        print_would(change.output, &format!("{what}: volume {name}"))?;
-        return Err(Failure::would_change());
+        return end_dry_run(change.output, &format!("{what}: volume {name}"));
     }
     let response = admin.call(&FlattenVolume { name: name.to_owned(), stop }).await?;
     match change.output {
@@ -202,8 +199,7 @@ async fn change_volume<T: DeserializeOwned>(
         for check in checks {
             check.run(&admin).await?;
         }
-        print_would(change.output, &format!("would be {done}: {what}"))?;
-        return Err(Failure::would_change());
+        return end_dry_run(change.output, &format!("would be {done}: {what}"));
     }
     let reply = admin.call(request).await?;
     match change.output {

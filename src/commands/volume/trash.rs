@@ -9,7 +9,7 @@ use crate::clients::admin::Admin;
 use crate::commands::bucket::trash::confirm;
 use crate::failure::Failure;
 use crate::flags::{ChangeArgs, Output, ReadArgs};
-use crate::output::{print_bytes, print_json, print_line, print_would, table};
+use crate::output::{end_dry_run, print_bytes, print_json, print_line, print_result, table};
 
 const DAY_S: f64 = 86_400.0;
 
@@ -38,8 +38,7 @@ pub async fn delete(
         _ => "be gone for good".into(),
     };
     if change.dry_run {
-        print_would(change.output, &format!("{what} {name} would {fate}"))?;
-        return Err(Failure::would_change());
+        return end_dry_run(change.output, &format!("{what} {name} would {fate}"));
     }
     confirm(yes, what, name, &fate)?;
     let done = admin.apply(&request(false)).await?;
@@ -56,7 +55,6 @@ pub async fn delete(
     }
 }
 
-/// Lists what is in the trash.
 pub async fn list(platform: &Platform, args: &ReadArgs) -> Result<(), Failure> {
     let found = Admin::new(platform, &args.access)?.call(&ListVolumeTrash).await?;
     if args.output == Output::Json {
@@ -91,14 +89,10 @@ pub async fn restore(
     let request = RestoreVolume { volume: volume.to_owned(), new_name, dry_run: change.dry_run };
     if change.dry_run {
         let found = admin.preview(&request).await?;
-        print_would(change.output, &format!("would be restored: {} as {}", found.id, found.name))?;
-        return Err(Failure::would_change());
+        return end_dry_run(change.output, &format!("would be restored: {} as {}", found.id, found.name));
     }
     let done = admin.apply(&request).await?;
-    match change.output {
-        Output::Json => print_json(&done.json),
-        Output::Table => print_line(&format!("restored volume {}", done.volume.name)),
-    }
+    print_result(change.output, &done.json, &format!("restored volume {}", done.volume.name))
 }
 
 /// Deletes a volume in the trash permanently.
@@ -108,14 +102,14 @@ pub async fn purge(platform: &Platform, volume: &str, yes: bool, change: &Change
     let (name, id) = (found.volume.name, found.volume.id);
     if change.dry_run {
         let stored = format_size(found.stored);
-        print_would(change.output, &format!("would be purged: {id}, volume {name}, {stored} on all disks"))?;
-        return Err(Failure::would_change());
+        return end_dry_run(change.output, &format!("would be purged: {id}, volume {name}, {stored} on all disks"));
     }
     confirm(yes, "volume", &name, "be removed for good")?;
     // By its id: another one of this name may come to the trash meanwhile.
     let done = admin.apply(&PurgeVolume { volume: id, dry_run: false }).await?;
-    match change.output {
-        Output::Json => print_json(&done.json),
-        Output::Table => print_line(&format!("volume {name} is gone for good; its space comes back step by step")),
-    }
+    print_result(
+        change.output,
+        &done.json,
+        &format!("volume {name} is gone for good; its space comes back step by step"),
+    )
 }

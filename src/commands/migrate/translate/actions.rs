@@ -81,7 +81,6 @@ pub struct Meant {
     pub occasion: Occasion,
 }
 
-/// A statement's `Action` and `NotAction`.
 pub struct Actions<'a> {
     pub named: Vec<&'a str>,
     pub excepted: Vec<&'a str>,

@@ -45,7 +45,6 @@ impl IdentityPolicy {
         self.document.as_ref().is_some_and(|document| document.contains("aws:username"))
     }
 
-    /// What it says about `action`.
     pub fn reach(&self, action: &str) -> Reach {
         self.rules.reach(action)
     }

@@ -10,7 +10,6 @@ use super::terms::{Callers, Reach};
 /// The largest policy that a server stores, for an identity as for a bucket.
 const DOCUMENT_LEN_MAX: usize = 20 << 10;
 
-/// A statement with AWS's meaning.
 #[derive(Clone)]
 pub struct Rule {
     /// Of the statement that it comes from; may be empty.
@@ -23,7 +22,6 @@ pub struct Rule {
     pub conditions: Conditions,
 }
 
-/// The statements of one policy.
 #[derive(Default)]
 pub struct Rules(Vec<Rule>);
 

@@ -15,7 +15,6 @@ pub enum Callers {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Reach {
     Absent,
-    /// Allowed only under a condition.
     Conditional,
     /// Allowed on some resource.
     Granted,
