@@ -63,19 +63,10 @@ const LOCAL: &str = "local";
 pub enum BenchDiskError {
     /// The directory is absent: name one on the disk to be measured.
     #[error("{} is not a directory", path.display())]
-    NotADirectory {
-        /// What was named.
-        path: PathBuf,
-    },
+    NotADirectory { path: PathBuf },
     /// Not enough room for the scratch files: free some.
     #[error("{} has {} free, {} are needed", path.display(), format_size(*available), format_size(*needed))]
-    NoRoom {
-        path: PathBuf,
-        /// Bytes free.
-        available: u64,
-        /// Bytes needed.
-        needed: u64,
-    },
+    NoRoom { path: PathBuf, available: u64, needed: u64 },
     /// The disk failed under the measurement.
     #[error("the disk could not be measured")]
     Disk(#[from] DiskError),
@@ -100,7 +91,6 @@ pub enum BenchDiskError {
     },
 }
 
-/// One line of the result.
 struct Figure {
     name: &'static str,
     /// Operations a second; 0 for the coders.

@@ -28,13 +28,11 @@ pub struct Rate {
     pub operation: &'static str,
     /// Threads that made them.
     pub threads: u32,
-    /// The unit of `value`.
     pub unit: &'static str,
     /// More is better.
     pub value: f64,
 }
 
-/// The extent of a measurement.
 pub struct FileBench<'a> {
     /// Files in each measurement of small operations.
     pub files: u32,
@@ -60,7 +58,6 @@ pub fn measure_fuse(place: &Path, args: &FileBench<'_>) -> io::Result<Vec<Rate>>
     child.wait().and(rates)
 }
 
-/// Measures the file system of `dir`.
 pub fn measure(dir: &Path, args: &FileBench<'_>) -> io::Result<Vec<Rate>> {
     let mut rates = Vec::new();
     for (round, &threads) in args.threads.iter().enumerate() {

@@ -10,7 +10,6 @@ use platform::net::Stream;
 use s3_client::signer::{Signer, Unsigned, joined};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-/// Bytes read at a time.
 const BUFFER_LEN: usize = 64 << 10;
 
 /// One connection, kept alive.
@@ -22,9 +21,7 @@ pub struct LeanHttp {
 
 /// A response, its body read to the end.
 pub struct ResponseSummary {
-    /// HTTP status.
     pub status: u16,
-    /// Bytes of its body.
     pub len: u64,
 }
 

@@ -6,7 +6,6 @@ use platform::Platform;
 use platform::net::Stream;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-/// Bytes read at a time.
 const BUFFER_LEN: usize = 1 << 20;
 const REQUEST_MAGIC: u32 = 0x2560_9513;
 const REPLY_MAGIC: u32 = 0x6744_6698;
@@ -29,7 +28,6 @@ fn bad(text: impl Into<String>) -> LeanNbdError {
     LeanNbdError(text.into())
 }
 
-/// A connection to one export.
 pub struct LeanNbd {
     stream: Stream,
     out: Vec<u8>,

@@ -19,6 +19,5 @@ pub enum BenchError {
     Usage(&'static str),
     /// The server did not serve the load.
     Failed(String),
-    /// What failed, and its cause.
     Caused(&'static str, Box<dyn std::error::Error>),
 }

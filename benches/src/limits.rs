@@ -17,11 +17,9 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::lean_http::LeanHttp;
 
-/// Bytes of the file that is read from.
 const READ_FILE_LEN: usize = 128 << 20;
 /// Bytes of each file that copies are written to.
 const COPY_LEN: u64 = 8 << 20;
-/// Time of one measurement.
 const WINDOW: Duration = Duration::from_millis(500);
 
 /// Measures the limits of `concurrency` requests of `size` bytes. `disk` is a directory on the disk

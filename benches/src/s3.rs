@@ -46,7 +46,6 @@ pub enum BenchOperation {
     List,
 }
 
-/// One measurement.
 pub struct S3Bench<'a> {
     /// HOST:PORT of the server, which speaks plain HTTP.
     pub addr: &'a str,
@@ -56,13 +55,9 @@ pub struct S3Bench<'a> {
     pub bucket: &'a str,
     /// A directory on the server's disk, where the machine's limits are measured.
     pub disk: &'a Path,
-    /// What to measure.
     pub op: BenchOperation,
-    /// Bytes of an object.
     pub size: u64,
-    /// Requests in flight.
     pub concurrency: u32,
-    /// How long the load lasts.
     pub secs: u64,
     /// Each object is read once.
     pub cold: bool,
@@ -70,7 +65,6 @@ pub struct S3Bench<'a> {
     pub objects: Option<u64>,
 }
 
-/// What all workers share.
 struct Load {
     platform: Platform,
     addr: String,
@@ -90,7 +84,6 @@ impl Load {
         self.cold.as_ref().is_some_and(|read| read.get() >= self.objects)
     }
 
-    /// The object to read next.
     fn next_object(&self) -> u64 {
         match &self.cold {
             Some(read) => read.replace(read.get() + 1),

@@ -42,12 +42,10 @@ pub enum VolumeOperation {
 }
 
 impl VolumeOperation {
-    /// Whether it changes the volume.
     pub fn is_write(self) -> bool {
         !matches!(self, VolumeOperation::Read | VolumeOperation::SeqRead)
     }
 
-    /// Its name in reports.
     pub fn name(self) -> &'static str {
         match self {
             VolumeOperation::Write => "write",
@@ -59,11 +57,8 @@ impl VolumeOperation {
     }
 }
 
-/// The volume that is measured.
 pub struct VolumeBench<'a> {
-    /// Where NBD is served.
     pub nbd: &'a str,
-    /// The export.
     pub name: &'a str,
     /// Bytes of it that are used.
     pub volume_size: u64,
@@ -73,14 +68,10 @@ pub struct VolumeBench<'a> {
     pub secs: u64,
 }
 
-/// One measurement.
 #[derive(Clone, Copy)]
 pub struct Workload {
-    /// The kind of request.
     pub op: VolumeOperation,
-    /// Bytes of a request.
     pub size: u64,
-    /// Requests in flight.
     pub depth: u32,
 }
 
@@ -168,7 +159,6 @@ impl Figures {
     }
 }
 
-/// One connection's load.
 struct Load {
     platform: Platform,
     step: Workload,

@@ -18,13 +18,11 @@ pub struct Run {
 pub enum Fault {
     /// The bytes cannot be read or written.
     Io,
-    /// The request makes no sense.
     Invalid,
     /// Beyond the end, or the pool is full.
     NoSpace,
     /// The device is gone for this client.
     Shutdown,
-    /// It can only be read.
     ReadOnly,
 }
 
@@ -62,9 +60,7 @@ pub type DeviceFuture<'a, T> = LocalBoxFuture<'a, Result<T, VolumeError>>;
 /// A block device. Every change is durable when it is answered, so a flush only checks that this process still owns the
 /// device.
 pub trait Device {
-    /// Bytes.
     fn size(&self) -> u64;
-    /// Whether changes are refused.
     fn is_read_only(&self) -> bool {
         false
     }
@@ -101,7 +97,6 @@ pub(crate) fn stored(pieces: &[MappedRange]) -> ScannedRanges {
     (stored.collect(), pieces.last().map_or(0, |piece| piece.start + piece.len))
 }
 
-/// The changed ranges of a comparison.
 pub(crate) fn changed(changes: &[Change]) -> ScannedRanges {
     let changed = changes.iter().filter(|one| one.is_changed).map(|one| (one.start, one.start + one.len));
     (changed.collect(), changes.last().map_or(0, |one| one.start + one.len))

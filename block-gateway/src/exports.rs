@@ -10,7 +10,6 @@ use platform::reactor::remote::Remote;
 
 use crate::device::{Device, DeviceFuture};
 
-/// A device that was opened.
 pub struct Export {
     pub device: Rc<dyn Device>,
     /// Keeps it attached until it is dropped.
@@ -36,7 +35,6 @@ pub struct RemoteExport {
 
 /// Devices by name. Names are untrusted input; an unknown one is an error.
 pub trait Exports {
-    /// The names of all volumes.
     fn names(&self) -> DeviceFuture<'_, Vec<String>>;
     /// The size of a volume or snapshot that need not be attached.
     fn size_of<'a>(&'a self, name: &'a str) -> DeviceFuture<'a, u64>;

@@ -13,7 +13,6 @@ const EDGES: [u64; 14] =
 const DEPTH_MAX: usize = 4;
 
 impl Input {
-    /// The case of `seed`.
     pub fn new(seed: u64) -> Input {
         Input { state: seed }
     }
@@ -34,7 +33,6 @@ impl Input {
         (self.any() % n as u64) as usize
     }
 
-    /// True once in `n` times.
     pub fn once_in(&mut self, n: usize) -> bool {
         self.below(n) == 0
     }
@@ -61,7 +59,6 @@ impl Input {
         bytes
     }
 
-    /// Up to `len_max` random bytes.
     pub fn bytes(&mut self, len_max: usize) -> Vec<u8> {
         let len = self.below(len_max + 1);
         self.exactly(len)

@@ -9,12 +9,10 @@ use crate::input::Input;
 /// Cases between two looks at the clock.
 const BATCH: u64 = 16;
 
-/// A named fuzzer.
 #[derive(Clone, Copy)]
 pub struct FuzzTarget {
     /// What `--target` takes.
     pub name: &'static str,
-    /// A one-line description.
     pub about: &'static str,
     /// One case. Panics if a promise is broken.
     pub run: fn(&mut Input),

@@ -122,7 +122,6 @@ pub struct NotifyTarget {
 #[derive(Clone, Copy, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum NotifyFormat {
-    /// As AWS sends it.
     #[default]
     Aws,
     /// As MinIO sends it, with the object's content type and user metadata.

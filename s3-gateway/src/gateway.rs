@@ -52,7 +52,6 @@ pub struct Gateway {
     pub stop: Stop,
     /// The readiness that health checks report.
     pub is_ready: Shared<bool>,
-    /// The text of `x-amz-id-2`.
     pub host_id: String,
     request_prefix: u64,
     request_count: Cell<u64>,

@@ -18,7 +18,6 @@ use thiserror::Error;
 /// Bytes of the beginning of a file that [`detect`] and [`qcow2::Reader::open`] look at.
 pub const HEAD_LEN: usize = 112;
 
-/// The format of an image file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Format {
     /// Byte for byte.
@@ -56,21 +55,15 @@ pub fn foreign(head: &[u8]) -> Option<&'static str> {
     kinds.iter().find(|(at, mark, _)| is_it(*at, mark)).map(|(_, _, kind)| *kind)
 }
 
-/// Bytes of a file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Span {
-    /// First byte in the file.
     pub offset: u64,
-    /// Bytes.
     pub len: u64,
 }
 
-/// Bytes to write to a file.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct FileWrite {
-    /// First byte in the file.
     pub offset: u64,
-    /// What to write there.
     pub bytes: Bytes,
 }
 
@@ -90,7 +83,6 @@ pub struct Extent {
     pub start: u64,
     /// Bytes of the disk, at least 1.
     pub len: u64,
-    /// Where they are.
     pub kind: Kind,
 }
 
@@ -128,28 +120,13 @@ pub enum ImageError {
     Corrupt,
     /// Nothing can be relied on.
     #[error("the qcow2 image is damaged: {what} is {value:#x}")]
-    Damaged {
-        /// A field or an entry.
-        what: &'static str,
-        /// What it says.
-        value: u64,
-    },
+    Damaged { what: &'static str, value: u64 },
     /// The file is truncated, or shorter than the caller said.
     #[error("the image ends too early: {have} bytes of {need}")]
-    Short {
-        /// Bytes given.
-        have: u64,
-        /// Bytes needed.
-        need: u64,
-    },
+    Short { have: u64, need: u64 },
     /// Export it as another format.
     #[error("a disk of {size} bytes does not fit a qcow2 image, at most {max} do")]
-    TooLarge {
-        /// Bytes of the disk.
-        size: u64,
-        /// Bytes that fit.
-        max: u64,
-    },
+    TooLarge { size: u64, max: u64 },
 }
 
 #[cfg(test)]

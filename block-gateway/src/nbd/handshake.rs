@@ -20,7 +20,6 @@ const SNAPSHOTS_MAX: usize = 64;
 /// Longer options are not even skipped.
 const SKIP_MAX: u32 = 32 << 20;
 
-/// What was agreed on.
 pub(super) struct Agreed {
     pub export: Opened,
     pub terms: Terms,
@@ -398,7 +397,6 @@ fn text_of(data: &[u8]) -> String {
     text
 }
 
-/// Snapshots are read-only.
 fn is_read_only(name: &str) -> bool {
     name.contains('@')
 }

@@ -16,7 +16,6 @@ use super::{handshake, transmission};
 use crate::exports::{Exports, Opened};
 use crate::registries::Registries;
 
-/// Timeout of the handshake.
 const HANDSHAKE: Duration = Duration::from_secs(60);
 
 /// The most connections, if file descriptors allow. Bounded because each may fill its buffers.

@@ -75,7 +75,6 @@ struct Changes {
     drain_guard: RefCell<Option<Box<dyn Any>>>,
 }
 
-/// One of them.
 struct InFlightChange(Rc<Changes>);
 
 impl InFlightChange {

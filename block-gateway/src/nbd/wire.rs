@@ -28,7 +28,6 @@ pub mod option {
     pub const EXTENDED_HEADERS: u32 = 11;
 }
 
-/// Answers to options.
 pub mod rep {
     pub const ACK: u32 = 1;
     pub const SERVER: u32 = 2;
@@ -96,7 +95,6 @@ pub mod chunk {
     pub const ERROR: u16 = 0x8001;
 }
 
-/// Errors of the protocol.
 pub mod errno {
     pub const EPERM: u32 = 1;
     pub const EIO: u32 = 5;
@@ -124,24 +122,20 @@ const STRUCTURED_REPLY: u32 = 0x668e_33ef;
 const EXTENDED_REPLY: u32 = 0x6e8a_278c;
 const DONE: u16 = 1;
 
-/// How a connection's headers look.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, PartialOrd)]
 pub enum Headers {
     /// Simple replies, as in the original protocol.
     Simple,
     Structured,
-    /// 64-bit lengths.
     Extended,
 }
 
 impl Headers {
-    /// Bytes of a request's header.
     pub fn request_len(self) -> usize {
         if self == Headers::Extended { 32 } else { 28 }
     }
 }
 
-/// A request as it came.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Request {
     pub flags: u16,
@@ -210,7 +204,6 @@ pub fn parse_contexts(data: &[u8]) -> Option<(String, Vec<String>)> {
     (at == data.len()).then_some((name, queries))
 }
 
-/// The answer to an option.
 pub fn option_reply(option: u32, kind: u32, data: &[u8]) -> Vec<u8> {
     let mut out = Vec::with_capacity(20 + data.len());
     out.extend_from_slice(&OPTION_REPLY.to_be_bytes());
@@ -221,7 +214,6 @@ pub fn option_reply(option: u32, kind: u32, data: &[u8]) -> Vec<u8> {
     out
 }
 
-/// A reply without structure.
 pub fn simple_reply(cookie: u64, error: u32) -> Vec<u8> {
     let mut out = Vec::with_capacity(16);
     out.extend_from_slice(&SIMPLE_REPLY.to_be_bytes());

@@ -13,18 +13,15 @@ const STEPS_MAX: u32 = 1024;
 /// A run of guest memory; never empty.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Segment {
-    /// Guest address.
     pub address: u64,
     /// Bytes.
     pub len: u32,
 }
 
-/// A request's memory.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Chain {
     /// The descriptor that it begins with.
     pub head: u16,
-    /// The device-readable segments.
     pub readable: Vec<Segment>,
     /// What the device fills; the last byte is the status.
     pub writable: Vec<Segment>,
@@ -132,7 +129,6 @@ impl Chain {
         last.address.checked_add(u64::from(last.len) - 1)
     }
 
-    /// Device-readable bytes.
     pub fn readable_len(&self) -> u64 {
         self.readable.iter().map(|segment| u64::from(segment.len)).sum()
     }

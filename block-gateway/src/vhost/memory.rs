@@ -56,7 +56,6 @@ pub fn holds(file: &File, offset: u64, len: u64) -> io::Result<()> {
 }
 
 impl Memory {
-    /// How many regions there are.
     pub fn count(&self) -> usize {
         self.mappings.len()
     }
@@ -95,7 +94,6 @@ impl Memory {
         })
     }
 
-    /// Fills `out`.
     pub fn read(&self, address: u64, out: &mut [u8]) -> Result<(), NotShared> {
         let len = out.len();
         self.regions.read_slice(out, GuestAddress(address)).map_err(|_| NotShared { address, len })

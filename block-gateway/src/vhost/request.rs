@@ -55,7 +55,6 @@ pub struct Pending {
     is_answered: bool,
 }
 
-/// A request on its way to the device.
 pub struct Request {
     pub command: Command,
     pub pending: Pending,
@@ -69,7 +68,6 @@ impl Pending {
         Pending { ring: Arc::clone(ring), chain, shared: Arc::clone(shared), charged, is_answered: false }
     }
 
-    /// Answers with bytes.
     pub fn answer(mut self, status: u8, data: &[u8]) {
         self.is_answered = true;
         self.ring.answer(&self.chain, status, data);

@@ -38,7 +38,6 @@ enum Phase {
     Running,
     /// What the driver wrote makes no sense: it has to reset the device.
     Broken,
-    /// The frontend has gone.
     Closed,
 }
 
@@ -61,7 +60,6 @@ struct RingState {
     count: usize,
 }
 
-/// One queue of a session.
 pub struct Ring {
     index: usize,
     state: Mutex<RingState>,
@@ -111,7 +109,6 @@ impl Ring {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Replaces the guest memory map.
     pub fn set_memory(&self, memory: &Arc<Memory>) {
         self.lock().memory = Arc::clone(memory);
     }
@@ -157,7 +154,6 @@ impl Ring {
         self.lock().error = error;
     }
 
-    /// Whether requests may be taken.
     pub fn set_enabled(&self, is_enabled: bool) {
         self.lock().is_enabled = is_enabled;
     }

@@ -52,7 +52,6 @@ impl Session {
         }
     }
 
-    /// A ring was kicked.
     pub fn heard(&mut self, index: usize) {
         let Some(Some(kick)) = self.kicks.get_mut(index) else { return };
         match kick.read(&mut [0; 8]) {

@@ -13,7 +13,6 @@ const UNKNOWN: u64 = u64::MAX;
 /// Numbers and flags, and a way to wake the session's thread.
 pub struct Shared {
     wake: EventFd,
-    /// Bytes of the device.
     size: AtomicU64,
     /// The size that the frontend knows.
     reported: AtomicU64,

@@ -49,7 +49,6 @@ pub const SECTOR: u64 = 512;
 pub const HEADER_LEN: usize = 16;
 /// Bytes of a range to be cleared: sector, sectors, flags.
 pub const RANGE_LEN: usize = 16;
-/// Bytes of a device's name.
 pub const ID_LEN: usize = 20;
 /// Bytes of a descriptor: address, length, flags, next.
 pub const DESCRIPTOR_LEN: usize = 16;
@@ -63,7 +62,6 @@ pub const CLEAR_RANGES_MAX: u32 = 16;
 /// The preferred block size, in sectors.
 const BEST_SECTORS: u32 = 8;
 
-/// Bytes of the configuration space.
 pub const CONFIG_LEN: usize = 60;
 
 /// The configuration space of a device of `size` bytes, little-endian:

@@ -31,7 +31,6 @@ const PAUSE_MS: i32 = 100;
 const WAKE: u64 = u64::MAX;
 const CONNECTION: u64 = u64::MAX - 1;
 
-/// What the thread owns.
 pub struct SessionThread {
     pub listener: LocalListener,
     pub shared: Arc<Shared>,

@@ -26,7 +26,6 @@ impl Process {
         Process { pid: request.pid(), uid: request.uid().unwrap_or(NOBODY), gid: request.gid().unwrap_or(NOBODY) }
     }
 
-    /// What the request itself tells.
     pub fn caller(self) -> Caller {
         Caller { uid: self.uid, gid: self.gid, ..Caller::default() }
     }

@@ -14,7 +14,6 @@ use tokio::sync::mpsc;
 use super::requests::{Job, Requests, Root};
 use super::service::Service;
 
-/// What is mounted where, and how.
 #[derive(Clone, Default, Debug)]
 pub struct Options {
     /// What `mount` and `df` show as the source.
@@ -28,9 +27,7 @@ pub struct Options {
     /// Every write is committed before it returns.
     pub sync: bool,
     pub no_exec: bool,
-    /// Set-uid bits take effect.
     pub suid: bool,
-    /// Device nodes can be opened.
     pub dev: bool,
 }
 

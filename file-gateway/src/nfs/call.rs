@@ -24,7 +24,6 @@ pub struct Call {
     pub arguments: Bytes,
 }
 
-/// What a call asks for.
 #[derive(Debug)]
 pub enum Procedure {
     /// NULL, and UMNT and UMNTALL, since no list of clients is kept.

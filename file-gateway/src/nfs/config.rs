@@ -3,14 +3,12 @@
 use std::net::IpAddr;
 use std::str::FromStr;
 
-/// The settings of the gateway.
 #[derive(Clone, Debug)]
 pub struct Config {
     /// The networks whose clients are served; empty = loopback only.
     pub allowed: Vec<Network>,
     /// User and group 0 are treated as 65534.
     pub squashes_root: bool,
-    /// Connections at once.
     pub connections_max: usize,
 }
 

@@ -16,7 +16,6 @@ use crypto::mac::FrameMac;
 const VERSION: u32 = 1;
 const SIGNED_LEN: usize = 20;
 
-/// What a handle names.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct FileId {
     pub bucket: u64,
@@ -27,7 +26,6 @@ pub struct FileId {
 pub struct HandleKey(FrameMac);
 
 impl HandleKey {
-    /// Derives the key.
     pub fn new(cluster_secret: &[u8]) -> HandleKey {
         HandleKey(FrameMac::new(&hmac_sha256(cluster_secret, &[b"bixi nfs handle"])))
     }

@@ -25,7 +25,6 @@ pub(super) struct CallKey {
     pub xid: u32,
     pub procedure: u32,
     pub uid: u32,
-    /// See [`digest`].
     pub digest: [u8; 32],
 }
 

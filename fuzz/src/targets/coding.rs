@@ -7,7 +7,6 @@ use types::checksum::{Crc, CrcKind, combine, crc32, crc64};
 
 use crate::input::Input;
 
-/// Reed-Solomon.
 pub fn erasure(input: &mut Input) {
     let data_count = 1 + input.below(SHARDS_MAX);
     let parity_count = input.below(SHARDS_MAX - data_count + 1);

@@ -9,7 +9,6 @@ use crate::input::Input;
 /// Bytes of a table that the reader may ask for at once.
 const READ_MAX: u64 = 64 << 10;
 
-/// qcow2 images.
 pub fn image(input: &mut Input) {
     if input.once_in(16) { written(input) } else { made_up(input) }
 }

@@ -306,7 +306,6 @@ fn request(input: &mut Input, script: &mut Script, cookie: u64) {
     script.sent.insert(cookie, (command, len));
 }
 
-/// Takes bytes from the front.
 struct Taken<'a>(&'a [u8]);
 
 impl<'a> Taken<'a> {

@@ -12,7 +12,6 @@ use types::checksum::crc64;
 
 use crate::input::Input;
 
-/// Pages of a case.
 const PAGES: u64 = 4;
 
 pub fn journal(input: &mut Input) {

@@ -31,7 +31,6 @@ pub const AUTHORITY_FILE: &str = "authority.json";
 pub const RELOAD_PERIOD: Duration = Duration::from_secs(5);
 
 const DAY: u64 = 86_400;
-/// The lifetime of an authority.
 pub const AUTHORITY_DAYS: u64 = 3_650;
 /// The lifetime of a process's certificate.
 pub const NODE_DAYS: u64 = 365;

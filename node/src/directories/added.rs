@@ -12,7 +12,6 @@ use crate::NodeError;
 /// The name of the list in each directory.
 pub const FILE: &str = "directories";
 
-/// The file `directories`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct DirectoryList {

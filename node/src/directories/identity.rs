@@ -22,7 +22,6 @@ pub const SLOT: u64 = 4 << 20;
 
 /// The file that names a directory's cluster and store.
 pub const IDENTITY: &str = "identity";
-/// The file with the [`Members`].
 pub const MEMBERS: &str = "members";
 /// How often a locked directory is tried again, and the pause between.
 const LOCK_TRIES: u32 = 20;
@@ -31,7 +30,6 @@ const LOCK_PAUSE: Duration = Duration::from_millis(50);
 /// replica from a wiped one, which must not vote again under its old id.
 const FOUNDING: &str = "founding";
 
-/// The file `members`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Members {
@@ -42,21 +40,18 @@ pub struct Members {
 }
 
 impl Members {
-    /// The founders by Raft id.
     pub fn founders(&self) -> BTreeMap<u64, String> {
         let parsed =
             self.founders.iter().filter_map(|(id, address)| Some((u64::from_str_radix(id, 16).ok()?, address.clone())));
         parsed.collect()
     }
 
-    /// The inverse of [`Members::founders`].
     pub fn of(founders: &BTreeMap<u64, String>) -> Members {
         let founders = founders.iter().map(|(id, address)| (format!("{id:016x}"), address.clone()));
         Members { version: 1, founders: founders.collect() }
     }
 }
 
-/// An open data directory with its identity.
 #[derive(Clone)]
 pub struct DataDir {
     /// The directory, locked by this process.
@@ -244,7 +239,6 @@ pub fn fresh(
     }
 }
 
-/// Durably raises the feature level in the directory's identity.
 pub async fn raised(mut data_dir: DataDir, feature_level: u64) -> Result<DataDir, NodeError> {
     if let Some(own) = data_dir.identity.clone().filter(|own| own.feature_level < feature_level) {
         write_identity(&mut data_dir, Identity { feature_level, ..own }).await?;

@@ -11,7 +11,6 @@ use crate::NodeError;
 /// The file with a node's name and address.
 pub const NODE_FILE: &str = "node.json";
 
-/// The file `node.json`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct NodeFile {

@@ -23,7 +23,6 @@ use proto::level;
 use super::identity::DataDir;
 use crate::NodeError;
 
-/// The file in a directory.
 pub const FILE: &str = "root-key";
 
 /// The most bytes read from a key file; more than a valid one has.

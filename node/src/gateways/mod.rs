@@ -34,7 +34,6 @@ use super::NodeError;
 use crate::resources::descriptors::{self, Connections};
 use crate::resources::memory;
 
-/// The chunk layer of a process.
 #[derive(Clone)]
 pub struct ChunkLayer {
     pub shards: Shards,

@@ -36,7 +36,6 @@ pub async fn ask_group(meta: &MetaClient, known: &BTreeSet<String>) -> Result<Lo
 
 /// Gives the metadata client the group's addresses during startup, when the node may know no replica that can lead.
 pub struct GroupDiscovery {
-    /// The client to update.
     pub meta: MetaClient,
     pub replicas: Replicas,
     /// Addresses of other nodes.

@@ -31,13 +31,10 @@ use crate::stores::registration::{DiskLocation, RegisteredDisks};
 
 /// What a process needs to open one more directory.
 pub struct DirectoryContext {
-    /// Clock, tasks, network and disks.
     pub platform: Platform,
     pub stores: Stores,
-    /// The registration of its disks.
     pub registered_disks: RegisteredDisks,
     pub meta: MetaClient,
-    /// Its name and addresses.
     pub naming: Naming,
     /// The failure domain of all disks; `None` gives each disk its own.
     pub domain: Option<String>,
@@ -53,7 +50,6 @@ struct SharedDirectories {
     members: Members,
     bases: Vec<Disk>,
     added: RefCell<DirectoryList>,
-    /// All that are served.
     data_dirs: RefCell<Vec<DataDir>>,
     /// Serializes changes, which would otherwise overwrite each other.
     changing: tokio::sync::Mutex<()>,

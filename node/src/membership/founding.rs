@@ -36,7 +36,6 @@ pub struct NodeOptions {
     pub internal: String,
     /// Zone and rack, empty = none.
     pub zone: String,
-    /// See `zone`.
     pub rack: String,
 }
 

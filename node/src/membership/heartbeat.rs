@@ -10,7 +10,6 @@ use crate::stores::registration::RegisteredDisks;
 
 const PERIOD: Duration = Duration::from_secs(1);
 
-/// The worker that sends heartbeats.
 pub struct Heartbeat {
     meta: MetaClient,
     disks: RegisteredDisks,

@@ -30,7 +30,6 @@ pub struct ReplicaMembership {
     meta: MetaClient,
     replicas: Replicas,
     directories: Directories,
-    /// This node's `node.json`.
     file: NodeFile,
     /// Addresses of other nodes, from `--contact`.
     contacts: Vec<String>,

@@ -39,7 +39,6 @@ const CLOSE_POLL: Duration = Duration::from_millis(50);
 /// The next change to the local replicas; see [`Replicas::next_step`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum ReplicaAction {
-    /// No change.
     Nothing,
     /// Start a replica in this directory.
     Begin(PathBuf),

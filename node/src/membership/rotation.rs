@@ -52,7 +52,6 @@ struct Rotation {
     is_over: bool,
 }
 
-/// This node's state in a rotation.
 #[derive(Clone, Default)]
 pub struct RotationState {
     current: Rc<RefCell<Option<Rotation>>>,

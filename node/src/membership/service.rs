@@ -65,7 +65,6 @@ pub struct Token {
 }
 
 impl Token {
-    /// One line of text.
     pub fn text(&self) -> Result<String, NodeError> {
         let json = serde_json::to_vec(self).map_err(|error| NodeError::new(error.to_string()))?;
         Ok(format!("{TOKEN_PREFIX}{}", URL_SAFE_NO_PAD.encode(json)))
@@ -170,27 +169,21 @@ fn secret_of(digits: &str) -> Option<[u8; 32]> {
     Some(secret)
 }
 
-/// What a node serves to the others.
 #[derive(Clone)]
 pub struct NodeService {
-    /// Clock, tasks, network and disks.
     pub platform: Platform,
     /// Its directories: each has its certificates and the cluster's authority.
     pub directories: Directories,
     pub tls: MutualTls,
-    /// Its `node.json`.
     pub file: NodeFile,
-    /// The cluster and its secret.
     pub cluster: (ClusterId, [u8; 32]),
     pub meta: MetaClient,
     pub replicas: Replicas,
     pub stores: Handler,
     pub root_key: RootKeySource,
-    /// Its state in a rotation of the authority.
     pub exchange: RotationState,
 }
 
-/// The root key of a process.
 #[derive(Clone)]
 pub struct RootKeySource {
     /// The key, once there is one.

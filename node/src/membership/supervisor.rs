@@ -72,7 +72,6 @@ pub struct OpenedState {
 pub struct ReplicaSettings {
     /// Where their state lies.
     pub engine: Rc<dyn StateEngine>,
-    /// Their timeouts and periods.
     pub times: ServerTimes,
     /// The highest feature level that they know.
     pub level: u64,
@@ -104,12 +103,10 @@ impl ReplicaSettings {
 /// What a replica is started with, each time.
 pub struct ReplicaSpec {
     pub platform: Platform,
-    /// RPC to the other replicas.
     pub peers: Peers,
     pub data_dir: DataDir,
     /// Its display name.
     pub name: String,
-    /// Where it is reached.
     pub address: String,
     pub group: Group,
     /// The root key, which unwraps the keys of volumes.
@@ -276,7 +273,6 @@ const LEVEL_PERIOD: Duration = Duration::from_secs(2);
 
 /// The worker that copies the cluster's feature level from a replica's state to the directory's identity.
 pub struct FeatureLevelSync {
-    /// The replica's directory.
     pub data_dir: DataDir,
     pub replica: SupervisedReplica,
 }

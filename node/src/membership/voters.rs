@@ -25,7 +25,6 @@ const RANK_DELAY: Duration = Duration::from_secs(15);
 pub struct Node {
     /// HOST:PORT.
     pub address: String,
-    /// It answers.
     pub alive: bool,
     /// Its disks that are in use and not draining. After a long silence they count as lost.
     pub disks: usize,
@@ -44,12 +43,10 @@ impl Node {
     }
 }
 
-/// What all nodes know.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct ClusterFacts {
     /// Raft id to address of those that belong to the group.
     pub group: BTreeMap<u64, String>,
-    /// Those of them that vote.
     pub voters: BTreeSet<u64>,
     /// Members whose disk is gone permanently.
     pub gone: BTreeSet<u64>,
@@ -57,7 +54,6 @@ pub struct ClusterFacts {
     pub nodes: Vec<Node>,
 }
 
-/// What a node is to do.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum MembershipAction {
     /// All is well, or it is for others to act.

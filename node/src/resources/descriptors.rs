@@ -8,13 +8,9 @@ const CONNECTIONS_MIN: usize = 8;
 /// The connection limit of each listener.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Connections {
-    /// S3.
     pub s3: usize,
-    /// The admin API.
     pub admin: usize,
-    /// Volumes over NBD.
     pub nbd: usize,
-    /// Trees over NFS.
     pub nfs: usize,
 }
 

@@ -3,7 +3,6 @@
 //! The limit is the machine's memory, or less if the process lives in a control group with a limit. The shares leave
 //! half for the state of the metaserver, indexes and untracked allocations.
 
-/// Shares of the limit.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Shares {
     /// Bytes of chunks kept for hot reads.
@@ -26,7 +25,6 @@ const MIB: u64 = 1 << 20;
 /// Bytes of a connection's buffers: the request head, raw and parsed.
 const CONNECTION: u64 = 256 << 10;
 
-/// What this process sets aside.
 pub fn shares() -> Shares {
     let limit = limit(&read("/proc/meminfo"), &read("/proc/self/cgroup"), &|path| read(path));
     Shares {

@@ -51,7 +51,6 @@ pub struct LocalNode {
     pub given_count: usize,
     /// A name for each directory, used in failure domains and replica names.
     pub names: Vec<String>,
-    /// The list of added directories.
     pub added: DirectoryList,
     /// The founding replicas, Raft id to address; empty on a node that joined later.
     pub founders: BTreeMap<u64, String>,
@@ -59,9 +58,7 @@ pub struct LocalNode {
     pub file: Option<NodeFile>,
     /// Names and addresses of the local parts.
     pub naming: Naming,
-    /// The cluster's id and secret.
     pub cluster: (ClusterId, [u8; 32]),
-    /// The root key.
     pub keyring: Keyring,
     /// RPC to local and remote parts.
     pub peers: Peers,
@@ -71,9 +68,7 @@ pub struct LocalNode {
 pub struct InternalPort {
     /// `--internal-addr`.
     pub listener: Listener,
-    /// Mutual TLS with `certificates`.
     pub tls: MutualTls,
-    /// The node's certificates at startup.
     pub certificates: NodeCertificates,
 }
 

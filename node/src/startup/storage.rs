@@ -55,11 +55,9 @@ pub struct Storage {
 
 /// What a process learns when it registers.
 pub struct Registration {
-    /// The cluster's settings.
     pub cluster: ClusterRow,
     /// The redundancy in force.
     pub policy: Redundancy,
-    /// The number of metadata replicas.
     pub voters: usize,
     /// The cluster has removed this node and refuses all its disks.
     pub is_refused: bool,
@@ -215,7 +213,6 @@ impl Storage {
         move || disks.working(&service)
     }
 
-    /// The issuer of credentials for mounts.
     pub fn mount_issuer(&self) -> MountIssuer {
         match &self.node_service {
             Some(node) => MountIssuer::Node(Box::new(node.clone())),

@@ -16,13 +16,11 @@ use super::NodeError;
 use crate::directories::identity::{DataDir, SLOT};
 use crate::resources::memory;
 
-/// The default of `--scrub-days`.
 pub const SCRUB_DAYS: f64 = 14.0;
 
 /// What the stores of a process are started with.
 #[derive(Clone, Copy)]
 pub struct StoreSettings {
-    /// Sizes of each store.
     pub config: StoreConfig,
     /// Each store reads all its data once within this time; `None` turns the scrub off.
     pub scrub: Option<Duration>,
@@ -54,13 +52,11 @@ pub struct Stores {
 }
 
 impl Stores {
-    /// No store is open yet.
     pub fn new(platform: &Platform, others: &[Reactor], settings: StoreSettings) -> Stores {
         let (platform, service) = (platform.clone(), ChunkService::default());
         Stores { platform, service, others: others.into(), started: Rc::default(), settings }
     }
 
-    /// Where they are served.
     pub fn service(&self) -> &ChunkService {
         &self.service
     }

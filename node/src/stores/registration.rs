@@ -28,12 +28,10 @@ pub struct LocalDisk {
     stale: bool,
 }
 
-/// Where a store is, for the metaserver.
 pub struct DiskLocation<'a> {
     /// Process name.
     pub node: &'a str,
     pub domain: &'a str,
-    /// Where the process is reached.
     pub address: &'a str,
     /// Address of the metaserver replica in the same directory; empty = none.
     pub replica: &'a str,
@@ -85,7 +83,6 @@ impl RegisteredDisks {
         }
     }
 
-    /// Takes a disk's store out.
     pub fn remove(&self, disk: u64) -> Option<LocalDisk> {
         let mut members = self.0.borrow_mut();
         let at = members.iter().position(|member| member.disk == disk)?;

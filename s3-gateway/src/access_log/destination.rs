@@ -7,7 +7,6 @@ use s3_client::xml::schema::require;
 
 use crate::errors::{Code, S3Error, S3Result};
 
-/// Bounds of a BucketLoggingStatus.
 pub const DOCUMENT: Limits = Limits { bytes: 64 << 10, elements: 1024 };
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]

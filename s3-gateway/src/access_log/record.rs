@@ -46,7 +46,6 @@ pub struct LoggedObject {
     pub version: Option<String>,
 }
 
-/// One key of a DeleteObjects.
 pub struct LoggedDeletion {
     pub object: LoggedObject,
     /// Why it was not.

@@ -57,12 +57,10 @@ impl Account {
         self.by_access_key.get(access_key)
     }
 
-    /// Its entities of one kind, by name.
     pub fn all(&self, kind: Kind) -> impl Iterator<Item = &Rc<Entity>> {
         self.by_name.range(kind.row_name("")..).map(|(_, entity)| entity).take_while(move |entity| entity.kind == kind)
     }
 
-    /// Its users, groups and roles.
     pub fn identities(&self) -> impl Iterator<Item = &Rc<Entity>> {
         [Kind::User, Kind::Group, Kind::Role].into_iter().flat_map(|kind| self.all(kind))
     }

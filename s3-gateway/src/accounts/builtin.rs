@@ -6,7 +6,6 @@ use serde_json::json;
 
 use super::entity::{Document, Entity, Kind};
 
-/// How their ARNs begin.
 pub const ARN_PREFIX: &str = "arn:aws:iam::aws:policy/";
 
 /// Each allows its actions on every resource.

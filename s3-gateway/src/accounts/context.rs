@@ -17,7 +17,6 @@ pub struct GlobalContext<'a> {
     pub peer: Peer,
     pub headers: &'a HeaderMap,
     pub region: &'a str,
-    /// Milliseconds since 1970.
     pub now_ms: u64,
 }
 

@@ -60,13 +60,11 @@ pub struct Entity {
     pub arn: String,
     /// Never reused, and kept through renames.
     pub id: String,
-    /// Milliseconds since 1970.
     pub created_ms: u64,
     /// Of a role or policy.
     pub description: Option<String>,
     pub tags: BTreeMap<String, String>,
     pub inline: BTreeMap<String, Document>,
-    /// ARNs of attached managed policies.
     pub attached: BTreeSet<String>,
     pub boundary: Option<String>,
     /// Ids of a user's groups.
@@ -87,7 +85,6 @@ pub struct Entity {
     pub session_max_s: u64,
     /// A policy's versions by number.
     pub versions: BTreeMap<u32, Version>,
-    /// The version in force.
     pub default_version: u32,
     /// The highest number that a version has had.
     pub last_version: u32,
@@ -105,7 +102,6 @@ pub struct Key {
     pub sealed_secret: String,
     /// An inactive key signs nothing.
     pub is_active: bool,
-    /// Milliseconds since 1970.
     pub created_ms: u64,
     /// Limits an imported key as a session policy would.
     pub policy: Option<Document>,
@@ -114,7 +110,6 @@ pub struct Key {
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Version {
     pub document: Document,
-    /// Milliseconds since 1970.
     pub created_ms: u64,
 }
 
@@ -151,7 +146,6 @@ impl Document {
 }
 
 impl Entity {
-    /// The key of its row.
     pub fn row_name(&self) -> String {
         self.kind.row_name(&self.name)
     }

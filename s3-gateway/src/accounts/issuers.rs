@@ -29,7 +29,6 @@ const KEYS_MAX: usize = 100;
 /// Keys with their ids.
 type KeySet = Vec<(String, PublicKey)>;
 
-/// What is known of one issuer.
 #[derive(Default)]
 struct Slot {
     /// The keys of the last fetch that succeeded, and its time.

@@ -20,9 +20,7 @@ pub struct Identity {
     pub is_root: bool,
     /// How policies name it.
     pub caller: Caller,
-    /// What it may do.
     pub policies: CallerPolicies,
-    /// Its user or role.
     pub entity: Option<Rc<Entity>>,
     /// Its session, if the key is temporary.
     pub token: Option<Rc<Token>>,
@@ -32,7 +30,6 @@ pub struct Identity {
 
 /// An identity and the secret that proves it.
 pub struct Credential {
-    /// Whom a right signature proves.
     pub identity: Identity,
     pub secret: Secret<String>,
 }

@@ -22,9 +22,7 @@ pub struct Token {
     /// The keys of the session tags that pass on to the sessions which this one starts.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub transitive_tags: Vec<String>,
-    /// Milliseconds since 1970.
     pub issued_ms: u64,
-    /// Milliseconds since 1970.
     pub expires_ms: u64,
 }
 

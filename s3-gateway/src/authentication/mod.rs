@@ -92,7 +92,6 @@ impl Authenticated {
     }
 }
 
-/// Checks signatures for one region.
 pub struct Verifier {
     region: String,
     keys: SigningKeys,

@@ -20,9 +20,7 @@ const QUERY_NAMES: [&str; 6] =
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum SignatureLocation {
-    /// The `Authorization` header.
     Header,
-    /// A presigned query.
     Query,
 }
 
@@ -39,7 +37,6 @@ pub struct Authorization {
     pub signed_headers: Vec<String>,
     /// The same as it was written.
     pub signed_headers_text: String,
-    /// As given.
     pub signature: String,
     /// `20260131T120000Z`.
     pub amz_date: String,
@@ -99,7 +96,6 @@ fn is_presigned(query: &Query) -> bool {
 }
 
 impl Authorization {
-    /// Checks clock skew and expiry.
     pub fn check_time(&self, now_ms: u64) -> S3Result<()> {
         let early = self.signed_ms > now_ms.saturating_add(SKEW_MAX_MS);
         let Some(expires_s) = self.expires_s else {

@@ -12,7 +12,6 @@ use crate::protocol::{acl_request, headers, lock, tags};
 const PUT: Right = Right::new("s3:PutObject").or_acl(Write);
 /// Storing tags with a new object.
 pub const TAG_NEW: Right = Right::new("s3:PutObjectTagging").or_acl(Write);
-/// Storing tags with a new bucket.
 pub const TAG_NEW_BUCKET: Right = Right::new("s3:TagResource");
 
 /// What a request needs on the bucket or key in its path.

@@ -29,7 +29,6 @@ const OF_CREATION: [&str; 7] = [
 /// Everything that a decision depends on.
 #[derive(Clone, Copy)]
 pub struct PolicyContext<'a> {
-    /// The sender and its connection.
     pub global: GlobalContext<'a>,
     pub mechanism: Option<Mechanism>,
     pub bucket: &'a BucketInfo,

@@ -7,7 +7,6 @@ use policy::context::ConditionKey;
 use proto::lock::DAY_MS;
 use s3_client::dates;
 
-/// The longest event hold.
 const HOLD_DAYS_MAX: u64 = 36_500;
 
 /// An action, and how its resource is judged.
@@ -45,7 +44,6 @@ pub const LIST: Right = Right::new("s3:ListBucket").or_acl(Permission::Read);
 pub struct RequiredPermissions {
     /// All of them are needed.
     pub rights: Vec<Right>,
-    /// None for the bucket itself.
     pub key: Option<String>,
     pub version: Option<String>,
     /// Condition keys whose values the operation takes from its parameters or its body.
@@ -115,8 +113,6 @@ pub struct RequestedLock<'a> {
     pub legal_hold: Option<&'a str>,
     /// `ON` or `OFF`.
     pub event_hold: Option<&'a str>,
-    /// The duration of the event hold.
     pub event_hold_days: Option<&'a str>,
-    /// The same in years.
     pub event_hold_years: Option<&'a str>,
 }

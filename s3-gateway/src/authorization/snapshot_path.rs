@@ -36,7 +36,6 @@ pub fn of_old_version(action: &'static str) -> &'static str {
     OF_OLD_VERSIONS.iter().find(|(current, _)| *current == action).map_or(action, |(_, old)| old)
 }
 
-/// The reverse of [`of_old_version`].
 pub fn of_current_version(action: &'static str) -> &'static str {
     OF_OLD_VERSIONS.iter().find(|(_, old)| *old == action).map_or(action, |(current, _)| current)
 }

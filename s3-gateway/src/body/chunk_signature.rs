@@ -66,7 +66,6 @@ impl ChunkSigning {
         if is_right { Ok(()) } else { Err(signature_mismatch(access_key, to_sign, given, canonical)) }
     }
 
-    /// What is signed, and its signature.
     fn sign(&mut self, algorithm: &str, signed: &str) -> (String, String) {
         let SignedHead { amz_date, scope, .. } = &self.head;
         let to_sign = format!("{algorithm}\n{amz_date}\n{scope}\n{}\n{signed}", self.previous);

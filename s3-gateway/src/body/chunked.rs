@@ -22,23 +22,22 @@ use crate::errors::{Code, S3Error, S3Result};
 
 /// The longest chunk header, in bytes.
 pub const LINE_MAX: usize = 256;
-/// The longest trailer, in bytes.
 pub const TRAILER_MAX: usize = 4_096;
 /// The trailing header that signs the others.
 const SIGNATURE: &str = "x-amz-trailer-signature";
-/// The longest chunk, in bytes.
 const CHUNK_MAX: u64 = 5 << 30;
 
 enum DecoderState {
     /// Inside `size;chunk-signature=...\r\n`.
     Header,
     /// Inside a chunk's bytes.
-    Data { left: u64 },
+    Data {
+        left: u64,
+    },
     /// Expecting the `\r\n` behind them.
     DataEnd,
     /// Inside the trailer's lines or the last `\r\n`.
     Trailer,
-    /// Everything has been read.
     Done,
 }
 

@@ -104,12 +104,10 @@ impl FormReader {
         &self.fields
     }
 
-    /// Whether the file has begun.
     pub fn at_file(&self) -> bool {
         matches!(self.state, FormState::File | FormState::Done)
     }
 
-    /// Whether the file has ended.
     pub fn is_done(&self) -> bool {
         self.state == FormState::Done
     }

@@ -25,7 +25,6 @@ use crate::protocol::checksum::ChecksumKind;
 const LAG_BATCHES: usize = 8;
 /// Batches that one job takes if they are waiting.
 const JOB_BATCHES: usize = 4;
-/// Bytes of a batch.
 pub const JOB_LEN: usize = 256 << 10;
 /// Bodies up to this many bytes are hashed in place.
 const IN_PLACE_MAX: usize = 128 << 10;

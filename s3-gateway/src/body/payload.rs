@@ -23,14 +23,12 @@ pub const BODY_MAX: u64 = 5 << 30;
 /// Pieces that are shorter than this on average are joined, in bytes.
 const PIECE_MIN: usize = 4 << 10;
 
-/// How the signature covers the body.
 pub enum SignedPayload {
     /// The signature says nothing about it.
     Unsigned,
     /// Its SHA-256 must be this, in hex as the client wrote it. A presigned request may carry a value that is not a
     /// valid hash.
     Exact(String),
-    /// aws-chunked.
     Chunked {
         /// Each chunk is signed; `None` for unsigned chunks with a trailer.
         signing: Option<ChunkSigning>,

@@ -112,7 +112,6 @@ impl Receiver {
         Ok(())
     }
 
-    /// Checks the whole.
     pub async fn finish(self) -> S3Result<Received> {
         let digests = self.pipeline.finish().await?;
         check_digests(None, None, &self.expected, &digests, hex_encode)?;

@@ -58,7 +58,6 @@ impl ChecksumKind {
         }
     }
 
-    /// Its length in bytes.
     pub fn size(self) -> usize {
         match self {
             ChecksumKind::Crc32 | ChecksumKind::Crc32c => 4,

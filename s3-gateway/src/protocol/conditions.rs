@@ -17,7 +17,6 @@ pub struct ReadConditions {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Verdict {
-    /// Serve it.
     Go,
     /// 304.
     NotModified,

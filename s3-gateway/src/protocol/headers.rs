@@ -217,7 +217,6 @@ pub fn class_name(stored: &str) -> &str {
     if stored.is_empty() { "STANDARD" } else { stored }
 }
 
-/// The stored checksums as headers, with their type.
 pub fn checksum_headers(out: &mut HeaderMap, checksums: &BTreeMap<String, String>, checksum_type: &str) {
     for (kind, value) in checksums {
         if let Some(kind) = ChecksumKind::by_name(kind) {
@@ -237,7 +236,6 @@ pub fn set(out: &mut HeaderMap, name: &str, value: &str) {
     }
 }
 
-/// The conditions of a GET or HEAD.
 pub fn read_conditions(headers: &HeaderMap) -> S3Result<ReadConditions> {
     conditions_named(headers, ["if-match", "if-none-match", "if-modified-since", "if-unmodified-since"])
 }
@@ -286,7 +284,6 @@ pub fn write_conditions(headers: &HeaderMap) -> S3Result<WriteConditions> {
     Ok(WriteConditions { absent, etag, other_etag, size, modified_s: modified_ms.map(|ms| ms / 1000), imported: None })
 }
 
-/// A header as `read` understands it.
 pub fn parsed<T>(headers: &HeaderMap, name: &'static str, read: impl FnOnce(&str) -> Option<T>) -> S3Result<Option<T>> {
     let invalid = |value| invalid_argument(name, value, format!("The value of {name} is not valid."));
     text(headers, name)?.map(|value| read(value.trim()).ok_or_else(|| invalid(value))).transpose()

@@ -10,7 +10,6 @@ use std::ops::Range;
 pub enum Wanted {
     /// No header, or one to be ignored.
     Whole,
-    /// These bytes.
     Part(Range<u64>),
     /// Nothing of it exists: 416.
     Unsatisfiable,

@@ -12,9 +12,7 @@ use crate::errors::{Code, S3Error, S3Result, invalid_argument};
 /// Values by key.
 pub type Tags = BTreeMap<String, String>;
 
-/// Tags of one object or version.
 pub const OBJECT_TAGS_MAX: usize = 10;
-/// Bounds of a Tagging document.
 pub const DOCUMENT: Limits = Limits { bytes: 256 << 10, elements: 4096 };
 /// In UTF-16 units, as S3 counts them.
 const KEY_LEN_MAX: usize = 128;
@@ -52,7 +50,6 @@ pub fn pair(tag: &Element) -> S3Result<(String, String)> {
     Ok((tag.required("Key")?.text.clone(), tag.child_text("Value").unwrap_or("").to_owned()))
 }
 
-/// The tags of a `TagSet` element, at most `max`.
 pub fn of_set(set: &Element, max: usize) -> S3Result<Tags> {
     checked(set.allow(&[], &["Tag"])?.children.iter().map(pair).collect::<S3Result<_>>()?, max)
 }

@@ -156,7 +156,6 @@ pub async fn answer(gateway: Rc<Gateway>, watch: Rc<Watch>, request: Request<Req
     finish(&gateway, reply, request_id, tracked)
 }
 
-/// Adds what every response has.
 fn finish(gateway: &Gateway, reply: Reply, request_id: RequestId, tracked: Tracked) -> Response<OutgoingBody> {
     let mut response = Response::new(OutgoingBody { body: reply.body, tracked });
     *response.status_mut() = reply.status;

@@ -76,10 +76,8 @@ impl Checker {
     ];
 }
 
-/// A promise that was broken.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Violation {
-    /// The checker that found it.
     pub checker: Checker,
     /// Virtual seconds.
     pub at: f64,
@@ -92,7 +90,6 @@ impl fmt::Display for Violation {
     }
 }
 
-/// The result of a seed.
 #[derive(Clone, Debug)]
 pub struct Report {
     pub seed: u64,
@@ -101,7 +98,6 @@ pub struct Report {
     /// Promises that were broken; empty = passed.
     pub violations: Vec<Violation>,
     pub virtual_seconds: f64,
-    /// Client operations.
     pub operations: u64,
     pub faults: u64,
     /// Keys whose history was too hard to judge.

@@ -32,13 +32,11 @@ use crate::shape::{CHUNKS, METAS, Node, Shape};
 pub const CLUSTER: ClusterId = ClusterId(0xb1c1);
 /// The shared secret with which its processes authenticate.
 pub const SECRET: [u8; 32] = [0x5e; 32];
-/// The bucket that clients use.
 pub const BUCKET: &str = "bucket";
 
 /// After there is room again, an operation that began before may still fail for the lack of it.
 const NO_SPACE_GRACE: Duration = Duration::from_secs(20);
 
-/// Addresses of the metaserver replicas.
 pub fn meta_addresses() -> Vec<String> {
     (0..METAS).map(|index| Node::Meta(index).address()).collect()
 }
@@ -77,7 +75,6 @@ struct Alive {
 pub struct Running(Rc<Cluster>);
 
 impl Running {
-    /// One more worker.
     pub fn new(cluster: &Rc<Cluster>) -> Running {
         cluster.workers_running.set(cluster.workers_running.get() + 1);
         Running(cluster.clone())
@@ -90,7 +87,6 @@ impl Drop for Running {
     }
 }
 
-/// The cluster of one seed.
 pub struct Cluster {
     /// The simulated machines, network and clock.
     pub simulation: Simulation,
@@ -100,7 +96,6 @@ pub struct Cluster {
     pub draw: Draw,
     /// What clients saw.
     pub history: History,
-    /// Statistics of the run.
     pub counts: Counts,
     /// Until then, writers may get out-of-space errors.
     lacks_room_until: Cell<Instant>,
@@ -108,7 +103,6 @@ pub struct Cluster {
     pub has_clients: Cell<bool>,
     /// Workers stop after their present operation.
     pub stopping: Cell<bool>,
-    /// Workers that have not stopped.
     pub workers_running: Cell<usize>,
     /// The number of write-once keys allocated.
     pub once_keys: Cell<u32>,
@@ -185,7 +179,6 @@ impl Cluster {
         metas.chain(chunks).chain((0..self.shape.work.clients).map(Node::Client)).collect()
     }
 
-    /// The row with which the cluster is initialised.
     pub fn row(&self) -> ClusterRow {
         ClusterRow {
             cluster: CLUSTER.0,
@@ -339,22 +332,18 @@ impl Cluster {
         self.excused.borrow().contains(&index)
     }
 
-    /// Registers a node's running replica.
     pub fn serves_meta(&self, index: usize, server: MetaServer) {
         self.alive.borrow_mut().metas[index] = Some(server);
     }
 
-    /// Registers a node's running store.
     pub fn serves_store(&self, index: usize, store: Store) {
         self.alive.borrow_mut().stores[index] = Some(store);
     }
 
-    /// Registers a node's running client.
     pub fn serves_objects(&self, index: usize, objects: Objects) {
         self.alive.borrow_mut().objects[index] = Some(objects);
     }
 
-    /// The running replicas.
     pub fn metas(&self) -> Vec<Option<MetaServer>> {
         self.alive.borrow().metas.clone()
     }
@@ -380,7 +369,6 @@ impl Cluster {
         alive.objects.fill_with(|| None);
     }
 
-    /// Records a broken promise.
     pub fn violated(&self, checker: Checker, what: impl Into<String>) {
         let violation = Violation { checker, at: self.seconds(), what: what.into() };
         tracing::error!("VIOLATION: {violation}");
@@ -388,7 +376,6 @@ impl Cluster {
         self.violations.borrow_mut().push(violation);
     }
 
-    /// The promises broken so far.
     pub fn violations(&self) -> Vec<Violation> {
         let reported = self.previous.iter().flat_map(|previous| previous.violations());
         let of_previous = reported.map(|what| Violation { checker: Checker::Replicas, at: self.seconds(), what });

@@ -9,7 +9,6 @@ fn word(value: u64, at: u64) -> u64 {
     mix(value.wrapping_mul(0x9E37_79B9_7F4A_7C15) ^ at)
 }
 
-/// The first `size` bytes of value `value`.
 pub fn content(value: u64, size: usize) -> Bytes {
     let mut buffer = Buffer::stale(size);
     let mut words = buffer.chunks_exact_mut(8);

@@ -11,15 +11,12 @@ pub enum Damage {
     OldLog,
     /// The vote state is an older copy.
     OldVoteState,
-    /// The vote state is gone.
     NoVoteState,
     /// A bit flips in the vote state.
     RottenVoteState,
-    /// Everything is gone.
     Emptied,
     /// Everything but the applied state is gone.
     OnlyState,
-    /// The applied state is gone.
     NoState,
     /// The applied state cannot be read.
     RottenState,

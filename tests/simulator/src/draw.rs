@@ -3,7 +3,6 @@
 use std::cell::Cell;
 use std::time::Duration;
 
-/// A deterministic random stream.
 pub struct Draw {
     state: Cell<u64>,
 }

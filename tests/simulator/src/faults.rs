@@ -37,14 +37,11 @@ use crate::{inspect, moves};
 /// How long other faults pause before and after the loss of a disk.
 const CALM: Duration = Duration::from_secs(5);
 
-/// The faults of one seed.
 pub struct Faults {
     cluster: Rc<Cluster>,
     /// A separate random stream for some kinds of faults, so that they do not change what a seed draws for the others.
     apart: Draw,
-    /// The driver's metadata client.
     meta: MetaClient,
-    /// The driver's object client.
     objects: Objects,
     on: Cell<bool>,
     calm: Cell<bool>,

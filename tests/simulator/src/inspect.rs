@@ -80,12 +80,10 @@ mod prost_row {
     );
 }
 
-/// Chunks by id.
 pub fn chunks(meta: &impl Metadata) -> BTreeMap<u64, ChunkRow> {
     decoded(meta, table::CHUNK)
 }
 
-/// Disks by number.
 pub fn disks(meta: &MetaServer) -> BTreeMap<u64, DiskRow> {
     decoded(meta, table::DISK)
 }
@@ -155,7 +153,6 @@ pub fn others_hold(cluster: &Cluster, index: usize) -> bool {
     })
 }
 
-/// A shard of an open chunk.
 struct OpenShard {
     needed: usize,
     len: u64,

@@ -43,7 +43,6 @@ pub trait Previous {
 pub struct Revision {
     /// The highest feature level that it knows.
     pub level: u64,
-    /// Its program, for a cluster.
     pub program: fn(&Shape, &Simulation) -> Box<dyn Previous>,
 }
 

@@ -33,7 +33,6 @@ const OPERATIONS_PATIENCE: Duration = Duration::from_secs(60);
 /// Steps of the search for an order that explains a key's history.
 const STEPS_MAX: u64 = 300_000;
 
-/// How to run seeds.
 #[derive(Clone, Debug, Default)]
 pub struct Options {
     pub injected: Vec<InjectedBug>,

@@ -15,24 +15,20 @@ use crate::previous::REVISION;
 use crate::uncover::uncover;
 use crate::volume_work::VolumeWork;
 
-/// Metaserver replicas.
 pub const METAS: usize = 3;
 /// Chunkservers, each with one disk.
 pub const CHUNKS: usize = 6;
 /// Zones of a cluster that has any; a metaserver is in each.
 pub const ZONES: usize = METAS;
 
-/// A process of the cluster.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Node {
-    /// A metaserver replica.
     Meta(usize),
     Chunk(usize),
     Client(usize),
 }
 
 impl Node {
-    /// Its name on the network.
     pub fn name(self) -> String {
         match self {
             Node::Meta(index) => format!("m{}", index + 1),
@@ -41,7 +37,6 @@ impl Node {
         }
     }
 
-    /// Where it listens.
     pub fn address(self) -> String {
         format!("{}:7000", self.name())
     }
@@ -54,7 +49,6 @@ pub struct Rates {
     pub crash_chunk: Option<Duration>,
     /// Power cut of one metaserver.
     pub crash_meta: Option<Duration>,
-    /// kill -9 of any process.
     pub kill: Option<Duration>,
     /// A client process dies and another one starts.
     pub crash_client: Option<Duration>,
@@ -72,7 +66,6 @@ pub struct Rates {
     pub read_fails: Option<Duration>,
     /// Writes of a chunk disk fail for a while.
     pub write_fails: Option<Duration>,
-    /// Disks are full for a while.
     pub full_disk: Option<Duration>,
     /// A chunk disk is gone for good: its flushes fail, or it comes back empty.
     pub lose_disk: Option<Duration>,
@@ -100,7 +93,6 @@ pub struct Rates {
     pub finalize: Option<Duration>,
     /// A node of the previous version is upgraded.
     pub upgrade: Option<Duration>,
-    /// The cluster's redundancy is changed.
     pub redundancy: Option<Duration>,
     /// Something in a metaserver's directory is damaged, put back from an older copy, or gone.
     pub meta_damage: Option<Duration>,
@@ -115,7 +107,6 @@ pub struct Rates {
 /// The timing and mix of the workload.
 #[derive(Clone, Debug)]
 pub struct Work {
-    /// Client processes.
     pub clients: usize,
     /// Tasks in each that do one operation after the other.
     pub workers: usize,
@@ -139,7 +130,6 @@ pub struct Work {
     pub mix: [f64; 8],
     /// Weights of sizes: empty, tiny (inline), small (packed), stripes, large.
     pub sizes: [f64; 5],
-    /// The largest size in bytes.
     pub size_max: u64,
     /// Sizes of stripes and more are smaller by this power of two.
     pub size_shift: u32,
@@ -149,23 +139,17 @@ pub struct Work {
 #[derive(Clone, Debug)]
 pub struct Shape {
     pub seed: u64,
-    /// Redundancy of large data.
     pub policy: Redundancy,
-    /// Logical bytes of a chunk.
     pub chunk_capacity: u64,
     /// The feature level that the cluster is founded at.
     pub level: u64,
     /// Nodes that run the previous version until they are upgraded.
     pub older: Vec<Node>,
-    /// Bytes of a cell.
     pub cell_size: u64,
-    /// Partitions of the metadata.
     pub partitions: u32,
     /// Bodies up to this many bytes ride in the command.
     pub inline_max: usize,
-    /// Logical bytes of one append.
     pub append_unit: usize,
-    /// Bytes of the clients' caches.
     pub cache_bytes: usize,
     /// Bytes of a slot of a data file.
     pub slot_size: u64,
@@ -177,9 +161,7 @@ pub struct Shape {
     pub flush_entries: u64,
     /// Entries kept before the flushed index for slow followers.
     pub keep_entries: u64,
-    /// Reactors in each process.
     pub reactors: usize,
-    /// The leader's timeouts.
     pub times: ServerTimes,
     /// Length of the safety phase.
     pub safety: Duration,
@@ -432,7 +414,6 @@ impl Shape {
         }
     }
 
-    /// Gives each process several reactors.
     pub fn have_reactors(&mut self) {
         if self.reactors == 1 {
             self.reactors = Draw::new(self.seed ^ 0x6d61_6e79).between(2, 3) as usize;

@@ -7,14 +7,12 @@ use crypto::suite::Suite;
 
 use crate::draw::Draw;
 
-/// The parameters of one seed.
 #[derive(Clone, Debug)]
 pub struct VolumeWork {
     /// Volumes that are there from the beginning.
     pub volumes: usize,
     /// Client processes that own volumes.
     pub owners: usize,
-    /// Clients of a volume at once.
     pub clients: usize,
     /// Mean pause of a client between requests.
     pub think: Duration,
@@ -24,14 +22,12 @@ pub struct VolumeWork {
     pub force: f64,
     /// Mean pause between two actions of an operator.
     pub operator_pause: Duration,
-    /// The owners' maintenance settings.
     pub pace: MaintenanceConfig,
     /// What the first volume is encrypted by, and the second.
     pub ciphers: [Option<Suite>; 2],
 }
 
 impl VolumeWork {
-    /// What `seed` draws.
     pub fn draw(seed: u64, clients: usize) -> VolumeWork {
         let draw = Draw::new(seed ^ 0x766f_6c75_6d65);
         // A separate stream, so that these draws do not change the others.

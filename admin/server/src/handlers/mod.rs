@@ -55,12 +55,10 @@ use crate::listener::console::Console;
 pub struct AdminParts {
     /// The address on which S3 listens.
     pub s3: String,
-    /// The S3 gateway.
     pub gateway: Rc<Gateway>,
     pub stores: ChunkService,
     /// The service for other nodes; `None` unless this process is a cluster node.
     pub node_service: Option<NodeService>,
-    /// Issues credentials for mounts.
     pub mounts: MountIssuer,
     /// The number of metadata replicas at startup.
     pub metadata_copies: usize,
@@ -72,7 +70,6 @@ pub struct AdminParts {
     pub nbd: Option<NbdEndpoint>,
     /// The address of the NFS listener, if there is one.
     pub nfs: Option<String>,
-    /// The cluster's health and history.
     pub monitor: Rc<Monitor>,
     /// The client stacks of reactors 1 and up.
     pub others: Vec<Remote<ClientStack>>,
@@ -126,7 +123,6 @@ impl AdminParts {
     }
 }
 
-/// The context of one request.
 struct AdminCall {
     parts: Rc<AdminParts>,
     migrations: Rc<MigrationJobs>,

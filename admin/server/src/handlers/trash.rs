@@ -5,7 +5,6 @@ use std::time::Duration;
 use node::NodeError;
 use s3_client::dates;
 
-/// The longest retention.
 const KEEP_DAYS_MAX: f64 = 36_525.0;
 
 /// Converts a retention in days; `None` if it is out of range.
@@ -13,7 +12,6 @@ pub fn keep_time(days: f64) -> Option<Duration> {
     (0.0..=KEEP_DAYS_MAX).contains(&days).then(|| Duration::from_secs_f64(days * 86_400.0))
 }
 
-/// The default of `--trash-days`.
 pub const TRASH_DAYS: f64 = 7.0;
 
 /// The time for which buckets and volumes are kept in the trash.

@@ -24,7 +24,6 @@ use types::redundancy::{BadRedundancy, Redundancy};
 use super::AdminCall;
 use super::errors::{unavailable, volume_error};
 
-/// Chunks in one metadata query.
 const CHUNKS_AT_ONCE: usize = 256;
 
 /// Virtual machines address whole sectors and could not write a partial last one.

@@ -42,7 +42,6 @@ pub struct AdminApi {
 }
 
 impl AdminApi {
-    /// The admin API beside an S3 gateway.
     pub fn new(gateway: Rc<Gateway>, console: Console, dispatch: Dispatch) -> AdminApi {
         AdminApi { gateway, console, dispatch, verifier: Verifier::new(REGION), polls: RecentPolls::default() }
     }

@@ -28,7 +28,6 @@ use super::session::{Session, Sessions};
 /// The longest life of a presigned URL: a week.
 const LINK_MAX_S: u64 = 604_800;
 
-/// The server's side of the console.
 pub struct Console {
     gateway: Rc<Gateway>,
     s3_url: String,

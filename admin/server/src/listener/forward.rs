@@ -21,7 +21,6 @@ use super::session::Sessions;
 
 const PREFIX: &str = "/console/s3";
 
-/// Whether a request is for the gateway.
 pub fn is_request(parts: &Parts) -> bool {
     parts.uri.path().strip_prefix(PREFIX).is_some_and(|rest| rest.starts_with('/'))
 }
@@ -43,7 +42,6 @@ pub async fn admit(sessions: &Sessions, parts: &Parts) -> ApiResult<Parts> {
     Ok(inner)
 }
 
-/// Runs an admitted request.
 pub async fn send(gateway: &Rc<Gateway>, watch: &Rc<Watch>, request: Request<RequestBody>) -> AdminResponse {
     let path = uri::decode_text_path(request.uri().path()).unwrap_or_default();
     let disposition = format!("attachment; filename*=UTF-8''{}", uri::encode(path.rsplit('/').next().unwrap_or("")));

@@ -36,7 +36,6 @@ impl KnownKeys {
         keys
     }
 
-    /// An account's own key.
     pub async fn account_key(&self, parts: &Parts, id: &str) -> Result<Option<AccessKey>, ObjectError> {
         let seen = self.seen.borrow_mut().get(id).cloned();
         self.or_remembered(parts, seen.map(Some), self.look_up(id)).await

@@ -33,7 +33,6 @@ const LIFETIME_S: u64 = 12 * 3_600;
 const SIGN_OUT_WAIT: Duration = Duration::from_secs(5);
 const SIGNED_OUT_MAX: NonZeroUsize = NonZeroUsize::new(16_384).unwrap();
 
-/// Issues and checks sessions.
 pub struct Sessions {
     gateway: Rc<Gateway>,
     keys: Rc<KnownKeys>,

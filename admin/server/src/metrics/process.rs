@@ -17,7 +17,6 @@ type Row<T> = (&'static str, &'static str, fn(&T) -> u64);
 /// What each reactor counts for itself.
 #[derive(Clone, Default)]
 pub struct ReactorReport {
-    /// Its background workers.
     pub workers: Vec<WorkerStatus>,
     /// Messages that wait for it.
     pub queued: u64,
@@ -69,7 +68,6 @@ pub fn write_work(page: &mut Page, meta: &MetaClient, reactors: &[ReactorReport]
     page.family("bixi_task_steps_total", "Steps of background workers.", steps);
 }
 
-/// Its reads of chunks.
 pub fn write_reader(page: &mut Page, reader: &ChunkReader, reactors: &[ReactorReport]) {
     let sum = |count: fn(&ReactorReport) -> u64| reactors.iter().map(count).sum::<u64>();
     let (reconstructed, hedged) = (sum(|reactor| reactor.reads.0), sum(|reactor| reactor.reads.1));
@@ -119,7 +117,6 @@ pub fn write_volumes(page: &mut Page, volumes: &[(String, Counts)]) {
     }
 }
 
-/// Its queue of traces.
 pub fn write_traces(page: &mut Page, sink: Option<&TraceSink>) {
     page.one("bixi_traces_queued", "Traced requests that wait for their export.", sink.map_or(0, TraceSink::queued));
     page.one(

@@ -26,7 +26,6 @@ impl Labels {
 pub struct Page(pub String);
 
 impl Page {
-    /// A metric without labels.
     pub fn one(&mut self, name: &str, help: &str, value: impl Display) {
         self.family(name, help, [(Labels::default(), value)]);
     }

@@ -105,7 +105,6 @@ impl Assessor {
         self.stale_since_ms.is_some()
     }
 
-    /// What to save.
     pub fn memory(&self) -> &Memory {
         &self.memory
     }

@@ -15,7 +15,6 @@ use super::speed::median;
 use super::survey::Survey;
 use super::units::DAY_MS;
 
-/// All kinds of findings.
 pub const CODES: [&str; 12] = [
     "no_quorum",
     "data_unreadable",

@@ -74,7 +74,6 @@ impl MachineFacts<'_> {
     }
 }
 
-/// A disk as the status shows it.
 pub fn describe_disk(entry: &DiskEntry, view: &StatusView) -> Disk {
     let load = view.loads.iter().find(|load| load.disk == entry.disk);
     let (shards, shard_bytes) = load.map_or((0, 0), |load| (load.shards, load.bytes));

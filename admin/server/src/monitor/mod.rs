@@ -96,7 +96,6 @@ impl Monitor {
         assessor
     }
 
-    /// Writes the history to disk.
     pub async fn save(&self) {
         let memory = self.last().await.borrow().memory().clone();
         self.file.save(memory).await;

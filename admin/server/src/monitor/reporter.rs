@@ -31,7 +31,6 @@ pub struct ServerParts {
     /// Where its admin API listens.
     pub admin: String,
     pub stores: ChunkService,
-    /// Its S3 gateway.
     pub gateway: Option<Rc<Gateway>>,
 }
 

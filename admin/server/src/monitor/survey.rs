@@ -8,7 +8,6 @@ use proto::query::{DiskEntry, StatusView};
 use rpc::peers::split_address;
 use types::redundancy::Redundancy;
 
-/// The cluster at one moment.
 #[derive(Default)]
 pub struct Survey {
     /// Chunk counts and Raft's state.
@@ -25,7 +24,6 @@ pub struct Survey {
     stores: BTreeMap<u64, StoreReport>,
 }
 
-/// A voting replica.
 pub struct Voter {
     /// Its machine, or its address if that is unknown.
     pub machine: String,
@@ -69,7 +67,6 @@ impl Survey {
         self.is_known() && self.health.replicas.is_empty()
     }
 
-    /// Whether anything is stored.
     pub fn is_used(&self) -> bool {
         self.status.is_used || self.status.live_bytes > 0
     }
@@ -83,7 +80,6 @@ impl Survey {
         self.disks.iter().filter(|entry| entry.is_working())
     }
 
-    /// The disks that work, by file system.
     pub fn filesystems(&self) -> BTreeMap<(u64, u64), Vec<&DiskEntry>> {
         let mut filesystems = BTreeMap::<_, Vec<_>>::new();
         self.working().for_each(|entry| filesystems.entry(entry.place()).or_default().push(entry));
@@ -104,7 +100,6 @@ impl Survey {
         self.health.servers.iter().find(|server| server.node == machine)
     }
 
-    /// The recent report of a disk.
     pub fn store(&self, entry: &DiskEntry) -> Option<&StoreReport> {
         self.stores.get(&entry.row.store)
     }

@@ -12,7 +12,6 @@ use super::server::{BUCKET, Endpoint};
 /// Objects that are read; together they fit into the cache.
 const OBJECTS: u64 = 32;
 
-/// A row of the table.
 #[derive(Clone, Copy)]
 pub struct Workload {
     pub title: &'static str,

@@ -53,14 +53,12 @@ mod feature {
 pub struct Header {
     /// 2 or 3.
     pub version: u32,
-    /// Bytes of the disk.
     pub size: u64,
     pub cluster_bits: u32,
     /// The part of the L1 table that maps the disk; it lies within the file.
     pub l1: Span,
     /// Where the backing file's name is.
     pub backing: Option<Span>,
-    /// The image is incremental.
     pub is_of_changes: bool,
 }
 

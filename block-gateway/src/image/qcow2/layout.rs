@@ -12,5 +12,4 @@ pub(super) const PACKED: u64 = 1 << 62;
 /// The cluster reads as zeroes.
 pub(super) const ZERO: u64 = 1;
 
-/// Where an offset is in an entry.
 pub(super) const OFFSET: u64 = 0x00ff_ffff_ffff_fe00;

@@ -14,7 +14,6 @@ const WINDOW: u64 = 64 << 10;
 const L1_RESERVED: u64 = !(OFFSET | COPIED);
 const L2_RESERVED: u64 = !(OFFSET | COPIED | PACKED | ZERO);
 
-/// What the reader needs or has.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ReadStep {
     /// These bytes of the file go to [`Reader::feed`]; they lie within the file, at most 64 KiB.

@@ -17,7 +17,6 @@ impl Draw {
     }
 }
 
-/// A range that a test writes to an image.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct TestRange {
     pub start: u64,

@@ -15,7 +15,6 @@ use crate::image::{FileWrite, ImageError, Rest, Span};
 pub const CLUSTER: u64 = 1 << 16;
 /// Bytes of the largest disk: 1 PiB, because QEMU reads no larger tables of refcounts.
 pub const SIZE_MAX: u64 = 1 << 50;
-/// Bytes of a cluster of [`Writer::small`].
 pub const SMALL_CLUSTER: u64 = 1 << 12;
 /// Bytes of the largest disk in small clusters: 4 TiB, because QEMU reads no larger L1 table than 32 MiB.
 pub const SMALL_SIZE_MAX: u64 = 4 << 40;
@@ -24,7 +23,6 @@ pub const SMALL_SIZE_MAX: u64 = 4 << 40;
 #[derive(Clone, Copy)]
 struct Shape {
     bits: u32,
-    /// Bytes of a cluster.
     cluster: u64,
     /// Entries of a table that fills a cluster.
     entries: u64,
@@ -44,7 +42,6 @@ impl Shape {
 /// The disk size is rounded up to a multiple of this.
 const SECTOR: u64 = 512;
 
-/// A partly filled cluster.
 struct PartialCluster {
     /// Counted from the disk's first.
     cluster: u64,
@@ -52,7 +49,6 @@ struct PartialCluster {
     bytes: Option<BytesMut>,
 }
 
-/// The L2 table being filled.
 struct Table {
     /// Of the L1 entry.
     index: u64,

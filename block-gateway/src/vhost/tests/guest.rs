@@ -16,13 +16,11 @@ use vmm_sys_util::eventfd::EventFd;
 use crate::vhost::inflight::memory_file;
 use crate::vhost::wire::feature;
 
-/// Descriptors of a ring.
 pub const SIZE: u16 = 16;
 /// The guest's memory: one region from zero, one far away.
 pub const NEAR_LEN: u64 = 1 << 20;
 pub const FAR: u64 = 1 << 30;
 pub const FAR_LEN: u64 = 1 << 20;
-/// Where the frontend has the memory.
 const FRONTEND: u64 = 0x7f00_0000_0000;
 /// Where a test's own bytes begin.
 pub const DATA: u64 = 0x4_0000;
@@ -275,7 +273,6 @@ impl Guest {
         (number(0) as u16, number(4))
     }
 
-    /// A header at `address`.
     pub fn header(&self, address: u64, kind: u32, sector: u64) -> GuestBuffer {
         self.put(address, &kind.to_le_bytes());
         self.put(address + 4, &[0; 4]);

@@ -52,7 +52,6 @@ impl Encoding {
         };
     }
 
-    /// Writes the `CommonPrefixes` of a listing.
     pub fn prefixes(self, document: &mut Writer, prefixes: &[String]) {
         for prefix in prefixes {
             self.name(document.open("CommonPrefixes"), "Prefix", prefix);
@@ -84,7 +83,6 @@ pub fn number_parameter(query: &Query, name: &str) -> S3Result<Option<usize>> {
     Ok(usize::try_from(number).ok())
 }
 
-/// What all listings share.
 struct Listing {
     bucket: BucketInfo,
     encoding: Encoding,

@@ -10,7 +10,6 @@ use super::call::Call;
 use crate::errors::{S3Result, invalid_argument};
 use crate::protocol::reply::Reply;
 
-/// Buckets a page may hold.
 const PAGE_MAX: usize = 10_000;
 
 /// `GET /`: the caller's buckets; all of them for the root user.

@@ -26,7 +26,6 @@ use crate::protocol::checksum::{self, COMPOSITE, ChecksumKind, FULL_OBJECT, KIND
 use crate::protocol::conditions::bare_tag;
 use crate::protocol::reply::Reply;
 
-/// Parts an upload may have.
 pub(crate) const PARTS_MAX: usize = 10_000;
 /// The least any part but the last may have, in bytes.
 pub(crate) const PART_LEN_MIN: u64 = 5 << 20;

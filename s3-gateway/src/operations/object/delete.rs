@@ -21,11 +21,9 @@ use crate::protocol::headers;
 use crate::protocol::operation::Operation;
 use crate::protocol::reply::Reply;
 
-/// Keys one request may delete.
 const KEYS_MAX: usize = 1_000;
 /// Bounds of its document: a key of 1,024 bytes may take six times as many.
 const DOCUMENT: Limits = Limits { bytes: 8 << 20, elements: KEYS_MAX * 8 + 8 };
-/// Deletes in flight.
 const AT_ONCE: usize = 32;
 
 /// `DELETE /BUCKET/KEY`: 204 whether it was there or not.
@@ -42,7 +40,6 @@ pub async fn one(call: &Call) -> S3Result<Reply> {
     })
 }
 
-/// One key of a DeleteObjects.
 struct Wanted {
     key: String,
     version: Option<String>,

@@ -13,7 +13,6 @@ use crate::moves;
 use crate::nodes::chunk;
 use crate::shape::{CHUNKS, Node};
 
-/// A record of an open chunk.
 struct OpenRecord {
     chunk: u64,
     placement: u64,

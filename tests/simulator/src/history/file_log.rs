@@ -16,7 +16,6 @@ use proto::tree::rows::Attributes;
 
 use super::file_model::Model;
 
-/// What is wrong, if anything.
 type Verdict = std::result::Result<(), String>;
 
 #[derive(Default)]

@@ -8,7 +8,6 @@ use std::collections::BTreeSet;
 
 use super::objects::{Ask, Operation, Response};
 
-/// The result of the search.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Verdict {
     /// There is an order that explains every answer.

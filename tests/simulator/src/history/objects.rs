@@ -17,13 +17,11 @@ pub enum Ask {
     /// Write if the key has the expected value.
     PutMatch {
         value: u64,
-        /// The value it must have.
         expected: u64,
     },
     Delete,
     /// Delete if the key has the expected value.
     DeleteMatch {
-        /// The value it must have.
         expected: u64,
     },
     /// Read (also a row of a listing).
@@ -45,21 +43,17 @@ pub enum Response {
     NoKey,
 }
 
-/// One operation on one key.
 #[derive(Clone, Debug)]
 pub struct Operation {
-    /// Which client worker.
     pub worker: u32,
     pub key: u32,
     pub ask: Ask,
-    /// When it started.
     pub start: Instant,
     /// When the answer came; `None` = never, it may have happened or may still happen.
     pub end: Option<Instant>,
     pub response: Option<Response>,
 }
 
-/// Identifies a started operation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Handle(usize);
 
@@ -72,13 +66,11 @@ pub struct History {
 }
 
 impl History {
-    /// A history without operations.
     pub fn new() -> History {
         // Number 0 means "absent".
         History { operations: RefCell::default(), sizes: RefCell::new(vec![0]) }
     }
 
-    /// A new value of `size` bytes.
     pub fn new_value(&self, size: u64) -> u64 {
         let mut sizes = self.sizes.borrow_mut();
         sizes.push(size);
@@ -90,14 +82,12 @@ impl History {
         if value == 0 { None } else { self.sizes.borrow().get(value as usize).copied() }
     }
 
-    /// An operation begins.
     pub fn start(&self, worker: u32, key: u32, ask: Ask, now: Instant) -> Handle {
         let mut operations = self.operations.borrow_mut();
         operations.push(Operation { worker, key, ask, start: now, end: None, response: None });
         Handle(operations.len() - 1)
     }
 
-    /// Records an operation's response.
     pub fn end(&self, handle: Handle, response: Response, now: Instant) {
         let mut operations = self.operations.borrow_mut();
         let operation = &mut operations[handle.0];
@@ -110,7 +100,6 @@ impl History {
         self.operations.borrow_mut().push(operation);
     }
 
-    /// How many there are.
     pub fn len(&self) -> usize {
         self.operations.borrow().len()
     }

@@ -11,20 +11,15 @@ pub const ANY: u64 = u64::MAX;
 /// States that are followed at once; with more a register counts as undecided.
 const STATES_MAX: usize = 3000;
 
-/// What was done.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum OpKind {
-    /// The value was written.
     Write(u64),
-    /// The value was read.
     Read(u64),
 }
 
-/// One operation on one register.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Op {
     pub what: OpKind,
-    /// When it began.
     pub start: u64,
     /// When it was answered; a read always was.
     pub end: Option<u64>,
@@ -44,7 +39,6 @@ impl Op {
     }
 }
 
-/// The result of the check.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Verdict {
     /// Everything has an explanation.

@@ -18,13 +18,10 @@ use crate::content::content;
 
 /// Bytes of a granule: a prime, so that writes are aligned with neither blocks nor pages.
 pub const GRANULE: u64 = 509;
-/// Granules of an area.
 pub const AREA: usize = 96;
 /// Where areas begin: near the first byte, across two borders of index pages.
 pub const AREAS: [u64; 3] = [1_009, (4 << 20) - 20_011, (8 << 20) - 30_011];
-/// Granules of a volume.
 pub const GRANULES: usize = AREA * AREAS.len();
-/// Bytes of a volume.
 pub const SIZE: u64 = (8 << 20) + (1 << 20) + 77;
 
 /// Where a granule begins.
@@ -96,11 +93,9 @@ struct Read {
     end: u64,
 }
 
-/// A snapshot of a volume.
 #[derive(Clone, Debug)]
 pub struct Snap {
     pub name: String,
-    /// When it was asked for.
     pub start: u64,
     /// When it was known to be there.
     pub end: Option<u64>,
@@ -122,14 +117,12 @@ pub struct VolumeHistory {
     reads: Vec<Read>,
 }
 
-/// A write in the history.
 #[derive(Clone, Copy, Debug)]
 pub struct Handle {
     volume_index: usize,
     write: usize,
 }
 
-/// The history of all volumes.
 #[derive(Default)]
 pub struct Volumes {
     pub histories: RefCell<Vec<VolumeHistory>>,
@@ -234,7 +227,6 @@ impl Volumes {
         other
     }
 
-    /// Operations on volumes so far.
     pub fn count(&self) -> usize {
         self.histories.borrow().iter().map(|volume_index| volume_index.writes.len() + volume_index.reads.len()).sum()
     }

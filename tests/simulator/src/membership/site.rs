@@ -27,7 +27,6 @@ pub struct Machine {
     pub reactors: usize,
     /// It founds the cluster; the others join.
     pub is_founder: bool,
-    /// The operator drains it.
     pub is_drained: bool,
     /// `cluster init` or `cluster join` has succeeded here.
     pub is_set_up: Cell<bool>,
@@ -48,7 +47,6 @@ impl StateEngine for Machine {
     }
 }
 
-/// All machines of a seed.
 pub struct Site {
     pub simulation: Simulation,
     pub draw: Draw,
@@ -115,13 +113,11 @@ impl Site {
         self.simulation.crash(&machine.name);
     }
 
-    /// Records an injected fault.
     pub fn fault(&self, what: String) {
         self.faults.set(self.faults.get() + 1);
         self.log(&what);
     }
 
-    /// Records a broken promise.
     pub fn violated(&self, checker: Checker, what: String) {
         self.log(&format!("VIOLATION, {checker:?}: {what}"));
         self.violations.borrow_mut().push(Violation { checker, at: self.seconds(), what });
@@ -137,7 +133,6 @@ impl Site {
         self.simulation.now().0 as f64 / 1e9
     }
 
-    /// The result of the run.
     pub fn report(&self, seed: u64) -> Report {
         let describe = |machine: &Rc<Machine>| {
             let drained = if machine.is_drained { ", drained" } else { "" };

@@ -18,7 +18,6 @@ use crate::draw::Draw;
 /// Bytes that are watched, around two borders of pages and at the beginning.
 const SPANS: [(u64, u64); 3] = [(0, 60), (PAGE_SPAN - 90, 180), (2 * PAGE_SPAN - 70, 140)];
 const LEN: usize = 380;
-/// Steps of a seed.
 const STEPS: u64 = 70;
 /// Data is in chunks below this number, pages in those from it on.
 const PAGES_FROM: u64 = 1000;

@@ -27,7 +27,6 @@ pub mod versions;
 #[cfg(test)]
 use std::collections::{BTreeMap, VecDeque};
 
-/// What a search found.
 #[cfg(test)]
 #[derive(Debug, PartialEq, Eq)]
 enum SearchResult {

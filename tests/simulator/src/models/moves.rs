@@ -37,7 +37,6 @@ struct MoveState {
 struct Rules {
     /// At most one move is pending for a chunk.
     one_pending: bool,
-    /// A commit checks whether its move is pending.
     commit_checks: bool,
     /// A read names the placement.
     reads_name: bool,

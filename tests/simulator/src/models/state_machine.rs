@@ -60,7 +60,6 @@ impl StateMachine {
         machine
     }
 
-    /// Begins a session.
     pub fn register(&mut self) -> u64 {
         let nonce = self.sequences.len() as u64 + 1;
         let body = Body::RegisterSession(RegisterSession { name: format!("m{nonce}"), nonce });

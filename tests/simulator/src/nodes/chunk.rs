@@ -26,7 +26,6 @@ use crate::checkers::Checker;
 use crate::cluster::Cluster;
 use crate::shape::Node;
 
-/// The directory of a store.
 pub const DIR: &str = "/chunks";
 
 /// A chunkserver's process, until it dies.

@@ -29,7 +29,6 @@ use crate::workloads::{files, objects, versions};
 /// The numbers of workers in server processes begin here, above those of the clients.
 const SERVER_WORKERS: u32 = 100;
 
-/// Builds the layers on `platform`.
 pub fn layers(cluster: &Cluster, platform: &Platform, name: &str, row: &ClusterRow, cache_bytes: usize) -> Layers {
     layers_over(cluster, process::peers(platform), name, row, Cache::new(cache_bytes))
 }

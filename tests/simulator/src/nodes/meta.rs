@@ -26,7 +26,6 @@ use crate::checkers::Checker;
 use crate::cluster::{CLUSTER, Cluster, SECRET};
 use crate::shape::{METAS, Node};
 
-/// The directory of a replica.
 pub const DIR: &str = "/meta";
 /// The file that holds the replica's identity and vote.
 pub const VOTE_STATE: &str = "ballot";

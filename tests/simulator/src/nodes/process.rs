@@ -19,7 +19,6 @@ pub(super) fn reactors(cluster: &Cluster, first: &Platform) -> Vec<Platform> {
     std::iter::once(first.clone()).chain((1..cluster.shape.reactors).map(|_| first.start_simulated_reactor())).collect()
 }
 
-/// A process's metadata client.
 pub(super) fn meta_client(peers: &Peers, name: &str) -> MetaClient {
     MetaClient::new(peers.clone(), name, meta_addresses())
 }

@@ -17,7 +17,6 @@ use crate::draw::Draw;
 pub struct Deaths {
     /// Nodes in all, numbered from 1.
     pub nodes: u64,
-    /// How many of them die.
     pub dead: u64,
 }
 

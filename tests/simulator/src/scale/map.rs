@@ -9,14 +9,11 @@ use types::redundancy::Redundancy;
 #[derive(Clone, Copy, Debug)]
 pub struct Map {
     pub zones: u64,
-    /// Racks of a zone.
     pub racks: u64,
-    /// Hosts of a rack.
     pub hosts: u64,
 }
 
 impl Map {
-    /// How many disks there are.
     pub fn count(&self) -> u64 {
         self.zones * self.racks * self.hosts
     }

@@ -27,12 +27,10 @@ pub const CHUNK_BYTES: u64 = 128 << 20;
 /// Bytes of a disk, and how many of them are free.
 const DISK_BYTES: u64 = 10 << 40;
 const FREE_BYTES: u64 = 6 << 40;
-/// Chunks asked for in one request.
 const CHUNKS_ASKED: usize = 8;
 /// After so much silence a disk gets no new shards, as by default.
 const SILENT: Duration = Duration::from_secs(3);
 
-/// A leader for the disks of a map.
 pub fn leader(map: &Map) -> Leader {
     Leader::new(map.disks(), SILENT)
 }
@@ -79,17 +77,14 @@ impl Stored {
         Some(Stored { policy, rows })
     }
 
-    /// How many chunks there are.
     pub fn count(&self) -> usize {
         self.rows.len()
     }
 
-    /// A chunk, decoded.
     pub fn row(&self, chunk: usize) -> ChunkRow {
         proto::decode(&self.rows[chunk]).expect("a row that was encoded here can be read")
     }
 
-    /// Replaces a chunk's row.
     pub fn put(&mut self, chunk: usize, row: &ChunkRow) {
         self.rows[chunk] = proto::encode(row).into_boxed_slice();
     }
@@ -99,7 +94,6 @@ impl Stored {
         (0..self.count()).map(|chunk| self.row(chunk).shards.iter().map(|shard| shard.disk).collect())
     }
 
-    /// Bytes of all rows.
     pub fn bytes(&self) -> usize {
         self.rows.iter().map(|row| row.len()).sum()
     }

@@ -10,10 +10,8 @@ use client::object::Objects;
 #[derive(Clone)]
 pub struct Layers {
     pub meta: MetaClient,
-    /// Calls to single shards.
     pub shards: Shards,
     pub writer: ChunkWriter,
-    /// Reads from chunks.
     pub reader: ChunkReader,
     pub objects: Objects,
 }

@@ -35,11 +35,9 @@ pub fn bucket_name() -> BucketName {
 #[derive(Clone)]
 pub struct Actor {
     pub cluster: Rc<Cluster>,
-    /// The machine it runs on.
     pub platform: Platform,
     /// The object layer of its process.
     pub objects: Objects,
-    /// Its number in the history.
     pub worker: u32,
 }
 
@@ -113,7 +111,6 @@ impl Actor {
         }
     }
 
-    /// A size by the workload's mix.
     fn size(&self) -> u64 {
         let (draw, work) = (&self.cluster.draw, &self.cluster.shape.work);
         match draw.weighted(&work.sizes) {
@@ -148,7 +145,6 @@ impl Actor {
         Ok(())
     }
 
-    /// Puts a new value.
     pub async fn put(
         &self,
         bucket: &BucketInfo,

@@ -32,7 +32,6 @@ struct Put {
     size: u64,
 }
 
-/// The worker of one process.
 pub struct Trasher {
     cluster: Rc<Cluster>,
     platform: Platform,

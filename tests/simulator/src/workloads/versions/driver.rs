@@ -22,7 +22,6 @@ use crate::history::versions::{DAY, EXPIRING, NONCURRENT_DAYS};
 use crate::inspect;
 use crate::workloads::layers::Layers;
 
-/// The number of `STANDARD_IA`.
 const COLD_CLASS: u32 = 2;
 /// Without faults, all retentions have ended and all rules have acted within this many lifecycle days.
 const EMPTY_WITHIN_DAYS: u32 = 20;

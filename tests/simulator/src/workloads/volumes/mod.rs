@@ -29,11 +29,8 @@ use crate::draw::Draw;
 #[derive(Clone)]
 pub struct VolumeActor {
     pub cluster: Rc<Cluster>,
-    /// The machine it runs on.
     pub platform: Platform,
-    /// The layers of its process.
     pub layers: Layers,
-    /// Its name as an owner.
     pub name: String,
     /// A separate stream, so that these draws do not change the others.
     pub draw: Rc<Draw>,

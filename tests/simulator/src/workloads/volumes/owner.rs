@@ -243,7 +243,6 @@ impl VolumeActor {
         snaps.len() - 1
     }
 
-    /// Records that a snapshot exists.
     pub fn snap_is_there(&self, volume_index: usize, snap: usize) {
         let now = self.now();
         self.cluster.volumes.histories.borrow_mut()[volume_index].snaps[snap].end.get_or_insert(now);
