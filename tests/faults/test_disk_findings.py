@@ -65,6 +65,8 @@ def test_a_disk_that_fills_is_foretold_a_day_ahead_and_then_read_only(tmp_path):
             assert_same_words(server, finding)
 
             occupy(mount / "rest", shutil.disk_usage(mount).free - MIB)
+            # The metadata's replica may notice a moment before the disk's heartbeat does, and is the cause until then.
+            wait_for("the disks are the cause", lambda: admin.finding("read_only")["cause"]["code"] == "read_only.full")
             assert_same_words(server, admin.finding("read_only"))
             assert admin("overview")["full"]["sentence"]["code"] == "full.yes"
             (mount / "rest").unlink()
