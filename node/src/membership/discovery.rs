@@ -8,30 +8,44 @@ use client::meta::MetaClient;
 use platform::worker::{Next, Worker};
 use proto::plans::{LogEnd, LogEndRequest};
 use proto::service::{Answer, Request};
+use rpc::peers::split_address;
 use types::ids::StoreId;
 
 use super::replicas::Replicas;
 use crate::NodeError;
 
 const ASK_TIMEOUT: Duration = Duration::from_secs(2);
+/// For a question on behalf of another node, which waits for `ASK_TIMEOUT`.
+const RELAY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The group's members, according to the responding replica with the highest applied index.
 ///
 /// # Errors
 /// No replica responds.
 pub async fn ask_group(meta: &MetaClient, known: &BTreeSet<String>) -> Result<LogEnd, NodeError> {
+    newest_answer(meta, known, ASK_TIMEOUT).await.ok_or_else(|| NodeError::new("no metaserver replica answers"))
+}
+
+/// The answer of a node without a replica. The asking node may have been off while all replicas that it knew moved away.
+pub(super) async fn relay_group(meta: &MetaClient) -> Option<LogEnd> {
+    // Only replicas are asked, not nodes, so the question is never passed on twice.
+    let replicas = meta.addresses().into_iter().filter(|address| split_address(address).1 != 0).collect();
+    // No replica is at this node's address, so the answer names none.
+    Some(LogEnd { raft_id: 0, ..newest_answer(meta, &replicas, RELAY_TIMEOUT).await? })
+}
+
+async fn newest_answer(meta: &MetaClient, known: &BTreeSet<String>, timeout: Duration) -> Option<LogEnd> {
     let peers = meta.peers();
     let asks = known.iter().map(|address| async move {
         let ask = Request::LogEnd(LogEndRequest { raft_id: 0, last_index: 0 });
-        let called = peers.call(address, StoreId(0), peers.new_request(), ask, Bytes::new(), ASK_TIMEOUT).await;
+        let called = peers.call(address, StoreId(0), peers.new_request(), ask, Bytes::new(), timeout).await;
         match called.map(|reply| reply.answer) {
             Ok(Answer::LogEnd(end)) if !end.member_ids.is_empty() => Some(end),
             _ => None,
         }
     });
     let answers = futures_util::future::join_all(asks).await;
-    let newest = answers.into_iter().flatten().max_by_key(|end| end.applied);
-    newest.ok_or_else(|| NodeError::new("no metaserver replica answers"))
+    answers.into_iter().flatten().max_by_key(|end| end.applied)
 }
 
 /// Gives the metadata client the group's addresses during startup, when the node may know no replica that can lead.
@@ -52,12 +66,12 @@ impl Worker for GroupDiscovery {
     }
 
     async fn step(&mut self) -> Next {
-        if self.machines.is_empty() {
-            return Next::Done;
-        }
+        // A founder that stopped right after others began to vote knows them only from its own replica.
         let mut known = self.machines.clone();
         known.extend(self.replicas.known().into_values());
         if let Ok(end) = ask_group(&self.meta, &known).await {
+            // The group may still list this node's replicas at an old address.
+            known.extend(self.replicas.servers().iter().map(|server| server.replica().address().to_owned()));
             self.meta.set_addresses(end.members.into_iter().chain(known).collect());
         }
         Next::After(Duration::from_secs(1))

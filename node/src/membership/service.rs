@@ -235,6 +235,13 @@ impl NodeService {
                     Request::ExchangeAuthority(ask) => return this.exchange_step(ask).await,
                     _ => {}
                 }
+                let asks_for_group = call.store.0 == 0 && matches!(call.body, Request::LogEnd(ask) if ask.raft_id == 0);
+                if asks_for_group
+                    && this.replicas.servers().is_empty()
+                    && let Some(end) = discovery::relay_group(&this.meta).await
+                {
+                    return Reply::of(Answer::LogEnd(end));
+                }
                 serve_storage(&this.replicas, &this.stores, call).await
             })
         })

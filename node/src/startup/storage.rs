@@ -49,8 +49,8 @@ pub struct Storage {
     registered_disks: RegisteredDisks,
     pub replicas: Replicas,
     directories: Directories,
-    /// Runs until the leader has responded once.
-    discovery: TaskHandle<()>,
+    /// Runs on a cluster node until the leader has responded once.
+    discovery: Option<TaskHandle<()>>,
 }
 
 /// What a process learns when it registers.
@@ -99,8 +99,8 @@ impl Storage {
             node.keyring.clone(),
             config.replicas.clone(),
         );
-        let discovery =
-            platform.spawn_worker(GroupDiscovery { meta: meta.clone(), replicas: replicas.clone(), machines });
+        let discovery = GroupDiscovery { meta: meta.clone(), replicas: replicas.clone(), machines };
+        let discovery = naming.is_cluster_node().then(|| platform.spawn_worker(discovery));
         let parts = DirectoryContext {
             platform: platform.clone(),
             stores,
@@ -172,7 +172,7 @@ impl Storage {
             })?;
         }
         let (cluster, policy) = gateways::cluster(meta).await.map_err(|error| with_contact_hint(error, file))?;
-        self.discovery.abort();
+        self.discovery.iter().for_each(TaskHandle::abort);
         if config.redundancy.is_some_and(|wanted| wanted != policy) {
             return Err(NodeError::conflict(format!(
                 "the cluster was made with --redundancy {policy}; start without the flag (changing it is not built yet)"
