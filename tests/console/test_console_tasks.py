@@ -257,6 +257,7 @@ def test_activity_shows_who_did_what_and_verifies_the_log(server, tab):
     tab.follow("Activity")
     expect(tab.row("recorded").get_by_role("cell")).to_contain_text(["root127.0.0.1", "s3:CreateBucket", "done"])
     tab.press("Verify the log")
+    expect(tab.dialog).to_be_visible()
     assert "intact" in paste(server, tab.copy("--anchor"))
 
 
