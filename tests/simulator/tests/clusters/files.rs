@@ -9,7 +9,6 @@ use client::file::mount::Mount;
 use client::file::stalls::Stalls;
 use client::object::Objects;
 use client::trees::{FOR_EVER, TreeClient};
-use platform::sim::Simulation;
 use proto::rows::BucketKind;
 use proto::tree::change::{Action, Caller, Create, Dentry, Rename, SetQuota};
 use proto::tree::errno::Errno;
@@ -21,12 +20,7 @@ use types::names::BucketName;
 
 #[test]
 fn rename_fails_if_the_buffered_content_was_dropped() {
-    let mut shape = Shape::draw(0, &[], None, 0);
-    shape.have_files();
-    let simulation = Simulation::new(0, shape.machine.clone());
-    simulation.set_faults(false);
-    let cluster = Rc::new(Cluster::new(shape, simulation.clone(), simulator::nodes::start));
-    let story = async move {
+    with_files(Duration::from_secs(60), async |cluster| {
         let mount = mount(&cluster).await;
         let (root, from, to) = (Caller::default(), Dentry::new(ROOT, "new"), Dentry::new(ROOT, "final"));
         let create = Create { at: from.clone(), mode: tree::mode::FILE, ..Create::default() };
@@ -38,19 +32,12 @@ fn rename_fails_if_the_buffered_content_was_dropped() {
 
         assert_eq!(mount.rename(&root, Rename { from, to, ..Rename::default() }).await, Err(Errno::Quota));
         assert_eq!(handle.flush().await, Err(Errno::Quota));
-        cluster.close();
-    };
-    simulation.run(story, Duration::from_secs(60)).expect("the story ends");
+    });
 }
 
 #[test]
 fn stall_abandons_the_batch_under_way_and_fails_no_later_write() {
-    let mut shape = Shape::draw(0, &[], None, 0);
-    shape.have_files();
-    let simulation = Simulation::new(0, shape.machine.clone());
-    simulation.set_faults(false);
-    let cluster = Rc::new(Cluster::new(shape, simulation.clone(), simulator::nodes::start));
-    let story = async move {
+    with_files(Duration::from_secs(60), async |cluster| {
         let (tree, objects) = new_tree(&cluster).await;
         let clock = cluster.simulation.platform().clock().clone();
         // Without its worker, any sleep is a stall.
@@ -65,9 +52,13 @@ fn stall_abandons_the_batch_under_way_and_fails_no_later_write() {
         let new = Bytes::from_static(b"new");
         handle.write_together(&Caller::default(), Position::At(0), new.clone()).await.expect("it is committed");
         assert_eq!(handle.read(0, 100).await, Ok(new));
-        cluster.close();
-    };
-    simulation.run(story, Duration::from_secs(60)).expect("the story ends");
+    });
+}
+
+pub(crate) fn with_files(limit: Duration, story: impl AsyncFnOnce(Rc<Cluster>) + 'static) {
+    let mut shape = Shape::draw(0, &[], None, 0);
+    shape.have_files();
+    crate::story::run(0, shape, limit, story);
 }
 
 pub(crate) async fn mount(cluster: &Rc<Cluster>) -> Mount {

@@ -1,10 +1,7 @@
 //! How long metaservers are without a leader when theirs dies, on virtual time and without any other
 //! fault.
 
-use std::rc::Rc;
 use std::time::Duration;
-
-use platform::sim::Simulation;
 
 use simulator::cluster::Cluster;
 use simulator::shape::{METAS, Node, Shape};
@@ -24,28 +21,17 @@ async fn wait_for_leader(cluster: &Cluster) -> Duration {
 
 /// The time from a leader's death to the next leader.
 fn gap(seed: u64) -> Duration {
-    let shape = Shape::draw(seed, &[], None, 0);
-    let simulation = Simulation::new(seed, shape.machine.clone());
-    let cluster = Rc::new(Cluster::new(shape, simulation.clone(), simulator::nodes::start));
-    let story = {
-        let cluster = cluster.clone();
-        async move {
-            cluster.simulation.set_faults(false);
-            for index in 0..METAS {
-                cluster.boot(Node::Meta(index));
-            }
-            wait_for_leader(&cluster).await;
-            cluster.simulation.platform().clock().sleep(Duration::from_secs(3)).await;
-            let leads =
-                |index: &usize| cluster.metas()[*index].as_ref().is_some_and(|server| server.replica().is_leader());
-            let leader = (0..METAS).find(leads).expect("a leader");
-            cluster.crash(Node::Meta(leader));
-            wait_for_leader(&cluster).await
+    crate::story::run(seed, Shape::draw(seed, &[], None, 0), LIMIT, async |cluster| {
+        for index in 0..METAS {
+            cluster.boot(Node::Meta(index));
         }
-    };
-    let gap = simulation.run(story, LIMIT).expect("a leader in time");
-    cluster.close();
-    gap
+        wait_for_leader(&cluster).await;
+        cluster.simulation.platform().clock().sleep(Duration::from_secs(3)).await;
+        let leads = |index: &usize| cluster.metas()[*index].as_ref().is_some_and(|server| server.replica().is_leader());
+        let leader = (0..METAS).find(leads).expect("a leader");
+        cluster.crash(Node::Meta(leader));
+        wait_for_leader(&cluster).await
+    })
 }
 
 #[test]

@@ -8,4 +8,5 @@ mod leader;
 mod metadata;
 mod repairs;
 mod seeds;
+mod story;
 mod volumes;

@@ -1,18 +1,14 @@
 //! How soon repairs begin, in a cluster without other faults.
 
-use std::rc::Rc;
 use std::time::Duration;
 
 use client::file::dirty::Position;
-use platform::sim::Simulation;
 use proto::chunk::ShardName;
 use proto::meta::DiskShards;
 use proto::operations::{Body, Command};
 use proto::rows::ChunkState;
 use proto::tree::change::{Caller, Create, Dentry};
-use simulator::cluster::Cluster;
 use simulator::inspect;
-use simulator::shape::Shape;
 use tree::inode::ROOT;
 
 /// Three of these are shorter than the life of the repair queue, so its rebuild cannot help in all rounds.
@@ -20,12 +16,7 @@ const SOON: Duration = Duration::from_secs(3);
 
 #[test]
 fn bad_shard_of_an_open_chunk_is_repaired_right_after_the_seal() {
-    let mut shape = Shape::draw(0, &[], None, 0);
-    shape.have_files();
-    let simulation = Simulation::new(0, shape.machine.clone());
-    simulation.set_faults(false);
-    let cluster = Rc::new(Cluster::new(shape, simulation.clone(), simulator::nodes::start));
-    let story = async move {
+    crate::files::with_files(Duration::from_secs(120), async |cluster| {
         let mount = crate::files::mount(&cluster).await;
         let leader = cluster.leader().expect("a leader");
         let create = Create { at: Dentry::new(ROOT, "file"), mode: tree::mode::FILE, ..Create::default() };
@@ -46,7 +37,5 @@ fn bad_shard_of_an_open_chunk_is_repaired_right_after_the_seal() {
             let shards = inspect::chunks(&leader).remove(&chunk).expect("the chunk").shards;
             assert_eq!(shards.iter().filter(|shard| !shard.bad).count(), row.shards.len(), "{shards:?}");
         }
-        cluster.close();
-    };
-    simulation.run(story, Duration::from_secs(120)).expect("the story ends");
+    });
 }

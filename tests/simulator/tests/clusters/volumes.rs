@@ -1,13 +1,10 @@
 //! Volumes in a cluster without faults.
 
-use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use client::volume::{self, AttachOptions, MaintenanceConfig, Snapshot, Volume, VolumeContext};
 use node::membership::heartbeat::Heartbeat;
-use platform::sim::Simulation;
-use simulator::cluster::Cluster;
 use simulator::nodes::client::layers;
 use simulator::shape::{CHUNKS, METAS, Node, Shape};
 use types::ids::Partition;
@@ -17,10 +14,7 @@ use types::redundancy::Redundancy;
 fn with_two_reactors(story: impl AsyncFnOnce(VolumeContext, VolumeContext) + 'static) {
     let mut shape = Shape::draw(0, &[], None, 0);
     (shape.level, shape.older) = (proto::level::CURRENT, Vec::new());
-    let simulation = Simulation::new(0, shape.machine.clone());
-    simulation.set_faults(false);
-    let cluster = Rc::new(Cluster::new(shape, simulation.clone(), simulator::nodes::start));
-    let whole = async move {
+    crate::story::run(0, shape, Duration::from_secs(600), async move |cluster| {
         (0..METAS).map(Node::Meta).chain((0..CHUNKS).map(Node::Chunk)).for_each(|node| cluster.boot(node));
         let meta = simulator::seed::found(&cluster).await.expect("a cluster").meta;
         // The reactors of a server have one name and a session each.
@@ -30,9 +24,7 @@ fn with_two_reactors(story: impl AsyncFnOnce(VolumeContext, VolumeContext) + 'st
             VolumeContext { meta: own.meta, shards: own.shards, reader: own.reader, owner: "server".to_owned() }
         });
         story(one, other).await;
-        cluster.close();
-    };
-    simulation.run(whole, Duration::from_secs(600)).expect("the story ends");
+    });
 }
 
 #[test]
