@@ -13,7 +13,7 @@ use platform::clock::Instant;
 use proto::account::Generations;
 use proto::ask::{TypedQuery, View};
 use proto::event::EventOrigin;
-use proto::meta::{ChunkEntry, FinishMove, RegisterSession};
+use proto::meta::{ChunkEntry, RegisterSession};
 use proto::operations::{Ask, Body, Command, Query};
 use proto::outcome::{Outcome, Registered};
 use proto::plans::{
@@ -477,9 +477,8 @@ impl MetaClient {
     }
 
     /// Reports the last job (a move, or the chunk that was compacted) and asks for another.
-    pub async fn lease_job(&self, done: Option<FinishMove>, compacted: Option<u64>) -> Result<Box<Job>, MetaError> {
-        let compacted = compacted.unwrap_or(0);
-        let ask = Request::LeaseJob(LeaseJobRequest { executor: self.0.name.clone(), done, compacted });
+    pub async fn lease_job(&self, report: LeaseJobRequest) -> Result<Box<Job>, MetaError> {
+        let ask = Request::LeaseJob(LeaseJobRequest { executor: self.0.name.clone(), ..report });
         match self.ask(self.0.peers.new_request(), &ask).await?.answer {
             Answer::Job(job) => Ok(job),
             _ => Err(unexpected_answer()),

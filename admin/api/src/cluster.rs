@@ -29,6 +29,8 @@ pub struct Plan {
     pub totals: Vec<PlanTotal>,
     /// The first moves, in starting order.
     pub moves: Vec<PlannedMove>,
+    /// The chunks are being counted, so more moves may be found.
+    pub counting: bool,
 }
 
 /// The moves for one reason.

@@ -104,6 +104,10 @@ pub struct ChunkCounts {
     pub lost: u64,
     /// Further disk failures that every chunk survives; null without chunks.
     pub survives_losses: Option<u64>,
+    /// Age of the totals. In a large cluster they come from a scan in the background.
+    pub age_seconds: u64,
+    /// The chunks are being counted, after a change of the leader or of a disk. There may be more damage than is shown.
+    pub counting: bool,
 }
 
 /// Outstanding repairs.

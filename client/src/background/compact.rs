@@ -57,7 +57,7 @@ impl Compactor {
                 if batch.bytes.len() == unit {
                     pins.push(self.append(chunk, chunk_policy, &mut batch, &mut moves).await?);
                 }
-                self.throttle.yield_to_clients(began).await;
+                self.throttle.end_step(began).await;
             }
         }
         if !batch.bytes.is_empty() {

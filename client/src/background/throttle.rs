@@ -4,6 +4,7 @@
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
+use std::rc::Rc;
 use std::time::Duration;
 
 use futures_util::StreamExt;
@@ -22,7 +23,7 @@ const PAUSE: u32 = 3;
 /// The longest pause, so that a step that was slow for another reason does not stall the job.
 const PAUSE_MAX: Duration = Duration::from_millis(500);
 
-/// Throttling ends after this long, because a job that outlasts its lease is restarted.
+/// Throttling ends after this long, because an older leader restarts a job that outlasts its lease.
 const THROTTLED_FOR: Duration = Duration::from_secs(35);
 
 /// Runs the steps of a job and pauses for client traffic.
@@ -30,6 +31,8 @@ const THROTTLED_FOR: Duration = Duration::from_secs(35);
 pub(super) struct Throttle {
     pub clock: Clock,
     pub shards: Shards,
+    /// The steps of this job that have ended. Their count renews its lease.
+    pub steps: Rc<Cell<u64>>,
 }
 
 impl Throttle {
@@ -58,13 +61,16 @@ impl Throttle {
             let Some((from, outcome)) = running.next().await else { return Ok(done.into_values().collect()) };
             done.insert(from, outcome?);
             if is_throttled {
-                self.yield_to_clients(began).await;
+                self.end_step(began).await;
+            } else {
+                self.steps.update(|steps| steps + 1);
             }
         }
     }
 
-    /// While clients are active, pauses in proportion to the duration of the step that started at `began`.
-    pub async fn yield_to_clients(&self, began: Instant) {
+    /// Counts the step that started at `began`. While clients are active, pauses in proportion to its duration.
+    pub async fn end_step(&self, began: Instant) {
+        self.steps.update(|steps| steps + 1);
         if self.shards.is_busy() {
             let took = self.clock.now().saturating_since(began);
             self.clock.sleep((took * PAUSE).min(PAUSE_MAX)).await;

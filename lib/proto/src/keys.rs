@@ -196,6 +196,10 @@ pub fn open_chunks(session: SessionId) -> Vec<u8> {
     Key::table(table::OPEN_CHUNK).u64(session.0).0
 }
 
+pub fn session_of_open_chunk(key: &[u8]) -> Option<u64> {
+    last_u64(key.get(..9)?)
+}
+
 pub fn kms_key(name: &str) -> Vec<u8> {
     Key::table(table::KMS).bytes(&[0]).bytes(name.as_bytes()).0
 }

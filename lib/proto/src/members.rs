@@ -168,6 +168,9 @@ pub struct PlanView {
     /// The speed that the estimate assumes, bytes of new shards a second.
     #[prost(uint64, tag = "4")]
     pub bytes_per_s: u64,
+    /// There may be more work, which has not been found yet.
+    #[prost(bool, tag = "5")]
+    pub is_counting: bool,
 }
 
 /// Values of [`PlannedMove::why`] and [`PlanTotal::why`].

@@ -115,6 +115,27 @@ pub struct LeaseJobRequest {
     /// The chunk whose live extents were moved last, 0 = none.
     #[prost(uint64, tag = "3")]
     pub compacted: u64,
+    /// The executor can run several jobs at once. One that cannot asks only while it runs none.
+    #[prost(bool, tag = "4")]
+    pub is_parallel: bool,
+    /// Its jobs that are not reported yet. All others that it was given are aborted.
+    #[prost(message, repeated, tag = "5")]
+    pub running: Vec<RunningJob>,
+    /// Disks that its jobs use have served clients a moment ago.
+    #[prost(bool, tag = "6")]
+    pub serves_clients: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct RunningJob {
+    #[prost(uint64, tag = "1")]
+    pub chunk: u64,
+    /// None for a compaction.
+    #[prost(uint64, optional, tag = "2")]
+    pub move_id: Option<u64>,
+    /// Rises as the job goes on, which renews its lease.
+    #[prost(uint64, tag = "3")]
+    pub steps: u64,
 }
 
 /// What an executor is to do. With a pending move in the row: build its shards from the others (of
@@ -128,6 +149,12 @@ pub struct Job {
     /// The live extents of a mostly dead chunk.
     #[prost(message, repeated, tag = "2")]
     pub live: Vec<LiveExtent>,
+    /// Further jobs of the same answer.
+    #[prost(message, repeated, tag = "3")]
+    pub more: Vec<Job>,
+    /// The leader reads `LeaseJobRequest::running`. An older one aborts an executor's job when that asks again.
+    #[prost(bool, tag = "4")]
+    pub is_parallel: bool,
 }
 
 /// An extent and its blob.

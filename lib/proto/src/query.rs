@@ -282,6 +282,15 @@ pub struct StatusView {
     /// Absent without readable chunks, and from older leaders.
     #[prost(message, optional, boxed, tag = "24")]
     pub exposure: Option<Box<health::Exposure>>,
+    /// How long ago the scan began that gave the totals.
+    #[prost(uint64, tag = "25")]
+    pub counted_age_ms: u64,
+    /// The counts are incomplete, or older than a change of the disks; new ones are on their way.
+    #[prost(bool, tag = "26")]
+    pub is_counting: bool,
+    /// Rows of the state that the leader has read on its reactor.
+    #[prost(uint64, tag = "27")]
+    pub rows_read: u64,
 }
 
 impl AskObjects {

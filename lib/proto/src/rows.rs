@@ -5,6 +5,7 @@ use prost::bytes::Bytes;
 use prost::{Enumeration, Message};
 use types::extent::Extent;
 use types::ids::ChunkId;
+use types::redundancy::Redundancy;
 
 use crate::encryption::BlobEncryption;
 use crate::lock::LockRow;
@@ -495,13 +496,11 @@ pub struct ClockRow {
     pub clock_ms: u64,
 }
 
-impl From<types::redundancy::Redundancy> for RedundancyRow {
-    fn from(redundancy: types::redundancy::Redundancy) -> RedundancyRow {
+impl From<Redundancy> for RedundancyRow {
+    fn from(redundancy: Redundancy) -> RedundancyRow {
         match redundancy {
-            types::redundancy::Redundancy::Copies(copies) => {
-                RedundancyRow { copies: copies.into(), data: 0, parity: 0 }
-            }
-            types::redundancy::Redundancy::Erasure { data, parity } => {
+            Redundancy::Copies(copies) => RedundancyRow { copies: copies.into(), data: 0, parity: 0 },
+            Redundancy::Erasure { data, parity } => {
                 RedundancyRow { copies: 0, data: data.into(), parity: parity.into() }
             }
         }
@@ -510,13 +509,12 @@ impl From<types::redundancy::Redundancy> for RedundancyRow {
 
 impl RedundancyRow {
     /// The policy, `None` for numbers that cannot be one.
-    pub fn policy(&self) -> Option<types::redundancy::Redundancy> {
-        let text = if self.copies > 0 {
-            format!("copies:{}", self.copies)
-        } else {
-            format!("ec:{}+{}", self.data, self.parity)
+    pub fn policy(&self) -> Option<Redundancy> {
+        let policy = match self.copies {
+            0 => Redundancy::Erasure { data: self.data.try_into().ok()?, parity: self.parity.try_into().ok()? },
+            copies => Redundancy::Copies(copies.try_into().ok()?),
         };
-        text.parse().ok()
+        policy.is_supported().then_some(policy)
     }
 }
 

@@ -43,6 +43,16 @@ impl From<Redundancy> for ChunkPolicy {
 }
 
 impl Redundancy {
+    pub fn is_supported(self) -> bool {
+        match self {
+            Redundancy::Copies(copies) => (1..=COPIES_MAX).contains(&copies),
+            // Small data of the policy becomes parity + 1 copies, so parity is bounded by that as well.
+            Redundancy::Erasure { data, parity } => {
+                data >= 1 && (1..COPIES_MAX).contains(&parity) && data.saturating_add(parity) <= SHARDS_MAX
+            }
+        }
+    }
+
     /// Number of shards of a chunk.
     pub fn shards(self) -> usize {
         match self {
@@ -118,16 +128,14 @@ impl FromStr for Redundancy {
 
     fn from_str(text: &str) -> Result<Redundancy, BadRedundancy> {
         let bad = || BadRedundancy { text: text.to_owned() };
-        if let Some(copies) = text.strip_prefix("copies:") {
-            let copies: u8 = copies.parse().map_err(|_| bad())?;
-            return (1..=COPIES_MAX).contains(&copies).then_some(Redundancy::Copies(copies)).ok_or_else(bad);
-        }
-        let (data, parity) = text.strip_prefix("ec:").and_then(|rest| rest.split_once('+')).ok_or_else(bad)?;
-        let data: u8 = data.parse().map_err(|_| bad())?;
-        let parity: u8 = parity.parse().map_err(|_| bad())?;
-        let fits = data >= 1 && parity >= 1 && data.checked_add(parity).is_some_and(|n| n <= SHARDS_MAX);
-        // Small data of the policy becomes parity + 1 copies, so parity is bounded by that as well.
-        (fits && parity < COPIES_MAX).then_some(Redundancy::Erasure { data, parity }).ok_or_else(bad)
+        let number = |digits: &str| digits.parse::<u8>().map_err(|_| bad());
+        let policy = if let Some(copies) = text.strip_prefix("copies:") {
+            Redundancy::Copies(number(copies)?)
+        } else {
+            let (data, parity) = text.strip_prefix("ec:").and_then(|rest| rest.split_once('+')).ok_or_else(bad)?;
+            Redundancy::Erasure { data: number(data)?, parity: number(parity)? }
+        };
+        policy.is_supported().then_some(policy).ok_or_else(bad)
     }
 }
 

@@ -1,7 +1,7 @@
 //! What every part of the service needs: the replica and its state, the platform, the network, and disk liveness.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -13,7 +13,8 @@ use proto::keys;
 use proto::operations::{Body, Command};
 use proto::outcome::Outcome;
 use proto::plans::{MetaState, MetaStateRequest};
-use proto::rows::{ChunkRow, ClockRow, ClusterRow, DiskRow, TrashRow};
+use proto::query::DiskEntry;
+use proto::rows::{ChunkRow, ClockRow, ClusterRow, DiskRow, DiskState, TrashRow};
 use proto::service::{Answer, Request, class, code};
 use proto::trash::TrashedVolumeRow;
 use rpc::peers::Peers;
@@ -30,6 +31,15 @@ use crate::store::StoreFault;
 
 /// How long another replica may take to report its state.
 const ASK_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// What judgements about chunks depend on, besides the chunks.
+#[derive(PartialEq, Eq)]
+pub(crate) struct DiskStates {
+    /// See `Replica::disk_changes`.
+    changes: u64,
+    /// The disks in use that send heartbeats and have not failed.
+    pub working: BTreeSet<u64>,
+}
 
 /// Shared by all parts of one replica's service, on one thread.
 pub(crate) struct Context {
@@ -171,21 +181,33 @@ impl Context {
         liveness.disk(disk, now, self.times.disk_silent).is_some_and(|heard| !heard.failed)
     }
 
-    pub(crate) fn chunk(&self, chunk: u64) -> Result<Option<ChunkRow>, MetaServerError> {
-        Ok(Txn::new(self.replica.store()).get(&keys::chunk(ChunkId(chunk)))?)
+    pub(crate) fn disk_states(&self) -> Result<DiskStates, MetaServerError> {
+        let (now, disks) = (self.platform.clock().now(), self.disks()?);
+        let working = disks.iter().filter(|(disk, row)| row.state() == DiskState::In && self.is_healthy(**disk, now));
+        Ok(DiskStates { changes: self.replica.disk_changes(), working: working.map(|(disk, _)| *disk).collect() })
     }
 
-    /// Visits every chunk, in order of its number.
-    pub(crate) fn for_each_chunk(&self, mut visit: impl FnMut(u64, ChunkRow)) -> Result<(), StoreFault> {
-        let (prefix, mut fault) = ([keys::table::CHUNK], None);
-        self.replica.store().scan(&prefix, keys::after_prefix(&prefix).as_deref(), &mut |key, value| {
-            match ChunkRow::from_bytes(value) {
-                Ok(row) => visit(keys::last_u64(key).unwrap_or(0), row),
-                Err(error) => fault = Some(error),
+    /// Every disk with its latest heartbeat.
+    pub(crate) fn disk_entries(&self) -> Result<Vec<DiskEntry>, MetaServerError> {
+        let (now, liveness) = (self.platform.clock().now(), self.liveness.borrow());
+        let entry = |(disk, row): (&u64, &DiskRow)| {
+            let heard = liveness.disk(*disk, now, self.times.disk_silent);
+            DiskEntry {
+                disk: *disk,
+                row: row.clone(),
+                alive: heard.is_some(),
+                total_bytes: heard.map_or(0, |heard| heard.total_bytes),
+                available_bytes: heard.map_or(0, |heard| heard.available_bytes),
+                failed: heard.is_some_and(|heard| heard.failed),
+                filesystem: heard.map_or(0, |heard| heard.filesystem),
+                ..DiskEntry::default()
             }
-            fault.is_none()
-        })?;
-        fault.map_or(Ok(()), Err)
+        };
+        Ok(self.disks()?.iter().map(entry).collect())
+    }
+
+    pub(crate) fn chunk(&self, chunk: u64) -> Result<Option<ChunkRow>, MetaServerError> {
+        Ok(Txn::new(self.replica.store()).get(&keys::chunk(ChunkId(chunk)))?)
     }
 
     /// Runs a function on a tree and discards what it writes.

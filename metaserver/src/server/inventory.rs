@@ -21,6 +21,7 @@ use types::ids::{ChunkId, DiskId};
 
 use super::context::{Context, address_of};
 use super::error::MetaServerError;
+use super::scan::walk::{ChunkSet, Pace, Walk};
 use crate::apply::chunks::{given_out, is_named};
 use crate::apply::txn::Txn;
 use crate::consensus::replica::ReplicaError;
@@ -96,7 +97,7 @@ impl InventoryChecker {
         after: u64,
     ) -> Result<DiskChecked, MetaServerError> {
         self.context.replica.read_barrier().await?;
-        let (chunks, upto) = self.chunks_on(disk, after)?;
+        let (chunks, upto) = self.chunks_on(disk, after).await?;
         let page = self.list_shards(disks, disk, Inventory { after, upto }).await?;
         let found = compare(disk, &chunks, &page.shards, page.upto);
         let mut differences = self.damaged(disk, &page)?;
@@ -121,23 +122,11 @@ impl InventoryChecker {
     }
 
     /// A page of the chunks above `after` with a shard on the disk, and the highest chunk number that it covers.
-    fn chunks_on(&self, disk: u64, after: u64) -> Result<(BTreeMap<u64, ChunkRow>, u64), MetaServerError> {
-        let txn = Txn::new(self.context.replica.store());
-        let start = keys::disk_chunk(DiskId(disk), ChunkId(after.saturating_add(1)));
-        let end = keys::after_prefix(&keys::disk_chunks(DiskId(disk)));
-        let mut numbers = Vec::new();
-        self.context.replica.store().scan(&start, end.as_deref(), &mut |key, _| {
-            numbers.extend(keys::last_u64(key));
-            numbers.len() < PAGE
-        })?;
-        let upto = if numbers.len() < PAGE { u64::MAX } else { numbers.last().copied().unwrap_or(u64::MAX) };
-        let mut chunks = BTreeMap::new();
-        for chunk in numbers {
-            if let Some(row) = txn.get::<ChunkRow>(&keys::chunk(ChunkId(chunk)))? {
-                chunks.insert(chunk, row);
-            }
-        }
-        Ok((chunks, upto))
+    async fn chunks_on(&self, disk: u64, after: u64) -> Result<(BTreeMap<u64, ChunkRow>, u64), MetaServerError> {
+        let walk = Walk::new(&self.context, ChunkSet::on_disks([disk]).above(after), BTreeMap::new());
+        let walk = walk.with_page_rows(PAGE).page(&self.context, Pace::Urgent).await?;
+        let upto = walk.covered_upto();
+        Ok((walk.visitor, upto))
     }
 
     /// Checks a difference against the current state, after the store has answered. `None` if it no longer exists.

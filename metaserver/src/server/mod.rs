@@ -3,7 +3,7 @@
 //! ```text
 //! MetaServer                 the facade: starts everything, passes calls on
 //! requests/  maintenance/    one file per kind of request; one file per background worker
-//! parts                      state that both use: allocator, scheduler/, seal, inventory
+//! parts                      state that both use: allocator, scan/, scheduler/, seal, inventory
 //! context                    the replica, the clock, the network, disk liveness
 //! placement/                 pure: which disks get which shards
 //! ```
@@ -22,6 +22,7 @@ mod parts;
 pub mod placement;
 mod requests;
 pub mod scale;
+mod scan;
 mod scheduler;
 pub mod seal;
 pub mod times;

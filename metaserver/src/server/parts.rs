@@ -6,6 +6,7 @@ use std::rc::Rc;
 use super::allocator::Allocator;
 use super::context::Context;
 use super::inventory::InventoryChecker;
+use super::scan::ChunkScan;
 use super::scheduler::Scheduler;
 use super::scheduler::repairs::Repairs;
 use super::seal::Sealer;
@@ -15,6 +16,7 @@ use super::transition_queue::TransitionQueue;
 pub(crate) struct Parts {
     pub context: Rc<Context>,
     pub allocator: Rc<Allocator>,
+    pub scan: Rc<ChunkScan>,
     pub repairs: Rc<Repairs>,
     pub scheduler: Rc<Scheduler>,
     pub sealer: Rc<Sealer>,
@@ -28,13 +30,16 @@ impl Parts {
     pub(crate) fn new(context: Context) -> Parts {
         let context = Rc::new(context);
         let allocator = Rc::new(Allocator::new(&context));
+        let backlog = Rc::default();
+        let scan = Rc::new(ChunkScan::new(&context, &allocator, &backlog));
         let repairs = Rc::new(Repairs::new(&context));
-        let scheduler = Rc::new(Scheduler::new(&context, &allocator, &repairs));
-        let sealer = Rc::new(Sealer::new(&context, &repairs));
+        let scheduler = Rc::new(Scheduler::new(&context, &allocator, &scan, &backlog, &repairs));
+        let sealer = Rc::new(Sealer::new(&context, &repairs, &backlog));
         let inventory = Rc::new(InventoryChecker::new(&context));
         Parts {
             context,
             allocator,
+            scan,
             repairs,
             scheduler,
             sealer,

@@ -13,6 +13,7 @@ use platform::clock::Instant;
 use platform::injected::InjectedBug;
 use proto::chunk::{Fence, Seal, ShardName, ShardState};
 use proto::level;
+use proto::members::why;
 use proto::meta::{ChunkEntry, RaiseEpoch, SealChunk};
 use proto::operations::Body;
 use proto::refusal::Refusal;
@@ -24,6 +25,7 @@ use types::redundancy::Redundancy;
 use super::context::{Context, address_of};
 use super::error::MetaServerError;
 use super::placement::moves::missing_indexes;
+use super::scan::backlog::Backlog;
 use super::scheduler::repairs::Repairs;
 
 /// The longest pause before the leader retries a failed seal.
@@ -102,6 +104,7 @@ pub fn outvote_short_shards(policy: Redundancy, answers: &mut [FenceReply]) {
 pub(crate) struct Sealer {
     context: Rc<Context>,
     repairs: Rc<Repairs>,
+    backlog: Rc<Backlog>,
     /// Chunks being sealed, so that one seal serves all concurrent requests.
     sealing: RefCell<BTreeMap<u64, Rc<tokio::sync::Notify>>>,
     /// Chunks whose seal would leave no shard to spare, and since when their other shards are waited for.
@@ -109,9 +112,9 @@ pub(crate) struct Sealer {
 }
 
 impl Sealer {
-    pub(crate) fn new(context: &Rc<Context>, repairs: &Rc<Repairs>) -> Sealer {
-        let (context, repairs) = (Rc::clone(context), Rc::clone(repairs));
-        Sealer { context, repairs, sealing: RefCell::default(), short_seals: RefCell::default() }
+    pub(crate) fn new(context: &Rc<Context>, repairs: &Rc<Repairs>, backlog: &Rc<Backlog>) -> Sealer {
+        let (context, repairs, backlog) = (Rc::clone(context), Rc::clone(repairs), Rc::clone(backlog));
+        Sealer { context, repairs, backlog, sealing: RefCell::default(), short_seals: RefCell::default() }
     }
 
     /// Fences and seals a chunk; a sealed one is returned as it is. `release` = its writer will not reference it again.
@@ -129,7 +132,11 @@ impl Sealer {
         let notify = Rc::new(tokio::sync::Notify::new());
         self.sealing.borrow_mut().insert(chunk, Rc::clone(&notify));
         let _guard = SealInProgress { sealer: self, chunk, notify };
-        self.seal_now(chunk, release).await
+        let sealed = self.seal_now(chunk, release).await?;
+        if sealed.row.released && sealed.row.target_redundancy.is_some() {
+            self.backlog.push(why::TRANSCODE, chunk);
+        }
+        Ok(sealed)
     }
 
     async fn seal_now(&self, chunk: u64, release: bool) -> Result<ChunkEntry, MetaServerError> {

@@ -9,10 +9,12 @@ use std::time::Duration;
 use platform::injected::InjectedBugs;
 use platform::sim::{SimOptions, Simulation};
 use proto::chunk::{HeldShard, InventoryPage, ScrubState, ShardName, ShardState};
+use proto::members::{AskSafety, Safety};
 use proto::meta::{Conditions, CreateBucket, GrantChunks, NewBody, PlannedChunk, PutObject, RegisterSession};
 use proto::operations::{Body, Command};
 use proto::outcome::Outcome;
 use proto::plans::{CheckDisk, DiskReport, Heartbeat, difference};
+use proto::query::StatusView;
 use proto::rows::{ChunkRow, ClusterRow, DiskRow, ExtentRow, MetaRow, RedundancyRow, ShardRow};
 use proto::service::{Answer, Done, Request, class, code};
 use rpc::call::Reply;
@@ -24,7 +26,8 @@ use super::MetaServer;
 use super::keyring::Keyring;
 use crate::consensus::replica::ReplicaConfig;
 use crate::server::context::Context;
-use crate::server::requests::heartbeat;
+use crate::server::error::MetaServerError;
+use crate::server::requests::{heartbeat, removal, status};
 use crate::server::times::ServerTimes;
 use crate::store::StateStore;
 use crate::store::memory::MemoryStore;
@@ -217,6 +220,15 @@ impl World {
         self.server.context().platform.clock().sleep(Duration::from_secs(seconds)).await;
     }
 
+    async fn status(&self) -> StatusView {
+        status::status(&self.server.parts, Duration::ZERO).await.expect("status")
+    }
+
+    async fn safety(&self, ask: AskSafety) -> Result<Safety, MetaServerError> {
+        let count = &self.server.requests.queries.removal_count;
+        removal::safety(self.server.context(), &self.server.parts.inventory, count, ask).await
+    }
+
     async fn differences(&self, disk: u64) -> Vec<(u64, u32)> {
         let checked = self.server.parts.inventory.check_disk(CheckDisk { disk, after: 0 }).await.expect("check");
         checked.differences.iter().map(|found| (found.shard.placement, found.kind)).collect()
@@ -330,10 +342,12 @@ fn workers_are_listed_until_the_replica_stops() {
 
 mod disk_failure;
 mod drain;
+mod large;
 mod level;
 mod lost_state;
 mod membership;
 mod moves;
 mod table;
+mod throughput;
 mod trash;
 mod uploads;

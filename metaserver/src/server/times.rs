@@ -13,7 +13,7 @@ pub struct ServerTimes {
     pub session_silent: Duration,
     /// How long the seal of a chunk waits for a shard.
     pub fence_timeout: Duration,
-    /// A repair that has not finished by then is given to another executor.
+    /// A job that makes no progress for this long is given to another executor.
     pub job_lease: Duration,
     /// A shard that no chunk references is deleted after this long.
     pub quarantine: Duration,
@@ -21,6 +21,8 @@ pub struct ServerTimes {
     pub upload_life: Duration,
     /// The length of a day in lifecycle rules.
     pub lifecycle_day: Duration,
+    /// Chunks that a scan reads between two pauses. A cluster with no more than these is counted anew for each request.
+    pub scan_page_rows: usize,
 }
 
 impl Default for ServerTimes {
@@ -34,6 +36,7 @@ impl Default for ServerTimes {
             quarantine: Duration::from_secs(600),
             upload_life: Duration::from_secs(7 * 24 * 3600),
             lifecycle_day: Duration::from_secs(24 * 3600),
+            scan_page_rows: 4096,
         }
     }
 }

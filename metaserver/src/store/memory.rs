@@ -1,6 +1,6 @@
 //! The simulator's state store: a map that reopens at any permitted prefix of its batches.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::rc::Rc;
@@ -13,6 +13,7 @@ struct Contents {
     durable: BTreeMap<Vec<u8>, Vec<u8>>,
     since_flush: Vec<Batch>,
     rotten: bool,
+    rows_read: Cell<u64>,
 }
 
 /// A map that can simulate a crash. Clones share it; the simulator keeps one per replica across crashes.
@@ -55,6 +56,14 @@ impl MemoryStore {
     /// Empties the store, as if its files were deleted.
     pub fn wipe(&self) {
         *self.0.borrow_mut() = Contents::default();
+    }
+
+    pub(super) fn count_read(&self) {
+        self.0.borrow().rows_read.update(|count| count + 1);
+    }
+
+    pub(super) fn rows_read(&self) -> u64 {
+        self.0.borrow().rows_read.get()
     }
 
     pub(super) fn check(&self) -> Result<(), StoreFault> {

@@ -72,6 +72,9 @@ pub trait DiskStore {
     /// Damage, or no room.
     fn write(&self, batch: &Batch) -> Result<(), StoreFault>;
 
+    /// See [`StateStore::rows_read`].
+    fn rows_read(&self) -> u64;
+
     /// See [`StateStore::memtable_bytes`].
     fn memtable_bytes(&self) -> usize;
 
@@ -113,7 +116,10 @@ impl StateStore {
     pub fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StoreFault> {
         match self {
             StateStore::Disk(store) => store.get(key),
-            StateStore::Memory(store) => store.check().map(|()| store.get(key)),
+            StateStore::Memory(store) => {
+                store.count_read();
+                store.check().map(|()| store.get(key))
+            }
         }
     }
 
@@ -123,7 +129,10 @@ impl StateStore {
             StateStore::Disk(store) => store.scan(start, end, visit),
             StateStore::Memory(store) => {
                 store.check()?;
-                store.scan(start, end, visit);
+                store.scan(start, end, &mut |key, value| {
+                    store.count_read();
+                    visit(key, value)
+                });
                 Ok(())
             }
         }
@@ -159,6 +168,14 @@ impl StateStore {
                 store.flush();
                 Ok(())
             }
+        }
+    }
+
+    /// Rows that `get` and `scan` have returned or looked for. Reads of frozen views do not count.
+    pub fn rows_read(&self) -> u64 {
+        match self {
+            StateStore::Disk(store) => store.rows_read(),
+            StateStore::Memory(store) => store.rows_read(),
         }
     }
 

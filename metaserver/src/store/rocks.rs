@@ -67,6 +67,7 @@ pub struct RocksStore {
     /// A task that closes the database holds a clone until it has finished.
     closing: Arc<()>,
     hot: RefCell<HotRows>,
+    rows_read: Cell<u64>,
 }
 
 fn fault(what: &str, error: impl std::fmt::Display) -> StoreFault {
@@ -145,6 +146,7 @@ impl RocksStore {
             db: RefCell::new(Some(db)),
             closing: Arc::default(),
             hot: RefCell::default(),
+            rows_read: Cell::default(),
         }
     }
 
@@ -169,6 +171,7 @@ impl RocksStore {
 
 impl DiskStore for RocksStore {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StoreFault> {
+        self.rows_read.update(|count| count + 1);
         let hot = hot::is_hot(key);
         if hot && let Some(known) = self.hot.borrow_mut().get(key) {
             return Ok(known);
@@ -193,6 +196,7 @@ impl DiskStore for RocksStore {
         let before = counts.metric(deleted);
         rows.seek(start);
         while let Some((key, value)) = rows.item() {
+            self.rows_read.update(|count| count + 1);
             if !visit(key, value) {
                 break;
             }
@@ -242,6 +246,10 @@ impl DiskStore for RocksStore {
         let mut hot = self.hot.borrow_mut();
         rows().filter(|(key, _)| hot::is_hot(key)).for_each(|(key, value)| hot.change(key, value));
         Ok(())
+    }
+
+    fn rows_read(&self) -> u64 {
+        self.rows_read.get()
     }
 
     fn memtable_bytes(&self) -> usize {

@@ -25,12 +25,13 @@ pub async fn run(platform: Platform, args: ReadArgs) -> Result<(), Failure> {
 fn as_text(screen: &Screen, plan: &Plan) -> String {
     let count = plan.moves_total;
     if count == 0 {
-        return screen.say(&sentence!("cli.plan_empty")) + "\n";
+        return screen.say(&sentence!(if plan.counting { "cli.plan_counting" } else { "cli.plan_empty" })) + "\n";
     }
     let (bytes, eta, speed) = (plan.bytes_total, plan.eta_seconds, plan.bytes_per_second);
     let mut summary = vec![sentence!("cli.plan", count = count, bytes = bytes, eta = eta, speed = speed)];
     let blocked: u64 = plan.totals.iter().map(|total| total.blocked).sum();
     summary.extend((blocked > 0).then(|| sentence!("cli.plan_blocked", count = blocked)));
+    summary.extend(plan.counting.then(|| sentence!("cli.plan_counting")));
     let mut out = screen.say_all(&summary) + "\n\n";
     let total = |row: &PlanTotal| {
         let blocked = row.blocked.to_string();

@@ -151,16 +151,17 @@ pub async fn wait_drained(platform: &Platform, disks: &[u64], change: &ChangeArg
     let clock = platform.clock();
     let mut last_printed = None;
     loop {
-        let (mut shards, mut bytes) = (0, 0);
+        let (mut shards, mut bytes, mut is_counting) = (0, 0, false);
         for disk in disks {
             let row = one(&admin, *disk).await?;
             if !row.draining {
                 return Err(Failure::conflict(format!("disk {disk} is not drained any more")));
             }
+            is_counting |= row.shards == 0 && row.state == DiskCondition::Draining;
             shards += row.shards;
             bytes += row.shard_bytes;
         }
-        if shards == 0 {
+        if shards == 0 && !is_counting {
             return Ok(());
         }
         let now = clock.now();

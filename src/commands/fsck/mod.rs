@@ -86,7 +86,8 @@ fn report(chunks: Option<ChunkCounts>, disks: Vec<DiskReport>, trees: Vec<TreeRe
     let differences = disks.iter().map(|disk| disk.differences.len()).sum();
     let disks_unchecked =
         disks.iter().filter(|disk| !disk.state.is_served() && disk.state != DiskCondition::Lost).count();
-    let is_complete = chunks.as_ref().is_some_and(|chunks| chunks.degraded == 0 && chunks.lost == 0);
+    let is_complete =
+        chunks.as_ref().is_some_and(|chunks| chunks.degraded == 0 && chunks.lost == 0 && !chunks.counting);
     Report {
         sound: differences == 0
             && disks_unchecked == 0

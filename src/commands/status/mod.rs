@@ -90,7 +90,7 @@ fn as_text(status: &Status, json: &Value) -> String {
 
 /// Never reports an empty or unchecked cluster as safe.
 pub fn verdict(status: &Status) -> String {
-    let Some(ChunkCounts { healthy, co_located, degraded, lost, survives_losses }) = status.chunks else {
+    let Some(ChunkCounts { healthy, co_located, degraded, lost, survives_losses, counting, .. }) = status.chunks else {
         return "not checked: the server gives no count of chunks".to_owned();
     };
     let sum = healthy + co_located + degraded + lost;
@@ -101,6 +101,7 @@ pub fn verdict(status: &Status) -> String {
         (_, _, _, 1..) => {
             format!("degraded: {degraded} of {sum} chunks lack redundancy; `bixi plan` shows the repairs")
         }
+        _ if counting => "not checked: the chunks are being counted; ask again in a moment".to_owned(),
         _ if answering < voters => {
             let left = status.meta.survives_losses;
             format!("degraded: {answering} of {voters} replicas of the metadata answer, {left} more can be lost")
@@ -163,6 +164,8 @@ mod tests {
             assert!(!text.starts_with("safe"), "{text}");
         }
         assert!(of(true, 3, 0, 0).contains("chunks.healthy   3\n"));
+        let counting = json!({"ready": true, "available_bytes": 5, "chunks": {"healthy": 3, "counting": true}});
+        assert!(as_text(&counting).starts_with("not checked"));
         let once = json!({"healthy": 3, "crowded": 0, "degraded": 0, "lost": 0, "survives_losses": 0});
         let text = as_text(&json!({"ready": true, "available_bytes": 5, "chunks": once}));
         assert!(text.starts_with("whole, but losing one disk loses data"), "{text}");

@@ -264,6 +264,7 @@ fn times(draw: &Draw) -> ServerTimes {
         quarantine: Duration::from_secs(20),
         upload_life: Duration::from_secs(7 * 24 * 3600),
         lifecycle_day: Duration::from_secs(2),
+        scan_page_rows: *draw.pick(&[3, 20, 4096]),
     }
 }
 

@@ -9,6 +9,7 @@ pub const PLACES: &[&str] = &[
     "bucket is purged",
     "bucket is restored",
     "chunk is transcoded",
+    "chunks are read in several pages",
     "joined replica votes",
     "log ended in a torn write",
     "log has lost its end",

@@ -23,6 +23,7 @@ const PLACES: &[&str] = &[
     "block-gateway/src/vhost/",
     "lib/erasure/src/decode_cache.rs",
     "file-gateway/src/fuse/in_memory.rs",
+    "metaserver/src/server/placement/disk_table.rs",
     "metaserver/src/store/rocks.rs",
     // Not part of a server.
     "tests/simulator/",

@@ -58,6 +58,7 @@ impl Handle<GetPlan> for AdminCall {
             eta_seconds: plan.eta_s,
             totals: totals.collect(),
             moves: moves.collect(),
+            counting: plan.is_counting,
         })
     }
 }

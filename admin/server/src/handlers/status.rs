@@ -48,6 +48,8 @@ impl Handle<GetStatus> for AdminCall {
                 degraded: view.degraded,
                 lost: view.lost,
                 survives_losses: has_chunks.then_some(view.survives.into()),
+                age_seconds: view.counted_age_ms / 1000,
+                counting: view.is_counting,
             }),
             repair: repair_progress(&view),
             drain: drain_progress(&disks, &view),

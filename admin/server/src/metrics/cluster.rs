@@ -74,6 +74,18 @@ fn write_repairs(page: &mut Page, Survey { status, disks, .. }: &Survey) {
     let states = ["healthy", "co_located", "degraded", "lost"].map(|state| Labels::of("state", state));
     let counts = [status.healthy, status.crowded, status.degraded, status.lost];
     page.family("bixi_cluster_chunks", "Chunks by health.", states.into_iter().zip(counts));
+    let age_seconds = status.counted_age_ms as f64 / 1e3;
+    page.one("bixi_cluster_chunks_age_seconds", "Age of the scan that has counted all chunks.", age_seconds);
+    page.one(
+        "bixi_cluster_chunks_counting",
+        "1 while the counts are incomplete or outdated.",
+        u8::from(status.is_counting),
+    );
+    page.one(
+        "bixi_meta_rows_read_total",
+        "Rows of the metadata that its leader has read on its reactor.",
+        status.rows_read,
+    );
     page.one("bixi_repair_queued_chunks", "Chunks that wait for their repair.", status.repair_chunks);
     page.one("bixi_repair_remaining_bytes", "Bytes that repairs still have to write.", status.repair_bytes);
     let draining = Vec::from_iter(disks.iter().filter(|entry| entry.row.draining).map(|entry| entry.disk));

@@ -82,7 +82,7 @@ pub fn describe_disk(entry: &DiskEntry, view: &StatusView) -> Disk {
         node: entry.row.node.clone(),
         path: entry.row.path.clone(),
         domain: entry.row.domain.clone(),
-        state: state_of(entry, shards),
+        state: state_of(entry, shards == 0 && !view.is_counting),
         draining: entry.row.draining,
         shards,
         shard_bytes,
@@ -99,12 +99,12 @@ pub fn describe_disk(entry: &DiskEntry, view: &StatusView) -> Disk {
     }
 }
 
-fn state_of(entry: &DiskEntry, shards: u64) -> DiskCondition {
+fn state_of(entry: &DiskEntry, is_empty: bool) -> DiskCondition {
     match (entry.row.state(), entry.row.draining) {
         (DiskState::Lost, _) => DiskCondition::Lost,
         _ if entry.failed => DiskCondition::Failed,
         _ if !entry.alive => DiskCondition::Silent,
-        (_, true) if shards == 0 => DiskCondition::Drained,
+        (_, true) if is_empty => DiskCondition::Drained,
         (_, true) => DiskCondition::Draining,
         _ => DiskCondition::In,
     }

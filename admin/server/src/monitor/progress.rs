@@ -25,6 +25,9 @@ struct Backlog {
 impl Progress {
     /// Returns what has ended, as sentences for events.
     pub(super) fn observe(&mut self, survey: &Survey) -> Vec<Sentence> {
+        if survey.status.is_counting {
+            return Vec::new();
+        }
         let draining = draining(survey);
         let loads = survey.status.loads.iter().filter(|load| draining.contains(&load.disk));
         let is_drained = self.drain.update(loads.map(|load| load.bytes).sum()) && !draining.is_empty();

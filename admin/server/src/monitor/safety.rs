@@ -35,6 +35,9 @@ pub(super) fn answer(survey: &Survey, safety: &Safety, rebuild: Option<&Work>) -
         return Verdict::new(Level::Trouble, sentence!("safe.unreadable", share = share_unreadable(survey)))
             .with([sentence!("finding.data_unreadable.remedy")]);
     }
+    if survey.status.is_counting {
+        return Verdict::new(Level::Unknown, sentence!("safe.counting"));
+    }
     let (answering, voters) = (survey.answering_voters().count(), survey.voters.len());
     if survey.status.degraded == 0 && answering == voters {
         return at_rest(survey, safety);

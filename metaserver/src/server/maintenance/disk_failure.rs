@@ -11,27 +11,26 @@ use std::time::Duration;
 
 use platform::clock::Instant;
 use proto::chunk::ShardName;
+use proto::level;
 use proto::meta::{DiskShards, DropShards, LoseDisk};
 use proto::operations::Body;
 use proto::outcome::Counted;
 use proto::rows::{ChunkRow, ChunkState, DiskRow, DiskState};
-use proto::{keys, level};
-use types::ids::{ChunkId, DiskId};
+use types::ids::DiskId;
 
-use super::periodic::{CHUNKS_PER_COMMAND, Periodic, RunsOn};
-use crate::apply::txn::Txn;
+use super::periodic::{CHUNKS_PER_COMMAND, Periodic, RunsOn, yield_to_clients};
 use crate::server::context::Context;
 use crate::server::error::MetaServerError;
+use crate::server::scan::walk::{ChunkSet, PAUSE_FACTOR, Pace, Visitor, Walk};
 use crate::server::scheduler::repairs::Repairs;
 
-/// Pause between two checks whether a silent disk is still needed.
+/// Pause between two checks whether a silent disk is still needed. It grows with the time that the checks take.
 const RECHECK_PAUSE: Duration = Duration::from_secs(30);
-/// Shards that one command marks.
-const MARK_MAX: usize = 1000;
+const RECHECK_PAUSE_MAX: Duration = Duration::from_secs(600);
 
 pub(super) struct DiskFailure {
     repairs: Rc<Repairs>,
-    /// Silent or failed disks that are still needed, and when that was last checked.
+    /// Silent or failed disks that are still needed, and when that is checked again.
     kept_disks: BTreeMap<u64, Instant>,
     /// Lost disks that no chunk references any more.
     emptied_disks: BTreeSet<u64>,
@@ -58,45 +57,59 @@ impl DiskFailure {
 
     /// Declares failed or long-silent disks lost, unless a chunk needs them.
     async fn lose_disks(&mut self, context: &Context) -> Result<(), MetaServerError> {
-        let now = context.platform.clock().now();
-        let disks = context.disks()?;
-        for (disk, row) in disks.iter().filter(|(_, row)| row.state() == DiskState::In) {
-            let (disk, silent) = (*disk, context.times.disk_silent);
-            let answers = |disk: u64| {
-                let in_use = disks.get(&disk).is_some_and(|row| row.state() == DiskState::In);
-                in_use && context.is_healthy(disk, now)
-            };
-            context.liveness.borrow_mut().see_disk(disk, now);
-            let failed = context.liveness.borrow().disk(disk, now, silent).is_some_and(|heard| heard.failed);
-            let silence = context.liveness.borrow().disk_silence(disk, now).unwrap_or_default();
-            let taken =
-                || disks.iter().any(|(other, its)| *other != disk && is_at_same_path(row, its) && answers(*other));
-            if !failed && silence <= context.times.disk_lost && (silence <= silent * 2 || !taken()) {
-                continue;
-            }
-            let state = if failed { "has failed" } else { "is silent" };
-            if self.kept_disks.get(&disk).is_some_and(|looked| now.saturating_since(*looked) < RECHECK_PAUSE) {
-                continue;
-            }
-            let contents = contents_of(context, disk, answers)?;
-            if contents.needed == 0 {
-                self.declare_lost(context, disk, &format!("it {state} and nothing needs it")).await?;
-                continue;
-            }
-            if self.kept_disks.insert(disk, now).is_none() {
-                tracing::error!(
-                    disk = %DiskId(disk), chunks = contents.needed,
-                    "this disk {state} and holds what cannot be read without it; bring it back, or give it up with \
-                     `bixi disk remove --lost`"
-                );
-            }
-            for shards in contents.spare.chunks(MARK_MAX) {
-                context.propose_own(Body::MarkBad(DiskShards { disk, shards: shards.to_vec() })).await?;
-                self.repairs.invalidate();
+        let clock = context.platform.clock();
+        for (disk, _) in context.disks()?.iter().filter(|(_, row)| row.state() == DiskState::In) {
+            context.liveness.borrow_mut().see_disk(*disk, clock.now());
+            let is_due = self.kept_disks.get(disk).is_none_or(|next_check| clock.now() >= *next_check);
+            if is_due && let Some(state) = failure_of(context, *disk)? {
+                self.check(context, *disk, state).await?;
             }
         }
         // Forget disks that are healthy again.
-        self.kept_disks.retain(|disk, _| !context.is_healthy(*disk, now));
+        self.kept_disks.retain(|disk, _| !context.is_healthy(*disk, clock.now()));
+        Ok(())
+    }
+
+    async fn check(&mut self, context: &Context, disk: u64, state: &str) -> Result<(), MetaServerError> {
+        let (clock, term) = (context.platform.clock(), context.replica.term());
+        let (began, working) = (clock.now(), context.disk_states()?.working);
+        let mut walk = Walk::new(context, ChunkSet::on_disks([disk]), DiskContents::new(disk, working));
+        while !walk.is_done() {
+            walk = walk.page(context, Pace::Urgent).await?;
+            // The walk takes seconds on a full disk, and its result holds only while this one stays away and the others stay.
+            context.liveness.borrow_mut().begin(context.replica.term(), clock.now());
+            let others_stay = walk.visitor.working.is_subset(&context.disk_states()?.working);
+            if context.replica.term() != term || !others_stay || failure_of(context, disk)?.is_none() {
+                return Ok(());
+            }
+            // Once the disk is known to be kept, its other shards are rebuilt elsewhere.
+            if walk.visitor.needed > 0 {
+                self.mark_bad(context, disk, std::mem::take(&mut walk.visitor.spare)).await?;
+            }
+        }
+        let needed = walk.visitor.needed;
+        if needed == 0 {
+            return self.declare_lost(context, disk, &format!("it {state} and nothing needs it")).await;
+        }
+        let share = PAUSE_FACTOR.saturating_mul(self.kept_disks.len() as u32 + 1);
+        let pause = RECHECK_PAUSE.max(clock.now().saturating_since(began).saturating_mul(share)).min(RECHECK_PAUSE_MAX);
+        if self.kept_disks.insert(disk, clock.now() + pause).is_none() {
+            tracing::error!(
+                disk = %DiskId(disk), chunks = needed,
+                "this disk {state} and holds what cannot be read without it; bring it back, or give it up with \
+                 `bixi disk remove --lost`"
+            );
+        }
+        Ok(())
+    }
+
+    async fn mark_bad(&self, context: &Context, disk: u64, shards: Vec<ShardName>) -> Result<(), MetaServerError> {
+        for shards in shards.chunks(CHUNKS_PER_COMMAND) {
+            let began = context.platform.clock().now();
+            context.propose_own(Body::MarkBad(DiskShards { disk, shards: shards.to_vec() })).await?;
+            self.repairs.invalidate();
+            yield_to_clients(context, began).await;
+        }
         Ok(())
     }
 
@@ -110,8 +123,11 @@ impl DiskFailure {
                 continue;
             }
             let body = DropShards { disk: *disk, most: CHUNKS_PER_COMMAND as u32 };
+            let mut began = context.platform.clock().now();
             while context.propose_own(Body::DropShards(body)).await?.read::<Counted>().count > 0 {
                 context.platform.cover("shards of a lost disk are dropped");
+                yield_to_clients(context, began).await;
+                began = context.platform.clock().now();
             }
             self.emptied_disks.insert(*disk);
             self.repairs.invalidate();
@@ -127,9 +143,26 @@ impl DiskFailure {
     }
 }
 
+/// Says how a disk has failed, if it is time to do without it.
+fn failure_of(context: &Context, disk: u64) -> Result<Option<&'static str>, MetaServerError> {
+    let (now, disks, silent) = (context.platform.clock().now(), context.disks()?, context.times.disk_silent);
+    let liveness = context.liveness.borrow();
+    if liveness.disk(disk, now, silent).is_some_and(|heard| heard.failed) {
+        return Ok(Some("has failed"));
+    }
+    let silence = liveness.disk_silence(disk, now).unwrap_or_default();
+    let is_replaced = |row: &DiskRow| {
+        disks.iter().any(|(other, its)| *other != disk && is_at_same_path(row, its) && context.is_healthy(*other, now))
+    };
+    let is_gone =
+        silence > context.times.disk_lost || silence > silent * 2 && disks.get(&disk).is_some_and(is_replaced);
+    Ok(is_gone.then_some("is silent"))
+}
+
 /// What a silent disk holds.
-#[derive(Default)]
 struct DiskContents {
+    disk: u64,
+    working: BTreeSet<u64>,
     /// Chunks that cannot be read without it.
     needed: u64,
     /// Shards that can be rebuilt from other disks and are not marked bad yet.
@@ -137,35 +170,27 @@ struct DiskContents {
 }
 
 impl DiskContents {
-    /// Counts a chunk. `answers` returns whether a disk is in use and healthy.
-    fn add(&mut self, chunk: u64, row: &ChunkRow, disk: u64, answers: impl Fn(u64) -> bool) {
+    fn new(disk: u64, working: BTreeSet<u64>) -> DiskContents {
+        DiskContents { disk, working, needed: 0, spare: Vec::new() }
+    }
+}
+
+impl Visitor for DiskContents {
+    fn visit(&mut self, chunk: u64, row: &ChunkRow) {
         let Some(policy) = row.redundancy.policy() else { return };
-        let own = row.shards.iter().find(|shard| shard.disk == disk);
+        let own = row.shards.iter().find(|shard| shard.disk == self.disk);
         let is_open = row.state() == ChunkState::Open;
         let Some(own) = own.filter(|_| is_open || row.sealed_len > 0) else { return };
-        let others = row.shards.iter().filter(|shard| shard.disk != disk && !shard.bad && answers(shard.disk)).count();
-        if others < policy.needed() {
+        let others = row
+            .shards
+            .iter()
+            .filter(|shard| shard.disk != self.disk && !shard.bad && self.working.contains(&shard.disk));
+        if others.count() < policy.needed() {
             self.needed += 1;
         } else if !own.bad && !is_open {
             self.spare.push(ShardName { placement: own.placement, chunk, index: own.index });
         }
     }
-}
-
-fn contents_of(context: &Context, disk: u64, answers: impl Fn(u64) -> bool) -> Result<DiskContents, MetaServerError> {
-    let txn = Txn::new(context.replica.store());
-    let mut contents = DiskContents::default();
-    for (key, _) in txn.scan_prefix(&keys::disk_chunks(DiskId(disk)), usize::MAX)? {
-        let Some(chunk) = keys::last_u64(&key) else { continue };
-        if let Some(row) = txn.get::<ChunkRow>(&keys::chunk(ChunkId(chunk)))? {
-            let before = contents.needed;
-            contents.add(chunk, &row, disk, &answers);
-            if contents.needed > before {
-                tracing::debug!(disk = %DiskId(disk), chunk = %ChunkId(chunk), ?row, "needed");
-            }
-        }
-    }
-    Ok(contents)
 }
 
 /// Whether `other` has taken this disk's node and path: the disk was replaced, or its file system is not mounted.

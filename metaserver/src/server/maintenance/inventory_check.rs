@@ -29,8 +29,10 @@ use crate::server::error::MetaServerError;
 use crate::server::inventory::InventoryChecker;
 use crate::server::scheduler::repairs::Repairs;
 
-/// Disks whose chunks are compared in one round; the others only report damage.
+/// Disks of which a page of chunks is compared in one round; the others only report damage. In a large cluster it is as
+/// many as give each disk its turn every `ROUNDS_PER_TURN` rounds.
 const COMPARED_MAX: usize = 8;
+const ROUNDS_PER_TURN: usize = 64;
 /// Pause between two walks over the same disk.
 const WALK_PAUSE: Duration = Duration::from_secs(30);
 
@@ -186,7 +188,7 @@ impl Rounds {
         let ready = |disk: &&u64| self.disks.get(disk).and_then(|walk| walk.next).is_none_or(|next| next <= now);
         let behind = live.partition_point(|disk| *disk <= self.last);
         let order = live[behind..].iter().chain(&live[..behind]);
-        let due: Vec<u64> = order.filter(ready).take(COMPARED_MAX).copied().collect();
+        let due: Vec<u64> = order.filter(ready).take(COMPARED_MAX.max(live.len() / ROUNDS_PER_TURN)).copied().collect();
         if let Some(last) = due.last() {
             self.last = *last;
         }

@@ -4,20 +4,15 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use platform::clock::Instant;
-use proto::keys;
-use proto::rows::DiskState;
-use types::ids::ChunkId;
+use proto::rows::{ChunkRow, DiskState};
 
 use super::periodic::{Periodic, RunsOn};
-use crate::apply::txn::Txn;
 use crate::server::allocator::Allocator;
 use crate::server::context::Context;
 use crate::server::error::MetaServerError;
 use crate::server::placement::planner::why_pending;
+use crate::server::scan::walk::{ChunkSet, Pace, Visitor, Walk};
 use crate::server::scheduler::Scheduler;
-
-/// Chunks examined per round.
-const SCAN_CHUNKS: usize = 256;
 
 pub(super) struct MoveExpiry {
     allocator: Rc<Allocator>,
@@ -41,22 +36,30 @@ impl Periodic for MoveExpiry {
     }
 
     async fn round(&mut self, context: &Context) -> Result<(), MetaServerError> {
-        let now = context.platform.clock().now();
         let draining = self.allocator.pool()?.draining.clone();
-        let txn = Txn::new(context.replica.store());
         // Resume after the last position, so that chunks that stay damaged do not hide later ones.
-        let from = keys::missing(ChunkId(self.position.saturating_add(1)));
-        let found = txn.scan_prefix_from(&[keys::table::MISSING], &from, SCAN_CHUNKS)?;
-        let last = found.last().and_then(|(key, _)| keys::last_u64(key));
-        self.position = last.filter(|_| found.len() == SCAN_CHUNKS).unwrap_or(0);
-        for (key, _) in found {
-            let Some(chunk) = keys::last_u64(&key) else { continue };
+        let walk = Walk::new(context, ChunkSet::missing().above(self.position), PendingMoves::default());
+        let walk = walk.page(context, Pace::Background).await?;
+        self.position = if walk.is_done() { 0 } else { walk.covered_upto() };
+        let now = context.platform.clock().now();
+        for chunk in walk.visitor.0 {
+            // It may have been committed since the page was read.
             let Some(row) = context.chunk(chunk)? else { continue };
             if let Some(pending) = &row.pending_move {
                 self.scheduler.adopt_move(pending.id, chunk, why_pending(&row, &draining), now);
             }
         }
         self.scheduler.expire_leases(&dead_nodes(context, now)?, now).await
+    }
+}
+
+/// The chunks that have a pending move.
+#[derive(Default)]
+struct PendingMoves(Vec<u64>);
+
+impl Visitor for PendingMoves {
+    fn visit(&mut self, chunk: u64, row: &ChunkRow) {
+        self.0.extend(row.pending_move.is_some().then_some(chunk));
     }
 }
 

@@ -4,19 +4,19 @@
 //! A few seals run at once, in tasks of their own. A chunk that cannot be sealed yet backs off exponentially.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
 use platform::clock::Instant;
-use proto::keys;
-use proto::rows::{ChunkRow, ChunkState, DiskRow, DiskState};
+use proto::rows::{ChunkRow, DiskState};
 
 use super::periodic::{Periodic, RunsOn};
-use crate::apply::txn::Txn;
 use crate::server::allocator::Allocator;
 use crate::server::context::Context;
 use crate::server::error::MetaServerError;
+use crate::server::placement::planner::Pool;
+use crate::server::scan::walk::{ChunkSet, Pace, Visitor, Walk};
 use crate::server::seal::{RETRY_PAUSE_MAX, Sealer};
 
 /// Seals under way at once.
@@ -42,9 +42,8 @@ impl Periodic for OrphanedChunks {
     }
 
     async fn round(&mut self, context: &Context) -> Result<(), MetaServerError> {
-        let now = context.platform.clock().now();
-        let due = self.find(context, now)?;
-        let begin = self.queue.borrow_mut().next(&due, now);
+        let due = self.find(context).await?;
+        let begin = self.queue.borrow_mut().next(&due, context.platform.clock().now());
         for chunk in begin {
             let (sealer, queue) = (Rc::clone(&self.sealer), Rc::clone(&self.queue));
             let clock = context.platform.clock().clone();
@@ -66,37 +65,42 @@ impl OrphanedChunks {
     }
 
     /// The open chunks that should be sealed, sorted.
-    fn find(&self, context: &Context, now: Instant) -> Result<Vec<u64>, MetaServerError> {
-        let disks = context.disks()?;
-        let pool = self.allocator.pool()?;
-        let (mut due, mut colocated) = (Vec::new(), Vec::new());
-        let txn = Txn::new(context.replica.store());
-        for (key, _) in txn.scan_prefix(&[keys::table::OPEN_CHUNK], usize::MAX)? {
-            let Some(chunk) = keys::last_u64(&key) else { continue };
-            let Some(row) = context.chunk(chunk)? else { continue };
-            if row.state() != ChunkState::Open {
-                continue;
-            }
-            if row.released || has_lost_a_shard(context, &row, &disks, now) {
-                due.push(chunk);
-            } else if pool.could_spread(&row) {
-                colocated.push(chunk);
-            }
-        }
-        due.extend(self.queue.borrow_mut().colocated_for_long(&colocated, now));
+    async fn find(&self, context: &Context) -> Result<Vec<u64>, MetaServerError> {
+        let pool = Rc::unwrap_or_clone(self.allocator.pool()?);
+        let search = Search { usable: usable_disks(context)?, pool, due: Vec::new(), colocated: Vec::new() };
+        let Search { mut due, mut colocated, .. } =
+            Walk::new(context, ChunkSet::open(), search).finish(context, Pace::Background).await?;
+        colocated.sort_unstable();
+        due.extend(self.queue.borrow_mut().colocated_for_long(&colocated, context.platform.clock().now()));
         due.sort_unstable();
         Ok(due)
     }
 }
 
-fn has_lost_a_shard(context: &Context, row: &ChunkRow, disks: &BTreeMap<u64, DiskRow>, now: Instant) -> bool {
-    let liveness = context.liveness.borrow();
-    row.shards.iter().any(|shard| {
-        let leaves = |row: &DiskRow| row.state() == DiskState::Lost || row.draining;
-        let lost = shard.bad || disks.get(&shard.disk).is_none_or(leaves);
-        let silence = liveness.disk_silence(shard.disk, now);
-        lost || silence.is_some_and(|silence| silence > context.times.disk_silent * 4)
-    })
+/// The disks on which an open chunk may stay.
+fn usable_disks(context: &Context) -> Result<BTreeSet<u64>, MetaServerError> {
+    let (now, disks, liveness) = (context.platform.clock().now(), context.disks()?, context.liveness.borrow());
+    let is_silent =
+        |disk: u64| liveness.disk_silence(disk, now).is_some_and(|silence| silence > context.times.disk_silent * 4);
+    let usable = disks.iter().filter(|(disk, row)| row.state() == DiskState::In && !row.draining && !is_silent(**disk));
+    Ok(usable.map(|(disk, _)| *disk).collect())
+}
+
+struct Search {
+    usable: BTreeSet<u64>,
+    pool: Pool,
+    due: Vec<u64>,
+    colocated: Vec<u64>,
+}
+
+impl Visitor for Search {
+    fn visit(&mut self, chunk: u64, row: &ChunkRow) {
+        if row.released || row.shards.iter().any(|shard| shard.bad || !self.usable.contains(&shard.disk)) {
+            self.due.push(chunk);
+        } else if self.pool.could_spread(row) {
+            self.colocated.push(chunk);
+        }
+    }
 }
 
 /// The latest attempt to seal a chunk.
@@ -126,7 +130,7 @@ impl SealQueue {
             Attempt::Running => true,
             Attempt::BackingOff(until) => *until > now,
         });
-        self.pauses.retain(|chunk, _| due.contains(chunk));
+        self.pauses.retain(|chunk, _| due.binary_search(chunk).is_ok());
         let running = self.tried.values().filter(|tried| matches!(tried, Attempt::Running)).count();
         let behind = due.partition_point(|chunk| *chunk <= self.last);
         let order = due[behind..].iter().chain(&due[..behind]);
@@ -139,9 +143,9 @@ impl SealQueue {
         begin
     }
 
-    /// Which of the chunks that are co-located now have been so for too long.
+    /// Which of the sorted chunks that are co-located now have been so for too long.
     fn colocated_for_long(&mut self, now_colocated: &[u64], now: Instant) -> Vec<u64> {
-        self.colocated.retain(|chunk, _| now_colocated.contains(chunk));
+        self.colocated.retain(|chunk, _| now_colocated.binary_search(chunk).is_ok());
         let is_long = |chunk: &u64| {
             let since = *self.colocated.entry(*chunk).or_insert(now);
             now.saturating_since(since) >= COLOCATED_MAX

@@ -1,6 +1,6 @@
 //! Ends sessions that have stopped sending heartbeats, then releases their chunks.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 
 use proto::meta::{EndSession, ReleaseChunks};
 use proto::operations::Body;
@@ -13,8 +13,14 @@ use crate::apply::txn::{Row, Txn};
 use crate::server::context::Context;
 use crate::server::error::MetaServerError;
 
+/// Rows of sessions that one round reads for the first time.
+const SESSIONS_PER_ROUND: usize = 4096;
+
 #[derive(Default)]
 pub(super) struct SessionExpiry {
+    /// The sessions up to `last_seen` that are not known to have ended.
+    live: BTreeSet<u64>,
+    last_seen: u64,
     ended: u64,
 }
 
@@ -27,50 +33,67 @@ impl Periodic for SessionExpiry {
     }
 
     async fn round(&mut self, context: &Context) -> Result<(), MetaServerError> {
+        self.find_new_sessions(context)?;
         let now = context.platform.clock().now();
-        let mut silent = Vec::new();
-        let txn = Txn::new(context.replica.store());
-        let prefix = [&[keys::table::SESSION][..], &Partition(0).0.to_be_bytes()].concat();
-        for (key, value) in txn.scan_prefix(&prefix, usize::MAX)? {
-            let row = SessionRow::from_bytes(&value)?;
-            let Some(session) = keys::last_u64(&key) else { continue };
-            let silence = context.liveness.borrow().session_silence(session, now);
-            if !row.ended && silence.is_some_and(|silence| silence > context.times.session_silent) {
-                silent.push(session);
+        let is_silent = |session: &u64| {
+            let silence = context.liveness.borrow().session_silence(*session, now);
+            silence.is_some_and(|silence| silence > context.times.session_silent)
+        };
+        for session in self.live.iter().copied().filter(is_silent).collect::<Vec<u64>>() {
+            if !has_ended(context, session)? {
+                tracing::info!(session, "session is silent and ends");
+                context.propose_own(Body::EndSession(EndSession { session })).await?;
+                self.ended += 1;
             }
-        }
-        for session in silent {
-            tracing::info!(session, "session is silent and ends");
-            context.propose_own(Body::EndSession(EndSession { session })).await?;
-            self.ended += 1;
+            self.live.remove(&session);
         }
         release_chunks(context).await
     }
 }
 
-/// Releases the chunks of sessions that have ended.
+impl SessionExpiry {
+    /// Numbers of sessions only rise, so each row is read once.
+    fn find_new_sessions(&mut self, context: &Context) -> Result<(), MetaServerError> {
+        let prefix = [&[keys::table::SESSION][..], &Partition(0).0.to_be_bytes()].concat();
+        let from = keys::session(Partition(0), SessionId(self.last_seen + 1));
+        for (key, value) in Txn::new(context.replica.store()).scan_prefix_from(&prefix, &from, SESSIONS_PER_ROUND)? {
+            let Some(session) = keys::last_u64(&key) else { continue };
+            self.live.extend((!SessionRow::from_bytes(&value)?.ended).then_some(session));
+            self.last_seen = session;
+        }
+        Ok(())
+    }
+}
+
+fn has_ended(context: &Context, session: u64) -> Result<bool, MetaServerError> {
+    let row: Option<SessionRow> =
+        Txn::new(context.replica.store()).get(&keys::session(Partition(0), SessionId(session)))?;
+    Ok(row.is_some_and(|row| row.ended))
+}
+
+/// Releases the chunks of sessions that have ended. Of any other session it reads one key.
 async fn release_chunks(context: &Context) -> Result<(), MetaServerError> {
     if context.level() < level::PAGES {
         return Ok(());
     }
-    let (txn, mut ended) = (Txn::new(context.replica.store()), BTreeMap::new());
-    let mut due = Vec::new();
-    for (key, _) in txn.scan_prefix(&[keys::table::OPEN_CHUNK], usize::MAX)? {
-        let Some(chunk) = keys::last_u64(&key) else { continue };
-        let Some(row) = context.chunk(chunk)?.filter(|row| !row.released) else { continue };
-        let has_ended = match ended.get(&row.session) {
-            Some(known) => *known,
-            None => {
-                let session = txn.get::<SessionRow>(&keys::session(Partition(0), SessionId(row.session)))?;
-                *ended.entry(row.session).or_insert(session.is_some_and(|session| session.ended))
-            }
-        };
-        if has_ended {
-            due.push(chunk);
+    let (txn, mut from) = (Txn::new(context.replica.store()), Vec::new());
+    while let Some((key, _)) = txn.scan_prefix_from(&[keys::table::OPEN_CHUNK], &from, 1)?.pop() {
+        let Some(session) = keys::session_of_open_chunk(&key) else { break };
+        from = keys::open_chunks(SessionId(session + 1));
+        if !has_ended(context, session)? {
+            continue;
         }
-    }
-    for chunks in due.chunks(CHUNKS_PER_COMMAND) {
-        context.propose_own(Body::ReleaseChunks(ReleaseChunks { chunks: chunks.to_vec() })).await?;
+        let page = txn.scan_prefix_from(&keys::open_chunks(SessionId(session)), &key, CHUNKS_PER_COMMAND)?;
+        if let Some((last, _)) = page.last() {
+            from = keys::after(last);
+        }
+        let mut chunks = Vec::new();
+        for chunk in page.iter().filter_map(|(key, _)| keys::last_u64(key)) {
+            chunks.extend(context.chunk(chunk)?.filter(|row| !row.released).map(|_| chunk));
+        }
+        if !chunks.is_empty() {
+            context.propose_own(Body::ReleaseChunks(ReleaseChunks { chunks })).await?;
+        }
     }
     Ok(())
 }

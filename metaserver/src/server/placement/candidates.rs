@@ -2,7 +2,7 @@
 //! every disk. `planner` tries this first.
 
 use std::collections::BTreeMap;
-use std::rc::Rc;
+use std::sync::Arc;
 
 use proto::rows::{ChunkRow, ShardRow};
 use types::redundancy::Redundancy;
@@ -16,7 +16,7 @@ use super::topology::Candidate;
 /// Which disks may take shards.
 #[derive(Clone)]
 pub(crate) struct CandidateDisks {
-    domains: Rc<Domains>,
+    domains: Arc<Domains>,
     /// Weight and tie-break of each disk that may take shards, by its position in `domains`.
     free: Vec<Option<(u64, u64)>>,
     /// A lower bound on the fill of the candidates, in thousandths.
@@ -25,7 +25,7 @@ pub(crate) struct CandidateDisks {
 
 impl CandidateDisks {
     /// `fill` is how full each live disk is, in thousandths.
-    pub(crate) fn new(domains: Rc<Domains>, candidates: &[Candidate], fill: &BTreeMap<u64, u64>) -> CandidateDisks {
+    pub(crate) fn new(domains: Arc<Domains>, candidates: &[Candidate], fill: &BTreeMap<u64, u64>) -> CandidateDisks {
         let mut free = vec![None; domains.disks_count()];
         for candidate in candidates {
             if let Some(at) = domains.position(candidate.disk) {

@@ -1,8 +1,8 @@
 //! The decoded disk rows and, in large clusters, their failure domains by number. Heartbeats are in `liveness`.
 
-use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use proto::rows::{DiskRow, DiskState};
 use types::redundancy::Redundancy;
@@ -14,17 +14,19 @@ use super::topology::DOMAINS_MIN;
 #[derive(Clone)]
 pub(crate) struct DiskTable {
     pub rows: Rc<BTreeMap<u64, DiskRow>>,
-    /// Processes with a disk that is in use.
-    pub nodes: Rc<BTreeSet<String>>,
+    /// The disks in use, by process.
+    pub nodes: Rc<BTreeMap<String, Vec<u64>>>,
     /// `None` in clusters too small for copysets.
-    pub domains: Option<Rc<Domains>>,
+    pub domains: Option<Arc<Domains>>,
 }
 
 impl DiskTable {
     pub(crate) fn new(rows: BTreeMap<u64, DiskRow>) -> DiskTable {
-        let domains = Domains::of(&rows).map(Rc::new);
-        let in_use = rows.values().filter(|row| row.state() == DiskState::In && !row.removed);
-        let nodes = in_use.map(|row| row.node.clone()).collect();
+        let domains = Domains::of(&rows).map(Arc::new);
+        let mut nodes: BTreeMap<String, Vec<u64>> = BTreeMap::new();
+        for (disk, row) in rows.iter().filter(|(_, row)| row.state() == DiskState::In && !row.removed) {
+            nodes.entry(row.node.clone()).or_default().push(*disk);
+        }
         DiskTable { rows: Rc::new(rows), nodes: Rc::new(nodes), domains }
     }
 }
@@ -37,7 +39,8 @@ pub(crate) struct Domains {
     disks: Vec<u64>,
     domain_of: Vec<u32>,
     disks_of: Vec<Vec<u64>>,
-    generated: RefCell<BTreeMap<Redundancy, Option<Rc<Copysets>>>>,
+    /// Shared with the thread that scans the chunks.
+    generated: Mutex<BTreeMap<Redundancy, Option<Arc<Copysets>>>>,
 }
 
 impl Domains {
@@ -58,13 +61,13 @@ impl Domains {
             disks.push(*disk);
             domain_of.push(domain as u32);
         }
-        Some(Domains { names, disks, domain_of, disks_of, generated: RefCell::default() })
+        Some(Domains { names, disks, domain_of, disks_of, generated: Mutex::default() })
     }
 
     /// The copysets of a policy, generated on first use.
-    pub(crate) fn copysets(&self, policy: Redundancy) -> Option<Rc<Copysets>> {
-        let mut generated = self.generated.borrow_mut();
-        generated.entry(policy).or_insert_with(|| Copysets::generate(policy, &self.names).map(Rc::new)).clone()
+    pub(crate) fn copysets(&self, policy: Redundancy) -> Option<Arc<Copysets>> {
+        let mut generated = self.generated.lock().unwrap_or_else(PoisonError::into_inner);
+        generated.entry(policy).or_insert_with(|| Copysets::generate(policy, &self.names).map(Arc::new)).clone()
     }
 
     pub(crate) fn domain_of(&self, disk: u64) -> Option<u32> {

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
+use std::sync::Arc;
 
 use proto::level;
 use proto::members::why;
@@ -38,6 +39,8 @@ pub(crate) struct Pool {
 
 /// The weight bonus of disks on the executor's node, in shards; see [`Pool::near`].
 const NEARNESS: u64 = 4;
+/// Added to the weight of a disk that is to be chosen last; see [`Pool::avoid`].
+const AVOIDED: u64 = 1 << 62;
 /// A chunk filled to less than 1/n of its capacity is not striped, because each shard takes at least one slot.
 const TRANSCODE_FILL: u64 = 8;
 
@@ -55,6 +58,13 @@ pub(crate) struct ChunkJob {
     pub bytes: u64,
     /// The new shards' redundancy, for a transcode.
     pub target_redundancy: Option<RedundancyRow>,
+}
+
+impl ChunkJob {
+    /// Whether no disk can take its new shards now.
+    pub(crate) fn is_blocked(&self) -> bool {
+        self.targets.is_empty() && self.why != why::COMPACT
+    }
 }
 
 impl Pool {
@@ -102,12 +112,24 @@ impl Pool {
         pool
     }
 
+    /// Has these disks chosen last among those that are equally safe.
+    pub(crate) fn avoid(&mut self, is_avoided: impl Fn(u64) -> bool) {
+        self.candidates.iter_mut().filter(|at| is_avoided(at.disk)).for_each(|at| at.weight |= AVOIDED);
+    }
+
+    /// Whether a chunk needs a repair or a drain, and of how many shards.
+    pub(crate) fn urgent_need(&self, row: &ChunkRow) -> Option<(u32, usize)> {
+        let policy = row.redundancy.policy().filter(|_| is_movable(row))?;
+        let leaving = row.shards.iter().filter(|shard| self.draining.contains(&shard.disk)).count();
+        match moves::missing_indexes(row).len() {
+            0 => (leaving > 0).then_some((why::DRAIN, leaving)),
+            lacking => (row.shards.len() >= policy.needed()).then_some((why::REPAIR, lacking)),
+        }
+    }
+
     /// The most urgent job that a chunk needs, if any. Compaction comes last.
     pub(crate) fn job_for(&self, chunk: u64, row: &ChunkRow) -> Option<ChunkJob> {
-        if row.state() != ChunkState::Sealed || row.sealed_len == 0 || row.pending_move.is_some() {
-            return None;
-        }
-        let policy = row.redundancy.policy()?;
+        let policy = row.redundancy.policy().filter(|_| is_movable(row))?;
         let lacking = moves::missing_indexes(row);
         if !lacking.is_empty() {
             if row.shards.len() < policy.needed() {
@@ -276,10 +298,14 @@ impl Pool {
     }
 
     /// Adds the copyset lookup, if the cluster has one.
-    pub(crate) fn with_domains(mut self, domains: Option<Rc<Domains>>) -> Pool {
+    pub(crate) fn with_domains(mut self, domains: Option<Arc<Domains>>) -> Pool {
         self.by_copyset = domains.map(|domains| CandidateDisks::new(domains, &self.candidates, &self.fill));
         self
     }
+}
+
+fn is_movable(row: &ChunkRow) -> bool {
+    row.state() == ChunkState::Sealed && row.sealed_len > 0 && row.pending_move.is_none()
 }
 
 /// Infers the reason of a pending move from the chunk's row.

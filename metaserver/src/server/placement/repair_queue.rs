@@ -1,6 +1,7 @@
 //! Which chunk is repaired next: the one with the fewest good shards to spare.
 //!
-//! The queue is built from a scan of the chunks with missing shards, and kept until it is old or invalidated.
+//! The queue is refilled from a walk over the chunks with missing shards when it is old or invalidated. It holds a bounded
+//! number of chunks of each urgency, and counts the others.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -12,6 +13,8 @@ use super::moves::missing_indexes;
 
 /// The queue is rebuilt after this long.
 const AGE: Duration = Duration::from_secs(10);
+/// The most chunks of one urgency that a refill queues.
+const QUEUED_MAX: usize = 16_384;
 /// The shortest and longest back-off after a failed repair.
 const BACKOFF_MIN: Duration = Duration::from_secs(5);
 const BACKOFF_MAX: Duration = Duration::from_secs(60);
@@ -25,12 +28,47 @@ pub(crate) type QueueKey = (i64, u64);
 #[derive(Default)]
 pub(crate) struct RepairQueue {
     order: BTreeSet<QueueKey>,
+    /// When the last refill began.
     made: Option<Instant>,
+    /// Chunks that were queued since then, which that refill may have missed.
+    added: BTreeSet<QueueKey>,
+    /// Chunks for which the last refill had no room.
+    unqueued: u64,
+    /// Where the next refill begins in each urgency. Chunks that cannot be repaired must not take all the room for ever.
+    starts: BTreeMap<i64, u64>,
     /// Chunks whose repair failed or cannot be planned: until when they wait, and how long.
     backoff: BTreeMap<u64, (Instant, Duration)>,
     /// Bytes of new shards still to be written, when the order was made.
     bytes_left: u64,
     done: Speed,
+}
+
+/// The next content of a [`RepairQueue`].
+pub(crate) struct Refill {
+    /// For each urgency, the chunks that come next after its start, as distances from there.
+    next: BTreeMap<i64, BTreeSet<u64>>,
+    starts: BTreeMap<i64, u64>,
+    queued_max: usize,
+    unqueued: u64,
+    bytes_left: u64,
+}
+
+impl Refill {
+    pub(crate) fn add(&mut self, chunk: u64, row: &ChunkRow, live: impl Fn(u64) -> bool) {
+        let lacking = missing_indexes(row).len() as u64;
+        if let Some(pending) = row.pending_move.as_ref().filter(|_| lacking > 0) {
+            // A repair in progress still counts.
+            self.bytes_left += row.sealed_len * pending.shards.len() as u64;
+        }
+        let Some(spare) = spare(row, live) else { return };
+        self.bytes_left += row.sealed_len * lacking;
+        let next = self.next.entry(spare).or_default();
+        next.insert(chunk.wrapping_sub(self.starts.get(&spare).copied().unwrap_or(0)));
+        if next.len() > self.queued_max {
+            next.pop_last();
+            self.unqueued += 1;
+        }
+    }
 }
 
 /// Recent moves: start, end, and bytes written.
@@ -69,31 +107,51 @@ impl RepairQueue {
         self.made.is_none_or(|made| now.saturating_since(made) > AGE)
     }
 
+    pub(crate) fn is_invalid(&self) -> bool {
+        self.made.is_none()
+    }
+
     /// Forces a rebuild before the next use.
     pub(crate) fn invalidate(&mut self) {
         self.made = None;
     }
 
-    /// Rebuilds the queue from the chunks with missing shards.
+    /// The queue stays in use until `end_refill`.
+    pub(crate) fn begin_refill(&mut self, now: Instant) -> Refill {
+        self.made = Some(now);
+        self.added.clear();
+        self.backoff.retain(|_, (until, _)| now < *until + BACKOFF_MAX);
+        Refill {
+            next: BTreeMap::new(),
+            starts: self.starts.clone(),
+            queued_max: QUEUED_MAX,
+            unqueued: 0,
+            bytes_left: 0,
+        }
+    }
+
+    pub(crate) fn end_refill(&mut self, refill: Refill) {
+        (self.order, self.unqueued, self.bytes_left) = (self.added.clone(), refill.unqueued, refill.bytes_left);
+        self.starts.clear();
+        for (spare, distances) in refill.next {
+            let start = refill.starts.get(&spare).copied().unwrap_or(0);
+            self.order.extend(distances.iter().map(|distance| (spare, start.wrapping_add(*distance))));
+            if let Some(last) = distances.last().filter(|_| distances.len() == refill.queued_max) {
+                self.starts.insert(spare, start.wrapping_add(*last).wrapping_add(1));
+            }
+        }
+    }
+
+    /// Refills the queue with all of these chunks, however many they are.
     pub(crate) fn set_order<'a>(
         &mut self,
         lacking: impl Iterator<Item = (u64, &'a ChunkRow)>,
         live: impl Fn(u64) -> bool,
         now: Instant,
     ) {
-        self.made = Some(now);
-        self.order.clear();
-        self.bytes_left = 0;
-        for (chunk, row) in lacking {
-            if let Some(pending) = row.pending_move.as_ref().filter(|_| !missing_indexes(row).is_empty()) {
-                // A repair in progress still counts.
-                self.bytes_left += row.sealed_len * pending.shards.len() as u64;
-            }
-            if let Some(spare) = spare(row, &live) {
-                self.bytes_left += row.sealed_len * missing_indexes(row).len() as u64;
-                self.order.insert((spare, chunk));
-            }
-        }
+        let mut refill = Refill { queued_max: usize::MAX, ..self.begin_refill(now) };
+        lacking.for_each(|(chunk, row)| refill.add(chunk, row, &live));
+        self.end_refill(refill);
     }
 
     /// Adds a chunk that has just lost a shard.
@@ -101,6 +159,7 @@ impl RepairQueue {
         if let Some(spare) = spare(row, live)
             && self.order.insert((spare, chunk))
         {
+            self.added.insert((spare, chunk));
             self.bytes_left += row.sealed_len * missing_indexes(row).len() as u64;
         }
     }
@@ -109,6 +168,7 @@ impl RepairQueue {
     pub(crate) fn requeue(&mut self, chunk: u64, row: &ChunkRow, live: impl Fn(u64) -> bool) {
         if let Some(spare) = spare(row, live) {
             self.order.insert((spare, chunk));
+            self.added.insert((spare, chunk));
         }
     }
 
@@ -122,6 +182,7 @@ impl RepairQueue {
     /// Removes a chunk whose repair has started, is not needed, or is impossible for now.
     pub(crate) fn remove(&mut self, key: QueueKey) {
         self.order.remove(&key);
+        self.added.remove(&key);
     }
 
     /// Removes and returns the most urgent chunk.
@@ -166,7 +227,7 @@ impl RepairQueue {
     }
 
     pub(crate) fn progress(&self, under_way: u64, now: Instant) -> Progress {
-        let chunks_left = self.order.len() as u64 + under_way;
+        let chunks_left = self.order.len() as u64 + self.unqueued + under_way;
         if chunks_left == 0 {
             return Progress::default();
         }
@@ -193,7 +254,7 @@ mod tests {
 
     use proto::rows::ShardRow;
 
-    use super::{Instant, RepairQueue};
+    use super::{Instant, Refill, RepairQueue};
     use crate::server::placement::moves::tests::{EC, chunk};
 
     const NOW: Instant = Instant(1);
@@ -243,6 +304,21 @@ mod tests {
         repairs.add(2, &worse, |_| true);
         assert_eq!(repairs.progress(0, NOW).bytes_left, 3000, "counted once");
         assert_eq!([(); 3].map(|()| repairs.take(NOW)), [Some(2), Some(1), None]);
+    }
+
+    #[test]
+    fn bounded_queue_counts_the_rest_and_comes_round_to_every_chunk() {
+        let (two, three) = ([(0, 1, false), (1, 2, false)], [(0, 1, false), (1, 2, false), (2, 3, false)]);
+        let mut repairs = RepairQueue::default();
+        let mut refill_and_take = || {
+            let mut refill = Refill { queued_max: 2, ..repairs.begin_refill(NOW) };
+            (1..=5).for_each(|number| refill.add(number, &chunk(EC, &two), |_| true));
+            refill.add(9, &chunk(EC, &three), |_| true);
+            repairs.end_refill(refill);
+            assert_eq!(repairs.progress(0, NOW).chunks_left, 6);
+            std::iter::from_fn(|| repairs.take(NOW)).collect::<Vec<u64>>()
+        };
+        assert_eq!([(); 3].map(|()| refill_and_take()), [[1, 2, 9], [3, 4, 9], [1, 5, 9]]);
     }
 
     #[test]

@@ -16,6 +16,7 @@ use super::kms::Kms;
 use super::membership::Membership;
 use super::preconditions::{can_drain, can_raise_level, can_set_redundancy};
 use super::removal::can_remove;
+use super::removal_count::RemovalCount;
 use super::volume_keys::VolumeKeys;
 use super::volumes::{VolumeWatch, allow_takeover_if_silent};
 use crate::apply::txn::Txn;
@@ -28,6 +29,7 @@ pub(crate) struct Commands {
     volume_keys: Rc<VolumeKeys>,
     volume_watch: Rc<VolumeWatch>,
     kms: Rc<Kms>,
+    removal_count: Rc<RemovalCount>,
 }
 
 impl Commands {
@@ -37,6 +39,7 @@ impl Commands {
         volume_keys: &Rc<VolumeKeys>,
         volume_watch: &Rc<VolumeWatch>,
         kms: &Rc<Kms>,
+        removal_count: &Rc<RemovalCount>,
     ) -> Commands {
         Commands {
             parts: Rc::clone(parts),
@@ -44,6 +47,7 @@ impl Commands {
             volume_keys: Rc::clone(volume_keys),
             volume_watch: Rc::clone(volume_watch),
             kms: Rc::clone(kms),
+            removal_count: Rc::clone(removal_count),
         }
     }
 
@@ -118,7 +122,7 @@ impl Commands {
         }
         match &mut command.body {
             Some(Body::DrainDisks(body)) => can_drain(context, allocator, body)?,
-            Some(Body::RemoveDisk(body)) => can_remove(context, body).await?,
+            Some(Body::RemoveDisk(body)) => can_remove(context, &self.removal_count, body).await?,
             Some(Body::SetRedundancy(body)) => can_set_redundancy(context, allocator, body)?,
             Some(Body::RaiseLevel(body)) => can_raise_level(context, body.level).await?,
             Some(Body::SetClass(SetClass { redundancy: Some(redundancy), .. })) => {

@@ -2,15 +2,16 @@
 //!
 //! It judges nothing, and no decision of the leader depends on it.
 
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use platform::clock::Instant;
 use proto::ask::ClusterView;
+use proto::query::DiskEntry;
 use proto::query::health::{
     AskHealth, HealthView, KeyUse, ProcessReport, ReplicaProgress, RequestCounts, ServerReport,
 };
-use proto::query::{DiskEntry, StatusView};
 use proto::rows::DiskState;
 use types::latency::{Histogram, LastMinute};
 use types::redundancy::Redundancy;
@@ -30,8 +31,6 @@ const MEMORY: Duration = Duration::from_secs(120);
 const ENTRIES_MAX: usize = 20_000;
 /// The most marks of the log's progress, one a second.
 const MARKS_MAX: usize = 3600;
-/// A scan of the chunks is reused for this many times its duration, which bounds its share of the leader's time.
-const SCAN_REUSE: u32 = 50;
 /// How long background monitors are given a scan that found no damage.
 const QUIET_SCAN_LIFE: Duration = Duration::from_secs(60);
 
@@ -47,15 +46,16 @@ pub(super) struct HealthBoard {
     requests: [(LastMinute, Histogram); 3],
     /// When the applied index was first seen at each value.
     marks: VecDeque<(Instant, u64)>,
-    scan: Option<ChunkScan>,
 }
 
-struct ChunkScan {
-    at: Instant,
-    took: Duration,
-    /// `Replica::disk_changes`, and which disks worked.
-    disks: (u64, Vec<bool>),
-    status: StatusView,
+pub(super) async fn answer(
+    board: &RefCell<HealthBoard>,
+    parts: &Parts,
+    ask: &AskHealth,
+) -> Result<ClusterView, MetaServerError> {
+    let view = board.borrow_mut().view(parts)?;
+    let quiet_life = if ask.is_background { QUIET_SCAN_LIFE } else { Duration::ZERO };
+    Ok(ClusterView { status: Some(status::status(parts, quiet_life).await?), ..view })
 }
 
 impl HealthBoard {
@@ -79,7 +79,8 @@ impl HealthBoard {
         Box::new(HealthView { now_ms: context.platform.clock().unix_ms(), ..HealthView::default() })
     }
 
-    pub(super) fn answer(&mut self, parts: &Parts, ask: &AskHealth) -> Result<ClusterView, MetaServerError> {
+    /// All of the answer but its status.
+    fn view(&mut self, parts: &Parts) -> Result<ClusterView, MetaServerError> {
         let context = &parts.context;
         let (now, now_ms) = (self.advance(context), context.platform.clock().unix_ms());
         context.liveness.borrow_mut().begin(self.term, now);
@@ -101,8 +102,7 @@ impl HealthBoard {
             lacks_space: shortage.as_ref().is_some_and(|shortage| shortage.is_full),
             lacks_disks: shortage.is_some_and(|shortage| !shortage.is_full),
         };
-        let status = Some(self.status(parts, &disks, ask)?);
-        Ok(ClusterView { status, disks, cluster: Some(cluster), health: Some(Box::new(health)) })
+        Ok(ClusterView { status: None, disks, cluster: Some(cluster), health: Some(Box::new(health)) })
     }
 
     /// Forgets what is old and marks the log's progress. Returns the time.
@@ -138,30 +138,6 @@ impl HealthBoard {
             }
         };
         replica.voters().into_iter().map(progress).collect()
-    }
-
-    /// The status, with the chunk counts of an earlier scan if no disk has changed since.
-    fn status(&mut self, parts: &Parts, disks: &[DiskEntry], ask: &AskHealth) -> Result<StatusView, MetaServerError> {
-        let (replica, clock) = (&parts.context.replica, parts.context.platform.clock());
-        let (at, disks) = (clock.now(), (replica.disk_changes(), disks.iter().map(DiskEntry::is_working).collect()));
-        let is_current = |scan: &ChunkScan| {
-            let is_quiet = ask.is_background && scan.status.degraded + scan.status.lost == 0;
-            scan.disks == disks && (at < scan.at + scan.took * SCAN_REUSE || is_quiet && at < scan.at + QUIET_SCAN_LIFE)
-        };
-        let scan = match self.scan.take().filter(is_current) {
-            Some(scan) => scan,
-            None => {
-                ChunkScan { status: status::compute(parts, at)?, took: clock.now().saturating_since(at), at, disks }
-            }
-        };
-        Ok(StatusView {
-            applied: replica.applied(),
-            voters: replica.voters(),
-            answering: replica.answering(),
-            is_used: status::is_used(&parts.context)?,
-            is_full: parts.is_full.get(),
-            ..self.scan.insert(scan).status.clone()
-        })
     }
 }
 

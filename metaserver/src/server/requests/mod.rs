@@ -3,7 +3,6 @@
 mod checks;
 mod commands;
 mod events;
-mod exposure;
 mod grants;
 mod health;
 pub(super) mod heartbeat;
@@ -13,8 +12,9 @@ mod membership;
 pub(super) mod preconditions;
 mod queries;
 pub(super) mod removal;
+mod removal_count;
 mod removal_impact;
-mod status;
+pub(super) mod status;
 mod trash;
 mod trees;
 pub(super) mod uploads;
@@ -33,6 +33,7 @@ use self::commands::Commands;
 use self::kms::Kms;
 use self::membership::Membership;
 use self::queries::Queries;
+use self::removal_count::RemovalCount;
 use self::volume_keys::VolumeKeys;
 use self::volumes::VolumeWatch;
 use super::context::Context;
@@ -56,10 +57,11 @@ impl Requests {
         let kms = Rc::new(Kms::new(&parts.context, keyring.clone()));
         let volume_keys = Rc::new(VolumeKeys::new(&parts.context, keyring));
         let volume_watch = Rc::new(VolumeWatch::default());
+        let removal_count = Rc::new(RemovalCount::new(&parts.context));
         Requests {
             parts: Rc::clone(parts),
-            commands: Commands::new(parts, &membership, &volume_keys, &volume_watch, &kms),
-            queries: Queries::new(parts, &volume_watch, &kms),
+            commands: Commands::new(parts, &membership, &volume_keys, &volume_watch, &kms, &removal_count),
+            queries: Queries::new(parts, &volume_watch, &kms, &removal_count),
             membership,
             volume_keys,
         }
@@ -85,7 +87,9 @@ impl Requests {
                 let sealed = sealer.seal_chunk(ask.chunk, ask.release).await;
                 sealed.map(|entry| Reply::of(Answer::Chunks(ChunkList { chunks: vec![entry] })))
             }
-            Request::LeaseJob(ask) => scheduler.lease_job(ask).await.map(|job| Reply::of(Answer::Job(Box::new(job)))),
+            Request::LeaseJob(ask) => {
+                Box::pin(scheduler.lease_job(ask)).await.map(|job| Reply::of(Answer::Job(Box::new(job))))
+            }
             Request::CheckDisk(ask) => {
                 inventory.check_disk(ask).await.map(|checked| Reply::of(Answer::DiskChecked(checked)))
             }

@@ -3,6 +3,7 @@
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::rc::Rc;
+use std::time::Duration;
 
 use platform::injected::InjectedBug;
 use proto::ask::{self, BlobView, BucketView, ObjectView, TreeAnswer, TypedQuery, View};
@@ -17,10 +18,11 @@ use types::ids::{BlobId, ChunkId, Partition};
 
 use super::checks::Checks;
 use super::events::EventLeases;
-use super::health::HealthBoard;
+use super::health::{self, HealthBoard};
 use super::kms::Kms;
 use super::removal::safety;
-use super::status::{StatusCache, disk_entries};
+use super::removal_count::RemovalCount;
+use super::status::{disk_entries, status};
 use super::trash::list_trash;
 use super::uploads::unfinished_uploads;
 use super::volumes::VolumeWatch;
@@ -37,20 +39,25 @@ pub(crate) struct Queries {
     parts: Rc<Parts>,
     volume_watch: Rc<VolumeWatch>,
     kms: Rc<Kms>,
+    pub removal_count: Rc<RemovalCount>,
     checks: Checks,
-    pub status: StatusCache,
     event_leases: EventLeases,
     health: RefCell<HealthBoard>,
 }
 
 impl Queries {
-    pub(super) fn new(parts: &Rc<Parts>, volume_watch: &Rc<VolumeWatch>, kms: &Rc<Kms>) -> Queries {
+    pub(super) fn new(
+        parts: &Rc<Parts>,
+        volume_watch: &Rc<VolumeWatch>,
+        kms: &Rc<Kms>,
+        removal_count: &Rc<RemovalCount>,
+    ) -> Queries {
         Queries {
             parts: Rc::clone(parts),
             volume_watch: Rc::clone(volume_watch),
             kms: Rc::clone(kms),
+            removal_count: Rc::clone(removal_count),
             checks: Checks::default(),
-            status: StatusCache::default(),
             event_leases: EventLeases::default(),
             health: RefCell::default(),
         }
@@ -120,11 +127,13 @@ impl Queries {
             Ask::Chunks(ask) => ask::Chunks::view(chunks(txn, ask.chunks)?),
             Ask::Disks(_) => ask::Disks::view(disk_entries(context, inventory)?),
             Ask::Cluster(_) => ask::Cluster::view(txn.get(&keys::cluster())?),
-            Ask::Status(_) => ask::Status::view(Some(self.status.get(&self.parts)?)),
-            Ask::Health(ask) => ask::Health::view(self.health.borrow_mut().answer(&self.parts, &ask)?),
+            Ask::Status(_) => ask::Status::view(Some(Box::pin(status(&self.parts, Duration::ZERO)).await?)),
+            Ask::Health(ask) => ask::Health::view(Box::pin(health::answer(&self.health, &self.parts, &ask)).await?),
             Ask::Report(report) => ask::Report::view(Some(self.health.borrow_mut().receive(context, *report))),
-            Ask::Safety(ask) => ask::Safety::view(Some(safety(context, inventory, ask).await?)),
-            Ask::Plan(_) => ask::Plan::view(Some(scheduler.plan()?)),
+            Ask::Safety(ask) => {
+                ask::Safety::view(Some(Box::pin(safety(context, inventory, &self.removal_count, ask)).await?))
+            }
+            Ask::Plan(_) => ask::Plan::view(Some(Box::pin(scheduler.plan()).await?)),
             Ask::Trash(_) => ask::Trash::view(list_trash(context)?),
             Ask::TrashedSettings(ask) => {
                 let row: Option<TrashRow> = txn.get(&keys::trash(keys::partition_of(ask.bucket), ask.bucket))?;

@@ -2,18 +2,23 @@
 //! `removal_impact` count the consequences. Whatever cannot be verified counts as unsafe.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
 use std::time::Duration;
 
 use futures_util::stream::{self, StreamExt as _};
 use proto::chunk::Inventory;
+use proto::keys;
 use proto::members::{AskSafety, RemoveDisk, Safety};
 use proto::plans::MetaState;
 use proto::rows::{DiskRow, DiskState};
 use proto::service::{class, code};
+use types::ids::DiskId;
 
 use super::membership::BEING_REPLACED;
 use super::preconditions::require_heartbeats;
-use super::removal_impact::{DiskStanding, RemovalImpact, UnverifiedChunk, Votes, judge};
+use super::removal_count::RemovalCount;
+use super::removal_impact::{RemovalImpact, UnverifiedChunk, Votes, judge};
+use crate::apply::txn::Txn;
 use crate::server::context::Context;
 use crate::server::error::MetaServerError;
 use crate::server::inventory::InventoryChecker;
@@ -24,11 +29,14 @@ const ASK_TIMEOUT: Duration = Duration::from_secs(1);
 const ASKED_AT_ONCE: usize = 16;
 /// Disks that are asked at once whether they answer.
 const DISKS_AT_ONCE: usize = 64;
+/// The most shards of a disk for which a removal is proposed.
+const COUNTED_BY_APPLY_MAX: usize = 2000;
 
 /// Answers `bixi safe-to-remove`.
 pub(crate) async fn safety(
     context: &Context,
     inventory: &InventoryChecker,
+    count: &Rc<RemovalCount>,
     ask: AskSafety,
 ) -> Result<Safety, MetaServerError> {
     let replicas = context.ask_replicas().await;
@@ -63,10 +71,10 @@ pub(crate) async fn safety(
     votes.leaving.extend(members.iter().filter(|(_, address)| beside(address)).map(|(id, _)| *id));
     let takes_part = |state: &Option<MetaState>| state.as_ref().is_some_and(|state| !state.is_recovering);
     votes.answering = replicas.iter().filter(|(_, state)| takes_part(state)).map(|(id, _)| *id).collect();
-    let mut impact = impact_of(context, &leaving, &BTreeSet::new())?;
+    let mut impact = count.impact_of(&leaving, &BTreeSet::new()).await?;
     let silent = silent_among(context, inventory, &disks, &impact.relied).await;
     if !silent.is_empty() {
-        impact = impact_of(context, &leaving, &silent)?;
+        impact = count.impact_of(&leaving, &silent).await?;
     }
     verify_open_chunks(context, inventory, &disks, &mut impact).await;
     Ok(judge(&impact, &votes))
@@ -120,31 +128,33 @@ async fn verify_open_chunks(
     }
 }
 
-/// The impact on all chunks if these disks left now. `silent` disks count as unavailable, whatever their heartbeats
-/// say.
-fn impact_of(
-    context: &Context,
-    leaving: &BTreeSet<u64>,
-    silent: &BTreeSet<u64>,
-) -> Result<RemovalImpact, MetaServerError> {
-    let (now, disks) = (context.platform.clock().now(), context.disks()?);
-    let liveness = context.liveness.borrow();
-    let of = |disk: u64| {
-        let in_use = disks.get(&disk).is_some_and(|row| row.state() == DiskState::In);
-        let heard = liveness.disk(disk, now, context.times.disk_silent).is_some_and(|heard| !heard.failed);
-        let leaves = leaving.contains(&disk);
-        DiskStanding { good: in_use && heard && !leaves && !silent.contains(&disk), leaves, in_use }
-    };
-    let mut impact = RemovalImpact::default();
-    context.for_each_chunk(|chunk, row| impact.add(chunk, &row, of))?;
-    Ok(impact)
-}
-
 /// Checks the removal of a disk. The metadata replica in its directory stops with it, so the others must keep a quorum.
 /// The caller holds `Membership::lock_removals`.
-pub(crate) async fn can_remove(context: &Context, body: &RemoveDisk) -> Result<(), MetaServerError> {
+pub(crate) async fn can_remove(
+    context: &Context,
+    count: &Rc<RemovalCount>,
+    body: &RemoveDisk,
+) -> Result<(), MetaServerError> {
     can_spare_replica(context, body).await?;
-    if body.lost { can_spare_shards(context, body.disk) } else { Ok(()) }
+    if body.lost {
+        can_spare_shards(context, count, body.disk).await
+    } else {
+        refuse_if_far_from_drained(context, body.disk)
+    }
+}
+
+/// `apply` refuses such a removal too, but only after every replica has read all chunks of the disk.
+fn refuse_if_far_from_drained(context: &Context, disk: u64) -> Result<(), MetaServerError> {
+    let disks = context.disks()?;
+    let Some(row) = disks.get(&disk).filter(|row| row.state() == DiskState::In) else { return Ok(()) };
+    let listed =
+        Txn::new(context.replica.store()).scan_prefix(&keys::disk_chunks(DiskId(disk)), COUNTED_BY_APPLY_MAX + 1)?;
+    if listed.len() <= COUNTED_BY_APPLY_MAX {
+        return Ok(());
+    }
+    let what = if row.draining { "is not drained yet" } else { "is in use; drain it first" };
+    let text = format!("disk {disk} {what}: it holds more than {COUNTED_BY_APPLY_MAX} shards");
+    Err(MetaServerError::new(class::GIVE_UP, code::CONFLICT, text))
 }
 
 async fn can_spare_replica(context: &Context, body: &RemoveDisk) -> Result<(), MetaServerError> {
@@ -201,7 +211,7 @@ async fn can_spare_replica(context: &Context, body: &RemoveDisk) -> Result<(), M
 }
 
 /// Refuses to declare a healthy disk lost if it holds the only copy of data: the operator may have mistyped its number.
-fn can_spare_shards(context: &Context, disk: u64) -> Result<(), MetaServerError> {
+async fn can_spare_shards(context: &Context, count: &Rc<RemovalCount>, disk: u64) -> Result<(), MetaServerError> {
     require_heartbeats(context)?;
     let now = context.platform.clock().now();
     let is_in = context.disks()?.get(&disk).is_some_and(|row| row.state() == DiskState::In);
@@ -213,7 +223,7 @@ fn can_spare_shards(context: &Context, disk: u64) -> Result<(), MetaServerError>
         return Ok(());
     }
     // An open chunk that is empty now may be written to, and be named by a commit, before the disk is gone.
-    let impact = impact_of(context, &BTreeSet::from([disk]), &BTreeSet::new())?;
+    let impact = count.impact_of(&BTreeSet::from([disk]), &BTreeSet::new()).await?;
     let given_up = impact.chunks_lost - impact.chunks_damaged + impact.unverified.len() as u64;
     if given_up == 0 {
         return Ok(());

@@ -7,7 +7,7 @@ use proto::rows::{ChunkRow, ChunkState};
 use types::ids::ChunkId;
 
 /// What removing some disks would do to the chunks.
-#[derive(Default, PartialEq, Eq, Debug)]
+#[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub(super) struct RemovalImpact {
     pub chunks_lost: u64,
     pub bytes_lost: u64,
@@ -28,7 +28,7 @@ pub(super) struct RemovalImpact {
 }
 
 /// An open chunk whose bytes, if it has any, could not be read without the leaving disks.
-#[derive(PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct UnverifiedChunk {
     pub chunk: u64,
     pub left: usize,

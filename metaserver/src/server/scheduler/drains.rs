@@ -1,6 +1,7 @@
 //! Drain jobs: finds the next chunk that can move off a draining disk.
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -9,15 +10,15 @@ use proto::keys;
 use proto::members::why;
 use types::ids::{ChunkId, DiskId};
 
-use super::plan::MaintenancePlan;
+use super::batch::{Batch, Offered};
 use super::repairs::Repairs;
 use crate::server::context::Context;
 use crate::server::error::MetaServerError;
-use crate::server::placement::planner::{ChunkJob, Pool};
 use crate::server::placement::repair_queue::Speed;
 
-/// Chunks of a draining disk read per scan.
-const PAGE: usize = 256;
+/// Chunks of a draining disk that one request reads, and the disks that it turns to.
+const PAGE: usize = 64;
+const DISKS_MAX: usize = 4;
 /// Pause after no chunk of the drained disks could be moved.
 const BLOCKED_PAUSE: Duration = Duration::from_secs(5);
 
@@ -27,17 +28,23 @@ pub(super) struct Drains {
     repairs: Rc<Repairs>,
     /// No chunk could be moved at the last search; the next one waits until then.
     blocked_until: Cell<Option<Instant>>,
+    /// For each disk, the chunk up to which none could be moved. The search begins anew when it reaches the end.
+    passed: RefCell<BTreeMap<u64, u64>>,
+    /// The disk that was searched last.
+    last_disk: Cell<u64>,
     speed: RefCell<Speed>,
 }
 
 impl Drains {
     pub(super) fn new(context: &Rc<Context>, repairs: &Rc<Repairs>) -> Drains {
         let (context, repairs) = (Rc::clone(context), Rc::clone(repairs));
-        Drains { context, repairs, blocked_until: Cell::default(), speed: RefCell::default() }
+        let (blocked_until, last_disk) = Default::default();
+        Drains { context, repairs, blocked_until, passed: RefCell::default(), last_disk, speed: RefCell::default() }
     }
 
     pub(super) fn unblock(&self) {
         self.blocked_until.set(None);
+        self.passed.borrow_mut().clear();
     }
 
     pub(super) fn finished(&self, bytes: u64, began: Instant, now: Instant) {
@@ -48,49 +55,47 @@ impl Drains {
         self.speed.borrow().bytes_per_s(now)
     }
 
-    /// The next chunk that leaves a drained disk.
-    pub(super) fn next(&self, plan: &MaintenancePlan, pool: &Pool) -> Result<Option<ChunkJob>, MetaServerError> {
-        let now = self.context.platform.clock().now();
-        let is_blocked = self.blocked_until.get().is_some_and(|until| until > now);
-        if pool.draining.is_empty() || pool.candidates.is_empty() || is_blocked {
-            return Ok(None);
+    /// Offers the next chunks of the draining disks.
+    pub(super) fn offer(&self, batch: &mut Batch<'_>) -> Result<(), MetaServerError> {
+        let pool = batch.pool();
+        let is_blocked = self.blocked_until.get().is_some_and(|until| until > batch.now);
+        if pool.draining.is_empty() || pool.candidates.is_empty() || is_blocked || batch.is_full() {
+            return Ok(());
         }
-        for disk in &pool.draining {
-            let mut after = None;
-            loop {
-                let page = self.chunks_of(*disk, after)?;
-                after = page.last().copied();
-                if let Some(job) = self.first_drain(plan, pool, &page, now)? {
-                    return Ok(Some(job));
-                }
-                if page.len() < PAGE {
-                    break;
-                }
-            }
+        // Many disks take turns.
+        let mut has_more = pool.draining.len() > DISKS_MAX;
+        let first = if has_more { self.last_disk.get() + 1 } else { 0 };
+        let disks: Vec<u64> =
+            pool.draining.range(first..).chain(pool.draining.range(..first)).copied().take(DISKS_MAX).collect();
+        for disk in disks {
+            self.last_disk.set(disk);
+            has_more |= self.offer_page(batch, disk)?;
         }
-        self.blocked_until.set(Some(now + BLOCKED_PAUSE));
-        Ok(None)
+        if !has_more {
+            self.blocked_until.set(Some(batch.now + BLOCKED_PAUSE));
+        }
+        Ok(())
     }
 
-    /// The first of these chunks that can leave.
-    fn first_drain(
-        &self,
-        plan: &MaintenancePlan,
-        pool: &Pool,
-        chunks: &[u64],
-        now: Instant,
-    ) -> Result<Option<ChunkJob>, MetaServerError> {
-        for chunk in chunks {
-            if self.repairs.is_backing_off(*chunk, now) {
-                continue;
+    /// Returns whether another search of this disk may find a job.
+    fn offer_page(&self, batch: &mut Batch<'_>, disk: u64) -> Result<bool, MetaServerError> {
+        let after = self.passed.borrow().get(&disk).copied();
+        let (page, mut can_move) = (self.chunks_of(disk, after)?, false);
+        let now = batch.now;
+        for chunk in page.iter().copied().filter(|chunk| !self.repairs.is_backing_off(*chunk, now)) {
+            if batch.is_full() {
+                return Ok(true);
             }
-            let Some(row) = self.context.chunk(*chunk)? else { continue };
-            let job = plan.take_job(pool, *chunk, &row);
-            if let Some(job) = job.filter(|job| job.why == why::DRAIN && !job.targets.is_empty()) {
-                return Ok(Some(job));
-            }
+            let offered = self.context.chunk(chunk)?.map(|row| batch.offer(chunk, &row, why::DRAIN));
+            can_move |= matches!(offered, Some(Offered::Taken | Offered::Waits));
         }
-        Ok(None)
+        if !can_move {
+            match page.get(PAGE - 1) {
+                Some(last) => self.passed.borrow_mut().insert(disk, *last),
+                None => self.passed.borrow_mut().remove(&disk),
+            };
+        }
+        Ok(can_move || page.len() == PAGE || after.is_some())
     }
 
     /// A page of the chunks of a disk, above `after`.

@@ -1,15 +1,18 @@
 //! Background jobs (moves, transcodes, compactions): chosen here, leased to executors, and committed when they report.
 //!
-//! Jobs come from three sources, in order of priority: `repairs`, `drains`, and a slow `scan` of all chunks.
-//! `placement::planner` picks their target disks, unless `plan` has already published others.
+//! Jobs come from three sources, in order of priority: `repairs`, `drains` and `routine`. `batch` takes those whose disks have
+//! room, as `leases` counts it; nothing limits the work of the cluster as a whole. `placement::planner` picks the target disks,
+//! unless `plan` has already published others.
 
+mod batch;
 mod drains;
+mod leases;
 mod plan;
 pub(crate) mod repairs;
-mod scan;
+mod routine;
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use platform::clock::Instant;
@@ -19,112 +22,149 @@ use proto::operations::Body;
 use proto::outcome::MoveStarted;
 use proto::plans::{Job, LeaseJobRequest};
 
+use self::batch::{Batch, ChosenJob, Executor};
 use self::drains::Drains;
+use self::leases::{Lease, LeaseKey, Leases};
 use self::plan::MaintenancePlan;
 use self::repairs::Repairs;
-use self::scan::{ChunkScan, ScanResult};
+use self::routine::RoutineJobs;
 use super::allocator::Allocator;
 use super::context::Context;
 use super::error::MetaServerError;
+use super::placement::planner::why_pending;
 use super::placement::repair_queue::Progress;
+use super::scan::ChunkScan;
+use super::scan::backlog::Backlog;
 
-/// A pending move and its executor.
-struct Lease {
-    chunk: u64,
-    since: Instant,
-    why: u32,
-    /// Empty: another leader leased it.
-    executor: String,
-}
+/// The most jobs that one executor runs.
+const EXECUTOR_JOBS_MAX: usize = 256;
 
 pub(crate) struct Scheduler {
     context: Rc<Context>,
     allocator: Rc<Allocator>,
+    scan: Rc<ChunkScan>,
     repairs: Rc<Repairs>,
     drains: Drains,
-    scan: ChunkScan,
+    routine: RoutineJobs,
     plan: MaintenancePlan,
-    /// Pending moves, by move id.
-    leased: RefCell<BTreeMap<u64, Lease>>,
+    leases: RefCell<Leases>,
 }
 
 impl Scheduler {
-    pub(crate) fn new(context: &Rc<Context>, allocator: &Rc<Allocator>, repairs: &Rc<Repairs>) -> Scheduler {
+    pub(crate) fn new(
+        context: &Rc<Context>,
+        allocator: &Rc<Allocator>,
+        scan: &Rc<ChunkScan>,
+        backlog: &Rc<Backlog>,
+        repairs: &Rc<Repairs>,
+    ) -> Scheduler {
         Scheduler {
             context: Rc::clone(context),
             allocator: Rc::clone(allocator),
+            scan: Rc::clone(scan),
             repairs: Rc::clone(repairs),
             drains: Drains::new(context, repairs),
-            scan: ChunkScan::new(context),
+            routine: RoutineJobs::new(context, backlog, repairs),
             plan: MaintenancePlan::default(),
-            leased: RefCell::default(),
+            leases: RefCell::default(),
         }
     }
 
-    /// Commits the executor's finished job, then leases it the most urgent one. A mere poll needs no read barrier and
-    /// so costs the other replicas nothing: a deposed leader either has no job or fails to start it.
+    /// Takes an executor's report, then leases it the most urgent jobs that it has room for. A mere poll needs no read barrier
+    /// and so costs the other replicas nothing: a deposed leader either has no job or fails to start it.
     pub(crate) async fn lease_job(&self, ask: LeaseJobRequest) -> Result<Job, MetaServerError> {
-        // An executor that asks for work is running no job: if it has a lease, it restarted or never got the reply.
-        let is_over = |lease: &Lease| !ask.executor.is_empty() && lease.executor == ask.executor;
-        let has_news = ask.done.is_some() || ask.compacted != 0 || self.leased.borrow().values().any(is_over);
+        self.take_report(&ask).await?;
+        let table = self.context.disk_table()?;
+        // A node that was removed and started again would only fail, and hold up what others can do.
+        let disks = table.nodes.get(&ask.executor).map_or(&[][..], Vec::as_slice);
+        let most = if ask.is_parallel { disks.len().min(EXECUTOR_JOBS_MAX) } else { disks.len().min(1) };
+        let executor = Executor { name: &ask.executor, disks, slots: most.saturating_sub(ask.running.len()) };
+        let chosen = self.choose(&executor).await?;
+        let started =
+            futures_util::future::join_all(chosen.into_iter().map(|job| self.start(job, &ask.executor))).await;
+        let mut jobs = started.into_iter().collect::<Result<Vec<Option<Job>>, _>>()?.into_iter().flatten();
+        let first = jobs.next().unwrap_or_default();
+        Ok(Job { more: jobs.collect(), is_parallel: true, ..first })
+    }
+
+    async fn take_report(&self, ask: &LeaseJobRequest) -> Result<(), MetaServerError> {
+        let now = self.context.platform.clock().now();
+        let running: BTreeSet<LeaseKey> = ask.running.iter().take(EXECUTOR_JOBS_MAX).map(LeaseKey::from).collect();
+        let given = self.leases.borrow().of_executor(&ask.executor);
+        if ask.serves_clients {
+            given.iter().for_each(|key| self.leases.borrow_mut().note_clients(*key, now));
+        }
+        let has_news = ask.compacted != 0 || ask.done.is_some() || given.iter().any(|key| !running.contains(key));
         if has_news || !self.context.replica.has_read() {
             self.context.replica.read_barrier().await?;
         }
         if let Some(done) = ask.done {
             self.finish(done).await?;
         }
-        self.scan.compaction_ended(ask.compacted);
-        self.give_up_leases(is_over).await?;
-        // A node that was removed and started again would only fail, and hold up what others can do.
-        if !self.context.disk_table()?.nodes.contains(&ask.executor) {
-            return Ok(Job::default());
+        if ask.compacted != 0 {
+            self.routine.compaction_succeeded(ask.compacted);
         }
-        let pool = self.allocator.pool()?;
-        let beside: Vec<u64> = match &pool.by_copyset {
-            // In a large cluster, each poll would scan thousands of disks.
-            Some(_) => Vec::new(),
-            None => {
-                let rows = self.context.disk_table()?.rows;
-                rows.iter().filter(|(_, row)| row.node == ask.executor).map(|(disk, _)| *disk).collect()
-            }
-        };
-        let near = pool.near(&beside);
-        let planned = match self.repairs.next(&self.plan, &near, &beside)? {
-            Some(planned) => Some(planned),
-            None => self.drains.next(&self.plan, &near)?,
-        };
-        let planned = match planned {
-            Some(planned) => planned,
-            None => match self.scan.next(&self.plan, &pool)? {
-                Some(ScanResult::Move(planned)) => planned,
-                Some(ScanResult::Compact(job)) => {
-                    tracing::info!(extents = job.live.len(), executor = %ask.executor, "compaction leased");
-                    return Ok(job);
-                }
-                None => return Ok(Job::default()),
-            },
-        };
-        drop((pool, near));
-        self.allocator.note_chosen(planned.targets.iter().map(|shard| shard.disk));
-        let start = StartMove {
-            chunk: planned.chunk,
-            shards: planned.targets.clone(),
-            target_redundancy: planned.target_redundancy,
-        };
+        for key in &running {
+            self.claim(*key, &ask.executor, now)?;
+        }
+        ask.running.iter().for_each(|job| self.leases.borrow_mut().renew(job, now));
+        // An executor that does not run a job that it was given has restarted, or never got the reply.
+        self.give_up(given.into_iter().filter(|key| !running.contains(key)).collect()).await
+    }
+
+    /// Records who runs a move that an earlier leader has leased.
+    fn claim(&self, key: LeaseKey, executor: &str, now: Instant) -> Result<(), MetaServerError> {
+        let LeaseKey::Move { chunk, id } = key else { return Ok(()) };
+        if self.leases.borrow().has_executor(key) {
+            return Ok(());
+        }
+        if let Some(row) = self.context.chunk(chunk)?
+            && let Some(pending) = row.pending_move.as_ref().filter(|pending| pending.id == id)
+        {
+            let reason = why_pending(&row, &self.allocator.pool()?.draining);
+            let disks = batch::disks_of(&row, &pending.shards, pending.target_redundancy.is_some());
+            self.leases.borrow_mut().insert(key, Lease::new(reason, Some(executor), disks, now));
+        }
+        Ok(())
+    }
+
+    async fn choose<'a>(&'a self, executor: &Executor<'a>) -> Result<Vec<ChosenJob<'a>>, MetaServerError> {
+        if executor.slots == 0 {
+            return Ok(Vec::new());
+        }
+        self.scan.keep_going().await?;
+        self.repairs.refresh().await?;
+        let now = self.context.platform.clock().now();
+        let mut batch = Batch::new(executor, &self.allocator.pool()?, &self.plan, &self.leases, now);
+        self.repairs.offer(&mut batch)?;
+        batch.next_source();
+        self.drains.offer(&mut batch)?;
+        self.routine.offer(&mut batch)?;
+        Ok(batch.into_jobs())
+    }
+
+    /// Returns nothing if the state has changed since the job was planned.
+    async fn start(&self, chosen: ChosenJob<'_>, executor: &str) -> Result<Option<Job>, MetaServerError> {
+        let (planned, chunk) = (&chosen.job, chosen.job.chunk);
         let pinned = self.plan.pin(planned.clone());
+        if planned.why == why::COMPACT {
+            let job = self.routine.begin_compaction(chunk, chosen.lease.began)?;
+            self.leases.borrow_mut().insert(LeaseKey::Compaction { chunk }, chosen.lease.clone());
+            tracing::info!(chunk, executor, "compaction leased");
+            return Ok(job);
+        }
+        self.allocator.note_chosen(planned.targets.iter().map(|shard| shard.disk));
+        let start = StartMove { chunk, shards: planned.targets.clone(), target_redundancy: planned.target_redundancy };
         let outcome = self.context.propose_own(Body::StartMove(start)).await?;
         drop(pinned);
         if outcome.refusal().is_some() {
-            // The state has changed since the job was planned.
-            self.repairs.requeue(planned.chunk)?;
-            return Ok(Job::default());
+            self.repairs.requeue(chunk)?;
+            return Ok(None);
         }
-        let since = self.context.platform.clock().now();
-        tracing::info!(chunk = planned.chunk, why = planned.why, executor = %ask.executor, "move leased");
-        let lease = Lease { chunk: planned.chunk, since, why: planned.why, executor: ask.executor };
+        tracing::info!(chunk, why = planned.why, executor, "move leased");
         let MoveStarted { id, chunks } = outcome.read();
-        self.leased.borrow_mut().insert(id, lease);
-        Ok(Job { chunk: chunks.into_iter().next(), live: Vec::new() })
+        self.leases.borrow_mut().insert(LeaseKey::Move { chunk, id }, chosen.lease.clone());
+        Ok(Some(Job { chunk: chunks.into_iter().next(), ..Job::default() }))
     }
 
     async fn finish(&self, done: FinishMove) -> Result<(), MetaServerError> {
@@ -136,29 +176,29 @@ impl Scheduler {
         if !done.commit {
             self.repairs.failed(done.chunk, now);
         }
-        let (why, began) = self.leased.borrow_mut().remove(&done.id).map_or((0, now), |lease| (lease.why, lease.since));
+        let lease = self.leases.borrow_mut().remove(LeaseKey::Move { chunk: done.chunk, id: done.id });
         let outcome = self.context.propose_own(Body::FinishMove(done)).await?;
-        if outcome.refusal().is_none() && done.commit {
-            match why {
-                why::DRAIN => self.drains.finished(bytes, began, now),
-                why::REPAIR => self.repairs.finished(done.chunk, bytes, began, now),
-                _ => {}
-            }
-            self.repairs.clear_backoff(done.chunk);
-        } else {
-            self.repairs.requeue(done.chunk)?;
+        if outcome.refusal().is_some() || !done.commit {
+            return self.repairs.requeue(done.chunk);
         }
+        match lease {
+            Some(Lease { why: why::DRAIN, began, .. }) => self.drains.finished(bytes, began, now),
+            Some(Lease { why: why::REPAIR, began, .. }) => self.repairs.finished(done.chunk, bytes, began, now),
+            _ => {}
+        }
+        self.repairs.clear_backoff(done.chunk);
         Ok(())
     }
 
     /// Answers `bixi plan`.
-    pub(crate) fn plan(&self) -> Result<PlanView, MetaServerError> {
-        self.plan.rebuild(&self.context, self.allocator.pool_now()?, self.scan.position())
+    pub(crate) async fn plan(&self) -> Result<PlanView, MetaServerError> {
+        let work = self.scan.work().await?;
+        self.plan.publish(&self.context, self.allocator.pool_now()?, &work).await
     }
 
-    pub(crate) fn repair_progress(&self) -> Result<Progress, MetaServerError> {
-        let under_way = self.leased.borrow().values().filter(|lease| lease.why == why::REPAIR).count() as u64;
-        self.repairs.progress(under_way)
+    pub(crate) async fn repair_progress(&self) -> Result<Progress, MetaServerError> {
+        self.repairs.refresh().await?;
+        Ok(self.repairs.progress(self.leases.borrow().repairs() as u64))
     }
 
     pub(crate) fn drain_bytes_per_s(&self, now: Instant) -> u64 {
@@ -172,31 +212,30 @@ impl Scheduler {
     }
 
     pub(crate) fn lease_count(&self) -> usize {
-        self.leased.borrow().len()
+        self.leases.borrow().moves()
     }
 
     /// Records a pending move that an earlier leader leased, so that it can expire. A known lease stays as it is.
     pub(crate) fn adopt_move(&self, id: u64, chunk: u64, why: u32, now: Instant) {
-        self.leased.borrow_mut().entry(id).or_insert_with(|| Lease { chunk, since: now, why, executor: String::new() });
+        let (key, mut leases) = (LeaseKey::Move { chunk, id }, self.leases.borrow_mut());
+        if !leases.contains(key) {
+            leases.insert(key, Lease::new(why, None, BTreeSet::new(), now));
+        }
     }
 
-    /// Aborts the moves whose lease has run out or whose executor is among the `dead` nodes.
+    /// Aborts the jobs whose lease has run out or whose executor is among the `dead` nodes.
     pub(crate) async fn expire_leases(&self, dead: &BTreeSet<String>, now: Instant) -> Result<(), MetaServerError> {
-        let is_over = |lease: &Lease| {
-            now.saturating_since(lease.since) > self.context.times.job_lease || dead.contains(&lease.executor)
-        };
-        self.give_up_leases(is_over).await
+        let expired = self.leases.borrow().expired(dead, self.context.times.job_lease, now);
+        self.give_up(expired).await
     }
 
-    async fn give_up_leases(&self, is_over: impl Fn(&Lease) -> bool) -> Result<(), MetaServerError> {
-        let over: Vec<FinishMove> = {
-            let leased = self.leased.borrow();
-            let over = leased.iter().filter(|(_, lease)| is_over(lease));
-            over.map(|(id, lease)| FinishMove { chunk: lease.chunk, id: *id, commit: false }).collect()
-        };
-        for done in over {
-            tracing::info!(chunk = done.chunk, id = done.id, "a move without an executor is aborted");
-            self.finish(done).await?;
+    async fn give_up(&self, keys: Vec<LeaseKey>) -> Result<(), MetaServerError> {
+        for key in keys {
+            let is_leased = self.leases.borrow_mut().remove(key).is_some();
+            if let (LeaseKey::Move { chunk, id }, true) = (key, is_leased) {
+                tracing::info!(chunk, id, "a move without an executor is aborted");
+                self.finish(FinishMove { chunk, id, commit: false }).await?;
+            }
         }
         Ok(())
     }

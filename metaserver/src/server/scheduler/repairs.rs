@@ -1,31 +1,39 @@
 //! Repair jobs: fills the repair queue from the state and takes the next job from it.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use platform::clock::Instant;
-use proto::keys;
+use proto::members::why;
 use proto::rows::ChunkRow;
 
-use super::plan::MaintenancePlan;
-use crate::apply::txn::Txn;
+use super::batch::{Batch, Offered};
 use crate::server::context::Context;
 use crate::server::error::MetaServerError;
 use crate::server::placement::moves;
-use crate::server::placement::planner::{ChunkJob, Pool};
-use crate::server::placement::repair_queue::{Progress, QueueKey, RepairQueue};
+use crate::server::placement::planner::ChunkJob;
+use crate::server::placement::repair_queue::{Progress, QueueKey, Refill, RepairQueue};
+use crate::server::scan::refresh::{Refreshed, Refresher};
+use crate::server::scan::walk::{ChunkSet, PAUSE_FACTOR, Visitor, Walk, Walked};
 
-/// How many equally urgent repairs are searched for one that is local to the executor.
+/// How many equally urgent repairs are searched for those that are local to the executor, and for any that has room.
 const NEAR_MAX: usize = 16;
+const EXAMINED_MAX: usize = 64;
+/// How often one request examines further repairs, after all were found needless or impossible.
+const ROUNDS_MAX: usize = 4;
 
 pub(crate) struct Repairs {
     context: Rc<Context>,
     queue: RefCell<RepairQueue>,
+    refresher: Refresher,
+    last_refill: Cell<Option<Walked>>,
 }
 
 impl Repairs {
     pub(crate) fn new(context: &Rc<Context>) -> Repairs {
-        Repairs { context: Rc::clone(context), queue: RefCell::default() }
+        let (context, refresher) = (Rc::clone(context), Refresher::default());
+        Repairs { context, queue: RefCell::default(), refresher, last_refill: Cell::default() }
     }
 
     /// Shards were lost or marked bad: the queue is rebuilt before its next use.
@@ -39,66 +47,58 @@ impl Repairs {
         self.queue.borrow_mut().add(chunk, row, |disk| self.context.is_healthy(disk, now));
     }
 
-    /// The most urgent repair. Among equally urgent ones, prefers one with a target on the executor's node (`beside`);
-    /// see [`Pool::near`].
-    pub(super) fn next(
-        &self,
-        plan: &MaintenancePlan,
-        pool: &Pool,
-        beside: &[u64],
-    ) -> Result<Option<ChunkJob>, MetaServerError> {
-        let now = self.context.platform.clock().now();
-        let is_near = |job: &ChunkJob| job.targets.iter().any(|shard| beside.contains(&shard.disk));
-        let most = if beside.is_empty() { 1 } else { NEAR_MAX };
-        if self.queue.borrow().is_old(now) {
-            self.rebuild_queue()?;
-        }
-        loop {
-            let next = self.queue.borrow().next(most, now);
-            if next.is_empty() {
+    /// Starts a refill of the queue if one is due.
+    pub(super) async fn refresh(self: &Rc<Self>) -> Result<(), MetaServerError> {
+        let begin = || {
+            let (now, mut queue) = (self.context.platform.clock().now(), self.queue.borrow_mut());
+            let pause = if queue.is_invalid() { 1 } else { PAUSE_FACTOR };
+            if !queue.is_old(now) || self.last_refill.get().is_some_and(|last| !last.has_paused(pause, now)) {
                 return Ok(None);
             }
-            let mut found: Option<(QueueKey, ChunkJob)> = None;
-            for key in next {
-                let chunk = key.1;
-                let row = self.context.chunk(chunk)?.filter(|row| row.pending_move.is_none());
-                let Some(row) = row.filter(|row| !moves::missing_indexes(row).is_empty()) else {
-                    self.queue.borrow_mut().remove(key);
-                    continue;
-                };
-                match plan.peek_job(pool, chunk, &row).filter(|job| !job.targets.is_empty()) {
-                    Some(job) if is_near(&job) => {
-                        found = Some((key, job));
-                        break;
-                    }
-                    Some(job) => found = found.or(Some((key, job))),
-                    None => {
-                        let mut repairs = self.queue.borrow_mut();
-                        repairs.remove(key);
-                        repairs.failed(chunk, now);
-                    }
-                }
-            }
-            if let Some((key, job)) = found {
-                self.queue.borrow_mut().remove(key);
-                return Ok(Some(job));
-            }
-        }
+            let refiller = Refiller { working: self.context.disk_states()?.working, refill: queue.begin_refill(now) };
+            Ok(Some(Walk::new(&self.context, ChunkSet::missing(), refiller)))
+        };
+        self.refresher.refresh(&self.context, self, begin).await
     }
 
-    fn rebuild_queue(&self) -> Result<(), MetaServerError> {
-        let now = self.context.platform.clock().now();
-        let txn = Txn::new(self.context.replica.store());
-        let mut lacking: Vec<(u64, ChunkRow)> = Vec::new();
-        for (key, _) in txn.scan_prefix(&[keys::table::MISSING], usize::MAX)? {
-            let Some(chunk) = keys::last_u64(&key) else { continue };
-            if let Some(row) = self.context.chunk(chunk)? {
-                lacking.push((chunk, row));
+    /// Offers the most urgent repairs, first those with a target on the executor's node.
+    pub(super) fn offer(&self, batch: &mut Batch<'_>) -> Result<(), MetaServerError> {
+        let beside = batch.beside;
+        let is_near = |job: &ChunkJob| job.targets.iter().any(|shard| beside.contains(&shard.disk));
+        for _ in 0..ROUNDS_MAX {
+            let near = self.queue.borrow().next(if beside.is_empty() { 0 } else { NEAR_MAX }, batch.now);
+            self.offer_each(batch, near, is_near)?;
+            let next = self.queue.borrow().next(EXAMINED_MAX, batch.now);
+            if next.is_empty() || self.offer_each(batch, next, |_| true)? {
+                break;
             }
         }
-        let rows = lacking.iter().map(|(chunk, row)| (*chunk, row));
-        self.queue.borrow_mut().set_order(rows, |disk| self.context.is_healthy(disk, now), now);
         Ok(())
+    }
+
+    /// Returns whether one of them waits.
+    fn offer_each(
+        &self,
+        batch: &mut Batch<'_>,
+        keys: Vec<QueueKey>,
+        preferred: impl Fn(&ChunkJob) -> bool,
+    ) -> Result<bool, MetaServerError> {
+        let mut one_waits = false;
+        for key @ (_, chunk) in keys {
+            if batch.is_full() {
+                return Ok(true);
+            }
+            let row = self.context.chunk(chunk)?;
+            let offered = row.map_or(Offered::Needless, |row| batch.offer_if(chunk, &row, why::REPAIR, &preferred));
+            if offered == Offered::Blocked {
+                self.failed(chunk, batch.now);
+            }
+            match offered {
+                Offered::Waits => one_waits = true,
+                _ => self.queue.borrow_mut().remove(key),
+            }
+        }
+        Ok(one_waits)
     }
 
     /// Puts back a chunk whose move was refused or aborted, if it has missing shards.
@@ -111,13 +111,8 @@ impl Repairs {
         Ok(())
     }
 
-    /// How far the repairs are.
-    pub(super) fn progress(&self, under_way: u64) -> Result<Progress, MetaServerError> {
-        let now = self.context.platform.clock().now();
-        if self.queue.borrow().is_old(now) {
-            self.rebuild_queue()?;
-        }
-        Ok(self.queue.borrow().progress(under_way, now))
+    pub(super) fn progress(&self, under_way: u64) -> Progress {
+        self.queue.borrow().progress(under_way, self.context.platform.clock().now())
     }
 
     pub(super) fn is_backing_off(&self, chunk: u64, now: Instant) -> bool {
@@ -138,5 +133,25 @@ impl Repairs {
 
     pub(super) fn retry_all(&self) {
         self.queue.borrow_mut().retry_all();
+    }
+}
+
+impl Refreshed for Repairs {
+    type Visitor = Refiller;
+
+    fn end(&self, refiller: Refiller, walked: Walked) {
+        self.queue.borrow_mut().end_refill(refiller.refill);
+        self.last_refill.set(Some(walked));
+    }
+}
+
+pub(crate) struct Refiller {
+    working: BTreeSet<u64>,
+    refill: Refill,
+}
+
+impl Visitor for Refiller {
+    fn visit(&mut self, chunk: u64, row: &ChunkRow) {
+        self.refill.add(chunk, row, |disk| self.working.contains(&disk));
     }
 }

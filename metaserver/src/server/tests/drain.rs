@@ -10,8 +10,8 @@ use proto::service::{class, code};
 
 use super::{Fake, World, grant_of, story};
 use crate::server::placement::liveness::Liveness;
+use crate::server::requests::heartbeat;
 use crate::server::requests::preconditions::can_drain;
-use crate::server::requests::{heartbeat, removal};
 
 impl World {
     /// Registers a disk that sends no heartbeats, on a node with the same number.
@@ -71,7 +71,7 @@ impl World {
     }
 
     async fn lease_by(&self, executor: &str, done: Option<FinishMove>) -> proto::plans::Job {
-        let ask = LeaseJobRequest { executor: executor.into(), done, compacted: 0 };
+        let ask = LeaseJobRequest { executor: executor.into(), done, ..LeaseJobRequest::default() };
         self.server.parts.scheduler.lease_job(ask).await.expect("lease")
     }
 
@@ -121,7 +121,7 @@ fn repair_begins_at_once_when_a_disk_is_given_up() {
         // Work is asked for all the time, also in the middle of the command.
         world.server.context().platform.tasks().spawn(async move {
             while seen.get().is_none() {
-                let ask = LeaseJobRequest { executor: "n3".into(), done: None, compacted: 0 };
+                let ask = LeaseJobRequest { executor: "n3".into(), done: None, ..LeaseJobRequest::default() };
                 let job = asks.parts.scheduler.lease_job(ask).await.expect("lease");
                 seen.set(job.chunk.map(|_| clock.now().saturating_since(began)));
                 clock.sleep(std::time::Duration::from_micros(20)).await;
@@ -170,20 +170,20 @@ fn plan_shows_the_same_targets_while_a_move_is_starting() {
         world.wait(1).await;
         let drain = Body::DrainDisks(DrainDisks { disks: vec![1], draining: true });
         assert_eq!(world.asked(4, drain).await, Ok(None));
-        let reported = || {
-            let plan = world.server.parts.scheduler.plan().expect("plan");
+        let reported = async || {
+            let plan = world.server.parts.scheduler.plan().await.expect("plan");
             plan.moves.into_iter().find(|one| one.chunk == world.chunk).map(|one| one.targets)
         };
-        let targets = reported();
+        let targets = reported().await;
         assert!(targets.is_some());
         for _ in 0..60 {
             let asks = world.server.clone();
             world.server.context().platform.tasks().spawn(async move {
-                let ask = LeaseJobRequest { executor: "n2".into(), done: None, compacted: 0 };
+                let ask = LeaseJobRequest { executor: "n2".into(), done: None, ..LeaseJobRequest::default() };
                 asks.parts.scheduler.lease_job(ask).await.expect("lease");
             });
             for _ in 0..20_000 {
-                assert_eq!(reported(), targets);
+                assert_eq!(reported().await, targets);
                 world.server.context().platform.clock().sleep(std::time::Duration::from_micros(50)).await;
             }
             if let Some(pending) = world.row().pending_move {
@@ -203,17 +203,17 @@ fn plan_shows_the_same_targets_while_a_move_is_starting() {
 fn status_of_a_drained_disk_is_not_stale() {
     story(|world| async move {
         world.third_disk().await;
-        let shards_on = |disk: u64| {
-            let status = world.server.requests.queries.status.get(&world.server.parts).expect("status");
+        let shards_on = async |disk: u64| {
+            let status = world.status().await;
             status.loads.iter().find(|load| load.disk == disk).map_or(0, |load| load.shards)
         };
-        assert_eq!(shards_on(3), 0);
+        assert_eq!(shards_on(3).await, 0);
         let redundancy = world.row().redundancy;
         let grant = GrantChunks { redundancy, ..grant_of(1, &[1, 3]) };
         assert_eq!(world.asked(4, Body::GrantChunks(grant)).await, Ok(None));
         let drain = Body::DrainDisks(DrainDisks { disks: vec![3], draining: true });
         assert_eq!(world.asked(5, drain).await, Ok(None));
-        assert_eq!(shards_on(3), 1, "the cached status is dropped");
+        assert_eq!(shards_on(3).await, 1, "the cached status is dropped");
     });
 }
 
@@ -249,9 +249,7 @@ fn new_leader_does_not_say_which_disks_are_enough_before_it_has_heard_them() {
         *world.server.context().liveness.borrow_mut() = Liveness::default();
         assert_eq!(world.asked(4, drain()).await, Err(code::OTHER), "ask again");
         let safety = || AskSafety { disks: vec![1], nodes: Vec::new() };
-        let reported = removal::safety(world.server.context(), &world.server.parts.inventory, safety())
-            .await
-            .map_err(|error| error.failure().class);
+        let reported = world.safety(safety()).await.map_err(|error| error.failure().class);
         assert_eq!(reported.map(|_| ()), Err(class::RETRY));
         world.wait(2).await;
         assert_eq!(world.asked(5, drain()).await, Ok(None));
@@ -292,9 +290,9 @@ fn drained_disk_is_emptied_as_it_was_planned_and_then_removed() {
         world.third_disk().await;
         let drain = |disks: &[u64]| Body::DrainDisks(DrainDisks { disks: disks.to_vec(), draining: true });
         assert_eq!(world.asked(4, drain(&[1, 2])).await, Err(code::CONFLICT), "two copies need two domains");
-        assert_eq!(world.server.parts.scheduler.plan().expect("plan").moves, []);
+        assert_eq!(world.server.parts.scheduler.plan().await.expect("plan").moves, []);
         assert_eq!(world.asked(5, drain(&[1])).await, Ok(None));
-        let plan = world.server.parts.scheduler.plan().expect("plan");
+        let plan = world.server.parts.scheduler.plan().await.expect("plan");
         let planned = &plan.moves[0];
         assert_eq!((plan.moves.len(), planned.why, planned.chunk), (1, why::DRAIN, world.chunk));
         assert_eq!((&planned.sources[..], &planned.targets[..]), (&[1][..], &[3][..]));
@@ -303,19 +301,13 @@ fn drained_disk_is_emptied_as_it_was_planned_and_then_removed() {
         let pending = job.row.pending_move.expect("a move");
         assert_eq!(pending.shards.iter().map(|shard| shard.disk).collect::<Vec<u64>>(), planned.targets);
         world.hold(3, pending.shards[0].placement, world.chunk, 100);
-        assert!(world.server.parts.scheduler.plan().expect("plan").moves[0].under_way);
+        assert!(world.server.parts.scheduler.plan().await.expect("plan").moves[0].under_way);
         assert_ne!(world.asked(6, Body::RemoveDisk(RemoveDisk { disk: 1, lost: false })).await, Ok(None));
         let done = FinishMove { chunk: world.chunk, id: pending.id, commit: true };
         assert_eq!(world.lease(Some(done)).await.chunk, None);
-        assert_eq!(world.server.parts.scheduler.plan().expect("plan").moves, []);
+        assert_eq!(world.server.parts.scheduler.plan().await.expect("plan").moves, []);
 
-        let safety = |disks: Vec<u64>| {
-            removal::safety(
-                world.server.context(),
-                &world.server.parts.inventory,
-                AskSafety { disks, nodes: Vec::new() },
-            )
-        };
+        let safety = |disks: Vec<u64>| world.safety(AskSafety { disks, nodes: Vec::new() });
         assert!(safety(vec![1]).await.expect("answer").safe);
         assert!(safety(vec![2]).await.expect("answer").safe, "the other copy is left");
         assert!(!safety(vec![2, 3]).await.expect("answer").safe);

@@ -80,6 +80,7 @@ fn defect(status: &Status) -> Option<String> {
         }
         Some(chunks) if chunks.lost > 0 => Some("some data cannot be read".to_owned()),
         Some(chunks) if chunks.degraded > 0 => Some("some data is being rebuilt".to_owned()),
+        Some(chunks) if chunks.counting => Some("its chunks are being counted".to_owned()),
         Some(_) if status.ready => None,
         _ => Some("it is not ready".to_owned()),
     }

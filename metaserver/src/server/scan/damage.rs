@@ -1,0 +1,124 @@
+//! Counts the chunks that lack a shard or have to leave their disk, sooner than a scan of all chunks could.
+//!
+//! It reads the open chunks, the table of missing shards, and the chunks of disks that are silent, failed, lost or draining. In a
+//! healthy cluster those are few, so each request gets a new count.
+
+use std::cell::RefCell;
+use std::ops::ControlFlow;
+use std::rc::Rc;
+use std::time::Duration;
+
+use proto::query::DiskEntry;
+use proto::rows::ChunkRow;
+
+use super::refresh::{Refreshed, Refresher};
+use super::tally::{ChunkTally, ReadableDisks};
+use super::walk::{ChunkSet, PAUSE_FACTOR, Visitor, Walk, Walked};
+use super::work::WorkTally;
+use crate::server::allocator::Allocator;
+use crate::server::context::{Context, DiskStates};
+use crate::server::error::MetaServerError;
+use crate::server::placement::planner::Pool;
+
+/// Which chunks a count covers.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Extent {
+    /// For a cluster whose chunks fit into a page.
+    AllChunks,
+    AtRisk,
+}
+
+/// A count, and what it was based on.
+pub(super) struct Count {
+    pub extent: Extent,
+    pub disks: DiskStates,
+    /// The disks that do not work or are draining. All their chunks are counted.
+    pub covered: Vec<u64>,
+    pub chunks: ChunkTally,
+    pub work: WorkTally,
+    applied: u64,
+}
+
+pub(super) struct DamageCount {
+    context: Rc<Context>,
+    allocator: Rc<Allocator>,
+    refresher: Refresher,
+    last: RefCell<Option<(Rc<Count>, Walked)>>,
+}
+
+impl DamageCount {
+    pub(super) fn new(context: &Rc<Context>, allocator: &Rc<Allocator>) -> DamageCount {
+        let (context, allocator) = (Rc::clone(context), Rc::clone(allocator));
+        DamageCount { context, allocator, refresher: Refresher::default(), last: RefCell::default() }
+    }
+
+    /// The newest count, after a new one was started if that is due. One without damage is reused for `quiet_life`.
+    pub(super) async fn get(
+        self: &Rc<Self>,
+        extent: Extent,
+        quiet_life: Duration,
+    ) -> Result<Option<(Rc<Count>, Walked)>, MetaServerError> {
+        let applied = self.context.replica.applied();
+        let begin = || {
+            let (disks, now) = (self.context.disk_states()?, self.context.platform.clock().now());
+            let is_good = |(count, walked): &(Rc<Count>, Walked)| {
+                let is_quiet = !count.chunks.has_damage() && now < walked.ended + quiet_life;
+                let is_recent = count.applied >= applied || is_quiet || !walked.has_paused(PAUSE_FACTOR, now);
+                count.disks == disks && count.extent == extent && is_recent
+            };
+            if self.last.borrow().as_ref().is_some_and(is_good) { Ok(None) } else { self.walk(extent, disks).map(Some) }
+        };
+        self.refresher.refresh(&self.context, self, begin).await?;
+        Ok(self.last.borrow().clone())
+    }
+
+    /// Whether the disks have changed since the newest count, and the next one takes a while.
+    pub(super) fn is_outdated(&self) -> Result<bool, MetaServerError> {
+        let (disks, last) = (self.context.disk_states()?, self.last.borrow());
+        Ok(self.refresher.is_walking() && last.as_ref().is_none_or(|(count, _)| count.disks != disks))
+    }
+
+    fn walk(&self, extent: Extent, disks: DiskStates) -> Result<Walk<Counter>, MetaServerError> {
+        let entries = self.context.disk_entries()?;
+        let is_covered = |entry: &&DiskEntry| !entry.is_working() || entry.row.draining;
+        let covered: Vec<u64> = entries.iter().filter(is_covered).map(|entry| entry.disk).collect();
+        let set = match extent {
+            Extent::AllChunks => ChunkSet::all(),
+            Extent::AtRisk => ChunkSet::at_risk(covered.iter().copied()),
+        };
+        let (chunks, work, applied) = (ChunkTally::default(), WorkTally::default(), self.context.replica.applied());
+        let counter = Counter {
+            count: Count { extent, disks, covered, chunks, work, applied },
+            readable: ReadableDisks::new(entries.into_iter().filter(DiskEntry::is_working)),
+            pool: Rc::unwrap_or_clone(self.allocator.pool()?),
+        };
+        Ok(Walk::new(&self.context, set, counter))
+    }
+}
+
+impl Refreshed for DamageCount {
+    type Visitor = Counter;
+
+    /// A disk that is back makes the count pointless. To a new leader, all disks are silent at first.
+    fn between_pages(&self, counter: &mut Counter) -> Result<ControlFlow<()>, MetaServerError> {
+        let is_back = !self.context.disk_states()?.working.is_subset(&counter.count.disks.working);
+        Ok(if is_back { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
+    }
+
+    fn end(&self, counter: Counter, walked: Walked) {
+        self.last.replace(Some((Rc::new(counter.count), walked)));
+    }
+}
+
+pub(super) struct Counter {
+    count: Count,
+    readable: ReadableDisks,
+    pool: Pool,
+}
+
+impl Visitor for Counter {
+    fn visit(&mut self, chunk: u64, row: &ChunkRow) {
+        self.count.chunks.add(row, &self.readable);
+        self.count.work.add_urgent(chunk, row, &self.pool);
+    }
+}

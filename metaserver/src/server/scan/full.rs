@@ -1,0 +1,133 @@
+//! The chunk scan: one walk over all chunks after the other. It counts them, and refills the backlog as it goes.
+//!
+//! A pass can take minutes, so it counts every disk in use as working. `damage` says what follows from those that are not.
+
+use std::cell::RefCell;
+use std::ops::ControlFlow;
+use std::rc::Rc;
+use std::time::Duration;
+
+use proto::rows::{ChunkRow, DiskState};
+
+use super::backlog::Backlog;
+use super::refresh::{Refreshed, Refresher};
+use super::tally::{ChunkTally, ReadableDisks};
+use super::walk::{ChunkSet, Pace, Visitor, Walk, Walked};
+use super::work::{WorkTally, is_urgent};
+use crate::server::allocator::Allocator;
+use crate::server::context::{Context, DiskStates};
+use crate::server::error::MetaServerError;
+use crate::server::placement::planner::{ChunkJob, Pool};
+
+/// The shortest time between two passes.
+const PASS_PAUSE: Duration = Duration::from_secs(1);
+
+/// The result of a pass. It outlives the term.
+pub(super) struct Pass {
+    pub walked: Walked,
+    pub chunks: ChunkTally,
+    pub work: WorkTally,
+}
+
+pub(super) struct FullScan {
+    context: Rc<Context>,
+    allocator: Rc<Allocator>,
+    backlog: Rc<Backlog>,
+    refresher: Refresher,
+    last: RefCell<Option<Rc<Pass>>>,
+}
+
+impl FullScan {
+    pub(super) fn new(context: &Rc<Context>, allocator: &Rc<Allocator>, backlog: &Rc<Backlog>) -> FullScan {
+        let (context, allocator, backlog) = (Rc::clone(context), Rc::clone(allocator), Rc::clone(backlog));
+        FullScan { context, allocator, backlog, refresher: Refresher::default(), last: RefCell::default() }
+    }
+
+    pub(super) fn last(&self) -> Option<Rc<Pass>> {
+        self.last.borrow().clone()
+    }
+
+    /// Whether the chunks are more than a page.
+    pub(super) fn is_large(&self) -> bool {
+        self.refresher.is_walking() || self.last().is_some_and(|pass| pass.walked.is_long)
+    }
+
+    /// Starts a pass if it is time for one.
+    pub(super) async fn keep_going(self: &Rc<Self>) -> Result<(), MetaServerError> {
+        self.start_if(|last| self.context.platform.clock().now() >= last.ended + PASS_PAUSE).await
+    }
+
+    /// Like `keep_going`, but a pass of one page is repeated at once.
+    pub(super) async fn refresh(self: &Rc<Self>) -> Result<(), MetaServerError> {
+        self.start_if(|last| !last.is_long || self.context.platform.clock().now() >= last.ended + PASS_PAUSE).await
+    }
+
+    async fn start_if(self: &Rc<Self>, is_due: impl FnOnce(Walked) -> bool) -> Result<(), MetaServerError> {
+        let begin = || {
+            if !self.last().is_none_or(|last| is_due(last.walked)) {
+                return Ok(None);
+            }
+            let (chunks, work) = (ChunkTally::default(), WorkTally::default());
+            let scanner = Scanner { disks: self.disks()?, chunks, work, found: Vec::new() };
+            Ok(Some(Walk::new(&self.context, ChunkSet::all(), scanner)))
+        };
+        self.refresher.refresh(&self.context, self, begin).await
+    }
+
+    fn disks(&self) -> Result<ScannedDisks, MetaServerError> {
+        let in_use = self.context.disk_entries()?.into_iter().filter(|entry| entry.row.state() == DiskState::In);
+        let (states, pool) = (self.context.disk_states()?, self.allocator.pool_now()?);
+        Ok(ScannedDisks { states, readable: ReadableDisks::new(in_use), pool })
+    }
+
+    fn refill_backlog(&self, scanner: &mut Scanner) {
+        scanner.found.drain(..).for_each(|job| self.backlog.push(job.why, job.chunk));
+    }
+}
+
+impl Refreshed for FullScan {
+    type Visitor = Scanner;
+
+    /// Until its first pass has ended, a leader has no totals to give.
+    fn pace(&self) -> Pace {
+        if self.last().is_some() { Pace::Background } else { Pace::Urgent }
+    }
+
+    fn between_pages(&self, scanner: &mut Scanner) -> Result<ControlFlow<()>, MetaServerError> {
+        self.refill_backlog(scanner);
+        if scanner.disks.states != self.context.disk_states()? {
+            scanner.disks = self.disks()?;
+        }
+        Ok(ControlFlow::Continue(()))
+    }
+
+    fn end(&self, mut scanner: Scanner, walked: Walked) {
+        self.refill_backlog(&mut scanner);
+        self.last.replace(Some(Rc::new(Pass { walked, chunks: scanner.chunks, work: scanner.work })));
+    }
+}
+
+struct ScannedDisks {
+    states: DiskStates,
+    readable: ReadableDisks,
+    /// As if the jobs found so far were done, so that a pass finds only as many moves as balance the disks.
+    pool: Pool,
+}
+
+pub(super) struct Scanner {
+    disks: ScannedDisks,
+    chunks: ChunkTally,
+    work: WorkTally,
+    /// Jobs of the current page for the backlog.
+    found: Vec<ChunkJob>,
+}
+
+impl Visitor for Scanner {
+    fn visit(&mut self, chunk: u64, row: &ChunkRow) {
+        self.chunks.add(row, &self.disks.readable);
+        if let Some(job) = self.work.plan(chunk, row, &self.disks.pool) {
+            self.disks.pool.note(&job);
+            self.found.extend((!is_urgent(job.why)).then_some(job));
+        }
+    }
+}

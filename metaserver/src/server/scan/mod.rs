@@ -1,0 +1,92 @@
+//! What the leader knows about all chunks, without reading them on the reactor.
+//!
+//! ```text
+//! full      all chunks, on a tenth of a core      totals, and jobs for the backlog
+//! damage    the chunks at risk, when asked        degraded and lost chunks, repairs and drains
+//! refresh   one walk at a time, and its last result
+//! walk      a set of chunks, page by page, on another thread
+//! ```
+//!
+//! While all chunks fit into one page, every answer is counted anew and is exact. Beyond that, answers come at once from the last
+//! results, and say how old they are.
+
+pub(crate) mod backlog;
+mod damage;
+mod exposure;
+mod full;
+pub(crate) mod refresh;
+mod tally;
+pub(crate) mod walk;
+pub(crate) mod work;
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use proto::query::StatusView;
+
+use self::backlog::Backlog;
+use self::damage::{DamageCount, Extent};
+use self::full::FullScan;
+use self::work::WorkTally;
+use super::allocator::Allocator;
+use super::context::Context;
+use super::error::MetaServerError;
+
+pub(crate) struct ChunkScan {
+    context: Rc<Context>,
+    full: Rc<FullScan>,
+    damage: Rc<DamageCount>,
+}
+
+/// The work that is pending.
+pub(crate) struct FoundWork {
+    pub tally: WorkTally,
+    /// Some of it may not have been found yet.
+    pub is_counting: bool,
+}
+
+impl ChunkScan {
+    pub(crate) fn new(context: &Rc<Context>, allocator: &Rc<Allocator>, backlog: &Rc<Backlog>) -> ChunkScan {
+        let (full, damage) = (FullScan::new(context, allocator, backlog), DamageCount::new(context, allocator));
+        ChunkScan { context: Rc::clone(context), full: Rc::new(full), damage: Rc::new(damage) }
+    }
+
+    /// Keeps the scan running. It has no timer: executors ask for work all the time.
+    pub(crate) async fn keep_going(&self) -> Result<(), MetaServerError> {
+        self.full.keep_going().await
+    }
+
+    /// The fields of a status that count chunks. Counts that show no damage may be `quiet_life` old.
+    pub(crate) async fn counts(&self, quiet_life: Duration) -> Result<StatusView, MetaServerError> {
+        self.keep_going().await?;
+        let extent = if self.full.is_large() { Extent::AtRisk } else { Extent::AllChunks };
+        let (damage, pass) = (self.damage.get(extent, quiet_life).await?, self.full.last());
+        let mut chunks = pass.as_ref().map(|pass| pass.chunks.clone()).unwrap_or_default();
+        let (mut counted, mut is_counting) = (pass.map(|pass| pass.walked.began), true);
+        if let Some((count, walked)) = damage {
+            if count.extent == Extent::AllChunks {
+                (chunks, counted) = (count.chunks.clone(), Some(walked.began));
+            } else {
+                chunks.correct(&count.chunks, &count.covered);
+            }
+            is_counting = counted.is_none() || self.damage.is_outdated()?;
+        }
+        let now = self.context.platform.clock().now();
+        let counted_age_ms = counted.map_or(0, |at| now.saturating_since(at).as_millis() as u64);
+        Ok(StatusView { counted_age_ms, is_counting, ..chunks.status() })
+    }
+
+    pub(crate) async fn work(&self) -> Result<FoundWork, MetaServerError> {
+        self.full.refresh().await?;
+        if let Some(pass) = self.full.last().filter(|_| !self.full.is_large()) {
+            return Ok(FoundWork { tally: pass.work.clone(), is_counting: false });
+        }
+        let (damage, pass) = (self.damage.get(Extent::AtRisk, Duration::ZERO).await?, self.full.last());
+        let is_counting = pass.is_none() || damage.is_none() || self.damage.is_outdated()?;
+        let mut tally = damage.map(|(count, _)| count.work.clone()).unwrap_or_default();
+        if let Some(pass) = pass {
+            tally.add_older(&pass.work);
+        }
+        Ok(FoundWork { tally, is_counting })
+    }
+}

@@ -1,0 +1,177 @@
+//! Counts chunks by health, and their shards by disk. Pure.
+
+use std::collections::BTreeMap;
+
+use proto::members::DiskLoad;
+use proto::query::{DiskEntry, StatusView};
+use proto::rows::{ChunkRow, ChunkState};
+use types::redundancy::Redundancy;
+
+use super::exposure::ExposureCount;
+use crate::apply::disks::is_needed;
+use crate::server::placement::topology::DomainLevels;
+
+/// `StatusView::survives` of a cluster without chunks.
+const NO_CHUNK: u32 = 255;
+
+/// The disks whose shards count as readable.
+pub(super) struct ReadableDisks {
+    entries: BTreeMap<u64, DiskEntry>,
+    levels: DomainLevels,
+}
+
+impl ReadableDisks {
+    pub(super) fn new(disks: impl Iterator<Item = DiskEntry>) -> ReadableDisks {
+        let entries: BTreeMap<u64, DiskEntry> = disks.map(|entry| (entry.disk, entry)).collect();
+        ReadableDisks { levels: DomainLevels::of(entries.values().map(|entry| entry.row.domain.as_str())), entries }
+    }
+
+    /// Whether a domain holds two of these shards, or a rack or zone more than it needs to.
+    fn are_colocated(&self, policy: Redundancy, disks: &[&DiskEntry]) -> bool {
+        let shares_domain = |at: usize| disks[..at].iter().any(|other| other.row.domain == disks[at].row.domain);
+        if (1..disks.len()).any(shares_domain) {
+            return true;
+        }
+        let used: BTreeMap<String, usize> = disks.iter().map(|entry| (entry.row.domain.clone(), 1)).collect();
+        let free_capacity = self.levels.free_capacity(policy, &used);
+        used.keys().any(|domain| free_capacity.is_exceeded(domain))
+    }
+}
+
+#[derive(Clone, Default)]
+pub(super) struct ChunkTally {
+    healthy: u64,
+    colocated: u64,
+    degraded: u64,
+    lost: u64,
+    bad_shards: u64,
+    live_bytes: u64,
+    /// The fewest shards that a chunk has to spare.
+    survives: Option<u32>,
+    exposure: ExposureCount,
+    loads: BTreeMap<u64, DiskLoad>,
+}
+
+impl ChunkTally {
+    pub(super) fn add(&mut self, row: &ChunkRow, readable: &ReadableDisks) {
+        let policy = row.redundancy.policy();
+        self.add_load(row, policy.map_or(1, |policy| policy.needed() as u64));
+        // An empty chunk is not counted; it may have been sealed before its first byte.
+        let len = if row.state() == ChunkState::Open { row.committed_len } else { row.sealed_len };
+        let Some(policy) = policy.filter(|_| len > 0) else { return };
+        let sound = row.shards.iter().filter(|shard| !shard.bad);
+        let disks: Vec<&DiskEntry> = sound.filter_map(|shard| readable.entries.get(&shard.disk)).collect();
+        let spare = disks.len().saturating_sub(policy.needed()) as u32;
+        self.survives = Some(self.survives.unwrap_or(spare).min(spare));
+        self.bad_shards += row.shards.iter().filter(|shard| shard.bad).count() as u64;
+        self.live_bytes += row.live_bytes;
+        self.exposure.add(&disks, policy.needed());
+        if disks.len() < policy.needed() {
+            self.lost += 1;
+        } else if disks.len() < policy.shards() {
+            self.degraded += 1;
+        } else if readable.are_colocated(policy, &disks) {
+            self.colocated += 1;
+        } else {
+            self.healthy += 1;
+        }
+    }
+
+    fn add_load(&mut self, row: &ChunkRow, data_shards: u64) {
+        let pending = row.pending_move.iter().flat_map(|pending| &pending.shards);
+        let bytes = row.sealed_len.max(row.committed_len / data_shards);
+        for shard in row.shards.iter().chain(pending).filter(|shard| is_needed(row, shard.disk)) {
+            let load = self.loads.entry(shard.disk).or_insert(DiskLoad { disk: shard.disk, shards: 0, bytes: 0 });
+            load.shards += 1;
+            load.bytes += bytes;
+        }
+    }
+
+    /// Updates this tally of all chunks by a newer one, which covers every damaged chunk and all those of some `disks`.
+    pub(super) fn correct(&mut self, newer: &ChunkTally, disks: &[u64]) {
+        let all = self.healthy + self.colocated + self.degraded + self.lost;
+        let whole = all.saturating_sub(newer.degraded + newer.lost);
+        // Chunks that were repaired meanwhile are taken to be placed like most of the others.
+        self.healthy =
+            if self.colocated > self.healthy { self.healthy.min(whole) } else { whole.saturating_sub(self.colocated) };
+        self.colocated = whole - self.healthy;
+        (self.degraded, self.lost, self.bad_shards) = (newer.degraded, newer.lost, newer.bad_shards);
+        self.survives = self.survives.into_iter().chain(newer.survives).min();
+        self.exposure.merge(&newer.exposure);
+        for disk in disks {
+            self.loads.remove(disk);
+            self.loads.extend(newer.loads.get(disk).map(|load| (*disk, *load)));
+        }
+    }
+
+    pub(super) fn has_damage(&self) -> bool {
+        self.degraded + self.lost > 0
+    }
+
+    /// The fields of a status that count chunks.
+    pub(super) fn status(&self) -> StatusView {
+        StatusView {
+            healthy: self.healthy,
+            crowded: self.colocated,
+            degraded: self.degraded,
+            lost: self.lost,
+            bad_shards: self.bad_shards,
+            live_bytes: self.live_bytes,
+            survives: self.survives.unwrap_or(NO_CHUNK),
+            exposure: self.exposure.finish().map(Box::new),
+            loads: self.loads.values().copied().collect(),
+            ..StatusView::default()
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proto::rows::{DiskRow, ShardRow};
+
+    use super::*;
+
+    /// Each of these disks is a domain of its own.
+    fn readable(disks: &[u64]) -> ReadableDisks {
+        let row = |disk| DiskRow { domain: format!("d{disk}"), ..DiskRow::default() };
+        ReadableDisks::new(disks.iter().map(|disk| DiskEntry { disk: *disk, row: row(*disk), ..DiskEntry::default() }))
+    }
+
+    fn two_copies(state: ChunkState, committed_len: u64, sealed_len: u64, disks: &[u64]) -> ChunkRow {
+        let shards = disks.iter().map(|disk| ShardRow { disk: *disk, ..ShardRow::default() }).collect();
+        let redundancy = Redundancy::Copies(2).into();
+        ChunkRow { redundancy, state: state.into(), committed_len, sealed_len, shards, ..ChunkRow::default() }
+    }
+
+    #[test]
+    fn chunk_without_a_byte_lacks_nothing() {
+        let of = |state, committed_len, sealed_len, disks: &[u64]| {
+            let mut tally = ChunkTally::default();
+            tally.add(&two_copies(state, committed_len, sealed_len, disks), &readable(&[1, 2]));
+            (tally.healthy, tally.degraded, tally.lost, tally.status().survives)
+        };
+        let (open, sealed) = (ChunkState::Open, ChunkState::Sealed);
+        for disks in [&[1, 2][..], &[1, 3], &[1], &[3], &[]] {
+            assert_eq!(of(sealed, 0, 0, disks), (0, 0, 0, NO_CHUNK), "{disks:?}");
+            assert_eq!(of(open, 0, 0, disks), (0, 0, 0, NO_CHUNK), "{disks:?}");
+        }
+        assert_eq!(of(sealed, 9, 9, &[1, 2]), (1, 0, 0, 1));
+        assert_eq!(of(open, 9, 0, &[1, 3]), (0, 1, 0, 0));
+        assert_eq!(of(sealed, 0, 9, &[1]), (0, 1, 0, 0));
+        assert_eq!(of(sealed, 9, 9, &[3]), (0, 0, 1, 0));
+    }
+
+    #[test]
+    fn old_totals_with_a_newer_count_of_a_silent_disk_equal_a_count_of_everything() {
+        let rows = [[1, 2], [1, 3], [2, 3], [1, 2]].map(|disks| two_copies(ChunkState::Sealed, 9, 9, &disks));
+        let count = |rows: &[ChunkRow], disks: &[u64]| {
+            let mut tally = ChunkTally::default();
+            rows.iter().for_each(|row| tally.add(row, &readable(disks)));
+            tally
+        };
+        let mut totals = count(&rows, &[1, 2, 3]);
+        totals.correct(&count(&rows[1..3], &[1, 2]), &[3]);
+        assert_eq!(totals.status(), count(&rows, &[1, 2]).status());
+        assert_eq!((totals.healthy, totals.degraded), (2, 2));
+    }
+}

@@ -1,0 +1,332 @@
+//! Reads a set of chunks in pages, away from the reactor.
+//!
+//! Each page comes from a frozen view of its own, so a walk holds no old version of the state however long it takes. A chunk that
+//! is in the set all the while is visited once. One that joins or leaves it meanwhile may be missed.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use platform::clock::Instant;
+use proto::keys::{self, table};
+use proto::rows::{ChunkRow, ChunkState};
+use tokio::sync::oneshot;
+use types::ids::{ChunkId, DiskId};
+
+use crate::apply::txn::Row;
+use crate::consensus::replica::ReplicaError;
+use crate::server::context::Context;
+use crate::server::error::MetaServerError;
+use crate::store::{FrozenState, StateStore, StoreFault, Visit};
+
+/// A walk reads this many rows, from this many indexes, on the reactor. So a small set needs no thread.
+const INLINE_ROWS: usize = 128;
+const INLINE_INDEXES: usize = 8;
+/// Background reading pauses this many times as long as it has read, and so takes a tenth of a core.
+pub(crate) const PAUSE_FACTOR: u32 = 9;
+const PAUSE_MIN: Duration = Duration::from_millis(1);
+
+/// Sees the chunks of a walk, on any thread.
+pub(crate) trait Visitor: Send + 'static {
+    fn visit(&mut self, chunk: u64, row: &ChunkRow);
+}
+
+impl Visitor for BTreeMap<u64, ChunkRow> {
+    fn visit(&mut self, chunk: u64, row: &ChunkRow) {
+        self.insert(chunk, row.clone());
+    }
+}
+
+#[derive(Clone, Copy)]
+pub(crate) enum Pace {
+    /// A caller or a repair waits for the result.
+    Urgent,
+    Background,
+}
+
+/// The chunks that are still to be visited.
+pub(crate) struct ChunkSet(Vec<Union>);
+
+impl ChunkSet {
+    pub(crate) fn all() -> ChunkSet {
+        ChunkSet(vec![Union::of(vec![vec![table::CHUNK]])])
+    }
+
+    pub(crate) fn open() -> ChunkSet {
+        ChunkSet(vec![Union { only: Some(ChunkState::Open), ..Union::of(vec![vec![table::OPEN_CHUNK]]) }])
+    }
+
+    /// Sealed chunks that lack a shard or have a pending move.
+    pub(crate) fn missing() -> ChunkSet {
+        ChunkSet(vec![Union::of(vec![vec![table::MISSING]])])
+    }
+
+    pub(crate) fn on_disks(disks: impl IntoIterator<Item = u64>) -> ChunkSet {
+        ChunkSet(vec![Union::of(disks.into_iter().map(|disk| keys::disk_chunks(DiskId(disk))).collect())])
+    }
+
+    /// All chunks that may lack a shard if only these disks are in doubt.
+    pub(crate) fn at_risk(disks: impl IntoIterator<Item = u64>) -> ChunkSet {
+        let indexes = disks.into_iter().map(|disk| keys::disk_chunks(DiskId(disk))).chain([vec![table::MISSING]]);
+        let mut set = ChunkSet::open();
+        set.0.push(Union { only: Some(ChunkState::Sealed), ..Union::of(indexes.collect()) });
+        set
+    }
+
+    /// Leaves out the chunks up to this one. Open chunks are not in the order of their numbers.
+    pub(crate) fn above(mut self, chunk: u64) -> ChunkSet {
+        self.0.iter_mut().for_each(|union| union.from = chunk.saturating_add(1).into());
+        self
+    }
+
+    /// Visits the next chunks, and returns how many keys that has used up of `most`.
+    fn read(&mut self, state: &dyn FrozenState, most: usize, visitor: &mut impl Visitor) -> Result<usize, StoreFault> {
+        let mut count = 0;
+        while let Some(union) = self.0.last_mut().filter(|_| count < most) {
+            count += union.read(state, most - count, visitor)?;
+            if !union.indexes.is_empty() {
+                break;
+            }
+            self.0.pop();
+        }
+        Ok(count)
+    }
+}
+
+/// The chunks that any of some indexes names. All keys end with a position, and that ends with the chunk's number.
+struct Union {
+    /// The key prefixes of the indexes that have more to read.
+    indexes: Vec<Vec<u8>>,
+    from: u128,
+    only: Option<ChunkState>,
+}
+
+impl Union {
+    fn of(indexes: Vec<Vec<u8>>) -> Union {
+        Union { indexes, from: 0, only: None }
+    }
+
+    fn read(&mut self, state: &dyn FrozenState, most: usize, visitor: &mut impl Visitor) -> Result<usize, StoreFault> {
+        let share = (most / self.indexes.len().max(1)).max(1);
+        let pages: Vec<IndexPage> = self
+            .indexes
+            .iter()
+            .map(|index| IndexPage::read(state, index, self.from, share))
+            .collect::<Result<_, _>>()?;
+        // Below this position every index has been read.
+        let end = pages.iter().filter_map(|page| page.next).min().unwrap_or(u128::MAX);
+        let mut has_more = pages.iter().map(|page| page.has_more_from(end));
+        self.indexes.retain(|_| has_more.next().unwrap_or(false));
+        self.from = end;
+        let entries: BTreeMap<u128, Vec<u8>> =
+            pages.into_iter().flat_map(|page| page.entries).filter(|(position, _)| *position < end).collect();
+        let count = entries.len();
+        for (position, value) in entries {
+            let chunk = position as u64;
+            // Only the table of chunks has values.
+            let value = if value.is_empty() { state.get(&keys::chunk(ChunkId(chunk)))? } else { Some(value) };
+            let row = value.map(|value| ChunkRow::from_bytes(&value)).transpose()?;
+            if let Some(row) = row.filter(|row| self.only.is_none_or(|only| row.state() == only)) {
+                visitor.visit(chunk, &row);
+            }
+        }
+        Ok(count)
+    }
+}
+
+struct IndexPage {
+    /// Positions and values.
+    entries: Vec<(u128, Vec<u8>)>,
+    /// The position after them, if there is one.
+    next: Option<u128>,
+}
+
+impl IndexPage {
+    fn read(state: &dyn FrozenState, index: &[u8], from: u128, most: usize) -> Result<IndexPage, StoreFault> {
+        // Open chunks are listed by session.
+        let position_len = if index == [table::OPEN_CHUNK] { 16 } else { 8 };
+        let start = [index, &from.to_be_bytes()[16 - position_len..]].concat();
+        let mut page = IndexPage { entries: Vec::new(), next: None };
+        state.scan(&start, keys::after_prefix(index).as_deref(), &mut |key, value| {
+            let position = key[index.len()..].iter().fold(0, |position, byte| position << 8 | u128::from(*byte));
+            if page.entries.len() < most {
+                page.entries.push((position, value.to_vec()));
+            } else {
+                page.next = Some(position);
+            }
+            page.next.is_none()
+        })?;
+        Ok(page)
+    }
+
+    fn has_more_from(&self, position: u128) -> bool {
+        self.next.is_some() || self.entries.last().is_some_and(|(last, _)| *last >= position)
+    }
+}
+
+/// A visitor on its way through a set of chunks.
+pub(crate) struct Walk<V> {
+    pub visitor: V,
+    left: ChunkSet,
+    page_rows: usize,
+    pages: u64,
+    began: Instant,
+    last_page_took: Duration,
+}
+
+/// When a walk ran.
+#[derive(Clone, Copy)]
+pub(crate) struct Walked {
+    pub began: Instant,
+    pub ended: Instant,
+    /// It had several pages.
+    pub is_long: bool,
+}
+
+impl Walked {
+    pub(crate) fn took(&self) -> Duration {
+        self.ended.saturating_since(self.began)
+    }
+
+    /// Whether a long walk has been followed by a pause of `factor` times its duration. A short one needs none.
+    pub(crate) fn has_paused(&self, factor: u32, now: Instant) -> bool {
+        !self.is_long || now >= self.ended + self.took() * factor
+    }
+}
+
+impl<V: Visitor> Walk<V> {
+    pub(crate) fn new(context: &Context, chunks: ChunkSet, visitor: V) -> Walk<V> {
+        let (page_rows, began) = (context.times.scan_page_rows, context.platform.clock().now());
+        Walk { visitor, left: chunks, page_rows, pages: 0, began, last_page_took: Duration::ZERO }
+    }
+
+    pub(crate) fn with_page_rows(self, page_rows: usize) -> Walk<V> {
+        Walk { page_rows, ..self }
+    }
+
+    pub(crate) fn is_done(&self) -> bool {
+        self.left.0.is_empty()
+    }
+
+    /// For a set in the order of chunk numbers: the number up to which all have been visited.
+    pub(crate) fn covered_upto(&self) -> u64 {
+        self.left.0.last().map_or(u64::MAX, |union| (union.from as u64).saturating_sub(1))
+    }
+
+    pub(crate) fn walked(&self, now: Instant) -> Walked {
+        Walked { began: self.began, ended: now, is_long: self.pages > 1 }
+    }
+
+    /// Reads the next page. Before all but the first it pauses, and fails if this replica no longer leads.
+    pub(crate) async fn page(mut self, context: &Context, pace: Pace) -> Result<Walk<V>, MetaServerError> {
+        let (clock, store) = (context.platform.clock(), context.replica.store());
+        let mut most = self.page_rows;
+        if self.pages > 0 {
+            let pause = match pace {
+                Pace::Urgent => PAUSE_MIN,
+                Pace::Background => PAUSE_MIN.max(self.last_page_took * PAUSE_FACTOR),
+            };
+            clock.sleep(pause).await;
+            if !context.replica.is_leader() {
+                return Err(ReplicaError::NotLeader(context.replica.leader()).into());
+            }
+            context.platform.cover("chunks are read in several pages");
+        } else if self.left.0.iter().map(|union| union.indexes.len()).sum::<usize>() <= INLINE_INDEXES {
+            most = most.saturating_sub(self.left.read(&LiveState(store), most.min(INLINE_ROWS), &mut self.visitor)?);
+        }
+        self.pages += 1;
+        if self.is_done() || most == 0 {
+            return Ok(self);
+        }
+        let (began, (done, is_done)) = (clock.now(), oneshot::channel());
+        let job = move |state: &dyn FrozenState| {
+            let read = self.left.read(state, most, &mut self.visitor);
+            // The caller may have stopped waiting.
+            let _ = done.send(read.map(|_| self));
+        };
+        store.read_frozen(&context.platform, Box::new(job))?;
+        let walk = is_done.await.map_err(|_| StoreFault("a read of chunks was given up".into()))??;
+        Ok(Walk { last_page_took: clock.now().saturating_since(began), ..walk })
+    }
+
+    /// Reads all pages that are left.
+    pub(crate) async fn finish(mut self, context: &Context, pace: Pace) -> Result<V, MetaServerError> {
+        while !self.is_done() {
+            self = self.page(context, pace).await?;
+        }
+        Ok(self.visitor)
+    }
+}
+
+/// The state, which stands still for as long as the reactor reads it.
+struct LiveState<'a>(&'a StateStore);
+
+impl FrozenState for LiveState<'_> {
+    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StoreFault> {
+        self.0.get(key)
+    }
+
+    fn scan(&self, start: &[u8], end: Option<&[u8]>, visit: &mut Visit<'_>) -> Result<(), StoreFault> {
+        self.0.scan(start, end, visit)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use types::ids::SessionId;
+
+    use super::*;
+    use crate::store::memory::MemoryStore;
+
+    impl Visitor for Vec<u64> {
+        fn visit(&mut self, chunk: u64, _: &ChunkRow) {
+            self.push(chunk);
+        }
+    }
+
+    /// Chunks 1 to 100. Disk `n` has the multiples of `n`, those of 7 lack a shard, and those of 10 are open.
+    fn state() -> StateStore {
+        let mut batch = Vec::new();
+        for number in 1..=100u64 {
+            let (chunk, is_open) = (ChunkId(number), number % 10 == 0);
+            let state = if is_open { ChunkState::Open } else { ChunkState::Sealed };
+            batch.push((
+                keys::chunk(chunk),
+                Some(proto::encode(&ChunkRow { state: state.into(), ..ChunkRow::default() })),
+            ));
+            let disks = [2, 3, 97].into_iter().filter(|disk| number % disk == 0);
+            let mut listed: Vec<Vec<u8>> = disks.map(|disk| keys::disk_chunk(DiskId(disk), chunk)).collect();
+            listed.extend((number % 7 == 0 && !is_open).then(|| keys::missing(chunk)));
+            // A chunk stays in this index after its seal, until its writer releases it.
+            listed.extend((number % 5 == 0).then(|| keys::open_chunk(SessionId(number % 3), chunk)));
+            batch.extend(listed.into_iter().map(|key| (key, Some(Vec::new()))));
+        }
+        let store = StateStore::Memory(MemoryStore::default());
+        store.write(&batch).expect("write");
+        store
+    }
+
+    #[test]
+    fn each_chunk_of_a_set_is_visited_once_whatever_the_size_of_pages() {
+        let store = state();
+        let check = |set: fn() -> ChunkSet, is_wanted: fn(u64) -> bool| {
+            for page_rows in [1, 2, 7, 99, 100, 1000] {
+                let (mut left, mut visited) = (set(), Vec::new());
+                while !left.0.is_empty() {
+                    left.read(&LiveState(&store), page_rows, &mut visited).expect("read");
+                }
+                visited.sort_unstable();
+                assert_eq!(
+                    visited,
+                    Vec::from_iter((1..=100).filter(|chunk| is_wanted(*chunk))),
+                    "pages of {page_rows}"
+                );
+            }
+        };
+        check(ChunkSet::all, |_| true);
+        check(ChunkSet::open, |chunk| chunk % 10 == 0);
+        check(|| ChunkSet::missing().above(49), |chunk| chunk > 49 && chunk % 7 == 0 && chunk != 70);
+        check(|| ChunkSet::on_disks([]), |_| false);
+        check(|| ChunkSet::on_disks([2, 3, 4, 97]), |chunk| chunk % 2 == 0 || chunk % 3 == 0 || chunk == 97);
+        check(|| ChunkSet::at_risk([3]), |chunk| chunk % 3 == 0 || chunk % 7 == 0 || chunk % 10 == 0);
+    }
+}

@@ -1,0 +1,123 @@
+//! The background work that a walk has found: the first jobs one by one, and the rest as totals. Pure.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use proto::members::{PlanTotal, why};
+use proto::rows::ChunkRow;
+
+use crate::server::placement::planner::{ChunkJob, Pool, why_pending};
+use crate::server::placement::repair_queue::RepairQueue;
+
+/// The most jobs that are known one by one.
+pub(crate) const LISTED_MAX: usize = 1000;
+/// The reasons for a job, the most urgent first.
+pub(crate) const PRIORITY: [u32; 6] =
+    [why::REPAIR, why::DRAIN, why::TRANSCODE, why::SPREAD, why::COMPACT, why::BALANCE];
+
+pub(crate) fn is_urgent(reason: u32) -> bool {
+    matches!(reason, why::REPAIR | why::DRAIN)
+}
+
+/// A job. Jobs sort in the order in which executors get them.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct FoundJob {
+    /// Its reason's place in [`PRIORITY`]; none if it is under way.
+    rank: Option<usize>,
+    /// Shards to spare for a repair, the disk for a drain.
+    within_rank: i64,
+    chunk: u64,
+    why: u32,
+    bytes: u64,
+    is_blocked: bool,
+}
+
+#[derive(Clone, Default)]
+pub(crate) struct WorkTally {
+    first: BTreeSet<FoundJob>,
+    rest: BTreeMap<u32, PlanTotal>,
+}
+
+impl WorkTally {
+    /// The chunks of the first jobs, in their order. One may come twice.
+    pub(crate) fn first_chunks(&self) -> impl Iterator<Item = u64> {
+        self.first.iter().map(|job| job.chunk)
+    }
+
+    /// The totals of all other jobs, by reason.
+    pub(crate) fn rest(&self) -> BTreeMap<u32, PlanTotal> {
+        self.rest.clone()
+    }
+
+    /// Adds a chunk's pending move, or plans its job and returns that.
+    pub(super) fn plan(&mut self, chunk: u64, row: &ChunkRow, pool: &Pool) -> Option<ChunkJob> {
+        self.add_pending(chunk, row, pool);
+        let job = pool.job_for(chunk, row)?;
+        self.insert(FoundJob { is_blocked: job.is_blocked(), ..FoundJob::new(chunk, row, pool, job.why, job.bytes) });
+        Some(job)
+    }
+
+    /// Adds a chunk's pending move, repair or drain, and saves the time of choosing its targets.
+    pub(super) fn add_urgent(&mut self, chunk: u64, row: &ChunkRow, pool: &Pool) {
+        self.add_pending(chunk, row, pool);
+        if let Some((reason, shards)) = pool.urgent_need(row) {
+            self.insert(FoundJob::new(chunk, row, pool, reason, row.sealed_len * shards as u64));
+        }
+    }
+
+    /// Adds the jobs of an older tally that are not urgent. That tally has also found out how many urgent ones have no room.
+    pub(super) fn add_older(&mut self, older: &WorkTally) {
+        for (reason, total) in &older.rest {
+            match self.rest.get_mut(reason) {
+                Some(own) if is_urgent(*reason) => own.blocked = total.blocked.min(own.moves),
+                None if is_urgent(*reason) => {}
+                _ => drop(self.rest.insert(*reason, *total)),
+            }
+        }
+        for job in older.first.iter().filter(|job| job.rank.is_some() && !is_urgent(job.why)) {
+            self.insert(*job);
+        }
+    }
+
+    fn add_pending(&mut self, chunk: u64, row: &ChunkRow, pool: &Pool) {
+        if row.pending_move.is_some() {
+            let (why, bytes) = (why_pending(row, &pool.draining), pending_bytes(row));
+            self.insert(FoundJob { rank: None, within_rank: 0, chunk, why, bytes, is_blocked: false });
+        }
+    }
+
+    fn insert(&mut self, job: FoundJob) {
+        self.first.insert(job);
+        if self.first.len() > LISTED_MAX
+            && let Some(last) = self.first.pop_last()
+        {
+            add_to_totals(&mut self.rest, last.why, last.bytes, last.is_blocked);
+        }
+    }
+}
+
+impl FoundJob {
+    fn new(chunk: u64, row: &ChunkRow, pool: &Pool, reason: u32, bytes: u64) -> FoundJob {
+        let draining = row.shards.iter().map(|shard| shard.disk).filter(|disk| pool.draining.contains(disk));
+        let within_rank = match reason {
+            why::REPAIR => RepairQueue::urgency(row, |disk| pool.space.contains_key(&disk)),
+            why::DRAIN => draining.min().map_or(0, |disk| disk as i64),
+            _ => 0,
+        };
+        let rank = PRIORITY.iter().position(|other| *other == reason);
+        FoundJob { rank, within_rank, chunk, why: reason, bytes, is_blocked: false }
+    }
+}
+
+pub(crate) fn add_to_totals(totals: &mut BTreeMap<u32, PlanTotal>, why: u32, bytes: u64, is_blocked: bool) {
+    let total = totals.entry(why).or_insert_with(|| PlanTotal { why, ..PlanTotal::default() });
+    total.moves += 1;
+    total.bytes += bytes;
+    total.blocked += u64::from(is_blocked);
+}
+
+/// Bytes of the new shards of a chunk's pending move.
+pub(crate) fn pending_bytes(row: &ChunkRow) -> u64 {
+    let Some(pending) = &row.pending_move else { return 0 };
+    let shard_len = if pending.target_redundancy.is_some() { pending.sealed_len } else { row.sealed_len };
+    shard_len * pending.shards.len() as u64
+}

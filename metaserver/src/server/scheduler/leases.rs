@@ -1,0 +1,152 @@
+//! The jobs that executors are running, and how many of them each disk takes part in. In memory only.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use platform::clock::Instant;
+use proto::members::why;
+use proto::plans::RunningJob;
+
+/// Jobs that a disk is the source or a target of: while it is otherwise idle, and while it serves clients.
+const JOBS_PER_DISK: usize = 2;
+const JOBS_PER_BUSY_DISK: usize = 1;
+/// How long a disk counts as serving clients after an executor has said so.
+const BUSY_FOR: Duration = Duration::from_secs(3);
+/// A job without progress for this long keeps its lease, but no longer keeps other jobs from its disks.
+const STALLED_AFTER: Duration = Duration::from_secs(10);
+/// How long it takes until heartbeats show how full a disk has become.
+const FILL_DELAY: Duration = Duration::from_secs(1);
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) enum LeaseKey {
+    /// The chunk's move is being proposed, and has no id yet.
+    Starting {
+        chunk: u64,
+    },
+    Move {
+        chunk: u64,
+        id: u64,
+    },
+    Compaction {
+        chunk: u64,
+    },
+}
+
+impl From<&RunningJob> for LeaseKey {
+    fn from(job: &RunningJob) -> LeaseKey {
+        let chunk = job.chunk;
+        job.move_id.map_or(LeaseKey::Compaction { chunk }, |id| LeaseKey::Move { chunk, id })
+    }
+}
+
+#[derive(Clone)]
+pub(super) struct Lease {
+    pub why: u32,
+    pub began: Instant,
+    /// None if an earlier leader gave it, and its executor has not reported yet.
+    executor: Option<String>,
+    disks: BTreeSet<u64>,
+    /// The progress that was last reported, and when it last grew.
+    steps: u64,
+    renewed: Instant,
+}
+
+impl Lease {
+    pub(super) fn new(why: u32, executor: Option<&str>, disks: BTreeSet<u64>, now: Instant) -> Lease {
+        Lease { why, began: now, executor: executor.map(str::to_owned), disks, steps: 0, renewed: now }
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Leases {
+    all: BTreeMap<LeaseKey, Lease>,
+    disks: BTreeMap<u64, DiskWork>,
+}
+
+#[derive(Default)]
+struct DiskWork {
+    jobs: BTreeSet<LeaseKey>,
+    busy_until: Option<Instant>,
+    fill_known_at: Option<Instant>,
+}
+
+impl Leases {
+    pub(super) fn insert(&mut self, key: LeaseKey, lease: Lease) {
+        self.remove(key);
+        for disk in &lease.disks {
+            self.disks.entry(*disk).or_default().jobs.insert(key);
+        }
+        self.all.insert(key, lease);
+    }
+
+    pub(super) fn remove(&mut self, key: LeaseKey) -> Option<Lease> {
+        let lease = self.all.remove(&key)?;
+        for disk in &lease.disks {
+            self.disks.entry(*disk).or_default().jobs.remove(&key);
+        }
+        Some(lease)
+    }
+
+    pub(super) fn contains(&self, key: LeaseKey) -> bool {
+        self.all.contains_key(&key)
+    }
+
+    pub(super) fn has_executor(&self, key: LeaseKey) -> bool {
+        self.all.get(&key).is_some_and(|lease| lease.executor.is_some())
+    }
+
+    pub(super) fn moves(&self) -> usize {
+        self.all.keys().filter(|key| matches!(key, LeaseKey::Move { .. })).count()
+    }
+
+    pub(super) fn repairs(&self) -> usize {
+        self.all.values().filter(|lease| lease.why == why::REPAIR).count()
+    }
+
+    /// Extends a lease if its job has made progress.
+    pub(super) fn renew(&mut self, job: &RunningJob, now: Instant) {
+        if let Some(lease) = self.all.get_mut(&job.into()).filter(|lease| job.steps > lease.steps) {
+            (lease.steps, lease.renewed) = (job.steps, now);
+        }
+    }
+
+    /// The jobs that an executor was given.
+    pub(super) fn of_executor(&self, executor: &str) -> Vec<LeaseKey> {
+        self.started(|lease| lease.executor.as_deref() == Some(executor))
+    }
+
+    /// The jobs without progress for `life`, and those of `dead` executors.
+    pub(super) fn expired(&self, dead: &BTreeSet<String>, life: Duration, now: Instant) -> Vec<LeaseKey> {
+        let is_dead = |lease: &Lease| lease.executor.as_ref().is_some_and(|executor| dead.contains(executor));
+        self.started(|lease| now.saturating_since(lease.renewed) > life || is_dead(lease))
+    }
+
+    fn started(&self, is_wanted: impl Fn(&Lease) -> bool) -> Vec<LeaseKey> {
+        let wanted = self.all.iter().filter(|(_, lease)| is_wanted(lease)).map(|(key, _)| *key);
+        wanted.filter(|key| !matches!(key, LeaseKey::Starting { .. })).collect()
+    }
+
+    /// The disks of this job serve clients too.
+    pub(super) fn note_clients(&mut self, key: LeaseKey, now: Instant) {
+        for disk in self.all.get(&key).iter().flat_map(|lease| &lease.disks) {
+            self.disks.entry(*disk).or_default().busy_until = Some(now + BUSY_FOR);
+        }
+    }
+
+    /// Whether a disk may take part in one more job.
+    pub(super) fn has_room(&self, disk: u64, now: Instant) -> bool {
+        let Some(work) = self.disks.get(&disk) else { return true };
+        let is_active = |key: &&LeaseKey| self.all.get(key).is_some_and(|lease| now < lease.renewed + STALLED_AFTER);
+        let is_busy = work.busy_until.is_some_and(|until| now < until);
+        work.jobs.iter().filter(is_active).count() < if is_busy { JOBS_PER_BUSY_DISK } else { JOBS_PER_DISK }
+    }
+
+    /// A move changes how full this disk is by a noticeable share.
+    pub(super) fn note_fill_change(&mut self, disk: u64, now: Instant) {
+        self.disks.entry(disk).or_default().fill_known_at = Some(now + FILL_DELAY);
+    }
+
+    pub(super) fn is_fill_known(&self, disk: u64, now: Instant) -> bool {
+        self.disks.get(&disk).and_then(|work| work.fill_known_at).is_none_or(|known_at| now >= known_at)
+    }
+}

@@ -1,0 +1,96 @@
+//! Jobs that are not urgent (transcode, spread, compact, rebalance): takes them from the backlog that seals and the scan fill.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use platform::clock::Instant;
+use proto::keys;
+use proto::members::why;
+use proto::meta::ChunkEntry;
+use proto::plans::{Job, LiveExtent};
+use proto::rows::BlobRow;
+use types::ids::{BlobId, ChunkId};
+
+use super::batch::{Batch, Offered};
+use super::repairs::Repairs;
+use crate::apply::txn::Txn;
+use crate::server::context::Context;
+use crate::server::error::MetaServerError;
+use crate::server::scan::backlog::Backlog;
+use crate::server::scan::work::{PRIORITY, is_urgent};
+
+/// Chunks of each kind that one request examines.
+const EXAMINED_MAX: usize = 32;
+/// Extents, and bytes, moved by one compaction at most.
+const COMPACT_EXTENTS: usize = 1000;
+const COMPACT_BYTES: u64 = 64 << 20;
+
+pub(super) struct RoutineJobs {
+    context: Rc<Context>,
+    backlog: Rc<Backlog>,
+    /// Holds the back-off of every chunk whose last move failed.
+    repairs: Rc<Repairs>,
+    /// When a chunk is tried again whose compaction has not been reported as a success.
+    compacting: RefCell<BTreeMap<u64, Instant>>,
+}
+
+impl RoutineJobs {
+    pub(super) fn new(context: &Rc<Context>, backlog: &Rc<Backlog>, repairs: &Rc<Repairs>) -> RoutineJobs {
+        let (context, backlog, repairs) = (Rc::clone(context), Rc::clone(backlog), Rc::clone(repairs));
+        RoutineJobs { context, backlog, repairs, compacting: RefCell::default() }
+    }
+
+    pub(super) fn offer(&self, batch: &mut Batch<'_>) -> Result<(), MetaServerError> {
+        self.compacting.borrow_mut().retain(|_, until| *until > batch.now);
+        for reason in PRIORITY.into_iter().filter(|reason| !is_urgent(*reason)) {
+            batch.next_source();
+            for chunk in self.backlog.first(reason, EXAMINED_MAX) {
+                if batch.is_full() {
+                    return Ok(());
+                }
+                let has_failed = match reason {
+                    why::COMPACT => self.compacting.borrow().contains_key(&chunk),
+                    _ => self.repairs.is_backing_off(chunk, batch.now),
+                };
+                let row = self.context.chunk(chunk)?.filter(|_| !has_failed);
+                if row.is_none_or(|row| batch.offer(chunk, &row, reason) != Offered::Waits) {
+                    self.backlog.remove(reason, chunk);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// The job that moves a chunk's live extents, as many as one job may.
+    pub(super) fn begin_compaction(&self, chunk: u64, now: Instant) -> Result<Option<Job>, MetaServerError> {
+        let Some(row) = self.context.chunk(chunk)? else { return Ok(None) };
+        self.compacting.borrow_mut().insert(chunk, now + self.context.times.job_lease);
+        Ok(Some(Job { chunk: Some(ChunkEntry { chunk, row }), live: self.live_extents(chunk)?, ..Job::default() }))
+    }
+
+    /// More extents may be left than one job moves.
+    pub(super) fn compaction_succeeded(&self, chunk: u64) {
+        self.compacting.borrow_mut().remove(&chunk);
+        self.backlog.push(why::COMPACT, chunk);
+    }
+
+    fn live_extents(&self, chunk: u64) -> Result<Vec<LiveExtent>, MetaServerError> {
+        let txn = Txn::new(self.context.replica.store());
+        let prefix = keys::references(ChunkId(chunk));
+        let (mut live, mut bytes) = (Vec::new(), 0);
+        for (key, _) in txn.scan_prefix(&prefix, COMPACT_EXTENTS)? {
+            let Some(blob) = keys::last_u64(&key) else { continue };
+            let row: Option<BlobRow> = txn.get(&keys::blob(ChunkId(chunk).partition(), BlobId(blob)))?;
+            for extent in row.iter().flat_map(|row| &row.extents) {
+                // A blob with several extents here has a reference for each: each is taken once.
+                let here = extent.chunk == chunk && keys::reference(ChunkId(chunk), extent.offset, BlobId(blob)) == key;
+                if here && bytes < COMPACT_BYTES {
+                    bytes += extent.len;
+                    live.push(LiveExtent { blob, extent: *extent });
+                }
+            }
+        }
+        Ok(live)
+    }
+}

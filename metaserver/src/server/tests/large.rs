@@ -1,0 +1,189 @@
+//! A leader with many more chunks than a page: what it reads on its reactor, and what it answers meanwhile.
+
+use std::time::Duration;
+
+use proto::chunk::{HeldShard, ShardName};
+use proto::keys;
+use proto::members::{AskSafety, DrainDisks, RaiseLevel, RemoveDisk, why};
+use proto::operations::Body;
+use proto::plans::{DiskReport, Heartbeat, LeaseJobRequest};
+use proto::query::StatusView;
+use proto::rows::{ChunkRow, ChunkState, DiskRow, DiskState, ShardRow};
+use proto::service::{class, code};
+use types::ids::{ChunkId, DiskId};
+use types::redundancy::Redundancy;
+
+use super::{Fake, World, story};
+use crate::server::requests::heartbeat;
+
+const CHUNKS: u64 = 15_000;
+/// Made-up chunks and placements are numbered from here.
+const FIRST: u64 = 1000;
+/// The most rows that one request may read on the reactor.
+const ROWS_MAX: u64 = 1500;
+
+impl World {
+    /// Adds disks, four to a node, that send heartbeats for as long as their fake stores exist. `used` is their fill in percent.
+    pub(super) async fn add_disks(&self, disks: std::ops::Range<u64>, used: u64) {
+        for disk in disks.clone() {
+            self.fakes.borrow_mut().insert(disk, Fake::default());
+            let (node, path) = (node_of(disk), format!("/{disk}"));
+            let domain = format!("disk{disk}");
+            let row = DiskRow { store: disk, node, domain, address: "stores".into(), path, ..DiskRow::default() };
+            self.server.context().propose_own(Body::RegisterDisk(row)).await.expect("disk");
+        }
+        let (server, fakes) = (self.server.clone(), self.fakes.clone());
+        self.server.context().platform.tasks().spawn(async move {
+            loop {
+                let (total_bytes, available_bytes) = (100 << 40, (100 - used) << 40);
+                let report = |disk| DiskReport { disk, total_bytes, available_bytes, ..DiskReport::default() };
+                let disks = disks.clone().filter(|disk| fakes.borrow().contains_key(disk)).map(report).collect();
+                heartbeat::receive(server.context(), Heartbeat { sessions: vec![], disks }).await.expect("heartbeat");
+                server.context().platform.clock().sleep(Duration::from_secs(1)).await;
+            }
+        });
+        self.wait(1).await;
+    }
+
+    /// Writes `count` sealed chunks of two copies into the state, each as `shape` changes it, on the disks that it returns.
+    pub(super) fn add_chunks(&self, count: u64, shape: impl Fn(u64, &mut ChunkRow) -> Vec<u64>) {
+        let mut batch = Vec::new();
+        for index in 0..count {
+            let chunk = FIRST + index;
+            let mut row = ChunkRow {
+                redundancy: Redundancy::Copies(2).into(),
+                state: ChunkState::Sealed.into(),
+                capacity: 100,
+                cell_size: 1,
+                sealed_len: 100,
+                live_bytes: 100,
+                released: true,
+                ..ChunkRow::default()
+            };
+            for (shard, disk) in (0..).zip(shape(index, &mut row)) {
+                let name = ShardName { placement: chunk * 8 + u64::from(shard), chunk, index: shard };
+                row.shards.push(ShardRow { index: shard, placement: name.placement, disk, bad: false });
+                self.fakes.borrow_mut().entry(disk).or_default().held.push(HeldShard { name, len: 100 });
+                batch.push((keys::disk_chunk(DiskId(disk), ChunkId(chunk)), Some(Vec::new())));
+            }
+            let lacks = row.redundancy.policy().is_some_and(|policy| row.shards.len() < policy.shards());
+            batch.extend(lacks.then(|| (keys::missing(ChunkId(chunk)), Some(Vec::new()))));
+            batch.push((keys::chunk(ChunkId(chunk)), Some(proto::encode(&row))));
+        }
+        self.server.replica().store().write(&batch).expect("write");
+    }
+
+    pub(super) async fn raise_level(&self) {
+        for level in 2..=proto::level::CURRENT {
+            self.server.context().propose_own(Body::RaiseLevel(RaiseLevel { level })).await.expect("raised");
+        }
+    }
+
+    /// Disks 3 to 5, of which each has two thirds of the chunks.
+    async fn enlarge(&self) {
+        self.raise_level().await;
+        self.add_disks(3..6, 0).await;
+        self.add_chunks(CHUNKS, |index, _| vec![3 + index % 3, 3 + (index + 1) % 3]);
+    }
+
+    async fn reading_little<T>(&self, request: impl Future<Output = T>) -> T {
+        let before = self.server.replica().store().rows_read();
+        let answer = request.await;
+        let rows = self.server.replica().store().rows_read() - before;
+        assert!(rows <= ROWS_MAX, "{rows} rows were read on the reactor");
+        answer
+    }
+
+    /// The first status that is not waiting for a count.
+    async fn counted_status(&self) -> StatusView {
+        for _ in 0..100 {
+            let status = self.reading_little(self.status()).await;
+            if !status.is_counting {
+                return status;
+            }
+            self.server.context().platform.clock().sleep(Duration::from_millis(10)).await;
+        }
+        panic!("the chunks are never counted");
+    }
+}
+
+pub(super) fn node_of(disk: u64) -> String {
+    format!("node{}", (disk - 3) / 4)
+}
+
+#[test]
+fn status_answers_at_once_and_says_while_its_counts_are_incomplete() {
+    story(|world| async move {
+        world.enlarge().await;
+        assert!(world.reading_little(world.status()).await.is_counting);
+        let status = world.counted_status().await;
+        assert_eq!((status.healthy, status.degraded, status.survives), (CHUNKS + 1, 0, 1));
+
+        let gone = world.fakes.borrow_mut().remove(&4).expect("a disk");
+        world.wait(5).await;
+        assert!(world.reading_little(world.status()).await.is_counting, "it must not pass for healthy");
+        let status = world.counted_status().await;
+        assert_eq!((status.healthy, status.degraded, status.survives), (CHUNKS / 3 + 1, CHUNKS / 3 * 2, 0));
+
+        world.fakes.borrow_mut().insert(4, gone);
+        world.wait(2).await;
+        let status = world.reading_little(world.status()).await;
+        assert_eq!((status.healthy, status.degraded, status.survives, status.is_counting), (CHUNKS + 1, 0, 1, false));
+        assert!(status.counted_age_ms >= 1000, "the totals are those of the last scan");
+    });
+}
+
+#[test]
+fn plan_counts_all_moves_of_a_drain_and_lists_the_first() {
+    story(|world| async move {
+        world.enlarge().await;
+        world.counted_status().await;
+        assert_eq!(world.asked(4, Body::DrainDisks(DrainDisks { disks: vec![3], draining: true })).await, Ok(None));
+        assert!(world.reading_little(world.server.parts.scheduler.plan()).await.expect("plan").is_counting);
+        world.wait(1).await;
+        let plan = world.reading_little(world.server.parts.scheduler.plan()).await.expect("plan");
+        let totals: Vec<(u32, u64)> = plan.totals.iter().map(|total| (total.why, total.moves)).collect();
+        assert_eq!((totals, plan.moves.len(), plan.is_counting), (vec![(why::DRAIN, CHUNKS / 3 * 2)], 1000, false));
+        let before = world.server.replica().applied();
+        assert_eq!(world.asked(5, Body::RemoveDisk(RemoveDisk { disk: 3, lost: false })).await, Err(code::CONFLICT));
+        assert_eq!(world.server.replica().applied(), before, "no replica has to count its chunks");
+    });
+}
+
+#[test]
+fn removal_is_judged_by_a_count_that_goes_on_between_questions() {
+    story(|world| async move {
+        world.enlarge().await;
+        for (disks, degraded, lost) in [(vec![3], CHUNKS / 3 * 2, 0), (vec![3, 4], CHUNKS / 3 * 2, CHUNKS / 3)] {
+            let ask = || world.reading_little(world.safety(AskSafety { disks: disks.clone(), nodes: Vec::new() }));
+            assert_eq!(ask().await.map_err(|error| error.failure().class), Err(class::RETRY));
+            world.wait(1).await;
+            let safety = ask().await.expect("an answer");
+            assert_eq!((safety.safe, safety.chunks_degraded, safety.chunks_lost), (lost == 0, degraded, lost));
+        }
+        // The result that was kept does not hold once another disk is silent.
+        world.fakes.borrow_mut().remove(&4);
+        let ask = || world.safety(AskSafety { disks: vec![3], nodes: Vec::new() });
+        assert!(ask().await.is_err());
+        world.wait(1).await;
+        assert!(!ask().await.expect("an answer").safe);
+    });
+}
+
+#[test]
+fn full_disk_is_declared_lost_and_its_repairs_begin() {
+    story(|world| async move {
+        world.enlarge().await;
+        world.reported_disk(5, true).await;
+        world.fakes.borrow_mut().remove(&5);
+        world.wait(20).await;
+        assert!(world.server.context().disks().expect("disks").values().any(|row| row.state() == DiskState::Lost));
+        world.counted_status().await;
+        world.wait(1).await;
+        let status = world.counted_status().await;
+        assert_eq!((status.degraded, status.repair_chunks), (CHUNKS / 3 * 2, CHUNKS / 3 * 2));
+        let ask = LeaseJobRequest { executor: node_of(3), is_parallel: true, ..LeaseJobRequest::default() };
+        let job = world.reading_little(world.server.parts.scheduler.lease_job(ask)).await.expect("a job");
+        assert!(job.chunk.is_some() && job.more.len() == 1, "one for each disk of the node");
+    });
+}
