@@ -89,6 +89,16 @@ mistakes! {
     TrimBeforeFlush = "trim-before-flush",
     /// A snapshot leaves sessions and their outcomes out.
     SnapshotWithoutSessions = "snapshot-without-sessions",
+    /// Each page of a snapshot is read from the state as it is then, not from one frozen view.
+    SnapshotOfLiveState = "snapshot-of-live-state",
+    /// A snapshot is written over what an interrupted one has left.
+    SnapshotOverLeftovers = "snapshot-over-leftovers",
+    /// A snapshot takes the place of the state before it is flushed.
+    SnapshotNotFlushed = "snapshot-not-flushed",
+    /// A snapshot takes the place of the state although Raft has ignored it.
+    SnapshotWithoutRaft = "snapshot-without-raft",
+    /// The leader trims the log that follows a snapshot which it is still sending.
+    SnapshotLogTrimmed = "snapshot-log-trimmed",
     /// A log with rot in its middle is cut there and used.
     LogCutAtRot = "log-cut-at-rot",
     /// A replica that lost entries it acknowledged votes as if nothing had happened.

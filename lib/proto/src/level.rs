@@ -71,3 +71,5 @@ pub const RESTORED_SETTINGS: u64 = 13;
 pub const REVOKED_SESSIONS: u64 = 13;
 /// From this level on a tree can hide `.snap`, and a change of content can clear set-user-id and set-group-id.
 pub const TREE_GUARDS: u64 = 13;
+/// From this level on the Raft log is kept for absent members up to the size of the state.
+pub const LONG_LOG: u64 = 14;

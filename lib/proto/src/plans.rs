@@ -208,7 +208,29 @@ pub struct JoinReplica {
     pub replaces: u64,
 }
 
-/// Asks the leader for a page of the snapshot it has offered; it comes as payload.
+/// Asks the leader for the next page of a streamed snapshot; it comes as payload.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct AskSnapshotRows {
+    /// The number of the transfer, from the offer.
+    #[prost(uint64, tag = "1")]
+    pub transfer: u64,
+    /// The page's first key: empty, or `next` of the answer before.
+    #[prost(bytes = "vec", tag = "2")]
+    pub from: Vec<u8>,
+}
+
+/// Answer to [`AskSnapshotRows`].
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct SnapshotRows {
+    /// The first key of the next page; absent with the last page.
+    #[prost(bytes = "vec", optional, tag = "1")]
+    pub next: Option<Vec<u8>>,
+    /// The hash over all rows up to the end of this page.
+    #[prost(fixed64, tag = "2")]
+    pub hash: u64,
+}
+
+/// Asks the leader for a page of a snapshot that it has offered as a count of pages; it comes as payload.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct SnapshotPage {
     /// Raft index of the snapshot.

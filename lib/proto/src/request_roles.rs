@@ -27,7 +27,8 @@ impl Request {
             // Gateways keep their sessions alive with it.
             Request::Heartbeat(_) => READERS_AND_WRITERS,
             Request::LeaseJob(_) => Roles::CHUNK,
-            Request::Raft(_) | Request::SnapshotPage(_) | Request::JoinReplica(_) | Request::LogEnd(_) => Roles::META,
+            Request::Raft(_) | Request::JoinReplica(_) | Request::LogEnd(_) => Roles::META,
+            Request::SnapshotPage(_) | Request::SnapshotRows(_) => Roles::META,
             Request::MetaState(_) => Roles::ALL,
             // A member asks for its next certificate the same way.
             Request::JoinNode(_) => Roles::JOIN.and(Roles::META),
@@ -61,6 +62,7 @@ impl Request {
             | Request::MetaState(_)
             | Request::JoinReplica(_)
             | Request::SnapshotPage(_)
+            | Request::SnapshotRows(_)
             | Request::JoinNode(_)
             | Request::ExchangeAuthority(_)
             | Request::LeaveReplica(_)

@@ -64,6 +64,9 @@ pub enum Request {
     /// Between replicas: a page of a snapshot that was offered.
     #[prost(message, tag = "33")]
     SnapshotPage(plans::SnapshotPage),
+    /// Between replicas: the next page of a streamed snapshot.
+    #[prost(message, tag = "40")]
+    SnapshotRows(plans::AskSnapshotRows),
     /// Between replicas: the end of the callee's log.
     #[prost(message, tag = "34")]
     LogEnd(plans::LogEndRequest),
@@ -102,6 +105,7 @@ impl Request {
             Request::MetaState(_) => "meta-state",
             Request::JoinReplica(_) => "join-replica",
             Request::SnapshotPage(_) => "snapshot-page",
+            Request::SnapshotRows(_) => "snapshot-rows",
             Request::LogEnd(_) => "log-end",
             Request::LeaveReplica(_) => "leave-replica",
             Request::JoinNode(_) => "join-node",
@@ -148,6 +152,9 @@ pub enum Answer {
     NodeJoined(members::NodeJoined),
     #[prost(message, tag = "29")]
     VolumeKey(volume::VolumeKey),
+    /// The rows are the frame's payload.
+    #[prost(message, tag = "40")]
+    SnapshotRows(plans::SnapshotRows),
 }
 
 /// An acknowledgement without data.
@@ -211,7 +218,7 @@ pub struct Failure {
     pub code: u32,
     #[prost(string, tag = "3")]
     pub text: String,
-    /// Leader hint: raft id; wrong offset or fenced: the stored number.
+    /// Leader hint: raft id; wrong offset or fenced: the stored number; no room for a snapshot: the bytes that lack.
     #[prost(uint64, tag = "4")]
     pub hint: u64,
 }
@@ -227,13 +234,13 @@ impl Failure {
 #[derive(Clone, PartialEq, Message)]
 pub struct RequestMessage {
     /// What is asked; absent = unknown to this build.
-    #[prost(oneof = "Request", tags = "1,2,3,4,5,6,7,8,20,21,22,23,24,25,26,27,30,31,32,33,34,35,36,37")]
+    #[prost(oneof = "Request", tags = "1,2,3,4,5,6,7,8,20,21,22,23,24,25,26,27,30,31,32,33,34,35,36,37,40")]
     pub body: Option<Request>,
 }
 
 /// An answer on the wire.
 #[derive(Clone, PartialEq, Message)]
 pub struct AnswerMessage {
-    #[prost(oneof = "Answer", tags = "1,2,3,4,5,6,7,20,21,22,23,24,25,26,27,28,29")]
+    #[prost(oneof = "Answer", tags = "1,2,3,4,5,6,7,20,21,22,23,24,25,26,27,28,29,40")]
     pub body: Option<Answer>,
 }

@@ -130,6 +130,18 @@ pub struct HealthView {
     /// The different feature levels that the processes of live disks know.
     #[prost(uint64, repeated, tag = "10")]
     pub levels: Vec<u64>,
+    /// Voters and learners that refuse the snapshot which they need.
+    #[prost(message, repeated, tag = "20")]
+    pub replicas_without_room: Vec<ReplicaWithoutRoom>,
+}
+
+/// A replica whose file system cannot hold a snapshot beside its state.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct ReplicaWithoutRoom {
+    #[prost(string, tag = "1")]
+    pub address: String,
+    #[prost(uint64, tag = "2")]
+    pub lacking_bytes: u64,
 }
 
 /// How closely a voter follows the leader.
