@@ -88,6 +88,7 @@ impl Replica {
     fn turn(&self) -> Result<(), StoreFault> {
         let core = &mut *self.0.core.borrow_mut();
         let returns = self.take_inputs(core);
+        self.maintain_transfers(core);
         let mut outgoing: BTreeMap<u64, Vec<Message>> = BTreeMap::new();
         while core.raw.has_ready() {
             self.handle_ready(core, &mut outgoing)?;
@@ -120,14 +121,11 @@ impl Replica {
             match input {
                 Input::Messages(messages, back) => {
                     returns.extend(back);
-                    for mut message in messages {
-                        if self.admits_message(core, &mut message) {
-                            core.heard.insert(message.from, self.0.platform.clock().now());
-                            // Stale messages are refused by Raft, as they should be.
-                            let _ = core.raw.step(message);
-                        }
+                    for message in messages {
+                        self.step(core, message);
                     }
                 }
+                Input::Snapshot(message, staged) => self.step_snapshot(core, *message, staged),
                 Input::Propose(_, waiter) if !leads => {
                     let _ = waiter.send(Err(ReplicaError::NotLeader(hint)));
                 }
@@ -163,6 +161,18 @@ impl Replica {
             self.ask_for_index(core, reads);
         }
         returns
+    }
+
+    pub(super) fn step(&self, core: &mut Core, mut message: Message) {
+        let led = core.leads();
+        if self.admits_message(core, &mut message) {
+            core.heard.insert(message.from, self.0.platform.clock().now());
+            // Stale messages are refused by Raft, as they should be.
+            let _ = core.raw.step(message);
+        }
+        if core.leads() != led {
+            self.find_old_entries(core);
+        }
     }
 
     /// One read-index round serves all reads of a turn.
@@ -315,11 +325,14 @@ impl Replica {
                 term = core.raw.raft.term,
                 "leader"
             );
+            self.find_old_entries(core);
             if leads {
                 self.0.became_leader.notify_waiters();
             }
         }
-        if !leads {
+        if leads {
+            self.serve_followers(core);
+        } else {
             for (_, waiter) in std::mem::take(&mut core.waiting) {
                 let _ = waiter.send(Err(ReplicaError::Dropped));
             }
@@ -328,7 +341,6 @@ impl Replica {
                 let _ = waiter.send(Err(ReplicaError::NotLeader(leader)));
             }
         }
-        self.maintain_snapshot(core);
     }
 }
 

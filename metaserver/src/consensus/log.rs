@@ -4,25 +4,31 @@
 //! state. On opening, a bad record whose sequence is at or below a later record's durable mark is rot: the replica must
 //! not vote until its peers have refilled it. Any other bad record ends the log; whether it may have been acknowledged
 //! is what [`Tail`] says.
+//!
+//! `segments` knows which file holds which entries, and trims or archives those that the state no longer needs.
 
+pub(super) mod prewrite;
+mod read;
 mod scan;
+pub(super) mod segments;
 
-use std::cell::Cell;
 use std::rc::Rc;
-use std::time::Duration;
 
 use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
-use platform::Platform;
 use platform::buffer::{BLOCK, Buffer};
 use platform::disk::{Disk, DiskError, File, Open};
 use platform::injected::{InjectedBug, InjectedBugs};
-use platform::worker::{Next, Worker};
 use proto::disk::log_record::{LogKind, LogRecord, record_len};
 use thiserror::Error;
 use types::ids::StoreId;
 
+use self::prewrite::PrewriteState;
 use self::scan::Scan;
+use self::segments::{Segments, name, number_of};
+
+/// No entry has a lower index, so a cut here voids them all.
+const FIRST_INDEX: u64 = 1;
 
 /// Why the log cannot be opened or written.
 #[derive(Debug, Error)]
@@ -105,24 +111,6 @@ pub struct LogConfig {
     pub injected: InjectedBugs,
 }
 
-struct Segment {
-    number: u64,
-    last_index: u64,
-}
-
-/// State shared by a log's writer and its segment prewriter.
-#[derive(Default)]
-pub struct PrewriteState {
-    /// A prewritten segment is ready.
-    ready: Cell<bool>,
-    /// Bytes of the present segment that are used.
-    used: Cell<u64>,
-    /// A trimmed segment's file may be reused for the next prewritten one.
-    takes_old: Cell<bool>,
-    /// A trimmed segment is being renamed for reuse.
-    is_renaming: Cell<bool>,
-}
-
 /// Writes records; one write at a time.
 pub struct LogWriter {
     disk: Disk,
@@ -134,37 +122,13 @@ pub struct LogWriter {
     sequence: u64,
     durable_sequence: u64,
     vote: Vote,
-    segments: Vec<Segment>,
+    segments: Rc<Segments>,
     last_index: u64,
+    /// The next write begins with a cut of all entries.
+    voids_entries: bool,
     ahead: Rc<PrewriteState>,
     /// Injected bug: writes are not flushed.
     unflushed: bool,
-}
-
-/// A file of zeros that becomes the next segment: a block that was written before is flushed twice
-/// as fast as one that was not.
-const AHEAD: &str = "ahead";
-const AHEAD_UNFINISHED: &str = "ahead-unfinished";
-/// Bytes written ahead at once.
-const AHEAD_STEP: u64 = 128 << 10;
-/// Pause between two such writes.
-const AHEAD_PAUSE: Duration = Duration::from_millis(20);
-/// Pause between two checks whether a segment is needed.
-const AHEAD_PERIOD: Duration = Duration::from_millis(250);
-/// A prewritten file grows only while this many segments would fit on the file system. It merely speeds up flushes,
-/// and must not take the space that deletions free or that the reserve releases for a flush of the state.
-const AHEAD_FREE_SEGMENTS: u64 = 4;
-/// Pause after the disk was short of space.
-const AHEAD_RETRY: Duration = Duration::from_secs(10);
-/// Pause between two writes while the current segment fills faster than the next is prewritten.
-const AHEAD_PAUSE_SHORT: Duration = Duration::from_millis(1);
-
-fn name(number: u64) -> String {
-    format!("log-{number:016x}")
-}
-
-fn number_of(name: &str) -> Option<u64> {
-    u64::from_str_radix(name.strip_prefix("log-")?, 16).ok()
 }
 
 impl LogWriter {
@@ -188,10 +152,7 @@ impl LogWriter {
         let LogConfig { store, first_segment, segment_size, injected } = config;
         let names = disk.list().await?;
         let mut numbers: Vec<u64> = names.iter().filter_map(|name| number_of(name)).collect();
-        let ahead = Rc::new(PrewriteState {
-            ready: Cell::new(names.iter().any(|name| name == AHEAD)),
-            ..PrewriteState::default()
-        });
+        let ahead = Rc::new(PrewriteState::found(&names));
         numbers.sort_unstable();
         let next = numbers.last().map_or(1, |last| last + 1).max(first_segment);
         numbers.retain(|number| *number >= first_segment);
@@ -211,12 +172,9 @@ impl LogWriter {
             }
             file.flush().await?;
         }
-        let file = open_next(&disk, next, &ahead.ready).await?;
-        let segments = found
-            .segments
-            .iter()
-            .map(|(number, last_index)| Segment { number: *number, last_index: *last_index })
-            .collect();
+        let file = ahead.open_next(&disk, &name(next)).await?;
+        let mut segments = Segments::new(disk.clone(), store, found.segments, next, Rc::downgrade(&ahead));
+        segments.find_archive(&names, first_segment);
         let last_index = found.recovered.entries.last().map_or(0, |entry| entry.index);
         let writer = LogWriter {
             disk,
@@ -228,8 +186,9 @@ impl LogWriter {
             sequence: found.last_sequence,
             durable_sequence: found.last_sequence,
             vote: found.recovered.vote,
-            segments,
+            segments: Rc::new(segments),
             last_index,
+            voids_entries: false,
             ahead,
             unflushed: injected.has(InjectedBug::LogNotFlushed),
         };
@@ -246,6 +205,13 @@ impl LogWriter {
     /// Sets the hard state that the next write records, unless a newer one is appended.
     pub fn begin_with(&mut self, vote: Vote) {
         self.vote = vote;
+    }
+
+    /// Declares all entries void, durably with the next write. For a log that does not lead up to the state: its entries
+    /// may never have been committed, and no other replica must be given them.
+    pub fn void_entries(&mut self) {
+        self.voids_entries = true;
+        self.segments.note_cut(FIRST_INDEX);
     }
 
     /// Sequence of the last record that is durable.
@@ -282,6 +248,7 @@ impl LogWriter {
             let snapshot = vote.snapshot.map_or(Vec::new(), |index| index.to_le_bytes().to_vec());
             self.encode(&mut out, LogKind::HardState, (vote.commit, vote.term, vote.vote), snapshot);
         }
+        let cut = if std::mem::take(&mut self.voids_entries) { Some(FIRST_INDEX) } else { cut };
         if let Some(cut) = cut {
             self.encode(&mut out, LogKind::Cut, (cut, 0, 0), Vec::new());
             self.last_index = cut.saturating_sub(1);
@@ -304,6 +271,10 @@ impl LogWriter {
         self.position += len;
         self.ahead.used.set(self.position);
         self.durable_sequence = self.sequence;
+        if let Some(cut) = cut {
+            self.segments.note_cut(cut);
+        }
+        self.segments.note_write(entries.iter().map(|entry| entry.index), self.sequence);
         Ok(())
     }
 
@@ -325,140 +296,27 @@ impl LogWriter {
     }
 
     async fn roll(&mut self) -> Result<(), LogError> {
-        self.segments.push(Segment { number: self.number, last_index: self.last_index });
         self.number += 1;
-        self.file = open_next(&self.disk, self.number, &self.ahead.ready).await?;
+        self.segments.roll(self.last_index, self.number);
+        self.file = self.ahead.open_next(&self.disk, &name(self.number)).await?;
         self.position = 0;
         self.ahead.used.set(0);
         Ok(())
     }
 
-    /// Removes segments whose entries are all at or below `index`; the state up to there is durable elsewhere.
-    pub async fn trim(&mut self, index: u64, platform: &Platform) -> Result<(), LogError> {
-        if self.position == 0 {
-            // The current segment has no hard state yet: the last one is in an older segment.
-            return Ok(());
-        }
-        while self.segments.first().is_some_and(|segment| segment.last_index <= index) {
-            let segment = self.segments.remove(0);
-            let old = name(segment.number);
-            // Reuse the file if possible: freeing its blocks and allocating new ones costs flushes.
-            match self.ahead.takes_old.replace(false) {
-                true => {
-                    self.ahead.is_renaming.set(true);
-                    self.disk.rename(&old, AHEAD_UNFINISHED).await?;
-                    self.ahead.is_renaming.set(false);
-                }
-                false => self.disk.remove(&old).await?,
-            }
-            platform.cover("log segment removed");
-        }
-        Ok(())
-    }
-
-    /// The state to pass to [`start_prewriting`].
-    pub fn ahead(&self) -> Rc<PrewriteState> {
+    /// The state to pass to [`prewrite::start_prewriting`].
+    pub(super) fn ahead(&self) -> Rc<PrewriteState> {
         Rc::clone(&self.ahead)
     }
 
-    /// Segments in use, the current one included.
-    pub fn segment_count(&self) -> usize {
-        self.segments.len() + 1
+    /// The segments, which can be read and trimmed while this writes.
+    pub(super) fn segments(&self) -> Rc<Segments> {
+        Rc::clone(&self.segments)
     }
 }
 
-/// Opens the file of a new segment: the one that was written ahead, if there is one.
-async fn open_next(disk: &Disk, number: u64, ahead_ready: &Cell<bool>) -> Result<File, DiskError> {
-    if ahead_ready.replace(false) {
-        disk.rename(AHEAD, &name(number)).await?;
-        return disk.open(&name(number), Open::Existing).await;
-    }
-    disk.open(&name(number), Open::CreateNew).await
-}
-
-/// Starts a worker that keeps one segment prewritten, until the disk fails or the writer is dropped. A crash midway
-/// leaves an unfinished file, which the next run overwrites.
-pub fn start_prewriting(platform: &Platform, disk: Disk, ahead: Rc<PrewriteState>, segment_size: u64) {
-    platform.spawn_worker(SegmentPrewriter {
-        platform: platform.clone(),
-        disk,
-        ahead,
-        segment_size,
-        has_waited: false,
-    });
-}
-
-struct SegmentPrewriter {
-    platform: Platform,
-    disk: Disk,
-    ahead: Rc<PrewriteState>,
-    segment_size: u64,
-    /// The first step only waits, to leave the disk to the starting replica.
-    has_waited: bool,
-}
-
-impl Worker for SegmentPrewriter {
-    fn name(&self) -> String {
-        "log-prewrite".to_owned()
-    }
-
-    fn state(&self) -> String {
-        if self.ahead.ready.get() { "next segment is ready" } else { "next segment is not ready" }.to_owned()
-    }
-
-    async fn step(&mut self) -> Next {
-        let ahead = &self.ahead;
-        if Rc::strong_count(ahead) == 1 {
-            return Next::Done;
-        }
-        if !std::mem::replace(&mut self.has_waited, true) || ahead.ready.get() || ahead.is_renaming.get() {
-            return Next::After(AHEAD_PERIOD);
-        }
-        ahead.takes_old.set(false);
-        match write_ahead(&self.platform, &self.disk, self.segment_size, ahead).await {
-            Ok(true) => {
-                ahead.ready.set(true);
-                ahead.takes_old.set(true);
-                Next::After(AHEAD_PERIOD)
-            }
-            Ok(false) if Rc::strong_count(ahead) == 1 => Next::Done,
-            Ok(false) | Err(DiskError::Full { .. }) => Next::After(AHEAD_RETRY),
-            Err(error) => {
-                tracing::warn!(%error, "no log segment is written ahead; flushes will be slower");
-                Next::Done
-            }
-        }
-    }
-}
-
-/// Prewrites a segment in small steps. Returns `false` if space is short or the writer was dropped meanwhile.
-async fn write_ahead(platform: &Platform, disk: &Disk, len: u64, ahead: &Rc<PrewriteState>) -> Result<bool, DiskError> {
-    let file = disk.open(AHEAD_UNFINISHED, Open::CreateOrExisting).await?;
-    let allocated = file.len().await?;
-    if allocated > len {
-        file.set_len(len).await?;
-    }
-    let zeros = Buffer::zeros(len.min(AHEAD_STEP) as usize);
-    let mut at = 0;
-    // Overwrite any old content: a new segment must hold only zeros.
-    while at < len {
-        if at + zeros.len() as u64 > allocated && disk.space()?.available < AHEAD_FREE_SEGMENTS * len {
-            return Ok(false);
-        }
-        file.write_at(at, vec![zeros.clone()]).await?;
-        at += zeros.len() as u64;
-        // Stay only a little ahead of the current segment, because every write here delays a log flush.
-        let is_late = at < ahead.used.get() / 4 * 5;
-        platform.clock().sleep(if is_late { AHEAD_PAUSE_SHORT } else { AHEAD_PAUSE }).await;
-        if Rc::strong_count(ahead) == 1 {
-            return Ok(false);
-        }
-    }
-    file.flush().await?;
-    disk.rename(AHEAD_UNFINISHED, AHEAD).await?;
-    Ok(true)
-}
-
+#[cfg(test)]
+mod archive_tests;
 #[cfg(test)]
 mod flips;
 #[cfg(test)]

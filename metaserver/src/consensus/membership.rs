@@ -222,12 +222,7 @@ impl Replica {
             _ => return Err(StoreFault("membership change of an unknown kind".into())),
         };
         let conf = core.raw.apply_conf_change(&change).map_err(|error| StoreFault(error.to_string()))?;
-        {
-            let mut mem = core.mem.0.borrow_mut();
-            mem.conf_state = conf;
-            // Drop the cached snapshot: a new replica always rejects one that does not list it.
-            mem.snapshot = None;
-        }
+        core.mem.0.borrow_mut().conf_state = conf;
         for single in &change.changes {
             match single.change_type() {
                 ConfChangeType::RemoveNode => {

@@ -4,16 +4,27 @@
 //! propose/read/receive -> inbox -> turn(): step, ready -> messages out, log write, apply
 //!                                               ^ persisted <- write + flush (one at a time, grouped)
 //! ```
+//!
+//! A member that is behind gets old entries from the leader's disk (`catch_up`), or else a snapshot (`snapshot_sender`).
 
+mod catch_up;
 mod event_loop;
 mod local_rows;
 pub mod log;
 mod membership;
+mod old_entries;
 mod persist;
 mod recovery;
 pub mod replica;
-mod snapshot;
+mod retention;
+mod snapshot_offer;
+mod snapshot_receiver;
+mod snapshot_sender;
+mod snapshot_source;
 mod start;
 mod state_hash;
 mod storage;
 mod transport;
+
+#[cfg(test)]
+mod tests;

@@ -17,7 +17,6 @@ use types::ids::StoreId;
 
 use super::log::{LogError, LogWriter};
 use super::replica::{Core, Input, Replica, ToPersist};
-use super::snapshot::OFFER_MAX;
 use super::transport;
 
 /// The name of the vote state file (`proto::disk::vote_state`).
@@ -33,6 +32,8 @@ const FLUSH_BYTES: u64 = 16 << 20;
 /// Payload by which a caller signals that it accepts Raft's responses in the reply. Earlier releases neither send nor
 /// honour it; with them, responses travel as separate calls.
 const TAKES_ANSWERS: &[u8] = b"1";
+/// How long a call with Raft's messages may take.
+const SEND_TIMEOUT: Duration = Duration::from_secs(2);
 /// Pause between two rounds of [`StateFlush`].
 const FLUSH_PERIOD: Duration = Duration::from_secs(1);
 /// Rounds between two updates of the log sequence in the vote state.
@@ -159,32 +160,21 @@ impl Replica {
         }
     }
 
-    pub(super) fn send(&self, core: &Core, to: u64, messages: Vec<Message>) {
-        let Some(address) = core.members.get(&to).cloned() else { return };
+    pub(super) fn send(&self, core: &Core, to: u64, mut messages: Vec<Message>) {
+        for offer in messages.extract_if(.., |message| message.msg_type() == MessageType::MsgSnapshot) {
+            self.offer(core, offer);
+        }
+        let Some(address) = core.members.get(&to).filter(|_| !messages.is_empty()).cloned() else { return };
         let this = self.clone();
-        let has_snapshot = messages.iter().any(|message| message.msg_type() == MessageType::MsgSnapshot);
-        let bytes = Bytes::from(transport::join(&messages));
+        let ask = Request::Raft(Bytes::from(transport::join(&messages)));
         self.0.platform.tasks().spawn(async move {
-            let request = this.0.peers.new_request();
-            let timeout = if has_snapshot { OFFER_MAX } else { Duration::from_secs(2) };
-            // Responses must not ride on the reply to a snapshot, which takes too long.
-            let payload = if has_snapshot { Bytes::new() } else { Bytes::from_static(TAKES_ANSWERS) };
-            let call = this.0.peers.call(&address, StoreId(to), request, Request::Raft(bytes), payload, timeout);
-            let is_sent = if has_snapshot {
-                this.is_offer_taken(call).await
-            } else {
-                call.await.map(|reply| this.enqueue(&reply.payload, None)).is_ok()
-            };
-            let mut core = this.0.core.borrow_mut();
-            if has_snapshot {
-                core.inbox.push_back(Input::SnapshotSent(to, is_sent));
-            }
-            if !is_sent {
-                core.inbox.push_back(Input::Unreachable(to));
-            }
-            if has_snapshot || !is_sent {
-                drop(core);
-                this.0.work.notify_one();
+            let (request, payload) = (this.0.peers.new_request(), Bytes::from_static(TAKES_ANSWERS));
+            match this.0.peers.call(&address, StoreId(to), request, ask, payload, SEND_TIMEOUT).await {
+                Ok(reply) => _ = this.enqueue(&reply.payload, None),
+                Err(_) => {
+                    this.0.core.borrow_mut().inbox.push_back(Input::Unreachable(to));
+                    this.0.work.notify_one();
+                }
             }
         });
     }
@@ -234,28 +224,19 @@ impl Replica {
             self.stop(fault.to_string());
             return Ok(());
         }
-        let keep_from = {
-            let mut core = self.0.core.borrow_mut();
-            core.flushed = core.flushed.max(applied);
-            let mut mem = core.mem.0.borrow_mut();
-            let keep = self.0.config.keep_entries.max(1);
-            let keep_from = applied.saturating_sub(if mem.bytes > KEEP_BYTES { keep.min(100) } else { keep });
-            let keep_from = keep_from.min(core.pinned_index(mem.bytes.saturating_sub(KEEP_BYTES)).unwrap_or(u64::MAX));
-            mem.trim(keep_from);
-            keep_from
-        };
-        // A log write in flight holds the writer; then a later flush trims.
-        let writer = self.0.writer.borrow_mut().take();
-        if let Some(mut writer) = writer {
-            self.0.writing.set(Some(self.0.platform.clock().now()));
-            self.0.platform.cover("state flushed");
-            let trimmed = writer.trim(keep_from, &self.0.platform).await;
-            *self.0.writer.borrow_mut() = Some(writer);
-            self.0.writing.set(None);
-            self.0.work.notify_one();
-            trimmed?;
-        }
-        Ok(())
+        self.free_entries(&mut self.0.core.borrow_mut(), applied);
+        self.0.platform.cover("state flushed");
+        Ok(self.trim_log().await?)
+    }
+
+    /// Drops from memory the entries that the state holds durably, but for the last few.
+    fn free_entries(&self, core: &mut Core, flushed: u64) {
+        let keep = self.0.config.keep_entries.max(1);
+        let keep = if core.mem.0.borrow().bytes > KEEP_BYTES { keep.min(100) } else { keep };
+        core.flushed = core.flushed.max(flushed);
+        core.trimmable = flushed.saturating_sub(keep);
+        core.mem.0.borrow_mut().trim(core.trimmable);
+        self.find_old_entries(core);
     }
 
     /// Makes the state durable now (orderly stop): the next start has nothing to replay.
@@ -327,7 +308,13 @@ impl Worker for StateFlush {
                 if self.idle_rounds == IDLE_ROUNDS { IDLE_BYTES } else { replica.0.store.memtable_bytes() / 2 };
             (core.applied, many || core.mem.0.borrow().bytes > bytes_max && core.applied > core.flushed)
         };
-        if due && let Err(error) = replica.flush(applied).await {
+        let done = match due {
+            true => replica.flush(applied).await,
+            // The archive also shrinks when a member has caught up, or the disk fills.
+            false if replica.0.segments.archived_count() > 0 => replica.trim_log().await.map_err(LogError::from),
+            false => Ok(()),
+        };
+        if let Err(error) = done {
             replica.stop(error.to_string());
             return Next::Done;
         }

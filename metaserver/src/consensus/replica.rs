@@ -16,6 +16,7 @@ use proto::disk::vote_state::VoteState;
 use proto::operations::Command;
 use proto::outcome::Outcome;
 use proto::plans::{LogEnd, LogEndRequest};
+use proto::service::{Failure, class, code};
 use raft::eraftpb::ConfChangeV2;
 use raft::prelude::{Message, MessageType};
 use raft::{ProgressState, RawNode, StateRole};
@@ -24,11 +25,16 @@ use thiserror::Error;
 use tokio::sync::{Notify, oneshot};
 use types::ids::StoreId;
 
-use super::log::{LogEntry, LogError, LogWriter, PrewriteState, Vote};
+use super::log::prewrite::PrewriteState;
+use super::log::segments::Segments;
+use super::log::{LogEntry, LogError, LogWriter, Vote};
 use super::recovery::Recovering;
+use super::snapshot_receiver::Fetch;
+use super::snapshot_sender::Transfers;
 use super::state_hash::Hashed;
 use super::storage::SharedMem;
 use super::transport;
+use crate::store::staged::StagedState;
 use crate::store::{StateStore, StoreFault};
 
 /// How long an incoming call waits for Raft's responses; shorter than the caller's timeout.
@@ -67,10 +73,26 @@ pub struct ReplicaConfig {
     pub segment_size: u64,
     /// The state is flushed and the log trimmed after this many applied entries.
     pub flush_entries: u64,
-    /// Entries kept before the flushed index for slow followers; a follower further behind gets a snapshot.
+    /// Entries before the flushed index that stay in memory, for slow followers.
     pub keep_entries: u64,
+    pub catch_up: CatchUpConfig,
     /// How often the state is hashed and compared with that of the other replicas.
     pub hash_every: Duration,
+}
+
+/// How members that are far behind are served.
+#[derive(Clone, Copy, Debug)]
+pub struct CatchUpConfig {
+    /// Bytes of a page of a snapshot.
+    pub page_bytes: usize,
+    /// Bytes of log that a leader keeps for an absent member, even if the state is smaller.
+    pub log_bytes_min: u64,
+}
+
+impl Default for CatchUpConfig {
+    fn default() -> CatchUpConfig {
+        CatchUpConfig { page_bytes: 512 << 10, log_bytes_min: 256 << 20 }
+    }
 }
 
 impl ReplicaConfig {
@@ -126,6 +148,8 @@ pub(super) enum Input {
     Read(ReadWaiter),
     Change(ConfChangeV2),
     Unreachable(u64),
+    /// The message of a snapshot whose rows are fetched and durable.
+    Snapshot(Box<Message>, StagedState),
     SnapshotSent(u64, bool),
 }
 
@@ -142,21 +166,6 @@ pub(super) struct ToPersist {
     pub(super) returns: Vec<PendingReply>,
 }
 
-/// The pages of a snapshot that followers fetch.
-pub(super) struct Image {
-    pub(super) index: u64,
-    pub(super) pages: Vec<Bytes>,
-    /// When it was built, or a page was last requested.
-    pub(super) used_at: Instant,
-}
-
-/// A snapshot whose pages another thread is filling.
-pub(super) struct PendingImage {
-    pub(super) snapshot: raft::prelude::Snapshot,
-    pub(super) began: Instant,
-    pub(super) pages: oneshot::Receiver<Result<Vec<Bytes>, crate::store::StoreFault>>,
-}
-
 pub(super) struct Core {
     pub(super) raw: RawNode<SharedMem>,
     pub(super) mem: SharedMem,
@@ -171,10 +180,13 @@ pub(super) struct Core {
     pub(super) applied: u64,
     pub(super) applied_term: u64,
     pub(super) flushed: u64,
+    /// Segments that end at or before this index are needed by other members at most.
+    pub(super) trimmable: u64,
     /// Index of the last installed snapshot, 0 = none.
     pub(super) snapshot: u64,
-    pub(super) image: Option<Image>,
-    pub(super) pending_image: Option<PendingImage>,
+    /// The rows of the snapshot that Raft has accepted in this turn.
+    pub(super) staged: Option<StagedState>,
+    pub(super) transfers: Transfers,
     pub(super) members: BTreeMap<u64, String>,
     /// New addresses of members, found by probing and not yet committed.
     pub(super) found: BTreeMap<u64, String>,
@@ -211,16 +223,13 @@ pub(super) struct ReplicaShared {
     pub(super) config: ReplicaConfig,
     pub(super) core: RefCell<Core>,
     pub(super) writer: RefCell<Option<LogWriter>>,
+    pub(super) segments: Rc<Segments>,
     pub(super) work: Notify,
     /// When the log write that is under way began.
     pub(super) writing: Cell<Option<Instant>>,
     pub(super) stopped: RefCell<Option<String>>,
-    /// Pages of snapshots fetched from the leader, by index.
-    pub(super) fetched: RefCell<BTreeMap<u64, Vec<Bytes>>>,
-    /// A snapshot is being fetched; one at a time, because it is held in memory.
-    pub(super) fetching: Cell<bool>,
-    /// Pages of snapshots that others have asked this replica for.
-    pub(super) pages_asked: Cell<u64>,
+    /// The latest fetch of a snapshot; one runs at a time.
+    pub(super) fetch: RefCell<Option<Rc<Fetch>>>,
     pub(super) leader: Cell<u64>,
     pub(super) term: Cell<u64>,
     /// The last term in which it answered a read as the leader.
@@ -305,23 +314,23 @@ impl Replica {
         self.is_leader() && self.0.read_term.get() == self.0.term.get()
     }
 
-    /// Receives messages from another replica (authenticated by the connection). A snapshot is fetched before this
-    /// returns; until then the sender must not offer it again. If the caller `takes_answers`, Raft's responses are
-    /// returned once what they acknowledge is durable; otherwise the result is empty. `None` if not all messages were
-    /// accepted.
+    /// Receives messages from another replica (authenticated by the connection). If the caller `takes_answers`, Raft's
+    /// responses are returned once what they acknowledge is durable; otherwise the result is empty.
+    ///
+    /// # Errors
+    /// The messages are malformed, the replica has stopped, or it has not got the snapshot that they offer.
     #[boxed(?Send)]
-    pub async fn receive(&self, bytes: &Bytes, takes_answers: bool) -> Option<Bytes> {
+    pub async fn receive(&self, bytes: &Bytes, takes_answers: bool) -> Result<Bytes, Failure> {
+        self.check_running()?;
         let (sender, receiver) = oneshot::channel();
-        let snapshots = self.enqueue(bytes, takes_answers.then_some(sender))?;
-        for message in snapshots {
-            if !self.fetch_snapshot(message).await {
-                return None;
-            }
+        let malformed = || Failure::new(class::GIVE_UP, code::BAD_REQUEST, "not a raft message");
+        for offer in self.enqueue(bytes, takes_answers.then_some(sender)).ok_or_else(malformed)? {
+            self.take_offer(offer).await?;
         }
         // The sender is dropped if there is no response. Responses after the timeout travel as a separate call.
         let answers = self.0.platform.clock().timeout(ANSWER_MAX, receiver).await;
         let answers = answers.unwrap_or(Ok(Vec::new())).unwrap_or_default();
-        Some(Bytes::from(transport::join(&answers)))
+        Ok(Bytes::from(transport::join(&answers)))
     }
 
     /// Queues messages for the next turn, except snapshots, which are returned.
@@ -514,6 +523,11 @@ impl Replica {
         }
     }
 
+    /// [`Replica::check`] for the calls of other replicas.
+    pub(super) fn check_running(&self) -> Result<(), Failure> {
+        self.check().map_err(|error| Failure::new(class::RETRY, code::OTHER, error.to_string()))
+    }
+
     pub(super) fn stop(&self, why: String) {
         tracing::error!(replica = format!("{:x}", self.0.config.raft_id), %why, "metaserver replica stops");
         *self.0.stopped.borrow_mut() = Some(why);
@@ -525,5 +539,7 @@ impl Replica {
         core.early_reads.clear();
         core.inbox.clear();
         core.queue.clear();
+        core.staged = None;
+        core.transfers = Transfers::default();
     }
 }

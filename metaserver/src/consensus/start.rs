@@ -25,19 +25,21 @@ use platform::disk::Disk;
 use platform::injected::InjectedBug;
 use prost_old::Message as _;
 use proto::disk::vote_state::{Phase, Recovery, VoteState};
-use proto::keys;
 use raft::prelude::{ConfState, Entry, HardState};
 use raft::{Config, RawNode};
 use rpc::peers::Peers;
 use tokio::sync::Notify;
 use types::ids::StoreId;
 
-use super::local_rows::{applied_key, decode_applied, decode_incarnation, incarnation_key};
-use super::log::{LogConfig, LogEntry, LogError, LogWriter, PrewriteState, Recovered, Tail, Vote, start_prewriting};
+use super::catch_up::IN_FLIGHT_MAX;
+use super::local_rows::{applied_key, decode_applied, decode_incarnation, incarnation_key, read_members};
+use super::log::prewrite::{PrewriteState, start_prewriting};
+use super::log::{LogConfig, LogEntry, LogError, LogWriter, Recovered, Tail, Vote};
 use super::membership::PeerDiscovery;
 use super::persist::{StateFlush, VOTE_STATE};
 use super::recovery::Recovering;
 use super::replica::{Core, Replica, ReplicaConfig, ReplicaShared, StartError};
+use super::snapshot_sender::Transfers;
 use super::storage::SharedMem;
 use crate::store::{StateStore, StoreFault};
 
@@ -97,16 +99,11 @@ impl Replica {
         config.raft_id = vote_state.raft_id;
         let ahead = writer.ahead();
         // Addresses in the state of an earlier incarnation are still useful.
-        let prefix = vec![keys::table::APPLIED, 1];
-        let scanned = store.scan(&prefix, keys::after_prefix(&prefix).as_deref(), &mut |key, value| {
-            if let Some(id) = keys::last_u64(key) {
-                members.insert(id, String::from_utf8_lossy(value).into_owned());
-            }
-            true
-        });
+        let scanned = read_members(&store, &mut members);
         // A new incarnation can do without them if the state is unreadable.
         if kept.is_some() {
             scanned?;
+            store.remove_leftovers(&platform);
         }
         let voters = conf.voters.clone();
         let backlog = entries.len();
@@ -114,6 +111,7 @@ impl Replica {
         {
             let mut mem = mem.0.borrow_mut();
             mem.truncated = applied;
+            mem.old.begin_at(applied.0, applied.1, snapshot);
             mem.conf_state = conf;
             mem.append(&entries);
             mem.hard_state = hard_state;
@@ -137,9 +135,10 @@ impl Replica {
             applied: applied.0,
             applied_term: applied.1,
             flushed: applied.0,
+            trimmable: 0,
             snapshot,
-            image: None,
-            pending_image: None,
+            staged: None,
+            transfers: Transfers::default(),
             members,
             found: BTreeMap::new(),
             // Record the snapshot in an old log at once; otherwise a lost state could not be detected.
@@ -156,13 +155,12 @@ impl Replica {
             store,
             config,
             core: RefCell::new(core),
+            segments: writer.segments(),
             writer: RefCell::new(Some(writer)),
             work: Notify::new(),
             writing: Cell::new(None),
             stopped: RefCell::new(None),
-            fetched: RefCell::new(BTreeMap::new()),
-            fetching: Cell::new(false),
-            pages_asked: Cell::new(0),
+            fetch: RefCell::default(),
             leader: Cell::new(0),
             term: Cell::new(0),
             read_term: Cell::new(0),
@@ -240,7 +238,7 @@ fn raw_node(
         heartbeat_tick: 2,
         applied,
         max_size_per_msg: 1 << 20,
-        max_inflight_msgs: 256,
+        max_inflight_msgs: IN_FLIGHT_MAX,
         check_quorum: true,
         pre_vote: true,
         min_election_tick: election_tick,
@@ -295,6 +293,13 @@ async fn open(disk: &Disk, store: &StateStore, config: &ReplicaConfig) -> Result
         Ordering::Equal | Ordering::Greater => (vote_state.term, vote_state.vote) = (said.term, said.vote),
     }
     let is_old = recovered.sequence > 0 && recovered.vote.snapshot.is_none();
+    // An older copy of the log may hold, in place of the state's last entry, one that was never committed.
+    let is_other = |entry: &LogEntry| entry.index == applied.0 && entry.term != applied.1;
+    let contradicts_state = !is_old && recovered.entries.iter().any(is_other);
+    if contradicts_state || recovered.entries.last().is_some_and(|last| last.index < applied.0) {
+        recovered.entries.clear();
+        writer.void_entries();
+    }
     let (hard_state, entries) = resume(&vote_state, &recovered, applied)?;
     let HardState { term, vote, commit, .. } = hard_state;
     writer.begin_with(Vote { term, vote, commit, snapshot: Some(snapshot) });

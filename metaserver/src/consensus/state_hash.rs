@@ -55,7 +55,7 @@ impl Replica {
     /// Discards a state that differs from the majority's, and stops. The next start rebuilds it from the peers.
     pub fn drop_state(&self, why: &str) {
         self.stop(why.to_owned());
-        if let Err(fault) = self.0.store.replace(&[]) {
+        if let Err(fault) = self.0.store.clear(&self.0.platform) {
             tracing::error!(%fault, "the state of a replica that differs from the others stays");
         }
     }
@@ -63,7 +63,7 @@ impl Replica {
     /// Closes the files of a stopped replica, so that it can be started again. Returns `false` while IO is still in
     /// flight; call it again later.
     pub fn let_go(&self) -> bool {
-        if self.stopped().is_none() || self.0.writing.get().is_some() {
+        if self.stopped().is_none() || self.0.writing.get().is_some() || self.0.segments.is_trimming() {
             return false;
         }
         drop(self.0.writer.borrow_mut().take());

@@ -1,11 +1,13 @@
-//! What raft-rs reads: entries in memory since the last trim, and the membership.
+//! What raft-rs reads: entries in memory since the last trim, older ones from the disk, and the membership.
 
 use std::cell::RefCell;
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::rc::Rc;
 
 use raft::prelude::{ConfState, Entry, HardState, Snapshot};
 use raft::{Error, GetEntriesContext, RaftState, Storage, StorageError};
+
+use super::old_entries::OldEntries;
 
 /// Entries and configuration of one replica.
 #[derive(Default)]
@@ -17,14 +19,22 @@ pub(super) struct Mem {
     pub entries: VecDeque<Entry>,
     /// Bytes of the entries kept.
     pub bytes: usize,
-    /// A follower needs a snapshot: the driver makes one.
-    pub snapshot_wanted: bool,
+    /// The entries up to `truncated` that the segments still hold.
+    pub old: OldEntries,
+    /// Members for which Raft has asked for a snapshot.
+    pub snapshot_wanted: BTreeSet<u64>,
+    /// The snapshot that Raft gets when it next asks.
     pub snapshot: Option<Snapshot>,
 }
 
 impl Mem {
     pub fn last_index(&self) -> u64 {
         self.truncated.0 + self.entries.len() as u64
+    }
+
+    /// The lowest index that a member's log must reach to go on without a snapshot.
+    pub fn oldest_index(&self) -> u64 {
+        self.old.oldest_index().map_or(self.truncated.0, |oldest| oldest.min(self.truncated.0))
     }
 
     pub fn term(&self, index: u64) -> Option<u64> {
@@ -64,6 +74,7 @@ impl Mem {
     /// A snapshot at (index, term) replaces everything.
     pub fn reset(&mut self, index: u64, term: u64, conf_state: ConfState) {
         self.truncated = (index, term);
+        self.old.begin_at(index, term, index);
         self.entries.clear();
         self.bytes = 0;
         self.conf_state = conf_state;
@@ -87,11 +98,14 @@ impl Storage for SharedMem {
         low: u64,
         high: u64,
         max_size: impl Into<Option<u64>>,
-        _context: GetEntriesContext,
+        context: GetEntriesContext,
     ) -> raft::Result<Vec<Entry>> {
-        let mem = self.0.borrow();
+        let mem = &mut *self.0.borrow_mut();
         if low <= mem.truncated.0 {
-            return Err(Error::Store(StorageError::Compacted));
+            if low <= mem.oldest_index() || !context.can_async() {
+                return Err(Error::Store(StorageError::Compacted));
+            }
+            return mem.old.entries(low..high).ok_or(Error::Store(StorageError::LogTemporarilyUnavailable));
         }
         if high > mem.last_index() + 1 {
             return Err(Error::Store(StorageError::Unavailable));
@@ -113,29 +127,25 @@ impl Storage for SharedMem {
     fn term(&self, index: u64) -> raft::Result<u64> {
         let mem = self.0.borrow();
         if index < mem.truncated.0 {
-            return Err(Error::Store(StorageError::Compacted));
+            // raft-rs cannot wait for a term. It does without one, except before entries, which bring it along.
+            return mem.old.term(index).ok_or(Error::Store(StorageError::Compacted));
         }
         mem.term(index).ok_or(Error::Store(StorageError::Unavailable))
     }
 
     fn first_index(&self) -> raft::Result<u64> {
-        Ok(self.0.borrow().truncated.0 + 1)
+        Ok(self.0.borrow().oldest_index() + 1)
     }
 
     fn last_index(&self) -> raft::Result<u64> {
         Ok(self.0.borrow().last_index())
     }
 
-    fn snapshot(&self, request_index: u64, _to: u64) -> raft::Result<Snapshot> {
-        let mut mem = self.0.borrow_mut();
-        match &mem.snapshot {
-            Some(snapshot) if snapshot.get_metadata().index >= request_index.max(mem.truncated.0) => {
-                Ok(snapshot.clone())
-            }
-            _ => {
-                mem.snapshot_wanted = true;
-                Err(Error::Store(StorageError::SnapshotTemporarilyUnavailable))
-            }
-        }
+    fn snapshot(&self, _request_index: u64, to: u64) -> raft::Result<Snapshot> {
+        let mem = &mut *self.0.borrow_mut();
+        mem.snapshot.take().ok_or_else(|| {
+            mem.snapshot_wanted.insert(to);
+            Error::Store(StorageError::SnapshotTemporarilyUnavailable)
+        })
     }
 }

@@ -24,7 +24,7 @@ use types::redundancy::Redundancy;
 
 use super::MetaServer;
 use super::keyring::Keyring;
-use crate::consensus::replica::ReplicaConfig;
+use crate::consensus::replica::{CatchUpConfig, ReplicaConfig};
 use crate::server::context::Context;
 use crate::server::error::MetaServerError;
 use crate::server::requests::{heartbeat, removal, status};
@@ -65,6 +65,7 @@ fn founder(raft_id: u64, address: &str) -> ReplicaConfig {
         segment_size: 1 << 20,
         flush_entries: 1000,
         keep_entries: 1000,
+        catch_up: CatchUpConfig::default(),
         hash_every: Duration::from_secs(3600),
     }
 }

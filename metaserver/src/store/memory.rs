@@ -5,7 +5,10 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::rc::Rc;
 
-use super::{Batch, FrozenState, StoreFault, Visit};
+use platform::Platform;
+use platform::injected::InjectedBug;
+
+use super::{Batch, FrozenState, NewState, Row, Staging, StagingJob, StoreFault, Visit};
 
 #[derive(Default)]
 struct Contents {
@@ -14,6 +17,8 @@ struct Contents {
     since_flush: Vec<Batch>,
     rotten: bool,
     rows_read: Cell<u64>,
+    /// The last staged state, unless it was activated.
+    leftover: Option<MemoryStore>,
 }
 
 /// A map that can simulate a crash. Clones share it; the simulator keeps one per replica across crashes.
@@ -111,6 +116,27 @@ impl MemoryStore {
         }
     }
 
+    pub(super) fn size_bytes(&self) -> u64 {
+        self.0.borrow().live.iter().map(|(key, value)| (key.len() + value.len()) as u64).sum()
+    }
+
+    /// A store that reads as this one does now.
+    pub(super) fn copy(&self) -> MemoryStore {
+        let inner = self.0.borrow();
+        MemoryStore(Rc::new(RefCell::new(Contents {
+            live: inner.live.clone(),
+            rotten: inner.rotten,
+            ..Contents::default()
+        })))
+    }
+
+    pub(super) fn stage(&self, platform: &Platform) -> Box<dyn Staging> {
+        let inner = &mut *self.0.borrow_mut();
+        let reused = inner.leftover.take().filter(|_| platform.injected(InjectedBug::SnapshotOverLeftovers));
+        let new = inner.leftover.insert(reused.unwrap_or_default()).clone();
+        Box::new(MemoryStaging { store: self.clone(), new })
+    }
+
     pub(super) fn replace(&self, pages: &[Vec<(Vec<u8>, Vec<u8>)>]) {
         let inner = &mut *self.0.borrow_mut();
         inner.live = pages.iter().flatten().cloned().collect();
@@ -128,5 +154,33 @@ impl FrozenState for MemoryStore {
 
     fn scan(&self, start: &[u8], end: Option<&[u8]>, visit: &mut Visit<'_>) -> Result<(), StoreFault> {
         self.check().map(|()| MemoryStore::scan(self, start, end, visit))
+    }
+}
+
+impl NewState for MemoryStore {
+    fn put(&mut self, rows: &[Row<'_>]) -> Result<(), StoreFault> {
+        self.write(&rows.iter().map(|(key, value)| (key.to_vec(), Some(value.to_vec()))).collect());
+        Ok(())
+    }
+
+    fn flush(&mut self) -> Result<(), StoreFault> {
+        MemoryStore::flush(self);
+        Ok(())
+    }
+}
+
+struct MemoryStaging {
+    store: MemoryStore,
+    new: MemoryStore,
+}
+
+impl Staging for MemoryStaging {
+    fn submit(&self, job: StagingJob) {
+        job(&mut self.new.clone());
+    }
+
+    fn activate(self: Box<Self>, _platform: &Platform) -> Result<(), StoreFault> {
+        self.store.0.replace(self.new.0.take());
+        Ok(())
     }
 }

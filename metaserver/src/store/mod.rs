@@ -3,6 +3,8 @@
 //! Both promise the same: a batch is atomic; after a crash the store reopens at some prefix of the
 //! batches that contains every batch before the last `flush`. The applied index rides in every
 //! batch, so the Raft log replays what is missing.
+//!
+//! A snapshot leaves one store through a `view`, in the form of `page`, and enters another as a `staged` state.
 
 #[cfg(all(test, feature = "rocksdb"))]
 mod flips;
@@ -11,9 +13,12 @@ mod hot;
 #[cfg(feature = "rocksdb")]
 mod manifest;
 pub mod memory;
+pub(crate) mod page;
 #[cfg(feature = "rocksdb")]
 pub mod rocks;
 pub(crate) mod row_hash;
+pub(crate) mod staged;
+pub mod view;
 
 use std::rc::Rc;
 
@@ -31,8 +36,17 @@ pub const MEMTABLE_BYTES_MIN: usize = 16 << 20;
 #[error("state store: {0}")]
 pub struct StoreFault(pub String);
 
+impl StoreFault {
+    pub(crate) fn of(what: &str, error: impl std::fmt::Display) -> StoreFault {
+        StoreFault(format!("{what}: {error}"))
+    }
+}
+
 /// Puts (Some) and deletes (None), applied together.
 pub type Batch = Vec<(Vec<u8>, Option<Vec<u8>>)>;
+
+/// A key and its value.
+pub type Row<'a> = (&'a [u8], &'a [u8]);
 
 /// Visits keys and values until it returns `false`.
 pub type Visit<'a> = dyn FnMut(&[u8], &[u8]) -> bool + 'a;
@@ -51,6 +65,27 @@ pub trait FrozenState {
 
 /// A long read of the state.
 pub type FrozenJob = Box<dyn FnOnce(&dyn FrozenState) + Send>;
+
+/// A state that is being filled, and is not in use yet.
+pub trait NewState {
+    /// Adds rows, or overwrites those with the same keys.
+    fn put(&mut self, rows: &[Row<'_>]) -> Result<(), StoreFault>;
+
+    /// Makes all rows durable.
+    fn flush(&mut self) -> Result<(), StoreFault>;
+}
+
+/// A step of filling a new state.
+pub type StagingJob = Box<dyn FnOnce(&mut dyn NewState) + Send>;
+
+/// The handle on a [`NewState`]. Dropping it discards that state, in the background.
+pub trait Staging {
+    /// Runs `job` after the earlier ones; on disk, on another thread.
+    fn submit(&self, job: StagingJob);
+
+    /// Puts the new state in place of the store's, atomically and durably. The old one is removed in the background.
+    fn activate(self: Box<Self>, platform: &Platform) -> Result<(), StoreFault>;
+}
 
 /// A persistent store. The contract of each method is documented on [`StateStore`].
 pub trait DiskStore {
@@ -92,6 +127,24 @@ pub trait DiskStore {
     /// # Errors
     /// No thread could be started.
     fn read_frozen(&self, platform: &Platform, job: FrozenJob) -> Result<(), StoreFault>;
+
+    /// See [`StateStore::size_bytes`].
+    fn size_bytes(&self) -> u64;
+
+    /// Begins an empty state beside the one in use.
+    ///
+    /// # Errors
+    /// No thread could be started.
+    fn stage(self: Rc<Self>, platform: &Platform) -> Result<Box<dyn Staging>, StoreFault>;
+
+    /// See [`StateStore::remove_leftovers`].
+    fn remove_leftovers(&self, platform: &Platform);
+
+    /// See [`StateStore::clear`].
+    ///
+    /// # Errors
+    /// Damage, or no room.
+    fn clear(&self, platform: &Platform) -> Result<(), StoreFault>;
 
     /// See [`StateStore::close`].
     fn close(&self, platform: &Platform) -> bool;
@@ -231,6 +284,33 @@ impl StateStore {
         }
     }
 
+    /// About the bytes that a copy of the state takes on a disk.
+    pub fn size_bytes(&self) -> u64 {
+        match self {
+            StateStore::Disk(store) => store.size_bytes(),
+            StateStore::Memory(store) => store.size_bytes(),
+        }
+    }
+
+    /// Removes, in the background, the other states that lay in the directory when the store was opened. Call it only
+    /// once the state in use is known to be the right one, or the group can replace it.
+    pub fn remove_leftovers(&self, platform: &Platform) {
+        if let StateStore::Disk(store) = self {
+            store.remove_leftovers(platform);
+        }
+    }
+
+    /// Empties the store, durably and atomically. The old files are removed in the background.
+    ///
+    /// # Errors
+    /// The store is damaged or full.
+    pub fn clear(&self, platform: &Platform) -> Result<(), StoreFault> {
+        match self {
+            StateStore::Disk(store) => store.clear(platform),
+            StateStore::Memory(_) => self.replace(&[]),
+        }
+    }
+
     /// Closes the files in the background; all other calls fail from now on. Call it until it returns `true`: only
     /// then may the files be opened again or deleted.
     #[must_use]
@@ -239,7 +319,8 @@ impl StateStore {
         store.close(platform)
     }
 
-    /// Replaces the whole content, durably and atomically: a crash in the middle leaves the old.
+    /// Replaces the whole content, durably and atomically: a crash in the middle leaves the old. It blocks until all
+    /// is written, so it is for tools and tests.
     ///
     /// # Errors
     /// The store is damaged or full.
@@ -255,85 +336,4 @@ impl StateStore {
 }
 
 #[cfg(all(test, feature = "rocksdb"))]
-mod tests {
-    use super::memory::MemoryStore;
-    use super::rocks::RocksStore;
-    use super::{DiskStore, StateStore};
-    use std::rc::Rc;
-
-    fn contract(store: &StateStore) {
-        rows_of_tables(store, b"");
-        // Rows of these tables are cached.
-        rows_of_tables(store, &[proto::keys::table::SESSION]);
-    }
-
-    fn rows_of_tables(store: &StateStore, table: &[u8]) {
-        let row = |name: &str| [table, name.as_bytes()].concat();
-        let put = |name: &str, value: &str| (row(name), Some(value.as_bytes().to_vec()));
-        let get = |name: &str| store.get(&row(name)).expect("get").map(|value| String::from_utf8(value).expect("text"));
-        store.replace(&[]).expect("empty");
-        assert_eq!(get("a"), None);
-        store.write(&vec![put("a", "1"), put("c", "3")]).expect("write");
-        assert_eq!(get("a").as_deref(), Some("1"));
-        store.write(&vec![put("b", "2"), (row("a"), None)]).expect("write");
-        assert_eq!(get("a"), None);
-        assert_eq!(get("b").as_deref(), Some("2"));
-        let seen = |start: &str, end: Option<&str>| {
-            let mut seen = Vec::new();
-            store
-                .scan(&row(start), end.map(row).as_deref(), &mut |key, value| {
-                    seen.push((key.to_vec(), Some(value.to_vec())));
-                    true
-                })
-                .expect("scan");
-            seen
-        };
-        assert_eq!(seen("", None), [put("b", "2"), put("c", "3")]);
-        assert_eq!(seen("b", Some("c")), [put("b", "2")]);
-        store.replace(&[vec![(row("x"), b"9".to_vec())]]).expect("replace");
-        assert_eq!(get("b"), None);
-        assert_eq!(get("x").as_deref(), Some("9"));
-    }
-
-    #[test]
-    fn hash_is_of_its_moment_in_both_stores_and_a_closed_one_can_be_opened_again() {
-        let dir = std::env::temp_dir().join(format!("bixi-hash-{}", std::process::id()));
-        let (opened, again) = (dir.clone(), dir.clone());
-        platform::run(|platform| async move {
-            let rocks = StateStore::Disk(Rc::new(RocksStore::open(&opened).expect("open")));
-            let memory = StateStore::Memory(MemoryStore::default());
-            let row = |key: &[u8], value: &[u8]| (key.to_vec(), Some(value.to_vec()));
-            let mut hashes = Vec::new();
-            for store in [&rocks, &memory] {
-                store.write(&vec![row(b"a", b"1"), row(b"b", b"2"), row(&[0xff, 1], b"own")]).expect("write");
-                let first = store.hash(&platform).expect("hash");
-                store.write(&vec![row(b"a", b"3")]).expect("write");
-                let second = store.hash(&platform).expect("hash");
-                hashes.push((first.await.expect("hash").expect("read"), second.await.expect("hash").expect("read")));
-            }
-            assert_eq!(hashes[0], hashes[1]);
-            assert_ne!(hashes[0].0, hashes[0].1);
-            while !rocks.close(&platform) {
-                platform.clock().sleep(std::time::Duration::from_millis(5)).await;
-            }
-            assert!(rocks.get(b"a").is_err() && rocks.write(&Vec::new()).is_err() && rocks.hash(&platform).is_err());
-            let store = RocksStore::open(&again).expect("the directory is released");
-            assert_eq!(store.get(b"a").expect("get").as_deref(), Some(b"3".as_slice()));
-        });
-        #[expect(clippy::disallowed_methods, reason = "a test cleans up behind itself")]
-        std::fs::remove_dir_all(&dir).expect("clean up");
-    }
-
-    #[test]
-    fn both_stores_keep_the_contract() {
-        contract(&StateStore::Memory(MemoryStore::default()));
-        let dir = std::env::temp_dir().join(format!("bixi-state-{}", std::process::id()));
-        contract(&StateStore::Disk(Rc::new(RocksStore::open(&dir).expect("open"))));
-        let again = RocksStore::open(&dir).expect("open again");
-        let row = [&[proto::keys::table::SESSION], b"x".as_slice()].concat();
-        assert_eq!(again.get(&row).expect("get"), Some(b"9".to_vec()), "replace is durable");
-        drop(again);
-        #[expect(clippy::disallowed_methods, reason = "a test cleans up behind itself")]
-        std::fs::remove_dir_all(&dir).expect("clean up");
-    }
-}
+mod tests;

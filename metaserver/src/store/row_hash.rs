@@ -11,6 +11,11 @@ pub(crate) struct RowHash {
 }
 
 impl RowHash {
+    /// Goes on after rows whose hash was `hash`.
+    pub(crate) fn after(hash: u64) -> RowHash {
+        RowHash { hash, row: Vec::new() }
+    }
+
     pub(crate) fn add(&mut self, key: &[u8], value: &[u8]) {
         self.row.clear();
         self.row.extend_from_slice(&self.hash.to_le_bytes());

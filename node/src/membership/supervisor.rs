@@ -10,7 +10,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
-use metaserver::consensus::replica::{ReplicaConfig, StartError};
+use metaserver::consensus::replica::{CatchUpConfig, ReplicaConfig, StartError};
 use metaserver::server::MetaServer;
 use metaserver::server::keyring::Keyring;
 use metaserver::server::times::ServerTimes;
@@ -79,8 +79,10 @@ pub struct ReplicaSettings {
     pub segment_size: u64,
     /// Entries between two flushes of the state.
     pub flush_entries: u64,
-    /// Entries that the log keeps behind a flushed state.
+    /// Entries that stay in memory behind a flushed state.
     pub keep_entries: u64,
+    /// How members that are far behind are served.
+    pub catch_up: CatchUpConfig,
     /// How often replicas compare their states.
     pub hash_every: Duration,
 }
@@ -95,6 +97,7 @@ impl ReplicaSettings {
             segment_size: 16 << 20,
             flush_entries: 20_000,
             keep_entries: 1000,
+            catch_up: CatchUpConfig::default(),
             hash_every: Duration::from_secs(3600),
         }
     }
@@ -253,6 +256,7 @@ async fn start_once(start: &ReplicaSpec) -> Result<MetaServer, NodeError> {
         segment_size: settings.segment_size,
         flush_entries: settings.flush_entries,
         keep_entries: settings.keep_entries,
+        catch_up: settings.catch_up,
         hash_every: settings.hash_every,
     };
     let (platform, disk, peers, keyring) = (platform.clone(), data_dir.disk.clone(), peers.clone(), keyring.clone());

@@ -16,7 +16,7 @@ use client::chunk::writer::ChunkWriter;
 use client::disks::DiskMap;
 use client::meta::MetaClient;
 use client::object::Objects;
-use metaserver::consensus::replica::ReplicaConfig;
+use metaserver::consensus::replica::{CatchUpConfig, ReplicaConfig};
 use metaserver::server::MetaServer;
 use metaserver::store::StateStore;
 use metaserver::store::rocks::RocksStore;
@@ -128,6 +128,7 @@ async fn start_replica(peers: &Peers, dir: &Path) {
         segment_size: 16 << 20,
         flush_entries: 20_000,
         keep_entries: 1000,
+        catch_up: CatchUpConfig::default(),
         hash_every: Duration::from_secs(3600),
     };
     let platform = peers.platform().clone();

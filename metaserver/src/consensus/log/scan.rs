@@ -9,30 +9,37 @@
 use std::collections::BTreeMap;
 
 use platform::buffer::BLOCK;
-use platform::disk::{Disk, Open};
+use platform::disk::Disk;
 use proto::disk::log_record::{HEADER_LEN, LogKind, LogRecord, resembles, span};
 use types::ids::StoreId;
 
-use super::{LogEntry, LogError, Recovered, Tail, Vote, name};
+use super::read::read_file;
+use super::segments::{Segment, name};
+use super::{LogEntry, LogError, Recovered, Tail, Vote};
 
 /// What a device writes atomically, bytes.
 const SECTOR: usize = 512;
 
 pub(super) struct ScannedLog {
     pub(super) recovered: Recovered,
-    /// Number and last index of each segment.
-    pub(super) segments: Vec<(u64, u64)>,
+    pub(super) segments: Vec<Segment>,
     pub(super) last_sequence: u64,
+}
+
+struct ScannedEntry {
+    entry: LogEntry,
+    /// The number of its segment.
+    segment: u64,
 }
 
 pub(super) struct Scan {
     store: StoreId,
-    entries: BTreeMap<u64, LogEntry>,
+    entries: BTreeMap<u64, ScannedEntry>,
     vote: Vote,
     last_sequence: u64,
     /// Whether a first record was found.
     started: bool,
-    segments: Vec<(u64, u64)>,
+    segments: Vec<Segment>,
     /// Set once a gap was met: the first missing sequence.
     gap: Option<u64>,
     /// The highest durable mark after the gap, and the sequence of the record that carries it.
@@ -63,19 +70,7 @@ impl Scan {
     }
 
     pub(super) async fn segment(&mut self, disk: &Disk, number: u64) -> Result<(), LogError> {
-        let file = disk.open(&name(number), Open::Existing).await?;
-        let len = file.len().await?.next_multiple_of(BLOCK as u64);
-        let mut bytes = Vec::with_capacity(len as usize);
-        while (bytes.len() as u64) < len {
-            let part = file.read_at(bytes.len() as u64, (len as usize - bytes.len()).min(1 << 20)).await?;
-            if part.is_empty() {
-                break;
-            }
-            bytes.extend_from_slice(&part);
-            if part.len() % BLOCK != 0 {
-                bytes.resize(bytes.len().next_multiple_of(BLOCK), 0);
-            }
-        }
+        let bytes = read_file(disk, &name(number)).await?;
         let mut at = 0;
         while at < bytes.len() {
             match LogRecord::decode(&bytes[at..]) {
@@ -97,8 +92,8 @@ impl Scan {
         }
         let written = bytes.chunks(BLOCK).rposition(|block| block.iter().any(|byte| *byte != 0));
         self.content_end = written.map_or(0, |last| ((last + 1) * BLOCK) as u64);
-        let last = self.entries.last_key_value().map_or(0, |(index, _)| *index);
-        self.segments.push((number, last));
+        let last_index = self.entries.last_key_value().map_or(0, |(index, _)| *index);
+        self.segments.push(Segment { last_index, last_sequence: self.last_sequence, ..Segment::empty(number) });
         Ok(())
     }
 
@@ -128,7 +123,7 @@ impl Scan {
             LogKind::Entry => {
                 self.entries.split_off(&record.index);
                 let entry = LogEntry { index: record.index, term: record.term, kind: record.extra, data: record.data };
-                self.entries.insert(record.index, entry);
+                self.entries.insert(record.index, ScannedEntry { entry, segment: record.segment });
             }
         }
     }
@@ -171,7 +166,7 @@ impl Scan {
         Tail::Bad
     }
 
-    pub(super) fn finish(self) -> Result<ScannedLog, LogError> {
+    pub(super) fn finish(mut self) -> Result<ScannedLog, LogError> {
         if let Some(gap) = self.gap
             && self.mark.0 >= gap
             && !self.cut_at_rot
@@ -180,7 +175,10 @@ impl Scan {
         }
         // Keep only the last contiguous run of indexes. A gap should be impossible, but is cheap to check for.
         let mut entries: Vec<LogEntry> = Vec::new();
-        for entry in self.entries.into_values() {
+        for ScannedEntry { entry, segment } in self.entries.into_values() {
+            if let Ok(at) = self.segments.binary_search_by_key(&segment, |segment| segment.number) {
+                self.segments[at].add(entry.index);
+            }
             if entries.last().is_some_and(|last| last.index + 1 != entry.index) {
                 entries.clear();
             }

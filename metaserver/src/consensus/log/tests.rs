@@ -5,7 +5,8 @@ use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
-use super::{AHEAD, AHEAD_UNFINISHED, LogConfig, LogEntry, LogError, LogWriter, StoreId, Tail, Vote, start_prewriting};
+use super::prewrite::{AHEAD, AHEAD_UNFINISHED, start_prewriting};
+use super::{LogConfig, LogEntry, LogError, LogWriter, StoreId, Tail, Vote};
 use platform::fault::DiskFault;
 use platform::injected::InjectedBugs;
 use platform::sim::{SimOptions, Simulation};
@@ -60,14 +61,14 @@ fn flushed_records_survive_a_crash_over_segments() {
             log.append(None, None, &[entry(index)]).await.expect("append");
         }
         log.append(None, Some(50), &[entry(50)]).await.expect("overwrite");
-        assert!(log.segment_count() > 2);
+        assert!(sim.disk_files("n", "/d").len() > 2);
         sim.crash("n");
         let disk = sim.node("n").open_disk(Path::new("/d")).expect("disk");
         let (mut log, found) = LogWriter::open(disk, config(64 << 10)).await.expect("open");
         assert_eq!(found.vote, vote);
         assert_eq!(found.entries, (1..=50).map(entry).collect::<Vec<_>>());
         log.append(None, None, &[entry(51)]).await.expect("append");
-        log.trim(40, &sim.node("other")).await.expect("trim");
+        log.segments().trim(&sim.node("other"), 40, |_, _| false).await.expect("trim");
         sim.crash("n");
         let disk = sim.node("n").open_disk(Path::new("/d")).expect("disk");
         let (_, found) = LogWriter::open(disk, config(64 << 10)).await.expect("open");
@@ -232,7 +233,7 @@ fn segments_that_are_not_needed_any_more_are_written_ahead_again() {
             for index in round * 20 + 1..=round * 20 + 20 {
                 log.append(None, None, &[entry(index)]).await.expect("append");
             }
-            log.trim((round * 20).saturating_sub(10), &machine).await.expect("trim");
+            log.segments().trim(&machine, (round * 20).saturating_sub(10), |_, _| false).await.expect("trim");
             reused += usize::from(disk.list().await.expect("list").iter().any(|name| name == AHEAD_UNFINISHED));
         }
         assert!(reused > 5, "{reused}");
@@ -280,7 +281,7 @@ fn power_cut_while_an_old_segment_is_written_over_loses_nothing() {
             for index in 1..=40 {
                 log.append(None, None, &[entry(index)]).await.expect("append");
             }
-            log.trim(20, &machine).await.expect("trim");
+            log.segments().trim(&machine, 20, |_, _| false).await.expect("trim");
             machine.clock().sleep(Duration::from_millis(step * 5)).await;
             sim.crash("n");
             let platform = sim.node("n");

@@ -96,6 +96,7 @@ impl HealthBoard {
             last_minute: RequestCounts::of(self.requests.each_ref().map(|(minute, _)| minute.sum(self.second))),
             in_term: RequestCounts::of(self.requests.each_ref().map(|(_, total)| total.clone())),
             replicas: self.replicas(context, now),
+            replicas_without_room: context.replica.members_without_room(),
             key_uses: self.key_uses.iter().map(key_use).collect(),
             levels: levels(context, now),
             is_settling: disks.iter().any(|entry| is_awaited(context, entry, now)),

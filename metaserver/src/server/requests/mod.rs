@@ -25,8 +25,9 @@ mod volumes;
 
 use std::rc::Rc;
 
+use bytes::Bytes;
 use proto::plans::{ChunkList, LogEnd, LogEndRequest};
-use proto::service::{Answer, Done, Request, class, code};
+use proto::service::{Answer, Done, Failure, Request};
 use rpc::call::{Call, Reply};
 
 use self::commands::Commands;
@@ -96,14 +97,18 @@ impl Requests {
             Request::VolumeKey(ask) => {
                 self.volume_keys.volume_key(ask.volume).await.map(|key| Reply::of(Answer::VolumeKey(key)))
             }
-            Request::Raft(bytes) => match context.replica.receive(&bytes, !call.payload.is_empty()).await {
-                Some(payload) => Ok(Reply { answer: Answer::Done(Done::default()), payload }),
-                None => Err(MetaServerError::new(class::GIVE_UP, code::BAD_REQUEST, "not a raft message")),
-            },
-            Request::SnapshotPage(ask) => match context.replica.snapshot_page(ask.index, ask.page as usize) {
-                Some(payload) => Ok(Reply { answer: Answer::Data(Done::default()), payload }),
-                None => Err(MetaServerError::new(class::GIVE_UP, code::OTHER, "no such page")),
-            },
+            Request::Raft(bytes) => {
+                let answers = context.replica.receive(&bytes, !call.payload.is_empty()).await;
+                Ok(reply_of(answers.map(|payload| (Answer::Done(Done::default()), payload))))
+            }
+            Request::SnapshotPage(ask) => {
+                let page = context.replica.snapshot_page(ask).await;
+                Ok(reply_of(page.map(|payload| (Answer::Data(Done::default()), payload))))
+            }
+            Request::SnapshotRows(ask) => {
+                let page = context.replica.snapshot_rows(&ask).await;
+                Ok(reply_of(page.map(|(rows, payload)| (Answer::SnapshotRows(rows), payload))))
+            }
             Request::LogEnd(ask) => log_end(context, ask).map(|end| Reply::of(Answer::LogEnd(end))),
             Request::MetaState(_) => context.meta_state().map(|state| Reply::of(Answer::MetaState(state))),
             Request::JoinReplica(ask) => self.membership.join(&ask).await.map(|end| Reply::of(Answer::LogEnd(end))),
@@ -114,6 +119,10 @@ impl Requests {
         };
         Some(reply.unwrap_or_else(|error| Reply::of(Answer::Failed(error.failure()))))
     }
+}
+
+fn reply_of(result: Result<(Answer, Bytes), Failure>) -> Reply {
+    result.map_or_else(|failure| Reply::of(Answer::Failed(failure)), |(answer, payload)| Reply { answer, payload })
 }
 
 fn log_end(context: &Context, ask: LogEndRequest) -> Result<LogEnd, MetaServerError> {

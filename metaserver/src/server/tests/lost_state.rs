@@ -60,6 +60,8 @@ impl Group {
         let mut config = founder(raft_id, &address(raft_id));
         config.founders = IDS.map(|id| (id, address(id))).into();
         (config.founding, config.flush_entries, config.keep_entries) = (founding, 10, 10);
+        // No log is kept for the replica that is cut off, so it needs a snapshot.
+        (config.segment_size, config.catch_up.log_bytes_min) = (16 << 10, 0);
         let disk = platform.open_disk(Path::new("/m")).expect("disk");
         let state = StateStore::Memory(state);
         let (times, keyring) = (ServerTimes::default(), Keyring::default());

@@ -1,0 +1,186 @@
+//! A member that is behind catches up from the leader's segments, or by a snapshot.
+
+mod group;
+
+use std::cell::Cell;
+use std::rc::Rc;
+
+use bytes::Bytes;
+use platform::fault::DiskFault;
+use proto::service::{Answer, Request, class, code};
+use rpc::call::Reply;
+
+use self::group::{Group, PAGE_BYTES, Roles, story};
+use super::snapshot_offer::Offer;
+use super::transport;
+
+const MUCH_LOG: u64 = 64 << 20;
+const NO_LOG: u64 = 0;
+
+/// Stops a follower, and lets the others go on until they have flushed.
+async fn leave_behind(group: &Group) -> Roles {
+    let roles = group.roles().await;
+    group.crash(roles.follower);
+    group.write(100).await;
+    group.sleep_ms(3000).await;
+    roles
+}
+
+fn is_streamed_offer(request: &Request) -> bool {
+    let Request::Raft(bytes) = request else { return false };
+    let offers = transport::split(bytes).into_iter().flatten().filter_map(|message| message.snapshot);
+    offers.into_iter().any(|snapshot| matches!(Offer::decode(&snapshot.data), Some(Offer::Streamed { .. })))
+}
+
+#[test]
+fn follower_that_was_down_catches_up_from_the_archive_which_then_goes() {
+    story(MUCH_LOG, async |group| {
+        let Roles { leader, follower } = leave_behind(group).await;
+        assert!(group.archived(leader) > 20);
+        assert!(group.replica(leader).0.core.borrow().mem.0.borrow().entries.len() < 20, "memory holds none of them");
+        group.start(follower).await;
+        group.until_equal().await;
+        assert_eq!(group.replica(follower).snapshots_installed(), 0);
+        group.until("the archive is gone", || group.archived(leader) == 0).await;
+    });
+}
+
+#[test]
+fn new_leader_keeps_the_log_for_the_old_one() {
+    story(MUCH_LOG, async |group| {
+        group.write(30).await;
+        group.sleep_ms(3000).await;
+        let old = group.roles().await.leader;
+        group.crash(old);
+        group.write(100).await;
+        group.sleep_ms(3000).await;
+        group.start(old).await;
+        group.until_equal().await;
+        assert_eq!(group.replica(old).snapshots_installed(), 0);
+    });
+}
+
+#[test]
+fn follower_that_was_down_for_too_long_gets_a_snapshot_in_pages() {
+    story(2 * group::SEGMENT_BYTES, async |group| {
+        let Roles { leader, follower } = leave_behind(group).await;
+        assert!(group.archived(leader) <= 2);
+        let largest = Rc::new(Cell::new(0));
+        let seen = Rc::clone(&largest);
+        group.tamper(move |_, reply| {
+            if matches!(reply.answer, Answer::SnapshotRows(_)) {
+                seen.set(seen.get().max(reply.payload.len()));
+            }
+        });
+        group.start(follower).await;
+        group.until_equal().await;
+        assert_eq!(group.replica(follower).snapshots_installed(), 1);
+        assert!(group.reached("snapshot page written") > 10 && largest.get() < 2 * PAGE_BYTES);
+    });
+}
+
+#[test]
+fn damaged_archive_costs_a_snapshot_and_nothing_else() {
+    story(MUCH_LOG, async |group| {
+        let Roles { leader, follower } = leave_behind(group).await;
+        let file = group.archive(leader).swap_remove(5);
+        group.disk_fault(leader, DiskFault::RotBit { file, offset: 100, bit: 1 });
+        group.start(follower).await;
+        group.until_equal().await;
+        assert_eq!(
+            (group.reached("old log entries cannot be read"), group.replica(follower).snapshots_installed()),
+            (1, 1)
+        );
+    });
+}
+
+#[test]
+fn slow_snapshot_under_load_is_needed_only_once_and_the_old_state_stays_meanwhile() {
+    story(NO_LOG, async |group| {
+        let Roles { leader, follower } = leave_behind(group).await;
+        group.page_delay_ms.set(500);
+        group.start(follower).await;
+        group.until("the first page", || group.reached("snapshot page written") > 0).await;
+        let (before, term) = (group.replica(follower).state_hash().expect("hash"), group.replica(leader).term());
+        let mut archived_max = 0;
+        while group.replica(follower).snapshots_installed() == 0 {
+            assert_eq!(group.replica(follower).state_hash().expect("hash"), before);
+            archived_max = archived_max.max(group.archived(leader));
+            group.write(1).await;
+            group.sleep_ms(20).await;
+        }
+        group.until_equal().await;
+        assert!(archived_max > 10, "the log was pinned");
+        assert_eq!((group.replica(follower).snapshots_installed(), group.replica(leader).term()), (1, term));
+    });
+}
+
+#[test]
+fn snapshot_with_a_changed_or_malformed_page_is_discarded() {
+    let changes: [fn(&mut Vec<u8>); 2] = [|page| page[4] ^= 1, |page| _ = page.pop()];
+    for change in changes {
+        story(NO_LOG, async move |group| {
+            let follower = leave_behind(group).await.follower;
+            let pages = Cell::new(0);
+            group.tamper(move |_, reply| {
+                if matches!(reply.answer, Answer::SnapshotRows(_)) && pages.replace(pages.get() + 1) == 3 {
+                    let mut page = reply.payload.to_vec();
+                    change(&mut page);
+                    reply.payload = Bytes::from(page);
+                }
+            });
+            group.start(follower).await;
+            group.until_equal().await;
+            assert_eq!((group.reached("snapshot begins"), group.reached("snapshot fetched")), (2, 1));
+        });
+    }
+}
+
+#[test]
+fn lost_answers_do_not_restart_a_snapshot() {
+    story(NO_LOG, async |group| {
+        let follower = leave_behind(group).await.follower;
+        let calls = Cell::new(0);
+        group.tamper(move |request, reply| {
+            let is_of_snapshot = is_streamed_offer(request) || matches!(request, Request::SnapshotRows(_));
+            if is_of_snapshot && calls.replace(calls.get() + 1) % 2 == 1 {
+                *reply = Reply::failed(class::RETRY, code::BUSY, "lost");
+            }
+        });
+        group.start(follower).await;
+        group.until_equal().await;
+        assert_eq!(group.reached("snapshot begins"), 1);
+    });
+}
+
+#[test]
+fn receiver_without_room_refuses_and_the_leader_reports_it_until_there_is_room() {
+    story(NO_LOG, async |group| {
+        let Roles { leader, follower } = leave_behind(group).await;
+        group.disk_fault(follower, DiskFault::RoomFor(8 << 20));
+        group.start(follower).await;
+        group.sleep_ms(30_000).await;
+        let reported = group.replica(leader).members_without_room();
+        assert!(
+            matches!(&reported[..], [one] if one.address == group::address(follower) && one.lacking_bytes > 8 << 20)
+        );
+        assert!(group.reached("no room for a snapshot") < 10 && group.reached("snapshot begins") == 0);
+        assert_eq!(group.replica(follower).stopped(), None);
+        group.disk_fault(follower, DiskFault::Healthy);
+        group.until_equal().await;
+        assert_eq!(group.replica(leader).members_without_room(), []);
+    });
+}
+
+#[test]
+fn receiver_that_knows_no_streamed_offer_gets_the_counted_form() {
+    story(NO_LOG, async |group| {
+        let follower = leave_behind(group).await.follower;
+        group.refuses.set(is_streamed_offer);
+        group.tamper(|request, _| assert!(!matches!(request, Request::SnapshotRows(_))));
+        group.start(follower).await;
+        group.until_equal().await;
+        assert_eq!(group.reached("snapshot is offered in the counted form"), 1);
+        assert!(group.replica(follower).snapshots_installed() == 1 && group.reached("snapshot page written") > 10);
+    });
+}

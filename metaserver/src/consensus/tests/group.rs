@@ -1,0 +1,216 @@
+//! Three replicas on a simulated machine each, whose calls a test can delay, refuse or change.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::rc::Rc;
+use std::time::Duration;
+
+use platform::fault::DiskFault;
+use platform::injected::InjectedBugs;
+use platform::sim::{SimOptions, Simulation};
+use proto::operations::{Body, Command};
+use proto::rows::{ClusterRow, DiskRow};
+use proto::service::{Request, class, code};
+use rpc::call::{Call, Reply};
+use rpc::peers::Peers;
+use types::ids::{ClusterId, StoreId};
+use types::redundancy::Redundancy;
+
+use crate::consensus::replica::{CatchUpConfig, Replica, ReplicaConfig};
+use crate::server::MetaServer;
+use crate::server::keyring::Keyring;
+use crate::server::times::ServerTimes;
+use crate::store::StateStore;
+use crate::store::memory::MemoryStore;
+
+pub(super) const PAGE_BYTES: usize = 256;
+pub(super) const SEGMENT_BYTES: u64 = 16 << 10;
+const IDS: [u64; 3] = [1, 2, 3];
+const DIR: &str = "/m";
+
+type Tamper = Box<dyn Fn(&Request, &mut Reply)>;
+
+pub(super) struct Group {
+    simulation: Rc<Simulation>,
+    log_bytes_min: u64,
+    states: RefCell<BTreeMap<u64, MemoryStore>>,
+    running: RefCell<BTreeMap<u64, MetaServer>>,
+    disks_registered: Cell<u64>,
+    tamper: RefCell<Option<Tamper>>,
+    /// The requests that are answered as an older program answers what it does not know.
+    pub(super) refuses: Cell<fn(&Request) -> bool>,
+    pub(super) page_delay_ms: Cell<u64>,
+}
+
+pub(super) struct Roles {
+    pub(super) leader: u64,
+    pub(super) follower: u64,
+}
+
+pub(super) fn address(raft_id: u64) -> String {
+    format!("m{raft_id}")
+}
+
+/// Runs `story` on a founded group, whose leader keeps `log_bytes_min` for absent members.
+pub(super) fn story(log_bytes_min: u64, story: impl AsyncFnOnce(&Rc<Group>) + 'static) {
+    let simulation = Rc::new(Simulation::new(7, SimOptions::default()));
+    simulation.set_faults(false);
+    let group = Rc::new(Group {
+        simulation: Rc::clone(&simulation),
+        log_bytes_min,
+        states: RefCell::default(),
+        running: RefCell::default(),
+        disks_registered: Cell::new(0),
+        tamper: RefCell::default(),
+        refuses: Cell::new(|_| false),
+        page_delay_ms: Cell::new(0),
+    });
+    let run = async move {
+        for id in IDS {
+            group.start(id).await;
+        }
+        let (redundancy, feature_level) = (Redundancy::Copies(1).into(), proto::level::FIRST);
+        let sizes = ClusterRow { partitions: 1, chunk_capacity: 1 << 20, cell_size: 4096, ..ClusterRow::default() };
+        group.propose(Body::InitCluster(ClusterRow { cluster: 1, feature_level, redundancy, ..sizes })).await;
+        group.until_equal().await;
+        story(&group).await;
+    };
+    simulation.run(run, Duration::from_secs(600)).expect("the story ends");
+}
+
+impl Group {
+    pub(super) async fn start(self: &Rc<Group>, raft_id: u64) {
+        let platform = self.simulation.node(&address(raft_id));
+        let peers = Peers::new(platform.clone(), ClusterId(1), b"secret".to_vec());
+        for callee in IDS {
+            let group = Rc::clone(self);
+            peers.register_local(
+                &address(callee),
+                Rc::new(move |call| Box::pin(Rc::clone(&group).answer(callee, call))),
+            );
+        }
+        let config = ReplicaConfig {
+            raft_id,
+            address: address(raft_id),
+            founders: IDS.map(|id| (id, address(id))).into(),
+            contacts: BTreeMap::new(),
+            machines: Vec::new(),
+            replaces: 0,
+            founding: !self.states.borrow().contains_key(&raft_id),
+            injected: InjectedBugs::default(),
+            state_damaged: None,
+            store: StoreId(raft_id),
+            level: proto::level::CURRENT,
+            tick: Duration::from_millis(50),
+            election_ticks: 10,
+            segment_size: SEGMENT_BYTES,
+            flush_entries: 10,
+            keep_entries: 5,
+            catch_up: CatchUpConfig { page_bytes: PAGE_BYTES, log_bytes_min: self.log_bytes_min },
+            hash_every: Duration::from_secs(3600),
+        };
+        let disk = platform.open_disk(Path::new(DIR)).expect("disk");
+        let state = StateStore::Memory(self.states.borrow_mut().entry(raft_id).or_default().clone());
+        let (times, keyring) = (ServerTimes::default(), Keyring::default());
+        let server = MetaServer::start(platform, disk, state, peers, address(raft_id), config, times, keyring).await;
+        self.running.borrow_mut().insert(raft_id, server.expect("start"));
+    }
+
+    async fn answer(self: Rc<Group>, callee: u64, call: Call) -> Reply {
+        let request = call.body.clone();
+        if matches!(request, Request::SnapshotRows(_)) {
+            self.sleep_ms(self.page_delay_ms.get()).await;
+        }
+        if self.refuses.get()(&request) {
+            return Reply::failed(class::GIVE_UP, code::BAD_REQUEST, "not a raft message");
+        }
+        let Some(server) = self.running.borrow().get(&callee).cloned() else {
+            return Reply::failed(class::RETRY, code::OTHER, "down");
+        };
+        let mut reply =
+            server.handle(call).await.unwrap_or_else(|| Reply::failed(class::RETRY, code::OTHER, "unknown"));
+        if let Some(tamper) = &*self.tamper.borrow() {
+            tamper(&request, &mut reply);
+        }
+        reply
+    }
+
+    /// Shows `tamper` each reply from now on.
+    pub(super) fn tamper(&self, tamper: impl Fn(&Request, &mut Reply) + 'static) {
+        self.tamper.replace(Some(Box::new(tamper)));
+    }
+
+    pub(super) fn crash(&self, raft_id: u64) {
+        self.running.borrow_mut().remove(&raft_id);
+        self.simulation.crash(&address(raft_id));
+        self.states.borrow()[&raft_id].crash(|_| 0);
+    }
+
+    pub(super) fn disk_fault(&self, raft_id: u64, fault: DiskFault) {
+        self.simulation.disk_fault(&address(raft_id), DIR, fault);
+    }
+
+    pub(super) fn replica(&self, raft_id: u64) -> Replica {
+        self.running.borrow()[&raft_id].replica().clone()
+    }
+
+    /// Waits for a leader.
+    pub(super) async fn roles(&self) -> Roles {
+        let leader = || self.running.borrow().keys().copied().find(|id| self.replica(*id).is_leader());
+        self.until("a leader", || leader().is_some()).await;
+        let leader = leader().expect("it still leads");
+        Roles { leader, follower: leader % 3 + 1 }
+    }
+
+    async fn propose(&self, body: Body) {
+        let command = Command { body: Some(body), ..Command::default() };
+        self.replica(self.roles().await.leader).propose(&command).await.expect("applied");
+    }
+
+    /// Commits `count` commands, each of which adds a row.
+    pub(super) async fn write(&self, count: u64) {
+        for _ in 0..count {
+            let store = self.disks_registered.replace(self.disks_registered.get() + 1) + 100;
+            let row = DiskRow { store, address: address(1), path: format!("/{store:040}"), ..DiskRow::default() };
+            self.propose(Body::RegisterDisk(row)).await;
+        }
+    }
+
+    /// The names of a replica's archived segments.
+    pub(super) fn archive(&self, raft_id: u64) -> Vec<String> {
+        let names = self.simulation.disk_files(&address(raft_id), DIR).into_iter().map(|(name, _)| name);
+        names.filter(|name| name.starts_with("log-") && name.matches('-').count() > 1).collect()
+    }
+
+    pub(super) fn archived(&self, raft_id: u64) -> usize {
+        self.archive(raft_id).len()
+    }
+
+    /// How often a coverage mark was reached.
+    pub(super) fn reached(&self, mark: &str) -> u64 {
+        self.simulation.coverage().get(mark).copied().unwrap_or(0)
+    }
+
+    pub(super) async fn sleep_ms(&self, ms: u64) {
+        self.simulation.platform().clock().sleep(Duration::from_millis(ms)).await;
+    }
+
+    pub(super) async fn until(&self, what: &str, holds: impl Fn() -> bool) {
+        let deadline = self.simulation.now() + Duration::from_secs(60);
+        while !holds() {
+            assert!(self.simulation.now() < deadline, "not in a minute: {what}");
+            self.sleep_ms(20).await;
+        }
+    }
+
+    /// Waits until all three have applied the same entries, and checks that their states are equal.
+    pub(super) async fn until_equal(&self) {
+        self.until("all have caught up", || {
+            IDS.iter().all(|id| self.replica(*id).applied() == self.replica(1).applied())
+        })
+        .await;
+        let hashes = IDS.map(|id| self.replica(id).state_hash().expect("hash"));
+        assert!(hashes.iter().all(|hash| *hash == hashes[0]), "{hashes:x?}");
+    }
+}
