@@ -61,6 +61,7 @@ impl Evidence<'_> {
         all.extend(self.survey.disks.iter().filter_map(|entry| self.dead_disk(entry)));
         all.extend(self.survey.filesystems().values().filter_map(|disks| self.filling_disk(disks[0])));
         all.extend(self.slow_disks());
+        all.extend(self.replicas_without_room());
         all.extend(self.lagging_replicas());
         all.extend(self.drifting_clocks());
         all.extend(self.survey.health.servers.iter().filter_map(|server| self.expiring_certificate(server)));
@@ -129,6 +130,18 @@ impl Evidence<'_> {
             entry,
             sentence!(code, disk = disk, number = entry.disk, took = took_us, others = usual_us),
         ))
+    }
+
+    /// These lag too, and come first because they name the cause. A replica that does not vote yet is listed only here.
+    fn replicas_without_room(&self) -> impl Iterator<Item = Finding> {
+        self.survey.health.replicas_without_room.iter().map(|replica| {
+            let (machine, lacking) = (self.survey.machine_at(&replica.address), replica.lacking_bytes);
+            let machine = machine.unwrap_or(&replica.address);
+            let cause = sentence!("finding.replica_lagging.cause_no_room", machine = machine, lacking = lacking);
+            let remedy = Sentence::new("finding.replica_lagging.remedy_no_room", cause.values.clone());
+            let disk = self.survey.disk_beside(&replica.address).map(|entry| entry.disk);
+            Finding { disk, remedy, ..of_machine("replica_lagging", machine, cause) }
+        })
     }
 
     fn lagging_replicas(&self) -> impl Iterator<Item = Finding> {

@@ -104,6 +104,21 @@ impl Survey {
         self.stores.get(&entry.row.store)
     }
 
+    /// The disk whose directory a replica shares.
+    pub fn disk_beside(&self, replica: &str) -> Option<&DiskEntry> {
+        self.disks.iter().find(|entry| entry.row.replica == replica)
+    }
+
+    /// The machine of the replica at this address.
+    pub fn machine_at(&self, replica: &str) -> Option<&String> {
+        let process = split_address(replica).0;
+        // An address without a port is inside a standalone server.
+        let in_process = || self.disks.iter().find(|entry| entry.row.address == process || !process.contains(':'));
+        let reported =
+            || self.health.servers.iter().find(|server| server.address == process).map(|server| &server.node);
+        self.disk_beside(replica).or_else(in_process).map(|entry| &entry.row.node).or_else(reported)
+    }
+
     /// An older leader lists only Raft ids, which end the replicas' addresses in the disks' rows.
     fn replicas(&self) -> Vec<ReplicaProgress> {
         let StatusView { voters, answering, .. } = &self.status;
@@ -118,12 +133,7 @@ impl Survey {
 
     fn voter(&self, index: u64, progress: ReplicaProgress, known_at: impl Fn(&str) -> Option<String>) -> Voter {
         let process = split_address(&progress.address).0;
-        let beside = self.disks.iter().find(|entry| entry.row.replica == progress.address);
-        // An address without a port is inside a standalone server.
-        let in_process = || self.disks.iter().find(|entry| entry.row.address == process || !process.contains(':'));
-        let reported =
-            || self.health.servers.iter().find(|server| server.address == process).map(|server| &server.node);
-        let machine = beside.or_else(in_process).map(|entry| &entry.row.node).or_else(reported);
+        let (beside, machine) = (self.disk_beside(&progress.address), self.machine_at(&progress.address));
         Voter {
             machine: machine.cloned().or_else(|| known_at(process)).unwrap_or_else(|| process.to_owned()),
             disk: beside.map(|entry| entry.disk),

@@ -5,7 +5,9 @@ use std::time::Duration;
 use admin_api::overview::{Level, Overview};
 use node::directories::document;
 use proto::ask::ClusterView;
-use proto::query::health::{Exposure, HealthView, ReplicaProgress, RequestCounts, ServerReport, StoreReport};
+use proto::query::health::{
+    Exposure, HealthView, ReplicaProgress, ReplicaWithoutRoom, RequestCounts, ServerReport, StoreReport,
+};
 use proto::query::{DiskEntry, StatusView};
 use proto::rows::{ClusterRow, DiskRow};
 use types::latency::Histogram;
@@ -94,6 +96,18 @@ fn safety_counts_file_systems_machines_and_the_metadata() {
     assert_eq!(Cluster::on([("a", 1), ("a", 1), ("a", 3)]).after(0).safe.sentence.code, "safe.no_spare");
     let one = Cluster::on([("a", 1); 3]).after(0);
     assert_eq!((one.safe.sentence.code.as_str(), one.room.free_bytes), ("safe.one_disk", 200 * GIB));
+}
+
+#[test]
+fn a_replica_without_room_for_a_snapshot_is_one_finding_that_says_how_much_to_free() {
+    let mut cluster = Cluster::of_three();
+    cluster.health.replicas[2].lag_ms = 60_000;
+    let address = cluster.health.replicas[2].address.clone();
+    cluster.health.replicas_without_room = vec![ReplicaWithoutRoom { address, lacking_bytes: 3 * GIB }];
+    let [found] = &cluster.after(0).findings[..] else { panic!("one finding") };
+    assert_eq!((found.machine.as_deref(), found.disk), (Some("cedar"), Some(3)));
+    assert_eq!(found.cause.code, "finding.replica_lagging.cause_no_room");
+    assert!(found.remedy.text.starts_with("Free 3"), "{}", found.remedy.text);
 }
 
 #[test]
