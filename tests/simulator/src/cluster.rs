@@ -34,6 +34,9 @@ pub const CLUSTER: ClusterId = ClusterId(0xb1c1);
 pub const SECRET: [u8; 32] = [0x5e; 32];
 pub const BUCKET: &str = "bucket";
 
+/// The key under which a state notes the snapshot that it came from.
+const LAST_SNAPSHOT_ROW: [u8; 2] = [proto::keys::table::APPLIED, 2];
+
 /// After there is room again, an operation that began before may still fail for the lack of it.
 const NO_SPACE_GRACE: Duration = Duration::from_secs(20);
 
@@ -240,12 +243,22 @@ impl Cluster {
         let mut alive = self.alive.borrow_mut();
         match node {
             Node::Meta(index) => {
-                // RocksDB's memtables die with the process; what was flushed stays.
-                self.states[index].crash(|batches| self.draw.below(batches as u64 + 1) as usize);
+                self.crash_state(index);
                 alive.metas[index] = None;
             }
             Node::Chunk(index) => alive.stores[index] = None,
             Node::Client(index) => alive.objects[index] = None,
+        }
+    }
+
+    /// RocksDB's memtables die with the process; what was flushed stays, and a snapshot in place must be.
+    fn crash_state(&self, index: usize) {
+        let last_snapshot = || StateStore::Memory(self.state(index)).get(&LAST_SNAPSHOT_ROW).ok();
+        let before = last_snapshot();
+        self.states[index].crash(|batches| self.draw.below(batches as u64 + 1) as usize);
+        if last_snapshot() != before {
+            let name = Node::Meta(index).name();
+            self.violated(Checker::Replicas, format!("{name} lost in a crash a snapshot that it had installed"));
         }
     }
 

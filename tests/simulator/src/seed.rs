@@ -85,6 +85,10 @@ pub fn run(seed: u64, options: &Options) -> Report {
         cluster.violated(Checker::Machine, error.to_string());
     }
     let reached = reached(&cluster);
+    if reached.contains_key("log behind a snapshot is gone") && !reached.contains_key("old log entries cannot be read")
+    {
+        cluster.violated(Checker::Replicas, "a leader trimmed the log behind a snapshot, so another one had to follow");
+    }
     let undecided = if cluster.violations().is_empty() { judge(&cluster) } else { 0 };
     let report = Report {
         seed,

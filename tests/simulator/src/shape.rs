@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use metaserver::consensus::replica::CatchUpConfig;
 use metaserver::server::times::ServerTimes;
 use platform::injected::InjectedBug;
 use platform::sim::SimOptions;
@@ -161,6 +162,8 @@ pub struct Shape {
     pub flush_entries: u64,
     /// Entries kept before the flushed index for slow followers.
     pub keep_entries: u64,
+    /// Pages of snapshots, and the log that is kept for an absent replica.
+    pub catch_up: CatchUpConfig,
     pub reactors: usize,
     pub times: ServerTimes,
     /// Length of the safety phase.
@@ -175,6 +178,13 @@ pub struct Shape {
     pub clock_jump_max: Duration,
     /// The machine: latencies and random faults of network and disks.
     pub machine: SimOptions,
+}
+
+fn catch_up(draw: &Draw) -> CatchUpConfig {
+    CatchUpConfig {
+        page_bytes: *draw.pick(&[1 << 10, 16 << 10, 512 << 10]),
+        log_bytes_min: *draw.pick(&[0, 0, 256 << 10, 256 << 20]),
+    }
 }
 
 fn rate(draw: &Draw, likely: f64, low_s: u64, high_s: u64) -> Option<Duration> {
@@ -316,6 +326,7 @@ impl Shape {
             segment_size: *draw.pick(&[16 << 10, 64 << 10, 1 << 20]),
             flush_entries: *draw.pick(&[20, 100, 1000]),
             keep_entries: *meta.pick(&[2, 20, 1000]),
+            catch_up: catch_up(&Draw::new(seed ^ 0x7061_6765)),
             reactors: *Draw::new(seed ^ 0x7265_6163).pick(&[1, 1, 2, 3]),
             times: times(&draw),
             safety: draw.millis(32_000, 44_000),

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use metaserver::consensus::replica::CatchUpConfig;
 use platform::injected::InjectedBug;
 use types::redundancy::Redundancy;
 
@@ -142,6 +143,17 @@ pub fn uncover(shape: &mut Shape, bug: InjectedBug) {
         InjectedBug::SnapshotWithoutSessions => {
             rates.meta_damage = often(5);
             shape.damages = vec![Damage::Emptied];
+        }
+        InjectedBug::SnapshotOfLiveState
+        | InjectedBug::SnapshotOverLeftovers
+        | InjectedBug::SnapshotNotFlushed
+        | InjectedBug::SnapshotWithoutRaft
+        | InjectedBug::SnapshotLogTrimmed => {
+            // Many snapshots that take long, while commands go on and leaders change.
+            *rates = Rates { crash_meta: often(2), meta_trap: often(1), split: often(6), ..Rates::default() };
+            work.think /= 3;
+            (shape.flush_entries, shape.keep_entries, shape.segment_size) = (20, 2, 16 << 10);
+            shape.catch_up = CatchUpConfig { page_bytes: 64, log_bytes_min: 0 };
         }
         InjectedBug::LogCutAtRot => {
             // The damaged replica's state is old, one of the others is often behind, and the leader is cut off from

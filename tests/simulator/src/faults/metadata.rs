@@ -19,8 +19,11 @@ use crate::nodes::meta::{DIR, VOTE_STATE};
 use crate::shape::{METAS, Node};
 
 /// Coverage marks at which a power cut is most dangerous.
-pub const PLACES: [&str; 8] = [
+pub const PLACES: [&str; 13] = [
     "log write under way",
+    "snapshot begins",
+    "snapshot page written",
+    "snapshot written",
     "snapshot fetched",
     "snapshot in place",
     "state flushed",
@@ -28,6 +31,8 @@ pub const PLACES: [&str; 8] = [
     "log written, vote state not",
     "vote state written",
     "recovering replica has all log ends",
+    "log segment archived",
+    "old log entries are read",
 ];
 
 /// An older content of a directory.

@@ -80,6 +80,7 @@ async fn start(cluster: &Rc<Cluster>, peers: &Peers, index: usize) -> Result<Sup
         segment_size: shape.segment_size,
         flush_entries: shape.flush_entries,
         keep_entries: shape.keep_entries,
+        catch_up: shape.catch_up,
         hash_every: Duration::from_secs(30),
     };
     let founders = (0..METAS).map(|index| (raft_id(index), Node::Meta(index).address())).collect();

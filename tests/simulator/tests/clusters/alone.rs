@@ -43,6 +43,7 @@ async fn start(platform: Platform, shape: Shape) -> MetaServer {
         segment_size: shape.segment_size,
         flush_entries: shape.flush_entries,
         keep_entries: shape.keep_entries,
+        catch_up: shape.catch_up,
         hash_every: Duration::from_secs(30),
     };
     let disk = platform.open_disk(Path::new(DIR)).expect("a disk");

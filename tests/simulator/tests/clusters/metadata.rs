@@ -4,6 +4,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use client::object::api::WriteConditions;
+use futures_util::future::{Either, select};
+use metaserver::consensus::replica::CatchUpConfig;
 use platform::fault::DiskFault;
 use platform::sim::{DiskImage, SimOptions, Simulation};
 use proto::plans::LogEndRequest;
@@ -15,6 +17,9 @@ use simulator::shape::{CHUNKS, METAS, Node, Rates, Shape};
 use simulator::workloads::layers::Layers;
 use simulator::workloads::objects::{Actor, bucket_name};
 use simulator::{seed, settle};
+
+/// Those of `PLACES` that only a leader reaches.
+const LEADER_PLACES: [&str; 2] = ["log segment archived", "old log entries are read"];
 
 /// An initialised cluster without random faults, and a client.
 struct Scene {
@@ -32,10 +37,20 @@ fn happens_with<F: Future<Output = ()> + 'static>(
     flush_entries: u64,
     story: impl FnOnce(Rc<Scene>) -> F + 'static,
 ) -> Rc<Cluster> {
+    happens_in(seed, |shape| shape.flush_entries = flush_entries, story)
+}
+
+fn happens_in<F: Future<Output = ()> + 'static>(
+    seed: u64,
+    adjust: impl FnOnce(&mut Shape),
+    story: impl FnOnce(Rc<Scene>) -> F + 'static,
+) -> Rc<Cluster> {
     let mut shape = Shape::draw(seed, &[], None, 0);
     shape.rates = Rates::default();
     shape.machine = SimOptions::default();
-    (shape.segment_size, shape.flush_entries, shape.keep_entries) = (16 << 10, flush_entries, 2);
+    (shape.segment_size, shape.flush_entries, shape.keep_entries) = (16 << 10, 20, 2);
+    shape.catch_up = CatchUpConfig { page_bytes: 1 << 10, log_bytes_min: 0 };
+    adjust(&mut shape);
     let simulation = Simulation::new(seed, shape.machine.clone());
     simulation.set_faults(false);
     let cluster = Rc::new(Cluster::new(shape, simulation.clone(), simulator::nodes::start));
@@ -103,7 +118,8 @@ impl Scene {
         let files = self.cluster.simulation.disk_files(&Self::name(index), DIR);
         let blocks: Vec<(String, u64)> = files
             .into_iter()
-            .filter(|(file, _)| file.starts_with("log-"))
+            // A start does not read archived segments, whose names are longer.
+            .filter(|(file, _)| file.strip_prefix("log-").is_some_and(|number| !number.contains('-')))
             .flat_map(|(file, len)| (0..len / 4096).map(move |block| (file.clone(), block)))
             .collect();
         let at = if block < 0 { blocks.len() as i64 + block } else { block };
@@ -383,7 +399,7 @@ fn replica_whose_state_differs_without_a_trace_gives_it_up_and_is_filled_by_the_
 
 #[test]
 fn power_cut_anywhere_in_snapshot_and_trim_leaves_a_replica_that_goes_on() {
-    for (seed, place) in (10..).zip(PLACES) {
+    for (seed, place) in (10..).zip(PLACES.into_iter().filter(|place| !LEADER_PLACES.contains(place))) {
         happens(seed, move |scene| async move {
             scene.put(0..3).await;
             let [_, victim, _] = scene.roles();
@@ -407,10 +423,7 @@ fn power_cut_anywhere_in_snapshot_and_trim_leaves_a_replica_that_goes_on() {
             let mut writes = std::pin::pin!(writes);
             let sprung = {
                 let trap = std::pin::pin!(trap);
-                matches!(
-                    futures_util::future::select(trap, writes.as_mut()).await,
-                    futures_util::future::Either::Left(_)
-                )
+                matches!(select(trap, writes.as_mut()).await, Either::Left(_))
             };
             assert!(sprung, "{place} was never reached");
             scene.cluster.crash(Node::Meta(victim));
@@ -418,6 +431,32 @@ fn power_cut_anywhere_in_snapshot_and_trim_leaves_a_replica_that_goes_on() {
             writes.await;
             scene.wait_until_healthy().await;
             scene.check(0..80).await;
+        });
+    }
+}
+
+#[test]
+fn power_cut_of_a_leader_that_serves_a_follower_from_its_segments_loses_nothing() {
+    for (seed, place) in (60..).zip(LEADER_PLACES) {
+        let keeps_log = |shape: &mut Shape| shape.catch_up = CatchUpConfig::default();
+        happens_in(seed, keeps_log, move |scene| async move {
+            scene.put(0..3).await;
+            let [leader, late, _] = scene.roles();
+            scene.cluster.crash(Node::Meta(late));
+            let name = Scene::name(leader);
+            let trap = std::pin::pin!(scene.cluster.simulation.trap(&name, place));
+            let mut absence = std::pin::pin!(async {
+                scene.put(3..40).await;
+                scene.wait(3).await;
+                scene.cluster.boot(Node::Meta(late));
+                scene.wait(10).await;
+            });
+            assert!(matches!(select(trap, absence.as_mut()).await, Either::Left(_)), "{place} was never reached");
+            scene.cluster.crash(Node::Meta(leader));
+            scene.cluster.boot(Node::Meta(leader));
+            absence.await;
+            scene.wait_until_healthy().await;
+            scene.check(0..40).await;
         });
     }
 }
