@@ -242,7 +242,7 @@ impl Replica {
         let mut entries = entries.into_iter();
         while !entries.as_slice().is_empty() {
             if self.apply_some(core, &mut entries)? {
-                self.hash_state(core.applied);
+                self.hash_state(core);
             }
         }
         Ok(())

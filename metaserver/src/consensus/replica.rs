@@ -31,7 +31,7 @@ use super::log::{LogEntry, LogError, LogWriter, Vote};
 use super::recovery::Recovering;
 use super::snapshot_receiver::Fetch;
 use super::snapshot_sender::Transfers;
-use super::state_hash::Hashed;
+use super::state_hash::{Hashed, Hashing};
 use super::storage::SharedMem;
 use super::transport;
 use crate::store::staged::StagedState;
@@ -197,6 +197,7 @@ pub(super) struct Core {
     pub(super) recovery: Option<Recovering>,
     /// The latest hash interval in which a command was applied, 0 = none yet.
     pub(super) hash_round: u64,
+    pub(super) hashing: Option<Hashing>,
     /// When each member last sent a message.
     pub(super) heard: BTreeMap<u64, Instant>,
 }
@@ -540,6 +541,7 @@ impl Replica {
         core.inbox.clear();
         core.queue.clear();
         core.staged = None;
+        core.hashing = None;
         core.transfers = Transfers::default();
     }
 }

@@ -199,6 +199,8 @@ impl Replica {
         let metadata = snapshot.get_metadata();
         let staged = core.staged.take().ok_or_else(|| StoreFault("snapshot without its rows".into()))?;
         staged.activate(&self.0.platform)?;
+        // It would keep the old state on the disk.
+        core.hashing = None;
         self.disks_changed();
         self.0.platform.cover("snapshot in place");
         core.mem.0.borrow_mut().reset(metadata.index, metadata.term, metadata.get_conf_state().clone());

@@ -145,6 +145,7 @@ impl Replica {
             note_commit: is_old,
             recovery,
             hash_round: 0,
+            hashing: None,
             heard: BTreeMap::new(),
         };
         let replica = Replica(Rc::new(ReplicaShared {

@@ -2,14 +2,31 @@
 //! compares the results. This finds corruption that no checksum sees, and bugs that make replicas diverge. An outvoted
 //! replica drops its state and is rebuilt from its peers.
 //!
-//! A hash is taken whenever the time that leaders write into commands passes a multiple of `ReplicaConfig::hash_every`.
+//! A hash is due whenever the time that leaders write into commands passes a multiple of `ReplicaConfig::hash_every`: a
+//! new *round*. That of a large state takes many rounds, and only one runs at a time. If each replica merely skipped
+//! the rounds in which it is busy, a slow and a fast one might never hash the same entry. So a round whose number is
+//! divisible by a higher power of two displaces the running hash, and all replicas finish the roundest ones.
+
+use std::pin::pin;
+
+use futures_util::future::{Either, select};
+use tokio::sync::oneshot;
 
 use super::replica::{Core, Replica};
 use crate::store::StoreFault;
+use crate::store::paced_hash::paced_hash;
 use crate::store::row_hash::{OWN_ROWS, RowHash};
+use crate::store::view::FrozenView;
 
 /// The index of the entry after which the state was hashed, and the hash or the read error.
 pub type Hashed = (u64, Result<u64, String>);
+
+/// The latest hash that was begun. Dropping it ends the hash, and frees its view of the state.
+pub(super) struct Hashing {
+    round: u64,
+    /// Closed once the hash has ended.
+    running: oneshot::Sender<()>,
+}
 
 impl Replica {
     /// A hash over the whole state except the replica's local rows; equal at equal applied index.
@@ -39,17 +56,21 @@ impl Replica {
         is_due
     }
 
-    /// Hashes the current state in the background.
-    pub(super) fn hash_state(&self, index: u64) {
-        let hashing = self.0.store.hash(&self.0.platform);
-        let this = self.clone();
+    /// Hashes the current state in the background, unless the running hash has precedence.
+    pub(super) fn hash_state(&self, core: &mut Core) {
+        let (index, round) = (core.applied, core.hash_round);
+        if core.hashing.as_ref().is_some_and(|last| !last.running.is_closed() && !displaces(round, last.round)) {
+            return;
+        }
+        let (this, view) = (self.clone(), FrozenView::of(&self.0.store, &self.0.platform));
+        let (running, dropped) = oneshot::channel();
         self.0.platform.tasks().spawn(async move {
-            let hashed = match hashing {
-                Ok(hashing) => hashing.await.unwrap_or_else(|_| Err(StoreFault("the hash was given up".into()))),
-                Err(fault) => Err(fault),
-            };
-            *this.0.hashed.borrow_mut() = Some((index, hashed.map_err(|fault| fault.to_string())));
+            let hashing = pin!(async { paced_hash(view?, this.0.platform.clock()).await });
+            if let Either::Right((hashed, _)) = select(dropped, hashing).await {
+                *this.0.hashed.borrow_mut() = Some((index, hashed.map_err(|fault| fault.to_string())));
+            }
         });
+        core.hashing = Some(Hashing { round, running });
     }
 
     /// Discards a state that differs from the majority's, and stops. The next start rebuilds it from the peers.
@@ -70,5 +91,38 @@ impl Replica {
         let is_closed = self.0.store.close(&self.0.platform);
         // The segment prewriter ends once the writer is dropped.
         is_closed && self.0.ahead.strong_count() == 0
+    }
+}
+
+fn displaces(round: u64, running: u64) -> bool {
+    round.trailing_zeros() > running.trailing_zeros()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::displaces;
+
+    /// The rounds whose hashes a replica finishes that starts in round `first` and needs `rounds` for each.
+    fn finished(first: u64, rounds: u64) -> BTreeSet<u64> {
+        let (mut finished, mut running) = (BTreeSet::new(), first);
+        for round in first + 1..200 {
+            if round >= running + rounds {
+                finished.insert(running);
+                running = round;
+            } else if displaces(round, running) {
+                running = round;
+            }
+        }
+        finished
+    }
+
+    #[test]
+    fn replicas_of_different_speeds_finish_hashes_of_the_same_rounds() {
+        assert_eq!(finished(1, 1).len(), 198, "a quick one skips none");
+        for (first, rounds) in [(1, 5), (2, 7), (3, 13), (9, 16)] {
+            assert!((1..11).all(|nth| finished(first, rounds).contains(&(16 * nth))), "{rounds} rounds");
+        }
     }
 }

@@ -13,6 +13,7 @@ mod hot;
 #[cfg(feature = "rocksdb")]
 mod manifest;
 pub mod memory;
+pub(crate) mod paced_hash;
 pub(crate) mod page;
 #[cfg(feature = "rocksdb")]
 pub mod rocks;
@@ -24,10 +25,8 @@ use std::rc::Rc;
 
 use platform::Platform;
 use thiserror::Error;
-use tokio::sync::oneshot;
 
 use self::memory::MemoryStore;
-use self::row_hash::{OWN_ROWS, RowHash};
 
 pub const MEMTABLE_BYTES_MIN: usize = 16 << 20;
 
@@ -50,9 +49,6 @@ pub type Row<'a> = (&'a [u8], &'a [u8]);
 
 /// Visits keys and values until it returns `false`.
 pub type Visit<'a> = dyn FnMut(&[u8], &[u8]) -> bool + 'a;
-
-/// A hash that is being taken.
-pub type Hashing = oneshot::Receiver<Result<u64, StoreFault>>;
 
 /// The state at one instant. Reads may be nested, and fail only on damage.
 pub trait FrozenState {
@@ -249,25 +245,6 @@ impl StateStore {
             StateStore::Disk(store) => store.tidy(platform),
             StateStore::Memory(_) => Ok(()),
         }
-    }
-
-    /// Hashes a snapshot of the replicated rows; later writes do not count. Since it reads everything, it also finds
-    /// latent corruption.
-    ///
-    /// # Errors
-    /// No thread could be started.
-    pub fn hash(&self, platform: &Platform) -> Result<Hashing, StoreFault> {
-        let (done, hashing) = oneshot::channel();
-        let job = move |state: &dyn FrozenState| {
-            let mut hash = RowHash::default();
-            let scanned = state.scan(&[], Some(OWN_ROWS), &mut |key, value| {
-                hash.add(key, value);
-                true
-            });
-            // The replica waits for it, unless it has stopped.
-            let _ = done.send(scanned.map(|()| hash.finish()));
-        };
-        self.read_frozen(platform, Box::new(job)).map(|()| hashing)
     }
 
     /// Starts `job` on the state as it is now; it does not see later writes. On disk it gets a thread of its own.

@@ -9,6 +9,7 @@ use std::time::Duration;
 use platform::Platform;
 
 use super::memory::MemoryStore;
+use super::paced_hash::paced_hash;
 use super::page::push_row;
 use super::rocks::RocksStore;
 use super::staged::StagedState;
@@ -60,17 +61,19 @@ fn hash_is_of_its_moment_in_both_stores_and_a_closed_one_can_be_opened_again() {
         let mut hashes = Vec::new();
         for store in [&rocks, &memory] {
             store.write(&vec![row(b"a", b"1"), row(b"b", b"2"), row(&[0xff, 1], b"own")]).expect("write");
-            let first = store.hash(&platform).expect("hash");
+            let first = paced_hash(FrozenView::of(store, &platform).expect("view"), platform.clock());
             store.write(&vec![row(b"a", b"3")]).expect("write");
-            let second = store.hash(&platform).expect("hash");
-            hashes.push((first.await.expect("hash").expect("read"), second.await.expect("hash").expect("read")));
+            let second = paced_hash(FrozenView::of(store, &platform).expect("view"), platform.clock());
+            hashes.push((first.await.expect("hash"), second.await.expect("hash")));
         }
         assert_eq!(hashes[0], hashes[1]);
         assert_ne!(hashes[0].0, hashes[0].1);
         while !rocks.close(&platform) {
             platform.clock().sleep(std::time::Duration::from_millis(5)).await;
         }
-        assert!(rocks.get(b"a").is_err() && rocks.write(&Vec::new()).is_err() && rocks.hash(&platform).is_err());
+        assert!(
+            rocks.get(b"a").is_err() && rocks.write(&Vec::new()).is_err() && FrozenView::of(&rocks, &platform).is_err()
+        );
         let store = RocksStore::open(&again).expect("the directory is released");
         assert_eq!(store.get(b"a").expect("get").as_deref(), Some(b"3".as_slice()));
     });

@@ -11,15 +11,12 @@ use crate::server::context::Context;
 use crate::server::error::MetaServerError;
 use crate::server::times::ServerTimes;
 
-/// Rounds to wait for replicas that have no hash of the same log index.
-const ATTEMPTS_MAX: u32 = 30;
-
 #[derive(Default)]
 pub(super) struct StateHashCheck {
     /// The log index of the last hash that was compared.
     checked_index: u64,
-    /// Rounds spent on the current hash.
-    attempts: u32,
+    /// The log index of the last hash about which a difference was logged.
+    reported_index: u64,
 }
 
 impl Periodic for StateHashCheck {
@@ -44,11 +41,11 @@ impl Periodic for StateHashCheck {
         let states = said.into_values().flatten().filter(|state| state.raft_id != own_id && state.hashed_at == index);
         let heard: BTreeMap<String, u64> =
             states.map(|MetaState { name, state_hash, .. }| (name, state_hash)).collect();
-        self.attempts += 1;
-        let verdict = judge(own.as_ref().copied().unwrap_or(0), &heard, replica.voters().len());
-        match verdict {
-            Verdict::Open if self.attempts < ATTEMPTS_MAX => return Ok(()),
-            Verdict::Open | Verdict::Equal => context.platform.cover("states of replicas are compared"),
+        let voters = replica.voters().len();
+        // The others may finish a long hash hours later, so they are asked until this replica has its next one.
+        match judge(own.as_ref().copied().unwrap_or(0), &heard, voters) {
+            Verdict::Open => return Ok(()),
+            Verdict::Equal => context.platform.cover("states of replicas are compared"),
             Verdict::Outvoted => {
                 context.platform.cover("diverged replica drops its state");
                 let why =
@@ -56,14 +53,19 @@ impl Periodic for StateHashCheck {
                 replica.drop_state(&format!("its state at entry {index} {why}"));
             }
             Verdict::Others(names) => {
-                tracing::error!(
-                    index,
-                    ?names,
-                    "these metaservers have a different state; they are rebuilt if they are a minority"
-                );
+                if std::mem::replace(&mut self.reported_index, index) != index {
+                    tracing::error!(
+                        index,
+                        ?names,
+                        "these metaservers have a different state; they are rebuilt if they are a minority"
+                    );
+                }
+                if heard.len() + 1 < voters {
+                    return Ok(());
+                }
             }
         }
-        (self.checked_index, self.attempts) = (index, 0);
+        self.checked_index = index;
         Ok(())
     }
 }
