@@ -6,10 +6,11 @@ use std::time::Duration;
 use futures_util::future::LocalBoxFuture;
 use metaserver::server::times::ServerTimes;
 use metaserver::store::rocks::RocksStore;
+use metaserver::store::rocks::database::{BlockCache, Tuning};
 use metaserver::store::{MEMTABLE_BYTES_MIN, StateStore};
 use node::directories::identity::DataDir;
 use node::membership::supervisor::{OpenedState, ReplicaSettings, StateEngine};
-use node::resources::memory;
+use node::resources::{descriptors, memory};
 use platform::Platform;
 
 /// Bytes that opening the state may take on the disk.
@@ -17,10 +18,13 @@ const OPEN_BYTES: u64 = 8 << 20;
 
 pub fn replica_settings(lifecycle_day_seconds: u64) -> ReplicaSettings {
     let times = ServerTimes { lifecycle_day: Duration::from_secs(lifecycle_day_seconds), ..ServerTimes::default() };
-    ReplicaSettings::new(Rc::new(Rocks), times)
+    ReplicaSettings::new(Rc::new(Rocks { cache: BlockCache::new(memory::shares().state_cache) }), times)
 }
 
-struct Rocks;
+struct Rocks {
+    /// Shared by the replicas of the process.
+    cache: BlockCache,
+}
 
 impl StateEngine for Rocks {
     fn open<'a>(
@@ -37,17 +41,19 @@ impl StateEngine for Rocks {
             // On a small file system a flush must fit into the directory's reserve.
             let disk_share = disk.space().map_or(0, |space| space.total / 128);
             let memtable_bytes = MEMTABLE_BYTES_MIN.max(memory::shares().memtable.min(disk_share) as usize);
+            let tuning =
+                Tuning { memtable_bytes, cache: self.cache.clone(), open_files_max: descriptors::state_files() };
             // Opening blocks, and other replicas and stores are starting concurrently.
-            let path = disk.path().to_owned();
-            let (store, damage) =
-                match platform.blocking_pool().run(move || RocksStore::open_sized(&path, memtable_bytes)).await {
-                    Ok(store) => (store, None),
-                    // Start with an empty state, which peers can fill. Without peers the start fails with this fault.
-                    Err(fault) => (
-                        RocksStore::open_beside(disk.path()).map_err(|error| error.to_string())?,
-                        Some(fault.to_string()),
-                    ),
-                };
+            let (path, first) = (disk.path().to_owned(), tuning.clone());
+            let (store, damage) = match platform.blocking_pool().run(move || RocksStore::open_tuned(&path, first)).await
+            {
+                Ok(store) => (store, None),
+                // Start with an empty state, which peers can fill. Without peers the start fails with this fault.
+                Err(fault) => (
+                    RocksStore::open_beside(disk.path(), tuning).map_err(|error| error.to_string())?,
+                    Some(fault.to_string()),
+                ),
+            };
             Ok(OpenedState { store: StateStore::Disk(Rc::new(store)), damage })
         })
     }

@@ -4,7 +4,7 @@
 
 #![allow(clippy::disallowed_methods, reason = "RocksDB owns its directory; this module manages it")]
 
-mod database;
+pub mod database;
 mod directory;
 mod staging;
 
@@ -25,7 +25,7 @@ use self::database::{Tuning, write};
 use self::directory::StateDirectory;
 use self::staging::RocksStaging;
 use super::hot::{self, HotRows};
-use super::{Batch, DiskStore, FrozenJob, FrozenState, MEMTABLE_BYTES_MIN, Staging, StoreFault, Visit};
+use super::{Batch, DiskStore, FrozenJob, FrozenState, Staging, StoreFault, Visit};
 
 /// A scan that skips more tombstones than this has its range compacted. RocksDB itself waits for enough files, which
 /// may take a day.
@@ -54,7 +54,7 @@ impl RocksStore {
     /// # Errors
     /// RocksDB finds damage: the replica must be rebuilt from its peers.
     pub fn open(dir: &Path) -> Result<RocksStore, StoreFault> {
-        RocksStore::open_sized(dir, MEMTABLE_BYTES_MIN)
+        RocksStore::open_tuned(dir, Tuning::default())
     }
 
     /// [`RocksStore::open`] with larger memtables, which are flushed less often.
@@ -62,7 +62,15 @@ impl RocksStore {
     /// # Errors
     /// As there.
     pub fn open_sized(dir: &Path, memtable_bytes: usize) -> Result<RocksStore, StoreFault> {
-        StateDirectory::open(dir, Tuning::new(memtable_bytes)).map(RocksStore::of)
+        RocksStore::open_tuned(dir, Tuning { memtable_bytes, ..Tuning::default() })
+    }
+
+    /// [`RocksStore::open`] with a server's budgets.
+    ///
+    /// # Errors
+    /// As there.
+    pub fn open_tuned(dir: &Path, tuning: Tuning) -> Result<RocksStore, StoreFault> {
+        StateDirectory::open(dir, tuning).map(RocksStore::of)
     }
 
     fn of(directory: StateDirectory) -> RocksStore {
@@ -80,8 +88,8 @@ impl RocksStore {
     ///
     /// # Errors
     /// The directory cannot be written.
-    pub fn open_beside(dir: &Path) -> Result<RocksStore, StoreFault> {
-        StateDirectory::open_beside(dir, Tuning::new(MEMTABLE_BYTES_MIN)).map(RocksStore::of)
+    pub fn open_beside(dir: &Path, tuning: Tuning) -> Result<RocksStore, StoreFault> {
+        StateDirectory::open_beside(dir, tuning).map(RocksStore::of)
     }
 
     fn db(&self) -> Result<Arc<DB>, StoreFault> {
@@ -277,6 +285,23 @@ mod tests {
             let again = RocksStore::open(&path).expect("its lock is free");
             assert_eq!(again.get(b"key").expect("get"), Some(b"value".to_vec()));
         });
+        fs::remove_dir_all(&dir).expect("clean up");
+    }
+
+    #[test]
+    fn indexes_and_filters_count_against_the_cache() {
+        const CACHE_BYTES: usize = 1 << 20;
+        let dir = std::env::temp_dir().join(format!("bixi-budget-{}", std::process::id()));
+        let cache = database::BlockCache::new(CACHE_BYTES);
+        let store = RocksStore::open_tuned(&dir, Tuning { cache: cache.clone(), ..Tuning::default() }).expect("open");
+        let key = |number: u32| [b"k".as_slice(), &number.to_be_bytes()].concat();
+        store.write(&(0..100_000).map(|at| (key(at), Some(vec![at as u8; 50]))).collect()).expect("write");
+        store.flusher()().expect("flush");
+        assert!((0..100_000).step_by(50).all(|at| store.get(&key(at)).expect("get").is_some()));
+        let outside = store.db().expect("open").property_int_value("rocksdb.estimate-table-readers-mem");
+        assert!(outside.expect("property") < Some(16 << 10), "the filter alone has 125 kB");
+        assert!((CACHE_BYTES / 2..=CACHE_BYTES).contains(&cache.used_bytes()), "{}", cache.used_bytes());
+        drop(store);
         fs::remove_dir_all(&dir).expect("clean up");
     }
 

@@ -161,7 +161,7 @@ fn leftovers_go_when_asked_and_a_damaged_state_only_when_it_is_replaced() {
     platform::run(|platform| async move {
         drop(RocksStore::open(&path).expect("open"));
         std::fs::create_dir_all(path.join("state-7/half-written")).expect("leftover");
-        let beside = || StateStore::Disk(Rc::new(RocksStore::open_beside(&path).expect("open")));
+        let beside = || StateStore::Disk(Rc::new(RocksStore::open_beside(&path, Default::default()).expect("open")));
         close(&beside(), &platform).await;
         assert_eq!(folders(&path), ["state-1", "state-7", "state-beside"]);
         let store = beside();

@@ -1,9 +1,12 @@
-//! How many connections this process can hold, by the file descriptors it may have.
+//! How many connections and files this process can hold, by the file descriptors it may have.
 
 /// Descriptors kept for files, internal connections and bursts.
 const RESERVE: usize = 32;
 /// The fewest connections with which a listener is useful.
 const CONNECTIONS_MIN: usize = 8;
+/// Bounds of [`state_files`].
+const STATE_FILES_MIN: usize = 64;
+const STATE_FILES_MAX: usize = 65_536;
 
 /// The connection limit of each listener.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -17,11 +20,21 @@ pub struct Connections {
 /// Raises the descriptor limit to its maximum and reduces `wanted` to fit beside the descriptors open now. A flood on
 /// one listener then cannot starve the other listeners or files.
 pub fn connections(wanted: Connections) -> Connections {
+    raise_limit().map_or(wanted, |limit| share_out(wanted, limit, open_now()))
+}
+
+/// The files that the state of a metadata replica may keep open. A lookup in any other file must open it first.
+pub fn state_files() -> usize {
+    (raise_limit().unwrap_or(0) / 32).clamp(STATE_FILES_MIN, STATE_FILES_MAX)
+}
+
+/// Raises the descriptor limit to its maximum and returns it, if it is known.
+fn raise_limit() -> Option<usize> {
     let mut limit = libc::rlimit { rlim_cur: 0, rlim_max: 0 };
     // SAFETY: both calls read or write the struct they are given and nothing else.
     let known = unsafe { libc::getrlimit(libc::RLIMIT_NOFILE, &mut limit) } == 0;
     if !known {
-        return wanted;
+        return None;
     }
     if limit.rlim_cur < limit.rlim_max {
         limit.rlim_cur = limit.rlim_max;
@@ -31,7 +44,7 @@ pub fn connections(wanted: Connections) -> Connections {
             libc::getrlimit(libc::RLIMIT_NOFILE, &mut limit);
         }
     }
-    share_out(wanted, usize::try_from(limit.rlim_cur).unwrap_or(usize::MAX), open_now())
+    Some(usize::try_from(limit.rlim_cur).unwrap_or(usize::MAX))
 }
 
 /// Half of what is left for S3, a quarter for volumes, an eighth for the admin API, a sixteenth for NFS; the rest is

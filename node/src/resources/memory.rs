@@ -1,7 +1,7 @@
 //! How much memory this process may use, and what it sets aside for what.
 //!
-//! The limit is the machine's memory, or less if the process lives in a control group with a limit. The shares leave
-//! half for the state of the metaserver, indexes and untracked allocations.
+//! The limit is the machine's memory, or less if the process lives in a control group with a limit. The shares are
+//! upper bounds, which are not all reached at once; the rest is for indexes and untracked allocations.
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Shares {
@@ -17,6 +17,8 @@ pub struct Shares {
     pub tables: usize,
     /// Bytes of a memtable of each metadata replica.
     pub memtable: u64,
+    /// Bytes of the metadata's cached blocks, indexes and filters, for all replicas together.
+    pub state_cache: usize,
     /// Reactors by default, each of which keeps buffers for reuse.
     pub reactors: usize,
 }
@@ -34,6 +36,7 @@ pub fn shares() -> Shares {
         calls: (limit / 8).clamp(16 * MIB, 256 * MIB) as usize,
         tables: (limit / 128).clamp(MIB, 16 * MIB) as usize,
         memtable: (limit / 128).min(48 * MIB),
+        state_cache: usize::try_from((limit / 8).clamp(16 * MIB, 4096 * MIB)).unwrap_or(usize::MAX),
         reactors: usize::try_from((limit / (256 * MIB)).max(1)).unwrap_or(usize::MAX),
     }
 }

@@ -5,11 +5,16 @@ use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::Path;
 use std::sync::Arc;
 
-use rocksdb::{BlockBasedOptions, Cache, DB, DBCompressionType, Options, WriteBatch, WriteOptions};
+use rocksdb::{
+    BlockBasedIndexType, BlockBasedOptions, BlockBasedTablePinningTier, Cache, DB, DBCompressionType, Options,
+    WriteBatch, WriteOptions,
+};
 
 use crate::store::{MEMTABLE_BYTES_MIN, StoreFault, manifest};
 
+/// The budget of a store that is given none.
 const CACHE_BYTES: usize = 16 << 20;
+const OPEN_FILES: usize = 512;
 /// Size at which RocksDB rotates its info log, in bytes.
 const LOG_BYTES: usize = 8 << 20;
 /// The share of a memtable for its Bloom filter. A new key is looked up twice before it is written, as object and outcome.
@@ -25,18 +30,37 @@ const SYNC_BYTES: u64 = 512 << 10;
 /// each compaction would rewrite more old rows than new ones.
 const MERGED_FILES: i32 = 8;
 
-/// What all databases of a store are opened with. They share the cache.
+/// One memory budget for cached blocks, indexes and filters. Clones share it; it is thread-safe.
 #[derive(Clone)]
-pub(super) struct Tuning {
-    pub(super) memtable_bytes: usize,
-    cache: Cache,
+pub struct BlockCache(Cache);
+
+impl BlockCache {
+    pub fn new(bytes: usize) -> BlockCache {
+        BlockCache(Cache::new_lru_cache(bytes))
+    }
+
+    pub fn used_bytes(&self) -> usize {
+        self.0.get_usage()
+    }
+}
+
+/// What the databases of a store may use.
+#[derive(Clone)]
+pub struct Tuning {
+    /// Larger memtables are flushed less often.
+    pub memtable_bytes: usize,
+    pub cache: BlockCache,
+    /// Files that one database keeps open.
+    pub open_files_max: usize,
+}
+
+impl Default for Tuning {
+    fn default() -> Tuning {
+        Tuning { memtable_bytes: MEMTABLE_BYTES_MIN, cache: BlockCache::new(CACHE_BYTES), open_files_max: OPEN_FILES }
+    }
 }
 
 impl Tuning {
-    pub(super) fn new(memtable_bytes: usize) -> Tuning {
-        Tuning { memtable_bytes, cache: Cache::new_lru_cache(CACHE_BYTES) }
-    }
-
     /// Opens the database at `path`, making it if it is new.
     pub(super) fn open(&self, path: &Path) -> Result<Arc<DB>, StoreFault> {
         open(path, &self.options())
@@ -58,13 +82,26 @@ impl Tuning {
         db.set_options(&usual).map_err(|error| StoreFault::of("set options", error))
     }
 
-    fn options(&self) -> Options {
+    fn table_options(&self) -> BlockBasedOptions {
         let mut table = BlockBasedOptions::default();
-        table.set_block_cache(&self.cache);
+        table.set_block_cache(&self.cache.0);
         table.set_bloom_filter(10.0, false);
+        // Indexes and filters grow with the state, so they are cached too, in parts: a miss reads 4 KiB, not a megabyte.
+        table.set_cache_index_and_filter_blocks(true);
+        table.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
+        table.set_partition_filters(true);
+        table.set_top_level_index_pinning_tier(BlockBasedTablePinningTier::All);
+        // Every lookup passes all files of level 0.
+        table.set_partition_pinning_tier(BlockBasedTablePinningTier::FlushAndSimilar);
+        // Files of older programs have them in one piece, until they are compacted.
+        table.set_unpartitioned_pinning_tier(BlockBasedTablePinningTier::All);
+        table
+    }
+
+    fn options(&self) -> Options {
         let mut options = Options::default();
         options.create_if_missing(true);
-        options.set_block_based_table_factory(&table);
+        options.set_block_based_table_factory(&self.table_options());
         options.set_write_buffer_size(self.memtable_bytes);
         options.set_memtable_prefix_bloom_ratio(MEMTABLE_FILTER_SHARE);
         options.set_memtable_whole_key_filtering(true);
@@ -78,7 +115,7 @@ impl Tuning {
         options.set_bytes_per_sync(SYNC_BYTES);
         options.set_level_zero_file_num_compaction_trigger(MERGED_FILES);
         options.set_max_bytes_for_level_base(self.memtable_bytes as u64 * MERGED_FILES as u64);
-        options.set_max_open_files(512);
+        options.set_max_open_files(i32::try_from(self.open_files_max).unwrap_or(i32::MAX));
         options
     }
 }
