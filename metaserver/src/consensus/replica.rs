@@ -455,14 +455,15 @@ impl Replica {
     pub fn log_end(&self, ask: LogEndRequest) -> LogEnd {
         let core = &mut *self.0.core.borrow_mut();
         let leads = core.raw.raft.state == StateRole::Leader;
-        let last_index = core.raw.raft.raft_log.last_index();
+        let (last_index, oldest_index) = (core.raw.raft.raft_log.last_index(), core.mem.0.borrow().oldest_index());
         if let Some(progress) = core.raw.raft.mut_prs().get_mut(ask.raft_id).filter(|_| leads) {
             // The caller may have lost entries or hold stale ones, so its last index does not prove a match.
             progress.matched = 0;
             if progress.state != ProgressState::Snapshot {
                 progress.become_probe();
                 // Beyond the log raft-rs takes the term for 0, and a probe there matches any log that is shorter.
-                progress.next_idx = ask.last_index.min(last_index) + 1;
+                // Before the log it sends a snapshot, although the caller may hold much more than it knows is committed.
+                progress.next_idx = ask.last_index.max(oldest_index).min(last_index) + 1;
             }
         }
         let log = &core.raw.raft.raft_log;

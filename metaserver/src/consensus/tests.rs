@@ -46,6 +46,23 @@ fn follower_that_was_down_catches_up_from_the_archive_which_then_goes() {
 }
 
 #[test]
+fn follower_whose_state_is_far_older_than_its_log_needs_no_snapshot() {
+    story(MUCH_LOG, async |group| {
+        let Roles { leader, follower } = group.roles().await;
+        group.write(50).await;
+        group.until_equal().await;
+        group.crash(follower);
+        group.write(50).await;
+        group.sleep_ms(3000).await;
+        group.start(follower).await;
+        let oldest = group.replica(leader).0.core.borrow().mem.0.borrow().oldest_index();
+        assert!(group.replica(follower).applied() < oldest, "it has crashed before a flush");
+        group.until_equal().await;
+        assert_eq!(group.reached("snapshot begins"), 0);
+    });
+}
+
+#[test]
 fn new_leader_keeps_the_log_for_the_old_one() {
     story(MUCH_LOG, async |group| {
         group.write(30).await;
