@@ -105,7 +105,7 @@ impl Replica {
         staged.write(self.own_rows(message.get_snapshot())).await.map_err(unwritable)?;
         platform.cover("snapshot written");
         if !platform.injected(InjectedBug::SnapshotNotFlushed) {
-            staged.flush().await.map_err(unwritable)?;
+            staged.flush(platform).await.map_err(unwritable)?;
         }
         self.check_running()?;
         platform.cover("snapshot fetched");

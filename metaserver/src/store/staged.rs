@@ -3,6 +3,7 @@
 //! It begins empty. Until `activate`, neither a crash nor an error here affects the state in use.
 
 use std::rc::Rc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use platform::Platform;
@@ -13,10 +14,14 @@ use super::page::rows_of;
 use super::row_hash::RowHash;
 use super::{NewState, Staging, StateStore, StoreFault};
 
+/// The longest flush in the simulator: long enough for an election, as on a busy disk.
+const SIMULATED_FLUSH_MAX_MS: u64 = 1500;
+
 /// Dropping it discards what was written.
 pub(crate) struct StagedState {
     staging: Box<dyn Staging>,
     hash: u64,
+    is_simulated: bool,
 }
 
 impl StagedState {
@@ -25,7 +30,11 @@ impl StagedState {
             StateStore::Disk(store) => Rc::clone(store).stage(platform)?,
             StateStore::Memory(store) => store.stage(platform),
         };
-        Ok(StagedState { staging, hash: RowHash::default().finish() })
+        Ok(StagedState {
+            staging,
+            hash: RowHash::default().finish(),
+            is_simulated: matches!(store, StateStore::Memory(_)),
+        })
     }
 
     /// Adds the rows of a page, off the reactor.
@@ -45,7 +54,10 @@ impl StagedState {
         self.hash
     }
 
-    pub(crate) async fn flush(&self) -> Result<(), StoreFault> {
+    pub(crate) async fn flush(&self, platform: &Platform) -> Result<(), StoreFault> {
+        if self.is_simulated {
+            platform.clock().sleep(Duration::from_millis(platform.random().below(SIMULATED_FLUSH_MAX_MS))).await;
+        }
         self.run(|state| state.flush()).await
     }
 

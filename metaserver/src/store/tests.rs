@@ -97,7 +97,7 @@ async fn staged_with(store: &StateStore, platform: &Platform, key: &[u8]) -> Sta
     let (mut staged, mut page) = (StagedState::beside(store, platform).expect("stage"), Vec::new());
     push_row(&mut page, key, b"staged");
     staged.write(page.into()).await.expect("write");
-    staged.flush().await.expect("flush");
+    staged.flush(platform).await.expect("flush");
     staged
 }
 

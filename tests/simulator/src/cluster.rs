@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use chunkserver::store::Store;
 use client::object::Objects;
+use metaserver::consensus::replica::Replica;
 use metaserver::server::MetaServer;
 use metaserver::store::StateStore;
 use metaserver::store::memory::MemoryStore;
@@ -34,7 +35,8 @@ pub const CLUSTER: ClusterId = ClusterId(0xb1c1);
 pub const SECRET: [u8; 32] = [0x5e; 32];
 pub const BUCKET: &str = "bucket";
 
-/// The key under which a state notes the snapshot that it came from.
+/// The keys under which a state notes its applied index, and the replica that has installed it as a snapshot.
+const APPLIED_ROW: [u8; 1] = [proto::keys::table::APPLIED];
 const LAST_SNAPSHOT_ROW: [u8; 2] = [proto::keys::table::APPLIED, 2];
 
 /// After there is room again, an operation that began before may still fail for the lack of it.
@@ -260,6 +262,18 @@ impl Cluster {
             let name = Node::Meta(index).name();
             self.violated(Checker::Replicas, format!("{name} lost in a crash a snapshot that it had installed"));
         }
+    }
+
+    /// A state that a replica got by a snapshot holds exactly the entries that the replica has applied.
+    pub fn check_applied(&self, replica: &Replica) -> bool {
+        let first_number = |key: &[u8]| Some(u64::from_be_bytes(*replica.store().get(key).ok()??.first_chunk()?));
+        let is_own = replica.stopped().is_none() && first_number(&LAST_SNAPSHOT_ROW) == Some(replica.raft_id());
+        let (applied, held) = (replica.applied(), first_number(&APPLIED_ROW));
+        let is_wrong = is_own && held != Some(applied);
+        if is_wrong {
+            self.violated(Checker::Agreement, format!("a replica has applied {applied}, but its state {held:?}"));
+        }
+        !is_wrong
     }
 
     /// The highest feature level that the node's program knows.

@@ -163,6 +163,7 @@ async fn story(cluster: Rc<Cluster>) {
         cluster.boot(Node::Client(client));
     }
     cluster.simulation.platform().tasks().spawn(one_leader_a_term(cluster.clone())).detach();
+    cluster.simulation.platform().tasks().spawn(states_are_as_applied(cluster.clone())).detach();
     cluster.simulation.platform().tasks().spawn(moves_are_whole(cluster.clone())).detach();
     cluster.simulation.set_faults(true);
     let faults = Faults::start(cluster.clone(), &layers);
@@ -203,6 +204,13 @@ async fn one_leader_a_term(cluster: Rc<Cluster>) {
                 return;
             }
         }
+    }
+}
+
+/// No snapshot replaces a state behind Raft's back. The next one would hide that, so it is checked often.
+async fn states_are_as_applied(cluster: Rc<Cluster>) {
+    while cluster.metas().iter().flatten().all(|meta| cluster.check_applied(meta.replica())) {
+        cluster.simulation.platform().clock().sleep(Duration::from_millis(200)).await;
     }
 }
 

@@ -144,16 +144,17 @@ pub fn uncover(shape: &mut Shape, bug: InjectedBug) {
             rates.meta_damage = often(5);
             shape.damages = vec![Damage::Emptied];
         }
-        InjectedBug::SnapshotOfLiveState
-        | InjectedBug::SnapshotOverLeftovers
-        | InjectedBug::SnapshotNotFlushed
-        | InjectedBug::SnapshotWithoutRaft
-        | InjectedBug::SnapshotLogTrimmed => {
+        InjectedBug::SnapshotOfLiveState | InjectedBug::SnapshotOverLeftovers | InjectedBug::SnapshotLogTrimmed => {
             // Many snapshots that take long, while commands go on and leaders change.
             *rates = Rates { crash_meta: often(2), meta_trap: often(1), split: often(6), ..Rates::default() };
             work.think /= 3;
             (shape.flush_entries, shape.keep_entries, shape.segment_size) = (20, 2, 16 << 10);
             shape.catch_up = CatchUpConfig { page_bytes: 64, log_bytes_min: 0 };
+        }
+        InjectedBug::SnapshotNotFlushed | InjectedBug::SnapshotWithoutRaft => {
+            // Leaders change while a replica is filled, and no later flush comes before its power is cut.
+            *rates = Rates { meta_damage: often(1), crash_meta: often(5), split: often(3), ..Rates::default() };
+            (shape.damages, shape.flush_entries) = (vec![Damage::Emptied], 1000);
         }
         InjectedBug::LogCutAtRot => {
             // The damaged replica's state is old, one of the others is often behind, and the leader is cut off from
