@@ -26,6 +26,8 @@ use crate::fault::DiskFault;
 use crate::join::{Join, joined};
 pub use crate::world::device::DiskImage;
 use crate::world::executor::PollOutcome;
+use crate::world::hard_disk::Arm;
+pub use crate::world::hard_disk::HardDisk;
 use crate::world::network::nanoseconds;
 pub use crate::world::options::SimOptions;
 use crate::world::{DRIVER, Process, World};
@@ -225,6 +227,12 @@ impl Simulation {
     /// [`Simulation::disk_fault`] are not touched.
     pub fn set_faults(&self, on: bool) {
         self.world.faults_on.set(on);
+    }
+
+    /// Gives the disk `path` of `node` the timing of a hard disk, in place of the latencies of [`SimOptions`]. It keeps
+    /// it over crashes and wipes.
+    pub fn make_hard_disk(&self, node: &str, path: impl AsRef<Path>, speed: HardDisk) {
+        self.world.disk(self.world.host(node), path.as_ref()).arm.replace(Some(Arm::new(speed)));
     }
 
     /// Injects a fault into the disk `path` of `node`.

@@ -18,10 +18,11 @@ use crate::disk::poison::Poison;
 use crate::disk::{DiskError, DiskKind, File, FileKind, Open, Space, check_name, parts};
 use crate::world::Process;
 use crate::world::device::{Device, FileState};
+use crate::world::hard_disk::Position;
 use crate::world::network::nanoseconds;
 use crate::world::trace::digest;
 
-/// Upper bound on latency, like a kernel's command timeout (SCSI: 30 s).
+/// Upper bound on the time of one operation, like a kernel's command timeout (SCSI: 30 s).
 const LATENCY_MAX_NS: u64 = 8_000_000_000;
 /// How much longer a slow operation takes.
 const HICCUP_FACTOR: u64 = 50;
@@ -37,6 +38,8 @@ pub(crate) struct SimDisk {
 pub(crate) struct SimFile {
     disk: Rc<SimDisk>,
     path: PathBuf,
+    /// Names the file in a [`Position`].
+    name_digest: u64,
     state: Rc<RefCell<FileState>>,
 }
 
@@ -96,7 +99,8 @@ impl SimDisk {
                 state
             }
         };
-        Ok(File { kind: FileKind::Simulated(Rc::new(SimFile { disk: self.clone(), path, state })) })
+        let file = SimFile { disk: self.clone(), path, name_digest: digest(name.as_bytes()), state };
+        Ok(File { kind: FileKind::Simulated(Rc::new(file)) })
     }
 
     pub(crate) async fn list(&self) -> Result<Vec<String>, DiskError> {
@@ -211,8 +215,19 @@ impl SimDisk {
         DiskError::Io { op, path: path.to_owned(), source: io::Error::from_raw_os_error(libc::EIO) }
     }
 
-    /// Draws how long `work` on `len` bytes takes.
-    fn latency(&self, work: Work, len: usize) -> u64 {
+    /// Draws how long `work` on `len` bytes takes from now, including the wait in a hard disk's queue.
+    fn latency(&self, work: Work, len: usize, start: Option<Position>) -> u64 {
+        let world = &self.process.world;
+        match self.device.arm.borrow_mut().as_mut() {
+            Some(arm) => {
+                let service_ns = self.slowed(arm.transfer(start, len as u64, &world.disk_random));
+                arm.enqueue(world.now(), service_ns)
+            }
+            None => self.slowed(self.flash_latency(work, len)),
+        }
+    }
+
+    fn flash_latency(&self, work: Work, len: usize) -> u64 {
         let world = &self.process.world;
         let range: (Duration, Duration) = match work {
             Work::Read => world.options.disk_read,
@@ -222,7 +237,12 @@ impl SimDisk {
         let low = nanoseconds(range.0);
         let spread = nanoseconds(range.1).saturating_sub(low);
         // Half a nanosecond a byte: about 2 GB/s.
-        let mut latency = low + world.disk_random.below(spread + 1) + len as u64 / 2;
+        low + world.disk_random.below(spread + 1) + len as u64 / 2
+    }
+
+    /// Applies the faults that make an operation slow.
+    fn slowed(&self, mut latency: u64) -> u64 {
+        let world = &self.process.world;
         if world.faulty(self.process.host) && world.disk_random.chance(world.options.disk_slow) {
             latency = latency.saturating_mul(HICCUP_FACTOR);
         }
@@ -230,7 +250,7 @@ impl SimDisk {
     }
 
     async fn finish(&self, work: Work, len: usize) {
-        self.process.sleep_ns(self.latency(work, len)).await;
+        self.process.sleep_ns(self.latency(work, len, None)).await;
     }
 
     fn event(&self, what: &'static str, name: &str, number: u64) {
@@ -242,7 +262,7 @@ impl SimDisk {
 impl SimFile {
     pub(crate) async fn read_at(&self, offset: u64, len: usize) -> Result<Buffer, DiskError> {
         self.disk.process.check_alive().await;
-        self.disk.finish(Work::Read, len).await;
+        self.disk.process.sleep_ns(self.disk.latency(Work::Read, len, Some(self.position(offset)))).await;
         self.disk.check_read(&self.path)?;
         Ok(self.state.borrow().read(offset, len))
     }
@@ -256,7 +276,7 @@ impl SimFile {
             return Ok(());
         }
         let world = &disk.process.world;
-        let ends_at = world.now() + disk.latency(Work::Write, total);
+        let ends_at = world.now() + disk.latency(Work::Write, total, Some(self.position(offset)));
         let end = offset + total as u64;
         if let Err(failure) = self.check_write_at(end) {
             disk.process.sleep_until(ends_at).await;
@@ -332,11 +352,15 @@ impl SimFile {
         if !disk.device.has_room(self.state.borrow().growth_to(len)) {
             return Err(DiskError::Full { op: "resizing", path: self.path.clone() });
         }
-        let ends_at = disk.process.world.now() + disk.latency(Work::Write, 0);
+        let ends_at = disk.process.world.now() + disk.latency(Work::Write, 0, None);
         self.event("resizes", len, 0);
         self.state.borrow_mut().set_len(len, ends_at);
         disk.process.sleep_until(ends_at).await;
         Ok(())
+    }
+
+    fn position(&self, offset: u64) -> Position {
+        Position { file: self.name_digest, offset }
     }
 
     fn event(&self, what: &'static str, one: u64, two: u64) {

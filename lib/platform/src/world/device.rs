@@ -11,6 +11,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 
+use super::hard_disk::Arm;
 use crate::buffer::{BLOCK, Buffer};
 use crate::fault::DiskFault;
 use crate::random::Generator;
@@ -22,6 +23,8 @@ const BLOCK_U64: u64 = BLOCK as u64;
 pub(crate) struct Device {
     pub(crate) files: RefCell<BTreeMap<String, Rc<RefCell<FileState>>>>,
     pub(crate) faults: RefCell<Faults>,
+    /// Only a hard disk has one; other devices serve any number of operations at once.
+    pub(crate) arm: RefCell<Option<Arm>>,
     capacity: u64,
     locked: Cell<bool>,
 }
@@ -79,7 +82,13 @@ enum Change {
 
 impl Device {
     pub(crate) fn new(capacity: u64) -> Device {
-        Device { files: RefCell::default(), faults: RefCell::default(), capacity, locked: Cell::new(false) }
+        Device {
+            files: RefCell::default(),
+            faults: RefCell::default(),
+            arm: RefCell::default(),
+            capacity,
+            locked: Cell::new(false),
+        }
     }
 
     /// False if it is locked already.
@@ -170,6 +179,9 @@ impl Device {
     /// The process that wrote is gone at `now`: the machine has what was in flight, and the next
     /// flush covers it.
     pub(crate) fn writer_died(&self, now: u64) {
+        if let Some(arm) = self.arm.borrow_mut().as_mut() {
+            arm.clear();
+        }
         for file in self.files.borrow().values() {
             for pending in &mut file.borrow_mut().pending {
                 pending.completes_at = pending.completes_at.min(now);

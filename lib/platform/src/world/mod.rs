@@ -6,6 +6,7 @@
 pub(crate) mod coverage;
 pub(crate) mod device;
 pub(crate) mod executor;
+pub(crate) mod hard_disk;
 pub(crate) mod network;
 pub(crate) mod options;
 pub(crate) mod stalls;
