@@ -3,6 +3,7 @@
     devices = Devices(folder, count=3, mib=256).start()
     devices.mounts[0]                     a directory on the first disk
     devices.fail(0, "flush")              every flush of it answers EIO from now on
+    devices.make_hard_disk(0)             it seeks, and serves 150 random reads a second
 
 Promise: only mounts, loop devices and processes that this module made are undone by `stop`.
 """
@@ -114,11 +115,7 @@ class Devices:
         if self.process.poll() is None:
             for index in range(self.count):
                 self.command(f"heal {index}")
-        for mount in self.mounts:
-            if os.path.ismount(mount):
-                unmount(mount)
-        for loop in self.loops:
-            run("losetup", "--detach", loop)
+        self.detach()
         if os.path.ismount(self.fuse):
             unmount(self.fuse)
         try:
@@ -129,6 +126,14 @@ class Devices:
         for index in range(self.count):
             (self.folder / f"backing{index}").unlink(missing_ok=True)
         shutil.rmtree(self.fuse, ignore_errors=True)
+
+    def detach(self) -> None:
+        """Takes away file systems and loop devices. The disks stay, as files in `fuse`."""
+        for mount in self.mounts:
+            if os.path.ismount(mount):
+                unmount(mount)
+        while self.loops:
+            run("losetup", "--detach", self.loops.pop())
 
     def __enter__(self) -> "Devices":
         return self.start()
@@ -155,6 +160,13 @@ class Devices:
 
     def delay(self, disk: int, milliseconds: int) -> None:
         self.command(f"delay {disk} {milliseconds}")
+
+    def make_hard_disk(self, disk: int) -> None:
+        self.command(f"hard-disk {disk}")
+
+    def seeks(self, disk: int) -> int:
+        """How many operations paid a seek since the disk became a hard disk."""
+        return int(self.command(f"seeks {disk}"))
 
     def freeze(self, disk: int) -> None:
         self.command(f"freeze {disk}")

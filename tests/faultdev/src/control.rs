@@ -8,6 +8,8 @@
 //! freeze DISK | thaw DISK         nothing is answered in between
 //! heal DISK                       no fault any more
 //! failed DISK                     how many operations were failed so far
+//! hard-disk DISK                  it has the timing of a hard disk from now on, also when healed
+//! seeks DISK                      how many operations paid a seek since then
 //! ```
 
 use std::io::{self, BufRead, BufReader, Write};
@@ -79,6 +81,8 @@ fn carry_out(line: &str, disks: &[Disk], stream: &Stream) -> Option<io::Result<S
         ("thaw", []) => disk.with_faults(|faults| faults.is_frozen = false),
         ("heal", []) => disk.with_faults(|faults| *faults = Faults { failed: faults.failed, ..Faults::default() }),
         ("failed", []) => return Some(Ok(disk.with_faults(|faults| faults.failed).to_string())),
+        ("hard-disk", []) => disk.make_hard_disk(),
+        ("seeks", []) => return Some(Ok(disk.seeks().to_string())),
         _ => return None,
     }
     ok()

@@ -9,10 +9,11 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::mpsc::{Sender, channel};
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use fuser::{Errno, ReplyData, ReplyEmpty, ReplyWrite};
 
+use crate::hard_disk::Arm;
 use crate::stream::Stream;
 
 /// What is asked of a disk.
@@ -34,8 +35,13 @@ pub struct Faults {
     pub failed: u64,
 }
 
+struct QueuedJob {
+    job: Job,
+    arrived: Instant,
+}
+
 pub struct Disk {
-    jobs: Mutex<Sender<Job>>,
+    jobs: Mutex<Sender<QueuedJob>>,
     shared: Arc<Shared>,
 }
 
@@ -45,6 +51,8 @@ struct Shared {
     stream: Arc<Stream>,
     faults: Mutex<Faults>,
     changed: Condvar,
+    /// Only a hard disk has one.
+    arm: Mutex<Option<Arm>>,
 }
 
 impl Disk {
@@ -53,11 +61,19 @@ impl Disk {
         let path = directory.join(format!("backing{index}"));
         let file = OpenOptions::new().read(true).write(true).create(true).truncate(true).open(path)?;
         file.set_len(len)?;
-        let shared = Arc::new(Shared { index, file, stream, faults: Mutex::default(), changed: Condvar::new() });
+        let shared = Arc::new(Shared {
+            index,
+            file,
+            stream,
+            faults: Mutex::default(),
+            changed: Condvar::new(),
+            arm: Mutex::default(),
+        });
         let (jobs, queue) = channel();
         let worker = Arc::clone(&shared);
         std::thread::spawn(move || {
-            for job in queue {
+            for QueuedJob { job, arrived } in queue {
+                worker.wait_for_arm(&job, arrived);
                 worker.serve(job);
             }
         });
@@ -66,7 +82,17 @@ impl Disk {
 
     pub fn give(&self, job: Job) {
         // The worker ends only with the process.
-        let _ = self.jobs.lock().unwrap_or_else(PoisonError::into_inner).send(job);
+        let _ =
+            self.jobs.lock().unwrap_or_else(PoisonError::into_inner).send(QueuedJob { job, arrived: Instant::now() });
+    }
+
+    pub fn make_hard_disk(&self) {
+        *self.shared.arm() = Some(Arm::default());
+    }
+
+    /// Operations that paid a seek since it became a hard disk.
+    pub fn seeks(&self) -> u64 {
+        self.shared.arm().as_ref().map_or(0, |arm| arm.seeks)
     }
 
     /// Changes or looks at what is wrong with it.
@@ -80,6 +106,21 @@ impl Disk {
 impl Shared {
     fn lock(&self) -> std::sync::MutexGuard<'_, Faults> {
         self.faults.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn arm(&self) -> std::sync::MutexGuard<'_, Option<Arm>> {
+        self.arm.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn wait_for_arm(&self, job: &Job, arrived: Instant) {
+        let done = self.arm().as_mut().map(|arm| match job {
+            Job::Read { offset, len, .. } => arm.transfer(arrived, *offset, u64::from(*len)),
+            Job::Write { offset, data, .. } => arm.transfer(arrived, *offset, data.len() as u64),
+            Job::Flush { .. } => arm.flush(arrived),
+        });
+        if let Some(done) = done {
+            std::thread::sleep(done.saturating_duration_since(Instant::now()));
+        }
     }
 
     fn serve(&self, job: Job) {

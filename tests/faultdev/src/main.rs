@@ -22,6 +22,7 @@
 mod control;
 mod disk;
 mod files;
+mod hard_disk;
 mod stream;
 
 use std::path::PathBuf;
