@@ -1,0 +1,114 @@
+//! Fills a stopped test cluster to any size in minutes, without writing the data. `make scale` runs on such clusters;
+//! docs/scale.md says what is real in them and what is not.
+//!
+//! ```text
+//! replicas   runs the metadata replicas until they have applied the same log, and stops them
+//! commands   applies commands once, past the log, and writes the resulting rows to every replica
+//! chunks     full sealed chunks, and the objects that refer to them
+//! objects    small objects that can be read
+//! load       random PUTs and GETs among those objects, once the cluster runs again
+//! ```
+//!
+//! The rows are in no log. A run that is interrupted leaves replicas that differ: delete that cluster.
+
+#![allow(clippy::disallowed_methods, reason = "a tool for real directories, which is never simulated")]
+
+mod chunks;
+mod commands;
+mod load;
+mod objects;
+mod replicas;
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use clap::{Args, Parser};
+use node::NodeError;
+use node::directories::identity::{self, DataDir};
+use platform::Platform;
+use serde_json::{Value, json};
+use types::size::parse_size;
+
+use self::commands::Commands;
+use self::load::LoadArgs;
+
+/// Every failure ends the program with its text.
+type Fallible<T = ()> = Result<T, Box<dyn std::error::Error>>;
+
+/// Fabricates large clusters for measurements. Never use it on a cluster that you want to keep.
+#[derive(Parser)]
+#[command(name = "fabricate", version)]
+enum Action {
+    /// Add chunks and objects to the empty bucket `fabricated` of a stopped cluster
+    Fill(FillArgs),
+    /// Measure PUTs or GETs at random keys among the fabricated objects of a running cluster
+    Load(LoadArgs),
+}
+
+#[derive(Args)]
+struct FillArgs {
+    /// All data directories of all nodes
+    #[arg(required = true, value_name = "DIR")]
+    dirs: Vec<PathBuf>,
+    /// Full chunks of the cluster's redundancy, spread evenly over its disks
+    #[arg(long, default_value_t = 0)]
+    chunks: u64,
+    /// Small objects, whose bytes lie in the metadata
+    #[arg(long, default_value_t = 0)]
+    objects: u64,
+    /// Bytes of each small object, 64 KiB at most; they do not compress
+    #[arg(long, default_value = "100", value_parser = parse_size)]
+    object_bytes: u64,
+}
+
+fn main() -> ExitCode {
+    let action = Action::parse();
+    let done = platform::run(|platform| async move {
+        match action {
+            Action::Fill(args) => fill(&platform, &args).await,
+            Action::Load(args) => load::measure(&platform, &args).await,
+        }
+    });
+    match done {
+        Ok(report) => {
+            println!("{report}");
+            ExitCode::SUCCESS
+        }
+        Err(error) => {
+            eprintln!("fabricate: {error}");
+            ExitCode::FAILURE
+        }
+    }
+}
+
+async fn fill(platform: &Platform, args: &FillArgs) -> Fallible<Value> {
+    if args.object_bytes > objects::BYTES_MAX {
+        return Err("--object-bytes is 64 KiB at most".into());
+    }
+    let data_dirs = open_directories(platform, &args.dirs).await?;
+    let states = replicas::equal_states(platform, &data_dirs).await?;
+    let mut commands = Commands::new(states.clone(), platform.clock().unix_ms())?;
+    let placed = chunks::add(&mut commands, platform.random(), args.chunks)?;
+    objects::add(&mut commands, platform.random(), args.objects, args.object_bytes as usize)?;
+    replicas::flush_and_close(platform, &states).await?;
+    let shards: BTreeMap<u64, usize> = placed.by_disk.iter().map(|(disk, shards)| (*disk, shards.len())).collect();
+    Ok(json!({ "replicas": states.len(), "shard_bytes": placed.len_bytes, "shards_by_disk": shards }))
+}
+
+/// Locks the directories, which fails while their servers run.
+async fn open_directories(platform: &Platform, dirs: &[PathBuf]) -> Fallible<Vec<DataDir>> {
+    let mut data_dirs: Vec<DataDir> = Vec::new();
+    let cluster = |data_dir: &DataDir| data_dir.identity.as_ref().map(|own| own.cluster);
+    for dir in dirs {
+        if !dir.join(identity::IDENTITY).exists() {
+            return Err(format!("{} is no data directory", dir.display()).into());
+        }
+        let data_dir = identity::open(platform, dir).await.map_err(NodeError::from)?;
+        if data_dirs.first().is_some_and(|first| cluster(first) != cluster(&data_dir)) {
+            return Err(format!("{} belongs to another cluster than the first directory", dir.display()).into());
+        }
+        data_dirs.push(data_dir);
+    }
+    Ok(data_dirs)
+}

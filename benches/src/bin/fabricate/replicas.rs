@@ -1,0 +1,125 @@
+//! Brings the replicas of a stopped cluster to the same state.
+//!
+//! A stopped replica's state ends at its last flush, and its log has the rest. Rows that were added there would come
+//! before other commands on each replica. So the whole group first runs in this process, by function calls, until every
+//! replica has applied the same entries.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use futures_util::future::LocalBoxFuture;
+use metaserver::consensus::replica::Replica;
+use metaserver::server::keyring::Keyring;
+use metaserver::server::times::ServerTimes;
+use metaserver::store::StateStore;
+use metaserver::store::rocks::RocksStore;
+use node::directories::identity::DataDir;
+use node::directories::naming::{Naming, NodeFile};
+use node::membership::supervisor::{Group, OpenedState, ReplicaSettings, ReplicaSpec, StateEngine, SupervisedReplica};
+use platform::Platform;
+use rpc::peers::Peers;
+
+use crate::Fallible;
+
+/// How long the replicas may take to elect a leader and to catch up with it.
+const CATCH_UP_MAX: Duration = Duration::from_secs(60);
+const POLL: Duration = Duration::from_millis(20);
+
+/// The states of all replicas, open and equal. Nothing else changes them any more.
+pub async fn equal_states(platform: &Platform, data_dirs: &[DataDir]) -> Fallible<Vec<StateStore>> {
+    let running = start(platform, data_dirs).await?;
+    let replicas: Vec<Replica> = running.iter().map(|one| one.server().replica().clone()).collect();
+    let caught_up = platform.clock().timeout(CATCH_UP_MAX, catch_up(platform, &replicas)).await;
+    // No await lies between the comparison and this, so no replica applies another entry.
+    for one in &running {
+        one.retire("its state is fabricated");
+    }
+    caught_up.map_err(|_| "the replicas have found no common state; give the directories of all nodes")??;
+    Ok(replicas.iter().map(|replica| replica.store().clone()).collect())
+}
+
+pub async fn flush_and_close(platform: &Platform, states: &[StateStore]) -> Fallible {
+    for state in states {
+        state.flush(platform).await?;
+        while !state.close(platform) {
+            platform.clock().sleep(POLL).await;
+        }
+    }
+    Ok(())
+}
+
+/// A directory that holds a replica.
+struct Member<'a> {
+    data_dir: &'a DataDir,
+    raft_id: u64,
+    address: String,
+}
+
+async fn start(platform: &Platform, data_dirs: &[DataDir]) -> Fallible<Vec<SupervisedReplica>> {
+    let members = members(data_dirs).await?;
+    let Some(own) = members.first().and_then(|first| first.data_dir.identity.as_ref()) else {
+        return Err("none of the directories holds a replica of the metadata".into());
+    };
+    let peers = Peers::new(platform.clone(), own.cluster, own.cluster_secret.to_vec());
+    let contacts: BTreeMap<u64, String> = members.iter().map(|one| (one.raft_id, one.address.clone())).collect();
+    let mut running = Vec::new();
+    for Member { data_dir, raft_id, address } in members {
+        let founders = data_dir.members.as_ref().map(|file| file.founders());
+        let founders = founders.filter(|founders| founders.contains_key(&raft_id)).unwrap_or_default();
+        let spec = ReplicaSpec {
+            platform: platform.clone(),
+            peers: peers.clone(),
+            data_dir: data_dir.clone(),
+            name: address.clone(),
+            address: address.clone(),
+            group: Group { founders, contacts: contacts.clone(), ..Group::default() },
+            keyring: Keyring::default(),
+            settings: ReplicaSettings::new(Rc::new(Rocks), ServerTimes::default()),
+        };
+        let replica = SupervisedReplica::start(spec).await?;
+        peers.register_local(&address, replica.handler());
+        running.push(replica);
+    }
+    Ok(running)
+}
+
+async fn members(data_dirs: &[DataDir]) -> Fallible<Vec<Member<'_>>> {
+    let mut members = Vec::new();
+    for data_dir in data_dirs {
+        let Some(raft_id) = data_dir.identity.as_ref().map(|own| own.raft_id).filter(|id| *id != 0) else { continue };
+        let file = NodeFile::find(std::slice::from_ref(data_dir)).await?;
+        members.push(Member { data_dir, raft_id, address: Naming::new(file, ("", "")).replica(raft_id) });
+    }
+    Ok(members)
+}
+
+/// Returns at a moment when every member of the group has applied all that the leader has committed.
+async fn catch_up(platform: &Platform, replicas: &[Replica]) -> Fallible {
+    loop {
+        if let Some(leader) = replicas.iter().find(|replica| replica.is_leader())
+            && leader.read_barrier().await.is_ok()
+        {
+            let is_here = |id: &u64| replicas.iter().any(|replica| replica.raft_id() == *id);
+            if let Some((_, address)) = leader.group().iter().find(|(id, _)| !is_here(id)) {
+                return Err(format!("the replica {address} is missing; give the directories of all nodes").into());
+            }
+            if replicas.iter().all(|replica| replica.applied() == leader.applied()) {
+                return Ok(());
+            }
+        }
+        platform.clock().sleep(POLL).await;
+    }
+}
+
+/// Unlike a server's, it refuses a damaged state.
+struct Rocks;
+
+impl StateEngine for Rocks {
+    fn open<'a>(&'a self, _: &'a Platform, data_dir: &'a DataDir) -> LocalBoxFuture<'a, Result<OpenedState, String>> {
+        Box::pin(async move {
+            let store = RocksStore::open(data_dir.disk.path()).map_err(|fault| fault.to_string())?;
+            Ok(OpenedState { store: StateStore::Disk(Rc::new(store)), damage: None })
+        })
+    }
+}
