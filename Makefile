@@ -12,7 +12,7 @@
 #   make soak     HOURS=n of faults on real processes, disks and networks, with a report
 #   make sim-mutants  hunts every injected bug, MUTANT_SEEDS seeds each, and writes docs/injected-bugs.md
 #   make figures  the promises that name a figure, asserted on this machine, which must do nothing else (25 minutes)
-#   make scale    the leader's planning over 10,000 disks and the loss of a rack; writes docs/scale.md
+#   make scale    the leader's planning over 10,000 disks, and four nodes with fabricated full disks; writes docs/scale.md
 #   make guest    the Linux guest that `make test` boots: QEMU, a kernel and tools from Debian, not installed
 #   make bench    what this machine reaches
 #   make compare  speed beside the peers on PATH, in turns
@@ -296,9 +296,12 @@ sim-mixed: setup rocksdb
 sim-mutants: setup programs
 	@"$(BIN_SIM)" --mutants $(MUTANT_SEEDS) --report docs/injected-bugs.md $(if $(BUG),--injected $(BUG))
 
-# About a minute and a half; SEED=s draws other placements.
-scale: setup programs
-	@"$(BIN_SCALE)" $(if $(SEED),--seed $(SEED)) --report docs/scale.md --revision "$$(git describe --always --dirty 2>/dev/null || echo unknown)" $(ARGS)
+# The machine must do nothing else. SEED=s draws other placements for the planning, and ARGS go to it;
+# CLUSTER_ARGS go to benches/scale/run.py, whose --help lists the sizes.
+scale: setup programs venv
+	@report=(--report docs/scale.md --revision "$$(git describe --always --dirty 2>/dev/null || echo unknown)")
+	"$(BIN_SCALE)" $(if $(SEED),--seed $(SEED)) "$${report[@]}" $(ARGS)
+	"$(VENV)/bin/python" benches/scale/run.py --program "$(BIN)" "$${report[@]}" $(CLUSTER_ARGS)
 
 bench: setup programs build
 	@"$(CARGO_TARGET_DIR)/release/erasure"

@@ -1,5 +1,5 @@
-//! `bixi-scale`: measures the leader's planning with very many disks. Prints the page docs/scale.md, and writes it if
-//! asked to.
+//! `bixi-scale`: measures the leader's planning with very many disks. Prints the last section of docs/scale.md, and
+//! replaces it there if asked to.
 //!
 //! ```text
 //! map of disks -> heartbeats -> grants of all chunks -> a rack is lost -> its repair is planned
@@ -12,7 +12,7 @@
 #![allow(clippy::disallowed_methods, reason = "this program measures the machine's time and memory")]
 
 use std::fmt::Write as _;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use clap::Parser;
@@ -53,14 +53,16 @@ struct Args {
     /// Everything but the times follows from it.
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// Write the page to this file.
+    /// Replace the section in this page, or add it.
     #[arg(long)]
     report: Option<PathBuf>,
-    /// What the page names as the code's revision.
+    /// What the section names as the code's revision.
     #[arg(long, default_value = "unknown")]
     revision: String,
 }
 
+/// The section reaches from here to the end of the page.
+const HEADING: &str = "## Planning for very many disks\n";
 /// Virtual time of the first heartbeat; one comes each second.
 const START: u64 = 1_000_000_000;
 /// Rounds of heartbeats that are timed.
@@ -73,14 +75,23 @@ const TRIALS_MAX: u64 = 2_000_000;
 
 fn main() {
     let args = Args::parse();
-    let page = measure(&args);
-    println!("{page}");
+    let section = measure(&args);
+    println!("{section}");
     if let Some(path) = &args.report
-        && let Err(error) = std::fs::write(path, &page)
+        && let Err(error) = write_section(path, &section)
     {
         eprintln!("cannot write {}: {error}", path.display());
         std::process::exit(1);
     }
+}
+
+fn write_section(path: &Path, section: &str) -> std::io::Result<()> {
+    let page = match std::fs::read_to_string(path) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => String::new(),
+        read => read?,
+    };
+    let before = page.split_once(HEADING).map_or(page.as_str(), |(before, _)| before);
+    std::fs::write(path, format!("{before}{section}"))
 }
 
 /// CPU time of this process, which excludes other load on the machine.
@@ -137,7 +148,7 @@ fn measure(args: &Args) -> String {
     drop(stored);
     let small = small_losses(args, &draw);
     format!(
-        "# Scale\n\n\
+        "{HEADING}\n\
         What the leader's own code for heartbeats, grants and repairs needs when there are very many disks: \
         in memory and on one\n\
         thread, without Raft, network and RocksDB (so without the row of a heartbeat's session). Written by \
@@ -148,13 +159,13 @@ fn measure(args: &Args) -> String {
         Map: {disks} disks in {zones} zones of {racks} racks of {hosts} hosts with one disk each; {chunks} \
         sealed chunks of {mib} MiB, `{policy}`.\n\
         Placement is by [copysets](decisions/placement.md).\n\n\
-        ## Heartbeats and grants\n\n| | |\n|---|---|\n{heard}{granted}\n\
-        ## A rack is lost\n\n| | |\n|---|---|\n{after_rack}\n\
+        ### Heartbeats and grants\n\n| | |\n|---|---|\n{heard}{granted}\n\
+        ### A rack is lost\n\n| | |\n|---|---|\n{after_rack}\n\
         A chunk's new shard goes to the zone that holds the fewest of it, so mostly to that of the lost \
         rack. Data is read\n\
         from all shards that are left alike. The leader grants a job for each of these chunks; how fast it \
         could was not measured.\n\n\
-        ## One node in a hundred dies at once\n\n\
+        ### One node in a hundred dies at once\n\n\
         The chance that any chunk is lost: counted over the placements above and of smaller maps, beside \
         the closed forms\n\
         `1 - (1 - q)^s`, q = the chance that one set has lost more than its parity (hypergeometric), s = \

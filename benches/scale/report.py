@@ -1,0 +1,76 @@
+"""The tables of docs/scale.md. Each stands below a comment that names it; the text around them is not touched."""
+
+import os
+import pathlib
+import re
+from collections.abc import Callable, Sequence
+from typing import TypeVar
+
+import full_disks
+import many_objects
+from cluster import NODES, RunFailed, Setup
+from probes import Latency
+
+Column = TypeVar("Column")
+
+
+def table(heads: Sequence[str], columns: Sequence[Column], rows: dict[str, Callable[[Column], str]]) -> str:
+    lines = [["", *heads], *([title, *map(cell, columns)] for title, cell in rows.items())]
+    head, *body = (f"| {' | '.join(line)} |\n" for line in lines)
+    return "".join([head, "|---" * (len(heads) + 1) + "|\n", *body])
+
+
+def times(latency: Latency) -> str:
+    return f"{latency.median_ms:,.0f} ms; {latency.longest_ms:,.0f} ms"
+
+
+def caption(setup: Setup, revision: str) -> str:
+    model = re.search(r"^model name\s*: (.*)", pathlib.Path("/proc/cpuinfo").read_text(), re.MULTILINE)
+    machine = f"{len(os.sched_getaffinity(0))} cores, {model[1] if model else 'of unknown make'}"
+    return f"{NODES} nodes of {setup.disks_per_node} disks on one machine with {machine}. Code: {revision}.\n\n"
+
+
+def of_full_disks(empty: full_disks.Figures, full: full_disks.Figures, seconds: float) -> str:
+    rows: dict[str, Callable[[full_disks.Figures], str]] = {
+        "time to fabricate; to start": lambda one: f"{one.fabrication_seconds:,.0f} s; {one.start_seconds:,.1f} s",
+        "shards on the missing disk": lambda one: f"{one.shards_lost:,}",
+        "chunks at the end: degraded; lost": lambda one: f"{one.degraded_chunks:,}; {one.lost_chunks:,}",
+        f"elections in {seconds:,.0f} s": lambda one: f"{one.elections}",
+        "failed requests": lambda one: f"{one.failed_requests:,} of {one.requests:,}",
+        "S3 request: median; longest": lambda one: times(one.s3),
+        "longest pause, against the empty cluster": lambda one: f"{one.s3.longest_ms / empty.s3.longest_ms:.2f}",
+        "`status`: median; longest": lambda one: times(one.status),
+        "`plan`: median; longest": lambda one: times(one.plan),
+        "`safe-to-remove` of a node: median; longest": lambda one: times(one.safe_to_remove),
+        "peak memory for each disk, on the node without metadata": lambda one: f"{one.mib_per_disk:,.0f} MiB",
+        "the same on the largest node with a replica": lambda one: f"{one.mib_per_disk_with_replica:,.0f} MiB",
+    }
+    return table(["empty", f"{full.chunks:,} chunks"], [empty, full], rows)
+
+
+def of_many_objects(figures: many_objects.Figures) -> str:
+    tenth, full, catch_up = figures.tenth, figures.full, figures.catch_up
+    rates: dict[str, Callable[[many_objects.Rates], str]] = {
+        "time to fabricate; state of a replica": lambda one: f"{one.fabrication_seconds:,.0f} s; {one.state_mib:,.0f} MiB",
+        "GETs a second": lambda one: f"{one.gets_per_second:,.0f}",
+        "PUTs a second": lambda one: f"{one.puts_per_second:,.0f}",
+        "failed requests": lambda one: f"{one.failed_requests:,}",
+        "peak memory of the leader's node": lambda one: f"{one.leader_peak_mib:,.0f} MiB",
+    }
+    follower: dict[str, Callable[[many_objects.CatchUp], str]] = {
+        f"needs a snapshot after {catch_up.absent_seconds:,.0f} s of absence": lambda one: "yes" if one.needed_snapshot else "no",
+        "time to refill it after a wipe": lambda one: f"{one.refill.seconds:,.0f} s",
+        "growth of memory meanwhile: leader": lambda one: f"{one.refill.leader_growth_mib:+,.0f} MiB",
+        "growth of memory meanwhile: follower": lambda one: f"{one.refill.receiver_growth_mib:+,.0f} MiB",
+        "elections; failed requests": lambda one: f"{one.elections}; {one.failed_requests:,}",
+    }
+    heads = [f"{one.objects:,} objects" for one in (tenth, full)]
+    return table(heads, [tenth, full], rates) + "\n" + table([f"a follower, with {full.objects:,} objects"], [catch_up], follower)
+
+
+def write(page: pathlib.Path, name: str, text: str) -> None:
+    marked = re.compile(rf"(?<=<!-- make scale: {name} -->\n).*?(?=<!-- end -->)", re.DOTALL)
+    written, count = marked.subn(lambda _: text, page.read_text())
+    if count != 1:
+        raise RunFailed(f"{page} has no place for the table `{name}`")
+    page.write_text(written)

@@ -1,0 +1,69 @@
+"""Measures fabricated clusters of four nodes on loopback, and prints the tables of docs/scale.md, which has the method.
+
+The defaults are the reference installation. The machine must do nothing else meanwhile.
+"""
+
+import argparse
+import dataclasses
+import json
+import pathlib
+import signal
+import sys
+
+import full_disks
+import many_objects
+import report
+from cluster import RequestFailed, RunFailed, Setup, port_range
+
+FULL_DISKS, MANY_OBJECTS = "full-disks", "many-objects"
+
+
+def arguments() -> argparse.Namespace:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.ArgumentDefaultsHelpFormatter)
+    parser.add_argument("--program", required=True, type=pathlib.Path, help="the build of bixi; `fabricate` lies beside it")
+    parser.add_argument("--only", choices=[FULL_DISKS, MANY_OBJECTS], help="one of the two measurements")
+    parser.add_argument("--disks", type=int, default=8, help="of each node, 2 at least")
+    parser.add_argument("--chunks", type=int, default=2_560_000, help="of the full cluster")
+    parser.add_argument("--seconds", type=float, default=600, help="of light load, on the empty and on the full cluster")
+    parser.add_argument("--objects", type=int, default=10_000_000, help="compared with a tenth as many")
+    parser.add_argument("--rate-seconds", type=int, default=30, help="for each rate of PUTs or GETs")
+    parser.add_argument("--absent-seconds", type=float, default=60, help="that a follower is stopped for")
+    parser.add_argument("--in", dest="parent", type=pathlib.Path, metavar="DIR", help="where the clusters keep their data")
+    # Below the ports that the kernel gives to clients, which could take that of a stopped node.
+    parser.add_argument("--ports", type=port_range, default="15000-15999", metavar="FIRST-LAST", help="to listen on")
+    parser.add_argument("--revision", default="unknown", help="what the tables name as the code's revision")
+    parser.add_argument("--report", type=pathlib.Path, metavar="PAGE", help="replace the tables in this page")
+    parser.add_argument("--json", type=pathlib.Path, metavar="FILE", help="also write the figures there")
+    return parser.parse_args()
+
+
+def main() -> None:
+    args = arguments()
+    setup = Setup(args.program.resolve(), args.parent, args.disks, iter(args.ports))
+    figures: dict[str, object] = {}
+
+    def publish(name: str, table: str) -> None:
+        text = report.caption(setup, args.revision) + table
+        print(text, flush=True)
+        if args.report:
+            report.write(args.report, name, text)
+        if args.json:
+            args.json.write_text(json.dumps(figures, indent=2))
+
+    if args.only != MANY_OBJECTS:
+        empty, full = (full_disks.measure(setup, chunks, args.seconds) for chunks in (0, args.chunks))
+        figures |= {"empty": dataclasses.asdict(empty), "full": dataclasses.asdict(full)}
+        publish(FULL_DISKS, report.of_full_disks(empty, full, args.seconds))
+    if args.only != FULL_DISKS:
+        objects = many_objects.measure(setup, args.objects, args.rate_seconds, args.absent_seconds)
+        figures["objects"] = dataclasses.asdict(objects)
+        publish(MANY_OBJECTS, report.of_many_objects(objects))
+
+
+if __name__ == "__main__":
+    # As an exception, so that the nodes are stopped.
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit("terminated"))
+    try:
+        main()
+    except (RequestFailed, RunFailed) as error:
+        sys.exit(str(error))

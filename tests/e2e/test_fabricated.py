@@ -1,0 +1,104 @@
+"""A small fabricated cluster of four nodes (docs/scale.md). These tests assert counts; `make scale` measures the times."""
+
+import json
+import pathlib
+import subprocess
+import sys
+
+import pytest
+
+from harness import MY_DEV_PORTS, PATIENCE, Server, program, wait_for
+
+SCALE = pathlib.Path(__file__).parents[2] / "benches/scale"
+sys.path.append(str(SCALE))
+
+from cluster import FABRICATED, Setup, new_cluster, port_range
+
+CHUNKS, OBJECTS = 20_000, 2_000
+DISKS_PER_NODE = 2
+
+
+def fabricate(*argv) -> subprocess.CompletedProcess:
+    tool = pathlib.Path(program()).with_name("fabricate")
+    return subprocess.run([tool, *map(str, argv)], capture_output=True, text=True, timeout=200, check=False)
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory):
+    folder, ports = tmp_path_factory.mktemp("server"), iter(port_range(MY_DEV_PORTS))
+    setup = Setup(pathlib.Path(program()), folder, DISKS_PER_NODE, ports, PATIENCE)
+    with new_cluster(setup) as cluster:
+        cluster.first.request(cluster.first.s3, "PUT", "/light/earlier", b"real" * 10_000)
+        cluster.fabricate("--chunks", CHUNKS, "--objects", OBJECTS)
+        cluster.start()
+        yield cluster
+
+
+def counted(cluster) -> int:
+    counts = cluster.first.get("status")["chunks"] or {}
+    return sum(counts.get(kind, 0) for kind in ("healthy", "crowded", "degraded", "lost"))
+
+
+def test_chunks_are_counted_and_spread_evenly(cluster):
+    wait_for("the chunks are counted", lambda: counted(cluster) >= CHUNKS, pause=0.3)
+    share = CHUNKS * 6 / (4 * DISKS_PER_NODE)
+    assert all(abs(disk["shards"] - share) < share / 100 for disk in cluster.first.get("status")["disks"])
+
+
+def test_every_replica_has_the_same_objects_and_what_was_stored_before(cluster):
+    def read(node):
+        keys = [f"/{FABRICATED}/objects/{number:012}" for number in (0, OBJECTS - 1)]
+        return [node.request(node.s3, "GET", key) for key in ["/light/earlier", *keys]]
+
+    leader = cluster.leader()
+    other = next(node for node in cluster.nodes if node is not leader)
+    before = read(other)
+    assert before[0] == b"real" * 10_000 and [len(body) for body in before[1:]] == [100, 100]
+    leader.kill()
+    assert cluster.wait_for("another replica leads", lambda: read(other)) == before
+    leader.launch()
+    cluster.wait_until_whole()
+
+
+def test_the_tool_refuses_what_it_could_damage(tmp_path):
+    server = Server(tmp_path / "server")
+
+    def refusal(*dirs) -> str:
+        done = fabricate("fill", "--objects", 10, *dirs)
+        assert done.returncode == 1, done
+        return done.stderr
+
+    assert "is no data directory" in refusal(tmp_path / "none") and not (tmp_path / "none").exists()
+    try:
+        server.start()
+        assert "in use" in refusal(*server.dirs)
+        server.stop()
+        assert "no bucket `fabricated`" in refusal(*server.dirs)
+        server.start()
+        server.client().create_bucket(Bucket=FABRICATED)
+        server.kill()
+        assert "is missing" in refusal(*server.dirs[:2])
+        assert json.loads(fabricate("fill", "--objects", 10, *server.dirs).stdout)["replicas"] == 3
+        assert "flat and empty" in refusal(*server.dirs)
+        server.start()
+        assert server.client().list_objects_v2(Bucket=FABRICATED)["KeyCount"] == 10
+        assert server.command("fsck").returncode == 0
+    finally:
+        server.kill()
+
+
+@pytest.mark.long
+@pytest.mark.alone
+def test_make_scale_writes_its_tables_and_nothing_else(tmp_path):
+    original = (SCALE.parents[1] / "docs/scale.md").read_text()
+    page, figures = tmp_path / "scale.md", tmp_path / "figures.json"
+    page.write_text(original)
+    sizes = ["--disks=2", "--chunks=3200", "--seconds=5", "--objects=2000", "--rate-seconds=1", "--absent-seconds=1"]
+    places = [f"--in={tmp_path}", f"--ports={MY_DEV_PORTS}", f"--report={page}", f"--json={figures}"]
+    subprocess.run([sys.executable, SCALE / "run.py", "--program", program(), *sizes, *places], check=True)
+    measured = json.loads(figures.read_text())
+    assert [measured[name]["failed_requests"] for name in ("empty", "full")] == [0, 0]
+    assert measured["full"]["shards_lost"] == 2400 and measured["objects"]["full"]["gets_per_second"] > 0
+    written = page.read_text()
+    assert "| 3,200 chunks |" in written and "| 200 objects | 2,000 objects |" in written
+    assert written.split("<!--")[0] == original.split("<!--")[0] and written.split("-->")[-1] == original.split("-->")[-1]
