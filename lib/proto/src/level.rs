@@ -19,10 +19,11 @@
 //! | 11 | bucket settings, versions, object lock, lifecycle, quotas, accounts, encrypted objects; the cluster clock |
 //! | 12 | an open chunk that nothing refers to is sealed empty when too many of its shards are lost |
 //! | 13 | an import never goes over a client's write, delete or expiry; trees can hide `.snap`; writes clear set-id bits; principals are bound to ids; a restore rewrites settings; console sessions are revoked; events have metadata |
+//! | 14 | stores keep a journal beside their checkpoint, and further data files |
 
 pub const FIRST: u64 = 1;
 /// The level of this version.
-pub const CURRENT: u64 = 13;
+pub const CURRENT: u64 = 14;
 /// From this level on chunks are transcoded, redundancy can be changed and buckets go to the trash.
 pub const TRANSCODE: u64 = 2;
 /// From this level on there are volumes.
@@ -73,3 +74,5 @@ pub const REVOKED_SESSIONS: u64 = 13;
 pub const TREE_GUARDS: u64 = 13;
 /// From this level on the Raft log is kept for absent members up to the size of the state.
 pub const LONG_LOG: u64 = 14;
+/// From this level on a store keeps a base and a journal instead of one checkpoint file, and further data files.
+pub const STORE_JOURNAL: u64 = 14;
