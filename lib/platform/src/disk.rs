@@ -98,6 +98,9 @@ pub enum DiskError {
         op: &'static str,
         path: PathBuf,
     },
+    /// The file has the largest size that its file system allows: write to another file.
+    #[error("{} cannot grow: its file system allows no larger file", path.display())]
+    TooLarge { path: PathBuf },
     /// An earlier flush failed, so the device's contents are unknown: write elsewhere, repair, replace the disk.
     #[error("{} refuses {op} since a flush failed", path.display())]
     Poisoned {
@@ -125,6 +128,7 @@ impl DiskError {
             Some(libc::ENOENT) => DiskError::NotFound { path },
             Some(libc::EEXIST) => DiskError::AlreadyExists { path },
             Some(libc::ENOSPC | libc::EDQUOT) => DiskError::Full { op, path },
+            Some(libc::EFBIG) => DiskError::TooLarge { path },
             _ => DiskError::Io { op, path, source },
         }
     }

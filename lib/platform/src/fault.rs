@@ -14,6 +14,8 @@ pub enum DiskFault {
     Full,
     /// Files can grow by so many bytes more from now on, and by what is removed.
     RoomFor(u64),
+    /// No write reaches beyond this many bytes of a file from now on.
+    FileSizeMax(u64),
     /// Every operation takes this many times as long from now on.
     SlowBy(u32),
     /// Flips one bit of what the device holds, once. `bit` is 0..8. Nothing if the file or the offset is absent.

@@ -51,6 +51,12 @@ mistakes! {
     /// Recovery cuts a shard at a rotten record, though a later record vouches for it, as if nothing
     /// behind it had been acknowledged.
     ShardCutAtRot = "shard-cut-at-rot",
+    /// A store's journal does not name the slots that may be taken next, so a start does not read them.
+    SlotsNotNamed = "slots-not-named",
+    /// A store reuses the slots of a deleted shard, although its journal does not have the deletion.
+    DeletionNotJournaled = "deletion-not-journaled",
+    /// A store's flush covers only its first data file.
+    FirstFileFlushed = "first-file-flushed",
     /// A disk that was full once is taken for full for ever.
     FullForEver = "full-for-ever",
     /// A seal takes a length for whole that a shard read from its disk, though others remember more.

@@ -304,6 +304,9 @@ impl SimFile {
 
     fn check_write_at(&self, end: u64) -> Result<(), DiskError> {
         self.disk.check_write("writing", &self.path)?;
+        if self.disk.device.faults.borrow().file_size_max.is_some_and(|max| end > max) {
+            return Err(DiskError::TooLarge { path: self.path.clone() });
+        }
         if !self.disk.device.has_room(self.state.borrow().growth_to(end)) {
             return Err(DiskError::Full { op: "writing", path: self.path.clone() });
         }

@@ -38,6 +38,7 @@ pub(crate) struct Faults {
     pub(crate) full: bool,
     /// Bytes that files may occupy, if less than the capacity.
     pub(crate) room: Option<u64>,
+    pub(crate) file_size_max: Option<u64>,
     pub(crate) slow_by: u32,
     pub(crate) lose_next_write: bool,
 }
@@ -160,6 +161,7 @@ impl Device {
             DiskFault::WriteFails => faults.write_fails = true,
             DiskFault::Full => faults.full = true,
             DiskFault::RoomFor(bytes) => faults.room = Some(self.used().saturating_add(bytes)),
+            DiskFault::FileSizeMax(bytes) => faults.file_size_max = Some(bytes),
             DiskFault::SlowBy(factor) => faults.slow_by = factor,
             DiskFault::LoseNextWrite => faults.lose_next_write = true,
             DiskFault::Healthy => *faults = Faults::default(),
