@@ -21,6 +21,7 @@ pub mod s3_requests;
 
 pub mod secrets;
 
+pub mod stores;
 pub mod volumes;
 
 pub mod words;
@@ -36,6 +37,8 @@ pub fn all() -> Vec<FuzzTarget> {
         target("frame", "headers of frames and their checks", records::frame),
         target("identity", "identity files", records::identity),
         target("checkpoint", "checkpoint files", records::checkpoint),
+        target("store-journal", "journal records, base pages and marks of stores", stores::frames),
+        target("store-lists", "packed lists of records and slots", stores::lists),
         target("keys", "keys of the metadata: order and suffixes", records::keys),
         target("messages", "every protobuf message stored or sent", messages::messages),
         target("erasure", "random shapes, lengths, kernels and losses", coding::erasure),

@@ -13,6 +13,10 @@ pub struct Heartbeat {
     pub sessions: Vec<u64>,
     #[prost(message, repeated, tag = "2")]
     pub disks: Vec<DiskReport>,
+    /// Disks whose stores are still being opened, and make progress. They serve nothing yet, but must not be declared
+    /// lost. They are not in `disks`, where an older leader would take them for working ones.
+    #[prost(uint64, repeated, tag = "3")]
+    pub starting_disks: Vec<u64>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Message)]

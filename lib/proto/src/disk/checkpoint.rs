@@ -1,4 +1,4 @@
-//! The checkpoint of a chunkserver's store: what recovery starts from instead of reading it all.
+//! The checkpoint of a store below feature level 14: what recovery starts from instead of reading it all.
 //!
 //! File = `BXC1`, version u32 (1), CRC-64/NVME of the rest, then the protobuf [`Checkpoint`].
 

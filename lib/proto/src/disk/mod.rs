@@ -4,5 +4,8 @@ pub mod checkpoint;
 pub mod identity;
 pub mod journal;
 pub mod log_record;
+pub mod packed;
 pub mod record;
+pub mod store_files;
+pub mod store_journal;
 pub mod vote_state;
