@@ -8,7 +8,8 @@ use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use platform::Platform;
-use platform::disk::DiskError;
+use platform::clock::Instant;
+use platform::disk::{Disk, DiskError};
 use platform::reactor::remote::Remote;
 use platform::shared::Shared;
 use proto::chunk::{ShardList, ShardName};
@@ -17,6 +18,7 @@ use rpc::call::{Call, Handler, Reply};
 use rpc::request::within;
 use types::ids::{ChunkId, Epoch, PlacementId, ShardIndex, StoreId};
 
+use crate::store::config::StoreConfig;
 use crate::store::shard::ShardKey;
 use crate::store::status::StoreStatus;
 use crate::store::{Store, StoreError};
@@ -25,26 +27,100 @@ use crate::store::{Store, StoreError};
 const LIST_MAX: usize = 1000;
 /// A reactor that hangs delays the status of the stores on other reactors by this much.
 const STATUS_TIMEOUT: Duration = Duration::from_millis(250);
+/// A store that has read nothing for this long while it is opened is no longer reported as starting.
+const PROGRESS_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The stores of a process; a failed one does not stop the others. All reactors share the table.
 #[derive(Clone, Default)]
-pub struct ChunkService(Shared<BTreeMap<StoreId, ServedStore>>);
+pub struct ChunkService(Shared<StoreTable>);
+
+#[derive(Default)]
+struct StoreTable {
+    served: BTreeMap<StoreId, ServedStore>,
+    starting: BTreeMap<StoreId, StartingStore>,
+}
 
 struct ServedStore {
     store: Remote<Store>,
     status: StoreStatus,
 }
 
+/// A store that is being opened.
+struct StartingStore {
+    last_progress: Instant,
+    /// The directory's feature level, if it was raised meanwhile.
+    raised_level: Option<u64>,
+}
+
 impl ChunkService {
     /// Starts serving a store, which stays on the reactor that opened it.
     pub fn add(&self, store: Store) {
-        let served = ServedStore { status: store.status(), store: Remote::new(&store.platform().clone(), store) };
-        self.0.lock().insert(served.status.id, served);
+        let (id, remote) = (store.id(), Remote::new(store.platform(), store.clone()));
+        let served = ServedStore { status: store.status(), store: remote };
+        let mut table = self.0.lock();
+        table.served.insert(id, served);
+        if let Some(level) = table.starting.remove(&id).and_then(|starting| starting.raised_level) {
+            store.raise_level(level);
+        }
+    }
+
+    /// From now on a store counts as starting, until [`ChunkService::open`] ends. Requests are answered with
+    /// "unavailable" meanwhile, never with "no such shard": a seal would take that for an empty one.
+    pub fn expect(&self, id: StoreId, now: Instant) {
+        self.0.lock().starting.insert(id, StartingStore { last_progress: now, raised_level: None });
+    }
+
+    /// Opens an expected store on the reactor of `platform`, and serves it.
+    ///
+    /// # Errors
+    /// Those of [`Store::open`]; `Failed` if the store was retired meanwhile.
+    #[boxed(?Send)]
+    pub async fn open(
+        &self,
+        platform: &Platform,
+        disk: Disk,
+        id: StoreId,
+        config: StoreConfig,
+    ) -> Result<Store, StoreError> {
+        let progress = || {
+            if let Some(starting) = self.0.lock().starting.get_mut(&id) {
+                starting.last_progress = platform.clock().now();
+            }
+        };
+        let opened = Store::open_with_progress(platform.clone(), disk, id, config, &progress).await;
+        let store = opened.inspect_err(|_| self.retire(id))?;
+        if !self.0.lock().starting.contains_key(&id) {
+            return Err(StoreError::Failed);
+        }
+        self.add(store.clone());
+        Ok(store)
+    }
+
+    /// The stores that are being opened and make progress.
+    pub fn starting(&self, now: Instant) -> Vec<StoreId> {
+        let table = self.0.lock();
+        let advances = |store: &StartingStore| now.saturating_since(store.last_progress) < PROGRESS_TIMEOUT;
+        table.starting.iter().filter(|(_, store)| advances(store)).map(|(id, _)| *id).collect()
+    }
+
+    /// See [`Store::raise_level`].
+    pub fn raise_level(&self, id: StoreId, level: u64) {
+        let mut table = self.0.lock();
+        if let Some(starting) = table.starting.get_mut(&id) {
+            starting.raised_level = Some(level);
+        }
+        if let Some(served) = table.served.get(&id) {
+            served.store.send(move |store| store.raise_level(level));
+        }
     }
 
     /// Stops serving a store, and stops its writes and workers.
     pub fn retire(&self, id: StoreId) {
-        let served = self.0.lock().remove(&id);
+        let served = {
+            let mut table = self.0.lock();
+            table.starting.remove(&id);
+            table.served.remove(&id)
+        };
         served.inspect(|served| served.store.send(|store| store.retire()));
     }
 
@@ -62,7 +138,7 @@ impl ChunkService {
 
     /// What the stores answered last.
     pub fn last_statuses(&self) -> Vec<StoreStatus> {
-        self.0.lock().values().map(|served| served.status.clone()).collect()
+        self.0.lock().served.values().map(|served| served.status.clone()).collect()
     }
 
     /// Writes the checkpoints of all stores, so that the next start has little to read.
@@ -83,10 +159,11 @@ impl ChunkService {
             if !is_for_store(&call.body) {
                 return other(call);
             }
-            let (platform, store) = (platform.clone(), this.0.lock().get(&call.store).map(|one| one.store.clone()));
+            let (platform, store) = (platform.clone(), this.find(call.store));
             Box::pin(async move {
-                let Some(store) = store else {
-                    return Reply::failed(class::REFETCH, code::WRONG_TARGET, format!("{} is not here", call.store));
+                let store = match store {
+                    Ok(store) => store,
+                    Err(failure) => return Reply::of(Answer::Failed(failure)),
                 };
                 let reply = store.call(&platform, |store| within(call.request, Box::pin(serve(store, call)))).await;
                 reply.unwrap_or_else(|ended| Reply::failed(class::ELSEWHERE, code::DISK, ended.to_string()))
@@ -94,12 +171,23 @@ impl ChunkService {
         })
     }
 
+    fn find(&self, id: StoreId) -> Result<Remote<Store>, Failure> {
+        let table = self.0.lock();
+        match table.served.get(&id) {
+            Some(served) => Ok(served.store.clone()),
+            None if table.starting.contains_key(&id) => {
+                Err(Failure::new(class::ELSEWHERE, code::DISK, format!("{id} is unavailable while it starts")))
+            }
+            None => Err(Failure::new(class::REFETCH, code::WRONG_TARGET, format!("{id} is not here"))),
+        }
+    }
+
     fn stores(&self) -> Vec<Remote<Store>> {
-        self.0.lock().values().map(|served| served.store.clone()).collect()
+        self.0.lock().served.values().map(|served| served.store.clone()).collect()
     }
 
     fn note(&self, status: StoreStatus) {
-        if let Some(served) = self.0.lock().get_mut(&status.id) {
+        if let Some(served) = self.0.lock().served.get_mut(&status.id) {
             served.status = status;
         }
     }
@@ -203,9 +291,13 @@ fn failure(error: &StoreError) -> Failure {
         StoreError::Beyond { len } => (class::ELSEWHERE, code::BEYOND, *len),
         StoreError::Rot { offset } => (class::ELSEWHERE, code::ROT, *offset),
         StoreError::Full => (class::ELSEWHERE, code::FULL, 0),
-        // Another user of the same file system took the space first.
-        StoreError::Disk(cause) if matches!(**cause, DiskError::Full { .. }) => (class::ELSEWHERE, code::FULL, 0),
-        StoreError::Broken | StoreError::Failed | StoreError::Disk(_) => (class::ELSEWHERE, code::DISK, 0),
+        // Another user of the same file system took the space first, or a data file cannot grow.
+        StoreError::Disk(cause) if matches!(**cause, DiskError::Full { .. } | DiskError::TooLarge { .. }) => {
+            (class::ELSEWHERE, code::FULL, 0)
+        }
+        StoreError::Broken | StoreError::Failed | StoreError::FileMissing { .. } | StoreError::Disk(_) => {
+            (class::ELSEWHERE, code::DISK, 0)
+        }
         StoreError::BadRequest(_) => (class::GIVE_UP, code::BAD_REQUEST, 0),
     };
     let mut failure = Failure::new(class, code, error.to_string());

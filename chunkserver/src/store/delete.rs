@@ -1,7 +1,7 @@
 //! Deletion: a shard stops serving at once, and is gone when its tombstone is durable.
 //!
 //! ```text
-//! delete -> pending (refuses everything) -> writes in flight complete -> tombstone -> flush -> answer
+//! delete -> pending (refuses everything) -> writes in flight complete -> tombstone -> flush -> journal -> answer
 //! ```
 //!
 //! A repeated request, even after a failure, succeeds only once the tombstone is durable, because the metaserver
@@ -11,6 +11,7 @@ use std::rc::Rc;
 
 use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
+use platform::disk::DiskError;
 use platform::injected::InjectedBug;
 use proto::disk::record::{RecordHeader, RecordKind};
 use types::ids::{PlacementId, RequestId};
@@ -69,7 +70,8 @@ impl Store {
             for placement in placements {
                 state.deleted.insert(*placement);
                 state.damaged.remove(placement);
-                if let Some(shard) = state.shards.remove(placement) {
+                state.lists.remove(*placement);
+                if let Some(shard) = state.shards.delete(*placement) {
                     state.deleting.insert(*placement, PendingDeletion { shard, taken: false });
                 }
             }
@@ -79,7 +81,7 @@ impl Store {
             let changed = self.0.changed.notified();
             let step = self.0.state.borrow_mut().next_step(placements);
             match step {
-                DeletionStep::Gone => return Ok(()),
+                DeletionStep::Gone => return self.journal_deletions().await,
                 DeletionStep::Wait => changed.await,
                 DeletionStep::WriteTombstones(mine) => {
                     let tombstoned = self.write_tombstones(&mine).await;
@@ -96,9 +98,11 @@ impl Store {
             return Vec::new();
         }
         let state = self.0.state.borrow();
-        let chunks: Vec<_> =
-            placements.iter().filter_map(|placement| state.shards.get(placement)).map(|shard| shard.chunk).collect();
-        let others = state.shards.iter().filter(|(_, shard)| chunks.contains(&shard.chunk)).map(|(id, _)| *id);
+        let keys = placements.iter().filter_map(|placement| state.shards.view(*placement)).map(|shard| shard.key);
+        let others = keys.flat_map(|key| {
+            let of_chunk = state.shards.of_chunks_from(key.chunk).take_while(move |other| other.key.chunk == key.chunk);
+            of_chunk.map(|other| other.key.placement)
+        });
         placements.iter().copied().chain(others).collect()
     }
 
@@ -110,10 +114,14 @@ impl Store {
         };
         for (position, header) in &tombstones {
             let block = encode(self.0.id, header, Bytes::new());
-            self.0.file.write_at(*position, block).await.map_err(Rc::new)?;
+            match self.0.data.write_at(*position, block).await {
+                // The file cannot have that block, so no record of the shard is there either.
+                Ok(()) | Err(DiskError::TooLarge { .. }) => {}
+                Err(error) => return Err(Rc::new(error).into()),
+            }
         }
         if !tombstones.is_empty() {
-            self.0.flusher.flush(&self.0.file).await.inspect_err(|error| self.0.fail(error))?;
+            self.0.flusher.flush(&self.0.data).await.inspect_err(|error| self.0.fail(error))?;
         }
         Ok(())
     }
@@ -135,7 +143,7 @@ impl Store {
             slot_index: 0,
             request: RequestId(0),
         };
-        Some((self.0.slot_start(*slot), header))
+        Some((self.0.data.slot_start(*slot), header))
     }
 
     fn finish_deletion(&self, placements: &[PlacementId], done: bool) {
@@ -154,7 +162,7 @@ impl Store {
                 let (last, position) = shard.durable_tail;
                 for (index, (slot, _)) in (0u32..).zip(&shard.slots) {
                     // A mostly written slot counts as written: the rest costs only one or two slow flushes.
-                    let enough = self.0.slot_start(*slot) + self.0.config.slot_size / 4 * 3;
+                    let enough = self.0.data.slot_start(*slot) + self.0.config.slot_size / 4 * 3;
                     if index < last || index == last && position >= enough {
                         state.slots.written(*slot);
                     }

@@ -11,7 +11,7 @@ const KNOWN_MAX: usize = 32_768;
 
 /// The placements that were deleted from a store.
 #[derive(Default)]
-pub(super) struct Deleted {
+pub struct Deleted {
     known: BTreeSet<PlacementId>,
     /// The highest id evicted from `known`. Ids only rise, so a placement this old was either deleted or has waited
     /// very long for its first byte; in that case its writer continues in another chunk.
@@ -36,6 +36,16 @@ impl Deleted {
         {
             self.forgotten = self.forgotten.max(lowest);
         }
+    }
+
+    /// Restores [`Deleted::forgotten`].
+    pub(super) fn forget_up_to(&mut self, placement: PlacementId) {
+        self.forgotten = self.forgotten.max(placement);
+    }
+
+    /// The remembered ids.
+    pub(super) fn iter(&self) -> impl Iterator<Item = PlacementId> {
+        self.known.iter().copied()
     }
 
     /// Whether the placement was certainly deleted.

@@ -3,8 +3,10 @@
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
-use platform::disk::{DiskError, File};
+use platform::disk::DiskError;
 use tokio::sync::oneshot;
+
+use super::data_files::DataFiles;
 
 type Outcome = Result<(), Rc<DiskError>>;
 
@@ -35,7 +37,7 @@ impl Flusher {
     ///
     /// # Errors
     /// The flush failed: nothing written since the last one may be relied on.
-    pub async fn flush(&self, file: &File) -> Outcome {
+    pub async fn flush(&self, data: &DataFiles) -> Outcome {
         let mut again = false;
         loop {
             if self.running.get() {
@@ -57,7 +59,7 @@ impl Flusher {
                 platform::tasks::yield_now().await;
             }
             let group = std::mem::take(&mut *self.waiting.borrow_mut());
-            let outcome = file.flush().await.map_err(Rc::new);
+            let outcome = data.flush().await.map_err(Rc::new);
             for waiter in group {
                 // A caller that gave up is no error.
                 let _ = waiter.send(outcome.clone());

@@ -1,9 +1,10 @@
 //! What a store reports to the metaserver: its shards, damaged shards, and the progress of the scrub.
 
-use proto::chunk::{HeldShard, Inventory, InventoryPage, ScrubState, ShardName};
+use proto::chunk::{HeldShard, Inventory, InventoryPage, ScrubState};
+use types::ids::ChunkId;
 
 use super::Store;
-use super::shard::Shard;
+use super::shards::ShardView;
 
 /// Shards of one page.
 const PAGE_MAX: usize = 4000;
@@ -17,17 +18,17 @@ impl Store {
 
     fn inventory_page(&self, ask: Inventory, max: usize) -> InventoryPage {
         let state = self.0.state.borrow();
-        let wanted = |shard: &&Shard| shard.chunk.0 > ask.after && shard.chunk.0 <= ask.upto;
-        let mut shards: Vec<HeldShard> = state.shards.values().filter(wanted).map(held).collect();
-        shards.sort_unstable_by_key(|shard| (shard.name.chunk, shard.name.placement));
+        let from_after = state.shards.of_chunks_from(ChunkId(ask.after.saturating_add(1)));
+        let wanted = from_after.take_while(|shard| shard.key.chunk.0 > ask.after && shard.key.chunk.0 <= ask.upto);
+        let mut shards: Vec<HeldShard> = wanted.take(max + 1).map(held).collect();
         let mut upto = ask.upto;
         if shards.len() > max {
             // Leave out the last chunk, whose shards may not all fit on the page.
             upto = shards[max].name.chunk - 1;
             shards.retain(|shard| shard.name.chunk <= upto);
         }
-        let damaged = state.damaged.iter().filter_map(|placement| state.shards.get(placement));
-        let damaged = damaged.take(DAMAGED_MAX).map(|shard| held(shard).name).collect();
+        let damaged = state.damaged.iter().filter_map(|placement| state.shards.view(*placement));
+        let damaged = damaged.take(DAMAGED_MAX).map(|shard| shard.key.name()).collect();
         InventoryPage { shards, upto, damaged, scrub: self.0.scrub.get() }
     }
 
@@ -41,9 +42,8 @@ impl Store {
     }
 }
 
-fn held(shard: &Shard) -> HeldShard {
-    let name = ShardName { placement: shard.placement.0, chunk: shard.chunk.0, index: u32::from(shard.index.0) };
-    HeldShard { name, len: shard.durable_len() }
+fn held(shard: ShardView) -> HeldShard {
+    HeldShard { name: shard.key.name(), len: shard.state.len }
 }
 
 #[cfg(test)]

@@ -3,23 +3,20 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use async_recursion::async_recursion as boxed;
 use platform::disk::{DiskError, Space};
 use platform::injected::InjectedBug;
 use platform::worker::{Next, Worker};
-use proto::chunk::ShardName;
-use proto::disk::checkpoint::{Checkpoint, ShardEntry, SlotEntry};
 
+use super::checkpoint::rewrite::BaseRewriter;
 use super::prewrite::SlotPrewriter;
-use super::shard::Shard;
 use super::{Store, StoreError};
 
-/// The file that recovery starts from.
-pub(super) const CHECKPOINT: &str = "checkpoint";
+/// A record of the journal is cheap, so it is written this many times as often as a single checkpoint file.
+const JOURNAL_FACTOR: u64 = 10;
 /// Below this many available bytes, a checkpoint is taken at once to make freed slots reusable.
 const SPACE_LOW: u64 = 256 << 20;
 /// Bytes that the growing reserve leaves on the file system.
-pub(super) const LEFT_TO_OTHERS: u64 = 16 << 20;
+const LEFT_TO_OTHERS: u64 = 16 << 20;
 const PERIOD: Duration = Duration::from_millis(250);
 /// Rounds for which slots must stay free before they are punched. A workload that alternates writing and deleting thus
 /// keeps its slots, which are fast to overwrite.
@@ -53,9 +50,7 @@ impl Worker for Maintenance {
             return Next::Done;
         }
         if self.rounds.is_multiple_of(4) {
-            if let Err(error) = store.0.disk.fill_reserve(store.0.config.own_reserve(), LEFT_TO_OTHERS).await {
-                tracing::debug!(store = %store.0.id, %error, "the reserve does not grow");
-            }
+            store.fill_reserve().await;
             store.refresh_space();
         }
         self.rounds += 1;
@@ -65,7 +60,8 @@ impl Worker for Maintenance {
         };
         // Freed slots need a checkpoint soon, or at once if space is low. New records alone can wait.
         let wanted = store.space().available < SPACE_LOW || self.rounds.is_multiple_of(8);
-        let due = fresh >= store.0.config.checkpoint_records || (pending_free > 0 && wanted);
+        let factor = if store.0.checkpoints.journal().is_some() { JOURNAL_FACTOR } else { 1 };
+        let due = fresh * factor >= store.0.config.checkpoint_records || (pending_free > 0 && wanted);
         if due && let Err(error) = store.checkpoint().await {
             store.note_failure(&error, "checkpoint failed");
         }
@@ -90,6 +86,7 @@ impl Store {
     pub fn start_maintenance(&self) {
         self.0.platform.spawn_worker(Maintenance { store: self.clone(), rounds: 0, free_min: u64::MAX, to_punch: 0 });
         self.0.platform.spawn_worker(SlotPrewriter::new(self.clone()));
+        self.0.platform.spawn_worker(BaseRewriter(self.clone()));
     }
 
     /// How many free slots are not punched. Fewer if the metadata and the reserve need space on the same file system.
@@ -101,13 +98,20 @@ impl Store {
         kept.saturating_sub(lacking.div_ceil(self.0.config.slot_size))
     }
 
-    fn refresh_space(&self) {
+    pub(super) async fn fill_reserve(&self) {
+        if let Err(error) = self.0.disk.fill_reserve(self.0.config.own_reserve(), LEFT_TO_OTHERS).await {
+            tracing::debug!(store = %self.0.id, %error, "the reserve does not grow");
+        }
+    }
+
+    pub(super) fn refresh_space(&self) {
         let Ok(space) = self.0.disk.space() else { return };
+        let next_base_bytes = self.next_base_bytes();
         let mut state = self.0.state.borrow_mut();
-        let was_full = state.space.available <= self.0.config.reserve_bytes;
+        let was_full = state.space.total > 0 && state.space.available <= self.0.config.reserve_bytes;
         if !(was_full && self.0.platform.injected(InjectedBug::FullForEver)) {
-            let available =
-                (space.available + self.0.disk.reserve()).saturating_sub(state.slots.promised(self.0.config.slot_size));
+            let promised = state.slots.promised(self.0.config.slot_size) + next_base_bytes;
+            let available = (space.available + self.0.disk.reserve()).saturating_sub(promised);
             state.space = Space { available, ..space };
             state.slots_at_refresh = state.slots.count();
         }
@@ -124,79 +128,21 @@ impl Store {
         }
     }
 
-    /// Writes a checkpoint. A crash in the middle leaves the old one.
-    ///
-    /// # Errors
-    /// The disk failed; the old checkpoint stays valid.
-    #[boxed(?Send)]
-    pub async fn checkpoint(&self) -> Result<(), StoreError> {
-        if self.0.checkpointing.replace(true) {
-            return Ok(());
-        }
-        let (checkpoint, pending_free, fresh) = {
-            let mut state = self.0.state.borrow_mut();
-            let checkpoint = Checkpoint {
-                next_slot_sequence: state.slots.next_sequence(),
-                scrubbed: self.0.scrubbed.get().0.0,
-                scrub_began_ms: self.0.scrubbed.get().1,
-                orphans_ms: self.0.orphans_ms,
-                deleted: state.deleted.steps(),
-                forgotten: state.deleted.forgotten(),
-                // A shard that lost its first record is empty, but must still be remembered as cut.
-                shards: state.shards.values().filter(|shard| !shard.slots.is_empty() || shard.cut).map(entry).collect(),
-            };
-            let fresh = std::mem::take(&mut state.fresh_records);
-            (checkpoint, state.slots.pending_free(), fresh)
-        };
-        let written = self.0.disk.write_file(CHECKPOINT, &checkpoint.encode_file()).await;
-        self.0.checkpointing.set(false);
-        let mut state = self.0.state.borrow_mut();
-        match written {
-            Ok(()) => {
-                state.slots.checkpointed(pending_free);
-                Ok(())
-            }
-            Err(error) => {
-                state.fresh_records += fresh;
-                Err(StoreError::Disk(Rc::new(error)))
-            }
-        }
-    }
-
     /// Gives the space of some free slots back to the file system.
     async fn punch(&self, most: usize) -> Result<(), StoreError> {
         let slots = self.0.state.borrow_mut().slots.take_last(most);
         let mut outcome = Ok(());
         for slot in slots {
-            let (from, end) = (self.0.slot_start(slot), (slot + 1) * self.0.config.slot_size);
-            match self.0.file.punch(from, end - from).await {
+            let (from, end) = (self.0.data.slot_start(slot), (slot + 1) * self.0.config.slot_size);
+            match self.0.data.punch(from, end - from).await {
                 Ok(()) => self.0.state.borrow_mut().slots.add_punched(slot),
                 Err(error) => {
-                    self.0.state.borrow_mut().slots.untake([slot]);
+                    self.0.state.borrow_mut().slots.add_written(slot);
                     outcome = Err(StoreError::Disk(Rc::new(error)));
                 }
             }
         }
         outcome
-    }
-}
-
-fn entry(shard: &Shard) -> ShardEntry {
-    ShardEntry {
-        name: ShardName { placement: shard.placement.0, chunk: shard.chunk.0, index: u32::from(shard.index.0) },
-        epoch: shard.epoch.0,
-        len: shard.durable_len(),
-        sealed: shard.sealed,
-        cut: shard.cut,
-        slots: shard.slots.iter().map(|(slot, sequence)| SlotEntry { slot: *slot, sequence: *sequence }).collect(),
-        records: shard
-            .records
-            .iter()
-            .flat_map(|record| [record.offset, record.position, u64::from(record.len)])
-            .collect(),
-        tail: shard.durable_tail.1,
-        tail_slot: shard.durable_tail.0,
-        broken: shard.broken,
     }
 }
 

@@ -1,24 +1,28 @@
-//! A store: the shards of one disk, in one data file of recycled slots.
+//! A store: the shards of one disk, in data files of recycled slots.
 //!
-//! Files in the directory: `data` (slots), `checkpoint` (see `proto::disk::checkpoint`). Slot `n` begins at byte `n *
-//! slot_size`; the file's first 4 KiB are never used. A crash at any moment leaves records that were flushed, and
-//! perhaps torn ones after them, which recovery cuts.
+//! Its files are the `data_files` and those of its `checkpoint`. A crash at any moment leaves records that were flushed,
+//! and perhaps torn ones after them, which `recovery` cuts.
 
+mod allocate;
+mod checkpoint;
 pub mod config;
+mod data_files;
 mod delete;
 mod deleted;
+pub mod fabricate;
 mod flush;
 mod inventory;
 mod maintain;
 mod prewrite;
 mod read;
+mod record_lists;
 mod recovery;
 mod scrub;
 pub mod shard;
+mod shards;
 mod slots;
 pub mod status;
 mod tables;
-mod tail;
 mod write;
 
 use std::cell::{Cell, RefCell};
@@ -28,18 +32,21 @@ use std::time::Duration;
 
 use platform::Platform;
 use platform::clock::Instant;
-use platform::disk::{Disk, DiskError, File, Space};
+use platform::disk::{Disk, DiskError, Space};
 use platform::meter::Meter;
 use proto::chunk::ScrubState;
-use proto::disk::record::BLOCK;
 use thiserror::Error;
 use tokio::sync::Notify;
 use types::ids::{Epoch, PlacementId, StoreId};
 
+use self::checkpoint::state::Checkpoints;
 use self::config::StoreConfig;
+use self::data_files::DataFiles;
 use self::deleted::Deleted;
 use self::flush::Flusher;
-use self::shard::{PendingDeletion, Shard};
+use self::shard::PendingDeletion;
+use self::shards::Shards;
+use self::shards::list_cache::ListCache;
 use self::slots::Slots;
 use self::tables::TableCache;
 
@@ -85,6 +92,9 @@ pub enum StoreError {
     /// The disk has failed before and takes nothing any more: go elsewhere.
     #[error("the disk has failed")]
     Failed,
+    /// The store does not open without one of its data files.
+    #[error("data file `{name}` is missing; restore it, or empty the directory so that it joins as a new store")]
+    FileMissing { name: String },
     #[error("bad request: {0}")]
     BadRequest(&'static str),
     #[error("disk: {0}")]
@@ -118,7 +128,8 @@ impl Purpose {
 }
 
 struct ShardTable {
-    shards: BTreeMap<PlacementId, Shard>,
+    shards: Shards,
+    lists: ListCache,
     slots: Slots,
     /// Records written since the last checkpoint.
     fresh_records: u64,
@@ -128,8 +139,8 @@ struct ShardTable {
     deleted: Deleted,
     /// Shards for which a read failed or found corruption, until they are deleted.
     damaged: BTreeSet<PlacementId>,
-    /// Bytes by which the data file could still grow, refreshed periodically. Includes the directory's reserve;
-    /// excludes what already allocated slots will still consume.
+    /// Bytes by which the data files could still grow, refreshed periodically. Includes the directory's reserve;
+    /// excludes what already allocated slots and the next base will still consume.
     space: Space,
     /// The slot count when `space` was refreshed. Slots added since are not subtracted from it yet.
     slots_at_refresh: u64,
@@ -142,7 +153,7 @@ const ORPHANS_MATTER_MS: u64 = 24 * 3600 * 1000;
 pub(crate) struct OpenStore {
     platform: Platform,
     disk: Disk,
-    file: File,
+    data: DataFiles,
     id: StoreId,
     config: StoreConfig,
     state: RefCell<ShardTable>,
@@ -160,7 +171,7 @@ pub(crate) struct OpenStore {
     /// When the last client request arrived, as opposed to one of background work.
     last_foreground_request: Cell<Option<Instant>>,
     tables: TableCache,
-    checkpointing: Cell<bool>,
+    checkpoints: Checkpoints,
     scrub: Cell<ScrubState>,
     /// The last scrubbed shard, and when its round began (Unix ms; 0 = never). Saved in checkpoints.
     scrubbed: Cell<(PlacementId, u64)>,
@@ -221,35 +232,17 @@ impl Store {
     }
 
     pub fn shard_count(&self) -> usize {
-        self.0.state.borrow().shards.len()
+        self.0.state.borrow().shards.count()
     }
 
     /// All shards above `after`, at most `max`, in order.
     pub fn list(&self, after: PlacementId, max: usize) -> Vec<proto::chunk::ShardName> {
-        use std::ops::Bound::{Excluded, Unbounded};
-        let state = self.0.state.borrow();
-        let range = state.shards.range((Excluded(after), Unbounded));
-        range
-            .take(max)
-            .map(|(_, shard)| proto::chunk::ShardName {
-                placement: shard.placement.0,
-                chunk: shard.chunk.0,
-                index: u32::from(shard.index.0),
-            })
-            .collect()
+        self.0.state.borrow().shards.after(after).take(max).map(|shard| shard.key.name()).collect()
     }
 
-    /// File position and payload length of each durable data record of a shard, in order of offset. For fault injection
-    /// and checkers.
-    pub fn records(&self, placement: PlacementId) -> Vec<(u64, u32)> {
-        let state = self.0.state.borrow();
-        let shard = state.shards.get(&placement);
-        shard.map_or_else(Vec::new, |shard| shard.records.iter().map(|one| (one.position, one.len)).collect())
-    }
-
-    /// The state of a shard, if it is stored here. For fault injection and checkers.
+    /// The state of a shard, if it is stored here.
     pub fn shard(&self, placement: PlacementId) -> Option<proto::chunk::ShardState> {
-        self.0.state.borrow().shards.get(&placement).map(shard::state_of)
+        self.0.state.borrow().shards.view(placement).map(|shard| shard.state)
     }
 
     /// Bytes of slots that could be taken without growing the file.
@@ -264,6 +257,7 @@ impl Store {
         let cap = self.0.config.capacity_bytes;
         let grown = state.slots.count().saturating_sub(state.slots_at_refresh) * self.0.config.slot_size;
         let growth = state.space.available.saturating_sub(self.0.config.reserve_bytes + grown);
+        let growth = growth.min(state.slots.growth_max().saturating_mul(self.0.config.slot_size));
         let growth = if cap == 0 {
             growth
         } else {
@@ -274,10 +268,6 @@ impl Store {
 }
 
 impl OpenStore {
-    fn slot_start(&self, slot: u64) -> u64 {
-        (slot * self.config.slot_size).max(BLOCK as u64)
-    }
-
     /// How many slots the file may have now for `purpose`.
     fn slots_max(&self, state: &ShardTable, purpose: Purpose) -> u64 {
         let kept = self.config.kept_bytes(state.space.total);
@@ -303,6 +293,15 @@ impl OpenStore {
         state.slots.count() + more
     }
 
+    /// If the write at `position` failed for the size of its file, the store is full from there on, and says so.
+    fn note_size_limit(&self, position: u64, error: &DiskError) {
+        let (slots, slot) = (&mut self.state.borrow_mut().slots, position / self.config.slot_size);
+        if matches!(error, DiskError::TooLarge { .. }) && !slots.is_unwritable(slot) {
+            tracing::warn!(store = %self.id, %error, "a data file is full");
+            slots.set_unwritable(self.data.unwritable_from(slot));
+        }
+    }
+
     /// Whether a shard that is not known may have been here.
     fn may_have_forgotten(&self) -> bool {
         // Clocks may have been set back.
@@ -316,7 +315,5 @@ impl OpenStore {
     }
 }
 
-#[cfg(test)]
-mod flips;
 #[cfg(test)]
 mod tests;

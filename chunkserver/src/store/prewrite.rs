@@ -66,9 +66,9 @@ impl Store {
             if let Some(slot) = state.slots.take_partial() {
                 // Skip the first block, which may hold an old record header. If a power cut tore it, recovery would
                 // take it for a damaged record of an unknown shard.
-                (slot, self.0.slot_start(slot) + BLOCK as u64)
+                (slot, self.0.data.slot_start(slot) + BLOCK as u64)
             } else if let Some(slot) = state.slots.grow(max) {
-                (slot, self.0.slot_start(slot))
+                (slot, self.0.data.slot_start(slot))
             } else {
                 return Ok(());
             }
@@ -76,7 +76,7 @@ impl Store {
         let written = self.write_zeros(from, (slot + 1) * self.0.config.slot_size, last_sequence).await;
         let mut state = self.0.state.borrow_mut();
         match written {
-            Ok(()) => state.slots.add_prewritten(slot),
+            Ok(()) => state.slots.add_written(slot),
             Err(_) => state.slots.add_partial(slot),
         }
         written
@@ -86,7 +86,8 @@ impl Store {
         let (zeros, mut at) = (Buffer::zeros(STEP), from);
         while at < end {
             let len = zeros.len().min((end - at) as usize);
-            self.0.file.write_at(at, vec![zeros.slice(..len)]).await.map_err(Rc::new)?;
+            let written = self.0.data.write_at(at, vec![zeros.slice(..len)]).await;
+            written.inspect_err(|error| self.0.note_size_limit(at, error)).map_err(Rc::new)?;
             at += len as u64;
             self.0.platform.clock().sleep(self.pause_between_steps(last_sequence)).await;
         }

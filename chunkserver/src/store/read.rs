@@ -7,9 +7,10 @@ use bytes::Bytes;
 use futures_util::stream::{self, StreamExt};
 use platform::buffer::Buffer;
 use platform::injected::InjectedBug;
+use proto::disk::packed::RecordRef;
 use proto::disk::record::{BLOCK, RecordHeader, RecordKind, is_inline, payload_start, verify_blocks};
 
-use super::shard::{RecordRef, ShardKey};
+use super::shard::ShardKey;
 use super::{Store, StoreError};
 
 /// The most bytes of one read.
@@ -55,7 +56,7 @@ impl Store {
     /// `NoShard` if the shard was deleted during the read: its slots may hold another shard's bytes.
     fn note_damage(&self, target: ShardKey, offset: u64) -> Result<(), StoreError> {
         let mut state = self.0.state.borrow_mut();
-        if !state.shards.contains_key(&target.placement) {
+        if state.shards.view(target.placement).is_none() {
             return Err(StoreError::NoShard);
         }
         self.0.rot_found.set(self.0.rot_found.get() + 1);
@@ -78,17 +79,7 @@ impl Store {
             return Err(StoreError::BadRequest("read of 0 or more than 1 MiB"));
         }
         let end = offset.checked_add(len as u64).ok_or(StoreError::BadRequest("offset overflows"))?;
-        let records = {
-            let state = self.0.state.borrow();
-            let shard = state.shards.get(&target.placement).ok_or(StoreError::NoShard)?;
-            if shard.chunk != target.chunk || shard.index != target.index {
-                return Err(StoreError::NoShard);
-            }
-            if end > shard.durable_len() {
-                return Err(StoreError::Beyond { len: shard.durable_len() });
-            }
-            shard.find(offset, end).to_vec()
-        };
+        let records = self.find_records(target, offset, end).await?;
         if let [only] = records.as_slice()
             && only.offset <= offset
             && only.offset + u64::from(only.len) >= end
@@ -129,7 +120,7 @@ impl Store {
         let first = from / BLOCK;
         let io = |error| StoreError::Disk(Rc::new(error));
         if is_inline(payload_len) {
-            let block = self.0.file.read_at(record.position, BLOCK).await.map_err(io)?;
+            let block = self.0.data.read_at(record.position, BLOCK).await.map_err(io)?;
             self.check_header(target, record, &block)?;
             let begin = payload_start(payload_len);
             let bytes = block.freeze();
@@ -140,7 +131,7 @@ impl Store {
             return Ok(bytes);
         }
         if first * BLOCK <= GAP_MAX {
-            let whole = self.0.file.read_at(record.position, BLOCK + last * BLOCK).await.map_err(io)?;
+            let whole = self.0.data.read_at(record.position, BLOCK + last * BLOCK).await.map_err(io)?;
             if whole.len() < BLOCK + last * BLOCK {
                 return Err(StoreError::Rot { offset: start });
             }
@@ -151,8 +142,8 @@ impl Store {
             return self.checked(record, &bytes[..BLOCK], first, data, (from, to));
         }
         let data_at = record.position + (BLOCK + first * BLOCK) as u64;
-        let header = self.0.file.read_at(record.position, BLOCK);
-        let data = self.0.file.read_at(data_at, (last - first) * BLOCK);
+        let header = self.0.data.read_at(record.position, BLOCK);
+        let data = self.0.data.read_at(data_at, (last - first) * BLOCK);
         let (header, data) = futures_util::future::join(header, data).await;
         let (header, data) = (header.map_err(io)?, data.map_err(io)?.freeze());
         self.check_header(target, record, &header)?;
@@ -173,7 +164,7 @@ impl Store {
         if (last - first) * BLOCK > GAP_MAX || !self.0.tables.has(target, record) {
             return Ok(None);
         }
-        let read = self.0.file.read_at(record.position + (BLOCK + first * BLOCK) as u64, (last - first) * BLOCK);
+        let read = self.0.data.read_at(record.position + (BLOCK + first * BLOCK) as u64, (last - first) * BLOCK);
         let data = read.await.map_err(|error| StoreError::Disk(Rc::new(error)))?.freeze();
         let checked = |table: &[u8]| self.checked(record, table, first, data.clone(), range).ok();
         Ok(self.0.tables.check(target, record, checked).flatten())

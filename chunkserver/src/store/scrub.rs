@@ -9,10 +9,11 @@ use std::time::Duration;
 
 use platform::clock::Instant;
 use platform::worker::{Next, Worker};
-use proto::chunk::ScrubState;
+use proto::chunk::{ScrubState, ShardState};
 use types::ids::PlacementId;
 
-use super::shard::{Shard, ShardKey};
+use super::shard::ShardKey;
+use super::shards::ShardView;
 use super::{Store, StoreError};
 
 /// Bytes read at once.
@@ -26,6 +27,8 @@ const RATE_INTERVAL_MAX: Duration = Duration::from_secs(60);
 const RATE_UPDATES_PER_CYCLE: u32 = 20;
 /// Pause when there is nothing to read.
 const IDLE: Duration = Duration::from_secs(1);
+/// Shards counted before other tasks get their turn.
+const COUNTED_AT_ONCE: usize = 4096;
 
 impl Store {
     /// Starts the scrub, which reads everything once per `cycle` until the store fails. A round begins with the oldest
@@ -36,8 +39,9 @@ impl Store {
             self.0.scrubbed.set((PlacementId(0), clock.unix_ms()));
         }
         let now = clock.now();
-        let scrub = Scrub { store: self.clone(), cycle, rate_updated: now, position_saved: now, open: BTreeMap::new() };
-        scrub.update_rate(scrub.bytes_up_to(self.0.scrubbed.get().0));
+        let (store, open, counted) = (self.clone(), BTreeMap::new(), Some(PlacementId(0)));
+        let scrub = Scrub { store, cycle, rate_updated: now, position_saved: now, open, counted };
+        scrub.update_rate(0);
         self.0.platform.spawn_worker(scrub);
     }
 }
@@ -50,6 +54,8 @@ struct Scrub {
     position_saved: Instant,
     /// Shards that were still open when they were scrubbed, and how many of their bytes were read.
     open: BTreeMap<PlacementId, u64>,
+    /// After a start, the shards that were read before it are counted first: up to this one so far.
+    counted: Option<PlacementId>,
 }
 
 impl Worker for Scrub {
@@ -66,6 +72,10 @@ impl Worker for Scrub {
         if self.store.is_failed() {
             return Next::Done;
         }
+        if let Some(after) = self.counted {
+            self.counted = self.count_read_before(after);
+            return Next::Now;
+        }
         self.save_position_if_due().await;
         self.update_rate_if_due();
         let (after, began_ms) = self.store.0.scrubbed.get();
@@ -78,7 +88,7 @@ impl Worker for Scrub {
                 self.scrub_grown().await;
                 return Next::After(IDLE.min(self.cycle));
             }
-            Some((target, len, sealed)) => {
+            Some(ShardView { key: target, state: ShardState { len, sealed, .. } }) => {
                 if !sealed {
                     self.open.insert(target.placement, len);
                 }
@@ -116,11 +126,8 @@ impl Scrub {
     /// Reads what was added to shards since they were scrubbed; those that are sealed or gone are done.
     async fn scrub_grown(&mut self) {
         for (placement, read) in std::mem::take(&mut self.open) {
-            let found = {
-                let state = self.store.0.state.borrow();
-                state.shards.get(&placement).map(|shard| (target_of(shard), shard.durable_len(), shard.sealed))
-            };
-            let Some((target, len, sealed)) = found else { continue };
+            let found = self.store.0.state.borrow().shards.view(placement);
+            let Some(ShardView { key: target, state: ShardState { len, sealed, .. } }) = found else { continue };
             if len > read {
                 self.scrub_shard(target, read, len).await;
             }
@@ -140,7 +147,7 @@ impl Scrub {
 
     /// Recomputes rate and progress from the bytes stored now.
     fn update_rate(&self, done_bytes: u64) {
-        let total_bytes = self.bytes_held();
+        let total_bytes = self.store.0.state.borrow().shards.durable_bytes();
         let rounds = self.store.0.scrub.get().rounds;
         let rate_bytes = rate(total_bytes, self.cycle);
         self.store.0.scrub.set(ScrubState {
@@ -152,19 +159,20 @@ impl Scrub {
         });
     }
 
-    fn bytes_up_to(&self, last: PlacementId) -> u64 {
-        self.store.0.state.borrow().shards.range(..=last).map(|(_, shard)| shard.durable_len()).sum()
+    /// Counts some shards between `after` and the saved position as read. Returns the last, or `None` if none was left.
+    fn count_read_before(&self, after: PlacementId) -> Option<PlacementId> {
+        let (state, (position, _)) = (self.store.0.state.borrow(), self.store.0.scrubbed.get());
+        let mut last = None;
+        for shard in state.shards.after(after).take_while(|shard| shard.key.placement <= position).take(COUNTED_AT_ONCE)
+        {
+            self.count(shard.state.len);
+            last = Some(shard.key.placement);
+        }
+        last
     }
 
-    fn bytes_held(&self) -> u64 {
-        self.store.0.state.borrow().shards.values().map(|shard| shard.durable_len()).sum()
-    }
-
-    fn shard_after(&self, after: PlacementId) -> Option<(ShardKey, u64, bool)> {
-        use std::ops::Bound::{Excluded, Unbounded};
-        let state = self.store.0.state.borrow();
-        let (_, shard) = state.shards.range((Excluded(after), Unbounded)).next()?;
-        Some((target_of(shard), shard.durable_len(), shard.sealed))
+    fn shard_after(&self, after: PlacementId) -> Option<ShardView> {
+        self.store.0.state.borrow().shards.after(after).next()
     }
 
     async fn scrub_shard(&mut self, target: ShardKey, from: u64, len: u64) {
@@ -213,10 +221,6 @@ impl Scrub {
         state.done_bytes += bytes;
         self.store.0.scrub.set(state);
     }
-}
-
-fn target_of(shard: &Shard) -> ShardKey {
-    ShardKey { chunk: shard.chunk, placement: shard.placement, index: shard.index }
 }
 
 /// Bytes a second at which `total` bytes take nine tenths of the cycle: what is written meanwhile

@@ -1,8 +1,10 @@
 //! One shard in memory: what is accepted, what is durable, where its records are stored. Pure.
 
 use std::collections::VecDeque;
+use std::rc::Rc;
 
-use proto::chunk::ShardState;
+use proto::chunk::{ShardName, ShardState};
+use proto::disk::packed::RecordRef;
 use proto::disk::record::{BLOCK, RecordKind, record_len};
 use types::ids::{ChunkId, Epoch, PlacementId, ShardIndex};
 
@@ -14,16 +16,29 @@ pub struct ShardKey {
     pub index: ShardIndex,
 }
 
-/// Where a data record is stored.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct RecordRef {
-    /// First shard byte.
-    pub offset: u64,
-    /// Position of the header block in the data file, bytes.
-    pub position: u64,
-    /// Payload bytes.
-    pub len: u32,
+impl ShardKey {
+    /// From a name that the store has written itself.
+    pub(super) fn of(name: ShardName) -> ShardKey {
+        let index = ShardIndex(name.index as u8);
+        ShardKey { chunk: ChunkId(name.chunk), placement: PlacementId(name.placement), index }
+    }
+
+    pub(super) fn name(self) -> ShardName {
+        ShardName { placement: self.placement.0, chunk: self.chunk.0, index: u32::from(self.index.0) }
+    }
 }
+
+/// How far a shard had come when a record of the journal described it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Journaled {
+    changes: u64,
+    /// Its durable data records.
+    pub records: usize,
+}
+
+/// Keeps a shard among the open ones while a request waits for one of its records.
+#[derive(Clone, Default, Debug)]
+pub(super) struct ShardPin(Rc<()>);
 
 /// A record on its way to the disk.
 #[derive(Debug)]
@@ -103,6 +118,11 @@ pub struct Shard {
     pub writing: u32,
     /// Slots that hold nothing durable since a write failed; given back once no write is under way.
     pub abandoned: Vec<u64>,
+    /// What the journal has of it; `None` if nothing.
+    pub journaled: Option<Journaled>,
+    /// Counts the changes of what a checkpoint says of it.
+    changes: u64,
+    pin: ShardPin,
     accepted: u64,
     durable: u64,
     pending: VecDeque<Pending>,
@@ -140,12 +160,37 @@ impl Shard {
             durable_tail: (0, 0),
             writing: 0,
             abandoned: Vec::new(),
+            journaled: None,
+            changes: 0,
+            pin: ShardPin::default(),
             accepted: 0,
             durable: 0,
             pending: VecDeque::new(),
             next_ticket: 0,
             recent: VecDeque::new(),
         }
+    }
+
+    pub fn key(&self) -> ShardKey {
+        ShardKey { chunk: self.chunk, placement: self.placement, index: self.index }
+    }
+
+    pub fn progress(&self) -> Journaled {
+        Journaled { changes: self.changes, records: self.records.len() }
+    }
+
+    pub(super) fn pin(&self) -> ShardPin {
+        self.pin.clone()
+    }
+
+    /// Whether it is sealed, and no request works on it any more.
+    pub fn is_settled(&self) -> bool {
+        self.sealed && self.writing == 0 && !self.is_busy() && Rc::strong_count(&self.pin.0) == 1
+    }
+
+    /// Whether a start has to know of it. A shard that lost its first record is empty, but must be remembered as cut.
+    pub fn is_worth_keeping(&self) -> bool {
+        !self.slots.is_empty() || self.cut
     }
 
     /// Bytes acked or recovered.
@@ -243,6 +288,7 @@ impl Shard {
         let ticket = self.next_ticket;
         self.next_ticket += 1;
         self.writing += 1;
+        self.changes += 1;
         if kind == RecordKind::Data {
             assert_eq!(offset, self.accepted, "append out of order was accepted");
             self.from_disk = false;
@@ -263,6 +309,7 @@ impl Shard {
 
     /// A record is flushed: everything up to the first unfinished record is durable.
     pub fn finished(&mut self, ticket: u64) {
+        self.changes += 1;
         if let Some(pending) = self.pending.iter_mut().find(|pending| pending.ticket == ticket) {
             pending.done = true;
         }
@@ -285,6 +332,7 @@ impl Shard {
             return;
         }
         self.broken = true;
+        self.changes += 1;
         self.accepted = self.durable;
         let kept = self.slots_with_durable_records();
         if self.slots.len() > kept {
@@ -311,6 +359,7 @@ impl Shard {
     pub fn seal_at(&mut self, len: u64) {
         assert!(len <= self.durable, "seal beyond the durable length");
         self.sealed = true;
+        self.changes += 1;
         self.durable = len;
         self.accepted = len;
         self.records.retain(|record| record.offset < len);
@@ -318,7 +367,7 @@ impl Shard {
 
     /// The records that cover `offset..end`, by index range.
     pub fn find(&self, offset: u64, end: u64) -> &[RecordRef] {
-        let first = self.records.partition_point(|record| record.offset + u64::from(record.len) <= offset);
+        let first = self.records.partition_point(|record| record.end_offset() <= offset);
         let last = self.records.partition_point(|record| record.offset < end);
         &self.records[first..last.max(first)]
     }

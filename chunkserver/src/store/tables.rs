@@ -7,9 +7,10 @@
 use std::cell::{Cell, RefCell};
 
 use lru::LruCache;
+use proto::disk::packed::RecordRef;
 use proto::disk::record::table_len;
 
-use super::shard::{RecordRef, ShardKey};
+use super::shard::ShardKey;
 
 /// Approximate overhead of an entry, in bytes.
 const ENTRY_LEN: usize = 128;

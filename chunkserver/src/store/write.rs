@@ -13,11 +13,14 @@ use platform::clock::Instant;
 use platform::disk::DiskError;
 use platform::injected::InjectedBug;
 use proto::chunk::ShardState;
+use proto::disk::packed::RecordRef;
 use proto::disk::record::{BLOCK, PAYLOAD_MAX, RecordHeader, RecordKind, is_inline, record_len};
 use types::checksum::crc64;
 use types::ids::{Epoch, PlacementId, RequestId, StoreId};
 
-use super::shard::{RecordPlace, RecordRef, Refusal, Shard, ShardKey, Verdict, state_of};
+use super::allocate::Placed;
+use super::shard::{RecordPlace, Refusal, Shard, ShardKey, Verdict};
+use super::shards::Shards;
 use super::slots::Slots;
 use super::{Purpose, Store, StoreError};
 
@@ -89,24 +92,29 @@ impl Store {
         let len = payload.len() as u64;
         let checksum = crc64(&payload);
         let epoch = self.injected_epoch(target, epoch);
-        loop {
+        let pieces = loop {
             let changed = self.0.changed.notified();
             match self.judge(target, epoch, offset, len, checksum)? {
-                Verdict::Accept => break,
+                Verdict::Accept => match self.place(target.placement, payload.len(), purpose)? {
+                    Placed::At(pieces) => break pieces,
+                    Placed::NeedsNamedSlots => self.name_more_slots().await?,
+                },
                 Verdict::Retry(end) => {
+                    let _pin = self.with_shard(target, Shard::pin)?;
                     self.wait_durable(target, epoch, end, deadline).await?;
                     return self.state_of(target);
                 }
                 Verdict::Early => {
                     let left = deadline.saturating_since(self.0.platform.clock().now()).min(Duration::from_secs(2));
                     if left.is_zero() || self.0.platform.clock().timeout(left, changed).await.is_err() {
-                        let len = self.0.state.borrow().shards.get(&target.placement).map_or(0, Shard::accepted_len);
+                        let len = self.0.state.borrow().shards.open(target.placement).map_or(0, Shard::accepted_len);
                         return Err(StoreError::WrongOffset { len });
                     }
                 }
             }
-        }
-        let (ticket, pieces) = self.accept(purpose, target, epoch, offset, len, checksum)?;
+        };
+        let _pin = self.with_shard(target, Shard::pin)?;
+        let ticket = self.accept(target, epoch, offset, &pieces, checksum)?;
         self.0.changed.notify_waiters();
         self.write_pieces(purpose, target, epoch, RecordKind::Data, offset, &payload, &pieces, request, ticket).await?;
         self.settled(target, epoch, ticket).await?;
@@ -118,7 +126,7 @@ impl Store {
         if !self.0.platform.injected(InjectedBug::EpochNotChecked) {
             return epoch;
         }
-        self.0.state.borrow().shards.get(&target.placement).map_or(epoch, |shard| shard.epoch.max(epoch))
+        self.0.state.borrow().shards.open(target.placement).map_or(epoch, |shard| shard.epoch.max(epoch))
     }
 
     fn judge(
@@ -130,7 +138,7 @@ impl Store {
         checksum: u64,
     ) -> Result<Verdict, StoreError> {
         let mut state = self.0.state.borrow_mut();
-        if !state.shards.contains_key(&target.placement) {
+        if state.shards.view(target.placement).is_none() {
             if offset > 0 {
                 // The append that creates the shard may still be on its way.
                 return Ok(Verdict::Early);
@@ -138,28 +146,27 @@ impl Store {
             if state.is_deleted(target.placement) || state.deleted.may_contain(target.placement) {
                 return Err(StoreError::NoShard);
             }
-            let shard = Shard::new(target.chunk, target.placement, target.index, epoch);
-            state.shards.insert(target.placement, shard);
+            state.shards.insert(Shard::new(target.chunk, target.placement, target.index, epoch));
         }
-        let shard = state.shards.get(&target.placement).ok_or(StoreError::NoShard)?;
-        if shard.chunk != target.chunk || shard.index != target.index {
-            return Err(StoreError::BadRequest("placement belongs to another chunk or shard"));
+        let stored = state_by_key(&state.shards, target)?;
+        match state.shards.open(target.placement) {
+            Some(shard) => Ok(shard.judge(epoch, offset, len, checksum)?),
+            None if epoch.0 != stored.epoch => Err(StoreError::Fenced { stored: Epoch(stored.epoch) }),
+            None => Err(StoreError::Sealed { len: stored.len }),
         }
-        Ok(shard.judge(epoch, offset, len, checksum)?)
     }
 
+    /// Returns the ticket of the append.
     fn accept(
         &self,
-        purpose: Purpose,
         target: ShardKey,
         epoch: Epoch,
         offset: u64,
-        len: u64,
+        pieces: &[RecordPlace],
         checksum: u64,
-    ) -> Result<(u64, Vec<RecordPlace>), StoreError> {
-        let pieces = self.place(target.placement, len as usize, purpose)?;
+    ) -> Result<u64, StoreError> {
         let mut state = self.0.state.borrow_mut();
-        let shard = state.shards.get_mut(&target.placement).ok_or(StoreError::NoShard)?;
+        let shard = state.shards.open_mut(target.placement).ok_or(StoreError::NoShard)?;
         assert_eq!(shard.epoch, epoch, "accepted under another epoch");
         let mut at = offset;
         let data = pieces
@@ -170,25 +177,7 @@ impl Store {
                 record
             })
             .collect();
-        Ok((shard.started(RecordKind::Data, offset, len, checksum, data), pieces))
-    }
-
-    fn place(&self, placement: PlacementId, len: usize, purpose: Purpose) -> Result<Vec<RecordPlace>, StoreError> {
-        let mut state = self.0.state.borrow_mut();
-        let count_max = self.0.slots_max(&state, purpose);
-        let state = &mut *state;
-        state.fresh_records += 1;
-        let slots = &mut state.slots;
-        let shard = state.shards.get_mut(&placement).ok_or(StoreError::NoShard)?;
-        let placed = shard.place(len, self.0.config.slot_size, || slots.take(count_max));
-        let pieces = placed.map_err(|unused| {
-            slots.untake(unused);
-            StoreError::Full
-        })?;
-        for piece in &pieces {
-            slots.fill(piece.position / self.0.config.slot_size, record_len(piece.len) as u64);
-        }
-        Ok(pieces)
+        Ok(shard.started(RecordKind::Data, offset, at - offset, checksum, data))
     }
 
     #[expect(clippy::too_many_arguments, reason = "everything a record's header binds")]
@@ -238,7 +227,8 @@ impl Store {
             } else {
                 self.write_record(is_alone, piece.position, parts).await
             };
-            if written.is_err() {
+            if let Err(error) = &written {
+                self.0.note_size_limit(piece.position, error);
                 break;
             }
             at += piece.len;
@@ -248,12 +238,12 @@ impl Store {
         let outcome = match written {
             Ok(()) if is_alone => Ok(()),
             Ok(()) if self.0.platform.injected(InjectedBug::AckBeforeFlush) => Ok(()),
-            Ok(()) => self.0.flusher.flush(&self.0.file).await,
+            Ok(()) => self.0.flusher.flush(&self.0.data).await,
             Err(error) => Err(Rc::new(error)),
         };
         let mut state = self.0.state.borrow_mut();
         let state = &mut *state;
-        let Some(shard) = state.shards.get_mut(&target.placement) else { return Err(StoreError::NoShard) };
+        let Some(shard) = state.shards.open_mut(target.placement) else { return Err(StoreError::NoShard) };
         match outcome {
             Ok(()) => shard.finished(ticket),
             Err(_) => {
@@ -272,8 +262,8 @@ impl Store {
 
     async fn write_record(&self, is_alone: bool, position: u64, parts: Vec<Bytes>) -> Result<(), DiskError> {
         match is_alone {
-            true => self.0.file.write_durable_at(position, parts).await,
-            false => self.0.file.write_at(position, parts).await,
+            true => self.0.data.write_durable_at(position, parts).await,
+            false => self.0.data.write_at(position, parts).await,
         }
     }
 
@@ -281,7 +271,7 @@ impl Store {
     fn write_completed(&self, placement: PlacementId) {
         let mut state = self.0.state.borrow_mut();
         let state = &mut *state;
-        if let Some(shard) = state.shards.get_mut(&placement) {
+        if let Some(shard) = state.shards.open_mut(placement) {
             shard.writing -= 1;
             give_back_abandoned(shard, &mut state.slots);
         } else if let Some(deleting) = state.deleting.get_mut(&placement) {
@@ -297,7 +287,7 @@ impl Store {
             let changed = self.0.changed.notified();
             {
                 let state = self.0.state.borrow();
-                let shard = state.shards.get(&target.placement).ok_or(StoreError::NoShard)?;
+                let shard = state.shards.open(target.placement).ok_or(StoreError::NoShard)?;
                 if shard.epoch != epoch && !self.0.platform.injected(InjectedBug::AckAfterFence) {
                     return Err(StoreError::Fenced { stored: shard.epoch });
                 }
@@ -323,7 +313,7 @@ impl Store {
             let changed = self.0.changed.notified();
             {
                 let state = self.0.state.borrow();
-                let shard = state.shards.get(&target.placement).ok_or(StoreError::NoShard)?;
+                let shard = state.shards.open(target.placement).ok_or(StoreError::NoShard)?;
                 if shard.epoch != epoch {
                     return Err(StoreError::Fenced { stored: shard.epoch });
                 }
@@ -352,21 +342,22 @@ impl Store {
         if self.is_failed() {
             return Err(StoreError::Failed);
         }
+        self.wait_for_named_slot().await?;
         let repeated = {
             let mut state = self.0.state.borrow_mut();
             if state.is_deleted(target.placement) {
                 return Err(StoreError::NoShard);
             }
-            let mut fresh = Shard::new(target.chunk, target.placement, target.index, Epoch(0));
-            fresh.cut = true;
-            fresh.from_disk = self.0.may_have_forgotten();
-            let shard = state.shards.entry(target.placement).or_insert(fresh);
-            if shard.chunk != target.chunk || shard.index != target.index {
-                return Err(StoreError::BadRequest("placement belongs to another chunk or shard"));
+            if state.shards.view(target.placement).is_none() {
+                let mut fresh = Shard::new(target.chunk, target.placement, target.index, Epoch(0));
+                fresh.cut = true;
+                fresh.from_disk = self.0.may_have_forgotten();
+                state.shards.insert(fresh);
             }
-            if shard.sealed {
-                return Ok(state_of(shard));
-            }
+            let stored = state_by_key(&state.shards, target)?;
+            let Some(shard) = state.shards.open_mut(target.placement).filter(|shard| !shard.sealed) else {
+                return Ok(stored);
+            };
             if epoch < shard.epoch {
                 return Err(StoreError::Fenced { stored: shard.epoch });
             }
@@ -393,15 +384,13 @@ impl Store {
         len: u64,
         request: RequestId,
     ) -> Result<ShardState, StoreError> {
+        self.wait_for_named_slot().await?;
         {
             let mut state = self.0.state.borrow_mut();
-            let shard = state.shards.get_mut(&target.placement).ok_or(StoreError::NoShard)?;
-            if shard.sealed && shard.durable_len() == len {
-                return Ok(state_of(shard));
-            }
-            if shard.sealed {
-                return Err(StoreError::Sealed { len: shard.durable_len() });
-            }
+            let stored = state.shards.view(target.placement).ok_or(StoreError::NoShard)?.state;
+            let Some(shard) = state.shards.open_mut(target.placement).filter(|shard| !shard.sealed) else {
+                return if stored.len == len { Ok(stored) } else { Err(StoreError::Sealed { len: stored.len }) };
+            };
             if epoch < shard.epoch {
                 return Err(StoreError::Fenced { stored: shard.epoch });
             }
@@ -417,13 +406,14 @@ impl Store {
         self.state_of(target)
     }
 
-    /// Releases the space promised to the unused rest of a sealed shard's slots.
+    /// Releases the space promised to the unused rest of a sealed shard's slots, and packs the shard.
     fn close_slots(&self, placement: PlacementId) {
         let mut state = self.0.state.borrow_mut();
         let state = &mut *state;
-        if let Some(shard) = state.shards.get(&placement) {
+        if let Some(shard) = state.shards.open(placement) {
             shard.slots.iter().for_each(|(slot, _)| state.slots.filled(*slot));
         }
+        state.shards.pack_if_settled(placement);
     }
 
     async fn control_record(
@@ -433,10 +423,14 @@ impl Store {
         kind: RecordKind,
         request: RequestId,
     ) -> Result<(), StoreError> {
-        let pieces = self.place(target.placement, 0, Purpose::Control)?;
+        // The caller has just waited for a named slot, and this record needs one at most.
+        let Placed::At(pieces) = self.place(target.placement, 0, Purpose::Control)? else {
+            return Err(StoreError::Full);
+        };
+        let _pin = self.with_shard(target, Shard::pin)?;
         let (ticket, len) = {
             let mut state = self.0.state.borrow_mut();
-            let shard = state.shards.get_mut(&target.placement).ok_or(StoreError::NoShard)?;
+            let shard = state.shards.open_mut(target.placement).ok_or(StoreError::NoShard)?;
             if shard.broken {
                 // A fence makes the shard writable again; the failed writes before it are cut off.
                 shard.broken = false;
@@ -450,11 +444,11 @@ impl Store {
     }
 
     fn with_shard<T>(&self, target: ShardKey, look: impl FnOnce(&Shard) -> T) -> Result<T, StoreError> {
-        self.0.state.borrow().shards.get(&target.placement).map(look).ok_or(StoreError::NoShard)
+        self.0.state.borrow().shards.open(target.placement).map(look).ok_or(StoreError::NoShard)
     }
 
     fn state_of(&self, target: ShardKey) -> Result<ShardState, StoreError> {
-        self.with_shard(target, state_of)
+        self.shard(target.placement).ok_or(StoreError::NoShard)
     }
 }
 
@@ -463,6 +457,15 @@ impl super::OpenStore {
     fn flusher_failed(&self, error: &DiskError) -> bool {
         matches!(error, DiskError::Io { op, .. } if op.contains("flush") || op.contains("sync"))
     }
+}
+
+/// The state of a shard that a request may change.
+fn state_by_key(shards: &Shards, target: ShardKey) -> Result<ShardState, StoreError> {
+    let shard = shards.view(target.placement).ok_or(StoreError::NoShard)?;
+    if shard.key != target {
+        return Err(StoreError::BadRequest("placement belongs to another chunk or shard"));
+    }
+    Ok(shard.state)
 }
 
 /// Slots without a durable record go back when no write can land in them any more.

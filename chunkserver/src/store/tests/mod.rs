@@ -1,5 +1,9 @@
 //! Promises of a store, on real and simulated disks.
 
+mod flips;
+mod journal;
+mod large;
+
 use std::future::Future;
 use std::path::Path;
 use std::time::Duration;
@@ -22,9 +26,23 @@ pub(super) fn target(placement: u64) -> ShardKey {
     ShardKey { chunk: ChunkId(9), placement: PlacementId(placement), index: ShardIndex(0) }
 }
 
+/// Small slots and a small journal.
+fn small() -> StoreConfig {
+    StoreConfig { slot_size: 64 << 10, journal_bytes: 64 << 10, named_batch_slots: 2, ..config() }
+}
+
 pub(super) async fn open(platform: &Platform) -> Store {
+    open_with(platform, config()).await
+}
+
+async fn open_with(platform: &Platform, config: StoreConfig) -> Store {
     let disk = platform.open_disk(Path::new("/d")).expect("disk");
-    Store::open(platform.clone(), disk, StoreId(77), config()).await.expect("store")
+    Store::open(platform.clone(), disk, StoreId(77), config).await.expect("store")
+}
+
+async fn write_sealed(platform: &Platform, store: &Store, placement: u64, len: usize) {
+    append(platform, store, placement, 1, 0, &pattern(placement, len)).await.expect("append");
+    store.seal(target(placement), Epoch(2), len as u64, RequestId(1)).await.expect("seal");
 }
 
 pub(super) async fn append(

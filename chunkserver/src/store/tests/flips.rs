@@ -1,6 +1,6 @@
 //! Flips one bit in each byte of a small store in turn. The store must never return a wrong byte, silently lose an
 //! acknowledged one, or accept an append of a fenced writer. A flip may go unnoticed only in bytes that docs/formats.md
-//! calls unreferenced.
+//! calls unreferenced. The store has a single checkpoint file; `journal` flips the bits of base and journal.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -12,15 +12,15 @@ use proto::disk::checkpoint::Checkpoint;
 use proto::disk::record::{BLOCK, HEADER_LEN, RecordHeader, RecordKind, blocks, payload_start};
 use types::ids::{Epoch, PlacementId, RequestId, StoreId};
 
-use super::config::StoreConfig;
-use super::maintain::CHECKPOINT;
-use super::tests::{append, pattern, simulated, target};
-use super::{Store, StoreError};
+use super::{append, pattern, simulated, target};
+use crate::store::config::StoreConfig;
+use crate::store::{Store, StoreError};
+use proto::disk::store_files::CHECKPOINT;
 
 const SLOT: u64 = 16 << 10;
 
 async fn open(platform: &Platform) -> Store {
-    let config = StoreConfig { slot_size: SLOT, prewritten_slots: 0, reserve_bytes: 0, ..StoreConfig::default() };
+    let config = StoreConfig { feature_level: proto::level::STORE_JOURNAL - 1, slot_size: SLOT, ..super::config() };
     let disk = platform.open_disk(Path::new("/d")).expect("disk");
     Store::open(platform.clone(), disk, StoreId(77), config).await.expect("a store opens, whatever bit is flipped")
 }
@@ -116,7 +116,7 @@ async fn look(platform: &Platform, acked: &Acked, what: &str) -> Observation {
 /// payload in a record's last block, header bytes that no checksum covers, and fences and seals that the checkpoint
 /// knows of.
 async fn unreferenced(store: &Store, len: u64) -> Vec<bool> {
-    let bytes = store.0.file.read_at(0, len as usize).await.expect("read");
+    let bytes = store.0.data.read_at(0, len as usize).await.expect("read");
     let mut free = vec![true; len as usize];
     for start in (0..len as usize).step_by(BLOCK) {
         let Ok(header) = RecordHeader::decode(&bytes[start..start + BLOCK], StoreId(77)) else { continue };

@@ -7,10 +7,12 @@
 use futures_util::{StreamExt, stream};
 use platform::buffer::Buffer;
 use platform::disk::DiskError;
+use proto::disk::packed::RecordRef;
 use proto::disk::record::{BLOCK, RecordHeader, RecordKind, is_inline, payload_start, record_len, verify_blocks};
+use types::ids::{Epoch, StoreId};
 
-use super::recovery::Recovery;
-use super::shard::{RecordRef, Shard};
+use crate::store::data_files::DataFiles;
+use crate::store::shard::Shard;
 
 /// Bytes read at once while one record follows the other.
 const WINDOW: usize = 64 << 10;
@@ -20,12 +22,42 @@ const WINDOW_BEYOND: usize = 512 << 10;
 /// Payloads of a shard checked at once.
 const PAYLOADS_AT_ONCE: usize = 2;
 
+/// Reads the slots of a store that is being opened, or of one shard.
+pub struct SlotReader<'a> {
+    pub data: &'a DataFiles,
+    pub store: StoreId,
+    pub slot_size: u64,
+    /// Called after each device read.
+    pub progress: &'a dyn Fn(),
+    /// Injected bug: treats rot as a torn tail.
+    pub cut_at_rot: bool,
+}
+
+impl SlotReader<'_> {
+    pub(super) async fn read(&self, position: u64, len: usize) -> Result<Buffer, DiskError> {
+        self.data.read_at(position, len).await.inspect(|_| (self.progress)())
+    }
+}
+
+/// Finds the data records of a sealed shard in its slots. Those that are damaged stay holes.
+pub async fn records_of(reader: &SlotReader<'_>, sealed: Shard) -> Result<Vec<RecordRef>, DiskError> {
+    let len = sealed.durable_len();
+    let mut shard = Shard::new(sealed.chunk, sealed.placement, sealed.index, Epoch(0));
+    shard.slots = sealed.slots;
+    let mut tail =
+        Tail { shard: &mut shard, len: 0, mark: 0, found: Vec::new(), bad: false, rot: 0, cut_at_rot: false };
+    scan(reader, &mut tail).await?;
+    // The seal has moved them, unless its record is damaged. Every read checks its payload, so none is checked here.
+    let found = tail.found;
+    Ok(shard.records.into_iter().chain(found).filter(|record| record.offset < len).collect())
+}
+
 /// Reads the tail of a shard. `gap` means that a slot is missing after its known ones. Returns `false` if the shard was
 /// deleted.
-pub(super) async fn recover(recovery: &Recovery<'_>, shard: &mut Shard, gap: bool) -> Result<bool, DiskError> {
+pub(super) async fn recover(reader: &SlotReader<'_>, shard: &mut Shard, gap: bool) -> Result<bool, DiskError> {
     if let Some((slot, sequence)) = shard.slots.first().copied() {
-        let block = recovery.file.read_at(recovery.slot_start(slot), BLOCK).await?;
-        let header = RecordHeader::decode(&block, recovery.store);
+        let block = reader.read(reader.data.slot_start(slot), BLOCK).await?;
+        let header = RecordHeader::decode(&block, reader.store);
         if header.is_ok_and(|header| {
             header.kind == RecordKind::Tombstone
                 && header.placement == shard.placement
@@ -38,25 +70,24 @@ pub(super) async fn recover(recovery: &Recovery<'_>, shard: &mut Shard, gap: boo
         return Ok(true);
     }
     let len = shard.durable_len();
-    let mut tail =
-        Tail { shard, len, mark: len, found: Vec::new(), bad: false, rot: 0, cut_at_rot: recovery.cut_at_rot };
-    if scan(recovery, &mut tail).await? {
+    let mut tail = Tail { shard, len, mark: len, found: Vec::new(), bad: false, rot: 0, cut_at_rot: reader.cut_at_rot };
+    if scan(reader, &mut tail).await? {
         return Ok(true);
     }
     tail.bad |= gap;
-    settle(recovery, tail).await?;
+    settle(reader, tail).await?;
     Ok(true)
 }
 
 /// Collects every record after the durable tail, slot by slot. Returns `true` if it found a seal.
-async fn scan(recovery: &Recovery<'_>, tail: &mut Tail<'_>) -> Result<bool, DiskError> {
+async fn scan(reader: &SlotReader<'_>, tail: &mut Tail<'_>) -> Result<bool, DiskError> {
     let (mut index, mut position) = tail.shard.durable_tail;
     while let Some((slot, sequence)) = tail.shard.slots.get(index as usize).copied() {
-        position = position.max(recovery.slot_start(slot));
-        let mut window = Window::new(recovery, (slot + 1) * recovery.slot_size);
+        position = position.max(reader.data.slot_start(slot));
+        let mut window = Window::new(reader, (slot + 1) * reader.slot_size);
         while position < window.end {
             let block = window.block(position).await?;
-            let decoded = RecordHeader::decode(block, recovery.store)
+            let decoded = RecordHeader::decode(block, reader.store)
                 .ok()
                 .filter(|header| header.placement == tail.shard.placement && header.slot_sequence == sequence);
             let Some(header) = decoded else {
@@ -84,12 +115,12 @@ async fn scan(recovery: &Recovery<'_>, tail: &mut Tail<'_>) -> Result<bool, Disk
 }
 
 /// Verifies the payloads that no later durable mark covers, and sets the shard's length.
-async fn settle(recovery: &Recovery<'_>, mut tail: Tail<'_>) -> Result<(), DiskError> {
+async fn settle(reader: &SlotReader<'_>, mut tail: Tail<'_>) -> Result<(), DiskError> {
     let mut len = tail.len;
     let mark = tail.mark;
     let unvouched = tail.found.iter().filter(|record| record.offset + u64::from(record.len) > mark);
     let mut checks = stream::iter(unvouched.map(|record| async move {
-        let good = payload_is_good(recovery, *record).await?;
+        let good = payload_is_good(reader, *record).await?;
         Ok::<_, DiskError>((record.offset, good))
     }))
     .buffered(PAYLOADS_AT_ONCE);
@@ -120,9 +151,9 @@ async fn settle(recovery: &Recovery<'_>, mut tail: Tail<'_>) -> Result<(), DiskE
     Ok(())
 }
 
-async fn payload_is_good(recovery: &Recovery<'_>, record: RecordRef) -> Result<bool, DiskError> {
+async fn payload_is_good(reader: &SlotReader<'_>, record: RecordRef) -> Result<bool, DiskError> {
     let len = record.len as usize;
-    let bytes = recovery.file.read_at(record.position, record_len(len)).await?;
+    let bytes = reader.read(record.position, record_len(len)).await?;
     if bytes.len() < record_len(len) {
         return Ok(false);
     }
@@ -133,7 +164,7 @@ async fn payload_is_good(recovery: &Recovery<'_>, record: RecordRef) -> Result<b
 
 /// Blocks of a slot, read ahead in one piece.
 struct Window<'a> {
-    recovery: &'a Recovery<'a>,
+    reader: &'a SlotReader<'a>,
     /// Where the slot ends.
     end: u64,
     /// Bytes to read next.
@@ -143,8 +174,8 @@ struct Window<'a> {
 }
 
 impl<'a> Window<'a> {
-    fn new(recovery: &'a Recovery<'a>, end: u64) -> Window<'a> {
-        Window { recovery, end, step: WINDOW, start: 0, bytes: Buffer::zeroed(0) }
+    fn new(reader: &'a SlotReader<'a>, end: u64) -> Window<'a> {
+        Window { reader, end, step: WINDOW, start: 0, bytes: Buffer::zeroed(0) }
     }
 
     /// The block at `position`; zeros beyond the file's end.
@@ -152,8 +183,7 @@ impl<'a> Window<'a> {
         let held = self.start..self.start + self.bytes.len() as u64;
         if !held.contains(&position) || position + BLOCK as u64 > held.end {
             let len = self.step.min((self.end - position) as usize);
-            let inside = position < self.recovery.file_len;
-            let mut bytes = if inside { self.recovery.file.read_at(position, len).await? } else { Buffer::zeroed(0) };
+            let mut bytes = self.reader.read(position, len).await?;
             if bytes.len() < BLOCK {
                 bytes = Buffer::zeroed(BLOCK);
             }

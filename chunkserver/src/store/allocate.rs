@@ -1,0 +1,60 @@
+//! Finds room for a record in its shard's slots, within what the disk has and the journal names.
+
+use proto::disk::record::record_len;
+use types::ids::PlacementId;
+
+use super::shard::RecordPlace;
+use super::{Purpose, Store, StoreError};
+
+pub(super) enum Placed {
+    At(Vec<RecordPlace>),
+    /// There is room, but the named slots are used up. Nothing has changed.
+    NeedsNamedSlots,
+}
+
+impl Store {
+    /// Finds room for `len` payload bytes behind a shard's tail.
+    pub(super) fn place(&self, placement: PlacementId, len: usize, purpose: Purpose) -> Result<Placed, StoreError> {
+        let pieces = {
+            let state = &mut *self.0.state.borrow_mut();
+            let count_max = self.0.slots_max(state, purpose);
+            state.fresh_records += 1;
+            let slots = &mut state.slots;
+            let shard = state.shards.open_mut(placement).ok_or(StoreError::NoShard)?;
+            let pieces = match shard.place(len, self.0.config.slot_size, || slots.take(count_max)) {
+                Ok(pieces) => pieces,
+                Err(unused) => {
+                    let lacks_names = slots.lacks_names(count_max);
+                    slots.untake(unused);
+                    return if lacks_names { Ok(Placed::NeedsNamedSlots) } else { Err(StoreError::Full) };
+                }
+            };
+            for piece in &pieces {
+                slots.fill(piece.position / self.0.config.slot_size, record_len(piece.len) as u64);
+            }
+            pieces
+        };
+        self.name_slots_if_due();
+        Ok(Placed::At(pieces))
+    }
+
+    /// Waits for the journal. That is rare: it names slots two batches ahead.
+    pub(super) async fn name_more_slots(&self) -> Result<(), StoreError> {
+        self.0.platform.cover("write waits for named slots");
+        self.checkpoint().await
+    }
+
+    /// Returns when a fence or seal can be placed without waiting. It must not wait once it has changed its shard: a
+    /// repeated request would take it for done.
+    pub(super) async fn wait_for_named_slot(&self) -> Result<(), StoreError> {
+        while self.lacks_names(Purpose::Control) {
+            self.name_more_slots().await?;
+        }
+        Ok(())
+    }
+
+    fn lacks_names(&self, purpose: Purpose) -> bool {
+        let state = self.0.state.borrow();
+        state.slots.lacks_names(self.0.slots_max(&state, purpose))
+    }
+}

@@ -1,0 +1,99 @@
+//! Finds the records of a range of a shard. The list of a sealed shard is read from the base when it is needed, and
+//! kept in a cache; if it is damaged there, it is rebuilt from the shard's slots.
+
+use std::rc::Rc;
+
+use platform::disk::File;
+use proto::disk::packed::{RecordList, RecordRef};
+use proto::disk::store_journal::{FileRange, decode_list};
+use types::ids::PlacementId;
+
+use super::checkpoint::window::FileWindow;
+use super::recovery::tail::{self, SlotReader};
+use super::shard::ShardKey;
+use super::shards::sealed::ListLocation;
+use super::{Store, StoreError};
+
+impl Store {
+    /// Position and payload length of each durable data record of a shard, in order of offset; none if the shard's
+    /// list is only on the disk. For fault injection and checkers.
+    pub fn records(&self, placement: PlacementId) -> Vec<(u64, u32)> {
+        let state = self.0.state.borrow();
+        let place = |record: RecordRef| (record.position, record.len);
+        if let Some(shard) = state.shards.open(placement) {
+            return shard.records.iter().copied().map(place).collect();
+        }
+        let list = state.shards.sealed(placement).and_then(|shard| match &shard.list {
+            ListLocation::Memory(list) => Some(list.clone()),
+            ListLocation::Base { .. } => state.lists.peek(placement),
+        });
+        list.map_or_else(Vec::new, |list| list.iter().map(place).collect())
+    }
+
+    /// The records that hold bytes of `offset..end`, all of which must be durable.
+    pub(super) async fn find_records(
+        &self,
+        target: ShardKey,
+        offset: u64,
+        end: u64,
+    ) -> Result<Vec<RecordRef>, StoreError> {
+        let (file, range) = {
+            let state = &mut *self.0.state.borrow_mut();
+            let shard = state.shards.view(target.placement).filter(|shard| shard.key == target);
+            let len = shard.ok_or(StoreError::NoShard)?.state.len;
+            if end > len {
+                return Err(StoreError::Beyond { len });
+            }
+            if let Some(shard) = state.shards.open(target.placement) {
+                return Ok(shard.find(offset, end).to_vec());
+            }
+            match &state.shards.sealed(target.placement).ok_or(StoreError::NoShard)?.list {
+                ListLocation::Memory(list) => return Ok(list.find(offset, end)),
+                ListLocation::Base { file, range } => match state.lists.get(target.placement) {
+                    Some(list) => return Ok(list.find(offset, end)),
+                    None => (Rc::clone(file), *range),
+                },
+            }
+        };
+        // Boxed, so that the future of every other read stays small.
+        let list = Box::pin(self.fetch_list(target.placement, file, range)).await?;
+        Ok(list.find(offset, end))
+    }
+
+    async fn fetch_list(
+        &self,
+        placement: PlacementId,
+        file: Rc<File>,
+        range: FileRange,
+    ) -> Result<RecordList, StoreError> {
+        let mut window = FileWindow::exact(&file);
+        let read = window.read(range.offset, range.len.into()).await.map_err(|error| error.to_string());
+        match read.and_then(|bytes| decode_list(bytes, self.0.id, placement).map_err(|error| error.to_string())) {
+            Ok(list) => {
+                self.0.state.borrow_mut().lists.insert(placement, list.clone());
+                Ok(list)
+            }
+            Err(error) => {
+                tracing::warn!(store = %self.0.id, %placement, error, "a record list is damaged, reading the shard's slots");
+                self.rebuild_list(placement).await
+            }
+        }
+    }
+
+    /// The list stays in memory until the next base has it.
+    async fn rebuild_list(&self, placement: PlacementId) -> Result<RecordList, StoreError> {
+        let sealed = self.0.state.borrow().shards.sealed(placement).ok_or(StoreError::NoShard)?.unpack();
+        let reader = SlotReader {
+            data: &self.0.data,
+            store: self.0.id,
+            slot_size: self.0.config.slot_size,
+            progress: &|| (),
+            cut_at_rot: false,
+        };
+        let list = RecordList::pack(&tail::records_of(&reader, sealed).await.map_err(Rc::new)?);
+        self.0.platform.cover("record list is rebuilt");
+        self.0.state.borrow_mut().shards.move_list(placement, ListLocation::Memory(list.clone()));
+        self.0.checkpoints.is_base_damaged.set(true);
+        Ok(list)
+    }
+}

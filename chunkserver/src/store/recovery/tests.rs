@@ -1,0 +1,263 @@
+//! What a start makes of torn, rotten and missing records.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use platform::fault::DiskFault;
+use platform::sim::{SimOptions, Simulation};
+use proto::chunk::Inventory;
+use types::ids::{Epoch, RequestId};
+
+use crate::store::StoreError;
+use crate::store::tests::{append, open, pattern, simulated, target};
+
+const SLOT: u64 = 1 << 20;
+
+/// What a shard of three slots answers to a fence after the byte `at` of slot 1 has rotted at a
+/// moment when no checkpoint names it: (length, cut).
+fn fenced_after_rot(at: u64) -> (u64, bool) {
+    fenced_after_rot_in(1, at)
+}
+
+fn fenced_after_rot_in(slot: u64, at: u64) -> (u64, bool) {
+    simulated(move |sim| async move {
+        let platform = sim.node();
+        let store = open(&platform).await;
+        for step in 0..10 {
+            append(&platform, &store, 1, 1, step * 250_000, &pattern(step, 250_000)).await.expect("append");
+        }
+        sim.rot((SLOT * slot).max(4096) + at);
+        sim.crash();
+        let platform = sim.node();
+        let store = open(&platform).await;
+        if at < 4096 {
+            let refused = append(&platform, &store, 1, 1, 2_500_000, b"x").await;
+            assert!(refused.is_err(), "a shard that was cut takes nothing before its fence");
+        }
+        let state = store.fence(target(1), Epoch(2), RequestId(1)).await.expect("fence");
+        (state.len, state.cut)
+    })
+}
+
+#[test]
+fn shard_whose_middle_slot_is_missing_is_cut_there() {
+    for at in [9, 60, 128 + 5] {
+        let (len, cut) = fenced_after_rot(at);
+        assert!(cut, "rot at {at} of the slot's first block");
+        assert!(len < SLOT, "rot at {at}: {len} bytes without slot 1");
+    }
+    // Rot of a payload below a later mark cuts nothing; the read reports it.
+    assert_eq!(fenced_after_rot(4096 + 77), (2_500_000, false));
+}
+
+#[test]
+fn shard_whose_first_or_last_slot_is_orphaned_is_cut() {
+    for at in [9, 20, 60] {
+        assert_eq!(fenced_after_rot_in(0, at), (0, true), "rot at {at} of the first slot's first block");
+        let (len, cut) = fenced_after_rot_in(2, at);
+        assert!(cut && len < 2 * SLOT, "rot at {at} of the last slot's first block: {len}, cut: {cut}");
+    }
+}
+
+#[test]
+fn fence_that_survives_a_power_cut_does_not_vouch_for_appends_that_were_torn_by_it() {
+    let mut torn = 0;
+    for seed in 0..200 {
+        let slow = Duration::from_millis(50);
+        let options = SimOptions { disk_flush: (slow, slow), ..SimOptions::default() };
+        let simulation = Rc::new(Simulation::new(seed, options));
+        simulation.set_faults(false);
+        let sim = Rc::clone(&simulation);
+        let run = async move {
+            let platform = sim.node("n");
+            let store = open(&platform).await;
+            append(&platform, &store, 1, 1, 0, &pattern(1, 5000)).await.expect("append");
+            // Both are written, neither is flushed.
+            let more = pattern(2, 20_000);
+            let fencing = async {
+                platform.clock().sleep(Duration::from_millis(1)).await;
+                store.fence(target(1), Epoch(2), RequestId(1)).await
+            };
+            let writing = futures_util::future::join(append(&platform, &store, 1, 1, 5000, &more), fencing);
+            assert!(platform.clock().timeout(Duration::from_millis(20), writing).await.is_err());
+            sim.crash("n");
+            let platform = sim.node("n");
+            let store = open(&platform).await;
+            let state = store.fence(target(1), Epoch(3), RequestId(1)).await.expect("fence");
+            assert!(state.len >= 5000, "what was acknowledged is there");
+            let read = store.read(target(1), 0, state.len as usize).await;
+            assert!(read.is_ok(), "seed {seed}: {} bytes are answered, and they cannot be read: {read:?}", state.len);
+            state.len == 5000
+        };
+        torn += u32::from(simulation.run(run, Duration::from_secs(60)).expect("story ends"));
+    }
+    assert!(torn > 20 && torn < 180, "{torn} of 200 were torn");
+}
+
+#[test]
+fn damaged_slot_is_reported_once() {
+    simulated(|sim| async move {
+        let platform = sim.node();
+        let store = open(&platform).await;
+        append(&platform, &store, 1, 1, 0, &pattern(1, 9000)).await.expect("append");
+        sim.rot(4096 + 9);
+        sim.crash();
+        open(&sim.node()).await;
+        sim.crash();
+        let platform = sim.node();
+        let store = open(&platform).await;
+        append(&platform, &store, 2, 1, 0, &pattern(1, 9000)).await.expect("append");
+        let state = store.fence(target(2), Epoch(2), RequestId(1)).await.expect("fence");
+        assert_eq!((state.len, state.cut), (9000, false), "what came later has lost nothing");
+    });
+}
+
+#[test]
+fn shard_that_may_have_been_lost_is_not_taken_for_an_unwritten_one() {
+    simulated(|sim| async move {
+        let platform = sim.node();
+        let store = open(&platform).await;
+        append(&platform, &store, 1, 1, 0, &pattern(1, 9000)).await.expect("append");
+        let state = store.fence(target(2), Epoch(2), RequestId(1)).await.expect("fence");
+        assert_eq!((state.len, state.cut, state.from_disk), (0, true, false));
+        sim.rot(4096 + 9);
+        // The second start finds no damage any more.
+        for _ in 0..2 {
+            sim.crash();
+            open(&sim.node()).await;
+        }
+        sim.crash();
+        let store = open(&sim.node()).await;
+        let state = store.fence(target(1), Epoch(2), RequestId(1)).await.expect("fence");
+        assert_eq!((state.len, state.cut, state.from_disk), (0, true, true));
+    });
+}
+
+#[test]
+fn power_cut_while_a_damaged_slot_is_put_away_loses_nothing_and_says_so() {
+    let (mut cut_in_the_middle, mut whole) = (0, 0);
+    for micros in (0..6000).step_by(40) {
+        let (in_time, len, cut) = simulated(move |sim| async move {
+            let platform = sim.node();
+            let store = open(&platform).await;
+            for step in 0..2 {
+                append(&platform, &store, 1, 1, step * 750_000, &pattern(1, 750_000)).await.expect("append");
+            }
+            append(&platform, &store, 2, 1, 0, &pattern(2, 9000)).await.expect("append");
+            store.fence(target(2), Epoch(2), RequestId(1)).await.expect("fence");
+            store.seal(target(2), Epoch(2), 9000, RequestId(1)).await.expect("seal");
+            // The second slot of the first shard.
+            sim.rot(SLOT + 9);
+            sim.crash();
+            let platform = sim.node();
+            let in_time = platform.clock().timeout(Duration::from_micros(micros), open(&platform)).await.is_ok();
+            sim.crash();
+            let store = open(&sim.node()).await;
+            let read = store.read(target(2), 0, 9000).await.expect("sealed bytes");
+            assert_eq!(&read[..], &pattern(2, 9000)[..]);
+            let state = store.fence(target(1), Epoch(2), RequestId(1)).await.expect("fence");
+            (in_time, state.len, state.cut)
+        });
+        assert!(cut, "{len} bytes are answered as if they were all, after {micros} us");
+        *(if in_time { &mut whole } else { &mut cut_in_the_middle }) += 1;
+    }
+    assert!(cut_in_the_middle > 10 && whole > 10, "{cut_in_the_middle} cut, {whole} whole");
+}
+
+#[test]
+fn cut_is_remembered_over_restarts_until_the_fence() {
+    simulated(|sim| async move {
+        let platform = sim.node();
+        let store = open(&platform).await;
+        append(&platform, &store, 1, 1, 0, &pattern(1, 9000)).await.expect("append");
+        // Damages the checksum table of the only record; the fields that identify it stay valid.
+        sim.rot(4096 + 128 + 3);
+        for _ in 0..3 {
+            sim.crash();
+            let platform = sim.node();
+            let store = open(&platform).await;
+            let refused = append(&platform, &store, 1, 1, 0, b"x").await;
+            assert!(matches!(refused, Err(StoreError::Broken)), "{refused:?}");
+        }
+        let store = open(&sim.node()).await;
+        let state = store.fence(target(1), Epoch(2), RequestId(1)).await.expect("fence");
+        assert_eq!((state.len, state.cut), (0, true));
+    });
+}
+
+#[test]
+fn fence_after_a_failed_first_write_of_a_slot_survives() {
+    // With 0 bytes the first write of the shard fails, with more that of its second slot.
+    for filled in [0, 1_000_000u64] {
+        simulated(move |sim| async move {
+            let platform = sim.node();
+            let store = open(&platform).await;
+            if filled > 0 {
+                append(&platform, &store, 1, 1, 0, &pattern(1, filled as usize)).await.expect("append");
+            }
+            sim.fault(DiskFault::WriteFails);
+            append(&platform, &store, 1, 1, filled, &pattern(2, 500_000)).await.expect_err("the disk fails");
+            sim.fault(DiskFault::Healthy);
+            let state = store.fence(target(1), Epoch(2), RequestId(1)).await.expect("fence");
+            assert_eq!(state.len, filled);
+            sim.crash();
+            let platform = sim.node();
+            let store = open(&platform).await;
+            let refused = append(&platform, &store, 1, 1, filled, b"x").await;
+            assert!(matches!(refused, Err(StoreError::Fenced { stored: Epoch(2) })), "{refused:?}");
+            append(&platform, &store, 1, 2, filled, b"more").await.expect("the new epoch writes");
+            if filled > 0 {
+                let bytes = store.read(target(1), 0, filled as usize).await.expect("read");
+                assert_eq!(&bytes[..], &pattern(1, filled as usize)[..]);
+            }
+        });
+    }
+}
+
+#[test]
+fn abandoned_slot_of_a_checkpoint_gives_way_to_the_later_one() {
+    simulated(|sim| async move {
+        let platform = sim.node();
+        let store = open(&platform).await;
+        // Fills slot 0.
+        append(&platform, &store, 1, 1, 0, &pattern(1, 1_040_000)).await.expect("append");
+        sim.fault(DiskFault::WriteFails);
+        sim.fault(DiskFault::SlowBy(1000));
+        let (writer, machine) = (store.clone(), platform.clone());
+        let second = platform.tasks().spawn(async move { append(&machine, &writer, 1, 1, 1_040_000, b"second").await });
+        while store.0.writing.get() == 0 {
+            platform::tasks::yield_now().await;
+        }
+        sim.fault(DiskFault::Healthy);
+        // Names slot 1, which holds nothing durable and never will.
+        store.checkpoint().await.expect("checkpoint");
+        second.await.expect("task").expect_err("the disk failed");
+        store.fence(target(1), Epoch(2), RequestId(1)).await.expect("fence");
+        sim.crash();
+        let platform = sim.node();
+        let store = open(&platform).await;
+        let refused = append(&platform, &store, 1, 1, 1_040_000, b"x").await;
+        assert!(matches!(refused, Err(StoreError::Fenced { stored: Epoch(2) })), "{refused:?}");
+        assert_eq!(store.read(target(1), 0, 1_040_000).await.expect("read").len(), 1_040_000);
+    });
+}
+
+#[test]
+fn rotten_record_of_a_tail_is_reported_at_the_start() {
+    simulated(|sim| async move {
+        let platform = sim.node();
+        let store = open(&platform).await;
+        for step in 0..3 {
+            append(&platform, &store, 1, 1, step * 9000, &pattern(step, 9000)).await.expect("append");
+        }
+        // The header of the second record: the third one says that it was durable.
+        sim.rot(4096 + 4 * 4096 + 9);
+        sim.crash();
+        let store = open(&sim.node()).await;
+        let damaged = store.inventory(Inventory { after: 0, upto: 0 }).damaged;
+        assert_eq!(damaged.iter().map(|name| name.placement).collect::<Vec<_>>(), [1]);
+        let state = store.fence(target(1), Epoch(2), RequestId(1)).await.expect("fence");
+        assert_eq!((state.len, state.cut), (27_000, false));
+        assert!(matches!(store.read(target(1), 9000, 10).await, Err(StoreError::Rot { .. })));
+    });
+}
