@@ -459,11 +459,20 @@ impl MetaClient {
 
     /// Reports that this process and its disks are alive, and forgets the session if it has ended. The reply lists the
     /// disks that were removed from the pool.
-    #[boxed(?Send)]
     pub async fn heartbeat(&self, disks: Vec<DiskReport>) -> Result<HeartbeatAck, MetaError> {
+        self.heartbeat_with_starting(disks, Vec::new()).await
+    }
+
+    /// [`MetaClient::heartbeat`] that also names the disks whose stores are still being opened.
+    #[boxed(?Send)]
+    pub async fn heartbeat_with_starting(
+        &self,
+        disks: Vec<DiskReport>,
+        starting_disks: Vec<u64>,
+    ) -> Result<HeartbeatAck, MetaError> {
         let session = self.session();
         let sessions = if session == 0 { Vec::new() } else { vec![session] };
-        let beat = Request::Heartbeat(Heartbeat { sessions, disks });
+        let beat = Request::Heartbeat(Heartbeat { sessions, disks, starting_disks });
         match self.ask(self.0.peers.new_request(), &beat).await?.answer {
             Answer::HeartbeatAck(ack) => {
                 self.0.trust.set((ack.trust, self.platform().clock().now()));

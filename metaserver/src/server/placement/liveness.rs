@@ -14,7 +14,8 @@ const SUSPENDED_AFTER: Duration = Duration::from_secs(10);
 #[derive(Default)]
 pub(crate) struct Liveness {
     disks: BTreeMap<u64, (Instant, DiskReport)>,
-    /// When this leader first saw each disk's row. A new disk sends its first heartbeat a moment later.
+    /// When this leader first saw each disk's row, or last heard that its store is starting. A new disk sends its first
+    /// heartbeat a moment later.
     seen: BTreeMap<u64, Instant>,
     sessions: BTreeMap<u64, Instant>,
     /// The term, and since when this replica has led in it.
@@ -55,6 +56,11 @@ impl Liveness {
         self.seen.entry(disk).or_insert(now);
     }
 
+    /// Restarts the timer of a disk whose store is being opened. It does not count as alive, but is not declared lost.
+    pub fn record_starting(&mut self, disk: u64, now: Instant) {
+        self.seen.insert(disk, now);
+    }
+
     /// How long a session has been silent.
     pub fn session_silence(&self, session: u64, now: Instant) -> Option<Duration> {
         let since = self.sessions.get(&session).copied().or(self.leading.map(|(_, at)| at))?;
@@ -76,5 +82,21 @@ impl Liveness {
     /// Records a session's registration or heartbeat.
     pub fn record_session(&mut self, session: u64, now: Instant) {
         self.sessions.insert(session, now);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Duration, Instant, Liveness};
+
+    #[test]
+    fn starting_disk_is_neither_alive_nor_silent() {
+        let (mut liveness, second) = (Liveness::default(), Duration::from_secs(1));
+        liveness.begin(1, Instant(0));
+        let later = Instant(0) + 900 * second;
+        liveness.record_starting(1, later);
+        assert!(liveness.disk(1, later, second).is_none());
+        assert_eq!(liveness.disk_silence(1, later + second), Some(second));
+        assert_eq!(liveness.disk_silence(2, later), Some(900 * second));
     }
 }

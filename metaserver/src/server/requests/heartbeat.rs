@@ -30,6 +30,7 @@ pub(crate) async fn receive(context: &Context, beat: Heartbeat) -> Result<Heartb
                 None => {}
             }
         }
+        beat.starting_disks.iter().for_each(|disk| liveness.record_starting(*disk, now));
         liveness.record_disks(beat.disks, &disks, now)
     };
     Ok(HeartbeatAck { ended, term, removed, level: context.level(), trust: context.peers.trust() })

@@ -46,7 +46,9 @@ pub fn heartbeats(map: &Map) -> Vec<Vec<u8>> {
         filesystem: 0,
     };
     (1..=map.count())
-        .map(|disk| proto::encode(&Heartbeat { sessions: vec![disk], disks: vec![report(disk)] }))
+        .map(|disk| {
+            proto::encode(&Heartbeat { sessions: vec![disk], disks: vec![report(disk)], starting_disks: vec![] })
+        })
         .collect()
 }
 
