@@ -10,6 +10,7 @@ use std::time::Duration;
 use platform::Platform;
 use platform::disk::{Disk, DiskError};
 use proto::disk::identity::Identity;
+use proto::disk::store_files::is_store_file;
 use proto::level;
 use serde::{Deserialize, Serialize};
 use types::ids::{ClusterId, StoreId};
@@ -95,7 +96,8 @@ impl DataDir {
 
 /// Files of a directory that was served. Until then it has only [`IDENTITY_FILES`].
 pub fn is_of_a_store(name: &str) -> bool {
-    matches!(name, "data" | "checkpoint" | "reserve" | "ballot")
+    is_store_file(name)
+        || matches!(name, "reserve" | "ballot")
         || name.starts_with("log-")
         || name.starts_with("state-")
 }

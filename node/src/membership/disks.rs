@@ -26,8 +26,8 @@ use crate::directories::added::{DirectoryList, FILE};
 use crate::directories::identity::{self, DataDir, Members, OpenError};
 use crate::directories::naming::Naming;
 use crate::directories::{document, replica_files};
-use crate::stores::Stores;
 use crate::stores::registration::{DiskLocation, RegisteredDisks};
+use crate::stores::{Stores, wait_until_open};
 
 /// What a process needs to open one more directory.
 pub struct DirectoryContext {
@@ -166,6 +166,7 @@ impl Directories {
         registered_disks.register(&self.0.parts.meta).await.map_err(|error| NodeError::new(error.to_string()))?;
         match registered_disks.disk_of(store) {
             Some(disk) => {
+                wait_until_open(&self.0.parts.platform, self.0.parts.stores.service()).await;
                 // Report the disk now, so that a drain that follows immediately can count on it.
                 if let Err(error) = self.0.parts.meta.heartbeat(self.reports().await).await {
                     tracing::debug!(%error, "the new disk is reported with the next heartbeat");
@@ -189,7 +190,14 @@ impl Directories {
         parts.registered_disks.reports(&parts.platform, parts.stores.service()).await
     }
 
-    /// Durably records a raised feature level in every directory, so that older programs refuse it.
+    /// The disks that are reported as starting now.
+    pub fn starting(&self) -> Vec<u64> {
+        let parts = &self.0.parts;
+        parts.registered_disks.starting(&parts.platform, parts.stores.service())
+    }
+
+    /// Durably records a raised feature level in every directory, so that older programs refuse it. Only then may its
+    /// store write what the level knows.
     pub async fn raise(&self, level: u64) {
         let is_behind = |data_dir: &DataDir| data_dir.identity.as_ref().is_some_and(|own| own.feature_level < level);
         if !self.0.data_dirs.borrow().iter().any(is_behind) {
@@ -198,7 +206,12 @@ impl Directories {
         let _one = self.0.changing.lock().await;
         for data_dir in self.data_dirs().into_iter().filter(is_behind) {
             match identity::raised(data_dir, level).await {
-                Ok(data_dir) => self.update(data_dir),
+                Ok(data_dir) => {
+                    if let Some(own) = &data_dir.identity {
+                        self.0.parts.stores.service().raise_level(own.store, level);
+                    }
+                    self.update(data_dir);
+                }
                 Err(error) => tracing::warn!(%error, "the new feature level was not written to the directory"),
             }
         }

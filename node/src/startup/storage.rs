@@ -31,8 +31,8 @@ use crate::membership::replicas::Replicas;
 use crate::membership::rotation::RotationState;
 use crate::membership::service::{NodeService, RootKeySource};
 use crate::membership::supervisor::{Group, ReplicaSpec, SupervisedReplica};
-use crate::stores::Stores;
 use crate::stores::registration::{DiskLocation, RegisteredDisks};
+use crate::stores::{Stores, wait_until_open};
 use crate::{NodeError, certificates};
 
 /// How often an early election checks whether the replicas have compared their logs, and the pause between checks.
@@ -79,7 +79,7 @@ impl Storage {
         // `node.json` and `--contact` may have newer addresses of the other nodes than the local metadata.
         let machines = contacts.values().map(|address| split_address(address).0).filter(|at| *at != naming.stores);
         let machines: BTreeSet<String> = machines.map(str::to_owned).chain(config.contacts.iter().cloned()).collect();
-        // All recover concurrently, so startup takes as long as the slowest.
+        // All recover concurrently; slow ones go on in the background.
         let opened = join_all(data_dirs.iter().map(|data_dir| stores.start(data_dir)));
         let (servers, opened) = join(start_replicas(platform, config, node, &contacts, &machines), opened).await;
         let servers = servers?;
@@ -194,6 +194,11 @@ impl Storage {
             Some(file) => self.start_membership(file, &config.contacts).await?,
             None => self.replicas.servers().len(),
         };
+        if wait_until_open(meta.platform(), &self.service).await
+            && let Err(error) = meta.heartbeat(directories.reports().await).await
+        {
+            tracing::debug!(%error, "the disks that have just opened are reported with the next heartbeat");
+        }
         Ok(Registration { cluster, policy, voters, is_refused })
     }
 

@@ -6,10 +6,10 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use chunkserver::service::ChunkService;
-use chunkserver::store::Store;
 use chunkserver::store::config::StoreConfig;
 use platform::Platform;
 use platform::reactor::Reactor;
+use tokio::sync::oneshot;
 use types::ids::StoreId;
 
 use super::NodeError;
@@ -17,6 +17,11 @@ use crate::directories::identity::{DataDir, SLOT};
 use crate::resources::memory;
 
 pub const SCRUB_DAYS: f64 = 14.0;
+/// A store that needs longer to open goes on in the background, so that the heartbeats begin.
+const OPEN_PATIENCE: Duration = Duration::from_secs(2);
+/// How long [`wait_until_open`] waits at most, and how often it looks.
+const READY_PATIENCE: Duration = Duration::from_secs(30);
+const READY_POLL: Duration = Duration::from_millis(20);
 
 /// What the stores of a process are started with.
 #[derive(Clone, Copy)]
@@ -34,7 +39,9 @@ impl StoreSettings {
     pub fn new(scrub_days: f64) -> Result<StoreSettings, NodeError> {
         let cycle = Duration::try_from_secs_f64(scrub_days * 86_400.0)
             .map_err(|_| NodeError { text: format!("--scrub-days {scrub_days} is no number of days"), exit: 2 })?;
-        let config = StoreConfig { slot_size: SLOT, tables_bytes: memory::shares().tables, ..StoreConfig::default() };
+        let tables_bytes = memory::shares().tables;
+        let config =
+            StoreConfig { slot_size: SLOT, tables_bytes, lists_bytes: 2 * tables_bytes, ..StoreConfig::default() };
         Ok(StoreSettings { config, scrub: (!cycle.is_zero()).then_some(cycle) })
     }
 }
@@ -61,16 +68,18 @@ impl Stores {
         &self.service
     }
 
-    /// Opens the store of a directory and serves it.
+    /// Opens the store of a directory and serves it. If that takes long, it returns while the store is still starting;
+    /// a later failure is logged, and leaves the disk silent.
     pub async fn start(&self, data_dir: &DataDir) -> Result<StoreId, NodeError> {
         let Some(identity) = &data_dir.identity else { return Err(NodeError::new("directory without identity")) };
         let (id, disk, service) = (identity.store, data_dir.disk.share(), self.service.clone());
         let StoreSettings { config, scrub } = self.settings;
+        let config = StoreConfig { feature_level: identity.feature_level, ..config };
+        service.expect(id, self.platform.clock().now());
         let open = move |platform: &Platform| {
             let (disk, platform) = (disk.open(platform), platform.clone());
             async move {
-                let store = Store::open(platform, disk, id, config).await.map_err(|error| error.to_string())?;
-                service.add(store.clone());
+                let store = service.open(&platform, disk, id, config).await.map_err(|error| error.to_string())?;
                 store.start_maintenance();
                 if let Some(cycle) = scrub {
                     store.start_scrub(cycle);
@@ -78,11 +87,23 @@ impl Stores {
                 Ok(id)
             }
         };
-        let opened: Result<StoreId, String> = match self.next_reactor() {
-            Some(reactor) => self.platform.run_on(reactor, open).await?,
-            None => open(&self.platform).await,
-        };
-        opened.map_err(|error| NodeError::new(format!("store in {}: {error}", data_dir.disk.path().display())))
+        let (platform, reactor) = (self.platform.clone(), self.next_reactor().cloned());
+        let (path, (sender, receiver)) = (data_dir.disk.path().to_owned(), oneshot::channel());
+        self.platform.tasks().spawn(async move {
+            let opened: Result<StoreId, String> = match reactor {
+                Some(reactor) => platform.run_on(&reactor, open).await.unwrap_or_else(|ended| Err(ended.to_string())),
+                None => open(&platform).await,
+            };
+            let opened = opened.map_err(|error| NodeError::new(format!("store in {}: {error}", path.display())));
+            if let Err(Err(error)) = sender.send(opened) {
+                tracing::error!(%error, "this directory is not served; its chunks are read from the others");
+            }
+        });
+        if let Ok(Ok(opened)) = self.platform.clock().timeout(OPEN_PATIENCE, receiver).await {
+            return opened;
+        }
+        tracing::info!(dir = %data_dir.disk.path().display(), "this store is still starting; it is served once it is open");
+        Ok(id)
     }
 
     /// `None` is reactor 0.
@@ -91,4 +112,16 @@ impl Stores {
         let index = platform::reactor::storing(1 + self.others.len()).cycle().nth(turn)?;
         self.others.get(index.checked_sub(1)?)
     }
+}
+
+/// Waits a while for the stores that are starting, so that a process that says it is ready usually has all its disks.
+/// Returns whether there were any.
+pub async fn wait_until_open(platform: &Platform, service: &ChunkService) -> bool {
+    let (clock, began) = (platform.clock(), platform.clock().now());
+    let mut has_waited = false;
+    while !service.starting(clock.now()).is_empty() && clock.now().saturating_since(began) < READY_PATIENCE {
+        clock.sleep(READY_POLL).await;
+        has_waited = true;
+    }
+    has_waited
 }

@@ -158,6 +158,11 @@ impl RegisteredDisks {
         reports.collect()
     }
 
+    /// The disks whose stores are being opened and make progress.
+    pub fn starting(&self, platform: &Platform, service: &ChunkService) -> Vec<u64> {
+        service.starting(platform.clock().now()).into_iter().filter_map(|store| self.disk_of(store)).collect()
+    }
+
     /// The directories whose stores have not failed.
     pub fn working(&self, service: &ChunkService) -> Vec<Disk> {
         let statuses = service.last_statuses();
