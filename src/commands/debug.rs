@@ -1,6 +1,6 @@
 //! `bixi debug records DIR`: prints the record headers in a data directory.
 //!
-//! Reads `identity` and `data` and changes nothing; a running server is not disturbed. After a damaged header the next
+//! Reads `identity` and the data files, and changes nothing; a running server is not disturbed. After a damaged header the next
 //! one is looked for block by block; a block of zeros ends its slot. What is left of deleted shards is listed too,
 //! until their slots are used again.
 
@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 use clap::Subcommand;
 use proto::disk::identity::Identity;
 use proto::disk::record::{BLOCK, RecordHeader, RecordKind, record_len};
+use proto::disk::store_files::{DATA, FurtherFile};
 use serde_json::json;
 
 use crate::failure::Failure;
@@ -41,26 +42,43 @@ fn parse_request(text: &str) -> Result<u64, String> {
 /// Lists the records of `dir`, or only those that `request` wrote.
 pub fn records(dir: &Path, request: Option<u64>, output: Output) -> Result<(), Failure> {
     let identity = read_identity(dir)?;
-    let path = dir.join("data");
-    let data =
-        File::open(&path).map_err(|error| Failure::caused(&format!("cannot open {}", path.display()), &error))?;
-    let len = data.metadata().map_err(|error| Failure::caused("cannot read the data file", &error))?.len();
+    let entries = std::fs::read_dir(dir).map_err(|error| Failure::caused("cannot list the directory", &error))?;
+    let mut further: Vec<FurtherFile> =
+        entries.filter_map(|entry| FurtherFile::parse(entry.ok()?.file_name().to_str()?)).collect();
+    further.sort();
     if output == Output::Table {
         print_line(&format!(
             "{:>14} {:>16} {:9} {:>16} {:>10} {:>5} {:>6} {:>10} {:>8}",
             "position", "request", "kind", "chunk", "placement", "shard", "epoch", "offset", "len"
         ))?;
     }
+    records_of_file(&dir.join(DATA), 0, &identity, request, output)?;
+    further
+        .iter()
+        .try_for_each(|file| records_of_file(&dir.join(file.name()), file.first_slot, &identity, request, output))
+}
+
+/// Positions are printed as if all data files were one.
+fn records_of_file(
+    path: &Path,
+    first_slot: u64,
+    identity: &Identity,
+    request: Option<u64>,
+    output: Output,
+) -> Result<(), Failure> {
+    let data = File::open(path).map_err(|error| Failure::caused(&format!("cannot open {}", path.display()), &error))?;
+    let len = data.metadata().map_err(|error| Failure::caused("cannot read the data file", &error))?.len();
     let slot_size = identity.slot_size.max(BLOCK as u64);
+    let start = first_slot.saturating_mul(slot_size);
     let mut block = vec![0; BLOCK];
-    let mut at = BLOCK as u64;
+    let mut at = if first_slot == 0 { BLOCK as u64 } else { 0 };
     while at + BLOCK as u64 <= len {
         data.read_exact_at(&mut block, at).map_err(|error| Failure::caused("cannot read the data file", &error))?;
         let slot_end = (at / slot_size + 1).saturating_mul(slot_size);
         match RecordHeader::decode(&block, identity.store) {
             Ok(header) => {
                 if request.is_none_or(|wanted| wanted == header.request.0) {
-                    print(at, &header, output)?;
+                    print(start.saturating_add(at), &header, output)?;
                 }
                 at += record_len(header.payload_len as usize) as u64;
             }

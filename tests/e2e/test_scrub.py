@@ -114,14 +114,14 @@ def test_a_disk_that_came_back_with_old_content_is_repaired(server, tmp_path):
     assert server.stop() == 0
     old = tmp_path / "old"
     old.mkdir()
-    for name in ("data", "checkpoint"):
-        shutil.copy(server.dirs[1] / name, old / name)
+    for path in [path for name in ("data", "checkpoint-*", "journal-*") for path in server.dirs[1].glob(name)]:
+        shutil.copy(path, old)
     server.start()
     client = server.client()
     sums |= put(client, [f"new{n}" for n in range(20)], random.Random(4))
     assert server.stop() == 0
-    for name in ("data", "checkpoint"):
-        shutil.copy(old / name, server.dirs[1] / name)
+    for path in old.iterdir():
+        shutil.copy(path, server.dirs[1])
     server.start()
     client = server.client()
     check(client, sums)

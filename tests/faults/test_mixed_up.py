@@ -73,7 +73,8 @@ def test_two_chunkservers_that_swapped_their_directories_do_no_harm(tmp_path):
             for name in ("chunk-1", "chunk-2"):
                 cluster.kill(name)
             one, two = cluster.data("chunk-1"), cluster.data("chunk-2")
-            for name in ("identity", "data", "checkpoint"):
+            checkpoints = {path.name for side in (one, two) for name in ("checkpoint-*", "journal-*") for path in side.glob(name)}
+            for name in ("identity", "data", *checkpoints):
                 aside = tmp_path / name
                 if (one / name).exists() or (two / name).exists():
                     swap(one / name, two / name, aside)

@@ -15,6 +15,7 @@ use node::directories::identity::{IDENTITY, IDENTITY_FILES, MEMBERS, is_of_a_sto
 use node::directories::naming::{NODE_FILE, NodeFile};
 use node::directories::{document, root_key};
 use proto::disk::identity::Identity;
+use proto::disk::store_files::is_store_file;
 use proto::level;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize, Serialize};
@@ -182,7 +183,7 @@ impl Directory {
             let code = if name == IDENTITY { "identity_damaged" } else { "file_damaged" };
             found.error(sentence!(code, path = path, name = name));
         }
-        if self.names.contains("checkpoint") && !self.names.contains("data") {
+        if self.names.iter().any(|name| is_store_file(name)) && !self.names.contains("data") {
             found.error(sentence!("data_missing", path = path));
         }
         if let Some(store) = self.store.as_ref().filter(|store| store.level > known_level) {
