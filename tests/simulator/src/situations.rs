@@ -32,6 +32,9 @@ pub const PLACES: &[&str] = &[
     "snapshot written",
     "states of replicas are compared",
     "state flushed",
+    "store has a further data file",
+    "store's journal is ahead of its mark",
+    "store's new base is not in force yet",
     "vote during recovery",
     "vote refused during recovery",
 ];
@@ -81,12 +84,16 @@ pub const RARE: &[&str] = &[
     "diverged replica drops its state",
     "node goes back",
     "older node is shut out",
+    "record list is rebuilt",
+    "store reads every slot",
+    "write waits for named slots",
     "volume change that failed is settled",
     "volume is taken over while it is attached",
 ];
 
 /// Kinds of faults, and what only one of them leads to.
 pub const FAULTS: &[&str] = &[
+    "checkpoint of a store rots",
     "chunkservers go dark behind a seal",
     "clock jumps",
     "damage to a metaserver",

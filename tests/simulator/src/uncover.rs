@@ -57,6 +57,12 @@ pub fn uncover(shape: &mut Shape, bug: InjectedBug) {
             (work.journals, work.journal) = (2, Duration::from_millis(400));
             shape.checkpoint_records = 20_000;
         }
+        InjectedBug::SlotsNotNamed | InjectedBug::DeletionNotJournaled | InjectedBug::FirstFileFlushed => {
+            // All copies lose the same at once. Without rot, stores have several data files.
+            *rates = Rates { power_cut: often(3), crash_chunk: often(3), seal: often(1), ..Rates::default() };
+            (work.journals, work.journal) = (2, busy);
+            (shape.slot_size, shape.checkpoint_records) = (64 << 10, 20_000);
+        }
         InjectedBug::FullForEver => rates.full_disk = often(2),
         InjectedBug::DiskIsBelieved => {
             rates.old_disk = often(2);

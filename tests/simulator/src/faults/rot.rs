@@ -4,6 +4,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use platform::fault::DiskFault;
+use proto::disk::record::BLOCK;
+use proto::disk::store_files::generation_of;
 use proto::rows::{ChunkState, ShardRow};
 use types::ids::{ChunkId, Partition, PlacementId};
 
@@ -46,6 +48,7 @@ impl Faults {
                 self.seal_all(&inspect::open_on(&self.cluster, index)).await;
                 return true;
             }
+            2 if self.apart.chance(0.5) => self.flip_checkpoint_bits(index),
             _ => self.flip_bits(index, len),
         }
         if self.cluster.draw.chance(0.5) {
@@ -63,6 +66,20 @@ impl Faults {
             let (offset, bit) = (draw.below(len), draw.below(8) as u8);
             let rot = DiskFault::RotBit { file: "data".into(), offset, bit };
             self.simulation().disk_fault(&name, chunk::DIR, rot);
+        }
+    }
+
+    /// Flips bits near the starts of blocks of base and journal, where their frames and lists are.
+    fn flip_checkpoint_bits(&self, index: usize) {
+        let name = Node::Chunk(index).name();
+        self.cluster.fault("checkpoint of a store rots", &format!("bits of the checkpoint of {name} flip"));
+        let files = self.simulation().disk_files(&name, chunk::DIR);
+        for (file, len) in files.into_iter().filter(|(file, len)| generation_of(file).is_some() && *len > 0) {
+            for _ in 0..self.apart.below(4) {
+                let offset = self.apart.below(len) / BLOCK as u64 * BLOCK as u64 + self.apart.below(100);
+                let rot = DiskFault::RotBit { file: file.clone(), offset, bit: self.apart.below(8) as u8 };
+                self.simulation().disk_fault(&name, chunk::DIR, rot);
+            }
         }
     }
 

@@ -82,7 +82,7 @@ pub async fn run(cluster: Rc<Cluster>, platform: Platform, index: usize) {
         });
         match meta.heartbeat(reports.collect()).await {
             Ok(ack) if ack.level > cluster.level_of(node) => return super::exchange_program(&cluster, node),
-            Ok(_) => {}
+            Ok(ack) => store.raise_level(ack.level),
             Err(error) => tracing::debug!(node = node.name(), %error, "heartbeat failed"),
         }
         clock.sleep(Duration::from_secs(1)).await;
@@ -103,7 +103,14 @@ async fn open(cluster: &Cluster, platform: &Platform, home: &Platform) -> Result
             id
         }
     };
+    // Faults that damage records look for them in the first data file.
+    let has_rot = cluster.shape.rates.rot.or(cluster.shape.rates.rot_open).is_some();
     let config = StoreConfig {
+        feature_level: cluster.shape.level,
+        file_bytes: if has_rot { 1 << 40 } else { 4 * cluster.shape.slot_size },
+        journal_bytes: 128 << 10,
+        named_batch_slots: 2,
+        lists_bytes: 4 << 10,
         slot_size: cluster.shape.slot_size,
         prewritten_slots: 2,
         checkpoint_records: cluster.shape.checkpoint_records,
