@@ -38,10 +38,10 @@ class Figures:
     """Both by `status`, at the end."""
 
 
-def measure(setup: Setup, chunks: int, seconds: float) -> Figures:
-    """With no chunks this measures the empty cluster that the full one is compared with."""
+def measure(setup: Setup, chunks: int, seconds: float, flags: list[str]) -> Figures:
+    """`flags` go to the tool. With no chunks this measures the empty cluster that the full one is compared with."""
     with new_cluster(setup) as cluster:
-        fabrication = cluster.fabricate("--chunks", chunks)
+        fabrication = cluster.fabricate("--chunks", chunks, *flags)
         # On the node without metadata, so that the loss changes no voter.
         dead = next(node for node in cluster.nodes if not node.replica_dirs()).dirs.pop()
         shutil.rmtree(dead)

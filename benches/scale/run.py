@@ -24,6 +24,7 @@ def arguments() -> argparse.Namespace:
     parser.add_argument("--only", choices=[FULL_DISKS, MANY_OBJECTS], help="one of the two measurements")
     parser.add_argument("--disks", type=int, default=8, help="of each node, 2 at least")
     parser.add_argument("--chunks", type=int, default=2_560_000, help="of the full cluster")
+    parser.add_argument("--metadata-only", action="store_true", help="leave the stores of the full cluster empty")
     parser.add_argument("--seconds", type=float, default=600, help="of light load, on the empty and on the full cluster")
     parser.add_argument("--objects", type=int, default=10_000_000, help="compared with a tenth as many")
     parser.add_argument("--rate-seconds", type=int, default=30, help="for each rate of PUTs or GETs")
@@ -51,7 +52,8 @@ def main() -> None:
             args.json.write_text(json.dumps(figures, indent=2))
 
     if args.only != MANY_OBJECTS:
-        empty, full = (full_disks.measure(setup, chunks, args.seconds) for chunks in (0, args.chunks))
+        flags = ["--metadata-only"] if args.metadata_only else []
+        empty, full = (full_disks.measure(setup, chunks, args.seconds, flags) for chunks in (0, args.chunks))
         figures |= {"empty": dataclasses.asdict(empty), "full": dataclasses.asdict(full)}
         publish(FULL_DISKS, report.of_full_disks(empty, full, args.seconds))
     if args.only != FULL_DISKS:

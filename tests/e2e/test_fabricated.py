@@ -45,6 +45,16 @@ def test_chunks_are_counted_and_spread_evenly(cluster):
     assert all(abs(disk["shards"] - share) < share / 100 for disk in cluster.first.get("status")["disks"])
 
 
+def test_the_stores_hold_what_the_metadata_places_on_them(cluster):
+    cluster.first.command("fsck")
+    counts = cluster.first.get("status")["chunks"]
+    assert (counts["degraded"], counts["lost"]) == (0, 0)
+    for node in cluster.nodes:
+        files = [path.stat() for path in node.dirs[0].glob("data*")]
+        assert sum(file.st_size for file in files) > 400 << 30, "15,000 shards of 32 MiB"
+        assert sum(file.st_blocks * 512 for file in files) < 1 << 30, "the files are sparse"
+
+
 def test_every_replica_has_the_same_objects_and_what_was_stored_before(cluster):
     def read(node):
         keys = [f"/{FABRICATED}/objects/{number:012}" for number in (0, OBJECTS - 1)]

@@ -6,6 +6,7 @@
 //! commands   applies commands once, past the log, and writes the resulting rows to every replica
 //! chunks     full sealed chunks, and the objects that refer to them
 //! objects    small objects that can be read
+//! stores     enters the chunks' shards into the stores' indexes, over sparse files
 //! load       random PUTs and GETs among those objects, once the cluster runs again
 //! ```
 //!
@@ -18,6 +19,7 @@ mod commands;
 mod load;
 mod objects;
 mod replicas;
+mod stores;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -27,11 +29,13 @@ use clap::{Args, Parser};
 use node::NodeError;
 use node::directories::identity::{self, DataDir};
 use platform::Platform;
+use proto::keys;
 use serde_json::{Value, json};
 use types::size::parse_size;
 
 use self::commands::Commands;
 use self::load::LoadArgs;
+use self::stores::Stores;
 
 /// Every failure ends the program with its text.
 type Fallible<T = ()> = Result<T, Box<dyn std::error::Error>>;
@@ -60,6 +64,9 @@ struct FillArgs {
     /// Bytes of each small object, 64 KiB at most; they do not compress
     #[arg(long, default_value = "100", value_parser = parse_size)]
     object_bytes: u64,
+    /// Leave the stores as they are; the cluster will find the chunks' shards missing
+    #[arg(long)]
+    metadata_only: bool,
 }
 
 fn main() -> ExitCode {
@@ -89,9 +96,15 @@ async fn fill(platform: &Platform, args: &FillArgs) -> Fallible<Value> {
     let data_dirs = open_directories(platform, &args.dirs).await?;
     let states = replicas::equal_states(platform, &data_dirs).await?;
     let mut commands = Commands::new(states.clone(), platform.clock().unix_ms())?;
+    let disks = commands.numbered(keys::table::DISK)?;
+    let fills_stores = args.chunks > 0 && !args.metadata_only;
+    let stores = fills_stores.then(|| Stores::find(&disks, &data_dirs)).transpose()?;
     let placed = chunks::add(&mut commands, platform.random(), args.chunks)?;
     objects::add(&mut commands, platform.random(), args.objects, args.object_bytes as usize)?;
     replicas::flush_and_close(platform, &states).await?;
+    if let Some(stores) = stores {
+        stores.add(platform, &placed).await?;
+    }
     let shards: BTreeMap<u64, usize> = placed.by_disk.iter().map(|(disk, shards)| (*disk, shards.len())).collect();
     Ok(json!({ "replicas": states.len(), "shard_bytes": placed.len_bytes, "shards_by_disk": shards }))
 }
