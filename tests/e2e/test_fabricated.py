@@ -55,6 +55,29 @@ def test_the_stores_hold_what_the_metadata_places_on_them(cluster):
         assert sum(file.st_blocks * 512 for file in files) < 1 << 30, "the files are sparse"
 
 
+def rows_read(cluster) -> float:
+    """By the leader, on its reactor."""
+    [count] = cluster.first.metric("bixi_meta_rows_read_total")
+    return count
+
+
+def test_no_request_reads_a_table_on_the_reactor(cluster):
+    node, repeats = cluster.first, 10
+    requests = [
+        lambda: node.get("status"),
+        lambda: node.get("plan"),
+        lambda: node.post("safe-to-remove", {"nodes": ["node3"]}),
+        lambda: node.request(node.s3, "PUT", f"/{FABRICATED}/new", bytes(40_000)),
+        lambda: node.request(node.s3, "GET", f"/{FABRICATED}/new"),
+    ]
+    term, before = cluster.term(), rows_read(cluster)
+    for request in requests * repeats:
+        request()
+    # One kind of request that read every chunk would exceed this by itself.
+    assert 0 < rows_read(cluster) - before < repeats * CHUNKS
+    assert cluster.term() == term
+
+
 def test_every_replica_has_the_same_objects_and_what_was_stored_before(cluster):
     def read(node):
         keys = [f"/{FABRICATED}/objects/{number:012}" for number in (0, OBJECTS - 1)]
