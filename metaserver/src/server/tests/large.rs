@@ -38,7 +38,9 @@ impl World {
                 let (total_bytes, available_bytes) = (100 << 40, (100 - used) << 40);
                 let report = |disk| DiskReport { disk, total_bytes, available_bytes, ..DiskReport::default() };
                 let disks = disks.clone().filter(|disk| fakes.borrow().contains_key(disk)).map(report).collect();
-                heartbeat::receive(server.context(), Heartbeat { sessions: vec![], disks }).await.expect("heartbeat");
+                heartbeat::receive(server.context(), Heartbeat { disks, ..Heartbeat::default() })
+                    .await
+                    .expect("heartbeat");
                 server.context().platform.clock().sleep(Duration::from_secs(1)).await;
             }
         });
