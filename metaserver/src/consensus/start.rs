@@ -275,7 +275,11 @@ async fn open(disk: &Disk, store: &StateStore, config: &ReplicaConfig) -> Result
             return Err(damaged(format!("its log follows a snapshot at {said} that its state does not hold")));
         }
         // The process died after installing a snapshot and before logging it, so the whole log predates the snapshot.
-        Some((_, Ordering::Less)) => recovered.entries.clear(),
+        Some((_, Ordering::Less)) => {
+            recovered.entries.clear();
+            // An older copy of the log looks the same, and may reach beyond the snapshot.
+            writer.void_entries();
+        }
         Some((_, Ordering::Equal)) | None => {}
     }
     // A founder's log begins after index 1 (see `state_of`); logs made before that rule, at 1.

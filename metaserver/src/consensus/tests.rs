@@ -201,3 +201,20 @@ fn receiver_that_knows_no_streamed_offer_gets_the_counted_form() {
         assert!(group.replica(follower).snapshots_installed() == 1 && group.reached("snapshot page written") > 10);
     });
 }
+
+#[test]
+fn older_copy_of_the_log_from_before_a_snapshot_is_void() {
+    story(NO_LOG, async |group| {
+        let follower = leave_behind(group).await.follower;
+        let older = group.disk_image(follower);
+        group.start(follower).await;
+        group.until_equal().await;
+        assert_eq!(group.replica(follower).snapshots_installed(), 1);
+        group.crash(follower);
+        group.restore_log(follower, &older);
+        group.start(follower).await;
+        let replica = group.replica(follower);
+        assert_eq!((1..replica.applied()).find_map(|index| replica.0.segments.first_index(index)), None);
+        group.until_equal().await;
+    });
+}

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use platform::fault::DiskFault;
 use platform::injected::InjectedBugs;
-use platform::sim::{SimOptions, Simulation};
+use platform::sim::{DiskImage, SimOptions, Simulation};
 use proto::operations::{Body, Command};
 use proto::rows::{ClusterRow, DiskRow};
 use proto::service::{Request, class, code};
@@ -149,6 +149,15 @@ impl Group {
 
     pub(super) fn disk_fault(&self, raft_id: u64, fault: DiskFault) {
         self.simulation.disk_fault(&address(raft_id), DIR, fault);
+    }
+
+    pub(super) fn disk_image(&self, raft_id: u64) -> DiskImage {
+        self.simulation.disk_image(&address(raft_id), DIR)
+    }
+
+    /// Puts an older copy of its log back. The replica must be down.
+    pub(super) fn restore_log(&self, raft_id: u64, image: &DiskImage) {
+        self.simulation.restore_files(&address(raft_id), DIR, image, |file| file.starts_with("log-"));
     }
 
     pub(super) fn replica(&self, raft_id: u64) -> Replica {
