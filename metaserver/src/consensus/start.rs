@@ -285,6 +285,14 @@ async fn open(disk: &Disk, store: &StateStore, config: &ReplicaConfig) -> Result
     // A founder's log begins after index 1 (see `state_of`); logs made before that rule, at 1.
     let old_log = recovered.entries.first().is_some_and(|first| first.index == 1);
     let applied = if applied == (1, 1) && old_log { (0, 0) } else { applied };
+    let is_old = recovered.sequence > 0 && recovered.vote.snapshot.is_none();
+    // An older copy of the log may hold, in place of the state's last entry, one that was never committed.
+    let is_other = |entry: &LogEntry| entry.index == applied.0 && entry.term != applied.1;
+    let contradicts_state = !is_old && recovered.entries.iter().any(is_other);
+    if contradicts_state || recovered.entries.last().is_some_and(|last| last.index < applied.0) {
+        recovered.entries.clear();
+        writer.void_entries();
+    }
     vote_state.recovery = vote_state.recovery.max(recovery_needed(&vote_state, &recovered, applied.0, snapshot));
     vote_state.sequence = recovered.sequence;
     if conf.voters == [vote_state.raft_id] {
@@ -296,14 +304,6 @@ async fn open(disk: &Disk, store: &StateStore, config: &ReplicaConfig) -> Result
         Ordering::Less => {}
         Ordering::Equal if said.vote == 0 => {}
         Ordering::Equal | Ordering::Greater => (vote_state.term, vote_state.vote) = (said.term, said.vote),
-    }
-    let is_old = recovered.sequence > 0 && recovered.vote.snapshot.is_none();
-    // An older copy of the log may hold, in place of the state's last entry, one that was never committed.
-    let is_other = |entry: &LogEntry| entry.index == applied.0 && entry.term != applied.1;
-    let contradicts_state = !is_old && recovered.entries.iter().any(is_other);
-    if contradicts_state || recovered.entries.last().is_some_and(|last| last.index < applied.0) {
-        recovered.entries.clear();
-        writer.void_entries();
     }
     let (hard_state, entries) = resume(&vote_state, &recovered, applied)?;
     let HardState { term, vote, commit, .. } = hard_state;
