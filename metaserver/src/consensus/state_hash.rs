@@ -62,10 +62,18 @@ impl Replica {
         if core.hashing.as_ref().is_some_and(|last| !last.running.is_closed() && !displaces(round, last.round)) {
             return;
         }
-        let (this, view) = (self.clone(), FrozenView::of(&self.0.store, &self.0.platform));
+        let view = match FrozenView::of(&self.0.store, &self.0.platform) {
+            Ok(view) => view,
+            // A lack of threads says nothing about the state, and a failed hash would have it dropped.
+            Err(fault) => {
+                tracing::warn!(%fault, "the state is not hashed in this round");
+                return;
+            }
+        };
+        let this = self.clone();
         let (running, dropped) = oneshot::channel();
         self.0.platform.tasks().spawn(async move {
-            let hashing = pin!(async { paced_hash(view?, this.0.platform.clock()).await });
+            let hashing = pin!(paced_hash(view, this.0.platform.clock()));
             if let Either::Right((hashed, _)) = select(dropped, hashing).await {
                 *this.0.hashed.borrow_mut() = Some((index, hashed.map_err(|fault| fault.to_string())));
             }
