@@ -133,10 +133,14 @@ impl Executor {
         }
     }
 
-    /// Reports the newest job that has ended: an older leader expects the one that it gave last.
+    /// Reports the oldest job that has ended, or jobs that fail quickly would keep it waiting. An older leader expects the
+    /// one that it gave last.
     async fn take_report(&mut self) -> LeaseJobRequest {
         let mut request = LeaseJobRequest { is_parallel: true, ..LeaseJobRequest::default() };
-        let ended = self.jobs.iter().enumerate().rev().find_map(|(index, job)| Some((index, job.outcome.get()?)));
+        let ended = {
+            let mut ended = self.jobs.iter().enumerate().filter_map(|(index, job)| Some((index, job.outcome.get()?)));
+            if self.is_parallel { ended.next() } else { ended.next_back() }
+        };
         if let Some((index, outcome)) = ended {
             let job = self.jobs.remove(index);
             match outcome {
