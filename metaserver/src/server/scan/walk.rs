@@ -43,7 +43,7 @@ pub(crate) enum Pace {
     Background,
 }
 
-/// The chunks that are still to be visited.
+/// The chunks that are still to be visited. The last union is read first.
 pub(crate) struct ChunkSet(Vec<Union>);
 
 impl ChunkSet {
@@ -67,8 +67,9 @@ impl ChunkSet {
     /// All chunks that may lack a shard if only these disks are in doubt.
     pub(crate) fn at_risk(disks: impl IntoIterator<Item = u64>) -> ChunkSet {
         let indexes = disks.into_iter().map(|disk| keys::disk_chunks(DiskId(disk))).chain([vec![table::MISSING]]);
+        // Open chunks are read first: one that is sealed meanwhile may then be visited twice, but is not missed.
         let mut set = ChunkSet::open();
-        set.0.push(Union { only: Some(ChunkState::Sealed), ..Union::of(indexes.collect()) });
+        set.0.insert(0, Union { only: Some(ChunkState::Sealed), ..Union::of(indexes.collect()) });
         set
     }
 
