@@ -37,6 +37,7 @@ pub(super) struct Count {
     pub chunks: ChunkTally,
     pub work: WorkTally,
     applied: u64,
+    term: u64,
 }
 
 pub(super) struct DamageCount {
@@ -58,13 +59,13 @@ impl DamageCount {
         extent: Extent,
         quiet_life: Duration,
     ) -> Result<Option<(Rc<Count>, Walked)>, MetaServerError> {
-        let applied = self.context.replica.applied();
+        let (applied, term) = (self.context.replica.applied(), self.context.replica.term());
         let begin = || {
             let (disks, now) = (self.context.disk_states()?, self.context.platform.clock().now());
             let is_good = |(count, walked): &(Rc<Count>, Walked)| {
                 let is_quiet = !count.chunks.has_damage() && now < walked.ended + quiet_life;
                 let is_recent = count.applied >= applied || is_quiet || !walked.has_paused(PAUSE_FACTOR, now);
-                count.disks == disks && count.extent == extent && is_recent
+                count.disks == disks && count.term == term && count.extent == extent && is_recent
             };
             if self.last.borrow().as_ref().is_some_and(is_good) { Ok(None) } else { self.walk(extent, disks).map(Some) }
         };
@@ -72,10 +73,13 @@ impl DamageCount {
         Ok(self.last.borrow().clone())
     }
 
-    /// Whether the disks have changed since the newest count, and the next one takes a while.
+    /// Whether the next count takes a while, and the newest is of other disks, of another term, or of far fewer chunks.
     pub(super) fn is_outdated(&self) -> Result<bool, MetaServerError> {
         let (disks, last) = (self.context.disk_states()?, self.last.borrow());
-        Ok(self.refresher.is_walking() && last.as_ref().is_none_or(|(count, _)| count.disks != disks))
+        let term = self.context.replica.term();
+        let is_outdated =
+            last.as_ref().is_none_or(|(count, walked)| count.disks != disks || count.term != term || !walked.is_long);
+        Ok(self.refresher.is_walking() && is_outdated)
     }
 
     fn walk(&self, extent: Extent, disks: DiskStates) -> Result<Walk<Counter>, MetaServerError> {
@@ -88,7 +92,7 @@ impl DamageCount {
         };
         let (chunks, work, applied) = (ChunkTally::default(), WorkTally::default(), self.context.replica.applied());
         let counter = Counter {
-            count: Count { extent, disks, covered, chunks, work, applied },
+            count: Count { extent, disks, covered, chunks, work, applied, term: self.context.replica.term() },
             readable: ReadableDisks::new(entries.into_iter().filter(DiskEntry::is_working)),
             pool: Rc::unwrap_or_clone(self.allocator.pool()?),
         };
