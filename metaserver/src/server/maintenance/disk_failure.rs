@@ -105,6 +105,10 @@ impl DiskFailure {
 
     async fn mark_bad(&self, context: &Context, disk: u64, shards: Vec<ShardName>) -> Result<(), MetaServerError> {
         for shards in shards.chunks(CHUNKS_PER_COMMAND) {
+            // Marking a full disk takes many seconds, and it may be back by now.
+            if failure_of(context, disk)?.is_none() {
+                break;
+            }
             let began = context.platform.clock().now();
             context.propose_own(Body::MarkBad(DiskShards { disk, shards: shards.to_vec() })).await?;
             self.repairs.invalidate();
