@@ -114,7 +114,8 @@ pub(crate) fn plan_rebalance(
         let emptier = fill.get(&at.disk).is_some_and(|fill| fill + REBALANCE_MIN < fullest);
         emptier && free_capacity.is_free(&at.domain)
     };
-    let target = candidates.iter().filter(fits).min_by_key(|at| (fill.get(&at.disk).copied(), at.draw))?;
+    let order = |at: &&Candidate| (at.weight >= topology::AVOIDED, fill.get(&at.disk).copied(), at.draw);
+    let target = candidates.iter().filter(fits).min_by_key(order)?;
     Some(vec![ShardRow { index: moved.index, disk: target.disk, ..ShardRow::default() }])
 }
 

@@ -39,8 +39,6 @@ pub(crate) struct Pool {
 
 /// The weight bonus of disks on the executor's node, in shards; see [`Pool::near`].
 const NEARNESS: u64 = 4;
-/// Added to the weight of a disk that is to be chosen last; see [`Pool::avoid`].
-const AVOIDED: u64 = 1 << 62;
 /// A chunk filled to less than 1/n of its capacity is not striped, because each shard takes at least one slot.
 const TRANSCODE_FILL: u64 = 8;
 
@@ -114,7 +112,7 @@ impl Pool {
 
     /// Has these disks chosen last among those that are equally safe.
     pub(crate) fn avoid(&mut self, is_avoided: impl Fn(u64) -> bool) {
-        self.candidates.iter_mut().filter(|at| is_avoided(at.disk)).for_each(|at| at.weight |= AVOIDED);
+        self.candidates.iter_mut().filter(|at| is_avoided(at.disk)).for_each(|at| at.weight |= topology::AVOIDED);
     }
 
     /// Whether a chunk needs a repair or a drain, and of how many shards.

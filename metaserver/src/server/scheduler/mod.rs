@@ -136,7 +136,7 @@ impl Scheduler {
         self.repairs.refresh().await?;
         let now = self.context.platform.clock().now();
         let mut batch = Batch::new(executor, &self.allocator.pool()?, &self.plan, &self.leases, now);
-        self.repairs.offer(&mut batch)?;
+        self.repairs.offer(&mut batch).await?;
         batch.next_source();
         self.drains.offer(&mut batch)?;
         self.routine.offer(&mut batch)?;

@@ -20,8 +20,9 @@ use crate::server::scan::walk::{ChunkSet, PAUSE_FACTOR, Visitor, Walk, Walked};
 /// How many equally urgent repairs are searched for those that are local to the executor, and for any that has room.
 const NEAR_MAX: usize = 16;
 const EXAMINED_MAX: usize = 64;
-/// How often one request examines further repairs, after all were found needless or impossible.
-const ROUNDS_MAX: usize = 4;
+/// How often one request examines further repairs, after all were found needless or impossible. With fewer
+/// rounds, the back-off of the first would end before the last are reached, and less urgent repairs would never begin.
+const ROUNDS_MAX: usize = 128;
 
 pub(crate) struct Repairs {
     context: Rc<Context>,
@@ -62,7 +63,7 @@ impl Repairs {
     }
 
     /// Offers the most urgent repairs, first those with a target on the executor's node.
-    pub(super) fn offer(&self, batch: &mut Batch<'_>) -> Result<(), MetaServerError> {
+    pub(super) async fn offer(&self, batch: &mut Batch<'_>) -> Result<(), MetaServerError> {
         let beside = batch.beside;
         let is_near = |job: &ChunkJob| job.targets.iter().any(|shard| beside.contains(&shard.disk));
         for _ in 0..ROUNDS_MAX {
@@ -72,6 +73,7 @@ impl Repairs {
             if next.is_empty() || self.offer_each(batch, next, |_| true)? {
                 break;
             }
+            platform::tasks::yield_now().await;
         }
         Ok(())
     }
