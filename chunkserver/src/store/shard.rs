@@ -100,6 +100,8 @@ pub struct Shard {
     pub cut: bool,
     /// A write failed, or a tail was cut and no fence came since: no appends.
     pub broken: bool,
+    /// A fence has raised the epoch, and its record is not durable yet.
+    pub owes_fence: bool,
     /// The length was recovered from disk and no append has arrived since. After a lost write, or a restore from an
     /// older image, it may be below what was acknowledged, and the store cannot detect that. An append at this length
     /// proves that nothing is missing: a writer with more acknowledged bytes would not send it.
@@ -152,6 +154,7 @@ impl Shard {
             sealed: false,
             cut: false,
             broken: false,
+            owes_fence: false,
             from_disk: false,
             has_holes: false,
             slots: Vec::new(),

@@ -361,9 +361,9 @@ impl Store {
             if epoch < shard.epoch {
                 return Err(StoreError::Fenced { stored: shard.epoch });
             }
-            let repeated = shard.epoch == epoch && !shard.is_busy() && !shard.slots.is_empty();
+            shard.owes_fence |= epoch > shard.epoch;
             shard.epoch = epoch;
-            repeated
+            !shard.owes_fence && !shard.is_busy() && !shard.slots.is_empty()
         };
         self.0.changed.notify_waiters();
         if !repeated && !self.0.platform.injected(InjectedBug::AckAfterFence) {
@@ -440,7 +440,11 @@ impl Store {
         };
         let none = Bytes::new();
         self.write_pieces(Purpose::Control, target, epoch, kind, len, &none, &pieces, request, ticket).await?;
-        self.settled(target, epoch, ticket).await
+        self.settled(target, epoch, ticket).await?;
+        if let Some(shard) = self.0.state.borrow_mut().shards.open_mut(target.placement) {
+            shard.owes_fence = false;
+        }
+        Ok(())
     }
 
     fn with_shard<T>(&self, target: ShardKey, look: impl FnOnce(&Shard) -> T) -> Result<T, StoreError> {

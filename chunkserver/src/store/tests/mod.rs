@@ -150,6 +150,29 @@ fn fenced_writer_is_refused_and_the_fence_survives() {
 }
 
 #[test]
+fn fence_that_failed_is_refused_until_it_is_durable() {
+    // The append fills its slot, so the fence needs another one.
+    for fault in [DiskFault::Full, DiskFault::WriteFails] {
+        simulated(move |sim| async move {
+            let platform = sim.node();
+            let store = open(&platform).await;
+            append(&platform, &store, 1, 1, 0, &pattern(1, 1_040_000)).await.expect("append");
+            sim.fault(fault);
+            for _ in 0..2 {
+                assert!(store.fence(target(1), Epoch(2), RequestId(1)).await.is_err());
+            }
+            sim.fault(DiskFault::Healthy);
+            assert_eq!(store.fence(target(1), Epoch(2), RequestId(1)).await.expect("fence").len, 1_040_000);
+            sim.crash();
+            let platform = sim.node();
+            let store = open(&platform).await;
+            let refused = append(&platform, &store, 1, 1, 1_040_000, b"x").await;
+            assert!(matches!(refused, Err(StoreError::Fenced { stored: Epoch(2) })), "{refused:?}");
+        });
+    }
+}
+
+#[test]
 fn sealed_shard_refuses_append_for_ever() {
     simulated(|sim| async move {
         let platform = sim.node();
