@@ -179,6 +179,7 @@ impl Scrub {
         let mut at = from;
         while at < len {
             let step = STEP.min(len - at);
+            let began = self.store.0.platform.clock().now();
             match self.store.read_all(target, at, step as usize).await {
                 Ok(_) => {}
                 // It is repaired as a whole: the rest of it need not be read.
@@ -194,14 +195,15 @@ impl Scrub {
             }
             at += step;
             self.count(step);
-            self.throttle(step).await;
+            let reading = self.store.0.platform.clock().now().saturating_since(began);
+            self.throttle(step, reading).await;
         }
     }
 
-    /// Waits for as long as `bytes` take at the target rate, which may rise meanwhile: a store that was empty a moment
-    /// ago must not be read at an empty store's speed.
-    async fn throttle(&mut self, bytes: u64) {
-        let mut owed = bytes;
+    /// Waits for as long as `bytes` take at the target rate, less the time of `reading` them. The rate may rise
+    /// meanwhile: a store that was empty a moment ago must not be read at an empty store's speed.
+    async fn throttle(&mut self, bytes: u64, reading: Duration) {
+        let mut owed = bytes.saturating_sub(bytes_in(reading, self.store.0.scrub.get().rate_bytes));
         while owed > 0 {
             let rate = self.store.0.scrub.get().rate_bytes.max(1);
             let throttle = Duration::from_nanos(owed.saturating_mul(1_000_000_000) / rate);
@@ -210,8 +212,7 @@ impl Scrub {
                 return;
             }
             self.store.0.platform.clock().sleep(self.interval()).await;
-            let paid = u128::from(rate) * self.interval().as_nanos() / 1_000_000_000;
-            owed = owed.saturating_sub(u64::try_from(paid).unwrap_or(u64::MAX).max(1));
+            owed = owed.saturating_sub(bytes_in(self.interval(), rate).max(1));
             self.update_rate_if_due();
         }
     }
@@ -221,6 +222,10 @@ impl Scrub {
         state.done_bytes += bytes;
         self.store.0.scrub.set(state);
     }
+}
+
+fn bytes_in(time: Duration, rate_bytes: u64) -> u64 {
+    u64::try_from(u128::from(rate_bytes) * time.as_nanos() / 1_000_000_000).unwrap_or(u64::MAX)
 }
 
 /// Bytes a second at which `total` bytes take nine tenths of the cycle: what is written meanwhile
@@ -332,6 +337,24 @@ mod tests {
             sim.rot((3 << 20) + 50);
             platform.clock().sleep(cycle * 2).await;
             assert_eq!(store.inventory(NOTHING).damaged.len(), 1);
+        });
+    }
+
+    #[test]
+    fn slow_disk_is_read_within_the_cycle() {
+        simulated(|sim| async move {
+            let platform = sim.node();
+            let store = open(&platform).await;
+            for placement in 1..=4 {
+                append(&platform, &store, placement, 1, 0, &pattern(placement, 700_000)).await.expect("append");
+            }
+            // The reads take more than 3 of the 18 seconds that the rate allows.
+            sim.fault(platform::fault::DiskFault::SlowBy(2000));
+            store.start_scrub(Duration::from_secs(20));
+            platform.clock().sleep(Duration::from_secs(15)).await;
+            assert!(store.scrub_state().done_bytes < 2_800_000, "it still pauses");
+            platform.clock().sleep(Duration::from_millis(3500)).await;
+            assert_eq!(store.scrub_state().done_bytes, 2_800_000);
         });
     }
 
