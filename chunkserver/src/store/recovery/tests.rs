@@ -136,7 +136,7 @@ fn shard_that_may_have_been_lost_is_not_taken_for_an_unwritten_one() {
 #[test]
 fn power_cut_while_a_damaged_slot_is_put_away_loses_nothing_and_says_so() {
     let (mut cut_in_the_middle, mut whole) = (0, 0);
-    for micros in (0..6000).step_by(40) {
+    for micros in (0..6000).step_by(20) {
         let (in_time, len, cut) = simulated(move |sim| async move {
             let platform = sim.node();
             let store = open(&platform).await;
