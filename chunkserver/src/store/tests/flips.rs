@@ -1,6 +1,6 @@
 //! Flips one bit in each byte of a small store in turn. The store must never return a wrong byte, silently lose an
 //! acknowledged one, or accept an append of a fenced writer. A flip may go unnoticed only in bytes that docs/formats.md
-//! calls unreferenced. The store has a single checkpoint file; `journal` flips the bits of base and journal.
+//! calls unreferenced. The data is flipped under both kinds of checkpoint; `journal` flips the bits of base and journal.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -10,17 +10,18 @@ use platform::fault::DiskFault;
 use proto::chunk::Inventory;
 use proto::disk::checkpoint::Checkpoint;
 use proto::disk::record::{BLOCK, HEADER_LEN, RecordHeader, RecordKind, blocks, payload_start};
+use proto::disk::store_files::{CHECKPOINT, DATA};
+use proto::level;
 use types::ids::{Epoch, PlacementId, RequestId, StoreId};
 
 use super::{append, pattern, simulated, target};
 use crate::store::config::StoreConfig;
 use crate::store::{Store, StoreError};
-use proto::disk::store_files::CHECKPOINT;
 
 const SLOT: u64 = 16 << 10;
 
-async fn open(platform: &Platform) -> Store {
-    let config = StoreConfig { feature_level: proto::level::STORE_JOURNAL - 1, slot_size: SLOT, ..super::config() };
+async fn open(platform: &Platform, feature_level: u64) -> Store {
+    let config = StoreConfig { feature_level, slot_size: SLOT, journal_bytes: 32 << 10, ..super::config() };
     let disk = platform.open_disk(Path::new("/d")).expect("disk");
     Store::open(platform.clone(), disk, StoreId(77), config).await.expect("a store opens, whatever bit is flipped")
 }
@@ -44,22 +45,35 @@ async fn fill(platform: &Platform, store: &Store, placement: u64, lens: &[usize]
     }
 }
 
-/// Builds a store with every kind of record. Returns what it acknowledged.
-async fn build(platform: &Platform) -> Acked {
+async fn write_and_delete(platform: &Platform, store: &Store) {
+    fill(platform, store, DELETED, &[600], &mut Acked::new()).await;
+    store.delete(&[PlacementId(DELETED)]).await.expect("delete");
+}
+
+/// Builds a store with every kind of record that a start reads. Returns what it acknowledged.
+async fn build(platform: &Platform, feature_level: u64) -> Acked {
     let mut acked = Acked::new();
-    let store = open(platform).await;
+    let store = open(platform, feature_level).await;
+    let has_journal = feature_level >= level::STORE_JOURNAL;
+    if has_journal {
+        // A deletion is a checkpoint then. Later it would leave the start no named slots to find the others in.
+        write_and_delete(platform, &store).await;
+    }
     for (placement, lens) in [(OLD, &[100usize, 5000][..]), (SEALED, &[7000, 50])] {
         fill(platform, &store, placement, lens, &mut acked).await;
         store.fence(target(placement), Epoch(2), RequestId(1)).await.expect("fence");
         let len = acked[&placement].len() as u64;
         store.seal(target(placement), Epoch(2), len, RequestId(1)).await.expect("seal");
-        if placement == OLD {
+        if placement == OLD && has_journal {
+            store.rewrite_base().await.expect("base");
+        } else if placement == OLD {
             store.checkpoint().await.expect("checkpoint");
         }
     }
     fill(platform, &store, OPEN, &[3000, 8000], &mut acked).await;
-    fill(platform, &store, DELETED, &[600], &mut Acked::new()).await;
-    store.delete(&[PlacementId(DELETED)]).await.expect("delete");
+    if !has_journal {
+        write_and_delete(platform, &store).await;
+    }
     fill(platform, &store, FENCED, &[900], &mut acked).await;
     store.fence(target(FENCED), Epoch(2), RequestId(1)).await.expect("fence");
     acked
@@ -80,8 +94,8 @@ struct Observation {
 ///
 /// # Panics
 /// A promise is broken.
-async fn look(platform: &Platform, acked: &Acked, what: &str) -> Observation {
-    let store = open(platform).await;
+async fn look(platform: &Platform, feature_level: u64, acked: &Acked, what: &str) -> Observation {
+    let store = open(platform, feature_level).await;
     let mut readable = Vec::new();
     for (placement, bytes) in acked {
         let read = store.read(target(*placement), 0, bytes.len()).await;
@@ -134,25 +148,39 @@ async fn unreferenced(store: &Store, len: u64) -> Vec<bool> {
 
 #[test]
 fn every_bit_flip_is_noticed_or_hits_unused_bytes() {
-    let unnoticed = simulated(|sim| async move {
+    flip_bits(level::STORE_JOURNAL - 1);
+}
+
+#[test]
+fn every_bit_flip_in_a_record_is_noticed_by_a_store_with_a_journal() {
+    flip_bits(level::STORE_JOURNAL);
+}
+
+fn flip_bits(feature_level: u64) {
+    let has_journal = feature_level >= level::STORE_JOURNAL;
+    let unnoticed = simulated(move |sim| async move {
         let platform = sim.node();
-        let acked = build(&platform).await;
+        let acked = build(&platform, feature_level).await;
         sim.crash();
         let image = sim.image();
-        let sound = look(&sim.node(), &acked, "nothing flipped").await;
+        let sound = look(&sim.node(), feature_level, &acked, "nothing flipped").await;
         sim.crash();
         sim.restore(&image);
         let free = unreferenced(
-            &open(&sim.node()).await,
+            &open(&sim.node(), feature_level).await,
             sim.files().into_iter().find(|(file, _)| file == "data").map_or(0, |(_, len)| len),
         )
         .await;
         sim.crash();
         sim.restore(&image);
         let mut unnoticed: BTreeMap<String, Vec<u64>> = BTreeMap::new();
-        for (file, len) in sim.files() {
+        for (file, len) in sim.files().into_iter().filter(|(file, _)| !has_journal || file == DATA) {
             assert!(len <= 128 << 10, "{file} has {len} bytes");
             for offset in 0..len {
+                // A sample of the unused bytes is enough the second time.
+                if has_journal && free[offset as usize] && !offset.is_multiple_of(61) {
+                    continue;
+                }
                 sim.restore(&image);
                 let bit = (offset % 8) as u8;
                 sim.fault(DiskFault::RotBit { file: file.clone(), offset, bit });
@@ -164,11 +192,11 @@ fn every_bit_flip_is_noticed_or_hits_unused_bytes() {
                     let bytes = disk.read_file(CHECKPOINT).await.expect("read").expect("checkpoint");
                     assert!(Checkpoint::decode_file(&bytes).is_err(), "{what} passes");
                     drop(disk);
-                    assert_eq!(look(&platform, &acked, &what).await, sound, "{what}");
+                    assert_eq!(look(&platform, feature_level, &acked, &what).await, sound, "{what}");
                     sim.crash();
                     continue;
                 }
-                let seen = look(&platform, &acked, &what).await;
+                let seen = look(&platform, feature_level, &acked, &what).await;
                 if seen == sound && !free[offset as usize] {
                     unnoticed.entry(file.clone()).or_default().push(offset);
                 }
