@@ -18,7 +18,7 @@ use platform::Platform;
 use platform::buffer::{BLOCK, Buffer};
 use platform::disk::{Disk, DiskError, File, Open};
 use platform::injected::InjectedBug;
-use proto::disk::store_files::{DATA, FurtherFile};
+use proto::disk::store_files::{DATA, FurtherFile, generation_of};
 
 use super::config::StoreConfig;
 
@@ -58,7 +58,7 @@ struct DataFile {
 
 impl DataFiles {
     /// Opens the data files among `names`, and flushes them: writes of a killed process may still be in a volatile
-    /// cache, and recovery treats what it finds as durable. A store without any gets the first.
+    /// cache, and recovery treats what it finds as durable. A new store gets the first.
     pub(super) async fn open(
         platform: &Platform,
         disk: &Disk,
@@ -67,7 +67,8 @@ impl DataFiles {
     ) -> Result<DataFiles, OpenError> {
         let mut further: Vec<FurtherFile> = names.iter().filter_map(|name| FurtherFile::parse(name)).collect();
         further.sort();
-        if !further.is_empty() && !names.iter().any(|name| name == DATA) {
+        let has_had_data = !further.is_empty() || names.iter().any(|name| generation_of(name).is_some());
+        if has_had_data && !names.iter().any(|name| name == DATA) {
             return Err(OpenError::Missing(0));
         }
         let this = DataFiles {

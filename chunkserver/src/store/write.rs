@@ -241,6 +241,7 @@ impl Store {
             Ok(()) => self.0.flusher.flush(&self.0.data).await,
             Err(error) => Err(Rc::new(error)),
         };
+        let outcome = if outcome.is_ok() { self.mark_new_files().await } else { outcome };
         let mut state = self.0.state.borrow_mut();
         let state = &mut *state;
         let Some(shard) = state.shards.open_mut(target.placement) else { return Err(StoreError::NoShard) };

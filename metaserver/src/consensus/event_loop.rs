@@ -7,7 +7,7 @@ use std::time::Duration;
 use platform::injected::InjectedBug;
 use prost_old::Message as _;
 use proto::keys;
-use proto::operations::Command;
+use proto::operations::{Body, Command};
 use proto::outcome::Outcome;
 use raft::eraftpb::EntryType;
 use raft::prelude::{Entry, Message};
@@ -265,6 +265,9 @@ impl Replica {
                         command.now_ms = self.0.platform.clock().unix_ms();
                     }
                     is_hash_due = self.is_hash_due(core, command.now_ms);
+                    if matches!(command.body, Some(Body::MarkBad(_))) {
+                        self.0.bad_marks.update(|count| count + 1);
+                    }
                     let outcome = apply(&mut txn, &command)?;
                     if let Some(observer) = &*self.0.observer.borrow() {
                         observer(entry.index, &command, &outcome);

@@ -249,6 +249,8 @@ pub(super) struct ReplicaShared {
     pub(super) saw_unknown_sender: Cell<bool>,
     /// Rises whenever rows of disks may have changed in the state.
     pub(super) disk_changes: Cell<u64>,
+    /// See [`Replica::bad_marks`].
+    pub(super) bad_marks: Cell<u64>,
     /// See [`Replica::observe_applied`].
     pub(super) observer: RefCell<Option<ApplyObserver>>,
     /// See [`Replica::hashed`].
@@ -506,6 +508,12 @@ impl Replica {
 
     pub(super) fn disks_changed(&self) {
         self.0.disk_changes.set(self.0.disk_changes.get() + 1);
+    }
+
+    /// A number that rises with each applied command that marks shards bad. A long count of sound shards holds only if
+    /// it stayed the same meanwhile.
+    pub fn bad_marks(&self) -> u64 {
+        self.0.bad_marks.get()
     }
 
     /// Snapshots installed since the start.

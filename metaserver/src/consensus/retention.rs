@@ -5,8 +5,10 @@ use proto::level;
 
 /// The part of a file system that is kept for absent members at most.
 const DISK_SHARE: u64 = 10;
-/// The archive shrinks to leave room for this many segments. The reserve does not count as room.
+/// The archive shrinks to leave room for this many segments, and for this part of the state, which its compactions need.
+/// The reserve does not count as room.
 const FREE_SEGMENTS: u64 = 8;
+const FREE_STATE_SHARE: u64 = 4;
 
 /// What the limits of the archive follow from.
 #[derive(Clone, Copy)]
@@ -41,9 +43,10 @@ impl Retention {
         let Sizes { segment_bytes, archived_segments, log_bytes_min, state_bytes, space, level } = sizes;
         // An older program, to which the cluster can still go back, would never remove the archive.
         let wanted_bytes = if level >= level::LONG_LOG { log_bytes_min.max(state_bytes) } else { log_bytes_min };
+        let free_segments = FREE_SEGMENTS + state_bytes / FREE_STATE_SHARE / segment_bytes;
         Retention {
             needs,
-            segments_max: (archived_segments + space.available / segment_bytes).saturating_sub(FREE_SEGMENTS),
+            segments_max: (archived_segments + space.available / segment_bytes).saturating_sub(free_segments),
             segments_for_others_max: wanted_bytes.min(space.total / DISK_SHARE) / segment_bytes,
         }
     }
@@ -89,11 +92,13 @@ mod tests {
     #[test]
     fn log_behind_a_snapshot_is_limited_by_free_space_alone() {
         assert_eq!(kept_bytes(FILLED, Sizes { state_bytes: MIB, ..SIZES }), 50 * GIB - 128 * MIB);
+        assert_eq!(kept_bytes(FILLED, SIZES), 49 * GIB - 128 * MIB, "a quarter of the state stays free");
     }
 
     #[test]
     fn archive_shrinks_on_a_full_disk() {
-        let full = Sizes { archived_segments: 10, space: Space { available: 0, ..SIZES.space }, ..SIZES };
+        let full =
+            Sizes { archived_segments: 10, state_bytes: MIB, space: Space { available: 0, ..SIZES.space }, ..SIZES };
         assert_eq!([kept_bytes(ABSENT, full), kept_bytes(FILLED, full)], [32 * MIB; 2]);
     }
 

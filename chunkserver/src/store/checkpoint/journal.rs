@@ -22,6 +22,9 @@ use types::ids::StoreId;
 use super::window::FileWindow;
 use crate::store::data_files::DataFiles;
 
+/// How often a read of mark, base or journal may fail before they count as damaged.
+pub const READ_TRIES: u32 = 3;
+
 /// One caller at a time may change it.
 pub struct Journal {
     disk: Disk,
@@ -33,6 +36,8 @@ pub struct Journal {
     records: Cell<u64>,
     /// Whether the mark is known to count all records.
     is_marked: Cell<bool>,
+    /// Further data files that the mark is known to count.
+    marked_files: Cell<u32>,
     /// Where the next record begins.
     end: Cell<u64>,
     first_record_bytes: Cell<u64>,
@@ -56,6 +61,7 @@ impl Journal {
             base_bytes,
             records: Cell::new(0),
             is_marked: Cell::new(false),
+            marked_files: Cell::new(0),
             end: Cell::new(0),
             first_record_bytes: Cell::new(0),
         })
@@ -116,7 +122,13 @@ impl Journal {
             }
         }
         self.is_marked.set(true);
+        self.marked_files.set(mark.further_files);
         Ok(())
+    }
+
+    /// Whether a start would miss each of the data files.
+    pub fn counts_all_files(&self, data: &DataFiles) -> bool {
+        self.marked_files.get() == data.further_count()
     }
 
     /// Keeps between half of `bytes` and all of them allocated behind the last record, so that deletions can be
@@ -142,9 +154,20 @@ impl Journal {
     }
 }
 
-/// The inner error says why the first block of the data is no mark.
+/// The inner error says why the first block of the data is no mark. A bad sector there counts as damage, since a store
+/// can do without its mark and writes it anew.
 pub async fn read_mark(data: &DataFiles, store: StoreId) -> Result<Result<JournalMark, CodecError>, DiskError> {
-    Ok(JournalMark::decode(&data.read_at(0, BLOCK).await?, store))
+    let mut tries = 1;
+    loop {
+        match data.read_at(0, BLOCK).await {
+            Ok(block) => return Ok(JournalMark::decode(&block, store)),
+            Err(DiskError::Io { .. }) if tries < READ_TRIES => tries += 1,
+            Err(error @ DiskError::Io { .. }) => {
+                return Ok(Err(CodecError::Message { what: "journal mark", text: error.to_string() }));
+            }
+            Err(error) => return Err(error),
+        }
+    }
 }
 
 /// `bytes`, and zeros up to the end of their last block.

@@ -13,7 +13,7 @@ use proto::disk::store_journal::{BasePage, BaseShard, ChangedShard, FileRange, F
 use proto::error::CodecError;
 use types::ids::{PlacementId, StoreId};
 
-use super::journal::Journal;
+use super::journal::{Journal, READ_TRIES};
 use super::window::FileWindow;
 use crate::store::deleted::Deleted;
 use crate::store::shard::Shard;
@@ -22,8 +22,6 @@ use crate::store::shards::sealed::{ListLocation, SealedShard};
 
 /// Shards handled before other tasks get their turn.
 const STEP_SHARDS: usize = 256;
-/// How often a read of base or journal may fail before they count as damaged.
-const READ_TRIES: u32 = 3;
 
 /// What recovery begins with. The default is that of a new store.
 #[derive(Default)]

@@ -31,8 +31,12 @@ impl Store {
     ///
     /// # Errors
     /// The disk failed; the checkpoint before stays valid.
-    #[boxed(?Send)]
     pub async fn checkpoint(&self) -> Result<(), StoreError> {
+        Ok(self.write_checkpoint().await.map_err(Rc::new)?)
+    }
+
+    #[boxed(?Send)]
+    async fn write_checkpoint(&self) -> Result<(), DiskError> {
         let checkpoints = &self.0.checkpoints;
         let begun_before = checkpoints.begun.get();
         let _one = checkpoints.writing.lock().await;
@@ -41,8 +45,8 @@ impl Store {
         }
         checkpoints.begun.update(|count| count + 1);
         match checkpoints.journal() {
-            Some(journal) => self.append_to_journal(&journal).await.map_err(Rc::new)?,
-            None => self.write_single_file().await.map_err(Rc::new)?,
+            Some(journal) => self.append_to_journal(&journal).await?,
+            None => self.write_single_file().await?,
         }
         checkpoints.succeeded.set(checkpoints.begun.get());
         Ok(())
@@ -74,6 +78,15 @@ impl Store {
             return Ok(());
         }
         self.checkpoint().await
+    }
+
+    /// Returns when the mark counts all data files, so that the loss of the newest one cannot go unnoticed. Only the
+    /// first records of a file wait for that.
+    pub(super) async fn mark_new_files(&self) -> Result<(), Rc<DiskError>> {
+        match self.0.checkpoints.journal() {
+            Some(journal) if !journal.counts_all_files(&self.0.data) => self.write_checkpoint().await.map_err(Rc::new),
+            _ => Ok(()),
+        }
     }
 
     /// Names further slots in the background once a batch of them is taken, so that appends need not wait for that.

@@ -42,7 +42,7 @@ impl Store {
     /// Opens the store in `disk`, making it if it is new, and recovers what a crash left.
     ///
     /// # Errors
-    /// The disk fails, or one of several data files is missing. Other damage is no error: it is cut or reported.
+    /// The disk fails, or a data file is missing. Other damage is no error: it is cut or reported.
     #[boxed(?Send)]
     pub async fn open(platform: Platform, disk: Disk, id: StoreId, config: StoreConfig) -> Result<Store, StoreError> {
         Store::open_with_progress(platform, disk, id, config, &|| ()).await

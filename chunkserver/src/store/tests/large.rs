@@ -72,6 +72,26 @@ fn shard_spans_data_files_and_a_missing_one_is_named() {
 }
 
 #[test]
+fn data_file_is_missed_from_its_first_append_on() {
+    for (appends, file) in [(1, "data"), (3, "data-1-2")] {
+        simulated(|sim| async move {
+            let (platform, config) =
+                (sim.node(), StoreConfig { file_bytes: 2 * SLOT, named_batch_slots: 48, ..small() });
+            let store = open_with(&platform, config).await;
+            for placement in 1..=appends {
+                append(&platform, &store, placement, 1, 0, b"a slot each").await.expect("append");
+            }
+            sim.crash();
+            let platform = sim.node();
+            let disk = platform.open_disk("/d".as_ref()).expect("disk");
+            disk.remove(file).await.expect("it was there");
+            let opened = Store::open(platform, disk, StoreId(77), config).await;
+            assert!(matches!(opened, Err(StoreError::FileMissing { .. })), "{file}");
+        });
+    }
+}
+
+#[test]
 fn file_that_cannot_grow_makes_the_store_full_until_it_may_have_further_ones() {
     simulated(|sim| async move {
         let platform = sim.node();

@@ -73,6 +73,7 @@ impl DiskFailure {
     async fn check(&mut self, context: &Context, disk: u64, state: &str) -> Result<(), MetaServerError> {
         let (clock, term) = (context.platform.clock(), context.replica.term());
         let (began, working) = (clock.now(), context.disk_states()?.working);
+        let bad_marks = context.replica.bad_marks();
         let mut walk = Walk::new(context, ChunkSet::on_disks([disk]), DiskContents::new(disk, working));
         while !walk.is_done() {
             walk = walk.page(context, Pace::Urgent).await?;
@@ -88,6 +89,10 @@ impl DiskFailure {
             }
         }
         let needed = walk.visitor.needed;
+        if needed == 0 && context.replica.bad_marks() != bad_marks {
+            // A chunk that was counted may need the disk by now. Its repair need not wait for the next check.
+            return self.mark_bad(context, disk, walk.visitor.spare).await;
+        }
         if needed == 0 {
             return self.declare_lost(context, disk, &format!("it {state} and nothing needs it")).await;
         }

@@ -26,6 +26,8 @@ struct Question {
     in_use: BTreeSet<u64>,
     /// They answer, and stay.
     good: BTreeSet<u64>,
+    /// See `Replica::bad_marks`.
+    bad_marks: u64,
 }
 
 #[derive(Clone)]
@@ -36,7 +38,7 @@ pub(crate) struct Assessment {
 
 impl Visitor for Assessment {
     fn visit(&mut self, chunk: u64, row: &ChunkRow) {
-        let Question { leaving, in_use, good } = &self.question;
+        let Question { leaving, in_use, good, .. } = &self.question;
         let standing = |disk| DiskStanding {
             good: good.contains(&disk),
             leaves: leaving.contains(&disk),
@@ -69,7 +71,7 @@ impl RemovalCount {
         let disks = self.context.disks()?;
         let in_use = disks.iter().filter(|(_, row)| row.state() == DiskState::In).map(|(disk, _)| *disk).collect();
         let good = &(&self.context.disk_states()?.working - leaving) - silent;
-        let question = Question { leaving: leaving.clone(), in_use, good };
+        let question = Question { leaving: leaving.clone(), in_use, good, bad_marks: self.context.replica.bad_marks() };
         let begin = || {
             let now = self.context.platform.clock().now();
             // A count of one page is cheap enough to be repeated.
