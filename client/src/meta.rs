@@ -18,6 +18,7 @@ use proto::operations::{Ask, Body, Command, Query};
 use proto::outcome::{Outcome, Registered};
 use proto::plans::{
     CheckDisk, DiskChecked, DiskReport, GrantRequest, Heartbeat, HeartbeatAck, Job, LeaseJobRequest, SealRequest,
+    WriteAdvice,
 };
 use proto::refusal::Refusal;
 use proto::rows::RedundancyRow;
@@ -70,6 +71,7 @@ struct MetaClientState {
     session: Cell<u64>,
     /// Checksum of the certificate authorities that the cluster trusts, and when it was received.
     trust: Cell<(u64, Instant)>,
+    advice: Cell<WriteAdvice>,
     registering: Cell<bool>,
     next_sequence: Cell<u64>,
     outstanding: RefCell<BTreeSet<u64>>,
@@ -118,6 +120,7 @@ impl MetaClient {
             at: Cell::new(0),
             session: Cell::new(0),
             trust: Cell::new((0, now)),
+            advice: Cell::default(),
             registering: Cell::new(false),
             next_sequence: Cell::new(1),
             outstanding: RefCell::new(BTreeSet::new()),
@@ -417,6 +420,7 @@ impl MetaClient {
                 redundancy: RedundancyRow::from(chunk_policy.policy),
                 target_redundancy: chunk_policy.target_redundancy.map(RedundancyRow::from),
                 class: chunk_policy.class,
+                prefers_ssd: chunk_policy.prefers_ssd,
                 count: count as u32,
                 session: ticket.session,
                 sequence: ticket.sequence,
@@ -457,6 +461,11 @@ impl MetaClient {
         self.0.trust.get()
     }
 
+    /// What the answer to the last heartbeat advised.
+    pub(crate) fn advice(&self) -> WriteAdvice {
+        self.0.advice.get()
+    }
+
     /// Reports that this process and its disks are alive, and forgets the session if it has ended. The reply lists the
     /// disks that were removed from the pool.
     pub async fn heartbeat(&self, disks: Vec<DiskReport>) -> Result<HeartbeatAck, MetaError> {
@@ -476,6 +485,7 @@ impl MetaClient {
         match self.ask(self.0.peers.new_request(), &beat).await?.answer {
             Answer::HeartbeatAck(ack) => {
                 self.0.trust.set((ack.trust, self.platform().clock().now()));
+                self.0.advice.set(ack.advice);
                 if ack.ended.contains(&session) && self.0.session.get() == session {
                     self.0.session.set(0);
                 }

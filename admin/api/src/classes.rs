@@ -30,6 +30,8 @@ pub struct Class {
     pub redundancy: String,
     /// The redundancy is its own, not the cluster's.
     pub is_set: bool,
+    /// The disks that it prefers: `ssd` or `hdd`.
+    pub devices: Option<String>,
 }
 
 /// Sets the redundancy of what is written to a class from now on.
@@ -38,8 +40,11 @@ pub struct Class {
 pub struct SetClass {
     /// Its name in S3, not `STANDARD`.
     pub name: String,
-    /// `copies:N` or `ec:K+M`; without it the cluster's.
+    /// `copies:N` or `ec:K+M`. Without it and without `devices`, the class is stored like `STANDARD` again.
     pub redundancy: Option<String>,
+    /// `ssd`, `hdd` or `any`; without it they stay. Stored objects move there too.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub devices: Option<String>,
     /// Change nothing.
     pub dry_run: bool,
 }

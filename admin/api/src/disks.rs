@@ -22,6 +22,12 @@ pub struct Disk {
     pub state: DiskCondition,
     /// It is marked as draining, whatever its condition.
     pub draining: bool,
+    /// It is silent because its store is still being opened.
+    pub starting: bool,
+    /// `ssd` or `hdd`; absent if it was neither detected nor set.
+    pub device_class: Option<String>,
+    /// It is kept for a replica of the metadata, and takes no shards.
+    pub metadata_only: bool,
     /// Shards placed on it.
     pub shards: u64,
     /// Bytes of those shards.
@@ -213,3 +219,25 @@ pub enum DifferenceKind {
 }
 
 display_as_serialized!(DifferenceKind);
+
+/// Sets what cannot be detected about disks. An absent field stays as it is.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct ConfigureDisks {
+    /// Disk numbers.
+    pub disks: Vec<u64>,
+    /// `ssd`, `hdd`, or `auto` for what is detected.
+    pub device_class: Option<String>,
+    /// Keep them for the metadata alone; their shards move to other disks.
+    pub metadata_only: Option<bool>,
+    /// Change nothing.
+    pub dry_run: bool,
+}
+
+/// Disks that were configured.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct ConfiguredDisks {
+    /// Their numbers.
+    pub disks: Vec<u64>,
+}

@@ -156,7 +156,7 @@ routes! {
     Root GET "/v1/migrate/compatibility" migration::GetCompatibility => 200 migration::Compatibility;
     /// List storage classes.
     AnyKey GET "/v1/classes" classes::ListClasses => 200 classes::ClassList;
-    /// Set the redundancy of a storage class.
+    /// Set the redundancy of a storage class, and the disks that it prefers.
     Root POST "/v1/classes" classes::SetClass => 200 classes::Class;
 
     /// List access keys.
@@ -180,6 +180,8 @@ routes! {
     Root POST "/v1/disks" disks::AddDisk => 200 disks::AddedDisk;
     /// Start or cancel a drain.
     Root POST "/v1/disks/drain" disks::DrainDisks => 200 disks::DrainedDisks;
+    /// Set the device class of disks, or keep them for the metadata.
+    Root POST "/v1/disks/configure" disks::ConfigureDisks => 200 disks::ConfiguredDisks;
     /// Remove a disk.
     Root POST "/v1/disks/remove" disks::RemoveDisk => 200 disks::RemovedDisk;
     /// Compare a disk with the metadata.

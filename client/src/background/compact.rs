@@ -78,7 +78,7 @@ impl Compactor {
         row: &ChunkRow,
     ) -> Result<(ChunkPolicy, usize, u64), String> {
         let target_redundancy = row.target_redundancy.and_then(|target| target.policy());
-        let chunk_policy = ChunkPolicy { policy, target_redundancy, class: row.class };
+        let chunk_policy = ChunkPolicy { target_redundancy, class: row.class, ..policy.into() };
         let stripe =
             self.writer.stripe_len(chunk.partition(), chunk_policy).await.map_err(|error| error.to_string())?;
         let most = APPEND_MAX * policy.needed();

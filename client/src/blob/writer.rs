@@ -25,6 +25,8 @@ use crate::error::ObjectError;
 
 /// Appends of one body in flight at once.
 const APPENDS_MAX: usize = 4;
+/// Bytes of a body that are still stored inline when the metadata is large: about what its extent would take there.
+const LARGE_STATE_INLINE_MAX: usize = 256;
 /// Payloads up to this are packed with others.
 const PACK_MAX: usize = 256 << 10;
 
@@ -52,8 +54,9 @@ pub struct BlobWriter {
 impl BlobWriter {
     pub(crate) fn new(blobs: &Blobs, partition: Partition) -> BlobWriter {
         let config = blobs.config();
+        let inline_limit = if blobs.0.meta.advice().is_state_large { LARGE_STATE_INLINE_MAX } else { usize::MAX };
         BlobWriter {
-            inline_max: config.inline_max,
+            inline_max: config.inline_max.min(inline_limit),
             context: Rc::clone(&blobs.0),
             partition,
             policy: config.policy.into(),
@@ -189,7 +192,9 @@ impl BlobWriter {
             let len = self.pending_len.min(APPEND_MAX);
             let logical = self.written - self.pending_len as u64;
             let payload = self.take(len);
-            let small = ChunkPolicy { class: policy.class, ..policy.policy.small() };
+            let prefers_ssd =
+                self.context.meta.advice().has_mixed_devices && (len <= PACK_MAX || policy.policy.needed() > 1);
+            let small = ChunkPolicy { class: policy.class, prefers_ssd, ..policy.policy.small() };
             let (extent, pin) = if len <= PACK_MAX {
                 self.context.packer.append(self.partition, small, payload).await?
             } else {

@@ -277,7 +277,9 @@ impl ChunkWriter {
         // Dropped outside the borrow: dropping the last reference to a chunk queues its release.
         let mut gone = Vec::new();
         self.0.pools.borrow_mut().retain(|(_, chunk_policy), pool| {
-            let keep = kept.contains(chunk_policy) || chunk_policy.class != 0 || pool.granting.get();
+            let keep = kept.contains(&ChunkPolicy { prefers_ssd: false, ..*chunk_policy })
+                || chunk_policy.class != 0
+                || pool.granting.get();
             if !keep {
                 gone.push(Rc::clone(pool));
             }

@@ -39,7 +39,7 @@ impl Space {
 /// Bytes of files that the pool has room for. Directories on one file system count once.
 pub(super) async fn pool_free_bytes(tree: &TreeClient, policy: Redundancy) -> Result<u64> {
     let disks = tree.meta().query_within(ask::Disks, tree.timeout()).await.map_err(classify)?;
-    let usable = disks.iter().filter(|disk| disk.alive && disk.row.state() == DiskState::In && !disk.row.draining);
+    let usable = disks.iter().filter(|disk| disk.alive && disk.row.takes_shards());
     let filesystems: BTreeMap<_, _> = usable
         .map(|disk| ((disk.filesystem, if disk.filesystem == 0 { disk.disk } else { 0 }), disk.available_bytes))
         .collect();

@@ -212,6 +212,14 @@ impl Disk {
         }
     }
 
+    /// Whether it lies on a spinning disk; `None` if that is unknown.
+    pub fn is_rotational(&self) -> Option<bool> {
+        match &self.kind {
+            DiskKind::Real(disk) => crate::hardware::is_rotational(&disk.path),
+            DiskKind::Simulated(_) => None,
+        }
+    }
+
     /// Room on the device.
     pub fn space(&self) -> Result<Space, DiskError> {
         inside!(DiskKind, self, disk => disk.space())

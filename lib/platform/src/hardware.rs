@@ -16,8 +16,25 @@ pub struct Drive {
 
 /// The drive that holds a directory.
 pub fn drive_of(directory: &Path) -> Drive {
-    let Ok(number) = std::fs::metadata(directory).map(|found| found.dev()) else { return Drive::default() };
-    describe(Path::new(&format!("/sys/dev/block/{}:{}", libc::major(number), libc::minor(number)))).unwrap_or_default()
+    block_device_of(directory).and_then(|block| describe(&block)).unwrap_or_default()
+}
+
+/// Whether the kernel takes the device under a directory for a spinning disk. `None` if the file system has no single
+/// block device, as ZFS, Btrfs and NFS.
+pub(crate) fn is_rotational(directory: &Path) -> Option<bool> {
+    rotates(&block_device_of(directory)?)
+}
+
+fn block_device_of(directory: &Path) -> Option<PathBuf> {
+    let number = std::fs::metadata(directory).ok()?.dev();
+    Some(format!("/sys/dev/block/{}:{}", libc::major(number), libc::minor(number)).into())
+}
+
+/// A partition has no queue of its own. That of a mapped device or an array is rotational if any member's is.
+fn rotates(block: &Path) -> Option<bool> {
+    let block = block.canonicalize().ok()?;
+    let whole = if block.join("partition").exists() { block.parent()? } else { &block };
+    Some(text(&whole.join("queue/rotational"), 0)? == "1")
 }
 
 pub fn host_name() -> String {
@@ -63,7 +80,9 @@ mod tests {
     #[test]
     fn an_encrypted_partition_is_named_by_its_drive() {
         let sys = std::env::temp_dir().join(format!("bixi-sysfs-{}", std::process::id()));
-        let files: [(&str, &[u8]); 4] = [
+        let files: [(&str, &[u8]); 6] = [
+            ("sdb/queue/rotational", b"1\n"),
+            ("dm-0/queue/rotational", b"0\n"),
             ("sdb/sdb1/partition", b"1\n"),
             ("sdb/device/model", b"MODEL 8T  \n"),
             ("sdb/device/vpd_pg80", b"\0\x80\0\x06  ZA12"),
@@ -76,7 +95,9 @@ mod tests {
         std::fs::create_dir_all(sys.join("dm-0/slaves")).unwrap();
         std::os::unix::fs::symlink(sys.join("sdb/sdb1"), sys.join("dm-0/slaves/sdb1")).unwrap();
         let Drive { device, bay, serial, model } = describe(&sys.join("dm-0")).unwrap();
+        let rotate = ["sdb/sdb1", "dm-0", "sdb/device"].map(|block| rotates(&sys.join(block)));
         std::fs::remove_dir_all(&sys).unwrap();
+        assert_eq!(rotate, [Some(true), Some(false), None]);
         assert_eq!([device, bay, serial, model], ["sdb", "3", "ZA12", "MODEL 8T"]);
     }
 }

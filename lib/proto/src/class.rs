@@ -3,7 +3,7 @@
 use prost::Message;
 use types::redundancy::Redundancy;
 
-use crate::rows::{ClassRow, ClusterRow, RedundancyRow};
+use crate::rows::{ClassRow, ClusterRow, DeviceClass, RedundancyRow};
 
 /// From the warmest to the coldest. A class's number is its index, and is stored in chunk rows.
 pub const NAMES: [&str; 8] = [
@@ -34,6 +34,11 @@ pub fn redundancy(cluster: &ClusterRow, name: &str) -> Option<(u32, Redundancy)>
     Some((number, redundancy.policy()?))
 }
 
+/// The disks that the class of this number prefers.
+pub fn device(classes: &[ClassRow], class: u32) -> DeviceClass {
+    classes.iter().find(|row| row.class == class).map_or(DeviceClass::Unknown, ClassRow::device)
+}
+
 /// Sets the redundancy of what is written to a class from now on.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct SetClass {
@@ -43,4 +48,7 @@ pub struct SetClass {
     /// None: that of the cluster.
     #[prost(message, optional, tag = "2")]
     pub redundancy: Option<RedundancyRow>,
+    /// The disks that it prefers, also for what is stored already.
+    #[prost(enumeration = "DeviceClass", tag = "3")]
+    pub device: i32,
 }

@@ -19,7 +19,7 @@
 //! | 11 | bucket settings, versions, object lock, lifecycle, quotas, accounts, encrypted objects; the cluster clock |
 //! | 12 | an open chunk that nothing refers to is sealed empty when too many of its shards are lost |
 //! | 13 | an import never goes over a client's write, delete or expiry; trees can hide `.snap`; writes clear set-id bits; principals are bound to ids; a restore rewrites settings; console sessions are revoked; events have metadata |
-//! | 14 | stores keep a journal beside their checkpoint, and further data files |
+//! | 14 | stores keep a journal beside their checkpoint, and further data files; disks have a device class; voters spread over zones, and there can be five; the metadata has a backup, and can be recovered |
 
 pub const FIRST: u64 = 1;
 /// The level of this version.
@@ -76,3 +76,7 @@ pub const TREE_GUARDS: u64 = 13;
 pub const LONG_LOG: u64 = 14;
 /// From this level on a store keeps a base and a journal instead of one checkpoint file, and further data files.
 pub const STORE_JOURNAL: u64 = 14;
+/// From this level on disks have a device class, and a directory can be kept for the metadata alone.
+pub const DEVICE_CLASSES: u64 = 14;
+/// From this level on voters spread over zones and racks, and there can be five.
+pub const SPREAD_VOTERS: u64 = 14;

@@ -2,7 +2,7 @@
 
 use prost::Message;
 
-use crate::rows::RedundancyRow;
+use crate::rows::{DeviceClass, RedundancyRow};
 
 /// Starts or cancels the drain of disks.
 #[derive(Clone, PartialEq, Eq, Message)]
@@ -12,6 +12,25 @@ pub struct DrainDisks {
     /// Drain, else take back into use.
     #[prost(bool, tag = "2")]
     pub draining: bool,
+}
+
+/// Changes what an operator has said about disks. An absent field stays as it is.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct ConfigureDisks {
+    #[prost(uint64, repeated, tag = "1")]
+    pub disks: Vec<u64>,
+    /// `Unknown`: as detected.
+    #[prost(enumeration = "DeviceClass", optional, tag = "2")]
+    pub device: Option<i32>,
+    #[prost(bool, optional, tag = "3")]
+    pub is_metadata_only: Option<bool>,
+}
+
+/// Sets how many replicas of the metadata there are to be: 3 or 5. Absent: by the number of nodes.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct SetVoters {
+    #[prost(uint32, optional, tag = "1")]
+    pub voters: Option<u32>,
 }
 
 /// Takes a disk out of the pool for good.

@@ -7,7 +7,7 @@ use crate::bucket::{self, SettingEntry, SettingKind};
 use crate::level::{self, FIRST};
 use crate::query::{self, AskAll, health};
 use crate::roles::Roles;
-use crate::rows::{self, BucketKind};
+use crate::rows::{self, BucketKind, DeviceClass};
 use crate::tree::change::{self, Action, Change};
 use crate::tree::query::{AskCheck, AskTree};
 use crate::{account, class, encryption, event, lifecycle, members, meta, trash, version, volume};
@@ -121,6 +121,8 @@ operations! {
         RaiseLevel(members::RaiseLevel) = 26 => FIRST, MEMBERS, ALWAYS;
         DropShards(meta::DropShards) = 27 => level::PAGES, LEADER, ALWAYS;
         ReleaseChunks(meta::ReleaseChunks) = 28 => level::PAGES, LEADER, ALWAYS;
+        ConfigureDisks(members::ConfigureDisks) = 120 => level::DEVICE_CLASSES, GATEWAY, ALWAYS;
+        SetVoters(members::SetVoters) = 121 => level::SPREAD_VOTERS, GATEWAY, ALWAYS;
         // Chunks.
         GrantChunks(meta::GrantChunks) = 15 => FIRST, LEADER, ALWAYS;
         RaiseEpoch(meta::RaiseEpoch) = 16 => FIRST, LEADER, ALWAYS;
@@ -154,7 +156,8 @@ operations! {
         UpdateObject(version::UpdateObject) = 94 => level::S3_SETTINGS, GATEWAY, ALWAYS;
         Transition(version::Transition) = 96 => level::S3_SETTINGS, GATEWAY, GROWS;
         SetQuota(bucket::SetQuota) = 92 => level::S3_SETTINGS, GATEWAY, ALWAYS;
-        SetClass(class::SetClass) = 97 => level::S3_SETTINGS, GATEWAY, ALWAYS;
+        SetClass(class::SetClass) = 97 as body
+            => if body.device() == DeviceClass::Unknown { level::S3_SETTINGS } else { level::DEVICE_CLASSES }, GATEWAY, ALWAYS;
         AcknowledgeEvents(event::AcknowledgeEvents) = 99 => level::S3_SETTINGS, GATEWAY, ALWAYS;
         CountUsage(bucket::CountUsage) = 91 => level::S3_SETTINGS, LEADER, ALWAYS;
         RunLifecycle(lifecycle::RunLifecycle) = 95 => level::S3_SETTINGS, LEADER, ALWAYS;

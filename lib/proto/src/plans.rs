@@ -55,6 +55,19 @@ pub struct HeartbeatAck {
     /// renews it.
     #[prost(uint64, tag = "5")]
     pub trust: u64,
+    #[prost(message, required, tag = "6")]
+    pub advice: WriteAdvice,
+}
+
+/// What writers should know about the cluster. They may learn it late, so nothing relies on it.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct WriteAdvice {
+    /// There are SSDs and hard disks, so small appends should have chunks of their own.
+    #[prost(bool, tag = "1")]
+    pub has_mixed_devices: bool,
+    /// The metadata has outgrown its share of memory or disk, so only the tiniest bodies should be stored in it.
+    #[prost(bool, tag = "2")]
+    pub is_state_large: bool,
 }
 
 /// Asks for chunks to write.
@@ -88,6 +101,9 @@ pub struct GrantRequest {
     /// Their storage class; 0 = none.
     #[prost(uint32, tag = "11")]
     pub class: u32,
+    /// They are for small appends that a client waits for.
+    #[prost(bool, tag = "12")]
+    pub prefers_ssd: bool,
 }
 
 #[derive(Clone, PartialEq, Eq, Message)]

@@ -206,6 +206,9 @@ pub struct DiskEntry {
     /// Which file system its directory is on, 0 = unknown.
     #[prost(uint64, tag = "9")]
     pub filesystem: u64,
+    /// It is not alive because its store is still being opened.
+    #[prost(bool, tag = "10")]
+    pub is_starting: bool,
 }
 
 impl DiskEntry {

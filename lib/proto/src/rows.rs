@@ -137,6 +137,30 @@ pub enum DiskState {
     Lost = 1,
 }
 
+/// The kind of drive under a directory.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Enumeration)]
+pub enum DeviceClass {
+    /// Not detected, or not chosen.
+    Unknown = 0,
+    Ssd = 1,
+    Hdd = 2,
+}
+
+impl DeviceClass {
+    /// As operators write it; `None` for `Unknown`.
+    pub fn name(self) -> Option<&'static str> {
+        match self {
+            DeviceClass::Unknown => None,
+            DeviceClass::Ssd => Some("ssd"),
+            DeviceClass::Hdd => Some("hdd"),
+        }
+    }
+
+    pub fn named(name: &str) -> Option<DeviceClass> {
+        [DeviceClass::Ssd, DeviceClass::Hdd].into_iter().find(|class| class.name() == Some(&name.to_ascii_lowercase()))
+    }
+}
+
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct DiskRow {
     /// Random name of the store on it.
@@ -166,6 +190,49 @@ pub struct DiskRow {
     /// Address of the metaserver replica that lives in the same directory; empty = none.
     #[prost(string, tag = "9")]
     pub replica: String,
+    /// What its node has found out, and what an operator has said instead; see [`DiskRow::device`].
+    #[prost(enumeration = "DeviceClass", tag = "10")]
+    pub detected_device: i32,
+    #[prost(enumeration = "DeviceClass", tag = "11")]
+    pub chosen_device: i32,
+    /// It is kept for a replica of the metadata: like a draining disk it takes no shards, and gives up those it has.
+    #[prost(bool, tag = "12")]
+    pub is_metadata_only: bool,
+}
+
+impl DiskRow {
+    pub fn device(&self) -> DeviceClass {
+        match self.chosen_device() {
+            DeviceClass::Unknown => self.detected_device(),
+            chosen => chosen,
+        }
+    }
+
+    /// Whether new shards may go there, if it works and has room.
+    pub fn takes_shards(&self) -> bool {
+        self.state() == DiskState::In && !self.gives_up_shards()
+    }
+
+    /// Whether its shards are moved to other disks.
+    pub fn gives_up_shards(&self) -> bool {
+        self.draining || self.is_metadata_only
+    }
+
+    pub fn replica_fitness(&self) -> ReplicaFitness {
+        match (self.device(), self.is_metadata_only) {
+            (_, true) => ReplicaFitness::MetadataOnly,
+            (DeviceClass::Ssd, false) => ReplicaFitness::Ssd,
+            (_, false) => ReplicaFitness::Other,
+        }
+    }
+}
+
+/// How well a directory suits a replica of the metadata. The best sorts first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum ReplicaFitness {
+    MetadataOnly,
+    Ssd,
+    Other,
 }
 
 /// A session: one process start that may hold grants and send commands.
@@ -477,15 +544,20 @@ pub struct ClusterRow {
     /// The storage classes that have a redundancy of their own.
     #[prost(message, repeated, tag = "8")]
     pub classes: Vec<ClassRow>,
+    /// How many replicas of the metadata an operator wants; absent: by the number of nodes.
+    #[prost(uint32, optional, tag = "9")]
+    pub voters: Option<u32>,
 }
 
-/// The redundancy of a storage class.
+/// The redundancy of a storage class, and the disks that it prefers.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct ClassRow {
     #[prost(uint32, tag = "1")]
     pub class: u32,
     #[prost(message, required, tag = "2")]
     pub redundancy: RedundancyRow,
+    #[prost(enumeration = "DeviceClass", tag = "3")]
+    pub device: i32,
 }
 
 /// The cluster clock, as last stored.

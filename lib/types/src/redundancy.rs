@@ -34,11 +34,13 @@ pub struct ChunkPolicy {
     pub target_redundancy: Option<Redundancy>,
     /// The number of the storage class that chose this redundancy; 0 = the cluster or a volume did.
     pub class: u32,
+    /// It is for small appends that a client waits for, in a cluster with SSDs and hard disks.
+    pub prefers_ssd: bool,
 }
 
 impl From<Redundancy> for ChunkPolicy {
     fn from(policy: Redundancy) -> ChunkPolicy {
-        ChunkPolicy { policy, target_redundancy: None, class: 0 }
+        ChunkPolicy { policy, target_redundancy: None, class: 0, prefers_ssd: false }
     }
 }
 
@@ -102,7 +104,7 @@ impl Redundancy {
         match self {
             Redundancy::Copies(_) => self.into(),
             Redundancy::Erasure { parity, .. } => {
-                ChunkPolicy { policy: Redundancy::Copies(parity + 1), target_redundancy: Some(self), class: 0 }
+                ChunkPolicy { target_redundancy: Some(self), ..Redundancy::Copies(parity + 1).into() }
             }
         }
     }
@@ -181,7 +183,7 @@ mod tests {
     fn small_data_survives_as_many_losses() {
         let stripes = Redundancy::Erasure { data: 4, parity: 2 };
         let small = stripes.small();
-        assert_eq!(small, ChunkPolicy { policy: Redundancy::Copies(3), target_redundancy: Some(stripes), class: 0 });
+        assert_eq!(small, ChunkPolicy { target_redundancy: Some(stripes), ..Redundancy::Copies(3).into() });
         assert_eq!(small.policy.parity(), stripes.parity());
         assert_eq!(Redundancy::Copies(2).small(), Redundancy::Copies(2).into());
     }

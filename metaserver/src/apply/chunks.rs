@@ -45,7 +45,7 @@ fn in_use(txn: &Txn<'_>, disk: u64) -> Result<bool, Stop> {
 /// Whether a new shard may go there.
 fn takes_shards(txn: &Txn<'_>, disk: u64) -> Result<bool, Stop> {
     let row = txn.get::<DiskRow>(&keys::disk(DiskId(disk)))?;
-    Ok(row.is_some_and(|row| row.state() == DiskState::In && !row.draining))
+    Ok(row.is_some_and(|row| row.takes_shards()))
 }
 
 pub(super) fn grant(txn: &mut Txn<'_>, env: &Env, body: &GrantChunks) -> Applied<Vec<ChunkEntry>> {

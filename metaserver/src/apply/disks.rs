@@ -3,7 +3,7 @@
 use proto::class::SetClass;
 use proto::keys::{self, Counter};
 use proto::level;
-use proto::members::{DrainDisks, RaiseLevel, RemoveDisk, SetRedundancy};
+use proto::members::{ConfigureDisks, DrainDisks, RaiseLevel, RemoveDisk, SetRedundancy, SetVoters};
 use proto::meta::{DropShards, RegisterSession};
 use proto::outcome::{Counted, Registered};
 use proto::refusal::Refusal;
@@ -50,8 +50,20 @@ pub(super) fn set_class(txn: &mut Txn<'_>, mut cluster: ClusterRow, body: &SetCl
         return refuse(Refusal::Malformed, "no such class or redundancy");
     }
     cluster.classes.retain(|row| row.class != body.class);
-    cluster.classes.extend(body.redundancy.map(|redundancy| ClassRow { class: body.class, redundancy }));
+    cluster.classes.extend(body.redundancy.map(|redundancy| ClassRow {
+        class: body.class,
+        redundancy,
+        device: body.device,
+    }));
     txn.put(keys::cluster(), &cluster);
+    Ok(())
+}
+
+pub(super) fn set_voters(txn: &mut Txn<'_>, cluster: ClusterRow, body: &SetVoters) -> Applied {
+    if !matches!(body.voters, None | Some(3 | 5)) {
+        return refuse(Refusal::Malformed, "the metadata has three or five voters");
+    }
+    txn.put(keys::cluster(), &ClusterRow { voters: body.voters, ..cluster });
     Ok(())
 }
 
@@ -95,7 +107,8 @@ pub(super) fn register_disk(txn: &mut Txn<'_>, env: &Env, row: &DiskRow) -> Appl
                 return refuse(Refusal::Disk, "this store was declared lost; wipe the directory to join anew");
             }
             // The registering process cannot change what the cluster decided about the disk.
-            let new = DiskRow { state: old.state, draining: old.draining, removed: old.removed, ..row.clone() };
+            let DiskRow { state, draining, removed, chosen_device, is_metadata_only, .. } = old;
+            let new = DiskRow { state, draining, removed, chosen_device, is_metadata_only, ..row.clone() };
             if old != new {
                 txn.put(key, &new);
             }
@@ -117,11 +130,23 @@ pub(super) fn register_disk(txn: &mut Txn<'_>, env: &Env, row: &DiskRow) -> Appl
 
 /// Starts or cancels the drain of disks, all of them or none.
 pub(super) fn drain(txn: &mut Txn<'_>, body: &DrainDisks) -> Applied {
-    for disk in &body.disks {
+    change_each(txn, &body.disks, |row| row.draining = body.draining)
+}
+
+pub(super) fn configure(txn: &mut Txn<'_>, body: &ConfigureDisks) -> Applied {
+    change_each(txn, &body.disks, |row| {
+        row.chosen_device = body.device.unwrap_or(row.chosen_device);
+        row.is_metadata_only = body.is_metadata_only.unwrap_or(row.is_metadata_only);
+    })
+}
+
+fn change_each(txn: &mut Txn<'_>, disks: &[u64], change: impl Fn(&mut DiskRow)) -> Applied {
+    for disk in disks {
         let key = keys::disk(DiskId(*disk));
         let row = txn.get::<DiskRow>(&key)?.filter(|row| row.state() == DiskState::In);
-        let Some(row) = row else { return refuse(Refusal::NoDisk, format!("there is no disk {disk} in use")) };
-        txn.put(key, &DiskRow { draining: body.draining, ..row });
+        let Some(mut row) = row else { return refuse(Refusal::NoDisk, format!("there is no disk {disk} in use")) };
+        change(&mut row);
+        txn.put(key, &row);
     }
     Ok(())
 }

@@ -179,6 +179,8 @@ fn dispatch(txn: &mut Txn<'_>, env: &Env, cluster: ClusterRow, body: &Body) -> A
         Body::MarkBad(body) => chunks::mark_bad(txn, body)?.into(),
         Body::DropUnknown(body) => chunks::drop_unknown(txn, body)?.into(),
         Body::DrainDisks(body) => disks::drain(txn, body)?.into(),
+        Body::ConfigureDisks(body) => disks::configure(txn, body)?.into(),
+        Body::SetVoters(body) => disks::set_voters(txn, cluster, body)?.into(),
         Body::RemoveDisk(body) => disks::remove(txn, env, body)?.into(),
         Body::SetRedundancy(body) => disks::set_redundancy(txn, body)?.into(),
         Body::RaiseLevel(body) => disks::raise_level(txn, env, body)?.into(),

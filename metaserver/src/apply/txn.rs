@@ -8,7 +8,7 @@ use proto::Encodable;
 use proto::keys::{self, Counter};
 use types::ids::Partition;
 
-use crate::store::{Batch, StateStore, StoreFault};
+use crate::store::{Batch, FrozenState, StoreFault};
 
 /// A protobuf message as the value of a row.
 pub trait Row: Encodable {
@@ -27,7 +27,7 @@ type KeyValue = (Vec<u8>, Vec<u8>);
 
 /// Changes on top of a store. A read fails only if the store is damaged.
 pub struct Txn<'a> {
-    store: &'a StateStore,
+    store: &'a dyn FrozenState,
     changes: BTreeMap<Vec<u8>, Change>,
     /// What each change since the savepoint replaced, newest last.
     undo: Option<Vec<(Vec<u8>, Option<Change>)>>,
@@ -35,7 +35,7 @@ pub struct Txn<'a> {
 }
 
 impl<'a> Txn<'a> {
-    pub fn new(store: &'a StateStore) -> Txn<'a> {
+    pub fn new(store: &'a dyn FrozenState) -> Txn<'a> {
         Txn { store, changes: BTreeMap::new(), undo: None, injected: InjectedBugs::default() }
     }
 

@@ -9,6 +9,9 @@
 //! The replica then takes part again, in the highest reported term, with its vote in that term used up. Until its own
 //! log reaches the furthest reported log end, it votes only for candidates whose log does.
 //!
+//! If a voter never answers while the others keep a leader, as three of five can, the replica gives up its id and
+//! rejoins under a new one.
+//!
 //! Every replica that restarts does this, because a directory that was restored from an older copy looks like any other.
 //! But without evidence of a loss, it stops waiting after `PATIENCE`: two replicas of three must not wait for a third
 //! that is gone. A torn write is no evidence; it was never acknowledged if the disk honours flushes.
@@ -18,6 +21,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
+use platform::clock::Instant;
 use platform::injected::InjectedBug;
 use proto::disk::vote_state::Recovery;
 use proto::plans::{LogEnd, LogEndRequest};
@@ -35,6 +39,9 @@ const PAUSE_MIN: Duration = Duration::from_millis(2);
 const PAUSE_MAX: Duration = Duration::from_millis(100);
 /// How long a replica without evidence of a loss waits for the missing answers, and then for a leader.
 const PATIENCE: Duration = Duration::from_secs(3);
+/// A leader that is heard for this long has a majority without this replica, since it checks that every election timeout.
+const LEADER_PROOF: Duration = Duration::from_secs(15);
+const LEADER_SILENCE: Duration = Duration::from_secs(1);
 /// The floor of a replica that has stopped waiting.
 const NO_FLOOR: (u64, u64) = (0, 0);
 
@@ -52,6 +59,8 @@ pub(super) struct Recovering {
     /// The highest index that another replica has applied. No rightful leader's log is shorter, so this bound holds
     /// even after the replica has stopped waiting.
     committed: u64,
+    /// Since when a leader's messages have come without a break, and when the last one came.
+    led: Option<(Instant, Instant)>,
 }
 
 impl Recovering {
@@ -59,12 +68,29 @@ impl Recovering {
         if level != Recovery::None {
             tracing::warn!(?level, "this replica may have forgotten something and asks the others");
         }
-        Recovering { has_forgotten: level == Recovery::Forgot, waited: None, voters, floor: None, committed: 0 }
+        Recovering {
+            has_forgotten: level == Recovery::Forgot,
+            waited: None,
+            voters,
+            floor: None,
+            committed: 0,
+            led: None,
+        }
     }
 
     /// Whether a log that ends at this term and index holds all that this replica may have acknowledged.
     fn is_covered_by(&self, end: (u64, u64)) -> bool {
         self.floor.is_some_and(|floor| end >= floor) && end.1 >= self.committed
+    }
+
+    fn note_leader(&mut self, now: Instant) {
+        let since = self.led.filter(|(_, last)| now < *last + LEADER_SILENCE).map_or(now, |(since, _)| since);
+        self.led = Some((since, now));
+    }
+
+    /// Whether it waits in vain for an answer, while the group does well without it.
+    fn must_rejoin(&self) -> bool {
+        self.has_forgotten && self.floor.is_none() && self.led.is_some_and(|(since, last)| last >= since + LEADER_PROOF)
     }
 
     fn begin_waiting(&mut self) {
@@ -102,6 +128,7 @@ impl Replica {
                     // may be at those indexes now. An append detects that, because it names the preceding entry.
                     message.commit = 0;
                 }
+                recovery.note_leader(self.0.platform.clock().now());
                 if recovery.floor.is_some() {
                     recovery.waited = Some(Duration::ZERO);
                 }
@@ -132,6 +159,10 @@ impl Replica {
             if self.stopped().is_some() || !self.awaits_log_ends() {
                 return;
             }
+            if self.must_rejoin() {
+                self.0.platform.cover("recovering replica rejoins");
+                return self.stop("it may have lost entries, and a voter that could tell does not answer".to_owned());
+            }
             if let Some(first) = self.collect_log_ends().await
                 && let Some(second) = self.collect_log_ends().await
             {
@@ -145,6 +176,11 @@ impl Replica {
             self.0.platform.clock().sleep(pause).await;
             pause = (pause * 2).min(PAUSE_MAX);
         }
+    }
+
+    /// Whether its next start should be under a new Raft id.
+    pub fn must_rejoin(&self) -> bool {
+        self.0.core.borrow().recovery.as_ref().is_some_and(Recovering::must_rejoin)
     }
 
     /// Whether recovery still needs the other replicas' answers.

@@ -43,7 +43,7 @@ impl Allocator {
         let table = self.context.disk_table()?;
         let cluster = self.context.cluster()?;
         let pool = Pool::new(&table.rows, self.candidates(&[])?, space.collect()).with_domains(table.domains);
-        Ok(Pool { policy: cluster.redundancy.policy(), level: cluster.feature_level, ..pool })
+        Ok(pool.in_cluster(cluster, table.devices))
     }
 
     /// Like `pool_now`, but cached for a moment in large clusters, where it is costly to build.

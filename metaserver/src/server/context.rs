@@ -1,6 +1,6 @@
 //! What every part of the service needs: the replica and its state, the platform, the network, and disk liveness.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
@@ -52,6 +52,8 @@ pub(crate) struct Context {
     /// The node's name, for messages.
     pub name: String,
     pub liveness: RefCell<Liveness>,
+    /// See `WriteAdvice::is_state_large`. Set by `maintenance::reserve`.
+    pub is_state_large: Cell<bool>,
     /// The decoded disk rows, and the value of `Replica::disk_changes` when they were read.
     disk_table: RefCell<Option<(u64, DiskTable)>>,
     cluster_clock: RefCell<Option<ClusterClock>>,
@@ -75,6 +77,7 @@ impl Context {
             known_level,
             name,
             liveness,
+            is_state_large: Cell::new(false),
             disk_table,
             cluster_clock: RefCell::default(),
         }
@@ -200,6 +203,7 @@ impl Context {
                 available_bytes: heard.map_or(0, |heard| heard.available_bytes),
                 failed: heard.is_some_and(|heard| heard.failed),
                 filesystem: heard.map_or(0, |heard| heard.filesystem),
+                is_starting: heard.is_none() && liveness.is_starting(*disk, now, self.times.disk_silent),
                 ..DiskEntry::default()
             }
         };

@@ -54,7 +54,7 @@ impl Leader {
     /// Disks for the new chunks of one grant; `None` if there are too few.
     pub fn grant(&mut self, policy: Redundancy, count: usize, draw: &mut dyn FnMut() -> u64) -> Option<Vec<Vec<u64>>> {
         let view = DiskView { table: &self.table, liveness: &self.liveness, now: self.now, silent: self.silent };
-        view.place_chunks(&wanted(policy), count, &mut self.chosen, draw).ok()
+        view.place_chunks(&Requirements::plain(policy), count, &mut self.chosen, draw).ok()
     }
 
     /// Disks for one chunk, found by scanning all disks as in a small cluster.
@@ -83,10 +83,6 @@ impl Leader {
         let pool = Pool::new(&self.table.rows, candidates, space.collect());
         Planner(pool.with_domains(self.table.domains.clone()))
     }
-}
-
-fn wanted(policy: Redundancy) -> Requirements<'static> {
-    Requirements { policy, avoid: &[], slow: &[], space_min: topology::SPACE_MIN }
 }
 
 pub struct Planner(Pool);

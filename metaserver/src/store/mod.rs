@@ -25,6 +25,7 @@ use std::rc::Rc;
 
 use platform::Platform;
 use thiserror::Error;
+use tokio::sync::oneshot;
 
 use self::memory::MemoryStore;
 
@@ -59,7 +60,18 @@ pub trait FrozenState {
     fn scan(&self, start: &[u8], end: Option<&[u8]>, visit: &mut Visit<'_>) -> Result<(), StoreFault>;
 }
 
-/// A long read of the state.
+/// It stands still for as long as the reactor reads it.
+impl FrozenState for StateStore {
+    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StoreFault> {
+        StateStore::get(self, key)
+    }
+
+    fn scan(&self, start: &[u8], end: Option<&[u8]>, visit: &mut Visit<'_>) -> Result<(), StoreFault> {
+        StateStore::scan(self, start, end, visit)
+    }
+}
+
+/// A read of the state on another thread.
 pub type FrozenJob = Box<dyn FnOnce(&dyn FrozenState) + Send>;
 
 /// A state that is being filled, and is not in use yet.
@@ -123,6 +135,15 @@ pub trait DiskStore {
     /// # Errors
     /// No thread could be started.
     fn read_frozen(&self, platform: &Platform, job: FrozenJob) -> Result<(), StoreFault>;
+
+    /// Calls `read`, during which `get` and `scan` fail where they would need the disk. Returns whether none did.
+    fn read_cached(&self, read: &mut dyn FnMut()) -> bool;
+
+    /// Returns work for the blocking pool that runs `job` on the state as it is then, and caches what that reads.
+    ///
+    /// # Errors
+    /// The store is closed.
+    fn reader(&self, job: FrozenJob) -> Result<Box<dyn FnOnce() + Send>, StoreFault>;
 
     /// See [`StateStore::size_bytes`].
     fn size_bytes(&self) -> u64;
@@ -259,6 +280,28 @@ impl StateStore {
                 Ok(())
             }
         }
+    }
+
+    /// Runs a short read on the reactor if all it needs is cached, and otherwise again in the blocking pool. Either way
+    /// it sees one state, no older than that of now.
+    ///
+    /// # Errors
+    /// Those of `read`.
+    pub async fn look_up<T: Send + 'static>(
+        &self,
+        platform: &Platform,
+        read: impl Fn(&dyn FrozenState) -> Result<T, StoreFault> + Send + 'static,
+    ) -> Result<T, StoreFault> {
+        let StateStore::Disk(store) = self else { return read(self) };
+        let mut found = None;
+        let is_cached = store.read_cached(&mut || found = Some(read(self)));
+        if let Some(found) = found.filter(|_| is_cached) {
+            return found;
+        }
+        let (done, result) = oneshot::channel();
+        // The caller may have stopped waiting.
+        platform.blocking_pool().run(store.reader(Box::new(move |state| _ = done.send(read(state))))?).await;
+        result.await.map_err(|error| StoreFault::of("read", error))?
     }
 
     /// About the bytes that a copy of the state takes on a disk.

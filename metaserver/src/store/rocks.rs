@@ -19,7 +19,7 @@ use std::time::Duration;
 use platform::Platform;
 use platform::clock::Instant;
 use rocksdb::perf::{PerfContext, PerfMetric, PerfStatsLevel, set_perf_stats};
-use rocksdb::{CompactOptions, DB, ReadOptions, Snapshot};
+use rocksdb::{CompactOptions, DB, ErrorKind, ReadOptions, ReadTier, Snapshot};
 
 use self::database::{Tuning, write};
 use self::directory::StateDirectory;
@@ -46,6 +46,11 @@ pub struct RocksStore {
     /// When it was last seen compacting.
     compacted: Cell<Option<Instant>>,
     rows_read: Cell<u64>,
+    /// Reads may not go to the disk just now, and whether one would have had to.
+    is_cache_only: Cell<bool>,
+    has_missed: Cell<bool>,
+    /// Kept, because making them costs about as much as a read.
+    cache_only: ReadOptions,
 }
 
 impl RocksStore {
@@ -80,6 +85,9 @@ impl RocksStore {
             is_compacting: Arc::default(),
             compacted: Cell::default(),
             rows_read: Cell::default(),
+            is_cache_only: Cell::new(false),
+            has_missed: Cell::new(false),
+            cache_only: cache_only(),
         }
     }
 
@@ -95,6 +103,17 @@ impl RocksStore {
     fn db(&self) -> Result<Arc<DB>, StoreFault> {
         self.directory.db()
     }
+
+    fn fault(&self, what: &str, error: &rocksdb::Error) -> StoreFault {
+        self.has_missed.set(self.has_missed.get() || error.kind() == ErrorKind::Incomplete);
+        StoreFault::of(what, error)
+    }
+}
+
+fn cache_only() -> ReadOptions {
+    let mut options = ReadOptions::default();
+    options.set_read_tier(ReadTier::BlockCache);
+    options
 }
 
 impl DiskStore for RocksStore {
@@ -104,7 +123,9 @@ impl DiskStore for RocksStore {
         if hot && let Some(known) = self.directory.hot.borrow_mut().get(key) {
             return Ok(known);
         }
-        let value = self.db()?.get(key).map_err(|error| StoreFault::of("get", error))?;
+        let db = self.db()?;
+        let value = if self.is_cache_only.get() { db.get_opt(key, &self.cache_only) } else { db.get(key) };
+        let value = value.map_err(|error| self.fault("get", &error))?;
         if hot {
             self.directory.hot.borrow_mut().learn(key, &value);
         }
@@ -113,7 +134,7 @@ impl DiskStore for RocksStore {
 
     fn scan(&self, start: &[u8], end: Option<&[u8]>, visit: &mut Visit<'_>) -> Result<(), StoreFault> {
         let db = self.db()?;
-        let mut options = ReadOptions::default();
+        let mut options = if self.is_cache_only.get() { cache_only() } else { ReadOptions::default() };
         if let Some(end) = end {
             options.set_iterate_upper_bound(end.to_vec());
         }
@@ -134,7 +155,19 @@ impl DiskStore for RocksStore {
             let upto = rows.key().or(end).map_or_else(|| vec![0xff; 8], <[u8]>::to_vec);
             self.deleted.borrow_mut().insert(start.first().copied().unwrap_or(0), (start.to_vec(), upto));
         }
-        rows.status().map_err(|error| StoreFault::of("scan", error))
+        rows.status().map_err(|error| self.fault("scan", &error))
+    }
+
+    fn read_cached(&self, read: &mut dyn FnMut()) -> bool {
+        self.is_cache_only.set(true);
+        read();
+        self.is_cache_only.set(false);
+        !self.has_missed.take()
+    }
+
+    fn reader(&self, job: FrozenJob) -> Result<Box<dyn FnOnce() + Send>, StoreFault> {
+        let db = self.db()?;
+        Ok(Box::new(move || job(&RocksView { snapshot: db.snapshot(), fills_cache: true })))
     }
 
     fn tidy(&self, platform: &Platform) -> Result<(), StoreFault> {
@@ -196,7 +229,7 @@ impl DiskStore for RocksStore {
             let snapshot = db.snapshot();
             // Sending fails only if the replica has stopped.
             let _ = begun.send(());
-            job(&snapshot);
+            job(&RocksView { snapshot, fills_cache: false });
         };
         platform.blocking_pool().start_thread("state-read", job).map_err(|error| StoreFault::of("read", error))?;
         // Block until the snapshot exists, so that no write gets in before it. Taking it needs no IO.
@@ -240,9 +273,15 @@ impl DiskStore for RocksStore {
     }
 }
 
-impl FrozenState for Snapshot<'_> {
+struct RocksView<'a> {
+    snapshot: Snapshot<'a>,
+    /// Long scans would displace what requests need.
+    fills_cache: bool,
+}
+
+impl FrozenState for RocksView<'_> {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StoreFault> {
-        Snapshot::get(self, key).map_err(|error| StoreFault::of("get", error))
+        self.snapshot.get(key).map_err(|error| StoreFault::of("get", error))
     }
 
     fn scan(&self, start: &[u8], end: Option<&[u8]>, visit: &mut Visit<'_>) -> Result<(), StoreFault> {
@@ -250,8 +289,8 @@ impl FrozenState for Snapshot<'_> {
         if let Some(end) = end {
             options.set_iterate_upper_bound(end);
         }
-        options.fill_cache(false);
-        let mut rows = self.raw_iterator_opt(options);
+        options.fill_cache(self.fills_cache);
+        let mut rows = self.snapshot.raw_iterator_opt(options);
         rows.seek(start);
         while rows.item().is_some_and(|(key, value)| visit(key, value)) {
             rows.next();
@@ -265,6 +304,7 @@ mod tests {
     use std::fs;
 
     use super::*;
+    use crate::store::StateStore;
 
     #[test]
     fn it_is_closed_only_when_no_thread_uses_its_files() {
@@ -302,6 +342,33 @@ mod tests {
         assert!(outside.expect("property") < Some(16 << 10), "the filter alone has 125 kB");
         assert!((CACHE_BYTES / 2..=CACHE_BYTES).contains(&cache.used_bytes()), "{}", cache.used_bytes());
         drop(store);
+        fs::remove_dir_all(&dir).expect("clean up");
+    }
+
+    #[test]
+    fn lookup_leaves_the_reactor_only_for_what_is_not_cached() {
+        let dir = std::env::temp_dir().join(format!("bixi-lookup-{}", std::process::id()));
+        let path = dir.clone();
+        platform::run(|platform| async move {
+            let store = StateStore::Disk(Rc::new(RocksStore::open(&path).expect("open")));
+            let key = |number: u32| [b"k".as_slice(), &number.to_be_bytes()].concat();
+            store.write(&(0..10_000).map(|at| (key(at), Some(vec![7; 50]))).collect()).expect("write");
+            store.flush(&platform).await.expect("flush");
+            let reactor = std::thread::current().id();
+            let get = move |state: &dyn FrozenState| Ok((state.get(&key(5))?, std::thread::current().id() == reactor));
+            let scan = move |state: &dyn FrozenState| {
+                let mut count = 0;
+                state.scan(&key(9000), None, &mut |_, _| {
+                    count += 1;
+                    true
+                })?;
+                Ok((count, std::thread::current().id() == reactor))
+            };
+            for is_on_reactor in [false, true] {
+                assert_eq!(store.look_up(&platform, get).await.expect("get"), (Some(vec![7; 50]), is_on_reactor));
+                assert_eq!(store.look_up(&platform, scan).await.expect("scan"), (1000, is_on_reactor));
+            }
+        });
         fs::remove_dir_all(&dir).expect("clean up");
     }
 

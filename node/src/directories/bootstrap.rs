@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use platform::Platform;
 use proto::level;
 use proto::operations::Body;
-use proto::rows::{ClusterRow, RedundancyRow};
+use proto::rows::{ClusterRow, DeviceClass, RedundancyRow};
 use types::ids::ClusterId;
 use types::redundancy::Redundancy;
 
@@ -164,7 +164,7 @@ pub async fn found_or_join(
     Ok(members.founders())
 }
 
-/// Makes new directories a cluster. The first `replicas` of them get a metadata replica, which is reached at
+/// Makes new directories a cluster. `replicas` of them get a metadata replica, SSDs first. It is reached at
 /// `address(index, raft_id)`. Returns those founders.
 pub async fn found(
     platform: &Platform,
@@ -175,9 +175,12 @@ pub async fn found(
     let cluster = ClusterId(identity::random_id(platform));
     let mut secret = [0; 32];
     platform.random().fill(&mut secret);
+    let mut holders: Vec<usize> = (0..data_dirs.len()).collect();
+    holders.sort_by_key(|index| data_dirs[*index].device() != DeviceClass::Ssd);
+    holders.truncate(replicas);
     let mut founders = BTreeMap::new();
     for (index, data_dir) in data_dirs.iter_mut().enumerate() {
-        let own = identity::fresh(platform, cluster, secret, level::CURRENT, index < replicas);
+        let own = identity::fresh(platform, cluster, secret, level::CURRENT, holders.contains(&index));
         if own.raft_id != 0 {
             founders.insert(own.raft_id, address(index, own.raft_id));
         }

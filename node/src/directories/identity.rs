@@ -12,6 +12,7 @@ use platform::disk::{Disk, DiskError};
 use proto::disk::identity::Identity;
 use proto::disk::store_files::is_store_file;
 use proto::level;
+use proto::rows::DeviceClass;
 use serde::{Deserialize, Serialize};
 use types::ids::{ClusterId, StoreId};
 
@@ -73,6 +74,11 @@ impl DataDir {
         DataDir { disk, identity, members: None, lacks_members: false, foreign: None }
     }
 
+    /// The class of its drive, as far as the kernel knows.
+    pub fn device(&self) -> DeviceClass {
+        detect_device(&self.disk)
+    }
+
     /// Checks that a new store can be created here.
     ///
     /// # Errors
@@ -92,6 +98,11 @@ impl DataDir {
             None => Ok(()),
         }
     }
+}
+
+pub fn detect_device(disk: &Disk) -> DeviceClass {
+    disk.is_rotational()
+        .map_or(DeviceClass::Unknown, |rotates| if rotates { DeviceClass::Hdd } else { DeviceClass::Ssd })
 }
 
 /// Files of a directory that was served. Until then it has only [`IDENTITY_FILES`].

@@ -207,6 +207,7 @@ impl Directories {
         for data_dir in self.data_dirs().into_iter().filter(is_behind) {
             match identity::raised(data_dir, level).await {
                 Ok(data_dir) => {
+                    self.0.parts.registered_disks.register_again();
                     if let Some(own) = &data_dir.identity {
                         self.0.parts.stores.service().raise_level(own.store, level);
                     }

@@ -2,6 +2,7 @@
 
 pub mod discovery;
 pub mod disks;
+mod facts;
 pub mod founding;
 pub mod heartbeat;
 pub mod hosts;

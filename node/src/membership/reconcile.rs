@@ -4,20 +4,21 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use client::meta::MetaClient;
+use client::meta::{MetaClient, MetaError};
 use platform::clock::Instant;
 use platform::worker::{Next, Worker};
 use proto::ask;
-use proto::query::DiskEntry;
-use proto::rows::DiskState;
+use proto::rows::ReplicaFitness;
 use rpc::peers::split_address;
 
 use super::discovery::ask_group;
 use super::disks::Directories;
+use super::facts::DiskFacts;
 use super::replicas::Replicas;
-use super::voters::{ClusterFacts, MembershipAction, Node, step};
+use super::voters::{ClusterFacts, MembershipAction, step};
 use crate::NodeError;
 use crate::directories::document;
+use crate::directories::identity::DataDir;
 use crate::directories::naming::{NODE_FILE, NodeFile};
 use crate::directories::replica_files::left_over;
 
@@ -38,17 +39,6 @@ pub struct ReplicaMembership {
     needed: Option<Instant>,
     /// Local replicas that the group does not list, and since when.
     unlisted: BTreeMap<u64, Instant>,
-}
-
-/// PolicyContext derived from the cluster's disk rows.
-struct Disks {
-    nodes: Vec<Node>,
-    /// Stores that are to stay in use.
-    staying: BTreeSet<u64>,
-    /// Replicas whose disks are no longer in use, by the number in their address.
-    gone: BTreeSet<u64>,
-    /// The current addresses of the other replicas, by the same number. The group may not have committed a move yet.
-    placed: BTreeMap<u64, String>,
 }
 
 impl Worker for ReplicaMembership {
@@ -92,13 +82,17 @@ impl ReplicaMembership {
         self.replicas.servers().iter().for_each(|server| server.replica().hear_of_members(&end));
         let group: BTreeMap<u64, String> = end.member_ids.iter().copied().zip(end.members).collect();
         self.learn(&group).await?;
-        let Disks { nodes, staying, gone, placed } = self.disks().await?;
+        let DiskFacts { nodes, staying, gone, placed, voters_wanted } = self.disk_facts().await?;
         let runs = |id: u64| self.replicas.servers().iter().any(|one| one.replica().raft_id() == id);
         let is_gone = |(id, address): &(&u64, &String)| gone.contains(&split_address(address).1) && !runs(**id);
         let gone = group.iter().filter(is_gone).map(|(id, _)| *id).collect();
-        let now_at = |address: String| placed.get(&split_address(&address).1).cloned().unwrap_or(address);
+        let disk_of = |address: &str| placed.get(&split_address(address).1);
+        let fitness =
+            group.iter().filter_map(|(id, address)| Some((*id, disk_of(address)?.replica_fitness()))).collect();
+        let now_at = |address: String| disk_of(&address).map_or(address, |disk| disk.replica.clone());
         let group = group.into_iter().map(|(id, address)| (id, now_at(address))).collect();
-        let facts = ClusterFacts { voters: end.voters.into_iter().collect(), gone, nodes, group };
+        let facts =
+            ClusterFacts { voters: end.voters.into_iter().collect(), gone, nodes, group, fitness, voters_wanted };
         self.retire_unlisted(&facts).await?;
         let now = self.meta.platform().clock().now();
         match step(&facts, &self.file.internal) {
@@ -110,7 +104,7 @@ impl ReplicaMembership {
                     self.replicas.servers().iter().all(|one| facts.group.contains_key(&one.replica().raft_id()));
                 if now.saturating_since(since) >= wait && are_in {
                     self.needed = None;
-                    self.begin(&facts.group, &staying).await?;
+                    self.begin(&facts, &staying).await?;
                 }
             }
             MembershipAction::Leave(raft_id) => {
@@ -140,48 +134,30 @@ impl ReplicaMembership {
         Ok(())
     }
 
-    async fn disks(&self) -> Result<Disks, NodeError> {
-        let disks = self.meta.query(ask::Disks).await.map_err(|error| NodeError::new(error.to_string()))?;
-        let (used, unused): (Vec<_>, Vec<_>) = disks.into_iter().partition(|disk| disk.row.state() == DiskState::In);
-        let (mut nodes, mut staying): (BTreeMap<String, Node>, BTreeSet<u64>) = Default::default();
-        let number = |disk: &DiskEntry| split_address(&disk.row.replica).1;
-        let mut gone: BTreeSet<u64> = unused.iter().map(number).collect();
-        gone.remove(&0);
-        // A lost disk no longer counts once another one has its path.
-        let place = |disk: &DiskEntry| (disk.row.address.clone(), disk.row.path.clone());
-        let mut missed: BTreeSet<_> = unused.iter().filter(|disk| !disk.row.removed).map(place).collect();
-        let mut placed = BTreeMap::new();
-        for disk in used {
-            gone.remove(&number(&disk));
-            if number(&disk) != 0 {
-                placed.insert(number(&disk), disk.row.replica.clone());
-            }
-            missed.remove(&place(&disk));
-            let empty = Node { address: disk.row.address.clone(), alive: false, disks: 0, lost: 0 };
-            let node = nodes.entry(disk.row.address).or_insert(empty);
-            node.alive |= disk.alive;
-            if !disk.row.draining {
-                node.disks += 1;
-                staying.insert(disk.row.store);
-            }
-        }
-        for (address, _) in missed {
-            if let Some(node) = nodes.get_mut(&address) {
-                node.lost += 1;
-            }
-        }
-        Ok(Disks { nodes: nodes.into_values().collect(), staying, gone, placed })
+    async fn disk_facts(&self) -> Result<DiskFacts, NodeError> {
+        let failed = |error: MetaError| NodeError::new(error.to_string());
+        let cluster = self.meta.query(ask::Cluster).await.map_err(failed)?.unwrap_or_default();
+        Ok(DiskFacts::of(&cluster, self.meta.query(ask::Disks).await.map_err(failed)?))
     }
 
-    async fn begin(&self, group: &BTreeMap<u64, String>, staying: &BTreeSet<u64>) -> Result<(), NodeError> {
+    /// Starts a replica in the best free directory. Beside another replica, only the one that the rule has counted on will do.
+    async fn begin(&self, facts: &ClusterFacts, staying: &BTreeMap<u64, ReplicaFitness>) -> Result<(), NodeError> {
         let _one = self.directories.changing().await;
-        for data_dir in self.directories.data_dirs() {
-            let is_free =
-                data_dir.identity.as_ref().is_some_and(|own| own.raft_id == 0 && staying.contains(&own.store.0));
-            if !is_free || left_over(&data_dir).await? {
+        let counted_on =
+            facts.nodes.iter().find(|node| node.address == self.file.internal).and_then(|own| own.best_free);
+        let is_move = facts.group.len() >= facts.voters_wanted && !self.replicas.servers().is_empty();
+        let fitness_if_free = |data_dir: &DataDir| {
+            let own = data_dir.identity.as_ref().filter(|own| own.raft_id == 0)?;
+            staying.get(&own.store.0).copied().filter(|fitness| !is_move || Some(*fitness) == counted_on)
+        };
+        let mut free = self.directories.data_dirs();
+        free.retain(|data_dir| fitness_if_free(data_dir).is_some());
+        free.sort_by_key(fitness_if_free);
+        for data_dir in free {
+            if left_over(&data_dir).await? {
                 continue;
             }
-            let begun = self.replicas.start_in(&data_dir, 0, group.clone()).await?;
+            let begun = self.replicas.start_in(&data_dir, 0, facts.group.clone()).await?;
             tracing::warn!(dir = %data_dir.disk.path().display(), "a replica of the metadata begins here");
             self.directories.update(begun);
             return Ok(());

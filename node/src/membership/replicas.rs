@@ -16,7 +16,7 @@ use metaserver::server::MetaServer;
 use metaserver::server::keyring::Keyring;
 use platform::Platform;
 use proto::ask;
-use proto::rows::DiskState;
+use proto::rows::{DiskRow, DiskState};
 use rpc::peers::{Peers, split_address};
 
 use super::supervisor::{Group, ReplicaSettings, ReplicaSpec, SupervisedReplica};
@@ -254,7 +254,10 @@ impl Replicas {
         Ok(match (&holders(&leaves)[..], &holders(&stays)[..]) {
             ([old, ..], [other, ..]) if votes(*other) => ReplicaAction::Leave(*old),
             ([], [_] | [_, _]) if may_grow && group.len() < REPLICAS => {
-                for data_dir in data_dirs.iter().filter(stays).filter(|data_dir| raft_id(data_dir) == 0) {
+                let mut free: Vec<&DataDir> =
+                    data_dirs.iter().filter(stays).filter(|data_dir| raft_id(data_dir) == 0).collect();
+                free.sort_by_key(|data_dir| row(data_dir).map(DiskRow::replica_fitness));
+                for data_dir in free {
                     if !left_over(data_dir).await? {
                         return Ok(ReplicaAction::Begin(data_dir.disk.path().to_owned()));
                     }

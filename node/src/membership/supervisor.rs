@@ -134,7 +134,7 @@ impl SupervisedReplica {
     /// # Errors
     /// A disk error, or damage that only peers could repair when there are none.
     pub async fn start(start: ReplicaSpec) -> Result<SupervisedReplica, NodeError> {
-        let server = start_once(&start).await?;
+        let server = start_once(&start, None).await?;
         let platform = start.platform.clone();
         let kept = SupervisedReplica(Rc::new(SharedReplica {
             start,
@@ -219,7 +219,8 @@ impl Worker for ReplicaSupervisor {
         }
         self.is_restart_due = false;
         self.pause = (self.pause * 2).min(RESTART_PAUSE_MAX);
-        match start_once(&shared.start).await {
+        let distrust = server.replica().stopped().filter(|_| server.replica().must_rejoin());
+        match start_once(&shared.start, distrust).await {
             Ok(again) => {
                 tracing::warn!(name = shared.start.name, "a metaserver replica that had stopped runs again");
                 *shared.server.borrow_mut() = again;
@@ -232,7 +233,8 @@ impl Worker for ReplicaSupervisor {
     }
 }
 
-async fn start_once(start: &ReplicaSpec) -> Result<MetaServer, NodeError> {
+/// With a reason to `distrust` what the directory holds, the replica rejoins under a new id.
+async fn start_once(start: &ReplicaSpec, distrust: Option<String>) -> Result<MetaServer, NodeError> {
     let ReplicaSpec { platform, peers, data_dir, name, address, group, keyring, settings } = start;
     let Some(identity) = &data_dir.identity else { return Err(NodeError::new("directory without identity")) };
     let path = data_dir.disk.path().to_owned();
@@ -248,7 +250,7 @@ async fn start_once(start: &ReplicaSpec) -> Result<MetaServer, NodeError> {
         replaces: group.replaces,
         founding,
         injected: InjectedBugs::default(),
-        state_damaged: state.damage,
+        state_damaged: state.damage.or(distrust),
         store: identity.store,
         level: settings.level,
         tick: Duration::from_millis(50),

@@ -1,4 +1,5 @@
-//! The placement rule for metadata replicas in a cluster: one each on three nodes, once there are three.
+//! The placement rule for metadata replicas in a cluster: one each on three nodes, or on five from seven nodes on.
+//! They spread over zones, then racks, and then prefer SSDs. A replica moves by adding its successor first.
 //!
 //! With fewer nodes one of them, the primary, holds the majority: with one replica on each of two nodes, losing either
 //! would stop the metadata. There are three replicas if the primary has disks for more than one; otherwise it has the
@@ -12,10 +13,14 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use proto::rows::ReplicaFitness;
 use rpc::peers::split_address;
 
 /// As many replicas as a cluster needs, and as many nodes as it takes to have them apart.
 const WANTED: usize = 3;
+/// A cluster of so many nodes has more, and survives the loss of any two.
+const MANY_NODES: usize = 7;
+const WANTED_OF_MANY: usize = 5;
 /// How long a need must last before the first candidate acts, and the extra delay for each further one.
 const SETTLED: Duration = Duration::from_secs(3);
 const RANK_DELAY: Duration = Duration::from_secs(15);
@@ -30,9 +35,18 @@ pub struct Node {
     pub disks: usize,
     /// Its lost disks that have not been removed yet.
     pub lost: usize,
+    /// The zone and rack that it is in, as paths, as far as it has them.
+    pub places: Vec<String>,
+    /// That of the best directory that could take a new replica.
+    pub best_free: Option<ReplicaFitness>,
 }
 
 impl Node {
+    /// One that has no disks yet and is in no zone or rack.
+    pub fn at(address: &str) -> Node {
+        Node { address: address.to_owned(), alive: false, disks: 0, lost: 0, places: Vec::new(), best_free: None }
+    }
+
     fn stays(&self) -> bool {
         self.disks > 0
     }
@@ -52,6 +66,19 @@ pub struct ClusterFacts {
     pub gone: BTreeSet<u64>,
     /// All nodes by address.
     pub nodes: Vec<Node>,
+    /// That of the directory of each member, where it is known.
+    pub fitness: BTreeMap<u64, ReplicaFitness>,
+    /// See [`voters_wanted`].
+    pub voters_wanted: usize,
+}
+
+/// How many replicas a cluster is to have. `node_count` includes dead nodes: only an operator reduces the replicas.
+pub fn voters_wanted(setting: Option<u32>, node_count: usize) -> usize {
+    match setting {
+        Some(voters) if voters as usize <= node_count => voters as usize,
+        None if node_count >= MANY_NODES => WANTED_OF_MANY,
+        _ => WANTED,
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -140,169 +167,99 @@ fn with_many(facts: &ClusterFacts, by_node: &BTreeMap<&str, Vec<u64>>, own: &str
     if usable.len() < WANTED {
         return MembershipAction::Nothing;
     }
-    if facts.group.len() > WANTED {
-        // Remove from departing nodes first, then from nodes with several replicas.
-        let most = by_node.iter().max_by_key(|(node, held)| (!stays.contains(**node), held.len(), **node));
-        let Some((node, held)) = most else { return MembershipAction::Nothing };
+    let seats: Vec<Seat<'_>> = by_node
+        .iter()
+        .flat_map(|(node, ids)| ids.iter().map(|id| Seat::new(facts, node, *id, facts.fitness.get(id).copied())))
+        .collect();
+    if seats.len() > facts.voters_wanted {
+        let Some((_, leaving)) = best_without_one(&seats) else { return MembershipAction::Nothing };
         // Another node acts for an unresponsive one.
-        let actor = if alive.contains(*node) { Some(*node) } else { usable.first().copied() };
-        let leaving = held.last().filter(|_| actor == Some(own));
-        return leaving.map_or(MembershipAction::Nothing, |id| MembershipAction::Leave(*id));
+        let actor = if alive.contains(leaving.node) { Some(leaving.node) } else { usable.first().copied() };
+        return if actor == Some(own) { MembershipAction::Leave(leaving.id) } else { MembershipAction::Nothing };
     }
-    let badly_placed = by_node.iter().any(|(node, held)| held.len() > 1 || !stays.contains(node));
-    let is_needed = facts.group.len() < WANTED || badly_placed;
-    let mut waiting = usable.iter().filter(|node| !by_node.contains_key(**node));
-    match waiting.position(|node| *node == own) {
-        Some(place) if is_needed => MembershipAction::Begin(SETTLED + RANK_DELAY * place as u32),
-        _ => MembershipAction::Nothing,
+    let (now, are_all_alive) = (Flaws::of(&seats), by_node.keys().all(|node| alive.contains(node)));
+    let mut candidates: Vec<(Flaws, &str)> = Vec::new();
+    for node in facts.nodes.iter().filter(|node| usable.contains(&&*node.address) && node.best_free.is_some()) {
+        let (holds_one, mut with) = (by_node.contains_key(&*node.address), seats.clone());
+        with.push(Seat::new(facts, &node.address, u64::MAX, node.best_free));
+        let flaws = match seats.len() < facts.voters_wanted {
+            true => (!holds_one).then(|| Flaws::of(&with)),
+            // A further voter raises the quorum, so while one is silent only a grave flaw is mended.
+            false => best_without_one(&with).map(|(then, _)| then).filter(|then| {
+                (then.grave() < now.grave() && !holds_one)
+                    || (then.grave() == now.grave() && *then < now && are_all_alive)
+            }),
+        };
+        candidates.extend(flaws.map(|flaws| (flaws, &*node.address)));
     }
+    candidates.sort();
+    match candidates.iter().position(|(_, node)| *node == own) {
+        Some(place) => MembershipAction::Begin(SETTLED + RANK_DELAY * place as u32),
+        None => MembershipAction::Nothing,
+    }
+}
+
+/// Where a replica is, or would be.
+#[derive(Clone, Copy)]
+struct Seat<'a> {
+    id: u64,
+    node: &'a str,
+    stays: bool,
+    places: &'a [String],
+    fitness: ReplicaFitness,
+}
+
+impl<'a> Seat<'a> {
+    fn new(facts: &'a ClusterFacts, node: &'a str, id: u64, fitness: Option<ReplicaFitness>) -> Seat<'a> {
+        let known = facts.nodes.iter().find(|known| known.address == node);
+        let (stays, places) = known.map_or((false, &[][..]), |known| (known.stays(), &known.places));
+        Seat { id, node, stays, places, fitness: fitness.unwrap_or(ReplicaFitness::Other) }
+    }
+}
+
+/// What speaks against a set of seats, the gravest first. Fewer is better.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Flaws {
+    departing: usize,
+    /// Pairs of replicas that fail together.
+    on_one_node: usize,
+    in_one_zone: usize,
+    in_one_rack: usize,
+    on_hard_disks: usize,
+    beside_shards: usize,
+}
+
+impl Flaws {
+    fn of(seats: &[Seat<'_>]) -> Flaws {
+        let count = |is_flawed: fn(&Seat<'_>) -> bool| seats.iter().filter(|seat| is_flawed(seat)).count();
+        let pairs = |share: &dyn Fn(&Seat<'_>, &Seat<'_>) -> bool| -> usize {
+            let earlier = |(at, seat)| seats[..at].iter().filter(|other| share(seat, other)).count();
+            seats.iter().enumerate().map(earlier).sum()
+        };
+        let at_level = |level: usize| {
+            pairs(&|one, other| one.places.get(level).is_some_and(|place| other.places.get(level) == Some(place)))
+        };
+        Flaws {
+            departing: count(|seat| !seat.stays),
+            on_one_node: pairs(&|one, other| one.node == other.node),
+            in_one_zone: at_level(0),
+            in_one_rack: at_level(1),
+            on_hard_disks: count(|seat| seat.fitness == ReplicaFitness::Other),
+            beside_shards: count(|seat| seat.fitness != ReplicaFitness::MetadataOnly),
+        }
+    }
+
+    fn grave(&self) -> (usize, usize) {
+        (self.departing, self.on_one_node)
+    }
+}
+
+/// The seat that is missed least, and the flaws of the others. Older programs break ties the same way.
+fn best_without_one<'a>(seats: &[Seat<'a>]) -> Option<(Flaws, Seat<'a>)> {
+    let without = |at: usize| Flaws::of(&[&seats[..at], &seats[at + 1..]].concat());
+    let each = seats.iter().enumerate().map(|(at, seat)| (without(at), *seat));
+    each.min_by_key(|(flaws, seat)| (*flaws, Reverse((seat.node, seat.id))))
 }
 
 #[cfg(test)]
-mod tests {
-    use super::{ClusterFacts, MembershipAction, Node, SETTLED, step};
-    use std::collections::BTreeMap;
-
-    fn facts(group: &[(u64, &str)], usable: &[&str], others: &[&str]) -> ClusterFacts {
-        let node = |disks| move |address: &&str| Node { address: (*address).to_owned(), alive: true, disks, lost: 0 };
-        ClusterFacts {
-            group: group.iter().map(|(id, node)| (*id, format!("{node}#{id:016x}"))).collect(),
-            voters: group.iter().map(|(id, _)| *id).collect(),
-            gone: Default::default(),
-            nodes: usable.iter().map(node(1)).chain(others.iter().map(node(0))).collect(),
-        }
-    }
-
-    /// Lets the nodes act in turn until none has work. Returns the number of replicas on each.
-    fn settled(mut facts: ClusterFacts) -> BTreeMap<String, usize> {
-        let mut next = 100;
-        for _ in 0..50 {
-            let nodes: Vec<String> = facts.nodes.iter().map(|node| node.address.clone()).collect();
-            let mut quiet = true;
-            // Only the first candidate acts.
-            for node in &nodes {
-                match step(&facts, node) {
-                    MembershipAction::Begin(wait) if wait == SETTLED => {
-                        next += 1;
-                        facts.group.insert(next, format!("{node}#{next:016x}"));
-                        facts.voters.insert(next);
-                        quiet = false;
-                    }
-                    MembershipAction::Leave(id) => {
-                        let least = if nodes.len() < 3 || facts.gone.contains(&id) { 1 } else { 3 };
-                        assert!(facts.group.len() > least, "too few are left");
-                        facts.group.remove(&id);
-                        facts.voters.remove(&id);
-                        quiet = false;
-                    }
-                    _ => {}
-                }
-            }
-            if quiet {
-                let mut held = BTreeMap::new();
-                for address in facts.group.values() {
-                    *held.entry(address.split('#').next().unwrap_or_default().to_owned()).or_insert(0) += 1;
-                }
-                return held;
-            }
-        }
-        panic!("they never come to rest: {facts:?}");
-    }
-
-    #[test]
-    fn three_replicas_come_to_live_on_three_nodes() {
-        let one_each = |held: BTreeMap<String, usize>| held.len() == 3 && held.values().all(|count| *count == 1);
-        // One machine with one replica, or with three, and two that join.
-        assert!(one_each(settled(facts(&[(1, "a")], &["a", "b", "c"], &[]))));
-        assert!(one_each(settled(facts(&[(1, "a"), (2, "a"), (3, "a")], &["a", "b", "c"], &[]))));
-        assert!(one_each(settled(facts(&[(1, "a"), (2, "a"), (3, "b")], &["a", "b", "c", "d"], &[]))));
-        // Four by a race.
-        assert!(one_each(settled(facts(&[(1, "a"), (2, "b"), (3, "c"), (4, "d")], &["a", "b", "c", "d"], &[]))));
-        // Six nodes are no reason to move anything.
-        let six = facts(&[(1, "a"), (2, "b"), (3, "c")], &["a", "b", "c", "d", "e", "f"], &[]);
-        assert!(six.nodes.iter().all(|node| step(&six, &node.address) == MembershipAction::Nothing));
-    }
-
-    #[test]
-    fn drained_node_gives_its_replica_up_when_another_has_taken_its_place() {
-        let held = settled(facts(&[(1, "a"), (2, "b"), (3, "c")], &["b", "c", "d"], &["a"]));
-        assert_eq!(held.keys().map(String::as_str).collect::<Vec<_>>(), ["b", "c", "d"]);
-    }
-
-    #[test]
-    fn node_that_is_gone_is_replaced_and_one_that_is_silent_is_not() {
-        let mut down = facts(&[(1, "a"), (2, "b"), (3, "c")], &["a", "b", "c", "d"], &[]);
-        down.nodes[0].alive = false;
-        assert!(["b", "c", "d"].iter().all(|node| step(&down, node) == MembershipAction::Nothing), "it may come back");
-        down.nodes.remove(0);
-        let held = settled(down);
-        assert_eq!(held.keys().map(String::as_str).collect::<Vec<_>>(), ["b", "c", "d"]);
-    }
-
-    #[test]
-    fn with_two_nodes_one_holds_the_majority() {
-        let of = |held: &[(&str, usize)]| held.iter().map(|(node, count)| ((*node).to_owned(), *count)).collect();
-        let disks = |mut facts: ClusterFacts, disks: &[usize]| {
-            for (node, disks) in facts.nodes.iter_mut().zip(disks) {
-                node.disks = *disks;
-            }
-            settled(facts)
-        };
-        // A second node joins.
-        let three = [(1, "a"), (2, "a"), (3, "a")];
-        assert_eq!(disks(facts(&three, &["a", "b"], &[]), &[3, 1]), of(&[("a", 3)]));
-        assert_eq!(disks(facts(&[(1, "a")], &["a", "b"], &[]), &[1, 1]), of(&[("a", 1)]));
-        // A third one has left.
-        assert_eq!(disks(facts(&[(1, "a"), (2, "b")], &["a", "b"], &[]), &[1, 1]), of(&[("a", 1)]));
-        assert_eq!(disks(facts(&[(1, "a"), (2, "b")], &["a", "b"], &[]), &[1, 2]), of(&[("a", 1), ("b", 2)]));
-        assert_eq!(disks(facts(&[(1, "a"), (2, "b")], &["a", "b"], &[]), &[4, 4]), of(&[("a", 2), ("b", 1)]));
-        // The primary is drained, and then alone.
-        assert_eq!(settled(facts(&[(1, "b")], &["a"], &["b"])), of(&[("a", 1)]));
-        assert_eq!(settled(facts(&[(1, "b"), (2, "b"), (3, "b")], &["a"], &["b"])), of(&[("a", 1)]));
-        assert_eq!(disks(facts(&[(1, "a"), (2, "b"), (3, "b")], &["a"], &["b"]), &[4, 0]), of(&[("a", 3)]));
-        assert_eq!(disks(facts(&[(1, "a")], &["a"], &[]), &[4]), of(&[("a", 3)]));
-        assert_eq!(disks(facts(&[(1, "a"), (2, "a")], &["a"], &[]), &[2]), of(&[("a", 1)]));
-    }
-
-    #[test]
-    fn replica_whose_disk_is_gone_makes_room_on_its_node() {
-        let held = |facts: &ClusterFacts| -> Vec<u64> { facts.group.keys().copied().collect() };
-        // Of two nodes: a second disk of the first one is gone, and it has no other.
-        let mut two = facts(&[(1, "a"), (2, "a"), (3, "b")], &["a", "b"], &[]);
-        (two.gone, two.nodes[0].lost) = ([2].into(), 1);
-        assert!(
-            ["a", "b"].iter().all(|node| step(&two, node) == MembershipAction::Nothing),
-            "the operator has not asked for fewer"
-        );
-        // It has another one.
-        two.nodes[0].disks = 2;
-        assert_eq!((step(&two, "a"), step(&two, "b")), (MembershipAction::Leave(2), MembershipAction::Nothing));
-        two.group.remove(&2);
-        two.voters.remove(&2);
-        assert_eq!((step(&two, "a"), held(&two)), (MembershipAction::Begin(SETTLED), vec![1, 3]));
-        // Of three nodes, and when there are four replicas the dead one leaves, not the last.
-        for group in [&[(1, "a"), (2, "b"), (3, "c")][..], &[(1, "a"), (2, "a"), (3, "b"), (4, "c")]] {
-            let mut many = facts(group, &["a", "b", "c"], &[]);
-            many.gone = [1].into();
-            assert_eq!((step(&many, "a"), step(&many, "b")), (MembershipAction::Leave(1), MembershipAction::Nothing));
-            assert_eq!(settled(many).len(), 3);
-        }
-    }
-
-    #[test]
-    fn of_two_nodes_none_acts_while_one_is_silent() {
-        let mut two = facts(&[(1, "a"), (2, "a"), (3, "b")], &["a", "b"], &[]);
-        two.nodes[1].alive = false;
-        assert!(["a", "b"].iter().all(|node| step(&two, node) == MembershipAction::Nothing));
-        // A third node is permanently down but has not been removed.
-        let three = facts(&[(1, "a"), (2, "b"), (3, "c")], &["a", "b"], &[]);
-        assert!(["a", "b"].iter().all(|node| step(&three, node) == MembershipAction::Nothing));
-    }
-
-    #[test]
-    fn no_node_acts_while_a_new_replica_catches_up() {
-        let mut learning = facts(&[(1, "a"), (2, "a"), (3, "a"), (4, "b")], &["a", "b", "c"], &[]);
-        learning.voters.remove(&4);
-        assert!(["a", "b", "c"].iter().all(|node| step(&learning, node) == MembershipAction::Nothing));
-    }
-}
+mod tests;

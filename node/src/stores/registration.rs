@@ -15,6 +15,8 @@ use proto::refusal::Refusal;
 use proto::rows::DiskRow;
 use types::ids::StoreId;
 
+use crate::directories::identity::detect_device;
+
 /// A store and the number the metaserver knows its disk by (0 = not registered yet).
 pub struct LocalDisk {
     pub store: StoreId,
@@ -50,6 +52,7 @@ impl RegisteredDisks {
             address: place.address.to_owned(),
             path: dir.path().display().to_string(),
             replica: place.replica.to_owned(),
+            detected_device: detect_device(dir).into(),
             ..DiskRow::default()
         };
         self.0.borrow_mut().push(LocalDisk { store, dir: dir.clone(), disk: 0, row, refused: false, stale: false });
@@ -81,6 +84,11 @@ impl RegisteredDisks {
             member.row.replica.clear();
             member.stale = true;
         }
+    }
+
+    /// Has all disks registered again with the next heartbeat: a new feature level may store more of their rows.
+    pub fn register_again(&self) {
+        self.0.borrow_mut().iter_mut().for_each(|member| member.stale = true);
     }
 
     pub fn remove(&self, disk: u64) -> Option<LocalDisk> {

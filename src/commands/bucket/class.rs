@@ -19,8 +19,11 @@ pub enum ClassCommand {
         /// One of S3's names, such as STANDARD_IA
         name: String,
         /// copies:N or ec:K+M
-        #[arg(long, value_name = "POLICY")]
-        redundancy: String,
+        #[arg(long, value_name = "POLICY", required_unless_present = "devices")]
+        redundancy: Option<String>,
+        /// The disks that it prefers: ssd, hdd or any. Its stored objects move there too
+        #[arg(long, value_name = "CLASS")]
+        devices: Option<String>,
         #[command(flatten)]
         change: ChangeArgs,
     },
@@ -34,14 +37,18 @@ pub enum ClassCommand {
 }
 
 pub async fn run(platform: Platform, command: ClassCommand) -> Result<(), Failure> {
-    let (name, redundancy, change) = match command {
+    let (name, redundancy, devices, change) = match command {
         ClassCommand::List(args) => return list(&platform, args).await,
-        ClassCommand::Set { name, redundancy, change } => (name, Some(redundancy), change),
-        ClassCommand::Unset { name, change } => (name, None, change),
+        ClassCommand::Set { name, redundancy, devices, change } => (name, redundancy, devices, change),
+        ClassCommand::Unset { name, change } => (name, None, None, change),
     };
-    let request = SetClass { name, redundancy, dry_run: change.dry_run };
+    let request = SetClass { name, redundancy, devices, dry_run: change.dry_run };
     let class = Admin::new(&platform, &change.access)?.call(&request).await?.body;
-    print_change(&change, &format!("{} stores new objects as {}", class.name, class.redundancy), &class)
+    print_change(
+        &change,
+        &format!("{} stores new objects as {}{}", class.name, class.redundancy, on_devices(&class)),
+        &class,
+    )
 }
 
 async fn list(platform: &Platform, args: ReadArgs) -> Result<(), Failure> {
@@ -49,6 +56,13 @@ async fn list(platform: &Platform, args: ReadArgs) -> Result<(), Failure> {
     if args.output == Output::Json {
         return print_json(&found);
     }
-    let row = |class: Class| vec![class.name, class.redundancy + if class.is_set { "" } else { " (the cluster's)" }];
+    let row = |class: Class| {
+        let whose = if class.is_set { on_devices(&class) } else { " (the cluster's)".to_owned() };
+        vec![class.name, class.redundancy + &whose]
+    };
     print_bytes(table(&["CLASS", "REDUNDANCY"], &Vec::from_iter(found.classes.into_iter().map(row))).as_bytes())
+}
+
+fn on_devices(class: &Class) -> String {
+    class.devices.as_ref().map(|devices| format!(" on {devices}")).unwrap_or_default()
 }

@@ -48,6 +48,21 @@ pub enum DiskCommand {
     /// List disks
     #[command(visible_alias = "ls")]
     List(ReadArgs),
+    /// Correct the device class of disks, or keep them for the metadata alone
+    #[command(group = clap::ArgGroup::new("what").required(true).multiple(true))]
+    Set {
+        /// Their numbers
+        #[arg(required = true, value_name = "DISK")]
+        disks: Vec<u64>,
+        /// ssd, hdd, or auto for what is detected
+        #[arg(long, value_name = "CLASS", group = "what", visible_alias = "class", alias = "devices")]
+        device_class: Option<String>,
+        /// Take no shards, and give up those that are there; =false ends that
+        #[arg(long, value_name = "BOOL", group = "what", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+        metadata_only: Option<bool>,
+        #[command(flatten)]
+        change: ChangeArgs,
+    },
     /// Take a new directory into the pool of a running node, now and at every start
     Add {
         /// The directory, on the node's machine

@@ -1,4 +1,4 @@
-//! `bixi disk list|add|drain|undrain|replace|remove`.
+//! `bixi disk list|set|add|drain|undrain|replace|remove`.
 
 pub mod flags;
 pub mod node;
@@ -8,7 +8,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use admin_api::cluster::CheckRemoval;
-use admin_api::disks::{AddDisk, Disk, DiskCondition, DrainDisks, DrainedDisks, RemoveDisk};
+use admin_api::disks::{AddDisk, ConfigureDisks, Disk, DiskCondition, DrainDisks, DrainedDisks, RemoveDisk};
 use admin_api::status::{GetStatus, Status};
 use i18n::{Sentence, sentence};
 use platform::Platform;
@@ -20,7 +20,7 @@ use crate::clients::admin::{Admin, Reply};
 use crate::failure::Failure;
 use crate::flags::{ChangeArgs, Output, ReadArgs};
 use crate::output::screen::Screen;
-use crate::output::{end_dry_run, print_bytes, print_json, print_line, print_result, print_would, table};
+use crate::output::{end_dry_run, print_bytes, print_change, print_json, print_line, print_result, print_would, table};
 
 /// The intervals between polls of a drain, and between progress lines.
 const POLL_PERIOD: Duration = Duration::from_secs(1);
@@ -29,6 +29,10 @@ const LINE_EVERY: Duration = Duration::from_secs(10);
 pub async fn run(platform: Platform, command: DiskCommand) -> Result<(), Failure> {
     match command {
         DiskCommand::List(args) => list(&platform, args).await,
+        DiskCommand::Set { disks, device_class, metadata_only, change } => {
+            let request = ConfigureDisks { disks, device_class, metadata_only, dry_run: change.dry_run };
+            configure(&platform, &request, &change).await
+        }
         DiskCommand::Add { dir, node, change } => add(&platform, &dir, &node, &change).await,
         DiskCommand::Drain { disks, wait, change } => {
             set_draining(&platform, &disks, true, &change).await?;
@@ -61,7 +65,8 @@ async fn list(platform: &Platform, args: ReadArgs) -> Result<(), Failure> {
 
 /// The totals, and the next step for disks that are not in use.
 pub fn summary(status: &Status) -> Vec<Sentence> {
-    let with = |state| status.disks.iter().filter(move |disk| disk.state == state).map(|disk| disk.disk);
+    let with =
+        |state| status.disks.iter().filter(move |disk| disk.state == state && !disk.starting).map(|disk| disk.disk);
     let (used, count) = (with(DiskCondition::In).count(), status.disks.len());
     let (free, total) = (status.available_bytes, status.total_bytes);
     let mut sentences = vec![sentence!("cli.disks", used = used, count = count, free = free, total = total)];
@@ -82,16 +87,28 @@ pub fn as_table(disks: &[Disk]) -> String {
     let row = |row: &Disk| {
         vec![
             row.disk.to_string(),
-            row.state.to_string(),
+            if row.starting { "starting".to_owned() } else { row.state.to_string() },
             row.node.clone(),
             row.shards.to_string(),
             format_size(row.shard_bytes),
             format_size(row.available_bytes),
             row.path.clone(),
+            row.device_class.as_deref().unwrap_or("-").to_owned()
+                + if row.metadata_only { ", metadata only" } else { "" },
         ]
     };
     let rows: Vec<Vec<String>> = disks.iter().map(row).collect();
-    table(&["DISK", "STATE", "NODE", "SHARDS", "HELD", "AVAILABLE", "DIRECTORY"], &rows)
+    table(&["DISK", "STATE", "NODE", "SHARDS", "HELD", "AVAILABLE", "DIRECTORY", "DEVICE"], &rows)
+}
+
+async fn configure(platform: &Platform, request: &ConfigureDisks, change: &ChangeArgs) -> Result<(), Failure> {
+    let done = Admin::new(platform, &change.access)?.call(request).await?.body;
+    let class = request.device_class.as_ref().map(|class| format!("device class {class}"));
+    let purpose =
+        request.metadata_only.map(|only| if only { "for the metadata alone" } else { "for shards too" }.to_owned());
+    let disks: Vec<String> = done.disks.iter().map(u64::to_string).collect();
+    let what: Vec<String> = class.into_iter().chain(purpose).collect();
+    print_change(change, &format!("disk {}: {}", disks.join(", "), what.join(", ")), &done)
 }
 
 /// Resolves a relative path on this machine, assuming that the node runs here.

@@ -4,19 +4,23 @@ use admin_api::classes::{Class, ClassList, ListClasses, SetClass};
 use admin_api::error::{ApiError, ApiResult};
 use admin_api::routes::Handle;
 use proto::operations::Body;
-use proto::rows::ClusterRow;
+use proto::rows::{ClusterRow, DeviceClass};
 use proto::{class, level};
 use types::ids::Partition;
 use types::redundancy::Redundancy;
 
 use super::AdminCall;
+use super::disks::device_class_named;
 use super::errors::{meta_error, object_error};
 
 impl Handle<ListClasses> for AdminCall {
     async fn handle(&self, _: ListClasses) -> ApiResult<ClassList> {
         let cluster = self.objects().cluster().await.map_err(object_error)?;
-        let own = |name| class::redundancy(&cluster, name).map(|(_, redundancy)| redundancy);
-        Ok(ClassList { schema: 1, classes: class::NAMES.map(|name| described(&cluster, name, own(name))).into() })
+        let describe = |(number, name)| {
+            let own = class::redundancy(&cluster, name).map(|(_, redundancy)| redundancy);
+            described(&cluster, name, own, class::device(&cluster.classes, number))
+        };
+        Ok(ClassList { schema: 1, classes: (0..).zip(class::NAMES).map(describe).collect() })
     }
 }
 
@@ -32,15 +36,27 @@ impl Handle<SetClass> for AdminCall {
         let redundancy = request.redundancy.as_deref().map(str::parse::<Redundancy>).transpose();
         let redundancy = redundancy.map_err(|error| ApiError::invalid(error.to_string()))?;
         self.objects().needs_level(level::S3_SETTINGS, "storage classes").await.map_err(object_error)?;
-        if !request.dry_run {
-            let body = Body::SetClass(class::SetClass { class: number, redundancy: redundancy.map(Into::into) });
-            self.meta().command(Partition(0), body).await.map_err(meta_error)?;
+        let cluster = self.objects().cluster().await.map_err(object_error)?;
+        let (redundancy, device) = match (redundancy, &request.devices) {
+            (None, None) => (None, DeviceClass::Unknown),
+            (Some(_), None) => (redundancy, class::device(&cluster.classes, number)),
+            (_, Some(devices)) => {
+                let before = class::redundancy(&cluster, &name).map(|(_, own)| own).or(cluster.redundancy.policy());
+                (redundancy.or(before), device_class_named(devices, "any")?)
+            }
+        };
+        if device != DeviceClass::Unknown {
+            self.objects().needs_level(level::DEVICE_CLASSES, "device classes").await.map_err(object_error)?;
         }
-        Ok(described(&self.objects().cluster().await.map_err(object_error)?, &name, redundancy))
+        if !request.dry_run {
+            let body = class::SetClass { class: number, redundancy: redundancy.map(Into::into), device: device.into() };
+            self.meta().command(Partition(0), Body::SetClass(body)).await.map_err(meta_error)?;
+        }
+        Ok(described(&cluster, &name, redundancy, device))
     }
 }
 
-fn described(cluster: &ClusterRow, name: &str, own: Option<Redundancy>) -> Class {
+fn described(cluster: &ClusterRow, name: &str, own: Option<Redundancy>, device: DeviceClass) -> Class {
     let redundancy = own.or(cluster.redundancy.policy()).map(|policy| policy.to_string()).unwrap_or_default();
-    Class { name: name.to_owned(), redundancy, is_set: own.is_some() }
+    Class { name: name.to_owned(), redundancy, is_set: own.is_some(), devices: device.name().map(str::to_owned) }
 }

@@ -1,10 +1,10 @@
-//! Handlers that add, drain, remove and check disks.
+//! Handlers that add, configure, drain, remove and check disks.
 
 use std::time::Duration;
 
 use admin_api::disks::{
-    AddDisk, AddedDisk, CheckDisk, DifferenceKind, DiskCheckPage, DrainDisks, DrainedDisks, RemoveDisk, RemovedDisk,
-    ShardDifference,
+    AddDisk, AddedDisk, CheckDisk, ConfigureDisks, ConfiguredDisks, DifferenceKind, DiskCheckPage, DrainDisks,
+    DrainedDisks, RemoveDisk, RemovedDisk, ShardDifference,
 };
 use admin_api::error::{ApiError, ApiResult};
 use admin_api::outcome::Disposition;
@@ -13,14 +13,14 @@ use bytes::Bytes;
 use proto::operations::Body;
 use proto::plans::difference;
 use proto::query::DiskEntry;
-use proto::rows::DiskState;
+use proto::rows::{DeviceClass, DiskState};
 use proto::service::{Answer, Request, code};
-use proto::{ask, members};
+use proto::{ask, level, members};
 use rpc::call::CallError;
 use types::ids::{ChunkId, Partition, PlacementId, StoreId};
 
 use super::AdminCall;
-use super::errors::{meta_error, unavailable};
+use super::errors::{meta_error, object_error, unavailable};
 
 /// How long a process may take to open a directory.
 const ADD_TIMEOUT: Duration = Duration::from_secs(50);
@@ -87,6 +87,35 @@ impl Handle<DrainDisks> for AdminCall {
         meta.command(Partition(0), body).await.map_err(meta_error)?;
         Ok(DrainedDisks { disks, draining })
     }
+}
+
+impl Handle<ConfigureDisks> for AdminCall {
+    async fn handle(&self, request: ConfigureDisks) -> ApiResult<ConfiguredDisks> {
+        let ConfigureDisks { disks, device_class, metadata_only, dry_run } = request;
+        if disks.is_empty() || device_class.is_none() && metadata_only.is_none() {
+            return Err(ApiError::invalid("name disks, and a device class or whether they are for the metadata alone"));
+        }
+        let device = device_class.map(|name| device_class_named(&name, "auto")).transpose()?;
+        self.objects().needs_level(level::DEVICE_CLASSES, "device classes").await.map_err(object_error)?;
+        let known = self.meta().query(ask::Disks).await.map_err(meta_error)?;
+        let is_in_use =
+            |disk: &&u64| known.iter().any(|entry| entry.disk == **disk && entry.row.state() == DiskState::In);
+        if let Some(disk) = disks.iter().find(|disk| !is_in_use(disk)) {
+            return Err(ApiError::not_found(format!("there is no disk {disk} in use; see bixi disk list")));
+        }
+        if !dry_run {
+            let (disks, device) = (disks.clone(), device.map(i32::from));
+            let body = Body::ConfigureDisks(members::ConfigureDisks { disks, device, is_metadata_only: metadata_only });
+            self.meta().command(Partition(0), body).await.map_err(meta_error)?;
+        }
+        Ok(ConfiguredDisks { disks })
+    }
+}
+
+/// `none` is the word that stands for no class.
+pub(super) fn device_class_named(name: &str, none: &str) -> ApiResult<DeviceClass> {
+    let class = DeviceClass::named(name).or(name.eq_ignore_ascii_case(none).then_some(DeviceClass::Unknown));
+    class.ok_or_else(|| ApiError::invalid(format!("`{name}` is no device class; give ssd, hdd or {none}")))
 }
 
 impl Handle<RemoveDisk> for AdminCall {

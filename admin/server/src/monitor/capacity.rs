@@ -153,7 +153,7 @@ fn measure(survey: &Survey) -> Capacity {
 fn usable(survey: &Survey, space: fn(&DiskEntry) -> u64) -> u64 {
     let policy = survey.policy();
     let capacity = |disks: Vec<&DiskEntry>| {
-        let open = || disks.iter().filter(|entry| !entry.row.draining);
+        let open = || disks.iter().filter(|entry| !entry.row.gives_up_shards());
         Some((open().map(|entry| space(entry)).max()?, (open().count() * policy.parity().max(1)) as u64))
     };
     let mut filesystems: Vec<(u64, u64)> = survey.filesystems().into_values().filter_map(capacity).collect();

@@ -50,7 +50,7 @@ pub fn add(commands: &mut Commands, random: &Random, count: u64) -> Fallible<Pla
 
 /// Chooses disks as the leader does: by failure domain, and the least used first.
 fn plan(policy: Redundancy, disks: &[(u64, DiskRow)], random: &Random, count: u64) -> Fallible<Vec<PlannedChunk>> {
-    let usable = disks.iter().filter(|(_, row)| row.state() == DiskState::In && !row.draining);
+    let usable = disks.iter().filter(|(_, row)| row.takes_shards());
     let mut candidates: Vec<Candidate> =
         usable.map(|(disk, row)| Candidate { disk: *disk, domain: row.domain.clone(), weight: 0, draw: 0 }).collect();
     let mut planned = Vec::new();

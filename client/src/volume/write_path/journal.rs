@@ -84,7 +84,7 @@ impl Journal {
         Journal {
             writer,
             partition,
-            chunk_policy: policy.small(),
+            chunk_policy: ChunkPolicy { prefers_ssd: meta.advice().has_mixed_devices, ..policy.small() },
             volume,
             epoch,
             record_max,

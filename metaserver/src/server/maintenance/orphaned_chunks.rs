@@ -9,7 +9,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use platform::clock::Instant;
-use proto::rows::{ChunkRow, DiskState};
+use proto::rows::ChunkRow;
 
 use super::periodic::{Periodic, RunsOn};
 use crate::server::allocator::Allocator;
@@ -82,7 +82,7 @@ fn usable_disks(context: &Context) -> Result<BTreeSet<u64>, MetaServerError> {
     let (now, disks, liveness) = (context.platform.clock().now(), context.disks()?, context.liveness.borrow());
     let is_silent =
         |disk: u64| liveness.disk_silence(disk, now).is_some_and(|silence| silence > context.times.disk_silent * 4);
-    let usable = disks.iter().filter(|(disk, row)| row.state() == DiskState::In && !row.draining && !is_silent(**disk));
+    let usable = disks.iter().filter(|(disk, row)| row.takes_shards() && !is_silent(**disk));
     Ok(usable.map(|(disk, _)| *disk).collect())
 }
 

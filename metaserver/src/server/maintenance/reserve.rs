@@ -13,6 +13,9 @@ use crate::server::error::MetaServerError;
 const AVAILABLE_BYTES_MIN: u64 = 24 << 20;
 /// Bytes that the directory keeps for the log and the state, should others fill its file system.
 const RESERVE_BYTES: u64 = 32 << 20;
+/// A state is large above this many bytes, or above this part of its file system.
+const LARGE_STATE_BYTES: u64 = 8 << 30;
+const LARGE_STATE_SHARE: u64 = 4;
 
 pub(super) struct Reserve {
     disk: Disk,
@@ -33,12 +36,14 @@ impl Periodic for Reserve {
         if self.is_full.get() { "disk nearly full" } else { "enough space" }.to_owned()
     }
 
-    async fn round(&mut self, _context: &Context) -> Result<(), MetaServerError> {
+    async fn round(&mut self, context: &Context) -> Result<(), MetaServerError> {
         if let Err(error) = self.disk.fill_reserve(RESERVE_BYTES, AVAILABLE_BYTES_MIN).await {
             tracing::debug!(%error, "the reserve does not grow");
         }
         if let Ok(space) = self.disk.space() {
             self.is_full.set(space.available < AVAILABLE_BYTES_MIN);
+            let large_bytes = LARGE_STATE_BYTES.min(space.total / LARGE_STATE_SHARE);
+            context.is_state_large.set(context.replica.store().size_bytes() > large_bytes);
         }
         Ok(())
     }

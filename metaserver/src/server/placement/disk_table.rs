@@ -4,10 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use proto::rows::{DiskRow, DiskState};
+use proto::rows::{DeviceClass, DiskRow, DiskState};
 use types::redundancy::Redundancy;
 
 use super::copysets::Copysets;
+use super::devices::Devices;
 use super::topology::DOMAINS_MIN;
 
 /// A snapshot of all disk rows, including lost and removed disks.
@@ -18,16 +19,19 @@ pub(crate) struct DiskTable {
     pub nodes: Rc<BTreeMap<String, Vec<u64>>>,
     /// `None` in clusters too small for copysets.
     pub domains: Option<Arc<Domains>>,
+    /// `None` in a cluster of one device class.
+    pub devices: Option<Arc<Devices>>,
 }
 
 impl DiskTable {
     pub(crate) fn new(rows: BTreeMap<u64, DiskRow>) -> DiskTable {
-        let domains = Domains::of(&rows).map(Arc::new);
+        let devices = Devices::of(rows.iter()).map(Arc::new);
+        let domains = Domains::of(&rows, devices.is_some()).map(Arc::new);
         let mut nodes: BTreeMap<String, Vec<u64>> = BTreeMap::new();
         for (disk, row) in rows.iter().filter(|(_, row)| row.state() == DiskState::In && !row.removed) {
             nodes.entry(row.node.clone()).or_default().push(*disk);
         }
-        DiskTable { rows: Rc::new(rows), nodes: Rc::new(nodes), domains }
+        DiskTable { rows: Rc::new(rows), nodes: Rc::new(nodes), domains, devices }
     }
 }
 
@@ -44,8 +48,10 @@ pub(crate) struct Domains {
 }
 
 impl Domains {
-    fn of(rows: &BTreeMap<u64, DiskRow>) -> Option<Domains> {
-        let kept = || rows.iter().filter(|(_, row)| !row.removed);
+    /// Among mixed devices, copysets are made of the hard disks only.
+    fn of(rows: &BTreeMap<u64, DiskRow>, is_mixed: bool) -> Option<Domains> {
+        let is_left_out = |row: &DiskRow| row.is_metadata_only || is_mixed && row.device() == DeviceClass::Ssd;
+        let kept = || rows.iter().filter(|(_, row)| !row.removed && !is_left_out(row));
         let names: BTreeSet<&str> = kept().map(|(_, row)| row.domain.as_str()).collect();
         if names.len() < DOMAINS_MIN {
             return None;
@@ -55,7 +61,7 @@ impl Domains {
         let (mut disks, mut domain_of) = (Vec::new(), Vec::new());
         for (disk, row) in kept() {
             let Ok(domain) = names.binary_search(&row.domain) else { continue };
-            if row.state() == DiskState::In && !row.draining {
+            if row.takes_shards() {
                 disks_of[domain].push(*disk);
             }
             disks.push(*disk);

@@ -17,6 +17,8 @@ pub(crate) struct Liveness {
     /// When this leader first saw each disk's row, or last heard that its store is starting. A new disk sends its first
     /// heartbeat a moment later.
     seen: BTreeMap<u64, Instant>,
+    /// When a disk's store was last said to be starting.
+    starting: BTreeMap<u64, Instant>,
     sessions: BTreeMap<u64, Instant>,
     /// The term, and since when this replica has led in it.
     pub leading: Option<(u64, Instant)>,
@@ -59,6 +61,12 @@ impl Liveness {
     /// Restarts the timer of a disk whose store is being opened. It does not count as alive, but is not declared lost.
     pub fn record_starting(&mut self, disk: u64, now: Instant) {
         self.seen.insert(disk, now);
+        self.starting.insert(disk, now);
+    }
+
+    /// Whether a disk's store was said to be starting within `silent`.
+    pub fn is_starting(&self, disk: u64, now: Instant, silent: Duration) -> bool {
+        self.starting.get(&disk).is_some_and(|at| now.saturating_since(*at) <= silent)
     }
 
     /// How long a session has been silent.

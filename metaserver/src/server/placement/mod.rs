@@ -5,6 +5,7 @@
 
 mod candidates;
 pub mod copysets;
+pub(crate) mod devices;
 pub(crate) mod disk_table;
 pub(crate) mod liveness;
 pub(crate) mod moves;

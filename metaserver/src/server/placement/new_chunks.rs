@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use platform::clock::Instant;
-use proto::rows::{DiskRow, DiskState};
+use proto::rows::{DeviceClass, DiskRow};
 use types::redundancy::Redundancy;
 
 use super::copysets::{Colocation, Pick};
+use super::devices::{GUEST_FILL_MAX, Home};
 use super::disk_table::DiskTable;
 use super::liveness::Liveness;
 use super::topology;
@@ -30,6 +31,23 @@ pub(crate) struct Requirements<'a> {
     pub slow: &'a [u64],
     /// Bytes that must be left on a disk.
     pub space_min: u64,
+    pub home: Home,
+    /// It begins on SSDs with room, unless its storage class names its home.
+    pub prefers_ssd: bool,
+}
+
+impl Requirements<'_> {
+    /// Those of a chunk of the cluster's own, on any disk with room.
+    pub(crate) fn plain(policy: Redundancy) -> Requirements<'static> {
+        Requirements {
+            policy,
+            avoid: &[],
+            slow: &[],
+            space_min: topology::SPACE_MIN,
+            home: Home::default(),
+            prefers_ssd: false,
+        }
+    }
 }
 
 /// Why placement failed.
@@ -42,7 +60,7 @@ pub(crate) struct TooFewDisks {
 
 impl DiskView<'_> {
     fn can_take(&self, disk: u64, row: &DiskRow, avoid: &[u64], space_min: u64) -> bool {
-        row.state() == DiskState::In && !row.draining && !avoid.contains(&disk) && self.has_room(disk, space_min)
+        row.takes_shards() && !avoid.contains(&disk) && self.has_room(disk, space_min)
     }
 
     /// Whether a disk is healthy and has at least `space_min` bytes available.
@@ -81,7 +99,8 @@ impl DiskView<'_> {
         let mut candidates = None;
         let mut chunks = Vec::with_capacity(count);
         for _ in 0..count {
-            let disks = match self.among_copysets(wanted, chosen, draw) {
+            let planned = self.among_ssds(wanted, chosen, draw).or_else(|| self.among_copysets(wanted, chosen, draw));
+            let disks = match planned {
                 Some(disks) => disks,
                 None => self.among_all(wanted, &mut candidates, chosen, draw)?,
             };
@@ -91,6 +110,25 @@ impl DiskView<'_> {
             chunks.push(disks);
         }
         Ok(chunks)
+    }
+
+    /// Chooses from the SSDs of a mixed cluster, if the chunk is for them and they spread it as well as all disks would.
+    fn among_ssds(
+        &self,
+        wanted: &Requirements<'_>,
+        chosen: &BTreeMap<u64, u64>,
+        draw: &mut dyn FnMut() -> u64,
+    ) -> Option<Vec<u64>> {
+        let is_guest = wanted.prefers_ssd && !wanted.home.is_named;
+        let devices = self.table.devices.as_ref().filter(|_| is_guest || wanted.home.device == DeviceClass::Ssd)?;
+        let has_room_for_guests = |disk: u64| {
+            let heard = self.liveness.disk(disk, self.now, self.silent);
+            heard.is_some_and(|heard| heard.available_bytes > heard.total_bytes / 1000 * (1000 - GUEST_FILL_MAX))
+        };
+        let is_fit = |disk: u64| devices.class_of(disk) == DeviceClass::Ssd && (!is_guest || has_room_for_guests(disk));
+        let candidates = self.candidates(wanted.avoid, wanted.space_min, chosen, draw);
+        topology::plan_among(|disk| is_fit(disk) && !wanted.slow.contains(&disk), wanted.policy, &candidates)
+            .or_else(|| topology::plan_among(is_fit, wanted.policy, &candidates))
     }
 
     /// Chooses from the copysets, if the cluster has any.
@@ -137,7 +175,12 @@ impl DiskView<'_> {
             }
             None => candidates.insert(self.candidates(wanted.avoid, wanted.space_min, chosen, draw)),
         };
-        let planned = topology::plan_around(wanted.slow, wanted.policy, candidates);
+        let on_hard_disks = self.table.devices.as_ref().and_then(|devices| {
+            let is_fit = |disk: u64| devices.class_of(disk) == DeviceClass::Hdd;
+            topology::plan_among(|disk| is_fit(disk) && !wanted.slow.contains(&disk), wanted.policy, candidates)
+                .or_else(|| topology::plan_among(is_fit, wanted.policy, candidates))
+        });
+        let planned = on_hard_disks.or_else(|| topology::plan_around(wanted.slow, wanted.policy, candidates));
         // A disk that failed a moment ago is better than failing the grant.
         let planned = planned.or_else(|| {
             let all = self.candidates(&[], wanted.space_min, chosen, draw);

@@ -1,16 +1,19 @@
 //! Decides what a chunk needs: repair, drain, transcode, spread, rebalance or compaction. Both the executors' jobs and
 //! `bixi plan` come from [`Pool::job_for`].
 
+mod homes;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 
 use proto::level;
 use proto::members::why;
-use proto::rows::{ChunkRow, ChunkState, DiskRow, DiskState, RedundancyRow, ShardRow};
+use proto::rows::{ChunkRow, ChunkState, ClassRow, DiskRow, DiskState, RedundancyRow, ShardRow};
 use types::redundancy::Redundancy;
 
 use super::candidates::CandidateDisks;
+use super::devices::Devices;
 use super::disk_table::Domains;
 use super::topology::{Candidate, DomainLevels};
 use super::{moves, topology};
@@ -35,6 +38,9 @@ pub(crate) struct Pool {
     pub policy: Option<Redundancy>,
     /// The cluster's feature level.
     pub level: u64,
+    /// `None` in a cluster of one device class. Otherwise the hard disks come first in `candidates`.
+    devices: Option<Arc<Devices>>,
+    classes: Vec<ClassRow>,
 }
 
 /// The weight bonus of disks on the executor's node, in shards; see [`Pool::near`].
@@ -76,13 +82,15 @@ impl Pool {
         let mut pool = Pool {
             domains: used().map(|(disk, row)| (*disk, row.domain.clone())).collect(),
             levels: DomainLevels::of(used().map(|(_, row)| row.domain.as_str())),
-            draining: used().filter(|(_, row)| row.draining).map(|(disk, _)| *disk).collect(),
+            draining: used().filter(|(_, row)| row.gives_up_shards()).map(|(disk, _)| *disk).collect(),
             candidates,
             fill: BTreeMap::new(),
             by_copyset: None,
             space,
             policy: None,
             level: level::CURRENT,
+            devices: None,
+            classes: Vec::new(),
         };
         for disk in pool.space.keys().copied().collect::<Vec<u64>>() {
             pool.weigh(disk);
@@ -133,16 +141,17 @@ impl Pool {
             if row.shards.len() < policy.needed() {
                 return None;
             }
-            let near = self.by_copyset.as_ref().and_then(|by_copyset| by_copyset.replace(row, &lacking));
-            let targets =
-                near.or_else(|| moves::plan(row, &self.domains, &self.candidates, &self.fill)).unwrap_or_default();
+            let near = self.copysets_for(row).and_then(|by_copyset| by_copyset.replace(row, &lacking));
+            let plan = |candidates: &[Candidate]| moves::plan(row, &self.domains, candidates, &self.fill);
+            let targets = near.or_else(|| self.preferring_home(row, plan)).unwrap_or_default();
             return Some(self.made(why::REPAIR, chunk, row, targets, &lacking));
         }
         let leaving: Vec<u32> =
             row.shards.iter().filter(|shard| self.draining.contains(&shard.disk)).map(|shard| shard.index).collect();
         if !leaving.is_empty() {
-            let near = self.by_copyset.as_ref().and_then(|by_copyset| by_copyset.replace(row, &leaving));
-            let targets = near.or_else(|| self.plan_drain(row, &leaving)).unwrap_or_default();
+            let near = self.copysets_for(row).and_then(|by_copyset| by_copyset.replace(row, &leaving));
+            let plan = |candidates: &[Candidate]| self.plan_drain(row, &leaving, candidates);
+            let targets = near.or_else(|| self.preferring_home(row, plan)).unwrap_or_default();
             let job = self.made(why::DRAIN, chunk, row, targets, &leaving);
             if !job.targets.is_empty() {
                 return Some(job);
@@ -157,16 +166,18 @@ impl Pool {
         if let Some(job) = self.transcode_job(chunk, row, false) {
             return Some(job);
         }
-        let by_copyset = self.by_copyset.as_ref().filter(|by_copyset| by_copyset.has_copysets(policy));
+        let by_copyset = self.copysets_for(row).filter(|by_copyset| by_copyset.has_copysets(policy));
         if by_copyset.is_some_and(|by_copyset| by_copyset.is_settled(row, &self.fill)) {
             return self.compact(policy, chunk, row);
         }
-        if let Some(targets) = moves::plan_spread(row, &self.domains, &self.levels, &self.candidates) {
+        let spread = |candidates: &[Candidate]| moves::plan_spread(row, &self.domains, &self.levels, candidates);
+        if let Some(targets) = self.preferring_home(row, spread) {
             return Some(moved(why::SPREAD, targets));
         }
         let balanced = match by_copyset {
+            _ if row.shards.iter().any(|shard| !self.is_at_home(row, shard.disk)) => self.plan_homecoming(row),
             Some(by_copyset) => by_copyset.balance(row, &self.fill),
-            None => moves::plan_rebalance(row, &self.domains, &self.levels, &self.candidates, &self.fill),
+            None => moves::plan_rebalance(row, &self.domains, &self.levels, self.at_home(row), &self.fill),
         };
         if let Some(targets) = balanced {
             return Some(moved(why::BALANCE, targets));
@@ -216,8 +227,12 @@ impl Pool {
             _ => return None,
         };
         let bytes = bytes(then);
-        let near = self.by_copyset.as_ref().and_then(|by_copyset| by_copyset.for_transcode(row, then));
-        let disks = near.or_else(|| topology::plan(then, &self.candidates))?;
+        let near = self.copysets_for(row).and_then(|by_copyset| by_copyset.for_transcode(row, then));
+        let at_home = || {
+            self.devices.as_ref()?;
+            topology::plan_among(|disk| self.is_at_home(row, disk), then, &self.candidates)
+        };
+        let disks = near.or_else(at_home).or_else(|| topology::plan(then, &self.candidates))?;
         let target = |(index, disk)| ShardRow { index: index as u32, disk, ..ShardRow::default() };
         Some((then, disks.into_iter().enumerate().map(target).collect(), bytes))
     }
@@ -228,7 +243,7 @@ impl Pool {
     }
 
     /// Targets for the shards that leave their disks: as many as can be placed, one at least.
-    fn plan_drain(&self, row: &ChunkRow, leaving: &[u32]) -> Option<Vec<ShardRow>> {
+    fn plan_drain(&self, row: &ChunkRow, leaving: &[u32], candidates: &[Candidate]) -> Option<Vec<ShardRow>> {
         let policy = row.redundancy.policy()?;
         (1..=leaving.len()).rev().find_map(|count| {
             let (moved, staying) = leaving.split_at(count);
@@ -237,9 +252,9 @@ impl Pool {
             let settled: Vec<&ShardRow> = kept.iter().copied().filter(|at| !staying.contains(&at.index)).collect();
             let used = moves::used_domains(&settled, &self.domains);
             let holds = |at: &&Candidate| kept.iter().any(|shard| shard.disk == at.disk);
-            let fresh: Vec<Candidate> = self.candidates.iter().filter(|at| !holds(at)).cloned().collect();
+            let fresh: Vec<Candidate> = candidates.iter().filter(|at| !holds(at)).cloned().collect();
             let disks = topology::plan_some(policy, count, &used, &fresh)
-                .or_else(|| topology::plan_some(policy, count, &used, &self.candidates))?;
+                .or_else(|| topology::plan_some(policy, count, &used, candidates))?;
             let target = |(index, disk): (&u32, u64)| ShardRow { index: *index, disk, ..ShardRow::default() };
             Some(moved.iter().zip(disks).map(target).collect())
         })

@@ -39,32 +39,39 @@ pub fn plan(policy: Redundancy, candidates: &[Candidate]) -> Option<Vec<u64>> {
 
 /// Like [`plan`], but avoids the `slow` disks if that adds no co-location on any disk, domain, rack or zone.
 pub fn plan_around(slow: &[u64], policy: Redundancy, candidates: &[Candidate]) -> Option<Vec<u64>> {
-    let all = plan(policy, candidates);
-    if slow.is_empty() {
-        return all;
-    }
-    let quick: Vec<Candidate> =
-        candidates.iter().filter(|candidate| !slow.contains(&candidate.disk)).cloned().collect();
-    let around = plan(policy, &quick).filter(|around| {
-        let Some(all) = &all else { return true };
-        let (around, all) = (colocation(candidates, around), colocation(candidates, all));
-        around.iter().zip(all).all(|(around, all)| *around <= all)
-    });
-    around.or(all)
+    let around = if slow.is_empty() { None } else { plan_among(|disk| !slow.contains(&disk), policy, candidates) };
+    around.or_else(|| plan(policy, candidates))
+}
+
+/// Like [`plan`], but only on some of the disks. `None` if that would co-locate more than using all.
+pub(crate) fn plan_among(
+    is_fit: impl Fn(u64) -> bool,
+    policy: Redundancy,
+    candidates: &[Candidate],
+) -> Option<Vec<u64>> {
+    let fit: Vec<Candidate> = candidates.iter().filter(|candidate| is_fit(candidate.disk)).cloned().collect();
+    let among = plan(policy, &fit)?;
+    let domain_of = |disk: u64| candidates.iter().find(|candidate| candidate.disk == disk).map(|at| at.domain.as_str());
+    plan(policy, candidates).is_none_or(|all| is_spread_as_well(&among, &all, domain_of)).then_some(among)
+}
+
+/// Whether `disks` put no more shards on one disk, domain, rack or zone than `others` do.
+pub(crate) fn is_spread_as_well<'a>(disks: &[u64], others: &[u64], domain_of: impl Fn(u64) -> Option<&'a str>) -> bool {
+    colocation(disks, &domain_of).into_iter().zip(colocation(others, &domain_of)).all(|(own, other)| own <= other)
 }
 
 /// The most shards in one group of each level, and on one disk.
-fn colocation(candidates: &[Candidate], disks: &[u64]) -> [usize; LEVELS_MAX + 1] {
+fn colocation<'a>(disks: &[u64], domain_of: &impl Fn(u64) -> Option<&'a str>) -> [usize; LEVELS_MAX + 1] {
     let mut most = [0; LEVELS_MAX + 1];
     let mut counts: BTreeMap<(usize, &str), usize> = BTreeMap::new();
     let mut per_disk: BTreeMap<u64, usize> = BTreeMap::new();
-    for candidate in disks.iter().filter_map(|disk| candidates.iter().find(|candidate| candidate.disk == *disk)) {
+    for (disk, domain) in disks.iter().filter_map(|disk| Some((*disk, domain_of(*disk)?))) {
         for (level, most) in most.iter_mut().enumerate().take(LEVELS_MAX) {
-            let count = counts.entry((level, group(&candidate.domain, level))).or_insert(0);
+            let count = counts.entry((level, group(domain, level))).or_insert(0);
             *count += 1;
             *most = (*most).max(*count);
         }
-        let count = per_disk.entry(candidate.disk).or_insert(0);
+        let count = per_disk.entry(disk).or_insert(0);
         *count += 1;
         most[LEVELS_MAX] = most[LEVELS_MAX].max(*count);
     }

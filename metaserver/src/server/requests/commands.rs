@@ -5,16 +5,16 @@
 use std::rc::Rc;
 
 use platform::injected::InjectedBug;
-use proto::class::SetClass;
 use proto::level;
-use proto::members::SetRedundancy;
+use proto::members::{ConfigureDisks, DrainDisks};
 use proto::operations::{Body, Command};
 use proto::outcome::{Outcome, Registered};
+use proto::rows::DeviceClass;
 use proto::service::{class, code};
 
 use super::kms::Kms;
 use super::membership::Membership;
-use super::preconditions::{can_drain, can_raise_level, can_set_redundancy};
+use super::preconditions::{can_drain, can_raise_level, can_set_class, can_set_redundancy};
 use super::removal::can_remove;
 use super::removal_count::RemovalCount;
 use super::volume_keys::VolumeKeys;
@@ -62,8 +62,10 @@ impl Commands {
         }
         let registers_session = matches!(command.body, Some(Body::RegisterSession(_)));
         let registers_disk = matches!(command.body, Some(Body::RegisterDisk(_)));
-        let changes_disks =
-            matches!(command.body, Some(Body::RegisterDisk(_) | Body::DrainDisks(_) | Body::RemoveDisk(_)));
+        let changes_disks = matches!(
+            command.body,
+            Some(Body::RegisterDisk(_) | Body::DrainDisks(_) | Body::ConfigureDisks(_) | Body::RemoveDisk(_))
+        );
         let _removal = match &command.body {
             Some(Body::RemoveDisk(_)) => Some(self.membership.lock_removals().await),
             _ => None,
@@ -117,6 +119,10 @@ impl Commands {
     /// Checks and completes a command with what only the leader knows: liveness and the root key.
     async fn prepare(&self, command: &mut Command) -> Result<(), MetaServerError> {
         let Parts { context, allocator, .. } = &*self.parts;
+        if matches!(command.body, Some(Body::RegisterDisk(_))) && !context.replica.has_read() {
+            // The level that a new leader's state has may be behind.
+            context.replica.read_barrier().await?;
+        }
         if context.level() < level::S3_SETTINGS {
             command.generations = None;
         }
@@ -125,8 +131,13 @@ impl Commands {
             Some(Body::RemoveDisk(body)) => can_remove(context, &self.removal_count, body).await?,
             Some(Body::SetRedundancy(body)) => can_set_redundancy(context, allocator, body)?,
             Some(Body::RaiseLevel(body)) => can_raise_level(context, body.level).await?,
-            Some(Body::SetClass(SetClass { redundancy: Some(redundancy), .. })) => {
-                can_set_redundancy(context, allocator, &SetRedundancy { redundancy: *redundancy })?;
+            Some(Body::SetClass(body)) => can_set_class(context, allocator, body)?,
+            Some(Body::ConfigureDisks(ConfigureDisks { disks, is_metadata_only: Some(true), .. })) => {
+                can_drain(context, allocator, &DrainDisks { disks: disks.clone(), draining: true })?;
+            }
+            // Older replicas do not know this field, and would store another row.
+            Some(Body::RegisterDisk(row)) if context.level() < level::DEVICE_CLASSES => {
+                row.set_detected_device(DeviceClass::Unknown);
             }
             Some(Body::CreateVolume(body)) => self.volume_keys.generate_key(body).await?,
             Some(Body::ChangeKmsKey(body)) => self.kms.prepare(body)?,

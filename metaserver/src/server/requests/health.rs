@@ -21,7 +21,6 @@ use crate::server::context::Context;
 use crate::server::error::MetaServerError;
 use crate::server::parts::Parts;
 use crate::server::placement::new_chunks::{DiskView, Requirements, TooFewDisks};
-use crate::server::placement::topology::SPACE_MIN;
 
 /// How long the report of a server counts.
 const REPORT_LIFE: Duration = Duration::from_secs(10);
@@ -160,6 +159,6 @@ fn is_awaited(context: &Context, entry: &DiskEntry, now: Instant) -> bool {
 fn shortage(context: &Context, policy: Redundancy, now: Instant) -> Result<Option<TooFewDisks>, MetaServerError> {
     let (table, liveness) = (context.disk_table()?, context.liveness.borrow());
     let view = DiskView { table: &table, liveness: &liveness, now, silent: context.times.disk_silent };
-    let wanted = Requirements { policy, avoid: &[], slow: &[], space_min: SPACE_MIN };
+    let wanted = Requirements::plain(policy);
     Ok(view.place_chunks(&wanted, 1, &mut BTreeMap::new(), &mut || context.platform.random().next_u64()).err())
 }

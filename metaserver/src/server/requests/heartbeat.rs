@@ -1,6 +1,6 @@
 //! Heartbeats of disks and sessions.
 
-use proto::plans::{Heartbeat, HeartbeatAck};
+use proto::plans::{Heartbeat, HeartbeatAck, WriteAdvice};
 use proto::rows::SessionRow;
 use types::ids::{Partition, SessionId};
 
@@ -33,5 +33,7 @@ pub(crate) async fn receive(context: &Context, beat: Heartbeat) -> Result<Heartb
         beat.starting_disks.iter().for_each(|disk| liveness.record_starting(*disk, now));
         liveness.record_disks(beat.disks, &disks, now)
     };
-    Ok(HeartbeatAck { ended, term, removed, level: context.level(), trust: context.peers.trust() })
+    let has_mixed_devices = context.disk_table()?.devices.is_some();
+    let advice = WriteAdvice { has_mixed_devices, is_state_large: context.is_state_large.get() };
+    Ok(HeartbeatAck { ended, term, removed, level: context.level(), trust: context.peers.trust(), advice })
 }

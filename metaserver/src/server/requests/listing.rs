@@ -6,12 +6,12 @@ use proto::query::{AskObjects, AskParts, AskUploads, ListedObject, ListedPart, L
 use proto::rows::{BodyRow, PartRow, UploadRow};
 
 use crate::apply::txn::{Row, Txn};
-use crate::store::{StateStore, StoreFault};
+use crate::store::{FrozenState, StoreFault};
 
 /// The most rows of one page.
 const PAGE_MAX: usize = 1000;
 
-pub(super) fn objects(store: &StateStore, ask: &AskObjects) -> Result<ObjectListing, StoreFault> {
+pub(super) fn objects(store: &dyn FrozenState, ask: &AskObjects) -> Result<ObjectListing, StoreFault> {
     let partition = keys::partition_of(ask.bucket);
     let base = keys::object(partition, ask.bucket, "");
     let max = (ask.max as usize).min(PAGE_MAX);
@@ -90,7 +90,7 @@ pub(super) fn listed(key: &str, row: &[u8]) -> Result<ListedObject, StoreFault> 
 }
 
 /// A page of unfinished uploads, by key, then upload.
-pub(super) fn uploads(store: &StateStore, ask: &AskUploads) -> Result<UploadListing, StoreFault> {
+pub(super) fn uploads(store: &dyn FrozenState, ask: &AskUploads) -> Result<UploadListing, StoreFault> {
     let partition = keys::partition_of(ask.bucket);
     let max = (ask.max as usize).min(PAGE_MAX);
     let base = keys::uploads(partition, ask.bucket);

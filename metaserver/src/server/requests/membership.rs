@@ -8,7 +8,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use proto::plans::{JoinReplica, LogEnd, LogEndRequest};
-use proto::rows::DiskState;
+use proto::rows::{DiskRow, DiskState};
 use proto::service::{class, code};
 use rpc::peers::split_address;
 use tokio::sync::{Mutex, MutexGuard};
@@ -19,7 +19,7 @@ use crate::server::error::MetaServerError;
 /// How long a replica's removal may take, and the pause between two checks.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(2);
 const LEAVE_PAUSE: Duration = Duration::from_millis(50);
-/// The number of replicas that a cluster aims for.
+/// In a group of so many, each replica is on a node of its own.
 const REPLICAS: usize = 3;
 /// Why a removal is refused while an earlier one has left too few replicas.
 pub(crate) const BEING_REPLACED: &str =
@@ -71,7 +71,11 @@ impl Membership {
             return Ok(Some("the replica's node is drained or was removed"));
         }
         let has_another = group.iter().any(|(id, address)| split_address(address).0 == machine && *id != ask.replaces);
-        if has_another && group.len() >= REPLICAS && !group.contains_key(&ask.replaces) {
+        let fitness =
+            |address: &String| disks.values().find(|row| row.replica == *address).map(DiskRow::replica_fitness);
+        let is_worse = |address: &String| fitness(&ask.address).is_some_and(|new| Some(new) < fitness(address));
+        let moves_to_a_better_disk = group.values().filter(|address| split_address(address).0 == machine).all(is_worse);
+        if has_another && group.len() >= REPLICAS && !group.contains_key(&ask.replaces) && !moves_to_a_better_disk {
             return Ok(Some("another replica of the node belongs to the group"));
         }
         Ok(None)

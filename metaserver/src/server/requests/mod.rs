@@ -8,6 +8,7 @@ mod health;
 pub(super) mod heartbeat;
 mod kms;
 mod listing;
+mod lookups;
 mod membership;
 pub(super) mod preconditions;
 mod queries;

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use proto::class::SetClass;
 use proto::level;
 use proto::members::{DrainDisks, SetRedundancy};
 use proto::rows::{DiskRow, DiskState};
@@ -59,6 +60,25 @@ pub(crate) fn can_set_redundancy(
     Ok(())
 }
 
+/// The disks of the device class that a storage class names must be enough for it, or its chunks would go elsewhere.
+pub(crate) fn can_set_class(context: &Context, allocator: &Allocator, body: &SetClass) -> Result<(), MetaServerError> {
+    let Some(redundancy) = body.redundancy else { return Ok(()) };
+    can_set_redundancy(context, allocator, &SetRedundancy { redundancy })?;
+    let (Some(policy), Some(name)) = (redundancy.policy(), body.device().name()) else { return Ok(()) };
+    // Among disks of one class there is nothing to choose.
+    let Some(devices) = context.disk_table()?.devices else { return Ok(()) };
+    let (candidates, is_fit) = (allocator.candidates(&[])?, |disk: u64| devices.class_of(disk) == body.device());
+    if topology::plan_among(is_fit, policy, &candidates).is_some() {
+        return Ok(());
+    }
+    let count = candidates.iter().filter(|at| is_fit(at.disk)).count();
+    let text = format!(
+        "the {count} disks of class {name} cannot spread {policy} as widely as all disks do; add some, or correct their \
+         class with `bixi disk set`"
+    );
+    Err(MetaServerError::new(class::GIVE_UP, code::CONFLICT, text))
+}
+
 /// Draining must leave disks to write on.
 pub(crate) fn can_drain(context: &Context, allocator: &Allocator, body: &DrainDisks) -> Result<(), MetaServerError> {
     let Some(policy) = context.cluster()?.redundancy.policy() else { return Ok(()) };
@@ -101,7 +121,6 @@ pub(crate) fn require_heartbeats(context: &Context) -> Result<(), MetaServerErro
 /// The disks that take new shards when they answer and have room.
 fn remaining_disks(context: &Context, without: &[u64]) -> Result<Vec<Candidate>, MetaServerError> {
     let disks = context.disks()?;
-    let stays =
-        disks.iter().filter(|(disk, row)| row.state() == DiskState::In && !row.draining && !without.contains(disk));
+    let stays = disks.iter().filter(|(disk, row)| row.takes_shards() && !without.contains(disk));
     Ok(stays.map(|(disk, row)| Candidate { disk: *disk, domain: row.domain.clone(), weight: 0, draw: 0 }).collect())
 }

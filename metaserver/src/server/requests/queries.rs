@@ -1,20 +1,16 @@
 //! Linearizable queries: a read barrier, then a read of the state.
 
 use std::cell::RefCell;
-use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
-use platform::injected::InjectedBug;
-use proto::ask::{self, BlobView, BucketView, ObjectView, TreeAnswer, TypedQuery, View};
+use proto::ask::{self, BucketView, TreeAnswer, TypedQuery, View};
 use proto::keys::{self, table};
-use proto::meta::ChunkEntry;
 use proto::operations::{Ask, Query};
-use proto::query::{AskAccessKey, AskObject, ListedAccessKey};
-use proto::rows::{AccessKeyRow, BlobRow, TrashRow};
+use proto::query::{AskAccessKey, ListedAccessKey};
+use proto::rows::{AccessKeyRow, TrashRow};
 use proto::service::{class, code};
 use proto::tree::query::{Question, TreeView};
-use types::ids::{BlobId, ChunkId, Partition};
 
 use super::checks::Checks;
 use super::events::EventLeases;
@@ -26,14 +22,13 @@ use super::status::{disk_entries, status};
 use super::trash::list_trash;
 use super::uploads::unfinished_uploads;
 use super::volumes::VolumeWatch;
-use super::{listing, trees, usage, versions};
+use super::{lookups, trees, usage};
 use crate::apply::trees::exists as is_tree;
 use crate::apply::txn::{Row, Txn};
 use crate::apply::{accounts, settings, snapshots, volumes};
-use crate::server::context::bucket_exists;
 use crate::server::error::MetaServerError;
 use crate::server::parts::Parts;
-use crate::store::StoreFault;
+use crate::store::{FrozenState, StoreFault};
 
 pub(crate) struct Queries {
     parts: Rc<Parts>,
@@ -70,44 +65,34 @@ impl Queries {
             context.replica.read_barrier().await?;
         }
         let txn = Txn::new(context.replica.store());
-        if !accounts::are_current(&txn, query.generations.as_ref())? {
-            return Ok(View::of_old_generation());
+        match lookups::refusal(&txn, &query)? {
+            Some(view) => Ok(view),
+            None => self.dispatch(&txn, query).await,
         }
-        let Some(ask) = query.ask else {
-            return Err(MetaServerError::new(class::GIVE_UP, code::BAD_REQUEST, "query is unknown to this version"));
-        };
-        if let Some(bucket) = bucket_of(&ask)
-            && !bucket_exists(&txn, bucket)?
-        {
-            return Ok(View::of_missing_bucket());
-        }
-        self.dispatch(&txn, ask).await
     }
 
-    async fn dispatch(&self, txn: &Txn<'_>, ask: Ask) -> Result<View, MetaServerError> {
+    async fn dispatch(&self, txn: &Txn<'_>, query: Query) -> Result<View, MetaServerError> {
         let Parts { context, scheduler, inventory, .. } = &*self.parts;
-        let store = context.replica.store();
+        let Query { ask: Some(ask), generations } = query else {
+            return Err(MetaServerError::new(class::GIVE_UP, code::BAD_REQUEST, "query is unknown to this version"));
+        };
         Ok(match ask {
             Ask::Bucket(ask) => ask::Bucket::view(bucket(txn, &ask.name)?),
             Ask::Buckets(_) => ask::Buckets::view(txn.table(table::BUCKET)?),
             Ask::Object(ask) if is_tree(txn, ask.bucket)? => ask::Object::view(trees::object(context, &ask)?),
-            Ask::Object(ask) => ask::Object::view(object(txn, &ask)?),
             Ask::Objects(ask) if is_tree(txn, ask.bucket)? => ask::Objects::view(trees::objects(context, &ask)?),
-            Ask::Objects(ask) => {
-                let mut page = listing::objects(store, &ask)?;
-                if context.platform.injected(InjectedBug::ListingSkipsKey) && !ask.after.is_empty() {
-                    page.listed.drain(..page.listed.len().min(1));
-                }
-                ask::Objects::view(page)
+            Ask::Object(_)
+            | Ask::Objects(_)
+            | Ask::Versions(_)
+            | Ask::Uploads(_)
+            | Ask::Parts(_)
+            | Ask::Blob(_)
+            | Ask::Chunks(_) => {
+                let (query, injected) = (Query { ask: Some(ask), generations }, context.platform.injected_bugs());
+                let answer = move |state: &dyn FrozenState| lookups::answer(state, &query, injected);
+                context.replica.store().look_up(&context.platform, answer).await?
             }
-            Ask::Versions(ask) => ask::Versions::view(versions::list(txn, &ask)?),
-            Ask::Uploads(ask) => ask::Uploads::view(listing::uploads(store, &ask)?),
             Ask::UnfinishedUploads(_) => ask::UnfinishedUploads::view(unfinished_uploads(context).await?),
-            Ask::Parts(ask) => ask::Parts::view(listing::parts(txn, &ask)?),
-            Ask::Blob(ask) => {
-                let row = txn.get(&keys::blob(Partition(ask.partition as u16), BlobId(ask.blob)))?;
-                ask::Blob::view(with_chunks(txn, Vec::from_iter(row))?)
-            }
             Ask::Usage(_) => ask::Usage::view(usage::all(context)?),
             Ask::Events(ask) => {
                 ask::Events::view(self.event_leases.answer(txn, &ask, context.platform.clock().now())?)
@@ -124,7 +109,6 @@ impl Queries {
             Ask::RevokedSession(ask) => {
                 ask::RevokedSession::view(txn.get_bytes(&keys::revoked_session(ask.expires_ms, ask.nonce))?.is_some())
             }
-            Ask::Chunks(ask) => ask::Chunks::view(chunks(txn, ask.chunks)?),
             Ask::Disks(_) => ask::Disks::view(disk_entries(context, inventory)?),
             Ask::Cluster(_) => ask::Cluster::view(txn.get(&keys::cluster())?),
             Ask::Status(_) => ask::Status::view(Some(Box::pin(status(&self.parts, Duration::ZERO)).await?)),
@@ -161,47 +145,9 @@ impl Queries {
     }
 }
 
-/// The bucket that is asked about by its number. It may have gone to the trash since the number was
-/// looked up.
-fn bucket_of(ask: &Ask) -> Option<u64> {
-    match ask {
-        Ask::Object(ask) => Some(ask.bucket),
-        Ask::Objects(ask) => Some(ask.bucket),
-        Ask::Versions(ask) => Some(ask.objects.bucket),
-        Ask::Uploads(ask) => Some(ask.bucket),
-        Ask::Parts(ask) => Some(ask.bucket),
-        Ask::Tree(ask) => Some(ask.bucket),
-        _ => None,
-    }
-}
-
 fn bucket(txn: &Txn<'_>, name: &str) -> Result<BucketView, StoreFault> {
     let Some(row) = txn.get(&keys::bucket(name))? else { return Ok(BucketView::default()) };
     Ok(BucketView { settings: settings::all(txn, &row)?, bucket: Some(row) })
-}
-
-fn object(txn: &Txn<'_>, ask: &AskObject) -> Result<ObjectView, StoreFault> {
-    let (object, mut blobs) = (versions::lookup(txn, ask)?, Vec::new());
-    for part in object.iter().flat_map(|row| &row.body.blobs) {
-        blobs.push(txn.get(&keys::blob(keys::partition_of(ask.bucket), BlobId(part.blob)))?.unwrap_or_default());
-    }
-    let BlobView { blobs, chunks } = with_chunks(txn, blobs)?;
-    Ok(ObjectView { object, blobs, chunks, tree: None })
-}
-
-fn with_chunks(txn: &Txn<'_>, blobs: Vec<BlobRow>) -> Result<BlobView, StoreFault> {
-    let mut seen = BTreeSet::new();
-    let named = blobs.iter().flat_map(|blob| &blob.extents).map(|extent| extent.chunk);
-    Ok(BlobView { chunks: chunks(txn, named.filter(|chunk| seen.insert(*chunk)))?, blobs })
-}
-
-/// Those of the chunks that exist.
-fn chunks(txn: &Txn<'_>, wanted: impl IntoIterator<Item = u64>) -> Result<Vec<ChunkEntry>, StoreFault> {
-    let mut found = Vec::new();
-    for chunk in wanted {
-        found.extend(txn.get(&keys::chunk(ChunkId(chunk)))?.map(|row| ChunkEntry { chunk, row }));
-    }
-    Ok(found)
 }
 
 fn access_keys(txn: &Txn<'_>) -> Result<Vec<ListedAccessKey>, StoreFault> {

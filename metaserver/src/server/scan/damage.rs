@@ -84,7 +84,7 @@ impl DamageCount {
 
     fn walk(&self, extent: Extent, disks: DiskStates) -> Result<Walk<Counter>, MetaServerError> {
         let entries = self.context.disk_entries()?;
-        let is_covered = |entry: &&DiskEntry| !entry.is_working() || entry.row.draining;
+        let is_covered = |entry: &&DiskEntry| !entry.is_working() || entry.row.gives_up_shards();
         let covered: Vec<u64> = entries.iter().filter(is_covered).map(|entry| entry.disk).collect();
         let set = match extent {
             Extent::AllChunks => ChunkSet::all(),

@@ -16,7 +16,7 @@ use crate::apply::txn::Row;
 use crate::consensus::replica::ReplicaError;
 use crate::server::context::Context;
 use crate::server::error::MetaServerError;
-use crate::store::{FrozenState, StateStore, StoreFault, Visit};
+use crate::store::{FrozenState, StoreFault};
 
 /// A walk reads this many rows, from this many indexes, on the reactor. So a small set needs no thread.
 const INLINE_ROWS: usize = 128;
@@ -232,7 +232,7 @@ impl<V: Visitor> Walk<V> {
             }
             context.platform.cover("chunks are read in several pages");
         } else if self.left.0.iter().map(|union| union.indexes.len()).sum::<usize>() <= INLINE_INDEXES {
-            most = most.saturating_sub(self.left.read(&LiveState(store), most.min(INLINE_ROWS), &mut self.visitor)?);
+            most = most.saturating_sub(self.left.read(store, most.min(INLINE_ROWS), &mut self.visitor)?);
         }
         self.pages += 1;
         if self.is_done() || most == 0 {
@@ -258,24 +258,12 @@ impl<V: Visitor> Walk<V> {
     }
 }
 
-/// The state, which stands still for as long as the reactor reads it.
-struct LiveState<'a>(&'a StateStore);
-
-impl FrozenState for LiveState<'_> {
-    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StoreFault> {
-        self.0.get(key)
-    }
-
-    fn scan(&self, start: &[u8], end: Option<&[u8]>, visit: &mut Visit<'_>) -> Result<(), StoreFault> {
-        self.0.scan(start, end, visit)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use types::ids::SessionId;
 
     use super::*;
+    use crate::store::StateStore;
     use crate::store::memory::MemoryStore;
 
     impl Visitor for Vec<u64> {
@@ -313,7 +301,7 @@ mod tests {
             for page_rows in [1, 2, 7, 99, 100, 1000] {
                 let (mut left, mut visited) = (set(), Vec::new());
                 while !left.0.is_empty() {
-                    left.read(&LiveState(&store), page_rows, &mut visited).expect("read");
+                    left.read(&store, page_rows, &mut visited).expect("read");
                 }
                 visited.sort_unstable();
                 assert_eq!(

@@ -28,7 +28,7 @@ const EMPTY_WITHIN_DAYS: u32 = 20;
 
 /// Makes the bucket. Its rules expire one prefix and move larger versions to another redundancy.
 pub async fn create(layers: &Layers) -> Result<()> {
-    let class = SetClass { class: COLD_CLASS, redundancy: Some(Redundancy::Copies(4).into()) };
+    let class = SetClass { class: COLD_CLASS, redundancy: Some(Redundancy::Copies(4).into()), ..SetClass::default() };
     layers.meta.command(Partition(0), Body::SetClass(class)).await?;
     let after = |days, class| vec![LifecycleAction { days, class, ..LifecycleAction::default() }];
     let expiry = LifecycleRule {

@@ -1,0 +1,58 @@
+//! Device classes in a cluster that has both SSDs and hard disks. Pure.
+//!
+//! A chunk's *home* is the class that its storage class names, or else the hard disks. Small appends begin on SSDs, and
+//! go home when they are striped or their SSD fills. A class is only a preference: it never costs a failure domain.
+
+use std::collections::BTreeSet;
+
+use proto::rows::{ClassRow, DeviceClass, DiskRow, DiskState};
+
+/// An SSD gets new chunks from other homes below the first fill, and gives them up above the second. In thousandths; the
+/// rest is left to the metadata.
+pub(crate) const GUEST_FILL_MAX: u64 = 800;
+pub(crate) const EVICTION_FILL: u64 = 700;
+/// No shard moves home to a disk that is this full.
+pub(crate) const HOME_FILL_MAX: u64 = 900;
+
+/// Which disks are SSDs. The others count as hard disks, also those of an unknown class.
+#[derive(Clone)]
+pub(crate) struct Devices {
+    ssds: BTreeSet<u64>,
+}
+
+impl Devices {
+    /// `None` unless disks of both classes take shards.
+    pub(crate) fn of<'a>(rows: impl Iterator<Item = (&'a u64, &'a DiskRow)> + Clone) -> Option<Devices> {
+        let has = |class| rows.clone().any(|(_, row)| row.takes_shards() && row.device() == class);
+        let ssds = rows.clone().filter(|(_, row)| row.state() == DiskState::In && row.device() == DeviceClass::Ssd);
+        (has(DeviceClass::Ssd) && has(DeviceClass::Hdd))
+            .then(|| Devices { ssds: ssds.map(|(disk, _)| *disk).collect() })
+    }
+
+    pub(crate) fn class_of(&self, disk: u64) -> DeviceClass {
+        if self.ssds.contains(&disk) { DeviceClass::Ssd } else { DeviceClass::Hdd }
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Home {
+    pub device: DeviceClass,
+    /// The storage class names it, so no shard is to stay elsewhere.
+    pub is_named: bool,
+}
+
+impl Home {
+    /// That of the chunks of a storage class.
+    pub(crate) fn of(classes: &[ClassRow], class: u32) -> Home {
+        match proto::class::device(classes, class) {
+            DeviceClass::Unknown => Home::default(),
+            device => Home { device, is_named: true },
+        }
+    }
+}
+
+impl Default for Home {
+    fn default() -> Home {
+        Home { device: DeviceClass::Hdd, is_named: false }
+    }
+}

@@ -1,0 +1,95 @@
+//! Queries about objects and chunks. Their tables outgrow any cache, so they can be answered on another thread.
+
+use std::collections::BTreeSet;
+
+use platform::injected::{InjectedBug, InjectedBugs};
+use proto::ask::{self, BlobView, ObjectView, TypedQuery, View};
+use proto::keys;
+use proto::meta::ChunkEntry;
+use proto::operations::{Ask, Query};
+use proto::query::AskObject;
+use proto::rows::BlobRow;
+use types::ids::{BlobId, ChunkId, Partition};
+
+use super::{listing, versions};
+use crate::apply::accounts;
+use crate::apply::txn::Txn;
+use crate::server::context::bucket_exists;
+use crate::store::{FrozenState, StoreFault};
+
+/// The answer to a query whose authorization is outdated or whose bucket is gone, if it is such a one.
+pub(super) fn refusal(txn: &Txn<'_>, query: &Query) -> Result<Option<View>, StoreFault> {
+    if !accounts::are_current(txn, query.generations.as_ref())? {
+        return Ok(Some(View::of_old_generation()));
+    }
+    match query.ask.as_ref().and_then(bucket_of) {
+        Some(bucket) if !bucket_exists(txn, bucket)? => Ok(Some(View::of_missing_bucket())),
+        _ => Ok(None),
+    }
+}
+
+/// Answers a query about a flat bucket, a blob or chunks.
+pub(super) fn answer(state: &dyn FrozenState, query: &Query, injected: InjectedBugs) -> Result<View, StoreFault> {
+    let txn = &Txn::new(state);
+    // The bucket may have gone since the reactor looked.
+    if let Some(view) = refusal(txn, query)? {
+        return Ok(view);
+    }
+    Ok(match &query.ask {
+        Some(Ask::Object(ask)) => ask::Object::view(object(txn, ask)?),
+        Some(Ask::Objects(ask)) => {
+            let mut page = listing::objects(state, ask)?;
+            if injected.has(InjectedBug::ListingSkipsKey) && !ask.after.is_empty() {
+                page.listed.drain(..page.listed.len().min(1));
+            }
+            ask::Objects::view(page)
+        }
+        Some(Ask::Versions(ask)) => ask::Versions::view(versions::list(txn, ask)?),
+        Some(Ask::Uploads(ask)) => ask::Uploads::view(listing::uploads(state, ask)?),
+        Some(Ask::Parts(ask)) => ask::Parts::view(listing::parts(txn, ask)?),
+        Some(Ask::Blob(ask)) => {
+            let row = txn.get(&keys::blob(Partition(ask.partition as u16), BlobId(ask.blob)))?;
+            ask::Blob::view(with_chunks(txn, Vec::from_iter(row))?)
+        }
+        Some(Ask::Chunks(ask)) => ask::Chunks::view(chunks(txn, ask.chunks.iter().copied())?),
+        _ => unreachable!("`queries` passes on no other kind"),
+    })
+}
+
+/// The bucket that is asked about by its number. It may have gone to the trash since the number was
+/// looked up.
+fn bucket_of(ask: &Ask) -> Option<u64> {
+    match ask {
+        Ask::Object(ask) => Some(ask.bucket),
+        Ask::Objects(ask) => Some(ask.bucket),
+        Ask::Versions(ask) => Some(ask.objects.bucket),
+        Ask::Uploads(ask) => Some(ask.bucket),
+        Ask::Parts(ask) => Some(ask.bucket),
+        Ask::Tree(ask) => Some(ask.bucket),
+        _ => None,
+    }
+}
+
+fn object(txn: &Txn<'_>, ask: &AskObject) -> Result<ObjectView, StoreFault> {
+    let (object, mut blobs) = (versions::lookup(txn, ask)?, Vec::new());
+    for part in object.iter().flat_map(|row| &row.body.blobs) {
+        blobs.push(txn.get(&keys::blob(keys::partition_of(ask.bucket), BlobId(part.blob)))?.unwrap_or_default());
+    }
+    let BlobView { blobs, chunks } = with_chunks(txn, blobs)?;
+    Ok(ObjectView { object, blobs, chunks, tree: None })
+}
+
+fn with_chunks(txn: &Txn<'_>, blobs: Vec<BlobRow>) -> Result<BlobView, StoreFault> {
+    let mut seen = BTreeSet::new();
+    let named = blobs.iter().flat_map(|blob| &blob.extents).map(|extent| extent.chunk);
+    Ok(BlobView { chunks: chunks(txn, named.filter(|chunk| seen.insert(*chunk)))?, blobs })
+}
+
+/// Those of the chunks that exist.
+fn chunks(txn: &Txn<'_>, wanted: impl IntoIterator<Item = u64>) -> Result<Vec<ChunkEntry>, StoreFault> {
+    let mut found = Vec::new();
+    for chunk in wanted {
+        found.extend(txn.get(&keys::chunk(ChunkId(chunk)))?.map(|row| ChunkEntry { chunk, row }));
+    }
+    Ok(found)
+}
