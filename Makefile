@@ -7,7 +7,7 @@
 #   make quick    the same while you change it: compiles only what a change touches, serves a sixth slower
 #   make deb      a Debian package, in ./packages, of the profile dist: every crate is compiled anew and optimised
 #   make tarball  the same for any Linux with glibc 2.31 or later: a static program with units and manual
-#   make sim      SEEDS=n seeds of the simulator; SEED=s replays one; VOLUMES=1 works on volumes, FILES=1 on files, VERSIONS=1 on versions and locks, REACTORS=1 with several reactors, NODES=1 with whole nodes that found and join
+#   make sim      SEEDS=n seeds of the simulator; SEED=s replays one; VOLUMES=1 works on volumes, FILES=1 on files, VERSIONS=1 on versions and locks, REACTORS=1 with several reactors, NODES=1 with whole nodes that found and join, RECOVERY=1 with the metadata lost and recovered
 #   make sim-mixed  SEEDS=n seeds in which nodes run the newest release of tests/previous-revision, are upgraded and go back
 #   make soak     HOURS=n of faults on real processes, disks and networks, with a report
 #   make sim-mutants  hunts every injected bug, MUTANT_SEEDS seeds each, and writes docs/injected-bugs.md
@@ -190,6 +190,7 @@ fuzz-smoke: programs
 sim-smoke: programs
 	"$(BIN_SIM)" --from $(FIRST_SEED) --seconds $(SIM_SECONDS)
 	"$(BIN_SIM)" --from $(FIRST_SEED) --seconds $$(($(SIM_SECONDS) / 5)) --nodes
+	"$(BIN_SIM)" --from $(FIRST_SEED) --seconds $$(($(SIM_SECONDS) / 5)) --recovery
 
 # Disks that fail on demand, for tests as root. Outside the workspace, see its Cargo.toml.
 faultdev:
@@ -286,7 +287,7 @@ guest:
 # Ends with the line `n seeds, f failed, r seeds/min`; fails if f > 0.
 sim: setup rocksdb
 	@cargo build --profile sim --quiet --package bixi-simulator --bin bixi-sim
-	"$(CARGO_TARGET_DIR)/sim/bixi-sim" --seeds $(SEEDS) $(if $(SEED),--seed $(SEED)) $(if $(VOLUMES),--volumes) $(if $(FILES),--files) $(if $(VERSIONS),--versions) $(if $(REACTORS),--reactors) $(if $(NODES),--nodes)
+	"$(CARGO_TARGET_DIR)/sim/bixi-sim" --seeds $(SEEDS) $(if $(SEED),--seed $(SEED)) $(if $(VOLUMES),--volumes) $(if $(FILES),--files) $(if $(VERSIONS),--versions) $(if $(REACTORS),--reactors) $(if $(NODES),--nodes) $(if $(RECOVERY),--recovery)
 
 # Compiles the engines of two revisions: some minutes, once for each.
 sim-mixed: setup rocksdb

@@ -13,6 +13,7 @@ mod provision;
 pub mod settings;
 pub mod state;
 
+use std::os::unix::process::CommandExt as _;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -23,9 +24,10 @@ use node::NodeError;
 use node::certificates::identity_files;
 use node::gateways::reactors::{self, ClientStack};
 use node::gateways::{self, ChunkLayer};
+use node::membership::incarnation;
 use node::resources::memory;
 use node::resources::memory_release::MemoryRelease;
-use node::startup::local_node::LocalNode;
+use node::startup::local_node::{InternalPort, LocalNode};
 use node::startup::storage::{Registration, Storage};
 use platform::Platform;
 use platform::reactor::Reactor;
@@ -53,14 +55,43 @@ async fn serve(platform: Platform, settings: Settings) -> Result<(), NodeError> 
     // Ports first: a port in use is the most common mistake and must leave the directories untouched.
     let listeners = Listeners::bind(&platform, &settings.args).await?;
     let (node, internal_port) = LocalNode::open(&platform, &settings.node).await?;
-    let reactors = reactors::start_others(&platform, settings.args.threads.unwrap_or_default())?;
-    let storage = Storage::start(&platform, &settings.node, &node, internal_port, &reactors).await?;
-    let registration = storage.register(&settings.node, &node).await?;
+    let serving = serve_node(&platform, settings, listeners, &node, internal_port);
+    match incarnation::unless_superseded(&node.peers, &node.data_dirs, serving).await? {
+        Some(()) => Ok(()),
+        None => Err(start_again()),
+    }
+}
+
+/// Replaces the process by a new one with the same arguments, which has none of its caches, sessions and attachments.
+/// Returns only if that fails.
+#[expect(clippy::disallowed_methods, reason = "the program starts itself")]
+fn start_again() -> NodeError {
+    let mut arguments = std::env::args_os();
+    let name = arguments.next().unwrap_or_default();
+    let error = match std::env::current_exe() {
+        Ok(program) => std::process::Command::new(program).arg0(name).args(arguments).exec(),
+        Err(error) => error,
+    };
+    NodeError::new(format!(
+        "the cluster's metadata was recovered, and this server cannot restart itself: {error}; start it again"
+    ))
+}
+
+async fn serve_node(
+    platform: &Platform,
+    settings: Settings,
+    listeners: Listeners,
+    node: &LocalNode,
+    internal_port: Option<InternalPort>,
+) -> Result<(), NodeError> {
+    let reactors = reactors::start_others(platform, settings.args.threads.unwrap_or_default())?;
+    let storage = Storage::start(platform, &settings.node, node, internal_port, &reactors).await?;
+    let registration = storage.register(&settings.node, node).await?;
     let trail = settings.s3.audit.trail.clone();
-    let running = start_gateways(settings, listeners, &node, &storage, registration, &reactors).await?;
+    let running = start_gateways(settings, listeners, node, &storage, registration, &reactors).await?;
     platform::signal::wait_for_stop().await;
-    shut_down(&platform, &running, &storage).await;
-    audit_log::finish(&platform, &trail).await;
+    shut_down(platform, &running, &storage).await;
+    audit_log::finish(platform, &trail).await;
     reactors.iter().for_each(Reactor::end);
     Ok(())
 }

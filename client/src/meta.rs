@@ -529,6 +529,15 @@ impl MetaClient {
         }
     }
 
+    /// Sends a request of the metadata's backup to the leader.
+    ///
+    /// # Errors
+    /// It is refused; no leader in time.
+    #[boxed(?Send)]
+    pub async fn ask_for_backup(&self, request: Request) -> Result<Reply, MetaError> {
+        self.ask(self.0.peers.new_request(), &request).await
+    }
+
     /// A command that needs no session (cluster, disks).
     ///
     /// # Errors

@@ -84,6 +84,15 @@ groups:
           summary: A copy of the metadata lags behind.
           runbook: docs/runbooks/replica-lagging.md
 
+      - alert: BixiBackupBehind
+        expr: max without (instance, level) (bixi_finding{code="backup_behind"}) > 0
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: The backup of the metadata is behind.
+          runbook: docs/runbooks/backup-behind.md
+
       - alert: BixiClockDrift
         expr: max without (instance, level) (bixi_finding{code="clock_drift"}) > 0
         for: 5m

@@ -10,6 +10,7 @@
 //! small objects never comes here.
 
 pub mod apply;
+pub mod backup;
 pub mod consensus;
 pub mod server;
 pub mod store;

@@ -3,6 +3,8 @@
 //! Each folder imports only those below it in this list. Nothing here reads flags or the environment; the admin API
 //! lies above, in `admin/server`.
 
+pub mod recovery;
+
 pub mod startup;
 
 pub mod gateways;

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use admin_api::metadata::IssueBackupCredentials;
 use admin_api::trees::IssueMountCredentials;
 use admin_api::volumes::{HostCredentials, IssueHostCredentials};
 use admin_server::monitor::reporter::Reporter;
@@ -13,6 +14,7 @@ use platform::clock::Instant;
 use platform::tls::MutualTls;
 use platform::worker::{Next, Worker};
 use proto::roles::member_name;
+use rpc::incarnation::Incarnation;
 use rpc::peers::Peers;
 
 use super::admin::Admin;
@@ -35,6 +37,8 @@ pub enum Purpose {
     Volumes,
     /// Mounting trees.
     Mount,
+    /// Backing the metadata up.
+    Backup,
 }
 
 /// Registers a session named `owner`, and starts the workers that keep it and the certificate valid.
@@ -47,7 +51,9 @@ pub async fn connect(platform: &Platform, admin: Admin, purpose: Purpose, owner:
         (held.authorities.as_bytes(), held.certificate.as_bytes(), held.key.as_bytes());
     let tls = MutualTls::new(&member_name(cluster), authorities, certificate, key)
         .map_err(|error| Failure::caused("the server's certificate", &error))?;
-    let peers = Peers::secured(platform.clone(), cluster, secret.to_vec(), Some(tls.clone()));
+    // It is never renewed: what this host has cached or attached may not exist after a recovery.
+    let incarnation = Incarnation::new(credentials.incarnation);
+    let peers = Peers::in_incarnation(platform.clone(), cluster, secret.to_vec(), Some(tls.clone()), incarnation);
     let is_standalone = standalone.is_some();
     peers.redirect_all(standalone);
     let meta = MetaClient::new(peers, owner, credentials.addresses);
@@ -84,13 +90,12 @@ async fn fetch_credentials(
     host: &str,
 ) -> Result<(HostCredentials, Option<String>), Failure> {
     let host = host.to_owned();
-    match purpose {
-        Purpose::Volumes => Ok((admin.call(&IssueHostCredentials { host }).await?.body, None)),
-        Purpose::Mount => {
-            let issued = admin.call(&IssueMountCredentials { host }).await?.body;
-            Ok((issued.credentials, issued.standalone))
-        }
-    }
+    let issued = match purpose {
+        Purpose::Volumes => return Ok((admin.call(&IssueHostCredentials { host }).await?.body, None)),
+        Purpose::Mount => admin.call(&IssueMountCredentials { host }).await?.body,
+        Purpose::Backup => admin.call(&IssueBackupCredentials { host }).await?.body,
+    };
+    Ok((issued.credentials, issued.standalone))
 }
 
 /// Renews the host's certificate long before it expires, and when the cluster rotates its authority. Each renewal also
@@ -117,6 +122,12 @@ impl Worker for CredentialRenewal {
 
     async fn step(&mut self) -> Next {
         let clock = self.meta.platform().clock();
+        if self.meta.peers().incarnation().superseded_by().is_some() {
+            tracing::error!(
+                "the cluster's metadata was recovered, so this process is refused for good; start it again"
+            );
+            return Next::Done;
+        }
         let (trust, heard) = self.meta.trust();
         let (timeout, pause_max) = match self.is_standalone {
             true => (STANDALONE_HEARTBEAT_TIMEOUT, TRUST_PERIOD),

@@ -20,6 +20,7 @@ mod fs;
 mod fsck;
 mod iam;
 mod kms;
+mod meta;
 mod migrate;
 mod object;
 mod status;
@@ -49,6 +50,7 @@ use self::fs::mount::MountArgs;
 use self::iam::flags::{InAccount, PolicyCommand, UserCommand};
 use self::iam::key::KeyCommand;
 use self::kms::KmsCommand;
+use self::meta::flags::MetaCommand;
 use self::migrate::flags::MigrateArgs;
 use self::object::flags::ObjectCommand;
 use self::status::StatusArgs;
@@ -147,6 +149,9 @@ pub enum Command {
     /// Create, join and manage a cluster of several nodes
     #[command(subcommand)]
     Cluster(ClusterCommand),
+    /// Back up and recover the metadata, and set the number of its replicas
+    #[command(subcommand)]
+    Meta(MetaCommand),
     /// Check configuration files
     #[command(subcommand)]
     Config(ConfigCommand),
@@ -227,6 +232,7 @@ fn run(command: Command) -> Result<(), Failure> {
         Command::Kms(command) => with_platform(|platform| kms::run(platform, command)),
         Command::Key(command) => with_platform(|platform| iam::key::run(platform, command)),
         Command::Cluster(command) => with_platform(|platform| cluster::run(platform, command)),
+        Command::Meta(command) => with_platform(|platform| meta::run(platform, command)),
         Command::Config(ConfigCommand::Check { file, output }) => config::check(file, output),
         Command::Bench(command) => bench::run(command),
         Command::Debug(DebugCommand::Records { dir, request, output }) => debug::records(&dir, request, output),
@@ -298,6 +304,11 @@ mod tests {
             "bixi cluster finalize --dry-run",
             "bixi cluster rotate-certificates --authority",
             "bixi cluster rotate-certificates --data d --dry-run",
+            "bixi meta backup d",
+            "bixi meta forget-backup 00000000000000ab",
+            "bixi meta recover a b --from d --absent n --absent m --yes",
+            "bixi meta recover --finish",
+            "bixi meta voters auto",
             "bixi plan --output json",
             "bixi safe-to-remove disk 3 node n --output json",
             "bixi config check f",
@@ -316,6 +327,9 @@ mod tests {
             "bixi cluster rotate-certificates",
             "bixi safe-to-remove disk",
             "bixi server",
+            "bixi meta recover",
+            "bixi meta recover a --finish",
+            "bixi meta voters 4",
             "bixi statsu",
             "bixi status --outptu json",
             "bixi bench s3 --op put --size 4x",

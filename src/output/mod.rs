@@ -7,7 +7,7 @@ pub mod log;
 pub mod progress;
 pub mod screen;
 
-use std::io::{ErrorKind, Write};
+use std::io::{ErrorKind, IsTerminal, Write};
 
 use admin_api::body::to_json;
 use serde::Serialize;
@@ -25,6 +25,17 @@ pub fn print_bytes(bytes: &[u8]) -> Result<(), Failure> {
         Err(error) if error.kind() == ErrorKind::BrokenPipe => Err(Failure::output_closed()),
         Err(error) => Err(Failure::caused("cannot write to standard output", &error)),
     }
+}
+
+/// The line that is typed in answer to `prompt`; `None` without a terminal.
+pub fn ask_to_type(prompt: &str) -> Result<Option<String>, Failure> {
+    if !std::io::stdin().is_terminal() || !std::io::stderr().is_terminal() {
+        return Ok(None);
+    }
+    eprint!("{prompt}");
+    let mut typed = String::new();
+    std::io::stdin().read_line(&mut typed).map_err(|error| Failure::caused("cannot read the answer", &error))?;
+    Ok(Some(typed.trim().to_owned()))
 }
 
 pub fn print_line(line: &str) -> Result<(), Failure> {

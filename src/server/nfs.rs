@@ -34,7 +34,12 @@ impl NfsArgs {
 
 /// Serves NFS in a task.
 pub fn spawn(listener: Listener, meta: &MetaClient, objects: &Objects, secret: &[u8], config: Config, stop: &Stop) {
-    let serving = server::serve(listener, meta.clone(), objects.clone(), HandleKey::new(secret), config, stop.clone());
+    // Handles from before a recovery of the metadata are stale: their clients have cached what may be lost.
+    let key = match meta.peers().incarnation().own() {
+        0 => HandleKey::new(secret),
+        incarnation => HandleKey::new(&[secret, &incarnation.to_le_bytes()].concat()),
+    };
+    let serving = server::serve(listener, meta.clone(), objects.clone(), key, config, stop.clone());
     meta.platform().tasks().spawn(serving);
 }
 

@@ -6,7 +6,8 @@ use std::time::Duration;
 use futures_util::future::LocalBoxFuture;
 use metaserver::server::times::ServerTimes;
 use metaserver::store::rocks::RocksStore;
-use metaserver::store::rocks::database::{BlockCache, Tuning};
+use metaserver::store::rocks::cache::BlockCache;
+use metaserver::store::rocks::database::Tuning;
 use metaserver::store::{MEMTABLE_BYTES_MIN, StateStore};
 use node::directories::identity::DataDir;
 use node::membership::supervisor::{OpenedState, ReplicaSettings, StateEngine};
@@ -18,7 +19,11 @@ const OPEN_BYTES: u64 = 8 << 20;
 
 pub fn replica_settings(lifecycle_day_seconds: u64) -> ReplicaSettings {
     let times = ServerTimes { lifecycle_day: Duration::from_secs(lifecycle_day_seconds), ..ServerTimes::default() };
-    ReplicaSettings::new(Rc::new(Rocks { cache: BlockCache::new(memory::shares().state_cache) }), times)
+    ReplicaSettings::new(engine(), times)
+}
+
+pub fn engine() -> Rc<dyn StateEngine> {
+    Rc::new(Rocks { cache: BlockCache::new(memory::shares().state_cache) })
 }
 
 struct Rocks {

@@ -12,6 +12,7 @@ import subprocess
 import botocore.exceptions
 import pytest
 
+from backups import Backup, lose_replicas, recovered
 from buckets import refused
 from identities import Principal, policy, serve, statement, unique
 
@@ -173,6 +174,15 @@ class Migration(Feature):
         story.has_snapshot = False
 
 
+class Recovery(Feature):
+    def move(self, story):
+        with Backup(story.server, story.server.folder / unique("backup")) as backup:
+            lose_replicas(story.server)
+        recovered(story.server, "--from", backup.directory)
+        story.bixi("meta", "recover", "--finish")
+        story.move_to(story.server)
+
+
 class Audit(Feature):
     def check(self, story):
         def actions(server, resource: str) -> list:
@@ -196,6 +206,7 @@ FEATURES = {
     "encryption": Encryption(),
     "trash": Trash(),
     "migration": Migration(),
+    "recovery": Recovery(),
     "audit": Audit(),
 }
 # The pairs that do not go together, and a word of the refusal.

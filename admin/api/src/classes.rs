@@ -30,7 +30,8 @@ pub struct Class {
     pub redundancy: String,
     /// The redundancy is its own, not the cluster's.
     pub is_set: bool,
-    /// The disks that it prefers: `ssd` or `hdd`.
+    /// The disks that it prefers: `ssd` or `hdd`. Absent if it has no preference.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub devices: Option<String>,
 }
 

@@ -17,6 +17,7 @@ pub mod history;
 pub mod keys;
 pub mod kms;
 pub mod machines;
+pub mod metadata;
 pub mod migration;
 pub mod overview;
 pub mod process;

@@ -6,7 +6,7 @@ use schemars::SchemaGenerator;
 use crate::body::{Binary, Content, Encoded, NoContent, RequestBody, ResponseBody, Text};
 use crate::error::ApiResult;
 use crate::outcome::{Outcome, RestorePreview};
-use crate::{audit, classes, history, machines, migration, overview, rights, usage};
+use crate::{audit, classes, history, machines, metadata, migration, overview, rights, usage};
 use crate::{buckets, cluster, disks, keys, kms, process, status, trees, volume_data, volume_trash, volumes};
 
 /// The region that admin requests are signed for, whatever S3's region is.
@@ -201,6 +201,15 @@ routes! {
     Root POST "/v1/cluster/authority" cluster::RotateAuthority => 200 cluster::RotatedAuthority;
     /// Finalize an upgrade.
     Root POST "/v1/cluster/finalize" cluster::Finalize => 200 cluster::Finalized;
+
+    /// Set the number of the metadata's replicas.
+    Root POST "/v1/metadata/voters" metadata::SetVoters => 200 metadata::VotersSetting;
+    /// Issue credentials with which a host backs the metadata up.
+    Root POST "/v1/metadata/backups/credentials" metadata::IssueBackupCredentials => 200 trees::MountCredentials;
+    /// Stop waiting for a backup of the metadata.
+    Root POST "/v1/metadata/backups/forget" metadata::ForgetBackup => 204 NoContent;
+    /// Finish a recovery of the metadata.
+    Root POST "/v1/metadata/recovery/finish" metadata::FinishRecovery => 200 metadata::FinishedRecovery;
 
     /// Count unfinished uploads in the caller's buckets; for the root user, in all buckets.
     AnyKey GET "/v1/uploads" buckets::ListUploads => 200 buckets::UploadList;

@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::body::request_without_body;
 use crate::disks::Disk;
+use crate::metadata::MetadataBackup;
 
 request_without_body! {
     /// Requests the state of the cluster.
@@ -87,6 +88,14 @@ pub struct MetadataStatus {
     pub survives_losses: u64,
     /// The leader's disk is nearly full: only commands that free space are accepted.
     pub full: bool,
+    /// Its backups. Older servers omit them.
+    pub backups: Option<Vec<MetadataBackup>>,
+    /// Rises with each recovery of the metadata.
+    pub incarnation: u64,
+    /// How often it was recovered.
+    pub recoveries: u64,
+    /// After a recovery that is not finished: for how much longer no shard is deleted.
+    pub keeps_shards_seconds: Option<u64>,
 }
 
 /// Chunks by health.

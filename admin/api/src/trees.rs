@@ -42,10 +42,10 @@ pub struct IssueMountCredentials {
     pub host: String,
 }
 
-/// The secrets and addresses with which a host mounts trees.
+/// The secrets and addresses with which a host mounts trees, or backs the metadata up.
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct MountCredentials {
-    /// Their certificate has the role `mount`.
+    /// Their certificate has the role `mount` or `backup`.
     pub credentials: HostCredentials,
     /// Of a standalone server: the loopback address to which all calls go, until it restarts.
     pub standalone: Option<String>,

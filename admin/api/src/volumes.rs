@@ -291,6 +291,9 @@ pub struct HostCredentials {
     pub cluster: String,
     /// The cluster's secret, in hex.
     pub secret: String,
+    /// The cluster's incarnation, which rises when its metadata is recovered. Older servers omit it.
+    #[serde(default)]
+    pub incarnation: u64,
     /// Addresses of the metadata replicas.
     pub addresses: Vec<String>,
     /// Certificates with the role that was asked for.

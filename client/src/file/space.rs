@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use proto::ask;
-use proto::rows::DiskState;
 use proto::tree::rows::Directory;
 use types::redundancy::Redundancy;
 

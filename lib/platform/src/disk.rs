@@ -178,13 +178,20 @@ impl Disk {
         inside!(DiskKind, self, disk => disk.remove(name).await)
     }
 
-    /// Removes the folders whose names begin with `prefix`, with all that they hold, durably. Only RocksDB makes
-    /// folders, so a simulated disk has none.
+    /// Removes the folders whose names begin with `prefix`, with all that they hold, durably. A simulated disk
+    /// keeps its folders, which take none of its room.
     pub async fn remove_folders(&self, prefix: &'static str) -> Result<(), DiskError> {
         match &self.kind {
             DiskKind::Real(disk) => disk.remove_folders(prefix).await,
             DiskKind::Simulated(_) => Ok(()),
         }
+    }
+
+    /// Moves the files and folders whose names begin with `prefix` into `folder`, which is made if it is missing.
+    /// Durable, but not atomic: after a crash, call it again.
+    pub async fn move_into(&self, folder: &str, prefix: &'static str) -> Result<(), DiskError> {
+        check_name(folder);
+        inside!(DiskKind, self, disk => disk.move_into(folder, prefix).await)
     }
 
     /// Renames a file, durably and atomically; replaces `to` if it is there. It may take from the reserve.

@@ -125,6 +125,12 @@ mistakes! {
     PeriodsByWallClock = "periods-by-wall-clock",
     /// A version is removed without a look at its lock.
     LockNotChecked = "lock-not-checked",
+    /// A shard is deleted before the command that freed it is backed up.
+    DeleteBeforeBackup = "delete-before-backup",
+    /// A recovery of the metadata leaves its counters as they were, so numbers are given out twice.
+    NumbersNotJumped = "numbers-not-jumped",
+    /// Processes serve each other whatever their incarnation.
+    IncarnationIgnored = "incarnation-ignored",
 }
 
 /// The mistakes that are switched on.

@@ -13,6 +13,7 @@
 //! | chunks of a disk | `08` disk u64, chunk u64 | empty |
 //! | delete | `09` disk u64, placement u64 | DeleteRow |
 //! | cluster clock | `0a` | ClockRow |
+//! | backup of the metadata | `0b` backup u64 | BackupRow |
 //! | bucket | `10` name | BucketRow |
 //! | bucket of a number | `11` partition u16, bucket u64 | name |
 //! | trash | `12` partition u16, bucket u64 | TrashRow |
@@ -65,6 +66,7 @@ pub mod table {
     pub const DISK_CHUNK: u8 = 0x08;
     pub const DELETE: u8 = 0x09;
     pub const CLOCK: u8 = 0x0a;
+    pub const BACKUP: u8 = 0x0b;
     pub const BUCKET: u8 = 0x10;
     pub const BUCKET_NUMBER: u8 = 0x11;
     pub const TRASH: u8 = 0x12;
@@ -113,6 +115,21 @@ pub enum Counter {
     Move = 8,
     Volume = 9,
     Version = 10,
+}
+
+impl Counter {
+    pub const ALL: [Counter; 10] = [
+        Counter::Session,
+        Counter::Chunk,
+        Counter::Placement,
+        Counter::Disk,
+        Counter::Blob,
+        Counter::Bucket,
+        Counter::Upload,
+        Counter::Move,
+        Counter::Volume,
+        Counter::Version,
+    ];
 }
 
 struct Key(Vec<u8>);
@@ -229,6 +246,10 @@ pub fn delete(disk: DiskId, placement: PlacementId) -> Vec<u8> {
     Key::table(table::DELETE).u64(disk.0).u64(placement.0).0
 }
 
+pub fn deletes(disk: DiskId) -> Vec<u8> {
+    Key::table(table::DELETE).u64(disk.0).0
+}
+
 pub fn bucket(name: &str) -> Vec<u8> {
     Key::table(table::BUCKET).bytes(name.as_bytes()).0
 }
@@ -313,6 +334,10 @@ pub fn object_key_of(row_key: &[u8]) -> Option<String> {
 
 pub fn clock() -> Vec<u8> {
     Key::table(table::CLOCK).0
+}
+
+pub fn backup(backup: u64) -> Vec<u8> {
+    Key::table(table::BACKUP).u64(backup).0
 }
 
 pub fn setting(bucket: u64, kind: u8) -> Vec<u8> {

@@ -80,3 +80,5 @@ pub const STORE_JOURNAL: u64 = 14;
 pub const DEVICE_CLASSES: u64 = 14;
 /// From this level on voters spread over zones and racks, and there can be five.
 pub const SPREAD_VOTERS: u64 = 14;
+/// From this level on the metadata can have backups. A recovery raises a cluster to it.
+pub const RECOVERY: u64 = 14;

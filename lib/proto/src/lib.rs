@@ -5,6 +5,7 @@
 
 pub mod account;
 pub mod ask;
+pub mod backup;
 pub mod bucket;
 pub mod chunk;
 pub mod class;
@@ -13,6 +14,7 @@ pub mod encryption;
 pub mod error;
 pub mod event;
 pub mod frame;
+pub mod incarnation;
 pub mod keys;
 pub mod level;
 pub mod lifecycle;

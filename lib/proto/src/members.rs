@@ -109,6 +109,9 @@ pub struct NodeJoined {
     /// The cluster's certificate authority, as it is kept in `authority.json`: every node can let others in.
     #[prost(string, tag = "5")]
     pub authority: String,
+    /// The cluster's incarnation.
+    #[prost(uint64, tag = "6")]
+    pub incarnation: u64,
 }
 
 impl std::fmt::Debug for NodeJoined {

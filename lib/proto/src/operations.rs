@@ -10,7 +10,7 @@ use crate::roles::Roles;
 use crate::rows::{self, BucketKind, DeviceClass};
 use crate::tree::change::{self, Action, Change};
 use crate::tree::query::{AskCheck, AskTree};
-use crate::{account, class, encryption, event, lifecycle, members, meta, trash, version, volume};
+use crate::{account, backup, class, encryption, event, lifecycle, members, meta, trash, version, volume};
 
 /// What holds for a command or a query.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -35,6 +35,8 @@ const AND_HOSTS: Roles = MEMBERS.and(Roles::VOLUME);
 const MOUNTS: Roles = GATEWAY.and(Roles::MOUNT);
 /// All that read and write chunks.
 const CLIENTS: Roles = AND_HOSTS.and(Roles::MOUNT);
+/// All that have a session.
+const PROCESSES: Roles = CLIENTS.and(Roles::BACKUP);
 
 /// Whether a command is refused when the metadata's disk is nearly full.
 const GROWS: bool = true;
@@ -111,7 +113,7 @@ operations! {
     pub enum Body in body {
         // The cluster, its processes and disks.
         InitCluster(rows::ClusterRow) = 10 => FIRST, MEMBERS, ALWAYS;
-        RegisterSession(meta::RegisterSession) = 11 => FIRST, CLIENTS, ALWAYS;
+        RegisterSession(meta::RegisterSession) = 11 => FIRST, PROCESSES, ALWAYS;
         EndSession(meta::EndSession) = 12 => FIRST, LEADER, ALWAYS;
         RegisterDisk(rows::DiskRow) = 13 => FIRST, MEMBERS, ALWAYS;
         LoseDisk(meta::LoseDisk) = 14 => FIRST, LEADER, ALWAYS;
@@ -123,6 +125,10 @@ operations! {
         ReleaseChunks(meta::ReleaseChunks) = 28 => level::PAGES, LEADER, ALWAYS;
         ConfigureDisks(members::ConfigureDisks) = 120 => level::DEVICE_CLASSES, GATEWAY, ALWAYS;
         SetVoters(members::SetVoters) = 121 => level::SPREAD_VOTERS, GATEWAY, ALWAYS;
+        // The metadata's backup and recovery.
+        NoteBackup(backup::BackupRow) = 122 => level::RECOVERY, LEADER, ALWAYS;
+        ForgetBackup(backup::ForgetBackup) = 123 => level::RECOVERY, GATEWAY, ALWAYS;
+        FinishRecovery(backup::FinishRecovery) = 124 => level::RECOVERY, GATEWAY, ALWAYS;
         // Chunks.
         GrantChunks(meta::GrantChunks) = 15 => FIRST, LEADER, ALWAYS;
         RaiseEpoch(meta::RaiseEpoch) = 16 => FIRST, LEADER, ALWAYS;
@@ -235,7 +241,7 @@ operations! {
         Status(AskAll) = 11 => FIRST, MEMBERS, ALWAYS;
         Health(health::AskHealth) = 70 => FIRST, GATEWAY, ALWAYS;
         Report(Box<health::ProcessReport>) = 71 as body
-            => FIRST, if body.server.is_some() { Roles::ALL } else { CLIENTS }, ALWAYS;
+            => FIRST, if body.server.is_some() { Roles::ALL } else { PROCESSES }, ALWAYS;
         Safety(members::AskSafety) = 14 => FIRST, MEMBERS, ALWAYS;
         Plan(AskAll) = 15 => FIRST, MEMBERS, ALWAYS;
         Trash(AskAll) = 20 => FIRST, MEMBERS, ALWAYS;

@@ -4,6 +4,7 @@ pub mod health;
 
 use prost::Message;
 
+use crate::backup::BackupProgress;
 use crate::chunk::ScrubState;
 use crate::members;
 use crate::rows::{AccessKeyRow, DiskRow, DiskState, PartRow, UploadRow};
@@ -294,6 +295,11 @@ pub struct StatusView {
     /// Rows of the state that the leader has read on its reactor.
     #[prost(uint64, tag = "27")]
     pub rows_read: u64,
+    #[prost(message, repeated, tag = "28")]
+    pub backups: Vec<BackupProgress>,
+    /// For how much longer no shard is deleted, after a recovery.
+    #[prost(uint64, optional, tag = "29")]
+    pub keeps_shards_ms: Option<u64>,
 }
 
 impl AskObjects {

@@ -76,6 +76,7 @@ refusals! {
     Disk = 20,
     NotInitialised = 21,
     NoDisk = 22,
+    NoBackup = 23,
     /// A bucket or volume in the trash is not in a state for it.
     Trash = 30,
     NoVolume = 40,

@@ -25,10 +25,12 @@ impl Request {
             // `bixi fsck` and `bixi disk add` ask through a gateway.
             Request::CheckDisk(_) | Request::AddDisk(_) => Roles::GATEWAY,
             // Gateways keep their sessions alive with it.
-            Request::Heartbeat(_) => READERS_AND_WRITERS,
+            Request::Heartbeat(_) => READERS_AND_WRITERS.and(Roles::BACKUP),
             Request::LeaseJob(_) => Roles::CHUNK,
             Request::Raft(_) | Request::JoinReplica(_) | Request::LogEnd(_) => Roles::META,
-            Request::SnapshotPage(_) | Request::SnapshotRows(_) => Roles::META,
+            Request::SnapshotPage(_) => Roles::META,
+            Request::SnapshotRows(_) => Roles::META.and(Roles::BACKUP),
+            Request::BeginBackup(_) | Request::FollowLog(_) => Roles::BACKUP,
             Request::MetaState(_) => Roles::ALL,
             // A member asks for its next certificate the same way.
             Request::JoinNode(_) => Roles::JOIN.and(Roles::META),
@@ -63,6 +65,8 @@ impl Request {
             | Request::JoinReplica(_)
             | Request::SnapshotPage(_)
             | Request::SnapshotRows(_)
+            | Request::BeginBackup(_)
+            | Request::FollowLog(_)
             | Request::JoinNode(_)
             | Request::ExchangeAuthority(_)
             | Request::LeaveReplica(_)

@@ -9,13 +9,14 @@ use types::ids::ClusterId;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Roles(u8);
 
-const NAMES: [(Roles, &str); 6] = [
+const NAMES: [(Roles, &str); 7] = [
     (Roles::META, "meta"),
     (Roles::CHUNK, "chunk"),
     (Roles::GATEWAY, "gateway"),
     (Roles::JOIN, "join"),
     (Roles::VOLUME, "volume"),
     (Roles::MOUNT, "mount"),
+    (Roles::BACKUP, "backup"),
 ];
 
 impl Roles {
@@ -33,6 +34,8 @@ impl Roles {
     pub const VOLUME: Roles = Roles(16);
     /// A host that mounts tree buckets.
     pub const MOUNT: Roles = Roles(32);
+    /// A host that keeps a backup of the metadata. It reads all of that, and no chunk.
+    pub const BACKUP: Roles = Roles(64);
     /// Every role of a member: the parts of one process among themselves.
     pub const ALL: Roles = Roles(7);
 

@@ -547,6 +547,12 @@ pub struct ClusterRow {
     /// How many replicas of the metadata an operator wants; absent: by the number of nodes.
     #[prost(uint32, optional, tag = "9")]
     pub voters: Option<u32>,
+    /// How often the metadata was recovered, or more.
+    #[prost(uint64, tag = "10")]
+    pub incarnation: u64,
+    /// After a recovery no shard is deleted until this reading of the cluster clock.
+    #[prost(uint64, optional, tag = "11")]
+    pub keeps_shards_until_clock_ms: Option<u64>,
 }
 
 /// The redundancy of a storage class, and the disks that it prefers.

@@ -5,7 +5,7 @@ use prost::bytes::Bytes;
 use prost::{Message, Oneof};
 
 use crate::outcome::Outcome;
-use crate::{ask, chunk, members, operations, plans, volume};
+use crate::{ask, backup, chunk, members, operations, plans, volume};
 
 // Large kinds are boxed: a request is moved from future to future on its way.
 #[derive(Clone, PartialEq, Oneof)]
@@ -79,6 +79,12 @@ pub enum Request {
     /// To a node: a step of the exchange of the cluster's authority.
     #[prost(message, tag = "37")]
     ExchangeAuthority(members::ExchangeAuthority),
+    /// To the leader: a snapshot for a backup.
+    #[prost(message, tag = "41")]
+    BeginBackup(backup::BeginBackup),
+    /// To the leader: committed entries for a backup.
+    #[prost(message, tag = "42")]
+    FollowLog(backup::FollowLog),
 }
 
 impl Request {
@@ -110,7 +116,14 @@ impl Request {
             Request::LeaveReplica(_) => "leave-replica",
             Request::JoinNode(_) => "join-node",
             Request::ExchangeAuthority(_) => "exchange-authority",
+            Request::BeginBackup(_) => "begin-backup",
+            Request::FollowLog(_) => "follow-log",
         }
+    }
+
+    /// Whether it is served whatever the caller's incarnation: a machine that joins cannot know the cluster's.
+    pub fn ignores_incarnation(&self) -> bool {
+        matches!(self, Request::JoinNode(members::JoinNode { renews: false, .. }))
     }
 }
 
@@ -155,6 +168,10 @@ pub enum Answer {
     /// The rows are the frame's payload.
     #[prost(message, tag = "40")]
     SnapshotRows(plans::SnapshotRows),
+    #[prost(message, tag = "41")]
+    BackupSnapshot(backup::BackupSnapshot),
+    #[prost(message, tag = "42")]
+    LogBatch(backup::LogBatch),
 }
 
 /// An acknowledgement without data.
@@ -206,6 +223,10 @@ pub mod code {
     pub const NOT_PERMITTED: u32 = 14;
     /// The request conflicts with the current state.
     pub const CONFLICT: u32 = 15;
+    /// The leader no longer has these entries: take a snapshot.
+    pub const LOG_GONE: u32 = 16;
+    /// The metadata was recovered since the caller started.
+    pub const SUPERSEDED: u32 = 17;
 }
 
 #[derive(Clone, PartialEq, Eq, Message)]
@@ -234,13 +255,19 @@ impl Failure {
 #[derive(Clone, PartialEq, Message)]
 pub struct RequestMessage {
     /// What is asked; absent = unknown to this build.
-    #[prost(oneof = "Request", tags = "1,2,3,4,5,6,7,8,20,21,22,23,24,25,26,27,30,31,32,33,34,35,36,37,40")]
+    #[prost(oneof = "Request", tags = "1,2,3,4,5,6,7,8,20,21,22,23,24,25,26,27,30,31,32,33,34,35,36,37,40,41,42")]
     pub body: Option<Request>,
+    /// The caller's incarnation of the cluster; see [`crate::incarnation`].
+    #[prost(uint64, tag = "100")]
+    pub incarnation: u64,
 }
 
 /// An answer on the wire.
 #[derive(Clone, PartialEq, Message)]
 pub struct AnswerMessage {
-    #[prost(oneof = "Answer", tags = "1,2,3,4,5,6,7,20,21,22,23,24,25,26,27,28,29,40")]
+    #[prost(oneof = "Answer", tags = "1,2,3,4,5,6,7,20,21,22,23,24,25,26,27,28,29,40,41,42")]
     pub body: Option<Answer>,
+    /// The incarnation in which the answering process has started.
+    #[prost(uint64, tag = "100")]
+    pub incarnation: u64,
 }

@@ -97,6 +97,14 @@ pub struct VolumeRow {
     /// `session` is a maintenance owner that serves no clients: any attach takes the volume from it.
     #[prost(bool, tag = "30")]
     pub is_maintained: bool,
+    /// Chunks of a lower order are from before a recovery of the metadata, which may have lost others between them.
+    /// Their records count only up to the first one that is missing.
+    #[prost(uint64, tag = "31")]
+    pub cut_below_order: u64,
+    /// It was attached when the metadata was lost. Only a forced attach is let in, because a guest that reconnects by
+    /// itself would run on over a disk that went back.
+    #[prost(bool, tag = "32")]
+    pub is_held_back: bool,
 }
 
 /// A smaller size that the owner is asked for, and what it answers.
@@ -358,6 +366,9 @@ pub struct AttachVolume {
     /// Attach as a maintenance owner, and only if the volume is detached.
     #[prost(bool, tag = "6")]
     pub for_maintenance: bool,
+    /// An operator has asked for it; see [`VolumeRow::is_held_back`].
+    #[prost(bool, tag = "7")]
+    pub is_forced: bool,
 }
 
 /// The owner gives the volume up.

@@ -22,8 +22,14 @@ use crate::wire::{Outgoing, WireError, read_frame, write_frame};
 /// Requests that may wait for the socket.
 const QUEUE_MAX: usize = 1024;
 
+/// A reply, and the incarnation of its sender.
+pub(crate) struct Answered {
+    pub reply: Reply,
+    pub incarnation: u64,
+}
+
 struct Waiting {
-    calls: RefCell<BTreeMap<u64, oneshot::Sender<Reply>>>,
+    calls: RefCell<BTreeMap<u64, oneshot::Sender<Answered>>>,
     closed: Cell<bool>,
     /// When the last whole frame arrived.
     heard: Cell<Instant>,
@@ -84,9 +90,11 @@ impl Connection {
                         receiver_waiting.heard.set(clock.now());
                         let waiter = receiver_waiting.calls.borrow_mut().remove(&frame.header.call);
                         let answer = proto::decode::<AnswerMessage>(&frame.message);
-                        if let (Some(waiter), Ok(AnswerMessage { body: Some(answer) })) = (waiter, answer) {
+                        if let (Some(waiter), Ok(AnswerMessage { body: Some(answer), incarnation })) = (waiter, answer)
+                        {
                             // A caller that gave up is no error.
-                            let _ = waiter.send(Reply { answer, payload: frame.payload });
+                            let _ =
+                                waiter.send(Answered { reply: Reply { answer, payload: frame.payload }, incarnation });
                         }
                     }
                     Ok(_) => break,
@@ -135,7 +143,7 @@ impl Connection {
         deadline_ms: u32,
         message: &RequestMessage,
         payload: Bytes,
-    ) -> Result<Reply, WireError> {
+    ) -> Result<Answered, WireError> {
         let call = self.next_call.get();
         self.next_call.set(call + 1);
         let (sender, receiver) = oneshot::channel();

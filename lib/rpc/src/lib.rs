@@ -14,6 +14,7 @@ pub mod budget;
 pub mod call;
 mod connection;
 mod handshake;
+pub mod incarnation;
 pub mod peers;
 pub mod request;
 pub mod server;

@@ -9,6 +9,7 @@ use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
 use platform::Platform;
 use platform::clock::Instant;
+use platform::injected::InjectedBug;
 use platform::reactor::remote::Remote;
 use platform::shared::Shared;
 use platform::spans::CallSpan;
@@ -17,7 +18,8 @@ use proto::service::{Answer, Request, RequestMessage};
 use types::ids::{ClusterId, RequestId, StoreId};
 
 use crate::call::{Call, CallError, Handler, Reply, run};
-use crate::connection::Connection;
+use crate::connection::{Answered, Connection};
+use crate::incarnation::{Incarnation, superseded};
 use crate::request;
 
 /// The longest wait for a connection.
@@ -55,6 +57,7 @@ struct PeersState {
     cluster: Cell<ClusterId>,
     secret: RefCell<Vec<u8>>,
     tls: Option<MutualTls>,
+    incarnation: Incarnation,
     local: RefCell<BTreeMap<String, Handler>>,
     /// Present once the process has several reactors.
     routes: OnceCell<Routes>,
@@ -73,13 +76,14 @@ pub struct SharedPeers {
     cluster: ClusterId,
     secret: Vec<u8>,
     tls: Option<MutualTls>,
+    incarnation: Incarnation,
     routes: Routes,
 }
 
 impl SharedPeers {
     /// The calling side of the reactor of `platform`. It has its own connections to other processes.
     pub fn on(self, platform: &Platform) -> Peers {
-        let peers = Peers::secured(platform.clone(), self.cluster, self.secret, self.tls);
+        let peers = Peers::in_incarnation(platform.clone(), self.cluster, self.secret, self.tls, self.incarnation);
         peers.0.routes.get_or_init(|| self.routes);
         peers
     }
@@ -93,12 +97,24 @@ impl Peers {
 
     /// As [`Peers::new`], and calls that leave the process go through mutual TLS.
     pub fn secured(platform: Platform, cluster: ClusterId, secret: Vec<u8>, tls: Option<MutualTls>) -> Peers {
+        Peers::in_incarnation(platform, cluster, secret, tls, Incarnation::default())
+    }
+
+    /// As [`Peers::secured`], for a cluster whose metadata may have been recovered.
+    pub fn in_incarnation(
+        platform: Platform,
+        cluster: ClusterId,
+        secret: Vec<u8>,
+        tls: Option<MutualTls>,
+        incarnation: Incarnation,
+    ) -> Peers {
         let first = platform.random().next_u64() & 0xffff_ffff_0000_0000;
         Peers(Rc::new(PeersState {
             platform,
             cluster: Cell::new(cluster),
             secret: RefCell::new(secret),
             tls,
+            incarnation,
             local: RefCell::new(BTreeMap::new()),
             routes: OnceCell::new(),
             redirect: RefCell::new(None),
@@ -119,6 +135,10 @@ impl Peers {
 
     pub fn secret(&self) -> Vec<u8> {
         self.0.secret.borrow().clone()
+    }
+
+    pub fn incarnation(&self) -> &Incarnation {
+        &self.0.incarnation
     }
 
     /// The same number wherever the same authorities are trusted; 0 without TLS.
@@ -153,7 +173,13 @@ impl Peers {
             }
             routes
         });
-        SharedPeers { cluster: self.cluster(), secret: self.secret(), tls: self.0.tls.clone(), routes: routes.clone() }
+        SharedPeers {
+            cluster: self.cluster(),
+            secret: self.secret(),
+            tls: self.0.tls.clone(),
+            incarnation: self.0.incarnation.clone(),
+            routes: routes.clone(),
+        }
     }
 
     fn for_other_reactors(&self, handler: &Handler) -> Remote<Handler> {
@@ -239,6 +265,9 @@ impl Peers {
         payload: Bytes,
         timeout: Duration,
     ) -> Result<Reply, CallError> {
+        if self.0.incarnation.superseded_by().is_some() {
+            return Err(CallError::Refused(superseded()));
+        }
         let local = self.0.local.borrow().get(address).cloned();
         if let Some(handler) = local {
             let deadline = self.0.platform.clock().now() + timeout;
@@ -280,12 +309,19 @@ impl Peers {
                 body.name()
             )));
         }
-        let message = RequestMessage { body: Some(body) };
+        let (own, ignores_incarnation) = (self.0.incarnation.own(), body.ignores_incarnation());
+        let message = RequestMessage { body: Some(body), incarnation: own };
         let deadline_ms = u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX);
-        connection
-            .send(store, request, deadline_ms, &message, payload)
-            .await
-            .map_err(|error| unreachable(error.to_string()))
+        let sent = connection.send(store, request, deadline_ms, &message, payload).await;
+        let Answered { reply, incarnation } = sent.map_err(|error| unreachable(error.to_string()))?;
+        if ignores_incarnation || incarnation == own || self.0.platform.injected(InjectedBug::IncarnationIgnored) {
+            return Ok(reply);
+        }
+        if incarnation < own {
+            return Err(unreachable("it has not started again since the metadata was recovered".to_owned()));
+        }
+        self.0.incarnation.hear(incarnation);
+        Err(CallError::Refused(superseded()))
     }
 
     async fn link(&self, address: &str) -> Result<Rc<Connection>, String> {

@@ -8,19 +8,21 @@ use std::time::Duration;
 use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
 use platform::Platform;
+use platform::injected::InjectedBug;
 use platform::net::detached::DetachedStream;
 use platform::net::{Listener, Stream};
 use platform::reactor::remote::Remote;
 use platform::tls::{MutualTls, Shown};
 use proto::frame::FrameKind;
 use proto::roles::Roles;
-use proto::service::{AnswerMessage, RequestMessage, class, code};
+use proto::service::{Answer, AnswerMessage, RequestMessage, class, code};
 use tokio::sync::mpsc;
 use types::ids::{ClusterId, RequestId, StoreId};
 
 use crate::budget::Budget;
 use crate::call::{Call, Handler, Reply, run};
 use crate::handshake;
+use crate::incarnation::{Incarnation, superseded};
 use crate::wire::{Incoming, Outgoing, WireError, read_frame, write_frame};
 
 /// Settings of a serving side.
@@ -32,6 +34,8 @@ pub struct ServerConfig {
     pub secret: Vec<u8>,
     /// The process's certificate. Only a simulated machine goes without.
     pub tls: Option<MutualTls>,
+    /// Calls from another incarnation are refused.
+    pub incarnation: Incarnation,
     /// Payload bytes held for requests in flight, all connections together.
     pub budget: Budget,
     /// Requests slower than this are logged, with their request id.
@@ -150,10 +154,10 @@ async fn connection(
             (platform.clone(), config.clone(), Rc::clone(&handler), queue.clone());
         platform.tasks().spawn(async move {
             let (call, request) = (frame.header.call, frame.header.request);
-            let cluster = config.cluster;
+            let (cluster, incarnation) = (config.cluster, config.incarnation.own());
             let reply = answer(&platform_of_task, config, handler, frame, peer).await;
             // The connection may be closed by now.
-            let _ = queue.send(outgoing_answer(cluster, call, request, reply)).await;
+            let _ = queue.send(outgoing_answer(cluster, incarnation, call, request, reply)).await;
         });
     };
     drop(queue);
@@ -167,9 +171,9 @@ async fn answer(platform: &Platform, config: ServerConfig, handler: Handler, fra
     let Some(_share) = config.budget.take(frame.payload.len()) else {
         return Reply::failed(class::RETRY, code::BUSY, "memory budget of the process is used up");
     };
-    let body = match proto::decode::<RequestMessage>(&frame.message) {
-        Ok(RequestMessage { body: Some(body) }) => body,
-        Ok(RequestMessage { body: None }) => {
+    let (body, incarnation) = match proto::decode::<RequestMessage>(&frame.message) {
+        Ok(RequestMessage { body: Some(body), incarnation }) => (body, incarnation),
+        Ok(RequestMessage { body: None, .. }) => {
             return Reply::failed(class::GIVE_UP, code::BAD_REQUEST, "request is unknown to this version");
         }
         Err(error) => return Reply::failed(class::GIVE_UP, code::BAD_REQUEST, error.to_string()),
@@ -178,6 +182,18 @@ async fn answer(platform: &Platform, config: ServerConfig, handler: Handler, fra
         let text = format!("the caller's certificate holds {peer}, which may not send {}", body.name());
         tracing::warn!(request = %frame.header.request, "{text}");
         return Reply::failed(class::GIVE_UP, code::NOT_PERMITTED, text);
+    }
+    if !body.ignores_incarnation() && !platform.injected(InjectedBug::IncarnationIgnored) {
+        // A host outside the cluster must not be able to stop a node.
+        if peer.meets(Roles::META) {
+            config.incarnation.hear(incarnation);
+        }
+        if incarnation < config.incarnation.own() {
+            return Reply::of(Answer::Failed(superseded()));
+        }
+        if incarnation > config.incarnation.own() || config.incarnation.superseded_by().is_some() {
+            return Reply::failed(class::ELSEWHERE, code::OTHER, "this node starts again: the metadata was recovered");
+        }
     }
     let started = platform.clock().now();
     let deadline_ms = if frame.header.deadline_ms == 0 { 60_000 } else { u64::from(frame.header.deadline_ms) };
@@ -191,7 +207,7 @@ async fn answer(platform: &Platform, config: ServerConfig, handler: Handler, fra
     run(platform.clock().clone(), config.slow, &handler, call).await
 }
 
-fn outgoing_answer(cluster: ClusterId, call: u64, request: RequestId, reply: Reply) -> Outgoing {
+fn outgoing_answer(cluster: ClusterId, incarnation: u64, call: u64, request: RequestId, reply: Reply) -> Outgoing {
     Outgoing {
         kind: FrameKind::Answer,
         cluster,
@@ -199,7 +215,7 @@ fn outgoing_answer(cluster: ClusterId, call: u64, request: RequestId, reply: Rep
         call,
         request,
         deadline_ms: 0,
-        message: proto::encode(&AnswerMessage { body: Some(reply.answer) }),
+        message: proto::encode(&AnswerMessage { body: Some(reply.answer), incarnation }),
         payload: if reply.payload.is_empty() { Bytes::new() } else { reply.payload },
     }
 }

@@ -49,6 +49,7 @@ impl Served {
             cluster: CLUSTER,
             secret: SECRET.to_vec(),
             tls: None,
+            incarnation: Default::default(),
             budget: Budget::new(1 << 20),
             slow: Duration::from_secs(60),
             look_again: LOOK_AGAIN,
@@ -128,7 +129,7 @@ fn frame(kind: FrameKind, cluster: ClusterId, message: &[u8], payload: &[u8], ke
 }
 
 fn request(cluster: ClusterId, payload: &'static [u8], key: Option<&FrameMac>) -> Vec<u8> {
-    let message = RequestMessage { body: Some(Request::MetaState(MetaStateRequest {})) };
+    let message = RequestMessage { body: Some(Request::MetaState(MetaStateRequest {})), incarnation: 0 };
     frame(FrameKind::Request, cluster, &proto::encode(&message), &Bytes::from_static(payload), key)
 }
 

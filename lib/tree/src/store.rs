@@ -51,6 +51,11 @@ impl Tree<'_> {
         self.sees_hidden_snapshots = true;
     }
 
+    /// Raises the last inode number that was given out, so that numbers of a lost history are not used again.
+    pub fn skip_inodes(&mut self, raised: impl FnOnce(u64) -> u64) {
+        self.head.last_inode = raised(self.head.last_inode);
+    }
+
     /// Whether `.snap` and all inodes in snapshots are absent for this operation.
     pub(crate) fn hides_snapshots(&self) -> bool {
         self.head.hides_snapshots && !self.sees_hidden_snapshots

@@ -12,6 +12,7 @@ use types::ids::{ChunkId, DiskId, Partition, SessionId};
 
 use super::context::{Applied, Env, Stop, refuse};
 use super::txn::{Row, Txn};
+use crate::store::StoreFault;
 
 const ROOT: Partition = Partition(0);
 
@@ -157,23 +158,28 @@ pub(super) fn remove(txn: &mut Txn<'_>, env: &Env, body: &RemoveDisk) -> Applied
     let Some(row) = txn.get::<DiskRow>(&key)? else {
         return refuse(Refusal::NoDisk, format!("there is no disk {}", body.disk));
     };
-    if row.state() == DiskState::In && !body.lost {
-        let mut needed = 0;
-        for (key, _) in txn.scan_prefix(&keys::disk_chunks(DiskId(body.disk)), usize::MAX)? {
-            let chunk = keys::last_u64(&key).unwrap_or(0);
-            let row = txn.get::<ChunkRow>(&keys::chunk(ChunkId(chunk)))?;
-            needed += u64::from(row.is_some_and(|row| is_needed(&row, body.disk)));
-        }
-        if needed > 0 {
-            let what = if row.draining { "is not drained yet" } else { "is in use; drain it first" };
-            return refuse(Refusal::Disk, format!("disk {} {what}: it holds {needed} shards", body.disk));
-        }
+    if row.state() == DiskState::In
+        && !body.lost
+        && let Some(why) = why_not_drained(txn, body.disk, &row)?
+    {
+        return refuse(Refusal::Disk, why);
     }
     lose_disk(txn, env, body.disk)?;
     if let Some(row) = txn.get::<DiskRow>(&key)? {
         txn.put(key, &DiskRow { removed: true, draining: false, ..row });
     }
     Ok(())
+}
+
+/// Reads all chunks of the disk.
+pub(crate) fn why_not_drained(txn: &Txn<'_>, disk: u64, row: &DiskRow) -> Result<Option<String>, StoreFault> {
+    let mut needed = 0;
+    for (key, _) in txn.scan_prefix(&keys::disk_chunks(DiskId(disk)), usize::MAX)? {
+        let chunk = txn.get::<ChunkRow>(&keys::chunk(ChunkId(keys::last_u64(&key).unwrap_or(0))))?;
+        needed += u64::from(chunk.is_some_and(|chunk| is_needed(&chunk, disk)));
+    }
+    let what = if row.draining { "is not drained yet" } else { "is in use; drain it first" };
+    Ok((needed > 0).then(|| format!("disk {disk} {what}: it holds {needed} shards")))
 }
 
 /// Whether a chunk has data on a disk or is about to. An open chunk counts: it may hold bytes that are not committed
@@ -217,8 +223,7 @@ fn drop_some(txn: &mut Txn<'_>, disk: u64, most: usize) -> Result<u64, Stop> {
         super::chunks::drop_disk(txn, ChunkId(chunk), disk)?;
     }
     // Nothing there needs deleting any more.
-    let prefix = [&[keys::table::DELETE][..], &disk.to_be_bytes()].concat();
-    let deletes = txn.scan_prefix(&prefix, most - chunks.len())?;
+    let deletes = txn.scan_prefix(&keys::deletes(DiskId(disk)), most - chunks.len())?;
     let count = (chunks.len() + deletes.len()) as u64;
     deletes.into_iter().for_each(|(key, _)| txn.delete(key));
     Ok(count)

@@ -18,6 +18,7 @@ mod kms;
 pub(crate) mod lifecycle;
 mod locks;
 mod objects;
+pub mod recovery;
 mod references;
 pub(crate) mod settings;
 pub(crate) mod snapshots;
@@ -181,6 +182,9 @@ fn dispatch(txn: &mut Txn<'_>, env: &Env, cluster: ClusterRow, body: &Body) -> A
         Body::DrainDisks(body) => disks::drain(txn, body)?.into(),
         Body::ConfigureDisks(body) => disks::configure(txn, body)?.into(),
         Body::SetVoters(body) => disks::set_voters(txn, cluster, body)?.into(),
+        Body::NoteBackup(row) => recovery::note_backup(txn, row)?.into(),
+        Body::ForgetBackup(body) => recovery::forget_backup(txn, body)?.into(),
+        Body::FinishRecovery(_) => recovery::finish(txn, cluster)?.into(),
         Body::RemoveDisk(body) => disks::remove(txn, env, body)?.into(),
         Body::SetRedundancy(body) => disks::set_redundancy(txn, body)?.into(),
         Body::RaiseLevel(body) => disks::raise_level(txn, env, body)?.into(),

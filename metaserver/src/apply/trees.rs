@@ -69,6 +69,15 @@ pub(super) fn maintain(txn: &mut Txn<'_>, env: &Env, body: &MaintainTree) -> App
     Ok(Progress { has_more })
 }
 
+/// See [`Tree::skip_inodes`]. The tree may be in the trash.
+pub(super) fn skip_inodes(txn: &mut Txn<'_>, env: &Env, bucket: u64, raised: impl FnOnce(u64) -> u64) -> Applied {
+    let skip = |tree: &mut Tree<'_>| {
+        tree.skip_inodes(raised);
+        Ok(())
+    };
+    Ok(Tree::run(&mut TreeRows { txn, env, bucket }, env.now_ms, skip)?)
+}
+
 /// Turns an object's body into the pieces of a file. Inline bytes move from their blob into the piece.
 pub(super) fn into_pieces(txn: &mut Txn<'_>, env: &Env, body: &BodyRow) -> Result<Vec<Piece>, Stop> {
     let (mut pieces, mut start) = (Vec::new(), 0);

@@ -248,6 +248,7 @@ pub(super) fn attach(txn: &mut Txn<'_>, env: &Env, body: &AttachVolume) -> Appli
         return refuse(Refusal::VolumeFenced, format!("volume {} was attached by {} since", row.name, row.owner));
     }
     row.epoch += 1;
+    row.is_held_back &= !body.is_forced;
     row.session = env.session.0;
     row.clean = false;
     row.is_maintained = body.for_maintenance;

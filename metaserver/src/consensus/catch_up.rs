@@ -151,6 +151,7 @@ impl Replica {
             };
             *need = Some(need.map_or(from, |other| other.min(from)));
         }
+        core.transfers.backups.add_needs(&mut needs, oldest);
         needs
     }
 

@@ -195,6 +195,23 @@ impl LogWriter {
         Ok((writer, found.recovered))
     }
 
+    /// Reads a log up to its first damaged record, and changes nothing. Also returns the rot that has ended it.
+    pub(super) async fn read_prefix(
+        disk: &Disk,
+        store: StoreId,
+        first_segment: u64,
+    ) -> Result<(Recovered, Option<LogError>), LogError> {
+        let mut scan = Scan::new(store, true);
+        // Their names sort as their numbers do.
+        for number in disk.list().await?.iter().filter_map(|name| number_of(name)) {
+            if number >= first_segment {
+                scan.segment(disk, number).await?;
+            }
+        }
+        let rot = scan.rot();
+        Ok((scan.finish()?.recovered, rot))
+    }
+
     /// One more than the highest segment number in `disk`.
     #[boxed(?Send)]
     pub async fn next_segment(disk: &Disk) -> Result<u64, LogError> {

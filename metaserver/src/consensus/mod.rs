@@ -7,6 +7,8 @@
 //!
 //! A member that is behind gets old entries from the leader's disk (`catch_up`), or else a snapshot (`snapshot_sender`).
 
+mod backup_feed;
+mod backup_progress;
 mod catch_up;
 mod event_loop;
 mod local_rows;
@@ -17,6 +19,7 @@ mod persist;
 mod recovery;
 pub mod replica;
 mod retention;
+pub mod salvage;
 mod snapshot_offer;
 mod snapshot_receiver;
 mod snapshot_sender;

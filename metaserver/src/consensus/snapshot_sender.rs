@@ -25,6 +25,7 @@ use raft::prelude::{Message, Snapshot};
 use rpc::call::CallError;
 use types::ids::StoreId;
 
+use super::backup_progress::BackupFeeds;
 use super::replica::{Core, Input, Replica};
 use super::snapshot_offer::Offer;
 use super::snapshot_source::SnapshotSource;
@@ -55,6 +56,7 @@ pub(super) struct Transfers {
     /// Receivers that have their snapshot and are catching up.
     sent: BTreeMap<u64, Sent>,
     without_room: BTreeMap<u64, NoRoom>,
+    pub(super) backups: BackupFeeds,
 }
 
 struct Sent {
@@ -84,7 +86,12 @@ impl Replica {
     /// # Errors
     /// The transfer has ended, or the state cannot be read.
     pub async fn snapshot_rows(&self, ask: &AskSnapshotRows) -> Result<(SnapshotRows, Bytes), Failure> {
-        let source = self.source(|source| source.transfer == ask.transfer)?;
+        let source =
+            self.source(|source| source.transfer == ask.transfer).map_err(|failure| match self.is_leader() {
+                true => failure,
+                // A backup's client tries the next replica after one slow answer, and must find its way back.
+                false => Failure::new(class::ELSEWHERE, code::NOT_LEADER, "not the leader"),
+            })?;
         let page = source.page_from(&ask.from).await.map_err(unreadable)?.ok_or_else(no_such_page)?;
         Ok((SnapshotRows { next: page.next, hash: page.hash }, page.rows))
     }
@@ -113,7 +120,8 @@ impl Replica {
 
     fn source(&self, is_meant: impl Fn(&SnapshotSource) -> bool) -> Result<Rc<SnapshotSource>, Failure> {
         let core = self.0.core.borrow();
-        core.transfers.sending.values().find(|source| is_meant(source)).cloned().ok_or_else(no_such_page)
+        let mut sources = core.transfers.sending.values().chain(core.transfers.backups.snapshots());
+        sources.find(|source| is_meant(source)).cloned().ok_or_else(no_such_page)
     }
 
     /// Forgets the transfers that are over, and begins those that Raft wants.
@@ -130,6 +138,7 @@ impl Replica {
             let heard = core.heard.get(id).map_or(sent.at, |heard| sent.at.max(*heard));
             core.is_behind(*id) && now < heard + PIN_SILENCE
         });
+        transfers.backups.expire(now);
         core.transfers = transfers;
         for member in wanted {
             if core.raw.raft.prs().get(member).is_some()

@@ -112,6 +112,13 @@ impl Context {
         Ok(clock.as_mut().map_or(0, |clock| clock.read_ms(now)))
     }
 
+    /// For how much longer no shard is deleted after a recovery; `None` once that is finished.
+    pub(crate) async fn keeps_shards_ms(&self) -> Result<Option<u64>, MetaServerError> {
+        let cluster: Option<ClusterRow> = Txn::new(self.replica.store()).get(&keys::cluster())?;
+        let Some(until_ms) = cluster.and_then(|row| row.keeps_shards_until_clock_ms) else { return Ok(None) };
+        Ok(Some(until_ms.saturating_sub(self.cluster_clock_ms().await?)))
+    }
+
     /// The value at which the next leader would start the cluster clock.
     pub(crate) fn stored_clock_ms(&self) -> Result<Option<u64>, StoreFault> {
         Ok(Txn::new(self.replica.store()).get::<ClockRow>(&keys::clock())?.map(|row| row.clock_ms))

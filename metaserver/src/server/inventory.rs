@@ -21,7 +21,7 @@ use types::ids::{ChunkId, DiskId};
 
 use super::context::{Context, address_of};
 use super::error::MetaServerError;
-use super::scan::walk::{ChunkSet, Pace, Walk};
+use super::scan::walk::{ChunkSet, Priority, Walk};
 use crate::apply::chunks::{given_out, is_named};
 use crate::apply::txn::Txn;
 use crate::consensus::replica::ReplicaError;
@@ -124,7 +124,7 @@ impl InventoryChecker {
     /// A page of the chunks above `after` with a shard on the disk, and the highest chunk number that it covers.
     async fn chunks_on(&self, disk: u64, after: u64) -> Result<(BTreeMap<u64, ChunkRow>, u64), MetaServerError> {
         let walk = Walk::new(&self.context, ChunkSet::on_disks([disk]).above(after), BTreeMap::new());
-        let walk = walk.with_page_rows(PAGE).page(&self.context, Pace::Urgent).await?;
+        let walk = walk.with_page_rows(PAGE).page(&self.context, Priority::Urgent).await?;
         let upto = walk.covered_upto();
         Ok((walk.visitor, upto))
     }

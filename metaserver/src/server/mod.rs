@@ -3,7 +3,7 @@
 //! ```text
 //! MetaServer                 the facade: starts everything, passes calls on
 //! requests/  maintenance/    one file per kind of request; one file per background worker
-//! parts                      state that both use: allocator, scan/, scheduler/, seal, inventory
+//! parts                      state that both use: allocator, scan/, scheduler/, seal, inventory, backups
 //! context                    the replica, the clock, the network, disk liveness
 //! placement/                 pure: which disks get which shards
 //! ```
@@ -12,6 +12,7 @@
 //! Heartbeats and queues are soft state that a new leader rebuilds; decisions are in Raft.
 
 mod allocator;
+mod backups;
 mod cluster_clock;
 mod context;
 mod error;

@@ -4,6 +4,7 @@ use std::cell::Cell;
 use std::rc::Rc;
 
 use super::allocator::Allocator;
+use super::backups::Backups;
 use super::context::Context;
 use super::inventory::InventoryChecker;
 use super::scan::ChunkScan;
@@ -21,6 +22,7 @@ pub(crate) struct Parts {
     pub scheduler: Rc<Scheduler>,
     pub sealer: Rc<Sealer>,
     pub inventory: Rc<InventoryChecker>,
+    pub backups: Rc<Backups>,
     pub transitions: Rc<TransitionQueue>,
     /// The metadata disk is nearly full, so commands that grow the state are refused. Set by `maintenance::reserve`.
     pub is_full: Rc<Cell<bool>>,
@@ -37,6 +39,7 @@ impl Parts {
         let sealer = Rc::new(Sealer::new(&context, &repairs, &backlog));
         let inventory = Rc::new(InventoryChecker::new(&context));
         Parts {
+            backups: Rc::new(Backups::new(&context)),
             context,
             allocator,
             scan,

@@ -17,6 +17,8 @@ pub struct ServerTimes {
     pub job_lease: Duration,
     /// A shard that no chunk references is deleted after this long.
     pub quarantine: Duration,
+    /// Deletions no longer wait for a backup of the metadata that is this far behind.
+    pub backup_wait: Duration,
     /// An upload is removed this long after its last part came.
     pub upload_life: Duration,
     /// The length of a day in lifecycle rules.
@@ -34,6 +36,7 @@ impl Default for ServerTimes {
             fence_timeout: Duration::from_secs(1),
             job_lease: Duration::from_secs(120),
             quarantine: Duration::from_secs(600),
+            backup_wait: Duration::from_secs(3600),
             upload_life: Duration::from_secs(7 * 24 * 3600),
             lifecycle_day: Duration::from_secs(24 * 3600),
             scan_page_rows: 4096,

@@ -4,6 +4,7 @@
 
 #![allow(clippy::disallowed_methods, reason = "RocksDB owns its directory; this module manages it")]
 
+pub mod cache;
 pub mod database;
 mod directory;
 mod staging;
@@ -119,6 +120,10 @@ fn cache_only() -> ReadOptions {
 impl DiskStore for RocksStore {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StoreFault> {
         self.rows_read.update(|count| count + 1);
+        // The tables before it are the cluster's own, which its workers read all the time.
+        if key.first() >= Some(&proto::keys::table::OBJECT) {
+            self.directory.tuning.cache.note_lookup();
+        }
         let hot = hot::is_hot(key);
         if hot && let Some(known) = self.directory.hot.borrow_mut().get(key) {
             return Ok(known);
@@ -172,6 +177,11 @@ impl DiskStore for RocksStore {
 
     fn tidy(&self, platform: &Platform) -> Result<(), StoreFault> {
         let now = platform.clock().now();
+        if self.directory.tuning.cache.has_been_idle(now) {
+            let cache = self.directory.tuning.cache.clone();
+            let shrunk = platform.blocking_pool().start_thread("state-cache", move || cache.shrink());
+            shrunk.map_err(|error| StoreFault::of("shrink the cache", error))?;
+        }
         if self.is_compacting.load(Ordering::Acquire) {
             self.compacted.set(Some(now));
         }
@@ -332,7 +342,7 @@ mod tests {
     fn indexes_and_filters_count_against_the_cache() {
         const CACHE_BYTES: usize = 1 << 20;
         let dir = std::env::temp_dir().join(format!("bixi-budget-{}", std::process::id()));
-        let cache = database::BlockCache::new(CACHE_BYTES);
+        let cache = cache::BlockCache::new(CACHE_BYTES);
         let store = RocksStore::open_tuned(&dir, Tuning { cache: cache.clone(), ..Tuning::default() }).expect("open");
         let key = |number: u32| [b"k".as_slice(), &number.to_be_bytes()].concat();
         store.write(&(0..100_000).map(|at| (key(at), Some(vec![at as u8; 50]))).collect()).expect("write");

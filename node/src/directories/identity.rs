@@ -114,7 +114,7 @@ pub fn is_of_a_store(name: &str) -> bool {
 }
 
 /// The entries allowed in a directory that has no store yet: identity files, and what file systems create.
-pub const IDENTITY_FILES: [&str; 12] = [
+pub const IDENTITY_FILES: [&str; 14] = [
     IDENTITY,
     MEMBERS,
     FOUNDING,
@@ -125,6 +125,8 @@ pub const IDENTITY_FILES: [&str; 12] = [
     "tls.json",
     "authority.json",
     "node.json",
+    "nodes.json",
+    "incarnation.json",
     "process.json",
     "lost+found",
 ];

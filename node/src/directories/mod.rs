@@ -4,6 +4,8 @@ pub mod added;
 pub mod bootstrap;
 pub mod document;
 pub mod identity;
+pub mod incarnation;
+pub mod known_nodes;
 pub mod naming;
 pub mod replica_files;
 pub mod root_key;

@@ -1,9 +1,14 @@
 //! Cleans up a directory after its metadata replica has left the group.
 
-use platform::disk::DiskError;
+use platform::disk::{Disk, DiskError};
 
 use super::identity::{self, DataDir};
 use crate::NodeError;
+
+/// What the names of a replica's files begin with. The vote state (`ballot`) is removed last, because it marks that the
+/// other files may exist.
+pub const PREFIXES: [&str; 4] = [STATE, "log-", "ahead", "ballot"];
+pub const STATE: &str = "state-";
 
 /// Durably removes the replica from the directory's identity. Its files may still be open, so they stay until
 /// [`clear`].
@@ -16,7 +21,7 @@ pub async fn without_replica(mut data_dir: DataDir) -> Result<DataDir, NodeError
 /// Whether files of an earlier replica remain.
 pub async fn left_over(data_dir: &DataDir) -> Result<bool, NodeError> {
     let found = data_dir.disk.read_file("ballot").await;
-    Ok(found.map_err(|error| NodeError::new(format!("{}: {error}", data_dir.disk.path().display())))?.is_some())
+    Ok(found.map_err(|error| failed(data_dir, &error))?.is_some())
 }
 
 /// Deletes the replica files in a directory whose identity names no replica. None of them may be open.
@@ -24,17 +29,32 @@ pub async fn clear(data_dir: &DataDir) -> Result<(), NodeError> {
     if data_dir.identity.as_ref().is_none_or(|own| own.raft_id != 0) {
         return Ok(());
     }
-    let disk = &data_dir.disk;
-    let failed = |error: DiskError| NodeError::new(format!("{}: {error}", disk.path().display()));
-    disk.remove_folders("state-").await.map_err(failed)?;
-    let mut names = disk.list().await.map_err(failed)?;
-    names.retain(|name| name == "ballot" || ["log-", "state-", "ahead"].iter().any(|like| name.starts_with(like)));
-    // The vote state (`ballot`) goes last, because it marks that the other files may exist.
-    names.sort_by_key(|name| name == "ballot");
-    for name in names {
-        disk.remove(&name).await.map_err(failed)?;
+    data_dir.disk.remove_folders(STATE).await.map_err(|error| failed(data_dir, &error))?;
+    remove_files(data_dir, &PREFIXES).await
+}
+
+/// Deletes a replica's log and vote state, and keeps its state.
+pub async fn remove_log(data_dir: &DataDir) -> Result<(), NodeError> {
+    remove_files(data_dir, &PREFIXES[1..]).await
+}
+
+/// Whether the directory holds a state or a log.
+pub async fn has_files(disk: &Disk) -> Result<bool, DiskError> {
+    Ok(disk.list().await?.iter().any(|name| name == "state-current" || name.starts_with("log-")))
+}
+
+async fn remove_files(data_dir: &DataDir, prefixes: &[&str]) -> Result<(), NodeError> {
+    let names = data_dir.disk.list().await.map_err(|error| failed(data_dir, &error))?;
+    for prefix in prefixes {
+        for name in names.iter().filter(|name| name.starts_with(prefix)) {
+            data_dir.disk.remove(name).await.map_err(|error| failed(data_dir, &error))?;
+        }
     }
     Ok(())
+}
+
+fn failed(data_dir: &DataDir, error: &DiskError) -> NodeError {
+    NodeError::new(format!("{}: {error}", data_dir.disk.path().display()))
 }
 
 #[cfg(test)]

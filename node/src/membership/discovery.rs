@@ -1,6 +1,6 @@
 //! Finds the members of the metadata's Raft group by asking known addresses.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -17,6 +17,7 @@ use crate::NodeError;
 const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 /// For a question on behalf of another node, which waits for `ASK_TIMEOUT`.
 const RELAY_TIMEOUT: Duration = Duration::from_secs(1);
+const ASKED_IN_TURN: usize = 8;
 
 /// The group's members, according to the responding replica with the highest applied index.
 ///
@@ -54,6 +55,8 @@ pub struct GroupDiscovery {
     pub replicas: Replicas,
     /// Addresses of other nodes.
     pub machines: BTreeSet<String>,
+    /// All other nodes, of which a few are asked in each round. After a recovery the replicas may be on any of them.
+    pub in_turn: VecDeque<String>,
 }
 
 impl Worker for GroupDiscovery {
@@ -69,7 +72,9 @@ impl Worker for GroupDiscovery {
         // A founder that stopped right after others began to vote knows them only from its own replica.
         let mut known = self.machines.clone();
         known.extend(self.replicas.known().into_values());
-        if let Ok(end) = ask_group(&self.meta, &known).await {
+        self.in_turn.rotate_left(ASKED_IN_TURN.min(self.in_turn.len()));
+        let asked = known.iter().chain(self.in_turn.iter().take(ASKED_IN_TURN)).cloned().collect();
+        if let Ok(end) = ask_group(&self.meta, &asked).await {
             // The group may still list this node's replicas at an old address.
             known.extend(self.replicas.servers().iter().map(|server| server.replica().address().to_owned()));
             self.meta.set_addresses(end.members.into_iter().chain(known).collect());

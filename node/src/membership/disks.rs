@@ -25,7 +25,7 @@ use crate::certificates::identity_files::IdentityFiles;
 use crate::directories::added::{DirectoryList, FILE};
 use crate::directories::identity::{self, DataDir, Members, OpenError};
 use crate::directories::naming::Naming;
-use crate::directories::{document, replica_files};
+use crate::directories::{document, incarnation, replica_files};
 use crate::stores::registration::{DiskLocation, RegisteredDisks};
 use crate::stores::{Stores, wait_until_open};
 
@@ -142,6 +142,7 @@ impl Directories {
             identity::write_identity(&mut data_dir, fresh).await?;
             identity::write_members(&mut data_dir, &self.0.members).await?;
         }
+        incarnation::adopt(&mut data_dir, self.0.parts.meta.peers().incarnation().own()).await?;
         if self.0.parts.replicas.is_some() {
             // The process must be able to start from this directory alone.
             let parts = &self.0.parts;

@@ -18,6 +18,8 @@ pub(super) struct DiskFacts {
     /// The disks of the other replicas, by the same number. The group may not have committed a new address yet.
     pub placed: BTreeMap<u64, DiskRow>,
     pub voters_wanted: usize,
+    /// All nodes know the rules of [`level::SPREAD_VOTERS`].
+    pub is_spread: bool,
 }
 
 impl DiskFacts {
@@ -42,7 +44,7 @@ impl DiskFacts {
             }
             if !disk.row.draining {
                 node.disks += 1;
-                staying.insert(disk.row.store, disk.row.replica_fitness());
+                staying.insert(disk.row.store, fitness_for_new_replica(&disk));
             }
             match number(&disk) {
                 Some(number) => {
@@ -50,7 +52,7 @@ impl DiskFacts {
                     placed.insert(number, disk.row);
                 }
                 None if disk.is_working() && !disk.row.draining => {
-                    node.best_free = node.best_free.into_iter().chain([disk.row.replica_fitness()]).min();
+                    node.best_free = node.best_free.into_iter().chain([fitness_for_new_replica(&disk)]).min();
                 }
                 None => {}
             }
@@ -61,8 +63,13 @@ impl DiskFacts {
             }
         }
         let voters_wanted = voters_wanted(cluster.voters, if is_spread { node_count } else { 0 });
-        DiskFacts { nodes: nodes.into_values().collect(), staying, gone, placed, voters_wanted }
+        DiskFacts { nodes: nodes.into_values().collect(), staying, gone, placed, voters_wanted, is_spread }
     }
+}
+
+/// A disk with less than a fifth free is no reason to move a replica: the snapshot may not fit.
+fn fitness_for_new_replica(disk: &DiskEntry) -> ReplicaFitness {
+    if disk.available_bytes < disk.total_bytes / 5 { ReplicaFitness::Other } else { disk.row.replica_fitness() }
 }
 
 /// The groups above the node in `zone/rack/node/disk`, the widest first.

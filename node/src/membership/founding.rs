@@ -25,7 +25,7 @@ use crate::directories::bootstrap::{found_or_join, open_data_dirs};
 use crate::directories::document::{read, write};
 use crate::directories::identity::{self, DataDir, Members};
 use crate::directories::naming::{NODE_FILE, NodeFile};
-use crate::directories::root_key;
+use crate::directories::{incarnation, root_key};
 
 /// A node's name, address and failure domain, from the command line.
 #[derive(Clone, Debug, Default)]
@@ -137,6 +137,7 @@ pub async fn join(
             identity::write_identity(data_dir, fresh).await?;
             identity::write_members(data_dir, &no_founders).await?;
         }
+        incarnation::adopt(data_dir, joined.incarnation).await?;
         write(&data_dir.disk, FILE, &made).await?;
         if let Some(root) = &root {
             root_key::write(&data_dir.disk, root).await?;

@@ -26,7 +26,7 @@ use crate::resources::memory;
 /// The lifetime of a host's certificate. The host renews it early.
 const HOST_CERTIFICATE_DAYS: u64 = 30;
 
-/// Where a process gets the credentials for mounts.
+/// Where a process gets the credentials for mounts, and for backups of the metadata.
 pub enum MountIssuer {
     /// A cluster node has the authority in its directories.
     Node(Box<NodeService>),
@@ -37,20 +37,19 @@ pub enum MountIssuer {
 }
 
 impl MountIssuer {
-    /// Issues credentials with the role `mount`.
-    pub async fn issue(&self, meta: &MetaClient, host: &str) -> Result<MountCredentials, NodeError> {
+    pub async fn issue(&self, meta: &MetaClient, host: &str, roles: Roles) -> Result<MountCredentials, NodeError> {
         let (credentials, standalone) = match self {
-            MountIssuer::Node(node) => (node.host_credentials(host, Roles::MOUNT).await?, None),
+            MountIssuer::Node(node) => (node.host_credentials(host, roles).await?, None),
             MountIssuer::Dev { cluster, own } => {
                 let missing = || NodeError::new("the cluster's certificates are missing; restart `bixi dev`");
                 let authority: Authority = document::read(cluster, AUTHORITY_FILE).await?.ok_or_else(missing)?;
                 let held: NodeCertificates = document::read(own, certificates::FILE).await?.ok_or_else(missing)?;
-                (credentials(meta, &authority, &held.authorities, host, Roles::MOUNT)?, None)
+                (credentials(meta, &authority, &held.authorities, host, roles)?, None)
             }
             MountIssuer::Standalone { replicas, stores, port } => {
                 let open = || open_port(meta.peers(), replicas.clone(), Rc::clone(stores));
                 let (address, authority) = port.get_or_try_init(open).await?;
-                (credentials(meta, authority, &authority.certificate, host, Roles::MOUNT)?, Some(address.clone()))
+                (credentials(meta, authority, &authority.certificate, host, roles)?, Some(address.clone()))
             }
         };
         Ok(MountCredentials { credentials, standalone })
@@ -72,6 +71,7 @@ pub fn credentials(
     Ok(HostCredentials {
         cluster: format!("{:016x}", meta.peers().cluster().0),
         secret: hex_encode(&meta.peers().secret()),
+        incarnation: meta.peers().incarnation().own(),
         addresses: meta.addresses(),
         certificates: HostCertificates { version, authorities, certificate, key, ends },
     })

@@ -6,6 +6,7 @@ mod facts;
 pub mod founding;
 pub mod heartbeat;
 pub mod hosts;
+pub mod incarnation;
 pub mod reconcile;
 pub mod replicas;
 pub mod rotation;

@@ -19,6 +19,7 @@ use super::voters::{ClusterFacts, MembershipAction, step};
 use crate::NodeError;
 use crate::directories::document;
 use crate::directories::identity::DataDir;
+use crate::directories::known_nodes::KnownNodes;
 use crate::directories::naming::{NODE_FILE, NodeFile};
 use crate::directories::replica_files::left_over;
 
@@ -34,6 +35,8 @@ pub struct ReplicaMembership {
     file: NodeFile,
     /// Addresses of other nodes, from `--contact`.
     contacts: Vec<String>,
+    /// What was last written to `nodes.json`.
+    known_nodes: KnownNodes,
     has_waited: bool,
     /// Since when the rule has asked for a new replica here.
     needed: Option<Instant>,
@@ -70,7 +73,17 @@ impl ReplicaMembership {
         file: NodeFile,
         contacts: Vec<String>,
     ) -> Self {
-        Self { meta, replicas, directories, file, contacts, has_waited: false, needed: None, unlisted: BTreeMap::new() }
+        Self {
+            meta,
+            replicas,
+            directories,
+            file,
+            contacts,
+            known_nodes: KnownNodes::default(),
+            has_waited: false,
+            needed: None,
+            unlisted: BTreeMap::new(),
+        }
     }
 
     async fn reconcile(&mut self) -> Result<(), NodeError> {
@@ -82,7 +95,7 @@ impl ReplicaMembership {
         self.replicas.servers().iter().for_each(|server| server.replica().hear_of_members(&end));
         let group: BTreeMap<u64, String> = end.member_ids.iter().copied().zip(end.members).collect();
         self.learn(&group).await?;
-        let DiskFacts { nodes, staying, gone, placed, voters_wanted } = self.disk_facts().await?;
+        let DiskFacts { nodes, staying, gone, placed, voters_wanted, is_spread } = self.disk_facts().await?;
         let runs = |id: u64| self.replicas.servers().iter().any(|one| one.replica().raft_id() == id);
         let is_gone = |(id, address): &(&u64, &String)| gone.contains(&split_address(address).1) && !runs(**id);
         let gone = group.iter().filter(is_gone).map(|(id, _)| *id).collect();
@@ -91,8 +104,15 @@ impl ReplicaMembership {
             group.iter().filter_map(|(id, address)| Some((*id, disk_of(address)?.replica_fitness()))).collect();
         let now_at = |address: String| disk_of(&address).map_or(address, |disk| disk.replica.clone());
         let group = group.into_iter().map(|(id, address)| (id, now_at(address))).collect();
-        let facts =
-            ClusterFacts { voters: end.voters.into_iter().collect(), gone, nodes, group, fitness, voters_wanted };
+        let facts = ClusterFacts {
+            voters: end.voters.into_iter().collect(),
+            gone,
+            nodes,
+            group,
+            fitness,
+            voters_wanted,
+            is_spread,
+        };
         self.retire_unlisted(&facts).await?;
         let now = self.meta.platform().clock().now();
         match step(&facts, &self.file.internal) {
@@ -134,18 +154,24 @@ impl ReplicaMembership {
         Ok(())
     }
 
-    async fn disk_facts(&self) -> Result<DiskFacts, NodeError> {
+    async fn disk_facts(&mut self) -> Result<DiskFacts, NodeError> {
         let failed = |error: MetaError| NodeError::new(error.to_string());
         let cluster = self.meta.query(ask::Cluster).await.map_err(failed)?.unwrap_or_default();
-        Ok(DiskFacts::of(&cluster, self.meta.query(ask::Disks).await.map_err(failed)?))
+        let disks = self.meta.query(ask::Disks).await.map_err(failed)?;
+        let known_nodes = KnownNodes::of(disks.iter().map(|disk| &disk.row));
+        if known_nodes != self.known_nodes {
+            known_nodes.write(&self.directories.data_dirs()).await;
+            self.known_nodes = known_nodes;
+        }
+        Ok(DiskFacts::of(&cluster, disks))
     }
 
-    /// Starts a replica in the best free directory. Beside another replica, only the one that the rule has counted on will do.
+    /// Starts a replica in the best free directory. For a move, only the one that the rule has counted on will do.
     async fn begin(&self, facts: &ClusterFacts, staying: &BTreeMap<u64, ReplicaFitness>) -> Result<(), NodeError> {
         let _one = self.directories.changing().await;
         let counted_on =
             facts.nodes.iter().find(|node| node.address == self.file.internal).and_then(|own| own.best_free);
-        let is_move = facts.group.len() >= facts.voters_wanted && !self.replicas.servers().is_empty();
+        let is_move = facts.group.len() >= facts.voters_wanted;
         let fitness_if_free = |data_dir: &DataDir| {
             let own = data_dir.identity.as_ref().filter(|own| own.raft_id == 0)?;
             staying.get(&own.store.0).copied().filter(|fitness| !is_move || Some(*fitness) == counted_on)

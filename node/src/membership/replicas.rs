@@ -271,8 +271,8 @@ impl Replicas {
                 ReplicaAction::Leave(*other)
             }
             ([_, ..], []) if data_dirs.iter().filter(stays).all(|data_dir| raft_id(data_dir) == 0) => {
-                let mut free = data_dirs.iter().filter(stays);
-                free.next()
+                let free = data_dirs.iter().filter(stays);
+                free.min_by_key(|data_dir| row(data_dir).map(DiskRow::replica_fitness))
                     .map_or(ReplicaAction::Nothing, |data_dir| ReplicaAction::Begin(data_dir.disk.path().to_owned()))
             }
             _ => ReplicaAction::Nothing,

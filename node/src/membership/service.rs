@@ -9,6 +9,7 @@
 //!
 //! `node.json` is written last: after an earlier crash, `cluster join` accepts the directories again.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
@@ -182,6 +183,8 @@ pub struct NodeService {
     pub stores: Handler,
     pub root_key: RootKeySource,
     pub exchange: RotationState,
+    /// The other nodes were asked for their incarnation. Until then no replica here votes.
+    pub has_asked_nodes: Rc<Cell<bool>>,
 }
 
 #[derive(Clone)]
@@ -233,6 +236,9 @@ impl NodeService {
                 match &call.body {
                     Request::JoinNode(ask) => return this.admit_node(ask).await.unwrap_or_else(Reply::of),
                     Request::ExchangeAuthority(ask) => return this.exchange_step(ask).await,
+                    Request::Raft(_) if !this.has_asked_nodes.get() => {
+                        return Reply::failed(class::RETRY, code::BUSY, "this node is starting");
+                    }
                     _ => {}
                 }
                 let asks_for_group = call.store.0 == 0 && matches!(call.body, Request::LogEnd(ask) if ask.raft_id == 0);
@@ -272,7 +278,15 @@ impl NodeService {
         let root = keyring.root().filter(|_| !is_given);
         let root_key = root.map_or_else(String::new, |root| root.text().expose().clone());
         let authority = serde_json::to_string(&authority).map_err(|error| other(&error))?;
-        Ok(Reply::of(Answer::NodeJoined(NodeJoined { certificates, member_ids, members, root_key, authority })))
+        let incarnation = self.meta.peers().incarnation().own();
+        Ok(Reply::of(Answer::NodeJoined(NodeJoined {
+            certificates,
+            member_ids,
+            members,
+            root_key,
+            authority,
+            incarnation,
+        })))
     }
 
     /// Issues a join token that is valid for `days`.

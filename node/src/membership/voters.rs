@@ -70,6 +70,8 @@ pub struct ClusterFacts {
     pub fitness: BTreeMap<u64, ReplicaFitness>,
     /// See [`voters_wanted`].
     pub voters_wanted: usize,
+    /// No node runs an older rule, which does not drop silent replicas first.
+    pub is_spread: bool,
 }
 
 /// How many replicas a cluster is to have. `node_count` includes dead nodes: only an operator reduces the replicas.
@@ -98,13 +100,19 @@ pub fn step(facts: &ClusterFacts, own: &str) -> MembershipAction {
         by_node.entry(split_address(address).0).or_default().push(*id);
     }
     if !facts.group.keys().all(|id| facts.voters.contains(id)) {
-        return MembershipAction::Nothing;
+        let actor = facts.nodes.iter().find(|node| node.alive).filter(|node| node.address == own);
+        return actor.and_then(|_| dead_learner(facts)).map_or(MembershipAction::Nothing, MembershipAction::Leave);
     }
     let is_few = facts.nodes.len() < WANTED;
     if let Some(id) = gone_here(facts, &by_node, own, is_few) {
         return MembershipAction::Leave(id);
     }
     if is_few { with_few(facts, &by_node, own) } else { with_many(facts, &by_node, own) }
+}
+
+/// A new replica whose disk is lost. It would never vote, and all other changes wait for that.
+fn dead_learner(facts: &ClusterFacts) -> Option<u64> {
+    facts.gone.iter().copied().find(|id| !facts.voters.contains(id))
 }
 
 /// A replica of this node whose disk is lost, if it can be replaced. With fewer than three nodes the replacement must
@@ -167,22 +175,22 @@ fn with_many(facts: &ClusterFacts, by_node: &BTreeMap<&str, Vec<u64>>, own: &str
     if usable.len() < WANTED {
         return MembershipAction::Nothing;
     }
-    let seats: Vec<Seat<'_>> = by_node
+    let voters: Vec<VoterPlace<'_>> = by_node
         .iter()
-        .flat_map(|(node, ids)| ids.iter().map(|id| Seat::new(facts, node, *id, facts.fitness.get(id).copied())))
+        .flat_map(|(node, ids)| ids.iter().map(|id| VoterPlace::new(facts, node, *id, facts.fitness.get(id).copied())))
         .collect();
-    if seats.len() > facts.voters_wanted {
-        let Some((_, leaving)) = best_without_one(&seats) else { return MembershipAction::Nothing };
+    if voters.len() > facts.voters_wanted {
+        let Some((_, leaving)) = best_without_one(&voters) else { return MembershipAction::Nothing };
         // Another node acts for an unresponsive one.
         let actor = if alive.contains(leaving.node) { Some(leaving.node) } else { usable.first().copied() };
         return if actor == Some(own) { MembershipAction::Leave(leaving.id) } else { MembershipAction::Nothing };
     }
-    let (now, are_all_alive) = (Flaws::of(&seats), by_node.keys().all(|node| alive.contains(node)));
+    let (now, are_all_alive) = (Flaws::of(&voters), by_node.keys().all(|node| alive.contains(node)));
     let mut candidates: Vec<(Flaws, &str)> = Vec::new();
     for node in facts.nodes.iter().filter(|node| usable.contains(&&*node.address) && node.best_free.is_some()) {
-        let (holds_one, mut with) = (by_node.contains_key(&*node.address), seats.clone());
-        with.push(Seat::new(facts, &node.address, u64::MAX, node.best_free));
-        let flaws = match seats.len() < facts.voters_wanted {
+        let (holds_one, mut with) = (by_node.contains_key(&*node.address), voters.clone());
+        with.push(VoterPlace::new(facts, &node.address, u64::MAX, node.best_free));
+        let flaws = match voters.len() < facts.voters_wanted {
             true => (!holds_one).then(|| Flaws::of(&with)),
             // A further voter raises the quorum, so while one is silent only a grave flaw is mended.
             false => best_without_one(&with).map(|(then, _)| then).filter(|then| {
@@ -201,23 +209,25 @@ fn with_many(facts: &ClusterFacts, by_node: &BTreeMap<&str, Vec<u64>>, own: &str
 
 /// Where a replica is, or would be.
 #[derive(Clone, Copy)]
-struct Seat<'a> {
+struct VoterPlace<'a> {
     id: u64,
     node: &'a str,
     stays: bool,
+    is_silent: bool,
     places: &'a [String],
     fitness: ReplicaFitness,
 }
 
-impl<'a> Seat<'a> {
-    fn new(facts: &'a ClusterFacts, node: &'a str, id: u64, fitness: Option<ReplicaFitness>) -> Seat<'a> {
+impl<'a> VoterPlace<'a> {
+    fn new(facts: &'a ClusterFacts, node: &'a str, id: u64, fitness: Option<ReplicaFitness>) -> VoterPlace<'a> {
         let known = facts.nodes.iter().find(|known| known.address == node);
         let (stays, places) = known.map_or((false, &[][..]), |known| (known.stays(), &known.places));
-        Seat { id, node, stays, places, fitness: fitness.unwrap_or(ReplicaFitness::Other) }
+        let is_silent = facts.is_spread && known.is_none_or(|known| !known.alive);
+        VoterPlace { id, node, stays, is_silent, places, fitness: fitness.unwrap_or(ReplicaFitness::Other) }
     }
 }
 
-/// What speaks against a set of seats, the gravest first. Fewer is better.
+/// What speaks against a set of voters, the gravest first. Fewer is better.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Flaws {
     departing: usize,
@@ -230,22 +240,22 @@ struct Flaws {
 }
 
 impl Flaws {
-    fn of(seats: &[Seat<'_>]) -> Flaws {
-        let count = |is_flawed: fn(&Seat<'_>) -> bool| seats.iter().filter(|seat| is_flawed(seat)).count();
-        let pairs = |share: &dyn Fn(&Seat<'_>, &Seat<'_>) -> bool| -> usize {
-            let earlier = |(at, seat)| seats[..at].iter().filter(|other| share(seat, other)).count();
-            seats.iter().enumerate().map(earlier).sum()
+    fn of(voters: &[VoterPlace<'_>]) -> Flaws {
+        let count = |is_flawed: fn(&VoterPlace<'_>) -> bool| voters.iter().filter(|voter| is_flawed(voter)).count();
+        let pairs = |share: &dyn Fn(&VoterPlace<'_>, &VoterPlace<'_>) -> bool| -> usize {
+            let earlier = |(at, voter)| voters[..at].iter().filter(|other| share(voter, other)).count();
+            voters.iter().enumerate().map(earlier).sum()
         };
         let at_level = |level: usize| {
             pairs(&|one, other| one.places.get(level).is_some_and(|place| other.places.get(level) == Some(place)))
         };
         Flaws {
-            departing: count(|seat| !seat.stays),
+            departing: count(|voter| !voter.stays),
             on_one_node: pairs(&|one, other| one.node == other.node),
             in_one_zone: at_level(0),
             in_one_rack: at_level(1),
-            on_hard_disks: count(|seat| seat.fitness == ReplicaFitness::Other),
-            beside_shards: count(|seat| seat.fitness != ReplicaFitness::MetadataOnly),
+            on_hard_disks: count(|voter| voter.fitness == ReplicaFitness::Other),
+            beside_shards: count(|voter| voter.fitness != ReplicaFitness::MetadataOnly),
         }
     }
 
@@ -254,11 +264,11 @@ impl Flaws {
     }
 }
 
-/// The seat that is missed least, and the flaws of the others. Older programs break ties the same way.
-fn best_without_one<'a>(seats: &[Seat<'a>]) -> Option<(Flaws, Seat<'a>)> {
-    let without = |at: usize| Flaws::of(&[&seats[..at], &seats[at + 1..]].concat());
-    let each = seats.iter().enumerate().map(|(at, seat)| (without(at), *seat));
-    each.min_by_key(|(flaws, seat)| (*flaws, Reverse((seat.node, seat.id))))
+/// The voter that is missed least, and the flaws of the others. Older programs break ties the same way.
+fn best_without_one<'a>(voters: &[VoterPlace<'a>]) -> Option<(Flaws, VoterPlace<'a>)> {
+    let without = |at: usize| Flaws::of(&[&voters[..at], &voters[at + 1..]].concat());
+    let each = voters.iter().enumerate().map(|(at, voter)| (without(at), *voter));
+    each.min_by_key(|(flaws, voter)| (flaws.grave(), !voter.is_silent, *flaws, Reverse((voter.node, voter.id))))
 }
 
 #[cfg(test)]

@@ -5,11 +5,14 @@ use std::time::Duration;
 use client::chunk::reader::ChunkReader;
 use platform::worker::{Next, Worker};
 
-const PERIOD: Duration = Duration::from_secs(10);
+const PERIOD: Duration = Duration::from_secs(5);
 /// A period with fewer requests and cache lookups than this is idle.
-const IDLE_REQUESTS: u64 = 20;
+const IDLE_REQUESTS: u64 = 10;
 /// Idle periods before memory is released. A short pause between two jobs keeps the cache warm.
-const IDLE_PERIODS: u32 = 4;
+const IDLE_PERIODS: u32 = 8;
+/// The release is repeated in the next periods, because the other reactors and the metadata free their memory by their
+/// own clocks.
+const REPEATS: u32 = 3;
 /// What the read cache keeps meanwhile.
 const IDLE_CACHE_BYTES: usize = 16 << 20;
 
@@ -46,7 +49,7 @@ impl Worker for MemoryRelease {
         let requests = self.requests_so_far();
         self.idle_periods = if requests < self.requests + IDLE_REQUESTS { self.idle_periods + 1 } else { 0 };
         self.requests = requests;
-        if self.idle_periods > 0 && self.idle_periods.is_multiple_of(IDLE_PERIODS) {
+        if self.idle_periods >= IDLE_PERIODS && self.idle_periods % IDLE_PERIODS <= REPEATS {
             self.reader.cache().shrink_to(IDLE_CACHE_BYTES);
             platform::buffer::release_pooled();
             self.reader.platform().blocking_pool().run(platform::allocator::release_freed).await;

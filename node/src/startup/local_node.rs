@@ -7,6 +7,7 @@ use metaserver::server::keyring::Keyring;
 use platform::Platform;
 use platform::net::Listener;
 use platform::tls::MutualTls;
+use rpc::incarnation::Incarnation;
 use rpc::peers::Peers;
 use types::ids::ClusterId;
 use types::redundancy::Redundancy;
@@ -17,7 +18,7 @@ use crate::directories::added::DirectoryList;
 use crate::directories::bootstrap::{check_first_redundancy, found_or_join, open_data_dirs};
 use crate::directories::identity::DataDir;
 use crate::directories::naming::{Naming, NodeFile};
-use crate::directories::{replica_files, root_key};
+use crate::directories::{incarnation, replica_files, root_key};
 use crate::membership::founding;
 use crate::membership::supervisor::ReplicaSettings;
 use crate::port::listen;
@@ -88,6 +89,7 @@ impl LocalNode {
         }
         check_redundancy(config, &data_dirs)?;
         let founders = found_or_join(platform, &mut data_dirs, key_file).await?;
+        let incarnation = enter_incarnation(&mut data_dirs).await?;
         let (file, moved_from) =
             founding::node_file(platform, &data_dirs, given_count, config.internal_addr.as_deref()).await?;
         let listener = match &file {
@@ -116,7 +118,8 @@ impl LocalNode {
             }
             None => None,
         };
-        let peers = Peers::secured(platform.clone(), id, secret.to_vec(), port.as_ref().map(|port| port.tls.clone()));
+        let tls = port.as_ref().map(|port| port.tls.clone());
+        let peers = Peers::in_incarnation(platform.clone(), id, secret.to_vec(), tls, incarnation);
         if let (Some(file), Some(before)) = (&file, &moved_from) {
             founding::move_to(&peers, &data_dirs, file, before).await?;
         }
@@ -125,6 +128,19 @@ impl LocalNode {
         let cluster = (id, secret);
         Ok((LocalNode { data_dirs, given_count, names, added, founders, file, naming, cluster, keyring, peers }, port))
     }
+}
+
+/// Brings all directories to the highest incarnation that one of them knows.
+async fn enter_incarnation(data_dirs: &mut [DataDir]) -> Result<Incarnation, NodeError> {
+    let (number, None) = incarnation::of_node(data_dirs).await? else {
+        return Err(NodeError::conflict(
+            "`bixi meta recover` was begun on these directories and has not ended; run it again",
+        ));
+    };
+    for data_dir in data_dirs {
+        incarnation::adopt(data_dir, number).await?;
+    }
+    Ok(Incarnation::new(number))
 }
 
 /// Refuses to create a standalone server with too few directories for its redundancy.

@@ -11,6 +11,7 @@ use platform::Platform;
 use platform::disk::Disk;
 use platform::reactor::Reactor;
 use platform::tasks::TaskHandle;
+use proto::ask;
 use proto::rows::ClusterRow;
 use rpc::call::Handler;
 use rpc::peers::split_address;
@@ -19,6 +20,7 @@ use types::redundancy::Redundancy;
 
 use super::local_node::{InternalPort, LocalNode, NodeConfig};
 use crate::directories::bootstrap;
+use crate::directories::known_nodes::KnownNodes;
 use crate::directories::naming::{NodeFile, local};
 use crate::gateways::{self, reactors};
 use crate::membership::discovery::{GroupDiscovery, ask_group};
@@ -26,6 +28,7 @@ use crate::membership::disks::{Directories, DirectoryContext, chunk_handler};
 use crate::membership::founding;
 use crate::membership::heartbeat::Heartbeat;
 use crate::membership::hosts::MountIssuer;
+use crate::membership::incarnation::{self, OldReplicaRemoval};
 use crate::membership::reconcile::ReplicaMembership;
 use crate::membership::replicas::Replicas;
 use crate::membership::rotation::RotationState;
@@ -39,6 +42,7 @@ use crate::{NodeError, certificates};
 /// Checks are counted instead of time, so that a stalled process still gives the replicas their turns.
 const COMPARE_POLLS: u32 = 150;
 const COMPARE_POLL: Duration = Duration::from_millis(2);
+const LEADER_PAUSE: Duration = Duration::from_secs(1);
 
 /// The running stores and metadata replicas of this process.
 pub struct Storage {
@@ -89,6 +93,11 @@ impl Storage {
             servers.iter().map(|one| one.server().replica().address().to_owned()).collect();
         addresses.extend(contacts.values().filter(|address| !addresses.contains(address)).cloned().collect::<Vec<_>>());
         addresses.extend(config.contacts.iter().cloned());
+        let other_nodes = KnownNodes::read(data_dirs).await.others(&naming.node);
+        if addresses.is_empty() {
+            // Its replicas were set aside before it had learned of any other; discovery finds the new ones.
+            addresses.push(naming.replica(0));
+        }
         let meta = MetaClient::new(peers.clone(), &naming.node, addresses);
         let replicas = Replicas::new(
             peers,
@@ -99,7 +108,12 @@ impl Storage {
             node.keyring.clone(),
             config.replicas.clone(),
         );
-        let discovery = GroupDiscovery { meta: meta.clone(), replicas: replicas.clone(), machines };
+        let discovery = GroupDiscovery {
+            meta: meta.clone(),
+            replicas: replicas.clone(),
+            machines,
+            in_turn: other_nodes.clone().into(),
+        };
         let discovery = naming.is_cluster_node().then(|| platform.spawn_worker(discovery));
         let parts = DirectoryContext {
             platform: platform.clone(),
@@ -118,7 +132,12 @@ impl Storage {
         let mut storage =
             Storage { meta, service, node_service: None, registered_disks, replicas, directories, discovery };
         if let Some((file, port)) = node.file.clone().zip(port) {
-            storage.node_service = Some(storage.serve_other_nodes(config, node, file, port, others).await?);
+            let service = storage.serve_other_nodes(config, node, file, port, others).await?;
+            if !storage.replicas.servers().is_empty() {
+                incarnation::ask_all(peers, &other_nodes).await;
+            }
+            service.has_asked_nodes.set(true);
+            storage.node_service = Some(service);
         }
         Ok(storage)
     }
@@ -145,6 +164,7 @@ impl Storage {
             stores: self.chunk_handler(),
             root_key: RootKeySource { keyring: node.keyring.clone(), is_given: config.root_key_file.is_some() },
             exchange: RotationState::default(),
+            has_asked_nodes: Default::default(),
         };
         let config = crate::port::internal(&node.peers, config.call_bytes);
         let handler = node_service.clone().handler();
@@ -163,6 +183,10 @@ impl Storage {
     pub async fn register(&self, config: &NodeConfig, node: &LocalNode) -> Result<Registration, NodeError> {
         let Storage { meta, registered_disks, directories, .. } = self;
         let file = node.file.as_ref();
+        if meta.peers().incarnation().own() > 0 {
+            wait_for_recovered_leader(meta, file).await;
+            meta.platform().spawn_worker(OldReplicaRemoval { meta: meta.clone(), data_dirs: node.data_dirs.clone() });
+        }
         // Only the founding node can find the cluster uninitialized.
         if !node.founders.is_empty() {
             let policy = config.redundancy.unwrap_or_else(|| bootstrap::default_redundancy(node.data_dirs.len()));
@@ -205,7 +229,9 @@ impl Storage {
     /// Starts the membership worker of a cluster node. Returns the number of voters.
     async fn start_membership(&self, file: &NodeFile, contacts: &[String]) -> Result<usize, NodeError> {
         let known = file.contacts().into_values().chain(self.replicas.known().into_values());
-        let group = ask_group(&self.meta, &known.chain(contacts.iter().cloned()).collect()).await?;
+        let group =
+            ask_group(&self.meta, &known.chain(contacts.iter().cloned()).chain(self.meta.addresses()).collect())
+                .await?;
         let (meta, replicas, directories) = (self.meta.clone(), self.replicas.clone(), self.directories.clone());
         let membership = ReplicaMembership::new(meta, replicas, directories, file.clone(), contacts.to_vec());
         self.meta.platform().spawn_worker(membership);
@@ -360,6 +386,16 @@ async fn elect_early(platform: Platform, voters: Vec<Replica>, is_standalone: bo
     // A replica whose log is behind another's is still recovering.
     if let Some(candidate) = voters.iter().find(|replica| !replica.is_recovering() && replica.leader() == 0) {
         candidate.campaign();
+    }
+}
+
+/// The other nodes start again before the operator starts the one on which the metadata was recovered.
+async fn wait_for_recovered_leader(meta: &MetaClient, node: Option<&NodeFile>) {
+    while node.is_some()
+        && let Err(error) = meta.query(ask::Cluster).await
+    {
+        tracing::warn!(%error, "waiting for the metadata: start the nodes that hold it, or the one that has just recovered it");
+        meta.platform().clock().sleep(LEADER_PAUSE).await;
     }
 }
 

@@ -1,7 +1,5 @@
 //! The trash: `bixi bucket delete --with-objects`, `bixi bucket trash|restore|purge`.
 
-use std::io::{BufRead, IsTerminal};
-
 use admin_api::buckets::{
     ListBucketTrash, PurgeBucket, RenamedPolicies, RestoreBucket, TrashBucket, TrashedBucketUsage,
 };
@@ -14,7 +12,7 @@ use super::flags::TrashArgs;
 use crate::clients::admin::Admin;
 use crate::failure::Failure;
 use crate::flags::{ChangeArgs, Output, ReadArgs};
-use crate::output::{end_dry_run, print_bytes, print_json, print_result, printable, table};
+use crate::output::{ask_to_type, end_dry_run, print_bytes, print_json, print_result, printable, table};
 
 /// Moves a bucket with all it holds to the trash.
 pub async fn delete(platform: &Platform, name: &str, how: &TrashArgs, change: &ChangeArgs) -> Result<(), Failure> {
@@ -140,13 +138,11 @@ pub fn confirm(yes: bool, kind: &str, name: &str, what: &str) -> Result<(), Fail
     if yes {
         return Ok(());
     }
-    if !std::io::stdin().is_terminal() || !std::io::stderr().is_terminal() {
-        return Err(Failure::usage(format!("{kind} {name} would {what}; say --yes if that is meant")));
+    match ask_to_type(&format!("The {kind} {} will {what}. Type its name to go on: ", printable(name)))? {
+        None => Err(Failure::usage(format!("{kind} {name} would {what}; say --yes if that is meant"))),
+        Some(typed) if typed == name => Ok(()),
+        Some(_) => Err(Failure::failed("that is not its name; nothing was done")),
     }
-    eprint!("The {kind} {} will {what}. Type its name to go on: ", printable(name));
-    let mut typed = String::new();
-    std::io::stdin().lock().read_line(&mut typed).map_err(|error| Failure::caused("cannot read the answer", &error))?;
-    if typed.trim() == name { Ok(()) } else { Err(Failure::failed("that is not its name; nothing was done")) }
 }
 
 #[cfg(test)]

@@ -281,6 +281,6 @@ mod tests {
         let line = text.lines().nth(1).unwrap_or_default();
         let cells: Vec<&str> = line.split_whitespace().collect();
         assert_eq!((cells[0], cells[1], cells[2], cells[3]), ("3", "draining", "n", "7"), "{text}");
-        assert!(line.ends_with("/d"), "{text}");
+        assert_eq!(cells[cells.len() - 2..], ["/d", "-"], "{text}");
     }
 }

@@ -3,7 +3,6 @@
 pub mod flags;
 pub mod mount;
 pub mod tree;
-pub mod tree_limit;
 
 use std::time::Duration;
 

@@ -4,7 +4,7 @@
 
 pub mod trees;
 
-use admin_api::disks::{CheckDisk, Disk, DiskCondition, ShardDifference};
+use admin_api::disks::{CheckDisk, DifferenceKind, Disk, DiskCondition, ShardDifference};
 use admin_api::status::{ChunkCounts, GetStatus};
 use admin_api::usage::{CheckObjects, ObjectCheck};
 use i18n::{Sentence, sentence};
@@ -48,6 +48,9 @@ pub async fn run(platform: Platform, args: ReadArgs) -> Result<(), Failure> {
     for disk in &status.disks {
         disks.push(check_disk(&admin, disk).await?);
     }
+    if status.meta.keeps_shards_seconds.is_some() {
+        leave_out_kept_shards(&mut disks);
+    }
     let request = CheckObjects { id: platform.random().next_u64() };
     let ask = async || Ok(admin.call(&request).await?.body);
     let objects = trees::poll(&platform, ask, |check: &ObjectCheck| check.done).await?;
@@ -65,6 +68,17 @@ pub async fn run(platform: Platform, args: ReadArgs) -> Result<(), Failure> {
         (_, 0) if report.objects.problem_count > 0 => Err(Failure::failed("reference counts or usage are wrong")),
         (_, 0) => Err(Failure::failed("not everything is there, or could be compared")),
         _ => Err(Failure::failed("disks and metadata differ")),
+    }
+}
+
+/// Until a recovery is finished, the shards of the history that it has lost stay on purpose.
+fn leave_out_kept_shards(disks: &mut [DiskReport]) {
+    let is_kept = |one: &mut ShardDifference| one.kind == DifferenceKind::Unknown;
+    let kept: usize = disks.iter_mut().map(|disk| disk.differences.extract_if(.., is_kept).count()).sum();
+    if kept > 0 {
+        eprintln!(
+            "bixi: {kept} shards are newer than the recovered metadata; they stay until `bixi meta recover --finish`"
+        );
     }
 }
 

@@ -7,7 +7,6 @@ use platform::Platform;
 use serde::Serialize;
 
 use crate::clients::admin::Admin;
-use crate::commands::fs::tree_limit::size_warning;
 use crate::failure::Failure;
 use crate::output::{printable, table};
 
@@ -38,9 +37,6 @@ pub(super) async fn check_all(platform: &Platform, admin: &Admin) -> Result<Vec<
     let mut reports = Vec::new();
     for totals in trees {
         reports.push(TreeReport { check: check(platform, admin, &totals.bucket).await?, totals });
-    }
-    if let Some(warning) = size_warning(reports.iter().map(|tree| tree.check.metadata_bytes).sum()) {
-        eprintln!("bixi: warning: {warning}");
     }
     Ok(reports)
 }

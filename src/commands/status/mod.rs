@@ -8,12 +8,11 @@ use std::io::IsTerminal;
 
 use admin_api::overview::Overview;
 use admin_api::status::{ChunkCounts, GetStatus, MetadataStatus, Status};
-use admin_api::trees::ListTrees;
 use clap::Args;
 use platform::Platform;
 use serde_json::{Value, json};
 
-use super::fs::tree_limit::inode_warning;
+use super::meta;
 use super::migrate::following;
 use crate::clients::admin::Admin;
 use crate::failure::Failure;
@@ -39,7 +38,9 @@ pub async fn run(platform: Platform, StatusArgs { all, read }: StatusArgs) -> Re
     if let Some(overview) = overview {
         let following =
             if overview.stale_since_ms.is_some() { Vec::new() } else { following::list(&platform, &admin).await };
-        print_answers(&admin, &Screen::of_user(&platform), &overview, following::line(&following)).await?;
+        let status = if overview.stale_since_ms.is_some() { None } else { Some(admin.call(&GetStatus).await?.body) };
+        print_answers(status.as_ref(), &Screen::of_user(&platform), &overview, following::line(&following))?;
+        status.iter().flat_map(meta::warnings).for_each(warn);
     } else {
         let mut status = admin.call(&GetStatus).await?;
         let following = following::list(&platform, &admin).await;
@@ -50,16 +51,18 @@ pub async fn run(platform: Platform, StatusArgs { all, read }: StatusArgs) -> Re
             Output::Json => print_json(&status.json),
             Output::Table => print_bytes(as_text(&status, &status.json).as_bytes()),
         }?;
-    }
-    // Older servers lack the route, and only the root user may call it.
-    if let Some(warning) = admin.call(&ListTrees).await.ok().and_then(|list| inode_warning(&list.trees)) {
-        eprintln!("bixi: warning: {warning}");
+        meta::warnings(&status).into_iter().for_each(warn);
     }
     Ok(())
 }
 
-async fn print_answers(
-    admin: &Admin,
+fn warn(warning: String) {
+    eprintln!("bixi: warning: {warning}");
+}
+
+/// There is no `status` while the overview is stale.
+fn print_answers(
+    status: Option<&Status>,
     screen: &Screen,
     overview: &Overview,
     last_line: Option<String>,
@@ -67,8 +70,8 @@ async fn print_answers(
     let is_stale = overview.stale_since_ms.is_some();
     let mut text = String::new();
     // Scripts match the beginning of the verdict, so it stays the first line, in English.
-    if !is_stale && !std::io::stdout().is_terminal() {
-        text = verdict(&admin.call(&GetStatus).await?.body) + "\n";
+    if let Some(status) = status.filter(|_| !std::io::stdout().is_terminal()) {
+        text = verdict(status) + "\n";
     }
     text += &overview::as_text(screen, overview, LINES_MAX - text.lines().count() - usize::from(last_line.is_some()));
     text.extend(last_line.map(|line| line + "\n"));

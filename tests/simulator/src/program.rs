@@ -62,6 +62,9 @@ struct Args {
     /// Run whole nodes instead, which found and join a cluster, choose its voters and restart.
     #[arg(long)]
     nodes: bool,
+    /// Run whole nodes whose metadata loses its majority, and is recovered from a survivor or a backup.
+    #[arg(long)]
+    recovery: bool,
     /// Run seeds of a model instead: `index`, a volume's index against a map; `tree`, a tree bucket against a
     /// plain tree; `versions`, flat buckets against plain lists of versions.
     #[arg(long, value_parser = ["index", "tree", "versions"])]
@@ -106,6 +109,7 @@ impl Args {
             versions: self.versions,
             reactors: self.reactors,
             nodes: self.nodes,
+            recovery: self.recovery,
         }
     }
 }
@@ -293,6 +297,7 @@ fn print_failure(report: &Report, args: &Args) {
         (args.versions, " VERSIONS=1"),
         (args.reactors, " REACTORS=1"),
         (args.nodes, " NODES=1"),
+        (args.recovery, " RECOVERY=1"),
     ];
     let more: String = workloads.into_iter().filter_map(|(is_on, variable)| is_on.then_some(variable)).collect();
     let target = if REVISION.get().is_some() { "sim-mixed" } else { "sim" };

@@ -50,6 +50,8 @@ pub struct Options {
     pub reactors: bool,
     /// Run whole nodes that found and join a cluster (`membership`) instead.
     pub nodes: bool,
+    /// Run whole nodes whose metadata is lost and recovered.
+    pub recovery: bool,
 }
 
 impl Options {
@@ -57,11 +59,16 @@ impl Options {
     pub fn injected(bug: InjectedBug) -> Options {
         Options { injected: vec![bug], profile: Some(bug), ..Options::default() }
     }
+
+    fn has_recovery(&self) -> bool {
+        use InjectedBug::{DeleteBeforeBackup, IncarnationIgnored, NumbersNotJumped};
+        self.recovery || matches!(self.profile, Some(DeleteBeforeBackup | NumbersNotJumped | IncarnationIgnored))
+    }
 }
 
 pub fn run(seed: u64, options: &Options) -> Report {
-    if options.nodes {
-        return crate::membership::run(seed, options.trace_events);
+    if options.nodes || options.has_recovery() {
+        return crate::membership::run(seed, options.trace_events, options.injected.clone(), options.has_recovery());
     }
     let mut shape = Shape::draw_with(seed, &options.injected, options.profile, options.trace_events, options.volumes);
     if options.files {

@@ -265,6 +265,7 @@ fn rates(draw: &Draw) -> Rates {
 
 fn times(draw: &Draw) -> ServerTimes {
     ServerTimes {
+        backup_wait: ServerTimes::default().backup_wait,
         disk_silent: draw.millis(2000, 4000),
         // Losing a disk by its silence is an injected fault, not a matter of luck.
         disk_lost: Duration::from_secs(3600),

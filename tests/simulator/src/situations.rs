@@ -85,6 +85,7 @@ pub const RARE: &[&str] = &[
     "node goes back",
     "older node is shut out",
     "record list is rebuilt",
+    "recovering replica rejoins",
     "store reads every slot",
     "write waits for named slots",
     "volume change that failed is settled",

@@ -11,6 +11,7 @@ const PLACES: &[&str] = &[
     // Between reactors: mailboxes, buffers, certificates, permits and meters.
     "lib/platform/",
     "lib/rpc/src/budget.rs",
+    "lib/rpc/src/incarnation.rs",
     "lib/rpc/src/peers.rs",
     "chunkserver/src/service.rs",
     "client/src/chunk/cache.rs",
@@ -25,6 +26,7 @@ const PLACES: &[&str] = &[
     "file-gateway/src/fuse/in_memory.rs",
     "metaserver/src/server/placement/disk_table.rs",
     "metaserver/src/store/rocks.rs",
+    "metaserver/src/store/rocks/cache.rs",
     // Not part of a server.
     "tests/simulator/",
 ];

@@ -10,7 +10,7 @@ use s3_gateway::errors::S3Error;
 
 pub(super) fn meta_error(error: MetaError) -> ApiError {
     match error {
-        MetaError::Refused { refusal: Refusal::NoDisk, text } => ApiError::not_found(text),
+        MetaError::Refused { refusal: Refusal::NoDisk | Refusal::NoBackup, text } => ApiError::not_found(text),
         MetaError::Refused { refusal: Refusal::Disk, text } => ApiError::conflict(text),
         MetaError::Failed(failure) if failure.code == code::CONFLICT => ApiError::conflict(failure.text),
         error => ApiError::unavailable(error.to_string()),

@@ -10,6 +10,7 @@ mod cluster;
 mod disks;
 mod keys;
 mod kms;
+mod metadata;
 mod migration;
 mod overview;
 mod process;

@@ -2,6 +2,7 @@
 
 use admin_api::disks::{Disk, DiskCondition};
 use admin_api::error::ApiResult;
+use admin_api::metadata::MetadataBackup;
 use admin_api::routes::Handle;
 use admin_api::status::{
     ChunkCounts, DrainProgress, FailureDomains, FaultTolerance, FeatureLevels, GetStatus, MetadataStatus,
@@ -10,6 +11,7 @@ use admin_api::status::{
 use crypto::hash::hex_encode;
 use platform::tls::ServerTls;
 use proto::ask;
+use proto::backup::BackupProgress;
 use proto::query::StatusView;
 
 use super::AdminCall;
@@ -41,7 +43,7 @@ impl Handle<GetStatus> for AdminCall {
             s3_certificate_sha256: s3.tls.as_ref().and_then(ServerTls::fingerprint).map(|hash| hex_encode(&hash)),
             redundancy: policy.unwrap_or_else(|| self.objects().blobs().config().policy).to_string(),
             upgrade: FeatureLevels { level: cluster.feature_level, known: proto::level::CURRENT },
-            meta: metadata_status(&view),
+            meta: metadata_status(&view, cluster.incarnation),
             chunks: Some(ChunkCounts {
                 healthy: view.healthy,
                 co_located: view.crowded,
@@ -69,7 +71,7 @@ impl Handle<GetStatus> for AdminCall {
     }
 }
 
-fn metadata_status(view: &StatusView) -> MetadataStatus {
+fn metadata_status(view: &StatusView, incarnation: u64) -> MetadataStatus {
     let voters = view.voters.len() as u64;
     // Leaders of older versions do not report which voters respond.
     let answering = if view.answering.is_empty() { voters } else { view.answering.len() as u64 };
@@ -81,6 +83,20 @@ fn metadata_status(view: &StatusView) -> MetadataStatus {
         answering,
         survives_losses: answering.saturating_sub(voters / 2 + 1),
         full: view.is_full,
+        backups: Some(view.backups.iter().map(describe_backup).collect()),
+        incarnation,
+        recoveries: proto::incarnation::recoveries(incarnation),
+        keeps_shards_seconds: view.keeps_shards_ms.map(|left_ms| left_ms / 1000),
+    }
+}
+
+fn describe_backup(backup: &BackupProgress) -> MetadataBackup {
+    MetadataBackup {
+        id: format!("{:016x}", backup.name.backup),
+        place: backup.name.place.clone(),
+        complete: backup.is_complete,
+        behind_seconds: backup.behind_ms / 1000,
+        waited_for: backup.is_waited_for,
     }
 }
 

@@ -11,6 +11,7 @@ use admin_api::trees::{
 };
 use client::error::ObjectError;
 use client::trees::TreeClient;
+use proto::roles::Roles;
 use proto::rows::BucketKind;
 use proto::tree::change::{Action, Dentry, SetQuota};
 use proto::tree::errno::Errno;
@@ -48,7 +49,11 @@ impl Handle<GetTree> for AdminCall {
 
 impl Handle<IssueMountCredentials> for AdminCall {
     async fn handle(&self, request: IssueMountCredentials) -> ApiResult<MountCredentials> {
-        self.parts.mounts.issue(self.meta(), &request.host).await.map_err(|error| ApiError::conflict(error.text))
+        self.parts
+            .mounts
+            .issue(self.meta(), &request.host, Roles::MOUNT)
+            .await
+            .map_err(|error| ApiError::conflict(error.text))
     }
 }
 

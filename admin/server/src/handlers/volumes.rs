@@ -142,10 +142,10 @@ impl Handle<DetachVolume> for AdminCall {
         // This process keeps a volume attached for a moment after its last client has left.
         self.registries().release(&name).await.map_err(volume_error)?;
         let row = volume::named(self.meta(), &name).await.map_err(volume_error)?;
-        if let Some(owner) = attached_by(&row) {
-            if !force {
-                return Err(ApiError::conflict(format!("volume {name} is attached by {owner}, which lives: --force")));
-            }
+        if let Some(owner) = attached_by(&row).filter(|_| !force) {
+            return Err(ApiError::conflict(format!("volume {name} is attached by {owner}, which lives: --force")));
+        }
+        if attached_by(&row).is_some() || row.is_held_back {
             let taken = self.registries().on(&name, async |registry, name| registry.take_away(&name).await);
             taken.await.map_err(volume_error)?;
         }

@@ -137,7 +137,8 @@ pub(super) fn read_only(survey: &Survey) -> Option<Sentence> {
 /// Whether shards wait for a rebuild that the remaining disks cannot take.
 pub(super) fn blocks_rebuild(survey: &Survey) -> bool {
     let (status, health) = (&survey.status, &survey.health);
-    let free_bytes = || survey.filesystems().values().map(|disks| disks[0].available_bytes).sum::<u64>();
+    let room = |disks: &Vec<&DiskEntry>| Some(disks.iter().find(|entry| !entry.row.is_metadata_only)?.available_bytes);
+    let free_bytes = || survey.filesystems().values().filter_map(room).sum::<u64>();
     status.repair_chunks > 0 && (health.lacks_space || health.lacks_disks || status.repair_bytes > free_bytes())
 }
 

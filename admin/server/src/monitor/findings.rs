@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use admin_api::overview::{Finding, Level};
 use i18n::{Sentence, sentence};
+use proto::backup::BackupProgress;
 use proto::query::DiskEntry;
 use proto::query::health::{ServerReport, StoreReport};
 
@@ -15,7 +16,7 @@ use super::speed::median;
 use super::survey::Survey;
 use super::units::DAY_MS;
 
-pub const CODES: [&str; 12] = [
+pub const CODES: [&str; 13] = [
     "no_quorum",
     "data_unreadable",
     "read_only",
@@ -25,6 +26,7 @@ pub const CODES: [&str; 12] = [
     "disk_filling",
     "disk_slow",
     "replica_lagging",
+    "backup_behind",
     "clock_drift",
     "certificate_expiring",
     "mixed_versions",
@@ -36,6 +38,8 @@ const SLOW_FACTOR: u64 = 5;
 /// A disk that takes this long is slow without comparison.
 const VERY_SLOW_US: u64 = 1_000_000;
 const LAG_MAX_MS: u64 = 5000;
+/// A new leader may take a backup for a minute older than it is.
+const BACKUP_BEHIND_MS: u64 = 120_000;
 const DRIFT_MAX_MS: u64 = 2000;
 const CERTIFICATE_WARN_MS: u64 = 14 * DAY_MS;
 
@@ -63,6 +67,7 @@ impl Evidence<'_> {
         all.extend(self.slow_disks());
         all.extend(self.replicas_without_room());
         all.extend(self.lagging_replicas());
+        all.extend(self.backup_behind());
         all.extend(self.drifting_clocks());
         all.extend(self.survey.health.servers.iter().filter_map(|server| self.expiring_certificate(server)));
         all.extend(self.mixed_versions());
@@ -150,6 +155,19 @@ impl Evidence<'_> {
             let cause = sentence!("finding.replica_lagging.cause", machine = machine, changes = changes);
             Finding { disk: voter.disk, ..of_machine("replica_lagging", machine, cause) }
         })
+    }
+
+    /// Of the backup that is worst off. A first snapshot may take its time.
+    fn backup_behind(&self) -> Option<Finding> {
+        let is_late = |backup: &&BackupProgress| {
+            !backup.is_waited_for || backup.is_complete && backup.behind_ms >= BACKUP_BEHIND_MS
+        };
+        let late = self.survey.status.backups.iter().filter(is_late);
+        let backup = late.max_by_key(|backup| (!backup.is_waited_for, backup.behind_ms))?;
+        let code =
+            if backup.is_waited_for { "finding.backup_behind.cause" } else { "finding.backup_behind.cause_given_up" };
+        let (id, by) = (format!("{:016x}", backup.name.backup), backup.behind_ms / 1000);
+        Some(finding("backup_behind", Level::Care, sentence!(code, place = backup.name.place, id = id, by = by)))
     }
 
     /// The median clock counts as right, because the leader's may be the wrong one. Of two, the leader's does.

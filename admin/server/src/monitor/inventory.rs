@@ -102,7 +102,7 @@ impl Inventory {
 
 fn cause_of_death(survey: &Survey, entry: &DiskEntry) -> Option<&'static str> {
     match entry {
-        _ if entry.is_working() => None,
+        _ if entry.is_working() || entry.is_starting => None,
         DiskEntry { failed: true, .. } => Some("died.failed"),
         DiskEntry { alive: true, .. } => Some("died.given_up"),
         _ if survey.machines[&entry.row.node] => Some("died.missing"),

@@ -53,7 +53,7 @@ pub(super) fn answer(survey: &Survey, safety: &Safety, rebuild: Option<&Work>) -
 /// What happens if a machine stops now.
 pub(super) fn if_it_fails(survey: &Survey, safety: &Safety, machine: &String) -> Verdict {
     let policy = survey.policy();
-    let others = survey.working().filter(|entry| entry.row.node != *machine && !entry.row.draining).count();
+    let others = survey.working().filter(|entry| entry.row.node != *machine && !entry.row.gives_up_shards()).count();
     let (level, code) = match safety.must_run.contains(machine) {
         _ if !survey.machines[machine] => (Level::Unknown, "what_if.down"),
         _ if safety.machines == 1 => (Level::Trouble, "what_if.only"),

@@ -38,7 +38,8 @@ pub fn spreads(disks: &[DiskEntry], voters: u64) -> (Spread, Spread) {
     // A replica that shares no directory with a store has its own process and directory.
     let apart = voters.saturating_sub(beside.len() as u64);
     let metadata = spread(beside);
-    (spread(in_use().collect()), Spread { disks: metadata.disks + apart, nodes: metadata.nodes + apart })
+    let for_shards = in_use().filter(|entry| !entry.row.is_metadata_only).collect();
+    (spread(for_shards), Spread { disks: metadata.disks + apart, nodes: metadata.nodes + apart })
 }
 
 /// How many arbitrary disks, and machines, can fail now.
@@ -59,7 +60,7 @@ pub fn survives(policy: Redundancy, status: &StatusView, (chunks, metadata): (Sp
 /// Bytes of all disks and those that are free: what directories of one file system share counts once.
 pub fn space(disks: &[DiskEntry]) -> (u64, u64) {
     let mut seen = std::collections::BTreeMap::<(u64, u64), (u64, u64)>::new();
-    for entry in disks {
+    for entry in disks.iter().filter(|entry| !entry.row.is_metadata_only) {
         let known = seen.entry(entry.place()).or_default();
         *known = (known.0.max(entry.total_bytes), known.1.max(entry.available_bytes));
     }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use admin_api::overview::{Level, Overview};
 use node::directories::document;
 use proto::ask::ClusterView;
+use proto::backup::BackupProgress;
 use proto::query::health::{
     Exposure, HealthView, ReplicaProgress, ReplicaWithoutRoom, RequestCounts, ServerReport, StoreReport,
 };
@@ -108,6 +109,18 @@ fn a_replica_without_room_for_a_snapshot_is_one_finding_that_says_how_much_to_fr
     assert_eq!((found.machine.as_deref(), found.disk), (Some("cedar"), Some(3)));
     assert_eq!(found.cause.code, "finding.replica_lagging.cause_no_room");
     assert!(found.remedy.text.starts_with("Free 3"), "{}", found.remedy.text);
+}
+
+#[test]
+fn a_backup_is_a_finding_when_it_is_late_or_given_up_but_not_during_its_first_snapshot() {
+    let cause = |behind_ms, is_complete, is_waited_for| {
+        let mut cluster = Cluster::of_three();
+        cluster.status.backups = vec![BackupProgress { behind_ms, is_complete, is_waited_for, ..Default::default() }];
+        cluster.after(0).findings.first().map(|found| found.cause.code.clone())
+    };
+    assert_eq!([cause(1000, true, true), cause(600_000, false, true)], [None, None]);
+    assert_eq!(cause(600_000, true, true).as_deref(), Some("finding.backup_behind.cause"));
+    assert_eq!(cause(11_000, true, false).as_deref(), Some("finding.backup_behind.cause_given_up"));
 }
 
 #[test]

@@ -10,7 +10,7 @@ use proto::keys;
 use proto::meta::{ChunkEntry, EndSession, GrantChunks, NewBody, PlannedChunk, RegisterSession, SealChunk};
 use proto::operations::Body;
 use proto::outcome::Registered;
-use proto::rows::{ClusterRow, DiskRow, DiskState, ExtentRow, ShardRow};
+use proto::rows::{ClusterRow, DiskRow, ExtentRow, ShardRow};
 use types::redundancy::Redundancy;
 
 use crate::Fallible;

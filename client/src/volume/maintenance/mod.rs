@@ -26,16 +26,19 @@ pub(crate) struct Maintenance {
     unsaved_bytes: u64,
     /// Steps until defragmentation is tried again.
     defrag_pause: u32,
+    /// The replay has skipped a missing record below this one.
+    gap_below: u64,
 }
 
 impl Maintenance {
-    pub(crate) fn new(volume: &Volume) -> Maintenance {
+    pub(crate) fn new(volume: &Volume, gap_below: u64) -> Maintenance {
         Maintenance {
             volume: Rc::downgrade(&volume.0),
             name: volume.0.name.clone(),
             is_started: false,
             unsaved_bytes: 0,
             defrag_pause: 0,
+            gap_below,
         }
     }
 
@@ -59,7 +62,12 @@ impl Maintenance {
         let is_idle = volume.platform.clock().now().saturating_since(volume.queue.changed()) >= volume.config.idle;
         let index = volume.map.index.borrow();
         let has_work = !index.is_stored() || volume.checkpointer.drops_more();
-        self.unsaved_bytes >= volume.config.due_bytes || is_idle && has_work || index.first_frozen().is_some()
+        // After a recovery of the metadata a replay stops at the first missing record, so none may be missing for long.
+        let has_gap = self.gap_below.max(volume.queue.failed()) > volume.checkpointer.saved().unwrap_or(0);
+        has_gap
+            || self.unsaved_bytes >= volume.config.due_bytes
+            || is_idle && has_work
+            || index.first_frozen().is_some()
     }
 }
 

@@ -149,7 +149,12 @@ async fn recover(
     };
     let unsaved: Vec<SnapshotRow> =
         snapshots(meta, row.id).await?.into_iter().filter(|snapshot| !snapshot.ready).collect();
-    let sequence = replay(reader, &row, &later, &ends, &mut index, &unsaved).await?;
+    let mut records = newer_records(reader, &row, &later, &ends).await?;
+    // Numbers of records that are cut off are not given out again, because those stay in their chunks.
+    let highest = records.last_key_value().map_or(0, |(number, _)| *number);
+    let has_gap = highest > row.sequence + records.len() as u64;
+    cut_at_gap(&mut records, row.sequence, |(chunk, _)| orders.borrow()[chunk] < row.cut_below_order);
+    let sequence = replay(reader, &row, &later, records, &mut index, &unsaved).await?.max(highest);
     // New records go only to chunks that this owner registers.
     let order = row.next_order;
     // The previous owner may serve reads until its lease expires, so wait for that. This holds for an owner of the same
@@ -167,7 +172,7 @@ async fn recover(
     let volume = Volume::new(meta.clone(), reader.clone(), journal, &row, orders, stop_reason, found, config);
     tracing::info!(volume = name, epoch = row.epoch, chunks = all.len(), sequence, "volume is attached");
     if !options.for_maintenance {
-        meta.platform().spawn_worker(Maintenance::new(&volume)).detach();
+        meta.platform().spawn_worker(Maintenance::new(&volume, if has_gap { highest } else { 0 })).detach();
     }
     meta.platform().spawn_worker(RowWatcher::new(&volume)).detach();
     Ok(volume)
@@ -194,6 +199,12 @@ async fn become_owner(
                 if is_same { format!("was attached by {} since", before.owner) } else { "is another one now".into() };
             return Err(VolumeError::Fenced(format!("volume {name} {by}")));
         }
+        if before.is_held_back && !force {
+            return Err(VolumeError::Busy(format!(
+                "volume {name} may have gone back in time with the recovery of the metadata. Stop its guest, then run \
+                 `bixi volume detach {name}`"
+            )));
+        }
         let cipher = cipher_of(meta, &before).await?;
         let take_over = force || before.owner == owner;
         let asked = clock.now();
@@ -205,6 +216,7 @@ async fn become_owner(
             only_epoch,
             only_volume,
             for_maintenance,
+            is_forced: force,
         };
         match meta.command(partition_of(before.id), Body::AttachVolume(body)).await {
             Ok(outcome) => {
@@ -257,17 +269,17 @@ async fn seal(meta: &MetaClient, entry: ChunkEntry) -> Result<ChunkEntry, Volume
     }
 }
 
-/// Replays the records that are newer than the index, freezing it at the moments of snapshots. Returns the last
-/// sequence number.
-async fn replay(
+/// Records by sequence number, each with its chunk.
+type NumberedRecords = BTreeMap<u64, (u64, StoredRecord)>;
+
+/// Reads the records that are newer than the index.
+async fn newer_records(
     reader: &ChunkReader,
     row: &VolumeRow,
     wanted: &[u64],
     sealed: &BTreeMap<u64, SealedChunk>,
-    index: &mut Index,
-    snapshots: &[SnapshotRow],
-) -> Result<u64, VolumeError> {
-    let mut records: BTreeMap<u64, (u64, StoredRecord)> = BTreeMap::new();
+) -> Result<NumberedRecords, VolumeError> {
+    let mut records = BTreeMap::new();
     for chunk in wanted {
         let Some(sealed) = sealed.get(chunk).copied() else { continue };
         let mut stored = Records::new(reader, *chunk, sealed, row.id);
@@ -281,6 +293,26 @@ async fn replay(
             }
         }
     }
+    Ok(records)
+}
+
+/// Drops the records from before a recovery of the metadata that follow a missing one. The missing one may have been
+/// acknowledged in a chunk that the recovered metadata does not know, and a disk must not hold a write without the
+/// writes before it.
+fn cut_at_gap<R>(records: &mut BTreeMap<u64, R>, indexed: u64, is_before_recovery: impl Fn(&R) -> bool) {
+    let missing = (indexed + 1..).find(|number| !records.contains_key(number)).unwrap_or(u64::MAX);
+    records.retain(|number, record| *number < missing || !is_before_recovery(record));
+}
+
+/// Applies the records to the index, freezing it at the moments of snapshots. Returns the last sequence number.
+async fn replay(
+    reader: &ChunkReader,
+    row: &VolumeRow,
+    wanted: &[u64],
+    records: NumberedRecords,
+    index: &mut Index,
+    snapshots: &[SnapshotRow],
+) -> Result<u64, VolumeError> {
     let mut absent: BTreeMap<u64, PageRow> = BTreeMap::new();
     for (_, record) in records.values() {
         for entry in &record.entries {
@@ -327,4 +359,18 @@ async fn replay(
         sequence = sequence.max(moment);
     }
     Ok(sequence)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use super::cut_at_gap;
+
+    #[test]
+    fn records_from_before_a_recovery_count_up_to_the_first_missing_one_and_later_ones_all() {
+        let mut records = BTreeMap::from([(11, "old"), (12, "old"), (14, "old"), (15, "new"), (17, "new")]);
+        cut_at_gap(&mut records, 10, |age| *age == "old");
+        assert_eq!(records.into_keys().collect::<Vec<_>>(), [11, 12, 15, 17]);
+    }
 }

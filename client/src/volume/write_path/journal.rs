@@ -84,7 +84,7 @@ impl Journal {
         Journal {
             writer,
             partition,
-            chunk_policy: ChunkPolicy { prefers_ssd: meta.advice().has_mixed_devices, ..policy.small() },
+            chunk_policy: ChunkPolicy { prefers_ssd: true, ..policy.small() },
             volume,
             epoch,
             record_max,

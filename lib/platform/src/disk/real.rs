@@ -4,6 +4,8 @@
 //! disk's own blocking pool in both engines. Invariant: after a failed flush nothing is written any more, since the
 //! kernel forgets which pages it failed to write and answers the next flush with success.
 
+mod folders;
+
 use std::cell::Cell;
 use std::fs::{File as OsFile, OpenOptions};
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -195,22 +197,6 @@ impl RealDisk {
             })
             .await;
         self.settle(&path, done)
-    }
-
-    pub(crate) async fn remove_folders(&self, prefix: &'static str) -> Result<(), DiskError> {
-        let (path, directory) = (self.path.clone(), self.directory.clone());
-        let remove = move || {
-            for entry in std::fs::read_dir(&path).map_err(step("listing"))? {
-                let entry = entry.map_err(step("listing"))?;
-                if entry.file_name().to_string_lossy().starts_with(prefix) && entry.path().is_dir() {
-                    std::fs::remove_dir_all(entry.path()).map_err(step("removing"))?;
-                    flush_directory(&directory).map_err(flush_step("flushing the directory"))?;
-                }
-            }
-            Ok(())
-        };
-        let done = self.blocking_pool.run(remove).await;
-        self.settle(&self.path, done)
     }
 
     pub(crate) async fn rename(&self, from: &str, to: &str) -> Result<(), DiskError> {

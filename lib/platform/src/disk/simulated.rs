@@ -135,6 +135,18 @@ impl SimDisk {
         Ok(())
     }
 
+    /// A folder is a device of its own.
+    pub(crate) async fn move_into(&self, folder: &str, prefix: &str) -> Result<(), DiskError> {
+        let path = self.path.join(folder);
+        let target = self.process.world.disk(self.process.host, &path);
+        for name in self.list().await?.into_iter().filter(|name| name.starts_with(prefix)) {
+            self.start_change("moving", &path).await?;
+            target.files.borrow_mut().extend(self.device.files.borrow_mut().remove_entry(&name));
+            self.finish(Work::Flush, 0).await;
+        }
+        Ok(())
+    }
+
     pub(crate) async fn read_file(&self, name: &str) -> Result<Option<Vec<u8>>, DiskError> {
         check_name(name);
         self.process.check_alive().await;

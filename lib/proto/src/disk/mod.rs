@@ -1,5 +1,6 @@
-//! Fixed layouts of what lies on disks: the files of a chunkserver, the Raft log, and the journal of a volume.
+//! Fixed layouts of what lies on disks: the files of a chunkserver, the Raft log and its backup, and the journal of a volume.
 
+pub mod backup_frame;
 pub mod checkpoint;
 pub mod identity;
 pub mod journal;

@@ -80,6 +80,7 @@ fn streams_keep_the_contract() {
             cluster,
             secret,
             tls: None,
+            incarnation: Default::default(),
             budget: Budget::new(100),
             slow: PATIENCE,
             look_again: LOOK_AGAIN,

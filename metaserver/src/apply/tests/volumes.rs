@@ -405,7 +405,7 @@ fn snapshots_without_an_owner_and_wishes_to_one() {
     assert_eq!(journal.world.attach("u", false).refusal(), None);
     let mut again = |only_epoch, only_volume| {
         let (name, owner) = ("u".into(), "o".into());
-        let again = AttachVolume { name, owner, take_over: true, only_epoch, only_volume, for_maintenance: false };
+        let again = AttachVolume { name, owner, take_over: true, only_epoch, only_volume, ..AttachVolume::default() };
         journal.world.command(1, Body::AttachVolume(again))
     };
     let had = again(0, 0).volume.expect("attached");

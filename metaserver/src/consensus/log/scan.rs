@@ -48,7 +48,7 @@ pub(super) struct Scan {
     tail: Tail,
     /// The offset from which the last segment read holds only zeros.
     pub(super) content_end: u64,
-    /// Injected bug: treats rot as the end of the log.
+    /// Rot ends the log, and is no error. A replica must never go on from such a log.
     cut_at_rot: bool,
 }
 
@@ -166,12 +166,15 @@ impl Scan {
         Tail::Bad
     }
 
+    /// The first missing record, if a later one says that it was flushed.
+    pub(super) fn rot(&self) -> Option<LogError> {
+        let sequence = self.gap.filter(|gap| self.mark.0 >= *gap)?;
+        Some(LogError::Rot { store: self.store, sequence, later: self.mark.1 })
+    }
+
     pub(super) fn finish(mut self) -> Result<ScannedLog, LogError> {
-        if let Some(gap) = self.gap
-            && self.mark.0 >= gap
-            && !self.cut_at_rot
-        {
-            return Err(LogError::Rot { store: self.store, sequence: gap, later: self.mark.1 });
+        if let Some(rot) = self.rot().filter(|_| !self.cut_at_rot) {
+            return Err(rot);
         }
         // Keep only the last contiguous run of indexes. A gap should be impossible, but is cheap to check for.
         let mut entries: Vec<LogEntry> = Vec::new();

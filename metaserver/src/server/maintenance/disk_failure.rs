@@ -21,7 +21,7 @@ use types::ids::DiskId;
 use super::periodic::{CHUNKS_PER_COMMAND, Periodic, RunsOn, yield_to_clients};
 use crate::server::context::Context;
 use crate::server::error::MetaServerError;
-use crate::server::scan::walk::{ChunkSet, PAUSE_FACTOR, Pace, Visitor, Walk};
+use crate::server::scan::walk::{ChunkSet, PAUSE_FACTOR, Priority, Visitor, Walk};
 use crate::server::scheduler::repairs::Repairs;
 
 /// Pause between two checks whether a silent disk is still needed. It grows with the time that the checks take.
@@ -76,7 +76,7 @@ impl DiskFailure {
         let bad_marks = context.replica.bad_marks();
         let mut walk = Walk::new(context, ChunkSet::on_disks([disk]), DiskContents::new(disk, working));
         while !walk.is_done() {
-            walk = walk.page(context, Pace::Urgent).await?;
+            walk = walk.page(context, Priority::Urgent).await?;
             // The walk takes seconds on a full disk, and its result holds only while this one stays away and the others stay.
             context.liveness.borrow_mut().begin(context.replica.term(), clock.now());
             let others_stay = walk.visitor.working.is_subset(&context.disk_states()?.working);

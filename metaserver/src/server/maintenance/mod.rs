@@ -41,12 +41,12 @@ use super::parts::Parts;
 
 /// Starts the workers of a replica whose log and state are on `disk`. They end when the replica stops.
 pub(super) fn start(parts: &Parts, disk: Disk) {
-    let Parts { context, allocator, repairs, scheduler, sealer, inventory, transitions, is_full, .. } = parts;
+    let Parts { context, allocator, repairs, scheduler, sealer, inventory, backups, transitions, is_full, .. } = parts;
     periodic::spawn(context, Reserve::new(disk, is_full));
     periodic::spawn(context, SessionExpiry::default());
     periodic::spawn(context, DiskFailure::new(repairs));
     periodic::spawn(context, OrphanedChunks::new(allocator, sealer));
-    periodic::spawn(context, ShardDeletion::default());
+    periodic::spawn(context, ShardDeletion::new(backups));
     periodic::spawn(context, MoveExpiry::new(allocator, scheduler));
     periodic::spawn(context, InventoryCheck::new(inventory, repairs));
     periodic::spawn(context, BucketPurge::default());

@@ -11,7 +11,7 @@ use crate::server::allocator::Allocator;
 use crate::server::context::Context;
 use crate::server::error::MetaServerError;
 use crate::server::placement::planner::why_pending;
-use crate::server::scan::walk::{ChunkSet, Pace, Visitor, Walk};
+use crate::server::scan::walk::{ChunkSet, Priority, Visitor, Walk};
 use crate::server::scheduler::Scheduler;
 
 pub(super) struct MoveExpiry {
@@ -39,7 +39,7 @@ impl Periodic for MoveExpiry {
         let draining = self.allocator.pool()?.draining.clone();
         // Resume after the last position, so that chunks that stay damaged do not hide later ones.
         let walk = Walk::new(context, ChunkSet::missing().above(self.position), PendingMoves::default());
-        let walk = walk.page(context, Pace::Background).await?;
+        let walk = walk.page(context, Priority::Background).await?;
         self.position = if walk.is_done() { 0 } else { walk.covered_upto() };
         let now = context.platform.clock().now();
         for chunk in walk.visitor.0 {

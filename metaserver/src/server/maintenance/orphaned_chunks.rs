@@ -16,7 +16,7 @@ use crate::server::allocator::Allocator;
 use crate::server::context::Context;
 use crate::server::error::MetaServerError;
 use crate::server::placement::planner::Pool;
-use crate::server::scan::walk::{ChunkSet, Pace, Visitor, Walk};
+use crate::server::scan::walk::{ChunkSet, Priority, Visitor, Walk};
 use crate::server::seal::{RETRY_PAUSE_MAX, Sealer};
 
 /// Seals under way at once.
@@ -69,7 +69,7 @@ impl OrphanedChunks {
         let pool = Rc::unwrap_or_clone(self.allocator.pool()?);
         let search = Search { usable: usable_disks(context)?, pool, due: Vec::new(), colocated: Vec::new() };
         let Search { mut due, mut colocated, .. } =
-            Walk::new(context, ChunkSet::open(), search).finish(context, Pace::Background).await?;
+            Walk::new(context, ChunkSet::open(), search).finish(context, Priority::Background).await?;
         colocated.sort_unstable();
         due.extend(self.queue.borrow_mut().colocated_for_long(&colocated, context.platform.clock().now()));
         due.sort_unstable();

@@ -11,7 +11,7 @@ use proto::rows::{ClassRow, DeviceClass, DiskRow, DiskState};
 /// rest is left to the metadata.
 pub(crate) const GUEST_FILL_MAX: u64 = 800;
 pub(crate) const EVICTION_FILL: u64 = 700;
-/// No shard moves home to a disk that is this full.
+/// No shard moves home to a disk that is this full, and none goes to such an SSD that holds the metadata.
 pub(crate) const HOME_FILL_MAX: u64 = 900;
 
 /// Which disks are SSDs. The others count as hard disks, also those of an unknown class.
@@ -35,24 +35,24 @@ impl Devices {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Home {
+pub(crate) struct HomeClass {
     pub device: DeviceClass,
     /// The storage class names it, so no shard is to stay elsewhere.
     pub is_named: bool,
 }
 
-impl Home {
+impl HomeClass {
     /// That of the chunks of a storage class.
-    pub(crate) fn of(classes: &[ClassRow], class: u32) -> Home {
+    pub(crate) fn of(classes: &[ClassRow], class: u32) -> HomeClass {
         match proto::class::device(classes, class) {
-            DeviceClass::Unknown => Home::default(),
-            device => Home { device, is_named: true },
+            DeviceClass::Unknown => HomeClass::default(),
+            device => HomeClass { device, is_named: true },
         }
     }
 }
 
-impl Default for Home {
-    fn default() -> Home {
-        Home { device: DeviceClass::Hdd, is_named: false }
+impl Default for HomeClass {
+    fn default() -> HomeClass {
+        HomeClass { device: DeviceClass::Hdd, is_named: false }
     }
 }

@@ -8,7 +8,7 @@ use proto::rows::{DeviceClass, DiskRow};
 use types::redundancy::Redundancy;
 
 use super::copysets::{Colocation, Pick};
-use super::devices::{GUEST_FILL_MAX, Home};
+use super::devices::{GUEST_FILL_MAX, HOME_FILL_MAX, HomeClass};
 use super::disk_table::DiskTable;
 use super::liveness::Liveness;
 use super::topology;
@@ -31,7 +31,7 @@ pub(crate) struct Requirements<'a> {
     pub slow: &'a [u64],
     /// Bytes that must be left on a disk.
     pub space_min: u64,
-    pub home: Home,
+    pub home: HomeClass,
     /// It begins on SSDs with room, unless its storage class names its home.
     pub prefers_ssd: bool,
 }
@@ -44,7 +44,7 @@ impl Requirements<'_> {
             avoid: &[],
             slow: &[],
             space_min: topology::SPACE_MIN,
-            home: Home::default(),
+            home: HomeClass::default(),
             prefers_ssd: false,
         }
     }
@@ -60,7 +60,14 @@ pub(crate) struct TooFewDisks {
 
 impl DiskView<'_> {
     fn can_take(&self, disk: u64, row: &DiskRow, avoid: &[u64], space_min: u64) -> bool {
-        row.takes_shards() && !avoid.contains(&disk) && self.has_room(disk, space_min)
+        row.takes_shards() && !avoid.contains(&disk) && self.has_room(disk, self.space_min_of(disk, row, space_min))
+    }
+
+    /// In a mixed cluster the metadata keeps a part of its SSDs, or they would fill while the hard disks have room.
+    fn space_min_of(&self, disk: u64, row: &DiskRow, space_min: u64) -> u64 {
+        let is_shared = self.table.devices.is_some() && row.device() == DeviceClass::Ssd && !row.replica.is_empty();
+        let heard = (is_shared && space_min > 0).then(|| self.liveness.disk(disk, self.now, self.silent)).flatten();
+        space_min.max(heard.map_or(0, |heard| heard.total_bytes / 1000 * (1000 - HOME_FILL_MAX)))
     }
 
     /// Whether a disk is healthy and has at least `space_min` bytes available.
@@ -127,8 +134,8 @@ impl DiskView<'_> {
         };
         let is_fit = |disk: u64| devices.class_of(disk) == DeviceClass::Ssd && (!is_guest || has_room_for_guests(disk));
         let candidates = self.candidates(wanted.avoid, wanted.space_min, chosen, draw);
-        topology::plan_among(|disk| is_fit(disk) && !wanted.slow.contains(&disk), wanted.policy, &candidates)
-            .or_else(|| topology::plan_among(is_fit, wanted.policy, &candidates))
+        topology::plan_on_devices(|disk| is_fit(disk) && !wanted.slow.contains(&disk), wanted.policy, &candidates)
+            .or_else(|| topology::plan_on_devices(is_fit, wanted.policy, &candidates))
     }
 
     /// Chooses from the copysets, if the cluster has any.
@@ -177,8 +184,8 @@ impl DiskView<'_> {
         };
         let on_hard_disks = self.table.devices.as_ref().and_then(|devices| {
             let is_fit = |disk: u64| devices.class_of(disk) == DeviceClass::Hdd;
-            topology::plan_among(|disk| is_fit(disk) && !wanted.slow.contains(&disk), wanted.policy, candidates)
-                .or_else(|| topology::plan_among(is_fit, wanted.policy, candidates))
+            topology::plan_on_devices(|disk| is_fit(disk) && !wanted.slow.contains(&disk), wanted.policy, candidates)
+                .or_else(|| topology::plan_on_devices(is_fit, wanted.policy, candidates))
         });
         let planned = on_hard_disks.or_else(|| topology::plan_around(wanted.slow, wanted.policy, candidates));
         // A disk that failed a moment ago is better than failing the grant.

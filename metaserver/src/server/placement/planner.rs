@@ -1,7 +1,7 @@
 //! Decides what a chunk needs: repair, drain, transcode, spread, rebalance or compaction. Both the executors' jobs and
 //! `bixi plan` come from [`Pool::job_for`].
 
-mod homes;
+mod device_classes;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -81,7 +81,9 @@ impl Pool {
         let used = || disks.iter().filter(|(_, row)| row.state() == DiskState::In);
         let mut pool = Pool {
             domains: used().map(|(disk, row)| (*disk, row.domain.clone())).collect(),
-            levels: DomainLevels::of(used().map(|(_, row)| row.domain.as_str())),
+            levels: DomainLevels::of(
+                used().filter(|(_, row)| !row.is_metadata_only).map(|(_, row)| row.domain.as_str()),
+            ),
             draining: used().filter(|(_, row)| row.gives_up_shards()).map(|(disk, _)| *disk).collect(),
             candidates,
             fill: BTreeMap::new(),
@@ -174,10 +176,13 @@ impl Pool {
         if let Some(targets) = self.preferring_home(row, spread) {
             return Some(moved(why::SPREAD, targets));
         }
+        let away = row.shards.iter().filter(|shard| !self.is_at_home(row, shard.disk)).count();
+        let rebalance = || moves::plan_rebalance(row, &self.domains, &self.levels, self.at_home(row), &self.fill);
         let balanced = match by_copyset {
-            _ if row.shards.iter().any(|shard| !self.is_at_home(row, shard.disk)) => self.plan_homecoming(row),
+            _ if away == row.shards.len() => self.plan_homecoming(row),
+            _ if away > 0 => self.plan_homecoming(row).or_else(rebalance),
             Some(by_copyset) => by_copyset.balance(row, &self.fill),
-            None => moves::plan_rebalance(row, &self.domains, &self.levels, self.at_home(row), &self.fill),
+            None => rebalance(),
         };
         if let Some(targets) = balanced {
             return Some(moved(why::BALANCE, targets));
@@ -230,7 +235,7 @@ impl Pool {
         let near = self.copysets_for(row).and_then(|by_copyset| by_copyset.for_transcode(row, then));
         let at_home = || {
             self.devices.as_ref()?;
-            topology::plan_among(|disk| self.is_at_home(row, disk), then, &self.candidates)
+            topology::plan_on_devices(|disk| self.is_at_home(row, disk), then, &self.candidates)
         };
         let disks = near.or_else(at_home).or_else(|| topology::plan(then, &self.candidates))?;
         let target = |(index, disk)| ShardRow { index: index as u32, disk, ..ShardRow::default() };

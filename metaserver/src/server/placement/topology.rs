@@ -44,15 +44,26 @@ pub fn plan_around(slow: &[u64], policy: Redundancy, candidates: &[Candidate]) -
 }
 
 /// Like [`plan`], but only on some of the disks. `None` if that would co-locate more than using all.
-pub(crate) fn plan_among(
-    is_fit: impl Fn(u64) -> bool,
-    policy: Redundancy,
-    candidates: &[Candidate],
-) -> Option<Vec<u64>> {
+fn plan_among(is_fit: impl Fn(u64) -> bool, policy: Redundancy, candidates: &[Candidate]) -> Option<Vec<u64>> {
     let fit: Vec<Candidate> = candidates.iter().filter(|candidate| is_fit(candidate.disk)).cloned().collect();
     let among = plan(policy, &fit)?;
     let domain_of = |disk: u64| candidates.iter().find(|candidate| candidate.disk == disk).map(|at| at.domain.as_str());
     plan(policy, candidates).is_none_or(|all| is_spread_as_well(&among, &all, domain_of)).then_some(among)
+}
+
+/// Like [`plan_among`], for a device class. That is not worth a single disk either: 2+2+2+1 survives less than 2+1+1+1+1+1.
+pub(crate) fn plan_on_devices(
+    is_fit: impl Fn(u64) -> bool,
+    policy: Redundancy,
+    candidates: &[Candidate],
+) -> Option<Vec<u64>> {
+    let among = plan_among(is_fit, policy, candidates)?;
+    (distinct(&among) == among.len() || plan(policy, candidates).is_none_or(|all| distinct(&among) >= distinct(&all)))
+        .then_some(among)
+}
+
+pub(crate) fn distinct(disks: &[u64]) -> usize {
+    disks.iter().collect::<BTreeSet<_>>().len()
 }
 
 /// Whether `disks` put no more shards on one disk, domain, rack or zone than `others` do.

@@ -12,6 +12,7 @@ use proto::outcome::{Outcome, Registered};
 use proto::rows::DeviceClass;
 use proto::service::{class, code};
 
+use super::drained::wait_until_drain_is_backed_up;
 use super::kms::Kms;
 use super::membership::Membership;
 use super::preconditions::{can_drain, can_raise_level, can_set_class, can_set_redundancy};
@@ -118,7 +119,7 @@ impl Commands {
 
     /// Checks and completes a command with what only the leader knows: liveness and the root key.
     async fn prepare(&self, command: &mut Command) -> Result<(), MetaServerError> {
-        let Parts { context, allocator, .. } = &*self.parts;
+        let Parts { context, allocator, backups, .. } = &*self.parts;
         if matches!(command.body, Some(Body::RegisterDisk(_))) && !context.replica.has_read() {
             // The level that a new leader's state has may be behind.
             context.replica.read_barrier().await?;
@@ -128,7 +129,10 @@ impl Commands {
         }
         match &mut command.body {
             Some(Body::DrainDisks(body)) => can_drain(context, allocator, body)?,
-            Some(Body::RemoveDisk(body)) => can_remove(context, &self.removal_count, body).await?,
+            Some(Body::RemoveDisk(body)) => {
+                can_remove(context, &self.removal_count, body).await?;
+                wait_until_drain_is_backed_up(context, backups, body).await?;
+            }
             Some(Body::SetRedundancy(body)) => can_set_redundancy(context, allocator, body)?,
             Some(Body::RaiseLevel(body)) => can_raise_level(context, body.level).await?,
             Some(Body::SetClass(body)) => can_set_class(context, allocator, body)?,

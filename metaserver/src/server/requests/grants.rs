@@ -11,7 +11,7 @@ use proto::service::{class, code};
 use crate::server::allocator::Allocator;
 use crate::server::context::Context;
 use crate::server::error::MetaServerError;
-use crate::server::placement::devices::Home;
+use crate::server::placement::devices::HomeClass;
 use crate::server::placement::new_chunks::Requirements;
 use crate::server::placement::topology;
 
@@ -27,7 +27,7 @@ pub(super) async fn grant(
         return Err(MetaServerError::new(class::GIVE_UP, code::BAD_REQUEST, "no such redundancy"));
     };
     let space_min = if ask.reserve { 0 } else { topology::SPACE_MIN };
-    let (home, prefers_ssd) = (Home::of(&cluster.classes, ask.class), ask.prefers_ssd);
+    let (home, prefers_ssd) = (HomeClass::of(&cluster.classes, ask.class), ask.prefers_ssd);
     let wanted = Requirements { policy, avoid: &ask.avoid, slow: &ask.slow, space_min, home, prefers_ssd };
     let count = ask.count.clamp(1, 16) as usize;
     let body = GrantChunks {

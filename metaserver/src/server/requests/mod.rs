@@ -2,6 +2,7 @@
 
 mod checks;
 mod commands;
+mod drained;
 mod events;
 mod grants;
 mod health;
@@ -71,7 +72,7 @@ impl Requests {
 
     /// Carries out one request; `None` if it is not meant for a metaserver.
     pub(super) async fn handle(&self, call: Call) -> Option<Reply> {
-        let Parts { context, allocator, scheduler, sealer, inventory, .. } = &*self.parts;
+        let Parts { context, allocator, scheduler, sealer, inventory, backups, .. } = &*self.parts;
         let reply = match call.body {
             Request::Propose(command) => {
                 self.commands.propose(command).await.map(|outcome| Reply::of(Answer::Outcome(outcome)))
@@ -109,6 +110,12 @@ impl Requests {
             Request::SnapshotRows(ask) => {
                 let page = context.replica.snapshot_rows(&ask).await;
                 Ok(reply_of(page.map(|(rows, payload)| (Answer::SnapshotRows(rows), payload))))
+            }
+            Request::BeginBackup(ask) => {
+                Box::pin(backups.begin(ask)).await.map(|begun| Reply::of(Answer::BackupSnapshot(begun)))
+            }
+            Request::FollowLog(ask) => {
+                Box::pin(backups.follow(ask)).await.map(|batch| Reply::of(Answer::LogBatch(batch)))
             }
             Request::LogEnd(ask) => log_end(context, ask).map(|end| Reply::of(Answer::LogEnd(end))),
             Request::MetaState(_) => context.meta_state().map(|state| Reply::of(Answer::MetaState(state))),

@@ -68,7 +68,7 @@ pub(crate) fn can_set_class(context: &Context, allocator: &Allocator, body: &Set
     // Among disks of one class there is nothing to choose.
     let Some(devices) = context.disk_table()?.devices else { return Ok(()) };
     let (candidates, is_fit) = (allocator.candidates(&[])?, |disk: u64| devices.class_of(disk) == body.device());
-    if topology::plan_among(is_fit, policy, &candidates).is_some() {
+    if topology::plan_on_devices(is_fit, policy, &candidates).is_some() {
         return Ok(());
     }
     let count = candidates.iter().filter(|at| is_fit(at.disk)).count();

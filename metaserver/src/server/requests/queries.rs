@@ -13,6 +13,7 @@ use proto::service::{class, code};
 use proto::tree::query::{Question, TreeView};
 
 use super::checks::Checks;
+use super::drained::unless_backup_lacks_drain;
 use super::events::EventLeases;
 use super::health::{self, HealthBoard};
 use super::kms::Kms;
@@ -72,7 +73,7 @@ impl Queries {
     }
 
     async fn dispatch(&self, txn: &Txn<'_>, query: Query) -> Result<View, MetaServerError> {
-        let Parts { context, scheduler, inventory, .. } = &*self.parts;
+        let Parts { context, scheduler, inventory, backups, .. } = &*self.parts;
         let Query { ask: Some(ask), generations } = query else {
             return Err(MetaServerError::new(class::GIVE_UP, code::BAD_REQUEST, "query is unknown to this version"));
         };
@@ -115,7 +116,8 @@ impl Queries {
             Ask::Health(ask) => ask::Health::view(Box::pin(health::answer(&self.health, &self.parts, &ask)).await?),
             Ask::Report(report) => ask::Report::view(Some(self.health.borrow_mut().receive(context, *report))),
             Ask::Safety(ask) => {
-                ask::Safety::view(Some(Box::pin(safety(context, inventory, &self.removal_count, ask)).await?))
+                let judged = Box::pin(safety(context, inventory, &self.removal_count, ask.clone())).await?;
+                ask::Safety::view(Some(Box::pin(unless_backup_lacks_drain(context, backups, &ask, judged)).await?))
             }
             Ask::Plan(_) => ask::Plan::view(Some(Box::pin(scheduler.plan()).await?)),
             Ask::Trash(_) => ask::Trash::view(list_trash(context)?),

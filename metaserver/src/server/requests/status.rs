@@ -22,10 +22,11 @@ pub(super) fn disk_entries(context: &Context, inventory: &InventoryChecker) -> R
 
 /// Counts of chunks that show no damage may be `quiet_life` old.
 pub(crate) async fn status(parts: &Parts, quiet_life: Duration) -> Result<StatusView, MetaServerError> {
-    let Parts { context, scan, scheduler, is_full, .. } = parts;
+    let Parts { context, scan, scheduler, is_full, backups, .. } = parts;
     // A cluster that is not initialised has no chunks.
     let counts = if context.level() == 0 { StatusView::default() } else { scan.counts(quiet_life).await? };
     let repairs = scheduler.repair_progress().await?;
+    let (backups, keeps_shards_ms) = (backups.progress().await?, context.keeps_shards_ms().await?);
     let (replica, disks) = (&context.replica, context.disks()?);
     let draining = counts.loads.iter().filter(|load| disks.get(&load.disk).is_some_and(|row| row.draining));
     let left: u64 = draining.map(|load| load.bytes).sum();
@@ -46,6 +47,8 @@ pub(crate) async fn status(parts: &Parts, quiet_life: Duration) -> Result<Status
         is_used: is_used(context)?,
         is_full: is_full.get(),
         rows_read: replica.store().rows_read(),
+        backups,
+        keeps_shards_ms,
         ..counts
     })
 }

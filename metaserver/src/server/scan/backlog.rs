@@ -8,22 +8,37 @@ const CHUNKS_MAX: usize = 16_384;
 
 /// Chunks by the reason of their job.
 #[derive(Default)]
-pub(crate) struct Backlog(RefCell<BTreeMap<u32, BTreeSet<u64>>>);
+pub(crate) struct Backlog(RefCell<BTreeMap<u32, Waiting>>);
+
+#[derive(Default)]
+struct Waiting {
+    chunks: BTreeSet<u64>,
+    /// Where the next turn through the later chunks begins.
+    turn: u64,
+}
 
 impl Backlog {
     pub(crate) fn push(&self, reason: u32, chunk: u64) {
         let mut all = self.0.borrow_mut();
-        let chunks = all.entry(reason).or_default();
+        let chunks = &mut all.entry(reason).or_default().chunks;
         if chunks.len() < CHUNKS_MAX {
             chunks.insert(chunk);
         }
     }
 
-    pub(crate) fn first(&self, reason: u32, most: usize) -> Vec<u64> {
-        self.0.borrow().get(&reason).into_iter().flatten().copied().take(most).collect()
+    /// The first `count` chunks, and as many later ones in turns. The first ones gather on the busiest disks, and other
+    /// disks would be idle behind them.
+    pub(crate) fn next(&self, reason: u32, count: usize) -> Vec<u64> {
+        let mut all = self.0.borrow_mut();
+        let Waiting { chunks, turn } = all.entry(reason).or_default();
+        let first: Vec<u64> = chunks.iter().copied().take(count).collect();
+        let from = first.last().map_or(0, |last| last + 1).max(*turn);
+        let later: Vec<u64> = chunks.range(from..).copied().take(count).collect();
+        *turn = later.get(count - 1).map_or(0, |last| last + 1);
+        [first, later].concat()
     }
 
     pub(crate) fn remove(&self, reason: u32, chunk: u64) {
-        self.0.borrow_mut().entry(reason).or_default().remove(&chunk);
+        self.0.borrow_mut().entry(reason).or_default().chunks.remove(&chunk);
     }
 }

@@ -12,7 +12,7 @@ use proto::rows::{ChunkRow, DiskState};
 use super::backlog::Backlog;
 use super::refresh::{Refreshed, Refresher};
 use super::tally::{ChunkTally, ReadableDisks};
-use super::walk::{ChunkSet, Pace, Visitor, Walk, Walked};
+use super::walk::{ChunkSet, Priority, Visitor, Walk, Walked};
 use super::work::{WorkTally, is_urgent};
 use crate::server::allocator::Allocator;
 use crate::server::context::{Context, DiskStates};
@@ -89,8 +89,8 @@ impl Refreshed for FullScan {
     type Visitor = Scanner;
 
     /// Until its first pass has ended, a leader has no totals to give.
-    fn pace(&self) -> Pace {
-        if self.last().is_some() { Pace::Background } else { Pace::Urgent }
+    fn priority(&self) -> Priority {
+        if self.last().is_some() { Priority::Background } else { Priority::Urgent }
     }
 
     fn between_pages(&self, scanner: &mut Scanner) -> Result<ControlFlow<()>, MetaServerError> {

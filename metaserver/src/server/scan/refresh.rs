@@ -9,7 +9,7 @@ use std::rc::Rc;
 
 use tokio::sync::Mutex;
 
-use super::walk::{Pace, Visitor, Walk, Walked};
+use super::walk::{Priority, Visitor, Walk, Walked};
 use crate::server::context::Context;
 use crate::server::error::MetaServerError;
 
@@ -17,8 +17,8 @@ use crate::server::error::MetaServerError;
 pub(crate) trait Refreshed: 'static {
     type Visitor: Visitor;
 
-    fn pace(&self) -> Pace {
-        Pace::Urgent
+    fn priority(&self) -> Priority {
+        Priority::Urgent
     }
 
     /// Called before each further page. A walk whose result would be of no use is broken off.
@@ -54,7 +54,7 @@ impl Refresher {
             return Ok(());
         }
         let Some(walk) = begin()? else { return Ok(()) };
-        let walk = walk.page(context, owner.pace()).await?;
+        let walk = walk.page(context, owner.priority()).await?;
         if walk.is_done() {
             return finish(context, &**owner, walk).await;
         }
@@ -75,7 +75,7 @@ async fn finish<R: Refreshed>(context: &Context, owner: &R, mut walk: Walk<R::Vi
         if owner.between_pages(&mut walk.visitor)?.is_break() {
             return Ok(());
         }
-        walk = walk.page(context, owner.pace()).await?;
+        walk = walk.page(context, owner.priority()).await?;
     }
     let walked = walk.walked(context.platform.clock().now());
     owner.end(walk.visitor, walked);

@@ -23,7 +23,8 @@ pub(super) struct ReadableDisks {
 impl ReadableDisks {
     pub(super) fn new(disks: impl Iterator<Item = DiskEntry>) -> ReadableDisks {
         let entries: BTreeMap<u64, DiskEntry> = disks.map(|entry| (entry.disk, entry)).collect();
-        ReadableDisks { levels: DomainLevels::of(entries.values().map(|entry| entry.row.domain.as_str())), entries }
+        let for_shards = entries.values().filter(|entry| !entry.row.is_metadata_only);
+        ReadableDisks { levels: DomainLevels::of(for_shards.map(|entry| entry.row.domain.as_str())), entries }
     }
 
     /// Whether a domain holds two of these shards, or a rack or zone more than it needs to.

@@ -37,7 +37,7 @@ impl Visitor for BTreeMap<u64, ChunkRow> {
 }
 
 #[derive(Clone, Copy)]
-pub(crate) enum Pace {
+pub(crate) enum Priority {
     /// A caller or a repair waits for the result.
     Urgent,
     Background,
@@ -218,13 +218,13 @@ impl<V: Visitor> Walk<V> {
     }
 
     /// Reads the next page. Before all but the first it pauses, and fails if this replica no longer leads.
-    pub(crate) async fn page(mut self, context: &Context, pace: Pace) -> Result<Walk<V>, MetaServerError> {
+    pub(crate) async fn page(mut self, context: &Context, priority: Priority) -> Result<Walk<V>, MetaServerError> {
         let (clock, store) = (context.platform.clock(), context.replica.store());
         let mut most = self.page_rows;
         if self.pages > 0 {
-            let pause = match pace {
-                Pace::Urgent => PAUSE_MIN,
-                Pace::Background => PAUSE_MIN.max(self.last_page_took * PAUSE_FACTOR),
+            let pause = match priority {
+                Priority::Urgent => PAUSE_MIN,
+                Priority::Background => PAUSE_MIN.max(self.last_page_took * PAUSE_FACTOR),
             };
             clock.sleep(pause).await;
             if !context.replica.is_leader() {
@@ -250,9 +250,9 @@ impl<V: Visitor> Walk<V> {
     }
 
     /// Reads all pages that are left.
-    pub(crate) async fn finish(mut self, context: &Context, pace: Pace) -> Result<V, MetaServerError> {
+    pub(crate) async fn finish(mut self, context: &Context, priority: Priority) -> Result<V, MetaServerError> {
         while !self.is_done() {
-            self = self.page(context, pace).await?;
+            self = self.page(context, priority).await?;
         }
         Ok(self.visitor)
     }

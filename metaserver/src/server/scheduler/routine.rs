@@ -20,7 +20,7 @@ use crate::server::error::MetaServerError;
 use crate::server::scan::backlog::Backlog;
 use crate::server::scan::work::{PRIORITY, is_urgent};
 
-/// Chunks of each kind that one request examines.
+/// Chunks of each kind that one request examines at the head of the backlog, and again behind it.
 const EXAMINED_MAX: usize = 32;
 /// Extents, and bytes, moved by one compaction at most.
 const COMPACT_EXTENTS: usize = 1000;
@@ -45,7 +45,7 @@ impl RoutineJobs {
         self.compacting.borrow_mut().retain(|_, until| *until > batch.now);
         for reason in PRIORITY.into_iter().filter(|reason| !is_urgent(*reason)) {
             batch.next_source();
-            for chunk in self.backlog.first(reason, EXAMINED_MAX) {
+            for chunk in self.backlog.next(reason, EXAMINED_MAX) {
                 if batch.is_full() {
                     return Ok(());
                 }

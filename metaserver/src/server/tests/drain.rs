@@ -160,6 +160,9 @@ fn executor_is_given_what_is_built_beside_it() {
             let job = world.lease_by(&format!("n{disk}"), None).await.chunk.expect("a job");
             let targets = job.row.pending_move.expect("a move").shards;
             assert_eq!(targets.iter().map(|shard| shard.disk).collect::<Vec<u64>>(), [disk]);
+            // Each repair reads disk 2, which takes part in two jobs at most.
+            let now = world.server.context().platform.clock().now();
+            world.server.parts.scheduler.expire_leases(&[format!("n{disk}")].into(), now).await.expect("aborted");
         }
     });
 }

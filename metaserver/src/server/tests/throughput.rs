@@ -6,13 +6,14 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use platform::clock::Instant;
+use proto::chunk::{HeldShard, ShardName};
 use proto::meta::{ChunkEntry, FinishMove};
 use proto::plans::{Job, LeaseJobRequest, RunningJob};
 use proto::rows::ChunkRow;
 use types::redundancy::Redundancy;
 
 use super::large::node_of;
-use super::{World, story};
+use super::{Fakes, World, story};
 use crate::server::MetaServer;
 
 const JOB_TAKES: Duration = Duration::from_secs(2);
@@ -47,7 +48,17 @@ fn running(entry: &ChunkEntry, steps: u64) -> RunningJob {
     RunningJob { chunk: entry.chunk, move_id: entry.row.pending_move.as_ref().map(|pending| pending.id), steps }
 }
 
-async fn execute(server: MetaServer, executor: String, observed: Rc<Observed>) {
+/// Puts the new shards on their disks. Otherwise the inventory check would have them repaired, which goes before all else.
+fn build_shards(fakes: &Fakes, ChunkEntry { chunk, row }: &ChunkEntry) {
+    let Some(pending) = &row.pending_move else { return };
+    let len = if pending.target_redundancy.is_some() { pending.sealed_len } else { row.sealed_len };
+    for shard in &pending.shards {
+        let name = ShardName { placement: shard.placement, chunk: *chunk, index: shard.index };
+        fakes.borrow_mut().entry(shard.disk).or_default().held.push(HeldShard { name, len });
+    }
+}
+
+async fn execute(server: MetaServer, fakes: Fakes, executor: String, observed: Rc<Observed>) {
     let clock = server.context().platform.clock().clone();
     let mut jobs: Vec<(ChunkEntry, Instant)> = Vec::new();
     loop {
@@ -62,6 +73,7 @@ async fn execute(server: MetaServer, executor: String, observed: Rc<Observed>) {
             LeaseJobRequest { executor: executor.clone(), is_parallel: true, done, running, ..Default::default() };
         for entry in entries(server.parts.scheduler.lease_job(ask).await.expect("lease")) {
             observed.count(&entry, 1);
+            build_shards(&fakes, &entry);
             jobs.push((entry, clock.now() + JOB_TAKES));
         }
         let next_end = jobs.iter().map(|(_, ends)| ends.saturating_since(clock.now())).min();
@@ -85,7 +97,12 @@ fn jobs_done(disks: u64, other_fill: u64, shape: fn(u64, u64, &mut ChunkRow) -> 
         world.add_disks(3 + disks / 2..3 + disks, other_fill).await;
         world.add_chunks(disks * 12, |index, row| shape(index, disks, row));
         for executor in (3..3 + disks).map(node_of).collect::<BTreeSet<String>>() {
-            world.server.context().platform.tasks().spawn(execute(world.server.clone(), executor, Rc::clone(&seen)));
+            world.server.context().platform.tasks().spawn(execute(
+                world.server.clone(),
+                world.fakes.clone(),
+                executor,
+                Rc::clone(&seen),
+            ));
         }
         world.wait(RUN_SECONDS).await;
     });

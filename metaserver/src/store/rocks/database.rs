@@ -6,10 +6,11 @@ use std::path::Path;
 use std::sync::Arc;
 
 use rocksdb::{
-    BlockBasedIndexType, BlockBasedOptions, BlockBasedTablePinningTier, Cache, DB, DBCompressionType, Options,
-    WriteBatch, WriteOptions,
+    BlockBasedIndexType, BlockBasedOptions, BlockBasedTablePinningTier, DB, DBCompressionType, Options, WriteBatch,
+    WriteOptions,
 };
 
+use super::cache::BlockCache;
 use crate::store::{MEMTABLE_BYTES_MIN, StoreFault, manifest};
 
 /// The budget of a store that is given none.
@@ -29,20 +30,6 @@ const SYNC_BYTES: u64 = 512 << 10;
 /// Level-0 files, one memtable each, that trigger a compaction. Level 1 has their combined size; if it were larger,
 /// each compaction would rewrite more old rows than new ones.
 const MERGED_FILES: i32 = 8;
-
-/// One memory budget for cached blocks, indexes and filters. Clones share it; it is thread-safe.
-#[derive(Clone)]
-pub struct BlockCache(Cache);
-
-impl BlockCache {
-    pub fn new(bytes: usize) -> BlockCache {
-        BlockCache(Cache::new_lru_cache(bytes))
-    }
-
-    pub fn used_bytes(&self) -> usize {
-        self.0.get_usage()
-    }
-}
 
 /// What the databases of a store may use.
 #[derive(Clone)]
@@ -84,7 +71,7 @@ impl Tuning {
 
     fn table_options(&self) -> BlockBasedOptions {
         let mut table = BlockBasedOptions::default();
-        table.set_block_cache(&self.cache.0);
+        table.set_block_cache(self.cache.blocks());
         table.set_bloom_filter(10.0, false);
         // Indexes and filters grow with the state, so they are cached too, in parts: a miss reads 4 KiB, not a megabyte.
         table.set_cache_index_and_filter_blocks(true);

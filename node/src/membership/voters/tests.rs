@@ -12,6 +12,7 @@ fn facts(group: &[(u64, &str)], usable: &[&str], others: &[&str]) -> ClusterFact
         gone: Default::default(),
         fitness: BTreeMap::new(),
         voters_wanted: voters_wanted(None, usable.len()),
+        is_spread: true,
         nodes: usable.iter().map(node(1)).chain(others.iter().map(node(0))).collect(),
     }
 }
@@ -196,4 +197,13 @@ fn no_node_acts_while_a_new_replica_catches_up() {
     let mut learning = facts(&[(1, "a"), (2, "a"), (3, "a"), (4, "b")], &["a", "b", "c"], &[]);
     learning.voters.remove(&4);
     assert!(["a", "b", "c"].iter().all(|node| step(&learning, node) == MembershipAction::Nothing));
+    learning.gone = [4].into();
+    assert_eq!((step(&learning, "a"), step(&learning, "c")), (MembershipAction::Leave(4), MembershipAction::Nothing));
+}
+
+#[test]
+fn group_that_shrinks_drops_its_silent_voters_first() {
+    let mut five = facts(&[(1, "a"), (2, "b"), (3, "c"), (4, "d"), (5, "e")], &["a", "b", "c", "d", "e"], &[]);
+    five.nodes[..2].iter_mut().for_each(|node| node.alive = false);
+    assert_eq!(settled(five).into_keys().collect::<Vec<_>>(), ["c", "d", "e"]);
 }

@@ -5,25 +5,30 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use chunkserver::store::config::StoreConfig;
+use client::error::ObjectError;
 use client::meta::MetaClient;
 use client::object::Objects;
 use client::object::api::{ObjectMeta, WriteConditions};
+use client::volume::{Volume, VolumeContext};
 use metaserver::server::times::ServerTimes;
 use node::NodeError;
 use node::gateways::{self, ChunkLayer, reactors};
 use node::membership::founding::{self, NodeOptions};
+use node::membership::incarnation;
 use node::membership::supervisor::ReplicaSettings;
-use node::startup::local_node::{LocalNode, NodeConfig};
+use node::startup::local_node::{InternalPort, LocalNode, NodeConfig};
 use node::startup::storage::Storage;
 use node::stores::StoreSettings;
 use platform::Platform;
 use proto::ask;
 use proto::members::DrainDisks;
 use proto::operations::Body;
+use proto::roles::Roles;
 use types::ids::Partition;
 use types::names::ObjectKey;
 
-use super::site::{Machine, Site};
+use super::disaster::{Disaster, WRITTEN_AS};
+use super::site::{Machine, Site, StoredObject};
 use crate::checkers::Checker;
 use crate::content::content;
 use crate::workloads::objects::bucket_name;
@@ -49,7 +54,7 @@ pub async fn run(site: Rc<Site>, machine: Rc<Machine>, platform: Platform) {
 /// `bixi cluster init` or `join`. The operator repeats one that was cut short.
 async fn set_up(site: &Site, machine: &Machine, platform: &Platform) -> Result<(), NodeError> {
     let (name, internal) = (Some(machine.name.clone()), format!("{}:7000", machine.name));
-    let options = NodeOptions { name, internal, ..NodeOptions::default() };
+    let options = NodeOptions { name, internal, zone: machine.zone.clone(), ..NodeOptions::default() };
     let result = if machine.is_founder {
         founding::init(platform, &machine.dirs, options).await
     } else {
@@ -76,9 +81,21 @@ async fn serve(site: &Site, machine: &Rc<Machine>, platform: &Platform) -> Resul
     if site.cluster.replace(Some(node.cluster.0)).is_some_and(|first| first != node.cluster.0) {
         site.violated(Checker::Service, format!("{} serves another cluster", machine.name));
     }
+    let work = work(site, machine, &config, &node, port);
+    incarnation::unless_superseded(&node.peers, &node.data_dirs, work).await.map(drop)
+}
+
+async fn work(
+    site: &Site,
+    machine: &Machine,
+    config: &NodeConfig,
+    node: &LocalNode,
+    port: Option<InternalPort>,
+) -> Result<(), NodeError> {
+    let platform = node.peers.platform();
     let others = reactors::start_others(platform, machine.reactors.try_into().map_err(NodeError::new)?)?;
-    let storage = Storage::start(platform, &config, &node, port, &others).await?;
-    let registered = storage.register(&config, &node).await?;
+    let storage = Storage::start(platform, config, node, port, &others).await?;
+    let registered = storage.register(config, node).await?;
     let service = storage.node_service.as_ref().ok_or_else(|| NodeError::conflict("it is no node of a cluster"))?;
     let token = service.token(1).await?;
     site.tokens.borrow_mut().push(token);
@@ -87,11 +104,33 @@ async fn serve(site: &Site, machine: &Rc<Machine>, platform: &Platform) -> Resul
 
     let (meta, layer) = (&storage.meta, ChunkLayer::new(&storage.meta, 0));
     layer.spawn_executor(meta);
-    let objects = gateways::objects(meta, &layer, &registered.cluster, registered.policy, registered.voters);
+    let policy = if site.disaster.is_some() { WRITTEN_AS } else { registered.policy };
+    let objects = gateways::objects(meta, &layer, &registered.cluster, policy, registered.voters);
+    let (shards, reader) = (layer.shards.clone(), layer.reader.clone());
+    let (context, mut volume) =
+        (VolumeContext { meta: meta.clone(), shards, reader, owner: machine.name.clone() }, None);
+    if let Some(disaster) = site.disaster.as_ref().filter(|_| node.peers.incarnation().own() > 0)
+        && let Some(what) = disaster.check_new_number(meta).await
+    {
+        site.violated(Checker::Shards, what);
+    }
     while !site.is_ending.get() {
         // Faults explain any error here.
-        if let Err(error) = put(site, &objects).await {
+        if let Err(error) = put(site, meta, &objects).await {
             tracing::debug!(%error, "an object was not stored");
+        }
+        if let Some(disaster) = &site.disaster {
+            // The replicas that the backup's host asks change as nodes join.
+            let is_known =
+                disaster.credentials.borrow().as_ref().is_some_and(|held| held.addresses == meta.addresses());
+            if !is_known && let Ok(credentials) = service.host_credentials("vault", Roles::BACKUP).await {
+                disaster.credentials.replace(Some(credentials));
+            }
+            if machine.is_founder
+                && let Err(error) = write_volume(site, disaster, &context, &mut volume).await
+            {
+                tracing::debug!(%error, "a block was not written");
+            }
         }
         if machine.is_drained
             && let Err(error) = drain(meta, &machine.name).await
@@ -101,10 +140,18 @@ async fn serve(site: &Site, machine: &Rc<Machine>, platform: &Platform) -> Resul
         platform.clock().sleep(PAUSE).await;
     }
     let acknowledged = site.acknowledged.borrow().clone();
-    for number in acknowledged {
-        if let Err(error) = read(&objects, number).await {
-            site.violated(Checker::Bytes, format!("object {number} on {}: {error}", machine.name));
+    for StoredObject { number, at_ms, incarnation } in acknowledged {
+        let may_be_gone = site.disaster.as_ref().is_some_and(|disaster| !disaster.must_survive(at_ms, incarnation));
+        match read(&objects, number).await {
+            Err(error) if may_be_gone && matches!(error.downcast_ref(), Some(ObjectError::NoSuchKey)) => {}
+            Err(error) => site.violated(Checker::Bytes, format!("object {number} on {}: {error}", machine.name)),
+            Ok(()) => {}
         }
+    }
+    if let Some(disaster) = site.disaster.as_ref().filter(|_| machine.is_founder)
+        && let Err(error) = write_volume(site, disaster, &context, &mut None).await
+    {
+        site.violated(Checker::Volumes, format!("the volume cannot be used: {error}"));
     }
     machine.has_read_all.set(true);
     std::future::pending().await
@@ -133,7 +180,7 @@ fn object(number: u64) -> Result<(ObjectKey, bytes::Bytes), Box<dyn Error>> {
     Ok((ObjectKey::new(&number.to_string())?, content(number, size)))
 }
 
-async fn put(site: &Site, objects: &Objects) -> Result<(), Box<dyn Error>> {
+async fn put(site: &Site, meta: &MetaClient, objects: &Objects) -> Result<(), Box<dyn Error>> {
     let bucket = match objects.bucket(&bucket_name()).await {
         Ok(bucket) => bucket,
         Err(_) => objects.create_bucket(&bucket_name(), "owner").await?,
@@ -142,7 +189,30 @@ async fn put(site: &Site, objects: &Objects) -> Result<(), Box<dyn Error>> {
     let ((key, bytes), mut writer) = (object(number)?, objects.writer(&bucket));
     writer.write(bytes).await?;
     objects.put(&bucket, &key, writer, ObjectMeta::default(), &WriteConditions::default()).await?;
-    site.acknowledged.borrow_mut().push(number);
+    let (at_ms, incarnation) = (meta.platform().clock().unix_ms(), meta.peers().incarnation().own());
+    site.acknowledged.borrow_mut().push(StoredObject { number, at_ms, incarnation });
+    match &site.disaster {
+        Some(disaster) => disaster.stripe(meta, bucket.id, number.to_string()).await,
+        None => Ok(()),
+    }
+}
+
+async fn write_volume(
+    site: &Site,
+    disaster: &Disaster,
+    context: &VolumeContext,
+    attached: &mut Option<Volume>,
+) -> Result<(), Box<dyn Error>> {
+    let volume = match attached.take() {
+        Some(volume) => volume,
+        None => {
+            let (volume, wrong) = disaster.attach(context).await?;
+            wrong.into_iter().for_each(|what| site.violated(Checker::Volumes, what));
+            volume
+        }
+    };
+    disaster.write(&context.meta, &volume).await?;
+    *attached = Some(volume);
     Ok(())
 }
 

@@ -2,18 +2,22 @@
 //! and restart.
 //!
 //! Machines lose power at any moment, also in the middle of `cluster init` and `cluster join`, and are cut off from
-//! each other. One may be drained. In the end there must be one cluster, with three voters on three nodes that stay,
-//! and every node must read every acknowledged object.
+//! each other. One may be drained. In the end there must be one cluster, with its voters on different nodes that stay
+//! and spread over the zones, and every node must read every acknowledged object. `recovery` has a story of its own.
 
+mod disaster;
 mod machine;
+mod recovery;
 mod site;
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
+use platform::injected::InjectedBug;
 use platform::sim::{SimOptions, Simulation};
 
+use self::disaster::Disaster;
 use self::site::{Machine, Site};
 use crate::checkers::{Checker, Report};
 
@@ -25,13 +29,16 @@ const FAULT_MEAN: Duration = Duration::from_secs(6);
 /// How long the cluster may take to settle after them.
 const PATIENCE: Duration = Duration::from_secs(300);
 const POLL: Duration = Duration::from_millis(500);
-const VOTERS: usize = 3;
 
-pub fn run(seed: u64, trace_events: usize) -> Report {
-    let simulation = Simulation::new(seed, SimOptions { trace_events, ..SimOptions::rough() });
-    let site = Rc::new(Site::draw(seed, simulation.clone()));
+pub fn run(seed: u64, trace_events: usize, injected: Vec<InjectedBug>, has_recovery: bool) -> Report {
+    let simulation = Simulation::new(seed, SimOptions { trace_events, injected, ..SimOptions::rough() });
+    let site = Rc::new(Site::draw(seed, simulation.clone(), has_recovery.then(Disaster::default)));
     crate::clock::show(&simulation);
-    if let Err(error) = simulation.run(story(site.clone()), LIMIT) {
+    let ended = match site.disaster {
+        Some(_) => simulation.run(recovery::story(site.clone()), LIMIT),
+        None => simulation.run(story(site.clone()), LIMIT),
+    };
+    if let Err(error) = ended {
         site.violated(Checker::Machine, error.to_string());
     }
     crate::clock::hide();
@@ -40,28 +47,50 @@ pub fn run(seed: u64, trace_events: usize) -> Report {
 }
 
 async fn story(site: Rc<Site>) {
-    let driver = site.simulation.platform();
-    for machine in &site.machines {
-        driver.tasks().spawn(keep_running(site.clone(), machine.clone())).detach();
+    start_machines(&site);
+    inject_faults(&site, FAULTS).await;
+    if settle(&site).await {
+        read_all(&site).await;
     }
-    let end = driver.clock().now() + FAULTS;
-    while driver.clock().now() < end {
-        driver.clock().sleep(site.draw.wait(FAULT_MEAN)).await;
-        inject_fault(&site);
+}
+
+fn start_machines(site: &Rc<Site>) {
+    for machine in &site.machines {
+        site.simulation.platform().tasks().spawn(keep_running(site.clone(), machine.clone())).detach();
+    }
+}
+
+async fn inject_faults(site: &Site, duration: Duration) {
+    let clock = site.simulation.platform().clock().clone();
+    let end = clock.now() + duration;
+    while clock.now() < end {
+        clock.sleep(site.draw.wait(FAULT_MEAN)).await;
+        inject_fault(site);
     }
     site.log("the faults stop");
+    site.has_faults.set(false);
     site.simulation.set_faults(false);
     site.simulation.heal_all();
-    let deadline = driver.clock().now() + PATIENCE;
-    while let Some(why) = unsettled(&site) {
-        if driver.clock().now() > deadline {
-            return site.violated(Checker::Voters, why);
+}
+
+/// Waits until the cluster is as it must be in the end. Returns whether it got there.
+async fn settle(site: &Site) -> bool {
+    let clock = site.simulation.platform().clock().clone();
+    let deadline = clock.now() + PATIENCE;
+    while let Some(why) = unsettled(site) {
+        if clock.now() > deadline {
+            site.violated(Checker::Voters, why);
+            return false;
         }
-        driver.clock().sleep(POLL).await;
+        clock.sleep(POLL).await;
     }
+    true
+}
+
+async fn read_all(site: &Site) {
     site.is_ending.set(true);
     while !site.machines.iter().all(|machine| machine.has_read_all.get()) {
-        driver.clock().sleep(POLL).await;
+        site.simulation.platform().clock().sleep(POLL).await;
     }
 }
 
@@ -74,10 +103,13 @@ async fn keep_running(site: Rc<Site>, machine: Rc<Machine>) {
         }
         if !site.simulation.is_up(&machine.name) {
             clock.sleep(site.draw.millis(10, 4000)).await;
+            if machine.is_off.get() {
+                continue;
+            }
             let (platform, is_cut_short) = (site.simulation.node(&machine.name), site.draw.chance(0.3));
             platform.tasks().spawn(machine::run(site.clone(), machine.clone(), platform.clone())).detach();
             // Setting up and starting take milliseconds, which the other faults would rarely hit.
-            if is_cut_short && clock.now().0 < FAULTS.as_nanos() as u64 {
+            if is_cut_short && site.has_faults.get() {
                 clock.sleep(site.draw.millis(0, 30)).await;
                 site.cut_power(&machine);
             }
@@ -105,7 +137,7 @@ fn inject_fault(site: &Site) {
 
 /// What is not yet as it must be in the end.
 fn unsettled(site: &Site) -> Option<String> {
-    let (mut holders, mut voters_seen) = (BTreeSet::new(), Vec::new());
+    let (mut holders, mut voters_seen, mut zones) = (BTreeSet::new(), Vec::new(), Vec::new());
     for machine in &site.machines {
         let Some(replicas) = machine.serving.borrow().clone() else {
             return Some(format!("{} does not serve", machine.name));
@@ -114,13 +146,18 @@ fn unsettled(site: &Site) -> Option<String> {
             [] => {}
             [server] if !machine.is_drained => {
                 holders.insert(server.replica().raft_id());
+                zones.extend(Some(&machine.zone).filter(|zone| !zone.is_empty()));
                 voters_seen.push(server.replica().voters().into_iter().collect::<BTreeSet<u64>>());
             }
             servers => return Some(format!("{} runs {} replicas", machine.name, servers.len())),
         }
     }
-    if holders.len() != VOTERS || voters_seen.iter().any(|voters| *voters != holders) {
+    let wanted = if site.machines.len() >= 7 { 5 } else { 3 };
+    if holders.len() != wanted || voters_seen.iter().any(|voters| *voters != holders) {
         return Some(format!("the replicas {holders:x?} run, and know the voters {voters_seen:x?}"));
+    }
+    if zones.iter().any(|zone| zones.iter().filter(|other| *other == zone).count() > wanted / 2) {
+        return Some(format!("one zone has most voters: {zones:?}"));
     }
     site.acknowledged.borrow().is_empty().then(|| "no object was ever stored".to_owned())
 }

@@ -15,14 +15,20 @@ use platform::Platform;
 use platform::sim::Simulation;
 use types::ids::ClusterId;
 
+use super::disaster::Disaster;
 use crate::checkers::{Checker, Report, Violation};
 use crate::draw::Draw;
+
+const STATE_POINTER: &str = "state-current";
+const ZONES: u64 = 3;
 
 /// One machine, which runs one node.
 #[derive(Default)]
 pub struct Machine {
     /// Its host name and node name.
     pub name: String,
+    /// Empty if the site has no zones.
+    pub zone: String,
     pub dirs: Vec<PathBuf>,
     pub reactors: usize,
     /// It founds the cluster; the others join.
@@ -32,19 +38,39 @@ pub struct Machine {
     pub is_set_up: Cell<bool>,
     /// Its process has given up, and is to be started again.
     pub has_exited: Cell<bool>,
+    /// It is not started again for now.
+    pub is_off: Cell<bool>,
     pub has_read_all: Cell<bool>,
     /// The replicas of its process, once that has registered.
     pub serving: RefCell<Option<Replicas>>,
-    /// What stands in for RocksDB, by Raft id.
-    states: RefCell<BTreeMap<u64, MemoryStore>>,
+    /// What stands in for RocksDB, by the number in a directory's file `state-current`.
+    states: RefCell<BTreeMap<Vec<u8>, MemoryStore>>,
 }
 
 impl StateEngine for Machine {
-    fn open<'a>(&'a self, _: &'a Platform, data_dir: &'a DataDir) -> LocalBoxFuture<'a, Result<OpenedState, String>> {
-        let raft_id = data_dir.identity.as_ref().map_or(0, |own| own.raft_id);
-        let store = StateStore::Memory(self.states.borrow_mut().entry(raft_id).or_default().clone());
-        Box::pin(async { Ok(OpenedState { store, damage: None }) })
+    fn open<'a>(
+        &'a self,
+        platform: &'a Platform,
+        data_dir: &'a DataDir,
+    ) -> LocalBoxFuture<'a, Result<OpenedState, String>> {
+        Box::pin(async move {
+            let (disk, fresh) = (&data_dir.disk, platform.random().next_u64().to_le_bytes().to_vec());
+            let known = disk.read_file(STATE_POINTER).await.map_err(|error| error.to_string())?;
+            if known.is_none() {
+                disk.write_file(STATE_POINTER, &fresh).await.map_err(|error| error.to_string())?;
+            }
+            let state = self.states.borrow_mut().entry(known.unwrap_or(fresh)).or_default().clone();
+            Ok(OpenedState { store: StateStore::Memory(state), damage: None })
+        })
     }
+}
+
+/// An object whose PUT was acknowledged.
+#[derive(Clone, Copy)]
+pub struct StoredObject {
+    pub number: u64,
+    pub at_ms: u64,
+    pub incarnation: u64,
 }
 
 pub struct Site {
@@ -57,8 +83,10 @@ pub struct Site {
     pub tokens: RefCell<Vec<String>>,
     /// How many objects were begun.
     pub operations: Cell<u64>,
-    /// The numbers of the objects whose PUT was acknowledged.
-    pub acknowledged: RefCell<Vec<u64>>,
+    pub acknowledged: RefCell<Vec<StoredObject>>,
+    /// Present in a seed whose metadata is lost and recovered.
+    pub disaster: Option<Disaster>,
+    pub has_faults: Cell<bool>,
     /// Nodes stop writing, and read.
     pub is_ending: Cell<bool>,
     faults: Cell<u64>,
@@ -67,14 +95,16 @@ pub struct Site {
 }
 
 impl Site {
-    /// Three to five machines with one to three directories each. Of more than three, one may be drained.
-    pub fn draw(seed: u64, simulation: Simulation) -> Site {
-        let draw = Draw::new(seed);
-        let count = draw.between(3, 5);
-        let drained = (count > 3 && draw.chance(0.5)).then(|| draw.below(count));
+    /// Three to five machines with one to three directories each, or nine that join zone by zone. Of more than three,
+    /// one may be drained, unless there will be a disaster.
+    pub fn draw(seed: u64, simulation: Simulation, disaster: Option<Disaster>) -> Site {
+        let (draw, has_zones) = (Draw::new(seed), seed % 10 == 3 && disaster.is_none());
+        let count = if has_zones { 3 * ZONES } else { draw.between(3, 5) };
+        let drained = (count > 3 && disaster.is_none() && draw.chance(0.5)).then(|| draw.below(count));
         let machines = (0..count).map(|index| {
             Rc::new(Machine {
                 name: format!("n{}", index + 1),
+                zone: if has_zones { format!("z{}", index / 3) } else { String::new() },
                 dirs: (0..draw.between(1, 3)).map(|dir| format!("/disk{dir}").into()).collect(),
                 reactors: draw.between(1, 2) as usize,
                 is_founder: index == 0,
@@ -90,6 +120,8 @@ impl Site {
             tokens: RefCell::default(),
             operations: Cell::default(),
             acknowledged: RefCell::default(),
+            disaster,
+            has_faults: Cell::new(true),
             is_ending: Cell::default(),
             faults: Cell::default(),
             violations: RefCell::default(),

@@ -81,6 +81,7 @@ fn seeds_that_found_bugs_pass() {
                 versions: has("--versions"),
                 reactors: has("--reactors"),
                 nodes: has("--nodes"),
+                recovery: has("--recovery"),
                 ..Options::default()
             },
         );
@@ -113,6 +114,21 @@ fn injected_bug_is_found_periods_by_wall_clock() {
 #[test]
 fn injected_bug_is_found_lock_not_checked() {
     is_found(InjectedBug::LockNotChecked, 5);
+}
+
+#[test]
+fn what_is_older_than_the_source_of_a_recovery_survives_it() {
+    let reports: Vec<Report> =
+        (0..3).map(|seed| passes(seed, &Options { recovery: true, ..Options::default() })).collect();
+    for mark in ["chunk is transcoded", "backup renews its snapshot", "node hears of a recovery"] {
+        assert!(reports.iter().any(|report| report.reached.contains_key(mark)), "{mark}");
+    }
+}
+
+#[test]
+fn injected_bugs_of_a_recovery_are_found() {
+    is_found(InjectedBug::DeleteBeforeBackup, 10);
+    is_found(InjectedBug::NumbersNotJumped, 10);
 }
 
 #[test]

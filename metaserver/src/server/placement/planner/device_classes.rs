@@ -6,7 +6,7 @@ use proto::rows::{ChunkRow, ClusterRow, DeviceClass, ShardRow};
 
 use super::Pool;
 use crate::server::placement::candidates::CandidateDisks;
-use crate::server::placement::devices::{Devices, EVICTION_FILL, HOME_FILL_MAX, Home};
+use crate::server::placement::devices::{Devices, EVICTION_FILL, HOME_FILL_MAX, HomeClass};
 use crate::server::placement::moves;
 use crate::server::placement::topology::{self, Candidate};
 
@@ -26,7 +26,9 @@ impl Pool {
     }
 
     pub(super) fn is_at_home(&self, row: &ChunkRow, disk: u64) -> bool {
-        self.devices.as_ref().is_none_or(|devices| devices.class_of(disk) == Home::of(&self.classes, row.class).device)
+        self.devices
+            .as_ref()
+            .is_none_or(|devices| devices.class_of(disk) == HomeClass::of(&self.classes, row.class).device)
     }
 
     /// The candidates of the chunk's home.
@@ -34,12 +36,12 @@ impl Pool {
         let Some(devices) = &self.devices else { return &self.candidates };
         let is_hard_disk = |at: &Candidate| devices.class_of(at.disk) == DeviceClass::Hdd;
         let (hard_disks, ssds) = self.candidates.split_at(self.candidates.partition_point(is_hard_disk));
-        if Home::of(&self.classes, row.class).device == DeviceClass::Ssd { ssds } else { hard_disks }
+        if HomeClass::of(&self.classes, row.class).device == DeviceClass::Ssd { ssds } else { hard_disks }
     }
 
     /// Copysets have no SSDs in a mixed cluster.
     pub(super) fn copysets_for(&self, row: &ChunkRow) -> Option<&CandidateDisks> {
-        let is_for_ssds = self.devices.is_some() && Home::of(&self.classes, row.class).device == DeviceClass::Ssd;
+        let is_for_ssds = self.devices.is_some() && HomeClass::of(&self.classes, row.class).device == DeviceClass::Ssd;
         self.by_copyset.as_ref().filter(|_| !is_for_ssds)
     }
 
@@ -64,12 +66,14 @@ impl Pool {
             kept.chain(targets).map(|shard| shard.disk).collect()
         };
         let domain_of = |disk: u64| self.domains.get(&disk).map(String::as_str);
-        topology::is_spread_as_well(&disks_with(targets), &disks_with(others), domain_of)
+        let (disks, others) = (disks_with(targets), disks_with(others));
+        topology::is_spread_as_well(&disks, &others, domain_of)
+            && topology::distinct(&disks) >= topology::distinct(&others)
     }
 
     /// A place at home for one shard that should no longer be elsewhere.
     pub(super) fn plan_homecoming(&self, row: &ChunkRow) -> Option<Vec<ShardRow>> {
-        let (policy, is_named) = (row.redundancy.policy()?, Home::of(&self.classes, row.class).is_named);
+        let (policy, is_named) = (row.redundancy.policy()?, HomeClass::of(&self.classes, row.class).is_named);
         let fill = |disk: u64| self.fill.get(&disk).copied().unwrap_or(0);
         let is_due = |disk: u64| !self.is_at_home(row, disk) && (is_named || fill(disk) > EVICTION_FILL);
         row.shards.iter().filter(|shard| is_due(shard.disk)).find_map(|shard| {

@@ -1,0 +1,95 @@
+//! Reads what a stopped replica has left, and makes a state the first of a new group.
+//!
+//! The whole log counts, not only what the replica knew to be committed: the commit index is learned late, and the last
+//! entries may have been acknowledged.
+
+use platform::disk::Disk;
+use prost_old::Message as _;
+use proto::backup::LogBatch;
+use proto::disk::vote_state::VoteState;
+use proto::keys;
+use raft::prelude::{ConfState, Entry};
+
+use super::backup_feed::batch_of;
+use super::local_rows::{
+    applied_key, decode_applied, decode_incarnation, encode_applied, encode_incarnation, incarnation_key, member_key,
+};
+use super::log::{LogEntry, LogWriter};
+use super::persist::VOTE_STATE;
+use crate::apply::txn::Txn;
+use crate::store::{FrozenState, StoreFault};
+
+/// A place in the log. Of two, the greater one is further.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
+pub struct LogPosition {
+    pub term: u64,
+    pub index: u64,
+}
+
+/// Where founders begin; see `start`.
+const FOUNDED: LogPosition = LogPosition { term: 1, index: 1 };
+
+/// The last entry that a state holds; `None` if it is empty.
+pub(crate) fn applied_position(state: &dyn FrozenState) -> Result<Option<LogPosition>, StoreFault> {
+    let row = state.get(&applied_key())?.map(|bytes| decode_applied(&bytes)).transpose()?;
+    Ok(row.map(|(index, term, _)| LogPosition { term, index }))
+}
+
+/// The entries of a log that follow its state.
+#[derive(Default)]
+pub(crate) struct LogTail {
+    pub batches: Vec<LogBatch>,
+    /// Why later entries cannot be read.
+    pub damage: Option<String>,
+}
+
+/// Reads the log in `disk` up to its first damage. A log that does not fit `state` has no tail.
+pub(crate) async fn log_tail(disk: &Disk, state: &dyn FrozenState) -> Result<LogTail, StoreFault> {
+    let applied = applied_position(state)?.unwrap_or(FOUNDED);
+    let snapshot = state.get(&incarnation_key())?.as_deref().and_then(decode_incarnation).map_or(0, |(_, index)| index);
+    let (entries, damage) = read_log(disk, snapshot).await.unwrap_or_else(|why| (Vec::new(), Some(why)));
+    let damage = damage.map(|why| format!("the log in {} is damaged: {why}", disk.path().display()));
+    let contradicts = |entry: &LogEntry| entry.index == applied.index && entry.term != applied.term;
+    let follows = |entry: &LogEntry| entry.index == applied.index + 1 && entry.term >= applied.term;
+    let (Some(first), false) = (entries.iter().position(follows), entries.iter().any(contradicts)) else {
+        return Ok(LogTail { damage, ..LogTail::default() });
+    };
+    let mut later = entries[first..].iter().map_while(|entry| Entry::decode(entry.data.as_slice()).ok()).peekable();
+    let mut batches: Vec<LogBatch> = Vec::new();
+    while later.peek().is_some() {
+        batches.push(batch_of(batches.last().map_or(applied.index, |last| last.last_index), &mut later));
+    }
+    Ok(LogTail { batches, damage })
+}
+
+/// Returns the entries, and why there are no more.
+async fn read_log(disk: &Disk, snapshot: u64) -> Result<(Vec<LogEntry>, Option<String>), String> {
+    let Some(bytes) = disk.read_file(VOTE_STATE).await.map_err(|error| error.to_string())? else {
+        // The state of an unfinished recovery has no log.
+        let has_log = LogWriter::exists(disk).await.map_err(|error| error.to_string())?;
+        return Ok((Vec::new(), has_log.then(|| format!("there is no file `{VOTE_STATE}`"))));
+    };
+    let VoteState { store, first_segment, .. } = VoteState::decode(&bytes).map_err(|error| error.to_string())?;
+    let (log, rot) = LogWriter::read_prefix(disk, store, first_segment).await.map_err(|error| error.to_string())?;
+    match log.vote.snapshot {
+        Some(followed) if followed != snapshot => Ok((Vec::new(), None)),
+        _ => Ok((log.entries, rot.map(|rot| rot.to_string()))),
+    }
+}
+
+/// Records that the state holds the entries up to `position`.
+pub(crate) fn note_applied(txn: &mut Txn<'_>, position: LogPosition) {
+    txn.put_bytes(applied_key(), encode_applied(position.index, position.term, &ConfState::default()));
+}
+
+/// Makes the state that of a group whose only voter has just installed it as a snapshot.
+pub(crate) fn found_group(txn: &mut Txn<'_>, at: LogPosition, raft_id: u64, address: &str) -> Result<(), StoreFault> {
+    for (key, _) in txn.scan_prefix(&[keys::table::APPLIED], usize::MAX)? {
+        txn.delete(key);
+    }
+    let conf = ConfState { voters: vec![raft_id], ..ConfState::default() };
+    txn.put_bytes(applied_key(), encode_applied(at.index, at.term, &conf));
+    txn.put_bytes(incarnation_key(), encode_incarnation(raft_id, at.index));
+    txn.put_bytes(member_key(raft_id), address.as_bytes().to_vec());
+    Ok(())
+}

@@ -1,0 +1,65 @@
+//! The cache of RocksDB's blocks, which the replicas of a process share. It is emptied while nobody looks anything up.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use platform::clock::Instant;
+use rocksdb::Cache;
+
+/// A short pause between two jobs keeps the cache warm.
+const IDLE_TIME: Duration = Duration::from_secs(40);
+/// So many lookups in that time come from probes and background work.
+const IDLE_LOOKUPS: u64 = 100;
+const IDLE_BYTES: usize = 8 << 20;
+
+/// One memory budget for cached blocks, indexes and filters. Clones share it; it is thread-safe.
+#[derive(Clone)]
+pub struct BlockCache {
+    blocks: Cache,
+    bytes: usize,
+    activity: Arc<Activity>,
+}
+
+#[derive(Default)]
+struct Activity {
+    /// Since `quiet_since`.
+    lookups: AtomicU64,
+    quiet_since: Mutex<Option<Instant>>,
+}
+
+impl BlockCache {
+    pub fn new(bytes: usize) -> BlockCache {
+        BlockCache { blocks: Cache::new_lru_cache(bytes), bytes, activity: Arc::default() }
+    }
+
+    pub fn used_bytes(&self) -> usize {
+        self.blocks.get_usage()
+    }
+
+    pub(super) fn blocks(&self) -> &Cache {
+        &self.blocks
+    }
+
+    pub(super) fn note_lookup(&self) {
+        self.activity.lookups.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Whether it is time for [`BlockCache::shrink`]. Call it about once a second.
+    pub(super) fn has_been_idle(&self, now: Instant) -> bool {
+        let mut quiet_since = self.activity.quiet_since.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_busy = self.activity.lookups.load(Ordering::Relaxed) >= IDLE_LOOKUPS;
+        let is_over = now >= *quiet_since.get_or_insert(now) + IDLE_TIME;
+        if is_busy || is_over {
+            *quiet_since = Some(now);
+            self.activity.lookups.store(0, Ordering::Relaxed);
+        }
+        is_over && !is_busy && self.used_bytes() > 2 * IDLE_BYTES
+    }
+
+    /// Evicts all but the most recent blocks. With gigabytes that takes too long for a reactor.
+    pub(super) fn shrink(mut self) {
+        self.blocks.set_capacity(IDLE_BYTES.min(self.bytes));
+        self.blocks.set_capacity(self.bytes);
+    }
+}

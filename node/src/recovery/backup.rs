@@ -1,0 +1,294 @@
+//! `bixi meta backup`: follows the leader into a directory, with a snapshot and then the committed entries.
+//!
+//! Each request for entries says how far the directory is whole and flushed, and the leader deletes shards only behind
+//! that. When the entries have outgrown the snapshot, a new one is taken while they go on.
+
+use std::cell::Cell;
+use std::convert::Infallible;
+use std::time::Duration;
+
+use client::meta::{MetaClient, MetaError};
+use metaserver::backup::BackupError;
+use metaserver::backup::directory::{BackupDirectory, hash_after};
+use metaserver::backup::frames::FrameWriter;
+use platform::disk::{Disk, DiskError};
+use proto::backup::{BackupLabel, BackupName, BackupPage, BackupSnapshot, BeginBackup, FollowLog};
+use proto::plans::AskSnapshotRows;
+use proto::service::{Answer, Request, code};
+
+use crate::NodeError;
+use crate::directories::identity::random_id;
+
+/// The pause after a small batch of entries. Each batch costs a flush and a block.
+const BATCH_PAUSE: Duration = Duration::from_millis(100);
+const SMALL_BATCH_BYTES: u64 = 256 << 10;
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+
+#[derive(Clone, Copy)]
+pub struct BackupConfig {
+    /// Bytes after which a new file of entries begins.
+    pub file_bytes: u64,
+    /// Entries cause a new snapshot when they are larger than the last one and than this.
+    pub entries_bytes_min: u64,
+}
+
+impl Default for BackupConfig {
+    fn default() -> BackupConfig {
+        BackupConfig { file_bytes: 16 << 20, entries_bytes_min: 64 << 20 }
+    }
+}
+
+/// What a backup tells its operator.
+pub enum BackupEvent {
+    SnapshotBegun,
+    /// So many bytes of it were written.
+    Page(u64),
+    /// The directory is a whole backup up to this log index, and follows from there.
+    Following(u64),
+}
+
+pub struct Backup<'a> {
+    meta: &'a MetaClient,
+    directory: BackupDirectory,
+    name: BackupName,
+    config: BackupConfig,
+    tell: &'a dyn Fn(BackupEvent),
+    /// The last entry that is flushed, with all before it.
+    index: Cell<u64>,
+    snapshot_bytes: Cell<u64>,
+    entries_bytes: Cell<u64>,
+}
+
+/// Why a step has failed.
+enum Setback {
+    /// The same step may succeed later.
+    Passing(String),
+    /// The leader lacks the next entries.
+    LogGone,
+    Final(NodeError),
+}
+
+impl<'a> Backup<'a> {
+    /// Takes an empty directory, or one with an earlier run of this backup. `host` names this machine to operators.
+    ///
+    /// # Errors
+    /// It is in use, or holds something else.
+    pub async fn open(
+        meta: &'a MetaClient,
+        disk: &Disk,
+        host: &str,
+        config: BackupConfig,
+        tell: &'a dyn Fn(BackupEvent),
+    ) -> Result<Backup<'a>, NodeError> {
+        let directory = own_directory(meta, disk).await?;
+        let name = BackupName { backup: directory.label.backup, place: format!("{host}:{}", disk.path().display()) };
+        let (index, snapshot_bytes, entries_bytes) = Default::default();
+        Ok(Backup { meta, directory, name, config, tell, index, snapshot_bytes, entries_bytes })
+    }
+
+    /// Runs until the directory cannot be written or the cluster refuses. What was whole by then stays so.
+    pub async fn run(&self) -> NodeError {
+        let Err(error) = self.keep_up().await;
+        self.directory.discard_snapshot().await;
+        error
+    }
+
+    async fn keep_up(&self) -> Result<Infallible, NodeError> {
+        let mut can_go_on = self.resume().await?;
+        loop {
+            if !can_go_on {
+                self.index.set(self.snapshot().await?);
+                self.directory.discard_entries().await.map_err(unwritable)?;
+            }
+            (self.tell)(BackupEvent::Following(self.index.get()));
+            tokio::select! {
+                biased;
+                ended = self.follow() => ended?,
+                ended = self.renew_snapshots() => ended?,
+            }
+            self.meta.platform().cover("backup has lost the log");
+            can_go_on = false;
+        }
+    }
+
+    /// Checks what the directory holds. Returns whether entries can be added to it.
+    async fn resume(&self) -> Result<bool, NodeError> {
+        let damage = match self.directory.check().await {
+            Ok(None) => return Ok(false),
+            Ok(Some(contents)) => {
+                self.index.set(contents.reach.position.index);
+                self.snapshot_bytes.set(contents.snapshot_bytes);
+                self.entries_bytes.set(contents.entries_bytes);
+                contents.damage
+            }
+            Err(damage @ BackupError::Damaged { .. }) => Some(damage),
+            Err(error) => return Err(error.into()),
+        };
+        if let Some(damage) = &damage {
+            tracing::warn!(%damage, "the backup is taken anew");
+        } else {
+            // A process that was killed may have left its last batch unflushed.
+            self.directory.flush_entries().await.map_err(unwritable)?;
+        }
+        Ok(damage.is_none())
+    }
+
+    /// Appends entries until the leader no longer has the next ones.
+    async fn follow(&self) -> Result<(), NodeError> {
+        let mut file = None;
+        loop {
+            let pause = match self.append_batch(&mut file).await {
+                Ok(bytes) if bytes >= SMALL_BATCH_BYTES => continue,
+                Ok(_) => BATCH_PAUSE,
+                Err(Setback::Passing(why)) => {
+                    tracing::warn!(why, "the backup waits for the metadata");
+                    RETRY_PAUSE
+                }
+                Err(Setback::LogGone) => return Ok(()),
+                Err(Setback::Final(error)) => return Err(error),
+            };
+            self.meta.platform().clock().sleep(pause).await;
+        }
+    }
+
+    /// Returns the bytes written.
+    async fn append_batch(&self, file: &mut Option<FrameWriter>) -> Result<u64, Setback> {
+        let ask = Request::FollowLog(FollowLog { name: self.name.clone(), index: self.index.get() });
+        let batch = match self.meta.ask_for_backup(ask).await?.answer {
+            Answer::LogBatch(batch) if batch.after_index == self.index.get() => batch,
+            _ => return Err(Setback::unexpected()),
+        };
+        if batch.last_index == batch.after_index {
+            return Ok(0);
+        }
+        let file = match file.take().filter(|open| open.len_bytes() < self.config.file_bytes) {
+            Some(open) => file.insert(open),
+            None => file.insert(self.directory.begin_entries(batch.after_index).await?),
+        };
+        let before = file.len_bytes();
+        file.append(&batch).await?;
+        file.flush().await?;
+        self.index.set(batch.last_index);
+        self.entries_bytes.update(|bytes| bytes + file.len_bytes() - before);
+        Ok(file.len_bytes() - before)
+    }
+
+    /// Ends only with an error.
+    async fn renew_snapshots(&self) -> Result<(), NodeError> {
+        loop {
+            self.meta.platform().clock().sleep(RETRY_PAUSE).await;
+            if self.entries_bytes.get() > self.snapshot_bytes.get().max(self.config.entries_bytes_min) {
+                self.snapshot().await?;
+                self.meta.platform().cover("backup renews its snapshot");
+                (self.tell)(BackupEvent::Following(self.index.get()));
+            }
+        }
+    }
+
+    /// Takes a snapshot, as often as it takes. Returns its index.
+    async fn snapshot(&self) -> Result<u64, NodeError> {
+        loop {
+            match self.try_snapshot().await {
+                Ok(index) => return Ok(index),
+                Err(Setback::Passing(why)) => tracing::warn!(why, "the snapshot for the backup begins again"),
+                Err(Setback::LogGone) => {}
+                Err(Setback::Final(error)) => return Err(error),
+            }
+            self.meta.platform().clock().sleep(RETRY_PAUSE).await;
+        }
+    }
+
+    async fn try_snapshot(&self) -> Result<u64, Setback> {
+        let ask = Request::BeginBackup(BeginBackup { name: self.name.clone() });
+        let Answer::BackupSnapshot(snapshot) = self.meta.ask_for_backup(ask).await?.answer else {
+            return Err(Setback::unexpected());
+        };
+        (self.tell)(BackupEvent::SnapshotBegun);
+        let (mut file, older_entries_bytes) = (self.directory.begin_snapshot().await?, self.entries_bytes.get());
+        file.append(&snapshot).await?;
+        self.copy_pages(&snapshot, &mut file).await?;
+        self.snapshot_bytes.set(file.len_bytes());
+        self.directory.finish_snapshot(file, snapshot.index).await?;
+        self.entries_bytes.update(|bytes| bytes - older_entries_bytes);
+        Ok(snapshot.index)
+    }
+
+    async fn copy_pages(&self, snapshot: &BackupSnapshot, file: &mut FrameWriter) -> Result<(), Setback> {
+        let (mut next, mut hash) = (Some(Vec::new()), 0);
+        while let Some(from) = next {
+            let ask = Request::SnapshotRows(AskSnapshotRows { transfer: snapshot.transfer, from });
+            let reply = self.meta.ask_for_backup(ask).await?;
+            let Answer::SnapshotRows(page) = reply.answer else { return Err(Setback::unexpected()) };
+            if hash_after(hash, &reply.payload) != Some(page.hash) {
+                return Err(Setback::Passing("the rows do not have the leader's hash".to_owned()));
+            }
+            (next, hash) = (page.next, page.hash);
+            (self.tell)(BackupEvent::Page(reply.payload.len() as u64));
+            file.append(&BackupPage { rows: reply.payload, hash, is_last: next.is_none() }).await?;
+        }
+        Ok(())
+    }
+}
+
+impl Setback {
+    fn unexpected() -> Setback {
+        Setback::Passing("the metaserver answered something else than was asked".to_owned())
+    }
+}
+
+impl From<MetaError> for Setback {
+    fn from(error: MetaError) -> Setback {
+        let MetaError::Failed(failure) = error else { return Setback::Passing(error.to_string()) };
+        match failure.code {
+            code::LOG_GONE => Setback::LogGone,
+            code::SUPERSEDED => Setback::Final(NodeError::conflict(RECOVERED)),
+            code::CONFLICT | code::BAD_REQUEST | code::NOT_PERMITTED => {
+                Setback::Final(NodeError::conflict(failure.text))
+            }
+            _ => Setback::Passing(failure.text),
+        }
+    }
+}
+
+impl From<DiskError> for Setback {
+    fn from(error: DiskError) -> Setback {
+        Setback::Final(unwritable(error))
+    }
+}
+
+const RECOVERED: &str = "the cluster's metadata was recovered since this backup was begun. Keep this directory until the \
+                         recovery is finished, and back up into an empty one";
+
+fn unwritable(error: DiskError) -> NodeError {
+    let advice = match error {
+        DiskError::Full { .. } => "free some room there, which must hold three times the metadata, and start it again",
+        _ => "start it again when the directory can be written",
+    };
+    NodeError::new(format!("{}; the backup is whole up to here, but stops: {advice}", BackupError::from(error)))
+}
+
+async fn own_directory(meta: &MetaClient, disk: &Disk) -> Result<BackupDirectory, NodeError> {
+    let (path, peers) = (disk.path().display(), meta.peers());
+    let (cluster, incarnation) = (peers.cluster().0, peers.incarnation().own());
+    disk.try_lock().map_err(|error| match error {
+        DiskError::Locked { .. } => NodeError::conflict(format!("{path} is in use by another bixi process")),
+        error => BackupError::from(error).into(),
+    })?;
+    let damaged = |error| NodeError::conflict(format!("{error}; give an empty directory"));
+    match BackupDirectory::open(disk).await.map_err(damaged)? {
+        Some(found) if found.label.cluster != cluster => {
+            Err(NodeError::conflict(format!("{path} holds the backup of another cluster; give an empty directory")))
+        }
+        Some(found) if found.label.incarnation != incarnation => Err(NodeError::conflict(RECOVERED)),
+        Some(found) => Ok(found),
+        None => {
+            if let Some(name) = disk.list().await.map_err(BackupError::from)?.first() {
+                return Err(NodeError::conflict(format!(
+                    "{path} is not empty, it contains `{name}`; give an empty directory"
+                )));
+            }
+            let label = BackupLabel { cluster, incarnation, backup: random_id(meta.platform()) };
+            BackupDirectory::create(disk, label).await.map_err(unwritable)
+        }
+    }
+}

@@ -1,0 +1,113 @@
+//! The other nodes in a recovery: what they hold, and telling them the new incarnation.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use metaserver::consensus::salvage::LogPosition;
+use proto::plans::LogEndRequest;
+use proto::service::{Answer, Request};
+use rpc::call::CallError;
+use rpc::peers::Peers;
+use types::ids::StoreId;
+
+use crate::membership::incarnation::ask_node;
+
+/// How long a node is waited for that does not answer. Without a leader it ends and is started again, and after a new
+/// incarnation it opens its directories again.
+const SURVEY_PATIENCE: Duration = Duration::from_secs(10);
+const STORE_PATIENCE: Duration = Duration::from_secs(60);
+/// Even an idle leader adds an entry to the log within this time.
+const IDLE_ENTRY_PERIOD: Duration = Duration::from_secs(12);
+const PAUSE: Duration = Duration::from_millis(250);
+const ASK_TIMEOUT: Duration = Duration::from_secs(2);
+
+#[derive(Default)]
+pub(super) struct OtherNodes {
+    /// Name to HOST:PORT.
+    pub addresses: BTreeMap<String, String>,
+    /// The names of those that the operator has given up. They are asked once, and not waited for.
+    pub absent: Vec<String>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum NodeState {
+    Silent,
+    WithoutReplica,
+    /// With the end of its replica's log.
+    Replica(LogPosition),
+    /// Its replica leads, or follows a leader.
+    Led,
+    /// It is of this higher incarnation.
+    Recovered(u64),
+}
+
+impl OtherNodes {
+    /// Each node is asked by `peers` of its own, because those end when they hear of a higher incarnation.
+    pub(super) async fn survey(&self, peers: impl Fn() -> Peers) -> BTreeMap<String, NodeState> {
+        self.ask_each(peers, SURVEY_PATIENCE).await
+    }
+
+    /// Calls each node until it answers in the incarnation of `peers`, which it has stored then. Returns those that did
+    /// not, and are not absent.
+    pub(super) async fn announce(&self, peers: impl Fn() -> Peers) -> Vec<String> {
+        self.missed(&self.ask_each(peers, STORE_PATIENCE).await)
+    }
+
+    /// The silent nodes that are not absent.
+    pub(super) fn missed(&self, states: &BTreeMap<String, NodeState>) -> Vec<String> {
+        let silent = states.iter().filter(|(name, state)| **state == NodeState::Silent && !self.absent.contains(name));
+        silent.map(|(name, _)| name.clone()).collect()
+    }
+
+    async fn ask_each(&self, peers: impl Fn() -> Peers, patience: Duration) -> BTreeMap<String, NodeState> {
+        let asks = self.addresses.iter().map(|(name, address)| {
+            let peers = peers();
+            async move {
+                let clock = peers.platform().clock();
+                let deadline = clock.now() + patience;
+                loop {
+                    let state = state_of(&peers, address).await;
+                    if state != NodeState::Silent || self.absent.contains(name) || clock.now() >= deadline {
+                        return (name.clone(), state);
+                    }
+                    clock.sleep(PAUSE).await;
+                }
+            }
+        });
+        join_all(asks).await.into_iter().collect()
+    }
+}
+
+/// A replica may name a leader that is gone. If its log grows, there is one, even if this node cannot reach it.
+async fn state_of(peers: &Peers, address: &str) -> NodeState {
+    let clock = peers.platform().clock();
+    let (deadline, mut first_end) = (clock.now() + IDLE_ENTRY_PERIOD, None);
+    loop {
+        let asked = ask_node(peers, address).await.map(|reply| reply.answer);
+        let names_leader = match (peers.incarnation().superseded_by(), asked) {
+            (Some(incarnation), _) => return NodeState::Recovered(incarnation),
+            (_, Ok(Answer::MetaState(state))) if state.leader == state.raft_id => return NodeState::Led,
+            (_, Ok(answer)) => matches!(answer, Answer::MetaState(state) if state.leader != 0),
+            (_, Err(CallError::Refused(_))) => return NodeState::WithoutReplica,
+            (_, Err(_)) => return NodeState::Silent,
+        };
+        let Some(end) = log_end(peers, address).await else { return NodeState::Silent };
+        if end > *first_end.get_or_insert(end) {
+            return NodeState::Led;
+        }
+        if !names_leader || clock.now() >= deadline {
+            return NodeState::Replica(end);
+        }
+        clock.sleep(PAUSE).await;
+    }
+}
+
+async fn log_end(peers: &Peers, address: &str) -> Option<LogPosition> {
+    let ask = Request::LogEnd(LogEndRequest { raft_id: 0, last_index: 0 });
+    match peers.call(address, StoreId(0), peers.new_request(), ask, Bytes::new(), ASK_TIMEOUT).await.ok()?.answer {
+        Answer::LogEnd(end) => Some(LogPosition { term: end.last_term, index: end.last_index }),
+        _ => None,
+    }
+}

@@ -1,0 +1,126 @@
+//! What a recovery can start from: a replica of this node, a backup, or the folder of any replica.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use metaserver::backup::BackupError;
+use metaserver::backup::directory::{BackupDirectory, Reach};
+use metaserver::backup::restore::{StoppedReplica, restore_backup};
+use metaserver::store::StateStore;
+use platform::Platform;
+use proto::level;
+use types::ids::ClusterId;
+
+use crate::NodeError;
+use crate::directories::identity::DataDir;
+use crate::directories::replica_files;
+use crate::membership::supervisor::StateEngine;
+
+const CLOSE_POLL: Duration = Duration::from_millis(10);
+
+pub(super) struct Source {
+    pub path: PathBuf,
+    pub reach: Reach,
+    pub incarnation: u64,
+    /// About the bytes that restoring it reads.
+    pub bytes: u64,
+    /// Why it ends there although it has later entries.
+    pub damage: Option<String>,
+    pub kind: SourceKind,
+}
+
+pub(super) enum SourceKind {
+    Replica(Box<StoppedReplica>),
+    Backup(BackupDirectory),
+}
+
+impl Source {
+    /// The replica in a directory; `None` if it holds none.
+    pub(super) async fn replica_in(
+        platform: &Platform,
+        engine: &dyn StateEngine,
+        data_dir: &DataDir,
+    ) -> Result<Option<Source>, NodeError> {
+        let (disk, path) = (&data_dir.disk, data_dir.disk.path().to_owned());
+        let failed = |why: &dyn std::fmt::Display| NodeError::new(format!("the replica in {}: {why}", path.display()));
+        if !replica_files::has_files(disk).await.map_err(|error| failed(&error))? {
+            return Ok(None);
+        }
+        let state = engine.open(platform, data_dir).await.map_err(|why| failed(&why))?;
+        let read = match state.damage {
+            Some(why) => Err(failed(&why)),
+            None => StoppedReplica::read(disk, &state.store).await.map_err(|fault| failed(&fault)),
+        };
+        let replica = match read {
+            Ok(Some(replica)) if replica.cluster.feature_level <= level::CURRENT => replica,
+            other => {
+                close(platform, &state.store).await;
+                return other?.map_or(Ok(None), |_| Err(failed(&"it is of a newer version; recover with that one")));
+            }
+        };
+        let (reach, incarnation, bytes) = (replica.reach, replica.cluster.incarnation, replica.store.size_bytes());
+        let damage = replica.damage.clone();
+        Ok(Some(Source { path, reach, incarnation, bytes, damage, kind: SourceKind::Replica(Box::new(replica)) }))
+    }
+
+    /// The backup or replica that an operator has named. All of a backup is checked.
+    pub(super) async fn named(
+        platform: &Platform,
+        engine: &dyn StateEngine,
+        path: &Path,
+        cluster: ClusterId,
+    ) -> Result<Source, NodeError> {
+        let disk = platform.open_disk(path).map_err(BackupError::from)?;
+        let refused = |why: &str| NodeError::conflict(format!("{} {why}", path.display()));
+        let Some(backup) = BackupDirectory::open(&disk).await? else {
+            disk.try_lock().map_err(|_| refused("is in use by another bixi process"))?;
+            let source = Source::replica_in(platform, engine, &DataDir::new(disk, None)).await?;
+            let source = source.ok_or_else(|| refused("holds neither a backup nor a replica of the metadata"))?;
+            let is_foreign =
+                matches!(&source.kind, SourceKind::Replica(replica) if replica.cluster.cluster != cluster.0);
+            return if is_foreign { Err(refused("holds a replica of another cluster")) } else { Ok(source) };
+        };
+        if backup.label.cluster != cluster.0 {
+            return Err(refused("holds the backup of another cluster"));
+        }
+        let contents =
+            backup.check().await?.ok_or_else(|| refused("holds a backup whose first snapshot was never finished"))?;
+        Ok(Source {
+            path: path.to_owned(),
+            reach: contents.reach,
+            incarnation: backup.label.incarnation,
+            bytes: contents.snapshot_bytes + contents.entries_bytes,
+            damage: contents.damage.map(|damage| damage.to_string()),
+            kind: SourceKind::Backup(backup),
+        })
+    }
+
+    /// Replaces the content of `target` by all that this source holds.
+    pub(super) async fn copy_to(
+        &self,
+        platform: &Platform,
+        target: &StateStore,
+        progress: &dyn Fn(u64),
+    ) -> Result<(), NodeError> {
+        match &self.kind {
+            SourceKind::Replica(replica) => Ok(replica.copy_to(platform, target, progress).await?),
+            SourceKind::Backup(backup) => match restore_backup(platform, backup, target, progress).await? {
+                Some(contents) if contents.reach.position >= self.reach.position => Ok(()),
+                _ => Err(NodeError::new(format!("{} has changed while it was read; try again", self.path.display()))),
+            },
+        }
+    }
+
+    pub(super) async fn close(&self, platform: &Platform) {
+        if let SourceKind::Replica(replica) = &self.kind {
+            close(platform, &replica.store).await;
+        }
+    }
+}
+
+/// Returns when the store's files may be moved.
+pub(super) async fn close(platform: &Platform, store: &StateStore) {
+    while !store.close(platform) {
+        platform.clock().sleep(CLOSE_POLL).await;
+    }
+}

@@ -1,0 +1,102 @@
+//! `bixi meta backup|forget-backup|recover|voters`.
+
+pub mod flags;
+mod recover;
+
+use std::cell::RefCell;
+use std::path::Path;
+
+use admin_api::metadata::{ForgetBackup, SetVoters};
+use admin_api::status::{GetStatus, Status};
+use node::recovery::backup::{Backup, BackupConfig, BackupEvent};
+use platform::Platform;
+use serde_json::json;
+
+use self::flags::{MetaCommand, VoterCount};
+use crate::clients::admin::Admin;
+use crate::clients::host::{self, Purpose};
+use crate::failure::Failure;
+use crate::flags::{Access, ChangeArgs};
+use crate::output::progress::Progress;
+use crate::output::{print_change, printable};
+
+pub async fn run(platform: Platform, command: MetaCommand) -> Result<(), Failure> {
+    match command {
+        MetaCommand::Backup { dir, access } => back_up(&platform, &dir, &access).await,
+        MetaCommand::ForgetBackup { id, change } => forget_backup(&platform, id, &change).await,
+        MetaCommand::Recover(args) if args.finish => recover::finish(&platform, &args.change).await,
+        MetaCommand::Recover(args) => recover::run(&platform, args).await,
+        MetaCommand::Voters { count, change } => set_voters(&platform, count, &change).await,
+    }
+}
+
+/// What `bixi status` says about backup and recovery beside its answers.
+pub fn warnings(status: &Status) -> Vec<String> {
+    let machines = status.spread.as_ref().map_or(0, |spread| spread.nodes);
+    let lacks_backup =
+        status.meta.backups.as_ref().is_some_and(|backups| backups.iter().all(|backup| !backup.complete));
+    let no_backup = "the metadata has no backup, so losing its replicas loses all data: run `bixi meta backup DIR`";
+    let recovered = status.meta.keeps_shards_seconds.map(|seconds| {
+        let hours = seconds.div_ceil(3600);
+        format!("the metadata was recovered, so nothing is deleted for {hours} more hours, or until `bixi meta recover --finish`")
+    });
+    (machines > 1 && lacks_backup).then(|| no_backup.to_owned()).into_iter().chain(recovered).collect()
+}
+
+async fn back_up(platform: &Platform, dir: &Path, access: &Access) -> Result<(), Failure> {
+    let (admin, host) = (Admin::new(platform, access)?, host::name(platform).await);
+    let meta = host::connect(platform, admin, Purpose::Backup, &format!("backup on {host}")).await?;
+    let dir = std::path::absolute(dir).map_err(|error| Failure::caused("DIR", &error))?;
+    let disk =
+        platform.open_disk(&dir).map_err(|error| Failure::caused("cannot open the backup's directory", &error))?;
+    let progress: RefCell<Option<Progress>> = RefCell::default();
+    let tell = |event| match event {
+        BackupEvent::SnapshotBegun => {
+            progress.take().iter().for_each(Progress::finish);
+            eprintln!("taking a snapshot of the metadata");
+            progress.replace(Some(Progress::start(platform)));
+        }
+        BackupEvent::Page(bytes) => progress.borrow().iter().for_each(|progress| progress.add(bytes)),
+        BackupEvent::Following(index) => {
+            progress.take().iter().for_each(Progress::finish);
+            eprintln!("the backup in {} is whole up to entry {index}, and follows the metadata", dir.display());
+        }
+    };
+    let backup = Backup::open(&meta, &disk, &host, BackupConfig::default(), &tell).await?;
+    tokio::select! {
+        biased;
+        () = platform::signal::wait_for_stop() => {
+            eprintln!("stopped. Deletions wait for this backup for up to an hour; see `bixi meta forget-backup`");
+            Ok(())
+        }
+        error = backup.run() => Err(error.into()),
+    }
+}
+
+async fn forget_backup(platform: &Platform, id: String, change: &ChangeArgs) -> Result<(), Failure> {
+    let admin = Admin::new(platform, &change.access)?;
+    let backups = admin.call(&GetStatus).await?.body.meta.backups.unwrap_or_default();
+    let Some(backup) = backups.iter().find(|backup| backup.id == id) else {
+        let known: Vec<String> = backups.iter().map(|backup| format!("{} in {}", backup.id, backup.place)).collect();
+        let known = if known.is_empty() { "none".to_owned() } else { known.join(", ") };
+        return Err(Failure::not_found(printable(&format!("there is no backup {id}; the cluster has {known}"))));
+    };
+    if !change.dry_run {
+        admin.call_for_bytes(&ForgetBackup { backup: id.clone() }).await?;
+    }
+    let text = format!("deletions no longer wait for the backup in {}", printable(&backup.place));
+    print_change(change, &text, &json!({ "forgotten": id }))
+}
+
+async fn set_voters(platform: &Platform, count: VoterCount, change: &ChangeArgs) -> Result<(), Failure> {
+    let (voters, text) = match count {
+        VoterCount::Three => (Some(3), "three replicas of the metadata, as far as there are nodes"),
+        VoterCount::Five => (Some(5), "five replicas of the metadata, as far as there are nodes"),
+        VoterCount::Auto => (None, "five replicas of the metadata from seven nodes on, else three"),
+    };
+    let admin = Admin::new(platform, &change.access)?;
+    if !change.dry_run {
+        admin.call(&SetVoters { voters }).await?;
+    }
+    print_change(change, text, &json!({ "voters": voters }))
+}
