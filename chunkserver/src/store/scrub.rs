@@ -12,12 +12,14 @@ use platform::worker::{Next, Worker};
 use proto::chunk::{ScrubState, ShardState};
 use types::ids::PlacementId;
 
+use super::read::READ_MAX;
 use super::shard::ShardKey;
 use super::shards::ShardView;
 use super::{Store, StoreError};
 
-/// Bytes read at once.
-const STEP: u64 = 256 << 10;
+/// Bytes read at once, at least. A full hard disk is read in larger steps, since each costs a seek.
+const STEP_MIN: u64 = 256 << 10;
+const STEPS_PER_SECOND: u64 = 16;
 /// The most bytes a second, however short the cycle is.
 const RATE_MAX: u64 = 64 << 20;
 /// How often the position is saved in a checkpoint.
@@ -178,7 +180,7 @@ impl Scrub {
     async fn scrub_shard(&mut self, target: ShardKey, from: u64, len: u64) {
         let mut at = from;
         while at < len {
-            let step = STEP.min(len - at);
+            let step = step_bytes(self.store.0.scrub.get().rate_bytes).min(len - at);
             let began = self.store.0.platform.clock().now();
             match self.store.read_all(target, at, step as usize).await {
                 Ok(_) => {}
@@ -222,6 +224,10 @@ impl Scrub {
         state.done_bytes += bytes;
         self.store.0.scrub.set(state);
     }
+}
+
+fn step_bytes(rate_bytes: u64) -> u64 {
+    (rate_bytes / STEPS_PER_SECOND).next_power_of_two().clamp(STEP_MIN, READ_MAX as u64)
 }
 
 fn bytes_in(time: Duration, rate_bytes: u64) -> u64 {
@@ -363,5 +369,7 @@ mod tests {
         assert_eq!(rate(900 << 20, Duration::from_secs(1000)), 1 << 20);
         assert_eq!(rate(1 << 50, Duration::from_secs(1)), super::RATE_MAX);
         assert_eq!(rate(0, HOUR), 4096);
+        let of_full_disk = rate(16_000_000_000_000, HOUR * 24 * 14);
+        assert_eq!(of_full_disk / super::step_bytes(of_full_disk), 14, "reads a second");
     }
 }

@@ -22,15 +22,22 @@ type Checked = Result<(), StoreFault>;
 
 /// Checks all buckets, those in the trash too.
 pub fn run(state: &dyn FrozenState) -> CheckReport {
-    let mut recount = Recount { state, balance: 0, accounts: BTreeMap::new(), report: CheckReport::default() };
-    if let Err(error) = recount.all() {
-        recount.problem(format!("the metadata cannot be read: {error}"));
-    }
-    recount.report
+    let pass = |looks_up_blobs| {
+        let (accounts, report) = Default::default();
+        let mut recount = Recount { state, looks_up_blobs, balance: 0, accounts, report };
+        if let Err(error) = recount.all() {
+            recount.problem(format!("the metadata cannot be read: {error}"));
+        }
+        recount
+    };
+    let first = pass(false);
+    if first.balance == 0 { first.report } else { pass(true).report }
 }
 
 struct Recount<'a> {
     state: &'a dyn FrozenState,
+    /// Names the objects whose blobs are missing. That takes a random read for each, so only a second pass does it.
+    looks_up_blobs: bool,
     /// The sum of hashes; 0 in the end.
     balance: u64,
     accounts: BTreeMap<String, Usage>,
@@ -125,7 +132,8 @@ impl Recount<'_> {
 
     fn body(&mut self, bucket: &BucketRow, place: &[u8], body: &BodyRow) -> Checked {
         for part in &body.blobs {
-            if self.state.get(&self.add_reference(bucket, part.blob))?.is_none() {
+            let blob = self.add_reference(bucket, part.blob);
+            if self.looks_up_blobs && self.state.get(&blob)?.is_none() {
                 let key = keys::object_key_of(place).unwrap_or_default();
                 self.problem(format!("{}/{key} names blob {}, which does not exist", bucket.name, part.blob));
             }

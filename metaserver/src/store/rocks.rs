@@ -291,7 +291,9 @@ struct RocksView<'a> {
 
 impl FrozenState for RocksView<'_> {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StoreFault> {
-        self.snapshot.get(key).map_err(|error| StoreFault::of("get", error))
+        let mut options = ReadOptions::default();
+        options.fill_cache(self.fills_cache);
+        self.snapshot.get_opt(key, options).map_err(|error| StoreFault::of("get", error))
     }
 
     fn scan(&self, start: &[u8], end: Option<&[u8]>, visit: &mut Visit<'_>) -> Result<(), StoreFault> {

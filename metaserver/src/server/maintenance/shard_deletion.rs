@@ -26,8 +26,10 @@ use crate::server::times::ServerTimes;
 
 /// How long a disk may take to delete shards before the others go on.
 const DELETE_TIMEOUT: Duration = Duration::from_secs(2);
-/// Shards deleted in one call.
-const DELETE_MAX: usize = 500;
+/// Shards deleted in one call. Each costs a hard disk a seek, so a call gets as many as the disk does in [`CALL_TIME`].
+const BATCH_MIN: usize = 16;
+const BATCH_MAX: usize = 500;
+const CALL_TIME: Duration = Duration::from_millis(100);
 /// A disk is nearly full if less than this part of it is available, or less than a few chunks take.
 const NEARLY_FULL_SHARE: u64 = 20;
 const NEARLY_FULL_BYTES: u64 = 256 << 20;
@@ -36,6 +38,8 @@ pub(super) struct ShardDeletion {
     backups: Rc<Backups>,
     /// The next batch of each disk.
     waiting: BTreeMap<u64, Batch>,
+    /// The size of that batch, once the disk has had a full one.
+    sizes: BTreeMap<u64, usize>,
     deleted: usize,
 }
 
@@ -72,8 +76,12 @@ impl Periodic for ShardDeletion {
             |batch: &Batch| batch.index <= backed_up || context.platform.injected(InjectedBug::DeleteBeforeBackup);
         let due = self.waiting.extract_if(.., |_, batch| is_due(batch));
         let asks: Vec<_> = due.map(|(disk, batch)| delete_on(context, disk, &disks[&disk], batch.placements)).collect();
-        for deleted in futures_util::future::join_all(asks).await {
-            self.deleted += deleted?;
+        for call in futures_util::future::join_all(asks).await {
+            let DeleteCall { disk, count, took, is_done } = call?;
+            self.deleted += if is_done { count } else { 0 };
+            if count >= BATCH_MIN {
+                self.sizes.insert(disk, next_size(count, took));
+            }
         }
         Ok(())
     }
@@ -81,7 +89,7 @@ impl Periodic for ShardDeletion {
 
 impl ShardDeletion {
     pub(super) fn new(backups: &Rc<Backups>) -> ShardDeletion {
-        ShardDeletion { backups: Rc::clone(backups), waiting: BTreeMap::new(), deleted: 0 }
+        ShardDeletion { backups: Rc::clone(backups), waiting: BTreeMap::new(), sizes: BTreeMap::new(), deleted: 0 }
     }
 
     /// Gives each live disk its next batch. Returns whether one that is nearly full has one.
@@ -90,7 +98,8 @@ impl ShardDeletion {
         let (mut before, mut needs_room) = (std::mem::take(&mut self.waiting), false);
         for (disk, _) in disks.iter().filter(|(_, row)| row.state() == DiskState::In) {
             let Some(report) = liveness.disk(*disk, now, context.times.disk_silent) else { continue };
-            let batch = before.remove(disk).map_or_else(|| next_batch(context, *disk), Ok)?;
+            let size = self.sizes.get(disk).copied().unwrap_or(BATCH_MAX);
+            let batch = before.remove(disk).map_or_else(|| next_batch(context, *disk, size), Ok)?;
             if !batch.placements.is_empty() {
                 needs_room |= report.available_bytes < NEARLY_FULL_BYTES.max(report.total_bytes / NEARLY_FULL_SHARE);
                 self.waiting.insert(*disk, batch);
@@ -100,30 +109,49 @@ impl ShardDeletion {
     }
 }
 
-fn next_batch(context: &Context, disk: u64) -> Result<Batch, MetaServerError> {
-    let rows = Txn::new(context.replica.store()).scan_prefix(&keys::deletes(DiskId(disk)), DELETE_MAX)?;
+fn next_size(count: usize, took: Duration) -> usize {
+    (count * CALL_TIME.as_micros() as usize / took.as_micros().max(1) as usize).clamp(BATCH_MIN, BATCH_MAX)
+}
+
+fn next_batch(context: &Context, disk: u64, size: usize) -> Result<Batch, MetaServerError> {
+    let rows = Txn::new(context.replica.store()).scan_prefix(&keys::deletes(DiskId(disk)), size)?;
     let placements = rows.iter().filter_map(|(key, _)| keys::last_u64(key)).collect();
     Ok(Batch { placements, index: context.replica.applied() })
 }
 
-/// Returns how many shards were deleted.
+struct DeleteCall {
+    disk: u64,
+    count: usize,
+    took: Duration,
+    is_done: bool,
+}
+
 async fn delete_on(
     context: &Context,
     disk: u64,
     row: &DiskRow,
     placements: Vec<u64>,
-) -> Result<usize, MetaServerError> {
-    let request = Request::Delete(Delete { placements: placements.clone() });
-    let id = context.peers.new_request();
-    match context.peers.call(&row.address, StoreId(row.store), id, request, Bytes::new(), DELETE_TIMEOUT).await {
-        Ok(_) => {
-            let count = placements.len();
-            context.propose_own(Body::Deleted(Deleted { disk, placements })).await?;
-            Ok(count)
-        }
-        Err(error) => {
-            tracing::debug!(disk, %error, "shards are not deleted yet");
-            Ok(0)
-        }
+) -> Result<DeleteCall, MetaServerError> {
+    let (request, count) = (Request::Delete(Delete { placements: placements.clone() }), placements.len());
+    let (id, clock) = (context.peers.new_request(), context.platform.clock());
+    let began = clock.now();
+    let called = context.peers.call(&row.address, StoreId(row.store), id, request, Bytes::new(), DELETE_TIMEOUT).await;
+    let took = clock.now().saturating_since(began);
+    match &called {
+        Ok(_) => drop(context.propose_own(Body::Deleted(Deleted { disk, placements })).await?),
+        Err(error) => tracing::debug!(disk, %error, "shards are not deleted yet"),
+    }
+    Ok(DeleteCall { disk, count, took, is_done: called.is_ok() })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{BATCH_MAX, BATCH_MIN, DELETE_TIMEOUT, Duration, next_size};
+
+    #[test]
+    fn a_hard_disk_gets_small_batches_and_an_ssd_large_ones() {
+        assert_eq!(next_size(BATCH_MAX, DELETE_TIMEOUT), 25);
+        assert_eq!(next_size(25, Duration::from_millis(25 * 7)), BATCH_MIN);
+        assert_eq!(next_size(BATCH_MIN, Duration::from_millis(2)), BATCH_MAX);
     }
 }

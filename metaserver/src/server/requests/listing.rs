@@ -100,8 +100,8 @@ pub(super) fn uploads(store: &dyn FrozenState, ask: &AskUploads) -> Result<Uploa
     if max == 0 {
         return Ok(page);
     }
-    // Uploads are few: filtered while they are scanned.
-    store.scan(&base, end.as_deref(), &mut |key, value| {
+    let start = keys::upload(partition, ask.bucket, ask.prefix.as_str().max(&ask.after_key), 0);
+    store.scan(&start, end.as_deref(), &mut |key, value| {
         let row = match UploadRow::from_bytes(value) {
             Ok(row) => row,
             Err(error) => {
@@ -111,7 +111,7 @@ pub(super) fn uploads(store: &dyn FrozenState, ask: &AskUploads) -> Result<Uploa
         };
         let upload = keys::upload_of(key).unwrap_or(0);
         if !row.key.starts_with(&ask.prefix) {
-            return true;
+            return false;
         }
         let behind = match row.key.as_str().cmp(ask.after_key.as_str()) {
             _ if ask.after_key.is_empty() => true,

@@ -120,7 +120,7 @@ impl Queries {
                 ask::Safety::view(Some(Box::pin(unless_backup_lacks_drain(context, backups, &ask, judged)).await?))
             }
             Ask::Plan(_) => ask::Plan::view(Some(Box::pin(scheduler.plan()).await?)),
-            Ask::Trash(_) => ask::Trash::view(list_trash(context)?),
+            Ask::Trash(_) => ask::Trash::view(list_trash(context).await?),
             Ask::TrashedSettings(ask) => {
                 let row: Option<TrashRow> = txn.get(&keys::trash(keys::partition_of(ask.bucket), ask.bucket))?;
                 let settings = row.map(|row| settings::all(txn, &row.bucket)).transpose()?;

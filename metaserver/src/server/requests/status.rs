@@ -4,8 +4,10 @@ use std::time::Duration;
 
 use proto::keys;
 use proto::query::{DiskEntry, StatusView};
+use proto::rows::BucketKind;
 
 use crate::apply::txn::Txn;
+use crate::apply::usage;
 use crate::server::context::Context;
 use crate::server::error::MetaServerError;
 use crate::server::inventory::InventoryChecker;
@@ -44,7 +46,7 @@ pub(crate) async fn status(parts: &Parts, quiet_life: Duration) -> Result<Status
         voters: replica.voters(),
         answering: replica.answering(),
         leader_name: context.name.clone(),
-        is_used: is_used(context)?,
+        is_used: counts.live_bytes > 0 || is_used(context)?,
         is_full: is_full.get(),
         rows_read: replica.store().rows_read(),
         backups,
@@ -56,9 +58,15 @@ pub(crate) async fn status(parts: &Parts, quiet_life: Duration) -> Result<Status
 /// Whether the cluster holds any user data, including objects stored inline in the metadata.
 fn is_used(context: &Context) -> Result<bool, MetaServerError> {
     let txn = Txn::new(context.replica.store());
+    let mut buckets = usage::of_buckets(&txn)?;
+    buckets.retain(|one| one.bucket.kind() != BucketKind::Tree);
+    if buckets.iter().any(|one| one.row.usage.objects > 0) {
+        return Ok(true);
+    }
+    // The table of objects may begin with millions of deleted rows, which a scan steps over one by one.
+    let uncounted = buckets.iter().any(|one| !one.row.is_counted).then_some(keys::table::OBJECT);
     // These tables include the contents of the trash.
-    let tables = [keys::table::OBJECT, keys::table::PART, keys::table::VOLUME_CHUNK, keys::table::TREE_ROW];
-    for table in tables {
+    for table in uncounted.into_iter().chain([keys::table::PART, keys::table::VOLUME_CHUNK, keys::table::TREE_ROW]) {
         if !txn.scan_prefix(&[table], 1)?.is_empty() {
             return Ok(true);
         }

@@ -12,8 +12,13 @@ use crate::store::StoreFault;
 const COUNT_MAX: u64 = 10_000;
 
 /// The buckets in the trash, with what they hold, counted up to a bound.
-pub(super) fn list_trash(context: &Context) -> Result<Vec<TrashEntry>, StoreFault> {
-    context.trashed_buckets()?.into_iter().map(|row| counted(context, row)).collect()
+pub(super) async fn list_trash(context: &Context) -> Result<Vec<TrashEntry>, StoreFault> {
+    let mut entries = Vec::new();
+    for row in context.trashed_buckets()? {
+        entries.push(counted(context, row)?);
+        platform::tasks::yield_now().await;
+    }
+    Ok(entries)
 }
 
 fn counted(context: &Context, row: TrashRow) -> Result<TrashEntry, StoreFault> {

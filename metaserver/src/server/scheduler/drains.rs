@@ -89,12 +89,12 @@ impl Drains {
             let offered = self.context.chunk(chunk)?.map(|row| batch.offer(chunk, &row, why::DRAIN));
             can_move |= matches!(offered, Some(Offered::Taken | Offered::Waits));
         }
-        if !can_move {
-            match page.get(PAGE - 1) {
-                Some(last) => self.passed.borrow_mut().insert(disk, *last),
-                None => self.passed.borrow_mut().remove(&disk),
-            };
-        }
+        // The rows before the page are deleted ones, which the next scan need not step over again.
+        let passed = if can_move { page.first().map(|first| first - 1) } else { page.get(PAGE - 1).copied() };
+        match passed {
+            Some(passed) => self.passed.borrow_mut().insert(disk, passed),
+            None => self.passed.borrow_mut().remove(&disk),
+        };
         Ok(can_move || page.len() == PAGE || after.is_some())
     }
 
