@@ -19,6 +19,7 @@ use std::time::Duration;
 
 use platform::Platform;
 use platform::clock::Instant;
+use proto::keys::table;
 use rocksdb::perf::{PerfContext, PerfMetric, PerfStatsLevel, set_perf_stats};
 use rocksdb::{CompactOptions, DB, ErrorKind, ReadOptions, ReadTier, Snapshot};
 
@@ -120,8 +121,8 @@ fn cache_only() -> ReadOptions {
 impl DiskStore for RocksStore {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StoreFault> {
         self.rows_read.update(|count| count + 1);
-        // The tables before it are the cluster's own, which its workers read all the time.
-        if key.first() >= Some(&proto::keys::table::OBJECT) {
+        // Workers and gateways poll the other tables all the time.
+        if matches!(key.first(), Some(&(table::OBJECT | table::BLOB | table::TREE_ROW))) {
             self.directory.tuning.cache.note_lookup();
         }
         let hot = hot::is_hot(key);
