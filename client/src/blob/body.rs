@@ -5,9 +5,10 @@ use std::ops::Range;
 use bytes::Bytes;
 use crypto::data_key::stored_len;
 use proto::encryption::BlobEncryption;
-use proto::rows::{BlobRow, ObjectRow};
+use proto::rows::{BlobRef, BlobRow, ObjectRow};
 use proto::tree::query::{Span, TreeView};
 use types::extent::Extent;
+use types::ids::Partition;
 
 /// A run of an object's bytes.
 #[derive(Clone, Debug)]
@@ -30,6 +31,16 @@ pub(super) enum BodySegment {
     Zeros(Range<u64>),
     /// The rest of a file that has more pieces than one answer holds; they are looked up as they are read.
     Unmapped { bucket: u64, inode: u64, range: Range<u64> },
+    /// A part of a blob that did not come with its object; it is looked up when it is read.
+    Blob { blob: UnlistedBlob, range: Range<u64> },
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct UnlistedBlob {
+    pub partition: Partition,
+    pub part: BlobRef,
+    /// Its first byte inside the object.
+    pub base: u64,
 }
 
 impl BodySegment {
@@ -37,7 +48,9 @@ impl BodySegment {
         match self {
             BodySegment::Inline { logical, bytes } => (*logical, *logical + bytes.len() as u64),
             BodySegment::Extent { extent, .. } => (extent.logical, extent.logical + extent.len),
-            BodySegment::Zeros(range) | BodySegment::Unmapped { range, .. } => (range.start, range.end),
+            BodySegment::Zeros(range) | BodySegment::Unmapped { range, .. } | BodySegment::Blob { range, .. } => {
+                (range.start, range.end)
+            }
         }
     }
 }
@@ -79,33 +92,41 @@ impl Body {
         Body { segments: segments.collect(), encrypted: Vec::new() }
     }
 
-    /// Joins an object's blobs. `None` if row and blobs do not fit together.
-    pub(crate) fn of(row: &ObjectRow, blobs: &[BlobRow]) -> Option<Body> {
-        if row.body.blobs.len() != blobs.len() {
+    /// Joins an object's blobs, of which a large object comes with none. `None` if row and blobs do not fit together.
+    pub(crate) fn of(partition: Partition, row: &ObjectRow, blobs: &[BlobRow]) -> Option<Body> {
+        if !blobs.is_empty() && row.body.blobs.len() != blobs.len() {
             return None;
         }
-        let mut segments = Vec::new();
-        let mut at = 0;
-        for (part, blob) in row.body.blobs.iter().zip(blobs) {
-            let start = at;
-            if !blob.inline.is_empty() {
-                segments.push(BodySegment::Inline { logical: at, bytes: blob.inline.clone() });
-                at += blob.inline.len() as u64;
+        let (mut segments, mut at) = (Vec::new(), 0);
+        for (index, part) in row.body.blobs.iter().enumerate() {
+            match blobs.get(index) {
+                Some(blob) => segments.extend(segments_of(part, at, blob)?),
+                None => {
+                    let blob = UnlistedBlob { partition, part: *part, base: at };
+                    segments.push(BodySegment::Blob { blob, range: at..at + part.len });
+                }
             }
-            for extent in &blob.extents {
-                let extent = Extent { logical: start + extent.logical, ..extent.extent() };
-                at += extent.len;
-                segments.push(BodySegment::Extent { extent, blob: part.blob, base: start });
-            }
-            if at - start != part.len {
-                return None;
-            }
+            at += part.len;
         }
         if row.meta.encryption.is_empty() {
             return (at == row.size).then_some(Body { segments, encrypted: Vec::new() });
         }
         Some(Body { segments, encrypted: encrypted_blobs(row)? })
     }
+}
+
+/// The segments of a blob that begins at `base` of its object. `None` if they do not add up to its length.
+pub(super) fn segments_of(part: &BlobRef, base: u64, blob: &BlobRow) -> Option<Vec<BodySegment>> {
+    let (mut segments, mut len) = (Vec::new(), blob.inline.len() as u64);
+    if !blob.inline.is_empty() {
+        segments.push(BodySegment::Inline { logical: base, bytes: blob.inline.clone() });
+    }
+    for extent in &blob.extents {
+        let extent = Extent { logical: base + extent.logical, ..extent.extent() };
+        len += extent.len;
+        segments.push(BodySegment::Extent { extent, blob: part.blob, base });
+    }
+    (len == part.len).then_some(segments)
 }
 
 /// `None` unless all blobs are encrypted, in the order of their part numbers, and add up to the object.

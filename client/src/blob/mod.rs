@@ -33,6 +33,8 @@ pub struct BlobConfig {
     pub inline_max: usize,
     /// Logical bytes of one append of large data.
     pub append_unit: usize,
+    /// The blobs of a larger object are looked up one by one as they are read. An object has up to one extent for each append.
+    pub blobs_up_to_size: u64,
 }
 
 impl BlobConfig {
@@ -40,7 +42,12 @@ impl BlobConfig {
     /// only if the metadata has at least as many copies as they ask for.
     pub fn new(policy: Redundancy, metadata_copies: usize) -> BlobConfig {
         let inline = metadata_copies >= policy.small().policy.shards();
-        BlobConfig { policy, inline_max: if inline { 8 << 10 } else { 0 }, append_unit: 1 << 20 }
+        BlobConfig {
+            policy,
+            inline_max: if inline { 8 << 10 } else { 0 },
+            append_unit: 1 << 20,
+            blobs_up_to_size: 1 << 30,
+        }
     }
 }
 

@@ -12,7 +12,7 @@ use proto::rows::BlobRow;
 use rpc::request::carried;
 use types::extent::Extent;
 
-use super::body::{Body, BodySegment};
+use super::body::{Body, BodySegment, UnlistedBlob, segments_of};
 use super::cipher::Decryptor;
 use super::{Blobs, file_content};
 use crate::chunk::reader::{ChunkReader, READ_MAX, ReadError};
@@ -57,35 +57,7 @@ impl BlobReader {
 
     /// Reads a range of the bytes as they are stored.
     pub(crate) fn new(blobs: &Blobs, body: &Body, range: Range<u64>) -> BlobReader {
-        let mut wanted = VecDeque::new();
-        for piece in &body.segments {
-            let (start, end) = piece.range();
-            let (from, to) = (start.max(range.start), end.min(range.end));
-            if from >= to {
-                continue;
-            }
-            match piece {
-                BodySegment::Zeros(_) => wanted.push_back(BodySegment::Zeros(from..to)),
-                &BodySegment::Unmapped { bucket, inode, .. } => {
-                    wanted.push_back(BodySegment::Unmapped { bucket, inode, range: from..to })
-                }
-                BodySegment::Inline { logical, bytes } => {
-                    let bytes = bytes.slice((from - logical) as usize..(to - logical) as usize);
-                    wanted.push_back(BodySegment::Inline { logical: from, bytes });
-                }
-                BodySegment::Extent { extent, blob, base } => {
-                    // Pieces end at multiples of READ_MAX of the extent, so that the same object read twice asks for
-                    // the same pieces (the cache is keyed by offset and length).
-                    let mut at = from;
-                    while at < to {
-                        let upto = (start + ((at - start) / READ_MAX + 1) * READ_MAX).min(to);
-                        let part = extent.slice(at, upto);
-                        wanted.extend(part.map(|extent| BodySegment::Extent { extent, blob: *blob, base: *base }));
-                        at = upto;
-                    }
-                }
-            }
-        }
+        let wanted = pieces_of(&body.segments, range);
         let (meta, reader) = (blobs.0.meta.clone(), blobs.0.reader.clone());
         BlobReader { meta, reader, wanted, prefetched: VecDeque::new(), decryptor: None }
     }
@@ -111,6 +83,8 @@ impl BlobReader {
         while self.prefetched.len() < AHEAD {
             let Some(piece) = self.next_wanted() else { return };
             self.prefetched.push_back(match piece {
+                // `look_up_blob` goes on from here.
+                BodySegment::Blob { .. } => return self.wanted.push_front(piece),
                 BodySegment::Inline { bytes, .. } => Prefetch::Here(bytes),
                 BodySegment::Zeros(range) => Prefetch::Here(vec![0; (range.end - range.start) as usize].into()),
                 BodySegment::Unmapped { bucket, inode, range } => {
@@ -147,7 +121,21 @@ impl BlobReader {
         Ok(None)
     }
 
+    /// If the next segment is a blob that has not been looked up, puts its pieces in its place. Earlier reads go on meanwhile.
+    async fn look_up_blob(&mut self) -> Result<(), ObjectError> {
+        let Some(BodySegment::Blob { blob, range }) = self.wanted.front() else { return Ok(()) };
+        let (UnlistedBlob { partition, part, base }, range) = (*blob, range.clone());
+        let row = self.reader.blob(partition, part.blob).await?.ok_or(ObjectError::NoSuchKey)?;
+        let damaged =
+            || ObjectError::Damaged(format!("extents of blob {} do not add up to {} bytes", part.blob, part.len));
+        let segments = segments_of(&part, base, &row).ok_or_else(damaged)?;
+        self.wanted.pop_front();
+        pieces_of(&segments, range).into_iter().rev().for_each(|piece| self.wanted.push_front(piece));
+        Ok(())
+    }
+
     async fn next_stored(&mut self) -> Result<Option<Bytes>, ObjectError> {
+        self.look_up_blob().await?;
         self.fill();
         match self.prefetched.pop_front() {
             None => Ok(None),
@@ -159,6 +147,41 @@ impl BlobReader {
             }
         }
     }
+}
+
+/// Cuts what `segments` hold of a range into the pieces that are read.
+fn pieces_of(segments: &[BodySegment], range: Range<u64>) -> VecDeque<BodySegment> {
+    let mut wanted = VecDeque::new();
+    for piece in segments {
+        let (start, end) = piece.range();
+        let (from, to) = (start.max(range.start), end.min(range.end));
+        if from >= to {
+            continue;
+        }
+        match piece {
+            BodySegment::Zeros(_) => wanted.push_back(BodySegment::Zeros(from..to)),
+            &BodySegment::Unmapped { bucket, inode, .. } => {
+                wanted.push_back(BodySegment::Unmapped { bucket, inode, range: from..to })
+            }
+            &BodySegment::Blob { blob, .. } => wanted.push_back(BodySegment::Blob { blob, range: from..to }),
+            BodySegment::Inline { logical, bytes } => {
+                let bytes = bytes.slice((from - logical) as usize..(to - logical) as usize);
+                wanted.push_back(BodySegment::Inline { logical: from, bytes });
+            }
+            BodySegment::Extent { extent, blob, base } => {
+                // Pieces end at multiples of READ_MAX of the extent, so that the same object read twice asks for
+                // the same pieces (the cache is keyed by offset and length).
+                let mut at = from;
+                while at < to {
+                    let upto = (start + ((at - start) / READ_MAX + 1) * READ_MAX).min(to);
+                    let part = extent.slice(at, upto);
+                    wanted.extend(part.map(|extent| BodySegment::Extent { extent, blob: *blob, base: *base }));
+                    at = upto;
+                }
+            }
+        }
+    }
+    wanted
 }
 
 /// Reads a piece of a blob, starting at offset `inside`. If its chunk is gone, a compaction may have moved the bytes,

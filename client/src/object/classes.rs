@@ -101,7 +101,8 @@ impl TransitionWorker {
     async fn carry_out(&self, cluster: &ClusterRow, mut transition: Transition) -> Result<(), ObjectError> {
         let (context, target) = (&self.objects.0, &transition.target);
         let class = *class::NAMES.get(transition.class as usize).ok_or(ObjectError::Replaced)?;
-        let ask = AskObject { bucket: target.bucket, key: target.key.clone(), version: Some(target.version) };
+        let (key, version) = (target.key.clone(), Some(target.version));
+        let ask = AskObject { bucket: target.bucket, key, version, blobs_up_to_size: None };
         let view = context.meta.query(ask::Object(ask)).await?;
         let row = view
             .object

@@ -348,7 +348,8 @@ impl Objects {
         key: &ObjectKey,
         version: Option<u64>,
     ) -> Result<ObjectInfo, ObjectError> {
-        let ask = ask::Object(AskObject { bucket: bucket.id, key: key.as_str().to_owned(), version });
+        let blobs_up_to_size = Some(self.0.blobs.config().blobs_up_to_size);
+        let ask = ask::Object(AskObject { bucket: bucket.id, key: key.as_str().to_owned(), version, blobs_up_to_size });
         let view = self.query_in(bucket, ask).await?;
         if view.object.as_ref().is_none_or(|row| row.delete_marker) {
             bucket.authorization.admit(None)?;
@@ -362,7 +363,7 @@ impl Objects {
         self.0.blobs.reader().learn(view.chunks);
         let body = match view.tree {
             Some(file) => Body::of_file(bucket.id, *file),
-            None => Body::of(&row, &view.blobs),
+            None => Body::of(partition_of(bucket.id), &row, &view.blobs),
         };
         let body =
             body.ok_or_else(|| ObjectError::Damaged(format!("extents of {key} do not add up to {} bytes", row.size)))?;

@@ -7,7 +7,7 @@ use proto::outcome::Outcome;
 use proto::plans::{Heartbeat, HeartbeatAck, Job, MetaState};
 use proto::rows::{
     AccessKeyRow, BlobRow, BucketRow, ChunkRow, ClusterRow, CounterRow, DeleteRow, DiskRow, ObjectRow, OutcomeRow,
-    PartRow, SessionRow, UploadRow,
+    PartRow, QueuedBlobRow, SessionRow, UploadRow,
 };
 use proto::service::{AnswerMessage, Failure, RequestMessage};
 
@@ -29,7 +29,7 @@ macro_rules! codecs {
     };
 }
 
-const CODECS: [Codec; 27] = codecs![
+const CODECS: [Codec; 28] = codecs![
     RequestMessage,
     AnswerMessage,
     Failure,
@@ -46,6 +46,7 @@ const CODECS: [Codec; 27] = codecs![
     SlotEntry,
     AccessKeyRow,
     BlobRow,
+    QueuedBlobRow,
     BucketRow,
     ChunkRow,
     ClusterRow,

@@ -127,6 +127,8 @@ mistakes! {
     LockNotChecked = "lock-not-checked",
     /// A shard is deleted before the command that freed it is backed up.
     DeleteBeforeBackup = "delete-before-backup",
+    /// A drained disk is removed before the moves of its shards are backed up.
+    DrainedBeforeBackup = "drained-before-backup",
     /// A recovery of the metadata leaves its counters as they were, so numbers are given out twice.
     NumbersNotJumped = "numbers-not-jumped",
     /// Processes serve each other whatever their incarnation.

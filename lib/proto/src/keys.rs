@@ -30,6 +30,7 @@
 //! | tombstone | `24` partition u16, bucket u64, key escaped, version u64 | empty |
 //! | blob | `30` partition u16, blob u64 | BlobRow |
 //! | reference | `31` chunk u64, offset u64, blob u64 | empty |
+//! | blob to release | `32` partition u16, blob u64 | QueuedBlobRow |
 //! | access key | `40` access key bytes | AccessKeyRow |
 //! | account | `41` account u64 | AccountRow |
 //! | IAM entity | `42` account u64, name | JSON |
@@ -83,6 +84,7 @@ pub mod table {
     pub const TOMBSTONE: u8 = 0x24;
     pub const BLOB: u8 = 0x30;
     pub const REFERENCE: u8 = 0x31;
+    pub const QUEUED_BLOB: u8 = 0x32;
     pub const ACCESS_KEY: u8 = 0x40;
     pub const ACCOUNT: u8 = 0x41;
     pub const ENTITY: u8 = 0x42;
@@ -195,6 +197,20 @@ pub fn session(partition: Partition, session: SessionId) -> Vec<u8> {
 
 pub fn outcome(partition: Partition, session: SessionId, sequence: u64) -> Vec<u8> {
     Key::table(table::OUTCOME).u16(partition.0).u64(session.0).u64(sequence).0
+}
+
+/// All outcomes of a session.
+pub fn outcomes(partition: Partition, session: SessionId) -> Vec<u8> {
+    Key::table(table::OUTCOME).u16(partition.0).u64(session.0).0
+}
+
+/// The session that a nonce has registered. These rows are the outcomes of session 0.
+pub fn registration(nonce: u64) -> Vec<u8> {
+    Key(registrations()).u64(nonce).0
+}
+
+pub fn registrations() -> Vec<u8> {
+    outcomes(Partition(0), SessionId(0))
 }
 
 pub fn disk(disk: DiskId) -> Vec<u8> {
@@ -412,6 +428,15 @@ pub fn part_of(key: &[u8]) -> Option<u32> {
 
 pub fn blob(partition: Partition, blob: BlobId) -> Vec<u8> {
     Key::table(table::BLOB).u16(partition.0).u64(blob.0).0
+}
+
+pub fn queued_blob(partition: Partition, blob: BlobId) -> Vec<u8> {
+    Key::table(table::QUEUED_BLOB).u16(partition.0).u64(blob.0).0
+}
+
+/// The blob in a key of [`queued_blob`].
+pub fn queued_blob_of(key: &[u8]) -> Option<(Partition, BlobId)> {
+    Some((Partition(u16::from_be_bytes(key.get(1..3)?.try_into().ok()?)), BlobId(last_u64(key)?)))
 }
 
 pub fn reference(chunk: ChunkId, offset: u64, blob: BlobId) -> Vec<u8> {

@@ -19,7 +19,7 @@
 //! | 11 | bucket settings, versions, object lock, lifecycle, quotas, accounts, encrypted objects; the cluster clock |
 //! | 12 | an open chunk that nothing refers to is sealed empty when too many of its shards are lost |
 //! | 13 | an import never goes over a client's write, delete or expiry; trees can hide `.snap`; writes clear set-id bits; principals are bound to ids; a restore rewrites settings; console sessions are revoked; events have metadata |
-//! | 14 | stores keep a journal beside their checkpoint, and further data files; disks have a device class; voters spread over zones, and there can be five; the metadata has a backup, and can be recovered |
+//! | 14 | stores keep a journal beside their checkpoint, and further data files; disks have a device class; voters spread over zones, and there can be five; the metadata has a backup, and can be recovered; ended sessions are deleted; a huge object is released by pages |
 
 pub const FIRST: u64 = 1;
 /// The level of this version.
@@ -82,3 +82,7 @@ pub const DEVICE_CLASSES: u64 = 14;
 pub const SPREAD_VOTERS: u64 = 14;
 /// From this level on the metadata can have backups. A recovery raises a cluster to it.
 pub const RECOVERY: u64 = 14;
+/// From this level on the rows of ended sessions are deleted.
+pub const SESSIONS_PURGED: u64 = 14;
+/// From this level on no command releases all extents of a huge object, or scans all rows that earlier ones deleted.
+pub const BOUNDED_DELETES: u64 = 14;

@@ -258,3 +258,6 @@ pub struct DiskLoad {
     #[prost(uint64, tag = "3")]
     pub bytes: u64,
 }
+
+/// Why a question about leaving disks has no answer yet.
+pub const STILL_COUNTING: &str = "the chunks of these disks are still being counted; ask again in a moment";

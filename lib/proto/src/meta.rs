@@ -25,6 +25,21 @@ pub struct EndSession {
     pub session: u64,
 }
 
+/// Deletes the rows of sessions that have ended and hold no chunk.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct PurgeSessions {
+    /// The nonces with which they were registered.
+    #[prost(uint64, repeated, tag = "1")]
+    pub nonces: Vec<u64>,
+}
+
+/// Releases blobs of the command's partition that a large deletion has queued, as many of them as one command may.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct ReleaseBlobs {
+    #[prost(uint64, repeated, tag = "1")]
+    pub blobs: Vec<u64>,
+}
+
 /// Declares a disk's content lost.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct LoseDisk {
@@ -40,6 +55,9 @@ pub struct DropShards {
     /// Chunks at most.
     #[prost(uint32, tag = "2")]
     pub most: u32,
+    /// The disk has no chunk below this one left. Without it each page would step over all rows that earlier ones deleted.
+    #[prost(uint64, tag = "3")]
+    pub from_chunk: u64,
 }
 
 /// Releases chunks whose sessions have ended: nothing new can name them.

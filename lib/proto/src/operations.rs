@@ -123,6 +123,7 @@ operations! {
         RaiseLevel(members::RaiseLevel) = 26 => FIRST, MEMBERS, ALWAYS;
         DropShards(meta::DropShards) = 27 => level::PAGES, LEADER, ALWAYS;
         ReleaseChunks(meta::ReleaseChunks) = 28 => level::PAGES, LEADER, ALWAYS;
+        PurgeSessions(meta::PurgeSessions) = 125 => level::SESSIONS_PURGED, LEADER, ALWAYS;
         ConfigureDisks(members::ConfigureDisks) = 120 => level::DEVICE_CLASSES, GATEWAY, ALWAYS;
         SetVoters(members::SetVoters) = 121 => level::SPREAD_VOTERS, GATEWAY, ALWAYS;
         // The metadata's backup and recovery.
@@ -151,6 +152,7 @@ operations! {
             => body.meta.level().max(body.conditions.level()), MEMBERS, ALWAYS;
         AbortUpload(meta::AbortUpload) = 37 => FIRST, MEMBERS, ALWAYS;
         ExpireUpload(meta::ExpireUpload) = 39 => level::UPLOADS_EXPIRE, LEADER, ALWAYS;
+        ReleaseBlobs(meta::ReleaseBlobs) = 126 => level::BOUNDED_DELETES, LEADER, ALWAYS;
         PutAccessKey(meta::PutAccessKey) = 40 => FIRST, GATEWAY, GROWS;
         ChangeAccount(account::ChangeAccount) = 100 => level::S3_SETTINGS, GATEWAY, ALWAYS;
         NoteKeyUse(account::NoteKeyUse) = 101 => level::S3_SETTINGS, GATEWAY, ALWAYS;

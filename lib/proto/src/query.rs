@@ -27,6 +27,10 @@ pub struct AskObject {
     /// Absent for the latest, 0 for the null version.
     #[prost(uint64, optional, tag = "3")]
     pub version: Option<u64>,
+    /// An object of more bytes comes without its blobs and chunks; the reader asks for each blob as it gets there. Older
+    /// leaders send them all the same.
+    #[prost(uint64, optional, tag = "4")]
+    pub blobs_up_to_size: Option<u64>,
 }
 
 /// A page of a listing.

@@ -248,6 +248,14 @@ pub struct SessionRow {
     pub ended: bool,
 }
 
+/// A blob that deleted rows have named, and that still counts them.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct QueuedBlobRow {
+    /// How many such rows.
+    #[prost(uint64, tag = "1")]
+    pub references: u64,
+}
+
 /// The outcome of a command, kept until the client has acknowledged it.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct OutcomeRow {

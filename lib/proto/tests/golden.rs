@@ -419,6 +419,7 @@ fn golden_bytes_of_keys() {
         (keys::upload(p, 8, "a\u{0}z", 9), "22 0102 0000000000000008 6100ff7a 0001 0000000000000009"),
         (keys::part(p, 9, 77), "23 0102 0000000000000009 0000004d"),
         (keys::blob(p, BlobId(10)), "30 0102 000000000000000a"),
+        (keys::queued_blob(Partition(3), BlobId(10)), "32 0003 000000000000000a"),
         (keys::reference(chunk, 4096, BlobId(10)), "31 0003000000000009 0000000000001000 000000000000000a"),
         (keys::access_key("BXA"), "40 425841"),
     ] {

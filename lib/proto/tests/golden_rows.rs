@@ -100,6 +100,7 @@ fn golden_bytes_of_blob_rows() {
         "0a0b080a108202188020208827",
     );
     assert_golden(BlobRow { extents: Vec::new(), inline: b"abc".to_vec().into(), ..BlobRow::default() }, "1203616263");
+    assert_golden(proto::rows::QueuedBlobRow { references: 2 }, "0802");
 }
 
 #[test]

@@ -9,8 +9,8 @@ use proto::refusal::Refusal;
 use proto::rows::{BucketKind, BucketRow, ObjectRow, PartRow};
 use proto::{keys, level};
 
+use super::blob_queue::Releases;
 use super::context::{Env, Stop, refuse};
-use super::references;
 use super::txn::Txn;
 
 /// A version and the key of its row.
@@ -42,6 +42,7 @@ pub(super) struct BucketRows<'a, 'store> {
     pub env: &'a Env,
     pub bucket: &'a BucketRow,
     totals: UsageRow,
+    releases: Releases,
 }
 
 impl BucketRows<'_, '_> {
@@ -54,7 +55,7 @@ impl BucketRows<'_, '_> {
     ) -> Result<T, Stop> {
         let has_usage = env.level >= level::S3_SETTINGS && bucket.kind() == BucketKind::Flat;
         let before: UsageRow = if has_usage { txn.get(&keys::usage(bucket.id))? } else { None }.unwrap_or_default();
-        let mut rows = BucketRows { txn, env, bucket, totals: before.clone() };
+        let mut rows = BucketRows { txn, env, bucket, totals: before.clone(), releases: Releases::default() };
         let result = step(&mut rows)?;
         if has_usage && rows.totals != before {
             rows.settle(&before)?;
@@ -81,14 +82,14 @@ impl BucketRows<'_, '_> {
         self.insert(&version);
     }
 
-    /// Removes a version for good, unless it is locked. Returns how many extents were released.
+    /// Removes a version for good, unless it is locked. Returns the work done, in rows.
     pub fn destroy(&mut self, version: &StoredVersion, bypass_governance: bool) -> Result<usize, Stop> {
         let lock = version.row.meta.lock.filter(|_| !self.txn.injected(InjectedBug::LockNotChecked));
         if lock.is_some_and(|lock| lock.protects(self.env.clock_ms, bypass_governance)) {
             return refuse(Refusal::Locked, "the version is locked");
         }
         self.take_out(version);
-        references::release(self.txn, self.env, &version.row.body)
+        self.releases.release(self.txn, self.env, &version.row.body)
     }
 
     /// Adds a part at a free place; `upload` is the key of its upload's row.
@@ -107,10 +108,10 @@ impl BucketRows<'_, '_> {
         self.txn.delete(place);
     }
 
-    /// Removes a part with its bytes. Returns how many extents were released.
+    /// Removes a part with its bytes. Returns the work done, in rows.
     pub fn destroy_part(&mut self, upload: &[u8], place: Vec<u8>, part: &PartRow) -> Result<usize, Stop> {
         self.take_part(upload, place, part);
-        references::release(self.txn, self.env, &part.body)
+        self.releases.release(self.txn, self.env, &part.body)
     }
 
     /// Where the first count goes on; `None` once it is complete.

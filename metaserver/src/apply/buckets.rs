@@ -110,13 +110,7 @@ pub(super) fn delete(txn: &mut Txn<'_>, env: &Env, body: &DeleteBucket) -> Appli
         trash::give_up(txn, env, row);
         return Ok(());
     }
-    let objects = keys::object(env.partition, row.id, "");
-    if !txn.scan_prefix(&objects, 1)?.is_empty() {
-        return refuse(Refusal::BucketNotEmpty, "bucket holds objects or unfinished uploads");
-    }
-    if !txn.scan_prefix(&keys::content(keys::table::OLD_VERSION, row.id, ""), 1)?.is_empty() {
-        return refuse(Refusal::BucketNotEmpty, "bucket holds versions or delete markers");
-    }
+    require_no_versions(txn, env, row.id)?;
     let uploads = keys::uploads(env.partition, row.id);
     let tombstones = keys::content(keys::table::TOMBSTONE, row.id, "");
     if !txn.scan_prefix(&uploads, 1)?.is_empty() || !txn.scan_prefix(&tombstones, 1)?.is_empty() {
@@ -129,6 +123,23 @@ pub(super) fn delete(txn: &mut Txn<'_>, env: &Env, body: &DeleteBucket) -> Appli
     }
     forget(txn, env, &row);
     settings::erase(txn, row.id)?;
+    Ok(())
+}
+
+/// Goes by the bucket's usage if it has one: a scan would step over every object that was just deleted.
+fn require_no_versions(txn: &Txn<'_>, env: &Env, bucket: u64) -> Applied {
+    let counted = txn.get::<UsageRow>(&keys::usage(bucket))?.filter(|row| row.is_counted);
+    let has_rows = |table| txn.scan_prefix(&keys::content(table, bucket, ""), 1).map(|rows| !rows.is_empty());
+    let (has_objects, has_versions) = match counted.filter(|_| env.level >= level::BOUNDED_DELETES) {
+        Some(row) => (row.usage.objects > 0, row.usage.old_versions + row.usage.delete_markers > 0),
+        None => (has_rows(keys::table::OBJECT)?, has_rows(keys::table::OLD_VERSION)?),
+    };
+    if has_objects {
+        return refuse(Refusal::BucketNotEmpty, "bucket holds objects or unfinished uploads");
+    }
+    if has_versions {
+        return refuse(Refusal::BucketNotEmpty, "bucket holds versions or delete markers");
+    }
     Ok(())
 }
 

@@ -8,7 +8,7 @@ use std::hash::{DefaultHasher, Hasher};
 
 use proto::bucket::{Usage, UsageRow};
 use proto::keys::{self, table};
-use proto::rows::{BlobRow, BodyRow, BucketKind, BucketRow, ObjectRow, PartRow, TrashRow};
+use proto::rows::{BlobRow, BodyRow, BucketKind, BucketRow, ObjectRow, PartRow, QueuedBlobRow, TrashRow};
 use proto::tree::query::CheckReport;
 use types::ids::BlobId;
 
@@ -51,6 +51,13 @@ impl Recount<'_> {
         self.scan(&[table::BLOB], |this, key, value| {
             let references = BlobRow::from_bytes(value)?.shares.wrapping_add(1);
             this.balance = this.balance.wrapping_sub(hash(key).wrapping_mul(references));
+            Ok(())
+        })?;
+        self.scan(&[table::QUEUED_BLOB], |this, key, value| {
+            let blob =
+                keys::queued_blob_of(key).map(|(partition, blob)| keys::blob(partition, blob)).unwrap_or_default();
+            let references = QueuedBlobRow::from_bytes(value)?.references;
+            this.balance = this.balance.wrapping_add(hash(&blob).wrapping_mul(references));
             Ok(())
         })?;
         if self.balance != 0 {

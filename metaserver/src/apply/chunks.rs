@@ -5,8 +5,7 @@ use proto::chunk::ShardName;
 use proto::keys::{self, Counter};
 use proto::level;
 use proto::meta::{
-    ChunkEntry, Deleted, DiskShards, EndSession, FinishMove, GrantChunks, RaiseEpoch, ReleaseChunks, SealChunk,
-    StartMove,
+    ChunkEntry, Deleted, DiskShards, FinishMove, GrantChunks, RaiseEpoch, ReleaseChunks, SealChunk, StartMove,
 };
 use proto::outcome::{EpochRaised, MoveStarted, Outcome};
 use proto::refusal::Refusal;
@@ -93,33 +92,6 @@ pub(super) fn grant(txn: &mut Txn<'_>, env: &Env, body: &GrantChunks) -> Applied
         granted.push(ChunkEntry { chunk: chunk.0, row });
     }
     Ok(granted)
-}
-
-pub(super) fn end_session(txn: &mut Txn<'_>, env: &Env, body: &EndSession) -> Applied {
-    let session = SessionId(body.session);
-    let key = keys::session(ROOT, session);
-    let Some(mut row) = txn.get::<SessionRow>(&key)? else { return refuse(Refusal::NoSession, "no such session") };
-    if row.ended {
-        return Ok(());
-    }
-    row.ended = true;
-    txn.put(key, &row);
-    let prefix = [&[keys::table::OUTCOME][..], &ROOT.0.to_be_bytes(), &session.0.to_be_bytes()].concat();
-    for (key, _) in txn.scan_prefix(&prefix, usize::MAX)? {
-        txn.delete(key);
-    }
-    // Its open chunks stay listed, so that the leader fences and seals them; no command of the session can name them
-    // any more. From `level::PAGES` on, later commands release them page by page.
-    if env.level >= level::PAGES {
-        return Ok(());
-    }
-    for (key, _) in txn.scan_prefix(&keys::open_chunks(session), usize::MAX)? {
-        let Some(chunk) = keys::last_u64(&key) else { continue };
-        let mut row = chunk_row(txn, chunk)?;
-        row.released = true;
-        settle(txn, ChunkId(chunk), row)?;
-    }
-    Ok(())
 }
 
 /// Releases chunks whose sessions have ended.

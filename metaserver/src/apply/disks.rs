@@ -1,14 +1,14 @@
-//! The cluster itself: its first command, sessions, disks.
+//! The cluster itself: its first command, its settings and its disks.
 
 use proto::class::SetClass;
 use proto::keys::{self, Counter};
 use proto::level;
 use proto::members::{ConfigureDisks, DrainDisks, RaiseLevel, RemoveDisk, SetRedundancy, SetVoters};
-use proto::meta::{DropShards, RegisterSession};
+use proto::meta::DropShards;
 use proto::outcome::{Counted, Registered};
 use proto::refusal::Refusal;
-use proto::rows::{ChunkRow, ChunkState, ClassRow, ClusterRow, DiskRow, DiskState, SessionRow};
-use types::ids::{ChunkId, DiskId, Partition, SessionId};
+use proto::rows::{ChunkRow, ChunkState, ClassRow, ClusterRow, DiskRow, DiskState};
+use types::ids::{ChunkId, DiskId, Partition};
 
 use super::context::{Applied, Env, Stop, refuse};
 use super::txn::{Row, Txn};
@@ -78,18 +78,6 @@ pub(super) fn set_redundancy(txn: &mut Txn<'_>, body: &SetRedundancy) -> Applied
     };
     txn.put(keys::cluster(), &ClusterRow { redundancy: body.redundancy, ..row });
     Ok(())
-}
-
-pub(super) fn register_session(txn: &mut Txn<'_>, body: &RegisterSession) -> Applied<Registered> {
-    // A retry finds the session that its nonce made: the nonce's row is the outcome of sequence 0.
-    let nonce_key = keys::outcome(ROOT, SessionId(0), body.nonce);
-    if let Some(row) = txn.get::<proto::rows::CounterRow>(&nonce_key)? {
-        return Ok(Registered { id: row.last });
-    }
-    let number = txn.next(ROOT, Counter::Session)?;
-    txn.put(keys::session(ROOT, SessionId(number)), &SessionRow { name: body.name.clone(), floor: 0, ended: false });
-    txn.put(nonce_key, &proto::rows::CounterRow { last: number });
-    Ok(Registered { id: number })
 }
 
 /// Adds a disk. The same store again only updates where it is reached. Another store at the same node and path may
@@ -201,7 +189,7 @@ pub(super) fn lose_disk(txn: &mut Txn<'_>, env: &Env, disk: u64) -> Applied {
     row.set_state(DiskState::Lost);
     txn.put(key, &row);
     if env.level < level::PAGES {
-        drop_some(txn, disk, usize::MAX)?;
+        drop_some(txn, disk, ChunkId(0), usize::MAX)?;
     }
     Ok(())
 }
@@ -212,12 +200,12 @@ pub(super) fn drop_shards(txn: &mut Txn<'_>, body: &DropShards) -> Applied<Count
     if row.is_none_or(|row| row.state() != DiskState::Lost) {
         return refuse(Refusal::Disk, "the disk is not lost");
     }
-    Ok(Counted { count: drop_some(txn, body.disk, body.most as usize)? })
+    Ok(Counted { count: drop_some(txn, body.disk, ChunkId(body.from_chunk), body.most as usize)? })
 }
 
 /// Returns how many rows there were.
-fn drop_some(txn: &mut Txn<'_>, disk: u64, most: usize) -> Result<u64, Stop> {
-    let chunks = txn.scan_prefix(&keys::disk_chunks(DiskId(disk)), most)?;
+fn drop_some(txn: &mut Txn<'_>, disk: u64, from: ChunkId, most: usize) -> Result<u64, Stop> {
+    let chunks = txn.scan_prefix_from(&keys::disk_chunks(DiskId(disk)), &keys::disk_chunk(DiskId(disk), from), most)?;
     for (key, _) in &chunks {
         let Some(chunk) = keys::last_u64(key) else { continue };
         super::chunks::drop_disk(txn, ChunkId(chunk), disk)?;

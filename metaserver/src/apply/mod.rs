@@ -6,6 +6,7 @@
 //! or ended session, is refused.
 
 pub(crate) mod accounts;
+mod blob_queue;
 mod bucket_rows;
 pub(crate) mod buckets;
 pub mod check;
@@ -20,6 +21,7 @@ mod locks;
 mod objects;
 pub mod recovery;
 mod references;
+pub(crate) mod sessions;
 pub(crate) mod settings;
 pub(crate) mod snapshots;
 mod trash;
@@ -167,8 +169,9 @@ fn run(txn: &mut Txn<'_>, env: &Env, command: &Command) -> Applied<Outcome> {
 fn dispatch(txn: &mut Txn<'_>, env: &Env, cluster: ClusterRow, body: &Body) -> Applied<Outcome> {
     Ok(match body {
         Body::InitCluster(_) => return refuse(Refusal::Malformed, "unreachable"),
-        Body::RegisterSession(body) => disks::register_session(txn, body)?.into(),
-        Body::EndSession(body) => chunks::end_session(txn, env, body)?.into(),
+        Body::RegisterSession(body) => sessions::register(txn, body)?.into(),
+        Body::EndSession(body) => sessions::end(txn, env, body)?.into(),
+        Body::PurgeSessions(body) => sessions::purge(txn, body)?.into(),
         Body::RegisterDisk(row) => disks::register_disk(txn, env, row)?.into(),
         Body::LoseDisk(body) => disks::lose_disk(txn, env, body.disk)?.into(),
         Body::GrantChunks(body) => chunks::grant(txn, env, body)?.into(),
@@ -200,6 +203,7 @@ fn dispatch(txn: &mut Txn<'_>, env: &Env, cluster: ClusterRow, body: &Body) -> A
         Body::AbortUpload(body) => uploads::abort(txn, env, body)?.into(),
         Body::ExpireUpload(body) => uploads::expire(txn, env, body)?.into(),
         Body::MoveExtents(body) => references::move_extents(txn, env, body)?.into(),
+        Body::ReleaseBlobs(body) => blob_queue::release_queued(txn, env, body)?.into(),
         Body::PutAccessKey(body) => buckets::put_access_key(txn, env, body)?.into(),
         Body::ChangeAccount(body) => accounts::change(txn, body)?.into(),
         Body::RevokeSession(body) => accounts::revoke_session(txn, env, body)?.into(),

@@ -9,6 +9,7 @@ use proto::keys::{self, Counter, table};
 use proto::meta::EndSession;
 use proto::refusal::Refusal;
 use proto::rows::{BucketKind, ChunkRow, ChunkState, ClockRow, ClusterRow, CounterRow, DiskRow, SessionRow, TrashRow};
+use proto::trash::TrashedVolumeRow;
 use proto::volume::VolumeRow;
 use proto::{incarnation, level};
 use types::checksum::crc64;
@@ -16,7 +17,7 @@ use types::ids::{ChunkId, Partition, SessionId};
 
 use super::context::{Applied, Env, Stop, refuse};
 use super::txn::{Row, Txn};
-use super::{chunks, trees};
+use super::{sessions, trees};
 use crate::store::{StateStore, StoreFault};
 
 /// Each recovery gets a range of so many numbers. Operators type the numbers of disks.
@@ -68,11 +69,17 @@ impl NewIncarnation<'_> {
         })?;
         self.change_each(table::SESSION, |txn, key, value| match SessionRow::from_bytes(value)?.ended {
             true => Ok(()),
-            false => chunks::end_session(txn, &self.env(0), &EndSession { session: number_in(key) }),
+            false => sessions::end(txn, &self.env(0), &EndSession { session: number_in(key) }),
         })?;
         self.change_each(table::OPEN_CHUNK, |txn, key, _| self.raise_chunk_epoch(txn, ChunkId(number_in(key))))?;
         self.change_each(table::VOLUME, |txn, key, value| {
             txn.put(key.to_vec(), &self.recovered_volume(VolumeRow::from_bytes(value)?));
+            Ok(())
+        })?;
+        self.change_each(table::TRASHED_VOLUME, |txn, key, value| {
+            let row = TrashedVolumeRow::from_bytes(value)?;
+            let volume = VolumeRow { epoch: self.jumped(row.volume.epoch, EPOCH_STEP), ..row.volume };
+            txn.put(key.to_vec(), &TrashedVolumeRow { volume, ..row });
             Ok(())
         })?;
         self.change_each(table::TREE_BUCKET, |txn, key, _| self.skip_inodes(txn, number_in(key)))?;

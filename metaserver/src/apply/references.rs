@@ -165,13 +165,8 @@ pub(super) fn move_extents(txn: &mut Txn<'_>, env: &Env, body: &MoveExtents) -> 
     Ok(Counted { count: moved })
 }
 
-/// Gives a body's bytes back; chunks nothing refers to any more are marked for deletion. Returns how many
-/// extents there were.
-pub(super) fn release(txn: &mut Txn<'_>, env: &Env, body: &BodyRow) -> Result<usize, Stop> {
-    body.blobs.iter().map(|part| release_blob(txn, env, BlobId(part.blob))).sum()
-}
-
-/// [`release`] of one blob.
+/// Gives a blob's bytes back, unless it is shared; chunks nothing refers to any more are marked for deletion. Returns how
+/// many extents there were.
 pub(super) fn release_blob(txn: &mut Txn<'_>, env: &Env, blob: BlobId) -> Result<usize, Stop> {
     let key = keys::blob(env.partition, blob);
     let Some(row) = txn.get::<BlobRow>(&key)?.filter(|_| !txn.injected(InjectedBug::ReferencesKept)) else {

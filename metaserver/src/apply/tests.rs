@@ -426,6 +426,7 @@ fn one_move_is_pending_at_most_and_its_commit_asks_whether_it_still_is() {
     assert_eq!(shards(), [first]);
 }
 
+mod blob_queue;
 mod disks;
 mod imports;
 mod pages;

@@ -23,7 +23,7 @@ use super::{buckets, locks, references, settings};
 pub(super) const KEEP_MS_MAX: u64 = 36_525 * 86_400_000;
 /// Rows of a table that a page looks at.
 const PAGE_ROWS: usize = 128;
-/// Rows and extents that a page removes before it ends. An object goes whole, however many it has.
+/// Rows and extents that a page removes before it ends. The row of an object goes whole.
 const PAGE_WORK: usize = 1024;
 
 fn trash_row(txn: &Txn<'_>, env: &Env, bucket: u64) -> Result<TrashRow, Stop> {

@@ -16,14 +16,14 @@ use super::chunks::live_session;
 use super::context::{Applied, Env, Stop, refuse};
 use super::references;
 use super::txn::Txn;
-use crate::store::{StateStore, StoreFault};
+use crate::store::{FrozenState, StoreFault};
 
 /// Rows of each kind that one command of background work handles.
 const MAINTENANCE_PAGE: usize = 256;
 
 /// Runs a function on a tree as it is stored, in or out of the trash. What the function writes is discarded.
 pub fn inspect<T>(
-    store: &StateStore,
+    store: &dyn FrozenState,
     bucket: u64,
     now_ms: u64,
     read: impl FnOnce(&mut Tree<'_>) -> tree::rows::Result<T>,

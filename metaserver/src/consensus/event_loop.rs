@@ -265,8 +265,8 @@ impl Replica {
                         command.now_ms = self.0.platform.clock().unix_ms();
                     }
                     is_hash_due = self.is_hash_due(core, command.now_ms);
-                    if matches!(command.body, Some(Body::MarkBad(_))) {
-                        self.0.bad_marks.update(|count| count + 1);
+                    if let Some(Body::MarkBad(body)) = &command.body {
+                        body.shards.iter().for_each(|shard| self.0.bad_marks.borrow_mut().add(shard.chunk));
                     }
                     let outcome = apply(&mut txn, &command)?;
                     if let Some(observer) = &*self.0.observer.borrow() {

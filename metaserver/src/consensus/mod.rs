@@ -9,6 +9,7 @@
 
 mod backup_feed;
 mod backup_progress;
+mod bad_marks;
 mod catch_up;
 mod event_loop;
 mod local_rows;

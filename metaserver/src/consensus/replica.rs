@@ -1,7 +1,7 @@
 //! One Raft replica: its interface and its state. `start` opens it, `event_loop` and `persist` drive it, and `recovery`
 //! handles a log that may have lost entries.
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, Ref, RefCell};
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::{Rc, Weak};
 use std::time::Duration;
@@ -25,6 +25,7 @@ use thiserror::Error;
 use tokio::sync::{Notify, oneshot};
 use types::ids::StoreId;
 
+use super::bad_marks::BadMarks;
 use super::log::prewrite::PrewriteState;
 use super::log::segments::Segments;
 use super::log::{LogEntry, LogError, LogWriter, Vote};
@@ -249,8 +250,7 @@ pub(super) struct ReplicaShared {
     pub(super) saw_unknown_sender: Cell<bool>,
     /// Rises whenever rows of disks may have changed in the state.
     pub(super) disk_changes: Cell<u64>,
-    /// See [`Replica::bad_marks`].
-    pub(super) bad_marks: Cell<u64>,
+    pub(super) bad_marks: RefCell<BadMarks>,
     /// See [`Replica::observe_applied`].
     pub(super) observer: RefCell<Option<ApplyObserver>>,
     /// See [`Replica::hashed`].
@@ -510,10 +510,8 @@ impl Replica {
         self.0.disk_changes.set(self.0.disk_changes.get() + 1);
     }
 
-    /// A number that rises with each applied command that marks shards bad. A long count of sound shards holds only if
-    /// it stayed the same meanwhile.
-    pub fn bad_marks(&self) -> u64 {
-        self.0.bad_marks.get()
+    pub(crate) fn bad_marks(&self) -> Ref<'_, BadMarks> {
+        self.0.bad_marks.borrow()
     }
 
     /// Snapshots installed since the start.

@@ -172,7 +172,7 @@ impl Replica {
             installed: Cell::new(0),
             saw_unknown_sender: Cell::new(false),
             disk_changes: Cell::new(0),
-            bad_marks: Cell::new(0),
+            bad_marks: RefCell::default(),
             observer: RefCell::default(),
             hashed: RefCell::default(),
             ahead: Rc::downgrade(&ahead),

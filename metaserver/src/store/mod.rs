@@ -74,6 +74,14 @@ impl FrozenState for StateStore {
 /// A read of the state on another thread.
 pub type FrozenJob = Box<dyn FnOnce(&dyn FrozenState) + Send>;
 
+/// Whether a read may fill the cache.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum ReadKind {
+    Lookup,
+    /// A page of a long scan, which would displace what requests need.
+    Page,
+}
+
 /// A state that is being filled, and is not in use yet.
 pub trait NewState {
     /// Adds rows, or overwrites those with the same keys.
@@ -139,11 +147,11 @@ pub trait DiskStore {
     /// Calls `read`, during which `get` and `scan` fail where they would need the disk. Returns whether none did.
     fn read_cached(&self, read: &mut dyn FnMut()) -> bool;
 
-    /// Returns work for the blocking pool that runs `job` on the state as it is then, and caches what that reads.
+    /// Returns work for another thread that runs `job` on the state as it is then.
     ///
     /// # Errors
     /// The store is closed.
-    fn reader(&self, job: FrozenJob) -> Result<Box<dyn FnOnce() + Send>, StoreFault>;
+    fn reader(&self, job: FrozenJob, kind: ReadKind) -> Result<Box<dyn FnOnce() + Send>, StoreFault>;
 
     /// See [`StateStore::size_bytes`].
     fn size_bytes(&self) -> u64;
@@ -282,8 +290,8 @@ impl StateStore {
         }
     }
 
-    /// Runs a short read on the reactor if all it needs is cached, and otherwise again in the blocking pool. Either way
-    /// it sees one state, no older than that of now.
+    /// Runs a short read on the reactor if all it needs is cached and few deleted rows are in its way, and otherwise again
+    /// in the blocking pool. Either way it sees one state, no older than that of now.
     ///
     /// # Errors
     /// Those of `read`.
@@ -293,14 +301,42 @@ impl StateStore {
         read: impl Fn(&dyn FrozenState) -> Result<T, StoreFault> + Send + 'static,
     ) -> Result<T, StoreFault> {
         let StateStore::Disk(store) = self else { return read(self) };
-        let mut found = None;
-        let is_cached = store.read_cached(&mut || found = Some(read(self)));
-        if let Some(found) = found.filter(|_| is_cached) {
+        if let Some(found) = self.read_cached(&read) {
             return found;
         }
         let (done, result) = oneshot::channel();
         // The caller may have stopped waiting.
-        platform.blocking_pool().run(store.reader(Box::new(move |state| _ = done.send(read(state))))?).await;
+        let reader = store.reader(Box::new(move |state| _ = done.send(read(state))), ReadKind::Lookup)?;
+        platform.blocking_pool().run(reader).await;
+        result.await.map_err(|error| StoreFault::of("read", error))?
+    }
+
+    /// Runs a read on the reactor. `None` if it would need the disk, or step over many deleted rows.
+    pub fn read_cached<T>(&self, read: impl Fn(&dyn FrozenState) -> T) -> Option<T> {
+        let StateStore::Disk(store) = self else { return Some(read(self)) };
+        let mut found = None;
+        let is_cached = store.read_cached(&mut || found = Some(read(self)));
+        found.filter(|_| is_cached)
+    }
+
+    /// Reads a page of a long scan, from one state no older than that of now. On disk it gets a thread of its own, so
+    /// that lookups need not wait for it.
+    ///
+    /// # Errors
+    /// Those of `read`; no thread could be started.
+    pub async fn read_page<T: Send + 'static>(
+        &self,
+        platform: &Platform,
+        read: impl FnOnce(&dyn FrozenState) -> Result<T, StoreFault> + Send + 'static,
+    ) -> Result<T, StoreFault> {
+        let store = match self {
+            StateStore::Disk(store) => store,
+            StateStore::Memory(store) => return read(store),
+        };
+        let (done, result) = oneshot::channel();
+        // The caller may have stopped waiting.
+        let reader = store.reader(Box::new(move |state| _ = done.send(read(state))), ReadKind::Page)?;
+        platform.blocking_pool().start_thread("state-page", reader).map_err(|error| StoreFault::of("read", error))?;
         result.await.map_err(|error| StoreFault::of("read", error))?
     }
 

@@ -8,45 +8,31 @@ pub mod cache;
 pub mod database;
 mod directory;
 mod staging;
+mod tombstones;
 
-use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::cell::Cell;
 use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 use platform::Platform;
-use platform::clock::Instant;
 use proto::keys::table;
-use rocksdb::perf::{PerfContext, PerfMetric, PerfStatsLevel, set_perf_stats};
-use rocksdb::{CompactOptions, DB, ErrorKind, ReadOptions, ReadTier, Snapshot};
+use rocksdb::{DB, ErrorKind, ReadOptions, ReadTier, Snapshot};
 
 use self::database::{Tuning, write};
 use self::directory::StateDirectory;
 use self::staging::RocksStaging;
+use self::tombstones::{Reports, Tombstones, scan};
 use super::hot::{self, HotRows};
-use super::{Batch, DiskStore, FrozenJob, FrozenState, Staging, StoreFault, Visit};
+use super::{Batch, DiskStore, FrozenJob, FrozenState, ReadKind, Staging, StoreFault, Visit};
 
-/// A scan that skips more tombstones than this has its range compacted. RocksDB itself waits for enough files, which
-/// may take a day.
-const STEPPED_OVER_MAX: u64 = 5_000;
-/// Time between two such compactions: rows of some tables are deleted all the time, and a snapshot may hold deleted
-/// ones.
-const COMPACTION_PAUSE: Duration = Duration::from_secs(10);
-
-/// The first key, and one past the last.
-type KeyRange = (Vec<u8>, Vec<u8>);
+/// A lookup that has to skip more deleted rows than this in one step leaves the reactor.
+const SKIPPED_ON_REACTOR_MAX: u64 = 5_000;
 
 /// A RocksDB in a directory.
 pub struct RocksStore {
     directory: StateDirectory,
-    /// The range in which a scan last skipped too many tombstones, per table (the first key byte).
-    deleted: RefCell<BTreeMap<u8, KeyRange>>,
-    is_compacting: Arc<AtomicBool>,
-    /// When it was last seen compacting.
-    compacted: Cell<Option<Instant>>,
+    tombstones: Tombstones,
     rows_read: Cell<u64>,
     /// Reads may not go to the disk just now, and whether one would have had to.
     is_cache_only: Cell<bool>,
@@ -83,9 +69,7 @@ impl RocksStore {
     fn of(directory: StateDirectory) -> RocksStore {
         RocksStore {
             directory,
-            deleted: RefCell::default(),
-            is_compacting: Arc::default(),
-            compacted: Cell::default(),
+            tombstones: Tombstones::default(),
             rows_read: Cell::default(),
             is_cache_only: Cell::new(false),
             has_missed: Cell::new(false),
@@ -115,6 +99,7 @@ impl RocksStore {
 fn cache_only() -> ReadOptions {
     let mut options = ReadOptions::default();
     options.set_read_tier(ReadTier::BlockCache);
+    options.set_max_skippable_internal_keys(SKIPPED_ON_REACTOR_MAX);
     options
 }
 
@@ -144,24 +129,13 @@ impl DiskStore for RocksStore {
         if let Some(end) = end {
             options.set_iterate_upper_bound(end.to_vec());
         }
-        // The raw iterator lends keys and values; the other one would copy each.
-        let mut rows = db.raw_iterator_opt(options);
-        let (counts, deleted) = (PerfContext::default(), PerfMetric::InternalDeleteSkippedCount);
-        set_perf_stats(PerfStatsLevel::EnableCount);
-        let before = counts.metric(deleted);
-        rows.seek(start);
-        while let Some((key, value)) = rows.item() {
+        let mut count_and_visit = |key: &[u8], value: &[u8]| {
             self.rows_read.update(|count| count + 1);
-            if !visit(key, value) {
-                break;
-            }
-            rows.next();
-        }
-        if counts.metric(deleted).saturating_sub(before) > STEPPED_OVER_MAX {
-            let upto = rows.key().or(end).map_or_else(|| vec![0xff; 8], <[u8]>::to_vec);
-            self.deleted.borrow_mut().insert(start.first().copied().unwrap_or(0), (start.to_vec(), upto));
-        }
-        rows.status().map_err(|error| self.fault("scan", &error))
+            visit(key, value)
+        };
+        let scanned =
+            scan(db.raw_iterator_opt(options), start, end, Some(self.tombstones.reports()), &mut count_and_visit);
+        scanned.map_err(|error| self.fault("scan", &error))
     }
 
     fn read_cached(&self, read: &mut dyn FnMut()) -> bool {
@@ -171,9 +145,11 @@ impl DiskStore for RocksStore {
         !self.has_missed.take()
     }
 
-    fn reader(&self, job: FrozenJob) -> Result<Box<dyn FnOnce() + Send>, StoreFault> {
-        let db = self.db()?;
-        Ok(Box::new(move || job(&RocksView { snapshot: db.snapshot(), fills_cache: true })))
+    fn reader(&self, job: FrozenJob, kind: ReadKind) -> Result<Box<dyn FnOnce() + Send>, StoreFault> {
+        let (db, reports) = (self.db()?, Some(self.tombstones.reports().clone()));
+        Ok(Box::new(move || {
+            job(&RocksView { snapshot: db.snapshot(), fills_cache: kind == ReadKind::Lookup, reports })
+        }))
     }
 
     fn tidy(&self, platform: &Platform) -> Result<(), StoreFault> {
@@ -183,29 +159,7 @@ impl DiskStore for RocksStore {
             let shrunk = platform.blocking_pool().start_thread("state-cache", move || cache.shrink());
             shrunk.map_err(|error| StoreFault::of("shrink the cache", error))?;
         }
-        if self.is_compacting.load(Ordering::Acquire) {
-            self.compacted.set(Some(now));
-        }
-        let is_pausing = self.compacted.get().is_some_and(|last| now.saturating_since(last) < COMPACTION_PAUSE);
-        if is_pausing || self.deleted.borrow().is_empty() {
-            return Ok(());
-        }
-        self.compacted.set(Some(now));
-        let ranges = self.deleted.take();
-        let (db, is_compacting) = (self.db()?, Arc::clone(&self.is_compacting));
-        is_compacting.store(true, Ordering::Release);
-        let job = move || {
-            let mut options = CompactOptions::default();
-            options.set_exclusive_manual_compaction(false);
-            for (start, end) in ranges.into_values() {
-                db.compact_range_opt(Some(start), Some(end), &options);
-            }
-            is_compacting.store(false, Ordering::Release);
-        };
-        platform.blocking_pool().start_thread("state-tidy", job).map_err(|error| {
-            self.is_compacting.store(false, Ordering::Release);
-            StoreFault::of("compact", error)
-        })
+        self.tombstones.compact(platform, || self.db())
     }
 
     fn write(&self, batch: &Batch) -> Result<(), StoreFault> {
@@ -240,7 +194,7 @@ impl DiskStore for RocksStore {
             let snapshot = db.snapshot();
             // Sending fails only if the replica has stopped.
             let _ = begun.send(());
-            job(&RocksView { snapshot, fills_cache: false });
+            job(&RocksView { snapshot, fills_cache: false, reports: None });
         };
         platform.blocking_pool().start_thread("state-read", job).map_err(|error| StoreFault::of("read", error))?;
         // Block until the snapshot exists, so that no write gets in before it. Taking it needs no IO.
@@ -288,6 +242,8 @@ struct RocksView<'a> {
     snapshot: Snapshot<'a>,
     /// Long scans would displace what requests need.
     fills_cache: bool,
+    /// `None` for long-lived views: the ranges that they report would be whole tables.
+    reports: Option<Reports>,
 }
 
 impl FrozenState for RocksView<'_> {
@@ -303,18 +259,15 @@ impl FrozenState for RocksView<'_> {
             options.set_iterate_upper_bound(end);
         }
         options.fill_cache(self.fills_cache);
-        let mut rows = self.snapshot.raw_iterator_opt(options);
-        rows.seek(start);
-        while rows.item().is_some_and(|(key, value)| visit(key, value)) {
-            rows.next();
-        }
-        rows.status().map_err(|error| StoreFault::of("scan", error))
+        let scanned = scan(self.snapshot.raw_iterator_opt(options), start, end, self.reports.as_ref(), visit);
+        scanned.map_err(|error| StoreFault::of("scan", error))
     }
 }
 
 #[cfg(test)]
 mod tests {
     use std::fs;
+    use std::time::Duration;
 
     use super::*;
     use crate::store::StateStore;
@@ -381,39 +334,6 @@ mod tests {
                 assert_eq!(store.look_up(&platform, get).await.expect("get"), (Some(vec![7; 50]), is_on_reactor));
                 assert_eq!(store.look_up(&platform, scan).await.expect("scan"), (1000, is_on_reactor));
             }
-        });
-        fs::remove_dir_all(&dir).expect("clean up");
-    }
-
-    #[test]
-    fn a_scan_over_many_deleted_rows_has_them_go() {
-        let dir = std::env::temp_dir().join(format!("bixi-tidy-{}", std::process::id()));
-        let path = dir.clone();
-        platform::run(|platform| async move {
-            let store = RocksStore::open(&path).expect("open");
-            let key = |number: u32| [b"k".as_slice(), &number.to_be_bytes()].concat();
-            let rows = |value: Option<&[u8]>| (0..20_000).map(|at| (key(at), value.map(<[u8]>::to_vec))).collect();
-            store.write(&rows(Some(b"value"))).expect("write");
-            store.flusher()().expect("flush");
-            store.write(&rows(None)).expect("write");
-            store.write(&vec![(key(20_001), Some(b"last".to_vec()))]).expect("write");
-            let first = || {
-                let mut found = None;
-                store
-                    .scan(b"k", None, &mut |key, _| {
-                        found = Some(key.to_vec());
-                        false
-                    })
-                    .expect("scan");
-                assert_eq!(found, Some(key(20_001)));
-                !store.deleted.borrow().is_empty()
-            };
-            assert!(first());
-            store.tidy(&platform).expect("tidy");
-            while store.is_compacting.load(Ordering::Acquire) {
-                platform.clock().sleep(Duration::from_millis(5)).await;
-            }
-            assert!(!first(), "it steps over them no more");
         });
         fs::remove_dir_all(&dir).expect("clean up");
     }

@@ -6,13 +6,13 @@ use chunkserver::store::Store;
 use metaserver::server::MetaServer;
 use metaserver::store::StateStore;
 use proto::chunk::ShardState;
-use proto::keys::{self, table};
+use proto::keys::{self, Counter, table};
 use proto::rows::{
-    BlobRow, BodyRow, ChunkRow, ChunkState, DeleteRow, DiskRow, DiskState, ObjectRow, PartRow, SessionRow, ShardRow,
-    TrashRow,
+    BlobRow, BodyRow, ChunkRow, ChunkState, CounterRow, DeleteRow, DiskRow, DiskState, ObjectRow, PartRow,
+    QueuedBlobRow, SessionRow, ShardRow, TrashRow,
 };
 use proto::volume::VolumeChunkRow;
-use types::ids::{BlobId, ChunkId, PlacementId};
+use types::ids::{BlobId, ChunkId, Partition, PlacementId};
 
 use crate::cluster::Cluster;
 
@@ -69,11 +69,13 @@ mod prost_row {
 
     rows!(
         super::ChunkRow,
+        super::CounterRow,
         super::DeleteRow,
         super::DiskRow,
         super::BlobRow,
         super::ObjectRow,
         super::PartRow,
+        super::QueuedBlobRow,
         super::SessionRow,
         super::TrashRow,
         super::VolumeChunkRow
@@ -96,9 +98,10 @@ pub fn volume_chunks(meta: &impl Metadata) -> Vec<(u64, VolumeChunkRow)> {
 
 /// Whether a session that was registered has ended.
 pub fn has_session_ended(meta: &MetaServer, session: u64) -> bool {
-    let sessions = decoded::<SessionRow>(meta, table::SESSION);
-    // A replica that knows no later session may not have applied the registration yet.
-    sessions.range(session..).next().is_some_and(|(id, row)| *id != session || row.ended)
+    let counter = meta.replica().store().get(&keys::counter(Partition(0), Counter::Session)).ok().flatten();
+    // The replica may not have applied the registration yet.
+    let is_registered = counter.is_some_and(|value| <CounterRow as prost_row::Row>::read(&value).last >= session);
+    is_registered && decoded::<SessionRow>(meta, table::SESSION).get(&session).is_none_or(|row| row.ended)
 }
 
 /// Rows of trees that an empty tree does not have.
@@ -345,6 +348,9 @@ pub fn references(meta: &impl Metadata) -> Vec<String> {
             out.push(format!("blob {id:02x?} does not have exactly the bytes of {piece:?}"));
         }
         *used.entry(id).or_default() += 1;
+    }
+    for (key, value) in rows(meta, table::QUEUED_BLOB) {
+        *used.entry(key[1..].to_vec()).or_default() += <QueuedBlobRow as prost_row::Row>::read(&value).references;
     }
     let references: BTreeSet<Vec<u8>> = rows(meta, table::REFERENCE).into_iter().map(|(key, _)| key).collect();
     let mut live: BTreeMap<u64, u64> = BTreeMap::new();

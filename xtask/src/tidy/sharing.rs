@@ -25,8 +25,9 @@ const PLACES: &[&str] = &[
     "lib/erasure/src/decode_cache.rs",
     "file-gateway/src/fuse/in_memory.rs",
     "metaserver/src/server/placement/disk_table.rs",
-    "metaserver/src/store/rocks.rs",
+    "metaserver/src/server/requests/checks.rs",
     "metaserver/src/store/rocks/cache.rs",
+    "metaserver/src/store/rocks/tombstones.rs",
     // Not part of a server.
     "tests/simulator/",
 ];

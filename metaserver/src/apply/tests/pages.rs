@@ -3,11 +3,13 @@
 use bytes::Bytes;
 use proto::level;
 use proto::members::RaiseLevel;
-use proto::meta::{DropShards, EndSession, ExpireUpload, ReleaseChunks};
+use proto::meta::{DropShards, EndSession, ExpireUpload, PurgeSessions, ReleaseChunks};
 use proto::outcome::{Counted, MoveStarted, UploadCreated};
 use proto::refusal::Refusal;
+use types::ids::SessionId;
 
 use super::*;
+use crate::apply::sessions::{self, SessionState};
 
 impl World {
     /// Loses a disk with all that it held.
@@ -17,7 +19,7 @@ impl World {
     }
 
     pub(super) fn drop_shards(&self, disk: u64, most: u32) -> Outcome {
-        self.bare(Body::DropShards(DropShards { disk, most }))
+        self.bare(Body::DropShards(DropShards { disk, most, from_chunk: 0 }))
     }
 
     /// Ends the session that sends commands, and releases its chunks.
@@ -97,6 +99,29 @@ fn only_chunks_of_ended_sessions_are_released() {
     assert!(!is_released(&world));
     world.end_session(&[chunk]);
     assert!(is_released(&world));
+}
+
+#[test]
+fn an_ended_session_is_deleted_once_it_holds_no_chunk_and_stays_ended() {
+    let mut world = World::new();
+    let chunk = world.sealed_chunks(1)[0];
+    let rows_after_purge = |world: &World| {
+        assert_eq!(world.bare(Body::PurgeSessions(PurgeSessions { nonces: vec![7, 99] })).refusal(), None);
+        let count = |table| Txn::new(&world.store).scan_prefix(&[table], usize::MAX).expect("store is sound").len();
+        (count(keys::table::SESSION), count(keys::table::OUTCOME))
+    };
+    assert_eq!(rows_after_purge(&world), (1, 4), "it lives");
+    world.bare(Body::EndSession(EndSession { session: world.session }));
+    assert_eq!(rows_after_purge(&world), (1, 1), "its chunk is not released");
+    world.end_session(&[chunk]);
+    assert_eq!(rows_after_purge(&world), (0, 0));
+
+    let state = |session| sessions::state(&Txn::new(&world.store), SessionId(session)).expect("store is sound");
+    assert_eq!((state(world.session), state(world.session + 1)), (SessionState::Ended, SessionState::NotRegistered));
+    let late = Body::CreateBucket(CreateBucket { name: "late".into(), owner: "u".into(), ..CreateBucket::default() });
+    assert_eq!(world.command(1, late).refusal(), Some(Refusal::NoSession));
+    let again = world.bare(Body::RegisterSession(RegisterSession { name: "t".into(), nonce: 7 }));
+    assert_eq!(again.read::<Registered>().id, world.session + 1, "a late registration does not revive it");
 }
 
 #[test]

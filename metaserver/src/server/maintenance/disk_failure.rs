@@ -11,18 +11,20 @@ use std::time::Duration;
 
 use platform::clock::Instant;
 use proto::chunk::ShardName;
-use proto::level;
 use proto::meta::{DiskShards, DropShards, LoseDisk};
 use proto::operations::Body;
 use proto::outcome::Counted;
 use proto::rows::{ChunkRow, ChunkState, DiskRow, DiskState};
-use types::ids::DiskId;
+use proto::{keys, level};
+use types::ids::{ChunkId, DiskId};
 
 use super::periodic::{CHUNKS_PER_COMMAND, Periodic, RunsOn, yield_to_clients};
+use crate::apply::txn::Txn;
 use crate::server::context::Context;
 use crate::server::error::MetaServerError;
 use crate::server::scan::walk::{ChunkSet, PAUSE_FACTOR, Priority, Visitor, Walk};
 use crate::server::scheduler::repairs::Repairs;
+use crate::store::{FrozenState, StoreFault};
 
 /// Pause between two checks whether a silent disk is still needed. It grows with the time that the checks take.
 const RECHECK_PAUSE: Duration = Duration::from_secs(30);
@@ -73,7 +75,7 @@ impl DiskFailure {
     async fn check(&mut self, context: &Context, disk: u64, state: &str) -> Result<(), MetaServerError> {
         let (clock, term) = (context.platform.clock(), context.replica.term());
         let (began, working) = (clock.now(), context.disk_states()?.working);
-        let bad_marks = context.replica.bad_marks();
+        let bad_marks = context.replica.bad_marks().count();
         let mut walk = Walk::new(context, ChunkSet::on_disks([disk]), DiskContents::new(disk, working));
         while !walk.is_done() {
             walk = walk.page(context, Priority::Urgent).await?;
@@ -89,7 +91,7 @@ impl DiskFailure {
             }
         }
         let needed = walk.visitor.needed;
-        if needed == 0 && context.replica.bad_marks() != bad_marks {
+        if needed == 0 && context.replica.bad_marks().count() != bad_marks {
             // A chunk that was counted may need the disk by now. Its repair need not wait for the next check.
             return self.mark_bad(context, disk, walk.visitor.spare).await;
         }
@@ -131,12 +133,18 @@ impl DiskFailure {
             if self.emptied_disks.contains(disk) {
                 continue;
             }
-            let body = DropShards { disk: *disk, most: CHUNKS_PER_COMMAND as u32 };
-            let mut began = context.platform.clock().now();
-            while context.propose_own(Body::DropShards(body)).await?.read::<Counted>().count > 0 {
+            let mut body = DropShards { disk: *disk, most: CHUNKS_PER_COMMAND as u32, from_chunk: 0 };
+            loop {
+                let began = context.platform.clock().now();
+                // Older replicas do not know this field.
+                if context.level() >= level::BOUNDED_DELETES {
+                    body.from_chunk = first_chunk(context, DiskId(*disk), ChunkId(body.from_chunk)).await?;
+                }
+                if context.propose_own(Body::DropShards(body)).await?.read::<Counted>().count == 0 {
+                    break;
+                }
                 context.platform.cover("shards of a lost disk are dropped");
                 yield_to_clients(context, began).await;
-                began = context.platform.clock().now();
             }
             self.emptied_disks.insert(*disk);
             self.repairs.invalidate();
@@ -150,6 +158,14 @@ impl DiskFailure {
         self.repairs.invalidate();
         Ok(())
     }
+}
+
+/// The lowest chunk of a lost disk that is not below `from`; `u64::MAX` if none is left. Such a disk gets no new ones.
+async fn first_chunk(context: &Context, disk: DiskId, from: ChunkId) -> Result<u64, StoreFault> {
+    let (prefix, from) = (keys::disk_chunks(disk), keys::disk_chunk(disk, from));
+    let read = move |state: &dyn FrozenState| Txn::new(state).scan_prefix_from(&prefix, &from, 1);
+    let rows = context.replica.store().look_up(&context.platform, read).await?;
+    Ok(rows.first().and_then(|(key, _)| keys::last_u64(key)).unwrap_or(u64::MAX))
 }
 
 /// Says how a disk has failed, if it is time to do without it.

@@ -3,6 +3,7 @@
 //! Workers are independent: each finds its work in the replicated state, so a slow or failing one delays no other, and
 //! a new leader continues where the old one stopped. Steps that must follow each other are in one worker.
 
+mod blob_release;
 mod bucket_purge;
 mod clock_store;
 mod disk_failure;
@@ -13,6 +14,7 @@ mod orphaned_chunks;
 mod periodic;
 mod reserve;
 mod session_expiry;
+mod session_purge;
 mod shard_deletion;
 mod state_hash_check;
 mod tree_maintenance;
@@ -22,6 +24,7 @@ mod volume_purge;
 
 use platform::disk::Disk;
 
+use self::blob_release::BlobRelease;
 use self::bucket_purge::BucketPurge;
 use self::clock_store::ClockStore;
 use self::disk_failure::DiskFailure;
@@ -31,6 +34,7 @@ use self::move_expiry::MoveExpiry;
 use self::orphaned_chunks::OrphanedChunks;
 use self::reserve::Reserve;
 use self::session_expiry::SessionExpiry;
+use self::session_purge::SessionPurge;
 use self::shard_deletion::ShardDeletion;
 use self::state_hash_check::StateHashCheck;
 use self::tree_maintenance::TreeMaintenance;
@@ -44,12 +48,14 @@ pub(super) fn start(parts: &Parts, disk: Disk) {
     let Parts { context, allocator, repairs, scheduler, sealer, inventory, backups, transitions, is_full, .. } = parts;
     periodic::spawn(context, Reserve::new(disk, is_full));
     periodic::spawn(context, SessionExpiry::default());
+    periodic::spawn(context, SessionPurge::default());
     periodic::spawn(context, DiskFailure::new(repairs));
     periodic::spawn(context, OrphanedChunks::new(allocator, sealer));
     periodic::spawn(context, ShardDeletion::new(backups));
     periodic::spawn(context, MoveExpiry::new(allocator, scheduler));
     periodic::spawn(context, InventoryCheck::new(inventory, repairs));
     periodic::spawn(context, BucketPurge::default());
+    periodic::spawn(context, BlobRelease::default());
     periodic::spawn(context, VolumePurge::default());
     periodic::spawn(context, TreeMaintenance::default());
     periodic::spawn(context, UploadExpiry::default());

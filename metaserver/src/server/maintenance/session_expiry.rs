@@ -9,6 +9,7 @@ use proto::{keys, level};
 use types::ids::{Partition, SessionId};
 
 use super::periodic::{CHUNKS_PER_COMMAND, Periodic, RunsOn};
+use crate::apply::sessions::{self, SessionState};
 use crate::apply::txn::{Row, Txn};
 use crate::server::context::Context;
 use crate::server::error::MetaServerError;
@@ -46,6 +47,7 @@ impl Periodic for SessionExpiry {
                 self.ended += 1;
             }
             self.live.remove(&session);
+            context.liveness.borrow_mut().forget_session(session);
         }
         release_chunks(context).await
     }
@@ -66,9 +68,7 @@ impl SessionExpiry {
 }
 
 fn has_ended(context: &Context, session: u64) -> Result<bool, MetaServerError> {
-    let row: Option<SessionRow> =
-        Txn::new(context.replica.store()).get(&keys::session(Partition(0), SessionId(session)))?;
-    Ok(row.is_some_and(|row| row.ended))
+    Ok(sessions::state(&Txn::new(context.replica.store()), SessionId(session))? == SessionState::Ended)
 }
 
 /// Releases the chunks of sessions that have ended. Of any other session it reads one key.

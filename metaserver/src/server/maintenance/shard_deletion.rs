@@ -23,6 +23,7 @@ use crate::server::backups::Backups;
 use crate::server::context::Context;
 use crate::server::error::MetaServerError;
 use crate::server::times::ServerTimes;
+use crate::store::{FrozenState, StoreFault};
 
 /// How long a disk may take to delete shards before the others go on.
 const DELETE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -68,7 +69,7 @@ impl Periodic for ShardDeletion {
             None => {}
         }
         let disks = context.disks()?;
-        if self.list_batches(context, &disks)? {
+        if self.list_batches(context, &disks).await? {
             self.backups.give_up_slow_ones().await?;
         }
         let backed_up = self.backups.backed_up_index().await?;
@@ -93,13 +94,16 @@ impl ShardDeletion {
     }
 
     /// Gives each live disk its next batch. Returns whether one that is nearly full has one.
-    fn list_batches(&mut self, context: &Context, disks: &BTreeMap<u64, DiskRow>) -> Result<bool, MetaServerError> {
-        let (now, liveness) = (context.platform.clock().now(), context.liveness.borrow());
+    async fn list_batches(&mut self, context: &Context, disks: &BTreeMap<u64, DiskRow>) -> Result<bool, StoreFault> {
         let (mut before, mut needs_room) = (std::mem::take(&mut self.waiting), false);
         for (disk, _) in disks.iter().filter(|(_, row)| row.state() == DiskState::In) {
-            let Some(report) = liveness.disk(*disk, now, context.times.disk_silent) else { continue };
-            let size = self.sizes.get(disk).copied().unwrap_or(BATCH_MAX);
-            let batch = before.remove(disk).map_or_else(|| next_batch(context, *disk, size), Ok)?;
+            let now = context.platform.clock().now();
+            let report = context.liveness.borrow().disk(*disk, now, context.times.disk_silent).cloned();
+            let Some(report) = report else { continue };
+            let batch = match before.remove(disk) {
+                Some(batch) => batch,
+                None => next_batch(context, *disk, self.sizes.get(disk).copied().unwrap_or(BATCH_MAX)).await?,
+            };
             if !batch.placements.is_empty() {
                 needs_room |= report.available_bytes < NEARLY_FULL_BYTES.max(report.total_bytes / NEARLY_FULL_SHARE);
                 self.waiting.insert(*disk, batch);
@@ -113,8 +117,9 @@ fn next_size(count: usize, took: Duration) -> usize {
     (count * CALL_TIME.as_micros() as usize / took.as_micros().max(1) as usize).clamp(BATCH_MIN, BATCH_MAX)
 }
 
-fn next_batch(context: &Context, disk: u64, size: usize) -> Result<Batch, MetaServerError> {
-    let rows = Txn::new(context.replica.store()).scan_prefix(&keys::deletes(DiskId(disk)), size)?;
+async fn next_batch(context: &Context, disk: u64, size: usize) -> Result<Batch, StoreFault> {
+    let read = move |state: &dyn FrozenState| Txn::new(state).scan_prefix(&keys::deletes(DiskId(disk)), size);
+    let rows = context.replica.store().look_up(&context.platform, read).await?;
     let placements = rows.iter().filter_map(|(key, _)| keys::last_u64(key)).collect();
     Ok(Batch { placements, index: context.replica.applied() })
 }

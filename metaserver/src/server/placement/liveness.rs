@@ -91,6 +91,11 @@ impl Liveness {
     pub fn record_session(&mut self, session: u64, now: Instant) {
         self.sessions.insert(session, now);
     }
+
+    /// Drops the timer of a session that has ended.
+    pub fn forget_session(&mut self, session: u64) {
+        self.sessions.remove(&session);
+    }
 }
 
 #[cfg(test)]

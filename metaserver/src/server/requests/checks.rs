@@ -1,22 +1,27 @@
 //! Consistency checks of trees and of objects. One runs at a time, on a thread of its own and on a frozen view of the state,
 //! so the leader goes on serving and the state may change meanwhile.
 //!
-//! A caller repeats its question until the report is there. A leader that does not know the check starts it.
+//! A caller repeats its question until the report is there. A leader that does not know the check starts it, and
+//! stops one that nobody asks for any more.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
+use platform::clock::Instant;
 use proto::keys;
 use proto::rows::{BlobRow, ExtentRow, SessionRow};
 use proto::tree::query::CheckReport;
 use tokio::sync::oneshot::{self, error::TryRecvError};
 use tree::check::{FrozenRows, VisitRow};
-use tree::rows::Result;
 use types::ids::{BlobId, Partition, SessionId};
 
 use crate::apply::txn::Row;
 use crate::server::context::Context;
-use crate::store::{FrozenState, StoreFault};
+use crate::store::{FrozenState, StoreFault, Visit};
 
 /// Reports that are kept for their callers to fetch.
 const REPORTS_MAX: usize = 16;
@@ -24,43 +29,102 @@ const REPORTS_MAX: usize = 16;
 /// The tree bucket (none for the check of objects), and the number that the caller has given its check.
 type CheckId = (Option<u64>, u64);
 
+/// A check is stopped when its caller has not asked for this long. One of 200 million objects takes an hour.
+const ABANDONED_AFTER: Duration = Duration::from_secs(30);
+
 #[derive(Default)]
 pub(super) struct Checks {
-    running: RefCell<Option<(CheckId, oneshot::Receiver<CheckReport>)>>,
+    running: RefCell<Option<Running>>,
     reports: RefCell<VecDeque<(CheckId, CheckReport)>>,
+}
+
+struct Running {
+    id: CheckId,
+    report: oneshot::Receiver<CheckReport>,
+    asked: Rc<Cell<Instant>>,
 }
 
 impl Checks {
     /// Answers at once, with the report if the check has ended.
-    pub(super) fn poll(&self, context: &Context, id: CheckId) -> std::result::Result<Option<CheckReport>, StoreFault> {
+    pub(super) fn poll(&self, context: &Context, id: CheckId) -> Result<Option<CheckReport>, StoreFault> {
         self.collect();
         let check = self.reports.borrow().iter().find(|(known, _)| *known == id).map(|(_, report)| report.clone());
-        if check.is_none() && self.running.borrow().is_none() {
-            let (done, report) = oneshot::channel();
-            // Sending fails only if the replica has stopped.
-            let job = move |state: &dyn FrozenState| {
-                _ = done.send(match id.0 {
-                    Some(bucket) => FrozenTree { state, bucket }.check(),
-                    None => crate::apply::check::run(state),
-                });
-            };
-            context.replica.store().read_frozen(&context.platform, Box::new(job))?;
-            self.running.replace(Some((id, report)));
+        let mut running = self.running.borrow_mut();
+        match &*running {
+            Some(running) if running.id == id => running.asked.set(context.platform.clock().now()),
+            None if check.is_none() => *running = Some(Running::start(context, id)?),
+            _ => {}
         }
         Ok(check)
     }
 
     fn collect(&self) {
-        let Some((id, mut report)) = self.running.take() else { return };
-        match report.try_recv() {
+        let Some(mut running) = self.running.take() else { return };
+        match running.report.try_recv() {
             Ok(report) => {
                 let mut reports = self.reports.borrow_mut();
-                reports.push_front((id, report));
+                reports.push_front((running.id, report));
                 reports.truncate(REPORTS_MAX);
             }
-            Err(TryRecvError::Empty) => _ = self.running.replace(Some((id, report))),
+            Err(TryRecvError::Empty) => _ = self.running.replace(Some(running)),
             Err(TryRecvError::Closed) => {}
         }
+    }
+}
+
+impl Running {
+    fn start(context: &Context, id: CheckId) -> Result<Running, StoreFault> {
+        let ((done, report), is_stopped) = (oneshot::channel(), Arc::new(AtomicBool::new(false)));
+        let stop = Arc::clone(&is_stopped);
+        let job = move |state: &dyn FrozenState| {
+            let state = &Stoppable { state, is_stopped: &is_stopped };
+            let report = match id.0 {
+                Some(bucket) => FrozenTree { state, bucket }.check(),
+                None => crate::apply::check::run(state),
+            };
+            // The report of a stopped check would say that the state cannot be read.
+            if state.go_on().is_ok() {
+                _ = done.send(report);
+            }
+        };
+        context.replica.store().read_frozen(&context.platform, Box::new(job))?;
+        let clock = context.platform.clock().clone();
+        let asked = Rc::new(Cell::new(clock.now()));
+        let watched = Rc::downgrade(&asked);
+        let watch = async move {
+            while let Some(end) =
+                watched.upgrade().map(|at| at.get() + ABANDONED_AFTER).filter(|end| clock.now() < *end)
+            {
+                clock.sleep_until(end).await;
+            }
+            stop.store(true, Ordering::Relaxed);
+        };
+        context.platform.tasks().spawn(watch).detach();
+        Ok(Running { id, report, asked })
+    }
+}
+
+/// A state whose reads fail once the check is stopped.
+struct Stoppable<'a> {
+    state: &'a dyn FrozenState,
+    is_stopped: &'a AtomicBool,
+}
+
+impl Stoppable<'_> {
+    fn go_on(&self) -> Result<(), StoreFault> {
+        if self.is_stopped.load(Ordering::Relaxed) { Err(StoreFault("the check was stopped".into())) } else { Ok(()) }
+    }
+}
+
+impl FrozenState for Stoppable<'_> {
+    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StoreFault> {
+        self.go_on()?;
+        self.state.get(key)
+    }
+
+    fn scan(&self, start: &[u8], end: Option<&[u8]>, visit: &mut Visit<'_>) -> Result<(), StoreFault> {
+        self.state.scan(start, end, &mut |key, value| self.go_on().is_ok() && visit(key, value))?;
+        self.go_on()
     }
 }
 
@@ -78,17 +142,17 @@ impl FrozenTree<'_> {
         })
     }
 
-    fn row<R: Row>(&self, key: &[u8]) -> Result<Option<R>> {
+    fn row<R: Row>(&self, key: &[u8]) -> tree::rows::Result<Option<R>> {
         Ok(self.state.get(key)?.map(|value| R::from_bytes(&value)).transpose()?)
     }
 }
 
 impl FrozenRows for FrozenTree<'_> {
-    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>> {
+    fn get(&self, key: &[u8]) -> tree::rows::Result<Option<Vec<u8>>> {
         Ok(self.state.get(&keys::tree_row(self.bucket, key))?)
     }
 
-    fn scan(&self, prefix: &[u8], visit: &mut VisitRow<'_>) -> Result<()> {
+    fn scan(&self, prefix: &[u8], visit: &mut VisitRow<'_>) -> tree::rows::Result<()> {
         let (prefix, mut visited) = (keys::tree_row(self.bucket, prefix), Ok(()));
         self.state.scan(&prefix, keys::after_prefix(&prefix).as_deref(), &mut |key, value| {
             visited = visit(&key[keys::TREE_PREFIX_LEN..], value);
@@ -97,11 +161,32 @@ impl FrozenRows for FrozenTree<'_> {
         visited
     }
 
-    fn is_session_alive(&self, session: u64) -> Result<bool> {
+    fn is_session_alive(&self, session: u64) -> tree::rows::Result<bool> {
         Ok(self.row::<SessionRow>(&keys::session(Partition(0), SessionId(session)))?.is_some_and(|row| !row.ended))
     }
 
-    fn extents(&self, blob: u64) -> Result<Vec<ExtentRow>> {
+    fn extents(&self, blob: u64) -> tree::rows::Result<Vec<ExtentRow>> {
         Ok(self.row::<BlobRow>(&keys::blob(keys::partition_of(self.bucket), BlobId(blob)))?.unwrap_or_default().extents)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{AtomicBool, FrozenState, Ordering, Stoppable};
+    use crate::store::StateStore;
+    use crate::store::memory::MemoryStore;
+
+    #[test]
+    fn a_stopped_check_reads_no_further_row() {
+        let (store, is_stopped) = (StateStore::Memory(MemoryStore::default()), AtomicBool::new(false));
+        store.write(&(0..10).map(|key| (vec![key], Some(Vec::new()))).collect()).expect("write");
+        let (state, mut seen) = (Stoppable { state: &store, is_stopped: &is_stopped }, 0);
+        let scanned = state.scan(&[], None, &mut |key, _| {
+            seen += 1;
+            is_stopped.store(key == [2], Ordering::Relaxed);
+            true
+        });
+        assert!(scanned.is_err() && state.get(&[0]).is_err(), "a part must not pass for the whole");
+        assert_eq!(seen, 3);
     }
 }

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use platform::injected::InjectedBug;
 use proto::keys;
 use proto::members::{AskSafety, RemoveDisk, Safety};
 use proto::rows::DiskState;
@@ -14,6 +15,7 @@ use crate::apply::txn::Txn;
 use crate::server::backups::Backups;
 use crate::server::context::Context;
 use crate::server::error::MetaServerError;
+use crate::store::FrozenState;
 
 /// How often a request looks whether the backups have caught up, and the pause between.
 const POLLS: u32 = 10;
@@ -28,10 +30,12 @@ pub(super) async fn wait_until_drain_is_backed_up(
     let (disk, disks) = (body.disk, context.disks()?);
     let Some(row) = disks.get(&disk).filter(|row| !body.lost && row.state() == DiskState::In) else { return Ok(()) };
     // Apply would take a last shard for gone that moves between this look and the command.
-    if let Some(why) = why_not_drained(&Txn::new(context.replica.store()), disk, row)? {
+    let row = row.clone();
+    let read = move |state: &dyn FrozenState| why_not_drained(&Txn::new(state), disk, &row);
+    if let Some(why) = context.replica.store().look_up(&context.platform, read).await? {
         return Err(MetaServerError::new(class::GIVE_UP, code::CONFLICT, why));
     }
-    if !has_freed_shards(context, disk)? {
+    if !has_freed_shards(context, disk).await? || context.platform.injected(InjectedBug::DrainedBeforeBackup) {
         return Ok(());
     }
     if context.keeps_shards_ms().await?.is_some() {
@@ -55,7 +59,7 @@ pub(super) async fn unless_backup_lacks_drain(
     let is_named = |disk: &u64, node: &String| ask.disks.contains(disk) || ask.nodes.contains(node);
     let is_safe = verdict.safe;
     for (disk, _) in disks.iter().filter(|(disk, row)| is_safe && row.draining && is_named(disk, &row.node)) {
-        if has_freed_shards(context, *disk)? {
+        if has_freed_shards(context, *disk).await? {
             if context.keeps_shards_ms().await?.is_some() {
                 return Ok(Safety { safe: false, reason: kept_for_recovery(*disk), ..verdict });
             }
@@ -76,8 +80,9 @@ fn kept_for_recovery(disk: u64) -> String {
 }
 
 /// Whether shards on the disk wait for their deletion. Those that were deleted were backed up.
-fn has_freed_shards(context: &Context, disk: u64) -> Result<bool, MetaServerError> {
-    Ok(!Txn::new(context.replica.store()).scan_prefix(&keys::deletes(DiskId(disk)), 1)?.is_empty())
+async fn has_freed_shards(context: &Context, disk: u64) -> Result<bool, MetaServerError> {
+    let read = move |state: &dyn FrozenState| Txn::new(state).scan_prefix(&keys::deletes(DiskId(disk)), 1);
+    Ok(!context.replica.store().look_up(&context.platform, read).await?.is_empty())
 }
 
 /// Whether `index` soon reaches what is applied now.

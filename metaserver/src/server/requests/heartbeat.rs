@@ -1,9 +1,9 @@
 //! Heartbeats of disks and sessions.
 
 use proto::plans::{Heartbeat, HeartbeatAck, WriteAdvice};
-use proto::rows::SessionRow;
-use types::ids::{Partition, SessionId};
+use types::ids::SessionId;
 
+use crate::apply::sessions::{self, SessionState};
 use crate::apply::txn::Txn;
 use crate::consensus::replica::ReplicaError;
 use crate::server::context::Context;
@@ -23,11 +23,10 @@ pub(crate) async fn receive(context: &Context, beat: Heartbeat) -> Result<Heartb
         liveness.begin(term, now);
         let txn = Txn::new(context.replica.store());
         for session in beat.sessions {
-            let key = proto::keys::session(Partition(0), SessionId(session));
-            match txn.get::<SessionRow>(&key)? {
-                Some(row) if !row.ended => liveness.record_session(session, now),
-                Some(_) => ended.push(session),
-                None => {}
+            match sessions::state(&txn, SessionId(session))? {
+                SessionState::Live => liveness.record_session(session, now),
+                SessionState::Ended => ended.push(session),
+                SessionState::NotRegistered => {}
             }
         }
         beat.starting_disks.iter().for_each(|disk| liveness.record_starting(*disk, now));

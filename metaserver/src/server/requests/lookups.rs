@@ -72,7 +72,8 @@ fn bucket_of(ask: &Ask) -> Option<u64> {
 
 fn object(txn: &Txn<'_>, ask: &AskObject) -> Result<ObjectView, StoreFault> {
     let (object, mut blobs) = (versions::lookup(txn, ask)?, Vec::new());
-    for part in object.iter().flat_map(|row| &row.body.blobs) {
+    let with_blobs = object.iter().filter(|row| ask.blobs_up_to_size.is_none_or(|size| row.size <= size));
+    for part in with_blobs.flat_map(|row| &row.body.blobs) {
         blobs.push(txn.get(&keys::blob(keys::partition_of(ask.bucket), BlobId(part.blob)))?.unwrap_or_default());
     }
     let BlobView { blobs, chunks } = with_chunks(txn, blobs)?;
@@ -86,7 +87,7 @@ fn with_chunks(txn: &Txn<'_>, blobs: Vec<BlobRow>) -> Result<BlobView, StoreFaul
 }
 
 /// Those of the chunks that exist.
-fn chunks(txn: &Txn<'_>, wanted: impl IntoIterator<Item = u64>) -> Result<Vec<ChunkEntry>, StoreFault> {
+pub(super) fn chunks(txn: &Txn<'_>, wanted: impl IntoIterator<Item = u64>) -> Result<Vec<ChunkEntry>, StoreFault> {
     let mut found = Vec::new();
     for chunk in wanted {
         found.extend(txn.get(&keys::chunk(ChunkId(chunk)))?.map(|row| ChunkEntry { chunk, row }));

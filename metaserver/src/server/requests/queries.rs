@@ -7,7 +7,7 @@ use std::time::Duration;
 use proto::ask::{self, BucketView, TreeAnswer, TypedQuery, View};
 use proto::keys::{self, table};
 use proto::operations::{Ask, Query};
-use proto::query::{AskAccessKey, ListedAccessKey};
+use proto::query::{AskAccessKey, AskObject, AskObjects, ListedAccessKey};
 use proto::rows::{AccessKeyRow, TrashRow};
 use proto::service::{class, code};
 use proto::tree::query::{Question, TreeView};
@@ -80,8 +80,11 @@ impl Queries {
         Ok(match ask {
             Ask::Bucket(ask) => ask::Bucket::view(bucket(txn, &ask.name)?),
             Ask::Buckets(_) => ask::Buckets::view(txn.table(table::BUCKET)?),
-            Ask::Object(ask) if is_tree(txn, ask.bucket)? => ask::Object::view(trees::object(context, &ask)?),
-            Ask::Objects(ask) if is_tree(txn, ask.bucket)? => ask::Objects::view(trees::objects(context, &ask)?),
+            Ask::Object(AskObject { bucket, .. }) | Ask::Objects(AskObjects { bucket, .. })
+                if is_tree(txn, bucket)? =>
+            {
+                self.look_up_in_tree(Query { ask: Some(ask), generations }).await?
+            }
             Ask::Object(_)
             | Ask::Objects(_)
             | Ask::Versions(_)
@@ -142,8 +145,15 @@ impl Queries {
                 let tree = Some(Box::new(TreeView { check, ..TreeView::default() }));
                 ask::Tree::view(TreeAnswer { tree, chunks: Vec::new() })
             }
-            Ask::Tree(ask) => ask::Tree::view(trees::answer(context, &ask)?),
+            Ask::Tree(_) => self.look_up_in_tree(Query { ask: Some(ask), generations }).await?,
         })
+    }
+
+    async fn look_up_in_tree(&self, query: Query) -> Result<View, MetaServerError> {
+        let context = &self.parts.context;
+        let now_ms = context.platform.clock().unix_ms();
+        let answer = move |state: &dyn FrozenState| Ok(trees::answer(state, &query, now_ms));
+        Ok(context.replica.store().look_up(&context.platform, answer).await??)
     }
 }
 

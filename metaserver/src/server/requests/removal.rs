@@ -22,6 +22,7 @@ use crate::apply::txn::Txn;
 use crate::server::context::Context;
 use crate::server::error::MetaServerError;
 use crate::server::inventory::InventoryChecker;
+use crate::store::FrozenState;
 
 /// How long disks may take to answer a probe or to report their shards of open chunks.
 const ASK_TIMEOUT: Duration = Duration::from_secs(1);
@@ -139,16 +140,18 @@ pub(crate) async fn can_remove(
     if body.lost {
         can_spare_shards(context, count, body.disk).await
     } else {
-        refuse_if_far_from_drained(context, body.disk)
+        refuse_if_far_from_drained(context, body.disk).await
     }
 }
 
 /// `apply` refuses such a removal too, but only after every replica has read all chunks of the disk.
-fn refuse_if_far_from_drained(context: &Context, disk: u64) -> Result<(), MetaServerError> {
+async fn refuse_if_far_from_drained(context: &Context, disk: u64) -> Result<(), MetaServerError> {
     let disks = context.disks()?;
     let Some(row) = disks.get(&disk).filter(|row| row.state() == DiskState::In) else { return Ok(()) };
-    let listed =
-        Txn::new(context.replica.store()).scan_prefix(&keys::disk_chunks(DiskId(disk)), COUNTED_BY_APPLY_MAX + 1)?;
+    let read = move |state: &dyn FrozenState| {
+        Txn::new(state).scan_prefix(&keys::disk_chunks(DiskId(disk)), COUNTED_BY_APPLY_MAX + 1)
+    };
+    let listed = context.replica.store().look_up(&context.platform, read).await?;
     if listed.len() <= COUNTED_BY_APPLY_MAX {
         return Ok(());
     }

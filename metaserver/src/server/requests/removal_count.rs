@@ -1,19 +1,24 @@
 //! Counts what the chunks of leaving disks would lose. With full disks that takes longer than a caller waits for one answer, so
-//! the count goes on, and the caller gets its result when it asks again.
+//! the count goes on, and the caller gets its result when it asks again. Chunks whose shards were marked bad meanwhile are read
+//! again for each answer.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
+use std::ops::ControlFlow;
 use std::rc::Rc;
 use std::time::Duration;
 
+use proto::members::STILL_COUNTING;
 use proto::rows::{ChunkRow, DiskState};
 use proto::service::{class, code};
 
 use super::removal_impact::{DiskStanding, RemovalImpact};
+use crate::apply::txn::Row;
 use crate::server::context::Context;
 use crate::server::error::MetaServerError;
 use crate::server::scan::refresh::{Refreshed, Refresher};
-use crate::server::scan::walk::{ChunkSet, Visitor, Walk, Walked};
+use crate::server::scan::walk::{ChunkSet, Visitor, Walk, Walked, read_chunks};
+use crate::store::FrozenState;
 
 /// A result is kept for this long, plus twice the time that it took: one question can need two counts.
 const RESULT_LIFE: Duration = Duration::from_secs(5);
@@ -26,13 +31,15 @@ struct Question {
     in_use: BTreeSet<u64>,
     /// They answer, and stay.
     good: BTreeSet<u64>,
-    /// See `Replica::bad_marks`.
-    bad_marks: u64,
 }
 
 #[derive(Clone)]
 pub(crate) struct Assessment {
     question: Question,
+    /// The disks that were left out of `good` although they may send heartbeats.
+    silent: BTreeSet<u64>,
+    /// How many shards had been marked bad when the count began.
+    bad_marks: u64,
     impact: RemovalImpact,
 }
 
@@ -70,30 +77,59 @@ impl RemovalCount {
     ) -> Result<RemovalImpact, MetaServerError> {
         let disks = self.context.disks()?;
         let in_use = disks.iter().filter(|(_, row)| row.state() == DiskState::In).map(|(disk, _)| *disk).collect();
-        let good = &(&self.context.disk_states()?.working - leaving) - silent;
-        let question = Question { leaving: leaving.clone(), in_use, good, bad_marks: self.context.replica.bad_marks() };
+        let question = Question { leaving: leaving.clone(), in_use, good: self.good_disks(leaving, silent)? };
         let begin = || {
             let now = self.context.platform.clock().now();
             // A count of one page is cheap enough to be repeated.
             let is_kept = |walked: &Walked| walked.is_long && now < walked.ended + RESULT_LIFE + walked.took() * 2;
             self.results.borrow_mut().retain(|(_, walked)| is_kept(walked));
-            let assessment = Assessment { question: question.clone(), impact: RemovalImpact::default() };
+            let bad_marks = self.context.replica.bad_marks().count();
+            let assessment = Assessment {
+                question: question.clone(),
+                silent: silent.clone(),
+                bad_marks,
+                impact: RemovalImpact::default(),
+            };
             let walk = Walk::new(&self.context, ChunkSet::on_disks(leaving.iter().copied()), assessment);
             Ok(self.result(&question).is_none().then_some(walk))
         };
         self.refresher.refresh(&self.context, self, begin).await?;
-        let text = "the chunks of these disks are still being counted; ask again in a moment";
-        self.result(&question).ok_or_else(|| MetaServerError::new(class::RETRY, code::OTHER, text))
+        let (counted, marked) =
+            self.result(&question).ok_or_else(|| MetaServerError::new(class::RETRY, code::OTHER, STILL_COUNTING))?;
+        if marked.is_empty() {
+            return Ok(counted.impact);
+        }
+        let mut again = Assessment { impact: RemovalImpact::default(), ..counted.clone() };
+        let read = move |state: &dyn FrozenState| {
+            let mut visit = |chunk, value: &[u8]| ChunkRow::from_bytes(value).map(|row| again.visit(chunk, &row));
+            read_chunks(state, &Vec::from_iter(marked), &mut visit)?;
+            Ok(again.impact)
+        };
+        Ok(counted.impact.with_recount(self.context.replica.store().read_page(&self.context.platform, read).await?))
     }
 
-    fn result(&self, question: &Question) -> Option<RemovalImpact> {
+    fn good_disks(&self, leaving: &BTreeSet<u64>, silent: &BTreeSet<u64>) -> Result<BTreeSet<u64>, MetaServerError> {
+        Ok(&(&self.context.disk_states()?.working - leaving) - silent)
+    }
+
+    /// The count for a question, and the chunks that were marked since it began.
+    fn result(&self, question: &Question) -> Option<(Assessment, BTreeSet<u64>)> {
         let results = self.results.borrow();
-        results.iter().find(|(result, _)| result.question == *question).map(|(result, _)| result.impact.clone())
+        let (counted, _) = results.iter().find(|(result, _)| result.question == *question)?;
+        Some((counted.clone(), self.context.replica.bad_marks().since(counted.bad_marks)?))
     }
 }
 
 impl Refreshed for RemovalCount {
     type Visitor = Assessment;
+
+    /// A count that no question can use would only hold up the next.
+    fn between_pages(&self, assessment: &mut Assessment) -> Result<ControlFlow<()>, MetaServerError> {
+        let Question { leaving, good, .. } = &assessment.question;
+        let is_useful = self.good_disks(leaving, &assessment.silent)? == *good
+            && self.context.replica.bad_marks().remembers(assessment.bad_marks);
+        Ok(if is_useful { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })
+    }
 
     fn end(&self, assessment: Assessment, walked: Walked) {
         let mut results = self.results.borrow_mut();

@@ -76,6 +76,21 @@ impl RemovalImpact {
         }
     }
 
+    /// Adds a later count of some of the same chunks. It is not known which were counted twice, so the losses are the least
+    /// that both counts allow.
+    pub(super) fn with_recount(mut self, recount: RemovalImpact) -> RemovalImpact {
+        let readable = |impact: &RemovalImpact| impact.chunks_lost - impact.chunks_damaged;
+        let readable = readable(&self).max(readable(&recount));
+        self.chunks_damaged = self.chunks_damaged.max(recount.chunks_damaged);
+        self.chunks_lost = readable + self.chunks_damaged;
+        self.bytes_lost = self.bytes_lost.max(recount.bytes_lost);
+        self.example = self.example.or(recount.example);
+        self.unverified.retain(|open| recount.unverified.iter().all(|again| again.chunk != open.chunk));
+        self.unverified.extend(recount.unverified);
+        self.relied.extend(recount.relied);
+        self
+    }
+
     pub(super) fn lose(&mut self, chunk: u64, bytes: u64, left: usize, needed: usize) {
         self.chunks_lost += 1;
         self.bytes_lost += bytes;

@@ -9,18 +9,19 @@ use std::time::Duration;
 use platform::clock::Instant;
 use proto::keys::{self, table};
 use proto::rows::{ChunkRow, ChunkState};
-use tokio::sync::oneshot;
 use types::ids::{ChunkId, DiskId};
 
 use crate::apply::txn::Row;
 use crate::consensus::replica::ReplicaError;
 use crate::server::context::Context;
 use crate::server::error::MetaServerError;
-use crate::store::{FrozenState, StoreFault};
+use crate::store::{FrozenState, StateStore, StoreFault};
 
-/// A walk reads this many rows, from this many indexes, on the reactor. So a small set needs no thread.
+/// A walk reads this many rows, from this many indexes, on the reactor if they are cached. So a small set needs no thread.
 const INLINE_ROWS: usize = 128;
 const INLINE_INDEXES: usize = 8;
+/// Chunks whose numbers are at most this far apart are read by one scan. A lookup costs as much as stepping over so many rows.
+const SCANNED_GAP_MAX: u64 = 32;
 /// Background reading pauses this many times as long as it has read, and so takes a tenth of a core.
 pub(crate) const PAUSE_FACTOR: u32 = 9;
 const PAUSE_MIN: Duration = Duration::from_millis(1);
@@ -44,6 +45,7 @@ pub(crate) enum Priority {
 }
 
 /// The chunks that are still to be visited. The last union is read first.
+#[derive(Clone)]
 pub(crate) struct ChunkSet(Vec<Union>);
 
 impl ChunkSet {
@@ -94,6 +96,7 @@ impl ChunkSet {
 }
 
 /// The chunks that any of some indexes names. All keys end with a position, and that ends with the chunk's number.
+#[derive(Clone)]
 struct Union {
     /// The key prefixes of the indexes that have more to read.
     indexes: Vec<Vec<u8>>,
@@ -118,20 +121,49 @@ impl Union {
         let mut has_more = pages.iter().map(|page| page.has_more_from(end));
         self.indexes.retain(|_| has_more.next().unwrap_or(false));
         self.from = end;
-        let entries: BTreeMap<u128, Vec<u8>> =
+        let mut entries: Vec<(u128, Vec<u8>)> =
             pages.into_iter().flat_map(|page| page.entries).filter(|(position, _)| *position < end).collect();
-        let count = entries.len();
-        for (position, value) in entries {
-            let chunk = position as u64;
-            // Only the table of chunks has values.
-            let value = if value.is_empty() { state.get(&keys::chunk(ChunkId(chunk)))? } else { Some(value) };
-            let row = value.map(|value| ChunkRow::from_bytes(&value)).transpose()?;
-            if let Some(row) = row.filter(|row| self.only.is_none_or(|only| row.state() == only)) {
+        entries.sort_by_key(|(position, _)| *position);
+        entries.dedup_by_key(|(position, _)| *position);
+        let mut visit = |chunk: u64, value: &[u8]| {
+            let row = ChunkRow::from_bytes(value)?;
+            if self.only.is_none_or(|only| row.state() == only) {
                 visitor.visit(chunk, &row);
             }
+            Ok(())
+        };
+        // Only the table of chunks has values.
+        if entries.first().is_some_and(|(_, value)| !value.is_empty()) {
+            entries.iter().try_for_each(|(position, value)| visit(*position as u64, value))?;
+        } else {
+            read_chunks(state, &Vec::from_iter(entries.iter().map(|(position, _)| *position as u64)), &mut visit)?;
         }
-        Ok(count)
+        Ok(entries.len())
     }
+}
+
+/// Visits the rows of those chunks that exist.
+pub(crate) fn read_chunks(
+    state: &dyn FrozenState,
+    chunks: &[u64],
+    visit: &mut impl FnMut(u64, &[u8]) -> Result<(), StoreFault>,
+) -> Result<(), StoreFault> {
+    for run in chunks.chunk_by(|one, next| one < next && next - one <= SCANNED_GAP_MAX) {
+        let (first, last) = (keys::chunk(ChunkId(run[0])), keys::chunk(ChunkId(run[run.len() - 1])));
+        if let [chunk] = run {
+            state.get(&first)?.map(|value| visit(*chunk, &value)).transpose()?;
+            continue;
+        }
+        let mut visited = Ok(());
+        state.scan(&first, Some(&keys::after(&last)), &mut |key, value| {
+            if let Some(chunk) = keys::last_u64(key).filter(|chunk| run.binary_search(chunk).is_ok()) {
+                visited = visit(chunk, value);
+            }
+            visited.is_ok()
+        })?;
+        visited?;
+    }
+    Ok(())
 }
 
 struct IndexPage {
@@ -232,21 +264,28 @@ impl<V: Visitor> Walk<V> {
             }
             context.platform.cover("chunks are read in several pages");
         } else if self.left.0.iter().map(|union| union.indexes.len()).sum::<usize>() <= INLINE_INDEXES {
-            most = most.saturating_sub(self.left.read(store, most.min(INLINE_ROWS), &mut self.visitor)?);
+            most = most.saturating_sub(self.read_inline(store, most.min(INLINE_ROWS))?);
         }
         self.pages += 1;
         if self.is_done() || most == 0 {
             return Ok(self);
         }
-        let (began, (done, is_done)) = (clock.now(), oneshot::channel());
-        let job = move |state: &dyn FrozenState| {
-            let read = self.left.read(state, most, &mut self.visitor);
-            // The caller may have stopped waiting.
-            let _ = done.send(read.map(|_| self));
-        };
-        store.read_frozen(&context.platform, Box::new(job))?;
-        let walk = is_done.await.map_err(|_| StoreFault("a read of chunks was given up".into()))??;
+        let began = clock.now();
+        let read = move |state: &dyn FrozenState| self.left.read(state, most, &mut self.visitor).map(|_| self);
+        let walk = store.read_page(&context.platform, read).await?;
         Ok(Walk { last_page_took: clock.now().saturating_since(began), ..walk })
+    }
+
+    /// Visits the next chunks on the reactor, or none if they are not all cached. Returns how many keys that has used up.
+    fn read_inline(&mut self, store: &StateStore, most: usize) -> Result<usize, StoreFault> {
+        let read = |state: &dyn FrozenState| {
+            let (mut left, mut rows) = (self.left.clone(), BTreeMap::new());
+            left.read(state, most, &mut rows).map(|count| (left, rows, count))
+        };
+        let Some((left, rows, count)) = store.read_cached(read).transpose()? else { return Ok(0) };
+        rows.iter().for_each(|(chunk, row)| self.visitor.visit(*chunk, row));
+        self.left = left;
+        Ok(count)
     }
 
     /// Reads all pages that are left.
@@ -263,7 +302,6 @@ mod tests {
     use types::ids::SessionId;
 
     use super::*;
-    use crate::store::StateStore;
     use crate::store::memory::MemoryStore;
 
     impl Visitor for Vec<u64> {

@@ -5,6 +5,7 @@ use std::time::Duration;
 use proto::chunk::{HeldShard, ShardName};
 use proto::keys;
 use proto::members::{AskSafety, DrainDisks, RaiseLevel, RemoveDisk, why};
+use proto::meta::DiskShards;
 use proto::operations::Body;
 use proto::plans::{DiskReport, Heartbeat, LeaseJobRequest};
 use proto::query::StatusView;
@@ -169,6 +170,23 @@ fn removal_is_judged_by_a_count_that_goes_on_between_questions() {
         assert!(ask().await.is_err());
         world.wait(1).await;
         assert!(!ask().await.expect("an answer").safe);
+    });
+}
+
+#[test]
+fn a_shard_that_goes_bad_changes_the_answer_without_a_new_count() {
+    story(|world| async move {
+        world.enlarge().await;
+        let ask = || world.safety(AskSafety { disks: vec![3], nodes: Vec::new() });
+        assert!(ask().await.is_err());
+        world.wait(1).await;
+        // The second copy of a chunk on disks 4 and 5, then that of one on 3 and 4.
+        for (disk, chunk, lost) in [(5, FIRST + 1, 0), (4, FIRST, 1)] {
+            let shards = vec![ShardName { placement: chunk * 8 + 1, chunk, index: 1 }];
+            world.server.context().propose_own(Body::MarkBad(DiskShards { disk, shards })).await.expect("marked");
+            let safety = ask().await.expect("an answer at once");
+            assert_eq!((safety.safe, safety.chunks_lost), (lost == 0, lost));
+        }
     });
 }
 

@@ -12,7 +12,7 @@ use crate::apply::txn::Txn;
 const DAY_MS: u64 = 86_400_000;
 
 impl World {
-    async fn ask<Q: TypedQuery>(&self, query: Q) -> Q::Answer {
+    pub(super) async fn ask<Q: TypedQuery>(&self, query: Q) -> Q::Answer {
         Q::answer(self.view(query.into()).await)
     }
 
@@ -20,7 +20,7 @@ impl World {
         self.server.requests.queries.query(Query { ask: Some(ask), generations: None }).await.expect("query")
     }
 
-    fn rows(&self, table: u8) -> usize {
+    pub(super) fn rows(&self, table: u8) -> usize {
         Txn::new(self.server.replica().store()).scan_prefix(&[table], usize::MAX).expect("state").len()
     }
 }

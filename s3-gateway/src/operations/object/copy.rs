@@ -297,7 +297,16 @@ async fn stream(
     let mut pipeline = HashPipeline::new(&call.gateway.platform, &call.gateway.md5_queue, Hashes::for_etag(kind), kind);
     while left > 0 {
         let short = || S3Error::new(Code::InternalError, "The source is shorter than its size");
-        let piece: Bytes = reader.next().await?.ok_or_else(short)?;
+        let piece: Bytes = match reader.next().await {
+            // A source that was replaced has never been absent. The retry finds out which it was.
+            Err(ObjectError::NoSuchKey) => {
+                return Err(S3Error::new(
+                    Code::ServiceUnavailable,
+                    "The source changed while it was copied; try again.",
+                ));
+            }
+            piece => piece?.ok_or_else(short)?,
+        };
         left = left.checked_sub(piece.len() as u64).ok_or_else(short)?;
         default.update(&piece);
         pipeline.update(&piece).await?;

@@ -30,8 +30,21 @@ const OVERRIDES: [(&str, &str); 6] = [
     ("response-content-encoding", "content-encoding"),
 ];
 
+/// How often a GET looks up an object that is replaced before its first bytes are read.
+const LOOKUPS_MAX: usize = 4;
+
 /// `GET` or `HEAD /BUCKET/KEY`.
 pub async fn object(call: &Call) -> S3Result<Reply> {
+    for _ in 0..LOOKUPS_MAX {
+        if let Some(reply) = unless_replaced(call).await? {
+            return Ok(reply);
+        }
+    }
+    Err(S3Error::new(Code::ServiceUnavailable, "The object was replaced each time it was read; try again."))
+}
+
+/// `None` if the object was found, but its bytes were gone a moment later.
+async fn unless_replaced(call: &Call) -> S3Result<Option<Reply>> {
     let bucket = call.bucket().await?;
 
     let wants_checksum = match call.header("x-amz-checksum-mode")? {
@@ -86,9 +99,12 @@ pub async fn object(call: &Call) -> S3Result<Reply> {
     }
     override_headers(&mut reply.headers, &call.target.query);
     if call.parts.method == Method::GET {
-        reply.body = body(call, &info, piece.range).await?;
+        reply.body = match body(call, &info, piece.range).await {
+            Err(error) if error.code == Code::NoSuchKey => return Ok(None),
+            body => body?,
+        };
     }
-    Ok(versioning::with_id(reply, &bucket, &info))
+    Ok(Some(versioning::with_id(reply, &bucket, &info)))
 }
 
 /// The tag count, the retention and the legal hold are shown only to callers that could ask for them.

@@ -8,9 +8,9 @@ use admin_api::volumes::HostCredentials;
 use client::meta::MetaClient;
 use client::volume::{self, Volume, VolumeContext};
 use proto::ask;
-use proto::members::SetRedundancy;
+use proto::members::{DrainDisks, RemoveDisk, SetRedundancy};
 use proto::operations::Body;
-use proto::query::AskObject;
+use proto::query::{AskObject, DiskEntry};
 use types::ids::Partition;
 use types::redundancy::Redundancy;
 
@@ -30,6 +30,10 @@ pub struct Disaster {
     pub has_backup: Cell<bool>,
     /// What was acknowledged before this time survives the recovery. Known once that has a source.
     pub source_ends_ms: Cell<Option<u64>>,
+    /// The backup is cut off, and an operator wants to take a disk out meanwhile.
+    pub wants_removal: Cell<bool>,
+    /// The disks of a chunk that was looked up since then.
+    disks_in_use: RefCell<Vec<u64>>,
     /// The highest placement number that was seen before the recovery.
     placement_before: Cell<u64>,
     /// For each block of the volume that is written, in order: when that was acknowledged, and in which incarnation.
@@ -47,7 +51,11 @@ impl Disaster {
         if meta.query(ask::Cluster).await?.is_some_and(|row| row.redundancy != STORED_AS.into()) {
             meta.command(Partition(0), Body::SetRedundancy(SetRedundancy { redundancy: STORED_AS.into() })).await?;
         }
-        for entry in meta.query(ask::Object(AskObject { bucket, key, version: None })).await?.chunks {
+        let wants_removal = self.wants_removal.get();
+        for entry in meta.query(ask::Object(AskObject { bucket, key, ..AskObject::default() })).await?.chunks {
+            if wants_removal && self.disks_in_use.borrow().is_empty() {
+                self.disks_in_use.replace(entry.row.shards.iter().map(|shard| shard.disk).collect());
+            }
             if meta.peers().incarnation().own() == 0 {
                 let placements = entry.row.shards.iter().map(|shard| shard.placement);
                 self.placement_before.set(placements.fold(self.placement_before.get(), u64::max));
@@ -55,6 +63,22 @@ impl Disaster {
             meta.seal(entry.chunk, true).await?;
         }
         Ok(())
+    }
+
+    /// Drains a disk whose shards the backup would look for, and asks to remove it. Returns what is wrong with the answer.
+    pub async fn try_removal(&self, meta: &MetaClient) -> Result<Option<String>, Box<dyn Error>> {
+        let in_use = self.disks_in_use.borrow().clone();
+        if in_use.is_empty() || meta.peers().incarnation().own() > 0 {
+            return Ok(None);
+        }
+        let mut disks = meta.query(ask::Disks).await?.into_iter();
+        let found = disks.find(|entry| in_use.contains(&entry.disk) && entry.row.replica.is_empty());
+        let Some(DiskEntry { disk, row, .. }) = found else { return Ok(None) };
+        if !row.draining {
+            meta.command(Partition(0), Body::DrainDisks(DrainDisks { disks: vec![disk], draining: true })).await?;
+        }
+        meta.command(Partition(0), Body::RemoveDisk(RemoveDisk { disk, lost: false })).await?;
+        Ok(Some(format!("disk {disk} is removed, although the backup lacks the moves of its shards")))
     }
 
     /// After the recovery: what is wrong with the number of a new shard.

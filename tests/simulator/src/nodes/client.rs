@@ -35,7 +35,8 @@ pub fn layers(cluster: &Cluster, platform: &Platform, name: &str, row: &ClusterR
 
 fn layers_over(cluster: &Cluster, peers: Peers, name: &str, row: &ClusterRow, cache: Cache) -> Layers {
     let shape = &cluster.shape;
-    let config = BlobConfig { policy: shape.policy, inline_max: shape.inline_max, append_unit: shape.append_unit };
+    let config =
+        BlobConfig { inline_max: shape.inline_max, append_unit: shape.append_unit, ..BlobConfig::new(shape.policy, 0) };
     build(peers, name, cache, |meta, writer, reader| Objects::new(meta, writer, reader, row, config))
 }
 

@@ -1,0 +1,89 @@
+//! Sessions: registered, ended, and at last deleted. Their numbers are never reused, so a session without a row whose
+//! number was given out has ended.
+
+use proto::keys::{self, Counter};
+use proto::level;
+use proto::meta::{EndSession, PurgeSessions, RegisterSession};
+use proto::outcome::Registered;
+use proto::refusal::Refusal;
+use proto::rows::{CounterRow, SessionRow};
+use types::ids::{ChunkId, Partition, SessionId};
+
+use super::chunks::{chunk_row, settle};
+use super::context::{Applied, Env, refuse};
+use super::txn::Txn;
+use crate::store::StoreFault;
+
+const ROOT: Partition = Partition(0);
+
+pub(super) fn register(txn: &mut Txn<'_>, body: &RegisterSession) -> Applied<Registered> {
+    // A retry finds the session that its nonce made.
+    let nonce_key = keys::registration(body.nonce);
+    if let Some(row) = txn.get::<CounterRow>(&nonce_key)? {
+        return Ok(Registered { id: row.last });
+    }
+    let number = txn.next(ROOT, Counter::Session)?;
+    txn.put(keys::session(ROOT, SessionId(number)), &SessionRow { name: body.name.clone(), floor: 0, ended: false });
+    txn.put(nonce_key, &CounterRow { last: number });
+    Ok(Registered { id: number })
+}
+
+pub(super) fn end(txn: &mut Txn<'_>, env: &Env, body: &EndSession) -> Applied {
+    let session = SessionId(body.session);
+    let key = keys::session(ROOT, session);
+    let Some(mut row) = txn.get::<SessionRow>(&key)? else { return refuse(Refusal::NoSession, "no such session") };
+    if row.ended {
+        return Ok(());
+    }
+    row.ended = true;
+    txn.put(key, &row);
+    // Those up to the floor are deleted, and stepping over millions of them would take seconds.
+    let first_outcome = keys::outcome(ROOT, session, row.floor + 1);
+    for (key, _) in txn.scan_prefix_from(&keys::outcomes(ROOT, session), &first_outcome, usize::MAX)? {
+        txn.delete(key);
+    }
+    // Its open chunks stay listed, so that the leader fences and seals them; no command of the session can name them
+    // any more. From `level::PAGES` on, later commands release them page by page.
+    if env.level >= level::PAGES {
+        return Ok(());
+    }
+    for (key, _) in txn.scan_prefix(&keys::open_chunks(session), usize::MAX)? {
+        let Some(chunk) = keys::last_u64(&key) else { continue };
+        let mut row = chunk_row(txn, chunk)?;
+        row.released = true;
+        settle(txn, ChunkId(chunk), row)?;
+    }
+    Ok(())
+}
+
+pub(super) fn purge(txn: &mut Txn<'_>, body: &PurgeSessions) -> Applied {
+    for key in body.nonces.iter().map(|nonce| keys::registration(*nonce)) {
+        let Some(session) = txn.get::<CounterRow>(&key)?.map(|row| SessionId(row.last)) else { continue };
+        if can_be_purged(txn, session)? {
+            txn.delete(keys::session(ROOT, session));
+            txn.delete(key);
+        }
+    }
+    Ok(())
+}
+
+/// Whether a session has ended and all its chunks are sealed and released.
+pub(crate) fn can_be_purged(txn: &Txn<'_>, session: SessionId) -> Result<bool, StoreFault> {
+    Ok(state(txn, session)? == SessionState::Ended && txn.scan_prefix(&keys::open_chunks(session), 1)?.is_empty())
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum SessionState {
+    /// A replica that is behind may not have applied the registration yet.
+    NotRegistered,
+    Live,
+    Ended,
+}
+
+pub(crate) fn state(txn: &Txn<'_>, session: SessionId) -> Result<SessionState, StoreFault> {
+    if let Some(row) = txn.get::<SessionRow>(&keys::session(ROOT, session))? {
+        return Ok(if row.ended { SessionState::Ended } else { SessionState::Live });
+    }
+    let last = txn.get::<CounterRow>(&keys::counter(ROOT, Counter::Session))?.map_or(0, |row| row.last);
+    Ok(if session.0 <= last { SessionState::Ended } else { SessionState::NotRegistered })
+}
