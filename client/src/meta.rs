@@ -462,8 +462,13 @@ impl MetaClient {
     }
 
     /// What the answer to the last heartbeat advised.
-    pub(crate) fn advice(&self) -> WriteAdvice {
+    pub fn advice(&self) -> WriteAdvice {
         self.0.advice.get()
+    }
+
+    /// For a client that sends no heartbeats yet.
+    pub fn set_advice(&self, advice: WriteAdvice) {
+        self.0.advice.set(advice);
     }
 
     /// Reports that this process and its disks are alive, and forgets the session if it has ended. The reply lists the

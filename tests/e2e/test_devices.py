@@ -53,6 +53,22 @@ def test_large_objects_lie_on_hard_disks_unless_their_class_names_ssds(mixed):
         assert mixed.client().get_object(Bucket="bucket", Key=key)["Body"].read() == noise(key, 20 * MIB)
 
 
+def test_small_objects_and_journals_lie_on_ssds(mixed, tmp_path):
+    def restart() -> None:
+        assert mixed.stop() == 0
+        mixed.start()
+
+    restart()
+    for number in range(20):
+        mixed.client().put_object(Bucket="bucket", Key=str(number), Body=noise(str(number), 110_000))
+    restart()
+    wait_for("the objects are on SSDs", lambda: held_mib(mixed, mixed.ssds) >= 4)
+    (tmp_path / "image").write_bytes(noise("image", 4 * MIB))
+    told(mixed, "volume", "import", tmp_path / "image", "disk")
+    wait_for("the volume is on SSDs", lambda: held_mib(mixed, mixed.ssds) >= 12)
+    assert held_mib(mixed, mixed.hdds) == 0
+
+
 def test_a_disk_for_the_metadata_alone_gives_its_shards_up(mixed):
     put_and_seal(mixed, "key")
     wait_for("it is counted", lambda: held_mib(mixed, mixed.hdds) >= 40)

@@ -138,7 +138,7 @@ impl From<ReactorEnded> for NodeError {
     }
 }
 
-/// Keeps a reactor's session alive, and its list of replicas like that of reactor 0.
+/// Keeps a reactor's session alive, and its list of replicas and the leader's advice like those of reactor 0.
 struct SessionKeeper {
     meta: MetaClient,
     first: Remote<MetaClient>,
@@ -154,9 +154,12 @@ impl Worker for SessionKeeper {
     }
 
     async fn step(&mut self) -> Next {
-        let addresses = self.first.call(self.meta.platform(), async |first| first.addresses());
-        match self.meta.platform().clock().timeout(SESSION_PERIOD / 2, addresses).await {
-            Ok(Ok(addresses)) => self.meta.set_addresses(addresses),
+        let known = self.first.call(self.meta.platform(), async |first| (first.addresses(), first.advice()));
+        match self.meta.platform().clock().timeout(SESSION_PERIOD / 2, known).await {
+            Ok(Ok((addresses, advice))) => {
+                self.meta.set_addresses(addresses);
+                self.meta.set_advice(advice);
+            }
             Ok(Err(ReactorEnded)) => return Next::Done,
             Err(_) => tracing::debug!("reactor 0 does not answer"),
         }
