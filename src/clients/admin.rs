@@ -10,6 +10,7 @@ use admin_api::volumes::{GetVolume, VolumeStatus};
 use bytes::Bytes;
 use crypto::hash::{hex_encode, sha256};
 use platform::Platform;
+use proto::members::STILL_COUNTING;
 use s3_client::client::{Client, Endpoint};
 use s3_client::connection::{ClientError, RequestBody};
 use s3_client::signer::Unsigned;
@@ -19,6 +20,9 @@ use serde_json::Value;
 use crate::failure::Failure;
 use crate::flags::Access;
 use crate::input::credentials;
+
+/// Each request waits 20 s for the count, so this is ten minutes.
+const COUNT_REQUESTS_MAX: usize = 30;
 
 pub struct Admin {
     client: Client,
@@ -65,10 +69,18 @@ impl Admin {
         }
     }
 
-    /// Sends a request and returns the body of the response.
+    /// Sends a request and returns the body of the response. One about full disks is repeated while the leader counts their
+    /// chunks; it has changed nothing until then.
     pub async fn call_for_bytes<R: Request>(&self, request: &R) -> Result<Bytes, Failure> {
         let (parameters, body) = request.encode();
-        self.send(R::ROUTE.method, &format!("{}{parameters}", R::ROUTE.prefix()), body).await
+        let path = format!("{}{parameters}", R::ROUTE.prefix());
+        for _ in 1..COUNT_REQUESTS_MAX {
+            match self.send(R::ROUTE.method, &path, body.clone()).await {
+                Err(failure) if failure.message.contains(STILL_COUNTING) => {}
+                answer => return answer,
+            }
+        }
+        self.send(R::ROUTE.method, &path, body).await
     }
 
     async fn send(&self, method: &str, path: &str, body: Bytes) -> Result<Bytes, Failure> {
