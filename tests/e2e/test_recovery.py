@@ -276,6 +276,28 @@ def test_deletions_wait_for_a_backup_until_it_is_forgotten(server, tmp_path):
     assert backup.described() == {}
 
 
+@pytest.mark.long
+def test_fsck_lists_what_was_deleted_after_the_end_of_the_backup(server, tmp_path):
+    def deleted_shards() -> int:
+        states = " ".join(task["state"] for task in Admin(server)("tasks")["tasks"])
+        return max(map(int, re.findall(r"(\d+) shards deleted", states)))
+
+    with Backup(server, tmp_path / "backup") as backup:
+        put(server, "old")
+        server.client().create_bucket(Bucket="other")
+        server.client().put_object(Bucket="other", Key="large", Body=noise("large", 260 * MIB))
+        backup.catch_up()
+    told(server, "meta", "forget-backup", backup.described()["id"])
+    before = deleted_shards()
+    server.client().delete_object(Bucket="other", Key="large")
+    wait_for("its shards are deleted", lambda: deleted_shards() >= before + 3, pause=0.5)
+    lose_replicas(server)
+    recovered(server, "--from", backup.directory)
+    checked = server.command("fsck", "--output", "json")
+    assert checked.returncode != 0 and json.loads(checked.stdout)["differences"] >= 3
+    check(server, "old")
+
+
 def test_a_full_pool_frees_space_although_its_backup_is_dead(tmp_path):
     def takes(key: str) -> bool:
         try:

@@ -20,8 +20,8 @@ struct Hunt {
     without_bug: bool,
 }
 
-/// Searches for every bug in at most `seeds_max` seeds each, on `jobs` threads. Returns the report, and whether at
-/// least 95 % were found by seeds that pass without the bug.
+/// Searches for every bug in at most `seeds_max` seeds each, on `jobs` threads. Returns the report, and whether all
+/// were found by seeds that pass without the bug.
 pub fn hunt_all(bugs: &[InjectedBug], seeds_max: u64, jobs: usize) -> (String, bool) {
     let hunts: Mutex<Vec<Hunt>> = Mutex::default();
     let next = AtomicUsize::new(0);
@@ -43,8 +43,7 @@ pub fn hunt_all(bugs: &[InjectedBug], seeds_max: u64, jobs: usize) -> (String, b
     });
     let mut hunts = hunts.into_inner().unwrap_or_else(std::sync::PoisonError::into_inner);
     hunts.sort_by_key(|hunt| hunt.bug);
-    let found = hunts.iter().filter(|hunt| hunt.found.is_some()).count();
-    let good = found * 20 >= hunts.len() * 19 && hunts.iter().all(|hunt| hunt.without_bug);
+    let good = hunts.iter().all(|hunt| hunt.found.is_some() && hunt.without_bug);
     (report(&hunts, seeds_max), good)
 }
 

@@ -61,8 +61,12 @@ impl Options {
     }
 
     fn has_recovery(&self) -> bool {
-        use InjectedBug::{DeleteBeforeBackup, IncarnationIgnored, NumbersNotJumped};
-        self.recovery || matches!(self.profile, Some(DeleteBeforeBackup | NumbersNotJumped | IncarnationIgnored))
+        use InjectedBug::{DeleteBeforeBackup, DrainedBeforeBackup, IncarnationIgnored, NumbersNotJumped};
+        self.recovery
+            || matches!(
+                self.profile,
+                Some(DeleteBeforeBackup | DrainedBeforeBackup | NumbersNotJumped | IncarnationIgnored)
+            )
     }
 }
 

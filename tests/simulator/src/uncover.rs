@@ -57,7 +57,15 @@ pub fn uncover(shape: &mut Shape, bug: InjectedBug) {
             (work.journals, work.journal) = (2, Duration::from_millis(400));
             shape.checkpoint_records = 20_000;
         }
-        InjectedBug::SlotsNotNamed | InjectedBug::DeletionNotJournaled | InjectedBug::FirstFileFlushed => {
+        InjectedBug::FirstFileFlushed => {
+            // Only appends that overlap on a disk share a flush. Without rot, stores have several data files.
+            *rates = Rates { power_cut: often(4), crash_chunk: often(2), ..Rates::default() };
+            (work.journals, work.journal) = (2, busy);
+            work.think /= 4;
+            (shape.slot_size, shape.inline_max) = (64 << 10, 0);
+            shape.machine.disk_flush.1 = Duration::from_millis(30);
+        }
+        InjectedBug::SlotsNotNamed | InjectedBug::DeletionNotJournaled => {
             // All copies lose the same at once. Without rot, stores have several data files.
             *rates = Rates { power_cut: often(3), crash_chunk: often(3), seal: often(1), ..Rates::default() };
             (work.journals, work.journal) = (2, busy);

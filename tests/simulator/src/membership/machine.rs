@@ -132,6 +132,11 @@ async fn work(
                 tracing::debug!(%error, "a block was not written");
             }
         }
+        if let Some(disaster) = site.disaster.as_ref().filter(|_| machine.name == site.machines[1].name)
+            && let Ok(Some(what)) = disaster.try_removal(meta).await
+        {
+            site.violated(Checker::Shards, what);
+        }
         if machine.is_drained
             && let Err(error) = drain(meta, &machine.name).await
         {

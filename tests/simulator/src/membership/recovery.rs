@@ -65,6 +65,7 @@ pub(super) async fn story(site: Rc<Site>) {
     all.iter()
         .filter(|other| other.name != source)
         .for_each(|other| site.simulation.partition(source, &other.name, true));
+    disaster.wants_removal.set(from_backup && draw.chance(0.5));
     clock.sleep(draw.millis(0, behind_ms)).await;
 
     let mut absent = Vec::new();
