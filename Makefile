@@ -299,10 +299,11 @@ sim-mutants: setup programs
 
 # The machine must do nothing else. SEED=s draws other placements for the planning, and ARGS go to it;
 # CLUSTER_ARGS go to benches/scale/run.py, whose --help lists the sizes.
-scale: setup programs venv
+scale: setup programs faultdev venv
 	@report=(--report docs/scale.md --revision "$$(git describe --always --dirty 2>/dev/null || echo unknown)")
 	"$(BIN_SCALE)" $(if $(SEED),--seed $(SEED)) "$${report[@]}" $(ARGS)
-	"$(VENV)/bin/python" benches/scale/run.py --program "$(BIN)" "$${report[@]}" $(CLUSTER_ARGS)
+	"$(VENV)/bin/python" benches/scale/run.py --program "$(BIN)" --faultdev "$(CARGO_TARGET_DIR)/faultdev/release/faultdev" \
+	  "$${report[@]}" $(CLUSTER_ARGS)
 
 bench: setup programs build
 	@"$(CARGO_TARGET_DIR)/release/erasure"

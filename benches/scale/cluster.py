@@ -90,6 +90,7 @@ class Node:
         self.log = folder / f"{name}.log"
         self.s3, self.admin, self.internal = setup.address(), setup.address(), setup.address()
         self.process: subprocess.Popen[bytes] | None = None
+        self.wrapper: list[str] = []
 
     def description(self) -> list[object]:
         """The arguments of `bixi cluster init` and `join`."""
@@ -99,7 +100,7 @@ class Node:
         # Fabricated shards hold no bytes, so a scrub would report all of them as damaged.
         flags = ["--s3-addr", self.s3, "--admin-addr", self.admin, "--scrub-days", "0"]
         with self.log.open("ab") as log:
-            argv = [str(self.program), "server", *map(str, self.dirs), *flags]
+            argv = [*self.wrapper, str(self.program), "server", *map(str, self.dirs), *flags]
             self.process = subprocess.Popen(argv, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
 
     def kill(self) -> None:

@@ -6,6 +6,7 @@ import pathlib
 import shutil
 import time
 
+import hard_disk
 from cluster import FABRICATED, LIGHT, Cluster, Node, RequestFailed, Setup, new_cluster
 from probes import Latency, Probe, latency, probing
 
@@ -36,9 +37,10 @@ class Figures:
     degraded_chunks: int
     lost_chunks: int
     """Both by `status`, at the end."""
+    on_hard_disk: hard_disk.Figures | None
 
 
-def measure(setup: Setup, chunks: int, seconds: float, flags: list[str]) -> Figures:
+def measure(setup: Setup, chunks: int, seconds: float, flags: list[str], faultdev: pathlib.Path | None) -> Figures:
     """`flags` go to the tool. With no chunks this measures the empty cluster that the full one is compared with."""
     with new_cluster(setup) as cluster:
         fabrication = cluster.fabricate("--chunks", chunks, *flags)
@@ -77,6 +79,8 @@ def measure(setup: Setup, chunks: int, seconds: float, flags: list[str]) -> Figu
             mib_per_disk_with_replica=max(mib_per_disk(node) for node in cluster.nodes if node.replica_dirs()),
             degraded_chunks=counts["degraded"],
             lost_chunks=counts["lost"],
+            # Last, because it stops the cluster.
+            on_hard_disk=hard_disk.measure(cluster, faultdev) if faultdev else None,
         )
 
 

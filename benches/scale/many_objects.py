@@ -1,10 +1,14 @@
 """A cluster with many small objects: how fast it serves them, and how a replica catches up and is refilled."""
 
+import contextlib
 import dataclasses
 import json
+import pathlib
 import time
+from collections.abc import Iterator
 
 from cluster import MIB, VOTERS, Cluster, Node, RequestFailed, Setup, new_cluster, run
+from memory_limit import drop_from_cache, limited_to
 from probes import Probe, probing
 
 # Entries that a replica may lack under load and still count as caught up.
@@ -40,17 +44,27 @@ class CatchUp:
 
 @dataclasses.dataclass
 class Figures:
+    memory_mib: int
     tenth: Rates
     full: Rates
     catch_up: CatchUp
 
 
-def measure(setup: Setup, objects: int, rate_seconds: int, absent_seconds: float) -> Figures:
-    with new_cluster(setup) as cluster:
+def measure(setup: Setup, objects: int, memory_mib: int, rate_seconds: int, absent_seconds: float) -> Figures:
+    with limited_cluster(setup, memory_mib) as cluster:
         tenth = fill_and_load(cluster, max(1, objects // 10), rate_seconds)
-    with new_cluster(setup) as cluster:
+    with limited_cluster(setup, memory_mib) as cluster:
         full = fill_and_load(cluster, objects, rate_seconds)
-        return Figures(tenth, full, catch_up(cluster, objects, absent_seconds))
+        return Figures(memory_mib, tenth, full, catch_up(cluster, objects, absent_seconds))
+
+
+@contextlib.contextmanager
+def limited_cluster(setup: Setup, memory_mib: int) -> Iterator[Cluster]:
+    """From its next start on, each node has that much memory; with 0, all there is."""
+    with contextlib.ExitStack() as groups, new_cluster(setup) as cluster:
+        for node in cluster.nodes if memory_mib else []:
+            node.wrapper = groups.enter_context(limited_to(memory_mib * MIB, node.name))
+        yield cluster
 
 
 @dataclasses.dataclass
@@ -72,7 +86,9 @@ class Load:
 
 def fill_and_load(cluster: Cluster, objects: int, seconds: int) -> Rates:
     fabrication_seconds = cluster.fabricate("--objects", objects).seconds
-    state_bytes = max(state_size(node) for node in cluster.nodes)
+    state_bytes = max(sum(path.stat().st_size for path in state_files(node)) for node in cluster.nodes)
+    for path in (path for node in cluster.nodes for path in state_files(node)):
+        drop_from_cache(path)
     cluster.start()
     leader = cluster.leader()
     load = Load(cluster.setup, leader, objects)
@@ -80,8 +96,8 @@ def fill_and_load(cluster: Cluster, objects: int, seconds: int) -> Rates:
     return Rates(objects, fabrication_seconds, state_bytes / MIB, gets, puts, load.failed, leader.peak_mib())
 
 
-def state_size(node: Node) -> int:
-    return sum(path.stat().st_size for directory in node.replica_dirs() for path in directory.glob("state-*/*.sst"))
+def state_files(node: Node) -> list[pathlib.Path]:
+    return [path for directory in node.replica_dirs() for path in directory.glob("state-*/*.sst")]
 
 
 def catch_up(cluster: Cluster, objects: int, absent_seconds: float) -> CatchUp:

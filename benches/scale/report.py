@@ -7,6 +7,7 @@ from collections.abc import Callable, Sequence
 from typing import TypeVar
 
 import full_disks
+import hard_disk
 import many_objects
 from cluster import NODES, RunFailed, Setup
 from probes import Latency
@@ -45,13 +46,26 @@ def of_full_disks(empty: full_disks.Figures, full: full_disks.Figures, seconds: 
         "peak memory for each disk, on the node without metadata": lambda one: f"{one.mib_per_disk:,.0f} MiB",
         "the same on the largest node with a replica": lambda one: f"{one.mib_per_disk_with_replica:,.0f} MiB",
     }
-    return table(["empty", f"{full.chunks:,} chunks"], [empty, full], rows)
+    text = table(["empty", f"{full.chunks:,} chunks"], [empty, full], rows)
+    return text + "\n" + of_hard_disks([one.on_hard_disk for one in (empty, full) if one.on_hard_disk])
+
+
+def of_hard_disks(stores: list[hard_disk.Figures]) -> str:
+    if not stores:
+        return "A store on a hard disk was not measured.\n"
+    rows: dict[str, Callable[[hard_disk.Figures], str]] = {
+        "on a hard disk: time until it serves; seeks": lambda one: f"{one.start_seconds:,.1f} s; {one.start_seeks:,}",
+        "time to write a new base": lambda one: f"{one.base_seconds:,.1f} s",
+        "longest pause of its reactor meanwhile": lambda one: f"{one.longest_pause_ms:,.0f} ms",
+    }
+    return table([f"a store of {one.shards:,} shards" for one in stores], stores, rows)
 
 
 def of_many_objects(figures: many_objects.Figures) -> str:
     tenth, full, catch_up = figures.tenth, figures.full, figures.catch_up
     rates: dict[str, Callable[[many_objects.Rates], str]] = {
         "time to fabricate; state of a replica": lambda one: f"{one.fabrication_seconds:,.0f} s; {one.state_mib:,.0f} MiB",
+        "memory of each node": lambda _: f"{figures.memory_mib:,} MiB" if figures.memory_mib else "not limited",
         "GETs a second": lambda one: f"{one.gets_per_second:,.0f}",
         "PUTs a second": lambda one: f"{one.puts_per_second:,.0f}",
         "failed requests": lambda one: f"{one.failed_requests:,}",

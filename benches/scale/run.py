@@ -6,6 +6,7 @@ The defaults are the reference installation. The machine must do nothing else me
 import argparse
 import dataclasses
 import json
+import os
 import pathlib
 import signal
 import sys
@@ -13,7 +14,7 @@ import sys
 import full_disks
 import many_objects
 import report
-from cluster import RequestFailed, RunFailed, Setup, port_range
+from cluster import RequestFailed, RunFailed, Setup, port_range, progress
 
 FULL_DISKS, MANY_OBJECTS = "full-disks", "many-objects"
 
@@ -27,6 +28,8 @@ def arguments() -> argparse.Namespace:
     parser.add_argument("--metadata-only", action="store_true", help="leave the stores of the full cluster empty")
     parser.add_argument("--seconds", type=float, default=600, help="of light load, on the empty and on the full cluster")
     parser.add_argument("--objects", type=int, default=10_000_000, help="compared with a tenth as many")
+    parser.add_argument("--memory-mib", type=int, default=512, help="of each node with these objects, as root; 0: no limit")
+    parser.add_argument("--faultdev", type=pathlib.Path, help="the build of tests/faultdev: as root, measure a hard disk too")
     parser.add_argument("--rate-seconds", type=int, default=30, help="for each rate of PUTs or GETs")
     parser.add_argument("--absent-seconds", type=float, default=60, help="that a follower is stopped for")
     parser.add_argument("--in", dest="parent", type=pathlib.Path, metavar="DIR", help="where the clusters keep their data")
@@ -35,7 +38,11 @@ def arguments() -> argparse.Namespace:
     parser.add_argument("--revision", default="unknown", help="what the tables name as the code's revision")
     parser.add_argument("--report", type=pathlib.Path, metavar="PAGE", help="replace the tables in this page")
     parser.add_argument("--json", type=pathlib.Path, metavar="FILE", help="also write the figures there")
-    return parser.parse_args()
+    args = parser.parse_args()
+    if os.geteuid() != 0:
+        progress("without root there is no hard disk and no limit of memory")
+        args.faultdev, args.memory_mib = None, 0
+    return args
 
 
 def main() -> None:
@@ -53,11 +60,11 @@ def main() -> None:
 
     if args.only != MANY_OBJECTS:
         flags = ["--metadata-only"] if args.metadata_only else []
-        empty, full = (full_disks.measure(setup, chunks, args.seconds, flags) for chunks in (0, args.chunks))
+        empty, full = (full_disks.measure(setup, chunks, args.seconds, flags, args.faultdev) for chunks in (0, args.chunks))
         figures |= {"empty": dataclasses.asdict(empty), "full": dataclasses.asdict(full)}
         publish(FULL_DISKS, report.of_full_disks(empty, full, args.seconds))
     if args.only != FULL_DISKS:
-        objects = many_objects.measure(setup, args.objects, args.rate_seconds, args.absent_seconds)
+        objects = many_objects.measure(setup, args.objects, args.memory_mib, args.rate_seconds, args.absent_seconds)
         figures["objects"] = dataclasses.asdict(objects)
         publish(MANY_OBJECTS, report.of_many_objects(objects))
 

@@ -1,13 +1,16 @@
 """A small fabricated cluster of four nodes (docs/scale.md). These tests assert counts; `make scale` measures the times."""
 
 import json
+import os
 import pathlib
 import subprocess
 import sys
 
 import pytest
 
-from harness import MY_DEV_PORTS, PATIENCE, Server, program, wait_for
+from harness import MY_DEV_PORTS, PATIENCE, Server, program, target_dir, wait_for
+from signs import running
+from test_recovery import small_file_system
 
 SCALE = pathlib.Path(__file__).parents[2] / "benches/scale"
 sys.path.append(str(SCALE))
@@ -93,6 +96,22 @@ def test_every_replica_has_the_same_objects_and_what_was_stored_before(cluster):
     cluster.wait_until_whole()
 
 
+def test_a_large_state_takes_only_the_smallest_bodies(tmp_path):
+    def goes_to_chunks(size: int) -> bool:
+        before = server.status()["chunks"]["live_bytes"]
+        server.client().put_object(Bucket=FABRICATED, Key=os.urandom(8).hex(), Body=bytes(size))
+        return server.status()["chunks"]["live_bytes"] > before
+
+    with small_file_system(tmp_path / "small", 600) as small, running(Server(tmp_path / "server", [small / "data"])) as server:
+        server.client().create_bucket(Bucket=FABRICATED)
+        assert not goes_to_chunks(4000)
+        server.stop()
+        assert fabricate("fill", "--objects", 2600, "--object-bytes", "60K", *server.dirs).returncode == 0
+        server.start()
+        wait_for("a quarter of the disk is exceeded", lambda: goes_to_chunks(4000), pause=0.5)
+        assert not goes_to_chunks(256)
+
+
 def test_the_tool_refuses_what_it_could_damage(tmp_path):
     server = Server(tmp_path / "server")
 
@@ -128,10 +147,14 @@ def test_make_scale_writes_its_tables_and_nothing_else(tmp_path):
     page.write_text(original)
     sizes = ["--disks=2", "--chunks=3200", "--seconds=5", "--objects=2000", "--rate-seconds=1", "--absent-seconds=1"]
     places = [f"--in={tmp_path}", f"--ports={MY_DEV_PORTS}", f"--report={page}", f"--json={figures}"]
-    subprocess.run([sys.executable, SCALE / "run.py", "--program", program(), *sizes, *places], check=True)
+    programs = [f"--program={program()}", f"--faultdev={target_dir()}/faultdev/release/faultdev"]
+    subprocess.run([sys.executable, SCALE / "run.py", *programs, *sizes, *places], check=True)
     measured = json.loads(figures.read_text())
     assert [measured[name]["failed_requests"] for name in ("empty", "full")] == [0, 0]
     assert measured["full"]["shards_lost"] == 2400 and measured["objects"]["full"]["gets_per_second"] > 0
+    if os.geteuid() == 0:
+        store = measured["full"]["on_hard_disk"]
+        assert store["shards"] > 2000 and 0 < store["start_seeks"] < 1000, "a start reads no block of each shard"
     written = page.read_text()
     assert "| 3,200 chunks |" in written and "| 200 objects | 2,000 objects |" in written
     assert written.split("<!--")[0] == original.split("<!--")[0] and written.split("-->")[-1] == original.split("-->")[-1]

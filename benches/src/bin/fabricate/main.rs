@@ -8,14 +8,17 @@
 //! objects    small objects that can be read
 //! stores     enters the chunks' shards into the stores' indexes, over sparse files
 //! load       random PUTs and GETs among those objects, once the cluster runs again
+//! checkpoint the pauses of one such store while it writes a new base
 //! ```
 //!
 //! The rows are in no log. A run that is interrupted leaves replicas that differ: delete that cluster.
 
 #![allow(clippy::disallowed_methods, reason = "a tool for real directories, which is never simulated")]
 
+mod checkpoint;
 mod chunks;
 mod commands;
+mod directories;
 mod load;
 mod objects;
 mod replicas;
@@ -26,13 +29,12 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{Args, Parser};
-use node::NodeError;
-use node::directories::identity::{self, DataDir};
 use platform::Platform;
 use proto::keys;
 use serde_json::{Value, json};
 use types::size::parse_size;
 
+use self::checkpoint::CheckpointArgs;
 use self::commands::Commands;
 use self::load::LoadArgs;
 use self::stores::Stores;
@@ -48,6 +50,8 @@ enum Action {
     Fill(FillArgs),
     /// Measure PUTs or GETs at random keys among the fabricated objects of a running cluster
     Load(LoadArgs),
+    /// Measure the pauses of a store that deletes shards and writes a new base
+    Checkpoint(CheckpointArgs),
 }
 
 #[derive(Args)]
@@ -75,6 +79,7 @@ fn main() -> ExitCode {
         match action {
             Action::Fill(args) => fill(&platform, &args).await,
             Action::Load(args) => load::measure(&platform, &args).await,
+            Action::Checkpoint(args) => checkpoint::measure(&platform, &args).await,
         }
     });
     match done {
@@ -93,7 +98,7 @@ async fn fill(platform: &Platform, args: &FillArgs) -> Fallible<Value> {
     if args.object_bytes > objects::BYTES_MAX {
         return Err("--object-bytes is 64 KiB at most".into());
     }
-    let data_dirs = open_directories(platform, &args.dirs).await?;
+    let data_dirs = directories::open(platform, &args.dirs).await?;
     let states = replicas::equal_states(platform, &data_dirs).await?;
     let mut commands = Commands::new(states.clone(), platform.clock().unix_ms())?;
     let disks = commands.numbered(keys::table::DISK)?;
@@ -107,21 +112,4 @@ async fn fill(platform: &Platform, args: &FillArgs) -> Fallible<Value> {
     }
     let shards: BTreeMap<u64, usize> = placed.by_disk.iter().map(|(disk, shards)| (*disk, shards.len())).collect();
     Ok(json!({ "replicas": states.len(), "shard_bytes": placed.len_bytes, "shards_by_disk": shards }))
-}
-
-/// Locks the directories, which fails while their servers run.
-async fn open_directories(platform: &Platform, dirs: &[PathBuf]) -> Fallible<Vec<DataDir>> {
-    let mut data_dirs: Vec<DataDir> = Vec::new();
-    let cluster = |data_dir: &DataDir| data_dir.identity.as_ref().map(|own| own.cluster);
-    for dir in dirs {
-        if !dir.join(identity::IDENTITY).exists() {
-            return Err(format!("{} is no data directory", dir.display()).into());
-        }
-        let data_dir = identity::open(platform, dir).await.map_err(NodeError::from)?;
-        if data_dirs.first().is_some_and(|first| cluster(first) != cluster(&data_dir)) {
-            return Err(format!("{} belongs to another cluster than the first directory", dir.display()).into());
-        }
-        data_dirs.push(data_dir);
-    }
-    Ok(data_dirs)
 }

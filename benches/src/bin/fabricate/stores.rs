@@ -4,10 +4,10 @@
 
 use std::collections::BTreeMap;
 
-use chunkserver::store::Store;
 use chunkserver::store::config::StoreConfig;
 use chunkserver::store::fabricate::FabricatedShard;
 use chunkserver::store::shard::ShardKey;
+use chunkserver::store::{Store, StoreError};
 use node::directories::identity::DataDir;
 use platform::Platform;
 use platform::disk::Disk;
@@ -52,16 +52,18 @@ impl Stores {
     pub async fn add(&self, platform: &Platform, placed: &PlacedShards) -> Fallible {
         for (number, shards) in &placed.by_disk {
             let StoreDirectory { disk, identity } = &self.0[number];
-            let Identity { slot_size, feature_level, .. } = *identity;
-            let config = StoreConfig { slot_size, feature_level, ..StoreConfig::default() };
             let shards = shards.iter().map(|name| FabricatedShard { key: key(name), len_bytes: placed.len_bytes });
-            let filled = async {
-                Store::open(platform.clone(), disk.clone(), identity.store, config).await?.fabricate(shards).await
-            };
+            let filled = async { open(platform, disk, identity).await?.fabricate(shards).await };
             filled.await.map_err(|error| format!("{}: {error}", disk.path().display()))?;
         }
         Ok(())
     }
+}
+
+pub async fn open(platform: &Platform, disk: &Disk, identity: &Identity) -> Result<Store, StoreError> {
+    let Identity { slot_size, feature_level, .. } = *identity;
+    let config = StoreConfig { slot_size, feature_level, ..StoreConfig::default() };
+    Store::open(platform.clone(), disk.clone(), identity.store, config).await
 }
 
 fn key(name: &ShardName) -> ShardKey {
