@@ -247,7 +247,9 @@ impl Replica {
         match outcome {
             Ok(()) => {
                 tracing::info!(replica, index, "snapshot sent");
-                if core.mem.0.borrow().oldest_index() > index {
+                // The member may have caught up before its answer arrived, and then needs no entry behind the snapshot.
+                let matched = core.raw.raft.prs().get(member).map_or(0, |progress| progress.matched);
+                if core.mem.0.borrow().oldest_index() > index.max(matched) {
                     self.0.platform.cover("log behind a snapshot is gone");
                     tracing::warn!(replica, index, "the log behind this snapshot is gone, so another one must follow");
                 }
