@@ -1,5 +1,6 @@
 """Device classes decide where shards and replicas of the metadata lie (docs/devices.md)."""
 
+import contextlib
 import json
 
 import pytest
@@ -7,6 +8,7 @@ import pytest
 from harness import Server, noise, wait_for
 from signs import Admin, running
 from test_nodes import Node, run, told, voters
+from test_recovery import small_file_system
 
 MIB = 1 << 20
 
@@ -19,15 +21,28 @@ def held_mib(server, numbers) -> int:
     return sum(disks(server)[number]["shard_bytes"] for number in numbers) // MIB
 
 
-@pytest.fixture
-def mixed(tmp_path):
+@contextlib.contextmanager
+def mixed_server(tmp_path, dirs=6):
     """A server with three SSDs and three hard disks."""
-    with running(Server(tmp_path, dirs=6, extra=("--redundancy", "copies:2"))) as server:
+    with running(Server(tmp_path, dirs=dirs, extra=("--redundancy", "copies:2"))) as server:
         numbers = sorted(disks(server))
         server.ssds, server.hdds = numbers[:3], numbers[3:]
         told(server, "disk", "set", *server.ssds, "--device-class", "ssd")
         told(server, "disk", "set", *server.hdds, "--device-class", "hdd")
         server.client().create_bucket(Bucket="bucket")
+        yield server
+
+
+@pytest.fixture
+def mixed(tmp_path):
+    with mixed_server(tmp_path) as server:
+        yield server
+
+
+@pytest.fixture
+def roomy(tmp_path):
+    """The same on an empty file system: an SSD that is over 80 % full takes no small data."""
+    with small_file_system(tmp_path / "disks", 4096) as top, mixed_server(tmp_path, [top / name for name in "abcdef"]) as server:
         yield server
 
 
@@ -53,20 +68,20 @@ def test_large_objects_lie_on_hard_disks_unless_their_class_names_ssds(mixed):
         assert mixed.client().get_object(Bucket="bucket", Key=key)["Body"].read() == noise(key, 20 * MIB)
 
 
-def test_small_objects_and_journals_lie_on_ssds(mixed, tmp_path):
+def test_small_objects_and_journals_lie_on_ssds(roomy, tmp_path):
     def restart() -> None:
-        assert mixed.stop() == 0
-        mixed.start()
+        assert roomy.stop() == 0
+        roomy.start()
 
     restart()
     for number in range(20):
-        mixed.client().put_object(Bucket="bucket", Key=str(number), Body=noise(str(number), 110_000))
+        roomy.client().put_object(Bucket="bucket", Key=str(number), Body=noise(str(number), 110_000))
     restart()
-    wait_for("the objects are on SSDs", lambda: held_mib(mixed, mixed.ssds) >= 4)
+    wait_for("the objects are on SSDs", lambda: held_mib(roomy, roomy.ssds) >= 4)
     (tmp_path / "image").write_bytes(noise("image", 4 * MIB))
-    told(mixed, "volume", "import", tmp_path / "image", "disk")
-    wait_for("the volume is on SSDs", lambda: held_mib(mixed, mixed.ssds) >= 12)
-    assert held_mib(mixed, mixed.hdds) == 0
+    told(roomy, "volume", "import", tmp_path / "image", "disk")
+    wait_for("the volume is on SSDs", lambda: held_mib(roomy, roomy.ssds) >= 12)
+    assert held_mib(roomy, roomy.hdds) == 0
 
 
 def test_a_disk_for_the_metadata_alone_gives_its_shards_up(mixed):

@@ -98,12 +98,13 @@ def test_every_replica_has_the_same_objects_and_what_was_stored_before(cluster):
 
 def test_a_large_state_takes_only_the_smallest_bodies(tmp_path):
     def goes_to_chunks(size: int) -> bool:
-        before = server.status()["chunks"]["live_bytes"]
-        server.client().put_object(Bucket=FABRICATED, Key=os.urandom(8).hex(), Body=bytes(size))
-        return server.status()["chunks"]["live_bytes"] > before
+        before = server.status()["live_bytes"]
+        server.client().put_object(Bucket="bucket", Key=os.urandom(8).hex(), Body=bytes(size))
+        return server.status()["live_bytes"] > before
 
     with small_file_system(tmp_path / "small", 600) as small, running(Server(tmp_path / "server", [small / "data"])) as server:
         server.client().create_bucket(Bucket=FABRICATED)
+        server.client().create_bucket(Bucket="bucket")
         assert not goes_to_chunks(4000)
         server.stop()
         assert fabricate("fill", "--objects", 2600, "--object-bytes", "60K", *server.dirs).returncode == 0
