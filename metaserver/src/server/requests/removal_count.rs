@@ -3,7 +3,7 @@
 //! again for each answer.
 
 use std::cell::RefCell;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 use std::rc::Rc;
 use std::time::Duration;
@@ -23,6 +23,8 @@ use crate::store::FrozenState;
 /// A result is kept for this long, plus twice the time that it took: one question can need two counts.
 const RESULT_LIFE: Duration = Duration::from_secs(5);
 const RESULTS_MAX: usize = 8;
+/// If one disk in so many leaves, most chunks are affected, and reading all is quicker than merging the disks' indexes.
+const ALL_CHUNKS_SHARE: usize = 8;
 
 /// All that a count depends on, besides the chunks.
 #[derive(Clone, PartialEq, Eq)]
@@ -33,9 +35,29 @@ struct Question {
     good: BTreeSet<u64>,
 }
 
+impl Question {
+    fn standings(&self) -> BTreeMap<u64, DiskStanding> {
+        let standing = |disk| DiskStanding {
+            good: self.good.contains(disk),
+            leaves: self.leaving.contains(disk),
+            in_use: self.in_use.contains(disk),
+        };
+        self.in_use.union(&self.leaving).map(|disk| (*disk, standing(disk))).collect()
+    }
+
+    fn chunks(&self) -> ChunkSet {
+        if self.leaving.len() > 1 && self.leaving.len() * ALL_CHUNKS_SHARE >= self.in_use.len() {
+            return ChunkSet::all();
+        }
+        ChunkSet::on_disks(self.leaving.iter().copied())
+    }
+}
+
 #[derive(Clone)]
 pub(crate) struct Assessment {
     question: Question,
+    /// The question by disk: one lookup for each shard.
+    standings: BTreeMap<u64, DiskStanding>,
     /// The disks that were left out of `good` although they may send heartbeats.
     silent: BTreeSet<u64>,
     /// How many shards had been marked bad when the count began.
@@ -45,13 +67,7 @@ pub(crate) struct Assessment {
 
 impl Visitor for Assessment {
     fn visit(&mut self, chunk: u64, row: &ChunkRow) {
-        let Question { leaving, in_use, good, .. } = &self.question;
-        let standing = |disk| DiskStanding {
-            good: good.contains(&disk),
-            leaves: leaving.contains(&disk),
-            in_use: in_use.contains(&disk),
-        };
-        self.impact.add(chunk, row, standing);
+        self.impact.add(chunk, row, |disk| self.standings.get(&disk).copied().unwrap_or_default());
     }
 }
 
@@ -86,11 +102,12 @@ impl RemovalCount {
             let bad_marks = self.context.replica.bad_marks().count();
             let assessment = Assessment {
                 question: question.clone(),
+                standings: question.standings(),
                 silent: silent.clone(),
                 bad_marks,
                 impact: RemovalImpact::default(),
             };
-            let walk = Walk::new(&self.context, ChunkSet::on_disks(leaving.iter().copied()), assessment);
+            let walk = Walk::new(&self.context, question.chunks(), assessment);
             Ok(self.result(&question).is_none().then_some(walk))
         };
         self.refresher.refresh(&self.context, self, begin).await?;

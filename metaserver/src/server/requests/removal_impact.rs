@@ -40,6 +40,7 @@ pub(super) struct UnverifiedChunk {
 }
 
 /// How a disk counts in the assessment.
+#[derive(Clone, Copy, Default)]
 pub(super) struct DiskStanding {
     /// It answers and stays.
     pub good: bool,
@@ -54,20 +55,22 @@ impl RemovalImpact {
         // Until its writer has released it, a commit may name what is stored there already.
         let is_open = row.state() == ChunkState::Open;
         let is_needed = is_open || row.sealed_len > 0 && (row.live_bytes > 0 || !row.released);
-        let leaving: Vec<u64> = row.shards.iter().map(|at| at.disk).filter(|disk| of(*disk).leaves).collect();
-        let Some(policy) = row.redundancy.policy().filter(|_| is_needed && !leaving.is_empty()) else { return };
-        let sound = || row.shards.iter().filter(|shard| !shard.bad).map(|shard| of(shard.disk));
-        let (left, needed) = (sound().filter(|disk| disk.good).count(), policy.needed());
-        let stays = row.shards.iter().filter(|shard| !shard.bad && of(shard.disk).good);
-        self.relied.extend(stays.map(|shard| shard.disk));
+        let leaving = || row.shards.iter().map(|shard| shard.disk).filter(|disk| of(*disk).leaves);
+        let Some(policy) = row.redundancy.policy().filter(|_| is_needed && leaving().next().is_some()) else { return };
+        let sound = || row.shards.iter().filter(|shard| !shard.bad);
+        let (mut left, needed) = (0, policy.needed());
+        for shard in sound().filter(|shard| of(shard.disk).good) {
+            left += 1;
+            self.relied.insert(shard.disk);
+        }
         if left < needed {
             if row.shards.iter().filter(|shard| of(shard.disk).in_use).count() < needed {
                 self.chunks_lost_already += 1;
             } else if is_open && row.live_bytes == 0 {
                 let dead = row.committed_len / needed as u64;
-                self.unverified.push(UnverifiedChunk { chunk, left, needed, dead, leaving });
+                self.unverified.push(UnverifiedChunk { chunk, left, needed, dead, leaving: leaving().collect() });
             } else {
-                self.chunks_damaged += u64::from(sound().filter(|disk| disk.in_use).count() < needed);
+                self.chunks_damaged += u64::from(sound().filter(|shard| of(shard.disk).in_use).count() < needed);
                 self.lose(chunk, row.live_bytes, left, needed);
             }
         } else if left < policy.shards() {

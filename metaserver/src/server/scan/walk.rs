@@ -110,6 +110,9 @@ impl Union {
     }
 
     fn read(&mut self, state: &dyn FrozenState, most: usize, visitor: &mut impl Visitor) -> Result<usize, StoreFault> {
+        if self.indexes == [[table::CHUNK]] {
+            return self.read_table(state, most, visitor);
+        }
         let share = (most / self.indexes.len().max(1)).max(1);
         let pages: Vec<IndexPage> = self
             .indexes
@@ -121,24 +124,46 @@ impl Union {
         let mut has_more = pages.iter().map(|page| page.has_more_from(end));
         self.indexes.retain(|_| has_more.next().unwrap_or(false));
         self.from = end;
-        let mut entries: Vec<(u128, Vec<u8>)> =
-            pages.into_iter().flat_map(|page| page.entries).filter(|(position, _)| *position < end).collect();
-        entries.sort_by_key(|(position, _)| *position);
-        entries.dedup_by_key(|(position, _)| *position);
-        let mut visit = |chunk: u64, value: &[u8]| {
+        let mut positions: Vec<u128> =
+            pages.into_iter().flat_map(|page| page.positions).filter(|position| *position < end).collect();
+        positions.sort_unstable();
+        positions.dedup();
+        let chunks = Vec::from_iter(positions.into_iter().map(|position| position as u64));
+        read_chunks(state, &chunks, &mut |chunk, value| {
             let row = ChunkRow::from_bytes(value)?;
             if self.only.is_none_or(|only| row.state() == only) {
                 visitor.visit(chunk, &row);
             }
             Ok(())
-        };
-        // Only the table of chunks has values.
-        if entries.first().is_some_and(|(_, value)| !value.is_empty()) {
-            entries.iter().try_for_each(|(position, value)| visit(*position as u64, value))?;
-        } else {
-            read_chunks(state, &Vec::from_iter(entries.iter().map(|(position, _)| *position as u64)), &mut visit)?;
+        })?;
+        Ok(chunks.len())
+    }
+
+    /// The table of chunks needs no index.
+    fn read_table(
+        &mut self,
+        state: &dyn FrozenState,
+        most: usize,
+        visitor: &mut impl Visitor,
+    ) -> Result<usize, StoreFault> {
+        let (start, end) = (keys::chunk(ChunkId(self.from as u64)), keys::after_prefix(&[table::CHUNK]));
+        let (mut count, mut next, mut visited) = (0, None, Ok(()));
+        state.scan(&start, end.as_deref(), &mut |key, value| {
+            let Some(chunk) = keys::last_u64(key) else { return true };
+            if count == most {
+                next = Some(chunk);
+                return false;
+            }
+            count += 1;
+            visited = ChunkRow::from_bytes(value).map(|row| visitor.visit(chunk, &row));
+            visited.is_ok()
+        })?;
+        visited?;
+        match next {
+            Some(chunk) => self.from = chunk.into(),
+            None => self.indexes.clear(),
         }
-        Ok(entries.len())
+        Ok(count)
     }
 }
 
@@ -167,8 +192,7 @@ pub(crate) fn read_chunks(
 }
 
 struct IndexPage {
-    /// Positions and values.
-    entries: Vec<(u128, Vec<u8>)>,
+    positions: Vec<u128>,
     /// The position after them, if there is one.
     next: Option<u128>,
 }
@@ -178,11 +202,11 @@ impl IndexPage {
         // Open chunks are listed by session.
         let position_len = if index == [table::OPEN_CHUNK] { 16 } else { 8 };
         let start = [index, &from.to_be_bytes()[16 - position_len..]].concat();
-        let mut page = IndexPage { entries: Vec::new(), next: None };
-        state.scan(&start, keys::after_prefix(index).as_deref(), &mut |key, value| {
+        let mut page = IndexPage { positions: Vec::new(), next: None };
+        state.scan(&start, keys::after_prefix(index).as_deref(), &mut |key, _| {
             let position = key[index.len()..].iter().fold(0, |position, byte| position << 8 | u128::from(*byte));
-            if page.entries.len() < most {
-                page.entries.push((position, value.to_vec()));
+            if page.positions.len() < most {
+                page.positions.push(position);
             } else {
                 page.next = Some(position);
             }
@@ -192,7 +216,7 @@ impl IndexPage {
     }
 
     fn has_more_from(&self, position: u128) -> bool {
-        self.next.is_some() || self.entries.last().is_some_and(|(last, _)| *last >= position)
+        self.next.is_some() || self.positions.last().is_some_and(|last| *last >= position)
     }
 }
 
