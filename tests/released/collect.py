@@ -96,12 +96,24 @@ def answers(server, nbd: str) -> dict:
     return found
 
 
+def metric_names(server) -> list[str]:
+    """The latency of the cluster has no sample until the monitor has seen requests of the last minute."""
+    client = server.client()
+
+    def has_seen_requests() -> bool:
+        client.list_buckets()
+        return server.metrics().get("bixi_cluster_requests_per_second") != 0
+
+    harness.wait_for("the monitor has seen requests", has_seen_requests)
+    return sorted(server.metrics())
+
+
 def collect(folder: pathlib.Path) -> dict:
     nbd = f"127.0.0.1:{harness.free_port()}"
     server = harness.Server(folder, dirs=3, extra=("--nbd-addr", nbd))
     server.start()
     try:
-        found = {"commands": commands(harness.program()), "answers": answers(server, nbd), "metrics": sorted(server.metrics())}
+        found = {"commands": commands(harness.program()), "answers": answers(server, nbd), "metrics": metric_names(server)}
     finally:
         server.stop()
     shapes = routes.shapes(folder / "routes")
