@@ -73,6 +73,7 @@ def nodes(tmp_path):
         # Its first chunks must have the new redundancy.
         nodes[0].stop()
         nodes[0].start()
+        wait_for("all disks take shards", lambda: all(disk["state"] == "in" for disk in nodes[0].status()["disks"]))
         put(nodes[0], "old")
         yield nodes
     finally:

@@ -64,9 +64,12 @@ impl Allocator {
         wanted: &Requirements<'_>,
         count: usize,
     ) -> Result<Vec<PlannedChunk>, MetaServerError> {
-        let (table, liveness) = (self.context.disk_table()?, self.context.liveness.borrow());
+        let (table, liveness) = (self.context.disk_table()?, self.context.liveness_of_term());
         let view = self.view(&table, &liveness);
         let mut draw = || self.context.platform.random().next_u64();
+        if view.is_too_early_for(wanted, &mut draw) {
+            return Err(MetaServerError::disks_not_heard());
+        }
         let placed = view.place_chunks(wanted, count, &mut self.chosen.borrow_mut(), &mut draw);
         let chunks = placed.map_err(|few| {
             let text = format!("too few disks for {}: {} usable", wanted.policy, few.usable);
@@ -76,6 +79,12 @@ impl Allocator {
             MetaServerError::new(class::RETRY, code, text)
         })?;
         Ok(chunks.into_iter().map(|disks| PlannedChunk { disks }).collect())
+    }
+
+    /// Whether this leader is so new that some nodes could not yet send it a heartbeat.
+    pub(crate) fn awaits_heartbeats(&self) -> Result<bool, MetaServerError> {
+        let (table, liveness) = (self.context.disk_table()?, self.context.liveness_of_term());
+        Ok(!self.view(&table, &liveness).awaited_disks(&[]).is_empty())
     }
 
     fn view<'a>(&self, table: &'a DiskTable, liveness: &'a Liveness) -> DiskView<'a> {

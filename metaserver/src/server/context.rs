@@ -1,6 +1,6 @@
 //! What every part of the service needs: the replica and its state, the platform, the network, and disk liveness.
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, Ref, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
@@ -183,6 +183,12 @@ impl Context {
 
     pub(crate) fn disks(&self) -> Result<Rc<BTreeMap<u64, DiskRow>>, MetaServerError> {
         Ok(self.disk_table()?.rows)
+    }
+
+    /// The heartbeats, without those that this replica received in an earlier term.
+    pub(crate) fn liveness_of_term(&self) -> Ref<'_, Liveness> {
+        self.liveness.borrow_mut().begin(self.replica.term(), self.platform.clock().now());
+        self.liveness.borrow()
     }
 
     /// Whether a disk sends heartbeats and has not failed.

@@ -36,6 +36,11 @@ impl From<TreeError> for MetaServerError {
 }
 
 impl MetaServerError {
+    pub(crate) fn disks_not_heard() -> MetaServerError {
+        let text = "the metadata has a new leader, which has not heard all disks yet";
+        MetaServerError::new(class::RETRY, code::OTHER, text)
+    }
+
     pub(crate) fn new(class: u32, code: u32, text: impl Into<String>) -> MetaServerError {
         MetaServerError::Failure(Failure::new(class, code, text))
     }

@@ -348,6 +348,7 @@ mod level;
 mod lost_state;
 mod membership;
 mod moves;
+mod new_leader;
 mod paged;
 mod table;
 mod throughput;

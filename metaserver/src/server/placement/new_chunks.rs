@@ -95,6 +95,32 @@ impl DiskView<'_> {
         free.map(candidate).collect()
     }
 
+    /// The disks of the nodes whose first heartbeat a new leader still expects. A node with a disk in `avoid` is taken for dead.
+    /// The wait ends after half the time that makes a disk silent, which is longer than the period of heartbeats.
+    pub(crate) fn awaited_disks(&self, avoid: &[u64]) -> Vec<Candidate> {
+        if self.liveness.leading.is_some_and(|(_, since)| self.now >= since + self.silent / 2) {
+            return Vec::new();
+        }
+        let is_known = |disk: &u64| avoid.contains(disk) || self.liveness.disk(*disk, self.now, self.silent).is_some();
+        let disks = self.table.nodes.values().filter(|disks| !disks.iter().any(is_known)).flatten();
+        let rows = disks.filter_map(|disk| self.table.rows.get_key_value(disk)).filter(|(_, row)| row.takes_shards());
+        rows.map(|(disk, row)| Candidate { disk: *disk, domain: row.domain.clone(), weight: 0, draw: 0 }).collect()
+    }
+
+    /// Whether a chunk would be spread better in a moment, when the awaited disks have reported.
+    pub(crate) fn is_too_early_for(&self, wanted: &Requirements<'_>, draw: &mut dyn FnMut() -> u64) -> bool {
+        let (awaited, chosen) = (self.awaited_disks(wanted.avoid), BTreeMap::new());
+        if awaited.is_empty() {
+            return false;
+        }
+        if self.table.domains.is_some() {
+            return self.among_copysets(wanted, &chosen, draw).is_none();
+        }
+        let is_heard = |disk: u64| self.liveness.disk(disk, self.now, self.silent).is_some();
+        let all = [self.candidates(wanted.avoid, wanted.space_min, &chosen, draw), awaited].concat();
+        topology::plan_on_devices(is_heard, wanted.policy, &all).is_none()
+    }
+
     /// Disks for `count` chunks, each in order of shard index; `chosen` counts them.
     pub(crate) fn place_chunks(
         &self,

@@ -104,16 +104,13 @@ pub(crate) fn require_heartbeats(context: &Context) -> Result<(), MetaServerErro
     if !context.replica.is_leader() {
         return Err(ReplicaError::NotLeader(context.replica.leader()).into());
     }
-    let now = context.platform.clock().now();
-    let mut liveness = context.liveness.borrow_mut();
-    liveness.begin(context.replica.term(), now);
+    let (liveness, now) = (context.liveness_of_term(), context.platform.clock().now());
     let leads = liveness.leading.map_or(Duration::ZERO, |(_, since)| now.saturating_since(since));
     let in_use = |row: &DiskRow| row.state() == DiskState::In && !row.removed;
     let silent = |disk: u64| liveness.disk(disk, now, context.times.disk_silent).is_none();
     let unheard = context.disks()?.iter().any(|(disk, row)| in_use(row) && silent(*disk));
     if unheard && leads < context.times.disk_silent {
-        let text = "the metadata has a new leader, which has not heard all disks yet";
-        return Err(MetaServerError::new(class::RETRY, code::OTHER, text));
+        return Err(MetaServerError::disks_not_heard());
     }
     Ok(())
 }

@@ -129,7 +129,8 @@ impl Scheduler {
     }
 
     async fn choose<'a>(&'a self, executor: &Executor<'a>) -> Result<Vec<ChosenJob<'a>>, MetaServerError> {
-        if executor.slots == 0 {
+        // A plan for only some of the disks would put shards together.
+        if executor.slots == 0 || self.allocator.awaits_heartbeats()? {
             return Ok(Vec::new());
         }
         self.scan.keep_going().await?;
