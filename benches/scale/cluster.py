@@ -91,6 +91,8 @@ class Node:
         self.s3, self.admin, self.internal = setup.address(), setup.address(), setup.address()
         self.process: subprocess.Popen[bytes] | None = None
         self.wrapper: list[str] = []
+        self.started_mib = 0.0
+        """Its resident memory when the cluster began to serve."""
 
     def description(self) -> list[object]:
         """The arguments of `bixi cluster init` and `join`."""
@@ -222,6 +224,8 @@ class Cluster:
             node.launch()
         self.wait_for("all nodes are ready", lambda: all(node.is_ready() for node in self.nodes))
         self.wait_until_whole()
+        for node in self.nodes:
+            node.started_mib = node.resident_mib()
         progress("it serves")
         return time.monotonic() - began
 

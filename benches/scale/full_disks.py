@@ -20,6 +20,7 @@ BEFORE_LOSS = 0.2
 @dataclasses.dataclass
 class Figures:
     chunks: int
+    objects: int
     shards_lost: int
     fabrication_seconds: float
     start_seconds: float
@@ -40,10 +41,10 @@ class Figures:
     on_hard_disk: hard_disk.Figures | None
 
 
-def measure(setup: Setup, chunks: int, seconds: float, flags: list[str], faultdev: pathlib.Path | None) -> Figures:
+def measure(setup: Setup, chunks: int, objects: int, seconds: float, flags: list[str], faultdev: pathlib.Path | None) -> Figures:
     """`flags` go to the tool. With no chunks this measures the empty cluster that the full one is compared with."""
     with new_cluster(setup) as cluster:
-        fabrication = cluster.fabricate("--chunks", chunks, *flags)
+        fabrication = cluster.fabricate("--chunks", chunks, "--objects", objects, *flags)
         # On the node without metadata, so that the loss changes no voter.
         dead = next(node for node in cluster.nodes if not node.replica_dirs()).dirs.pop()
         shutil.rmtree(dead)
@@ -65,6 +66,7 @@ def measure(setup: Setup, chunks: int, seconds: float, flags: list[str], faultde
         counts = cluster.wait_for("status counts the chunks", lambda: first.get("status")["chunks"])
         return Figures(
             chunks=chunks,
+            objects=objects,
             shards_lost=fabrication.shards_by_disk.get(disk, 0),
             fabrication_seconds=fabrication.seconds,
             start_seconds=start_seconds,

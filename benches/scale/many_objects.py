@@ -13,6 +13,8 @@ from probes import Probe, probing
 
 # Entries that a replica may lack under load and still count as caught up.
 LAG_MAX = 1000
+# With this size, 10 million objects make more than 2 GiB of state.
+OBJECT_BYTES = 200
 
 
 @dataclasses.dataclass
@@ -31,6 +33,7 @@ class Refill:
     seconds: float
     leader_growth_mib: float
     receiver_growth_mib: float
+    receiver_over_idle_mib: float
 
 
 @dataclasses.dataclass
@@ -85,7 +88,7 @@ class Load:
 
 
 def fill_and_load(cluster: Cluster, objects: int, seconds: int) -> Rates:
-    fabrication_seconds = cluster.fabricate("--objects", objects).seconds
+    fabrication_seconds = cluster.fabricate("--objects", objects, "--object-bytes", OBJECT_BYTES).seconds
     state_bytes = max(sum(path.stat().st_size for path in state_files(node)) for node in cluster.nodes)
     for path in (path for node in cluster.nodes for path in state_files(node)):
         drop_from_cache(path)
@@ -125,7 +128,8 @@ def wipe_and_refill(cluster: Cluster, leader: Node, follower: Node) -> Refill:
     follower.wipe_replica()
     began = time.monotonic()
     start_voter(cluster, leader, follower)
-    return Refill(time.monotonic() - began, leader.peak_mib() - leader_before, follower.peak_mib() - follower_before)
+    seconds, peak = time.monotonic() - began, follower.peak_mib()
+    return Refill(seconds, leader.peak_mib() - leader_before, peak - follower_before, peak - follower.started_mib)
 
 
 def stop_voter(cluster: Cluster, leader: Node, follower: Node) -> None:

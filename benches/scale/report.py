@@ -34,6 +34,7 @@ def caption(setup: Setup, revision: str) -> str:
 def of_full_disks(empty: full_disks.Figures, full: full_disks.Figures, seconds: float) -> str:
     rows: dict[str, Callable[[full_disks.Figures], str]] = {
         "time to fabricate; to start": lambda one: f"{one.fabrication_seconds:,.0f} s; {one.start_seconds:,.1f} s",
+        "small objects beside the chunks": lambda one: f"{one.objects:,}",
         "shards on the missing disk": lambda one: f"{one.shards_lost:,}",
         "chunks at the end: degraded; lost": lambda one: f"{one.degraded_chunks:,}; {one.lost_chunks:,}",
         f"elections in {seconds:,.0f} s": lambda one: f"{one.elections}",
@@ -76,6 +77,7 @@ def of_many_objects(figures: many_objects.Figures) -> str:
         "time to refill it after a wipe": lambda one: f"{one.refill.seconds:,.0f} s",
         "growth of memory meanwhile: leader": lambda one: f"{one.refill.leader_growth_mib:+,.0f} MiB",
         "growth of memory meanwhile: follower": lambda one: f"{one.refill.receiver_growth_mib:+,.0f} MiB",
+        "the follower's peak, against its size before any load": lambda one: f"{one.refill.receiver_over_idle_mib:+,.0f} MiB",
         "elections; failed requests": lambda one: f"{one.elections}; {one.failed_requests:,}",
     }
     heads = [f"{one.objects:,} objects" for one in (tenth, full)]

@@ -1,6 +1,6 @@
 """Measures fabricated clusters of four nodes on loopback, and prints the tables of docs/scale.md, which has the method.
 
-The defaults are the reference installation. The machine must do nothing else meanwhile.
+The defaults are the reference installation, but for a twentieth of its objects. The machine must do nothing else meanwhile.
 """
 
 import argparse
@@ -27,7 +27,7 @@ def arguments() -> argparse.Namespace:
     parser.add_argument("--chunks", type=int, default=2_560_000, help="of the full cluster")
     parser.add_argument("--metadata-only", action="store_true", help="leave the stores of the full cluster empty")
     parser.add_argument("--seconds", type=float, default=600, help="of light load, on the empty and on the full cluster")
-    parser.add_argument("--objects", type=int, default=10_000_000, help="compared with a tenth as many")
+    parser.add_argument("--objects", type=int, default=10_000_000, help="beside the chunks; and alone, against a tenth")
     parser.add_argument("--memory-mib", type=int, default=512, help="of each node with these objects, as root; 0: no limit")
     parser.add_argument("--faultdev", type=pathlib.Path, help="the build of tests/faultdev: as root, measure a hard disk too")
     parser.add_argument("--rate-seconds", type=int, default=30, help="for each rate of PUTs or GETs")
@@ -60,7 +60,8 @@ def main() -> None:
 
     if args.only != MANY_OBJECTS:
         flags = ["--metadata-only"] if args.metadata_only else []
-        empty, full = (full_disks.measure(setup, chunks, args.seconds, flags, args.faultdev) for chunks in (0, args.chunks))
+        empty = full_disks.measure(setup, 0, 0, args.seconds, flags, args.faultdev)
+        full = full_disks.measure(setup, args.chunks, args.objects, args.seconds, flags, args.faultdev)
         figures |= {"empty": dataclasses.asdict(empty), "full": dataclasses.asdict(full)}
         publish(FULL_DISKS, report.of_full_disks(empty, full, args.seconds))
     if args.only != FULL_DISKS:
