@@ -20,6 +20,8 @@ const SURVEY_PATIENCE: Duration = Duration::from_secs(10);
 const STORE_PATIENCE: Duration = Duration::from_secs(60);
 /// Even an idle leader adds an entry to the log within this time.
 const IDLE_ENTRY_PERIOD: Duration = Duration::from_secs(12);
+/// A replica without a leader may be in the middle of an election, which takes less than this.
+const ELECTION_PATIENCE: Duration = Duration::from_secs(3);
 const PAUSE: Duration = Duration::from_millis(250);
 const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -83,7 +85,7 @@ impl OtherNodes {
 /// A replica may name a leader that is gone. If its log grows, there is one, even if this node cannot reach it.
 async fn state_of(peers: &Peers, address: &str) -> NodeState {
     let clock = peers.platform().clock();
-    let (deadline, mut first_end) = (clock.now() + IDLE_ENTRY_PERIOD, None);
+    let (began, mut first_end) = (clock.now(), None);
     loop {
         let asked = ask_node(peers, address).await.map(|reply| reply.answer);
         let names_leader = match (peers.incarnation().superseded_by(), asked) {
@@ -97,7 +99,9 @@ async fn state_of(peers: &Peers, address: &str) -> NodeState {
         if end > *first_end.get_or_insert(end) {
             return NodeState::Led;
         }
-        if !names_leader || clock.now() >= deadline {
+        let patience = if names_leader { IDLE_ENTRY_PERIOD } else { ELECTION_PATIENCE };
+        // A replica with an empty log takes no part in an election.
+        if (end.index == 0 && !names_leader) || clock.now() >= began + patience {
             return NodeState::Replica(end);
         }
         clock.sleep(PAUSE).await;
