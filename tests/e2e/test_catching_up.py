@@ -68,7 +68,9 @@ def cluster(tmp_path):
     cluster.stop()
 
 
+@pytest.mark.alone
 def test_a_replica_that_was_down_needs_no_snapshot_and_a_wiped_one_is_filled_in_pages(cluster):
+    """Only the leader keeps old entries, and on a starved machine leaders change."""
     group = Group(cluster.start())
     leader = cluster.leader()
     victim, other = (name for name in METAS if name != leader)

@@ -28,6 +28,7 @@ def fabricate(*argv) -> subprocess.CompletedProcess:
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
+    """Its tests run alone: they count within one term, and on a starved machine leaders change."""
     folder, ports = tmp_path_factory.mktemp("server"), iter(port_range(MY_DEV_PORTS))
     setup = Setup(pathlib.Path(program()), folder, DISKS_PER_NODE, ports, PATIENCE)
     with new_cluster(setup) as cluster:
@@ -42,12 +43,14 @@ def counted(cluster) -> int:
     return sum(counts.get(kind, 0) for kind in ("healthy", "crowded", "degraded", "lost"))
 
 
+@pytest.mark.alone
 def test_chunks_are_counted_and_spread_evenly(cluster):
     wait_for("the chunks are counted", lambda: counted(cluster) >= CHUNKS, pause=0.3)
     share = CHUNKS * 6 / (4 * DISKS_PER_NODE)
     assert all(abs(disk["shards"] - share) < share / 100 for disk in cluster.first.get("status")["disks"])
 
 
+@pytest.mark.alone
 def test_the_stores_hold_what_the_metadata_places_on_them(cluster):
     cluster.first.command("fsck")
     counts = cluster.first.get("status")["chunks"]
@@ -60,10 +63,11 @@ def test_the_stores_hold_what_the_metadata_places_on_them(cluster):
 
 def rows_read(cluster) -> float:
     """By the leader, on its reactor."""
-    [count] = cluster.first.metric("bixi_meta_rows_read_total")
+    [count] = cluster.wait_for("the monitor has a survey", lambda: cluster.first.metric("bixi_meta_rows_read_total"))
     return count
 
 
+@pytest.mark.alone
 def test_no_request_reads_a_table_on_the_reactor(cluster):
     node, repeats = cluster.first, 10
     requests = [
@@ -81,6 +85,7 @@ def test_no_request_reads_a_table_on_the_reactor(cluster):
     assert cluster.term() == term
 
 
+@pytest.mark.alone
 def test_every_replica_has_the_same_objects_and_what_was_stored_before(cluster):
     def read(node):
         keys = [f"/{FABRICATED}/objects/{number:012}" for number in (0, OBJECTS - 1)]

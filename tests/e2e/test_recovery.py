@@ -73,12 +73,18 @@ def nodes(tmp_path):
         # Its first chunks must have the new redundancy.
         nodes[0].stop()
         nodes[0].start()
-        wait_for("all disks take shards", lambda: all(disk["state"] == "in" for disk in nodes[0].status()["disks"]))
         put(nodes[0], "old")
+        # A writer avoids a node that has stalled, and the copies are spread later.
+        wait_for("each has a copy", lambda: is_spread(nodes[0]), pause=0.3)
         yield nodes
     finally:
         for node in nodes:
             node.kill()
+
+
+def is_spread(node) -> bool:
+    chunks = node.status()["chunks"]
+    return bool(chunks) and chunks["healthy"] > 0 and chunks["crowded"] == chunks["degraded"] == chunks["lost"] == 0
 
 
 def known_nodes(node) -> dict:
@@ -161,11 +167,15 @@ def test_a_backup_brings_the_cluster_back_after_all_replicas_are_lost(nodes, tmp
     b.launch()
     c.launch()
     assert "name a backup with --from" in refusal(a)
+    # Without a leader they end after 20 s, and here no service manager starts them again.
+    for node in (b, c):
+        node.kill()
+        node.launch()
     assert "restart themselves: b, c" in recovered(a, "--from", backup.directory)
     wait_for("they have joined", lambda: all(map(is_recovered, nodes)) and voters(a) == 3, pause=0.5)
     put(c, "new")
     check(b, "old", "followed", "new")
-    told(a, "fsck")
+    wait_for("all is whole", lambda: a.command("fsck").returncode == 0, pause=0.5)
     assert "back up into an empty one" in Backup(a, backup.directory).refusal()
 
 
