@@ -341,6 +341,7 @@ fn workers_are_listed_until_the_replica_stops() {
     });
 }
 
+mod deletion;
 mod disk_failure;
 mod drain;
 mod large;

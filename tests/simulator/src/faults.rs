@@ -11,6 +11,7 @@ pub mod metadata;
 mod operators;
 mod rot;
 mod silent_loss;
+mod traps;
 mod volumes;
 pub mod zones;
 
@@ -104,6 +105,7 @@ impl Faults {
         faults.every(rates.redundancy, Faults::change_redundancy);
         faults.every_by(|this| &this.apart, rates.full_disk, Faults::fill);
         faults.every_by(|this| &this.apart, rates.upgrade, Faults::upgrade);
+        faults.every_by(|this| &this.apart, rates.checkpoint_trap, Faults::checkpoint_trap);
         faults.start_metadata();
         faults.one_after_the_other(rates.rot_open, async |this| this.rot_open().await);
         faults.one_after_the_other(rates.lose_disk, async |this| this.lose_disk().await);

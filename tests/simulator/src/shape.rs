@@ -103,6 +103,8 @@ pub struct Rates {
     pub owner: Option<Duration>,
     /// A metaserver loses its power at a critical moment.
     pub meta_trap: Option<Duration>,
+    /// Chunkservers lose their power in the middle of a checkpoint.
+    pub checkpoint_trap: Option<Duration>,
 }
 
 /// The timing and mix of the workload.
@@ -372,6 +374,7 @@ impl Shape {
         shape.rates.lose_zone = rate(&Draw::new(seed ^ 0x7a6f_6e65), 0.2, 6, 20);
         shape.rates.full_disk = rate(&Draw::new(seed ^ 0x6675_6c6c), 0.25, 5, 25);
         shape.rates.old_disk = rate(&Draw::new(seed ^ 0x6f6c_6464), 0.15, 3, 12);
+        shape.rates.checkpoint_trap = rate(&Draw::new(seed ^ 0x6368_6b70), 0.2, 5, 20);
         let volume = Draw::new(seed ^ 0x766f_6c73);
         if volumes || shape.level == level::CURRENT && volume.chance(0.25) {
             shape.have_volumes(&volume, volumes);

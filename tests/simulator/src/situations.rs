@@ -34,7 +34,10 @@ pub const PLACES: &[&str] = &[
     "state flushed",
     "store has a further data file",
     "store's journal is ahead of its mark",
+    "store's new base has no journal yet",
     "store's new base is not in force yet",
+    "store's new base is unfinished",
+    "store's old base is not removed yet",
     "vote during recovery",
     "vote refused during recovery",
 ];
@@ -116,6 +119,7 @@ pub const FAULTS: &[&str] = &[
     "partition",
     "pause",
     "power cut",
+    "power cut in a checkpoint",
     "power cut in a delicate place",
     "power cut of everything",
     "reactor stands still",

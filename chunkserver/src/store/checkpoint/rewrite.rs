@@ -146,7 +146,9 @@ impl Store {
     async fn write_generation(&self) -> Result<(), DiskError> {
         let generation = self.unused_generation().await?;
         let (base, mut moved) = self.write_base(generation).await?;
+        self.0.platform.cover("store's new base has no journal yet");
         let mut changed = self.put_in_force(generation, &base).await?;
+        self.0.platform.cover("store's old base is not removed yet");
         self.0.checkpoints.is_base_damaged.set(false);
         while !moved.is_empty() {
             let changes = self.0.state.borrow_mut().shards.take_changes_beside_base();
@@ -178,6 +180,7 @@ impl Store {
             let step: Vec<SealedShard> =
                 self.0.state.borrow().shards.sealed_after(after).take(STEP_SHARDS).cloned().collect();
             if step.is_empty() {
+                self.0.platform.cover("store's new base is unfinished");
                 return Ok((writer.finish().await?, moved));
             }
             for shard in &step {

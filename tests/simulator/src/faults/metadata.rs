@@ -6,7 +6,6 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use futures_util::future::{Either, select};
 use metaserver::server::MetaServer;
 use platform::fault::DiskFault;
 use platform::sim::DiskImage;
@@ -90,27 +89,6 @@ impl Faults {
         self.simulation().disk_fault(&node.name(), DIR, DiskFault::WriteFails);
         self.later(self.cluster.draw.millis(500, 4000), move |this| {
             this.simulation().disk_fault(&node.name(), DIR, DiskFault::Healthy);
-        });
-    }
-
-    /// Cuts a replica's power at one of `PLACES`, if it gets there soon.
-    fn meta_trap(self: &Rc<Faults>) {
-        let node = Node::Meta(self.below(METAS));
-        let place = *self.cluster.draw.pick(&PLACES);
-        let this = self.clone();
-        self.spawn(async move {
-            let patience = std::pin::pin!(this.wait(Duration::from_secs(8)));
-            let name = node.name();
-            let trap = std::pin::pin!(this.simulation().trap(&name, place));
-            if let Either::Right(_) = select(trap, patience).await {
-                return;
-            }
-            if !this.on.get() || this.calm.get() {
-                return this.simulation().resume(&name);
-            }
-            this.cluster.fault("power cut in a delicate place", &format!("power cut of {name} at \"{place}\""));
-            this.cluster.crash(node);
-            this.back_later(node, this.cluster.draw.millis(1, 3000));
         });
     }
 

@@ -10,7 +10,6 @@ use client::meta::MetaClient;
 use client::object::Objects;
 use client::object::api::{ObjectMeta, WriteConditions};
 use client::volume::{Volume, VolumeContext};
-use metaserver::server::times::ServerTimes;
 use node::NodeError;
 use node::gateways::{self, ChunkLayer, reactors};
 use node::membership::founding::{self, NodeOptions};
@@ -115,6 +114,7 @@ async fn work(
         site.violated(Checker::Shards, what);
     }
     while !site.is_ending.get() {
+        machine.has_starting_stores.set(!storage.service.starting(platform.clock().now()).is_empty());
         // Faults explain any error here.
         if let Err(error) = put(site, meta, &objects).await {
             tracing::debug!(%error, "an object was not stored");
@@ -166,7 +166,7 @@ async fn work(
 fn config(machine: &Rc<Machine>) -> NodeConfig {
     let store =
         StoreConfig { slot_size: 256 << 10, prewritten_slots: 2, reserve_bytes: 1 << 20, ..StoreConfig::default() };
-    let replicas = ReplicaSettings::new(machine.clone(), ServerTimes::default());
+    let replicas = ReplicaSettings::new(machine.clone(), machine.times.get());
     NodeConfig {
         dirs: machine.dirs.clone(),
         internal_addr: None,

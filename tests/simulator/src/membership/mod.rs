@@ -8,6 +8,7 @@
 mod disaster;
 mod machine;
 mod recovery;
+pub mod scripts;
 mod site;
 
 use std::collections::BTreeSet;
@@ -32,13 +33,16 @@ const POLL: Duration = Duration::from_millis(500);
 
 pub fn run(seed: u64, trace_events: usize, injected: Vec<InjectedBug>, has_recovery: bool) -> Report {
     let simulation = Simulation::new(seed, SimOptions { trace_events, injected, ..SimOptions::rough() });
-    let site = Rc::new(Site::draw(seed, simulation.clone(), has_recovery.then(Disaster::default)));
-    crate::clock::show(&simulation);
-    let ended = match site.disaster {
-        Some(_) => simulation.run(recovery::story(site.clone()), LIMIT),
-        None => simulation.run(story(site.clone()), LIMIT),
-    };
-    if let Err(error) = ended {
+    let site = Rc::new(Site::draw(seed, simulation, has_recovery.then(Disaster::default)));
+    match site.disaster {
+        Some(_) => play(&site, seed, recovery::story(site.clone())),
+        None => play(&site, seed, story(site.clone())),
+    }
+}
+
+fn play(site: &Site, seed: u64, story: impl Future<Output = ()> + 'static) -> Report {
+    crate::clock::show(&site.simulation);
+    if let Err(error) = site.simulation.run(story, LIMIT) {
         site.violated(Checker::Machine, error.to_string());
     }
     crate::clock::hide();

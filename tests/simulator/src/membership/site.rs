@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::rc::Rc;
 
 use futures_util::future::LocalBoxFuture;
+use metaserver::server::times::ServerTimes;
 use metaserver::store::StateStore;
 use metaserver::store::memory::MemoryStore;
 use node::directories::identity::DataDir;
@@ -41,6 +42,10 @@ pub struct Machine {
     /// It is not started again for now.
     pub is_off: Cell<bool>,
     pub has_read_all: Cell<bool>,
+    /// Some of its stores were still being opened when its client last looked.
+    pub has_starting_stores: Cell<bool>,
+    /// The timeouts of its replicas.
+    pub times: Cell<ServerTimes>,
     /// The replicas of its process, once that has registered.
     pub serving: RefCell<Option<Replicas>>,
     /// What stands in for RocksDB, by the number in a directory's file `state-current`.

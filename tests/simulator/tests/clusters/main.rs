@@ -7,6 +7,7 @@ mod files;
 mod large_objects;
 mod leader;
 mod metadata;
+mod nodes;
 mod repairs;
 mod seeds;
 mod story;
