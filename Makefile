@@ -10,9 +10,9 @@
 #   make sim      SEEDS=n seeds of the simulator; SEED=s replays one; VOLUMES=1 works on volumes, FILES=1 on files, VERSIONS=1 on versions and locks, REACTORS=1 with several reactors, NODES=1 with whole nodes that found and join, RECOVERY=1 with the metadata lost and recovered
 #   make sim-mixed  SEEDS=n seeds in which nodes run the newest release of tests/previous-revision, are upgraded and go back
 #   make soak     HOURS=n of faults on real processes, disks and networks, with a report
-#   make sim-mutants  hunts every injected bug, MUTANT_SEEDS seeds each, and writes docs/injected-bugs.md
+#   make sim-mutants  hunts every injected bug, MUTANT_SEEDS seeds each, and writes docs/internals/injected-bugs.md
 #   make figures  the promises that name a figure, asserted on this machine, which must do nothing else (25 minutes)
-#   make scale    the leader's planning over 10,000 disks, and four nodes with fabricated full disks; writes docs/scale.md
+#   make scale    the leader's planning over 10,000 disks, and four nodes with fabricated full disks; writes docs/internals/scale.md
 #   make guest    the Linux guest that `make test` boots: QEMU, a kernel and tools from Debian, not installed
 #   make bench    what this machine reaches
 #   make compare  speed beside the peers on PATH, in turns
@@ -295,12 +295,12 @@ sim-mixed: setup rocksdb
 	"$$program" --seeds $(SEEDS) $(if $(SEED),--seed $(SEED)) $(if $(VOLUMES),--volumes) $(ARGS)
 
 sim-mutants: setup programs
-	@"$(BIN_SIM)" --mutants $(MUTANT_SEEDS) --report docs/injected-bugs.md $(if $(BUG),--injected $(BUG))
+	@"$(BIN_SIM)" --mutants $(MUTANT_SEEDS) --report docs/internals/injected-bugs.md $(if $(BUG),--injected $(BUG))
 
 # The machine must do nothing else. SEED=s draws other placements for the planning, and ARGS go to it;
 # CLUSTER_ARGS go to benches/scale/run.py, whose --help lists the sizes.
 scale: setup programs faultdev venv
-	@report=(--report docs/scale.md --revision "$$(git describe --always --dirty 2>/dev/null || echo unknown)")
+	@report=(--report docs/internals/scale.md --revision "$$(git describe --always --dirty 2>/dev/null || echo unknown)")
 	"$(BIN_SCALE)" $(if $(SEED),--seed $(SEED)) "$${report[@]}" $(ARGS)
 	"$(VENV)/bin/python" benches/scale/run.py --program "$(BIN)" --faultdev "$(CARGO_TARGET_DIR)/faultdev/release/faultdev" \
 	  "$${report[@]}" $(CLUSTER_ARGS)

@@ -34,7 +34,7 @@ WORKLOADS = [
     ("put", "1m", 8),
     ("put", "64m", 1),
 ]
-PAGE = pathlib.Path(__file__).parent.parent / "docs/performance.md"
+PAGE = pathlib.Path(__file__).parent.parent / "docs/reference/performance.md"
 START_SECONDS = 60
 ACCESS_KEY, SECRET_KEY = "compare", secrets.token_hex(20)
 
@@ -142,7 +142,7 @@ def arguments() -> argparse.Namespace:
     parser.add_argument("--seconds", type=int, default=3)
     parser.add_argument("--only", default="", metavar="REGEX", help="rows to measure")
     parser.add_argument("--in", dest="parent", metavar="DIR", help="where the stores keep their data")
-    parser.add_argument("--write", action="store_true", help="replace the table in docs/performance.md")
+    parser.add_argument("--write", action="store_true", help="replace the table in docs/reference/performance.md")
     return parser.parse_args()
 
 

@@ -64,7 +64,7 @@ tarball() {
   stage "$work/$name"
   mv "$work/$name"/share/zsh/{vendor-completions,site-functions}
   install -D "$deploy/mount.bixi" "$work/$name/sbin/mount.bixi"
-  ln -s share/doc/bixi/docs/install.md "$work/$name/INSTALL.md"
+  ln -s share/doc/bixi/docs/start/install.md "$work/$name/INSTALL.md"
   tar -C "$work" --sort=name --owner=0 --group=0 -czf "$out/$name.tar.gz" "$name"
   echo "$out/$name.tar.gz"
 }

@@ -1,5 +1,5 @@
 """A member of a `bixi dev` cluster that is played byte by byte: certificates and secret are right, what it says need not
-be. The frames are those of docs/formats.md, the fields those of lib/proto/tests/fields.txt.
+be. The frames are those of docs/internals/formats.md, the fields those of lib/proto/tests/fields.txt.
 """
 
 import hashlib

@@ -1,4 +1,4 @@
-"""The tables of docs/scale.md. Each stands below a comment that names it; the text around them is not touched."""
+"""The tables of docs/internals/scale.md. Each stands below a comment that names it; the text around them is not touched."""
 
 import os
 import pathlib

@@ -1,4 +1,4 @@
-"""Measures fabricated clusters of four nodes on loopback, and prints the tables of docs/scale.md, which has the method.
+"""Measures fabricated clusters of four nodes on loopback, and prints the tables of docs/internals/scale.md, which has the method.
 
 The defaults are the reference installation, but for a twentieth of its objects. The machine must do nothing else meanwhile.
 """

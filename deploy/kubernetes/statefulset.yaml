@@ -1,4 +1,4 @@
-# Three nodes with one disk each. docs/containers.md says how to make the image and the secret `bixi-root`.
+# Three nodes with one disk each. docs/start/containers.md says how to make the image and the secret `bixi-root`.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:

@@ -1,5 +1,5 @@
 """A client dies in the middle of an upload: nothing of it is seen, and the space that it took comes back. Row 24 of
-the fault table in docs/semantics.md."""
+the fault table in docs/internals/semantics.md."""
 
 import socket
 import struct

@@ -1,4 +1,4 @@
-"""Device classes decide where shards and replicas of the metadata lie (docs/devices.md)."""
+"""Device classes decide where shards and replicas of the metadata lie (docs/operate/devices.md)."""
 
 import contextlib
 import json

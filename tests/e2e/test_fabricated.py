@@ -1,4 +1,4 @@
-"""A small fabricated cluster of four nodes (docs/scale.md). These tests assert counts; `make scale` measures the times."""
+"""A small fabricated cluster of four nodes (docs/internals/scale.md). These tests assert counts; `make scale` measures the times."""
 
 import json
 import os
@@ -148,7 +148,7 @@ def test_the_tool_refuses_what_it_could_damage(tmp_path):
 @pytest.mark.long
 @pytest.mark.alone
 def test_make_scale_writes_its_tables_and_nothing_else(tmp_path):
-    original = (SCALE.parents[1] / "docs/scale.md").read_text()
+    original = (SCALE.parents[1] / "docs/internals/scale.md").read_text()
     page, figures = tmp_path / "scale.md", tmp_path / "figures.json"
     page.write_text(original)
     sizes = ["--disks=2", "--chunks=3200", "--seconds=5", "--objects=2000", "--rate-seconds=1", "--absent-seconds=1"]

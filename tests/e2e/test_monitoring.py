@@ -61,7 +61,7 @@ def test_every_metric_that_is_named_exists_and_every_one_is_documented(page):
     named = set(re.findall(r"bixi_\w+", "".join(path.read_text() for path in [*DEPLOY.iterdir(), *ROOT.glob("docs/runbooks/*")])))
     families = re.findall(r"^# TYPE (\w+)", page, re.MULTILINE)
     assert named - set(families) - set(re.findall(r"^\w+", page, re.MULTILINE)) == set()
-    assert sorted(families) == sorted(re.findall(r"^\| `(bixi_\w+)`", (ROOT / "docs/metrics.md").read_text(), re.MULTILINE))
+    assert sorted(families) == sorted(re.findall(r"^\| `(bixi_\w+)`", (ROOT / "docs/reference/metrics.md").read_text(), re.MULTILINE))
     assert 'bixi_volume_request_duration_seconds_count{operation="write"} 1\n' in page
 
 

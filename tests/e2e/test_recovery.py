@@ -1,4 +1,4 @@
-"""The metadata comes back from a surviving replica or from its backup (docs/backup.md)."""
+"""The metadata comes back from a surviving replica or from its backup (docs/operate/backup.md)."""
 
 import contextlib
 import json

@@ -1,10 +1,10 @@
-"""docs/semantics.md names tests that there are: files, functions and fuzz targets."""
+"""docs/internals/semantics.md names tests that there are: files, functions and fuzz targets."""
 
 import pathlib
 import re
 
 ROOT = pathlib.Path(__file__).parent.parent.parent
-PAGE = (ROOT / "docs" / "semantics.md").read_text()
+PAGE = (ROOT / "docs" / "internals" / "semantics.md").read_text()
 
 
 def sources(*ends: str) -> str:

@@ -1,7 +1,7 @@
 """One disk of several fails under load: every flush, write or read of it answers EIO, or it answers
 nothing at all. Clients see no error, and everything that was acked reads back right.
 
-Rows 3, 4, 5 and 13 of the fault table in docs/semantics.md. Real file systems on disks that fail on demand
+Rows 3, 4, 5 and 13 of the fault table in docs/internals/semantics.md. Real file systems on disks that fail on demand
 (devices.py).
 """
 

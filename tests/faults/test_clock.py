@@ -1,5 +1,5 @@
 """The machine's wall clock jumps by an hour, there and back. Nothing but S3's date window notices. Row 17 of the
-fault table in docs/semantics.md. Needs libfaketime (Debian: faketime)."""
+fault table in docs/internals/semantics.md. Needs libfaketime (Debian: faketime)."""
 
 import datetime
 import pathlib

@@ -1,5 +1,5 @@
 """A metaserver replica whose log, state or directory is not what it was: rotten, rolled back, or wiped. The others
-serve on, and it does no harm. Rows 8, 9, 10, 19, 20 and 28 of the fault table in docs/semantics.md.
+serve on, and it does no harm. Rows 8, 9, 10, 19, 20 and 28 of the fault table in docs/internals/semantics.md.
 
 BIXI_TEST_SEED: other moments."""
 

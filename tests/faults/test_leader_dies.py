@@ -1,6 +1,6 @@
 """The metaservers' leader dies again and again while clients race to create the same keys, each only if there is
 none: exactly one succeeds, and a client that got no answer learns the outcome by asking again. Row 27 of the fault
-table in docs/semantics.md.
+table in docs/internals/semantics.md.
 
 BIXI_TEST_KILLS: how often the leader dies (default 3); BIXI_TEST_SEED: other moments."""
 

@@ -1,5 +1,5 @@
 """Directories that do not belong together: of two clusters, copied, given twice, in another order. What is wrong is
-refused at the start and named; what is harmless works. Row 33 of the fault table in docs/semantics.md."""
+refused at the start and named; what is harmless works. Row 33 of the fault table in docs/internals/semantics.md."""
 
 import shutil
 import subprocess

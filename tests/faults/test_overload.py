@@ -1,5 +1,5 @@
 """Far more is asked of a server than it can do: goodput stays, refused requests get SlowDown, and soon after the
-load ends a request takes no longer than before. Row 23 of the fault table in docs/semantics.md.
+load ends a request takes no longer than before. Row 23 of the fault table in docs/internals/semantics.md.
 
 BIXI_TEST_OVERLOAD: seconds of a load (default 3). From 20 on the figures are asserted, which asks for a machine that
 does nothing else; below they are only printed."""

@@ -1,6 +1,6 @@
 """The network between servers breaks: both ways, one way, or now and then; or it delays what it carries, breaks off
 in the middle of a frame, and changes bytes. A process that is cut off stops deciding, the others go on, and it heals
-alone. Rows 14, 15 and 16 of the fault table in docs/semantics.md."""
+alone. Rows 14, 15 and 16 of the fault table in docs/internals/semantics.md."""
 
 import time
 

@@ -1,6 +1,6 @@
 """A process is paused (SIGSTOP) for longer than others wait for it, and goes on as if nothing had been. No client
 notices while it is away, and nothing that it does late counts. Rows 13 and 18 of the fault table in
-docs/semantics.md.
+docs/internals/semantics.md.
 
 BIXI_TEST_PAUSE: seconds of a pause (default 5)."""
 

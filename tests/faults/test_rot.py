@@ -1,6 +1,6 @@
 """Bytes on a disk are no longer what they were: flipped, written to another place, or never written although the
 drive said so. Every read answers the right bytes all the same, and the damage is counted. Rows 7, 11 and 12 of the
-fault table in docs/semantics.md.
+fault table in docs/internals/semantics.md.
 
 One of three directories is damaged all over, so every answer needs the others. BIXI_TEST_SEED: other bits.
 """

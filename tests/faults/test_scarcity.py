@@ -1,4 +1,4 @@
-"""Too little memory, too few file descriptors. Rows 31 and 32 of the fault table in docs/semantics.md.
+"""Too little memory, too few file descriptors. Rows 31 and 32 of the fault table in docs/internals/semantics.md.
 
 256 MB hold the program and what it keeps for requests; beyond that it answers SlowDown and is not
 killed. With 128 descriptors it serves, sheds connections that do nothing, and serves on.

@@ -1,5 +1,5 @@
 """A node dies, and while its data is rebuilt a second one does: nothing that was acked is lost, all of it is read
-meanwhile, and in the end it is whole again. Row 22 of the fault table in docs/semantics.md.
+meanwhile, and in the end it is whole again. Row 22 of the fault table in docs/internals/semantics.md.
 
 BIXI_TEST_STORED_MIB: how much is stored (default 200).
 """

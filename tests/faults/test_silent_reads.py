@@ -1,5 +1,5 @@
 """A disk answers nothing for seconds while much is read: what waits for it must take neither places nor threads from
-the others, or the whole process stands still. Row 13 of the fault table in docs/semantics.md.
+the others, or the whole process stands still. Row 13 of the fault table in docs/internals/semantics.md.
 """
 
 import pathlib

@@ -1,6 +1,6 @@
 """A disk answers nothing for some seconds and then goes on, while a volume is written, snapshots are taken and
 opened: what was acknowledged is there for the next owner, and the owner keeps the volume. Rows 1 and 13 of the fault
-table in docs/semantics.md."""
+table in docs/internals/semantics.md."""
 
 import threading
 import time

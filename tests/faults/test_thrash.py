@@ -1,5 +1,5 @@
 """Many clients write, overwrite, delete and read a few objects, some of them the same one, while the chunks below
-are moved, compacted, scrubbed and rot on one disk. Rows 25 and 26 of the fault table in docs/semantics.md.
+are moved, compacted, scrubbed and rot on one disk. Rows 25 and 26 of the fault table in docs/internals/semantics.md.
 
 BIXI_TEST_TURNS: how often disks are drained and taken back, and bits flipped (default 1); BIXI_TEST_SEED: other bits.
 """

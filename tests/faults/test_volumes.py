@@ -1,6 +1,6 @@
 """Volumes when processes and machines fail: an owner is paused and another takes over, a node dies, the metaservers'
 leader dies, all metaservers are gone for a while, the power goes. Rows 2, 13, 17 and 18 of the fault table in
-docs/semantics.md.
+docs/internals/semantics.md.
 
 BIXI_TEST_TAKE_OVERS, BIXI_TEST_KILLS, BIXI_TEST_CUTS: how often (default 1, 1 and 4); BIXI_TEST_OUTAGE: seconds
 without metaservers (default 12), BIXI_TEST_PACE: MiB/s of writes meanwhile (default 30, at most 100);

@@ -1,4 +1,4 @@
-"""A large directory. `BIXI_TEST_ENTRIES=200000 pytest -s` prints the figures of docs/performance.md."""
+"""A large directory. `BIXI_TEST_ENTRIES=200000 pytest -s` prints the figures of docs/reference/performance.md."""
 
 import concurrent.futures
 import os

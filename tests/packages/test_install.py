@@ -15,7 +15,7 @@ from browser_tab import Tab, chromium_path, launched, new_context
 from fresh_root import CHECKOUT, ENVIRONMENT, System, booted, fresh_root, package, shell
 from harness import program
 
-FSTAB_LINE = re.search(r"^    (files /mnt/files bixi .*)", (CHECKOUT / "docs/install.md").read_text(), re.MULTILINE)[1]
+FSTAB_LINE = re.search(r"^    (files /mnt/files bixi .*)", (CHECKOUT / "docs/start/install.md").read_text(), re.MULTILINE)[1]
 WAIT = "timeout 120 sh -c 'until bixi status; do sleep 0.2; done'"
 MAIN_JOB = f"""
 cd /root
@@ -137,10 +137,10 @@ def test_the_tarball_runs_on_glibc_2_31(tmp_path):
 @pytest.mark.alone
 @pytest.mark.timeout(3600)
 def test_cargo_installs_from_a_clone(tmp_path):
-    """The root gets the packages that docs/install.md names, and this machine's Rust and downloaded crates.
+    """The root gets the packages that docs/start/install.md names, and this machine's Rust and downloaded crates.
 
     RocksDB and most crates are not optimised here: that needs no other package, and would take most of the time."""
-    manual = (CHECKOUT / "docs/install.md").read_text()
+    manual = (CHECKOUT / "docs/start/install.md").read_text()
     needed = re.search(r"apt install (.*libclang-dev.*)", manual)[1]
     root = fresh_root(tmp_path, "bookworm", needed.replace(" ", ","))
     subprocess.run(["git", "clone", "--quiet", CHECKOUT, root / "clone"], check=True)

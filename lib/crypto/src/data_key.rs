@@ -134,7 +134,7 @@ mod tests {
 
     #[test]
     fn stored_segments_and_wrapped_keys_keep_their_bytes() {
-        // Computed with OpenSSL, by the description in docs/formats.md.
+        // Computed with OpenSSL, by the description in docs/internals/formats.md.
         let expected = [
             (GcmSuite::Aes256, "b1817481fc3e9a0b006d84e002df18880190e6ab", "4c14dcea4e52415793cca768250699c3"),
             (GcmSuite::Sm4, "a48c104287c11c28efaaa42d98d63450db6c2934", "37f2a9a581a1f16039231484cc492977"),

@@ -1,4 +1,4 @@
-//! Codecs, pure: every byte that Bixi stores or sends has its shape here and in docs/formats.md.
+//! Codecs, pure: every byte that Bixi stores or sends has its shape here and in docs/internals/formats.md.
 //!
 //! Leaves to others: when to write, where to send. Nothing here does IO; decoders answer an error
 //! for foreign bytes and never panic.

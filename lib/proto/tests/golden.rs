@@ -1,4 +1,4 @@
-//! Pins the bytes of everything that has a byte table in docs/formats.md: the same bytes field by
+//! Pins the bytes of everything that has a byte table in docs/internals/formats.md: the same bytes field by
 //! field, as they were worked out from the tables, apart from the code under test. A test that
 //! fails here says that a stored or sent format has changed.
 

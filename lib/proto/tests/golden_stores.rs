@@ -1,4 +1,4 @@
-//! Pins the bytes of a store's base, journal and mark, as they were worked out from docs/formats.md apart from the code.
+//! Pins the bytes of a store's base, journal and mark, as they were worked out from docs/internals/formats.md apart from the code.
 
 use proto::chunk::ShardName;
 use proto::disk::checkpoint::SlotEntry;

@@ -1,6 +1,6 @@
 //! Flips one bit in each byte of a small database in turn. The store must return the rows of some flush or report
 //! damage; the replica itself detects a state older than its log. Also checks that flips go unnoticed only in the bytes
-//! that docs/formats.md lists.
+//! that docs/internals/formats.md lists.
 
 #![allow(clippy::disallowed_methods, reason = "RocksDB's files are damaged behind its back")]
 
@@ -76,7 +76,7 @@ fn flipped_bits_of_the_state_are_noticed_or_give_the_rows_of_a_flush() {
     let mut flips = Vec::new();
     for file in files(&sound) {
         let name = file.strip_prefix(&sound).expect("below").to_string_lossy().into_owned();
-        // Never read by us (docs/formats.md).
+        // Never read by us (docs/internals/formats.md).
         let is_unread = |start: &&str| file_name(&name).starts_with(*start);
         if !["LOG", "OPTIONS", "IDENTITY"].iter().any(is_unread) {
             let len = fs::metadata(&file).expect("length").len() as usize;
@@ -111,7 +111,7 @@ fn flipped_bits_of_the_state_are_noticed_or_give_the_rows_of_a_flush() {
         };
         assert!(
             is_listed,
-            "nothing depends on these bytes of {name}, and docs/formats.md does not say so: {offsets:?}"
+            "nothing depends on these bytes of {name}, and docs/internals/formats.md does not say so: {offsets:?}"
         );
     }
     fs::remove_dir_all(&base).expect("clean up");

@@ -1,4 +1,4 @@
-//! `bixi-scale`: measures the leader's planning with very many disks. Prints the last section of docs/scale.md, and
+//! `bixi-scale`: measures the leader's planning with very many disks. Prints the last section of docs/internals/scale.md, and
 //! replaces it there if asked to.
 //!
 //! ```text

@@ -1,6 +1,6 @@
 //! The checkers: each observes the system from outside and reports violations of one promise.
 //!
-//! Injected bugs show that each can fail (docs/injected-bugs.md names the checker that found each bug), as do the unit
+//! Injected bugs show that each can fail (docs/internals/injected-bugs.md names the checker that found each bug), as do the unit
 //! tests of those that are plain functions.
 
 use std::collections::BTreeMap;

@@ -41,7 +41,7 @@ struct Args {
     /// Seeds at once, each on a thread of its own.
     #[arg(long, default_value_t = 2)]
     jobs: usize,
-    /// Inject a bug, by its name in docs/injected-bugs.md.
+    /// Inject a bug, by its name in docs/internals/injected-bugs.md.
     #[arg(long, alias = "planted", value_parser = injected)]
     injected: Vec<InjectedBug>,
     /// Turn up the faults that expose this bug, without injecting it.
@@ -138,7 +138,7 @@ struct Sum {
     operations: u64,
     faults: u64,
     undecided: u64,
-    /// Seeds that did too little work to count (see docs/testing.md).
+    /// Seeds that did too little work to count (see docs/internals/testing.md).
     short: u64,
     reached: BTreeMap<&'static str, u64>,
 }

@@ -1,4 +1,4 @@
-//! The content of `/metrics`. docs/metrics.md lists the names; a name that was released stays.
+//! The content of `/metrics`. docs/reference/metrics.md lists the names; a name that was released stays.
 
 pub mod cluster;
 pub mod process;

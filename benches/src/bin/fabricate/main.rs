@@ -1,5 +1,5 @@
 //! Fills a stopped test cluster to any size in minutes, without writing the data. `make scale` runs on such clusters;
-//! docs/scale.md says what is real in them and what is not.
+//! docs/internals/scale.md says what is real in them and what is not.
 //!
 //! ```text
 //! replicas   runs the metadata replicas until they have applied the same log, and stops them

@@ -1,5 +1,5 @@
 //! Flips one bit in each byte of a small store in turn. The store must never return a wrong byte, silently lose an
-//! acknowledged one, or accept an append of a fenced writer. A flip may go unnoticed only in bytes that docs/formats.md
+//! acknowledged one, or accept an append of a fenced writer. A flip may go unnoticed only in bytes that docs/internals/formats.md
 //! calls unreferenced. The data is flipped under both kinds of checkpoint; `journal` flips the bits of base and journal.
 
 use std::collections::BTreeMap;
