@@ -23,6 +23,7 @@ use client::meta::MetaClient;
 use http::StatusCode;
 use node::directories::identity::{self, Members};
 use node::directories::{bootstrap, root_key};
+use node::gateways::credentials::CredentialsFiles;
 use node::gateways::reactors::ClientStack;
 use node::gateways::{self, ChunkLayer};
 use node::membership::heartbeat::Heartbeat;
@@ -45,7 +46,6 @@ use self::flags::DevArgs;
 use crate::failure::Failure;
 use crate::input::credentials;
 use crate::output;
-use crate::server::banner::write_credentials;
 use crate::server::flags::LifecycleArgs;
 
 pub mod certificates;
@@ -378,7 +378,10 @@ async fn serve_gateways(
     let layer = ChunkLayer::new(meta, config.cache_bytes);
     let objects = gateways::objects(meta, &layer, &row, stored, replicas);
     let root = objects.accounts().root_key().await.map_err(|error| NodeError::new(error.to_string()))?;
-    write_credentials(std::slice::from_ref(data_dir), &root).await?;
+    let directory = data_dir.disk.clone();
+    let directories = move || vec![directory.clone()];
+    let credentials = CredentialsFiles::new(objects.accounts(), directories.clone());
+    credentials.write(&root).await?;
     let stack = ClientStack { meta: meta.clone(), chunks: layer, objects: objects.clone() };
     let registries = gateways::spawn_volumes(&stack, &[], "s3").await?;
     let mut gateway = s3_gateway::config::Config::default();
@@ -388,13 +391,14 @@ async fn serve_gateways(
     let gateway = gateways::spawn_s3(platform, s3_listener, &objects, &[], gateway, &stop).await?;
     let ready = gateway.is_ready.clone();
     ready.set(false);
-    let directory = data_dir.disk.clone();
-    let monitor = Monitor::start(meta, move || vec![directory.clone()]);
+    let monitor = Monitor::start(meta, directories);
     let parts = AdminParts {
         s3: config.listen.clone(),
         gateway,
         stores: ChunkService::default(),
         node_service: None,
+        root_keys: None,
+        credentials,
         mounts: MountIssuer::Dev {
             cluster: certificates::directory(platform, &config.dir.join(".."))?,
             own: data_dir.disk.clone(),
@@ -407,7 +411,7 @@ async fn serve_gateways(
         others: Vec::new(),
         monitor: Rc::clone(&monitor),
     };
-    parts.spawn(admin_listener, held.admin);
+    parts.spawn(admin_listener, None, held.admin);
     // Ready once enough disks for new chunks are alive.
     let (meta, clock) = (meta.clone(), platform.clock().clone());
     platform.tasks().spawn(async move {

@@ -21,7 +21,7 @@ pub enum Output {
 /// The server's address and the credentials for it.
 #[derive(Args, Clone, Debug)]
 pub struct Access {
-    /// Where the server's admin API is
+    /// Where the server's admin API is; https://HOST:PORT for TLS
     #[arg(long, value_name = "HOST:PORT", env = "BIXI_ADMIN_ADDR", default_value = "127.0.0.1:9001")]
     pub admin_addr: String,
     /// File with access_key= and secret_key= lines; if the default is missing, that of the installed service
@@ -30,12 +30,19 @@ pub struct Access {
     /// Where S3 is, for commands that speak it, if not at the admin API's host: behind a proxy, or a container's port
     #[arg(long, value_name = "URL", env = "BIXI_S3_URL")]
     pub s3_url: Option<String>,
-    /// Certificates in PEM to trust when S3 is served with TLS; without it those that this machine trusts
+    /// Certificates in PEM to trust when S3 or the admin API is served with TLS; without it those that this machine trusts
     #[arg(long, value_name = "FILE", env = "BIXI_CA_FILE")]
     pub ca_file: Option<PathBuf>,
     /// Seconds to wait for a response
     #[arg(long, value_name = "SECONDS", default_value_t = 60)]
     pub timeout: u64,
+}
+
+impl Access {
+    /// `--admin-addr` without a scheme.
+    pub fn admin_host_and_port(&self) -> &str {
+        self.admin_addr.split_once("://").map_or(self.admin_addr.as_str(), |(_, rest)| rest).trim_end_matches('/')
+    }
 }
 
 /// A command that only reads.

@@ -18,10 +18,12 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use admin_server::handlers::AdminParts;
+use admin_server::listener::starting;
 use admin_server::monitor::Monitor;
 use block_gateway::registries::Registries;
 use node::NodeError;
 use node::certificates::identity_files;
+use node::gateways::credentials::CredentialsFiles;
 use node::gateways::reactors::{self, ClientStack};
 use node::gateways::{self, ChunkLayer};
 use node::membership::incarnation;
@@ -35,7 +37,7 @@ use platform::stop::Stop;
 use s3_gateway::gateway::Gateway;
 use telemetry::audit_log;
 
-use self::banner::{RootCredentials, print_banner, write_credentials};
+use self::banner::{RootCredentials, print_banner};
 use self::flags::ServerArgs;
 use self::settings::{Listeners, Settings};
 use crate::failure::Failure;
@@ -86,11 +88,17 @@ async fn serve_node(
 ) -> Result<(), NodeError> {
     let reactors = reactors::start_others(platform, settings.args.threads.unwrap_or_default())?;
     let storage = Storage::start(platform, &settings.node, node, internal_port, &reactors).await?;
+    let awaited = || storage.awaited();
+    tokio::select! {
+        biased;
+        () = storage.wait_for_leader() => {}
+        never = starting::serve(platform, &listeners.admin, listeners.certificate.admin.as_ref(), &awaited) => match never {},
+    }
     let registration = storage.register(&settings.node, node).await?;
-    let trail = settings.s3.audit.trail.clone();
+    let (trail, stop_delay) = (settings.s3.audit.trail.clone(), Duration::from_secs(settings.args.stop_delay));
     let running = start_gateways(settings, listeners, node, &storage, registration, &reactors).await?;
     platform::signal::wait_for_stop().await;
-    shut_down(platform, &running, &storage).await;
+    shut_down(platform, &running, &storage, stop_delay).await;
     audit_log::finish(platform, &trail).await;
     reactors.iter().for_each(Reactor::end);
     Ok(())
@@ -117,7 +125,8 @@ async fn start_gateways(
     let layer = ChunkLayer::new(meta, usize::try_from(memory::shares().cache).unwrap_or(usize::MAX));
     let objects = gateways::objects(meta, &layer, &cluster, policy, voters);
     let root = settings.provision.root_key(&objects).await?;
-    let is_new = write_credentials(&node.data_dirs, &root).await?;
+    let credentials = CredentialsFiles::new(objects.accounts(), storage.served_disks());
+    let is_new = credentials.write(&root).await?;
     settings.provision.create_buckets(&objects, &root).await?;
     platform.spawn_worker(MemoryRelease::new(&layer.reader));
     let first = ClientStack { meta: meta.clone(), chunks: layer.clone(), objects: objects.clone() };
@@ -149,6 +158,8 @@ async fn start_gateways(
     if let Some(listener) = listeners.nfs {
         nfs::spawn(listener, meta, &objects, &node.cluster.1, args.nfs.config(limits.nfs), &stop);
     }
+    let admin_tls = certificate.admin.clone();
+    let admin_scheme = if admin_tls.is_some() { "https" } else { "http" };
     certificate.spawn_reload(platform);
     let monitor = Monitor::start(meta, storage.working_disks());
     let running =
@@ -160,6 +171,8 @@ async fn start_gateways(
         gateway,
         stores,
         node_service,
+        root_keys: Some(storage.root_keys.clone()),
+        credentials,
         mounts,
         metadata_copies: voters,
         trash_keep,
@@ -169,19 +182,34 @@ async fn start_gateways(
         monitor,
         others,
     }
-    .spawn(listeners.admin, limits.admin);
+    .spawn(listeners.admin, admin_tls, limits.admin);
 
     let credentials = node.data_dirs[0].disk.path().join(identity_files::CREDENTIALS);
-    let key = RootCredentials { root: &root, is_new, may_show: provision.may_show(&root), file: &credentials };
+    let key = RootCredentials {
+        root: &root,
+        is_new,
+        has_founded: node.is_new,
+        may_show: provision.may_show(&root),
+        file: &credentials,
+    };
     let dirs = if is_refused { 0 } else { node.data_dirs.len() };
-    print_banner((&url, &region), &admin, &key, policy, (dirs, voters), node.file.as_ref(), &nfs_commands);
+    print_banner(
+        (&url, &region),
+        (admin_scheme, &admin),
+        &key,
+        policy,
+        (dirs, voters),
+        node.file.as_ref(),
+        &nfs_commands,
+    );
     Ok(running)
 }
 
 /// Finishes the requests in flight, detaches the volumes and writes checkpoints.
-async fn shut_down(platform: &Platform, running: &RunningGateways, storage: &Storage) {
+async fn shut_down(platform: &Platform, running: &RunningGateways, storage: &Storage, delay: Duration) {
     tracing::info!("stopping");
     running.gateway.is_ready.set(false);
+    platform.clock().sleep(delay).await;
     gateways::finish(platform, &running.gateway.stop).await;
     let settle = async {
         // A volume or a reactor that hangs must leave time for the checkpoints.

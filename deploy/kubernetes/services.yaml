@@ -21,4 +21,4 @@ spec:
   publishNotReadyAddresses: true
   selector: {app.kubernetes.io/name: bixi}
   ports:
-    - {name: internal, port: 9100, targetPort: internal}
+    - {name: internal, port: 7100, targetPort: internal}

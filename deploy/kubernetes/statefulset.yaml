@@ -32,28 +32,28 @@ spec:
                 matchLabels: {app.kubernetes.io/name: bixi}
       containers:
         - name: bixi
-          image: bixi:0.14.0
+          image: bixi:0.15.0
           command:
             - sh
             - -ec
             - |
-              node="--name $POD --internal-addr $POD.bixi-nodes:9100"
+              node="--name $POD --internal-addr $POD.bixi-nodes:7100"
               token() {
                 printf 'access_key=%s\nsecret_key=%s\n' "$BIXI_ROOT_ACCESS_KEY" "$BIXI_ROOT_SECRET_KEY" |
                   bixi cluster token --admin-addr bixi:9001 --credentials /dev/stdin --timeout 5
               }
-              # A pod with an empty disk tells its name on port 9101.
+              # A pod with an empty disk tells its name on port 7101.
               tell_empty() {
                 exec perl -MIO::Socket::IP -e '
                   $SIG{PIPE} = "IGNORE";
-                  $port = IO::Socket::IP->new(LocalHost => $ENV{POD_IP}, LocalPort => 9101, Listen => 8, ReuseAddr => 1) or die $@;
+                  $port = IO::Socket::IP->new(LocalHost => $ENV{POD_IP}, LocalPort => 7101, Listen => 8, ReuseAddr => 1) or die $@;
                   while ($asker = $port->accept) { print $asker $ENV{POD} unless -e "/data/node.json"; close $asker }'
               }
               # Silence proves nothing: a pod that is down, slow or not yet scheduled may have data.
               all_are_empty() {
                 empty=
                 for address in $(getent ahosts bixi-nodes | cut -d' ' -f1 | sort -u); do
-                  name=$(timeout 5 bash -c 'cat </dev/tcp/$0/9101' "$address" 2>/dev/null) && [ "$name" ] || return 1
+                  name=$(timeout 5 bash -c 'cat </dev/tcp/$0/7101' "$address" 2>/dev/null) && [ "$name" ] || return 1
                   empty="$empty $name "
                 done
                 for name in bixi-1 bixi-2; do
@@ -89,8 +89,8 @@ spec:
           ports:
             - {name: s3, containerPort: 9000}
             - {name: admin, containerPort: 9001}
-            - {name: internal, containerPort: 9100}
-            - {name: founding, containerPort: 9101}
+            - {name: internal, containerPort: 7100}
+            - {name: founding, containerPort: 7101}
           readinessProbe:
             httpGet: {path: /health/ready, port: admin}
             periodSeconds: 2

@@ -111,6 +111,15 @@ groups:
           summary: A certificate is expiring.
           runbook: docs/runbooks/certificate-expiring.md
 
+      - alert: BixiOneCopy
+        expr: max without (instance, level) (bixi_finding{code="one_copy"}) > 0
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: Only one copy of the data is kept.
+          runbook: docs/runbooks/one-copy.md
+
       - alert: BixiMixedVersions
         expr: max without (instance, level) (bixi_finding{code="mixed_versions"}) > 0
         for: 6h

@@ -50,8 +50,10 @@ pub struct Gateway {
     pub access_log: RefCell<LogBuffer>,
     pub limiter: ConnectionLimiter,
     pub stop: Stop,
-    /// The readiness that health checks report.
+    /// The process has started and is not stopping.
     pub is_ready: Shared<bool>,
+    /// No leader of the metadata has answered it for a while.
+    pub is_cut_off: Shared<bool>,
     pub host_id: String,
     request_prefix: u64,
     request_count: Cell<u64>,
@@ -74,6 +76,7 @@ impl Gateway {
             limiter: ConnectionLimiter::new(config.connections_max),
             stop,
             is_ready: Shared::new(true),
+            is_cut_off: Shared::default(),
             body_memory: Budget::new(config.memory_budget_bytes.unwrap_or(BUDGET_DEFAULT) as usize),
             config,
             md5_queue: Md5Queue::default(),
@@ -94,11 +97,17 @@ impl Gateway {
             (self.limiter.clone(), self.body_memory.clone(), self.md5_queue.clone());
         let (metrics, iam_changes, used_keys) =
             (self.metrics.clone(), self.iam_changes.clone(), self.directory.used_account_keys.clone());
+        let is_cut_off = self.is_cut_off.clone();
         move |platform, objects| {
             let mut own = Gateway::new(platform, objects, config, stop);
             own.directory.used_account_keys = used_keys;
-            Gateway { iam_changes, md5_queue, metrics, limiter, is_ready, host_id, body_memory, ..own }
+            Gateway { iam_changes, md5_queue, metrics, limiter, is_ready, is_cut_off, host_id, body_memory, ..own }
         }
+    }
+
+    /// The readiness that health checks report.
+    pub fn can_serve(&self) -> bool {
+        self.is_ready.get() && !self.is_cut_off.get()
     }
 
     /// A fresh request id, unlike any other of this process. It goes with every call that the

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use crypto::hash::{hex_encode, sha256};
 use platform::Platform;
 use proto::members::STILL_COUNTING;
-use s3_client::client::{Client, Endpoint};
+use s3_client::client::Client;
 use s3_client::connection::{ClientError, RequestBody};
 use s3_client::signer::Unsigned;
 use serde::de::DeserializeOwned;
@@ -32,7 +32,7 @@ impl Admin {
     /// For the server that `access` names.
     pub fn new(platform: &Platform, access: &Access) -> Result<Admin, Failure> {
         let credentials = credentials::read(&access.credentials)?;
-        let endpoint = Endpoint { addr: access.admin_addr.clone(), tls: None };
+        let endpoint = super::s3_endpoint::of_admin(access)?;
         Ok(Admin { client: Client::new(platform, endpoint, credentials, REGION, Duration::from_secs(access.timeout)) })
     }
 

@@ -1,4 +1,4 @@
-//! Finds the S3 endpoint and the certificates to trust there.
+//! Finds the endpoints of S3 and the admin API, and the certificates to trust there.
 //!
 //! The server reports its listening address, which may be useless to the client: `0.0.0.0`, a container's address, or
 //! one behind a proxy. The host of `--admin-addr` is then tried first.
@@ -18,17 +18,29 @@ use crate::flags::Access;
 /// # Errors
 /// It is none of these.
 pub fn of_url(url: &str, access: &Access) -> Result<Endpoint, Failure> {
+    of_flag("--s3-url", url, access)
+}
+
+/// The endpoint of the admin API.
+pub fn of_admin(access: &Access) -> Result<Endpoint, Failure> {
+    match access.admin_addr.contains("://") {
+        true => of_flag("--admin-addr", &access.admin_addr, access),
+        false => Ok(Endpoint { addr: access.admin_addr.clone(), tls: None }),
+    }
+}
+
+fn of_flag(flag: &str, url: &str, access: &Access) -> Result<Endpoint, Failure> {
     let (with_tls, rest) = match url.split_once("://") {
         None => (false, url),
         Some((scheme, rest)) if scheme.eq_ignore_ascii_case("http") => (false, rest),
         Some((scheme, rest)) if scheme.eq_ignore_ascii_case("https") => (true, rest),
         Some(_) => {
-            return Err(Failure::usage(format!("--s3-url {url}: write http://HOST:PORT or https://HOST:PORT")));
+            return Err(Failure::usage(format!("{flag} {url}: write http://HOST:PORT or https://HOST:PORT")));
         }
     };
     let host = rest.trim_end_matches('/');
     if host.is_empty() || host.contains(['/', '?', '#', '@', ' ']) {
-        return Err(Failure::usage(format!("--s3-url {url}: write http://HOST:PORT, without a path")));
+        return Err(Failure::usage(format!("{flag} {url}: write http://HOST:PORT, without a path")));
     }
     let has_port = split(host).is_some();
     let addr = if has_port { host.to_owned() } else { format!("{host}:{}", if with_tls { 443 } else { 80 }) };
@@ -50,7 +62,7 @@ pub async fn from_status(platform: &Platform, status: &Status, access: &Access) 
         return Err(Failure::failed("the server does not say where S3 is; name it with --s3-url"));
     }
     // The reported fingerprint is trusted only over loopback, where it cannot be altered in transit.
-    let typed = split(&access.admin_addr).map_or(access.admin_addr.as_str(), |(host, _)| host);
+    let typed = split(access.admin_host_and_port()).map_or(access.admin_host_and_port(), |(host, _)| host);
     let shown = status.s3_certificate_sha256.as_deref().filter(|_| is_loopback(typed));
     let tls = if with_tls { Some(trust(access, shown)?) } else { None };
     let mut places = candidates(addr, typed);

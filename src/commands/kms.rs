@@ -1,6 +1,6 @@
-//! `bixi kms create|list|disable|enable|rotate|delete`.
+//! `bixi kms create|list|disable|enable|rotate|delete|rotate-root-key`.
 
-use admin_api::kms::{ChangeKmsKey, KmsKey, KmsKeyAction, ListKmsKeys};
+use admin_api::kms::{ChangeKmsKey, KmsKey, KmsKeyAction, ListKmsKeys, RotateRootKey};
 use clap::{Args, Subcommand};
 use platform::Platform;
 use serde_json::json;
@@ -8,7 +8,7 @@ use serde_json::json;
 use crate::clients::admin::Admin;
 use crate::failure::Failure;
 use crate::flags::{ChangeArgs, Output, ReadArgs};
-use crate::output::{print_bytes, print_json, print_result, print_would, table};
+use crate::output::{end_dry_run, print_bytes, print_json, print_result, print_would, table};
 
 /// `bixi kms ...`.
 #[derive(Subcommand)]
@@ -32,6 +32,8 @@ pub enum KmsCommand {
         #[arg(long)]
         yes: bool,
     },
+    /// Replace the root encryption key on all nodes, and wrap the keys of volumes and objects by the new one
+    RotateRootKey(ChangeArgs),
 }
 
 /// A command that changes one key.
@@ -46,6 +48,7 @@ pub struct KmsKeyArgs {
 pub async fn run(platform: Platform, command: KmsCommand) -> Result<(), Failure> {
     let (key, action, state) = match command {
         KmsCommand::List(args) => return list(&platform, &args).await,
+        KmsCommand::RotateRootKey(change) => return rotate_root_key(&platform, &change).await,
         KmsCommand::Create(key) => (key, KmsKeyAction::Create, "created"),
         KmsCommand::Disable(key) => (key, KmsKeyAction::Disable, "disabled"),
         KmsCommand::Enable(key) => (key, KmsKeyAction::Enable, "enabled"),
@@ -74,6 +77,22 @@ async fn change(platform: &Platform, key: KmsKeyArgs, action: KmsKeyAction, stat
     }
     admin.call_for_bytes(&ChangeKmsKey { name: name.clone(), action }).await?;
     print_result(change.output, &json!({"name": name, "state": state}), &format!("{state} key {name}"))
+}
+
+async fn rotate_root_key(platform: &Platform, change: &ChangeArgs) -> Result<(), Failure> {
+    let done = Admin::new(platform, &change.access)?.call(&RotateRootKey { dry_run: change.dry_run }).await?;
+    let (name, previous, nodes) = (&done.name, &done.previous, done.nodes);
+    if change.dry_run {
+        return end_dry_run(
+            change.output,
+            &format!("would be replaced on {nodes} nodes: root encryption key {previous}"),
+        );
+    }
+    let text = format!(
+        "replaced root encryption key {previous} by {name} on {nodes} nodes. Back the new key up now, and keep the old one \
+         for older backups of the metadata"
+    );
+    print_result(change.output, &done.json, &text)
 }
 
 async fn list(platform: &Platform, args: &ReadArgs) -> Result<(), Failure> {

@@ -12,8 +12,6 @@ use super::package::PackageSettings;
 use crate::failure::Failure;
 use crate::flags::CREDENTIALS_FILE;
 
-/// A single quote inside a shell's single quotes.
-const QUOTE: &str = r"'\''";
 /// Semicolons tried as the end of one command; each costs a pass over the line.
 const COMMANDS_MAX: usize = 256;
 const KEYS: [&str; 2] = ["access_key", "secret_key"];
@@ -44,13 +42,6 @@ pub fn read(path: &Path) -> Result<Credentials, Failure> {
     let parsed = parse(&text, &mut warnings).map_err(|why| Failure::usage(format!("credentials {shown} {why}")))?;
     WARNED.call_once(|| warnings.iter().for_each(|warning| eprintln!("bixi: warning: credentials {shown}: {warning}")));
     Ok(parsed)
-}
-
-/// The contents of a credentials file. Shells read it too, so a secret with characters special to them is quoted.
-pub fn text(access_key: &str, secret_key: &str) -> String {
-    let is_plain = secret_key.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.@+/=,:%".contains(&byte));
-    let secret_key = if is_plain { secret_key.to_owned() } else { format!("'{}'", secret_key.replace('\'', QUOTE)) };
-    format!("access_key={access_key}\nsecret_key={secret_key}\n")
 }
 
 /// The first assignment of a key counts. A shell takes the last, so one with another value gets a warning.
@@ -138,7 +129,9 @@ fn as_shell(line: &str) -> Option<Vec<(String, String)>> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Credentials, text};
+    use node::gateways::credentials::text;
+
+    use super::Credentials;
 
     fn parse(text: &str) -> Result<Credentials, String> {
         super::parse(text, &mut Vec::new())

@@ -1,44 +1,21 @@
 //! The startup banner, and the root user's key, which it shows once.
 
+use std::io::IsTerminal as _;
 use std::path::Path;
 
 use client::accounts::keys::AccessKey;
-use node::NodeError;
-use node::certificates::identity_files;
-use node::directories::identity::DataDir;
 use node::directories::naming::NodeFile;
 use types::redundancy::Redundancy;
 
-use crate::input::credentials;
 use crate::output;
-
-/// Writes the root user's key to every directory. Returns whether it is new to the first one.
-pub async fn write_credentials(data_dirs: &[DataDir], root: &AccessKey) -> Result<bool, NodeError> {
-    let text = credentials::text(&root.access_key, root.secret_key.expose());
-    let mut is_new = false;
-    for (at, data_dir) in data_dirs.iter().enumerate() {
-        let written = match data_dir.disk.read_file(identity_files::CREDENTIALS).await {
-            Ok(Some(stored)) if stored == text.as_bytes() => Ok(()),
-            _ => {
-                is_new |= at == 0;
-                data_dir.disk.write_file(identity_files::CREDENTIALS, text.as_bytes()).await
-            }
-        };
-        match written {
-            // The banner points to the copy in the first directory.
-            Err(error) if at == 0 => return Err(NodeError::new(error.to_string())),
-            Err(error) => tracing::warn!(%error, "this directory does not have the root user's key"),
-            Ok(()) => {}
-        }
-    }
-    Ok(is_new)
-}
 
 /// The root user's key in the banner: the secret at the first start, later only its file.
 pub struct RootCredentials<'a> {
     pub root: &'a AccessKey,
     /// It was not shown yet.
     pub is_new: bool,
+    /// This start has founded the cluster.
+    pub has_founded: bool,
     /// The server drew the secret; one that an operator chose is never shown.
     pub may_show: bool,
     pub file: &'a Path,
@@ -52,7 +29,7 @@ pub fn survived(policy: Redundancy, dirs: usize) -> usize {
 /// Prints the endpoints, and commands to try them.
 pub fn print_banner(
     (endpoint, region): (&str, &str),
-    admin: &str,
+    (admin_scheme, admin): (&str, &str),
     shown: &RootCredentials<'_>,
     policy: Redundancy,
     (dirs, replicas): (usize, usize),
@@ -82,30 +59,33 @@ pub fn print_banner(
     let program = std::env::args().next().unwrap_or_else(|| "bixi".to_owned());
     let key = &shown.root.access_key;
     let file = shown.file.display();
-    let (secret, exports) = if shown.is_new && shown.may_show {
+    // The output of a service goes to a journal, which more people read. Only a first try with one server needs it there.
+    let is_first_try = shown.has_founded && node.is_none();
+    let (secret, exports) = if shown.is_new && shown.may_show && (is_first_try || std::io::stdout().is_terminal()) {
         let secret = shown.root.secret_key.expose().as_str();
         (secret, format!("export AWS_ACCESS_KEY_ID={key} AWS_SECRET_ACCESS_KEY={secret}"))
     } else {
         let exports = "export AWS_ACCESS_KEY_ID=$access_key AWS_SECRET_ACCESS_KEY=$secret_key";
         (
-            if shown.may_show { "shown at the first start" } else { "as given at the first start" },
+            if shown.may_show { "in the file below" } else { "as given at the first start" },
             format!(". '{file}'; {exports}"),
         )
     };
-    let founded = match shown.is_new && node.is_none() {
+    let founded = match is_first_try {
         true => "\n  cluster       new: there was none in these directories",
         false => "",
     };
+    let admin_addr = if admin_scheme == "http" { admin.to_owned() } else { format!("{admin_scheme}://{admin}") };
     let text = format!(
         "\nBixi is ready.\n{founded}\
-         \n  S3 endpoint   {endpoint}\n  admin         http://{admin}\n  console       http://{admin}/\
+         \n  S3 endpoint   {endpoint}\n  admin         {admin_scheme}://{admin}\n  console       {admin_scheme}://{admin}/\
          \n  access key    {key}\n  secret key    {secret}\n  kept in       {file}\n  redundancy    {safety}\n\
          \nPaste this to try it:\n\
          \n  {exports} AWS_DEFAULT_REGION={region}\
          \n  aws --endpoint-url {endpoint} s3 mb s3://first\
          \n  aws --endpoint-url {endpoint} s3 cp README.md s3://first/\
          \n  aws --endpoint-url {endpoint} s3 ls s3://first/\n\
-         \n  export BIXI_ADMIN_ADDR={admin} BIXI_CREDENTIALS={file}\
+         \n  export BIXI_ADMIN_ADDR={admin_addr} BIXI_CREDENTIALS={file}\
          \n  {program} status\n\
          \nAnd this to mount a file system:\n\
          \n  {program} bucket create files --kind tree && mkdir -p mnt && {program} mount files mnt --daemon\n\

@@ -4,12 +4,13 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use admin_server::listener::tls::AdminTls;
 use node::NodeError;
 use platform::tls::{ServerTls, TlsError};
 use platform::worker::{Next, Worker};
 use platform::{Platform, text_file};
 
-use super::flags::ServerArgs;
+use super::flags::{AdminTlsMode, ServerArgs};
 
 /// How often the files are looked at; SIGHUP does it at once.
 const PERIOD: Duration = Duration::from_secs(30);
@@ -22,6 +23,8 @@ pub struct Certificate {
     pub s3: Option<ServerTls>,
     /// For NBD, if that is asked for.
     pub nbd: Option<ServerTls>,
+    /// For the admin port, likewise. It shares the certificate of S3, also after a renewal.
+    pub admin: Option<AdminTls>,
 }
 
 #[derive(Clone)]
@@ -52,7 +55,10 @@ impl Certificate {
             None => args.nbd_tls.then(|| s3.clone()),
         };
         let files = CertificateFiles { cert: cert.clone(), key: key.clone(), last_read: (cert_pem, key_pem) };
-        Ok(Certificate { files: Some(files), s3: Some(s3), nbd })
+        let admin = args
+            .admin_tls
+            .map(|mode| AdminTls { certificate: s3.clone(), is_required: mode == AdminTlsMode::Required });
+        Ok(Certificate { files: Some(files), s3: Some(s3), nbd, admin })
     }
 
     /// Starts the worker that reloads the files when they change.

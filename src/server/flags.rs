@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use clap::{Args, Parser};
+use clap::{Args, Parser, ValueEnum};
 
 use crate::output::log::LogFormat;
 
@@ -25,6 +25,15 @@ pub struct ServerArgs {
     /// internal port is one on 127.0.0.1, opened for the first mount
     #[arg(long, value_name = "HOST:PORT", env = "BIXI_INTERNAL_ADDR")]
     pub internal_addr: Option<String>,
+    /// Where to listen for other nodes, if --internal-addr is not an address of this machine (NAT, containers)
+    #[arg(long, value_name = "HOST:PORT", env = "BIXI_INTERNAL_LISTEN")]
+    pub internal_listen: Option<String>,
+    /// Change this node's zone, or remove it with ""; kept for later starts
+    #[arg(long, value_name = "ZONE")]
+    pub zone: Option<String>,
+    /// Change this node's rack, or remove it with ""; kept for later starts
+    #[arg(long, value_name = "RACK")]
+    pub rack: Option<String>,
     /// Where another node is reached now; needed when all nodes were given new addresses since they last ran. May be
     /// repeated
     #[arg(long, value_name = "HOST:PORT")]
@@ -41,6 +50,10 @@ pub struct ServerArgs {
     /// Its private key in PEM
     #[arg(long, value_name = "FILE", requires = "tls_cert")]
     pub tls_key: Option<PathBuf>,
+    /// Serve the admin API and the console with the certificate of --tls-cert too; =required: only with it
+    #[arg(long, value_enum, value_name = "MODE", env = "BIXI_ADMIN_TLS")]
+    #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "optional")]
+    pub admin_tls: Option<AdminTlsMode>,
     /// Serve NBD inside TLS only (STARTTLS), with the certificate of --tls-cert
     #[arg(long, requires = "nbd_addr")]
     pub nbd_tls: bool,
@@ -49,7 +62,7 @@ pub struct ServerArgs {
     pub nbd_client_ca: Option<PathBuf>,
     #[command(flatten)]
     pub nfs: crate::server::nfs::NfsArgs,
-    /// File with the root key that wraps the keys of volumes and objects (one line of 64 hex digits; created if this
+    /// File with the root encryption key, which wraps the keys of volumes and objects (one line of 64 hex digits; created if this
     /// start creates the cluster). By default the key is stored in the data directories
     #[arg(long, value_name = "FILE", env = "BIXI_ROOT_KEY")]
     pub root_key: Option<PathBuf>,
@@ -89,9 +102,22 @@ pub struct ServerArgs {
     /// Region that S3 clients sign for [default: us-east-1]
     #[arg(long, value_name = "REGION", env = "BIXI_S3_REGION")]
     pub s3_region: Option<String>,
+    /// After a signal to stop, fail /health/ready and go on serving for this long, so that a load balancer notices
+    #[arg(long, value_name = "SECONDS", env = "BIXI_STOP_DELAY", default_value_t = 0)]
+    #[arg(value_parser = clap::value_parser!(u64).range(..=60))]
+    pub stop_delay: u64,
     /// text or json, on standard error [default: text]
     #[arg(long, value_enum, env = "BIXI_LOG_FORMAT")]
     pub log_format: Option<LogFormat>,
+}
+
+/// Whether the admin port takes plain HTTP beside TLS.
+#[derive(ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]
+pub enum AdminTlsMode {
+    /// TLS and plain HTTP
+    Optional,
+    /// Plain HTTP only for /health
+    Required,
 }
 
 /// The pace of lifecycle rules.

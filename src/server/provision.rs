@@ -60,7 +60,7 @@ impl Provision {
             // Serving on would let an operator believe that the old key is revoked.
             return Err(NodeError::conflict(format!(
                 "{ACCESS_KEY} and {SECRET_KEY} are not the root user's key, which was set at the first start and is in \
-                 the file `credentials` of each directory; give that key, or none"
+                 the file `credentials` of each directory; give that key, or none. `bixi key create --user root` makes another"
             )));
         }
         Ok(root)

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use node::NodeError;
 use node::directories::naming::check_address;
+use node::directories::state_dir::StateDir;
 use node::port::listen;
 use node::resources::memory;
 use node::startup::local_node::NodeConfig;
@@ -43,10 +44,14 @@ impl Settings {
         if args.nbd_tls && args.tls_cert.is_none() {
             return Err(Failure::usage("--nbd-tls needs a certificate: give --tls-cert and --tls-key"));
         }
+        if args.admin_tls.is_some() && args.tls_cert.is_none() {
+            return Err(Failure::usage("--admin-tls needs a certificate: give --tls-cert and --tls-key"));
+        }
         let redundancy = args.redundancy.as_deref().map(str::parse::<Redundancy>).transpose();
         let redundancy = redundancy.map_err(|error| Failure::usage(error.to_string()))?;
         let trash_keep = admin_server::handlers::trash::trash_keep(args.trash_days)?;
         args.contact.iter().try_for_each(|address| check_address("--contact", address))?;
+        args.internal_listen.iter().try_for_each(|address| check_address("--internal-listen", address))?;
         let provision = Provision::load(&args.bucket)?;
         s3.audit.dir = args.audit_dir.clone().or(s3.audit.dir);
         if s3.audit.roles.is_some() && s3.audit.dir.is_none() {
@@ -56,6 +61,10 @@ impl Settings {
         let node = NodeConfig {
             dirs: args.dirs.clone(),
             internal_addr: args.internal_addr.clone(),
+            internal_listen: args.internal_listen.clone(),
+            zone: args.zone.clone(),
+            rack: args.rack.clone(),
+            state_dir: state_dir(&args),
             contacts: args.contact.clone(),
             root_key_file: args.root_key.clone(),
             redundancy,
@@ -65,6 +74,14 @@ impl Settings {
         };
         Ok(Settings { args, notify, s3, node, trash_keep, provision, warnings })
     }
+}
+
+/// Below the directory that systemd gives the service, or else the user's by the XDG specification.
+pub fn state_dir(args: &ServerArgs) -> Option<StateDir> {
+    let variable = |name| std::env::split_paths(&std::env::var_os(name)?).next().filter(|path| path.is_absolute());
+    let of_user =
+        || Some(variable("XDG_STATE_HOME").or_else(|| Some(variable("HOME")?.join(".local/state")))?.join("bixi"));
+    Some(StateDir::new(&variable("STATE_DIRECTORY").or_else(of_user)?, args.dirs.first()?))
 }
 
 /// The ports for clients, bound but not served yet.

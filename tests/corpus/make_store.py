@@ -284,6 +284,20 @@ def check_bound_principals(running):
     assert [user.raw.send("GET", "/bound/keys").status for user in users] == [200, 403]
 
 
+# Since this level the root encryption key can be replaced, and the rebuild delay is a setting.
+ROOT_KEY_ROTATION = 15
+
+
+def fill_rotated(running):
+    """The encrypted volume and objects that the other checks read are then under the second root key."""
+    tell(running, "kms", "rotate-root-key")
+    tell(running, "cluster", "set-rebuild-delay", "30m")
+
+
+def check_rotated(running):
+    assert running.status()["rebuild_delay_seconds"] == 1800
+
+
 if __name__ == "__main__":
     with tempfile.TemporaryDirectory() as name:
         root = pathlib.Path(name)
@@ -298,6 +312,8 @@ if __name__ == "__main__":
         if running.status()["upgrade"]["level"] >= HIDDEN_SNAPSHOTS:
             fill_hidden_snapshots(running)
             fill_bound_principals(running)
+        if running.status()["upgrade"]["level"] >= ROOT_KEY_ROTATION:
+            fill_rotated(running)
         # Killed, not stopped: the store must be opened by recovery.
         running.kill()
         subprocess.run(["tar", "-C", root, "-czSf", pathlib.Path(sys.argv[1]).absolute(), "d1", "d2", "d3"], check=True)

@@ -32,5 +32,7 @@ def test_a_store_of_every_landed_version_opens(version, tmp_path):
                 make_store.check_hidden_snapshots(server)
             if int(version[1:].split(".")[0]) >= make_store.BOUND_PRINCIPALS:
                 make_store.check_bound_principals(server)
+            if int(version[1:].split(".")[0]) >= make_store.ROOT_KEY_ROTATION:
+                make_store.check_rotated(server)
         finally:
             assert server.stop() == 0

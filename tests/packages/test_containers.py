@@ -86,7 +86,7 @@ class StatefulSet:
         (described,) = spec["template"]["spec"]["containers"]
         environment = KEYS | {one["name"]: one["value"] for one in described["env"] if "value" in one}
         script = described["command"][-1].replace(f"$POD.{spec['serviceName']}", "$POD_IP").replace("bixi:9001", "$SERVICE")
-        for port in ("9100", "9101"):
+        for port in ("7100", "7101"):
             script = re.sub(rf"\b{port}\b", str(free_port()), script)
         self.records, self.pods = folder / "records", []
         (folder / "getent").write_text(f'#!/bin/sh\n[ "$2" != {spec["serviceName"]} ] || cat {self.records}\n')

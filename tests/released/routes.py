@@ -129,6 +129,8 @@ def cluster(call: Recorder, folder: pathlib.Path):
     call("POST /v1/cluster/redundancy", {"policy": "copies:3"})
     call("POST /v1/cluster/authority", {"dry_run": True})
     call("POST /v1/cluster/finalize")
+    call.with_dry_run("POST /v1/cluster/rebuild-delay", {"seconds": 3600})
+    call.with_dry_run("POST /v1/kms/root-key", {})
     call("POST /v1/disks/configure", {"disks": [1], "device_class": "hdd"})
     call("POST /v1/metadata/voters", {"voters": 3})
     call("POST /v1/metadata/backups/credentials", {"host": "host"})
@@ -149,6 +151,8 @@ def cluster(call: Recorder, folder: pathlib.Path):
     assert joined.returncode == 0, joined.stderr
     second.start()
     try:
+        call.with_dry_run("POST /v1/nodes/maintenance", {"node": "second", "seconds": 60})
+        call("POST /v1/nodes/maintenance", {"node": "second", "seconds": 0}, "end")
         call("POST /v1/nodes/remove", {"node": "second", "lost": True})
     finally:
         second.kill()

@@ -107,7 +107,7 @@ pub struct CheckRemoval {
 pub struct RemovalImpact {
     /// Version of this document: 1.
     pub schema: u32,
-    /// No data is lost and the metadata keeps its majority.
+    /// No data is lost, the metadata keeps its majority, and writes go on.
     pub safe: bool,
     /// The explanation, in one line.
     pub reason: String,
@@ -158,6 +158,50 @@ pub struct RemovedNode {
     pub replicas: u64,
     /// `removed`.
     pub state: Disposition,
+}
+
+/// Begins or ends a time in which a node's silence starts no rebuild.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct SetMaintenance {
+    /// Its name.
+    pub node: String,
+    /// From now on, up to 7 days; 0 ends it.
+    pub seconds: u64,
+    /// Change nothing.
+    #[serde(default)]
+    pub dry_run: bool,
+}
+
+/// A node's maintenance.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct Maintenance {
+    /// Its name.
+    pub node: String,
+    /// Its disks in use.
+    pub disks: Vec<u64>,
+    /// The end, Unix milliseconds; null if it has ended.
+    pub until_ms: Option<u64>,
+}
+
+/// Sets how long a silent disk is waited for before its data is rebuilt.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct SetRebuildDelay {
+    /// From 10 seconds to 30 days.
+    pub seconds: u64,
+    /// Change nothing.
+    #[serde(default)]
+    pub dry_run: bool,
+}
+
+/// The rebuild delay.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct RebuildDelay {
+    /// Its length.
+    pub seconds: u64,
 }
 
 /// Creates a token with which a machine can join.

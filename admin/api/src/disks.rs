@@ -40,6 +40,8 @@ pub struct Disk {
     pub unknown_shards: u64,
     /// Its scrub, as last reported.
     pub scrub: ScrubProgress,
+    /// Until then its silence starts no rebuild; Unix milliseconds.
+    pub maintenance_until_ms: Option<u64>,
 }
 
 /// The condition of a disk.
@@ -56,7 +58,7 @@ pub enum DiskCondition {
     Silent,
     /// Its store reports a failure.
     Failed,
-    /// Its data counts as lost.
+    /// It was given up, and its data is rebuilt elsewhere. It is taken back if it works again.
     Lost,
     /// A value that this version does not know.
     #[default]

@@ -38,7 +38,7 @@ pub struct Key {
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct CreateKey {
-    /// Its owner: 1 to 64 letters, digits, `.`, `_`, `@` and `-`.
+    /// Its owner: 1 to 64 letters, digits, `.`, `_`, `@` and `-`. A key for `root` has the root user's rights.
     pub user: String,
 }
 

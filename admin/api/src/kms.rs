@@ -59,3 +59,24 @@ pub enum KmsKeyAction {
     /// Delete it, which makes its objects unreadable for good.
     Delete,
 }
+
+/// Replaces the root encryption key on all nodes, and wraps all keys by the new one.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct RotateRootKey {
+    /// Only check that every node could take part.
+    #[serde(default)]
+    pub dry_run: bool,
+}
+
+/// The result of a rotation. A key's name is a fingerprint, and does not reveal it.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct RotatedRootKey {
+    /// The new key's name, in hex.
+    pub name: String,
+    /// The name of the key before.
+    pub previous: String,
+    /// Nodes that took part, or would.
+    pub nodes: u64,
+}

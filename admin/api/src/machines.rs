@@ -39,18 +39,20 @@ pub struct Machine {
     pub feature_level: Option<u64>,
     /// When its process started, by its own clock.
     pub started_ms: Option<u64>,
-    /// It sends heartbeats.
+    /// It sends heartbeats or, while the metadata does not answer, responds to this server.
     pub answering: bool,
     /// It has a replica of the metadata.
     pub holds_metadata: bool,
     /// The worst of its findings.
     pub level: Level,
-    /// All data stays readable without it.
+    /// All data stays readable without it, and new data can be written.
     pub may_stop: bool,
     /// What happens if it stops now.
     pub if_it_fails: Verdict,
     /// Its disks.
     pub disks: Vec<MachineDisk>,
+    /// Until then its silence starts no rebuild; Unix milliseconds.
+    pub maintenance_until_ms: Option<u64>,
 }
 
 /// A disk with its hardware and health.

@@ -175,6 +175,8 @@ routes! {
     Root GET "/v1/kms/keys" kms::ListKmsKeys => 200 kms::KmsKeyList;
     /// Create, disable, enable, rotate or delete a KMS key.
     Root POST "/v1/kms/keys" kms::ChangeKmsKey => 204 NoContent;
+    /// Replace the root encryption key.
+    Root POST "/v1/kms/root-key" kms::RotateRootKey => 200 kms::RotatedRootKey;
 
     /// Add a directory to the pool.
     Root POST "/v1/disks" disks::AddDisk => 200 disks::AddedDisk;
@@ -193,6 +195,10 @@ routes! {
     Root POST "/v1/safe-to-remove" cluster::CheckRemoval => 200 cluster::RemovalImpact;
     /// Remove a node.
     Root POST "/v1/nodes/remove" cluster::RemoveNode => 200 cluster::RemovedNode;
+    /// Begin or end a node's maintenance.
+    Root POST "/v1/nodes/maintenance" cluster::SetMaintenance => 200 cluster::Maintenance;
+    /// Set how long a silent disk is waited for.
+    Root POST "/v1/cluster/rebuild-delay" cluster::SetRebuildDelay => 200 cluster::RebuildDelay;
     /// Create a join token.
     Root POST "/v1/cluster/token" cluster::CreateToken => 200 cluster::JoinToken;
     /// Change the redundancy of new data.

@@ -34,6 +34,8 @@ pub struct Status {
     pub s3_certificate_sha256: Option<String>,
     /// Redundancy of new data: `copies:N` or `ec:K+M`.
     pub redundancy: String,
+    /// How long a silent disk is waited for before its data is rebuilt. Older servers omit it.
+    pub rebuild_delay_seconds: Option<u64>,
     /// Whether an upgrade can be finalized.
     pub upgrade: FeatureLevels,
     /// The Raft group of the metadata.

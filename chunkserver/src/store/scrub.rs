@@ -27,6 +27,8 @@ const SAVE_INTERVAL: Duration = Duration::from_secs(600);
 /// Rate and progress are recomputed at least this often, and this many times per cycle.
 const RATE_INTERVAL_MAX: Duration = Duration::from_secs(60);
 const RATE_UPDATES_PER_CYCLE: u32 = 20;
+/// The files of a store that was removed stay open until its scrub wakes.
+const SLEEP_MAX: Duration = Duration::from_secs(5);
 /// Pause when there is nothing to read.
 const IDLE: Duration = Duration::from_secs(1);
 /// Shards counted before other tasks get their turn.
@@ -179,7 +181,7 @@ impl Scrub {
 
     async fn scrub_shard(&mut self, target: ShardKey, from: u64, len: u64) {
         let mut at = from;
-        while at < len {
+        while at < len && !self.store.is_failed() {
             let step = step_bytes(self.store.0.scrub.get().rate_bytes).min(len - at);
             let began = self.store.0.platform.clock().now();
             match self.store.read_all(target, at, step as usize).await {
@@ -206,15 +208,16 @@ impl Scrub {
     /// meanwhile: a store that was empty a moment ago must not be read at an empty store's speed.
     async fn throttle(&mut self, bytes: u64, reading: Duration) {
         let mut owed = bytes.saturating_sub(bytes_in(reading, self.store.0.scrub.get().rate_bytes));
-        while owed > 0 {
+        while owed > 0 && !self.store.is_failed() {
             let rate = self.store.0.scrub.get().rate_bytes.max(1);
             let throttle = Duration::from_nanos(owed.saturating_mul(1_000_000_000) / rate);
-            if throttle <= self.interval() {
+            let slice = self.interval().min(SLEEP_MAX);
+            if throttle <= slice {
                 self.store.0.platform.clock().sleep(throttle).await;
                 return;
             }
-            self.store.0.platform.clock().sleep(self.interval()).await;
-            owed = owed.saturating_sub(bytes_in(self.interval(), rate).max(1));
+            self.store.0.platform.clock().sleep(slice).await;
+            owed = owed.saturating_sub(bytes_in(slice, rate).max(1));
             self.update_rate_if_due();
         }
     }

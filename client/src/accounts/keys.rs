@@ -17,6 +17,9 @@ use super::Accounts;
 use crate::error::ObjectError;
 use crate::meta::MetaError;
 
+/// The user whose keys may do everything.
+const ROOT_USER: &str = "root";
+
 /// An access key; the secret only where a caller must verify or show it.
 #[derive(Clone)]
 pub struct AccessKey {
@@ -81,7 +84,7 @@ impl Accounts {
         Ok(Some(key))
     }
 
-    /// Makes a key for a user (who need not have existed before).
+    /// Makes a key for a user, who need not have existed before. One for `root` has the root user's rights.
     ///
     /// # Errors
     /// `Invalid` (user name), `Unavailable`.
@@ -93,23 +96,26 @@ impl Accounts {
         if !fine {
             return Err(ObjectError::Invalid("user names have 1 to 64 letters, digits or -_.@+=,".into()));
         }
-        self.make_key(user, false, None).await
+        self.make_key(user, None, false).await
     }
 
-    /// The root key: made once, then always the same.
+    /// The root user's newest key, which is made if there is none.
     #[boxed(?Send)]
     pub async fn root_key(&self) -> Result<AccessKey, ObjectError> {
         self.root_key_or(None).await
     }
 
-    /// The root key. If there is none yet, it is made of the `given` access key and secret, or else at random.
+    /// The root user's key that has the `given` id, or else the newest. If there is none yet, it is made of the `given` id and
+    /// secret, or else at random.
     #[boxed(?Send)]
     pub async fn root_key_or(&self, given: Option<(&str, &str)>) -> Result<AccessKey, ObjectError> {
         for _ in 0..2 {
-            if let Some(root) = self.list_access_keys().await?.into_iter().find(|key| key.is_root) {
+            let roots = self.list_access_keys().await?.into_iter().filter(|key| key.is_root);
+            let is_given = |key: &AccessKey| given.is_some_and(|(access_key, _)| access_key == key.access_key);
+            if let Some(root) = roots.max_by_key(|key| (is_given(key), key.created_ms)) {
                 return Ok(root);
             }
-            match self.make_key("root", true, given).await {
+            match self.make_key(ROOT_USER, given, true).await {
                 Ok(key) => return Ok(key),
                 // Another process was first.
                 Err(ObjectError::Invalid(_)) => {}
@@ -119,7 +125,13 @@ impl Accounts {
         Err(ObjectError::Unavailable("no root key could be made".into()))
     }
 
-    async fn make_key(&self, user: &str, is_root: bool, given: Option<(&str, &str)>) -> Result<AccessKey, ObjectError> {
+    async fn make_key(
+        &self,
+        user: &str,
+        given: Option<(&str, &str)>,
+        only_first_root: bool,
+    ) -> Result<AccessKey, ObjectError> {
+        let is_root = user == ROOT_USER;
         let random = self.0.meta.platform().random();
         let (mut id, mut secret) = ([0; 15], [0; 30]);
         random.fill(&mut id);
@@ -131,8 +143,7 @@ impl Accounts {
         let sealed_secret = self.seal_secret(&access_key, secret_key.as_bytes());
         let row =
             AccessKeyRow { user: user.to_owned(), sealed_secret: Bytes::from(sealed_secret), is_root, created_ms: 0 };
-        let body =
-            CommandBody::PutAccessKey(PutAccessKey { access_key: access_key.clone(), row, only_first_root: is_root });
+        let body = CommandBody::PutAccessKey(PutAccessKey { access_key: access_key.clone(), row, only_first_root });
         match self.0.meta.command(Partition(0), body).await {
             Ok(_) => {}
             Err(MetaError::Refused { refusal: Refusal::Exists, text }) => {

@@ -4,12 +4,12 @@
 //! root key (32 bytes, in a file) --HMAC-SHA-256, by suite--> wrapping key --GCM--> wrapped key, in the row
 //! ```
 //!
-//! Invariants: the root key is never stored by a metaserver and is sent only to a joining node; a wrapped key opens
+//! Invariants: the root key is never stored by a metaserver and is sent only to nodes; a wrapped key opens
 //! only with the suite and the key's own number that it was wrapped for.
 
 use crate::data_key::WrappingKey;
 use crate::hash::{hex_encode, hmac_sha256};
-use crate::seal::{NONCE_LEN, OpenError};
+use crate::seal::{self, NONCE_LEN, OpenError};
 use crate::secret::Secret;
 use crate::suite::{BadKey, Suite};
 
@@ -76,6 +76,25 @@ impl RootKey {
     /// The version of a KMS key that has this seed. Without the seed it cannot be derived again.
     pub fn kms_key(&self, seed: &[u8]) -> WrappingKey {
         Secret::new(hmac_sha256(self.0.expose(), &[b"bixi kms key v1", seed]))
+    }
+
+    /// Wraps a version of a KMS key that an earlier root key derived: `nonce || encrypted || tag`. `id` names the version.
+    pub fn wrap_kms_key(&self, id: &[u8], nonce: [u8; NONCE_LEN], key: &WrappingKey) -> Vec<u8> {
+        [&nonce[..], &seal::seal(self.kms_wrapping().expose(), nonce, id, key.expose())].concat()
+    }
+
+    /// Opens what [`RootKey::wrap_kms_key`] made.
+    ///
+    /// # Errors
+    /// It was made with another root key or id, or is damaged.
+    pub fn unwrap_kms_key(&self, id: &[u8], wrapped: &[u8]) -> Result<WrappingKey, OpenError> {
+        let (nonce, sealed) = wrapped.split_first_chunk::<NONCE_LEN>().ok_or(OpenError)?;
+        let key = seal::open(self.kms_wrapping().expose(), *nonce, id, sealed)?;
+        key.expose().as_slice().try_into().map(Secret::new).map_err(|_| OpenError)
+    }
+
+    fn kms_wrapping(&self) -> Secret<[u8; 32]> {
+        Secret::new(hmac_sha256(self.0.expose(), &[b"bixi kms wrapping key v1"]))
     }
 
     fn wrapping(&self, suite: Suite) -> Secret<[u8; 32]> {

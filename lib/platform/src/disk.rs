@@ -134,6 +134,12 @@ impl DiskError {
     }
 }
 
+/// Whether an error comes from a device or its file system, unlike a lack of descriptors, memory or permissions.
+pub fn is_device_error(error: &io::Error) -> bool {
+    use libc::{EIO, ENODEV, ENOTCONN, ENXIO, EROFS, EUCLEAN};
+    matches!(error.raw_os_error(), Some(EIO | EROFS | ENODEV | ENXIO | ENOTCONN | EUCLEAN))
+}
+
 /// Calls the same method on the real or the simulated implementation.
 macro_rules! inside {
     ($kind:ident, $self:expr, $inner:ident => $call:expr) => {
@@ -157,6 +163,14 @@ impl Disk {
     /// [`DiskError::Locked`] if another process or another handle has it.
     pub fn try_lock(&self) -> Result<(), DiskError> {
         inside!(DiskKind, self, disk => disk.try_lock())
+    }
+
+    /// Lets go of the directory and its lock for all handles, so that it can be unmounted once its files are dropped. No
+    /// file is opened or changed through them afterwards.
+    pub fn close(&self) {
+        if let DiskKind::Real(disk) = &self.kind {
+            disk.close();
+        }
     }
 
     /// Opens a file for reading and writing. A creation is durable before this returns; it may take from the reserve.

@@ -26,6 +26,7 @@ mod join;
 pub mod local_socket;
 mod mailbox;
 pub mod meter;
+pub mod mount;
 pub mod net;
 pub mod random;
 pub mod reactor;

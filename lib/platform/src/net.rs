@@ -35,6 +35,8 @@ const BACKLOG: u32 = 1024;
 const ACCEPT_PAUSE: Duration = Duration::from_millis(20);
 /// How long a peer may accept no data, in milliseconds. A merely slow client still accepts some.
 const SILENCE_MS: libc::c_int = 120_000;
+/// The type of the record with which a TLS client begins.
+const TLS_HANDSHAKE: u8 = 22;
 /// Bytes in flight each way in a [`pair`].
 const PAIR_CAPACITY: usize = 1 << 20;
 
@@ -256,6 +258,13 @@ impl Stream {
         {
             tracing::debug!(%error, "a peer that takes nothing is cut off");
         }
+    }
+
+    /// Waits for the peer's first byte, and says whether it begins a TLS handshake. The byte stays to be read.
+    pub async fn begins_with_tls(&self) -> bool {
+        let StreamKind::Tcp(stream) = &self.kind else { return false };
+        let mut first = [0];
+        stream.peek(&mut first).await.is_ok() && first[0] == TLS_HANDSHAKE
     }
 
     /// Address of the other end.

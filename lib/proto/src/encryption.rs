@@ -93,6 +93,16 @@ pub struct KmsKeyRow {
     /// A random seed for each version, oldest first. Seeds are empty in answers.
     #[prost(bytes = "vec", repeated, tag = "5")]
     pub seeds: Vec<Vec<u8>>,
+    /// The versions from before the root key was replaced, oldest first, each wrapped by `root`. They precede those of
+    /// `seeds`, and are empty in answers too.
+    #[prost(bytes = "vec", repeated, tag = "6")]
+    pub wrapped_versions: Vec<Vec<u8>>,
+}
+
+impl KmsKeyRow {
+    pub fn version_count(&self) -> usize {
+        self.wrapped_versions.len() + self.seeds.len()
+    }
 }
 
 /// What can be done to a KMS key.

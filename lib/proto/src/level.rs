@@ -20,10 +20,11 @@
 //! | 12 | an open chunk that nothing refers to is sealed empty when too many of its shards are lost |
 //! | 13 | an import never goes over a client's write, delete or expiry; trees can hide `.snap`; writes clear set-id bits; principals are bound to ids; a restore rewrites settings; console sessions are revoked; events have metadata |
 //! | 14 | stores keep a journal beside their checkpoint, and further data files; disks have a device class; voters spread over zones, and there can be five; the metadata has a backup, and can be recovered; ended sessions are deleted; a huge object is released by pages |
+//! | 15 | a disk that was given up may return; nodes have maintenance; the rebuild delay is a setting; the root encryption key is replaced |
 
 pub const FIRST: u64 = 1;
 /// The level of this version.
-pub const CURRENT: u64 = 14;
+pub const CURRENT: u64 = 15;
 /// From this level on chunks are transcoded, redundancy can be changed and buckets go to the trash.
 pub const TRANSCODE: u64 = 2;
 /// From this level on there are volumes.
@@ -86,3 +87,7 @@ pub const RECOVERY: u64 = 14;
 pub const SESSIONS_PURGED: u64 = 14;
 /// From this level on no command releases all extents of a huge object, or scans all rows that earlier ones deleted.
 pub const BOUNDED_DELETES: u64 = 14;
+/// From this level on a disk that was given up may return, and operators say how long a silent one is waited for.
+pub const RETURNING_DISKS: u64 = 15;
+/// From this level on the root encryption key can be replaced.
+pub const ROOT_KEY_ROTATION: u64 = 15;

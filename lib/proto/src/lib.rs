@@ -30,6 +30,7 @@ pub mod query;
 pub mod refusal;
 mod request_roles;
 pub mod roles;
+pub mod root_key;
 pub mod rows;
 pub mod service;
 pub mod trash;

@@ -33,6 +33,30 @@ pub struct SetVoters {
     pub voters: Option<u32>,
 }
 
+/// Gives a disk up until it works again, or takes it back.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct NamedDisk {
+    #[prost(uint64, tag = "1")]
+    pub disk: u64,
+}
+
+/// Begins or ends a time in which the silence of disks is expected.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct SetMaintenance {
+    #[prost(uint64, repeated, tag = "1")]
+    pub disks: Vec<u64>,
+    /// From now on. Absent: it ends.
+    #[prost(uint64, optional, tag = "2")]
+    pub period_ms: Option<u64>,
+}
+
+/// Sets how long a silent disk is waited for.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct SetRebuildDelay {
+    #[prost(uint64, tag = "1")]
+    pub seconds: u64,
+}
+
 /// Takes a disk out of the pool for good.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct RemoveDisk {

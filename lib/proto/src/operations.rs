@@ -10,7 +10,7 @@ use crate::roles::Roles;
 use crate::rows::{self, BucketKind, DeviceClass};
 use crate::tree::change::{self, Action, Change};
 use crate::tree::query::{AskCheck, AskTree};
-use crate::{account, backup, class, encryption, event, lifecycle, members, meta, trash, version, volume};
+use crate::{account, backup, class, encryption, event, lifecycle, members, meta, root_key, trash, version, volume};
 
 /// What holds for a command or a query.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -126,6 +126,10 @@ operations! {
         PurgeSessions(meta::PurgeSessions) = 125 => level::SESSIONS_PURGED, LEADER, ALWAYS;
         ConfigureDisks(members::ConfigureDisks) = 120 => level::DEVICE_CLASSES, GATEWAY, ALWAYS;
         SetVoters(members::SetVoters) = 121 => level::SPREAD_VOTERS, GATEWAY, ALWAYS;
+        GiveUpDisk(members::NamedDisk) = 127 => level::RETURNING_DISKS, LEADER, ALWAYS;
+        TakeBackDisk(members::NamedDisk) = 128 => level::RETURNING_DISKS, LEADER, ALWAYS;
+        SetMaintenance(members::SetMaintenance) = 129 => level::RETURNING_DISKS, GATEWAY, ALWAYS;
+        SetRebuildDelay(members::SetRebuildDelay) = 130 => level::RETURNING_DISKS, GATEWAY, ALWAYS;
         // The metadata's backup and recovery.
         NoteBackup(backup::BackupRow) = 122 => level::RECOVERY, LEADER, ALWAYS;
         ForgetBackup(backup::ForgetBackup) = 123 => level::RECOVERY, GATEWAY, ALWAYS;
@@ -138,6 +142,8 @@ operations! {
         FinishMove(meta::FinishMove) = 19 => FIRST, LEADER, ALWAYS;
         Deleted(meta::Deleted) = 20 => FIRST, LEADER, ALWAYS;
         MarkBad(meta::DiskShards) = 21 => FIRST, LEADER, ALWAYS;
+        MarkAbsent(meta::DiskShards) = 131 => level::RETURNING_DISKS, LEADER, ALWAYS;
+        MarkPresent(meta::DiskShards) = 132 => level::RETURNING_DISKS, LEADER, ALWAYS;
         DropUnknown(meta::DiskShards) = 22 => FIRST, LEADER, ALWAYS;
         MoveExtents(meta::MoveExtents) = 38 => FIRST, MEMBERS, ALWAYS;
         // Buckets and objects.
@@ -181,6 +187,8 @@ operations! {
         GiveUpVolume(trash::GiveUpVolume) = 56 => level::VOLUME_TRASH, MEMBERS, ALWAYS;
         // Keys of encrypted objects.
         ChangeKmsKey(encryption::ChangeKmsKey) = 110 => level::S3_SETTINGS, GATEWAY, ALWAYS;
+        UseRootKey(root_key::UseRootKey) = 133 => level::ROOT_KEY_ROTATION, GATEWAY, ALWAYS;
+        RewrapKeys(root_key::RewrapKeys) = 134 => level::ROOT_KEY_ROTATION, LEADER, ALWAYS;
         // Volumes.
         CreateVolume(volume::CreateVolume) = 60 => level::VOLUMES, MEMBERS, ALWAYS;
         DeleteVolume(volume::DeleteVolume) = 61 => FIRST, MEMBERS, ALWAYS;

@@ -214,6 +214,12 @@ pub struct DiskEntry {
     /// It is not alive because its store is still being opened.
     #[prost(bool, tag = "10")]
     pub is_starting: bool,
+    /// For how much longer it is in maintenance.
+    #[prost(uint64, optional, tag = "11")]
+    pub maintenance_left_ms: Option<u64>,
+    /// It has failed, or was silent for longer than it is waited for. It may be kept in use all the same.
+    #[prost(bool, tag = "12")]
+    pub is_overdue: bool,
 }
 
 impl DiskEntry {
@@ -304,6 +310,9 @@ pub struct StatusView {
     /// For how much longer no shard is deleted, after a recovery.
     #[prost(uint64, optional, tag = "29")]
     pub keeps_shards_ms: Option<u64>,
+    /// How long a silent disk is waited for. Older leaders do not say.
+    #[prost(uint64, optional, tag = "30")]
+    pub rebuild_delay_s: Option<u64>,
 }
 
 impl AskObjects {

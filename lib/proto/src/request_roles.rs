@@ -35,7 +35,7 @@ impl Request {
             // A member asks for its next certificate the same way.
             Request::JoinNode(_) => Roles::JOIN.and(Roles::META),
             // Between nodes, each of which holds all member roles.
-            Request::ExchangeAuthority(_) => Roles::META,
+            Request::ExchangeAuthority(_) | Request::AddRootKey(_) => Roles::META,
             // A gateway forwards `bixi cluster remove`.
             Request::LeaveReplica(_) => Roles::META.and(Roles::GATEWAY),
         }
@@ -69,6 +69,7 @@ impl Request {
             | Request::FollowLog(_)
             | Request::JoinNode(_)
             | Request::ExchangeAuthority(_)
+            | Request::AddRootKey(_)
             | Request::LeaveReplica(_)
             | Request::LogEnd(_) => Roles::META,
         }

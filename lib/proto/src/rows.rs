@@ -10,6 +10,9 @@ use types::redundancy::Redundancy;
 use crate::encryption::BlobEncryption;
 use crate::lock::LockRow;
 
+/// A disk with fewer bytes available gets no new chunk.
+pub const SPACE_MIN: u64 = 32 << 20;
+
 /// Redundancy as stored: parity 0 and `copies` > 0, or data and parity.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct RedundancyRow {
@@ -52,6 +55,9 @@ pub struct ShardRow {
     /// Some of its bytes are damaged or missing: it is read last, and replaced.
     #[prost(bool, tag = "4")]
     pub bad: bool,
+    /// It is `bad` only because its disk was away. It counts again once the disk shows that it has all its bytes.
+    #[prost(bool, tag = "5")]
+    pub is_absent: bool,
 }
 
 /// A move that is under way: shards that will replace those of the same index at its commit.
@@ -133,7 +139,7 @@ pub struct ChunkRow {
 pub enum DiskState {
     /// In use.
     In = 0,
-    /// Its data is gone: the directory came back without its store id, a flush failed, or an operator said so.
+    /// The cluster does without it: it was silent for too long, has failed, or was removed.
     Lost = 1,
 }
 
@@ -198,6 +204,12 @@ pub struct DiskRow {
     /// It is kept for a replica of the metadata: like a draining disk it takes no shards, and gives up those it has.
     #[prost(bool, tag = "12")]
     pub is_metadata_only: bool,
+    /// It is `Lost`, but chunks keep its shards until they are replaced, and it is taken back if it works again.
+    #[prost(bool, tag = "13")]
+    pub may_return: bool,
+    /// Until this reading of the cluster clock its silence is no reason to give it up.
+    #[prost(uint64, optional, tag = "14")]
+    pub maintenance_until_clock_ms: Option<u64>,
 }
 
 impl DiskRow {
@@ -211,6 +223,11 @@ impl DiskRow {
     /// Whether new shards may go there, if it works and has room.
     pub fn takes_shards(&self) -> bool {
         self.state() == DiskState::In && !self.gives_up_shards()
+    }
+
+    /// Whether what it holds may be read again some day.
+    pub fn holds_shards(&self) -> bool {
+        self.state() == DiskState::In || self.may_return
     }
 
     /// Whether its shards are moved to other disks.
@@ -561,6 +578,15 @@ pub struct ClusterRow {
     /// After a recovery no shard is deleted until this reading of the cluster clock.
     #[prost(uint64, optional, tag = "11")]
     pub keeps_shards_until_clock_ms: Option<u64>,
+    /// How long a silent disk is waited for, if an operator has set it.
+    #[prost(uint64, optional, tag = "12")]
+    pub rebuild_delay_s: Option<u64>,
+    /// The name of the root encryption key; empty if it was never replaced.
+    #[prost(bytes = "vec", tag = "13")]
+    pub root_key: Vec<u8>,
+    /// Present while keys may be wrapped by an earlier root key. It rises whenever another such key may have come.
+    #[prost(uint64, optional, tag = "14")]
+    pub rewrap_round: Option<u64>,
 }
 
 /// The redundancy of a storage class, and the disks that it prefers.

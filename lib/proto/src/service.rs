@@ -5,7 +5,7 @@ use prost::bytes::Bytes;
 use prost::{Message, Oneof};
 
 use crate::outcome::Outcome;
-use crate::{ask, backup, chunk, members, operations, plans, volume};
+use crate::{ask, backup, chunk, members, operations, plans, root_key, volume};
 
 // Large kinds are boxed: a request is moved from future to future on its way.
 #[derive(Clone, PartialEq, Oneof)]
@@ -79,6 +79,9 @@ pub enum Request {
     /// To a node: a step of the exchange of the cluster's authority.
     #[prost(message, tag = "37")]
     ExchangeAuthority(members::ExchangeAuthority),
+    /// To a node: a further root encryption key.
+    #[prost(message, tag = "38")]
+    AddRootKey(Box<root_key::AddRootKey>),
     /// To the leader: a snapshot for a backup.
     #[prost(message, tag = "41")]
     BeginBackup(backup::BeginBackup),
@@ -116,6 +119,7 @@ impl Request {
             Request::LeaveReplica(_) => "leave-replica",
             Request::JoinNode(_) => "join-node",
             Request::ExchangeAuthority(_) => "exchange-authority",
+            Request::AddRootKey(_) => "add-root-key",
             Request::BeginBackup(_) => "begin-backup",
             Request::FollowLog(_) => "follow-log",
         }
@@ -255,7 +259,7 @@ impl Failure {
 #[derive(Clone, PartialEq, Message)]
 pub struct RequestMessage {
     /// What is asked; absent = unknown to this build.
-    #[prost(oneof = "Request", tags = "1,2,3,4,5,6,7,8,20,21,22,23,24,25,26,27,30,31,32,33,34,35,36,37,40,41,42")]
+    #[prost(oneof = "Request", tags = "1,2,3,4,5,6,7,8,20,21,22,23,24,25,26,27,30,31,32,33,34,35,36,37,38,40,41,42")]
     pub body: Option<Request>,
     /// The caller's incarnation of the cluster; see [`crate::incarnation`].
     #[prost(uint64, tag = "100")]

@@ -25,7 +25,7 @@ fn assert_golden<M: prost::Message + Default + PartialEq + std::fmt::Debug>(mess
 }
 
 const EXTENT: ExtentRow = ExtentRow { logical: 10, chunk: 0x102, offset: 4096, len: 5000 };
-const SHARD: ShardRow = ShardRow { index: 1, placement: 7, disk: 4, bad: false };
+const SHARD: ShardRow = ShardRow { index: 1, placement: 7, disk: 4, bad: false, is_absent: false };
 const EC: RedundancyRow = RedundancyRow { copies: 0, data: 4, parity: 2 };
 const NOON_MS: u64 = 1_700_000_000_000;
 

@@ -7,6 +7,7 @@ pub mod extent;
 pub mod ids;
 pub mod latency;
 pub mod names;
+pub mod period;
 pub mod redundancy;
 pub mod size;
 pub mod volume;

@@ -69,7 +69,7 @@ pub(super) fn grant(txn: &mut Txn<'_>, env: &Env, body: &GrantChunks) -> Applied
                 return refuse(Refusal::Disk, format!("disk {} takes no new shards", DiskId(*disk)));
             }
             let placement = txn.next(ROOT, Counter::Placement)?;
-            shards.push(ShardRow { index: index as u32, placement, disk: *disk, bad: false });
+            shards.push(ShardRow { index: index as u32, placement, disk: *disk, ..ShardRow::default() });
         }
         let chunk = ChunkId::new(env.partition, txn.next(env.partition, Counter::Chunk)?);
         let row = ChunkRow {
@@ -160,9 +160,9 @@ pub(super) fn seal(txn: &mut Txn<'_>, env: &Env, body: &SealChunk) -> Applied<Ch
     settle(txn, chunk, row)
 }
 
-/// Queues the deletion of a shard that left the layout.
+/// Queues the deletion of a shard that left the layout, also on a disk that may return.
 fn forget_shard(txn: &mut Txn<'_>, chunk: ChunkId, remaining: &[ShardRow], shard: ShardRow) -> Result<(), Stop> {
-    if in_use(txn, shard.disk)? {
+    if txn.get::<DiskRow>(&keys::disk(DiskId(shard.disk)))?.is_some_and(|disk| disk.holds_shards()) {
         let row = DeleteRow { disk: shard.disk, chunk: chunk.0 };
         txn.put(keys::delete(DiskId(shard.disk), PlacementId(shard.placement)), &row);
     }
@@ -246,7 +246,7 @@ pub(super) fn start_move(txn: &mut Txn<'_>, body: &StartMove) -> Applied<MoveSta
         }
         let placement = txn.next(ROOT, Counter::Placement)?;
         txn.put_bytes(keys::disk_chunk(DiskId(shard.disk), ChunkId(body.chunk)), Vec::new());
-        shards.push(ShardRow { placement, bad: false, ..*shard });
+        shards.push(ShardRow { placement, bad: false, is_absent: false, ..*shard });
     }
     let id = txn.next(ROOT, Counter::Move)?;
     row.pending_move = Some(MoveRow {
@@ -322,11 +322,29 @@ pub(super) fn deleted(txn: &mut Txn<'_>, body: &Deleted) -> Applied {
 /// Marks shards whose bytes are damaged or gone: they stay until they are replaced, since what is
 /// left of them may be needed, but they count as missing.
 pub(super) fn mark_bad(txn: &mut Txn<'_>, body: &DiskShards) -> Applied {
+    change_shards(txn, body, |shard| ShardRow { bad: true, is_absent: false, ..shard })
+}
+
+/// Marks shards whose disk is away, so that they are rebuilt elsewhere. One that is known to be damaged stays so.
+pub(super) fn mark_absent(txn: &mut Txn<'_>, body: &DiskShards) -> Applied {
+    change_shards(txn, body, |shard| if shard.bad { shard } else { ShardRow { bad: true, is_absent: true, ..shard } })
+}
+
+/// Absent shards that their disk has shown count again.
+pub(super) fn mark_present(txn: &mut Txn<'_>, body: &DiskShards) -> Applied {
+    if !in_use(txn, body.disk)? {
+        return refuse(Refusal::Disk, "the disk is not in use");
+    }
+    change_shards(txn, body, |shard| ShardRow { bad: shard.bad && !shard.is_absent, is_absent: false, ..shard })
+}
+
+/// Leaves out shards that have been replaced.
+fn change_shards(txn: &mut Txn<'_>, body: &DiskShards, changed: impl Fn(ShardRow) -> ShardRow) -> Applied {
     for name in &body.shards {
         let Some(mut row) = txn.get::<ChunkRow>(&keys::chunk(ChunkId(name.chunk)))? else { continue };
         let found = row.shards.iter_mut().find(|shard| shard.placement == name.placement && shard.disk == body.disk);
-        let Some(shard) = found.filter(|shard| !shard.bad) else { continue };
-        shard.bad = true;
+        let Some(shard) = found.filter(|shard| changed(**shard) != **shard) else { continue };
+        *shard = changed(*shard);
         settle(txn, ChunkId(name.chunk), row)?;
     }
     Ok(())

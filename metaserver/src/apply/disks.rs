@@ -3,7 +3,10 @@
 use proto::class::SetClass;
 use proto::keys::{self, Counter};
 use proto::level;
-use proto::members::{ConfigureDisks, DrainDisks, RaiseLevel, RemoveDisk, SetRedundancy, SetVoters};
+use proto::members::{
+    ConfigureDisks, DrainDisks, NamedDisk, RaiseLevel, RemoveDisk, SetMaintenance, SetRebuildDelay, SetRedundancy,
+    SetVoters,
+};
 use proto::meta::DropShards;
 use proto::outcome::{Counted, Registered};
 use proto::refusal::Refusal;
@@ -92,12 +95,12 @@ pub(super) fn register_disk(txn: &mut Txn<'_>, env: &Env, row: &DiskRow) -> Appl
             if old.removed {
                 return refuse(Refusal::Disk, "this disk was removed; wipe the directory to join anew");
             }
-            if old.state() == DiskState::Lost {
+            if !old.holds_shards() {
                 return refuse(Refusal::Disk, "this store was declared lost; wipe the directory to join anew");
             }
             // The registering process cannot change what the cluster decided about the disk.
-            let DiskRow { state, draining, removed, chosen_device, is_metadata_only, .. } = old;
-            let new = DiskRow { state, draining, removed, chosen_device, is_metadata_only, ..row.clone() };
+            let DiskRow { node, domain, address, path, replica, detected_device, .. } = row.clone();
+            let new = DiskRow { node, domain, address, path, replica, detected_device, ..old };
             if old != new {
                 txn.put(key, &new);
             }
@@ -127,6 +130,35 @@ pub(super) fn configure(txn: &mut Txn<'_>, body: &ConfigureDisks) -> Applied {
         row.chosen_device = body.device.unwrap_or(row.chosen_device);
         row.is_metadata_only = body.is_metadata_only.unwrap_or(row.is_metadata_only);
     })
+}
+
+pub(super) fn set_maintenance(txn: &mut Txn<'_>, env: &Env, body: &SetMaintenance) -> Applied {
+    let until = body.period_ms.map(|period_ms| env.clock_after(period_ms));
+    change_each(txn, &body.disks, |row| row.maintenance_until_clock_ms = until)
+}
+
+pub(super) fn set_rebuild_delay(txn: &mut Txn<'_>, cluster: ClusterRow, body: &SetRebuildDelay) -> Applied {
+    txn.put(keys::cluster(), &ClusterRow { rebuild_delay_s: Some(body.seconds), ..cluster });
+    Ok(())
+}
+
+/// Does without a disk until it returns. Its chunks keep their shards there, which later commands mark as absent.
+pub(super) fn give_up(txn: &mut Txn<'_>, body: &NamedDisk) -> Applied {
+    change_each(txn, &[body.disk], |row| {
+        row.set_state(DiskState::Lost);
+        row.may_return = true;
+        row.maintenance_until_clock_ms = None;
+    })
+}
+
+/// Takes a disk that was given up into use again. Its shards stay marked until the inventory check has seen them.
+pub(super) fn take_back(txn: &mut Txn<'_>, body: &NamedDisk) -> Applied {
+    let key = keys::disk(DiskId(body.disk));
+    let Some(row) = txn.get::<DiskRow>(&key)?.filter(|row| row.may_return) else {
+        return refuse(Refusal::Disk, "the disk is in use, or is gone for good");
+    };
+    txn.put(key, &DiskRow { state: DiskState::In.into(), may_return: false, ..row });
+    Ok(())
 }
 
 fn change_each(txn: &mut Txn<'_>, disks: &[u64], change: impl Fn(&mut DiskRow)) -> Applied {
@@ -178,15 +210,16 @@ pub(crate) fn is_needed(row: &ChunkRow, disk: u64) -> bool {
     is_there && (row.state() == ChunkState::Open || row.sealed_len > 0)
 }
 
-/// Declares a disk's content lost. Its chunks drop their shards there: at once, or from [`level::PAGES`] on in later
+/// Declares a disk's content lost for good. Its chunks drop their shards there: at once, or from [`level::PAGES`] on in later
 /// commands.
 pub(super) fn lose_disk(txn: &mut Txn<'_>, env: &Env, disk: u64) -> Applied {
     let key = keys::disk(DiskId(disk));
     let Some(mut row) = txn.get::<DiskRow>(&key)? else { return refuse(Refusal::Disk, "no such disk") };
-    if row.state() == DiskState::Lost {
+    if !row.holds_shards() {
         return Ok(());
     }
     row.set_state(DiskState::Lost);
+    row.may_return = false;
     txn.put(key, &row);
     if env.level < level::PAGES {
         drop_some(txn, disk, ChunkId(0), usize::MAX)?;
@@ -197,7 +230,7 @@ pub(super) fn lose_disk(txn: &mut Txn<'_>, env: &Env, disk: u64) -> Applied {
 /// The next page of what a lost disk held.
 pub(super) fn drop_shards(txn: &mut Txn<'_>, body: &DropShards) -> Applied<Counted> {
     let row = txn.get::<DiskRow>(&keys::disk(DiskId(body.disk)))?;
-    if row.is_none_or(|row| row.state() != DiskState::Lost) {
+    if row.is_none_or(|row| row.holds_shards()) {
         return refuse(Refusal::Disk, "the disk is not lost");
     }
     Ok(Counted { count: drop_some(txn, body.disk, ChunkId(body.from_chunk), body.most as usize)? })

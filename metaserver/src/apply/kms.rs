@@ -46,7 +46,7 @@ fn add_version(row: &mut KmsKeyRow, seed: &[u8]) -> Result<(), Stop> {
     if seed.len() != KEY_LEN {
         return refuse(Refusal::Malformed, "seed length");
     }
-    if row.seeds.len() >= VERSIONS_MAX {
+    if row.version_count() >= VERSIONS_MAX {
         return refuse(Refusal::KmsKeyState, format!("a key has at most {VERSIONS_MAX} versions"));
     }
     row.seeds.push(seed.to_vec());

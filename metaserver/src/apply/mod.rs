@@ -21,6 +21,7 @@ mod locks;
 mod objects;
 pub mod recovery;
 mod references;
+mod root_key;
 pub(crate) mod sessions;
 pub(crate) mod settings;
 pub(crate) mod snapshots;
@@ -161,6 +162,7 @@ fn run(txn: &mut Txn<'_>, env: &Env, command: &Command) -> Applied<Outcome> {
     if env.level >= proto::level::S3_SETTINGS && !accounts::are_current(txn, command.generations.as_ref())? {
         return refuse(Refusal::OldGeneration, "the bucket's settings or the account have changed");
     }
+    root_key::note_new_key(txn, &cluster, body);
     let outcome = dispatch(txn, env, cluster, body)?;
     events::record(txn, env, command, &outcome)?;
     Ok(outcome)
@@ -181,6 +183,14 @@ fn dispatch(txn: &mut Txn<'_>, env: &Env, cluster: ClusterRow, body: &Body) -> A
         Body::FinishMove(body) => chunks::finish_move(txn, body)?.into(),
         Body::Deleted(body) => chunks::deleted(txn, body)?.into(),
         Body::MarkBad(body) => chunks::mark_bad(txn, body)?.into(),
+        Body::MarkAbsent(body) => chunks::mark_absent(txn, body)?.into(),
+        Body::MarkPresent(body) => chunks::mark_present(txn, body)?.into(),
+        Body::GiveUpDisk(body) => disks::give_up(txn, body)?.into(),
+        Body::TakeBackDisk(body) => disks::take_back(txn, body)?.into(),
+        Body::SetMaintenance(body) => disks::set_maintenance(txn, env, body)?.into(),
+        Body::SetRebuildDelay(body) => disks::set_rebuild_delay(txn, cluster, body)?.into(),
+        Body::UseRootKey(body) => root_key::begin_to_use(txn, cluster, body)?.into(),
+        Body::RewrapKeys(body) => root_key::rewrap(txn, cluster, body)?.into(),
         Body::DropUnknown(body) => chunks::drop_unknown(txn, body)?.into(),
         Body::DrainDisks(body) => disks::drain(txn, body)?.into(),
         Body::ConfigureDisks(body) => disks::configure(txn, body)?.into(),

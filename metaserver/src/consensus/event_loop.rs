@@ -265,7 +265,7 @@ impl Replica {
                         command.now_ms = self.0.platform.clock().unix_ms();
                     }
                     is_hash_due = self.is_hash_due(core, command.now_ms);
-                    if let Some(Body::MarkBad(body)) = &command.body {
+                    if let Some(Body::MarkBad(body) | Body::MarkAbsent(body)) = &command.body {
                         body.shards.iter().for_each(|shard| self.0.bad_marks.borrow_mut().add(shard.chunk));
                     }
                     let outcome = apply(&mut txn, &command)?;

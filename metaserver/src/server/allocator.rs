@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use platform::clock::Instant;
 use proto::meta::PlannedChunk;
+use proto::rows::SPACE_MIN;
 use proto::service::{class, code};
 
 use super::context::Context;
@@ -15,7 +16,6 @@ use super::placement::disk_table::DiskTable;
 use super::placement::liveness::Liveness;
 use super::placement::new_chunks::{DiskView, Requirements};
 use super::placement::planner::Pool;
-use super::placement::topology;
 use super::placement::topology::Candidate;
 
 /// How long the pool of a large cluster is cached.
@@ -108,7 +108,7 @@ impl Allocator {
         let (table, liveness) = (self.context.disk_table()?, self.context.liveness.borrow());
         let mut draw = || self.context.platform.random().next_u64();
         let chosen = self.chosen.borrow();
-        Ok(self.view(&table, &liveness).candidates(avoid, topology::SPACE_MIN, &chosen, &mut draw))
+        Ok(self.view(&table, &liveness).candidates(avoid, SPACE_MIN, &chosen, &mut draw))
     }
 }
 

@@ -22,6 +22,7 @@ use types::ids::{ChunkId, Partition, StoreId};
 
 use super::cluster_clock::ClusterClock;
 use super::error::MetaServerError;
+use super::placement::absence::Patience;
 use super::placement::disk_table::DiskTable;
 use super::placement::liveness::Liveness;
 use super::times::ServerTimes;
@@ -203,8 +204,21 @@ impl Context {
         Ok(DiskStates { changes: self.replica.disk_changes(), working: working.map(|(disk, _)| *disk).collect() })
     }
 
+    /// How long silent disks are waited for, as of now.
+    pub(crate) fn patience(&self) -> Result<Patience, StoreFault> {
+        let cluster: Option<ClusterRow> = Txn::new(self.replica.store()).get(&keys::cluster())?;
+        let set_s = cluster.and_then(|row| row.rebuild_delay_s);
+        let mut clock = self.cluster_clock.borrow_mut();
+        let clock_ms = match clock.as_mut().filter(|clock| clock.term == self.replica.term()) {
+            Some(clock) => clock.read_ms(self.platform.clock().now()),
+            None => self.stored_clock_ms()?.unwrap_or(0),
+        };
+        Ok(Patience { rebuild_delay: set_s.map_or(self.times.disk_lost, Duration::from_secs), clock_ms })
+    }
+
     /// Every disk with its latest heartbeat.
     pub(crate) fn disk_entries(&self) -> Result<Vec<DiskEntry>, MetaServerError> {
+        let patience = self.patience()?;
         let (now, liveness) = (self.platform.clock().now(), self.liveness.borrow());
         let entry = |(disk, row): (&u64, &DiskRow)| {
             let heard = liveness.disk(*disk, now, self.times.disk_silent);
@@ -217,6 +231,11 @@ impl Context {
                 failed: heard.is_some_and(|heard| heard.failed),
                 filesystem: heard.map_or(0, |heard| heard.filesystem),
                 is_starting: heard.is_none() && liveness.is_starting(*disk, now, self.times.disk_silent),
+                maintenance_left_ms: patience.maintenance_left_ms(row),
+                is_overdue: match heard {
+                    Some(heard) => heard.failed,
+                    None => patience.has_ended(row, liveness.disk_silence(*disk, now).unwrap_or_default()),
+                },
                 ..DiskEntry::default()
             }
         };

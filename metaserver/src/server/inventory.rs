@@ -41,6 +41,13 @@ pub(crate) struct Findings {
     pub unknown_shards: u64,
 }
 
+/// What the comparison of one page has found.
+pub(crate) struct CheckedPage {
+    pub checked: DiskChecked,
+    /// Shards that are marked absent, and that the disk holds with all their bytes.
+    pub returned: Vec<ShardName>,
+}
+
 pub(crate) struct InventoryChecker {
     context: Rc<Context>,
     findings: RefCell<BTreeMap<u64, Findings>>,
@@ -76,13 +83,13 @@ impl InventoryChecker {
     /// Compares one page of a disk for `bixi fsck`. Changes nothing.
     pub(crate) async fn check_disk(&self, ask: CheckDisk) -> Result<DiskChecked, MetaServerError> {
         let disks = self.context.disks()?;
-        let checked = self.check_page(ask.disk, &disks, ask.after).await?;
+        let checked = self.check_page(ask.disk, &disks, ask.after).await?.checked;
         if checked.differences.is_empty() {
             return Ok(checked);
         }
         // Operations in flight cause transient differences, so report only those seen twice.
         self.context.platform.clock().sleep(RECHECK_PAUSE).await;
-        let again = self.check_page(ask.disk, &disks, ask.after).await?;
+        let again = self.check_page(ask.disk, &disks, ask.after).await?.checked;
         let same = |found: &Difference| {
             again.differences.iter().any(|other| other.shard == found.shard && other.kind == found.kind)
         };
@@ -95,7 +102,7 @@ impl InventoryChecker {
         disk: u64,
         disks: &BTreeMap<u64, DiskRow>,
         after: u64,
-    ) -> Result<DiskChecked, MetaServerError> {
+    ) -> Result<CheckedPage, MetaServerError> {
         self.context.replica.read_barrier().await?;
         let (chunks, upto) = self.chunks_on(disk, after).await?;
         let page = self.list_shards(disks, disk, Inventory { after, upto }).await?;
@@ -110,7 +117,7 @@ impl InventoryChecker {
                 differences.extend(self.confirmed(disk, found)?);
             }
         }
-        for name in marked(disk, &chunks, page.upto) {
+        for name in shards_where(&chunks, page.upto, |shard| shard.disk == disk && shard.bad && !shard.is_absent) {
             // Found earlier and not replaced yet.
             if !differences.iter().any(|found| found.shard.placement == name.placement) {
                 differences.push(Difference { shard: name, kind: difference::DAMAGED, have: 0, want: 0 });
@@ -118,7 +125,10 @@ impl InventoryChecker {
         }
         let expected = chunks.range(..=page.upto).flat_map(|(_, row)| &row.shards);
         let expected = expected.filter(|shard| shard.disk == disk).count() as u64;
-        Ok(DiskChecked { differences, upto: page.upto, expected })
+        let differing: BTreeSet<u64> = differences.iter().map(|found| found.shard.placement).collect();
+        let is_back = |shard: &ShardRow| shard.disk == disk && shard.is_absent && !differing.contains(&shard.placement);
+        let returned = shards_where(&chunks, page.upto, is_back);
+        Ok(CheckedPage { checked: DiskChecked { differences, upto: page.upto, expected }, returned })
     }
 
     /// A page of the chunks above `after` with a shard on the disk, and the highest chunk number that it covers.
@@ -156,7 +166,7 @@ impl InventoryChecker {
     }
 
     pub(crate) fn is_marked(&self, disk: u64, name: &ShardName) -> Result<bool, MetaServerError> {
-        Ok(self.shard_row(disk, name)?.is_none_or(|shard| shard.bad))
+        Ok(self.shard_row(disk, name)?.is_none_or(|shard| shard.bad && !shard.is_absent))
     }
 
     fn shard_row(&self, disk: u64, name: &ShardName) -> Result<Option<ShardRow>, MetaServerError> {
@@ -219,12 +229,11 @@ fn compare(disk: u64, chunks: &BTreeMap<u64, ChunkRow>, held: &[HeldShard], upto
     out
 }
 
-/// Shards on the disk that are marked bad.
-fn marked(disk: u64, chunks: &BTreeMap<u64, ChunkRow>, upto: u64) -> Vec<ShardName> {
+fn shards_where(chunks: &BTreeMap<u64, ChunkRow>, upto: u64, is_wanted: impl Fn(&ShardRow) -> bool) -> Vec<ShardName> {
     let rows = chunks.range(..=upto);
     let shards = rows.flat_map(|(chunk, row)| row.shards.iter().map(move |shard| (*chunk, shard)));
-    let bad = shards.filter(|(_, shard)| shard.disk == disk && shard.bad);
-    bad.map(|(chunk, shard)| ShardName { placement: shard.placement, chunk, index: shard.index }).collect()
+    let wanted = shards.filter(|(_, shard)| is_wanted(shard));
+    wanted.map(|(chunk, shard)| ShardName { placement: shard.placement, chunk, index: shard.index }).collect()
 }
 
 /// Bytes that every shard of the chunk must hold: all of it when sealed, what was committed while
@@ -255,8 +264,8 @@ mod tests {
             sealed_len,
             committed_len,
             shards: vec![
-                ShardRow { index: 0, placement, disk: 1, bad: false },
-                ShardRow { index: 1, placement: placement + 1, disk: 2, bad: false },
+                ShardRow { index: 0, placement, disk: 1, ..ShardRow::default() },
+                ShardRow { index: 1, placement: placement + 1, disk: 2, ..ShardRow::default() },
             ],
             ..ChunkRow::default()
         }
@@ -273,7 +282,7 @@ mod tests {
         let moving = ChunkRow {
             pending_move: Some(MoveRow {
                 id: 1,
-                shards: vec![ShardRow { index: 1, placement: 99, disk: 1, bad: false }],
+                shards: vec![ShardRow { index: 1, placement: 99, disk: 1, ..ShardRow::default() }],
                 ..MoveRow::default()
             }),
             ..sealed(60)

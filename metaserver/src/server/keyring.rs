@@ -1,26 +1,63 @@
-//! The root key of a process. `requests::volume_keys` wraps and unwraps the keys of volumes with it.
+//! The root keys of a process. They wrap the keys of volumes, and derive or wrap the versions of KMS keys.
 
 use std::cell::RefCell;
 use std::rc::Rc;
 
+use crypto::data_key::WrappingKey;
 use crypto::envelope::RootKey;
+use crypto::hash::sha256;
+use proto::encryption::{KmsKeyRow, KmsStatus};
+use proto::rows::ClusterRow;
 
-/// The root key of a process, once it has one. Cheap to clone; all clones share the key.
+/// Bytes that name a version of a KMS key, at the start of that version's wrapped form and of each key that it wraps.
+pub(crate) const VERSION_ID_LEN: usize = 8;
+
+/// The root key that a process was started with, and those that replace or preceded it. Clones share them.
 #[derive(Clone, Default)]
-pub struct Keyring(Rc<RefCell<Option<RootKey>>>);
+pub struct Keyring(Rc<RefCell<Vec<RootKey>>>);
 
 impl Keyring {
     /// Creates a keyring, with or without a key.
     pub fn new(root: Option<RootKey>) -> Keyring {
-        Keyring(Rc::new(RefCell::new(root)))
+        Keyring(Rc::new(RefCell::new(root.into_iter().collect())))
     }
 
-    pub fn root(&self) -> Option<RootKey> {
+    /// The key that wraps new keys: the one that the cluster names, or else the first.
+    pub fn current(&self, cluster: &ClusterRow) -> Option<RootKey> {
+        if cluster.root_key.is_empty() { self.0.borrow().first().cloned() } else { self.named(&cluster.root_key) }
+    }
+
+    pub fn named(&self, name: &[u8]) -> Option<RootKey> {
+        self.0.borrow().iter().find(|root| root.name() == name).cloned()
+    }
+
+    pub fn all(&self) -> Vec<RootKey> {
         self.0.borrow().clone()
     }
 
-    /// Sets the key for all clones.
-    pub fn set(&self, root: RootKey) {
-        *self.0.borrow_mut() = Some(root);
+    pub fn add(&self, root: RootKey) {
+        if self.named(&root.name()).is_none() {
+            self.0.borrow_mut().push(root);
+        }
     }
+}
+
+/// The id of the version of a KMS key that has this seed.
+pub(crate) fn version_id(seed: &[u8]) -> Vec<u8> {
+    sha256(seed)[..VERSION_ID_LEN].to_vec()
+}
+
+/// The ids of all versions of a KMS key, oldest first.
+pub(crate) fn version_ids(row: &KmsKeyRow) -> impl Iterator<Item = Vec<u8>> {
+    let wrapped = row.wrapped_versions.iter().map(|version| version.iter().take(VERSION_ID_LEN).copied().collect());
+    wrapped.chain(row.seeds.iter().map(|seed| version_id(seed)))
+}
+
+/// The version of a KMS key with this id. `root` is the root key that the row names.
+pub(crate) fn version(root: &RootKey, row: &KmsKeyRow, id: &[u8]) -> Result<WrappingKey, KmsStatus> {
+    if let Some(wrapped) = row.wrapped_versions.iter().find_map(|version| version.strip_prefix(id)) {
+        return root.unwrap_kms_key(id, wrapped).map_err(|_| KmsStatus::Damaged);
+    }
+    let seed = row.seeds.iter().rfind(|seed| sha256(seed).starts_with(id)).ok_or(KmsStatus::NotFound)?;
+    Ok(root.kms_key(seed))
 }

@@ -71,7 +71,7 @@ impl MetaServer {
         let known_level = config.level;
         let replica = Replica::start(platform.clone(), disk.clone(), state, peers.clone(), config).await?;
         let parts = Rc::new(Parts::new(Context::new(platform, peers, replica, times, known_level, name)));
-        maintenance::start(&parts, disk);
+        maintenance::start(&parts, disk, keyring.clone());
         Ok(MetaServer { requests: Rc::new(Requests::new(&parts, keyring)), parts })
     }
 

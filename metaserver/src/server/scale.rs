@@ -7,7 +7,7 @@ use std::time::Duration;
 use platform::clock::Instant;
 use proto::members::why;
 use proto::plans::Heartbeat;
-use proto::rows::{ChunkRow, DiskRow, DiskState, ShardRow};
+use proto::rows::{ChunkRow, DiskRow, DiskState, SPACE_MIN, ShardRow};
 use types::redundancy::Redundancy;
 
 use super::placement::disk_table::DiskTable;
@@ -60,7 +60,7 @@ impl Leader {
     /// Disks for one chunk, found by scanning all disks as in a small cluster.
     pub fn grant_by_scan(&self, policy: Redundancy, draw: &mut dyn FnMut() -> u64) -> Option<Vec<u64>> {
         let view = DiskView { table: &self.table, liveness: &self.liveness, now: self.now, silent: self.silent };
-        let candidates = view.candidates(&[], topology::SPACE_MIN, &self.chosen, draw);
+        let candidates = view.candidates(&[], SPACE_MIN, &self.chosen, draw);
         topology::plan(policy, &candidates)
     }
 
@@ -79,7 +79,7 @@ impl Leader {
         let live = self.liveness.live_disks(self.now, self.silent);
         let space = live
             .map(|heard| (heard.disk, (heard.total_bytes.saturating_sub(heard.available_bytes), heard.total_bytes)));
-        let candidates = view.candidates(&[], topology::SPACE_MIN, &self.chosen, draw);
+        let candidates = view.candidates(&[], SPACE_MIN, &self.chosen, draw);
         let pool = Pool::new(&self.table.rows, candidates, space.collect());
         Planner(pool.with_domains(self.table.domains.clone()))
     }

@@ -90,6 +90,7 @@ type Fakes = Rc<RefCell<BTreeMap<u64, Fake>>>;
 struct World {
     server: MetaServer,
     fakes: Fakes,
+    keyring: Keyring,
     chunk: u64,
 }
 
@@ -118,7 +119,7 @@ impl World {
                 Box::pin(async move { reply })
             }),
         );
-        let config = founder(1, "m");
+        let (config, keyring) = (founder(1, "m"), Keyring::default());
         let disk = platform.open_disk(Path::new("/m")).expect("disk");
         let state = StateStore::Memory(MemoryStore::default());
         let server = MetaServer::start(
@@ -129,7 +130,7 @@ impl World {
             "m".into(),
             config,
             ServerTimes { upload_life: Duration::from_secs(600), ..ServerTimes::default() },
-            Keyring::default(),
+            keyring.clone(),
         )
         .await
         .expect("start");
@@ -152,7 +153,7 @@ impl World {
                 clock.sleep(Duration::from_secs(1)).await;
             }
         });
-        let mut world = World { server, fakes, chunk: 0 };
+        let mut world = World { server, fakes, keyring, chunk: 0 };
         world.fill().await;
         world
     }
@@ -199,6 +200,14 @@ impl World {
         let outcome = self.server.context().propose(command).await.expect("command");
         assert_eq!(outcome.refusal(), None, "{}", outcome.text());
         *outcome
+    }
+
+    /// Raises the feature level to this program's.
+    async fn finalize(&self) {
+        for level in 2..=proto::level::CURRENT {
+            let raise = Body::RaiseLevel(proto::members::RaiseLevel { level });
+            assert_eq!(self.server.context().propose_own(raise).await.expect("raised").refusal(), None);
+        }
     }
 
     fn hold(&self, disk: u64, placement: u64, chunk: u64, len: u64) {
@@ -351,6 +360,8 @@ mod membership;
 mod moves;
 mod new_leader;
 mod paged;
+mod returning_disks;
+mod root_key;
 mod table;
 mod throughput;
 mod trash;

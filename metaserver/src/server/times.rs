@@ -7,7 +7,7 @@ use std::time::Duration;
 pub struct ServerTimes {
     /// A disk that is silent for this long gets no new shards.
     pub disk_silent: Duration,
-    /// A disk that is silent for this long is declared lost.
+    /// A disk that is silent for this long is given up, unless an operator has set another rebuild delay.
     pub disk_lost: Duration,
     /// A session that is silent for this long ends.
     pub session_silent: Duration,

@@ -237,7 +237,12 @@ impl Worker for CertificateReload {
 
     async fn step(&mut self) -> Next {
         let (mut newest, now): (Option<NodeCertificates>, u64) = (None, seconds(&self.platform));
-        for disk in (self.disks)() {
+        let disks = (self.disks)();
+        // A node that was removed serves no directory.
+        if disks.is_empty() {
+            return Next::After(RELOAD_PERIOD);
+        }
+        for disk in disks {
             match read::<NodeCertificates>(&disk, FILE).await {
                 Ok(found) => {
                     let is_better = |found: &NodeCertificates| {

@@ -11,8 +11,10 @@ use types::ids::ClusterId;
 use types::redundancy::Redundancy;
 
 use super::identity::{self, DataDir, Members, OpenError};
+use super::mounts::KnownMounts;
 use super::naming::local;
 use super::root_key;
+use super::state_dir::StateDir;
 use crate::NodeError;
 
 /// Partitions of a cluster made by this version.
@@ -54,17 +56,27 @@ pub fn init_command(cluster: ClusterId, policy: Redundancy) -> Body {
     })
 }
 
-/// Opens the directories and names each by its position in the list, from 1. A directory on a failed disk is skipped if
-/// others belong to a cluster.
+/// Opens the directories and names each by its position in the list, from 1. A directory on a failed or unmounted disk
+/// is skipped if others belong to a cluster.
 ///
 /// # Errors
 /// In use, given twice, copies of each other, or none can be opened.
-pub async fn open_data_dirs(platform: &Platform, dirs: &[PathBuf]) -> Result<(Vec<DataDir>, Vec<String>), NodeError> {
+pub async fn open_data_dirs(
+    platform: &Platform,
+    dirs: &[PathBuf],
+    state_dir: Option<&StateDir>,
+) -> Result<(Vec<DataDir>, Vec<String>), NodeError> {
+    let mounts =
+        KnownMounts::read(platform, dirs.iter().map(PathBuf::as_path).chain(state_dir.map(StateDir::path))).await;
     let (mut data_dirs, mut names): (Vec<DataDir>, Vec<String>) = Default::default();
     let mut broken = Vec::new();
     for (at, path) in dirs.iter().enumerate() {
         // Absolute, as in the file `directories`, so that the working directory of the next start does not matter.
         let path = &std::path::absolute(path).unwrap_or_else(|_| path.clone());
+        if let Err(error) = mounts.check(platform, path).await {
+            broken.push(error);
+            continue;
+        }
         let data_dir = match identity::open(platform, path).await {
             Ok(data_dir) => data_dir,
             Err(OpenError::Disk(error)) => {

@@ -8,6 +8,9 @@
 //! { ...text... } LF  64 x (blank = 0 | tab = 1), highest bit first  LF
 //! ```
 
+use std::path::Path;
+
+use platform::Platform;
 use platform::disk::Disk;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -71,6 +74,11 @@ pub async fn read<T: DeserializeOwned>(disk: &Disk, name: &str) -> Result<Option
         |error: &dyn std::fmt::Display| NodeError::new(format!("{}: {error}", disk.path().join(name).display()));
     let bytes = disk.read_file(name).await.map_err(|error| failed(&error))?;
     bytes.map(|bytes| decode(&bytes)).transpose().map_err(|error| failed(&error))
+}
+
+/// Reads a file in a directory that may not exist, and is not opened. `None` if it is absent, unreadable or damaged.
+pub async fn peek<T: DeserializeOwned>(platform: &Platform, path: &Path) -> Option<T> {
+    decode(&platform.peek_file(path).await?).ok()
 }
 
 /// Replaces a file of a directory, durably and whole, readable by its owner alone.

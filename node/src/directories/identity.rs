@@ -114,7 +114,7 @@ pub fn is_of_a_store(name: &str) -> bool {
 }
 
 /// The entries allowed in a directory that has no store yet: identity files, and what file systems create.
-pub const IDENTITY_FILES: [&str; 14] = [
+pub const IDENTITY_FILES: [&str; 16] = [
     IDENTITY,
     MEMBERS,
     FOUNDING,
@@ -126,6 +126,8 @@ pub const IDENTITY_FILES: [&str; 14] = [
     "authority.json",
     "node.json",
     "nodes.json",
+    "mounts.json",
+    "probe",
     "incarnation.json",
     "process.json",
     "lost+found",

@@ -2,14 +2,16 @@
 
 use std::collections::BTreeMap;
 
+use platform::Platform;
 use proto::rows::DiskRow;
 use serde::{Deserialize, Serialize};
 
 use super::document;
 use super::identity::DataDir;
 use super::naming::check_address;
+use super::state_dir::StateDir;
 
-const FILE: &str = "nodes.json";
+pub const FILE: &str = "nodes.json";
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KnownNodes {
@@ -35,6 +37,15 @@ impl KnownNodes {
                 tracing::warn!(%error, "the list of nodes was not written");
             }
         }
+    }
+
+    /// Notes the other nodes in the state directory. A node that was removed has none.
+    pub async fn keep_outside(&self, platform: &Platform, state_dir: &StateDir, own: &str) {
+        let mut others = self.clone();
+        if others.nodes.remove(own).is_none() {
+            others.nodes.clear();
+        }
+        state_dir.keep(platform, FILE, &others).await;
     }
 
     /// The addresses of all but `own`.

@@ -6,6 +6,8 @@ pub mod document;
 pub mod identity;
 pub mod incarnation;
 pub mod known_nodes;
+pub mod mounts;
 pub mod naming;
 pub mod replica_files;
 pub mod root_key;
+pub mod state_dir;

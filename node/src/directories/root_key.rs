@@ -5,6 +5,9 @@
 //! the first start of this version on a cluster of an older feature level, and handed to nodes that join by mutual TLS.
 //! One that the operator keeps is never sent.
 //!
+//! Once it has been replaced, every key that the cluster has had is also kept as `root-key.NAME`. Beside an operator's
+//! file the next key is `FILE.next`.
+//!
 //! A crash leaves some directories without it; the next start copies it there. Without it everything is served except
 //! encrypted volumes.
 
@@ -14,6 +17,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
 use crypto::envelope::RootKey;
+use crypto::hash::hex_encode;
 use crypto::secret::Secret;
 use metaserver::server::keyring::Keyring;
 use platform::Platform;
@@ -28,7 +32,7 @@ pub const FILE: &str = "root-key";
 /// The most bytes read from a key file; more than a valid one has.
 const FILE_MAX: u64 = 256;
 
-fn drawn(platform: &Platform) -> RootKey {
+pub fn drawn(platform: &Platform) -> RootKey {
     RootKey::draw(|bytes| platform.random().fill(bytes))
 }
 
@@ -48,6 +52,49 @@ pub async fn write(disk: &Disk, root: &RootKey) -> Result<(), NodeError> {
     let place = disk.path().join(FILE);
     let written = disk.write_file(FILE, root.text().expose().as_bytes()).await;
     written.map_err(|error| NodeError::new(format!("{}: {error}", place.display())))
+}
+
+/// Keeps a key under its name, beside the one in use.
+pub async fn write_named(disk: &Disk, root: &RootKey) -> Result<(), NodeError> {
+    let (name, text) = (format!("{FILE}.{}", hex_encode(&root.name())), root.text());
+    let failed = |error| NodeError::new(format!("{}: {error}", disk.path().join(&name).display()));
+    let stored = disk.read_file(&name).await.map_err(failed)?.map(Secret::new);
+    if stored.is_none_or(|stored| stored.expose() != text.expose().as_bytes()) {
+        disk.write_file(&name, text.expose().as_bytes()).await.map_err(failed)?;
+    }
+    Ok(())
+}
+
+/// Makes `current` the key in use in a directory. All keys are kept under their names first, so that none is ever lost.
+pub async fn replace(disk: &Disk, all: &[RootKey], current: &RootKey) -> Result<(), NodeError> {
+    let held = read(disk).await.ok().flatten();
+    for root in all.iter().chain(&held) {
+        write_named(disk, root).await?;
+    }
+    if held.is_some_and(|held| held.name() == current.name()) { Ok(()) } else { write(disk, current).await }
+}
+
+/// The keys that these directories keep under their names. A damaged one has another name, and is left out.
+async fn named(disks: &[&Disk]) -> Vec<RootKey> {
+    let mut found = Vec::new();
+    for disk in disks {
+        for file in disk.list().await.unwrap_or_default() {
+            let Some(name) = file.strip_prefix(FILE).and_then(|rest| rest.strip_prefix('.')) else { continue };
+            let text = Secret::new(disk.read_file(&file).await.ok().flatten().unwrap_or_default());
+            found.extend(RootKey::parse(text.expose()).ok().filter(|root| hex_encode(&root.name()) == name));
+        }
+    }
+    found
+}
+
+/// The key that an operator has put beside the file of `--root-key`, to replace it.
+pub fn read_next(path: &Path) -> Result<RootKey, NodeError> {
+    read_at(&path.with_added_extension("next"))
+}
+
+/// Whether one of these directories has a key in use.
+pub async fn is_in(data_dirs: &[DataDir]) -> bool {
+    !counted(&disks(data_dirs)).await.0.is_empty()
 }
 
 /// The distinct keys with the directories that hold them, most frequent first, and the error of a damaged copy.
@@ -89,7 +136,12 @@ async fn held(disks: &[&Disk]) -> Result<Option<RootKey>, NodeError> {
         None => {}
     }
     let place = |places: &[&Disk]| places.first().map(|disk| disk.path().join(FILE)).unwrap_or_default();
-    if let [(_, most), (_, next), ..] = &found[..] {
+    // A directory that missed a replacement has an earlier key, and is brought up to date once the cluster is reached.
+    let kept = if found.len() > 1 { named(disks).await } else { Vec::new() };
+    let are_all_kept = found.iter().all(|(root, _)| kept.iter().any(|other| other.name() == root.name()));
+    if let [(_, most), (_, next), ..] = &found[..]
+        && !are_all_kept
+    {
         let (one, other) = (place(most), place(next));
         if most.len() == next.len() {
             let text = format!("{} and {} are different keys; keep the right one", one.display(), other.display());
@@ -171,7 +223,10 @@ pub async fn load(
     if root.is_none() {
         tracing::warn!("there is no {FILE}: encrypted volumes cannot be served by this process's metaserver");
     }
-    Ok(Keyring::new(root))
+    let keyring = Keyring::new(root);
+    let next = path.and_then(|path| read_next(path).ok());
+    named(&disks(data_dirs)).await.into_iter().chain(next).for_each(|root| keyring.add(root));
+    Ok(keyring)
 }
 
 fn disks(data_dirs: &[DataDir]) -> Vec<&Disk> {

@@ -1,5 +1,6 @@
 //! Builds the client layers of a process and starts the S3 and NBD gateways on them.
 
+pub mod credentials;
 pub mod reactors;
 pub mod tree_restore;
 use std::rc::Rc;

@@ -7,6 +7,7 @@
 use std::cell::{Cell, RefCell};
 use std::path::Path;
 use std::rc::Rc;
+use std::time::Duration;
 
 use chunkserver::service::not_served;
 use client::meta::MetaClient;
@@ -24,10 +25,14 @@ use crate::NodeError;
 use crate::certificates::identity_files::IdentityFiles;
 use crate::directories::added::{DirectoryList, FILE};
 use crate::directories::identity::{self, DataDir, Members, OpenError};
+use crate::directories::mounts::KnownMounts;
 use crate::directories::naming::Naming;
+use crate::directories::state_dir::StateDir;
 use crate::directories::{document, incarnation, replica_files};
 use crate::stores::registration::{DiskLocation, RegisteredDisks};
 use crate::stores::{Stores, wait_until_open};
+
+const CLOSE_POLL: Duration = Duration::from_millis(200);
 
 /// What a process needs to open one more directory.
 pub struct DirectoryContext {
@@ -42,6 +47,7 @@ pub struct DirectoryContext {
     pub replicas: Option<Replicas>,
     /// The root key comes from `--root-key` and is not stored in the directories.
     pub is_root_key_given: bool,
+    pub state_dir: Option<StateDir>,
 }
 
 struct SharedDirectories {
@@ -121,7 +127,10 @@ impl Directories {
         if !path.is_absolute() {
             return Err(NodeError { text: format!("{} is not an absolute path", path.display()), exit: 2 });
         }
-        let mut data_dir = identity::open(&self.0.parts.platform, path).await.map_err(|error| match error {
+        let (platform, served) = (&self.0.parts.platform, self.data_dirs());
+        let knowing = served.iter().map(|data_dir| data_dir.disk.path()).chain(self.state_dir().map(StateDir::path));
+        KnownMounts::read(platform, knowing).await.check(platform, path).await?;
+        let mut data_dir = identity::open(platform, path).await.map_err(|error| match error {
             OpenError::Disk(error) => error,
             OpenError::Refused(error) => NodeError::conflict(error.text),
         })?;
@@ -163,6 +172,7 @@ impl Directories {
                 return Err(error);
             }
         };
+        KnownMounts::record(platform, &self.data_dirs(), self.state_dir()).await;
         let registered_disks = &self.0.parts.registered_disks;
         registered_disks.register(&self.0.parts.meta).await.map_err(|error| NodeError::new(error.to_string()))?;
         match registered_disks.disk_of(store) {
@@ -188,6 +198,7 @@ impl Directories {
     /// What the disks report to the leader now.
     pub async fn reports(&self) -> Vec<DiskReport> {
         let parts = &self.0.parts;
+        parts.registered_disks.probe(&parts.platform);
         parts.registered_disks.reports(&parts.platform, parts.stores.service()).await
     }
 
@@ -230,7 +241,20 @@ impl Directories {
             self.stop_serving(&gone.dir);
             self.forget(gone.dir.path()).await;
             self.spawn_replica_check();
+            self.0.parts.platform.tasks().spawn(self.clone().close_when_unused(gone.dir));
         }
+    }
+
+    /// Lets go of a removed directory, so that it can be unmounted. A replica there writes until it has left the group.
+    async fn close_when_unused(self, dir: Disk) {
+        while self.0.parts.replicas.as_ref().is_some_and(|replicas| replicas.has_one_in(dir.path())) {
+            self.0.parts.platform.clock().sleep(CLOSE_POLL).await;
+        }
+        dir.close();
+    }
+
+    pub fn state_dir(&self) -> Option<&StateDir> {
+        self.0.parts.state_dir.as_ref()
     }
 
     /// Checks in the background whether a metadata replica must be replaced.

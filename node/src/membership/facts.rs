@@ -28,7 +28,10 @@ impl DiskFacts {
         let is_spread = cluster.feature_level >= level::SPREAD_VOTERS;
         let given = disks.iter().filter(|disk| !disk.row.removed && !disk.row.draining);
         let node_count = given.map(|disk| &disk.row.node).collect::<BTreeSet<_>>().len();
-        let (used, unused): (Vec<_>, Vec<_>) = disks.into_iter().partition(|disk| disk.row.state() == DiskState::In);
+        // A dead disk that is kept for its shards is no place for a replica either.
+        let is_dead = |disk: &DiskEntry| disk.is_overdue && cluster.feature_level >= level::RETURNING_DISKS;
+        let (used, unused): (Vec<_>, Vec<_>) =
+            disks.into_iter().partition(|disk| disk.row.state() == DiskState::In && !is_dead(disk));
         let number = |disk: &DiskEntry| Some(split_address(&disk.row.replica).1).filter(|number| *number != 0);
         let mut gone: BTreeSet<u64> = unused.iter().filter_map(number).collect();
         // A lost disk no longer counts once another one has its path.

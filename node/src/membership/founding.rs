@@ -62,7 +62,7 @@ fn machine_name() -> Option<String> {
 /// They are in use or belong to several clusters, or a disk fails.
 pub async fn init(platform: &Platform, dirs: &[PathBuf], options: NodeOptions) -> Result<NodeFile, NodeError> {
     let file = options.file()?;
-    let (mut data_dirs, _) = open_data_dirs(platform, dirs).await?;
+    let (mut data_dirs, _) = open_data_dirs(platform, dirs, None).await?;
     if let Some(old) = NodeFile::find(&data_dirs).await? {
         return Err(NodeError::conflict(format!(
             "these directories are node {} of a cluster already; start it with bixi server",
@@ -112,7 +112,7 @@ pub async fn join(
     let token = Token::parse(token)?;
     let (cluster, secret) = (token.cluster()?, token.secret()?);
     let mut file = options.file()?;
-    let (mut data_dirs, _) = open_data_dirs(platform, dirs).await?;
+    let (mut data_dirs, _) = open_data_dirs(platform, dirs, None).await?;
     for data_dir in &data_dirs {
         let is_other = data_dir.identity.as_ref().is_some_and(|own| own.cluster != cluster);
         if is_other || read::<NodeFile>(&data_dir.disk, NODE_FILE).await?.is_some() {
@@ -240,6 +240,25 @@ pub async fn move_to(peers: &Peers, data_dirs: &[DataDir], file: &NodeFile, befo
         }
     }
     remember(data_dirs, file).await
+}
+
+/// Persists another zone or rack. The disks are registered with it at this start, and their shards move as it requires.
+///
+/// # Errors
+/// A name is invalid, or a disk fails.
+pub async fn relocate(
+    data_dirs: &[DataDir],
+    known: NodeFile,
+    zone: Option<&String>,
+    rack: Option<&String>,
+) -> Result<NodeFile, NodeError> {
+    let (zone, rack) = (zone.unwrap_or(&known.zone).clone(), rack.unwrap_or(&known.rack).clone());
+    let file = NodeFile { zone, rack, ..known.clone() };
+    if file != known {
+        file.check()?;
+        remember(data_dirs, &file).await?;
+    }
+    Ok(file)
 }
 
 /// Rewrites every copy of `node.json`. The next start reads the first directory's copy, so that is written last: after

@@ -9,6 +9,7 @@ pub mod hosts;
 pub mod incarnation;
 pub mod reconcile;
 pub mod replicas;
+pub mod root_keys;
 pub mod rotation;
 pub mod service;
 pub mod supervisor;

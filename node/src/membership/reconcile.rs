@@ -96,8 +96,8 @@ impl ReplicaMembership {
         let group: BTreeMap<u64, String> = end.member_ids.iter().copied().zip(end.members).collect();
         self.learn(&group).await?;
         let DiskFacts { nodes, staying, gone, placed, voters_wanted, is_spread } = self.disk_facts().await?;
-        let runs = |id: u64| self.replicas.servers().iter().any(|one| one.replica().raft_id() == id);
-        let is_gone = |(id, address): &(&u64, &String)| gone.contains(&split_address(address).1) && !runs(**id);
+        let is_gone =
+            |(id, address): &(&u64, &String)| gone.contains(&split_address(address).1) && !self.replicas.runs(**id);
         let gone = group.iter().filter(is_gone).map(|(id, _)| *id).collect();
         let disk_of = |address: &str| placed.get(&split_address(address).1);
         let fitness =
@@ -147,8 +147,11 @@ impl ReplicaMembership {
         }
         self.file.contacts = contacts;
         for data_dir in self.directories.data_dirs() {
-            if document::read::<NodeFile>(&data_dir.disk, NODE_FILE).await?.is_some() {
-                document::write(&data_dir.disk, NODE_FILE, &self.file).await?;
+            // A dead disk must not stop the others, nor the replacement of its replica.
+            if document::read::<NodeFile>(&data_dir.disk, NODE_FILE).await.is_ok_and(|held| held.is_some())
+                && let Err(error) = document::write(&data_dir.disk, NODE_FILE, &self.file).await
+            {
+                tracing::warn!(%error, "this directory does not know where the metadata is now");
             }
         }
         Ok(())
@@ -161,6 +164,9 @@ impl ReplicaMembership {
         let known_nodes = KnownNodes::of(disks.iter().map(|disk| &disk.row));
         if known_nodes != self.known_nodes {
             known_nodes.write(&self.directories.data_dirs()).await;
+            if let Some(state_dir) = self.directories.state_dir() {
+                known_nodes.keep_outside(self.meta.platform(), state_dir, &self.file.name).await;
+            }
             self.known_nodes = known_nodes;
         }
         Ok(DiskFacts::of(&cluster, disks))

@@ -111,6 +111,15 @@ impl Replicas {
         here.map_or_else(named, |one| one.server().replica().raft_id())
     }
 
+    pub fn has_one_in(&self, dir: &Path) -> bool {
+        self.0.running.borrow().iter().any(|one| one.dir() == dir)
+    }
+
+    /// Whether this replica is here and has not stopped, as it does on a dead disk.
+    pub fn runs(&self, raft_id: u64) -> bool {
+        self.servers().iter().any(|one| one.replica().raft_id() == raft_id && one.replica().stopped().is_none())
+    }
+
     /// Members of the group that replicas here know, by Raft id.
     pub fn known(&self) -> BTreeMap<u64, String> {
         let servers = self.servers();
@@ -192,7 +201,11 @@ impl Replicas {
     /// Whether [`Replicas::next_step`] may find something to do.
     pub fn need_attention(&self) -> bool {
         !self.0.running.borrow().is_empty()
-            && (self.known().len() < REPLICAS || self.has_too_many() || self.lacks_one())
+            && (self.known().len() < REPLICAS || self.has_too_many() || self.lacks_one() || self.has_stopped_one())
+    }
+
+    fn has_stopped_one(&self) -> bool {
+        !self.0.naming.is_cluster_node() && self.servers().iter().any(|server| server.replica().stopped().is_some())
     }
 
     /// A replica of the group does not run: its directory may have been removed, and [`Replicas::fill`] is to begin
@@ -214,13 +227,13 @@ impl Replicas {
     /// old one leaves once the new one votes. A crash or a cancelled drain in between leaves both; one is then removed,
     /// because a group of two tolerates no failure.
     ///
-    /// With enough directories the group grows to three. Without a free directory, the replica of a removed directory
-    /// is dropped before another directory goes.
+    /// With enough directories the group grows to three, and a replica whose disk was given up gets a successor.
+    /// Without a free directory, the replica of a removed directory is dropped before another directory goes.
     ///
     /// # Errors
     /// No leader in time.
     pub async fn next_step(&self, data_dirs: &[DataDir]) -> Result<ReplicaAction, NodeError> {
-        let runs = |id: &u64| self.servers().iter().any(|server| server.replica().raft_id() == *id);
+        let runs = |id: &u64| self.runs(*id);
         if self.has_too_many() {
             let group = self.known();
             let leaving = group.keys().find(|id| !runs(id)).or_else(|| group.keys().last());
@@ -251,9 +264,17 @@ impl Replicas {
         let is_settled = !group.is_empty() && group.keys().all(|id| votes(*id));
         let has_room = data_dirs.iter().filter(stays).count() >= REPLICAS;
         let may_grow = !self.0.naming.is_cluster_node() && is_settled && has_room;
+        let is_given_up = |address: &String| {
+            disks
+                .iter()
+                .any(|disk| disk.row.state() == DiskState::Lost && !disk.row.removed && disk.row.replica == *address)
+        };
+        let is_joining = |server: &MetaServer| !group.contains_key(&server.replica().raft_id());
+        let needs_successor = group.iter().any(|(id, address)| is_given_up(address) && !runs(id))
+            && !self.servers().iter().any(is_joining);
         Ok(match (&holders(&leaves)[..], &holders(&stays)[..]) {
             ([old, ..], [other, ..]) if votes(*other) => ReplicaAction::Leave(*old),
-            ([], [_] | [_, _]) if may_grow && group.len() < REPLICAS => {
+            ([], [_] | [_, _]) if may_grow && (group.len() < REPLICAS || needs_successor) => {
                 let mut free: Vec<&DataDir> =
                     data_dirs.iter().filter(stays).filter(|data_dir| raft_id(data_dir) == 0).collect();
                 free.sort_by_key(|data_dir| row(data_dir).map(DiskRow::replica_fitness));

@@ -129,6 +129,16 @@ impl NodeService {
         Ok(self.nodes().await?.len())
     }
 
+    /// Where the other nodes are reached, those that are down too.
+    ///
+    /// # Errors
+    /// The metaserver does not answer.
+    pub async fn other_nodes(&self) -> Result<BTreeSet<String>, NodeError> {
+        let mut nodes = self.nodes().await?;
+        nodes.remove(&self.file.internal);
+        Ok(nodes)
+    }
+
     /// Where the nodes of the cluster are reached, in order.
     async fn nodes(&self) -> Result<BTreeSet<String>, NodeError> {
         let disks = self.meta.query(ask::Disks).await.map_err(|error| NodeError::new(error.to_string()))?;

@@ -21,14 +21,12 @@ use bytes::Bytes;
 use client::meta::MetaClient;
 use crypto::envelope::RootKey;
 use crypto::hash::hex_encode;
-use metaserver::server::keyring::Keyring;
 use platform::Platform;
 use platform::tls::MutualTls;
 use platform::worker::{Next, Worker};
 use proto::ask;
 use proto::members::{JoinNode, NodeJoined};
 use proto::roles::{Roles, member_name};
-use proto::rows::DiskState;
 use proto::service::{Answer, Failure, Request, class, code};
 use rpc::call::{Call, Handler, Reply};
 use rpc::peers::Peers;
@@ -38,13 +36,13 @@ use types::ids::{ClusterId, StoreId};
 use super::discovery;
 use super::disks::Directories;
 use super::replicas::Replicas;
+use super::root_keys::RootKeys;
 use super::rotation::RotationState;
 use crate::NodeError;
 use crate::certificates::identity_files::{self, IdentityFiles};
 use crate::certificates::{AUTHORITY_FILE, Authority, FILE, NODE_DAYS, NodeCertificates, is_old};
 use crate::directories::identity::DataDir;
 use crate::directories::naming::NodeFile;
-use crate::directories::root_key;
 
 /// The prefix of a token, with its format version.
 const TOKEN_PREFIX: &str = "bixi-join-1.";
@@ -181,18 +179,10 @@ pub struct NodeService {
     pub meta: MetaClient,
     pub replicas: Replicas,
     pub stores: Handler,
-    pub root_key: RootKeySource,
+    pub root_keys: RootKeys,
     pub exchange: RotationState,
     /// The other nodes were asked for their incarnation. Until then no replica here votes.
     pub has_asked_nodes: Rc<Cell<bool>>,
-}
-
-#[derive(Clone)]
-pub struct RootKeySource {
-    /// The key, once there is one.
-    pub keyring: Keyring,
-    /// It comes from `--root-key`, and is never sent to other nodes.
-    pub is_given: bool,
 }
 
 /// The root key that came with a certificate, if one did.
@@ -236,6 +226,12 @@ impl NodeService {
                 match &call.body {
                     Request::JoinNode(ask) => return this.admit_node(ask).await.unwrap_or_else(Reply::of),
                     Request::ExchangeAuthority(ask) => return this.exchange_step(ask).await,
+                    Request::AddRootKey(ask) => {
+                        return match this.root_keys.add(ask).await {
+                            Ok(()) => Reply::of(Answer::Done(Default::default())),
+                            Err(error) => Reply::failed(class::GIVE_UP, code::CONFLICT, error.text),
+                        };
+                    }
                     Request::Raft(_) if !this.has_asked_nodes.get() => {
                         return Reply::failed(class::RETRY, code::BUSY, "this node is starting");
                     }
@@ -264,9 +260,15 @@ impl NodeService {
         let file = NodeFile { name: ask.name.clone(), ..self.file.clone() };
         file.check().map_err(|error| refused(code::BAD_REQUEST, error.text))?;
         let disks = self.meta.query(ask::Disks).await.map_err(|error| other(&error))?;
-        let is_taken = disks.iter().any(|disk| disk.row.node == ask.name && disk.row.state() == DiskState::In);
+        let is_taken = disks.iter().any(|disk| disk.row.node == ask.name && disk.row.holds_shards());
         if (is_taken || ask.name == self.file.name) && !ask.renews {
-            return Err(refused(code::CONFLICT, format!("there is a node {} already; give --name", ask.name)));
+            return Err(refused(
+                code::CONFLICT,
+                format!(
+                    "there is a node {0} already; give --name, or if its data is gone, first run `bixi cluster remove {0} --lost --yes`",
+                    ask.name
+                ),
+            ));
         }
         let made = authority.issue(&self.platform, &ask.name, Roles::ALL, NODE_DAYS, &trusted);
         let made = made.map_err(|error| other(&error))?;
@@ -274,8 +276,8 @@ impl NodeService {
         let group = self.group().await.map_err(|error| other(&error))?;
         let (member_ids, members) = group.into_iter().unzip();
         tracing::info!(node = %ask.name, renews = ask.renews, "a node was given a certificate");
-        let RootKeySource { keyring, is_given } = &self.root_key;
-        let root = keyring.root().filter(|_| !is_given);
+        let root = self.root_keys.current().await.map_err(|error| other(&error))?;
+        let root = root.filter(|_| self.root_keys.given.is_none());
         let root_key = root.map_or_else(String::new, |root| root.text().expose().clone());
         let authority = serde_json::to_string(&authority).map_err(|error| other(&error))?;
         let incarnation = self.meta.peers().incarnation().own();
@@ -328,7 +330,7 @@ impl NodeService {
     }
 
     /// The worker that renews this node's certificate. It also fetches the authority and the root key if the node
-    /// joined under a version that did not hand them out.
+    /// joined under a version that did not hand them out, or first started after the key was replaced.
     pub fn renewal(self) -> impl Worker {
         CertificateRenewal { node: self, has_waited: false, last: None }
     }
@@ -338,7 +340,6 @@ impl NodeService {
         let data_dirs = self.directories.data_dirs();
         let held = IdentityFiles::of(&self.platform, &data_dirs, true).await.trust().0;
         let is_old = held.is_none_or(|held| is_old(&self.platform, &held));
-        let lacks_root = self.root_key.keyring.root().is_none() && !self.root_key.is_given;
         let authority = self.authority().await?;
         if let Some((authority, trusted)) = &authority
             && is_old
@@ -348,6 +349,7 @@ impl NodeService {
             self.install_certificates(&data_dirs, &made).await?;
         }
         drop(turn);
+        let lacks_root = self.root_keys.given.is_none() && self.root_keys.current().await?.is_none();
         if authority.is_some() && !lacks_root {
             return Ok(());
         }
@@ -363,10 +365,8 @@ impl NodeService {
                         .map_err(|error| NodeError::new(format!("{address}: {error}")))?;
                     // Store the root key first: a node with the authority but no root key would generate a new one.
                     if let Some(root) = root_key_of(&joined)?.filter(|_| lacks_root) {
-                        for data_dir in &data_dirs {
-                            root_key::write(&data_dir.disk, &root).await?;
-                        }
-                        self.root_key.keyring.set(root);
+                        self.root_keys.keep(&root).await?;
+                        self.root_keys.follow(&root).await;
                     }
                     if let Some(authority) = authority_of(&joined)? {
                         identity_files::put(&data_dirs, AUTHORITY_FILE, &authority).await?;

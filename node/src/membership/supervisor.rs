@@ -159,7 +159,7 @@ impl SupervisedReplica {
         self.0.start.data_dir.disk.path()
     }
 
-    /// Stops it permanently.
+    /// Stops it permanently, and closes its files in the background.
     pub fn retire(&self, why: &str) {
         self.0.is_retired.set(true);
         self.server().replica().retire(why);
@@ -201,7 +201,7 @@ impl Worker for ReplicaSupervisor {
         let (shared, server) = (&self.replica.0, self.replica.server());
         let clock = shared.start.platform.clock();
         if shared.is_retired.get() {
-            return Next::Done;
+            return if server.replica().let_go() { Next::Done } else { Next::After(CLOSE_POLL) };
         }
         if server.replica().stopped().is_none() {
             return Next::After(CHECK_PERIOD);

@@ -12,12 +12,15 @@ use rpc::peers::Peers;
 use types::ids::ClusterId;
 use types::redundancy::Redundancy;
 
+use super::emptied;
 use crate::NodeError;
 use crate::certificates::{self, NodeCertificates, identity_files};
 use crate::directories::added::DirectoryList;
 use crate::directories::bootstrap::{check_first_redundancy, found_or_join, open_data_dirs};
 use crate::directories::identity::DataDir;
+use crate::directories::mounts::KnownMounts;
 use crate::directories::naming::{Naming, NodeFile};
+use crate::directories::state_dir::StateDir;
 use crate::directories::{incarnation, replica_files, root_key};
 use crate::membership::founding;
 use crate::membership::supervisor::ReplicaSettings;
@@ -32,6 +35,12 @@ pub struct NodeConfig {
     pub dirs: Vec<PathBuf>,
     /// HOST:PORT for other nodes, if it is to be set or changed.
     pub internal_addr: Option<String>,
+    /// HOST:PORT to bind, if the address for other nodes is not this machine's.
+    pub internal_listen: Option<String>,
+    /// The node's zone and rack, if they are to be changed.
+    pub zone: Option<String>,
+    pub rack: Option<String>,
+    pub state_dir: Option<StateDir>,
     /// Other nodes, in case all have new addresses.
     pub contacts: Vec<String>,
     /// The root key's file, if the operator keeps it.
@@ -55,6 +64,8 @@ pub struct LocalNode {
     pub added: DirectoryList,
     /// The founding replicas, Raft id to address; empty on a node that joined later.
     pub founders: BTreeMap<u64, String>,
+    /// This start has founded the cluster.
+    pub is_new: bool,
     /// `node.json`; `None` for a standalone server.
     pub file: Option<NodeFile>,
     /// Names and addresses of the local parts.
@@ -79,8 +90,8 @@ impl LocalNode {
         platform: &Platform,
         config: &NodeConfig,
     ) -> Result<(LocalNode, Option<InternalPort>), NodeError> {
-        let key_file = config.root_key_file.as_deref();
-        let (mut data_dirs, mut names) = open_data_dirs(platform, &config.dirs).await?;
+        let (key_file, state_dir) = (config.root_key_file.as_deref(), config.state_dir.as_ref());
+        let (mut data_dirs, mut names) = open_data_dirs(platform, &config.dirs, state_dir).await?;
         let given_count = data_dirs.len();
         let added = DirectoryList::read(&data_dirs).await?;
         for data_dir in added.open(platform).await {
@@ -88,19 +99,22 @@ impl LocalNode {
             data_dirs.push(data_dir);
         }
         check_redundancy(config, &data_dirs)?;
+        let is_new = data_dirs.iter().all(|data_dir| data_dir.members.is_none());
+        if is_new {
+            emptied::check_may_found(platform, &config.contacts, state_dir).await?;
+        }
+        if config.internal_addr.is_none() && NodeFile::find(&data_dirs[..given_count]).await?.is_none() {
+            check_standalone(config)?;
+        }
         let founders = found_or_join(platform, &mut data_dirs, key_file).await?;
+        KnownMounts::record(platform, &data_dirs, state_dir).await;
         let incarnation = enter_incarnation(&mut data_dirs).await?;
         let (file, moved_from) =
             founding::node_file(platform, &data_dirs, given_count, config.internal_addr.as_deref()).await?;
-        let listener = match &file {
-            Some(own) => Some(listen(platform, &own.internal, "--internal-addr").await?),
-            None if config.contacts.is_empty() => None,
-            None => {
-                return Err(NodeError {
-                    text: "--contact is for nodes of a cluster, and this is none".into(),
-                    exit: 2,
-                });
-            }
+        let listener = match (&file, &config.internal_listen) {
+            (Some(_), Some(address)) => Some(listen(platform, address, "--internal-listen").await?),
+            (Some(own), None) => Some(listen(platform, &own.internal, "--internal-addr").await?),
+            (None, _) => None,
         };
         let keyring =
             root_key::load(platform, &data_dirs, key_file, founding::is_source(&data_dirs[..given_count])).await?;
@@ -123,10 +137,17 @@ impl LocalNode {
         if let (Some(file), Some(before)) = (&file, &moved_from) {
             founding::move_to(&peers, &data_dirs, file, before).await?;
         }
+        let file = match file {
+            Some(own) => Some(founding::relocate(&data_dirs, own, config.zone.as_ref(), config.rack.as_ref()).await?),
+            None => None,
+        };
         let naming = Naming::new(file.clone(), STANDALONE);
         let founders = founders.into_keys().map(|raft_id| (raft_id, naming.replica(raft_id))).collect();
         let cluster = (id, secret);
-        Ok((LocalNode { data_dirs, given_count, names, added, founders, file, naming, cluster, keyring, peers }, port))
+        Ok((
+            LocalNode { data_dirs, given_count, names, added, founders, is_new, file, naming, cluster, keyring, peers },
+            port,
+        ))
     }
 }
 
@@ -141,6 +162,22 @@ async fn enter_incarnation(data_dirs: &mut [DataDir]) -> Result<Incarnation, Nod
         incarnation::adopt(data_dir, number).await?;
     }
     Ok(Incarnation::new(number))
+}
+
+/// Refuses flags that mean nothing without other nodes.
+fn check_standalone(config: &NodeConfig) -> Result<(), NodeError> {
+    let flags = [
+        ("--contact", !config.contacts.is_empty()),
+        ("--internal-listen", config.internal_listen.is_some()),
+        ("--zone", config.zone.is_some()),
+        ("--rack", config.rack.is_some()),
+    ];
+    match flags.into_iter().find(|(_, is_given)| *is_given) {
+        Some((flag, _)) => {
+            Err(NodeError { text: format!("{flag} is for nodes of a cluster, and this is none"), exit: 2 })
+        }
+        None => Ok(()),
+    }
 }
 
 /// Refuses to create a standalone server with too few directories for its redundancy.

@@ -81,6 +81,7 @@ impl RoleProcess {
             domain: Some(domain),
             replicas: None,
             is_root_key_given: false,
+            state_dir: None,
         };
         let directories = Directories::new(slice::from_ref(data_dir), added, context)?;
         directories.serve_all(&known).await;

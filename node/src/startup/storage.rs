@@ -31,8 +31,9 @@ use crate::membership::hosts::MountIssuer;
 use crate::membership::incarnation::{self, OldReplicaRemoval};
 use crate::membership::reconcile::ReplicaMembership;
 use crate::membership::replicas::Replicas;
+use crate::membership::root_keys::RootKeys;
 use crate::membership::rotation::RotationState;
-use crate::membership::service::{NodeService, RootKeySource};
+use crate::membership::service::NodeService;
 use crate::membership::supervisor::{Group, ReplicaSpec, SupervisedReplica};
 use crate::stores::registration::{DiskLocation, RegisteredDisks};
 use crate::stores::{Stores, wait_until_open};
@@ -53,8 +54,11 @@ pub struct Storage {
     registered_disks: RegisteredDisks,
     pub replicas: Replicas,
     directories: Directories,
+    pub root_keys: RootKeys,
     /// Runs on a cluster node until the leader has responded once.
     discovery: Option<TaskHandle<()>>,
+    /// A cluster node that runs a replica or knows another node. Any other would wait for a leader in vain.
+    may_expect_leader: bool,
 }
 
 /// What a process learns when it registers.
@@ -94,6 +98,8 @@ impl Storage {
         addresses.extend(contacts.values().filter(|address| !addresses.contains(address)).cloned().collect::<Vec<_>>());
         addresses.extend(config.contacts.iter().cloned());
         let other_nodes = KnownNodes::read(data_dirs).await.others(&naming.node);
+        let knows_others = !machines.is_empty() || !other_nodes.is_empty() || peers.incarnation().own() > 0;
+        let may_expect_leader = naming.is_cluster_node() && (knows_others || !servers.is_empty());
         if addresses.is_empty() {
             // Its replicas were set aside before it had learned of any other; discovery finds the new ones.
             addresses.push(naming.replica(0));
@@ -124,13 +130,29 @@ impl Storage {
             domain: None,
             replicas: Some(replicas.clone()),
             is_root_key_given: config.root_key_file.is_some(),
+            state_dir: config.state_dir.clone(),
         };
         let (given, added) = data_dirs.split_at(node.given_count);
         let directories = Directories::new(given, node.added.clone(), parts)?;
         directories.add_served(added);
         peers.register_local(&naming.stores, chunk_handler(&directories));
-        let mut storage =
-            Storage { meta, service, node_service: None, registered_disks, replicas, directories, discovery };
+        let root_keys = RootKeys {
+            meta: meta.clone(),
+            directories: directories.clone(),
+            keyring: node.keyring.clone(),
+            given: config.root_key_file.clone(),
+        };
+        let mut storage = Storage {
+            meta,
+            service,
+            node_service: None,
+            registered_disks,
+            replicas,
+            directories,
+            root_keys,
+            discovery,
+            may_expect_leader,
+        };
         if let Some((file, port)) = node.file.clone().zip(port) {
             let service = storage.serve_other_nodes(config, node, file, port, others).await?;
             if !storage.replicas.servers().is_empty() {
@@ -150,9 +172,8 @@ impl Storage {
         port: InternalPort,
         others: &[Reactor],
     ) -> Result<NodeService, NodeError> {
-        let (platform, directories) = (self.meta.platform(), self.directories.clone());
-        let disks = move || directories.data_dirs().into_iter().map(|data_dir| data_dir.disk).collect();
-        certificates::spawn_reload(platform, disks, port.tls.clone(), port.certificates);
+        let platform = self.meta.platform();
+        certificates::spawn_reload(platform, self.served_disks(), port.tls.clone(), port.certificates);
         let node_service = NodeService {
             platform: platform.clone(),
             directories: self.directories.clone(),
@@ -162,7 +183,7 @@ impl Storage {
             meta: self.meta.clone(),
             replicas: self.replicas.clone(),
             stores: self.chunk_handler(),
-            root_key: RootKeySource { keyring: node.keyring.clone(), is_given: config.root_key_file.is_some() },
+            root_keys: self.root_keys.clone(),
             exchange: RotationState::default(),
             has_asked_nodes: Default::default(),
         };
@@ -179,12 +200,33 @@ impl Storage {
         chunk_handler(&self.directories)
     }
 
-    /// Waits for a leader, initializes a new cluster, registers the disks and starts the heartbeat.
+    /// On a cluster node, waits for a leader however long it takes: machines boot in any order.
+    pub async fn wait_for_leader(&self) {
+        while self.may_expect_leader
+            && let Err(error) = self.meta.query(ask::Cluster).await
+        {
+            tracing::warn!(%error, "{}", self.awaited());
+            self.meta.platform().clock().sleep(LEADER_PAUSE).await;
+        }
+    }
+
+    /// What [`Storage::wait_for_leader`] waits for, and what an operator can do.
+    pub fn awaited(&self) -> String {
+        let addresses = self.meta.addresses();
+        let nodes: BTreeSet<&str> = addresses.iter().map(|address| split_address(address).0).collect();
+        format!(
+            "waiting for the metadata: start more than half of the nodes that hold it (last known at {}), or the one that \
+             has just recovered it. If all nodes were given new addresses, name another one with --contact",
+            Vec::from_iter(nodes).join(", ")
+        )
+    }
+
+    /// Initializes a new cluster, registers the disks and starts the heartbeat.
     pub async fn register(&self, config: &NodeConfig, node: &LocalNode) -> Result<Registration, NodeError> {
         let Storage { meta, registered_disks, directories, .. } = self;
         let file = node.file.as_ref();
+        self.wait_for_leader().await;
         if meta.peers().incarnation().own() > 0 {
-            wait_for_recovered_leader(meta, file).await;
             meta.platform().spawn_worker(OldReplicaRemoval { meta: meta.clone(), data_dirs: node.data_dirs.clone() });
         }
         // Only the founding node can find the cluster uninitialized.
@@ -199,7 +241,7 @@ impl Storage {
         self.discovery.iter().for_each(TaskHandle::abort);
         if config.redundancy.is_some_and(|wanted| wanted != policy) {
             return Err(NodeError::conflict(format!(
-                "the cluster was made with --redundancy {policy}; start without the flag (changing it is not built yet)"
+                "the cluster has --redundancy {policy}; start without the flag. `bixi cluster set-redundancy` changes it"
             )));
         }
         if let Some(own) = file {
@@ -214,6 +256,7 @@ impl Storage {
             registered_disks.clone(),
             directories.clone(),
         ));
+        meta.platform().spawn_worker(self.root_keys.clone().follower());
         let voters = match file {
             Some(file) => self.start_membership(file, &config.contacts).await?,
             None => self.replicas.servers().len(),
@@ -242,6 +285,12 @@ impl Storage {
     pub fn working_disks(&self) -> impl Fn() -> Vec<Disk> + use<> {
         let (service, disks) = (self.service.clone(), self.registered_disks.clone());
         move || disks.working(&service)
+    }
+
+    /// Lists, whenever it is called, all directories that are served.
+    pub fn served_disks(&self) -> impl Fn() -> Vec<Disk> + use<> {
+        let directories = self.directories.clone();
+        move || directories.data_dirs().into_iter().map(|data_dir| data_dir.disk).collect()
     }
 
     pub fn mount_issuer(&self) -> MountIssuer {
@@ -386,16 +435,6 @@ async fn elect_early(platform: Platform, voters: Vec<Replica>, is_standalone: bo
     // A replica whose log is behind another's is still recovering.
     if let Some(candidate) = voters.iter().find(|replica| !replica.is_recovering() && replica.leader() == 0) {
         candidate.campaign();
-    }
-}
-
-/// The other nodes start again before the operator starts the one on which the metadata was recovered.
-async fn wait_for_recovered_leader(meta: &MetaClient, node: Option<&NodeFile>) {
-    while node.is_some()
-        && let Err(error) = meta.query(ask::Cluster).await
-    {
-        tracing::warn!(%error, "waiting for the metadata: start the nodes that hold it, or the one that has just recovered it");
-        meta.platform().clock().sleep(LEADER_PAUSE).await;
     }
 }
 

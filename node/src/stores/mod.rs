@@ -1,6 +1,8 @@
 //! Opens the stores of a process, each on a reactor.
 
+mod probe;
 pub mod registration;
+
 use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;

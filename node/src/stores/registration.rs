@@ -15,6 +15,7 @@ use proto::refusal::Refusal;
 use proto::rows::DiskRow;
 use types::ids::StoreId;
 
+use super::probe::Probe;
 use crate::directories::identity::detect_device;
 
 /// A store and the number the metaserver knows its disk by (0 = not registered yet).
@@ -28,6 +29,7 @@ pub struct LocalDisk {
     refused: bool,
     /// Its row has changed and must be registered again.
     stale: bool,
+    probe: Rc<Probe>,
 }
 
 pub struct DiskLocation<'a> {
@@ -55,7 +57,15 @@ impl RegisteredDisks {
             detected_device: detect_device(dir).into(),
             ..DiskRow::default()
         };
-        self.0.borrow_mut().push(LocalDisk { store, dir: dir.clone(), disk: 0, row, refused: false, stale: false });
+        self.0.borrow_mut().push(LocalDisk {
+            store,
+            dir: dir.clone(),
+            disk: 0,
+            row,
+            refused: false,
+            stale: false,
+            probe: Rc::default(),
+        });
     }
 
     /// Whether a store is among them.
@@ -147,6 +157,15 @@ impl RegisteredDisks {
         Ok(())
     }
 
+    /// Starts the probes that are due.
+    pub fn probe(&self, platform: &Platform) {
+        let members = self.0.borrow();
+        members
+            .iter()
+            .filter(|member| !member.refused)
+            .for_each(|member| member.probe.start_if_due(platform, &member.dir));
+    }
+
     /// What the disks report now. Those whose reactor hangs are left out.
     pub async fn reports(&self, platform: &Platform, service: &ChunkService) -> Vec<DiskReport> {
         let statuses = service.statuses(platform).await;
@@ -158,7 +177,7 @@ impl RegisteredDisks {
                 disk: member.disk,
                 total_bytes: status.space.total,
                 available_bytes: status.space.available,
-                failed: status.is_failed,
+                failed: status.is_failed || member.probe.has_failed(),
                 level: proto::level::CURRENT,
                 filesystem: member.dir.filesystem(),
             })

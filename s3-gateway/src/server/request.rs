@@ -104,7 +104,7 @@ fn health(gateway: &Gateway, parts: &http::request::Parts) -> Option<Reply> {
     if !(is_check && is_unsigned && matches!(parts.method, Method::GET | Method::HEAD)) {
         return None;
     }
-    let is_well = !wants_ready || gateway.is_ready.get();
+    let is_well = !wants_ready || gateway.can_serve();
     Some(Reply::empty(if is_well { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE }))
 }
 

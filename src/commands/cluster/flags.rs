@@ -69,6 +69,14 @@ pub enum ClusterCommand {
         #[command(flatten)]
         change: ChangeArgs,
     },
+    /// Set how long a silent disk is waited for before its data is rebuilt elsewhere; 10m at first
+    SetRebuildDelay {
+        /// From 10s to 30d, such as 30m or 2h
+        #[arg(value_name = "PERIOD", value_parser = types::period::parse_period)]
+        seconds: u64,
+        #[command(flatten)]
+        change: ChangeArgs,
+    },
     /// Rotate certificates, or the authority that signs them, without a restart
     RotateCertificates(RotateArgs),
 }

@@ -1,4 +1,4 @@
-//! `bixi cluster init|token|join|remove|set-redundancy|finalize`.
+//! `bixi cluster init|token|join|remove|set-redundancy|set-rebuild-delay|finalize`.
 
 pub mod durability;
 pub mod flags;
@@ -9,7 +9,9 @@ use std::io::Read as _;
 use std::path::PathBuf;
 
 use admin_api::body::to_json;
-use admin_api::cluster::{CheckRemoval, CreateToken, Finalize, RemoveNode, RotateAuthority, SetRedundancy};
+use admin_api::cluster::{
+    CheckRemoval, CreateToken, Finalize, RemoveNode, RotateAuthority, SetRebuildDelay, SetRedundancy,
+};
 use admin_api::disks::DiskCondition;
 use admin_api::status::{FeatureLevels, GetStatus};
 use node::directories::naming::NodeFile;
@@ -45,6 +47,7 @@ pub async fn run(platform: Platform, command: ClusterCommand) -> Result<(), Fail
         }
         ClusterCommand::Remove { name, lost, yes: _, change } => remove(&platform, &name, lost, &change).await,
         ClusterCommand::SetRedundancy { policy, yes, change } => set_redundancy(&platform, &policy, yes, &change).await,
+        ClusterCommand::SetRebuildDelay { seconds, change } => set_rebuild_delay(&platform, seconds, &change).await,
         ClusterCommand::Upgrade(args) => self::upgrade::run(&platform, &args).await,
         ClusterCommand::Finalize { change } => finalize(&platform, &change).await,
         ClusterCommand::RotateCertificates(args) => match &args.data {
@@ -117,6 +120,18 @@ async fn set_redundancy(platform: &Platform, policy: &str, yes: bool, change: &C
             print_line(&format!("new data is stored with {policy} within some seconds; bixi plan shows what follows"))
         }
     }
+}
+
+async fn set_rebuild_delay(platform: &Platform, seconds: u64, change: &ChangeArgs) -> Result<(), Failure> {
+    let admin = Admin::new(platform, &change.access)?;
+    let done = admin.call(&SetRebuildDelay { seconds, dry_run: change.dry_run }).await?;
+    if !change.dry_run {
+        return print_result(change.output, &done.json, &format!("a silent disk is waited for {seconds} s"));
+    }
+    if admin.call(&GetStatus).await?.rebuild_delay_seconds == Some(seconds) {
+        return Ok(());
+    }
+    end_dry_run(change.output, &format!("would be set: a rebuild delay of {seconds} s"))
 }
 
 async fn exchange_authority(platform: &Platform, change: &ChangeArgs) -> Result<(), Failure> {

@@ -33,6 +33,20 @@ pub enum NodeCommand {
         #[command(flatten)]
         change: ChangeArgs,
     },
+    /// Expect a node to be off for a while: its data is not rebuilt meanwhile
+    #[command(group = clap::ArgGroup::new("what").required(true))]
+    Maintenance {
+        /// Its name in `bixi node list`
+        name: String,
+        /// From now on, such as 30m or 2h; 7d at most
+        #[arg(long = "for", value_name = "PERIOD", group = "what", value_parser = types::period::parse_period)]
+        seconds: Option<u64>,
+        /// End it now
+        #[arg(long, group = "what")]
+        end: bool,
+        #[command(flatten)]
+        change: ChangeArgs,
+    },
     /// Take all disks of a node back into use
     Undrain {
         /// Its name in `bixi node list`

@@ -73,7 +73,7 @@ pub fn summary(status: &Status) -> Vec<Sentence> {
     for (state, code) in [
         (DiskCondition::Silent, "cli.disks_silent"),
         (DiskCondition::Failed, "cli.disks_failed"),
-        (DiskCondition::Lost, "cli.disks_failed"),
+        (DiskCondition::Lost, "cli.disks_lost"),
         (DiskCondition::Draining, "cli.disks_draining"),
         (DiskCondition::Drained, "cli.disks_drained"),
     ] {

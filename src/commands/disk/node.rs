@@ -1,12 +1,14 @@
-//! `bixi node list|drain|undrain`: a node is a process that disks belong to.
+//! `bixi node list|maintenance|drain|undrain`: a node is a process that disks belong to.
 
 use std::collections::BTreeMap;
 
 use admin_api::body::to_json;
+use admin_api::cluster::SetMaintenance;
 use admin_api::disks::DiskCondition::{self, Drained, Draining, In, Silent};
 use admin_api::disks::{Disk, DrainDisks};
 use admin_api::machines::{ListMachines, Machine, MachineDisk};
 use admin_api::status::GetStatus;
+use i18n::sentence;
 use platform::Platform;
 use serde::Serialize;
 use serde_json::json;
@@ -18,7 +20,7 @@ use crate::clients::admin::Admin;
 use crate::failure::Failure;
 use crate::flags::{ChangeArgs, Output, ReadArgs};
 use crate::output::screen::Screen;
-use crate::output::{end_dry_run, print_bytes, print_json, table};
+use crate::output::{end_dry_run, print_bytes, print_json, print_result, table};
 
 pub async fn run(platform: Platform, command: NodeCommand) -> Result<(), Failure> {
     match command {
@@ -26,6 +28,12 @@ pub async fn run(platform: Platform, command: NodeCommand) -> Result<(), Failure
         NodeCommand::Drain { name, wait, change } => {
             let disks = set_draining(&platform, &name, true, &change).await?;
             if wait.wait { wait_drained(&platform, &disks, &change).await } else { Ok(()) }
+        }
+        NodeCommand::Maintenance { name, seconds: Some(0), .. } => {
+            Err(Failure::usage(format!("--for needs a period; `bixi node maintenance {name} --end` ends one")))
+        }
+        NodeCommand::Maintenance { name, seconds, change, .. } => {
+            set_maintenance(&platform, name, seconds.unwrap_or(0), &change).await
         }
         NodeCommand::Undrain { name, change } => set_draining(&platform, &name, false, &change).await.map(|_| ()),
     }
@@ -41,7 +49,11 @@ async fn list(platform: &Platform, args: &ReadArgs) -> Result<(), Failure> {
     // Older servers lack the route, and only the root user may call it.
     let machines = admin.call(&ListMachines).await.map(|list| list.body.machines).unwrap_or_default();
     print_bytes(as_table(&nodes, &machines).as_bytes())?;
-    Screen::of_user(platform).print_summary(&summary(&status))
+    let in_maintenance = |row: &NodeSummary| {
+        row.maintenance_until_ms.map(|until| sentence!("safe.maintenance", machine = row.node, until = until))
+    };
+    let sentences: Vec<_> = summary(&status).into_iter().chain(nodes.iter().filter_map(in_maintenance)).collect();
+    Screen::of_user(platform).print_summary(&sentences)
 }
 
 /// The sums over the disks of one node.
@@ -55,6 +67,7 @@ struct NodeSummary {
     shard_bytes: u64,
     total_bytes: u64,
     available_bytes: u64,
+    maintenance_until_ms: Option<u64>,
 }
 
 fn nodes(disks: &[Disk]) -> Vec<NodeSummary> {
@@ -73,6 +86,7 @@ fn nodes(disks: &[Disk]) -> Vec<NodeSummary> {
             shard_bytes: disks.iter().map(|disk| disk.shard_bytes).sum(),
             total_bytes: disks.iter().map(|disk| disk.total_bytes).sum(),
             available_bytes: disks.iter().map(|disk| disk.available_bytes).sum(),
+            maintenance_until_ms: disks.iter().filter_map(|disk| disk.maintenance_until_ms).max(),
         }
     };
     by_node.into_iter().map(summary).collect()
@@ -103,6 +117,22 @@ fn available_bytes(machine: &Machine) -> u64 {
         !machine.disks[..*index].iter().any(|other| one.shares_filesystem_with.contains(&other.disk.disk))
     };
     machine.disks.iter().enumerate().filter(is_first).map(|(_, one)| one.disk.available_bytes).sum()
+}
+
+async fn set_maintenance(platform: &Platform, node: String, seconds: u64, change: &ChangeArgs) -> Result<(), Failure> {
+    let (admin, screen) = (Admin::new(platform, &change.access)?, Screen::of_user(platform));
+    let done = admin.call(&SetMaintenance { node: node.clone(), seconds, dry_run: change.dry_run }).await?;
+    if change.dry_run {
+        let what = if seconds == 0 { "end" } else { "begin" };
+        return end_dry_run(change.output, &format!("would {what}: maintenance of {node}"));
+    }
+    let Some(until) = done.until_ms else {
+        return print_result(change.output, &done.json, &format!("the maintenance of {node} has ended"));
+    };
+    let machines = admin.call(&ListMachines).await?.body.machines;
+    let if_it_stops = machines.iter().find(|machine| machine.name == node).map(|machine| &machine.if_it_fails.sentence);
+    let begun = sentence!("safe.maintenance", machine = node, until = until);
+    print_result(change.output, &done.json, &screen.say_all(std::iter::once(&begun).chain(if_it_stops)))
 }
 
 async fn set_draining(

@@ -12,7 +12,9 @@ use node::certificates;
 use node::certificates::identity_files::CREDENTIALS;
 use node::directories::added::{self, DirectoryList};
 use node::directories::identity::{IDENTITY, IDENTITY_FILES, MEMBERS, is_of_a_store};
+use node::directories::mounts::{self, KnownMounts};
 use node::directories::naming::{NODE_FILE, NodeFile};
+use node::directories::state_dir::StateDir;
 use node::directories::{document, root_key};
 use proto::disk::identity::Identity;
 use proto::disk::store_files::is_store_file;
@@ -48,8 +50,12 @@ impl Directories {
         let lists = given.iter().filter_map(|dir| read_document::<DirectoryList>(&dir.join(added::FILE)));
         let newest = lists.max_by_key(DirectoryList::generation).unwrap_or_default();
         let added = newest.added.iter().filter(|dir| !given.contains(dir));
+        let mut mounts = KnownMounts::default();
+        let state_dir = crate::server::settings::state_dir(&setup.server);
+        let knowing = given.iter().map(PathBuf::as_path).chain(state_dir.as_ref().map(StateDir::path));
+        knowing.filter_map(|dir| read_document(&dir.join(mounts::FILE))).for_each(|known| mounts.merge(known));
         Directories {
-            list: given.iter().chain(added).map(|dir| Directory::gather(dir, setup.uid)).collect(),
+            list: given.iter().chain(added).map(|dir| Directory::gather(dir, setup.uid, &mounts)).collect(),
             node: given.iter().find_map(|dir| read_document(&dir.join(NODE_FILE))),
             server_uid: setup.uid,
             known_level: level::CURRENT,
@@ -72,6 +78,15 @@ impl Directories {
     pub fn check(&self, now_ms: u64, found: &mut Findings) {
         for (index, dir) in self.list.iter().enumerate() {
             let path = shell_word(&dir.path);
+            // Whatever else seems wrong with such a directory is only a symptom.
+            if let Some(why) = &dir.disk_error {
+                found.error(sentence!("disk_failing", path = path, why = why));
+                continue;
+            }
+            if let Some(point) = dir.missing_mount.as_ref().filter(|_| !dir.holds_a_store()) {
+                found.error(sentence!("not_mounted", path = path, mount = shell_word(point)));
+                continue;
+            }
             dir.file_system.iter().for_each(|file_system| file_system.check(&path, found));
             match &dir.state {
                 DirState::Missing if self.hold_a_store() => found.error(sentence!("dir_missing", path = path)),
@@ -114,6 +129,10 @@ struct Directory {
     state: DirState,
     /// Of the nearest directory above, if it is missing.
     permissions: Option<Permissions>,
+    /// The error of its device, if it gives one.
+    disk_error: Option<String>,
+    /// The mount point of the file system that it had, if it lies on another now.
+    missing_mount: Option<String>,
     file_system: Option<FileSystem>,
     /// The entries that Bixi makes.
     names: BTreeSet<String>,
@@ -147,7 +166,7 @@ struct Store {
 }
 
 impl Directory {
-    fn gather(dir: &Path, uid: u32) -> Directory {
+    fn gather(dir: &Path, uid: u32, mounts: &KnownMounts) -> Directory {
         let (state, entries) = list(dir);
         let is_ours = |name: &String| IDENTITY_FILES.contains(&name.as_str()) || is_of_a_store(name);
         let (names, foreign): (BTreeSet<_>, BTreeSet<_>) = entries.into_iter().partition(is_ours);
@@ -155,7 +174,11 @@ impl Directory {
             |name: &&String| Permissions::of(dir.join(name)).is_some_and(|found| found.denies(uid, Permissions::WRITE));
         let identity = files::read(dir.join(IDENTITY)).ok().and_then(|bytes| Identity::decode(&bytes).ok());
         let written_s = names.iter().filter_map(|name| u64::try_from(dir.join(name).metadata().ok()?.mtime()).ok());
+        let absolute = std::path::absolute(dir).unwrap_or_default();
+        let missing_mount = platform::mount::mount_of(dir).and_then(|now| mounts.missing_mount(&absolute, &now));
         Directory {
+            disk_error: disk_error(dir, &names),
+            missing_mount: missing_mount.map(|point| point.display().to_string()),
             path: dir.canonicalize().unwrap_or_else(|_| PathBuf::from(dir)).display().to_string(),
             state,
             permissions: dir.ancestors().find_map(Permissions::of),
@@ -250,6 +273,15 @@ fn list(dir: &Path) -> (DirState, Vec<String>) {
         Err(error) if error.kind() == ErrorKind::NotADirectory => (DirState::NotADirectory, Vec::new()),
         Err(error) => (DirState::Unreadable(error.to_string()), Vec::new()),
     }
+}
+
+/// A dead disk may still list its directory from the kernel's cache, so the small files are read too.
+fn disk_error(dir: &Path, names: &BTreeSet<String>) -> Option<String> {
+    let of_listing = dir.read_dir().map_or_else(Some, |mut entries| entries.next()?.err());
+    let small = names.iter().filter(|name| *name == IDENTITY || DOCUMENTS.contains(&name.as_str()));
+    let mut errors =
+        of_listing.into_iter().chain(small.filter_map(|name| files::read_from_device(dir.join(name)).err()));
+    errors.find(platform::disk::is_device_error).map(|error| error.to_string())
 }
 
 fn is_damaged(dir: &Path, name: &str) -> bool {

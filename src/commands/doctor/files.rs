@@ -22,6 +22,14 @@ pub fn read(path: impl AsRef<Path>) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
+/// Reads a file's first block from its device, and not from the kernel's cache.
+pub fn read_from_device(path: impl AsRef<Path>) -> io::Result<()> {
+    #[repr(align(4096))]
+    struct Block([u8; 4096]);
+    let mut file = File::options().read(true).custom_flags(libc::O_NONBLOCK | libc::O_DIRECT).open(path)?;
+    file.read(&mut Block([0; 4096]).0).map(drop)
+}
+
 /// The text of a file; empty if it cannot be read.
 pub fn text(path: impl AsRef<Path>) -> String {
     String::from_utf8_lossy(&read(path).unwrap_or_default()).into_owned()

@@ -13,6 +13,7 @@ use super::files::text;
 use super::finding::Findings;
 use super::setup::Setup;
 use crate::config::keys::S3_ADDR;
+use crate::server::flags::AdminTlsMode;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -25,6 +26,8 @@ pub struct Network {
     unresolved_domains: Vec<String>,
     /// The lowest port that the server's user may bind.
     port_min: u16,
+    #[serde(default)]
+    admin_requires_tls: bool,
     nbd_checks_clients: bool,
 }
 
@@ -52,10 +55,16 @@ impl Network {
         let server = &setup.server;
         let addresses = [
             ("--s3-addr", Some(server.s3_addr.as_deref().unwrap_or(S3_ADDR).to_owned())),
-            ("--admin-addr", Some(server.admin_addr.as_ref().unwrap_or(&setup.access.admin_addr).clone())),
+            (
+                "--admin-addr",
+                Some(server.admin_addr.as_deref().unwrap_or(setup.access.admin_host_and_port()).to_owned()),
+            ),
             ("--nbd-addr", server.nbd_addr.clone().filter(|address| !address.starts_with("unix:"))),
             ("--nfs-addr", server.nfs.nfs_addr.map(|address| address.to_string())),
-            ("--internal-addr", server.internal_addr.clone().or(node.map(|node| node.internal.clone()))),
+            match &server.internal_listen {
+                Some(address) => ("--internal-listen", Some(address.clone())),
+                None => ("--internal-addr", server.internal_addr.clone().or(node.map(|node| node.internal.clone()))),
+            },
         ];
         let is_unresolved = |domain: &&String| resolve(&format!("bucket.{domain}:80")).is_err();
         let port_min = text("/proc/sys/net/ipv4/ip_unprivileged_port_start").trim().parse().unwrap_or(1024);
@@ -66,6 +75,7 @@ impl Network {
             peers: node.into_iter().flat_map(peers).map(|peer| (peer.to_owned(), connect(peer))).collect(),
             unresolved_domains: server.s3_domain.iter().filter(is_unresolved).cloned().collect(),
             port_min: if setup.uid == 0 { 0 } else { port_min },
+            admin_requires_tls: server.admin_tls == Some(AdminTlsMode::Required),
             nbd_checks_clients: server.nbd_client_ca.is_some(),
         }
     }
@@ -76,7 +86,7 @@ impl Network {
                 port.check_can_bind(&self.ports[..index], self.port_min, found);
             }
             let is_public = port.resolved.is_some_and(|address| !address.ip().is_loopback());
-            if is_public && port.flag == "--admin-addr" {
+            if is_public && port.flag == "--admin-addr" && !self.admin_requires_tls {
                 found.note(sentence!("admin_public", address = port.address));
             } else if is_public && port.flag == "--nbd-addr" && !self.nbd_checks_clients {
                 found.warning(sentence!("nbd_public", address = port.address));

@@ -146,6 +146,9 @@ fn access_to(server: &ServerArgs, mut access: Access) -> Access {
     if let Some(address) = server.admin_addr.as_ref().filter(|_| access.admin_addr == ADMIN_ADDR) {
         access.admin_addr.clone_from(address);
     }
+    if server.admin_tls == Some(crate::server::flags::AdminTlsMode::Required) && !access.admin_addr.contains("://") {
+        access.admin_addr.insert_str(0, "https://");
+    }
     if access.credentials == Path::new(CREDENTIALS_FILE) {
         let copies = server.dirs.iter().map(|dir| dir.join(CREDENTIALS));
         access.credentials = copies.min_by_key(|file| !file.exists()).unwrap_or(access.credentials);

@@ -15,7 +15,7 @@ use crate::output::{end_dry_run, print_bytes, print_json, print_result, table};
 pub enum KeyCommand {
     /// Make a key for a user; its secret is shown once
     Create {
-        /// The key's owner; buckets belong to users
+        /// The key's owner; buckets belong to users. A key for root has the root user's rights
         #[arg(long)]
         user: String,
         #[command(flatten)]

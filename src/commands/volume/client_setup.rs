@@ -48,7 +48,7 @@ pub(super) fn nbd(name: &str, endpoint: &NbdAddress) -> Vec<String> {
         ),
         format!(
             "  libvirt: <disk type='network' device='disk'><driver name='qemu' type='raw' cache='none' \
-             discard='unmap'/><source protocol='nbd' name='{name}'{wanted}>{host}</source><target dev='vdb' \
+             discard='unmap'/><source protocol='nbd' name='{name}'{wanted}>{host}<reconnect delay='60'/></source><target dev='vdb' \
              bus='virtio'/></disk>"
         ),
         format!("  Linux:   nbd-client {linux} /dev/nbd0 -N {name}{certificates}"),

@@ -262,7 +262,10 @@ pub fn unsettled(cluster: &Cluster, meta: &MetaServer) -> Vec<String> {
             out.push(format!("disk {disk} is drained and holds shards of {left} chunks"));
         }
     }
-    let deletes = rows(meta, table::DELETE).len();
+    // Those on a disk that was given up wait for its return or its removal.
+    let away: BTreeSet<u64> = disks(meta).into_iter().filter(|(_, row)| row.may_return).map(|(disk, _)| disk).collect();
+    let queued = rows(meta, table::DELETE).into_iter().map(|(_, value)| <DeleteRow as prost_row::Row>::read(&value));
+    let deletes = queued.filter(|row| !away.contains(&row.disk)).count();
     if deletes > 0 {
         out.push(format!("{deletes} shards wait for their deletion"));
     }

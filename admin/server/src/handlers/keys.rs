@@ -53,9 +53,14 @@ impl Handle<DeleteKey> for AdminCall {
             return Err(object_error(ObjectError::NoSuchAccessKey));
         };
         if key.is_root && keys.iter().filter(|key| key.is_root).count() == 1 {
-            return Err(ApiError::new(409, "LastRootKey", "this is the only root key; make another one first"));
+            return Err(ApiError::new(
+                409,
+                "LastRootKey",
+                "this is the only root key; make another one first: bixi key create --user root",
+            ));
         }
         self.objects().accounts().delete_access_key(&access_key).await.map_err(object_error)?;
+        self.parts.credentials.replace_if_deleted().await;
         Ok(NoContent)
     }
 }

@@ -1,11 +1,15 @@
-//! Handlers for KMS keys.
+//! Handlers for KMS keys and the root encryption key.
+
+use std::collections::BTreeSet;
 
 use admin_api::body::NoContent;
 use admin_api::error::{ApiError, ApiResult};
-use admin_api::kms::{ChangeKmsKey, KmsKey, KmsKeyAction, KmsKeyList, ListKmsKeys};
+use admin_api::kms::{ChangeKmsKey, KmsKey, KmsKeyAction, KmsKeyList, ListKmsKeys, RotateRootKey, RotatedRootKey};
 use admin_api::routes::Handle;
 use client::meta::MetaError;
+use node::NodeError;
 use proto::encryption::KmsAction;
+use proto::level;
 use proto::refusal::Refusal;
 use s3_gateway::operations::encryption::key_id;
 
@@ -17,10 +21,10 @@ impl Handle<ListKmsKeys> for AdminCall {
         let rows = self.objects().kms().list().await.map_err(meta_error)?;
         let keys = rows.into_iter().map(|row| KmsKey {
             arn: key_id::arn(&self.parts.gateway.config.region, &row.name),
-            name: row.name,
             is_enabled: !row.is_disabled,
-            versions: row.seeds.len() as u64,
+            versions: row.version_count() as u64,
             created_ms: row.created_ms,
+            name: row.name,
         });
         Ok(KmsKeyList { keys: keys.collect() })
     }
@@ -42,5 +46,23 @@ impl Handle<ChangeKmsKey> for AdminCall {
             other => meta_error(other),
         })?;
         Ok(NoContent)
+    }
+}
+
+impl Handle<RotateRootKey> for AdminCall {
+    async fn handle(&self, RotateRootKey { dry_run }: RotateRootKey) -> ApiResult<RotatedRootKey> {
+        let keys = self.parts.root_keys.clone();
+        let keys = keys.ok_or_else(|| ApiError::conflict("bixi dev cannot replace its root encryption key"))?;
+        self.require_level(level::ROOT_KEY_ROTATION).await?;
+        let refused = |error: NodeError| ApiError::conflict(error.text);
+        let others = match &self.parts.node_service {
+            Some(node) => node.other_nodes().await.map_err(refused)?,
+            None => BTreeSet::new(),
+        };
+        let nodes = others.len() as u64 + 1;
+        // In a task of its own, so that it continues if the client disconnects.
+        let result = self.meta().platform().tasks().spawn(async move { keys.rotate(&others, dry_run).await }).await;
+        let rotated = result.map_err(|_| ApiError::unavailable("the server is stopping"))?.map_err(refused)?;
+        Ok(RotatedRootKey { name: rotated.name, previous: rotated.previous, nodes })
     }
 }

@@ -10,6 +10,7 @@ mod cluster;
 mod disks;
 mod keys;
 mod kms;
+mod maintenance;
 mod metadata;
 mod migration;
 mod overview;
@@ -30,17 +31,21 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
+use admin_api::error::{ApiError, ApiResult};
 use admin_api::volumes::NbdEndpoint;
 use block_gateway::registries::Registries;
 use chunkserver::service::ChunkService;
 use client::meta::MetaClient;
 use client::object::Objects;
+use node::gateways::credentials::CredentialsFiles;
 use node::gateways::reactors::ClientStack;
 use node::gateways::tree_restore::TreeRestorer;
 use node::membership::hosts::MountIssuer;
+use node::membership::root_keys::RootKeys;
 use node::membership::service::NodeService;
 use platform::net::Listener;
 use platform::reactor::remote::Remote;
+use proto::ask;
 use s3_gateway::accounts::sender::Identity;
 use s3_gateway::gateway::Gateway;
 use s3_gateway::migration::job::MigrationJobs;
@@ -51,6 +56,8 @@ use super::monitor::Monitor;
 use super::monitor::reporter::{Reporter, ServerParts};
 use crate::listener::api::{AdminApi, Dispatch};
 use crate::listener::console::Console;
+use crate::listener::tls::AdminTls;
+use crate::monitor::readiness::ReadinessWatch;
 
 /// The parts of a process that the handlers work with.
 pub struct AdminParts {
@@ -60,6 +67,9 @@ pub struct AdminParts {
     pub stores: ChunkService,
     /// The service for other nodes; `None` unless this process is a cluster node.
     pub node_service: Option<NodeService>,
+    /// `None` in `bixi dev`, whose metaservers are other processes.
+    pub root_keys: Option<RootKeys>,
+    pub credentials: CredentialsFiles,
     pub mounts: MountIssuer,
     /// The number of metadata replicas at startup.
     pub metadata_copies: usize,
@@ -78,12 +88,14 @@ pub struct AdminParts {
 
 impl AdminParts {
     /// Serves the admin API in a task.
-    pub fn spawn(self, listener: Listener, connections_max: usize) {
+    pub fn spawn(self, listener: Listener, tls: Option<AdminTls>, connections_max: usize) {
         let (platform, objects) = (self.gateway.platform.clone(), self.gateway.objects.clone());
         objects.blobs().follow_policy();
         objects.run_transitions();
         let gateway = self.gateway.clone();
         self.spawn_reporter(listener.local_addr());
+        platform.spawn_worker(self.credentials.clone());
+        platform.spawn_worker(ReadinessWatch { meta: self.registries.meta().clone(), gateway: gateway.clone() });
         let console = Console::new(&gateway, console::FILES, self.s3_url());
         let (parts, migrations, restorer) = (Rc::new(self), Rc::default(), Rc::default());
         let (log_readers, last_reports) = (LogReaders::default(), Rc::default());
@@ -103,7 +115,7 @@ impl AdminParts {
                 Ok(response)
             })
         });
-        let serving = crate::listener::serve(AdminApi::new(gateway, console, dispatch), listener, connections_max);
+        let serving = crate::listener::serve(AdminApi::new(gateway, console, dispatch, tls), listener, connections_max);
         platform.tasks().spawn(async move {
             let Err(error) = serving.await;
             panic!("the admin API is not served any more: {error}: {:?}", std::error::Error::source(&error));
@@ -141,6 +153,17 @@ impl AdminCall {
 
     fn objects(&self) -> &Objects {
         &self.parts.gateway.objects
+    }
+
+    /// Refuses what the cluster can do only after its upgrade is finalized.
+    async fn require_level(&self, level: u64) -> ApiResult<()> {
+        let now = self.meta().query(ask::Cluster).await.map_err(errors::meta_error)?.unwrap_or_default().feature_level;
+        if now >= level {
+            return Ok(());
+        }
+        Err(ApiError::conflict(format!(
+            "the cluster is at feature level {now} and this needs {level}: bixi cluster finalize"
+        )))
     }
 
     fn registries(&self) -> &Registries {

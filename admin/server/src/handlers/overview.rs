@@ -8,14 +8,16 @@ use admin_api::routes::{Handle, Route};
 use i18n::{Sentence, sentence};
 
 use super::AdminCall;
+use crate::monitor::roll_call;
 
 const EVENTS_DEFAULT: usize = 50;
 const EVENTS_MAX: usize = 1000;
 
 /// The changes that make an event: the path of the POST, the field that names its subject, and the sentence.
-const CHANGES: [(&str, &str, &str); 15] = [
+const CHANGES: [(&str, &str, &str); 16] = [
     ("/v1/keys", "user", "event.key_created"),
     ("/v1/cluster/redundancy", "policy", "event.redundancy_set"),
+    ("/v1/nodes/maintenance", "node", "event.maintenance"),
     ("/v1/trash", "bucket", "event.bucket_trashed"),
     ("/v1/trash/restore", "bucket", "event.bucket_restored"),
     ("/v1/trash/purge", "bucket", "event.bucket_purged"),
@@ -54,7 +56,12 @@ impl Handle<GetOverview> for AdminCall {
 
 impl Handle<ListMachines> for AdminCall {
     async fn handle(&self, _: ListMachines) -> ApiResult<MachineList> {
-        Ok(MachineList { machines: self.parts.monitor.current().await.borrow().machines(self.now_ms()) })
+        let assessor = self.parts.monitor.current().await;
+        let (mut machines, is_stale) = (assessor.borrow().machines(self.now_ms()), assessor.borrow().is_stale());
+        if is_stale {
+            roll_call::correct(self.meta(), &mut machines).await;
+        }
+        Ok(MachineList { machines })
     }
 }
 

@@ -25,7 +25,7 @@ impl Handle<GetLiveness> for AdminCall {
 
 impl Handle<GetReadiness> for AdminCall {
     async fn handle(&self, _: GetReadiness) -> ApiResult<Readiness> {
-        Ok(Readiness(self.parts.gateway.is_ready.get()))
+        Ok(Readiness(self.parts.gateway.can_serve()))
     }
 }
 

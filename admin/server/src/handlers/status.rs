@@ -29,8 +29,11 @@ impl Handle<GetStatus> for AdminCall {
         let (data, metadata) = survival::spreads(&entries, view.voters.len() as u64);
         let policy = cluster.redundancy.policy();
         let survives = policy.map(|policy| survival::survives(policy, &view, (data, metadata)));
-        let disks: Vec<Disk> =
-            entries.iter().filter(|entry| !entry.row.removed).map(|entry| describe_disk(entry, &view)).collect();
+        let disks: Vec<Disk> = entries
+            .iter()
+            .filter(|entry| !entry.row.removed)
+            .map(|entry| describe_disk(entry, &view, self.now_ms()))
+            .collect();
         let has_chunks = view.healthy + view.crowded + view.degraded + view.lost > 0;
         Ok(Status {
             schema: 1,
@@ -42,6 +45,7 @@ impl Handle<GetStatus> for AdminCall {
             s3_tls: s3.tls.is_some(),
             s3_certificate_sha256: s3.tls.as_ref().and_then(ServerTls::fingerprint).map(|hash| hex_encode(&hash)),
             redundancy: policy.unwrap_or_else(|| self.objects().blobs().config().policy).to_string(),
+            rebuild_delay_seconds: view.rebuild_delay_s,
             upgrade: FeatureLevels { level: cluster.feature_level, known: proto::level::CURRENT },
             meta: metadata_status(&view, cluster.incarnation),
             chunks: Some(ChunkCounts {

@@ -25,6 +25,7 @@ use types::ids::RequestId;
 use super::console::Console;
 use super::recording::{self, RecentPolls};
 use super::response::{self, AdminResponse};
+use super::tls::AdminTls;
 use super::{files, forward, permissions, session};
 
 const BODY_TIMEOUT: Duration = Duration::from_secs(20);
@@ -35,6 +36,7 @@ pub type Dispatch = Box<dyn Fn(&'static Route, String, Bytes, Identity) -> Local
 /// What the connections of the admin listener share.
 pub struct AdminApi {
     pub(super) gateway: Rc<Gateway>,
+    pub(super) tls: Option<AdminTls>,
     console: Console,
     dispatch: Dispatch,
     verifier: Verifier,
@@ -42,15 +44,23 @@ pub struct AdminApi {
 }
 
 impl AdminApi {
-    pub fn new(gateway: Rc<Gateway>, console: Console, dispatch: Dispatch) -> AdminApi {
-        AdminApi { gateway, console, dispatch, verifier: Verifier::new(REGION), polls: RecentPolls::default() }
+    pub fn new(gateway: Rc<Gateway>, console: Console, dispatch: Dispatch, tls: Option<AdminTls>) -> AdminApi {
+        AdminApi { gateway, tls, console, dispatch, verifier: Verifier::new(REGION), polls: RecentPolls::default() }
     }
 
-    pub(super) async fn respond(&self, request: Request<RequestBody>, watch: &Rc<Watch>) -> AdminResponse {
+    /// With `needs_tls` the request came in plain text, although only health checks may.
+    pub(super) async fn respond(
+        &self,
+        request: Request<RequestBody>,
+        watch: &Rc<Watch>,
+        needs_tls: bool,
+    ) -> AdminResponse {
         watch.permit.works();
         let (parts, incoming) = request.into_parts();
         let id = self.gateway.next_request_id();
-        let result = if forward::is_request(&parts) {
+        let result = if needs_tls && !parts.uri.path().starts_with("/health/") {
+            Err(ApiError::new(403, "TlsRequired", "this port requires TLS; give its address as https://HOST:PORT"))
+        } else if forward::is_request(&parts) {
             match forward::admit(&self.console.sessions, &parts).await {
                 Ok(inner) => return forward::send(&self.gateway, watch, Request::from_parts(inner, incoming)).await,
                 Err(error) => self.audited(parts, id, async |_| Err(error)).await,

@@ -20,6 +20,11 @@ use super::response::{self, AdminResponse};
 use super::session::Sessions;
 
 const PREFIX: &str = "/console/s3";
+const RENAMED_HEADERS: [(&str, &str); 3] = [
+    ("content-type", "x-bixi-content-type"),
+    ("content-encoding", "x-bixi-content-encoding"),
+    ("content-disposition", "x-bixi-content-disposition"),
+];
 
 pub fn is_request(parts: &Parts) -> bool {
     parts.uri.path().strip_prefix(PREFIX).is_some_and(|rest| rest.starts_with('/'))
@@ -27,7 +32,7 @@ pub fn is_request(parts: &Parts) -> bool {
 
 /// Checks the session, and returns the head that the gateway is to see.
 pub async fn admit(sessions: &Sessions, parts: &Parts) -> ApiResult<Parts> {
-    let is_download = parts.method == Method::GET && parts.uri.query().is_none();
+    let is_download = parts.method == Method::GET && parts.uri.query().is_none_or(names_only_a_version);
     let session = if is_download { sessions.check_cookie(parts).await? } else { sessions.check(parts).await? };
     let target = parts.uri.path_and_query().and_then(|target| target.as_str().strip_prefix(PREFIX)?.parse().ok());
     let mut inner = parts.clone();
@@ -42,15 +47,22 @@ pub async fn admit(sessions: &Sessions, parts: &Parts) -> ApiResult<Parts> {
     Ok(inner)
 }
 
+fn names_only_a_version(query: &str) -> bool {
+    query.starts_with("versionId=") && !query.contains('&')
+}
+
 pub async fn send(gateway: &Rc<Gateway>, watch: &Rc<Watch>, request: Request<RequestBody>) -> AdminResponse {
     let path = uri::decode_text_path(request.uri().path()).unwrap_or_default();
     let disposition = format!("attachment; filename*=UTF-8''{}", uri::encode(path.rsplit('/').next().unwrap_or("")));
     let mut response = s3_gateway::server::connection::answer(gateway.clone(), watch.clone(), request).await;
     let headers = response.headers_mut();
     response::protect(headers);
-    // The saved file has the stored bytes, not what the browser would decompress.
-    headers.remove("content-encoding");
-    headers.remove("content-disposition");
+    // The saved file has the stored bytes, not what the browser would decompress. The page shows the object's own headers.
+    for (name, inert_name) in RENAMED_HEADERS {
+        if let Some(value) = headers.remove(name) {
+            headers.insert(inert_name, value);
+        }
+    }
     headers.insert("content-type", HeaderValue::from_static("application/octet-stream"));
     s3_gateway::protocol::headers::set(headers, "content-disposition", &disposition);
     response.map(Either::Right)

@@ -15,6 +15,8 @@ mod known_keys;
 mod permissions;
 mod recording;
 mod response;
+pub mod starting;
+pub mod tls;
 
 pub mod console;
 pub mod files;
@@ -67,12 +69,15 @@ async fn serve_connection(api: Rc<AdminApi>, stream: Stream, permit: Permit) {
     let (api, clock) = (&*api, api.gateway.platform.clock());
     let opened = clock.now();
     let watch = &Rc::new(Watch::new(opened, permit));
+    let handshake = watch.permit.unless_evicted(tls::accept(api.tls.as_ref(), clock, stream));
+    let Some(Some(stream)) = handshake.await else { return };
+    let needs_tls = api.tls.as_ref().is_some_and(|tls| tls.is_required) && stream.tls_version().is_none();
     let peer = Peer::of_stream(&stream);
     let service = service_fn(|request| async move {
         let (mut request, body) = RequestBody::watch(request);
         let client = peer.behind(&api.gateway.config.trusted_proxies, request.headers());
         request.extensions_mut().insert(client);
-        let mut response = body.announce_close(api.respond(request, watch).await);
+        let mut response = body.announce_close(api.respond(request, watch, needs_tls).await);
         // A client that keeps polling reconnects between two requests, before the lifetime could cut one off.
         if clock.now() > opened + LIFETIME / 2 {
             response.headers_mut().insert("connection", HeaderValue::from_static("close"));

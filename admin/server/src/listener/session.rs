@@ -162,7 +162,7 @@ fn token(credential: &Credential, nonce: u64) -> String {
 }
 
 fn set_cookie(parts: &Parts, value: &str, lifetime_s: u64) -> String {
-    // TLS ends at a proxy, so only the browser knows the scheme.
+    // TLS may end at a proxy, so only the browser knows the scheme.
     let secure = if header(parts, "origin").starts_with("https:") { "; Secure" } else { "" };
     format!("{}={value}; Path=/; Max-Age={lifetime_s}; HttpOnly; SameSite=Strict{secure}", cookie_name(parts))
 }

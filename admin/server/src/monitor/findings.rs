@@ -8,6 +8,7 @@ use i18n::{Sentence, sentence};
 use proto::backup::BackupProgress;
 use proto::query::DiskEntry;
 use proto::query::health::{ServerReport, StoreReport};
+use proto::rows::DiskState;
 
 use super::capacity::{self, CapacityHistory};
 use super::inventory::Inventory;
@@ -16,11 +17,12 @@ use super::speed::median;
 use super::survey::Survey;
 use super::units::DAY_MS;
 
-pub const CODES: [&str; 13] = [
+pub const CODES: [&str; 14] = [
     "no_quorum",
     "data_unreadable",
     "read_only",
     "no_room_to_rebuild",
+    "one_copy",
     "machine_down",
     "disk_dead",
     "disk_filling",
@@ -61,6 +63,7 @@ impl Evidence<'_> {
     /// The worst first.
     pub(super) fn findings(&self) -> Vec<Finding> {
         let mut all = self.of_data();
+        all.extend(self.one_copy());
         all.extend(self.machines_down());
         all.extend(self.survey.disks.iter().filter_map(|entry| self.dead_disk(entry)));
         all.extend(self.survey.filesystems().values().filter_map(|disks| self.filling_disk(disks[0])));
@@ -90,9 +93,24 @@ impl Evidence<'_> {
         causes.into_iter().filter_map(|(code, cause)| Some(finding(code, Level::Trouble, cause?))).collect()
     }
 
+    /// A cluster keeps the redundancy of its first day, however it has grown.
+    fn one_copy(&self) -> Option<Finding> {
+        let has_grown = self.survey.storing_machines().len().max(self.survey.filesystems().len()) >= 3;
+        (has_grown && self.survey.policy().parity() == 0)
+            .then(|| finding("one_copy", Level::Care, sentence!("finding.one_copy.cause")))
+    }
+
     fn machines_down(&self) -> impl Iterator<Item = Finding> {
-        self.survey.machines.iter().filter(|(_, answers)| !**answers).map(|(machine, _)| {
-            of_machine("machine_down", machine, sentence!("finding.machine_down.cause", machine = machine))
+        let survey = self.survey;
+        let down =
+            survey.machines.iter().filter(|(machine, answers)| !**answers && !survey.is_off_for_maintenance(machine));
+        down.map(|(machine, _)| {
+            let is_kept = |entry: &DiskEntry| {
+                entry.row.node == *machine && entry.is_overdue && entry.row.state() == DiskState::In
+            };
+            let is_kept = survey.disks.iter().any(is_kept);
+            let code = if is_kept { "finding.machine_down.cause_kept" } else { "finding.machine_down.cause" };
+            of_machine("machine_down", machine, sentence!(code, machine = machine))
         })
     }
 
@@ -100,7 +118,11 @@ impl Evidence<'_> {
         let (since, why) = self.inventory.disk(entry.disk).death.filter(|_| self.survey.machines[&entry.row.node])?;
         let disk = self.inventory.name(entry);
         let cause = sentence!("finding.disk_dead.cause", disk = disk, number = entry.disk, since = since, why = why);
-        Some(of_disk("disk_dead", entry, cause))
+        if entry.row.state() == DiskState::In {
+            return Some(of_disk("disk_dead", entry, cause));
+        }
+        let remedy = Sentence::new("finding.disk_dead.remedy_given_up", cause.values.clone());
+        Some(Finding { remedy, ..of_disk("disk_dead", entry, cause) })
     }
 
     fn filling_disk(&self, entry: &DiskEntry) -> Option<Finding> {
@@ -150,7 +172,8 @@ impl Evidence<'_> {
     }
 
     fn lagging_replicas(&self) -> impl Iterator<Item = Finding> {
-        self.survey.voters.iter().filter(|voter| voter.progress.lag_ms >= LAG_MAX_MS).map(|voter| {
+        let lagging = self.survey.voters.iter().filter(|voter| voter.progress.lag_ms >= LAG_MAX_MS);
+        lagging.filter(|voter| !self.survey.is_off_for_maintenance(&voter.machine)).map(|voter| {
             let (machine, changes) = (&voter.machine, voter.progress.entries_behind);
             let cause = sentence!("finding.replica_lagging.cause", machine = machine, changes = changes);
             Finding { disk: voter.disk, ..of_machine("replica_lagging", machine, cause) }

@@ -37,9 +37,11 @@ impl MachineFacts<'_> {
             holds_metadata: survey.voters.iter().any(|voter| voter.machine == *name),
             level: match survey.machines[name] {
                 true => self.level(|finding| finding.machine.as_ref() == Some(name)),
+                false if survey.is_off_for_maintenance(name) => Level::Care,
                 false => Level::Trouble,
             },
-            may_stop: is_current && !overview.safety.must_run.contains(name),
+            may_stop: is_current && !overview.safety.must_run.contains(name) && !safety::stops_writes(survey, name),
+            maintenance_until_ms: survey.maintenance_until_ms(name),
             if_it_fails: match is_current {
                 true => safety::if_it_fails(survey, &overview.safety, name),
                 false => Verdict::new(Level::Unknown, sentence!("answer.unknown")),
@@ -53,9 +55,13 @@ impl MachineFacts<'_> {
         let sharing = self.survey.working().filter(|other| other.disk != entry.disk && other.place() == entry.place());
         let (died_ms, died_of) = death.unzip();
         MachineDisk {
-            disk: describe_disk(entry, &self.survey.status),
+            disk: describe_disk(entry, &self.survey.status, self.survey.health.now_ms),
             name: self.inventory.name(entry),
-            level: died_ms.map_or(self.level(|finding| finding.disk == Some(entry.disk)), |_| Level::Trouble),
+            level: match died_ms {
+                Some(_) if self.survey.is_off_for_maintenance(&entry.row.node) => Level::Care,
+                Some(_) => Level::Trouble,
+                None => self.level(|finding| finding.disk == Some(entry.disk)),
+            },
             device: non_empty(device),
             bay: non_empty(bay),
             serial: non_empty(serial),
@@ -74,7 +80,7 @@ impl MachineFacts<'_> {
     }
 }
 
-pub fn describe_disk(entry: &DiskEntry, view: &StatusView) -> Disk {
+pub fn describe_disk(entry: &DiskEntry, view: &StatusView, now_ms: u64) -> Disk {
     let load = view.loads.iter().find(|load| load.disk == entry.disk);
     let (shards, shard_bytes) = load.map_or((0, 0), |load| (load.shards, load.bytes));
     Disk {
@@ -85,6 +91,7 @@ pub fn describe_disk(entry: &DiskEntry, view: &StatusView) -> Disk {
         state: state_of(entry, shards == 0 && !view.is_counting),
         draining: entry.row.draining,
         starting: entry.is_starting,
+        maintenance_until_ms: entry.maintenance_left_ms.map(|left_ms| now_ms + left_ms),
         device_class: entry.row.device().name().map(str::to_owned),
         metadata_only: entry.row.is_metadata_only,
         shards,

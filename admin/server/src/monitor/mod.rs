@@ -7,7 +7,9 @@
 //! Each process with an admin API has a monitor and keeps its own history, so it can answer without a quorum.
 
 pub mod assessor;
+pub mod readiness;
 pub mod reporter;
+pub mod roll_call;
 pub mod survey;
 
 mod capacity;

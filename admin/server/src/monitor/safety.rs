@@ -2,13 +2,17 @@
 
 use admin_api::overview::{Level, Safety, Verdict, Work};
 use i18n::{Sentence, sentence};
+use proto::query::DiskEntry;
 use proto::query::health::Exposure;
-use proto::rows::DiskState;
+use proto::rows::{DiskState, SPACE_MIN};
 use types::redundancy::losses_survived;
 
 use super::capacity;
 use super::survey::Survey;
 use super::survival::folded;
+
+/// That of leaders which do not report it.
+const OLD_REBUILD_DELAY_S: u64 = 600;
 
 /// What may fail now. `rebuild` is the rebuild under way.
 pub(super) fn figures(survey: &Survey, rebuild: Option<&Work>) -> Safety {
@@ -31,6 +35,15 @@ pub(super) fn figures(survey: &Survey, rebuild: Option<&Work>) -> Safety {
 }
 
 pub(super) fn answer(survey: &Survey, safety: &Safety, rebuild: Option<&Work>) -> Verdict {
+    let maintenance = |machine: &String| {
+        survey
+            .maintenance_until_ms(machine)
+            .map(|until| sentence!("safe.maintenance", machine = machine, until = until))
+    };
+    judge(survey, safety, rebuild).with(survey.machines.keys().filter_map(maintenance))
+}
+
+fn judge(survey: &Survey, safety: &Safety, rebuild: Option<&Work>) -> Verdict {
     if survey.status.lost > 0 {
         return Verdict::new(Level::Trouble, sentence!("safe.unreadable", share = share_unreadable(survey)))
             .with([sentence!("finding.data_unreadable.remedy")]);
@@ -42,24 +55,40 @@ pub(super) fn answer(survey: &Survey, safety: &Safety, rebuild: Option<&Work>) -
     if survey.status.degraded == 0 && answering == voters {
         return at_rest(survey, safety);
     }
-    let has_silent_disk = survey.disks.iter().any(|entry| !entry.alive && entry.row.state() == DiskState::In);
-    let waiting = (survey.status.degraded > 0 && has_silent_disk).then(|| sentence!("safe.waiting"));
+    let waiting = waiting(survey).filter(|_| survey.status.degraded > 0);
     let metadata = (answering < voters).then(|| sentence!("safe.metadata", answering = answering, of = voters));
     let progress = rebuild.map(|work| work.sentence.clone()).or(waiting).or(metadata);
     let shared = (safety.disks == 1 && survey.working().count() > 1).then(|| shared_filesystem(survey));
     Verdict::new(Level::Care, after_a_failure(survey, safety)).with(progress).with(shared)
 }
 
+/// Why the data of a silent disk is not rebuilt yet.
+fn waiting(survey: &Survey) -> Option<Sentence> {
+    let is_awaited =
+        |entry: &&DiskEntry| !entry.alive && entry.row.state() == DiskState::In && entry.maintenance_left_ms.is_none();
+    let entry = survey.disks.iter().filter(is_awaited).min_by_key(|entry| entry.is_overdue)?;
+    Some(match entry.is_overdue {
+        true => sentence!("safe.not_rebuilt"),
+        false => sentence!("safe.waiting", delay = survey.status.rebuild_delay_s.unwrap_or(OLD_REBUILD_DELAY_S)),
+    })
+}
+
+/// Whether too few disks with room are left for new chunks without this machine.
+pub(super) fn stops_writes(survey: &Survey, machine: &str) -> bool {
+    let takes_shards = |entry: &&DiskEntry| entry.row.takes_shards() && entry.available_bytes >= SPACE_MIN;
+    let others = survey.working().filter(takes_shards).filter(|entry| entry.row.node != machine).count();
+    let has_own = survey.working().filter(takes_shards).any(|entry| entry.row.node == machine);
+    has_own && survey.policies().any(|policy| others * policy.parity().max(1) < policy.shards())
+}
+
 /// What happens if a machine stops now.
 pub(super) fn if_it_fails(survey: &Survey, safety: &Safety, machine: &String) -> Verdict {
-    let policy = survey.policy();
-    let others = survey.working().filter(|entry| entry.row.node != *machine && !entry.row.gives_up_shards()).count();
     let (level, code) = match safety.must_run.contains(machine) {
         _ if !survey.machines[machine] => (Level::Unknown, "what_if.down"),
         _ if safety.machines == 1 => (Level::Trouble, "what_if.only"),
         true if exposure(survey).needed_nodes.contains(machine) => (Level::Trouble, "what_if.data"),
         true => (Level::Trouble, "what_if.metadata"),
-        false if others * policy.parity().max(1) < policy.shards() => (Level::Care, "what_if.read_only"),
+        false if stops_writes(survey, machine) => (Level::Care, "what_if.read_only"),
         false => (Level::Whole, "what_if.fine"),
     };
     let until = safety.until_ms.filter(|_| code == "what_if.data");

@@ -21,6 +21,8 @@ pub struct Survey {
     /// The machines that have a disk or a voter, and whether each answers.
     pub machines: BTreeMap<String, bool>,
     policy: Option<Redundancy>,
+    /// Those of storage classes that have their own.
+    class_policies: Vec<Redundancy>,
     stores: BTreeMap<u64, StoreReport>,
 }
 
@@ -43,6 +45,12 @@ impl Survey {
         let mut survey = Survey {
             status: view.status.unwrap_or_default(),
             disks: view.disks.into_iter().filter(|entry| !entry.row.removed).collect(),
+            class_policies: view
+                .cluster
+                .iter()
+                .flat_map(|row| &row.classes)
+                .filter_map(|class| class.redundancy.policy())
+                .collect(),
             policy: view.cluster.and_then(|cluster| cluster.redundancy.policy()),
             stores: stores.map(|store| (store.store, store.clone())).collect(),
             health,
@@ -76,6 +84,11 @@ impl Survey {
         self.policy.unwrap_or(Redundancy::Copies(1))
     }
 
+    /// Every redundancy that a write may ask for.
+    pub fn policies(&self) -> impl Iterator<Item = Redundancy> {
+        std::iter::once(self.policy()).chain(self.class_policies.iter().copied())
+    }
+
     pub fn working(&self) -> impl Iterator<Item = &DiskEntry> {
         self.disks.iter().filter(|entry| entry.is_working())
     }
@@ -93,6 +106,17 @@ impl Survey {
 
     pub fn answering_voters(&self) -> impl Iterator<Item = &Voter> {
         self.voters.iter().filter(|voter| voter.progress.is_answering)
+    }
+
+    /// When a machine's maintenance ends, by the leader's clock.
+    pub fn maintenance_until_ms(&self, machine: &str) -> Option<u64> {
+        let own = self.disks.iter().filter(|entry| entry.row.node == machine);
+        own.filter_map(|entry| entry.maintenance_left_ms).max().map(|left_ms| self.health.now_ms + left_ms)
+    }
+
+    /// Whether a machine is off as planned.
+    pub fn is_off_for_maintenance(&self, machine: &str) -> bool {
+        self.machines.get(machine) == Some(&false) && self.maintenance_until_ms(machine).is_some()
     }
 
     /// The recent report of a machine.

@@ -222,7 +222,8 @@ async fn become_owner(
             Ok(outcome) => {
                 let row = outcome.volume.ok_or_else(|| VolumeError::Damaged("attached to nothing".into()))?;
                 // The name may refer to another volume by now.
-                let is_same = row.encryption == before.encryption;
+                let key_number = |row: &VolumeRow| row.encryption.as_ref().map(|encryption| encryption.number.clone());
+                let is_same = key_number(&row) == key_number(&before);
                 let cipher = if is_same { cipher } else { cipher_of(meta, &row).await? };
                 return Ok((row, before, asked, cipher));
             }

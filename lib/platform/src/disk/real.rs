@@ -54,7 +54,7 @@ pub enum Engine {
 pub(crate) fn open(path: &Path, engine: Engine, ring: impl FnOnce() -> Option<Rc<Ring>>) -> Result<Disk, DiskError> {
     let failed = |source| DiskError::from_io("opening", path.to_owned(), source);
     std::fs::DirBuilder::new().recursive(true).mode(0o700).create(path).map_err(failed)?;
-    let directory = Arc::new(OsFile::open(path).map_err(failed)?);
+    let directory = Shared::new(Some(Arc::new(OsFile::open(path).map_err(failed)?)));
     let ring = match engine {
         Engine::Plain => None,
         Engine::Auto => ring(),
@@ -78,7 +78,7 @@ pub(crate) fn open(path: &Path, engine: Engine, ring: impl FnOnce() -> Option<Rc
 /// What a handle on another reactor is made from.
 pub(crate) struct SharedRealDisk {
     path: PathBuf,
-    directory: Arc<OsFile>,
+    directory: Shared<Option<Arc<OsFile>>>,
     abilities: Abilities,
     has_ring: bool,
     poison: Arc<Poison>,
@@ -100,7 +100,8 @@ impl SharedRealDisk {
 
 pub(crate) struct RealDisk {
     pub(crate) path: PathBuf,
-    directory: Arc<OsFile>,
+    /// `None` once it is closed.
+    directory: Shared<Option<Arc<OsFile>>>,
     abilities: Cell<Abilities>,
     ring: Option<Rc<Ring>>,
     blocking_pool: BlockingPool,
@@ -145,6 +146,15 @@ impl RealDisk {
         }
     }
 
+    pub(crate) fn close(&self) {
+        self.directory.set(None);
+        self.lock.set(None);
+    }
+
+    fn directory(&self) -> Result<Arc<OsFile>, DiskError> {
+        self.directory.get().ok_or_else(|| DiskError::NotFound { path: self.path.clone() })
+    }
+
     pub(crate) fn try_lock(&self) -> Result<(), DiskError> {
         if self.lock.lock().is_some() {
             return Ok(());
@@ -171,7 +181,7 @@ impl RealDisk {
         if mode != Open::Existing {
             self.check_poison("creating", &path)?;
         }
-        let (target, directory, abilities) = (path.clone(), self.directory.clone(), self.abilities.get());
+        let (target, directory, abilities) = (path.clone(), self.directory()?, self.abilities.get());
         let file = self.blocking_pool.run(move || open_file(&target, &directory, mode, abilities)).await;
         let file = self.settle(&path, file)?;
         let file = RealFile { disk: self.clone(), path, target: RingFile::new(file, &self.outstanding) };
@@ -188,7 +198,7 @@ impl RealDisk {
         check_name(name);
         let path = self.path.join(name);
         self.check_poison("removing", &path)?;
-        let (target, directory) = (path.clone(), self.directory.clone());
+        let (target, directory) = (path.clone(), self.directory()?);
         let done = self
             .blocking_pool
             .run(move || {
@@ -204,7 +214,7 @@ impl RealDisk {
         check_name(to);
         let path = self.path.join(from);
         self.check_poison("renaming", &path)?;
-        let (source, target, directory) = (path.clone(), self.path.join(to), self.directory.clone());
+        let (source, target, directory) = (path.clone(), self.path.join(to), self.directory()?);
         let done = self
             .blocking_pool
             .run(move || {
@@ -232,13 +242,13 @@ impl RealDisk {
         self.check_poison("writing", &path)?;
         let number = self.temporaries.fetch_add(1, Ordering::Relaxed);
         let temporary = self.path.join(format!(".{name}.{number}.tmp"));
-        let (target, directory, bytes) = (path.clone(), self.directory.clone(), bytes.to_vec());
+        let (target, directory, bytes) = (path.clone(), self.directory()?, bytes.to_vec());
         let done = self.blocking_pool.run(move || replace_file(&temporary, &target, &directory, &bytes)).await;
         self.settle(&path, done)
     }
 
     pub(crate) fn filesystem(&self) -> u64 {
-        let Ok(found) = self.directory.metadata() else { return 0 };
+        let Some(found) = self.directory().ok().and_then(|directory| directory.metadata().ok()) else { return 0 };
         // Device numbers repeat across machines. The boot id does not, and containers on one machine share it.
         let Ok(machine) = std::fs::read("/proc/sys/kernel/random/boot_id") else { return 0 };
         let mut hasher = DefaultHasher::new();
@@ -247,10 +257,11 @@ impl RealDisk {
     }
 
     pub(crate) fn space(&self) -> Result<Space, DiskError> {
+        let directory = self.directory()?;
         // SAFETY: an all-zero statvfs is a valid one, and the call fills it.
         let mut status: libc::statvfs = unsafe { std::mem::zeroed() };
         // SAFETY: the descriptor is open and status outlives the call.
-        if unsafe { libc::fstatvfs(self.directory.as_raw_fd(), &mut status) } != 0 {
+        if unsafe { libc::fstatvfs(directory.as_raw_fd(), &mut status) } != 0 {
             let source = io::Error::last_os_error();
             return Err(DiskError::from_io("asking for the space", self.path.clone(), source));
         }

@@ -92,6 +92,13 @@ impl Device {
         }
     }
 
+    /// Frees the bytes of all files, also of those that are still open.
+    pub(crate) fn discard(&self) {
+        for file in self.files.take().into_values() {
+            file.take();
+        }
+    }
+
     /// False if it is locked already.
     pub(crate) fn lock(&self) -> bool {
         !self.locked.replace(true)

@@ -1,9 +1,11 @@
 //! Handles silent and failed disks.
 //!
-//! A disk is declared lost once every chunk can be read without it; after that it cannot return with its data. Until
-//! then it is kept, and only shards that others can rebuild are rebuilt elsewhere. So machines that were switched off
-//! together, or file systems that were not mounted, come back intact. A disk that refuses writes is read for as long as
-//! possible, and data that only it holds is copied from it.
+//! A disk is given up once every chunk can be read without it. Until then it is kept, and only shards that others can
+//! rebuild are rebuilt elsewhere. A disk that refuses writes is read for as long as possible, and data that only it holds
+//! is copied from it. The disks of a silent machine are kept while the others have no room for its data.
+//!
+//! A disk that was given up is taken back when it works again (docs/decisions/returning-disks.md). Below
+//! [`level::RETURNING_DISKS`] it is lost for good, as a removed one is.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -11,6 +13,7 @@ use std::time::Duration;
 
 use platform::clock::Instant;
 use proto::chunk::ShardName;
+use proto::members::NamedDisk;
 use proto::meta::{DiskShards, DropShards, LoseDisk};
 use proto::operations::Body;
 use proto::outcome::Counted;
@@ -22,6 +25,8 @@ use super::periodic::{CHUNKS_PER_COMMAND, Periodic, RunsOn, yield_to_clients};
 use crate::apply::txn::Txn;
 use crate::server::context::Context;
 use crate::server::error::MetaServerError;
+use crate::server::placement::absence::can_rebuild_machines;
+use crate::server::scan::ChunkScan;
 use crate::server::scan::walk::{ChunkSet, PAUSE_FACTOR, Priority, Visitor, Walk};
 use crate::server::scheduler::repairs::Repairs;
 use crate::store::{FrozenState, StoreFault};
@@ -32,10 +37,13 @@ const RECHECK_PAUSE_MAX: Duration = Duration::from_secs(600);
 
 pub(super) struct DiskFailure {
     repairs: Rc<Repairs>,
+    scan: Rc<ChunkScan>,
     /// Silent or failed disks that are still needed, and when that is checked again.
     kept_disks: BTreeMap<u64, Instant>,
     /// Lost disks that no chunk references any more.
     emptied_disks: BTreeSet<u64>,
+    /// Disks that were given up, and the term in which all their shards were marked absent.
+    marked_disks: BTreeMap<u64, u64>,
 }
 
 impl Periodic for DiskFailure {
@@ -47,14 +55,35 @@ impl Periodic for DiskFailure {
     }
 
     async fn round(&mut self, context: &Context) -> Result<(), MetaServerError> {
+        self.take_back_disks(context).await?;
         self.lose_disks(context).await?;
+        self.mark_absent_shards(context).await?;
         self.drop_lost_shards(context).await
     }
 }
 
 impl DiskFailure {
-    pub(super) fn new(repairs: &Rc<Repairs>) -> DiskFailure {
-        DiskFailure { repairs: Rc::clone(repairs), kept_disks: BTreeMap::new(), emptied_disks: BTreeSet::new() }
+    pub(super) fn new(repairs: &Rc<Repairs>, scan: &Rc<ChunkScan>) -> DiskFailure {
+        DiskFailure {
+            repairs: Rc::clone(repairs),
+            scan: Rc::clone(scan),
+            kept_disks: BTreeMap::new(),
+            emptied_disks: BTreeSet::new(),
+            marked_disks: BTreeMap::new(),
+        }
+    }
+
+    async fn take_back_disks(&mut self, context: &Context) -> Result<(), MetaServerError> {
+        for (disk, _) in context.disks()?.iter().filter(|(_, row)| row.may_return) {
+            if context.is_healthy(*disk, context.platform.clock().now()) {
+                tracing::warn!(disk = %DiskId(*disk), "a disk that was given up works again, and is taken back");
+                self.marked_disks.remove(disk);
+                context.propose_own(Body::TakeBackDisk(NamedDisk { disk: *disk })).await?;
+                context.platform.cover("disk that was given up is taken back");
+                self.repairs.retry_all();
+            }
+        }
+        Ok(())
     }
 
     /// Declares failed or long-silent disks lost, unless a chunk needs them.
@@ -63,12 +92,48 @@ impl DiskFailure {
         for (disk, _) in context.disks()?.iter().filter(|(_, row)| row.state() == DiskState::In) {
             context.liveness.borrow_mut().see_disk(*disk, clock.now());
             let is_due = self.kept_disks.get(disk).is_none_or(|next_check| clock.now() >= *next_check);
-            if is_due && let Some(state) = failure_of(context, *disk)? {
+            if !is_due {
+                continue;
+            }
+            let Some(state) = failure_of(context, *disk)? else { continue };
+            if !self.waits_for_room(context, *disk).await? {
                 self.check(context, *disk, state).await?;
+            } else if self.kept_disks.insert(*disk, clock.now() + RECHECK_PAUSE).is_none() {
+                tracing::warn!(disk = %DiskId(*disk), "its machine is silent, and the others have no room for its data");
             }
         }
         // Forget disks that are healthy again.
         self.kept_disks.retain(|disk, _| !context.is_healthy(*disk, clock.now()));
+        Ok(())
+    }
+
+    /// Whether the disk's whole machine is silent, and rebuilding it would crowd or fill the others.
+    async fn waits_for_room(&self, context: &Context, disk: u64) -> Result<bool, MetaServerError> {
+        let disks = context.disk_entries()?;
+        let node = disks.iter().find(|entry| entry.disk == disk).map(|entry| &entry.row.node);
+        let is_silent = !disks.iter().any(|entry| Some(&entry.row.node) == node && entry.alive);
+        let Some(policy) = context.cluster()?.redundancy.policy().filter(|_| is_silent) else { return Ok(false) };
+        let counts = self.scan.counts(RECHECK_PAUSE).await?;
+        let is_uncounted = counts.is_counting && counts.loads.is_empty();
+        Ok(is_uncounted || !can_rebuild_machines(policy, &disks, &counts.loads))
+    }
+
+    /// Has the shards of disks that were given up rebuilt elsewhere. Each leader looks once.
+    async fn mark_absent_shards(&mut self, context: &Context) -> Result<(), MetaServerError> {
+        let term = context.replica.term();
+        for (disk, _) in context.disks()?.iter().filter(|(_, row)| row.may_return) {
+            if self.marked_disks.get(disk) == Some(&term) {
+                continue;
+            }
+            let unmarked = UnmarkedShards { disk: *disk, shards: Vec::new() };
+            let mut walk = Walk::new(context, ChunkSet::on_disks([*disk]), unmarked);
+            let mut is_away = true;
+            while is_away && !walk.is_done() {
+                walk = walk.page(context, Priority::Urgent).await?;
+                is_away = self.mark(context, *disk, std::mem::take(&mut walk.visitor.shards)).await?;
+            }
+            self.marked_disks.extend(is_away.then_some((*disk, term)));
+        }
         Ok(())
     }
 
@@ -87,13 +152,13 @@ impl DiskFailure {
             }
             // Once the disk is known to be kept, its other shards are rebuilt elsewhere.
             if walk.visitor.needed > 0 {
-                self.mark_bad(context, disk, std::mem::take(&mut walk.visitor.spare)).await?;
+                self.mark(context, disk, std::mem::take(&mut walk.visitor.spare)).await?;
             }
         }
         let needed = walk.visitor.needed;
         if needed == 0 && context.replica.bad_marks().count() != bad_marks {
             // A chunk that was counted may need the disk by now. Its repair need not wait for the next check.
-            return self.mark_bad(context, disk, walk.visitor.spare).await;
+            return self.mark(context, disk, walk.visitor.spare).await.map(drop);
         }
         if needed == 0 {
             return self.declare_lost(context, disk, &format!("it {state} and nothing needs it")).await;
@@ -110,26 +175,29 @@ impl DiskFailure {
         Ok(())
     }
 
-    async fn mark_bad(&self, context: &Context, disk: u64, shards: Vec<ShardName>) -> Result<(), MetaServerError> {
+    /// Marks shards of a disk that is away. Returns false if it came back before all were marked.
+    async fn mark(&self, context: &Context, disk: u64, shards: Vec<ShardName>) -> Result<bool, MetaServerError> {
         for shards in shards.chunks(CHUNKS_PER_COMMAND) {
-            // Marking a full disk takes many seconds, and it may be back by now.
-            if failure_of(context, disk)?.is_none() {
-                break;
-            }
             let began = context.platform.clock().now();
-            context.propose_own(Body::MarkBad(DiskShards { disk, shards: shards.to_vec() })).await?;
+            // Marking a full disk takes many seconds.
+            if context.is_healthy(disk, began) {
+                return Ok(false);
+            }
+            let body = DiskShards { disk, shards: shards.to_vec() };
+            let may_return = context.level() >= level::RETURNING_DISKS;
+            context.propose_own(if may_return { Body::MarkAbsent(body) } else { Body::MarkBad(body) }).await?;
             self.repairs.invalidate();
             yield_to_clients(context, began).await;
         }
-        Ok(())
+        Ok(true)
     }
 
-    /// Removes the shards of lost disks from their chunks, in pages, so that other commands can run in between.
+    /// Removes the shards of disks that are lost for good from their chunks, in pages, so that other commands can run in between.
     async fn drop_lost_shards(&mut self, context: &Context) -> Result<(), MetaServerError> {
         if context.level() < level::PAGES {
             return Ok(());
         }
-        for (disk, _) in context.disks()?.iter().filter(|(_, row)| row.state() == DiskState::Lost) {
+        for (disk, _) in context.disks()?.iter().filter(|(_, row)| !row.holds_shards()) {
             if self.emptied_disks.contains(disk) {
                 continue;
             }
@@ -154,7 +222,11 @@ impl DiskFailure {
 
     async fn declare_lost(&self, context: &Context, disk: u64, why: &str) -> Result<(), MetaServerError> {
         tracing::warn!(disk = %DiskId(disk), why, "disk is declared lost, its shards are repaired elsewhere");
-        context.propose_own(Body::LoseDisk(LoseDisk { disk })).await?;
+        let body = match context.level() >= level::RETURNING_DISKS {
+            true => Body::GiveUpDisk(NamedDisk { disk }),
+            false => Body::LoseDisk(LoseDisk { disk }),
+        };
+        context.propose_own(body).await?;
         self.repairs.invalidate();
         Ok(())
     }
@@ -179,8 +251,10 @@ fn failure_of(context: &Context, disk: u64) -> Result<Option<&'static str>, Meta
     let is_replaced = |row: &DiskRow| {
         disks.iter().any(|(other, its)| *other != disk && is_at_same_path(row, its) && context.is_healthy(*other, now))
     };
-    let is_gone =
-        silence > context.times.disk_lost || silence > silent * 2 && disks.get(&disk).is_some_and(is_replaced);
+    let patience = context.patience()?;
+    let is_gone = disks
+        .get(&disk)
+        .is_some_and(|row| patience.has_ended(row, silence) || silence > silent * 2 && is_replaced(row));
     Ok(is_gone.then_some("is silent"))
 }
 
@@ -215,6 +289,20 @@ impl Visitor for DiskContents {
         } else if !own.bad && !is_open {
             self.spare.push(ShardName { placement: own.placement, chunk, index: own.index });
         }
+    }
+}
+
+/// The shards of sealed chunks that still count on a disk. An open chunk drops its shard there when it is sealed.
+struct UnmarkedShards {
+    disk: u64,
+    shards: Vec<ShardName>,
+}
+
+impl Visitor for UnmarkedShards {
+    fn visit(&mut self, chunk: u64, row: &ChunkRow) {
+        let has_bytes = row.state() == ChunkState::Sealed && row.sealed_len > 0;
+        let own = row.shards.iter().filter(|shard| has_bytes && shard.disk == self.disk && !shard.bad);
+        self.shards.extend(own.map(|shard| ShardName { placement: shard.placement, chunk, index: shard.index }));
     }
 }
 

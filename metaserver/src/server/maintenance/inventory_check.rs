@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! missing, short, damaged          marked bad in Raft, then repaired
+//! marked absent, and whole         counts again
 //! unknown                          quarantined in place; deleted through Raft if it is still unknown afterwards
 //! foreign (never allocated here)   reported, never deleted
 //! ```
@@ -26,7 +27,7 @@ use types::ids::ChunkId;
 use super::periodic::{Periodic, RunsOn};
 use crate::server::context::Context;
 use crate::server::error::MetaServerError;
-use crate::server::inventory::InventoryChecker;
+use crate::server::inventory::{CheckedPage, InventoryChecker};
 use crate::server::scheduler::repairs::Repairs;
 
 /// Disks of which a page of chunks is compared in one round; the others only report damage. In a large cluster it is as
@@ -90,11 +91,12 @@ impl InventoryCheck {
         compared: bool,
     ) -> Result<(), MetaServerError> {
         let after = self.rounds.borrow().disks.get(&disk).map_or(0, |walk| walk.at);
-        let checked = if compared {
+        let CheckedPage { checked, returned } = if compared {
             self.checker.check_page(disk, disks, after).await?
         } else {
             let page = self.checker.list_shards(disks, disk, Inventory { after: 0, upto: 0 }).await?;
-            DiskChecked { differences: self.checker.damaged(disk, &page)?, upto: after, expected: 0 }
+            let checked = DiskChecked { differences: self.checker.damaged(disk, &page)?, upto: after, expected: 0 };
+            CheckedPage { checked, returned: Vec::new() }
         };
         let now = context.platform.clock().now();
         let quarantine = match context.platform.injected(InjectedBug::StraysKept) {
@@ -136,6 +138,11 @@ impl InventoryCheck {
                 }
             }
             self.checker.set_unknown_shards(disk, walk.unknown.len() as u64);
+        }
+        if !returned.is_empty() {
+            context.propose_own(Body::MarkPresent(DiskShards { disk, shards: returned })).await?;
+            context.platform.cover("shards of a disk that has returned count again");
+            self.repairs.invalidate();
         }
         if !bad.is_empty() {
             tracing::warn!(disk, shards = bad.len(), "damaged or missing shards are repaired");

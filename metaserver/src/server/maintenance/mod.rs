@@ -8,6 +8,7 @@ mod bucket_purge;
 mod clock_store;
 mod disk_failure;
 mod inventory_check;
+mod key_rewrap;
 mod lifecycle_scan;
 mod move_expiry;
 mod orphaned_chunks;
@@ -29,6 +30,7 @@ use self::bucket_purge::BucketPurge;
 use self::clock_store::ClockStore;
 use self::disk_failure::DiskFailure;
 use self::inventory_check::InventoryCheck;
+use self::key_rewrap::KeyRewrap;
 use self::lifecycle_scan::LifecycleScan;
 use self::move_expiry::MoveExpiry;
 use self::orphaned_chunks::OrphanedChunks;
@@ -41,15 +43,18 @@ use self::tree_maintenance::TreeMaintenance;
 use self::upload_expiry::UploadExpiry;
 use self::usage_count::UsageCount;
 use self::volume_purge::VolumePurge;
+use super::keyring::Keyring;
 use super::parts::Parts;
 
 /// Starts the workers of a replica whose log and state are on `disk`. They end when the replica stops.
-pub(super) fn start(parts: &Parts, disk: Disk) {
-    let Parts { context, allocator, repairs, scheduler, sealer, inventory, backups, transitions, is_full, .. } = parts;
+pub(super) fn start(parts: &Parts, disk: Disk, keyring: Keyring) {
+    let Parts {
+        context, allocator, scan, repairs, scheduler, sealer, inventory, backups, transitions, is_full, ..
+    } = parts;
     periodic::spawn(context, Reserve::new(disk, is_full));
     periodic::spawn(context, SessionExpiry::default());
     periodic::spawn(context, SessionPurge::default());
-    periodic::spawn(context, DiskFailure::new(repairs));
+    periodic::spawn(context, DiskFailure::new(repairs, scan));
     periodic::spawn(context, OrphanedChunks::new(allocator, sealer));
     periodic::spawn(context, ShardDeletion::new(backups));
     periodic::spawn(context, MoveExpiry::new(allocator, scheduler));
@@ -63,4 +68,5 @@ pub(super) fn start(parts: &Parts, disk: Disk) {
     periodic::spawn(context, UsageCount::default());
     periodic::spawn(context, LifecycleScan::new(transitions));
     periodic::spawn(context, StateHashCheck::default());
+    periodic::spawn(context, KeyRewrap::new(keyring));
 }

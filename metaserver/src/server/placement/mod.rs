@@ -3,6 +3,7 @@
 //! Everything here is pure: disks, time and random numbers come in as arguments. The entry points are `new_chunks` for
 //! grants and `planner` for existing chunks.
 
+pub(crate) mod absence;
 mod candidates;
 pub mod copysets;
 pub(crate) mod devices;

@@ -150,8 +150,13 @@ pub(super) mod tests {
     use super::{Candidate, DomainLevels, is_mostly_dead, plan, plan_rebalance, plan_spread};
 
     pub(crate) fn chunk(policy: Redundancy, shards: &[(u32, u64, bool)]) -> ChunkRow {
-        let shards =
-            shards.iter().map(|(index, disk, bad)| ShardRow { index: *index, placement: 1, disk: *disk, bad: *bad });
+        let shards = shards.iter().map(|(index, disk, bad)| ShardRow {
+            index: *index,
+            placement: 1,
+            disk: *disk,
+            bad: *bad,
+            is_absent: false,
+        });
         ChunkRow {
             redundancy: RedundancyRow::from(policy),
             state: ChunkState::Sealed.into(),

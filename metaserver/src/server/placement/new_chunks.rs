@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use platform::clock::Instant;
-use proto::rows::{DeviceClass, DiskRow};
+use proto::rows::{DeviceClass, DiskRow, SPACE_MIN};
 use types::redundancy::Redundancy;
 
 use super::copysets::{Colocation, Pick};
@@ -43,7 +43,7 @@ impl Requirements<'_> {
             policy,
             avoid: &[],
             slow: &[],
-            space_min: topology::SPACE_MIN,
+            space_min: SPACE_MIN,
             home: HomeClass::default(),
             prefers_ssd: false,
         }

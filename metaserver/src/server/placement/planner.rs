@@ -380,6 +380,7 @@ mod tests {
             placement: index as u64 + 1,
             disk: *disk,
             bad: false,
+            is_absent: false,
         };
         ChunkRow {
             redundancy: RedundancyRow::from(policy),

@@ -14,8 +14,6 @@ use types::redundancy::Redundancy;
 
 /// With fewer domains than this, placement scans every disk and uses no copysets.
 pub const DOMAINS_MIN: usize = 200;
-/// A disk with less than this gets no new chunk, bytes.
-pub const SPACE_MIN: u64 = 32 << 20;
 
 /// Added to the weight of a candidate that is to be chosen last.
 pub(crate) const AVOIDED: u64 = 1 << 62;

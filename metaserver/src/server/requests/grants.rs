@@ -6,6 +6,7 @@ use proto::operations::{Body, Command};
 use proto::outcome::Outcome;
 use proto::plans::GrantRequest;
 use proto::refusal::Refusal;
+use proto::rows::SPACE_MIN;
 use proto::service::{class, code};
 
 use crate::server::allocator::Allocator;
@@ -13,7 +14,6 @@ use crate::server::context::Context;
 use crate::server::error::MetaServerError;
 use crate::server::placement::devices::HomeClass;
 use crate::server::placement::new_chunks::Requirements;
-use crate::server::placement::topology;
 
 /// Plans chunks for a writer and grants them in one command.
 pub(super) async fn grant(
@@ -26,7 +26,7 @@ pub(super) async fn grant(
     let Some(policy) = ask.redundancy.policy() else {
         return Err(MetaServerError::new(class::GIVE_UP, code::BAD_REQUEST, "no such redundancy"));
     };
-    let space_min = if ask.reserve { 0 } else { topology::SPACE_MIN };
+    let space_min = if ask.reserve { 0 } else { SPACE_MIN };
     let (home, prefers_ssd) = (HomeClass::of(&cluster.classes, ask.class), ask.prefers_ssd);
     let wanted = Requirements { policy, avoid: &ask.avoid, slow: &ask.slow, space_min, home, prefers_ssd };
     let count = ask.count.clamp(1, 16) as usize;

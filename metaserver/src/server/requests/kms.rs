@@ -1,13 +1,13 @@
 //! The cluster's key service: wraps and unwraps the data keys of objects for gateways.
 //!
-//! Invariants: a version of a KMS key is derived from the root key and a stored seed, and never leaves the leader. Every
+//! Invariants: a version of a KMS key is derived from the root key and a stored seed, or wrapped by it, and never leaves the leader. Every
 //! use follows a read barrier, so a disabled key stops working at once on all gateways.
 
 use std::rc::Rc;
 
 use crypto::data_key::DataKey;
 use crypto::envelope::RootKey;
-use crypto::hash::{hex_encode, sha256};
+use crypto::hash::hex_encode;
 use crypto::secret::Secret;
 use crypto::suite::gcm::GcmSuite;
 use proto::encryption::{AskDataKey, ChangeKmsKey, DEFAULT_KEY, DataKeyView, KmsAction, KmsKeyRow, KmsStatus};
@@ -18,10 +18,7 @@ use proto::service::{class, code};
 use crate::apply::txn::{Row, Txn};
 use crate::server::context::Context;
 use crate::server::error::MetaServerError;
-use crate::server::keyring::Keyring;
-
-/// Bytes at the start of a wrapped key that name the version which wrapped it.
-const VERSION_ID_LEN: usize = 8;
+use crate::server::keyring::{self, Keyring, VERSION_ID_LEN};
 
 pub(super) struct Kms {
     context: Rc<Context>,
@@ -36,7 +33,9 @@ impl Kms {
     /// Names the root key in a command that creates a key. It must be the root key of the existing keys.
     pub(super) fn prepare(&self, body: &mut ChangeKmsKey) -> Result<(), MetaServerError> {
         if body.action() == KmsAction::Create {
-            body.root = self.root_key(self.list(1)?.first())?.name().to_vec();
+            let named = Some(self.context.cluster()?.root_key).filter(|name| !name.is_empty());
+            let wanted = named.or(self.list(1)?.pop().map(|key| key.root));
+            body.root = self.root_key(wanted.as_deref())?.name().to_vec();
         }
         Ok(())
     }
@@ -46,7 +45,7 @@ impl Kms {
         let mut rows = Vec::new();
         for (_, value) in self.state().scan_prefix(&keys::kms_key(""), max)? {
             let mut row = KmsKeyRow::from_bytes(&value)?;
-            row.seeds.iter_mut().for_each(Vec::clear);
+            row.seeds.iter_mut().chain(&mut row.wrapped_versions).for_each(Vec::clear);
             rows.push(row);
         }
         Ok(rows)
@@ -55,20 +54,19 @@ impl Kms {
     /// Wraps a data key with the newest version of a key.
     pub(super) async fn wrap(&self, ask: &AskDataKey) -> Result<DataKeyView, MetaServerError> {
         self.note_use(ask).await?;
-        self.with_key(ask, |root, seeds, suite| {
-            let seed = seeds.last().ok_or(KmsStatus::NotFound)?;
+        self.with_key(ask, |root, row, suite| {
+            let seed = row.seeds.last().ok_or(KmsStatus::NotFound)?;
             let key = DataKey { suite, secret: Secret::new(ask.key.clone()) };
             let wrapped = key.wrap(&root.kms_key(seed), &ask.context, |salt| self.context.platform.random().fill(salt));
-            Ok([&sha256(seed)[..VERSION_ID_LEN], &wrapped].concat())
+            Ok([keyring::version_id(seed), wrapped].concat())
         })
     }
 
     /// Unwraps a data key with the version that wrapped it.
     pub(super) fn unwrap(&self, ask: &AskDataKey) -> Result<DataKeyView, MetaServerError> {
-        self.with_key(ask, |root, seeds, suite| {
+        self.with_key(ask, |root, row, suite| {
             let (version, wrapped) = ask.key.split_at_checked(VERSION_ID_LEN).ok_or(KmsStatus::Damaged)?;
-            let seed = seeds.iter().rfind(|seed| sha256(seed).starts_with(version)).ok_or(KmsStatus::NotFound)?;
-            let key = DataKey::unwrap(suite, &root.kms_key(seed), &ask.context, wrapped);
+            let key = DataKey::unwrap(suite, &keyring::version(&root, row, version)?, &ask.context, wrapped);
             key.map(|key| key.secret.expose().clone()).map_err(|_| KmsStatus::Damaged)
         })
     }
@@ -84,17 +82,17 @@ impl Kms {
         Ok(())
     }
 
-    /// Runs `operation` with the seeds of the key that is asked for, if that is enabled.
+    /// Runs `operation` with the row of the key that is asked for, if that is enabled.
     fn with_key(
         &self,
         ask: &AskDataKey,
-        operation: impl FnOnce(RootKey, &[Vec<u8>], GcmSuite) -> Result<Vec<u8>, KmsStatus>,
+        operation: impl FnOnce(RootKey, &KmsKeyRow, GcmSuite) -> Result<Vec<u8>, KmsStatus>,
     ) -> Result<DataKeyView, MetaServerError> {
         let result = match (self.state().get::<KmsKeyRow>(&keys::kms_key(&ask.name))?, GcmSuite::of_number(ask.suite)) {
             (None, _) => Err(KmsStatus::NotFound),
             (Some(row), _) if row.is_disabled => Err(KmsStatus::Disabled),
             (Some(_), None) => Err(KmsStatus::Damaged),
-            (Some(row), Some(suite)) => operation(self.root_key(Some(&row))?, &row.seeds, suite),
+            (Some(row), Some(suite)) => operation(self.root_key(Some(&row.root))?, &row, suite),
         };
         Ok(match result {
             Ok(key) => DataKeyView { status: KmsStatus::Done.into(), key },
@@ -102,18 +100,17 @@ impl Kms {
         })
     }
 
-    /// The root key of this process, provided that `key` was made under it.
-    fn root_key(&self, key: Option<&KmsKeyRow>) -> Result<RootKey, MetaServerError> {
-        let why = match (self.keyring.root(), key) {
+    /// The root key of this name, or without a name the first of this process.
+    fn root_key(&self, wanted: Option<&[u8]>) -> Result<RootKey, MetaServerError> {
+        if let Some(root) = wanted.and_then(|name| self.keyring.named(name)) {
+            return Ok(root);
+        }
+        let why = match (self.keyring.all().into_iter().next(), wanted) {
             (None, _) => "the root key is missing".to_owned(),
-            (Some(root), Some(key)) if key.root != root.name() => {
-                format!(
-                    "objects are encrypted under root key {}, not {}",
-                    hex_encode(&key.root),
-                    hex_encode(&root.name())
-                )
+            (Some(root), Some(wanted)) => {
+                format!("objects are encrypted under root key {}, not {}", hex_encode(wanted), hex_encode(&root.name()))
             }
-            (Some(root), _) => return Ok(root),
+            (Some(root), None) => return Ok(root),
         };
         let text = format!("{}: {why}; put back the file `root-key`, or start with --root-key FILE", self.context.name);
         Err(MetaServerError::new(class::GIVE_UP, code::OTHER, text))

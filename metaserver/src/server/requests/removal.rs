@@ -10,9 +10,10 @@ use proto::chunk::Inventory;
 use proto::keys;
 use proto::members::{AskSafety, RemoveDisk, Safety};
 use proto::plans::MetaState;
-use proto::rows::{DiskRow, DiskState};
+use proto::rows::{DiskRow, DiskState, SPACE_MIN};
 use proto::service::{class, code};
 use types::ids::DiskId;
+use types::redundancy::Redundancy;
 
 use super::membership::BEING_REPLACED;
 use super::preconditions::require_heartbeats;
@@ -22,6 +23,8 @@ use crate::apply::txn::Txn;
 use crate::server::context::Context;
 use crate::server::error::MetaServerError;
 use crate::server::inventory::InventoryChecker;
+use crate::server::placement::new_chunks::DiskView;
+use crate::server::placement::topology::{self, Candidate};
 use crate::store::FrozenState;
 
 /// How long disks may take to answer a probe or to report their shards of open chunks.
@@ -78,7 +81,26 @@ pub(crate) async fn safety(
         impact = count.impact_of(&leaving, &silent).await?;
     }
     verify_open_chunks(context, inventory, &disks, &mut impact).await;
-    Ok(judge(&impact, &votes))
+    let mut safety = judge(&impact, &votes);
+    if let Some(policy) = blocked_policy(context, &(&leaving | &silent))? {
+        let why = format!("writes would be refused: too few disks with room would be left for {policy}");
+        safety.reason = if safety.safe { why } else { format!("{}; {why}", safety.reason) };
+        safety.safe = false;
+    }
+    Ok(safety)
+}
+
+/// A redundancy in use for which new chunks can be placed now, but not without these disks.
+fn blocked_policy(context: &Context, without: &BTreeSet<u64>) -> Result<Option<Redundancy>, MetaServerError> {
+    let (cluster, table, liveness) = (context.cluster()?, context.disk_table()?, context.liveness.borrow());
+    let (now, silent) = (context.platform.clock().now(), context.times.disk_silent);
+    let view = DiskView { table: &table, liveness: &liveness, now, silent };
+    let before = view.candidates(&[], SPACE_MIN, &BTreeMap::new(), &mut || 0);
+    let after: Vec<Candidate> = before.iter().filter(|candidate| !without.contains(&candidate.disk)).cloned().collect();
+    let rows = std::iter::once(cluster.redundancy).chain(cluster.classes.iter().map(|class| class.redundancy));
+    let is_blocked =
+        |policy: &Redundancy| topology::plan(*policy, &before).is_some() && topology::plan(*policy, &after).is_none();
+    Ok(rows.filter_map(|row| row.policy()).find(is_blocked))
 }
 
 /// Probes disks and returns those that do not answer. Heartbeats do not yet show a disk that has just died.
@@ -140,8 +162,26 @@ pub(crate) async fn can_remove(
     if body.lost {
         can_spare_shards(context, count, body.disk).await
     } else {
+        refuse_if_last_hope(context, count, body.disk).await?;
         refuse_if_far_from_drained(context, body.disk).await
     }
+}
+
+/// No chunk needed a disk when it was given up, but others may have failed since.
+async fn refuse_if_last_hope(context: &Context, count: &Rc<RemovalCount>, disk: u64) -> Result<(), MetaServerError> {
+    if !context.disks()?.get(&disk).is_some_and(|row| row.may_return) {
+        return Ok(());
+    }
+    require_heartbeats(context)?;
+    let needing = count.impact_of(&BTreeSet::from([disk]), &BTreeSet::new()).await?.chunks_lost;
+    if needing == 0 {
+        return Ok(());
+    }
+    let text = format!(
+        "{needing} chunks cannot be read now, and disk {disk} has shards of them; bring disks back, or give that data up with \
+         bixi disk remove {disk} --lost --yes"
+    );
+    Err(MetaServerError::new(class::GIVE_UP, code::CONFLICT, text))
 }
 
 /// `apply` refuses such a removal too, but only after every replica has read all chunks of the disk.

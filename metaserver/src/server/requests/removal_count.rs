@@ -9,7 +9,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use proto::members::STILL_COUNTING;
-use proto::rows::{ChunkRow, DiskState};
+use proto::rows::ChunkRow;
 use proto::service::{class, code};
 
 use super::removal_impact::{DiskStanding, RemovalImpact};
@@ -92,7 +92,7 @@ impl RemovalCount {
         silent: &BTreeSet<u64>,
     ) -> Result<RemovalImpact, MetaServerError> {
         let disks = self.context.disks()?;
-        let in_use = disks.iter().filter(|(_, row)| row.state() == DiskState::In).map(|(disk, _)| *disk).collect();
+        let in_use = disks.iter().filter(|(_, row)| row.holds_shards()).map(|(disk, _)| *disk).collect();
         let question = Question { leaving: leaving.clone(), in_use, good: self.good_disks(leaving, silent)? };
         let begin = || {
             let now = self.context.platform.clock().now();

@@ -46,7 +46,7 @@ pub(super) struct DiskStanding {
     pub good: bool,
     /// It is to be removed.
     pub leaves: bool,
-    /// It is in use, whether it answers or not.
+    /// It is in use or may return, whether it answers or not.
     pub in_use: bool,
 }
 

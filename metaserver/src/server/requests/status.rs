@@ -51,6 +51,7 @@ pub(crate) async fn status(parts: &Parts, quiet_life: Duration) -> Result<Status
         rows_read: replica.store().rows_read(),
         backups,
         keeps_shards_ms,
+        rebuild_delay_s: Some(context.patience()?.rebuild_delay.as_secs()),
         ..counts
     })
 }

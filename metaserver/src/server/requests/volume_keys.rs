@@ -31,7 +31,7 @@ impl VolumeKeys {
     }
 
     fn root_key(&self) -> Result<RootKey, MetaServerError> {
-        self.keyring.root().ok_or_else(|| {
+        self.keyring.current(&self.context.cluster()?).ok_or_else(|| {
             let text = "the root key is missing: volumes can be neither encrypted nor decrypted; put back the file \
                         `root-key`, or start with --root-key FILE";
             conflict(format!("{}: {text}", self.context.name))
@@ -71,6 +71,10 @@ impl VolumeKeys {
 
     /// The name of a different root key, if any volume's key is wrapped by one.
     fn other_root(&self, root: &RootKey) -> Result<Option<Vec<u8>>, MetaServerError> {
+        // Once the cluster names its root key, keys of an earlier one are only waiting to be wrapped anew.
+        if !self.context.cluster()?.root_key.is_empty() {
+            return Ok(None);
+        }
         let txn = Txn::new(self.context.replica.store());
         let mut rows: Vec<VolumeRow> = self.context.trashed_volumes()?.into_iter().map(|row| row.volume).collect();
         for (_, value) in txn.scan_prefix(&[keys::table::VOLUME], usize::MAX)? {
@@ -92,13 +96,12 @@ impl VolumeKeys {
         let Some(suite) = Suite::of_number(number) else {
             return Err(conflict(format!("volume {name} is encrypted by a cipher that is unknown to this version")));
         };
-        let root = self.root_key()?;
-        if root.name()[..] != wanted[..] {
-            let (own, wanted) = (hex_encode(&root.name()), hex_encode(&wanted));
+        let Some(root) = self.keyring.named(&wanted) else {
+            let (own, wanted) = (hex_encode(&self.root_key()?.name()), hex_encode(&wanted));
             let text =
                 format!("volume {name} is encrypted under root key {wanted}, and {} has {own}", self.context.name);
             return Err(conflict(text));
-        }
+        };
         let key = root.unwrap(suite, &of, &wrapped);
         let key = key.map_err(|_| conflict(format!("the key of volume {name} is damaged in the metadata")))?;
         Ok(VolumeKey { suite: number, number: of, key: key.expose().clone() })

@@ -65,7 +65,9 @@ impl ChunkTally {
         let spare = disks.len().saturating_sub(policy.needed()) as u32;
         self.survives = Some(self.survives.unwrap_or(spare).min(spare));
         self.bad_shards += row.shards.iter().filter(|shard| shard.bad).count() as u64;
-        self.live_bytes += row.live_bytes;
+        // A volume keeps the whole capacity of its chunks alive, however little it has written there.
+        let written_bytes = if row.state() == ChunkState::Open { len } else { len * policy.needed() as u64 };
+        self.live_bytes += if row.of_volume { row.live_bytes.min(written_bytes) } else { row.live_bytes };
         self.exposure.add(&disks, policy.needed());
         if disks.len() < policy.needed() {
             self.lost += 1;

@@ -133,7 +133,7 @@ impl Repairs {
         self.queue.borrow_mut().clear_backoff(chunk);
     }
 
-    pub(super) fn retry_all(&self) {
+    pub(crate) fn retry_all(&self) {
         self.queue.borrow_mut().retry_all();
     }
 }

@@ -11,7 +11,7 @@ use super::{World, grant_of, story};
 use crate::server::placement::liveness::Liveness;
 
 impl World {
-    async fn sealed_on(&self, sequence: u64, disks: &[u64]) -> u64 {
+    pub(super) async fn sealed_on(&self, sequence: u64, disks: &[u64]) -> u64 {
         let redundancy = RedundancyRow::from(Redundancy::Copies(2));
         let grant = GrantChunks { redundancy, ..grant_of(1, disks) };
         let granted = self.command(sequence, Body::GrantChunks(grant)).await.chunks.remove(0);
@@ -23,7 +23,7 @@ impl World {
         granted.chunk
     }
 
-    fn is_in(&self, disk: u64) -> bool {
+    pub(super) fn is_in(&self, disk: u64) -> bool {
         self.server.context().disks().expect("disks")[&disk].state() == DiskState::In
     }
 }

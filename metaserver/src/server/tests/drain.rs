@@ -315,7 +315,9 @@ fn drained_disk_is_emptied_as_it_was_planned_and_then_removed() {
 
         let safety = |disks: Vec<u64>| world.safety(AskSafety { disks, nodes: Vec::new() });
         assert!(safety(vec![1]).await.expect("answer").safe);
-        assert!(safety(vec![2]).await.expect("answer").safe, "the other copy is left");
+        let without_second = safety(vec![2]).await.expect("answer");
+        assert_eq!(without_second.chunks_lost, 0, "the other copy is left");
+        assert!(!without_second.safe && without_second.reason.contains("writes"), "but one disk takes no two new ones");
         assert!(!safety(vec![2, 3]).await.expect("answer").safe);
         assert_eq!(safety(vec![9]).await.expect("answer").unknown, "disk 9");
         assert_eq!(world.asked(7, Body::RemoveDisk(RemoveDisk { disk: 1, lost: false })).await, Ok(None));

@@ -65,7 +65,13 @@ impl World {
             };
             for (shard, disk) in (0..).zip(shape(index, &mut row)) {
                 let name = ShardName { placement: chunk * 8 + u64::from(shard), chunk, index: shard };
-                row.shards.push(ShardRow { index: shard, placement: name.placement, disk, bad: false });
+                row.shards.push(ShardRow {
+                    index: shard,
+                    placement: name.placement,
+                    disk,
+                    bad: false,
+                    is_absent: false,
+                });
                 self.fakes.borrow_mut().entry(disk).or_default().held.push(HeldShard { name, len: 100 });
                 batch.push((keys::disk_chunk(DiskId(disk), ChunkId(chunk)), Some(Vec::new())));
             }

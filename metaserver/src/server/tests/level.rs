@@ -36,6 +36,6 @@ fn level_is_raised_only_when_every_node_knows_it() {
             assert_eq!(world.asked(sequence, raise(next)).await, Ok(None), "one after the other");
         }
         assert_eq!(world.server.level(), level::CURRENT);
-        assert_eq!(world.asked(20, set()).await, Ok(None));
+        assert_eq!(world.asked(7 + level::CURRENT, set()).await, Ok(None));
     });
 }

@@ -170,6 +170,10 @@ fn config(machine: &Rc<Machine>) -> NodeConfig {
     NodeConfig {
         dirs: machine.dirs.clone(),
         internal_addr: None,
+        internal_listen: None,
+        zone: None,
+        rack: None,
+        state_dir: None,
         contacts: Vec::new(),
         root_key_file: None,
         redundancy: None,

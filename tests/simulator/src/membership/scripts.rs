@@ -47,6 +47,33 @@ pub fn slow_start() -> Report {
     })
 }
 
+/// A node that holds shards is off for longer than its disks are waited for, while the others go on writing.
+pub fn long_reboot() -> Report {
+    let disk_lost = Duration::from_secs(20);
+    run(ServerTimes { disk_lost, ..ServerTimes::default() }, async move |site| {
+        let clock = site.simulation.platform().clock().clone();
+        let (disks, chunks) = (inspect::disks(&leader(site)), inspect::chunks(&leader(site)));
+        let holds_shards = |machine: &&Rc<Machine>| {
+            let mut shards = chunks.values().flat_map(|row| &row.shards);
+            !machine.is_drained && shards.any(|shard| disks[&shard.disk].node == machine.name)
+        };
+        let off = site.machines.iter().find(holds_shards).expect("a node with shards");
+        off.is_off.set(true);
+        site.cut_power(off);
+        for wanted in [DiskState::Lost, DiskState::In] {
+            clock.sleep(disk_lost * 2).await;
+            let own = inspect::disks(&leader(site)).into_values().filter(|row| row.node == off.name);
+            for row in own.filter(|row| row.state() != wanted) {
+                site.violated(Checker::Shards, format!("{} of {} is not {wanted:?}", row.path, row.node));
+            }
+            off.is_off.set(false);
+        }
+        if inspect::chunks(&leader(site)).values().flat_map(|row| &row.shards).any(|shard| shard.bad) {
+            site.violated(Checker::Shards, "a shard is neither rebuilt nor counted again".into());
+        }
+    })
+}
+
 /// A replica has forgotten its vote, and one of the voters that it would have to ask is dead.
 pub fn forgetful_replica_beside_a_dead_voter() -> Report {
     run(ServerTimes::default(), async |site| {

@@ -13,6 +13,8 @@ mod moves;
 #[cfg(test)]
 mod reclaim;
 #[cfg(test)]
+mod returning_disk;
+#[cfg(test)]
 mod seal;
 #[cfg(test)]
 mod seal_law;

@@ -116,7 +116,7 @@ fn sealed(policy: Redundancy, disks: &[u64], first_placement: u64) -> ChunkRow {
         index,
         placement: first_placement + u64::from(index),
         disk: *disk,
-        bad: false,
+        ..ShardRow::default()
     });
     ChunkRow {
         redundancy: RedundancyRow::from(policy),

@@ -14,3 +14,10 @@ fn forgetful_replica_rejoins_under_a_new_id_if_a_voter_is_dead() {
     assert!(report.violations.is_empty(), "{:#?}", report.story);
     assert!(report.reached.contains_key("recovering replica rejoins"));
 }
+
+#[test]
+fn disks_of_a_node_that_was_off_for_too_long_are_taken_back() {
+    let report = scripts::long_reboot();
+    assert!(report.violations.is_empty(), "{:#?}", report.story);
+    assert!(report.reached.contains_key("disk that was given up is taken back"));
+}

@@ -1,0 +1,34 @@
+//! Takes a process's readiness away while it reaches no leader of the metadata, without which it serves nothing.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use client::meta::MetaClient;
+use platform::worker::{Next, Worker};
+use s3_gateway::gateway::Gateway;
+
+const PERIOD: Duration = Duration::from_millis(250);
+/// Heartbeats are a second apart. A change of leader takes less, so load balancers do not drop all nodes for one.
+const SILENCE_MAX: Duration = Duration::from_secs(5);
+
+pub struct ReadinessWatch {
+    /// The client that sends the process's heartbeats.
+    pub meta: MetaClient,
+    pub gateway: Rc<Gateway>,
+}
+
+impl Worker for ReadinessWatch {
+    fn name(&self) -> String {
+        "readiness".to_owned()
+    }
+
+    fn state(&self) -> String {
+        if self.gateway.is_cut_off.get() { "no answer from the leader" } else { "the leader answers" }.to_owned()
+    }
+
+    async fn step(&mut self) -> Next {
+        let (_, answered) = self.meta.trust();
+        self.gateway.is_cut_off.set(self.meta.platform().clock().now().saturating_since(answered) > SILENCE_MAX);
+        Next::After(PERIOD)
+    }
+}

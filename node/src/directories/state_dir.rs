@@ -1,0 +1,54 @@
+//! What a node remembers outside its data directories, for the day when those are found empty.
+//!
+//! It is only a guard: a node works without it, so a failure to write is logged and nothing else.
+
+use std::path::{Path, PathBuf};
+
+use crypto::hash::{hex_encode, sha256};
+use platform::Platform;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::document;
+
+/// A node's folder on the machine's own file system.
+#[derive(Clone, Debug)]
+pub struct StateDir(PathBuf);
+
+impl StateDir {
+    /// Several nodes may share `base`; each is known by its first data directory.
+    pub fn new(base: &Path, first_dir: &Path) -> StateDir {
+        let first_dir: PathBuf = std::path::absolute(first_dir).unwrap_or_default().components().collect();
+        let hash = sha256(first_dir.as_os_str().as_encoded_bytes());
+        StateDir(base.join(format!("node-{}", hex_encode(&hash[..8]))))
+    }
+
+    pub fn path(&self) -> &Path {
+        &self.0
+    }
+
+    /// The default if the file is absent or damaged.
+    pub async fn read<T: DeserializeOwned + Default>(&self, platform: &Platform, name: &str) -> T {
+        document::peek(platform, &self.0.join(name)).await.unwrap_or_default()
+    }
+
+    /// Makes the folder only when there is something to remember.
+    pub async fn keep<T>(&self, platform: &Platform, name: &str, value: &T)
+    where
+        T: Serialize + DeserializeOwned + Default + PartialEq,
+    {
+        if self.read::<T>(platform, name).await == *value {
+            return;
+        }
+        let written = match platform.open_disk(&self.0) {
+            Ok(disk) => document::write(&disk, name, value).await.map_err(|error| error.text),
+            Err(error) => Err(error.to_string()),
+        };
+        if let Err(error) = written {
+            tracing::warn!(
+                error,
+                "if all data directories are found empty, this node will not know that they were in use"
+            );
+        }
+    }
+}

@@ -1,0 +1,90 @@
+//! The file `credentials` in each directory: a key of the root user, for the operator's commands on this machine.
+
+use std::cell::RefCell;
+use std::rc::Rc;
+use std::time::Duration;
+
+use client::accounts::Accounts;
+use client::accounts::keys::AccessKey;
+use platform::disk::Disk;
+use platform::worker::{Next, Worker};
+
+use crate::NodeError;
+use crate::certificates::identity_files::CREDENTIALS;
+
+const PERIOD: Duration = Duration::from_secs(2);
+/// A single quote inside a shell's single quotes.
+const QUOTE: &str = r"'\''";
+
+/// Keeps a valid key in the files. Cheap to clone; as a worker it notices that another node has deleted the key.
+#[derive(Clone)]
+pub struct CredentialsFiles {
+    accounts: Accounts,
+    directories: Rc<dyn Fn() -> Vec<Disk>>,
+    /// The id of the key in the files.
+    access_key: Rc<RefCell<String>>,
+}
+
+impl CredentialsFiles {
+    pub fn new(accounts: &Accounts, directories: impl Fn() -> Vec<Disk> + 'static) -> CredentialsFiles {
+        CredentialsFiles { accounts: accounts.clone(), directories: Rc::new(directories), access_key: Rc::default() }
+    }
+
+    /// Writes a key to every directory. Returns whether none of them had it.
+    ///
+    /// # Errors
+    /// No directory takes it.
+    pub async fn write(&self, root: &AccessKey) -> Result<bool, NodeError> {
+        let (text, disks) = (text(&root.access_key, root.secret_key.expose()), (self.directories)());
+        let (mut is_new, mut errors) = (true, Vec::new());
+        for disk in &disks {
+            if disk.read_file(CREDENTIALS).await.is_ok_and(|stored| stored.as_deref() == Some(text.as_bytes())) {
+                is_new = false;
+            } else if let Err(error) = disk.write_file(CREDENTIALS, text.as_bytes()).await {
+                tracing::warn!(%error, "this directory does not have the root user's key");
+                errors.push(error);
+            }
+        }
+        if let Some(error) = errors.first().filter(|_| errors.len() == disks.len()) {
+            return Err(NodeError::new(error.to_string()));
+        }
+        self.access_key.replace(root.access_key.clone());
+        Ok(is_new)
+    }
+
+    /// If the key in the files has been deleted, writes the root user's newest.
+    pub async fn replace_if_deleted(&self) {
+        let access_key = self.access_key.borrow().clone();
+        if let Ok(None) = self.accounts.access_key(&access_key).await
+            && let Ok(root) = self.accounts.root_key().await
+            && self.write(&root).await.is_ok()
+        {
+            tracing::info!(
+                access_key = root.access_key,
+                "the file `credentials` has another key, since its own was deleted"
+            );
+        }
+    }
+}
+
+impl Worker for CredentialsFiles {
+    fn name(&self) -> String {
+        "credentials-file".to_owned()
+    }
+
+    fn state(&self) -> String {
+        "watching".to_owned()
+    }
+
+    async fn step(&mut self) -> Next {
+        self.replace_if_deleted().await;
+        Next::After(PERIOD)
+    }
+}
+
+/// The contents of a credentials file. Shells read it too, so a secret with characters special to them is quoted.
+pub fn text(access_key: &str, secret_key: &str) -> String {
+    let is_plain = secret_key.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.@+/=,:%".contains(&byte));
+    let secret_key = if is_plain { secret_key.to_owned() } else { format!("'{}'", secret_key.replace('\'', QUOTE)) };
+    format!("access_key={access_key}\nsecret_key={secret_key}\n")
+}
