@@ -36,7 +36,8 @@ export interface RequestOptions {
 export interface Reply {
   status: number;
   headers: Headers;
-  text: string;
+  body: ArrayBuffer;
+  readonly text: string;
 }
 
 /** Sends a request with the session's token, and throws an `ApiError` unless it succeeds. */
@@ -66,9 +67,16 @@ async function exchange(method: string, path: string, options: RequestOptions): 
     const signal = options.signal ?? (method === "GET" ? AbortSignal.timeout(READ_TIMEOUT_MS) : undefined);
     const response = await fetch(path, { ...options, method, signal });
     if ([502, 504].includes(response.status)) throw new Error("a proxy cannot reach the server");
-    const text = await response.text();
+    const body = await response.arrayBuffer();
     silentSince.value = undefined;
-    return { status: response.status, headers: response.headers, text };
+    return {
+      status: response.status,
+      headers: response.headers,
+      body,
+      get text() {
+        return new TextDecoder().decode(body);
+      },
+    };
   } catch {
     options.signal?.throwIfAborted();
     silentSince.value ??= sentAt;
@@ -77,12 +85,13 @@ async function exchange(method: string, path: string, options: RequestOptions): 
 }
 
 /** The admin API reports errors in JSON; S3 and IAM in XML. */
-function errorOf({ status, headers, text }: Reply): ApiError {
+export function errorOf({ status, headers, text }: Reply): ApiError {
   const requestId = headers.get("x-amz-request-id") ?? "";
   if (text.startsWith("{")) {
     const { error } = JSON.parse(text) as { error: { code: string; message: string } };
     return new ApiError(error.code, error.message, status, requestId);
   }
   const xml = parseXml(text.startsWith("<?xml") ? text : "<Error/>");
-  return new ApiError(field(xml, "Code") || `HTTP ${status}`, field(xml, "Message"), status, requestId);
+  const message = [field(xml, "Message"), field(xml, "Detail")].filter(Boolean).join(": ");
+  return new ApiError(field(xml, "Code") || `HTTP ${status}`, message, status, requestId);
 }

@@ -1,9 +1,11 @@
-// A key for an app is an IAM user with one managed policy that names its buckets.
+// Calls to IAM. A key for an app is an IAM user with one managed policy that names its buckets.
 
 import { field, parseXml, request } from "./http";
 
 export type Right = "none" | "read" | "write";
 export type BucketRights = Map<string, Right>;
+
+export type IamCall = [action: string, parameters: Record<string, string>];
 
 export interface NewKey {
   accessKey: string;
@@ -82,7 +84,19 @@ async function attachedPolicy(UserName: string): Promise<string | undefined> {
   return own && field(own, "PolicyArn");
 }
 
-async function iam(Action: string, parameters: Record<string, string>): Promise<Document> {
+/** The texts of an element on all pages of a listing. */
+export async function iamTexts(element: string, action: string, parameters = {}): Promise<string[]> {
+  const xml = await iam(action, { ...parameters, MaxItems: "1000" });
+  const texts = [...xml.querySelectorAll(element)].map((found) => found.textContent);
+  const Marker = field(xml, "Marker");
+  return Marker ? texts.concat(await iamTexts(element, action, { ...parameters, Marker })) : texts;
+}
+
+export async function accountId(): Promise<string> {
+  return field(await iam("GetCallerIdentity", { Version: "2011-06-15" }), "Account");
+}
+
+export async function iam(Action: string, parameters: Record<string, string>): Promise<Document> {
   const body = new URLSearchParams({ Action, Version: "2010-05-08", ...parameters });
   return parseXml((await request("POST", "/console/s3/", { body })).text);
 }

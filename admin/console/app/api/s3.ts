@@ -13,6 +13,9 @@ export interface StoredObject extends ObjectName {
   changedMs: number;
 }
 
+/** A row of a listing: a folder, or an object. */
+export type Entry = ObjectName | StoredObject;
+
 export interface Listing {
   folders: string[];
   objects: StoredObject[];
@@ -21,7 +24,7 @@ export interface Listing {
 
 export type S3Options = RequestOptions & { query?: Record<string, string> };
 
-const PAGE_SIZE = 100;
+export const PAGE_SIZE = "100";
 
 /** Slashes are encoded too, or the browser would resolve `..` in a key. */
 export function objectUrl({ bucket, key }: ObjectName): string {
@@ -56,21 +59,29 @@ export async function listObjects(bucket: string, prefix: string, cursor?: strin
   const query = {
     "list-type": "2",
     "encoding-type": "url",
-    "max-keys": String(PAGE_SIZE),
+    "max-keys": PAGE_SIZE,
     delimiter: "/",
     prefix,
     ...(cursor && { "continuation-token": cursor }),
   };
   const xml = await s3Document("GET", { bucket, key: "" }, { query });
-  const decode = (text: string) => decodeURIComponent(text.replaceAll("+", " "));
   return {
-    folders: [...xml.querySelectorAll("CommonPrefixes")].map((folder) => decode(field(folder, "Prefix"))),
-    objects: [...xml.querySelectorAll("Contents")].map((object) => ({
-      bucket,
-      key: decode(field(object, "Key")),
-      bytes: Number(field(object, "Size")),
-      changedMs: Date.parse(field(object, "LastModified")),
-    })),
+    folders: [...xml.querySelectorAll("CommonPrefixes")].map((folder) => decodeKey(field(folder, "Prefix"))),
+    objects: [...xml.querySelectorAll("Contents")].map((object) => storedObject(bucket, object)),
     next: field(xml, "NextContinuationToken") || null,
   };
+}
+
+export function storedObject(bucket: string, element: Element): StoredObject {
+  return {
+    bucket,
+    key: decodeKey(field(element, "Key")),
+    bytes: Number(field(element, "Size")),
+    changedMs: Date.parse(field(element, "LastModified")),
+  };
+}
+
+/** Listings are asked for with URL-encoded keys, since XML cannot carry every character. */
+export function decodeKey(text: string): string {
+  return decodeURIComponent(text.replaceAll("+", " "));
 }

@@ -68,7 +68,7 @@ export interface History {
   step_ms: number;
   steps: ({ at_ms: number } & Record<Service, Rate>)[];
   usual: Record<Service, number | null>;
-  days: { at_ms: number; free_bytes: number; total_bytes: number }[];
+  days: { at_ms: number; stored_bytes: number; free_bytes: number; total_bytes: number }[];
 }
 
 export interface ClusterEvent {
@@ -99,6 +99,7 @@ export interface Disk {
   name: Sentence;
   level: Level;
   state: "in" | "draining" | "drained" | "silent" | "failed" | "lost" | "other";
+  draining: boolean;
   total_bytes: number;
   available_bytes: number;
   bay: string | null;
@@ -116,6 +117,8 @@ export interface Machine {
   host: string | null;
   address: string;
   answering: boolean;
+  holds_metadata: boolean;
+  maintenance_until_ms?: number | null;
   level: Level;
   if_it_fails: Answer;
   disks: Disk[];
@@ -139,6 +142,16 @@ export interface Bucket {
   readers: string[];
   writers: string[];
   follows?: string | null;
+}
+
+export interface BucketUsage {
+  bucket: string;
+  in_trash: boolean;
+  bytes: number;
+  objects: number;
+  old_versions: number;
+  quota_bytes: number;
+  quota_objects: number;
 }
 
 export interface Trashed {

@@ -1,6 +1,7 @@
 import type { InputHTMLAttributes } from "preact";
 import { useId } from "preact/hooks";
 import { t } from "../text/sentences";
+import { Prose } from "./Text";
 
 /** A signal, or anything else with a value that can be set. */
 interface Model<T> {
@@ -25,7 +26,11 @@ export function Field({ label, hint, model, ...input }: FieldProps) {
         onInput={(event) => model && (model.value = event.currentTarget.value)}
         {...input}
       />
-      {hint && <small id={`${id}-hint`}>{hint}</small>}
+      {hint && (
+        <small id={`${id}-hint`}>
+          <Prose of={hint} />
+        </small>
+      )}
     </div>
   );
 }
@@ -39,14 +44,21 @@ interface ChoiceProps<T> {
   label: string;
   model: Model<T>;
   options: [value: T, text: string][];
+  /** The empty value does not count as a choice. */
+  required?: boolean;
 }
 
-export function Choice<T extends string>({ label, model, options }: ChoiceProps<T>) {
+export function Choice<T extends string>({ label, model, options, required }: ChoiceProps<T>) {
   const id = useId();
   return (
     <div class="field">
       <label for={id}>{label}</label>
-      <select id={id} value={model.value} onChange={(event) => (model.value = event.currentTarget.value as T)}>
+      <select
+        id={id}
+        required={required}
+        value={model.value}
+        onChange={(event) => (model.value = event.currentTarget.value as T)}
+      >
         {options.map(([value, text]) => (
           <option key={value} value={value}>
             {text}
@@ -55,6 +67,10 @@ export function Choice<T extends string>({ label, model, options }: ChoiceProps<
       </select>
     </div>
   );
+}
+
+export function Tick(input: InputHTMLAttributes<HTMLInputElement>) {
+  return <input type="checkbox" {...input} />;
 }
 
 export function Filter({ model, label = t("filter") }: { model: Model<string>; label?: string }) {

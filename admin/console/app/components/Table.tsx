@@ -4,9 +4,9 @@ import { t } from "../text/sentences";
 
 export interface Column<T> {
   /** The column of buttons has none. */
-  title?: string;
+  title?: ComponentChildren;
   /** A `number` is aligned right; an `optional` column is left out on narrow screens. */
-  kind?: "number" | "optional" | "number optional";
+  kind?: "number" | "optional" | "number optional" | "tick";
   cell: (row: T) => ComponentChildren;
 }
 

@@ -13,8 +13,14 @@ import { past } from "../../text/format";
 import { t } from "../../text/sentences";
 import { AccessCheck } from "./AccessCheck";
 import { ChangeRights, DeleteKey, DeleteUser, NewKeyDialog } from "./dialogs";
+import { IdentityList } from "./IdentityList";
+import { IdentityPage } from "./IdentityPage";
 
-export function AccessPage() {
+export function AccessPage({ path: [kind, name] }: { path: string[] }) {
+  return name ? <IdentityPage kind={kind === "role" ? "Role" : "Group"} name={name} /> : <AllAccess />;
+}
+
+function AllAccess() {
   const filter = useSignal("");
   const query = useAdmin("GET /v1/access");
   const buckets = useAdmin("GET /v1/buckets").data?.buckets;
@@ -50,6 +56,8 @@ export function AccessPage() {
               columns={columns}
             />
             <small>{t("access.advice")}</small>
+            <IdentityList kind="Group" />
+            <IdentityList kind="Role" />
             {buckets?.[0] && (
               <AccessCheck
                 keys={keys.map((row) => [row.access_key, `${holderName(row)} (…${row.access_key.slice(-4)})`])}

@@ -8,6 +8,7 @@ import { useAdmin } from "../../state/query";
 import { say, t } from "../../text/sentences";
 import { AuditLog } from "./AuditLog";
 import { EventList } from "./EventList";
+import { Graphs } from "./Graphs";
 
 export function ActivityPage() {
   return (
@@ -16,6 +17,7 @@ export function ActivityPage() {
       {may("POST /v1/events") && (
         <>
           <WorkUnderWay />
+          <Graphs />
           <Events />
         </>
       )}

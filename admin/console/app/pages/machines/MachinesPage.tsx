@@ -6,27 +6,27 @@ import { Filter, matches } from "../../components/Fields";
 import { Heading } from "../../components/Heading";
 import { Table, type Column } from "../../components/Table";
 import { Name } from "../../components/Text";
-import { useAdmin } from "../../state/query";
 import { bytes, latency, percent } from "../../text/format";
 import { t } from "../../text/sentences";
 import { AddDisk, AddMachine } from "./AddHardware";
 import { isDown, shareUsed } from "./disk";
 import { Rack } from "./Rack";
 import { NOTHING } from "./selection";
+import { useMachines } from "./useMachines";
 import { WhatIf } from "./WhatIf";
 
 export function MachinesPage({ path: [name] }: { path: string[] }) {
   const filter = useSignal("");
   const selection = useSignal(name ? { ...NOTHING, nodes: [name] } : NOTHING);
-  const query = useAdmin("GET /v1/machines", undefined, 2000);
-  const shown = query.data?.machines.filter((machine) => matches(machine.name, filter)) ?? [];
+  const query = useMachines();
+  const shown = query.data?.filter((machine) => matches(machine.name, filter)) ?? [];
   return (
     <>
       <Heading title={t("machines.title")}>
         <Filter model={filter} />
         {query.data && (
           <DialogButton label={t("machines.add_disk")}>
-            <AddDisk machines={query.data.machines} />
+            <AddDisk machines={query.data} />
           </DialogButton>
         )}
         <DialogButton label={t("machines.add")}>
@@ -34,9 +34,12 @@ export function MachinesPage({ path: [name] }: { path: string[] }) {
         </DialogButton>
       </Heading>
       <Loaded query={query}>
-        {({ machines }) => (
+        {(machines) => (
           <>
             <Rack machines={shown} selection={selection} />
+            <p class="soft">
+              {t("machines.metadata", { names: machines.filter((one) => one.holds_metadata).map((one) => one.name) })}
+            </p>
             <WhatIf machines={machines} selection={selection} />
             <DiskTable disks={shown.flatMap((machine) => machine.disks)} />
           </>

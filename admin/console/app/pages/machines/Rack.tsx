@@ -16,9 +16,14 @@ const DRAWN_MAX = 12;
 export function Rack({ machines, selection }: { machines: Machine[]; selection?: Signal<Selection> }) {
   const drawn = machines.filter(
     (machine) =>
-      machines.length <= DRAWN_MAX || needsAttention(machine) || selection?.value.nodes.includes(machine.name),
+      machines.length <= DRAWN_MAX ||
+      needsAttention(machine) ||
+      machine.maintenance_until_ms ||
+      selection?.value.nodes.includes(machine.name),
   );
   const others = machines.length - drawn.length;
+  const isUnsure = machines.some(({ level }) => level === "unknown");
+  const rest = isUnsure ? "machines.unknown" : drawn.length ? "machines.others" : "machines.all";
   return (
     <div class={selection ? "rack large" : "rack"}>
       {drawn.map((machine) =>
@@ -28,9 +33,7 @@ export function Rack({ machines, selection }: { machines: Machine[]; selection?:
           <LinkedMachine key={machine.name} machine={machine} />
         ),
       )}
-      {others > 0 && (
-        <p class="soft">{drawn.length ? t("machines.others", { others }) : t("machines.all", { others })}</p>
-      )}
+      {others > 0 && <p class="soft">{t(rest, { others })}</p>}
     </div>
   );
 }
@@ -75,7 +78,15 @@ function ChoosableMachine({ machine, selection }: { machine: Machine; selection:
         onClick={() => (selection.value = toggleMachine(selection.value, machine))}
       >
         <Name of={machine.name} />
-        <small>{machine.answering ? <Name of={machine.host ?? machine.address} /> : t("disk.state.silent")}</small>
+        <small>
+          {machine.answering ? (
+            <Name of={machine.host ?? machine.address} />
+          ) : (
+            <span class="trouble">{t("disk.state.silent")}</span>
+          )}
+        </small>
+        {machine.holds_metadata && <small>{t("machines.holds_metadata")}</small>}
+        {machine.maintenance_until_ms ? <small>{t("maintenance.until", { ...machine })}</small> : null}
       </button>
     </div>
   );
@@ -88,6 +99,7 @@ function Slab({ disk }: { disk: Disk }) {
         <Mark level="trouble" />
       </span>
     );
+  if (disk.state === "other") return <span class="slab" />;
   const isStriped = needsAttention(disk) || disk.state === "draining";
   return (
     <span class="slab">

@@ -14,12 +14,17 @@ import { useAdmin, useQuery } from "../../state/query";
 import { href, navigate } from "../../state/route";
 import { bytes, count } from "../../text/format";
 import { t } from "../../text/sentences";
+import { SettingsPage } from "../settings/SettingsPage";
 import { BucketBrowser } from "./BucketBrowser";
 import { DeleteBucket, NewBucket, Unfollow } from "./bucketDialogs";
+import { ObjectPage } from "./ObjectPage";
 
-export function ObjectsPage({ path: [bucket, prefix = ""] }: { path: string[] }) {
+/** The address has a bucket, then a folder or a key, then which view of it. */
+export function ObjectsPage({ path: [bucket, name = "", view] }: { path: string[] }) {
   const filter = useSignal("");
-  if (bucket) return <BucketBrowser bucket={bucket} prefix={prefix} />;
+  if (bucket && view === "settings") return <SettingsPage bucket={bucket} />;
+  if (bucket && name && view === "object") return <ObjectPage object={{ bucket, key: name }} />;
+  if (bucket) return <BucketBrowser bucket={bucket} prefix={name} showsVersions={view === "versions"} />;
   return (
     <>
       <Heading title={t("page.objects")}>

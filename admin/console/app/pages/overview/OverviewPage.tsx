@@ -12,6 +12,7 @@ import { say, t } from "../../text/sentences";
 import { EventList } from "../activity/EventList";
 import { AddDisksButton } from "../machines/AddHardware";
 import { Rack } from "../machines/Rack";
+import { useMachines } from "../machines/useMachines";
 import { Findings, FindingsSummary } from "./Findings";
 import { FirstSteps } from "./FirstSteps";
 import { LatencyChart } from "./LatencyChart";
@@ -19,7 +20,7 @@ import { RoomChart } from "./RoomChart";
 
 export function OverviewPage() {
   const now = overview.value;
-  const machines = useAdmin("GET /v1/machines", undefined, 2000).data?.machines;
+  const machines = useMachines().data;
   const history = useAdmin("GET /v1/history", undefined, 30_000).data;
   const events = useAdmin("POST /v1/events", { limit: 4 }).data?.events ?? [];
   const isEmpty = now && !now.used && !now.stale_since_ms;
