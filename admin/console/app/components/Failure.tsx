@@ -6,7 +6,7 @@ import { hasSentence, t } from "../text/sentences";
 /** What failed, why, what to do, and the request's id. The server's own message is always English. */
 export function Failure({ action, error }: { action?: string; error?: ApiError }) {
   if (!error) return null;
-  const advice = `error.${error.code}`;
+  const advice = `error.${reasonOf(error)}`;
   const isKnown = hasSentence(advice);
   return (
     <div class="failure" role="alert">
@@ -21,6 +21,13 @@ export function Failure({ action, error }: { action?: string; error?: ApiError }
       )}
     </div>
   );
+}
+
+/** S3 also answers AccessDenied where no further right would help. */
+function reasonOf({ code, message }: ApiError): string {
+  if (code !== "AccessDenied") return code;
+  if (/object lock/i.test(message)) return "Locked";
+  return message.includes("BlockPublicPolicy") ? "PublicBlocked" : code;
 }
 
 /** Shows a query's data once it is there; until then its error, or grey bars. */

@@ -102,7 +102,7 @@ function Belongings({ identity, belonging }: { identity: Identity; belonging: Be
   return (
     <Section title={t(title)} tools={tools}>
       <Loaded query={query}>
-        {(all) => (all.length ? <ul class="rules">{all.map(row)}</ul> : <p class="soft">{t("activity.none")}</p>)}
+        {(all) => (all.length ? <ul class="rules">{all.map(row)}</ul> : <p class="soft">{t("identity.none")}</p>)}
       </Loaded>
     </Section>
   );

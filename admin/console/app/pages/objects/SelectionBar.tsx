@@ -55,7 +55,7 @@ function DeleteSelection({ bucket, entries, clear }: SelectionProps) {
     clear();
   }
   const commands = entries.map(
-    (entry) => sh`bixi object rm ${`s3://${bucket}/${entry.key}`}` + (isObject(entry) ? "" : " --recursive --yes"),
+    (entry) => sh`bixi object rm ${`s3://${bucket}/${entry.key}`}` + (isObject(entry) ? "" : " --recursive"),
   );
   return (
     <ChangeDialog

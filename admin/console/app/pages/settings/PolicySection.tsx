@@ -1,4 +1,5 @@
 import { ApiError } from "../../api/http";
+import { accountId } from "../../api/iam";
 import { readSetting, writeSetting } from "../../api/settings";
 import { ChangeDialog, DialogButton } from "../../components/Dialog";
 import { Loaded } from "../../components/Failure";
@@ -14,17 +15,18 @@ export function PolicySection({ bucket }: { bucket: string }) {
   const read = async () => (await readSetting(target, "policy")).text;
   const query = useQuery("policy", read);
   const stored = query.data;
+  const account = useQuery("account", accountId).data;
   async function save(text: string) {
     if ((await read()) !== stored) throw new ApiError("ChangedMeanwhile");
     await writeSetting(target, "policy", { text });
   }
   // The example is refused until it names a user, so saving it unread opens the bucket to nobody.
   const example = allowing({
-    Principal: { AWS: "arn:aws:iam::ACCOUNT-ID:user/NAME" },
+    Principal: { AWS: `arn:aws:iam::${account}:user/NAME` },
     Action: "s3:GetObject",
     Resource: `arn:aws:s3:::${bucket}/*`,
   });
-  const tools = stored !== undefined && (
+  const tools = stored !== undefined && account && (
     <>
       {stored && (
         <DialogButton look="quiet" label={t("delete")}>

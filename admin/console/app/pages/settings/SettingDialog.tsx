@@ -33,7 +33,7 @@ export function SettingDialog({ shown, before }: { shown: Shown; before?: Tree }
       <div class={setting.fields.length > 5 ? "columns wide" : "stack"}>
         {setting.fields.map(
           (field, index) =>
-            applies(field, values.value[index - 1]) && <Input key={field.label} field={field} model={model(index)} />,
+            applies(setting, values.value, index) && <Input key={field.label} field={field} model={model(index)} />,
         )}
       </div>
       {unknownParts(setting, item).length > 0 && <small>{t("settings.kept")}</small>}

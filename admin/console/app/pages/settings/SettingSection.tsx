@@ -33,7 +33,13 @@ function Contents(shown: Shown) {
   const document = documentOf(setting, stored);
   const items = ruleHolder(setting, document).children;
   if (!stored.text || !items.length) return <p class="soft">{t(`${setting.name}.none`)}</p>;
-  if (!setting.rules) return <Summary setting={setting} item={document} />;
+  if (!setting.rules)
+    return (
+      <>
+        {hasSentence(`${setting.name}.on`) && <p>{t(`${setting.name}.on`)}</p>}
+        <Summary setting={setting} item={document} />
+      </>
+    );
   return (
     <ul class="rules">
       {items.map((rule) => (

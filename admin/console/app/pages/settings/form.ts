@@ -18,7 +18,7 @@ export interface FormField extends Place {
   /** The values to choose from. A sentence `option.VALUE` names one; else it is shown as it is. */
   options?: string[];
   isRequired?: boolean;
-  /** It applies only while the field before it has such a value. */
+  /** It applies only while the last field with options before it has such a value. */
   after?: RegExp;
 }
 
@@ -59,15 +59,16 @@ export function words(text: string): string[] {
   return text.split(/[\s,]+/).filter(Boolean);
 }
 
-export function applies({ after }: FormField, previousValue = ""): boolean {
-  return after?.test(previousValue) ?? true;
+export function applies({ fields }: Setting, values: string[], index: number): boolean {
+  const choice = fields.slice(0, index).findLastIndex(({ options }) => options);
+  return fields[index]?.after?.test(values[choice] ?? "") ?? true;
 }
 
 /** A copy of `item` with the form's values, one for each field. */
 export function edited(setting: Setting, item: Tree, values: string[]): Tree {
   const copy = structuredClone(item);
   setting.fields.forEach((field, index) => {
-    const value = applies(field, values[index - 1]) ? (values[index] ?? "") : "";
+    const value = applies(setting, values, index) ? (values[index] ?? "") : "";
     if (value !== field.get(item)) field.set(copy, value);
   });
   setting.finish?.(copy);

@@ -19,8 +19,8 @@ export const LOCK: Setting = {
   command: ["put-object-lock-configuration", "object-lock-configuration"],
   fields: [
     { label: "lock.mode", ...at(`${RETENTION}/Mode`), options: ["GOVERNANCE", "COMPLIANCE"] },
-    { label: "lock.days", ...at(`${RETENTION}/Days`), kind: "number" },
-    { label: "lock.years", ...at(`${RETENTION}/Years`), kind: "number" },
+    { label: "lock.days", ...at(`${RETENTION}/Days`), kind: "number", after: /./ },
+    { label: "lock.years", ...at(`${RETENTION}/Years`), kind: "number", after: /./ },
   ],
   finish(document) {
     if (!textAt(document, `${RETENTION}/Mode`)) replace(document, "Rule", []);
