@@ -7,6 +7,8 @@ import pathlib
 import shutil
 import subprocess
 
+import boto3
+import botocore.config
 from playwright.sync_api import Locator, Page, expect, sync_playwright
 
 import harness
@@ -58,6 +60,17 @@ def api(server, path: str) -> dict:
     return json.loads(answer.body)
 
 
+def iam_client(server):
+    return boto3.client(
+        "iam",
+        endpoint_url=server.endpoint,
+        region_name="us-east-1",
+        aws_access_key_id=server.access.access_key,
+        aws_secret_access_key=server.access.secret_key,
+        config=botocore.config.Config(proxies={}),
+    )
+
+
 def paste(server, line: str) -> str:
     """Runs a line from the screen in a shell that can reach the server."""
     programs = [os.path.dirname(harness.program()), os.path.dirname(harness.client_path("aws")), os.environ["PATH"]]
@@ -107,6 +120,12 @@ class Tab:
 
     def fill(self, label: str, text):
         self.dialog.get_by_label(label, exact=True).fill(str(text))
+
+    def choose(self, label: str, value: str):
+        self.dialog.get_by_label(label, exact=True).select_option(value)
+
+    def section(self, title: str) -> Locator:
+        return self.main.locator("section").filter(has=self.page.get_by_role("heading", name=title, exact=True))
 
     def row(self, name: str) -> Locator:
         return self.page.get_by_role("row").filter(has=self.page.get_by_text(name, exact=True))

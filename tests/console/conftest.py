@@ -21,7 +21,8 @@ def browser():
 @pytest.fixture(scope="module")
 def server(tmp_path_factory):
     folder = tmp_path_factory.mktemp("server")
-    server = harness.Server(folder, extra=("--nbd-addr", f"unix:{folder}/nbd", "--audit-dir", str(folder / "audit")))
+    extra = ("--nbd-addr", f"unix:{folder}/nbd", "--audit-dir", str(folder / "audit"), "--notify", f"log={folder}/events")
+    server = harness.Server(folder, extra=extra)
     server.start()
     yield server
     server.kill()

@@ -8,13 +8,13 @@ import pytest
 from playwright.sync_api import expect
 
 import harness
-from browser_tab import PAGES, ROOT, api, bixi
+from browser_tab import PAGES, ROOT, api, bixi, iam_client
 
 pytestmark = pytest.mark.long
 # The words on the screen, without users' names and commands.
 PROSE = """body => {
     const copy = body.cloneNode(true);
-    copy.querySelectorAll('code, kbd, .name, .rights label, option, noscript').forEach(node => node.remove());
+    copy.querySelectorAll('code, kbd, .editor, .name, .rights label, option, noscript').forEach(node => node.remove());
     copy.querySelectorAll('*').forEach(node => node.append(' '));
     return copy.textContent;
 }"""
@@ -32,16 +32,17 @@ def contents(server):
     bixi(server, "user", "create", "u1", "--policy", "readonly")
 
 
+def check_page(tab, language: str, names=frozenset()):
+    tab.check_appearance()
+    prose = tab.page.locator("body").evaluate(PROSE)
+    assert not re.search(r"undefined|NaN|[{}]|\b(chunk|shard|quorum|degraded|node)", prose), prose
+    if language == "zh":
+        assert set(re.findall("[A-Za-z]{3,}", prose)) <= NOT_TRANSLATED | names, prose
+
+
 @pytest.mark.parametrize("theme", ["light", "dark"])
 @pytest.mark.parametrize("language", ["en", "zh"])
 def test_every_page_and_its_main_dialog_is_accessible_fits_and_is_translated(server, tab, language, theme):
-    def check():
-        tab.check_appearance()
-        prose = tab.page.locator("body").evaluate(PROSE)
-        assert not re.search(r"undefined|NaN|[{}]|\b(chunk|shard|quorum|degraded|node)", prose), prose
-        if language == "zh":
-            assert set(re.findall("[A-Za-z]{3,}", prose)) <= NOT_TRANSLATED | names, prose
-
     (machine,) = api(server, "/v1/machines")["machines"]
     names = set(re.findall("[A-Za-z]+", str([machine["name"], *((disk["path"], disk["serial"]) for disk in machine["disks"])])))
     tab.page.get_by_label("Colours").select_option(theme)
@@ -50,11 +51,38 @@ def test_every_page_and_its_main_dialog_is_accessible_fits_and_is_translated(ser
         tab.go(path)
         tab.page.reload()
         expect(tab.page.locator("h1")).to_be_visible()
-        check()
+        check_page(tab, language, names)
         if path in PAGES[1:6]:
             tab.page.locator(".heading button").last.click()
             expect(tab.dialog).to_be_visible()
-            check()
+            check_page(tab, language, names)
+
+
+@pytest.mark.parametrize(("language", "theme"), [("en", "light"), ("zh", "dark")])
+def test_settings_objects_groups_and_roles_and_their_dialogs_are_accessible_fit_and_are_translated(server, tab, language, theme):
+    s3, iam, name = server.client(), iam_client(server), f"x-{language}"
+    s3.create_bucket(Bucket=name, ObjectLockEnabledForBucket=True)
+    for body in (b"1", b"22"):
+        s3.put_object(Bucket=name, Key="k1", Body=body, Tagging="a=b")
+    rule = {"ID": "r1", "Status": "Enabled", "Filter": {"Tag": {"Key": "a", "Value": "b"}}, "Expiration": {"Days": 9}}
+    s3.put_bucket_lifecycle_configuration(Bucket=name, LifecycleConfiguration={"Rules": [rule]})
+    trust = {"Statement": {"Effect": "Allow", "Principal": {"AWS": "*"}, "Action": "sts:AssumeRole"}}
+    iam.create_role(RoleName=name, AssumeRolePolicyDocument=json.dumps(trust))
+    iam.create_group(GroupName=name)
+    iam.add_user_to_group(GroupName=name, UserName="u1")
+    tab.page.get_by_label("Colours").select_option(theme)
+    tab.page.get_by_label("Language").select_option(language)
+    views = [f"objects/{name}/{view}" for view in ("/settings", "k1/object", "/versions")]
+    for path in [*views, f"access/group/{name}", f"access/role/{name}"]:
+        tab.go(path)
+        tab.page.reload()
+        expect(tab.page.locator("h1")).to_be_visible()
+        check_page(tab, language)
+        for button in tab.main.locator("section > .row button").all():
+            button.click()
+            expect(tab.dialog.locator("form")).to_be_visible()
+            check_page(tab, language)
+            tab.page.keyboard.press("Escape")
 
 
 def test_the_sentences_and_their_numbers_are_those_of_the_api(server, tab):

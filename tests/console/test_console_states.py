@@ -140,6 +140,12 @@ def test_the_what_if_answer_is_what_happens_when_the_machine_stops(file_system, 
     tab.press("Sign out")
     tab.sign_in(alder.credentials())
     tab.shows("The metadata has not answered since")
+    tab.follow("Machines")
+    for name in ("birch", "cedar"):
+        expect(tab.page.locator(".machine", has_text=name)).to_contain_text("no answer")
+        expect(tab.row(name)).to_contain_text("no answer")
+    expect(tab.page.locator(".machine", has_text="alder")).not_to_contain_text("no answer")
+    tab.check_appearance()
 
 
 def test_when_the_disks_are_full_writing_is_off_and_deleting_works(file_system, new_server, open_console):
