@@ -18,6 +18,15 @@ if (prepare.tools() / "bin").exists():
     os.environ["PATH"] = f"{prepare.tools() / 'bin'}:{os.environ['PATH']}"
 
 
+@pytest.fixture(scope="session", autouse=True)
+def state_home(tmp_path_factory):
+    """Servers remember their mounts and peers outside their data directories: not in the user's home, then."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("XDG_STATE_HOME", str(tmp_path_factory.mktemp("state")))
+        patch.delenv("STATE_DIRECTORY", raising=False)
+        yield
+
+
 @pytest.fixture(params=RELEASES)
 def released(request) -> str:
     """The path of each released program in turn."""

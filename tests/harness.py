@@ -110,6 +110,17 @@ def wait_for(what: str, is_so, patience: float = PATIENCE, pause: float = 0.05):
         time.sleep(pause)
 
 
+def stays(what: str, is_so, seconds: float, pause: float = 0.5) -> None:
+    """Fails unless `is_so()` is true at every look for that long: for a promise that something does not happen."""
+    began = time.monotonic()
+    while True:
+        is_last = time.monotonic() - began > seconds
+        assert is_so(), f"no longer so after {time.monotonic() - began:.0f} s: {what}"
+        if is_last:
+            return
+        time.sleep(pause)
+
+
 def noise(seed: str, len_bytes: int) -> bytes:
     """Bytes that do not repeat, the same for the same seed."""
     return hashlib.shake_256(seed.encode()).digest(len_bytes)

@@ -106,8 +106,8 @@ class Reader(io.BytesIO):
 class Client:
     """One connection of one user."""
 
-    def __init__(self, server: NfsServer, uid: int = 1000, groups: tuple = (), source: str = "127.0.0.1"):
-        self.socket = socket.create_connection(("127.0.0.1", server.nfs_port), 60, (source, 0))
+    def __init__(self, server: NfsServer, uid: int = 1000, groups: tuple = (), source: str = "127.0.0.1", host="127.0.0.1"):
+        self.socket = socket.create_connection((host, server.nfs_port), 60, (source, 0))
         self.stream = self.socket.makefile("rb")
         self.credentials = (1, xdr(0, "test", uid, uid, len(groups), groups))
 

@@ -128,9 +128,10 @@ def test_unknown_flags_and_missing_arguments_are_explained():
 
 
 def test_a_server_writes_only_into_its_dirs(tmp_path):
-    # Directories are the only place a server writes to.
-    server = Server(tmp_path / "three", dirs=1)
+    # Beside them there is only what it must know when they are not mounted, in its state directory.
+    server = Server(tmp_path / "three", dirs=1, environment={"XDG_STATE_HOME": str(tmp_path / "state")})
     server.start()
     server.stop()
+    assert [path.name for path in (tmp_path / "state").rglob("*") if path.is_file()] == ["mounts.json"]
     assert sorted(path.name for path in server.folder.iterdir()) == ["disk0", "server.log"]
     shutil.rmtree(server.folder)

@@ -167,10 +167,7 @@ def test_a_backup_brings_the_cluster_back_after_all_replicas_are_lost(nodes, tmp
     b.launch()
     c.launch()
     assert "name a backup with --from" in refusal(a)
-    # Without a leader they end after 20 s, and here no service manager starts them again.
-    for node in (b, c):
-        node.kill()
-        node.launch()
+    assert b.process.poll() is None and c.process.poll() is None, "they wait for the metadata"
     assert "restart themselves: b, c" in recovered(a, "--from", backup.directory)
     wait_for("they have joined", lambda: all(map(is_recovered, nodes)) and voters(a) == 3, pause=0.5)
     put(c, "new")

@@ -168,6 +168,7 @@ def test_a_directory_that_was_not_mounted_once_leaves_no_replica_behind(tmp_path
     try:
         bodies = put(server)
         third, away = server.dirs[2], tmp_path / "away"
+        number = disk_in(server, third)
         voters = lambda: (server.status()["meta"]["voters"], server.status()["meta"]["answering"])
         assert voters() == (3, 3) and server.stop() == 0
         third.rename(away)
@@ -180,7 +181,9 @@ def test_a_directory_that_was_not_mounted_once_leaves_no_replica_behind(tmp_path
         server.start()
         time.sleep(3)
         wait_for("three of them are left", lambda: voters() == (3, 3))
-        # As the log says: the store there is lost, and joins again when it is empty.
+        wait_for("it is taken back", lambda: (number, "in") in [(row["disk"], row["state"]) for row in server.status()["disks"]])
+        check(server, bodies)
+        # Emptied, it joins as a new disk.
         assert server.stop() == 0
         shutil.rmtree(third)
         server.start()

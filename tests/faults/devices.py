@@ -135,6 +135,11 @@ class Devices:
         while self.loops:
             run("losetup", "--detach", self.loops.pop())
 
+    def remount(self, disk: int) -> None:
+        """As a reboot does: a file system that met errors stays read-only until then."""
+        unmount(self.mounts[disk])
+        run("mount", self.loops[disk], self.mounts[disk])
+
     def __enter__(self) -> "Devices":
         return self.start()
 

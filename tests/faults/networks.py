@@ -43,33 +43,14 @@ def lacking() -> str:
     return "" if tried.returncode == 0 else "nftables do not work here"
 
 
-class Networked:
-    """Three metaservers, some chunkservers, one S3 gateway."""
+class Namespaces:
+    """One network namespace for each name, on a bridge that the test's own namespace is on too."""
 
-    def __init__(self, folder: pathlib.Path, *, chunk: int = 4, redundancy: str = "copies:3"):
-        self.folder = folder
-        self.cluster = Cluster(folder / "cluster", meta=3, chunk=chunk, redundancy=redundancy)
+    def __init__(self, names=()):
         self.bridge = f"bx{os.getpid() % 100000}"
         # An otherwise unused part of 10/8, chosen by pid because several tests may run at once.
         self.net = f"10.{64 + os.getpid() // 250 % 128}.{os.getpid() % 250}"
-        self.names, self.address, self.processes = [], {}, {}
-        self.argv, self.listens = {}, {}
-
-    def start(self) -> "Networked":
-        self.cluster.start()
-        self.cluster.stop()
-        described = self.cluster.description["processes"]
-        self.names = [process["name"] for process in described]
-        try:
-            self.build_networks()
-            self.move(described)
-            for name in self.names:
-                self.launch(name)
-            wait_for("the cluster is up", lambda: is_ready(self.admin))
-        except BaseException:
-            self.stop()
-            raise
-        return self
+        self.names, self.address = list(names), {}
 
     def build_networks(self) -> None:
         run("ip", "link", "add", self.bridge, "type", "bridge")
@@ -86,61 +67,13 @@ class Networked:
             run("ip", "-n", space, "link", "set", there, "up")
             run("ip", "-n", space, "link", "set", "lo", "up")
 
-    def move(self, described) -> None:
-        """Writes every process's new address wherever it stands."""
-        paths = {process["name"]: pathlib.Path(process["data"][0]) / "process.json" for process in described}
-        specs = {name: json.loads(path.read_text()) for name, path in paths.items()}
-        text = json.dumps(specs)
-        for name, spec in specs.items():
-            for old in filter(None, [spec["listen"], spec["admin"]]):
-                text = text.replace(old, f"{self.address[name]}:{old.split(':')[1]}")
-        for name, spec in json.loads(text).items():
-            paths[name].write_text(json.dumps(spec))
-            self.argv[name] = [program(), "node", "--spec", str(paths[name])]
-            self.listens[name] = spec["listen"]
-        gateway = json.loads(text)["s3"]
-        self.s3, self.admin = gateway["listen"], gateway["admin"]
-
-    def space(self, name: str) -> str:
-        return f"{self.bridge}-{name}"
-
-    def launch(self, name: str) -> None:
-        log = open(self.folder / f"{name}.log", "ab")
-        # `ip netns exec` becomes the program: the pid is the program's.
-        argv = ["ip", "netns", "exec", self.space(name), *self.argv[name]]
-        self.processes[name] = subprocess.Popen(argv, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
-
-    def restart(self, names: list) -> None:
-        """kill -9 of all of them at once; returns when there is a leader again."""
-        for name in names:
-            self.processes[name].kill()
-        for name in names:
-            self.processes[name].wait(60)
-            self.launch(name)
-        wait_for("there is a leader again", lambda: is_ready(self.admin) and self.status()["meta"]["leader"])
-
-    def stop(self) -> None:
-        for process in self.processes.values():
-            if process.poll() is None:
-                process.send_signal(signal.SIGKILL)
-        for process in self.processes.values():
-            process.wait(60)
+    def remove_networks(self) -> None:
         for name in self.names:
             subprocess.run(["ip", "netns", "del", self.space(name)], capture_output=True)
         subprocess.run(["ip", "link", "del", self.bridge], capture_output=True)
-        self.cluster.stop()
 
-    def client(self, attempts: int = 1, **config):
-        keys = self.cluster.access
-        return boto3_client(Access(self.s3, keys.access_key, keys.secret_key), attempts, **config)
-
-    def status(self) -> dict:
-        done = command(["status", "--output", "json"], self.admin, self.cluster.data("s3") / "credentials")
-        assert done.returncode == 0, done.stderr
-        return json.loads(done.stdout)
-
-    def leader(self) -> str:
-        return wait_for("there is a leader", lambda: self.status()["meta"]["leader"])
+    def space(self, name: str) -> str:
+        return f"{self.bridge}-{name}"
 
     def rules(self, name: str, *rules: str) -> None:
         """Replaces the rules of a process's namespace."""
@@ -169,6 +102,83 @@ class Networked:
     def heal(self) -> None:
         for name in self.names:
             self.rules(name)
+
+
+class Networked(Namespaces):
+    """Three metaservers, some chunkservers, one S3 gateway."""
+
+    def __init__(self, folder: pathlib.Path, *, chunk: int = 4, redundancy: str = "copies:3"):
+        super().__init__()
+        self.folder = folder
+        self.cluster = Cluster(folder / "cluster", meta=3, chunk=chunk, redundancy=redundancy)
+        self.processes, self.argv, self.listens = {}, {}, {}
+
+    def start(self) -> "Networked":
+        self.cluster.start()
+        self.cluster.stop()
+        described = self.cluster.description["processes"]
+        self.names = [process["name"] for process in described]
+        try:
+            self.build_networks()
+            self.move(described)
+            for name in self.names:
+                self.launch(name)
+            wait_for("the cluster is up", lambda: is_ready(self.admin))
+        except BaseException:
+            self.stop()
+            raise
+        return self
+
+    def move(self, described) -> None:
+        """Writes every process's new address wherever it stands."""
+        paths = {process["name"]: pathlib.Path(process["data"][0]) / "process.json" for process in described}
+        specs = {name: json.loads(path.read_text()) for name, path in paths.items()}
+        text = json.dumps(specs)
+        for name, spec in specs.items():
+            for old in filter(None, [spec["listen"], spec["admin"]]):
+                text = text.replace(old, f"{self.address[name]}:{old.split(':')[1]}")
+        for name, spec in json.loads(text).items():
+            paths[name].write_text(json.dumps(spec))
+            self.argv[name] = [program(), "node", "--spec", str(paths[name])]
+            self.listens[name] = spec["listen"]
+        gateway = json.loads(text)["s3"]
+        self.s3, self.admin = gateway["listen"], gateway["admin"]
+
+    def launch(self, name: str) -> None:
+        log = open(self.folder / f"{name}.log", "ab")
+        # `ip netns exec` becomes the program: the pid is the program's.
+        argv = ["ip", "netns", "exec", self.space(name), *self.argv[name]]
+        self.processes[name] = subprocess.Popen(argv, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+
+    def restart(self, names: list) -> None:
+        """kill -9 of all of them at once; returns when there is a leader again."""
+        for name in names:
+            self.processes[name].kill()
+        for name in names:
+            self.processes[name].wait(60)
+            self.launch(name)
+        wait_for("there is a leader again", lambda: is_ready(self.admin) and self.status()["meta"]["leader"])
+
+    def stop(self) -> None:
+        for process in self.processes.values():
+            if process.poll() is None:
+                process.send_signal(signal.SIGKILL)
+        for process in self.processes.values():
+            process.wait(60)
+        self.remove_networks()
+        self.cluster.stop()
+
+    def client(self, attempts: int = 1, **config):
+        keys = self.cluster.access
+        return boto3_client(Access(self.s3, keys.access_key, keys.secret_key), attempts, **config)
+
+    def status(self) -> dict:
+        done = command(["status", "--output", "json"], self.admin, self.cluster.data("s3") / "credentials")
+        assert done.returncode == 0, done.stderr
+        return json.loads(done.stdout)
+
+    def leader(self) -> str:
+        return wait_for("there is a leader", lambda: self.status()["meta"]["leader"])
 
 
 def settled(net: Networked, seconds: float = 3.0) -> int:

@@ -28,6 +28,7 @@ class Container(Server):
         self.command_line = [self.mapped(word) for word in command]
         self.environment = dict(self.mapped(pair).split("=") for pair in IMAGE["ENV"].split()) | environment
         self.environment["PATH"] = f"{pathlib.Path(program()).parent}:{os.defpath}"
+        self.environment["XDG_STATE_HOME"] = str(folder / "state")
 
     def mapped(self, text: str) -> str:
         return text.replace("/data", str(self.dirs[0])).replace("0.0.0.0:9000", self.s3).replace("0.0.0.0:9001", self.admin)
@@ -86,7 +87,7 @@ class StatefulSet:
         (described,) = spec["template"]["spec"]["containers"]
         environment = KEYS | {one["name"]: one["value"] for one in described["env"] if "value" in one}
         script = described["command"][-1].replace(f"$POD.{spec['serviceName']}", "$POD_IP").replace("bixi:9001", "$SERVICE")
-        for port in ("7100", "7101"):
+        for port in [one["containerPort"] for one in described["ports"] if one["name"] in ("internal", "founding")]:
             script = re.sub(rf"\b{port}\b", str(free_port()), script)
         self.records, self.pods = folder / "records", []
         (folder / "getent").write_text(f'#!/bin/sh\n[ "$2" != {spec["serviceName"]} ] || cat {self.records}\n')
