@@ -131,13 +131,14 @@ class Site:
 
     def agree(self) -> None:
         """Waits until nothing that Bixi says differs from the facts."""
-        deadline = time.monotonic() + 2 * PATIENCE
+        began = time.monotonic()
         while True:
             try:
                 return self.compare()
-            except AssertionError:
-                if time.monotonic() > deadline:
+            except AssertionError as difference:
+                if time.monotonic() - began > PATIENCE:
                     raise
+                print(f"  after {time.monotonic() - began:.0f} s: {' '.join(str(difference).split())[:300]}")
                 time.sleep(1)
 
     def compare(self) -> None:
@@ -217,6 +218,8 @@ def five_machines_are_set_up(site: Site) -> None:
     site.secrets += [first.credentials()["secret_key"], (first.dirs[0] / "root-key").read_text().strip()]
     site.has_one_copy = True
     site.agree()
+    # The kernel takes some loop devices for hard disks.
+    first.run("disk", "set", *[row["disk"] for row in first.disks()], "--device-class", "ssd")
     site.follow(first.api.finding("one_copy"))
     site.has_one_copy = False
     first.set_redundancy("ec:4+2")
