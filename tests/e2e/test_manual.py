@@ -704,5 +704,4 @@ def test_reference_pages(lab, pages):
     a = lab.machine()
     a.write("/etc/bixi.toml", configuration.fenced("toml"))
     a.run(*configuration.all(), "bixi server data")
-    api.unused -= {command for command in api.commands if command.startswith("UPDATE=1")}
     a.run(*api.all(), "bixi volume status vm1")

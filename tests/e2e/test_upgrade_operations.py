@@ -7,7 +7,7 @@ import subprocess
 import pytest
 
 from harness import stays, wait_for
-from machines import CONFLICT, NOT_PERMITTED, Machine, Objects
+from machines import CONFLICT, Machine, Objects
 
 
 @pytest.fixture
@@ -18,21 +18,20 @@ def server(tmp_path):
         yield server
 
 
-def test_maintenance_the_rebuild_delay_and_new_root_keys_wait_for_finalize(server, tmp_path):
+def test_maintenance_the_rebuild_delay_and_a_new_root_encryption_key_wait_for_finalize(server, tmp_path):
     node = server.disks()[0]["node"]
     lines = [["cluster", "set-rebuild-delay", "1h"], ["node", "maintenance", node, "--for", "1h"], ["kms", "rotate-root-key"]]
     for line in lines:
         assert "bixi cluster finalize" in server.run(*line, code=CONFLICT)
     assert server.status()["rebuild_delay_seconds"] == 600
-    early = server.command("key", "create", "--user", "root", text=True)
-    assert early.returncode == 0 or "bixi cluster finalize" in early.stderr, early
+    # Further root credentials need no new format.
+    (tmp_path / "early").write_text(server.command("key", "create", "--user", "root", text=True).stdout)
+    server.run("key", "list", "--credentials", tmp_path / "early")
     server.run("cluster", "finalize")
     for line in lines:
         server.run(*line)
-    if early.returncode == 0:
-        (tmp_path / "early").write_text(early.stdout)
-        server.run("key", "list", "--credentials", tmp_path / "early", code=NOT_PERMITTED)
-    assert sum(key["is_root"] for key in server.ask("key", "list")["keys"]) == 1
+    server.run("key", "list", "--credentials", tmp_path / "early")
+    assert sum(key["is_root"] for key in server.ask("key", "list")["keys"]) == 2
 
 
 @pytest.mark.long

@@ -1,7 +1,7 @@
 //! The admin API as types: the route table, every request and response, and the OpenAPI document made from them.
 //!
 //! No IO happens here. `admin/server` has the listener and the handlers, and the command line is the client.
-//! docs/reference/admin-api.md shows how to add a route.
+//! CONTRIBUTING.md shows how to add a route.
 //!
 //! Requests refuse unknown keys, so that a misspelt option is never ignored. Responses accept unknown and missing keys,
 //! so that client and server may differ in version. Types that hold secrets have no defaults and no `Debug`.
