@@ -2,6 +2,7 @@
 
 import http.client
 import os
+import pathlib
 import re
 import shutil
 import stat
@@ -132,6 +133,9 @@ def test_a_server_writes_only_into_its_dirs(tmp_path):
     server = Server(tmp_path / "three", dirs=1, environment={"XDG_STATE_HOME": str(tmp_path / "state")})
     server.start()
     server.stop()
-    assert [path.name for path in (tmp_path / "state").rglob("*") if path.is_file()] == ["mounts.json"]
+    mount_points = {line.split()[4] for line in pathlib.Path("/proc/self/mountinfo").read_text().splitlines()} - {"/"}
+    has_own_mount = any(str(above) in mount_points for above in server.dirs[0].resolve().parents)
+    kept = [path.name for path in (tmp_path / "state").rglob("*") if path.is_file()]
+    assert kept == (["mounts.json"] if has_own_mount else [])
     assert sorted(path.name for path in server.folder.iterdir()) == ["disk0", "server.log"]
     shutil.rmtree(server.folder)

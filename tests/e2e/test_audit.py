@@ -212,7 +212,8 @@ def test_each_admin_route_belongs_to_exactly_one_role_and_root_to_none(tmp_path)
         system, security, audit = (admitted(key) - common for key in keys.values())
         assert sorted([*common, *system, *security, *audit]) == sorted(routes)
         assert {path for _, path in audit} == {"/v1/audit", "/v1/audit/verify"}
-        assert {path for _, path in security} == {"/v1/keys", "/v1/keys/{access_key}", "/v1/kms/keys", "/v1/cluster/authority"}
+        of_keys = {"/v1/keys", "/v1/keys/{access_key}", "/v1/kms/keys", "/v1/kms/root-key", "/v1/cluster/authority"}
+        assert {path for _, path in security} == of_keys
         assert admitted(server.credentials()) == common
         officer = admin(server, keys["security"])
         assert admitted(json.loads(officer.send("POST", "/v1/keys", body=b'{"user": "audit"}').body)) == common
