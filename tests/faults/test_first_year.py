@@ -60,6 +60,8 @@ class Site:
         # The disks of b can die.
         self.devices = stack.enter_context(devices.Devices(folder, count=2, mib=DISK_MIB))
         self.devices.command("record off")
+        # Also a disk that is added late is unmounted only after the servers have ended.
+        self.mounted = stack.enter_context(contextlib.ExitStack())
         self.file_systems, self.hosts = {}, []
         for name in self.net.names:
             mounts = self.devices.mounts if name == "b" else [self.new_disk(f"{name}{number}").path for number in (1, 2)]
@@ -69,7 +71,7 @@ class Site:
         self.disk_states, self.cut_off, self.in_maintenance, self.has_one_copy = {}, set(), set(), False
 
     def new_disk(self, name: str) -> FileSystem:
-        disk = self.stack.enter_context(FileSystem(self.folder / f"disk-{name}", DISK_MIB))
+        disk = self.mounted.enter_context(FileSystem(self.folder / f"disk-{name}", DISK_MIB))
         self.file_systems[disk.path / "data"] = disk
         return disk
 
