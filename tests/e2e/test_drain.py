@@ -388,6 +388,8 @@ def test_a_node_whose_disks_were_all_removed_is_given_another(tmp_path):
 def test_the_removal_check_sees_a_disk_that_has_just_died(tmp_path):
     cluster = Cluster(tmp_path / "cluster", meta=1, chunk=3, redundancy="copies:2").start()
     try:
+        # The cluster is up with two disks, and then writes need both.
+        wait_for("all disks report their room", lambda: sum(row["total_bytes"] > 0 for row in disks(cluster).values()) == 3)
         client = cluster.client()
         client.create_bucket(Bucket="bucket")
         client.put_object(Bucket="bucket", Key="k", Body=random.Random(1).randbytes(300 * KIB))
