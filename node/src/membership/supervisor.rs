@@ -122,6 +122,7 @@ struct SharedReplica {
     start: ReplicaSpec,
     server: RefCell<MetaServer>,
     is_retired: Cell<bool>,
+    is_state_handed_over: Cell<bool>,
 }
 
 /// A replica that is kept running. Cheap to clone.
@@ -140,6 +141,7 @@ impl SupervisedReplica {
             start,
             server: RefCell::new(server),
             is_retired: Cell::new(false),
+            is_state_handed_over: Cell::new(false),
         }));
         platform.spawn_worker(ReplicaSupervisor {
             replica: kept.clone(),
@@ -163,6 +165,13 @@ impl SupervisedReplica {
     pub fn retire(&self, why: &str) {
         self.0.is_retired.set(true);
         self.server().replica().retire(why);
+    }
+
+    /// Stops it permanently, and leaves its state open. The caller closes that.
+    pub fn hand_over_state(&self, why: &str) -> StateStore {
+        self.0.is_state_handed_over.set(true);
+        self.retire(why);
+        self.server().replica().store().clone()
     }
 
     /// Passes calls to the running replica, also after a restart.
@@ -201,7 +210,8 @@ impl Worker for ReplicaSupervisor {
         let (shared, server) = (&self.replica.0, self.replica.server());
         let clock = shared.start.platform.clock();
         if shared.is_retired.get() {
-            return if server.replica().let_go() { Next::Done } else { Next::After(CLOSE_POLL) };
+            let is_done = shared.is_state_handed_over.get() || server.replica().let_go();
+            return if is_done { Next::Done } else { Next::After(CLOSE_POLL) };
         }
         if server.replica().stopped().is_none() {
             return Next::After(CHECK_PERIOD);

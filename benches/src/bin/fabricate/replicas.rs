@@ -32,11 +32,9 @@ pub async fn equal_states(platform: &Platform, data_dirs: &[DataDir]) -> Fallibl
     let replicas: Vec<Replica> = running.iter().map(|one| one.server().replica().clone()).collect();
     let caught_up = platform.clock().timeout(CATCH_UP_MAX, catch_up(platform, &replicas)).await;
     // No await lies between the comparison and this, so no replica applies another entry.
-    for one in &running {
-        one.retire("its state is fabricated");
-    }
+    let states = running.iter().map(|one| one.hand_over_state("its state is fabricated")).collect();
     caught_up.map_err(|_| "the replicas have found no common state; give the directories of all nodes")??;
-    Ok(replicas.iter().map(|replica| replica.store().clone()).collect())
+    Ok(states)
 }
 
 pub async fn flush_and_close(platform: &Platform, states: &[StateStore]) -> Fallible {
