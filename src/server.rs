@@ -92,7 +92,7 @@ async fn serve_node(
     tokio::select! {
         biased;
         () = storage.wait_for_leader() => {}
-        never = starting::serve(platform, &listeners.admin, listeners.certificate.admin.as_ref(), &awaited) => match never {},
+        never = starting::serve(platform, listeners.while_starting(), &awaited) => match never {},
     }
     let registration = storage.register(&settings.node, node).await?;
     let (trail, stop_delay) = (settings.s3.audit.trail.clone(), Duration::from_secs(settings.args.stop_delay));
@@ -150,6 +150,9 @@ async fn start_gateways(
     let gateway = gateways::spawn_s3(platform, listeners.s3, &objects, &others, config, &stop).await?;
     notify.spawn(meta, &gateway.config);
     let registries = gateways::spawn_volumes(&first, &others, &node.naming.node).await?;
+    if let Some(service) = &storage.node_service {
+        service.volumes.get_or_init(|| registries.forwarded_calls(memory::shares().calls / 4));
+    }
     let nbd = listeners.nbd.map(|listener| {
         gateways::spawn_nbd(platform, listener, &registries, certificate.nbd.clone(), limits.nbd, &stop)
     });

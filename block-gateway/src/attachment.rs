@@ -7,10 +7,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use client::volume::{
-    Change, Counts, Ownership, Snapshot, SnapshotId, Volume, VolumeContext, VolumeError, named, snapshots,
+    AttachOptions, Change, Counts, Snapshot, SnapshotId, Volume, VolumeContext, VolumeError, named, snapshots,
 };
 
 use crate::device::{Device, DeviceFuture, Run, Since, changed, first_runs, punch, stored};
+use crate::forward::succession::Succession;
 
 /// How long reattaching is retried before clients see an error.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -24,10 +25,6 @@ pub(crate) struct GatewayContext {
 }
 
 impl GatewayContext {
-    async fn attach(&self, name: &str, since: Option<Ownership>) -> Result<Volume, VolumeError> {
-        Volume::attach(&self.volumes, name, false, since).await
-    }
-
     pub(crate) async fn snapshot(&self, name: &str, snapshot: &str) -> Result<Snapshot, VolumeError> {
         Snapshot::open(&self.volumes, name, snapshot).await
     }
@@ -96,15 +93,21 @@ pub(crate) struct Attachment {
     snapshot_cache: SnapshotCache,
     /// Counters from before the last reattach.
     past: Rc<Cell<Counts>>,
+    pub succession: Succession,
 }
 
 impl Attachment {
-    pub(crate) async fn new(context: &Rc<GatewayContext>, name: &str) -> Result<Attachment, VolumeError> {
-        let volume = context.attach(name, None).await?;
+    pub(crate) async fn new(
+        context: &Rc<GatewayContext>,
+        name: &str,
+        options: AttachOptions,
+    ) -> Result<Attachment, VolumeError> {
+        let volume = Volume::attach_as(&context.volumes, name, options).await?;
+        let succession = Succession::new(volume.ownership());
         let (context, name, snapshot_cache) =
             (Rc::clone(context), name.to_owned(), SnapshotCache::of(volume.ownership().volume));
         let (volume, again, past) = (Rc::new(RefCell::new(volume)), Rc::default(), Rc::default());
-        Ok(Attachment { context, name, volume, again, snapshot_cache, past })
+        Ok(Attachment { context, name, volume, again, snapshot_cache, past, succession })
     }
 
     pub(crate) fn volume(&self) -> Volume {
@@ -134,6 +137,12 @@ impl Attachment {
     /// Whether this process owns the volume, after reattaching if necessary.
     pub(crate) async fn is_alive(&self) -> bool {
         self.run(async |volume: &Volume| volume.flush()).await.is_ok()
+    }
+
+    /// Reattaches, so that no other process can take the volume over from the present epoch.
+    pub(crate) async fn raise_epoch(&self, why: &str) -> Result<(), VolumeError> {
+        self.volume().end(why.to_owned());
+        self.run(async |volume: &Volume| volume.flush()).await
     }
 
     /// Runs `op`; if it is fenced, reattaches and retries.
@@ -178,7 +187,7 @@ async fn attach_again(
     let deadline = clock.now() + PATIENCE;
     let since = ours.borrow().ownership();
     loop {
-        match context.attach(name, Some(since)).await {
+        match Volume::attach(&context.volumes, name, false, Some(since)).await {
             // The attachment was dropped meanwhile.
             Ok(again) if Rc::strong_count(ours) == 1 => return again.detach().await,
             Ok(again) => {

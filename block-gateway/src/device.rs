@@ -34,6 +34,7 @@ impl From<&VolumeError> for Fault {
             VolumeError::ReadOnly => Fault::ReadOnly,
             VolumeError::Fenced(_) | VolumeError::NotFound(_) | VolumeError::Busy(_) => Fault::Shutdown,
             VolumeError::Unavailable(_) | VolumeError::Damaged(_) | VolumeError::Refused(_) => Fault::Io,
+            VolumeError::Disconnected(_) => Fault::Shutdown,
         }
     }
 }

@@ -9,6 +9,7 @@ use platform::Platform;
 use platform::reactor::remote::Remote;
 
 use crate::device::{Device, DeviceFuture};
+use crate::lease::Lease;
 
 pub struct Export {
     pub device: Rc<dyn Device>,
@@ -17,6 +18,15 @@ pub struct Export {
     /// Called when the client disconnects with writes in flight. Hold the returned guard until they complete; the next
     /// open of the device waits for it.
     pub leave: Box<dyn Fn() -> Box<dyn Any>>,
+}
+
+impl From<Lease> for Export {
+    fn from(lease: Lease) -> Export {
+        let (device, lease) = (lease.device(), Rc::new(lease));
+        let leaving = Rc::clone(&lease);
+        let leave = Box::new(move || Box::new(leaving.volume().map(|held| held.leave())) as Box<dyn Any>);
+        Export { device, lease: Box::new(lease), leave }
+    }
 }
 
 /// Where an export was opened. A volume stays on its reactor, so the client's connection must go there.

@@ -1,13 +1,16 @@
 //! The block gateway: serves volumes to hosts and virtual machines.
 //!
 //! [`device`] is what a protocol needs of a volume; [`registry`] attaches a volume when the first client connects and
-//! detaches it after the last, which protocols see as [`exports`]; [`nbd`] speaks the Network Block Device protocol;
-//! [`image`] reads and writes disk image files. Protocols translate, and decide nothing.
+//! detaches it after the last, which protocols see as [`exports`]; [`forward`] reaches a volume that another node
+//! owns; [`nbd`] speaks the Network Block Device protocol; [`image`] reads and writes disk image files. Protocols
+//! translate, and decide nothing.
 
 mod attachment;
 pub mod device;
 pub mod exports;
+pub mod forward;
 pub mod image;
+pub mod lease;
 pub mod nbd;
 pub mod registries;
 pub mod registry;

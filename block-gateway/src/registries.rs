@@ -3,7 +3,6 @@
 //! Two registries would take a volume from each other, so everything that attaches one under the process's name goes
 //! through here. The maintenance of detached volumes need not, because it yields to any client.
 
-use std::any::Any;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::rc::Rc;
 use std::time::Duration;
@@ -13,9 +12,13 @@ use client::meta::MetaClient;
 use client::volume::{Counts, VolumeError};
 use futures_util::future::join_all;
 use platform::reactor::remote::Remote;
+use proto::service::{Request, class, code};
+use rpc::budget::Budget;
+use rpc::call::{Call, Handler, Reply};
 
 use crate::device::DeviceFuture;
 use crate::exports::{Export, Exports, Opened, RemoteExport};
+use crate::forward;
 use crate::registry::Registry;
 
 /// How long a reactor may take to say what it has open.
@@ -28,13 +31,49 @@ const COUNTS_TIMEOUT: Duration = Duration::from_secs(1);
 pub struct Registries {
     first: Registry,
     all: Rc<[Remote<Registry>]>,
+    reach: Reach,
+}
+
+/// Which volumes a process serves.
+#[derive(Clone, Copy, Debug)]
+enum Reach {
+    /// Those that it can attach.
+    Own,
+    /// Also those that other nodes own.
+    Cluster,
 }
 
 impl Registries {
-    /// `first` is of the calling reactor.
+    /// For a server. `first` is of the calling reactor.
     pub fn new(first: Registry, others: Vec<Remote<Registry>>) -> Registries {
         let own = Remote::new(first.meta().platform(), first.clone());
-        Registries { first, all: std::iter::once(own).chain(others).collect() }
+        Registries { first, all: std::iter::once(own).chain(others).collect(), reach: Reach::Cluster }
+    }
+
+    /// For a host outside the cluster, which may not forward to nodes.
+    pub fn of_host(registry: Registry) -> Registries {
+        Registries { reach: Reach::Own, ..Registries::new(registry, Vec::new()) }
+    }
+
+    /// Serves the calls that other nodes forward. Writes that wait for a volume's limits may hold `budget_bytes`, which
+    /// must leave room for the process's other calls.
+    pub fn forwarded_calls(&self, budget_bytes: usize) -> Handler {
+        let (registries, budget) = (self.clone(), Budget::new(budget_bytes));
+        Rc::new(move |Call { body, payload, .. }| {
+            let (registries, share) = (registries.clone(), budget.take(payload.len()));
+            Box::pin(async move {
+                let Request::ForwardVolume(call) = body else {
+                    return Reply::failed(class::GIVE_UP, code::BAD_REQUEST, "not a request for a volume");
+                };
+                let Some(_share) = share else {
+                    return Reply::failed(class::RETRY, code::BUSY, "too many forwarded writes are waiting");
+                };
+                let name = call.name.clone();
+                let serve = async |registry, _| Ok(forward::serve::serve(&registry, *call, payload).await);
+                let served = registries.on(&name, serve).await;
+                served.unwrap_or_else(|error| Reply::failed(class::REFETCH, code::NO_LINK, error.to_string()))
+            })
+        })
     }
 
     /// The metadata client of the first reactor.
@@ -133,23 +172,27 @@ impl Exports for Registries {
 
     fn open<'a>(&'a self, name: &'a str) -> DeviceFuture<'a, Opened> {
         Box::pin(async move {
+            let reach = self.reach;
             if home_of(name, self.all.len()) == 0 {
-                return export(&self.first, name).await.map(Opened::Here);
+                return export(&self.first, name, reach).await.map(Opened::Here);
             }
-            let open = async |registry: Registry, name: String| {
-                Ok(RemoteExport::new(registry.meta().platform(), export(&registry, &name).await?))
+            let open = async move |registry: Registry, name: String| {
+                Ok(RemoteExport::new(registry.meta().platform(), export(&registry, &name, reach).await?))
             };
             self.on(name, open).await.map(Opened::Elsewhere)
         })
     }
 }
 
-async fn export(registry: &Registry, name: &str) -> Result<Export, VolumeError> {
+async fn export(registry: &Registry, name: &str, reach: Reach) -> Result<Export, VolumeError> {
+    if let Reach::Cluster = reach {
+        return forward::connect(registry, name).await;
+    }
     let lease = registry.open(name).await?;
-    lease.settled().await;
-    let leaving = lease.clone();
-    let leave = Box::new(move || Box::new(leaving.leave()) as Box<dyn Any>);
-    Ok(Export { device: lease.device(), lease: Box::new(lease), leave })
+    if let Some(held) = lease.volume() {
+        held.settled().await;
+    }
+    Ok(Export::from(lease))
 }
 
 /// The reactor, out of `count`, of a volume and of its snapshots.

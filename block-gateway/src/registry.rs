@@ -12,15 +12,19 @@ use async_recursion::async_recursion as boxed;
 use client::chunk::reader::ChunkReader;
 use client::chunk::shards::Shards;
 use client::meta::MetaClient;
-use client::volume::{Counts, SnapshotId, Volume, VolumeContext, VolumeError, list, named, snapshots};
+use client::volume::{AttachOptions, Counts, SnapshotId, Volume, VolumeContext, VolumeError, list, named, snapshots};
 use lru::LruCache;
+use platform::clock::Instant;
 use proto::volume::{SnapshotRow, VolumeRow};
 
 use crate::attachment::{Attachment, GatewayContext, SnapshotDevice};
-use crate::device::Device;
+use crate::forward::links::Links;
+use crate::lease::{Lease, VolumeLease};
 
 /// A client that comes back within this time finds its volume attached.
 const LINGER: Duration = Duration::from_secs(1);
+/// How long a volume that was handed over is left to the node that is to take it.
+const RESERVED: Duration = Duration::from_secs(2);
 /// Snapshots whose indexes are kept.
 const RECENT_MAX: NonZeroUsize = NonZeroUsize::new(8).unwrap();
 
@@ -31,6 +35,8 @@ struct RegistryState {
     recent: RefCell<LruCache<SnapshotId, Rc<SnapshotDevice>>>,
     /// All snapshots that are open.
     frozen: RefCell<BTreeMap<SnapshotId, Weak<SnapshotDevice>>>,
+    /// The clients that other nodes forward.
+    links: Links,
 }
 
 /// The state of a volume name that is or was recently in use.
@@ -38,93 +44,13 @@ struct RegistryState {
 struct Slot {
     attached: tokio::sync::Mutex<Option<Rc<Attachment>>>,
     leases: RefCell<Weak<VolumeLease>>,
+    /// After a hand-over this process does not attach the volume before then.
+    reserved_until: Cell<Option<Instant>>,
 }
 
 /// The volumes of a reactor. Cheap to clone.
 #[derive(Clone)]
 pub struct Registry(Rc<RegistryState>);
-
-struct VolumeLease {
-    registry: Registry,
-    name: String,
-    attachment: Rc<Attachment>,
-    draining: Rc<DrainingClients>,
-}
-
-/// Counts disconnected clients that still have writes in flight.
-#[derive(Default)]
-struct DrainingClients {
-    count: Cell<usize>,
-    none: tokio::sync::Notify,
-}
-
-/// Stands for a disconnected client; dropped when its last write completes.
-pub struct DrainGuard(Rc<DrainingClients>);
-
-impl Drop for DrainGuard {
-    fn drop(&mut self) {
-        self.0.count.set(self.0.count.get() - 1);
-        if self.0.count.get() == 0 {
-            self.0.none.notify_waiters();
-        }
-    }
-}
-
-/// A client's hold on a device.
-#[derive(Clone)]
-pub struct Lease(Hold);
-
-#[derive(Clone)]
-enum Hold {
-    Volume(Rc<VolumeLease>),
-    Snapshot(Rc<SnapshotDevice>),
-}
-
-impl Lease {
-    pub fn device(&self) -> Rc<dyn Device> {
-        match &self.0 {
-            Hold::Volume(held) => Rc::clone(&held.attachment) as Rc<dyn Device>,
-            Hold::Snapshot(frozen) => Rc::clone(frozen) as Rc<dyn Device>,
-        }
-    }
-
-    /// Why this process has lost the device for good, if so: another one has taken it by force, or it was deleted.
-    #[boxed(?Send)]
-    pub async fn lost(&self) -> Option<String> {
-        match &self.0 {
-            Hold::Volume(held) => held.attachment.lost().await,
-            Hold::Snapshot(_) => None,
-        }
-    }
-
-    /// Registers a client that disconnects with writes in flight.
-    pub fn leave(&self) -> Option<DrainGuard> {
-        let Hold::Volume(held) = &self.0 else { return None };
-        held.draining.count.set(held.draining.count.get() + 1);
-        Some(DrainGuard(Rc::clone(&held.draining)))
-    }
-
-    /// Waits for unfinished writes of disconnected clients, so they cannot overwrite a new client's data.
-    #[boxed(?Send)]
-    pub async fn settled(&self) {
-        let Hold::Volume(held) = &self.0 else { return };
-        loop {
-            let none = held.draining.none.notified();
-            if held.draining.count.get() == 0 {
-                return;
-            }
-            none.await;
-        }
-    }
-}
-
-impl Drop for VolumeLease {
-    fn drop(&mut self) {
-        let (registry, name) = (self.registry.clone(), self.name.clone());
-        let platform = registry.meta().platform().clone();
-        platform.tasks().spawn(async move { registry.linger(&name).await });
-    }
-}
 
 /// The halves of `VOLUME@SNAPSHOT`.
 fn halves(name: &str) -> Option<(&str, &str)> {
@@ -141,6 +67,7 @@ impl Registry {
             slots: RefCell::default(),
             recent: RefCell::new(LruCache::new(RECENT_MAX)),
             frozen: RefCell::default(),
+            links: Links::default(),
         }))
     }
 
@@ -184,34 +111,85 @@ impl Registry {
     #[boxed(?Send)]
     pub async fn open(&self, name: &str) -> Result<Lease, VolumeError> {
         if let Some((volume, snapshot)) = halves(name) {
-            return Ok(Lease(Hold::Snapshot(self.frozen(volume, snapshot).await?)));
+            return Ok(Lease::of_snapshot(self.frozen(volume, snapshot).await?));
         }
-        if self.0.context.closing.get() {
+        self.attach(name, AttachOptions::default()).await.map(Lease::of_volume)
+    }
+
+    /// Attaches a volume, unless it is attached here.
+    pub(crate) async fn attach(&self, name: &str, options: AttachOptions) -> Result<Rc<VolumeLease>, VolumeError> {
+        if self.is_closing() {
             return Err(VolumeError::Unavailable("this process is stopping".into()));
         }
         let slot = Rc::clone(self.0.slots.borrow_mut().entry(name.to_owned()).or_default());
         let mut attached = slot.attached.lock().await;
+        if let Some(held) = self.lease_of(name, &slot, &mut attached).await {
+            return Ok(held);
+        }
+        if slot.reserved_until.get().is_some_and(|until| self.meta().platform().clock().now() < until) {
+            return Err(VolumeError::Busy(format!("volume {name} is being handed over to another node")));
+        }
+        match Attachment::new(&self.0.context, name, options).await {
+            Ok(attachment) => Ok(self.first_lease(name, &slot, attached.insert(Rc::new(attachment)))),
+            Err(error) => {
+                self.forget(name, &slot);
+                Err(error)
+            }
+        }
+    }
+
+    /// A lease on a volume if it is attached here. Waits for an attach or detach that is under way; callers are served
+    /// in the order in which they came.
+    pub(crate) async fn attached(&self, name: &str) -> Option<Rc<VolumeLease>> {
+        let slot = self.0.slots.borrow().get(name).cloned()?;
+        let mut attached = slot.attached.lock().await;
+        let held = self.lease_of(name, &slot, &mut attached).await;
+        if held.is_none() {
+            self.forget(name, &slot);
+        }
+        held.filter(|_| !self.is_closing())
+    }
+
+    /// Forgets an attachment that has lost its volume.
+    async fn lease_of(
+        &self,
+        name: &str,
+        slot: &Slot,
+        attached: &mut Option<Rc<Attachment>>,
+    ) -> Option<Rc<VolumeLease>> {
         let held = slot.leases.borrow().upgrade();
         if let Some(held) = held
             && held.attachment.is_alive().await
         {
-            return Ok(Lease(Hold::Volume(held)));
+            return Some(held);
         }
-        let attachment = match attached.take().filter(|attached| attached.volume().ended().is_none()) {
-            Some(attachment) => attachment,
-            None => match Attachment::new(&self.0.context, name).await {
-                Ok(attachment) => Rc::new(attachment),
-                Err(error) => {
-                    self.forget(name, &slot);
-                    return Err(error);
-                }
-            },
-        };
-        *attached = Some(Rc::clone(&attachment));
-        let held =
-            Rc::new(VolumeLease { registry: self.clone(), name: name.to_owned(), attachment, draining: Rc::default() });
+        attached.take_if(|attachment| attachment.volume().ended().is_some());
+        attached.as_ref().map(|attachment| self.first_lease(name, slot, attachment))
+    }
+
+    fn first_lease(&self, name: &str, slot: &Slot, attachment: &Rc<Attachment>) -> Rc<VolumeLease> {
+        let held = Rc::new(VolumeLease::new(self, name, attachment));
         *slot.leases.borrow_mut() = Rc::downgrade(&held);
-        Ok(Lease(Hold::Volume(held)))
+        held
+    }
+
+    /// Detaches a volume for another node to take, if `close_links` agrees. That runs while no client can be added.
+    pub(crate) async fn hand_over(&self, held: &Rc<VolumeLease>, close_links: impl FnOnce() -> bool) {
+        let Some(slot) = self.0.slots.borrow().get(&held.name).cloned() else { return };
+        let clock = self.meta().platform().clock();
+        {
+            let mut attached = slot.attached.lock().await;
+            let is_current = attached.as_ref().is_some_and(|attachment| Rc::ptr_eq(attachment, &held.attachment));
+            if !is_current || !close_links() {
+                return;
+            }
+            slot.leases.take();
+            held.settled().await;
+            self.detach(&mut attached).await;
+            slot.reserved_until.set(Some(clock.now() + RESERVED));
+        }
+        // The slot must outlive the reservation.
+        clock.sleep(RESERVED).await;
     }
 
     async fn frozen(&self, volume: &str, snapshot: &str) -> Result<Rc<SnapshotDevice>, VolumeError> {
@@ -320,8 +298,21 @@ impl Registry {
         &self.0.context.volumes.meta
     }
 
+    /// The name of this process in the rows of its volumes.
+    pub(crate) fn owner(&self) -> &str {
+        &self.0.context.volumes.owner
+    }
+
+    pub(crate) fn links(&self) -> &Links {
+        &self.0.links
+    }
+
+    pub(crate) fn is_closing(&self) -> bool {
+        self.0.context.closing.get()
+    }
+
     /// Detaches a volume after [`LINGER`], unless a client has opened it again.
-    async fn linger(&self, name: &str) {
+    pub(crate) async fn linger(&self, name: &str) {
         self.meta().platform().clock().sleep(LINGER).await;
         self.release(name).await;
     }
@@ -357,6 +348,7 @@ impl Registry {
     #[boxed(?Send)]
     pub async fn close(&self) {
         self.0.context.closing.set(true);
+        self.0.links.close_all();
         let slots: Vec<Rc<Slot>> = self.0.slots.borrow().values().cloned().collect();
         for slot in slots {
             let mut attached = slot.attached.lock().await;

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use admin_server::listener::starting;
 use node::NodeError;
 use node::directories::naming::check_address;
 use node::directories::state_dir::StateDir;
@@ -107,6 +108,14 @@ impl Listeners {
             None => None,
         };
         Ok(Listeners { s3, admin, nbd, nfs, certificate: Certificate::load(args)? })
+    }
+
+    pub fn while_starting(&self) -> starting::Ports<'_> {
+        starting::Ports {
+            admin: (&self.admin, self.certificate.admin.as_ref()),
+            s3: (&self.s3, self.certificate.s3.as_ref()),
+            others: self.nbd.iter().chain(&self.nfs).collect(),
+        }
     }
 }
 

@@ -121,6 +121,11 @@ def test_a_node_that_boots_before_the_metadata_waits_and_says_for_what(tmp_path,
         for path in ("/health/ready", "/v1/status", "/"):
             status, text = get(node.admin, path)
             assert status == 503 and "waiting for the metadata" in text, path
+        assert [get(node.s3, path)[0] for path in ("/health/live", "/minio/health/live", "/health/ready")] == [200, 200, 503]
+        status, text = get(node.s3, "/bucket/first")
+        assert status == 503 and "<Code>ServiceUnavailable</Code>" in text and b.internal not in text
+        with socket.create_connection(node.nbd.split(":"), timeout=5) as guest:
+            assert guest.recv(1) == b""
         done = node.command("status", "--timeout", "5", text=True)
         assert done.returncode != 0 and "waiting for the metadata" in done.stderr, done
         stays("it waits", lambda: node.process.poll() is None and not is_ready(node.admin), 30)

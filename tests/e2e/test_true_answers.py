@@ -9,7 +9,6 @@ import pytest
 
 from harness import noise, stays, wait_for
 from machines import FAILED, MIB, FileSystem, Machine, Objects, cluster_of, get, needs_loop_devices
-from nbd import Nbd, NbdError
 from signs import assert_same_words, frozen
 
 
@@ -157,17 +156,3 @@ def test_the_printed_lines_let_a_guest_write_through_a_restart(tmp_path):
             said = guest.communicate(timeout=100)[0]
         assert said.count("wrote 4096/4096") == 40, said
         assert server.read_volume("vm", 40 * 4096) == b"".join(bytes([block + 1]) * 4096 for block in range(40))
-
-
-@pytest.mark.long
-def test_a_second_node_refuses_a_volume_until_the_first_lets_it_go(tmp_path):
-    with cluster_of(tmp_path, "ab", redundancy=None) as (a, b):
-        a.run("volume", "create", "vm", "--size", "8M")
-        guest = Nbd(a.nbd).go("vm")
-        guest.write(0, b"first")
-        with pytest.raises(NbdError, match="attached"):
-            Nbd(b.nbd).go("vm")
-        guest.write(0, b"still")
-        guest.disconnect()
-        a.wait_detached()
-        assert b.read_volume("vm", 5) == b"still"

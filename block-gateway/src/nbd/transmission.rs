@@ -12,11 +12,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use client::volume::VolumeError;
 use platform::Platform;
 use platform::buffer::Buffer;
 use platform::stop::Stop;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc};
 
 use super::handshake::{CHANGED_SINCE, Terms};
 use super::wire::{self, Headers, Request, chunk, cmd, cmd_flag, errno};
@@ -42,6 +43,8 @@ struct Connection {
     device: Rc<dyn Device>,
     headers: Headers,
     contexts: Vec<Context>,
+    /// The device wants the client to connect again.
+    hang_up: Notify,
 }
 
 /// A metadata context: what block status reports about a range.
@@ -93,8 +96,23 @@ impl Drop for InFlightChange {
     }
 }
 
-/// A reply, or its refusal: number and text.
-type Reply = Result<Vec<Bytes>, (u32, String)>;
+type Reply = Result<Vec<Bytes>, Refusal>;
+
+enum Refusal {
+    /// The protocol's number, and a text.
+    Error(u32, String),
+    /// The connection is closed without a reply. QEMU then repeats the request, whereas it passes an error to its guest.
+    HangUp,
+}
+
+impl From<VolumeError> for Refusal {
+    fn from(error: VolumeError) -> Refusal {
+        match error {
+            VolumeError::Disconnected(_) => Refusal::HangUp,
+            error => Refusal::Error(wire::errno_of(Fault::from(&error)), error.to_string()),
+        }
+    }
+}
 
 /// A reply on its way out, with the shares that its request holds until it is written.
 struct PendingReply {
@@ -118,7 +136,12 @@ where
     for name in &terms.contexts {
         contexts.push(Context::of(&*export.device, name).await);
     }
-    let connection = Rc::new(Connection { device: Rc::clone(&export.device), headers: terms.headers, contexts });
+    let connection = Rc::new(Connection {
+        device: Rc::clone(&export.device),
+        headers: terms.headers,
+        contexts,
+        hang_up: Notify::new(),
+    });
     let budget = Arc::new(Semaphore::new(BUDGET_KIB as usize));
     let slots = Arc::new(Semaphore::new(REQUESTS_MAX));
     let changes = Rc::new(Changes::default());
@@ -128,6 +151,7 @@ where
             biased;
             // Buffered requests arrived before the shutdown and are still served.
             () = stop.begun(), if reader.buffer().is_empty() => break Ok(()),
+            () = connection.hang_up.notified() => break Ok(()),
             read = reader.read_exact(&mut head) => read,
         };
         match read {
@@ -260,7 +284,11 @@ impl Connection {
     async fn reply(&self, request: &Request, payload: Bytes) -> Vec<Bytes> {
         match self.carry_out(request, payload).await {
             Ok(frames) => frames,
-            Err((number, text)) => {
+            Err(Refusal::HangUp) => {
+                self.hang_up.notify_one();
+                Vec::new()
+            }
+            Err(Refusal::Error(number, text)) => {
                 tracing::debug!(
                     command = request.cmd,
                     offset = request.offset,
@@ -276,23 +304,20 @@ impl Connection {
     async fn carry_out(&self, request: &Request, payload: Bytes) -> Reply {
         self.check(request)?;
         let (device, offset, len) = (&self.device, request.offset, request.len);
-        let done = match request.cmd {
+        match request.cmd {
             cmd::READ => return self.read(request).await,
             cmd::BLOCK_STATUS => return self.block_status(request, &payload).await,
-            cmd::WRITE => device.write(offset, payload).await,
-            cmd::TRIM | cmd::WRITE_ZEROES => device.clear(offset, len).await,
-            cmd::FLUSH => device.flush(),
-            _ => Ok(()),
-        };
-        match done {
-            Ok(()) => Ok(vec![Bytes::from(wire::plain_reply(self.headers, request, 0, ""))]),
-            Err(error) => Err((wire::errno_of(Fault::from(&error)), error.to_string())),
+            cmd::WRITE => device.write(offset, payload).await?,
+            cmd::TRIM | cmd::WRITE_ZEROES => device.clear(offset, len).await?,
+            cmd::FLUSH => device.flush()?,
+            _ => {}
         }
+        Ok(vec![Bytes::from(wire::plain_reply(self.headers, request, 0, ""))])
     }
 
     /// Validates the command, its flags and its range.
-    fn check(&self, request: &Request) -> Result<(), (u32, String)> {
-        let invalid = |text: &str| Err((errno::EINVAL, text.to_owned()));
+    fn check(&self, request: &Request) -> Result<(), Refusal> {
+        let invalid = |text: &str| Err(Refusal::Error(errno::EINVAL, text.to_owned()));
         let extended = self.headers == Headers::Extended;
         let structured = self.headers >= Headers::Structured;
         let mut flags = match request.cmd {
@@ -318,13 +343,13 @@ impl Connection {
         let len = if has_payload { 0 } else { request.len };
         let changes = matches!(request.cmd, cmd::WRITE | cmd::WRITE_ZEROES | cmd::TRIM);
         if changes && self.device.is_read_only() {
-            return Err((errno::EPERM, "a snapshot can only be read".into()));
+            return Err(Refusal::Error(errno::EPERM, "a snapshot can only be read".into()));
         }
         let end = request.offset.checked_add(len);
         if end.is_none_or(|end| end > self.device.size()) {
             let number =
                 if matches!(request.cmd, cmd::WRITE | cmd::WRITE_ZEROES) { errno::ENOSPC } else { errno::EINVAL };
-            return Err((number, format!("beyond the end at {}", self.device.size())));
+            return Err(Refusal::Error(number, format!("beyond the end at {}", self.device.size())));
         }
         if request.cmd == cmd::READ && len > wire::PAYLOAD_MAX {
             return invalid("more than a read answers");
@@ -336,22 +361,21 @@ impl Connection {
     }
 
     async fn read(&self, request: &Request) -> Reply {
-        let to_errno = |error: client::volume::VolumeError| (wire::errno_of(Fault::from(&error)), error.to_string());
         let (start, len) = (request.offset, request.len);
         if self.headers == Headers::Simple {
-            let bytes = self.device.read(start, len).await.map_err(to_errno)?;
+            let bytes = self.device.read(start, len).await?;
             return Ok(vec![Bytes::from(wire::simple_reply(request.cookie, 0)), bytes]);
         }
         if len == 0 {
             return Ok(vec![Bytes::from(wire::chunk_header(self.headers, request, chunk::NONE, true, 0))]);
         }
         let runs = match request.flags & cmd_flag::DF {
-            0 => self.device.status(start, len, usize::MAX).await.map_err(to_errno)?,
+            0 => self.device.status(start, len, usize::MAX).await?,
             _ => vec![Run { len, is_hole: false }],
         };
         let bytes = match runs[..] {
             [Run { is_hole: true, .. }] => Bytes::new(),
-            _ => self.device.read(start, len).await.map_err(to_errno)?,
+            _ => self.device.read(start, len).await?,
         };
         let (mut frames, mut at) = (Vec::new(), 0);
         for (number, run) in runs.iter().enumerate() {
@@ -372,7 +396,7 @@ impl Connection {
     }
 
     async fn block_status(&self, request: &Request, payload: &Bytes) -> Reply {
-        let invalid = |text: &str| Err((errno::EINVAL, text.to_owned()));
+        let invalid = |text: &str| Err(Refusal::Error(errno::EINVAL, text.to_owned()));
         let mut len = request.len;
         let mut wanted: Vec<u32> = (1..=self.contexts.len() as u32).collect();
         if request.flags & cmd_flag::PAYLOAD_LEN != 0 {
@@ -413,22 +437,15 @@ impl Connection {
     }
 
     /// What a context says of a range's first bytes: lengths and states, `most` of them.
-    async fn runs(
-        &self,
-        context: Context,
-        start: u64,
-        len: u64,
-        most: usize,
-    ) -> Result<Vec<(u64, u32)>, (u32, String)> {
-        let to_errno = |error: client::volume::VolumeError| (wire::errno_of(Fault::from(&error)), error.to_string());
+    async fn runs(&self, context: Context, start: u64, len: u64, most: usize) -> Result<Vec<(u64, u32)>, Refusal> {
         Ok(match context {
             Context::ChangedSince(None) => vec![(len, 1)],
             Context::ChangedSince(Some(snapshot)) => {
-                let runs = self.device.changed_since(snapshot, start, len, most).await.map_err(to_errno)?;
+                let runs = self.device.changed_since(snapshot, start, len, most).await?;
                 runs.iter().map(|run| (run.len, u32::from(run.is_changed))).collect()
             }
             Context::Allocation => {
-                let runs = self.device.status(start, len, most).await.map_err(to_errno)?;
+                let runs = self.device.status(start, len, most).await?;
                 // A hole that reads as zeroes, or bytes.
                 runs.iter().map(|run| (run.len, if run.is_hole { 3 } else { 0 })).collect()
             }

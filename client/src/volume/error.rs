@@ -17,6 +17,10 @@ pub enum VolumeError {
     /// This process is no longer the owner.
     #[error("the volume has another owner: {0}")]
     Fenced(String),
+    /// This process forwarded to the owner and cannot go on safely. The client must connect again, and repeat what
+    /// was not answered.
+    #[error("the link to the volume's owner is lost: {0}")]
+    Disconnected(String),
     /// The volume cannot shrink: data is stored past the new end, and discarding it was not allowed.
     #[error("{stored} bytes are stored behind byte {size}, and only by force are they discarded")]
     Stored {

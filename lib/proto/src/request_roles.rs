@@ -38,6 +38,7 @@ impl Request {
             Request::ExchangeAuthority(_) | Request::AddRootKey(_) => Roles::META,
             // A gateway forwards `bixi cluster remove`.
             Request::LeaveReplica(_) => Roles::META.and(Roles::GATEWAY),
+            Request::ForwardVolume(_) => Roles::GATEWAY,
         }
     }
 
@@ -72,6 +73,7 @@ impl Request {
             | Request::AddRootKey(_)
             | Request::LeaveReplica(_)
             | Request::LogEnd(_) => Roles::META,
+            Request::ForwardVolume(_) => Roles::GATEWAY,
         }
     }
 }

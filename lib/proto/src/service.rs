@@ -5,7 +5,7 @@ use prost::bytes::Bytes;
 use prost::{Message, Oneof};
 
 use crate::outcome::Outcome;
-use crate::{ask, backup, chunk, members, operations, plans, root_key, volume};
+use crate::{ask, backup, chunk, forward, members, operations, plans, root_key, volume};
 
 // Large kinds are boxed: a request is moved from future to future on its way.
 #[derive(Clone, PartialEq, Oneof)]
@@ -88,6 +88,9 @@ pub enum Request {
     /// To the leader: committed entries for a backup.
     #[prost(message, tag = "42")]
     FollowLog(backup::FollowLog),
+    /// To the node that owns a volume: a request of another node's client.
+    #[prost(message, tag = "43")]
+    ForwardVolume(Box<forward::ForwardVolume>),
 }
 
 impl Request {
@@ -122,6 +125,7 @@ impl Request {
             Request::AddRootKey(_) => "add-root-key",
             Request::BeginBackup(_) => "begin-backup",
             Request::FollowLog(_) => "follow-log",
+            Request::ForwardVolume(_) => "forward-volume",
         }
     }
 
@@ -176,6 +180,8 @@ pub enum Answer {
     BackupSnapshot(backup::BackupSnapshot),
     #[prost(message, tag = "42")]
     LogBatch(backup::LogBatch),
+    #[prost(message, tag = "43")]
+    Forwarded(Box<forward::Forwarded>),
 }
 
 /// An acknowledgement without data.
@@ -231,6 +237,8 @@ pub mod code {
     pub const LOG_GONE: u32 = 16;
     /// The metadata was recovered since the caller started.
     pub const SUPERSEDED: u32 = 17;
+    /// The volume is not attached here, or the link to it is closed.
+    pub const NO_LINK: u32 = 18;
 }
 
 #[derive(Clone, PartialEq, Eq, Message)]
@@ -259,7 +267,10 @@ impl Failure {
 #[derive(Clone, PartialEq, Message)]
 pub struct RequestMessage {
     /// What is asked; absent = unknown to this build.
-    #[prost(oneof = "Request", tags = "1,2,3,4,5,6,7,8,20,21,22,23,24,25,26,27,30,31,32,33,34,35,36,37,38,40,41,42")]
+    #[prost(
+        oneof = "Request",
+        tags = "1,2,3,4,5,6,7,8,20,21,22,23,24,25,26,27,30,31,32,33,34,35,36,37,38,40,41,42,43"
+    )]
     pub body: Option<Request>,
     /// The caller's incarnation of the cluster; see [`crate::incarnation`].
     #[prost(uint64, tag = "100")]
@@ -269,7 +280,7 @@ pub struct RequestMessage {
 /// An answer on the wire.
 #[derive(Clone, PartialEq, Message)]
 pub struct AnswerMessage {
-    #[prost(oneof = "Answer", tags = "1,2,3,4,5,6,7,20,21,22,23,24,25,26,27,28,29,40,41,42")]
+    #[prost(oneof = "Answer", tags = "1,2,3,4,5,6,7,20,21,22,23,24,25,26,27,28,29,40,41,42,43")]
     pub body: Option<Answer>,
     /// The incarnation in which the answering process has started.
     #[prost(uint64, tag = "100")]

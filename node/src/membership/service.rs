@@ -9,7 +9,7 @@
 //!
 //! `node.json` is written last: after an earlier crash, `cluster join` accepts the directories again.
 
-use std::cell::Cell;
+use std::cell::{Cell, OnceCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
@@ -183,6 +183,8 @@ pub struct NodeService {
     pub exchange: RotationState,
     /// The other nodes were asked for their incarnation. Until then no replica here votes.
     pub has_asked_nodes: Rc<Cell<bool>>,
+    /// Serves other nodes' clients of the volumes that are attached here, once the gateways have started.
+    pub volumes: Rc<OnceCell<Handler>>,
 }
 
 /// The root key that came with a certificate, if one did.
@@ -230,6 +232,12 @@ impl NodeService {
                         return match this.root_keys.add(ask).await {
                             Ok(()) => Reply::of(Answer::Done(Default::default())),
                             Err(error) => Reply::failed(class::GIVE_UP, code::CONFLICT, error.text),
+                        };
+                    }
+                    Request::ForwardVolume(_) => {
+                        return match this.volumes.get() {
+                            Some(volumes) => volumes(call).await,
+                            None => Reply::failed(class::REFETCH, code::NO_LINK, "this node is starting"),
                         };
                     }
                     Request::Raft(_) if !this.has_asked_nodes.get() => {

@@ -186,6 +186,7 @@ impl Storage {
             root_keys: self.root_keys.clone(),
             exchange: RotationState::default(),
             has_asked_nodes: Default::default(),
+            volumes: Default::default(),
         };
         let config = crate::port::internal(&node.peers, config.call_bytes);
         let handler = node_service.clone().handler();

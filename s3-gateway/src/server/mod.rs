@@ -7,6 +7,7 @@
 
 pub mod accept;
 pub mod connection;
+pub mod health;
 pub mod outgoing;
 pub mod watch;
 

@@ -9,6 +9,7 @@ use http::{Method, Request, StatusCode};
 use telemetry::audit::note::AuditNote;
 use types::ids::RequestId;
 
+use super::health;
 use super::progress::Progress;
 use super::{delayed, dispatch, form, ignored_acls, other_apis, route};
 use crate::access_log::record::AccessRecord;
@@ -90,31 +91,13 @@ pub async fn handle(gateway: &Rc<Gateway>, mut request: Request<RequestBody>, re
     Outcome { reply, operation, access_key, unread, is_unasked, record }
 }
 
-/// Unsigned health checks for load balancers and container engines. MinIO's paths are included because many
-/// configurations use them. A signed request to such a path addresses the bucket of that name.
-const LIVE_PATHS: [&str; 2] = ["/health/live", "/minio/health/live"];
-const READY_PATHS: [&str; 4] =
-    ["/health/ready", "/minio/health/ready", "/minio/health/cluster", "/minio/health/cluster/read"];
-
-/// Responds to a health check: 200, or 503 if the process is not ready.
-fn health(gateway: &Gateway, parts: &http::request::Parts) -> Option<Reply> {
-    let is_unsigned = !parts.headers.contains_key(http::header::AUTHORIZATION) && parts.uri.query().is_none();
-    let wants_ready = READY_PATHS.contains(&parts.uri.path());
-    let is_check = wants_ready || LIVE_PATHS.contains(&parts.uri.path());
-    if !(is_check && is_unsigned && matches!(parts.method, Method::GET | Method::HEAD)) {
-        return None;
-    }
-    let is_well = !wants_ready || gateway.can_serve();
-    Some(Reply::empty(if is_well { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE }))
-}
-
 async fn try_handle(
     gateway: &Rc<Gateway>,
     mut parts: http::request::Parts,
     progress: &mut Progress,
     request_id: RequestId,
 ) -> S3Result<Reply> {
-    if let Some(reply) = health(gateway, &parts) {
+    if let Some(reply) = health::respond(gateway, &parts) {
         progress.operation = "Health";
         return Ok(reply);
     }

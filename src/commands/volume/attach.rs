@@ -8,8 +8,9 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::Duration;
 
+use block_gateway::lease::Lease;
 use block_gateway::registries::Registries;
-use block_gateway::registry::{Lease, Registry};
+use block_gateway::registry::Registry;
 use block_gateway::{nbd, vhost};
 use client::volume::VolumeError;
 use futures_util::future::{Either, select};
@@ -61,7 +62,7 @@ pub async fn run(platform: &Platform, args: &AttachArgs) -> Result<(), Failure> 
         Some(listener) => {
             let only = args.name.clone();
             let stop = Stop::default();
-            let registries = Registries::new(registry.clone(), Vec::new());
+            let registries = Registries::of_host(registry.clone());
             let serving = nbd::server::serve_one(platform.clone(), listener, registries, only, stop.clone());
             platform.tasks().spawn(serving);
             print_banner(&args.name, &lease, &client_setup::nbd(&args.name, &NbdAddress::Unix(&socket)))?;

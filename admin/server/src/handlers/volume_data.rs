@@ -57,8 +57,8 @@ impl AdminCall {
         F: Future<Output = Result<T, VolumeError>> + 'static,
     {
         let done = self.registries().on(name, async |registry, name| {
-            let lease = registry.open(&name).await?;
-            work(lease.device()).await
+            let export = block_gateway::forward::connect(&registry, &name).await?;
+            work(Rc::clone(&export.device)).await
         });
         done.await.map_err(volume_error)
     }

@@ -8,6 +8,8 @@
 //! time; the maintenance owner is then fenced, and its unfinished work is treated like that of a crashed owner. It
 //! never takes a volume whose owner vanished without detaching, because that owner may return.
 
+use std::time::Duration;
+
 use std::collections::BTreeMap;
 
 use platform::clock::Instant;
@@ -99,7 +101,12 @@ impl IdleMaintenance {
             // A leader of an older version would take this for a client.
             return Ok(Some(row.revision));
         }
-        let options = AttachOptions { force: false, since: None, for_maintenance: true, config: self.config };
+        let options = AttachOptions {
+            for_maintenance: true,
+            patience: Duration::ZERO,
+            config: self.config,
+            ..AttachOptions::default()
+        };
         let volume = Volume::attach_as(&self.context, &row.name, options).await?;
         let done = volume.tidy().await;
         if volume.ended().is_some() {

@@ -69,7 +69,7 @@ impl DetachRetries {
             }
             let since = Some(Ownership { volume: id, epoch });
             let context = VolumeContext { owner: row.owner.clone(), ..self.context.clone() };
-            let options = AttachOptions { force: false, since, for_maintenance: false, config: self.config };
+            let options = AttachOptions { since, config: self.config, ..AttachOptions::default() };
             let attached = Volume::attach_as(&context, &row.name, options).await;
             let given_up = match attached {
                 Ok(volume) => volume.detach().await,

@@ -57,7 +57,16 @@ pub struct AttachOptions {
     pub since: Option<Ownership>,
     /// Attach only for maintenance, and only if the volume is detached. Any client may take it over.
     pub for_maintenance: bool,
+    /// How long a live owner is waited for, in case it has just died.
+    pub patience: Duration,
     pub config: MaintenanceConfig,
+}
+
+impl Default for AttachOptions {
+    fn default() -> AttachOptions {
+        let config = MaintenanceConfig::default();
+        AttachOptions { force: false, since: None, for_maintenance: false, patience: OWNER_PATIENCE, config }
+    }
 }
 
 impl Volume {
@@ -69,12 +78,10 @@ impl Volume {
     pub async fn attach(
         context: &VolumeContext,
         name: &str,
-
         force: bool,
         since: Option<Ownership>,
     ) -> Result<Volume, VolumeError> {
-        let options = AttachOptions { force, since, for_maintenance: false, config: MaintenanceConfig::default() };
-        Volume::attach_as(context, name, options).await
+        Volume::attach_as(context, name, AttachOptions { force, since, ..AttachOptions::default() }).await
     }
 
     /// Attaches an unused volume for one short operation. Call it on the volume's reactor, or under another owner name.
@@ -159,10 +166,11 @@ async fn recover(
     let order = row.next_order;
     // The previous owner may serve reads until its lease expires, so wait for that. This holds for an owner of the same
     // name too, which may have died before waiting out its own predecessor, and for one that attached between our
-    // lookup and our attach. No wait is needed with `since`, where the caller itself was the previous owner, or for a
+    // lookup and our attach. No wait is needed where the caller continues its own ownership with `since`, or for a
     // maintenance owner, which serves no reads and only takes detached volumes.
     let was_read = before.has_owner() && !before.is_maintained || row.epoch != before.epoch + 1;
-    let was_other = was_read && options.since.is_none() && !options.for_maintenance;
+    let continues_own = options.since.is_some() && before.owner == context.owner;
+    let was_other = was_read && !continues_own && !options.for_maintenance;
     let waited = clock.now().saturating_since(sealed_at);
     if was_other && waited < LEASE_OVER {
         clock.sleep(LEASE_OVER - waited).await;
@@ -186,9 +194,9 @@ async fn become_owner(
     options: &AttachOptions,
 ) -> Result<(VolumeRow, VolumeRow, Instant, Option<Cipher>), VolumeError> {
     let (meta, owner) = (&context.meta, context.owner.as_str());
-    let AttachOptions { force, since, for_maintenance, .. } = *options;
+    let AttachOptions { force, since, for_maintenance, patience, .. } = *options;
     let clock = meta.platform().clock();
-    let deadline = if for_maintenance { clock.now() } else { clock.now() + OWNER_PATIENCE };
+    let deadline = clock.now() + patience;
     loop {
         let before = named(meta, name).await?;
         if let Some(since) = since

@@ -4,6 +4,7 @@
 
 mod alone;
 mod files;
+mod forwarding;
 mod large_objects;
 mod leader;
 mod metadata;

@@ -33,7 +33,7 @@ fn a_clone_on_another_reactor_does_not_fence_a_parent_whose_checkpoint_is_late()
         let meta = &one.meta;
         volume::create(meta, "parent", 1 << 20, Redundancy::Copies(2), Partition(0), None).await.expect("a volume");
         let config = MaintenanceConfig { period: Duration::from_secs(20), ..MaintenanceConfig::default() };
-        let options = AttachOptions { force: false, since: None, for_maintenance: false, config };
+        let options = AttachOptions { config, ..AttachOptions::default() };
         let parent = Volume::attach_as(&one, "parent", options).await.expect("it is free");
         parent.write(0, Bytes::from_static(b"before")).await.expect("a write");
         assert!(!parent.take_snapshot("s").await.expect("a snapshot").ready);

@@ -43,7 +43,7 @@ impl VolumeActor {
     /// Attaches a volume and records that in the history.
     pub async fn attach(&self, volume_index: usize, name: &str, force: bool) -> Option<Volume> {
         let pace = self.cluster.shape.work.volumes.as_ref().map(|work| work.pace).unwrap_or_default();
-        let claim = AttachOptions { force, since: None, for_maintenance: false, config: pace };
+        let claim = AttachOptions { force, config: pace, ..AttachOptions::default() };
         let start = self.now();
         match Volume::attach_as(&self.context(), name, claim).await {
             Ok(volume) => {

@@ -1,0 +1,165 @@
+//! Finds the way to a volume for one client: a link to the node that owns it, or else an attachment here.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use client::volume::{AttachOptions, Ownership, VolumeError, named};
+use proto::ask;
+use proto::forward::{ForwardVolume, Forwarded, Operation, Resume};
+use proto::rows::DiskState;
+use proto::service::{Answer, Request, code};
+use proto::volume::VolumeRow;
+use rpc::call::CallError;
+use types::ids::StoreId;
+
+use crate::lease::VolumeLease;
+use crate::registry::Registry;
+
+/// Short, so that a stalled owner does not delay the take-over. An owner that needs longer goes on, and is asked again.
+const OPEN_TIMEOUT: Duration = Duration::from_secs(1);
+const PAUSE: Duration = Duration::from_millis(100);
+/// How long a new client waits for an owner that this node cannot reach, although the metadata's leader hears it.
+const OPEN_PATIENCE: Duration = Duration::from_secs(20);
+/// How long a client's requests wait for the next owner.
+const RESUME_PATIENCE: Duration = Duration::from_secs(60);
+
+pub(super) enum Found {
+    Here(Rc<VolumeLease>),
+    /// The owner's address, and its answer.
+    There(Rc<str>, Forwarded),
+}
+
+/// Makes the calls of one link.
+#[derive(Clone)]
+pub(super) struct Caller {
+    pub registry: Registry,
+    pub name: Rc<str>,
+    link: u64,
+    pub generation: u64,
+}
+
+impl Caller {
+    pub(super) fn new(registry: &Registry, name: &str) -> Caller {
+        let link = registry.meta().platform().random().next_u64();
+        Caller { registry: registry.clone(), name: name.into(), link, generation: 0 }
+    }
+
+    pub(super) async fn call(
+        &self,
+        address: &str,
+        operation: Operation,
+        payload: Bytes,
+        timeout: Duration,
+    ) -> Result<(Forwarded, Bytes), CallError> {
+        let (name, operation) = (self.name.to_string(), Some(operation));
+        let call = ForwardVolume { name, link: self.link, generation: self.generation, operation };
+        let (peers, request) = (self.registry.meta().peers(), Request::ForwardVolume(Box::new(call)));
+        let reply = peers.call(address, StoreId(0), peers.new_request(), request, payload, timeout).await?;
+        match reply.answer {
+            Answer::Forwarded(answer) => Ok((*answer, reply.payload)),
+            _ => Err(CallError::Confused { address: address.to_owned() }),
+        }
+    }
+
+    /// For a new client.
+    pub(super) async fn open(&mut self) -> Result<Found, VolumeError> {
+        let (registry, name) = (self.registry.clone(), Rc::clone(&self.name));
+        let clock = registry.meta().platform().clock();
+        let deadline = clock.now() + OPEN_PATIENCE;
+        let held = loop {
+            if let Some(held) = registry.attached(&name).await {
+                break held;
+            }
+            let row = named(registry.meta(), &name).await?;
+            let mut takes_links = !is_in_use(&row);
+            let mut unreached = String::new();
+            if let Some(address) = self.address_of_owner(&row).await? {
+                match self.begin(&address, Operation::Open(registry.owner().to_owned())).await {
+                    Ok(answer) => return Ok(Found::There(address, answer)),
+                    Err(error) if error.is_code(code::BAD_REQUEST) => unreached = "; it runs an older version".into(),
+                    Err(error) => (takes_links, unreached) = (true, format!("; {error}")),
+                }
+            }
+            // Asking the next owner is better than waiting for it to die.
+            let usual = AttachOptions::default();
+            let patience = if takes_links { Duration::ZERO } else { usual.patience };
+            match registry.attach(&name, AttachOptions { patience, ..usual }).await {
+                Ok(held) => break held,
+                Err(VolumeError::Busy(_)) if takes_links && !row.is_held_back && clock.now() < deadline => {}
+                Err(VolumeError::Busy(text)) => return Err(VolumeError::Busy(text + &unreached)),
+                Err(error) => return Err(error),
+            }
+            clock.sleep(PAUSE).await;
+        };
+        registry.links().admit(&held).await?;
+        Ok(Found::Here(held))
+    }
+
+    /// For a client whose link to the owner at `last` has failed. `since` is from the link's last answer.
+    ///
+    /// # Errors
+    /// Why the client cannot go on.
+    pub(super) async fn resume(&mut self, last: Rc<str>, since: Ownership) -> Result<Found, String> {
+        let (registry, name) = (self.registry.clone(), Rc::clone(&self.name));
+        let clock = registry.meta().platform().clock();
+        let deadline = clock.now() + RESUME_PATIENCE;
+        let node = registry.owner().to_owned();
+        let resume = Resume { node, volume: since.volume, epoch: since.epoch, generation: self.generation };
+        // The last owner is asked first, which works without the metadata.
+        let (mut owner, mut is_superseded) = (last, false);
+        while clock.now() < deadline {
+            match self.begin(&owner, Operation::Resume(resume.clone())).await {
+                Ok(answer) => return Ok(Found::There(owner, answer)),
+                Err(CallError::Refused(failure)) if failure.code == code::FENCED => return Err(failure.text),
+                // It may be replaying the volume's journal.
+                Err(CallError::TimedOut { .. }) => {}
+                Err(error) if is_superseded => return Err(error.to_string()),
+                Err(_) => {}
+            }
+            let options = AttachOptions { since: Some(since), patience: Duration::ZERO, ..AttachOptions::default() };
+            match registry.attach(&name, options).await {
+                Ok(held) if held.attachment.succession.may_resume(since) => return Ok(Found::Here(held)),
+                Ok(_) => return Err("another client has connected meanwhile".into()),
+                Err(VolumeError::Unavailable(_) | VolumeError::NoSpace(_) | VolumeError::Busy(_)) => {}
+                // Another node was quicker.
+                Err(VolumeError::Fenced(why)) => match self.present_owner().await {
+                    Ok(Some(address)) => (owner, is_superseded) = (address, true),
+                    Ok(None) => return Err(why),
+                    Err(_) => {}
+                },
+                Err(error) => return Err(error.to_string()),
+            }
+            clock.sleep(PAUSE).await;
+        }
+        Err(format!("no node has served the volume for {} s", RESUME_PATIENCE.as_secs()))
+    }
+
+    /// Opens or resumes the link in a new generation.
+    async fn begin(&mut self, address: &str, operation: Operation) -> Result<Forwarded, CallError> {
+        self.generation += 1;
+        Ok(self.call(address, operation, Bytes::new(), OPEN_TIMEOUT).await?.0)
+    }
+
+    async fn present_owner(&self) -> Result<Option<Rc<str>>, VolumeError> {
+        self.address_of_owner(&named(self.registry.meta(), &self.name).await?).await
+    }
+
+    /// The internal address of the volume's owner, if that is another node. A node is known by its disks.
+    async fn address_of_owner(&self, row: &VolumeRow) -> Result<Option<Rc<str>>, VolumeError> {
+        if !is_in_use(row) || row.owner == self.registry.owner() {
+            return Ok(None);
+        }
+        let disks = self.registry.meta().query(ask::Disks).await;
+        let disks = disks.map_err(|error| VolumeError::Unavailable(error.to_string()))?;
+        let own = disks.into_iter().filter(|entry| entry.row.node == row.owner);
+        // A disk that left the pool may name an earlier address.
+        let newest = own.max_by_key(|entry| (entry.row.state() == DiskState::In, entry.disk));
+        Ok(newest.map(|entry| entry.row.address.into()))
+    }
+}
+
+/// Whether a process serves the volume to clients.
+fn is_in_use(row: &VolumeRow) -> bool {
+    row.has_owner() && !row.is_maintained && !row.is_abandoned
+}

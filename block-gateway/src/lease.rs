@@ -1,0 +1,110 @@
+//! A client's hold on a device of this process. The last hold on a volume lets the registry detach it.
+
+use std::cell::Cell;
+use std::rc::Rc;
+
+use async_recursion::async_recursion as boxed;
+
+use crate::attachment::{Attachment, SnapshotDevice};
+use crate::device::Device;
+use crate::registry::Registry;
+
+/// A client's hold on a device.
+#[derive(Clone)]
+pub struct Lease(Hold);
+
+#[derive(Clone)]
+enum Hold {
+    Volume(Rc<VolumeLease>),
+    Snapshot(Rc<SnapshotDevice>),
+}
+
+/// Shared by all clients of a volume, of this node and forwarded by others. Each holds one reference.
+pub(crate) struct VolumeLease {
+    pub registry: Registry,
+    pub name: String,
+    pub attachment: Rc<Attachment>,
+    draining: Rc<DrainingClients>,
+}
+
+/// Counts disconnected clients that still have writes in flight.
+#[derive(Default)]
+struct DrainingClients {
+    count: Cell<usize>,
+    none: tokio::sync::Notify,
+}
+
+/// Stands for a disconnected client; dropped when its last write completes.
+pub(crate) struct DrainGuard(Rc<DrainingClients>);
+
+impl Lease {
+    pub(crate) fn of_volume(held: Rc<VolumeLease>) -> Lease {
+        Lease(Hold::Volume(held))
+    }
+
+    pub(crate) fn of_snapshot(snapshot: Rc<SnapshotDevice>) -> Lease {
+        Lease(Hold::Snapshot(snapshot))
+    }
+
+    /// `None` for a snapshot.
+    pub(crate) fn volume(&self) -> Option<&Rc<VolumeLease>> {
+        match &self.0 {
+            Hold::Volume(held) => Some(held),
+            Hold::Snapshot(_) => None,
+        }
+    }
+
+    pub fn device(&self) -> Rc<dyn Device> {
+        match &self.0 {
+            Hold::Volume(held) => Rc::clone(&held.attachment) as Rc<dyn Device>,
+            Hold::Snapshot(frozen) => Rc::clone(frozen) as Rc<dyn Device>,
+        }
+    }
+
+    /// Why this process has lost the device for good, if so: another one has taken it by force, or it was deleted.
+    #[boxed(?Send)]
+    pub async fn lost(&self) -> Option<String> {
+        self.volume()?.attachment.lost().await
+    }
+}
+
+impl VolumeLease {
+    pub(crate) fn new(registry: &Registry, name: &str, attachment: &Rc<Attachment>) -> VolumeLease {
+        let (registry, name, attachment) = (registry.clone(), name.to_owned(), Rc::clone(attachment));
+        VolumeLease { registry, name, attachment, draining: Rc::default() }
+    }
+
+    /// Registers a client that disconnects with writes in flight.
+    pub(crate) fn leave(&self) -> DrainGuard {
+        self.draining.count.set(self.draining.count.get() + 1);
+        DrainGuard(Rc::clone(&self.draining))
+    }
+
+    /// Waits for unfinished writes of disconnected clients, so they cannot overwrite a new client's data.
+    pub(crate) async fn settled(&self) {
+        loop {
+            let none = self.draining.none.notified();
+            if self.draining.count.get() == 0 {
+                return;
+            }
+            none.await;
+        }
+    }
+}
+
+impl Drop for VolumeLease {
+    fn drop(&mut self) {
+        let (registry, name) = (self.registry.clone(), self.name.clone());
+        let platform = registry.meta().platform().clone();
+        platform.tasks().spawn(async move { registry.linger(&name).await });
+    }
+}
+
+impl Drop for DrainGuard {
+    fn drop(&mut self) {
+        self.0.count.set(self.0.count.get() - 1);
+        if self.0.count.get() == 0 {
+            self.0.none.notify_waiters();
+        }
+    }
+}
