@@ -118,7 +118,7 @@ def test_a_state_directory_that_is_damaged_or_cannot_be_made_stops_no_server(tmp
 
 
 @pytest.mark.long
-def test_an_added_disk_that_is_not_mounted_is_absent_and_a_new_file_system_there_is_a_new_disk(tmp_path, disks):
+def test_an_added_disk_that_is_not_mounted_is_absent_and_a_new_file_system_there_can_be_added(tmp_path, disks):
     (disk,) = disks(1)
     with Machine(tmp_path, dirs=3) as server:
         server.start()
@@ -134,7 +134,9 @@ def test_an_added_disk_that_is_not_mounted_is_absent_and_a_new_file_system_there
 
         disk.format()
         server.start()
-        wait_for("there is a new disk", lambda: any(row["disk"] > number and row["state"] == "in" for row in server.disks()))
+        server.logged("`bixi disk remove --lost`, then add the directory again")
+        server.run("disk", "remove", number, "--lost", "--yes")
+        assert server.ask("disk", "add", disk.path / "data")["disk"] > number
         objects.check()
 
 

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::document;
 use super::identity::{self, DataDir};
+use super::mounts::KnownMounts;
 use crate::NodeError;
 
 /// The name of the list in each directory.
@@ -59,15 +60,20 @@ impl DirectoryList {
 
     /// Opens the directories that were added before this start. One that cannot be opened does not
     /// stop the others.
-    pub async fn open(&self, platform: &Platform) -> Vec<DataDir> {
+    pub async fn open(&self, platform: &Platform, bases: &[DataDir]) -> Vec<DataDir> {
+        let mounts = KnownMounts::read(platform, bases.iter().map(|base| base.disk.path())).await;
         let mut data_dirs = Vec::new();
         for path in &self.added {
+            if let Err(error) = mounts.check(platform, path).await {
+                tracing::error!(%error, "this directory is not served; its chunks are read from the others");
+                continue;
+            }
             match identity::open(platform, path).await {
                 Ok(data_dir) if data_dir.identity.is_some() && data_dir.members.is_some() => data_dirs.push(data_dir),
                 Ok(_) => tracing::error!(
                     dir = %path.display(),
                     "this directory was added to the pool and is empty; if its disk is gone for good, say `bixi disk \
-                     remove --lost`"
+                     remove --lost`, then add the directory again"
                 ),
                 Err(error) => {
                     let error = NodeError::from(error);

@@ -203,7 +203,7 @@ impl StoppedNode {
     async fn open(platform: &Platform, dirs: &[PathBuf]) -> Result<StoppedNode, NodeError> {
         let (mut data_dirs, _) = open_data_dirs(platform, dirs, None).await?;
         let added = DirectoryList::read(&data_dirs).await?;
-        data_dirs.extend(added.open(platform).await);
+        data_dirs.extend(added.open(platform, &data_dirs).await);
         data_dirs.retain(|data_dir| data_dir.members.is_some());
         let Some(own) = data_dirs.first().and_then(|data_dir| data_dir.identity.clone()) else {
             return Err(NodeError::conflict(

@@ -94,7 +94,7 @@ impl LocalNode {
         let (mut data_dirs, mut names) = open_data_dirs(platform, &config.dirs, state_dir).await?;
         let given_count = data_dirs.len();
         let added = DirectoryList::read(&data_dirs).await?;
-        for data_dir in added.open(platform).await {
+        for data_dir in added.open(platform, &data_dirs).await {
             names.extend(data_dir.identity.as_ref().map(|own| own.store.to_string()));
             data_dirs.push(data_dir);
         }

@@ -71,7 +71,7 @@ impl RoleProcess {
         let registered_disks = RegisteredDisks::default();
         registered_disks.add(store, &data_dir.disk, &DiskLocation { node, domain: &domain, address, replica: "" });
         let added = DirectoryList::read(slice::from_ref(data_dir)).await?;
-        let known = added.open(platform).await;
+        let known = added.open(platform, slice::from_ref(data_dir)).await;
         let context = DirectoryContext {
             platform: platform.clone(),
             stores,
