@@ -1,6 +1,7 @@
 //! `bixi node list|maintenance|drain|undrain`: a node is a process that disks belong to.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use admin_api::body::to_json;
 use admin_api::cluster::SetMaintenance;
@@ -15,19 +16,26 @@ use serde_json::json;
 use types::size::format_size;
 
 use super::flags::NodeCommand;
-use super::{all, print_draining, summary, wait_drained};
+use super::{POLL_PERIOD, all, print_draining, summary, wait_drained};
 use crate::clients::admin::Admin;
 use crate::failure::Failure;
 use crate::flags::{ChangeArgs, Output, ReadArgs};
 use crate::output::screen::Screen;
 use crate::output::{end_dry_run, print_bytes, print_json, print_result, table};
 
+/// Enough to copy a state of 50 GB at 30 MB/s.
+const REPLICA_PATIENCE: Duration = Duration::from_secs(1800);
+
 pub async fn run(platform: Platform, command: NodeCommand) -> Result<(), Failure> {
     match command {
         NodeCommand::List(args) => list(&platform, &args).await,
         NodeCommand::Drain { name, wait, change } => {
             let disks = set_draining(&platform, &name, true, &change).await?;
-            if wait.wait { wait_drained(&platform, &disks, &change).await } else { Ok(()) }
+            if wait.wait {
+                wait_drained(&platform, &disks, &change).await?;
+                wait_replica_moved(&platform, &name, &change).await?;
+            }
+            Ok(())
         }
         NodeCommand::Maintenance { name, seconds: Some(0), .. } => {
             Err(Failure::usage(format!("--for needs a period; `bixi node maintenance {name} --end` ends one")))
@@ -36,6 +44,36 @@ pub async fn run(platform: Platform, command: NodeCommand) -> Result<(), Failure
             set_maintenance(&platform, name, seconds.unwrap_or(0), &change).await
         }
         NodeCommand::Undrain { name, change } => set_draining(&platform, &name, false, &change).await.map(|_| ()),
+    }
+}
+
+/// Waits while a drained node has a replica of the metadata that another node can take.
+async fn wait_replica_moved(platform: &Platform, name: &str, change: &ChangeArgs) -> Result<(), Failure> {
+    let (admin, clock) = (Admin::new(platform, &change.access)?, platform.clock());
+    let deadline = clock.now() + REPLICA_PATIENCE;
+    let can_take =
+        |one: &Machine| one.answering && !one.holds_metadata && one.disks.iter().any(|own| own.disk.state == In);
+    let mut is_told = false;
+    loop {
+        let machines = admin.call(&ListMachines).await?.body.machines;
+        let has_replica = machines.iter().any(|one| one.name == name && one.holds_metadata);
+        // The new replica votes before the old one leaves, so there is one too many for a moment.
+        let holders = machines.iter().filter(|one| one.holds_metadata).count();
+        let is_moving = machines.iter().any(can_take) || holders > 3 && holders % 2 == 0;
+        let do_all_answer = machines.iter().all(|one| one.answering || !one.holds_metadata);
+        if !has_replica {
+            return Ok(());
+        }
+        if !is_moving || !do_all_answer || clock.now() >= deadline {
+            eprintln!(
+                "{name} still has a replica of the metadata; ask `bixi safe-to-remove node {name}` before you stop it"
+            );
+            return Ok(());
+        }
+        if !std::mem::replace(&mut is_told, true) {
+            eprintln!("its replica of the metadata is being moved");
+        }
+        clock.sleep(POLL_PERIOD).await;
     }
 }
 
