@@ -91,6 +91,9 @@ pub enum DiskError {
     /// Another process (or another handle) has the directory: do not touch it.
     #[error("{} is locked by another process", path.display())]
     Locked { path: PathBuf },
+    /// [`Disk::close`] was called: do not use the directory any more.
+    #[error("{} is no longer in use by this process", path.display())]
+    Closed { path: PathBuf },
     /// No space left: free some, or write elsewhere.
     #[error("no space left for {op} of {}", path.display())]
     Full {

@@ -152,7 +152,7 @@ impl RealDisk {
     }
 
     fn directory(&self) -> Result<Arc<OsFile>, DiskError> {
-        self.directory.get().ok_or_else(|| DiskError::NotFound { path: self.path.clone() })
+        self.directory.get().ok_or_else(|| DiskError::Closed { path: self.path.clone() })
     }
 
     pub(crate) fn try_lock(&self) -> Result<(), DiskError> {
