@@ -7,7 +7,7 @@ import shutil
 import time
 
 import hard_disk
-from cluster import FABRICATED, LIGHT, Cluster, Node, RequestFailed, Setup, new_cluster
+from cluster import FABRICATED, LIGHT, REQUEST_SECONDS, Cluster, Node, RequestFailed, Setup, new_cluster
 from probes import Latency, Probe, latency, probing
 
 OBJECT_BYTES = 16 << 10
@@ -41,6 +41,17 @@ class Figures:
     on_hard_disk: hard_disk.Figures | None
 
 
+def ask_safe_to_remove(asked: Node, leaving: Node) -> object:
+    """Asks again while the leader counts, as the command does. The whole wait is the time of the request."""
+    deadline = time.monotonic() + REQUEST_SECONDS
+    while True:
+        try:
+            return asked.post("safe-to-remove", {"nodes": [leaving.name]})
+        except RequestFailed as error:
+            if "still being counted" not in str(error) or time.monotonic() > deadline:
+                raise
+
+
 def measure(setup: Setup, chunks: int, objects: int, seconds: float, flags: list[str], faultdev: pathlib.Path | None) -> Figures:
     """`flags` go to the tool. With no chunks this measures the empty cluster that the full one is compared with."""
     with new_cluster(setup) as cluster:
@@ -55,7 +66,7 @@ def measure(setup: Setup, chunks: int, objects: int, seconds: float, flags: list
         s3.append(Probe(lambda number: delete_chunks(first, chunks, number), 2))
         status = Probe(lambda _: first.get("status"), 1)
         plan = Probe(lambda _: first.get("plan"), 10)
-        safe_to_remove = Probe(lambda _: first.post("safe-to-remove", {"nodes": [cluster.nodes[1].name]}), 10)
+        safe_to_remove = Probe(lambda _: ask_safe_to_remove(first, cluster.nodes[1]), 10)
         removal = Probe(lambda _: first.command("disk", "remove", disk, "--lost", "--yes"), 1)
         end = time.monotonic() + seconds
         with probing(*s3, status, plan, safe_to_remove):
