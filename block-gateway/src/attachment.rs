@@ -140,8 +140,14 @@ impl Attachment {
     }
 
     /// Reattaches, so that no other process can take the volume over from the present epoch.
-    pub(crate) async fn raise_epoch(&self, why: &str) -> Result<(), VolumeError> {
-        self.volume().end(why.to_owned());
+    pub(crate) async fn raise_epoch(&self) -> Result<(), VolumeError> {
+        {
+            // This gives unused chunks back. With a shard on the silent node they might be impossible to seal.
+            let _no_reattach = self.again.lock().await;
+            if let Err(error) = self.volume().step_down().await {
+                tracing::debug!(volume = self.name, %error, "volume is attached again without a detach");
+            }
+        }
         self.run(async |volume: &Volume| volume.flush()).await
     }
 

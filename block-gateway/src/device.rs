@@ -72,6 +72,10 @@ pub trait Device {
     fn clear(&self, start: u64, len: u64) -> DeviceFuture<'_, ()>;
     /// Succeeds if all acknowledged writes are durable.
     fn flush(&self) -> Result<(), VolumeError>;
+    /// Returns when the client must connect again. Its requests then fail with [`VolumeError::Disconnected`].
+    fn disconnected(&self) -> LocalBoxFuture<'_, ()> {
+        Box::pin(std::future::pending())
+    }
     /// The allocation of a range as at most `most` runs, in order and without gaps. They may cover only a prefix if
     /// there are more runs or the lookup would be long, but the lookup always reaches as far as the largest read.
     fn status(&self, start: u64, len: u64, most: usize) -> DeviceFuture<'_, Vec<Run>>;

@@ -13,12 +13,12 @@ use client::volume::{Counts, VolumeError};
 use futures_util::future::join_all;
 use platform::reactor::remote::Remote;
 use proto::service::{Request, class, code};
-use rpc::budget::Budget;
 use rpc::call::{Call, Handler, Reply};
 
 use crate::device::DeviceFuture;
 use crate::exports::{Export, Exports, Opened, RemoteExport};
 use crate::forward;
+use crate::forward::budget::WriteBudget;
 use crate::registry::Registry;
 
 /// How long a reactor may take to say what it has open.
@@ -58,17 +58,17 @@ impl Registries {
     /// Serves the calls that other nodes forward. Writes that wait for a volume's limits may hold `budget_bytes`, which
     /// must leave room for the process's other calls.
     pub fn forwarded_calls(&self, budget_bytes: usize) -> Handler {
-        let (registries, budget) = (self.clone(), Budget::new(budget_bytes));
+        let (registries, budget) = (self.clone(), WriteBudget::new(budget_bytes));
         Rc::new(move |Call { body, payload, .. }| {
-            let (registries, share) = (registries.clone(), budget.take(payload.len()));
+            let (registries, budget) = (registries.clone(), budget.clone());
             Box::pin(async move {
                 let Request::ForwardVolume(call) = body else {
                     return Reply::failed(class::GIVE_UP, code::BAD_REQUEST, "not a request for a volume");
                 };
-                let Some(_share) = share else {
+                let name = call.name.clone();
+                let Some(_shares) = budget.take(&name, payload.len()) else {
                     return Reply::failed(class::RETRY, code::BUSY, "too many forwarded writes are waiting");
                 };
-                let name = call.name.clone();
                 let serve = async |registry, _| Ok(forward::serve::serve(&registry, *call, payload).await);
                 let served = registries.on(&name, serve).await;
                 served.unwrap_or_else(|error| Reply::failed(class::REFETCH, code::NO_LINK, error.to_string()))

@@ -52,6 +52,10 @@ struct Slot {
 #[derive(Clone)]
 pub struct Registry(Rc<RegistryState>);
 
+fn stopping() -> VolumeError {
+    VolumeError::Unavailable("this process is stopping".into())
+}
+
 /// The halves of `VOLUME@SNAPSHOT`.
 fn halves(name: &str) -> Option<(&str, &str)> {
     name.split_once('@')
@@ -119,12 +123,15 @@ impl Registry {
     /// Attaches a volume, unless it is attached here.
     pub(crate) async fn attach(&self, name: &str, options: AttachOptions) -> Result<Rc<VolumeLease>, VolumeError> {
         if self.is_closing() {
-            return Err(VolumeError::Unavailable("this process is stopping".into()));
+            return Err(stopping());
         }
         let slot = Rc::clone(self.0.slots.borrow_mut().entry(name.to_owned()).or_default());
         let mut attached = slot.attached.lock().await;
         if let Some(held) = self.lease_of(name, &slot, &mut attached).await {
             return Ok(held);
+        }
+        if self.is_closing() {
+            return Err(stopping());
         }
         if slot.reserved_until.get().is_some_and(|until| self.meta().platform().clock().now() < until) {
             return Err(VolumeError::Busy(format!("volume {name} is being handed over to another node")));
@@ -183,9 +190,16 @@ impl Registry {
             if !is_current || !close_links() {
                 return;
             }
-            slot.leases.take();
+            let leases = slot.leases.take();
             held.settled().await;
-            self.detach(&mut attached).await;
+            let volume = held.attachment.volume();
+            if let Err(error) = volume.detach().await {
+                tracing::warn!(volume = held.name, %error, "volume is not handed over");
+                // It stays attached, and the links resume here.
+                slot.leases.replace(leases);
+                return;
+            }
+            attached.take();
             slot.reserved_until.set(Some(clock.now() + RESERVED));
         }
         // The slot must outlive the reservation.

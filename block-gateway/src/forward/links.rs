@@ -79,19 +79,19 @@ impl Links {
 
     /// Opens a link, or takes it to a higher generation. `None` if it has a higher one already.
     pub(super) fn open(&self, held: Rc<VolumeLease>, node: &str, number: u64, generation: u64) -> Option<Rc<Link>> {
-        if let Some(earlier) = self.get(number) {
-            if earlier.generation > generation {
-                return None;
-            }
-            self.close(&earlier);
+        let earlier = self.get(number);
+        if earlier.as_ref().is_some_and(|earlier| earlier.generation > generation) {
+            return None;
         }
+        earlier.inspect(|earlier| self.close(earlier));
         let platform = held.registry.meta().platform().clone();
         let link = Rc::new(Link {
             number,
             node: node.to_owned(),
             held,
             generation,
-            answered: Cell::new(self.roll_call.get()),
+            // This call may have been delayed, so it answers no roll call.
+            answered: Cell::new(0),
             silent_checks: Cell::new(0),
             changes: RefCell::default(),
             draining: RefCell::default(),
@@ -134,12 +134,15 @@ impl Links {
         // Clients of the last owner that waited for the attach resume first.
         held.registry.attached(&held.name).await;
         let attachment = &held.attachment;
+        if let Some(first) = attachment.succession.admits_from.get() {
+            held.registry.meta().platform().clock().sleep_until(first).await;
+        }
         loop {
             self.call_roll(held).await;
             if attachment.succession.admit(attachment.volume().epoch()) {
                 break;
             }
-            attachment.raise_epoch("a node that forwarded to it has gone silent").await?;
+            attachment.raise_epoch().await?;
         }
         held.settled().await;
         Ok(())

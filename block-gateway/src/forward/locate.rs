@@ -19,6 +19,8 @@ use crate::registry::Registry;
 /// Short, so that a stalled owner does not delay the take-over. An owner that needs longer goes on, and is asked again.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(1);
 const PAUSE: Duration = Duration::from_millis(100);
+/// How long the clients of the last owner need to find the next one.
+const RESUMING: Duration = PAUSE.saturating_mul(3);
 /// How long a new client waits for an owner that this node cannot reach, although the metadata's leader hears it.
 const OPEN_PATIENCE: Duration = Duration::from_secs(20);
 /// How long a client's requests wait for the next owner.
@@ -85,7 +87,12 @@ impl Caller {
             let usual = AttachOptions::default();
             let patience = if takes_links { Duration::ZERO } else { usual.patience };
             match registry.attach(&name, AttachOptions { patience, ..usual }).await {
-                Ok(held) => break held,
+                Ok(held) => {
+                    if !row.owner.is_empty() && row.owner != registry.owner() {
+                        held.attachment.succession.admits_from.set(Some(clock.now() + RESUMING));
+                    }
+                    break held;
+                }
                 Err(VolumeError::Busy(_)) if takes_links && !row.is_held_back && clock.now() < deadline => {}
                 Err(VolumeError::Busy(text)) => return Err(VolumeError::Busy(text + &unreached)),
                 Err(error) => return Err(error),
@@ -96,7 +103,7 @@ impl Caller {
         Ok(Found::Here(held))
     }
 
-    /// For a client whose link to the owner at `last` has failed. `since` is from the link's last answer.
+    /// For a client that has lost its way to the volume, which had the ownership `since`. `last` is asked first.
     ///
     /// # Errors
     /// Why the client cannot go on.
@@ -106,7 +113,7 @@ impl Caller {
         let deadline = clock.now() + RESUME_PATIENCE;
         let node = registry.owner().to_owned();
         let resume = Resume { node, volume: since.volume, epoch: since.epoch, generation: self.generation };
-        // The last owner is asked first, which works without the metadata.
+        // The first question needs no metadata.
         let (mut owner, mut is_superseded) = (last, false);
         while clock.now() < deadline {
             match self.begin(&owner, Operation::Resume(resume.clone())).await {
@@ -124,7 +131,11 @@ impl Caller {
                 Err(VolumeError::Unavailable(_) | VolumeError::NoSpace(_) | VolumeError::Busy(_)) => {}
                 // Another node was quicker.
                 Err(VolumeError::Fenced(why)) => match self.present_owner().await {
-                    Ok(Some(address)) => (owner, is_superseded) = (address, true),
+                    Ok(Some(address)) if !is_superseded => {
+                        (owner, is_superseded) = (address, true);
+                        continue;
+                    }
+                    Ok(Some(address)) => owner = address,
                     Ok(None) => return Err(why),
                     Err(_) => {}
                 },
@@ -141,7 +152,7 @@ impl Caller {
         Ok(self.call(address, operation, Bytes::new(), OPEN_TIMEOUT).await?.0)
     }
 
-    async fn present_owner(&self) -> Result<Option<Rc<str>>, VolumeError> {
+    pub(super) async fn present_owner(&self) -> Result<Option<Rc<str>>, VolumeError> {
         self.address_of_owner(&named(self.registry.meta(), &self.name).await?).await
     }
 

@@ -4,14 +4,16 @@
 //! client -> Route --link--> Links -> Attachment      (the route's node, then the owner)
 //! ```
 //!
-//! Each forwarded client has a *link*: [`route`] is its end at the forwarding node, [`links`] the owner's. When the
-//! owner stops, dies or hands the volume over, the route resumes at the next owner or attaches the volume itself, and
-//! repeats what was not answered.
+//! Each client has a [`route`] to its volume. If that leads to another node it is a *link*, with [`keeper`] at this end
+//! and [`links`] at the owner's. When the owner changes, the route resumes at the next one or attaches the volume
+//! itself, and repeats what was not answered.
 //!
 //! Invariant: a repeated or delayed write never lands after a later client's write. Generations fence the calls of one
 //! link, and [`succession`] says who may resume. `docs/decisions/forwarding.md` has the reasons.
 
+pub(crate) mod budget;
 mod errors;
+mod keeper;
 pub(crate) mod links;
 mod locate;
 mod route;
@@ -22,10 +24,8 @@ use std::time::Duration;
 
 use client::volume::VolumeError;
 
-use self::locate::Found;
 use self::route::Route;
 use crate::exports::Export;
-use crate::lease::Lease;
 use crate::registry::Registry;
 
 /// The longest that the owner holds a keep-alive.
@@ -42,8 +42,6 @@ pub async fn connect(registry: &Registry, name: &str) -> Result<Export, VolumeEr
         return registry.open(name).await.map(Export::from);
     }
     let mut caller = locate::Caller::new(registry, name);
-    match caller.open().await? {
-        Found::Here(held) => Ok(Export::from(Lease::of_volume(held))),
-        Found::There(address, answer) => Ok(Route::start(caller, address, &answer)),
-    }
+    let found = caller.open().await?;
+    Ok(Route::start(caller, found))
 }

@@ -1,25 +1,25 @@
-//! The forwarding node's end of a link: a device whose requests go to the volume's owner, whichever node that is.
+//! One client's way to a volume: a device whose requests go to the owner, whichever node that is.
 
 use std::any::Any;
 use std::cell::{Cell, RefCell};
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
 use client::volume::{Ownership, VolumeError};
-use futures_util::future::join_all;
-use platform::worker::{Next, Worker};
-use proto::forward::{Close, Forwarded, KeepAlive, Operation, Range, Scan, ScannedRun};
+use futures_util::future::{LocalBoxFuture, join_all};
+use proto::forward::{Forwarded, Operation, Range, Scan, ScannedRun};
 use proto::service::code;
 use tokio::sync::{Notify, Semaphore};
 
+use super::keeper::LinkKeeper;
 use super::locate::{Caller, Found};
-use super::{KEEP_ALIVE_HOLD, PIECE_LEN, errors};
+use super::{PIECE_LEN, errors};
+use crate::attachment::Attachment;
 use crate::device::{Device, DeviceFuture, Run, Since};
 use crate::exports::Export;
 use crate::lease::VolumeLease;
 
-const KEEP_ALIVE_TIMEOUT: Duration = KEEP_ALIVE_HOLD.saturating_add(Duration::from_millis(1500));
 /// Long, because limits of the volume may hold a request back. Keep-alives find a dead owner.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(600);
 /// After the owner had no memory for a request.
@@ -28,97 +28,125 @@ const BUSY_PAUSE: Duration = Duration::from_millis(20);
 const IN_FLIGHT_MAX: usize = 8 << 20;
 
 pub(super) struct Route {
+    own: Weak<Route>,
     way: RefCell<Way>,
     way_changed: Notify,
+    /// As last seen on the way.
     size: Cell<u64>,
-    /// From the owner's last answer.
     ownership: Cell<Ownership>,
-    /// Why the owner has lost the volume, if it has said so.
-    fenced: RefCell<Option<String>>,
+    /// Why the last owner has lost the volume, if it has said so. A client that cannot go on then gets this error.
+    fenced: Cell<Option<String>>,
     /// The client has disconnected, and changes of it are in flight.
     is_draining: Cell<bool>,
     room: Semaphore,
 }
 
 #[derive(Clone)]
-enum Way {
-    Linked(Rc<Linked>),
-    /// The link has failed, and requests wait.
-    Searching,
-    /// This node owns the volume now.
+pub(super) enum Way {
+    /// This node owns the volume.
     Here(Rc<VolumeLease>),
+    Linked(Rc<Linked>),
+    /// The owner is being looked for, and requests wait.
+    Searching,
     /// Every request fails so.
     Ended(VolumeError),
 }
 
-/// One generation of the link.
-struct Linked {
-    caller: Caller,
-    address: Rc<str>,
+/// One generation of a link.
+pub(super) struct Linked {
+    pub caller: Caller,
+    pub address: Rc<str>,
 }
 
-/// Where a request was carried out, or is to be.
-enum Served {
-    There(Forwarded, Bytes),
-    Here(Rc<VolumeLease>),
-}
+/// What became of a request on one way. `None`: the way has changed, and it must be repeated.
+type Attempt<T> = Result<Option<T>, VolumeError>;
 
 /// Ends the route when the client has gone.
 struct Closer(Rc<Route>);
 
 /// Stands for the changes of a client that has disconnected.
-struct Draining(Rc<Route>);
+struct Draining {
+    route: Rc<Route>,
+    _here: Option<Box<dyn Any>>,
+}
 
 impl Route {
-    /// Serves a client over the link that `caller` has just opened.
-    pub(super) fn start(caller: Caller, address: Rc<str>, answer: &Forwarded) -> Export {
-        tracing::info!(volume = &*caller.name, owner = &*address, "a client is forwarded to the volume's owner");
-        let linked = Rc::new(Linked { caller, address });
-        let route = Rc::new(Route {
-            way: RefCell::new(Way::Linked(Rc::clone(&linked))),
+    /// Serves the client for which `caller` has just found the volume.
+    pub(super) fn start(caller: Caller, found: Found) -> Export {
+        let route = Rc::new_cyclic(|own| Route {
+            own: own.clone(),
+            way: RefCell::new(Way::Searching),
             way_changed: Notify::new(),
-            size: Cell::new(answer.size),
-            ownership: Cell::new(Ownership { volume: answer.volume, epoch: answer.epoch }),
-            fenced: RefCell::default(),
+            size: Cell::new(0),
+            ownership: Cell::new(Ownership { volume: 0, epoch: 0 }),
+            fenced: Cell::default(),
             is_draining: Cell::new(false),
             room: Semaphore::new(IN_FLIGHT_MAX),
         });
-        let platform = linked.caller.registry.meta().platform().clone();
-        platform.spawn_worker(LinkKeeper { route: Rc::clone(&route), linked, roll_call: answer.roll_call });
+        match found {
+            Found::Here(held) => route.set_way(Way::Here(held)),
+            Found::There(address, answer) => {
+                tracing::info!(
+                    volume = &*caller.name,
+                    owner = &*address,
+                    "a client is forwarded to the volume's owner"
+                );
+                let linked = Rc::new(Linked { caller, address });
+                route.note(&answer);
+                route.set_way(Way::Linked(Rc::clone(&linked)));
+                LinkKeeper::start(&route, linked);
+            }
+        }
         let (leaving, lease) = (Rc::clone(&route), Box::new(Closer(Rc::clone(&route))));
         Export { device: route, lease, leave: Box::new(move || leaving.leave()) }
     }
 
     fn leave(self: &Rc<Route>) -> Box<dyn Any> {
-        if let Way::Here(held) = self.way() {
-            return Box::new(held.leave());
-        }
         self.is_draining.set(true);
-        Box::new(Draining(Rc::clone(self)))
+        let _here = match self.way() {
+            Way::Here(held) => Some(Box::new(held.leave()) as Box<dyn Any>),
+            _ => None,
+        };
+        Box::new(Draining { route: Rc::clone(self), _here })
     }
 
-    fn way(&self) -> Way {
+    pub(super) fn is_draining(&self) -> bool {
+        self.is_draining.get()
+    }
+
+    pub(super) fn way(&self) -> Way {
         self.way.borrow().clone()
     }
 
-    fn set_way(&self, way: Way) {
-        self.way.replace(way);
-        self.way_changed.notify_waiters();
+    pub(super) fn ownership(&self) -> Ownership {
+        self.ownership.get()
     }
 
-    fn uses(&self, linked: &Rc<Linked>) -> bool {
-        matches!(&*self.way.borrow(), Way::Linked(own) if Rc::ptr_eq(own, linked))
+    pub(super) fn take_fenced(&self) -> Option<String> {
+        self.fenced.take()
+    }
+
+    pub(super) fn note(&self, answer: &Forwarded) {
+        self.size.set(answer.size);
+        self.ownership.set(Ownership { volume: answer.volume, epoch: answer.epoch });
+    }
+
+    /// Ends a search. A client that has disconnected may write elsewhere by now, so its changes are not repeated.
+    pub(super) fn resumed(&self, way: Way) {
+        if matches!(self.way(), Way::Searching) {
+            self.set_way(if self.is_draining() { gone() } else { way });
+        }
     }
 
     /// Stops using this generation. Its calls may still reach the owner, which refuses them once the link is resumed.
-    fn give_up(&self, linked: &Rc<Linked>) {
+    pub(super) fn give_up(&self, linked: &Rc<Linked>) {
         if self.uses(linked) {
             self.set_way(Way::Searching);
         }
     }
 
     /// `None` if the route stops using this generation first.
-    async fn while_using<T>(&self, linked: &Rc<Linked>, work: impl Future<Output = T>) -> Option<T> {
+    pub(super) async fn while_using<T>(&self, linked: &Rc<Linked>, work: impl Future<Output = T>) -> Option<T> {
         let given_up = async {
             while self.uses(linked) {
                 self.way_changed.notified().await;
@@ -131,73 +159,129 @@ impl Route {
         }
     }
 
-    fn note(&self, answer: &Forwarded) {
-        self.size.set(answer.size);
-        self.ownership.set(Ownership { volume: answer.volume, epoch: answer.epoch });
+    fn set_way(&self, way: Way) {
+        self.way.replace(way);
+        self.way_changed.notify_waiters();
     }
 
-    /// Sends a request until an owner has answered it, or this node is the owner.
-    async fn send(&self, operation: Operation, payload: Bytes, len: u64) -> Result<Served, VolumeError> {
-        // The semaphore is never closed.
-        let _room = self.room.acquire_many(len as u32).await;
+    fn uses(&self, linked: &Rc<Linked>) -> bool {
+        matches!(&*self.way.borrow(), Way::Linked(own) if Rc::ptr_eq(own, linked))
+    }
+
+    /// Carries a request out `here` or `there`, and repeats it whenever the way changes.
+    async fn run<T>(
+        &self,
+        here: impl AsyncFn(&Attachment) -> Result<T, VolumeError>,
+        there: impl AsyncFn(&Rc<Linked>) -> Attempt<T>,
+    ) -> Result<T, VolumeError> {
         loop {
-            let linked = match self.way() {
-                Way::Linked(linked) => linked,
-                Way::Searching => {
-                    self.way_changed.notified().await;
-                    continue;
-                }
-                Way::Here(held) => return Ok(Served::Here(held)),
-                Way::Ended(error) => return Err(error),
-            };
-            let call = linked.caller.call(&linked.address, operation.clone(), payload.clone(), REQUEST_TIMEOUT);
-            match self.while_using(&linked, call).await {
-                Some(Ok((mut answer, data))) => {
-                    match answer.error.take().map(|error| errors::decode(error, answer.size)) {
-                        Some(VolumeError::Fenced(why)) => {
-                            self.fenced.replace(Some(why));
-                            self.give_up(&linked);
-                        }
-                        Some(error) => return Err(error),
-                        None => {
-                            self.note(&answer);
-                            return Ok(Served::There(answer, data));
-                        }
+            match self.way() {
+                Way::Here(held) => match here(&held.attachment).await {
+                    Err(VolumeError::Fenced(why)) => Box::pin(self.follow(&held, why)).await?,
+                    done => return done,
+                },
+                Way::Linked(linked) => {
+                    if let Some(done) = Box::pin(there(&linked)).await? {
+                        return Ok(done);
                     }
                 }
-                Some(Err(error)) if error.is_code(code::BUSY) => {
-                    linked.caller.registry.meta().platform().clock().sleep(BUSY_PAUSE).await;
-                }
-                Some(Err(_)) | None => self.give_up(&linked),
+                Way::Searching => self.way_changed.notified().await,
+                Way::Ended(error) => return Err(error),
             }
         }
     }
 
-    async fn read_piece(&self, range: Range) -> Result<Bytes, VolumeError> {
-        match self.send(Operation::Read(range), Bytes::new(), range.len).await? {
-            Served::There(_, data) if data.len() as u64 == range.len => Ok(data),
-            Served::There(..) => Err(VolumeError::Damaged("the owner has answered a read with another length".into())),
-            Served::Here(held) => held.attachment.read(range.start, range.len).await,
+    /// This node has lost the volume. If another node has it, perhaps only because this one was stalled, the client
+    /// tries to resume there.
+    async fn follow(&self, held: &Rc<VolumeLease>, why: String) -> Result<(), VolumeError> {
+        let caller = Caller::new(&held.registry, &held.name);
+        let owner = caller.present_owner().await;
+        if !matches!(self.way(), Way::Here(own) if Rc::ptr_eq(&own, held)) {
+            return Ok(());
         }
+        let (Ok(Some(address)), Some(route)) = (owner, self.own.upgrade()) else {
+            return Err(VolumeError::Fenced(why));
+        };
+        let volume = held.attachment.volume();
+        self.size.set(volume.size());
+        self.ownership.set(volume.ownership());
+        self.fenced.set(Some(why));
+        self.set_way(Way::Searching);
+        LinkKeeper::start(&route, Rc::new(Linked { caller, address }));
+        Ok(())
     }
 
-    async fn write_piece(&self, start: u64, data: Bytes) -> Result<(), VolumeError> {
-        match self.send(Operation::Write(start), data.clone(), data.len() as u64).await? {
-            Served::There(..) => Ok(()),
-            Served::Here(held) => held.attachment.write(start, data).await,
+    /// Sends one call that moves `len` bytes.
+    async fn send(
+        &self,
+        linked: &Rc<Linked>,
+        operation: Operation,
+        payload: Bytes,
+        len: u64,
+    ) -> Attempt<(Forwarded, Bytes)> {
+        let Linked { caller, address } = &**linked;
+        let call = async {
+            // The semaphore is never closed.
+            let _room = self.room.acquire_many(len as u32).await;
+            loop {
+                match caller.call(address, operation.clone(), payload.clone(), REQUEST_TIMEOUT).await {
+                    Err(error) if error.is_code(code::BUSY) => {
+                        caller.registry.meta().platform().clock().sleep(BUSY_PAUSE).await
+                    }
+                    called => return called,
+                }
+            }
+        };
+        if let Some(Ok((mut answer, data))) = self.while_using(linked, call).await {
+            self.note(&answer);
+            match answer.error.take().map(|error| errors::decode(error, answer.size)) {
+                Some(VolumeError::Fenced(why)) => self.fenced.set(Some(why)),
+                Some(error) => return Err(error),
+                None => return Ok(Some((answer, data))),
+            }
         }
+        self.give_up(linked);
+        Ok(None)
     }
 
-    /// Cuts a range into the pieces that are forwarded.
-    ///
-    /// # Errors
-    /// It extends beyond the end, so that no piece may be written.
-    fn pieces(&self, start: u64, len: u64) -> Result<impl Iterator<Item = Range> + use<>, VolumeError> {
-        let (end, size) = (start.saturating_add(len), self.size());
+    /// Sends a call for each piece of a range, and returns the answers' bytes. All are waited for, also after an error,
+    /// or a piece could land after the client's next write.
+    async fn send_pieces(
+        &self,
+        linked: &Rc<Linked>,
+        Range { start, len }: Range,
+        call: impl Fn(Range) -> (Operation, Bytes),
+    ) -> Attempt<Vec<Bytes>> {
+        let (end, size) = (start.saturating_add(len), self.size.get());
         if end > size {
             return Err(VolumeError::OutOfRange { start, end, size });
         }
-        Ok((start..end).step_by(PIECE_LEN as usize).map(move |start| Range { start, len: PIECE_LEN.min(end - start) }))
+        let pieces =
+            (start..end).step_by(PIECE_LEN as usize).map(|start| Range { start, len: PIECE_LEN.min(end - start) });
+        let send = |piece: Range| {
+            let (operation, payload) = call(piece);
+            self.send(linked, operation, payload, piece.len)
+        };
+        let answers = join_all(pieces.map(send)).await;
+        // A piece without an answer may still run, so the request is repeated whatever the others have answered.
+        if answers.iter().any(|answer| matches!(answer, Ok(None))) {
+            return Ok(None);
+        }
+        answers.into_iter().map(|answer| Ok(answer?.map(|(_, data)| data))).collect()
+    }
+
+    async fn scan<R>(
+        &self,
+        linked: &Rc<Linked>,
+        operation: Operation,
+        len: u64,
+        run: fn(ScannedRun) -> R,
+    ) -> Attempt<Vec<R>> {
+        let Some((answer, _)) = self.send(linked, operation, Bytes::new(), 0).await? else { return Ok(None) };
+        if answer.runs.iter().fold(0u64, |sum, run| sum.saturating_add(run.len)) > len {
+            return Err(other_length());
+        }
+        Ok(Some(answer.runs.into_iter().map(run).collect()))
     }
 }
 
@@ -210,39 +294,35 @@ impl Device for Route {
     }
 
     fn read(&self, start: u64, len: u64) -> DeviceFuture<'_, Bytes> {
-        Box::pin(async move {
-            if let Way::Here(held) = self.way() {
-                return held.attachment.read(start, len).await;
-            }
-            let pieces = join_all(self.pieces(start, len)?.map(|piece| self.read_piece(piece))).await;
-            match &pieces.into_iter().collect::<Result<Vec<Bytes>, _>>()?[..] {
-                [only] => Ok(only.clone()),
-                all => Ok(all.concat().into()),
-            }
-        })
+        let there = async move |linked: &Rc<Linked>| {
+            let pieces = self.send_pieces(linked, Range { start, len }, |piece| (Operation::Read(piece), Bytes::new()));
+            let data = match pieces.await?.as_deref() {
+                None => return Ok(None),
+                Some([only]) => only.clone(),
+                Some(all) => all.concat().into(),
+            };
+            if data.len() as u64 == len { Ok(Some(data)) } else { Err(other_length()) }
+        };
+        Box::pin(self.run(async move |here: &Attachment| here.read(start, len).await, there))
     }
 
     fn write(&self, start: u64, data: Bytes) -> DeviceFuture<'_, ()> {
         Box::pin(async move {
-            if let Way::Here(held) = self.way() {
-                return held.attachment.write(start, data).await;
-            }
             let write = |piece: Range| {
                 let offset = (piece.start - start) as usize;
-                self.write_piece(piece.start, data.slice(offset..offset + piece.len as usize))
+                (Operation::Write(piece.start), data.slice(offset..offset + piece.len as usize))
             };
-            // After an error the other pieces are still waited for, or one could land after the client's next write.
-            join_all(self.pieces(start, data.len() as u64)?.map(write)).await.into_iter().collect()
+            let range = Range { start, len: data.len() as u64 };
+            let there = async |linked: &Rc<Linked>| Ok(self.send_pieces(linked, range, write).await?.map(drop));
+            self.run(async |here: &Attachment| here.write(start, data.clone()).await, there).await
         })
     }
 
     fn clear(&self, start: u64, len: u64) -> DeviceFuture<'_, ()> {
-        Box::pin(async move {
-            match self.send(Operation::Clear(Range { start, len }), Bytes::new(), 0).await? {
-                Served::There(..) => Ok(()),
-                Served::Here(held) => held.attachment.clear(start, len).await,
-            }
-        })
+        let there = async move |linked: &Rc<Linked>| {
+            Ok(self.send(linked, Operation::Clear(Range { start, len }), Bytes::new(), 0).await?.map(drop))
+        };
+        Box::pin(self.run(async move |here: &Attachment| here.clear(start, len).await, there))
     }
 
     fn flush(&self) -> Result<(), VolumeError> {
@@ -253,122 +333,53 @@ impl Device for Route {
         }
     }
 
-    fn status(&self, start: u64, len: u64, most: usize) -> DeviceFuture<'_, Vec<Run>> {
-        let scan = Scan { range: Range { start, len }, runs_max: most as u64, snapshot: 0 };
-        let run = |ScannedRun { len, is_set }| Run { len, is_hole: !is_set };
-        Box::pin(async move {
-            match self.send(Operation::Status(scan), Bytes::new(), 0).await? {
-                Served::There(answer, _) => Ok(answer.runs.into_iter().map(run).collect()),
-                Served::Here(held) => held.attachment.status(start, len, most).await,
+    fn disconnected(&self) -> LocalBoxFuture<'_, ()> {
+        Box::pin(async {
+            while !matches!(self.way(), Way::Ended(VolumeError::Disconnected(_))) {
+                self.way_changed.notified().await;
             }
         })
     }
 
+    fn status(&self, start: u64, len: u64, most: usize) -> DeviceFuture<'_, Vec<Run>> {
+        let scan = Scan { range: Range { start, len }, runs_max: most as u64, snapshot: 0 };
+        let run = |ScannedRun { len, is_set }| Run { len, is_hole: !is_set };
+        let there = async move |linked: &Rc<Linked>| self.scan(linked, Operation::Status(scan), len, run).await;
+        Box::pin(self.run(async move |here: &Attachment| here.status(start, len, most).await, there))
+    }
+
     fn snapshot_number<'a>(&'a self, snapshot: &'a str) -> DeviceFuture<'a, Option<u64>> {
-        Box::pin(async move {
-            match self.send(Operation::SnapshotNumber(snapshot.to_owned()), Bytes::new(), 0).await? {
-                Served::There(answer, _) => Ok(answer.snapshot),
-                Served::Here(held) => held.attachment.snapshot_number(snapshot).await,
-            }
-        })
+        let there = async move |linked: &Rc<Linked>| {
+            let answer = self.send(linked, Operation::SnapshotNumber(snapshot.to_owned()), Bytes::new(), 0).await?;
+            Ok(answer.map(|(answer, _)| answer.snapshot))
+        };
+        Box::pin(self.run(async move |here: &Attachment| here.snapshot_number(snapshot).await, there))
     }
 
     fn changed_since(&self, snapshot: u64, start: u64, len: u64, most: usize) -> DeviceFuture<'_, Vec<Since>> {
         let scan = Scan { range: Range { start, len }, runs_max: most as u64, snapshot };
         let run = |ScannedRun { len, is_set }| Since { len, is_changed: is_set };
-        Box::pin(async move {
-            match self.send(Operation::Changes(scan), Bytes::new(), 0).await? {
-                Served::There(answer, _) => Ok(answer.runs.into_iter().map(run).collect()),
-                Served::Here(held) => held.attachment.changed_since(snapshot, start, len, most).await,
-            }
-        })
+        let there = async move |linked: &Rc<Linked>| self.scan(linked, Operation::Changes(scan), len, run).await;
+        Box::pin(self.run(async move |here: &Attachment| here.changed_since(snapshot, start, len, most).await, there))
     }
 }
 
 impl Drop for Closer {
     fn drop(&mut self) {
-        self.0.set_way(Way::Ended(VolumeError::Disconnected("the client has gone".into())));
+        self.0.set_way(gone());
     }
 }
 
 impl Drop for Draining {
     fn drop(&mut self) {
-        self.0.is_draining.set(false);
+        self.route.is_draining.set(false);
     }
 }
 
-/// Sends the keep-alives of a link, resumes it when it fails, and closes it after its client.
-struct LinkKeeper {
-    route: Rc<Route>,
-    /// The last generation that an owner has accepted.
-    linked: Rc<Linked>,
-    roll_call: u64,
+fn gone() -> Way {
+    Way::Ended(VolumeError::Disconnected("the client has gone".into()))
 }
 
-impl LinkKeeper {
-    async fn keep_alive(&mut self) {
-        let Linked { caller, address } = &*self.linked;
-        let alive = KeepAlive { roll_call: self.roll_call, is_draining: self.route.is_draining.get() };
-        let call = caller.call(address, Operation::KeepAlive(alive), Bytes::new(), KEEP_ALIVE_TIMEOUT);
-        match self.route.while_using(&self.linked, call).await {
-            Some(Ok((answer, _))) => {
-                self.route.note(&answer);
-                self.roll_call = answer.roll_call;
-            }
-            Some(Err(_)) | None => self.route.give_up(&self.linked),
-        }
-    }
-
-    async fn resume(&mut self) {
-        let (route, mut caller) = (&self.route, self.linked.caller.clone());
-        let found = caller.resume(Rc::clone(&self.linked.address), route.ownership.get()).await;
-        let (volume, fenced) = (Rc::clone(&caller.name), route.fenced.take());
-        let way = match found {
-            Ok(Found::Here(held)) => {
-                held.settled().await;
-                Way::Here(held)
-            }
-            Ok(Found::There(address, answer)) => {
-                route.note(&answer);
-                (self.linked, self.roll_call) = (Rc::new(Linked { caller, address }), answer.roll_call);
-                Way::Linked(Rc::clone(&self.linked))
-            }
-            Err(why) => {
-                tracing::warn!(volume = &*volume, why, "a forwarded client cannot go on");
-                // After a detach by force a client gets errors, as at the owner.
-                Way::Ended(fenced.map_or(VolumeError::Disconnected(why), VolumeError::Fenced))
-            }
-        };
-        if route.is_draining.get() {
-            // It may have connected elsewhere by now, so its changes are not repeated.
-            route.set_way(Way::Ended(VolumeError::Disconnected("the client has gone".into())));
-        } else if matches!(route.way(), Way::Searching) {
-            route.set_way(way);
-        }
-    }
-}
-
-impl Worker for LinkKeeper {
-    fn name(&self) -> String {
-        "volume-forward".into()
-    }
-
-    fn state(&self) -> String {
-        format!("{}: to {}", self.linked.caller.name, self.linked.address)
-    }
-
-    async fn step(&mut self) -> Next {
-        match self.route.way() {
-            Way::Linked(_) => self.keep_alive().await,
-            Way::Searching => self.resume().await,
-            Way::Here(_) => return Next::Done,
-            Way::Ended(_) => {
-                let Linked { caller, address } = &*self.linked;
-                // If this is lost, the owner expels the link for its silence.
-                let _ = caller.call(address, Operation::Close(Close {}), Bytes::new(), KEEP_ALIVE_TIMEOUT).await;
-                return Next::Done;
-            }
-        }
-        Next::Now
-    }
+fn other_length() -> VolumeError {
+    VolumeError::Damaged("the volume's owner has answered with another length".into())
 }

@@ -1,9 +1,10 @@
 //! Carries out the calls that other nodes forward to the owner of a volume.
 
 use std::rc::Rc;
+use std::time::Duration;
 
 use bytes::Bytes;
-use client::volume::{Ownership, VolumeError};
+use client::volume::{AttachOptions, Ownership, VolumeError};
 use proto::forward::{ForwardVolume, Forwarded, Operation, Resume, Scan, ScannedRun};
 use proto::service::{Answer, Failure, class, code};
 use rpc::call::Reply;
@@ -66,8 +67,10 @@ async fn open(registry: &Registry, call: &ForwardVolume, node: &str) -> Result<R
 }
 
 async fn resume(registry: &Registry, call: &ForwardVolume, resume: &Resume) -> Result<Rc<Link>, Failure> {
-    let held = registry.attached(&call.name).await.ok_or_else(no_link)?;
     let since = Ownership { volume: resume.volume, epoch: resume.epoch };
+    // This attaches a volume again after a restart, or after a hand-over that the other node did not complete.
+    let options = AttachOptions { since: Some(since), patience: Duration::ZERO, ..AttachOptions::default() };
+    let held = registry.attach(&call.name, options).await.map_err(|_| no_link())?;
     if !has_link(&held, call.link, resume.generation) && !held.attachment.succession.may_resume(since) {
         return Err(Failure::new(class::GIVE_UP, code::FENCED, "another client has connected meanwhile"));
     }

@@ -7,6 +7,7 @@
 use std::cell::Cell;
 
 use client::volume::Ownership;
+use platform::clock::Instant;
 
 pub(crate) struct Succession {
     volume: u64,
@@ -14,12 +15,19 @@ pub(crate) struct Succession {
     resumes_from: Cell<u64>,
     /// The last epoch in which a link was dropped for its silence.
     expelled_in: Cell<Option<u64>>,
+    /// New clients wait until then, so that those of the last owner find the way here first.
+    pub admits_from: Cell<Option<Instant>>,
 }
 
 impl Succession {
     /// For a volume that was just attached. The clients of the owner before may resume.
     pub(crate) fn new(now: Ownership) -> Succession {
-        Succession { volume: now.volume, resumes_from: Cell::new(now.epoch - 1), expelled_in: Cell::new(None) }
+        Succession {
+            volume: now.volume,
+            resumes_from: Cell::new(now.epoch - 1),
+            expelled_in: Cell::new(None),
+            admits_from: Cell::new(None),
+        }
     }
 
     pub(crate) fn may_resume(&self, since: Ownership) -> bool {

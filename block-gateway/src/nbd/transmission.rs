@@ -17,7 +17,7 @@ use platform::Platform;
 use platform::buffer::Buffer;
 use platform::stop::Stop;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
 use super::handshake::{CHANGED_SINCE, Terms};
 use super::wire::{self, Headers, Request, chunk, cmd, cmd_flag, errno};
@@ -43,8 +43,6 @@ struct Connection {
     device: Rc<dyn Device>,
     headers: Headers,
     contexts: Vec<Context>,
-    /// The device wants the client to connect again.
-    hang_up: Notify,
 }
 
 /// A metadata context: what block status reports about a range.
@@ -136,22 +134,18 @@ where
     for name in &terms.contexts {
         contexts.push(Context::of(&*export.device, name).await);
     }
-    let connection = Rc::new(Connection {
-        device: Rc::clone(&export.device),
-        headers: terms.headers,
-        contexts,
-        hang_up: Notify::new(),
-    });
+    let connection = Rc::new(Connection { device: Rc::clone(&export.device), headers: terms.headers, contexts });
     let budget = Arc::new(Semaphore::new(BUDGET_KIB as usize));
     let slots = Arc::new(Semaphore::new(REQUESTS_MAX));
     let changes = Rc::new(Changes::default());
     let mut head = vec![0; terms.headers.request_len()];
+    let mut disconnected = export.device.disconnected();
     let ended = loop {
         let read = tokio::select! {
             biased;
             // Buffered requests arrived before the shutdown and are still served.
             () = stop.begun(), if reader.buffer().is_empty() => break Ok(()),
-            () = connection.hang_up.notified() => break Ok(()),
+            () = &mut disconnected => break Ok(()),
             read = reader.read_exact(&mut head) => read,
         };
         match read {
@@ -284,10 +278,7 @@ impl Connection {
     async fn reply(&self, request: &Request, payload: Bytes) -> Vec<Bytes> {
         match self.carry_out(request, payload).await {
             Ok(frames) => frames,
-            Err(Refusal::HangUp) => {
-                self.hang_up.notify_one();
-                Vec::new()
-            }
+            Err(Refusal::HangUp) => Vec::new(),
             Err(Refusal::Error(number, text)) => {
                 tracing::debug!(
                     command = request.cmd,

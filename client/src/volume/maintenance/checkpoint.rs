@@ -198,6 +198,14 @@ impl Volume {
         self.release(self.0.queue.applied(), is_untidy).await
     }
 
+    /// Releases ownership at once, also with writes in flight. The next owner replays the journal.
+    ///
+    /// # Errors
+    /// The volume is no longer served all the same, and must be attached again.
+    pub async fn step_down(&self) -> Result<(), VolumeError> {
+        self.release(u64::MAX, false).await
+    }
+
     /// Releases ownership without a checkpoint. `sequence` is the last record written.
     pub(crate) async fn release(&self, sequence: u64, is_untidy: bool) -> Result<(), VolumeError> {
         // Stop serving first: the next owner of a detached volume does not wait for a lease to expire.

@@ -10,7 +10,7 @@
 
 use std::time::Duration;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use platform::clock::Instant;
 use platform::worker::{Next, Worker};
@@ -31,7 +31,8 @@ const POSTPONED: u32 = 200;
 /// Starts a worker that maintains detached volumes, one at a time, for as long as the process lives.
 pub fn start_idle_maintenance(context: VolumeContext, config: MaintenanceConfig) {
     let platform = context.meta.platform().clone();
-    let worker = IdleMaintenance { context, config, is_started: false, postponed: BTreeMap::new() };
+    let worker =
+        IdleMaintenance { context, config, is_started: false, postponed: BTreeMap::new(), in_use: BTreeSet::new() };
     platform.spawn_worker(worker).detach();
 }
 
@@ -41,6 +42,8 @@ struct IdleMaintenance {
     is_started: bool,
     /// Volumes whose maintenance could not finish: at which revision, and when.
     postponed: BTreeMap<u64, (u64, Instant)>,
+    /// Volumes that had clients at the last look. One that is detached now may be on its way to another node.
+    in_use: BTreeSet<u64>,
 }
 
 impl Worker for IdleMaintenance {
@@ -71,6 +74,9 @@ impl IdleMaintenance {
                 return;
             }
         };
+        let in_use = rows.iter().filter(|row| row.has_owner() && !row.is_maintained).map(|row| row.id).collect();
+        let was_in_use = std::mem::replace(&mut self.in_use, in_use);
+        rows.retain(|row| !was_in_use.contains(&row.id));
         // A maintenance owner, possibly this process, may have stopped without detaching.
         let is_left = |row: &VolumeRow| row.is_abandoned || row.session == self.context.meta.session();
         let is_free = |row: &VolumeRow| !row.has_owner() || row.is_maintained && is_left(row);

@@ -196,7 +196,7 @@ async fn become_owner(
     let (meta, owner) = (&context.meta, context.owner.as_str());
     let AttachOptions { force, since, for_maintenance, patience, .. } = *options;
     let clock = meta.platform().clock();
-    let deadline = clock.now() + patience;
+    let (deadline, mut has_new_session) = (clock.now() + patience, false);
     loop {
         let before = named(meta, name).await?;
         if let Some(since) = since
@@ -242,7 +242,7 @@ async fn become_owner(
                 }
                 clock.sleep(Duration::from_millis(250)).await;
             }
-            Err(MetaError::SessionEnded) if clock.now() < deadline => {}
+            Err(MetaError::SessionEnded) if !has_new_session || clock.now() < deadline => has_new_session = true,
             Err(error) => return Err(meta_error(error)),
         }
     }

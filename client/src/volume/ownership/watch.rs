@@ -89,7 +89,7 @@ impl Volume {
     }
 
     /// Marks this process as fenced.
-    pub fn end(&self, why: String) {
+    pub(crate) fn end(&self, why: String) {
         Rc::clone(&self.0.stop_reason).borrow_mut().get_or_insert(VolumeError::Fenced(why));
     }
 }

@@ -28,6 +28,7 @@ use types::redundancy::Redundancy;
 const NODES: [&str; 3] = ["a", "b", "c"];
 const VOLUME: &str = "vm";
 const BLOCK: u64 = 4096;
+const ESHUTDOWN: &str = "error 108";
 const SEEDS: u64 = 30;
 
 #[test]
@@ -74,6 +75,49 @@ fn forwarded_clients_see_only_a_delay_when_the_owner_goes() {
 }
 
 #[test]
+fn the_guest_of_a_stalled_owner_follows_the_volume_unless_a_new_client_has_come() {
+    for has_new_client in [false, true] {
+        with_nodes(5, async move |site| {
+            let (mut guest, _idle) = (site.connect("a").await, site.connect("b").await);
+            site.cluster.simulation.pause("a");
+            site.sleep(Duration::from_secs(8)).await;
+            assert_eq!(site.owner().await, "b");
+            if has_new_client {
+                drop(site.connect("c").await);
+            }
+            site.cluster.simulation.resume("a");
+            let written = guest.write(0, 1).await.map_err(|error| error.to_string());
+            assert_eq!(written, if has_new_client { Err(ESHUTDOWN.to_owned()) } else { Ok(()) });
+        });
+    }
+}
+
+#[test]
+fn an_idle_guest_that_cannot_go_on_is_hung_up_on() {
+    with_nodes(6, async |site| {
+        let (_first, mut guest) = (site.connect("a").await, site.connect("b").await);
+        site.cluster.simulation.pause("b");
+        drop(site.connect("a").await);
+        site.cluster.simulation.resume("b");
+        assert_eq!(guest.reply().await.expect_err("it is closed").kind(), io::ErrorKind::UnexpectedEof);
+    });
+}
+
+#[test]
+fn a_forwarded_guest_goes_on_while_the_guest_of_a_stopped_owner_reconnects_elsewhere() {
+    for seed in 0..8 {
+        with_nodes(seed, async move |site| {
+            let (_first, mut guest) = (site.connect("a").await, site.connect("b").await);
+            let stop = site.stops.borrow()["a"].clone();
+            stop.begin();
+            site.sleep(Duration::from_millis(40 + 15 * seed)).await;
+            let _moved = site.connect("c").await;
+            guest.write(0, 1).await.expect("a write");
+        });
+    }
+}
+
+#[test]
 fn a_write_in_a_stalled_node_does_not_land_after_its_guest_has_moved_on() {
     for owner_dies in [false, true] {
         with_nodes(2, async move |site| {
@@ -101,7 +145,7 @@ fn a_detach_by_force_fences_forwarded_clients() {
         let (_first, mut guest) = (site.connect("a").await, site.connect("b").await);
         guest.write(0, 1).await.expect("a write");
         registry(&site.cluster, &site.driver, "operator").take_away(VOLUME).await.expect("it is detached");
-        assert_eq!(guest.write(0, 2).await.expect_err("it is fenced").to_string(), "error 108");
+        assert_eq!(guest.write(0, 2).await.expect_err("it is fenced").to_string(), ESHUTDOWN);
         assert_eq!(site.connect("c").await.read(0).await.expect("a read"), 1);
     });
 }

@@ -1,0 +1,91 @@
+//! Sends the keep-alives of a link, finds the next way when it fails, and closes it after its client.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use client::volume::VolumeError;
+use platform::worker::{Next, Worker};
+use proto::forward::{Close, KeepAlive, Operation};
+
+use super::KEEP_ALIVE_HOLD;
+use super::locate::Found;
+use super::route::{Linked, Route, Way};
+
+const KEEP_ALIVE_TIMEOUT: Duration = KEEP_ALIVE_HOLD.saturating_add(Duration::from_millis(1500));
+
+/// Runs for as long as its route leads to another node.
+pub(super) struct LinkKeeper {
+    route: Rc<Route>,
+    /// The last generation that an owner has accepted, or where to ask first.
+    linked: Rc<Linked>,
+    roll_call: u64,
+}
+
+impl LinkKeeper {
+    pub(super) fn start(route: &Rc<Route>, linked: Rc<Linked>) {
+        let platform = linked.caller.registry.meta().platform().clone();
+        platform.spawn_worker(LinkKeeper { route: Rc::clone(route), linked, roll_call: 0 });
+    }
+
+    async fn keep_alive(&mut self) {
+        let Linked { caller, address } = &*self.linked;
+        let alive = KeepAlive { roll_call: self.roll_call, is_draining: self.route.is_draining() };
+        let call = caller.call(address, Operation::KeepAlive(alive), Bytes::new(), KEEP_ALIVE_TIMEOUT);
+        match self.route.while_using(&self.linked, call).await {
+            Some(Ok((answer, _))) => {
+                self.route.note(&answer);
+                self.roll_call = answer.roll_call;
+            }
+            Some(Err(_)) | None => self.route.give_up(&self.linked),
+        }
+    }
+
+    async fn resume(&mut self) {
+        let (route, mut caller) = (&self.route, self.linked.caller.clone());
+        let found = caller.resume(Rc::clone(&self.linked.address), route.ownership()).await;
+        let fenced = route.take_fenced();
+        route.resumed(match found {
+            Ok(Found::Here(held)) => {
+                held.settled().await;
+                Way::Here(held)
+            }
+            Ok(Found::There(address, answer)) => {
+                route.note(&answer);
+                // Another owner numbers its roll calls anew.
+                (self.linked, self.roll_call) = (Rc::new(Linked { caller, address }), 0);
+                Way::Linked(Rc::clone(&self.linked))
+            }
+            Err(why) => {
+                tracing::warn!(volume = &*caller.name, why, "a client cannot go on at the volume's next owner");
+                Way::Ended(fenced.map_or(VolumeError::Disconnected(why), VolumeError::Fenced))
+            }
+        });
+    }
+}
+
+impl Worker for LinkKeeper {
+    fn name(&self) -> String {
+        "volume-forward".into()
+    }
+
+    fn state(&self) -> String {
+        format!("{}: to {}", self.linked.caller.name, self.linked.address)
+    }
+
+    async fn step(&mut self) -> Next {
+        match self.route.way() {
+            Way::Linked(_) => self.keep_alive().await,
+            Way::Searching => self.resume().await,
+            Way::Here(_) => return Next::Done,
+            Way::Ended(_) => {
+                let Linked { caller, address } = &*self.linked;
+                // If this is lost, the owner expels the link for its silence.
+                let _ = caller.call(address, Operation::Close(Close {}), Bytes::new(), KEEP_ALIVE_TIMEOUT).await;
+                return Next::Done;
+            }
+        }
+        // The route starts another keeper if it must leave this node again.
+        if matches!(self.route.way(), Way::Here(_)) { Next::Done } else { Next::Now }
+    }
+}
