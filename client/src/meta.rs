@@ -72,6 +72,9 @@ struct MetaClientState {
     /// Checksum of the certificate authorities that the cluster trusts, and when it was received.
     trust: Cell<(u64, Instant)>,
     advice: Cell<WriteAdvice>,
+    /// As the last heartbeat's answer had it.
+    redundancy: Cell<Option<RedundancyRow>>,
+    redundancy_changed: tokio::sync::Notify,
     registering: Cell<bool>,
     next_sequence: Cell<u64>,
     outstanding: RefCell<BTreeSet<u64>>,
@@ -121,6 +124,8 @@ impl MetaClient {
             session: Cell::new(0),
             trust: Cell::new((0, now)),
             advice: Cell::default(),
+            redundancy: Cell::default(),
+            redundancy_changed: tokio::sync::Notify::new(),
             registering: Cell::new(false),
             next_sequence: Cell::new(1),
             outstanding: RefCell::new(BTreeSet::new()),
@@ -477,6 +482,11 @@ impl MetaClient {
         self.heartbeat_with_starting(disks, Vec::new()).await
     }
 
+    /// Returns when a heartbeat's answer names another redundancy than the one before.
+    pub(crate) async fn redundancy_changed(&self) {
+        self.0.redundancy_changed.notified().await;
+    }
+
     /// [`MetaClient::heartbeat`] that also names the disks whose stores are still being opened.
     #[boxed(?Send)]
     pub async fn heartbeat_with_starting(
@@ -491,6 +501,9 @@ impl MetaClient {
             Answer::HeartbeatAck(ack) => {
                 self.0.trust.set((ack.trust, self.platform().clock().now()));
                 self.0.advice.set(ack.advice);
+                if self.0.redundancy.replace(ack.redundancy) != ack.redundancy {
+                    self.0.redundancy_changed.notify_waiters();
+                }
                 if ack.ended.contains(&session) && self.0.session.get() == session {
                     self.0.session.set(0);
                 }

@@ -1,4 +1,5 @@
-//! Polls the cluster's redundancy, which an operator may change while processes run.
+//! Polls the cluster's redundancy, which an operator may change while processes run. A heartbeat that shows a change
+//! brings the next poll forward.
 
 use std::time::Duration;
 
@@ -10,9 +11,9 @@ use crate::meta::MetaClient;
 
 const PERIOD: Duration = Duration::from_secs(5);
 
-/// Starts a worker that calls `apply` after every successful poll. The first poll is one period from now.
+/// Starts a worker that calls `apply` after every successful poll. The first poll is one period from now at the latest.
 pub(crate) fn follow(meta: &MetaClient, name: &'static str, apply: impl FnMut(Redundancy) + 'static) {
-    let poller = Poller { meta: meta.clone(), name, apply: Box::new(apply), is_started: false, last: None };
+    let poller = Poller { meta: meta.clone(), name, apply: Box::new(apply), last: None };
     meta.platform().spawn_worker(poller).detach();
 }
 
@@ -20,7 +21,6 @@ struct Poller {
     meta: MetaClient,
     name: &'static str,
     apply: Box<dyn FnMut(Redundancy)>,
-    is_started: bool,
     last: Option<Redundancy>,
 }
 
@@ -34,13 +34,13 @@ impl Worker for Poller {
     }
 
     async fn step(&mut self) -> Next {
-        if std::mem::replace(&mut self.is_started, true)
-            && let Ok(cluster) = self.meta.query(ask::Cluster).await
+        let _ = self.meta.platform().clock().timeout(PERIOD, self.meta.redundancy_changed()).await;
+        if let Ok(cluster) = self.meta.query(ask::Cluster).await
             && let Some(policy) = cluster.and_then(|row| row.redundancy.policy())
         {
             self.last = Some(policy);
             (self.apply)(policy);
         }
-        Next::After(PERIOD)
+        Next::Now
     }
 }

@@ -156,3 +156,12 @@ def test_the_printed_lines_let_a_guest_write_through_a_restart(tmp_path):
             said = guest.communicate(timeout=100)[0]
         assert said.count("wrote 4096/4096") == 40, said
         assert server.read_volume("vm", 40 * 4096) == b"".join(bytes([block + 1]) * 4096 for block in range(40))
+
+
+def test_what_is_stored_after_set_redundancy_has_the_new_one(tmp_path):
+    with cluster_of(tmp_path, "abc", redundancy=None) as (a, b, c):
+        a.run("cluster", "set-redundancy", "copies:3")
+        objects = Objects(b).put("first")
+        assert a.status()["chunks"]["survives_losses"] == 2
+        b.kill()
+        objects.check(c)

@@ -57,6 +57,9 @@ pub struct HeartbeatAck {
     pub trust: u64,
     #[prost(message, required, tag = "6")]
     pub advice: WriteAdvice,
+    /// The cluster's redundancy. Older leaders omit it.
+    #[prost(message, optional, tag = "7")]
+    pub redundancy: Option<crate::rows::RedundancyRow>,
 }
 
 /// What writers should know about the cluster. They may learn it late, so nothing relies on it.

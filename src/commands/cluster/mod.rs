@@ -117,7 +117,7 @@ async fn set_redundancy(platform: &Platform, policy: &str, yes: bool, change: &C
         Output::Json => print_json(&done.json),
         Output::Table => {
             let policy = &done.redundancy;
-            print_line(&format!("new data is stored with {policy} within some seconds; bixi plan shows what follows"))
+            print_line(&format!("new data is stored with {policy}; bixi plan shows what follows"))
         }
     }
 }

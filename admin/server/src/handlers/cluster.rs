@@ -103,11 +103,15 @@ impl Handle<RotateAuthority> for AdminCall {
     }
 }
 
+/// Servers learn a new redundancy with their next heartbeat. What is stored after the answer should have it.
+const NEXT_HEARTBEATS: Duration = Duration::from_millis(1500);
+
 impl Handle<SetRedundancy> for AdminCall {
     async fn handle(&self, SetRedundancy { policy }: SetRedundancy) -> ApiResult<ClusterRedundancy> {
         let policy: Redundancy = policy.parse().map_err(|error: BadRedundancy| ApiError::invalid(error.to_string()))?;
         let body = Body::SetRedundancy(proto::members::SetRedundancy { redundancy: RedundancyRow::from(policy) });
         self.meta().command(Partition(0), body).await.map_err(meta_error)?;
+        self.meta().platform().clock().sleep(NEXT_HEARTBEATS).await;
         Ok(ClusterRedundancy { redundancy: policy.to_string() })
     }
 }

@@ -34,5 +34,6 @@ pub(crate) async fn receive(context: &Context, beat: Heartbeat) -> Result<Heartb
     };
     let has_mixed_devices = context.disk_table()?.devices.is_some();
     let advice = WriteAdvice { has_mixed_devices, is_state_large: context.is_state_large.get() };
-    Ok(HeartbeatAck { ended, term, removed, level: context.level(), trust: context.peers.trust(), advice })
+    let redundancy = context.cluster().ok().map(|cluster| cluster.redundancy);
+    Ok(HeartbeatAck { ended, term, removed, level: context.level(), trust: context.peers.trust(), advice, redundancy })
 }
