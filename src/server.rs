@@ -88,18 +88,32 @@ async fn serve_node(
 ) -> Result<(), NodeError> {
     let reactors = reactors::start_others(platform, settings.args.threads.unwrap_or_default())?;
     let storage = Storage::start(platform, &settings.node, node, internal_port, &reactors).await?;
-    let awaited = || storage.awaited();
-    tokio::select! {
-        biased;
-        () = storage.wait_for_leader() => {}
-        never = starting::serve(platform, listeners.while_starting(), &awaited) => match never {},
-    }
-    let registration = storage.register(&settings.node, node).await?;
     let (trail, stop_delay) = (settings.s3.audit.trail.clone(), Duration::from_secs(settings.args.stop_delay));
-    let running = start_gateways(settings, listeners, node, &storage, registration, &reactors).await?;
-    platform::signal::wait_for_stop().await;
-    shut_down(platform, &running, &storage, stop_delay).await;
-    audit_log::finish(platform, &trail).await;
+    let start = async {
+        let awaited = || storage.awaited();
+        tokio::select! {
+            biased;
+            () = storage.wait_for_leader() => {}
+            never = starting::serve(platform, listeners.while_starting(), &awaited) => match never {},
+        }
+        let registration = storage.register(&settings.node, node).await?;
+        start_gateways(settings, listeners, node, &storage, registration, &reactors).await
+    };
+    // One future for both waits, so that no signal falls between them.
+    let mut stop = std::pin::pin!(platform::signal::wait_for_stop());
+    let running = tokio::select! {
+        biased;
+        () = &mut stop => None,
+        running = start => Some(running?),
+    };
+    match running {
+        Some(running) => {
+            stop.await;
+            shut_down(platform, &running, &storage, stop_delay).await;
+            audit_log::finish(platform, &trail).await;
+        }
+        None => tracing::info!("stopping before the start has ended"),
+    }
     reactors.iter().for_each(Reactor::end);
     Ok(())
 }
