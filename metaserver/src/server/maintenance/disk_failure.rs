@@ -14,12 +14,12 @@ use std::time::Duration;
 use platform::clock::Instant;
 use proto::chunk::ShardName;
 use proto::members::NamedDisk;
-use proto::meta::{DiskShards, DropShards, LoseDisk};
+use proto::meta::{Deleted, DiskShards, DropShards, LoseDisk};
 use proto::operations::Body;
 use proto::outcome::Counted;
 use proto::rows::{ChunkRow, ChunkState, DiskRow, DiskState};
 use proto::{keys, level};
-use types::ids::{ChunkId, DiskId};
+use types::ids::{ChunkId, DiskId, PlacementId};
 
 use super::periodic::{CHUNKS_PER_COMMAND, Periodic, RunsOn, yield_to_clients};
 use crate::apply::txn::Txn;
@@ -208,6 +208,9 @@ impl DiskFailure {
                 if context.level() >= level::BOUNDED_DELETES {
                     body.from_chunk = first_chunk(context, DiskId(*disk), ChunkId(body.from_chunk)).await?;
                 }
+                if body.from_chunk == u64::MAX {
+                    break forget_deletions(context, DiskId(*disk)).await?;
+                }
                 if context.propose_own(Body::DropShards(body)).await?.read::<Counted>().count == 0 {
                     break;
                 }
@@ -238,6 +241,24 @@ async fn first_chunk(context: &Context, disk: DiskId, from: ChunkId) -> Result<u
     let read = move |state: &dyn FrozenState| Txn::new(state).scan_prefix_from(&prefix, &from, 1);
     let rows = context.replica.store().look_up(&context.platform, read).await?;
     Ok(rows.first().and_then(|(key, _)| keys::last_u64(key)).unwrap_or(u64::MAX))
+}
+
+/// Drops the deletions that were queued for a lost disk: one for each shard that was rebuilt while it was given up.
+/// They are listed off the Raft thread, because apply would step over the rows of all earlier pages.
+async fn forget_deletions(context: &Context, disk: DiskId) -> Result<(), MetaServerError> {
+    let mut from = 0;
+    loop {
+        let (began, first) = (context.platform.clock().now(), keys::delete(disk, PlacementId(from)));
+        let read = move |state: &dyn FrozenState| {
+            Txn::new(state).scan_prefix_from(&keys::deletes(disk), &first, CHUNKS_PER_COMMAND)
+        };
+        let rows = context.replica.store().look_up(&context.platform, read).await?;
+        let placements: Vec<u64> = rows.iter().filter_map(|(key, _)| keys::last_u64(key)).collect();
+        let Some(last) = placements.last() else { return Ok(()) };
+        from = *last;
+        context.propose_own(Body::Deleted(Deleted { disk: disk.0, placements })).await?;
+        yield_to_clients(context, began).await;
+    }
 }
 
 /// Says how a disk has failed, if it is time to do without it.

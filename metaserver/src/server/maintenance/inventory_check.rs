@@ -34,6 +34,8 @@ use crate::server::scheduler::repairs::Repairs;
 /// many as give each disk its turn every `ROUNDS_PER_TURN` rounds.
 const COMPARED_MAX: usize = 8;
 const ROUNDS_PER_TURN: usize = 64;
+/// Disks that have returned and are compared in every round besides. More of them wait.
+const RETURNING_MAX: usize = 32;
 /// Pause between two walks over the same disk.
 const WALK_PAUSE: Duration = Duration::from_secs(30);
 
@@ -133,6 +135,7 @@ impl InventoryCheck {
                 walk.unknown.retain(|placement, unknown| !page(unknown.name.chunk) || seen(placement));
                 walk.at = checked.upto;
                 walk.next = None;
+                walk.is_returning = (walk.is_returning || !returned.is_empty()) && checked.upto != u64::MAX;
                 if checked.upto == u64::MAX {
                     (walk.at, walk.next) = (0, Some(now + WALK_PAUSE));
                 }
@@ -142,7 +145,6 @@ impl InventoryCheck {
         if !returned.is_empty() {
             context.propose_own(Body::MarkPresent(DiskShards { disk, shards: returned })).await?;
             context.platform.cover("shards of a disk that has returned count again");
-            self.repairs.invalidate();
         }
         if !bad.is_empty() {
             tracing::warn!(disk, shards = bad.len(), "damaged or missing shards are repaired");
@@ -164,6 +166,8 @@ struct Walk {
     at: u64,
     /// The next walk over the disk begins then.
     next: Option<Instant>,
+    /// This walk has found shards that were marked absent. Until it ends, the others are rebuilt needlessly.
+    is_returning: bool,
     /// Quarantined shards, by placement.
     unknown: BTreeMap<u64, UnknownShard>,
 }
@@ -190,15 +194,18 @@ impl Rounds {
         }
     }
 
-    /// The disks to compare in this round, chosen round-robin.
+    /// The disks to compare in this round, chosen round-robin. Those that have returned do not wait for their turn.
     fn due(&mut self, live: &[u64], now: Instant) -> Vec<u64> {
         let ready = |disk: &&u64| self.disks.get(disk).and_then(|walk| walk.next).is_none_or(|next| next <= now);
         let behind = live.partition_point(|disk| *disk <= self.last);
         let order = live[behind..].iter().chain(&live[..behind]);
-        let due: Vec<u64> = order.filter(ready).take(COMPARED_MAX.max(live.len() / ROUNDS_PER_TURN)).copied().collect();
+        let mut due: Vec<u64> =
+            order.filter(ready).take(COMPARED_MAX.max(live.len() / ROUNDS_PER_TURN)).copied().collect();
         if let Some(last) = due.last() {
             self.last = *last;
         }
+        let returning = self.disks.iter().filter(|(disk, walk)| walk.is_returning && !due.contains(disk));
+        due.extend(returning.map(|(disk, _)| *disk).take(RETURNING_MAX).collect::<Vec<_>>());
         due
     }
 }
@@ -208,6 +215,16 @@ mod tests {
     use std::time::Duration;
 
     use super::{COMPARED_MAX, Instant, Rounds, Walk};
+
+    #[test]
+    fn a_disk_that_has_returned_is_compared_in_every_round() {
+        let mut rounds = Rounds::default();
+        rounds.disks.insert(3, Walk { is_returning: true, ..Walk::default() });
+        let live: Vec<u64> = (1..=4 * COMPARED_MAX as u64).collect();
+        for _ in 0..4 {
+            assert_eq!(rounds.due(&live, Instant(5)).iter().filter(|disk| **disk == 3).count(), 1);
+        }
+    }
 
     #[test]
     fn every_disk_has_its_turn() {

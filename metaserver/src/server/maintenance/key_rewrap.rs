@@ -3,6 +3,8 @@
 //! Rows move while this goes on: volumes are cloned, renamed and restored. So each page is searched from the beginning,
 //! and only one frozen state without any key of an earlier root key ends the work.
 
+use std::time::Duration;
+
 use crypto::data_key::KEY_LEN;
 use crypto::envelope::RootKey;
 use crypto::seal::NONCE_LEN;
@@ -28,6 +30,8 @@ use crate::store::{FrozenState, StoreFault};
 const VOLUMES_MAX: usize = 1000;
 const KMS_KEYS_MAX: usize = 16;
 const READ_AT_ONCE: usize = 256;
+/// Each search reads all volumes, and a missing key may stay missing for long.
+const MISSING_KEY_PAUSE: Duration = Duration::from_secs(10);
 
 pub(super) struct KeyRewrap {
     keyring: Keyring,
@@ -61,6 +65,7 @@ impl Periodic for KeyRewrap {
             let mut body = found.rewrapped(&root, context.platform.random());
             if body.volumes.is_empty() && body.kms_keys.is_empty() {
                 if self.lacks_root_key {
+                    context.platform.clock().sleep(MISSING_KEY_PAUSE).await;
                     return Ok(());
                 }
                 body.ends_round = Some(round);
