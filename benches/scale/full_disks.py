@@ -13,8 +13,8 @@ from probes import Latency, Probe, latency, probing
 OBJECT_BYTES = 16 << 10
 # As `fabricate` makes them.
 CHUNKS_PER_OBJECT = 32
-# The share of the time that passes before the dead disk is given up.
-BEFORE_LOSS = 0.2
+# The shares of the time that pass before the dead disk is given up, and from then until it is removed.
+BEFORE_LOSS, BEFORE_REMOVAL = 0.2, 0.4
 
 
 @dataclasses.dataclass
@@ -71,6 +71,8 @@ def measure(setup: Setup, chunks: int, objects: int, seconds: float, flags: list
         end = time.monotonic() + seconds
         with probing(*s3, status, plan, safe_to_remove):
             time.sleep(seconds * BEFORE_LOSS)
+            first.command("cluster", "set-rebuild-delay", "10s")
+            time.sleep(seconds * BEFORE_REMOVAL)
             removal.until_success(end)
             time.sleep(max(0, end - time.monotonic()))
         probes = [*s3, status, plan, safe_to_remove, removal]

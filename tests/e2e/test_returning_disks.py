@@ -158,8 +158,8 @@ def test_shards_that_were_replaced_are_deleted_from_a_disk_that_returns(tmp_path
 
 @pytest.mark.long
 def test_shards_that_were_not_replaced_count_again_and_are_not_removed_unasked(tmp_path):
-    """Each machine has one disk for shards, so that there is no place to rebuild. In the end only the one that was
-    given up has the objects."""
+    """No other disk takes shards, so that there is no place to rebuild. In the end only the one that was given up has
+    the objects."""
 
     def start_with(machine: Machine, dirs: list) -> None:
         assert machine.stop() == 0
@@ -174,8 +174,9 @@ def test_shards_that_were_not_replaced_count_again_and_are_not_removed_unasked(t
         wait_for("the first disks are empty", lambda: not any(a.disk(one.dirs[0])["shards"] for one in machines), pause=0.5)
         a.wait_whole(losses=2)
         both = c.dirs
-        shorten_delay(a)
         start_with(c, both[:1])
+        a.run("disk", "set", *[a.disk(one.dirs[1])["disk"] for one in (a, b)], "--metadata-only")
+        shorten_delay(a)
         wait_for("it is given up", lambda: a.disk(both[1])["state"] == "lost", pause=0.3)
         assert a.status()["chunks"]["degraded"] > 0
 
@@ -230,6 +231,9 @@ def test_a_disk_that_was_removed_does_not_return(tmp_path):
 def test_a_machine_is_not_given_up_while_too_few_are_left_but_its_replica_is_replaced(tmp_path, redundancy, dirs):
     with cluster_of(tmp_path, "abcd", dirs, redundancy) as (a, _, c, _), Machine(tmp_path, "e", dirs) as e:
         objects = Objects(a).put("first")
+        # Small objects are kept as copies at first; this one is striped over all disks.
+        objects.bodies["large"] = noise("large", 24 * MIB)
+        a.client().put_object(Bucket=objects.bucket, Key="large", Body=objects.bodies["large"])
         wait_for("the data is spread", lambda: all(row["shards"] for row in a.disks("c")), pause=0.3)
         a.wait_whole()
         shorten_delay(a)

@@ -113,7 +113,7 @@ pub struct ChunkCounts {
     pub degraded: u64,
     /// Unreadable.
     pub lost: u64,
-    /// Further disk failures that every chunk survives; null without chunks.
+    /// Further shards that every chunk can lose; null without chunks. A disk may hold several, see `survives`.
     pub survives_losses: Option<u64>,
     /// Age of the totals. In a large cluster they come from a scan in the background.
     pub age_seconds: u64,
