@@ -47,7 +47,7 @@ def test_a_second_node_answers_as_the_owner_does(nodes):
     wait_for("a new client has the new size", lambda: Nbd(b.nbd).go("same").size == 128 * MIB)
     assert owner(b, "same") == "a"
 
-    b.run("volume", "detach", "same", "--force", "--yes")
+    b.run("volume", "detach", "same", "--force")
     with pytest.raises(NbdError) as refused:
         second.write(0, b"fenced")
     assert refused.value.number == ESHUTDOWN
