@@ -1,5 +1,8 @@
 """Disks and machines that are away for long, and come back; the rebuild delay and maintenance."""
 
+import contextlib
+import os
+import shutil
 import time
 
 import pytest
@@ -14,9 +17,12 @@ from machines import (
     NOT_FOUND,
     PAST_DELAY_S,
     USAGE,
+    FileSystem,
     Machine,
     Objects,
     cluster_of,
+    joined,
+    needs_loop_devices,
 )
 
 DAY_S = 86_400
@@ -157,9 +163,10 @@ def test_shards_that_were_replaced_are_deleted_from_a_disk_that_returns(tmp_path
 
 
 @pytest.mark.long
+@needs_loop_devices
 def test_shards_that_were_not_replaced_count_again_and_are_not_removed_unasked(tmp_path):
-    """No other disk takes shards, so that there is no place to rebuild. In the end only the one that was given up has
-    the objects."""
+    """The other disks are too full for a second shard of a chunk, so that there is no place to rebuild. In the end only
+    the one that was given up has the objects."""
 
     def start_with(machine: Machine, dirs: list) -> None:
         assert machine.stop() == 0
@@ -167,16 +174,22 @@ def test_shards_that_were_not_replaced_count_again_and_are_not_removed_unasked(t
         machine.start()
         wait_for("three replicas answer", lambda: a.replicas() == (3, 3), pause=0.3)
 
-    with cluster_of(tmp_path, "abc", dirs=2) as machines:
+    with contextlib.ExitStack() as stack:
+        mounts = [stack.enter_context(FileSystem(tmp_path / f"mount-{name}", 8192)) for name in "abc"]
+        dirs = [[tmp_path / name / "disk0", mount.path / "data"] for name, mount in zip("abc", mounts, strict=True)]
+        machines = stack.enter_context(joined([Machine(tmp_path, *both) for both in zip("abc", dirs, strict=True)]))
         a, b, c = machines
         a.run("disk", "set", *[a.disk(one.dirs[0])["disk"] for one in machines], "--metadata-only")
         objects = Objects(a).put("first")
         wait_for("the first disks are empty", lambda: not any(a.disk(one.dirs[0])["shards"] for one in machines), pause=0.5)
         a.wait_whole(losses=2)
         both = c.dirs
-        start_with(c, both[:1])
-        a.run("disk", "set", *[a.disk(one.dirs[1])["disk"] for one in (a, b)], "--metadata-only")
+        for mount in mounts[:2]:
+            total, _, free = shutil.disk_usage(mount.path)
+            with open(mount.path / "filler", "wb") as filler:
+                os.posix_fallocate(filler.fileno(), 0, free - total // 12)
         shorten_delay(a)
+        start_with(c, both[:1])
         wait_for("it is given up", lambda: a.disk(both[1])["state"] == "lost", pause=0.3)
         assert a.status()["chunks"]["degraded"] > 0
 
