@@ -8,7 +8,7 @@ import pytest
 
 from backups import Backup, lose_replicas, recovered
 from harness import Cluster, noise, wait_for
-from machines import DRY_RUN, MIB, Machine, Objects, cluster_of, joined
+from machines import CONFLICT, DRY_RUN, MIB, Machine, Objects, cluster_of, joined
 from nbd import Nbd, NbdError
 from signs import running
 
@@ -228,6 +228,32 @@ def test_a_root_key_in_a_file_of_the_operator_is_changed_to_the_one_beside_it(tm
 
 
 @pytest.mark.long
+def test_no_change_begins_while_the_key_of_a_volume_is_missing(tmp_path):
+    key = tmp_path / "key"
+    key.write_text(secrets.token_hex(32))
+    with Machine(tmp_path, extra=("--root-key", str(key))) as server:
+        server.start()
+        server.run("volume", "create", "disk", "--size", "4M", "--encrypt")
+        for file in (key, key.with_suffix(".next")):
+            file.write_text(secrets.token_hex(32))
+        server.restart()
+        done = server.command("kms", "rotate-root-key", text=True)
+        assert done.returncode == CONFLICT and "volume disk is encrypted under root key" in done.stderr, done
+
+
+def test_doctor_finds_no_fault_with_a_directory_that_missed_the_change(tmp_path):
+    with Machine(tmp_path, dirs=3) as server:
+        server.start()
+        file = server.dirs[2] / "root-key"
+        old = file.read_text()
+        server.run("kms", "rotate-root-key")
+        assert server.stop() == 0
+        file.write_text(old)
+        assert "differ" not in server.local("doctor", *server.dirs).stdout
+        file.write_text(secrets.token_hex(32))
+        assert "differ" in server.local("doctor", *server.dirs).stdout
+
+
 def test_a_dev_cluster_refuses_to_change_its_root_key(tmp_path):
     with running(Cluster(tmp_path / "dev", meta=1, chunk=1, redundancy="copies:1")) as cluster:
         before = (cluster.data("meta-1") / "root-key").read_text()

@@ -65,6 +65,7 @@ impl RootKeys {
     pub async fn rotate(&self, others: &BTreeSet<String>, is_dry_run: bool) -> Result<Rotated, NodeError> {
         let lacking = || NodeError::conflict("this node does not have the root encryption key; ask another node");
         let previous = self.current().await?.ok_or_else(lacking)?;
+        self.check_keyring().await?;
         let (new, text) = match &self.given {
             Some(path) => (read_next(path)?, String::new()),
             None => {
@@ -88,6 +89,23 @@ impl RootKeys {
             self.wait_until_rewrapped().await?;
         }
         Ok(Rotated { name: hex_encode(&new.name()), previous: hex_encode(&previous.name()) })
+    }
+
+    /// Refuses while a root key is missing that something is encrypted under. The operator may have moved the wrong file,
+    /// and would move more.
+    async fn check_keyring(&self) -> Result<(), NodeError> {
+        let volumes = client::volume::list(&self.meta).await.map_err(|error| NodeError::new(error.to_string()))?;
+        let kms_keys = self.meta.query(ask::KmsKeys).await.map_err(failed)?;
+        let volumes =
+            volumes.into_iter().filter_map(|row| Some((format!("volume {}", row.name), row.encryption?.root)));
+        let mut all = volumes.chain(kms_keys.into_iter().map(|row| (format!("the key {}", row.name), row.root)));
+        match all.find(|(_, root)| !root.is_empty() && self.keyring.named(root).is_none()) {
+            Some((what, root)) => Err(NodeError::conflict(format!(
+                "{what} is encrypted under root key {}, which this node lacks; put that key back and restart the node",
+                hex_encode(&root)
+            ))),
+            None => Ok(()),
+        }
     }
 
     async fn add_everywhere(&self, others: &BTreeSet<String>, ask: &AddRootKey) -> Result<(), NodeError> {

@@ -343,6 +343,11 @@ impl NodeService {
         CertificateRenewal { node: self, has_waited: false, last: None }
     }
 
+    /// The key may have been replaced between this node's join and its first start.
+    async fn lacks_root_key(&self) -> Result<bool, NodeError> {
+        Ok(self.root_keys.given.is_none() && self.root_keys.current().await?.is_none())
+    }
+
     async fn renew_if_old(&self) -> Result<(), NodeError> {
         let turn = self.exchange.identity_files.lock().await;
         let data_dirs = self.directories.data_dirs();
@@ -357,7 +362,7 @@ impl NodeService {
             self.install_certificates(&data_dirs, &made).await?;
         }
         drop(turn);
-        let lacks_root = self.root_keys.given.is_none() && self.root_keys.current().await?.is_none();
+        let lacks_root = self.lacks_root_key().await?;
         if authority.is_some() && !lacks_root {
             return Ok(());
         }
@@ -418,11 +423,12 @@ impl Worker for CertificateRenewal {
     }
 
     async fn step(&mut self) -> Next {
-        if !std::mem::replace(&mut self.has_waited, true) {
+        if !std::mem::replace(&mut self.has_waited, true) && !self.node.lacks_root_key().await.unwrap_or(false) {
             return Next::After(RENEW_FIRST);
         }
         if let Err(error) = self.last.insert(self.node.renew_if_old().await) {
             tracing::warn!(%error, "the node's certificate was not renewed; it is tried again");
+            return Next::After(RENEW_FIRST);
         }
         Next::After(RENEW_PERIOD)
     }

@@ -51,7 +51,7 @@ impl Directories {
         let newest = lists.max_by_key(DirectoryList::generation).unwrap_or_default();
         let added = newest.added.iter().filter(|dir| !given.contains(dir));
         let mut mounts = KnownMounts::default();
-        let state_dir = crate::server::settings::state_dir(&setup.server);
+        let state_dir = crate::server::settings::state_dir(&setup.server.dirs);
         let knowing = given.iter().map(PathBuf::as_path).chain(state_dir.as_ref().map(StateDir::path));
         knowing.filter_map(|dir| read_document(&dir.join(mounts::FILE))).for_each(|known| mounts.merge(known));
         Directories {
@@ -116,7 +116,10 @@ impl Directories {
             None if is_needed && names.is_empty() => found.error(sentence!("root_key_missing")),
             None => {}
         }
-        if names.len() > 1 && !found.has("dir_other_cluster") {
+        // A directory that missed a change of the key is brought up to date by the server.
+        let kept = |name: &&String| self.list.iter().any(|dir| dir.kept_root_keys.contains(*name));
+        let has_missed_change = self.given_root_key.is_none() && names.iter().all(kept);
+        if names.len() > 1 && !has_missed_change && !found.has("dir_other_cluster") {
             found.error(sentence!("root_key_differs"));
         }
     }
@@ -146,6 +149,9 @@ struct Directory {
     store: Option<Store>,
     /// The key's name, which does not reveal it.
     root_key: Option<String>,
+    /// The names of the keys in the files `root-key.NAME`.
+    #[serde(default)]
+    kept_root_keys: BTreeSet<String>,
     written_ms: u64,
 }
 
@@ -176,7 +182,9 @@ impl Directory {
         let written_s = names.iter().filter_map(|name| u64::try_from(dir.join(name).metadata().ok()?.mtime()).ok());
         let absolute = std::path::absolute(dir).unwrap_or_default();
         let missing_mount = platform::mount::mount_of(dir).and_then(|now| mounts.missing_mount(&absolute, &now));
+        let kept = names.iter().chain(&foreign).filter(|name| name.starts_with(&format!("{}.", root_key::FILE)));
         Directory {
+            kept_root_keys: kept.filter_map(|name| key_name(&dir.join(name))).collect(),
             disk_error: disk_error(dir, &names),
             missing_mount: missing_mount.map(|point| point.display().to_string()),
             path: dir.canonicalize().unwrap_or_else(|_| PathBuf::from(dir)).display().to_string(),
