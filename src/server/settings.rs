@@ -65,7 +65,7 @@ impl Settings {
             internal_listen: args.internal_listen.clone(),
             zone: args.zone.clone(),
             rack: args.rack.clone(),
-            state_dir: state_dir(&args),
+            state_dir: state_dir(&args.dirs),
             contacts: args.contact.clone(),
             root_key_file: args.root_key.clone(),
             redundancy,
@@ -78,11 +78,14 @@ impl Settings {
 }
 
 /// Below the directory that systemd gives the service, or else the user's by the XDG specification.
-pub fn state_dir(args: &ServerArgs) -> Option<StateDir> {
+pub fn state_dir(dirs: &[std::path::PathBuf]) -> Option<StateDir> {
     let variable = |name| std::env::split_paths(&std::env::var_os(name)?).next().filter(|path| path.is_absolute());
     let of_user =
         || Some(variable("XDG_STATE_HOME").or_else(|| Some(variable("HOME")?.join(".local/state")))?.join("bixi"));
-    Some(StateDir::new(&variable("STATE_DIRECTORY").or_else(of_user)?, args.dirs.first()?))
+    match variable("STATE_DIRECTORY") {
+        Some(base) => Some(StateDir::new(&base, dirs.first()?).of_service()),
+        None => Some(StateDir::new(&of_user()?, dirs.first()?)),
+    }
 }
 
 /// The ports for clients, bound but not served yet.

@@ -12,7 +12,7 @@ import time
 import pytest
 
 from harness import free_port, is_ready, stays, wait_for
-from machines import USAGE, Machine, Objects, cluster_of, get
+from machines import USAGE, Machine, Objects, cluster_of, get, joined
 from signs import frozen
 
 
@@ -74,6 +74,17 @@ def test_an_emptied_node_founds_no_second_cluster_and_joins_again_as_it_is_told(
         c.start()
         assert c.status()["cluster_id"] == a.status()["cluster_id"]
         objects.put("second").check(c)
+
+
+def test_an_emptied_node_under_systemd_founds_no_cluster_even_if_all_others_are_stopped(tmp_path):
+    a, b = Machine(tmp_path, "a"), Machine(tmp_path, "b")
+    state = tmp_path / "service"
+    b.environment["STATE_DIRECTORY"] = str(state)
+    with joined([a, b], redundancy=None):
+        wait_for("it remembers a", lambda: any(a.internal in file.read_text() for file in state.rglob("*.json")))
+        a.kill()
+        empty(b)
+        assert "bixi cluster init" in b.refused_start() and not holds_a_store(b)
 
 
 def test_a_contact_never_lets_empty_directories_found_a_cluster(tmp_path):

@@ -14,6 +14,7 @@ from machines import (
     FileSystem,
     Machine,
     Objects,
+    cluster_of,
     errors,
     holds_replica,
     joined,
@@ -138,6 +139,17 @@ def test_an_added_disk_that_is_not_mounted_is_absent_and_a_new_file_system_there
         server.run("disk", "remove", number, "--lost", "--yes")
         assert server.ask("disk", "add", disk.path / "data")["disk"] > number
         objects.check()
+
+
+def test_a_disk_that_has_joined_and_is_not_mounted_is_neither_a_new_cluster_nor_joined_again(tmp_path, disks):
+    (disk,) = disks(1)
+    with cluster_of(tmp_path, "a", redundancy=None) as (a,), Machine(tmp_path, "b", [disk.path / "data"]) as b:
+        b.join(a)
+        disk.unmount()
+        assert "is not mounted" in b.refused_start()
+        token = a.run("cluster", "token").strip()
+        again = b.local("cluster", "join", token, *b.dirs, "--internal-addr", b.internal, "--name", "b")
+        assert again.returncode == CONFLICT and "is not mounted" in again.stderr and list(disk.path.iterdir()) == []
 
 
 @pytest.mark.parametrize("gone", [0, pytest.param(3, marks=pytest.mark.long)], ids=["the first, with a replica", "without a replica"])

@@ -13,23 +13,32 @@ use super::document;
 
 /// A node's folder on the machine's own file system.
 #[derive(Clone, Debug)]
-pub struct StateDir(PathBuf);
+pub struct StateDir {
+    path: PathBuf,
+    /// The node is started by systemd, so at every boot and with nobody watching.
+    pub is_of_service: bool,
+}
 
 impl StateDir {
     /// Several nodes may share `base`; each is known by its first data directory.
     pub fn new(base: &Path, first_dir: &Path) -> StateDir {
         let first_dir: PathBuf = std::path::absolute(first_dir).unwrap_or_default().components().collect();
         let hash = sha256(first_dir.as_os_str().as_encoded_bytes());
-        StateDir(base.join(format!("node-{}", hex_encode(&hash[..8]))))
+        StateDir { path: base.join(format!("node-{}", hex_encode(&hash[..8]))), is_of_service: false }
+    }
+
+    #[must_use]
+    pub fn of_service(self) -> StateDir {
+        StateDir { is_of_service: true, ..self }
     }
 
     pub fn path(&self) -> &Path {
-        &self.0
+        &self.path
     }
 
     /// The default if the file is absent or damaged.
     pub async fn read<T: DeserializeOwned + Default>(&self, platform: &Platform, name: &str) -> T {
-        document::peek(platform, &self.0.join(name)).await.unwrap_or_default()
+        document::peek(platform, &self.path.join(name)).await.unwrap_or_default()
     }
 
     /// Makes the folder only when there is something to remember.
@@ -40,7 +49,7 @@ impl StateDir {
         if self.read::<T>(platform, name).await == *value {
             return;
         }
-        let written = match platform.open_disk(&self.0) {
+        let written = match platform.open_disk(&self.path) {
             Ok(disk) => document::write(&disk, name, value).await.map_err(|error| error.text),
             Err(error) => Err(error.to_string()),
         };

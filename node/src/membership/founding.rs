@@ -24,7 +24,9 @@ use crate::certificates::{AUTHORITY_FILE, Authority, FILE, NODE_DAYS, NodeCertif
 use crate::directories::bootstrap::{found_or_join, open_data_dirs};
 use crate::directories::document::{read, write};
 use crate::directories::identity::{self, DataDir, Members};
+use crate::directories::mounts::KnownMounts;
 use crate::directories::naming::{NODE_FILE, NodeFile};
+use crate::directories::state_dir::StateDir;
 use crate::directories::{incarnation, root_key};
 
 /// A node's name, address and failure domain, from the command line.
@@ -37,11 +39,13 @@ pub struct NodeOptions {
     /// Zone and rack, empty = none.
     pub zone: String,
     pub rack: String,
+    /// That of the server which will run on the directories.
+    pub state_dir: Option<StateDir>,
 }
 
 impl NodeOptions {
-    fn file(self) -> Result<NodeFile, NodeError> {
-        let NodeOptions { name, internal, zone, rack } = self;
+    fn file(&self) -> Result<NodeFile, NodeError> {
+        let NodeOptions { name, internal, zone, rack, .. } = self.clone();
         let name = name.or_else(machine_name).unwrap_or_default();
         let file = NodeFile { version: 1, name, internal, zone, rack, contacts: BTreeMap::new() };
         file.check()?;
@@ -62,7 +66,7 @@ fn machine_name() -> Option<String> {
 /// They are in use or belong to several clusters, or a disk fails.
 pub async fn init(platform: &Platform, dirs: &[PathBuf], options: NodeOptions) -> Result<NodeFile, NodeError> {
     let file = options.file()?;
-    let (mut data_dirs, _) = open_data_dirs(platform, dirs, None).await?;
+    let (mut data_dirs, _) = open_data_dirs(platform, dirs, options.state_dir.as_ref()).await?;
     if let Some(old) = NodeFile::find(&data_dirs).await? {
         return Err(NodeError::conflict(format!(
             "these directories are node {} of a cluster already; start it with bixi server",
@@ -72,6 +76,7 @@ pub async fn init(platform: &Platform, dirs: &[PathBuf], options: NodeOptions) -
     found_or_join(platform, &mut data_dirs, None).await?;
     root_key::load(platform, &data_dirs, None, is_source(&data_dirs)).await?;
     certify(platform, &data_dirs, &file).await?;
+    KnownMounts::record(platform, &data_dirs, options.state_dir.as_ref()).await;
     Ok(file)
 }
 
@@ -112,7 +117,7 @@ pub async fn join(
     let token = Token::parse(token)?;
     let (cluster, secret) = (token.cluster()?, token.secret()?);
     let mut file = options.file()?;
-    let (mut data_dirs, _) = open_data_dirs(platform, dirs, None).await?;
+    let (mut data_dirs, _) = open_data_dirs(platform, dirs, options.state_dir.as_ref()).await?;
     for data_dir in &data_dirs {
         let is_other = data_dir.identity.as_ref().is_some_and(|own| own.cluster != cluster);
         if is_other || read::<NodeFile>(&data_dir.disk, NODE_FILE).await?.is_some() {
@@ -149,6 +154,7 @@ pub async fn join(
     for data_dir in &data_dirs {
         write(&data_dir.disk, NODE_FILE, &file).await?;
     }
+    KnownMounts::record(platform, &data_dirs, options.state_dir.as_ref()).await;
     Ok(file)
 }
 

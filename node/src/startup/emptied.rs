@@ -31,9 +31,9 @@ pub(super) async fn check_may_found(
     let asked = stream::iter(&known.nodes).map(async |(name, address)| (name, has_ended(platform, address).await));
     let mut answers = asked.buffer_unordered(ASKED_AT_ONCE);
     while let Some((name, has_ended)) = answers.next().await {
-        if !has_ended {
+        if !has_ended || state_dir.is_of_service {
             return Err(NodeError::conflict(format!(
-                "these directories are empty, but were a node of a cluster whose node {name} may still run. {WAY_BACK}. To \
+                "these directories are empty, but were in a cluster with the node {name}, which may still exist. {WAY_BACK}. To \
                  found a new cluster instead, run `bixi cluster init`, or delete {}",
                 state_dir.path().join(known_nodes::FILE).display()
             )));

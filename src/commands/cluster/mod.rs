@@ -31,7 +31,7 @@ const TOKEN_MAX: u64 = 64 << 10;
 pub async fn run(platform: Platform, command: ClusterCommand) -> Result<(), Failure> {
     match command {
         ClusterCommand::Init { dirs, node } => {
-            let file = founding::init(&platform, &dirs, options(node)).await?;
+            let file = founding::init(&platform, &dirs, options(node, &dirs)).await?;
             print_how_to_start(&file, &dirs, "is the first of a cluster")?;
             print_line("Then `bixi cluster token` prints what another machine needs for `bixi cluster join`.")
         }
@@ -42,7 +42,7 @@ pub async fn run(platform: Platform, command: ClusterCommand) -> Result<(), Fail
         }
         ClusterCommand::Join { token, dirs, node } => {
             let token = if token == "-" { read_token()? } else { token };
-            let file = founding::join(&platform, &token, &dirs, options(node)).await?;
+            let file = founding::join(&platform, &token, &dirs, options(node, &dirs)).await?;
             print_how_to_start(&file, &dirs, "belongs to the cluster")
         }
         ClusterCommand::Remove { name, lost, yes: _, change } => remove(&platform, &name, lost, &change).await,
@@ -57,8 +57,9 @@ pub async fn run(platform: Platform, command: ClusterCommand) -> Result<(), Fail
     }
 }
 
-fn options(node: NodeDescription) -> NodeOptions {
-    NodeOptions { name: node.name, internal: node.internal_addr, zone: node.zone, rack: node.rack }
+fn options(node: NodeDescription, dirs: &[PathBuf]) -> NodeOptions {
+    let state_dir = crate::server::settings::state_dir(dirs);
+    NodeOptions { name: node.name, internal: node.internal_addr, zone: node.zone, rack: node.rack, state_dir }
 }
 
 fn read_token() -> Result<String, Failure> {
