@@ -12,6 +12,7 @@ use crate::world::Process;
 
 /// Threads of a platform's pool.
 pub(crate) const THREADS: usize = 2;
+pub(crate) const LOOKUP_THREADS: usize = 16;
 
 /// A handle on the pool; clones share its threads.
 #[derive(Clone)]

@@ -78,6 +78,7 @@ struct PlatformParts {
     net: Net,
     blocking_pool: BlockingPool,
     hashing_pool: BlockingPool,
+    lookup_pool: BlockingPool,
     reactor: OnceCell<reactor::OwnReactor>,
     machine: Machine,
 }
@@ -149,6 +150,11 @@ impl Platform {
         &self.inner.hashing_pool
     }
 
+    /// Threads for short reads that wait for a disk. There are many, so that an SSD has several reads in flight.
+    pub fn lookup_pool(&self) -> &BlockingPool {
+        &self.inner.lookup_pool
+    }
+
     /// Opens the directory `path` as a disk and makes it (mode 0700) if absent. Takes no lock: see [`Disk::try_lock`].
     pub fn open_disk(&self, path: &Path) -> Result<Disk, DiskError> {
         match &self.inner.machine {
@@ -210,6 +216,7 @@ impl Platform {
             net: Net::simulated(process.clone()),
             blocking_pool: BlockingPool::simulated(process.clone()),
             hashing_pool: BlockingPool::simulated(process.clone()),
+            lookup_pool: BlockingPool::simulated(process.clone()),
             reactor: OnceCell::new(),
             machine: Machine::Simulated(process),
         };
@@ -244,6 +251,7 @@ pub fn run_with<F: Future>(options: RunOptions, make: impl FnOnce(Platform) -> F
         net: Net::real(),
         blocking_pool: BlockingPool::real(blocking_pool::THREADS),
         hashing_pool: BlockingPool::real(blocking_pool::THREADS),
+        lookup_pool: BlockingPool::real(blocking_pool::LOOKUP_THREADS),
         reactor: OnceCell::new(),
         machine: Machine::Real { engine: options.engine, ring: OnceCell::new() },
         clock,

@@ -291,7 +291,7 @@ impl StateStore {
     }
 
     /// Runs a short read on the reactor if all it needs is cached and few deleted rows are in its way, and otherwise again
-    /// in the blocking pool. Either way it sees one state, no older than that of now.
+    /// in the lookup pool. Either way it sees one state, no older than that of now.
     ///
     /// # Errors
     /// Those of `read`.
@@ -307,7 +307,7 @@ impl StateStore {
         let (done, result) = oneshot::channel();
         // The caller may have stopped waiting.
         let reader = store.reader(Box::new(move |state| _ = done.send(read(state))), ReadKind::Lookup)?;
-        platform.blocking_pool().run(reader).await;
+        platform.lookup_pool().run(reader).await;
         result.await.map_err(|error| StoreFault::of("read", error))?
     }
 
