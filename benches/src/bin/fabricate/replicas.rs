@@ -32,8 +32,16 @@ pub async fn equal_states(platform: &Platform, data_dirs: &[DataDir]) -> Fallibl
     let replicas: Vec<Replica> = running.iter().map(|one| one.server().replica().clone()).collect();
     let caught_up = platform.clock().timeout(CATCH_UP_MAX, catch_up(platform, &replicas)).await;
     // No await lies between the comparison and this, so no replica applies another entry.
-    let states = running.iter().map(|one| one.hand_over_state("its state is fabricated")).collect();
-    caught_up.map_err(|_| "the replicas have found no common state; give the directories of all nodes")??;
+    let states: Vec<_> = running.iter().map(|one| one.hand_over_state("its state is fabricated")).collect();
+    let Ok(members) = caught_up else {
+        let applied: Vec<String> =
+            replicas.iter().map(|replica| format!("{} is at {}", replica.address(), replica.applied())).collect();
+        let text = format!("the replicas have found no common state ({})", applied.join(", "));
+        return Err(format!("{text}; give the directories of all nodes").into());
+    };
+    let members = members?;
+    let states = replicas.iter().zip(states).filter(|(replica, _)| members.contains(&replica.raft_id()));
+    let states = states.map(|(_, state)| state).collect();
     Ok(states)
 }
 
@@ -92,8 +100,9 @@ async fn members(data_dirs: &[DataDir]) -> Fallible<Vec<Member<'_>>> {
     Ok(members)
 }
 
-/// Returns at a moment when every member of the group has applied all that the leader has committed.
-async fn catch_up(platform: &Platform, replicas: &[Replica]) -> Fallible {
+/// Returns at a moment when every member of the group has applied all that the leader has committed, with their ids.
+/// A replica that was about to join, or has just left, is no member and gets no entries.
+async fn catch_up(platform: &Platform, replicas: &[Replica]) -> Fallible<Vec<u64>> {
     loop {
         if let Some(leader) = replicas.iter().find(|replica| replica.is_leader())
             && leader.read_barrier().await.is_ok()
@@ -102,8 +111,11 @@ async fn catch_up(platform: &Platform, replicas: &[Replica]) -> Fallible {
             if let Some((_, address)) = leader.group().iter().find(|(id, _)| !is_here(id)) {
                 return Err(format!("the replica {address} is missing; give the directories of all nodes").into());
             }
-            if replicas.iter().all(|replica| replica.applied() == leader.applied()) {
-                return Ok(());
+            let members: Vec<u64> = leader.group().into_keys().collect();
+            let is_behind =
+                |replica: &Replica| members.contains(&replica.raft_id()) && replica.applied() != leader.applied();
+            if !replicas.iter().any(is_behind) {
+                return Ok(members);
             }
         }
         platform.clock().sleep(POLL).await;
