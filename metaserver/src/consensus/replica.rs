@@ -521,7 +521,8 @@ impl Replica {
 
     /// Stops a replica that is no longer needed.
     pub fn retire(&self, why: &str) {
-        self.stop(why.to_owned());
+        tracing::info!(replica = format!("{:x}", self.0.config.raft_id), why, "metaserver replica is retired");
+        self.halt(why.to_owned());
     }
 
     fn check(&self) -> Result<(), ReplicaError> {
@@ -538,6 +539,10 @@ impl Replica {
 
     pub(super) fn stop(&self, why: String) {
         tracing::error!(replica = format!("{:x}", self.0.config.raft_id), %why, "metaserver replica stops");
+        self.halt(why);
+    }
+
+    fn halt(&self, why: String) {
         *self.0.stopped.borrow_mut() = Some(why);
         self.0.leader.set(0);
         let mut core = self.0.core.borrow_mut();
