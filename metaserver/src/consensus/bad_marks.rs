@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
+use proto::operations::Body;
+
 /// Marks that are remembered.
 const REMEMBERED_MAX: usize = 1 << 16;
 
@@ -27,7 +29,17 @@ impl BadMarks {
         self.remembers(count).then(|| self.chunks.iter().rev().take((self.count - count) as usize).copied().collect())
     }
 
-    pub(super) fn add(&mut self, chunk: u64) {
+    /// Shards that are marked absent need no note, because no count relies on a disk that was given up. A full one has
+    /// more than are remembered. When it is taken back, counts from before its absence no longer hold.
+    pub(super) fn note(&mut self, command: &Body) {
+        match command {
+            Body::MarkBad(body) => body.shards.iter().for_each(|shard| self.add(shard.chunk)),
+            Body::TakeBackDisk(_) => *self = BadMarks { count: self.count + 1, chunks: VecDeque::new() },
+            _ => {}
+        }
+    }
+
+    fn add(&mut self, chunk: u64) {
         if self.chunks.len() == REMEMBERED_MAX {
             self.chunks.pop_front();
         }
@@ -38,7 +50,23 @@ impl BadMarks {
 
 #[cfg(test)]
 mod tests {
-    use super::{BadMarks, REMEMBERED_MAX};
+    use proto::chunk::ShardName;
+    use proto::meta::DiskShards;
+
+    use super::{BadMarks, Body, REMEMBERED_MAX};
+
+    #[test]
+    fn a_count_outlasts_the_marking_of_a_full_disk_but_not_its_return() {
+        let mut marks = BadMarks::default();
+        let shards =
+            |count| DiskShards { disk: 1, shards: vec![ShardName { placement: 1, chunk: 7, index: 0 }; count] };
+        marks.note(&Body::MarkBad(shards(1)));
+        marks.note(&Body::MarkAbsent(shards(2 * REMEMBERED_MAX)));
+        assert_eq!(marks.since(0), Some([7].into()));
+        let before = marks.count();
+        marks.note(&Body::TakeBackDisk(Default::default()));
+        assert_eq!((marks.since(before), marks.since(marks.count())), (None, Some([].into())));
+    }
 
     #[test]
     fn it_names_all_chunks_since_a_moment_or_none() {

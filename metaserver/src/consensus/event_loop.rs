@@ -7,7 +7,7 @@ use std::time::Duration;
 use platform::injected::InjectedBug;
 use prost_old::Message as _;
 use proto::keys;
-use proto::operations::{Body, Command};
+use proto::operations::Command;
 use proto::outcome::Outcome;
 use raft::eraftpb::EntryType;
 use raft::prelude::{Entry, Message};
@@ -265,8 +265,8 @@ impl Replica {
                         command.now_ms = self.0.platform.clock().unix_ms();
                     }
                     is_hash_due = self.is_hash_due(core, command.now_ms);
-                    if let Some(Body::MarkBad(body) | Body::MarkAbsent(body)) = &command.body {
-                        body.shards.iter().for_each(|shard| self.0.bad_marks.borrow_mut().add(shard.chunk));
+                    if let Some(body) = &command.body {
+                        self.0.bad_marks.borrow_mut().note(body);
                     }
                     let outcome = apply(&mut txn, &command)?;
                     if let Some(observer) = &*self.0.observer.borrow() {
