@@ -9,9 +9,10 @@ use bytes::Bytes;
 use client::volume::{
     AttachOptions, Change, Counts, Snapshot, SnapshotId, Volume, VolumeContext, VolumeError, named, snapshots,
 };
+use platform::Platform;
 
 use crate::device::{Device, DeviceFuture, Run, Since, changed, first_runs, punch, stored};
-use crate::forward::succession::Succession;
+use crate::succession::Succession;
 
 /// How long reattaching is retried before clients see an error.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -108,6 +109,10 @@ impl Attachment {
             (Rc::clone(context), name.to_owned(), SnapshotCache::of(volume.ownership().volume));
         let (volume, again, past) = (Rc::new(RefCell::new(volume)), Rc::default(), Rc::default());
         Ok(Attachment { context, name, volume, again, snapshot_cache, past, succession })
+    }
+
+    pub(crate) fn platform(&self) -> &Platform {
+        self.context.volumes.meta.platform()
     }
 
     pub(crate) fn volume(&self) -> Volume {

@@ -7,7 +7,6 @@ use async_recursion::async_recursion as boxed;
 
 use crate::attachment::{Attachment, SnapshotDevice};
 use crate::device::Device;
-use crate::registry::Registry;
 
 /// A client's hold on a device.
 #[derive(Clone)]
@@ -21,10 +20,11 @@ enum Hold {
 
 /// Shared by all clients of a volume, of this node and forwarded by others. Each holds one reference.
 pub(crate) struct VolumeLease {
-    pub registry: Registry,
     pub name: String,
     pub attachment: Rc<Attachment>,
     draining: Rc<DrainingClients>,
+    /// Called when the last client has gone.
+    on_end: Box<dyn Fn()>,
 }
 
 /// Counts disconnected clients that still have writes in flight.
@@ -69,9 +69,8 @@ impl Lease {
 }
 
 impl VolumeLease {
-    pub(crate) fn new(registry: &Registry, name: &str, attachment: &Rc<Attachment>) -> VolumeLease {
-        let (registry, name, attachment) = (registry.clone(), name.to_owned(), Rc::clone(attachment));
-        VolumeLease { registry, name, attachment, draining: Rc::default() }
+    pub(crate) fn new(name: &str, attachment: &Rc<Attachment>, on_end: Box<dyn Fn()>) -> VolumeLease {
+        VolumeLease { name: name.to_owned(), attachment: Rc::clone(attachment), draining: Rc::default(), on_end }
     }
 
     /// Registers a client that disconnects with writes in flight.
@@ -94,9 +93,7 @@ impl VolumeLease {
 
 impl Drop for VolumeLease {
     fn drop(&mut self) {
-        let (registry, name) = (self.registry.clone(), self.name.clone());
-        let platform = registry.meta().platform().clone();
-        platform.tasks().spawn(async move { registry.linger(&name).await });
+        (self.on_end)();
     }
 }
 

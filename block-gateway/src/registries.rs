@@ -17,8 +17,9 @@ use rpc::call::{Call, Handler, Reply};
 
 use crate::device::DeviceFuture;
 use crate::exports::{Export, Exports, Opened, RemoteExport};
-use crate::forward;
 use crate::forward::budget::WriteBudget;
+use crate::forward::connect::connect;
+use crate::forward::serve::serve;
 use crate::registry::Registry;
 
 /// How long a reactor may take to say what it has open.
@@ -69,8 +70,8 @@ impl Registries {
                 let Some(_shares) = budget.take(&name, payload.len()) else {
                     return Reply::failed(class::RETRY, code::BUSY, "too many forwarded writes are waiting");
                 };
-                let serve = async |registry, _| Ok(forward::serve::serve(&registry, *call, payload).await);
-                let served = registries.on(&name, serve).await;
+                let answer = async |registry, _| Ok(serve(&registry, *call, payload).await);
+                let served = registries.on(&name, answer).await;
                 served.unwrap_or_else(|error| Reply::failed(class::REFETCH, code::NO_LINK, error.to_string()))
             })
         })
@@ -186,7 +187,7 @@ impl Exports for Registries {
 
 async fn export(registry: &Registry, name: &str, reach: Reach) -> Result<Export, VolumeError> {
     if let Reach::Cluster = reach {
-        return forward::connect(registry, name).await;
+        return connect(registry, name).await;
     }
     let lease = registry.open(name).await?;
     if let Some(held) = lease.volume() {

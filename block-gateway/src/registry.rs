@@ -18,8 +18,8 @@ use platform::clock::Instant;
 use proto::volume::{SnapshotRow, VolumeRow};
 
 use crate::attachment::{Attachment, GatewayContext, SnapshotDevice};
-use crate::forward::links::Links;
 use crate::lease::{Lease, VolumeLease};
+use crate::links::Links;
 
 /// A client that comes back within this time finds its volume attached.
 const LINGER: Duration = Duration::from_secs(1);
@@ -157,6 +157,12 @@ impl Registry {
         held.filter(|_| !self.is_closing())
     }
 
+    /// Lets a new client in, see [`Links::admit`]. Clients of the last owner that waited for the attach resume first.
+    pub(crate) async fn admit(&self, held: &Rc<VolumeLease>) -> Result<(), VolumeError> {
+        self.attached(&held.name).await;
+        self.0.links.admit(held).await
+    }
+
     /// Forgets an attachment that has lost its volume.
     async fn lease_of(
         &self,
@@ -175,7 +181,12 @@ impl Registry {
     }
 
     fn first_lease(&self, name: &str, slot: &Slot, attachment: &Rc<Attachment>) -> Rc<VolumeLease> {
-        let held = Rc::new(VolumeLease::new(self, name, attachment));
+        let (registry, own_name) = (self.clone(), name.to_owned());
+        let start_lingering = move || {
+            let (own, name) = (registry.clone(), own_name.clone());
+            registry.meta().platform().tasks().spawn(async move { own.linger(&name).await });
+        };
+        let held = Rc::new(VolumeLease::new(name, attachment, Box::new(start_lingering)));
         *slot.leases.borrow_mut() = Rc::downgrade(&held);
         held
     }
@@ -326,7 +337,7 @@ impl Registry {
     }
 
     /// Detaches a volume after [`LINGER`], unless a client has opened it again.
-    pub(crate) async fn linger(&self, name: &str) {
+    async fn linger(&self, name: &str) {
         self.meta().platform().clock().sleep(LINGER).await;
         self.release(name).await;
     }

@@ -4,9 +4,8 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use proto::forward::PIECE_LEN;
 use rpc::budget::{Budget, Share};
-
-use super::PIECE_LEN;
 
 #[derive(Clone)]
 pub(crate) struct WriteBudget {

@@ -8,9 +8,9 @@ use client::volume::VolumeError;
 use platform::worker::{Next, Worker};
 use proto::forward::{Close, KeepAlive, Operation};
 
-use super::KEEP_ALIVE_HOLD;
-use super::locate::Found;
+use super::locate::Owner;
 use super::route::{Linked, Route, Way};
+use crate::links::KEEP_ALIVE_HOLD;
 
 const KEEP_ALIVE_TIMEOUT: Duration = KEEP_ALIVE_HOLD.saturating_add(Duration::from_millis(1500));
 
@@ -46,11 +46,11 @@ impl LinkKeeper {
         let found = caller.resume(Rc::clone(&self.linked.address), route.ownership()).await;
         let fenced = route.take_fenced();
         route.resumed(match found {
-            Ok(Found::Here(held)) => {
+            Ok(Owner::Here(held)) => {
                 held.settled().await;
                 Way::Here(held)
             }
-            Ok(Found::There(address, answer)) => {
+            Ok(Owner::There(address, answer)) => {
                 route.note(&answer);
                 // Another owner numbers its roll calls anew.
                 (self.linked, self.roll_call) = (Rc::new(Linked { caller, address }), 0);

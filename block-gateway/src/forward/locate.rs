@@ -26,7 +26,8 @@ const OPEN_PATIENCE: Duration = Duration::from_secs(20);
 /// How long a client's requests wait for the next owner.
 const RESUME_PATIENCE: Duration = Duration::from_secs(60);
 
-pub(super) enum Found {
+/// Which node serves a client.
+pub(super) enum Owner {
     Here(Rc<VolumeLease>),
     /// The owner's address, and its answer.
     There(Rc<str>, Forwarded),
@@ -65,7 +66,7 @@ impl Caller {
     }
 
     /// For a new client.
-    pub(super) async fn open(&mut self) -> Result<Found, VolumeError> {
+    pub(super) async fn open(&mut self) -> Result<Owner, VolumeError> {
         let (registry, name) = (self.registry.clone(), Rc::clone(&self.name));
         let clock = registry.meta().platform().clock();
         let deadline = clock.now() + OPEN_PATIENCE;
@@ -78,7 +79,7 @@ impl Caller {
             let mut unreached = String::new();
             if let Some(address) = self.address_of_owner(&row).await? {
                 match self.begin(&address, Operation::Open(registry.owner().to_owned())).await {
-                    Ok(answer) => return Ok(Found::There(address, answer)),
+                    Ok(answer) => return Ok(Owner::There(address, answer)),
                     Err(error) if error.is_code(code::BAD_REQUEST) => unreached = "; it runs an older version".into(),
                     Err(error) => (takes_links, unreached) = (true, format!("; {error}")),
                 }
@@ -99,15 +100,15 @@ impl Caller {
             }
             clock.sleep(PAUSE).await;
         };
-        registry.links().admit(&held).await?;
-        Ok(Found::Here(held))
+        registry.admit(&held).await?;
+        Ok(Owner::Here(held))
     }
 
     /// For a client that has lost its way to the volume, which had the ownership `since`. `last` is asked first.
     ///
     /// # Errors
     /// Why the client cannot go on.
-    pub(super) async fn resume(&mut self, last: Rc<str>, since: Ownership) -> Result<Found, String> {
+    pub(super) async fn resume(&mut self, last: Rc<str>, since: Ownership) -> Result<Owner, String> {
         let (registry, name) = (self.registry.clone(), Rc::clone(&self.name));
         let clock = registry.meta().platform().clock();
         let deadline = clock.now() + RESUME_PATIENCE;
@@ -117,7 +118,7 @@ impl Caller {
         let (mut owner, mut is_superseded) = (last, false);
         while clock.now() < deadline {
             match self.begin(&owner, Operation::Resume(resume.clone())).await {
-                Ok(answer) => return Ok(Found::There(owner, answer)),
+                Ok(answer) => return Ok(Owner::There(owner, answer)),
                 Err(CallError::Refused(failure)) if failure.code == code::FENCED => return Err(failure.text),
                 // It may be replaying the volume's journal.
                 Err(CallError::TimedOut { .. }) => {}
@@ -126,7 +127,7 @@ impl Caller {
             }
             let options = AttachOptions { since: Some(since), patience: Duration::ZERO, ..AttachOptions::default() };
             match registry.attach(&name, options).await {
-                Ok(held) if held.attachment.succession.may_resume(since) => return Ok(Found::Here(held)),
+                Ok(held) if held.attachment.succession.may_resume(since) => return Ok(Owner::Here(held)),
                 Ok(_) => return Err("another client has connected meanwhile".into()),
                 Err(VolumeError::Unavailable(_) | VolumeError::NoSpace(_) | VolumeError::Busy(_)) => {}
                 // Another node was quicker.

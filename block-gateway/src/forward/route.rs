@@ -8,17 +8,17 @@ use std::time::Duration;
 use bytes::Bytes;
 use client::volume::{Ownership, VolumeError};
 use futures_util::future::{LocalBoxFuture, join_all};
-use proto::forward::{Forwarded, Operation, Range, Scan, ScannedRun};
+use proto::forward::{Forwarded, Operation, PIECE_LEN, Range, Scan, ScannedRun};
 use proto::service::code;
 use tokio::sync::{Notify, Semaphore};
 
-use super::keeper::LinkKeeper;
-use super::locate::{Caller, Found};
-use super::{PIECE_LEN, errors};
+use super::errors;
+use super::locate::{Caller, Owner};
 use crate::attachment::Attachment;
 use crate::device::{Device, DeviceFuture, Run, Since};
 use crate::exports::Export;
 use crate::lease::VolumeLease;
+use crate::registry::Registry;
 
 /// Long, because limits of the volume may hold a request back. Keep-alives find a dead owner.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(600);
@@ -27,8 +27,13 @@ const BUSY_PAUSE: Duration = Duration::from_millis(20);
 /// Bytes that a link has in flight. Keep-alives share their connection.
 const IN_FLIGHT_MAX: usize = 8 << 20;
 
+/// Starts the worker that looks after a route while it leads to another node.
+pub(super) type StartKeeper = fn(&Rc<Route>, Rc<Linked>);
+
 pub(super) struct Route {
     own: Weak<Route>,
+    registry: Registry,
+    start_keeper: StartKeeper,
     way: RefCell<Way>,
     way_changed: Notify,
     /// As last seen on the way.
@@ -72,9 +77,11 @@ struct Draining {
 
 impl Route {
     /// Serves the client for which `caller` has just found the volume.
-    pub(super) fn start(caller: Caller, found: Found) -> Export {
+    pub(super) fn start(caller: Caller, found: Owner, start_keeper: StartKeeper) -> Export {
         let route = Rc::new_cyclic(|own| Route {
             own: own.clone(),
+            registry: caller.registry.clone(),
+            start_keeper,
             way: RefCell::new(Way::Searching),
             way_changed: Notify::new(),
             size: Cell::new(0),
@@ -84,8 +91,8 @@ impl Route {
             room: Semaphore::new(IN_FLIGHT_MAX),
         });
         match found {
-            Found::Here(held) => route.set_way(Way::Here(held)),
-            Found::There(address, answer) => {
+            Owner::Here(held) => route.set_way(Way::Here(held)),
+            Owner::There(address, answer) => {
                 tracing::info!(
                     volume = &*caller.name,
                     owner = &*address,
@@ -94,7 +101,7 @@ impl Route {
                 let linked = Rc::new(Linked { caller, address });
                 route.note(&answer);
                 route.set_way(Way::Linked(Rc::clone(&linked)));
-                LinkKeeper::start(&route, linked);
+                start_keeper(&route, linked);
             }
         }
         let (leaving, lease) = (Rc::clone(&route), Box::new(Closer(Rc::clone(&route))));
@@ -194,7 +201,7 @@ impl Route {
     /// This node has lost the volume. If another node has it, perhaps only because this one was stalled, the client
     /// tries to resume there.
     async fn follow(&self, held: &Rc<VolumeLease>, why: String) -> Result<(), VolumeError> {
-        let caller = Caller::new(&held.registry, &held.name);
+        let caller = Caller::new(&self.registry, &held.name);
         let owner = caller.present_owner().await;
         if !matches!(self.way(), Way::Here(own) if Rc::ptr_eq(&own, held)) {
             return Ok(());
@@ -207,7 +214,7 @@ impl Route {
         self.ownership.set(volume.ownership());
         self.fenced.set(Some(why));
         self.set_way(Way::Searching);
-        LinkKeeper::start(&route, Rc::new(Linked { caller, address }));
+        (self.start_keeper)(&route, Rc::new(Linked { caller, address }));
         Ok(())
     }
 

@@ -5,14 +5,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use client::volume::{AttachOptions, Ownership, VolumeError};
-use proto::forward::{ForwardVolume, Forwarded, Operation, Resume, Scan, ScannedRun};
+use proto::forward::{ForwardVolume, Forwarded, Operation, PIECE_LEN, Resume, Scan, ScannedRun};
 use proto::service::{Answer, Failure, class, code};
 use rpc::call::Reply;
 
-use super::links::Link;
-use super::{PIECE_LEN, errors};
+use super::errors;
+use super::watch::LinkWatch;
 use crate::device::Device;
 use crate::lease::VolumeLease;
+use crate::links::Link;
 use crate::registry::Registry;
 
 /// Keeps an answer well below the longest message. A read of 32 MiB has at most 8,193 runs.
@@ -60,10 +61,10 @@ async fn answer(registry: &Registry, mut call: ForwardVolume, payload: Bytes) ->
 async fn open(registry: &Registry, call: &ForwardVolume, node: &str) -> Result<Rc<Link>, Failure> {
     let held = registry.attached(&call.name).await.ok_or_else(no_link)?;
     // An earlier attempt may have been admitted after its caller stopped waiting.
-    if !has_link(&held, call.link, 0) {
-        registry.links().admit(&held).await.map_err(|_| no_link())?;
+    if !has_link(registry, &held, call.link, 0) {
+        registry.admit(&held).await.map_err(|_| no_link())?;
     }
-    add_link(held, call, node).await
+    add_link(registry, held, call, node).await
 }
 
 async fn resume(registry: &Registry, call: &ForwardVolume, resume: &Resume) -> Result<Rc<Link>, Failure> {
@@ -71,24 +72,29 @@ async fn resume(registry: &Registry, call: &ForwardVolume, resume: &Resume) -> R
     // This attaches a volume again after a restart, or after a hand-over that the other node did not complete.
     let options = AttachOptions { since: Some(since), patience: Duration::ZERO, ..AttachOptions::default() };
     let held = registry.attach(&call.name, options).await.map_err(|_| no_link())?;
-    if !has_link(&held, call.link, resume.generation) && !held.attachment.succession.may_resume(since) {
+    if !has_link(registry, &held, call.link, resume.generation) && !held.attachment.succession.may_resume(since) {
         return Err(Failure::new(class::GIVE_UP, code::FENCED, "another client has connected meanwhile"));
     }
-    add_link(held, call, &resume.node).await
+    add_link(registry, held, call, &resume.node).await
 }
 
 /// Whether the link is open to this attachment, in `generation` or a later one. An earlier one stems from a delayed call.
-fn has_link(held: &Rc<VolumeLease>, number: u64, generation: u64) -> bool {
-    held.registry.links().get(number).is_some_and(|link| Rc::ptr_eq(&link.held, held) && link.generation >= generation)
+fn has_link(registry: &Registry, held: &Rc<VolumeLease>, number: u64, generation: u64) -> bool {
+    registry.links().get(number).is_some_and(|link| Rc::ptr_eq(&link.held, held) && link.generation >= generation)
 }
 
 /// Returns when the changes of earlier generations have finished.
-async fn add_link(held: Rc<VolumeLease>, call: &ForwardVolume, node: &str) -> Result<Rc<Link>, Failure> {
-    let registry = held.registry.clone();
+async fn add_link(
+    registry: &Registry,
+    held: Rc<VolumeLease>,
+    call: &ForwardVolume,
+    node: &str,
+) -> Result<Rc<Link>, Failure> {
     if registry.is_closing() {
         return Err(no_link());
     }
     let link = registry.links().open(held, node, call.link, call.generation).ok_or_else(no_link)?;
+    LinkWatch::start(registry, &link);
     link.held.settled().await;
     Ok(link)
 }

@@ -2,6 +2,9 @@
 
 use prost::{Message, Oneof};
 
+/// Reads and writes are forwarded in pieces of at most this size.
+pub const PIECE_LEN: u64 = 1 << 20;
+
 /// One call over a link. The bytes of a write are the frame's payload.
 #[derive(Clone, PartialEq, Message)]
 pub struct ForwardVolume {

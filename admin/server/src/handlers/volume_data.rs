@@ -8,6 +8,7 @@ use admin_api::routes::Handle;
 use admin_api::volume_data::{DATA_MAX, MapVolume, ReadVolume, VolumeMap, WriteVolume, ZeroVolume};
 use admin_api::volumes::NamedVolume;
 use block_gateway::device::Device;
+use block_gateway::forward::connect::connect;
 use client::volume::VolumeError;
 
 use super::AdminCall;
@@ -57,7 +58,7 @@ impl AdminCall {
         F: Future<Output = Result<T, VolumeError>> + 'static,
     {
         let done = self.registries().on(name, async |registry, name| {
-            let export = block_gateway::forward::connect(&registry, &name).await?;
+            let export = connect(&registry, &name).await?;
             work(Rc::clone(&export.device)).await
         });
         done.await.map_err(volume_error)

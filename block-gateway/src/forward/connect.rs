@@ -1,0 +1,22 @@
+//! Opens a volume for a new client, wherever it is attached.
+
+use client::volume::VolumeError;
+
+use super::keeper::LinkKeeper;
+use super::locate::Caller;
+use super::route::Route;
+use crate::exports::Export;
+use crate::registry::Registry;
+
+/// Opens a volume for a new client: here, or through the node that owns it. A snapshot is always read here.
+///
+/// # Errors
+/// No such volume; a process that takes no links owns it; neither its owner nor its chunks can be reached.
+pub async fn connect(registry: &Registry, name: &str) -> Result<Export, VolumeError> {
+    if name.contains('@') {
+        return registry.open(name).await.map(Export::from);
+    }
+    let mut caller = Caller::new(registry, name);
+    let found = caller.open().await?;
+    Ok(Route::start(caller, found, LinkKeeper::start))
+}
