@@ -158,7 +158,7 @@ fn measure(args: &Args) -> String {
         seed. Code: {revision}.\n\n\
         Map: {disks} disks in {zones} zones of {racks} racks of {hosts} hosts with one disk each; {chunks} \
         sealed chunks of {mib} MiB, `{policy}`.\n\
-        Placement is by [copysets](decisions/placement.md).\n\n\
+        Placement is by [copysets](../decisions/placement.md).\n\n\
         ### Heartbeats and grants\n\n| | |\n|---|---|\n{heard}{granted}\n\
         ### A rack is lost\n\n| | |\n|---|---|\n{after_rack}\n\
         A chunk's new shard goes to the zone that holds the fewest of it, so mostly to that of the lost \
