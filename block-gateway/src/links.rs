@@ -44,7 +44,7 @@ pub(crate) struct Link {
 /// Shared by the running changes of a link.
 #[derive(Default)]
 pub(crate) struct RunningChanges {
-    /// Set when the link is closed, so that nobody writes before these changes have finished.
+    /// Set when the link is closed. New and resuming clients wait for it, or these changes could overwrite theirs.
     guard: Cell<Option<DrainGuard>>,
 }
 

@@ -8,7 +8,8 @@ use platform::worker::{Next, Worker};
 use crate::links::Link;
 use crate::registry::Registry;
 
-/// Links are checked at this interval. Checks are counted instead of time, so that a stalled owner expels nobody.
+/// The volume's owner checks each link at this interval. It counts checks instead of time, so that after a stall of
+/// its own it does not take a forwarding node for silent.
 const CHECK_PERIOD: Duration = Duration::from_secs(1);
 const SILENT_CHECKS_MAX: u32 = 10;
 /// A volume is handed over after so many checks at which all its clients were those of one other node.

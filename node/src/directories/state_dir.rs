@@ -15,7 +15,8 @@ use super::document;
 #[derive(Clone, Debug)]
 pub struct StateDir {
     path: PathBuf,
-    /// The node is started by systemd, so at every boot and with nobody watching.
+    /// systemd starts the node, at every boot and without an operator. So it must not found a cluster on emptied
+    /// directories, even if all nodes that it remembers are stopped.
     pub is_of_service: bool,
 }
 
