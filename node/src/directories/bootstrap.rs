@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use platform::Platform;
+use proto::disk::identity::Identity;
 use proto::level;
 use proto::operations::Body;
 use proto::rows::{ClusterRow, DeviceClass, RedundancyRow};
@@ -152,6 +153,14 @@ pub async fn found_or_join(
             identity::write_members(data_dir, &members).await?;
         }
     }
+    // A crash while `members` was being written left these founders without it. With new Raft ids they could never
+    // join: the group would have no majority to let them in.
+    for data_dir in data_dirs.iter_mut().filter(|data_dir| data_dir.members.is_none()) {
+        let is_founder = |own: &Identity| own.cluster == first.cluster && members.founders().contains_key(&own.raft_id);
+        if data_dir.identity.as_ref().is_some_and(is_founder) && identity::is_founding(data_dir).await? {
+            identity::write_members(data_dir, &members).await?;
+        }
+    }
     let present: BTreeSet<u64> = data_dirs
         .iter()
         .filter(|data_dir| data_dir.members.is_some())
@@ -204,4 +213,53 @@ pub async fn found(
         identity::write_members(data_dir, &members).await?;
     }
     Ok(founders)
+}
+
+#[cfg(test)]
+#[expect(clippy::disallowed_methods, reason = "a test makes directories and cleans up behind itself")]
+mod tests {
+    use std::collections::BTreeSet;
+    use std::path::PathBuf;
+
+    use platform::Platform;
+
+    use super::{found_or_join, identity, open_data_dirs};
+
+    /// Starts on `dirs`. Returns the Raft ids of the founders, and those that the directories hold.
+    async fn start(platform: &Platform, dirs: &[PathBuf]) -> (BTreeSet<u64>, BTreeSet<u64>) {
+        let (mut data_dirs, _) = open_data_dirs(platform, dirs, None).await.expect("opened");
+        let founders = found_or_join(platform, &mut data_dirs, None).await.expect("founded");
+        assert!(data_dirs.iter().all(|data_dir| data_dir.members.is_some()));
+        let held = data_dirs.iter().filter_map(|data_dir| data_dir.identity.as_ref()).map(|own| own.raft_id);
+        (founders.into_keys().collect(), held.filter(|raft_id| *raft_id != 0).collect())
+    }
+
+    /// Founds a cluster in four directories, removes `files` from all but the first `intact`, and starts again.
+    fn restart_without(files: &'static [&str], intact: usize) -> (BTreeSet<u64>, BTreeSet<u64>) {
+        let root = std::env::temp_dir().join(format!("bixi-founding-{}-{}", std::process::id(), files.len()));
+        let dirs: Vec<PathBuf> = ["a", "b", "c", "d"].iter().map(|name| root.join(name)).collect();
+        let first_dirs = dirs.clone();
+        platform::run(|platform| async move { start(&platform, &first_dirs).await });
+        for dir in &dirs[intact..] {
+            files.iter().for_each(|file| std::fs::remove_file(dir.join(file)).expect("removed"));
+        }
+        let found = platform::run(|platform| async move { start(&platform, &dirs).await });
+        std::fs::remove_dir_all(&root).expect("clean up");
+        found
+    }
+
+    #[test]
+    fn an_interrupted_founding_leaves_a_directory_for_every_founder() {
+        for intact in 0..4 {
+            let (founders, held) = restart_without(&[identity::MEMBERS], intact);
+            assert_eq!(founders.len(), 3);
+            assert_eq!(held, founders, "`members` had been written to {intact} directories");
+        }
+    }
+
+    #[test]
+    fn a_founder_that_ran_and_lost_its_log_gets_a_new_raft_id() {
+        let (founders, held) = restart_without(&[identity::MEMBERS, "founding"], 2);
+        assert_eq!((held.len(), held.intersection(&founders).count()), (3, 2));
+    }
 }

@@ -1,8 +1,8 @@
 //! The identity of a data directory: its identity file, and which replicas the cluster was founded with.
 //!
-//! A cluster is founded in two steps: identities first, then the file `members` in every directory. A crash in between
-//! leaves directories without `members`, which are founded again; a directory with `members` belongs to a cluster
-//! forever.
+//! A cluster is founded in two steps: identities first, then the file `members` in every directory. After a crash before
+//! the first `members` the directories are founded again; after a later one the founding is completed. A directory with
+//! `members` belongs to a cluster forever.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
