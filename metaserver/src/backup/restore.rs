@@ -47,8 +47,8 @@ pub struct Founder<'a> {
 impl StoppedReplica {
     /// Reads the replica whose log is in `disk`. `None` if it never held a cluster.
     pub async fn read(disk: &Disk, store: &StateStore) -> Result<Option<StoppedReplica>, StoreFault> {
-        let LogTail { batches: tail, damage } = log_tail(disk, store).await?;
-        let mut reach = Reach { position: applied_position(store)?.unwrap_or_default(), changed_ms: None };
+        let LogTail { batches: tail, damage, state_changed_ms } = log_tail(disk, store).await?;
+        let mut reach = Reach { position: applied_position(store)?.unwrap_or_default(), changed_ms: state_changed_ms };
         tail.iter().for_each(|batch| reach.extend(batch));
         // The state of a young cluster may never have been flushed.
         let mut commands = tail.iter().flat_map(|batch| &batch.commands);

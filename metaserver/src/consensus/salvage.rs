@@ -8,7 +8,8 @@ use prost_old::Message as _;
 use proto::backup::LogBatch;
 use proto::disk::vote_state::VoteState;
 use proto::keys;
-use raft::prelude::{ConfState, Entry};
+use proto::operations::Command;
+use raft::prelude::{ConfState, Entry, EntryType};
 
 use super::backup_feed::batch_of;
 use super::local_rows::{
@@ -41,6 +42,8 @@ pub(crate) struct LogTail {
     pub batches: Vec<LogBatch>,
     /// Why later entries cannot be read.
     pub damage: Option<String>,
+    /// The wall clock of the last command that the state holds, if the log still has it.
+    pub state_changed_ms: Option<u64>,
 }
 
 /// Reads the log in `disk` up to its first damage. A log that does not fit `state` has no tail.
@@ -51,15 +54,24 @@ pub(crate) async fn log_tail(disk: &Disk, state: &dyn FrozenState) -> Result<Log
     let damage = damage.map(|why| format!("the log in {} is damaged: {why}", disk.path().display()));
     let contradicts = |entry: &LogEntry| entry.index == applied.index && entry.term != applied.term;
     let follows = |entry: &LogEntry| entry.index == applied.index + 1 && entry.term >= applied.term;
+    let state_changed_ms = last_command_ms(&entries, applied);
     let (Some(first), false) = (entries.iter().position(follows), entries.iter().any(contradicts)) else {
-        return Ok(LogTail { damage, ..LogTail::default() });
+        return Ok(LogTail { batches: Vec::new(), damage, state_changed_ms });
     };
     let mut later = entries[first..].iter().map_while(|entry| Entry::decode(entry.data.as_slice()).ok()).peekable();
     let mut batches: Vec<LogBatch> = Vec::new();
     while later.peek().is_some() {
         batches.push(batch_of(batches.last().map_or(applied.index, |last| last.last_index), &mut later));
     }
-    Ok(LogTail { batches, damage })
+    Ok(LogTail { batches, damage, state_changed_ms })
+}
+
+/// The wall clock of the last command up to `end`; `None` if the entries do not lead there.
+fn last_command_ms(entries: &[LogEntry], end: LogPosition) -> Option<u64> {
+    let last = entries.iter().position(|entry| (entry.term, entry.index) == (end.term, end.index))?;
+    let mut newest_first = entries[..=last].iter().rev().map_while(|entry| Entry::decode(entry.data.as_slice()).ok());
+    let entry = newest_first.find(|entry| entry.entry_type() == EntryType::EntryNormal && !entry.data.is_empty())?;
+    proto::decode::<Command>(&entry.data).ok().map(|command| command.now_ms)
 }
 
 /// Returns the entries, and why there are no more.

@@ -126,6 +126,14 @@ fn what_is_older_than_the_source_of_a_recovery_survives_it() {
 }
 
 #[test]
+fn seeds_of_a_recovery_that_found_bugs_pass() {
+    // A founding is interrupted; the survivor's state holds its whole log.
+    for seed in [58, 100_029] {
+        passes(seed, &Options { recovery: true, ..Options::default() });
+    }
+}
+
+#[test]
 fn injected_bugs_of_a_recovery_are_found() {
     is_found(InjectedBug::DeleteBeforeBackup, 10);
     is_found(InjectedBug::NumbersNotJumped, 10);
