@@ -521,7 +521,6 @@ impl Replica {
 
     /// Stops a replica that is no longer needed.
     pub fn retire(&self, why: &str) {
-        tracing::info!(replica = format!("{:x}", self.0.config.raft_id), why, "metaserver replica is retired");
         self.halt(why.to_owned());
     }
 

@@ -164,7 +164,14 @@ impl SupervisedReplica {
     /// Stops it permanently, and closes its files in the background.
     pub fn retire(&self, why: &str) {
         self.0.is_retired.set(true);
-        self.server().replica().retire(why);
+        let replica = self.server().replica().clone();
+        tracing::info!(
+            replica = format!("{:x}", replica.raft_id()),
+            dir = %self.dir().display(),
+            why,
+            "metaserver replica is retired"
+        );
+        replica.retire(why);
     }
 
     /// Stops it permanently, and leaves its state open. The caller closes that.

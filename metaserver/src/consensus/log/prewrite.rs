@@ -114,6 +114,8 @@ impl Worker for SegmentPrewriter {
             }
             Ok(false) if Rc::strong_count(ahead) == 1 => Next::Done,
             Ok(false) | Err(DiskError::Full { .. }) => Next::After(AHEAD_RETRY),
+            // The directory has left the pool.
+            Err(DiskError::Closed { .. }) => Next::Done,
             Err(error) => {
                 tracing::warn!(%error, "no log segment is written ahead; flushes will be slower");
                 Next::Done
