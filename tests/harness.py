@@ -300,6 +300,11 @@ class Server:
     def credentials(self) -> dict:
         return read_credentials(self.dirs[0])
 
+    def has_retired_replica(self, directory) -> bool:
+        """Whether its log says that the metadata's replica in a directory was stopped for good."""
+        lines = self.log.read_text(errors="replace").splitlines()
+        return any("replica is retired" in line and f"dir={directory} " in line for line in lines)
+
     def log_tail(self) -> str:
         return "\n".join(self.log.read_text(errors="replace").splitlines()[-40:])
 

@@ -261,8 +261,7 @@ def test_a_server_shrinks_to_one_directory(tmp_path):
             # The process is started with it still, and gives up what of the metadata is there.
             assert server.stop() == 0
             server.start()
-            retired = lambda: [line for line in server.log.read_text().splitlines() if "replica is retired" in line]
-            wait_for("it is given up", lambda old=old, retired=retired: any(f"dir={old} " in line for line in retired()))
+            wait_for("it is given up", lambda old=old: server.has_retired_replica(old))
             check(server, bodies)
         wait_for("one replica of the metadata is left", lambda: server.status()["meta"]["voters"] == 1)
         assert server.stop() == 0

@@ -35,6 +35,8 @@ def test_a_dead_disk_is_given_up_its_replica_is_replaced_and_doctor_has_one_erro
     for operation in ("read", "write", "flush"):
         devices.fail(0, operation)
     wait_for("it is given up", lambda: server.disk(dead)["state"] == "lost", pause=0.5)
+    # A replica counts as answering for two seconds after its last message, so the old group can pass for the new one.
+    wait_for("its replica has left the group", lambda: server.has_retired_replica(dead), pause=0.5)
     wait_for("its replica is replaced", lambda: holds_replica(server.dirs[3]) and server.replicas() == (3, 3), pause=0.5)
     server.api.finding("disk_dead", disk=number)
     (error,) = errors(server.doctor())
