@@ -290,7 +290,7 @@ def test_a_metadata_replica_goes_elsewhere_when_its_directory_is_removed(server)
 
         wait_for("a replica begins", lambda: "a metaserver replica begins here" in server.log.read_text())
         wait_for("another replica votes", is_replaced, pause=0.5)
-        shutil.rmtree(gone)
+        delete_released(gone)
         load.more(20)
     finally:
         load.end()
