@@ -137,7 +137,10 @@ def test_the_what_if_answer_is_what_happens_when_the_machine_stops(file_system, 
     tab.shows("The metadata has not answered since")
     with pytest.raises((botocore.exceptions.ClientError, botocore.exceptions.ReadTimeoutError)):
         alder.client(read_timeout=3).get_object(Bucket="data", Key="key")
+    tab.page.evaluate("window.isBeforeSignOut = true")
     tab.press("Sign out")
+    expect(tab.button("Sign in")).to_be_visible()
+    assert not tab.page.evaluate("window.isBeforeSignOut"), "a session that began now would be ended by the late answer"
     tab.sign_in(alder.credentials())
     tab.shows("The metadata has not answered since")
     tab.follow("Machines")

@@ -1,6 +1,6 @@
 // Signing in and out. The secret key signs one request; it is neither sent nor kept.
 
-import { session, sessionEnd } from "../state/connection";
+import { isSigningOut, session, sessionEnd } from "../state/connection";
 import { admin } from "./admin";
 import { ApiError, request, TOKEN } from "./http";
 import { signPost } from "./signature";
@@ -30,7 +30,13 @@ export async function resumeSession() {
 }
 
 export async function signOut() {
-  await request("DELETE", PATH);
+  isSigningOut.value = true;
+  try {
+    await request("DELETE", PATH);
+  } catch (error) {
+    isSigningOut.value = false;
+    throw error;
+  }
   localStorage.removeItem(TOKEN);
   location.replace("/");
 }

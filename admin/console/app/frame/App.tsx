@@ -6,7 +6,7 @@ import { Failure } from "../components/Failure";
 import { Heading } from "../components/Heading";
 import { Mark, Prose } from "../components/Text";
 import { Toast } from "../components/Toast";
-import { may, overview, session, sessionEnd, silentSince } from "../state/connection";
+import { isSigningOut, may, overview, session, sessionEnd, silentSince } from "../state/connection";
 import { useQuery } from "../state/query";
 import { route } from "../state/route";
 import { printable } from "../text/format";
@@ -23,7 +23,8 @@ export function App() {
     <>
       {session.value && <Frame />}
       {dialog.value}
-      {(!session.value || sessionEnd.value) && <SignIn />}
+      {/* The answer to a sign-out deletes the cookie, so no new session may begin before it. */}
+      {(!session.value || sessionEnd.value) && !isSigningOut.value && <SignIn />}
     </>
   );
 }

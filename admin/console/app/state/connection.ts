@@ -7,6 +7,8 @@ import type { Overview, Session } from "../api/types";
 export const session = signal<Session | undefined>(undefined);
 /** Why the user must sign in again: an error's code. */
 export const sessionEnd = signal<string | undefined>(undefined);
+/** The server has been asked to end the session. Without a quorum its answer takes seconds. */
+export const isSigningOut = signal(false);
 /** Since when the server has not answered, Unix milliseconds. */
 export const silentSince = signal<number | undefined>(undefined);
 export const overview = signal<Overview | undefined>(undefined);
